@@ -1,8 +1,10 @@
 """Clients of the pods' application. Every call carries a new marker, which the packet capture looks for."""
 
+import contextlib
 import dataclasses
 import http.client
 import socket
+from collections.abc import Iterator
 from typing import Literal
 
 from inpod.netns import Netns
@@ -113,6 +115,26 @@ def call(netns: Netns, to: Target, timeout: float, padding: int = 0) -> Reply:
             return conversation.call(padding)
     except OSError as error:
         return Reply(new_marker(), type(error).__name__)
+
+
+@contextlib.contextmanager
+def endless(netns: Netns, to: Target, timeout: float) -> Iterator[socket.socket]:
+    """A connection with an HTTP response that has begun, and that the server never ends."""
+    with connect(netns, to, timeout) as stream:
+        stream.sendall(b"GET /endless HTTP/1.1\r\nhost: app.test\r\n\r\n")
+        if not (head := read_line(stream)).startswith("HTTP/1.1 200"):
+            raise ValueError(head)
+        yield stream
+
+
+def is_open(stream: socket.socket) -> bool:
+    """Discards what has arrived, and does not wait for more."""
+    stream.setblocking(False)
+    try:
+        read_all(stream)
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
+    return False
 
 
 def get(netns: Netns, to: Target, path: str, host: str = "app.test") -> tuple[int, str]:

@@ -4,7 +4,7 @@ Every reply starts with the pod's name and the client's address as the pod sees 
 
 TCP    the server speaks first. Then `reset` resets the connection, `mirror` sends everything back once the client has
        closed its half, `finish` closes the server's half and reads on, and any other line is echoed
-HTTP   the body ends with the path
+HTTP   the body ends with the path. That of `/endless` is one line, and then stays open
 UDP    the reply ends with the datagram
 """
 
@@ -88,6 +88,9 @@ class Server:
         while request := reader.readline():
             while reader.readline().strip():
                 pass
+            if request.startswith(b"GET /endless "):
+                stream.sendall(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n%x\r\n%b\n\r\n" % (len(greeting) + 1, greeting))
+                continue
             body = greeting + request.partition(b" /")[2].partition(b" ")[0]
             stream.sendall(b"HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%b" % (len(body), body))
 

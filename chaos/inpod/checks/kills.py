@@ -9,6 +9,7 @@ from collections.abc import Iterator
 
 from inpod import client
 from inpod.check import Call, Run, check, direct
+from inpod.objects import LABEL
 from inpod.pod import Pod
 
 CAPTURE_PORT = 15001
@@ -146,6 +147,29 @@ def kill_peer(run: Run) -> None:
 def stop_peer(run: Run) -> None:
     """The same while the peer is stopped."""
     lose_peer(run, signal.SIGSTOP)
+
+
+@check(short=False)
+def fallback_ends(run: Run) -> None:
+    """A routed response that fell back to plain text ends when its client turns strict."""
+    cluster, far = run.cluster, run.pods["open/far"]
+    source, other, target = run.pods["open/client"], run.pods["open/near"], cluster.services[far.key].at("http")
+
+    def problem() -> str:
+        reply = client.call(source.netns, target, run.patience)
+        return reply.error or ("" if run.wire.interfaces_with(reply.marker) else "encrypted")
+
+    far.node.peer.kill()
+    run.did("killed the peer of node 2")
+    run.eventually("routed requests to that node fall back", problem, 30)
+    with client.endless(other.netns, target, run.patience) as staying, client.endless(source.netns, target, run.patience) as ending:
+        source.labels[LABEL] = "strict"
+        cluster.publish()
+        run.did(f"labeled {source} strict, under open responses to it and to {other}")
+        run.eventually("its response ends", lambda: client.is_open(ending) and "open", 10)
+        run.equal("the other one is open", client.is_open(staying), True)
+    far.node.peer.start()
+    run.becomes("with the peer back", run.ways(source, far), "encrypted", 30)
 
 
 @check()

@@ -1,5 +1,6 @@
 """NetworkPolicies, AuthorizationPolicies and strict mode."""
 
+import contextlib
 import dataclasses
 import itertools
 from collections.abc import Callable
@@ -142,6 +143,22 @@ def revocation(run: Run) -> None:
                 run.did(f"added {name} under open connections and flows")
                 run.eventually("those of open/client end", ending.working, 5)
                 run.equal("those of vault/client that fail", staying.failing(), [])
+
+
+@check()
+def revoked_response(run: Run) -> None:
+    """A new policy ends the routed responses that it denies, and no others."""
+    denied, allowed = run.pods["open/client"], run.pods["vault/client"]
+    servers = [run.pods["open/near"], run.pods["open/far"]]
+    targets = [run.cluster.services[pod.key].at("http") for pod in servers]
+    with contextlib.ExitStack() as stack:
+        staying, ending = (
+            [stack.enter_context(client.endless(source.netns, to, run.patience)) for to in targets] for source in (allowed, denied)
+        )
+        enforce(run, *(objects.authorization_policy(pod, allowed) for pod in servers))
+        run.did("added an AuthorizationPolicy under open responses of open/near and open/far")
+        run.eventually("those to open/client end", lambda: sum(map(client.is_open, ending)), 5)
+        run.equal("those to vault/client are open", [*map(client.is_open, staying)], [True, True])
 
 
 @check()

@@ -161,19 +161,19 @@ impl Sender<'_> {
     }
 
     /// Makes an upgraded connection end when policies deny the request that opened it.
-    pub fn revocable(&self, endpoint: &Endpoint, parts: &request::Parts, upgraded: Upgraded) -> Upgraded {
-        let permit = self.permit(endpoint, parts);
+    pub fn revocable(&self, to: (&Endpoint, Via), parts: &request::Parts, upgraded: Upgraded) -> Upgraded {
+        let permit = self.permit(to, parts);
         upgraded.until(async move { permit.revoked().await })
     }
 
     /// Registers a long-lived request for revocation.
-    pub fn permit(&self, endpoint: &Endpoint, parts: &request::Parts) -> Permit {
-        let stream = self.describe(endpoint, parts);
+    pub fn permit(&self, to: (&Endpoint, Via), parts: &request::Parts) -> Permit {
+        let stream = self.describe(to, parts);
         self.local.permits.grant(stream, self.local.context(), CancellationToken::new())
     }
 
     /// Describes the request for later policy checks.
-    pub fn describe(&self, endpoint: &Endpoint, parts: &request::Parts) -> ActiveStream {
+    pub fn describe(&self, (endpoint, via): (&Endpoint, Via), parts: &request::Parts) -> ActiveStream {
         let ConnectionInfo { gateway, port, client, .. } = self.connection;
         ActiveStream {
             gateway: gateway.clone(),
@@ -188,8 +188,16 @@ impl Sender<'_> {
                 original_path: self.original_path.to_owned(),
                 sent_path: parts.uri.path().to_owned(),
             }),
-            leg: Leg::Any,
+            leg: if self.is_plain(endpoint, via) { Leg::Plain } else { Leg::Any },
         }
+    }
+
+    /// Whether the request leaves the node outside the tunnel, so that a pod which turns strict must end it.
+    fn is_plain(&self, endpoint: &Endpoint, via: Via) -> bool {
+        matches!(via, Via::Direct | Via::Fallback)
+            && self.local.context().pods.is_enabled()
+            && self.via(endpoint) != Via::Local
+            && matches!(self.inside(endpoint), Ok(None))
     }
 
     /// The pod in which a direct connection starts, if any. Fails if the connection would break a strict pod's rule.

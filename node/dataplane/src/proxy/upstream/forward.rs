@@ -149,7 +149,7 @@ async fn attempt_loop<'f>(
         let timeouts = forward.attempt_timeouts(&exchange);
         let how = (tried.dial, exchange.carriage());
         let attempt = pin!(forward.sender.send((endpoint, via), how, forward.parts, body));
-        let attempted = timeouts.wait(attempt, || forward.sender.permit(endpoint, forward.parts)).await;
+        let attempted = timeouts.wait(attempt, || forward.sender.permit((endpoint, via), forward.parts)).await;
         let (now, waited) = exchange.record_attempt_end();
         let then = match attempted {
             Ok((parts, inner)) => {
@@ -334,7 +334,7 @@ impl<'a> Forward<'a> {
         parts.extensions = meshgate_http::keep_spelling(&parts.extensions);
         exchange.record_response(parts.status, OK, false);
         if let Some(upgraded) = upgraded {
-            let upgraded = self.sender.revocable(endpoint, self.parts, upgraded);
+            let upgraded = self.sender.revocable((endpoint, via), self.parts, upgraded);
             let body = ResponseBody::upgraded(exchange, in_flight, upgraded.copied());
             parts.extensions.insert(upgraded);
             return Response::from_parts(parts, body);
@@ -346,7 +346,7 @@ impl<'a> Forward<'a> {
         // Over HTTP/2, a pod can send a body where none is allowed. Drop it.
         let inner = if self.has_no_body(parts.status) { BodySource::Pooled(PooledBody::none()) } else { inner };
         let revocation = may_be_long_lived(length).then(|| {
-            let stream = self.sender.describe(endpoint, self.parts);
+            let stream = self.sender.describe((endpoint, via), self.parts);
             RevocationWatch::new(timer, |_| stream)
         });
         let limits = deadline.is_some() || idle.is_some() || revocation.is_some();
