@@ -61,7 +61,7 @@ pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut LeaderState
     let allocations = merge_allocations(held_allocations(&held.1), source.allocations());
     let mut compiler = Compiler::new(config.settings.clone(), allocations);
     let enrolled = held.1.iter().filter(|(key, _)| key.kind == Kind::NamespaceMesh);
-    compiler.resume_enrollment(enrolled.map(|(key, _)| Arc::clone(&key.name)));
+    compiler.resume_enrollment(enrolled.map(|(key, _)| Arc::clone(&key.name)).chain(source.enrolled()));
     let kept = LastGood::from_first_read(&mut batch, &held.1);
     let older_until = was_for_older_peers(&held.1).then(|| Instant::now() + DISCOVERY_TIME);
     let publisher = Publisher::new(&config.mesh_id, signer.as_ref(), SnapshotId { epoch: term.epoch, rev }, held);
@@ -156,7 +156,7 @@ impl ReplicaProgress {
 /// How long a new leader waits for its own replica to have what others announce.
 const CATCH_UP: Duration = Duration::from_secs(1);
 
-/// How much longer it waits if only that state says which namespaces stay enrolled in the ambient mesh.
+/// How much longer it waits if that state may have enrolled namespaces that the source has not recorded yet.
 const CATCH_UP_FOR_ENROLLMENT: Duration = Duration::from_secs(30);
 
 /// Poll interval during that wait.
@@ -253,6 +253,9 @@ impl LeaderSession<'_> {
         let name = |pairs: Vec<&(ObjectRef, _)>| pairs.into_iter().map(|(object, _)| object.clone()).collect();
         let (gone, appeared) = (name(gone), name(appeared));
         let Compiled { mut resources, findings, statuses } = self.compiler.apply_all(changes, refusals);
+        if self.first || resources.iter().any(|(key, _)| key.kind == Kind::NamespaceMesh) {
+            source.record_enrolled(self.compiler.enrolled_namespaces());
+        }
         // A peer that applies a certificate requests its key, so the key must be stored first.
         self.private_keys.update_store(&self.config.keys, keys, &resources);
         self.last_good.restore_attachments(&mut resources, self.publisher.snapshot());

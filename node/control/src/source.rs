@@ -20,6 +20,9 @@ pub type Wake = Arc<dyn Fn() + Send + Sync>;
 /// The names of a cluster's Nodes; `None` in directory mode or before they are read.
 pub type Nodes = Option<Arc<BTreeSet<String>>>;
 
+/// The names of the namespaces that are enrolled in the ambient mesh, or have an enrolled pod.
+pub type Enrolled = BTreeSet<Arc<str>>;
+
 /// A source of users' objects. All methods block the session's own thread. An error means that nothing was read this
 /// time, and earlier reads stay valid.
 pub trait Source: Send {
@@ -64,6 +67,14 @@ pub trait Source: Send {
     fn bypassed_policies(&self) -> Option<String> {
         None
     }
+
+    /// The enrolled namespaces that are recorded in the source, where they outlast the replicas.
+    fn enrolled(&self) -> Enrolled {
+        Enrolled::new()
+    }
+
+    /// Records the enrolled namespaces for later leaders. Does not wait for the write.
+    fn record_enrolled(&self, _namespaces: &Enrolled) {}
 
     /// Adds file locations to findings, if the source has files.
     fn locate(&self, findings: &mut [Finding]);

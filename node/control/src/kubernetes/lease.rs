@@ -3,10 +3,13 @@
 //! A Lease elects the leader, and a ConfigMap stores the epoch. Both are written only by compare-and-swap on
 //! `resourceVersion`. The election also tells the standby, the reconciler next in line, when to start watching, so that
 //! it can take over without listing everything.
+//!
+//! The ConfigMap also lists the namespaces of the ambient mesh, so that a leader with an empty replica knows them.
 
 mod encoding;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
@@ -24,6 +27,7 @@ use tracing::{info, warn};
 use self::encoding::{lease, meta, record, stated_duration};
 use super::source::KubeSource;
 use crate::elect::{ElectionState, KnownEpochs, Term, publish};
+use crate::source::Enrolled;
 
 /// Names of the Lease and of the ConfigMap with the epoch, in meshgate's own namespace.
 pub const LEASE: &str = "meshgate-leader";
@@ -32,6 +36,9 @@ pub const EPOCH: &str = "meshgate-epoch";
 
 /// ConfigMap key for the process that opened the epoch.
 const LEADER: &str = "leader";
+
+/// ConfigMap key for the enrolled namespaces, one per line.
+const ENROLLED: &str = "enrolled";
 
 /// Annotation for an orderly handover. A leader that is shutting down sets it to [`SOON`], so that the standby verifies
 /// its cache. On release it holds the leader's watermarks since then, by kind.
@@ -92,6 +99,7 @@ pub async fn run_with(times: LeaseTimes, candidate: LeaseCandidate, terms: watch
         own: format!("{node}/{instance}"),
         known: None,
         unread: 0,
+        enrolled: Enrolled::new(),
         failures: LogThrottle::new(),
         troubled_since: None,
         source,
@@ -144,6 +152,7 @@ struct Versioned<T> {
 struct StoredEpoch {
     epoch: u64,
     leader: String,
+    enrolled: Enrolled,
 }
 
 /// How current the standby's cache is known to be.
@@ -169,6 +178,8 @@ struct LeaseElection {
     known: Option<Versioned<Option<LeaseRecord>>>,
     /// Renewals since the Lease was last read.
     unread: u32,
+    /// The enrolled namespaces that this process last saw stored.
+    enrolled: Enrolled,
     failures: LogThrottle,
     /// When requests to the API server began to fail.
     troubled_since: Option<Instant>,
@@ -219,7 +230,8 @@ impl LeaseElection {
     async fn attempt(&mut self, current: Option<Term>) -> anyhow::Result<Option<Term>> {
         let started = Instant::now();
         let leading = self.tenure.rules.term(started).is_some();
-        let known = self.known.take().filter(|_| leading && self.unread < READ_EVERY);
+        let is_stored = self.enrolled == *self.source.enrolled.lock();
+        let known = self.known.take().filter(|_| leading && is_stored && self.unread < READ_EVERY);
         let mut stored = None;
         let lease = match known {
             Some(known) => known,
@@ -247,11 +259,8 @@ impl LeaseElection {
             LeaseAction::Renew(record) => {
                 self.put_lease(lease, &record).await?;
                 self.tenure.rules.written(started, record);
-                if let (Some(stored), Some(epoch)) = (stored, self.tenure.rules.term(started))
-                    && stored.value.epoch < epoch
-                {
-                    warn!(epoch, "the stored epoch was deleted or lowered; restoring it");
-                    self.put_epoch(stored, epoch).await?;
+                if let (Some(stored), Some(epoch)) = (stored, self.tenure.rules.term(started)) {
+                    self.update_stored(stored, epoch).await?;
                 }
             }
             LeaseAction::Take(record) => {
@@ -270,6 +279,7 @@ impl LeaseElection {
                 let sent = Instant::now();
                 self.put_lease(lease, &record).await?;
                 self.tenure.rules.written(sent, record);
+                self.source.enrolled.lock().clone_from(&stored.value.enrolled);
                 // If two candidates pick the same epoch, only one gets past this write.
                 self.put_epoch(stored, epoch).await?;
                 self.prepare_source(others, released, after);
@@ -277,6 +287,25 @@ impl LeaseElection {
             }
         }
         Ok(self.tenure.term(started, current))
+    }
+
+    /// Brings the ConfigMap up to date during the term of `epoch`.
+    async fn update_stored(&mut self, stored: Versioned<StoredEpoch>, epoch: u64) -> anyhow::Result<()> {
+        if stored.value.epoch < epoch {
+            warn!(epoch, "the stored epoch was deleted or lowered; restoring it");
+            return self.put_epoch(stored, epoch).await;
+        }
+        self.enrolled.clone_from(&stored.value.enrolled);
+        let is_stored = self.enrolled == *self.source.enrolled.lock();
+        // A failure must not cost the term. The next renewal tries again.
+        if stored.value.epoch == epoch
+            && !is_stored
+            && let Err(error) = self.put_epoch(stored, epoch).await
+            && let Some(suppressed) = self.failures.allow()
+        {
+            warn!(suppressed, "the enrolled namespaces are not recorded: {error:#}");
+        }
+        Ok(())
     }
 
     /// Decides how far a new term can rely on the cache. `others` have led since this process last did, the Lease was
@@ -392,20 +421,26 @@ impl LeaseElection {
             // Guessing would break the fence.
             bail!("ConfigMap {EPOCH}: data.epoch: {text:?} is not a number; delete the ConfigMap to have it recreated");
         };
-        let value = StoredEpoch { epoch, leader: field(LEADER).to_owned() };
+        let enrolled = field(ENROLLED).split_whitespace().map(Arc::from).collect();
+        let value = StoredEpoch { epoch, leader: field(LEADER).to_owned(), enrolled };
         Ok(Versioned { value, version: map.metadata.resource_version })
     }
 
-    async fn put_epoch(&self, over: Versioned<StoredEpoch>, epoch: u64) -> anyhow::Result<()> {
+    async fn put_epoch(&mut self, over: Versioned<StoredEpoch>, epoch: u64) -> anyhow::Result<()> {
         let metadata = meta(EPOCH, over.version.clone(), BTreeMap::new());
         let data = [("epoch".to_owned(), epoch.to_string()), (LEADER.to_owned(), self.own.clone())];
-        let data = Some(data.into());
+        let enrolled = self.source.enrolled.lock().clone();
+        let lines: String = enrolled.iter().flat_map(|name| [&**name, "\n"]).collect();
+        let listed = (!lines.is_empty()).then(|| (ENROLLED.to_owned(), lines));
+        let data = Some(data.into_iter().chain(listed).collect());
         let map = ConfigMap { metadata, data, ..ConfigMap::default() };
         let stored = match over.version {
             Some(_) => self.maps.replace(EPOCH, &PostParams::default(), &map).await,
             None => self.maps.create(&PostParams::default(), &map).await,
         };
-        stored.context("cannot store the epoch").map(drop)
+        stored.context("cannot store the epoch")?;
+        self.enrolled = enrolled;
+        Ok(())
     }
 
     async fn release(mut self) -> anyhow::Result<()> {

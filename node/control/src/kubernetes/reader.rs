@@ -104,6 +104,7 @@ pub fn start_with(
         requests: requests.clone(),
         nodes,
         foreign_policies,
+        enrolled: Arc::default(),
         next: Arc::default(),
     };
     (source, run(cache, names, found, requests, watches, drain))

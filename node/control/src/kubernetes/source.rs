@@ -20,7 +20,7 @@ use super::kinds::KINDS;
 use super::reader::explain;
 use super::view::ObjectsView;
 use super::watch_request::WatchRequest;
-use crate::source::{Nodes, Source, Wake};
+use crate::source::{Enrolled, Nodes, Source, Wake};
 
 /// How long a read error must last before it is reported.
 const ERROR_GRACE: Duration = Duration::from_secs(2);
@@ -47,6 +47,8 @@ pub struct KubeSource {
     pub(super) requests: Client,
     pub(super) nodes: watch::Receiver<Nodes>,
     pub(super) foreign_policies: watch::Receiver<ForeignPolicies>,
+    /// The election loads this before a term opens, and stores the leader's changes with the epoch.
+    pub(super) enrolled: Arc<Mutex<Enrolled>>,
     /// Watches that are running for a future term: started by the standby, or left over from the last term.
     pub(super) next: NextSource,
 }
@@ -109,7 +111,8 @@ impl KubeSource {
         let (wanted, cache, next) = (self.cache.begin(), Arc::clone(&self.cache), Arc::downgrade(&self.next));
         let now = Instant::now();
         let (after, read, foreign_policies) = (String::new(), Batch::default(), self.foreign_policies.clone());
-        OpenedSource { cache, wanted, opened: now, followed: now, after, read, foreign_policies, next }
+        let enrolled = Arc::clone(&self.enrolled);
+        OpenedSource { cache, wanted, opened: now, followed: now, after, read, foreign_policies, enrolled, next }
     }
 
     /// Starts the watches on the standby.
@@ -174,6 +177,7 @@ pub struct OpenedSource {
     /// The objects that earlier terms already took from the cache.
     read: Batch,
     foreign_policies: watch::Receiver<ForeignPolicies>,
+    enrolled: Arc<Mutex<Enrolled>>,
     next: Weak<Mutex<Option<OpenedSource>>>,
 }
 
@@ -258,6 +262,14 @@ impl Source for OpenedSource {
             // The watches have stopped, because the term is ending.
             ForeignPolicies::Unchecked => Some("the cluster may have policies of its pod network".to_owned()),
         }
+    }
+
+    fn enrolled(&self) -> Enrolled {
+        self.enrolled.lock().clone()
+    }
+
+    fn record_enrolled(&self, namespaces: &Enrolled) {
+        self.enrolled.lock().clone_from(namespaces);
     }
 
     /// Keeps the watches running until another process is known to be the leader. A lapsed lease may be reacquired at

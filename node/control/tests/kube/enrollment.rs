@@ -1,16 +1,20 @@
 //! Enrollment in the ambient mesh: the check for policies of the pod network, and Events.
 
+use std::time::Duration;
+
 use meshgate_config::Kubernetes;
 use meshgate_control::ReplicaView as _;
-use meshgate_control::kubernetes::events;
+use meshgate_control::kubernetes::{events, lease};
+use meshgate_control::source::{Enrolled, Source as _};
 use meshgate_core::compile::{AmbientMode, Settings};
 use meshgate_core::snapshot::{Key, Kind, MeshMode, PodMesh, Resource};
 use meshgate_runtime::drain;
 use meshgate_wire::{Snapshot, decode};
 use serde_json::{Value, json};
 
+use crate::election::candidate;
 use crate::seen::watching;
-use crate::server::{Objects, Server};
+use crate::server::{Objects, Server, UP};
 use crate::session::{Applied, lead_with};
 
 /// Creates a strict namespace with a running pod `cart`.
@@ -75,15 +79,48 @@ async fn policies_of_the_pod_network_stop_new_enrollment_until_they_are_accepted
         if !event.is_null() {
             break;
         }
-        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        tokio::time::sleep(Duration::from_millis(100)).await;
     }
     assert_eq!(event["reason"], "NotEnrolled");
     assert_eq!(event["involvedObject"]["uid"], new.read("pods", "cart").await["metadata"]["uid"]);
     writer.abort();
     leading.end().await;
 
+    // A leader with an empty replica neither opens the old pod nor admits the new one.
+    let empty = Applied::default();
+    let leading = lead_with(settings(), &second.source, 3, &empty);
+    leading.until(&empty, "both pods", |snapshot| cart(snapshot, &old).and(cart(snapshot, &new)).is_some()).await;
+    assert_eq!(cart(&empty.held().1, &old), strict);
+    assert!(cart(&empty.held().1, &new).unwrap().refused.is_some());
+    leading.end().await;
+
     let third = watching(&Kubernetes { accept_bypassed_policies: true, ..config }).await;
     let leading = lead_with(settings(), &third.source, 3, &applied);
     leading.until(&applied, "the accepted pod", |snapshot| cart(snapshot, &new) == strict).await;
     leading.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
+async fn the_next_leader_gets_the_enrolled_namespaces_from_the_api_server() {
+    let server = Server::get();
+    let _up = UP.read().await;
+    let objects = server.namespace("enrolled").await;
+    let stored = async || objects.read("configmaps", lease::EPOCH).await["data"]["enrolled"].clone();
+    let mut one = candidate(server, server.port, &objects, "a", 0).await;
+    let first = one.leads(0, Duration::from_secs(10)).await;
+    let enrolled: Enrolled = ["bank", "shop"].into_iter().map(Into::into).collect();
+    one.source.open().record_enrolled(&enrolled);
+    let written = async {
+        while stored().await.is_null() {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(20), written).await.expect("recorded in time");
+
+    one.control.advance(drain::Phase::Draining);
+    let mut two = candidate(server, server.port, &objects, "b", 0).await;
+    two.leads(first.epoch, Duration::from_secs(20)).await;
+    assert_eq!(two.source.open().enrolled(), enrolled);
+    assert_eq!(stored().await, "bank\nshop\n");
 }

@@ -201,6 +201,7 @@ fn bypassed_policies_refuse_new_namespaces_and_leave_enrolled_ones_protected() {
     next.apply(world.compiler.into_objects().0);
     assert_eq!(*next.compiler.resources(), resources);
     assert_eq!(findings(&next), expected);
+    assert!(next.compiler.enrolled_namespaces().iter().map(|name| &**name).eq(["a", "b"]));
 
     assert!(next.compiler.set_bypassed_policies(None));
     next.apply(Vec::new());

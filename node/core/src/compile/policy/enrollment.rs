@@ -75,6 +75,11 @@ impl Enrollments {
         }
     }
 
+    /// The namespaces with which a later leader must [`resume`](Self::resume).
+    pub(crate) fn admitted(&self) -> &BTreeSet<Arc<str>> {
+        &self.admitted
+    }
+
     /// Sets the policies that would be bypassed. Returns whether everything must now be decided again.
     pub(crate) fn set_bypassed(&mut self, policies: Option<String>) -> bool {
         self.is_outdated |= self.bypassed != policies;

@@ -39,6 +39,11 @@ impl Compiler {
         self.enrollments.resume(namespaces);
     }
 
+    /// The namespaces that have a [`Kind::NamespaceMesh`].
+    pub fn enrolled_namespaces(&self) -> &BTreeSet<Arc<str>> {
+        self.enrollments.admitted()
+    }
+
     /// Reports policies of the pod network that the ambient mesh would bypass, as a clause such as "the cluster has
     /// CiliumNetworkPolicies". While there are any, no further namespace is enrolled. Returns true if this is a change,
     /// which takes effect at the next [`Self::apply`].
