@@ -19,9 +19,9 @@ from inpod import netns, server
 from inpod.check import CHECKS, Run, Skipped
 from inpod.cluster import Broken, Cluster
 
-PROGRAMS = {"unshare": "util-linux", "nsenter": "util-linux", "setpriv": "util-linux", "ip": "iproute2", "nft": "nftables"}
+PROGRAMS = {**dict.fromkeys(("unshare", "nsenter", "setpriv", "prlimit"), "util-linux"), "ip": "iproute2", "nft": "nftables"}
 # The modules of `checks`, in the order in which they run.
-TOPICS = ("enrollment", "applications", "policies", "kills", "memory")
+TOPICS = ("enrollment", "applications", "policies", "limits", "kills", "memory")
 
 
 def arguments() -> argparse.Namespace:

@@ -6,7 +6,7 @@ import itertools
 from collections.abc import Callable
 
 from inpod import client, objects, server
-from inpod.check import Call, Run, check, direct, in_parallel
+from inpod.check import TRANSPORTS, Call, Run, check, direct, in_parallel
 from inpod.client import Target
 from inpod.objects import Object
 from inpod.pod import FAMILIES, Pod
@@ -206,6 +206,19 @@ def strict(run: Run) -> None:
         str(reply) for reply in (client.call(run.pods["legacy/far"].netns, to, run.patience) for to in node_port)
         if reply.client not in near.node.routers
     ])
+
+
+@check()
+def unknown_port(run: Run) -> None:
+    """A strict pod sends no plain text to a Service port that kube-proxy has and the peer does not."""
+    source, far = run.pods["vault/client"], run.pods["open/far"]
+    service = run.cluster.add_service("open/changed", [far], ports=[{"name": "http", "port": objects.SERVICE_PORTS["http"]}])
+    run.cluster.apply()
+    run.did("published a Service of open/far without two of the ports that kube-proxy forwards")
+    targets = [service.at(kind, family) for kind in TRANSPORTS for family in FAMILIES]
+    run.expect("from a permissive pod", [Call(run.pods["open/client"], to, far) for to in targets], "plain")
+    run.expect("from a strict pod", [Call(source, to, far) for to in targets], "refused")
+    run.equal("its plain packets", run.wire.sent_by({*source.addresses}), [])
 
 
 @check()
