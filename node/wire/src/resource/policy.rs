@@ -63,12 +63,12 @@ fn selector(message: pb::LabelSelector) -> Decoded<LabelSelector> {
 
 pub(super) fn network_to_proto(policy: &NetworkPolicy) -> pb::NetworkPolicy {
     let rules = |rules: &Vec<NetworkRule>| pb::NetworkRules { rules: rules.iter().map(rule_to_proto).collect() };
-    pb::NetworkPolicy {
-        needs: Vec::new(),
-        pods: Some(selector_to_proto(&policy.pods)),
-        ingress: policy.ingress.as_ref().map(rules),
-        egress: policy.egress.as_ref().map(rules),
-        audit: policy.audit,
+    let (ingress, egress) = (policy.ingress.as_ref().map(rules), policy.egress.as_ref().map(rules));
+    let pods = Some(selector_to_proto(&policy.pods));
+    let message = pb::NetworkPolicy { pods, audit: policy.audit, ..pb::NetworkPolicy::default() };
+    match policy.audit {
+        true => pb::NetworkPolicy { audited_ingress: ingress, audited_egress: egress, ..message },
+        false => pb::NetworkPolicy { ingress, egress, ..message },
     }
 }
 
@@ -107,8 +107,8 @@ pub(super) fn network(message: pb::NetworkPolicy) -> Decoded<NetworkPolicy> {
     let rules = |message: pb::NetworkRules| if known { all(message.rules, rule) } else { Ok(Vec::new()) };
     Ok(NetworkPolicy {
         pods: selector(message.pods.unwrap_or_default())?,
-        ingress: message.ingress.map(rules).transpose()?,
-        egress: message.egress.map(rules).transpose()?,
+        ingress: message.ingress.or(message.audited_ingress).map(rules).transpose()?,
+        egress: message.egress.or(message.audited_egress).map(rules).transpose()?,
         audit: message.audit,
     })
 }
@@ -148,7 +148,13 @@ pub(super) fn authorization_to_proto(policy: &AuthorizationPolicy) -> pb::Author
         AuthorizationTarget::Gateways(names) => Target::Gateways(pb::Names { names: names.clone() }),
     };
     let rules = policy.rules.iter().map(authorization_rule_to_proto).collect();
-    pb::AuthorizationPolicy { needs: Vec::new(), target: Some(target), rules, audit: policy.audit }
+    let (target, audited_pods, audited_gateways) = match target {
+        Target::Pods(pods) if policy.audit => (Target::Gateways(pb::Names::default()), Some(pods), None),
+        Target::Gateways(names) if policy.audit => (Target::Gateways(pb::Names::default()), None, Some(names)),
+        target => (target, None, None),
+    };
+    let (target, audit) = (Some(target), policy.audit);
+    pb::AuthorizationPolicy { needs: Vec::new(), target, rules, audit, audited_pods, audited_gateways }
 }
 
 fn authorization_rule_to_proto(rule: &AuthorizationRule) -> pb::AuthorizationRule {
@@ -190,7 +196,8 @@ fn authorization_rule_to_proto(rule: &AuthorizationRule) -> pb::AuthorizationRul
 /// Fails closed like [`network`].
 pub(super) fn authorization(message: pb::AuthorizationPolicy) -> Decoded<AuthorizationPolicy> {
     let known = check_needs(&message.needs).is_ok();
-    let target = match message.target {
+    let audited = message.audited_pods.map(Target::Pods).or(message.audited_gateways.map(Target::Gateways));
+    let target = match audited.or(message.target) {
         Some(Target::Pods(pods)) => AuthorizationTarget::Pods(selector(pods)?),
         Some(Target::Gateways(names)) => AuthorizationTarget::Gateways(names.names),
         None => return Err(malformed("unknown target of a policy")),
@@ -220,4 +227,31 @@ fn authorization_rule(message: pb::AuthorizationRule) -> Decoded<AuthorizationRu
         ports: all(message.ports, port)?,
         http: message.http.map(http),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_audited_network_policy_restricts_nothing_on_an_older_peer() {
+        let (ingress, egress) = (Some(Vec::new()), Some(vec![NetworkRule::default()]));
+        let policy = NetworkPolicy { ingress, egress, audit: true, ..NetworkPolicy::default() };
+        let message = network_to_proto(&policy);
+        assert_eq!(network(message.clone()), Ok(policy));
+        let older = pb::NetworkPolicy { audit: false, audited_ingress: None, audited_egress: None, ..message };
+        assert_eq!(network(older), Ok(NetworkPolicy::default()));
+    }
+
+    #[test]
+    fn an_audited_authorization_policy_has_no_target_on_an_older_peer() {
+        let gateways = AuthorizationTarget::Gateways(vec!["web".to_owned()]);
+        for target in [AuthorizationTarget::Pods(LabelSelector::default()), gateways] {
+            let policy = AuthorizationPolicy { target, rules: Vec::new(), audit: true };
+            let message = authorization_to_proto(&policy);
+            assert_eq!(authorization(message.clone()), Ok(policy));
+            let older = pb::AuthorizationPolicy { audit: false, audited_pods: None, audited_gateways: None, ..message };
+            assert_eq!(authorization(older).unwrap().target, AuthorizationTarget::Gateways(Vec::new()));
+        }
+    }
 }
