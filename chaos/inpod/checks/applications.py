@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from inpod import client, server
 from inpod.check import TRANSPORTS, Call, Run, Skipped, check, direct
 from inpod.client import Target
+from inpod.objects import LABEL
 from inpod.pod import FAMILIES, Pod
 from inpod.wire import LINK, new_marker
 
@@ -143,6 +144,34 @@ def services(run: Run) -> None:
         run.expect(f"a Service with {what}", [Call(source, service.at(kind), far) for kind in TRANSPORTS], "refused")
     saw = {str(reply): 1 for reply in (client.call(source.netns, itself.at(kind), run.patience) for kind in TRANSPORTS)}
     run.must("a pod reaches itself through a Service", all(text.startswith(source.key) for text in saw), [*saw])
+
+
+@check()
+def bridge(run: Run) -> None:
+    """Capture works on a bridge, where pods of one node reach each other without being routed."""
+    cluster, node, far = run.cluster, run.cluster.nodes[0], run.pods["shop/far"]
+    one, two = (cluster.add_pod(f"shop/bridged-{number}", node) for number in (1, 2))
+    try:
+        node.netns.ip("link add pods up type bridge mcast_snooping 0")
+    except RuntimeError as error:
+        raise Skipped(f"the kernel has no bridges: {error}") from error
+    try:
+        node.netns.ip("\n".join(f"address add {address} dev pods" for address in (*node.routers, "fe80::1/64")))
+        for pod, other in ((one, two), (two, one)):
+            routes = [f"route replace {address} dev pods" for address in pod.addresses]
+            node.netns.ip("\n".join([f"link set {pod.veth} master pods", *routes]))
+            pod.netns.ip("\n".join(f"route add {address} dev eth0" for address in other.addresses))
+            cluster.add_service(pod.key, [pod])
+        run.did("put two pods of node 1 on a bridge")
+        run.becomes("before the label", direct(one, two) + direct(one, far) + direct(far, one), "plain")
+        cluster.modes["shop"] = "strict"
+        cluster.apply()
+        run.expect("after the label, all ways", run.ways(one, two) + run.ways(one, far) + run.ways(far, one), "encrypted")
+        two.labels[LABEL] = "off"
+        cluster.apply()
+        run.expect("from a neighbor outside the mesh", direct(two, one), "refused")
+    finally:
+        node.netns.ip("link delete pods")
 
 
 @check()

@@ -149,7 +149,7 @@ def stop_peer(run: Run) -> None:
     lose_peer(run, signal.SIGSTOP)
 
 
-@check(short=False)
+@check()
 def fallback_ends(run: Run) -> None:
     """A routed response that fell back to plain text ends when its client turns strict."""
     cluster, far = run.cluster, run.pods["open/far"]
