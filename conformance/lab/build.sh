@@ -2,7 +2,7 @@
 # Builds programs and images into the cache. A target is a function build_NAME
 # and folders of sources; it is built when either has changed since its stamp.
 
-targets=(tools lab balancer runtime coredns crds echo cert-manager protocols login suite-v1.6.3 suite-v1.7.0)
+targets=(tools lab balancer runtime coredns crds echo cert-manager protocols login netpol suite-v1.6.3 suite-v1.7.0)
 bare_targets=(tools lab balancer runtime)
 cluster_targets=("${bare_targets[@]}" coredns crds)
 
@@ -39,6 +39,7 @@ stamp_of() { # TARGET : the same in every checkout
   case $1 in
     lab) folder="lab/main.go lab/go.mod lab/go.sum" ;;
     balancer) folder="lab/balancer lab/go.mod" ;;
+    netpol) folder="lab/netpol lab/go.mod" ;;
     echo) folder="suite-v1.6.3 echo-advanced" ;;
     crds) folder=suite-v1.6.3/go.mod ;;
     suite-v1.7.0) folder="suite-v1.7.0 suite-v1.6.3/cmd" ;;
@@ -135,6 +136,13 @@ build_protocols() { # without optimization, like cert-manager
   place protocols grpc-interop-server google.golang.org/grpc/interop/server "${flags[@]}"
 }
 build_login() { place login oidc-provider .; }
+build_netpol() {
+  local name
+  place lab netpol ./netpol
+  place lab agnhost ./netpol/agnhost
+  name=$("$bin/netpol" -image)
+  pack agnhost.tar -tag "$name" -entrypoint /agnhost "$bin/agnhost=/agnhost" # as root, for ports 80 and 81
+}
 build_suite-v1.6.3() { test_binary v1.6.3; }
 build_suite-v1.7.0() { # its sources need the language of Go 1.27
   [[ $(go env GOVERSION) > go1.27 ]] || export GOTOOLCHAIN=go1.27.0
