@@ -269,6 +269,10 @@ class Ambient(unittest.TestCase):
             self.assertEqual(before["securityContext"], after["securityContext"])
             self.assertCountEqual(after["env"], [*before["env"], {"name": "MESHGATE_AMBIENT", "value": "true"}])
 
+    def test_reconcilers_are_never_enrolled(self) -> None:
+        objects = chart("--set=ambient.enabled=true,reconciler.podLabels.meshgate\\.dev/mesh=strict")
+        self.assertEqual(objects[RECONCILER]["spec"]["template"]["metadata"]["labels"]["meshgate.dev/mesh"], "off")
+
     def test_helpers_follow_the_gateways(self) -> None:
         image = {"repository": "r.example/m", "pullSecrets": ["pull"]}
         values = {"image": image, "gateway": {"nodeSelector": {"edge": "true"}}, **COMPONENTS["ambient"]}

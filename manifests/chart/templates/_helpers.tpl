@@ -17,10 +17,10 @@ imagePullPolicy: {{ . }}
 {{- end }}
 {{- end }}
 
-{{/* The metadata of a pod. Takes its name and its section of the values. */}}
+{{/* The metadata of a pod. Takes its name, its section of the values, and optionally more labels. */}}
 {{- define "meshgate.podMetadata" -}}
 {{- $labels := dict "app.kubernetes.io/name" .name "app.kubernetes.io/part-of" "meshgate" -}}
-labels: {{- merge $labels (.values.podLabels | default dict) | toYaml | nindent 2 }}
+labels: {{- merge $labels (.labels | default dict) (.values.podLabels | default dict) | toYaml | nindent 2 }}
 {{- with .values.podAnnotations }}
 annotations: {{- toYaml . | nindent 2 }}
 {{- end }}

@@ -16,7 +16,8 @@ spec:
       maxSurge: 1
   template:
     metadata:
-      {{- include "meshgate.podMetadata" (dict "name" "meshgate-reconciler" "values" .Values.reconciler) | nindent 6 }}
+      {{- $unenrolled := ternary (dict "meshgate.dev/mesh" "off") dict .Values.ambient.enabled }}
+      {{- include "meshgate.podMetadata" (dict "name" "meshgate-reconciler" "values" .Values.reconciler "labels" $unenrolled) | nindent 6 }}
     spec:
       serviceAccountName: meshgate-reconciler
       terminationGracePeriodSeconds: 20

@@ -5,6 +5,10 @@ metadata:
   namespace: meshgate-system
 spec:
   template:
+    metadata:
+      labels:
+        # A strict reconciler would refuse the gateways, which could then never learn that the label was removed.
+        meshgate.dev/mesh: "off"
     spec:
       containers:
       - name: meshgate
