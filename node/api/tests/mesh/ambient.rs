@@ -106,6 +106,8 @@ fn the_scope_covers_the_cluster_but_not_the_api_server_or_dns() {
     let ranges = ranges.map(|(text, length)| (ip(text), length)).to_vec();
     let bypass = ["172.20.0.1", "172.20.0.10", "192.168.0.5"].map(ip).to_vec();
     assert_eq!(table(&[SHOP, SYSTEM].concat()).capture_scope(), CaptureScope { ranges, bypass });
+    let openshift = SYSTEM.replace("kube-system", "openshift-dns").replace("kube-dns", "dns-default");
+    assert!(table(&[SHOP, &openshift].concat()).capture_scope().bypass.contains(&ip("172.20.0.10")));
     let with_enrolled_dns = table(&[SHOP, SYSTEM].concat().replace("10.244.9.9", "10.244.0.1"));
     assert_eq!(with_enrolled_dns.capture_scope().bypass, ["172.20.0.1", "192.168.0.5"].map(ip));
 }

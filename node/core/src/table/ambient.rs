@@ -26,6 +26,14 @@ const PRIVATE_BLOCKS: [(IpAddr, u8); 7] = [
     (IpAddr::V6(Ipv6Addr::new(0xfc00, 0, 0, 0, 0, 0, 0, 0)), 7),
 ];
 
+/// The cluster's DNS Service in most distributions, in Kubespray and Helm's CoreDNS chart, in RKE2 and in OpenShift.
+const DNS_SERVICES: [(&str, &str); 4] = [
+    ("kube-system", "kube-dns"),
+    ("kube-system", "coredns"),
+    ("kube-system", "rke2-coredns-rke2-coredns"),
+    ("openshift-dns", "dns-default"),
+];
+
 /// The range to capture for an address of a pod or Service.
 fn range_of(address: IpAddr) -> (IpAddr, u8) {
     let holds = |(block, length): &(IpAddr, u8)| network(address, *length) == *block;
@@ -55,9 +63,11 @@ impl Table {
         let addresses = self.services.cluster_ips(&api_server).iter().copied();
         let addresses = addresses.chain(self.services.endpoint_ips(&api_server));
         let mut bypass: BTreeSet<IpAddr> = addresses.filter(|address| !is_enrolled(address)).collect();
-        let dns = Key::new(Kind::Service, "kube-system", "kube-dns");
-        if !self.services.endpoint_ips(&dns).any(|address| is_enrolled(&address)) {
-            bypass.extend(self.services.cluster_ips(&dns));
+        for (namespace, name) in DNS_SERVICES {
+            let dns = Key::new(Kind::Service, namespace, name);
+            if !self.services.endpoint_ips(&dns).any(|address| is_enrolled(&address)) {
+                bypass.extend(self.services.cluster_ips(&dns));
+            }
         }
         CaptureScope { ranges: ranges.into_iter().collect(), bypass: bypass.into_iter().collect() }
     }
