@@ -292,7 +292,9 @@ impl Layer4Session {
             ConnectFailure::Refused | ConnectFailure::Tls => {
                 let view = self.local.view();
                 let context = self.local.context();
-                if let Some(port) = self.port(&view.table)
+                // A dial from inside the client can fail for that pod alone, such as by its own egress policy.
+                let is_from_client = self.pod.is_some() && matches!(via, Via::Direct | Via::Fallback);
+                if let Some(port) = self.port(&view.table).filter(|_| !is_from_client)
                     && balance::failed(port, &endpoint, context.clock.now())
                 {
                     context.metrics.ejected(self.backend());
