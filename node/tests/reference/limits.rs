@@ -200,6 +200,7 @@ const CONSTANTS: &[(&str, Unit, &str, &str)] = &[
     ("Connections to the helper", count, "ambient/src/helper/server.rs", "MAX_CLIENTS"),
     ("Client of the helper that reads nothing", time, "ambient/src/helper/server.rs", "WRITE_TIMEOUT"),
     ("Asking whether the helper was uninstalled", time, "control/src/kubernetes/daemonset.rs", "TIMEOUT"),
+    ("Waiting for the next helper", time, "ambient/src/helper/mod.rs", "SUCCESSOR_WAIT"),
     ("Lifetime of a node certificate", time, "identity/src/authority.rs", "NODE_LIFE"),
     ("Grace for expired node certificates", time, "identity/src/trust.rs", "EXPIRED_GRACE"),
     ("Lifetime of a workload's certificate", time, "identity/src/workloads.rs", "WORKLOAD_LIFE"),

@@ -5,20 +5,22 @@
 
 mod capture;
 mod claims;
+mod lock;
 mod manager;
 mod namespace;
 mod placement;
 mod server;
 mod shared;
 
-use std::fs::{self, File, TryLockError};
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, sync_channel};
 use std::thread::{self, JoinHandle};
+use std::time::{Duration, SystemTime};
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, anyhow, ensure};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::{error, info, warn};
@@ -26,9 +28,13 @@ use tracing::{error, info, warn};
 use crate::enrollment::Enrollment;
 use crate::{cni, network};
 use claims::Claims;
+use lock::NodeLock;
 use manager::Manager;
 use namespace::Namespaces;
 use shared::{Command, Shared};
+
+/// How long a stopping helper waits for a successor, if the API server does not say whether it was uninstalled.
+const SUCCESSOR_WAIT: Duration = Duration::from_secs(15);
 
 /// The options of `meshgate helper`.
 #[derive(Clone, Debug, clap::Args)]
@@ -64,13 +70,17 @@ fn daemonset(text: &str) -> Result<(String, String), &'static str> {
     parts.map(|(namespace, name)| (namespace.to_owned(), name.to_owned())).ok_or("expected NAMESPACE/NAME")
 }
 
-/// Runs the helper until SIGTERM or SIGINT. `is_deleted` is given the namespace and name of `--daemonset`.
+/// Runs the helper until SIGTERM or SIGINT. `is_deleted` is given the namespace and name of `--daemonset`, and
+/// returns `None` if the API server refuses the helper's credentials.
 ///
 /// # Errors
 /// The helper cannot start, or cannot uninstall.
-pub fn run(options: &Options, is_deleted: impl FnOnce(&str, &str) -> anyhow::Result<bool>) -> anyhow::Result<()> {
+pub fn run(
+    options: &Options,
+    is_deleted: impl FnOnce(&str, &str) -> anyhow::Result<Option<bool>>,
+) -> anyhow::Result<()> {
     meshgate_runtime::telemetry::init_logs();
-    let _lock = lock(&options.socket)?;
+    let lock = NodeLock::take(&options.socket)?;
     // Each pod takes up to five descriptors. The old limit stays if this fails.
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
@@ -93,30 +103,22 @@ pub fn run(options: &Options, is_deleted: impl FnOnce(&str, &str) -> anyhow::Res
             _ = interrupt.recv() => {}
         }
     });
+    let stopped = SystemTime::now();
     drop(installation);
-    let deleted = options.daemonset.as_ref().is_some_and(|(namespace, name)| {
-        is_deleted(namespace, name).unwrap_or_else(|error| {
+    let deleted = options.daemonset.as_ref().is_some_and(|(namespace, name)| match is_deleted(namespace, name) {
+        Ok(Some(deleted)) => deleted,
+        // A pod that is deleted by force is replaced at once.
+        Ok(None) => !lock.is_wanted(stopped, SUCCESSOR_WAIT),
+        Err(error) => {
             warn!("cannot tell whether DaemonSet {namespace}/{name} was deleted, so the rules stay: {error:#}");
             false
-        })
+        }
     });
     shared.command(Command::Stop { release: deleted });
     for thread in [manager, saver] {
         thread.join().map_err(|_| anyhow!("a thread panicked"))?;
     }
     if deleted { uninstall(options) } else { Ok(()) }
-}
-
-/// Ensures that no second helper works on this node.
-fn lock(socket: &Path) -> anyhow::Result<File> {
-    let path = socket.with_added_extension("lock");
-    let opened = socket.parent().map_or(Ok(()), fs::create_dir_all).and_then(|()| File::create(&path));
-    let file = opened.with_context(|| format!("--socket: cannot create {}", path.display()))?;
-    match file.try_lock() {
-        Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => bail!("--socket: another helper serves {}; stop it first", socket.display()),
-        Err(TryLockError::Error(error)) => Err(error).with_context(|| format!("cannot lock {}", path.display())),
-    }
 }
 
 /// Returns the threads of the manager and of [`save`], which both end after [`Command::Stop`].
@@ -197,15 +199,5 @@ mod tests {
         for text in ["helper", "/helper", "mesh/", "a/b/c", "$(NAMESPACE)/helper"] {
             assert!(daemonset(text).is_err(), "{text}");
         }
-    }
-
-    #[test]
-    fn only_one_helper_has_a_socket() {
-        let folder = tempfile::tempdir().unwrap();
-        let socket = folder.path().join("run/helper.sock");
-        let first = lock(&socket).unwrap();
-        assert!(lock(&socket).unwrap_err().to_string().contains("another helper"));
-        drop(first);
-        lock(&socket).unwrap();
     }
 }
