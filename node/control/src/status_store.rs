@@ -1,6 +1,7 @@
 //! The leader's in-memory record of objects, findings, statuses and when each resource was published.
 //!
-//! The leader session writes it. The admin API and the Kubernetes writers read it.
+//! The leader session writes it, except for what nodes report about their pods. The admin API and the Kubernetes
+//! writers read it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -41,6 +42,8 @@ struct Contents {
     refused: Vec<Finding>,
     /// The finding that the source cannot be read, or that publishing failed.
     source_error: Option<Finding>,
+    /// Findings about pods that their nodes fail to capture.
+    uncaptured: Vec<Finding>,
     statuses: HashMap<ObjectRef, Arc<ObjectStatus>>,
     /// Objects whose status changed since they were last taken; `None` if there is no subscriber.
     changed_statuses: Option<BTreeSet<ObjectRef>>,
@@ -228,13 +231,16 @@ impl StatusReader {
     pub fn findings(&self) -> Vec<Finding> {
         let mut all: Vec<Finding> =
             self.read(|pages| pages.compiled.values().flatten().chain(pages.others()).cloned().collect());
+        all.extend(self.uncaptured_pods());
         all.sort();
         all
     }
 
     /// How many findings there are.
     pub fn findings_count(&self) -> usize {
-        self.read(|pages| pages.compiled.values().map(Vec::len).sum::<usize>() + pages.others().count())
+        self.read(|pages| {
+            pages.compiled.values().map(Vec::len).sum::<usize>() + pages.others().count() + pages.uncaptured.len()
+        })
     }
 
     /// The findings about an object.
@@ -254,6 +260,16 @@ impl StatusReader {
     pub fn compiled_with(&self, codes: &[&str]) -> Vec<Finding> {
         let is_wanted = |finding: &&Finding| codes.contains(&finding.code);
         self.read(|pages| pages.compiled.values().flatten().filter(is_wanted).cloned().collect())
+    }
+
+    /// The findings about pods that their nodes fail to capture.
+    pub fn uncaptured_pods(&self) -> Vec<Finding> {
+        self.read(|pages| pages.uncaptured.clone())
+    }
+
+    /// Replaces [`StatusReader::uncaptured_pods`].
+    pub fn set_uncaptured_pods(&self, findings: Vec<Finding>) {
+        self.contents.write().uncaptured = findings;
     }
 
     /// The conditions of an object.

@@ -311,7 +311,9 @@ impl WaitTarget {
         };
         let all_broken = self.sockets.iter().all(|socket| errors.iter().any(|error| breaks(error, socket)));
         let of_route = |error: &BindError| all_broken && self.sockets.iter().any(|socket| breaks(error, socket));
-        errors.iter().filter(|error| self.key.as_ref() == Some(&error.gateway) || of_route(error)).collect()
+        // A failure to capture a pod is a warning, and does not reject a change.
+        let errors = errors.iter().filter(|error| error.gateway.kind != Kind::Workload);
+        errors.filter(|error| self.key.as_ref() == Some(&error.gateway) || of_route(error)).collect()
     }
 }
 

@@ -32,8 +32,8 @@ use super::rotation::{Rotation, RotationStore};
 use super::takeover::Takeover;
 use super::workloads::{Certifier, IssuingHandler, WorkloadCertifier};
 use super::{
-    RunOptions, Tasks, adapters, candidate, data_plane, discovery, node_metadata, published_state, ready, views,
-    wiring, workloads,
+    RunOptions, Tasks, adapters, candidate, data_plane, discovery, node_metadata, pod_failures, published_state, ready,
+    views, wiring, workloads,
 };
 use crate::admin::ambient::PodReporter;
 use crate::admin::http::Health;
@@ -93,7 +93,7 @@ pub(super) async fn build(
         false => data_plane::none(&base, &mesh.replica, tunnel_runner, tasks, &mut handles)?,
     };
     tasks.spawn_ok("members", peers.run(members.clone()));
-    wiring::follow_live(tasks, (data.live.clone(), data.captured), &mesh.replica, live_sender);
+    wiring::follow_live(tasks, (data.live.clone(), data.captured), &data.pods, &mesh.replica, live_sender);
 
     let leader = match config.has(Role::Reconciler) {
         true => Some(base.reconciler(&mesh.replica, members.clone(), tasks).await?),
@@ -409,6 +409,8 @@ impl<'a> Base<'a> {
         };
         let (leader, leading) = meshgate_control::start(config, terms, self.drain.clone());
         tasks.spawn("reconciler", leading);
+        let (followers, table) = (replica.followers.clone(), Arc::clone(&replica.table));
+        tasks.spawn_ok("pod failures", pod_failures::record(leader.clone(), followers, table, self.drain.clone()));
         candidate::start_writers(self.config, &source, leader.clone(), Box::new(peers), scene, self.drain, tasks)
             .await?;
         Ok(leader)

@@ -33,6 +33,8 @@ pub(super) struct DataPlane {
     pub done: watch::Receiver<bool>,
     /// The state of capture, if it is enabled.
     pub captured: Option<CaptureStatusHandle>,
+    /// This node's enrolled pods.
+    pub pods: CapturedPods,
     /// The state that the admin API shows.
     pub surroundings: Arc<dyn DataPlaneInfo>,
 }
@@ -94,7 +96,7 @@ pub(super) fn start(
     base.telemetry.register(|registry| pod_report::register(&proxy.pods, registry));
     let (metrics, pods, shown) = (Arc::clone(&proxy.metrics), proxy.pods.clone(), captured.clone());
     let surroundings = Arc::new(adapters::DataPath { live: live.clone(), tunnel, metrics, pods, captured: shown });
-    Ok(DataPlane { live, done, captured, surroundings })
+    Ok(DataPlane { live, done, captured, pods: proxy.pods.clone(), surroundings })
 }
 
 /// Starts the stub for a process without the gateway role. It reports every applied head as live.
@@ -118,7 +120,7 @@ pub(super) fn none(
         }
     });
     let (done, captured) = (watch::channel(true).1, Some(CaptureStatusHandle::default()));
-    Ok(DataPlane { live, done, captured, surroundings: Arc::new(adapters::NoDataPath) })
+    Ok(DataPlane { live, done, captured, pods: CapturedPods::default(), surroundings: Arc::new(adapters::NoDataPath) })
 }
 
 /// Refuses all inbound tunnel streams.

@@ -10,6 +10,7 @@ mod enrollment;
 mod node_metadata;
 mod ownership;
 mod peer_directory;
+mod pod_failures;
 mod pod_report;
 mod published_state;
 mod ready;

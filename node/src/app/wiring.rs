@@ -10,6 +10,7 @@ use anyhow::Context;
 use bytes::Bytes;
 use futures_util::Stream;
 use futures_util::future::BoxFuture;
+use meshgate_ambient::peer::CapturedPods;
 use meshgate_config::{Config, base_address};
 use meshgate_core::snapshot::{Frontend, Gateway, Key, SnapshotId};
 use meshgate_core::table::{HeldResource, ListenerRequirements};
@@ -29,7 +30,7 @@ use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 use tracing::{debug, error};
 
-use super::{Tasks, views};
+use super::{Tasks, pod_failures, views};
 use crate::admin::http::Health;
 use crate::admin::{self, AdminContext};
 
@@ -132,6 +133,7 @@ const OFF: &str = "the mesh is not enabled (manifests/components/mesh; `capture`
 pub(super) fn follow_live(
     tasks: &mut Tasks,
     (mut edge, captured): (watch::Receiver<edge::LiveReport>, Option<capture::CaptureStatusHandle>),
+    pods: &CapturedPods,
     replica: &replicate::Handles,
     live: watch::Sender<replicate::LiveReport>,
 ) {
@@ -139,7 +141,7 @@ pub(super) fn follow_live(
     let off = captured.is_none();
     // If capture is disabled, use a report that never changes.
     let captured = captured.unwrap_or_default();
-    let mut capture = captured.follow();
+    let (mut capture, mut failed_pods) = (captured.follow(), pods.failures());
     tasks.spawn_ok("live report", async move {
         loop {
             let report = {
@@ -164,14 +166,17 @@ pub(super) fn follow_live(
                 let unsaved = persist_failed.borrow_and_update().as_ref().map(|reason| {
                     node_problem(Gateway::all(), format!("cannot save the configuration in the state folder: {reason}"))
                 });
-                // The list is capped, so the problem of all Gateways comes first.
-                let bind_errors = unsaved.into_iter().chain(now.errors.iter().map(error)).chain(uncaptured).collect();
+                let pods = pod_failures::entries(&failed_pods.borrow_and_update());
+                // The list is capped, so the problem of all Gateways comes first, and pods come last.
+                let bind_errors =
+                    unsaved.into_iter().chain(now.errors.iter().map(error)).chain(uncaptured).chain(pods).collect();
                 replicate::LiveReport { head: now.head, bind_errors, held }
             };
             live.send_replace(report);
             tokio::select! {
                 changed = edge.changed() => if changed.is_err() { return },
                 Ok(()) = capture.changed() => {}
+                Ok(()) = failed_pods.changed() => {}
                 Ok(()) = persist_failed.changed() => {}
             }
         }
@@ -179,7 +184,7 @@ pub(super) fn follow_live(
 }
 
 /// A problem that concerns no particular listener.
-fn node_problem(gateway: Key, message: String) -> replicate::BindError {
+pub(super) fn node_problem(gateway: Key, message: String) -> replicate::BindError {
     replicate::BindError { gateway, listener: String::new(), port: None, address: String::new(), message }
 }
 

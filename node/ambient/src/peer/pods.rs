@@ -28,6 +28,7 @@ struct Shared {
     view: ArcSwap<View>,
     view_changed: watch::Sender<()>,
     listeners: watch::Sender<Arc<Vec<Arc<PodListeners>>>>,
+    failures: watch::Sender<Vec<(Key, String)>>,
 }
 
 /// The pods at one moment.
@@ -114,9 +115,22 @@ impl CapturedPods {
         self.0.view.load().status.clone()
     }
 
+    /// The pods whose capture has been failing for a while, with the reasons. A passive process has none.
+    pub fn failures(&self) -> watch::Receiver<Vec<(Key, String)>> {
+        self.0.failures.subscribe()
+    }
+
     /// Counts the connections of permissive pods that went plain because capture had expired.
     pub fn fallbacks(&self) -> u64 {
         self.0.view.load().fallbacks
+    }
+
+    pub(super) fn publish_failures(&self, failures: Vec<(Key, String)>) {
+        self.0.failures.send_if_modified(|now| {
+            let changed = *now != failures;
+            *now = failures;
+            changed
+        });
     }
 
     pub(super) fn publish(&self, view: View, listeners: Vec<Arc<PodListeners>>) {

@@ -17,6 +17,8 @@ use crate::protocol::{DesiredPod, Report, State, Wanted, mode_of};
 
 /// A problem is logged once it has lasted this long. Every pod has a brief one when it starts and when it ends.
 const LOG_AFTER: Duration = Duration::from_secs(3);
+/// A problem is reported to the leader once it has lasted this long, which leaves a helper time to restart.
+const REPORT_AFTER: Duration = Duration::from_secs(15);
 const PENDING: &str = "capture is being set up";
 
 pub(super) struct Roster {
@@ -68,6 +70,7 @@ impl Roster {
         }
         let view = self.view(state, helper);
         self.log(if state.is_some() { &view.status } else { &[] });
+        self.published.publish_failures(self.lasting(&view.status));
         let listeners = self.pods.values().filter_map(|entry| Some(Arc::clone(&entry.listeners.as_ref()?.1)));
         self.published.publish(view, listeners.collect());
     }
@@ -143,6 +146,13 @@ impl Roster {
             view.status.push(PodStatus { pod: key(name), mode: mode_of(desired.rules.as_ref()), problem });
         }
         view
+    }
+
+    /// The problems that have lasted for [`REPORT_AFTER`].
+    fn lasting(&self, status: &[PodStatus]) -> Vec<(Key, String)> {
+        let has_lasted = |pod: &Key| self.troubled.get(pod).is_some_and(|(since, _)| since.elapsed() >= REPORT_AFTER);
+        let lasting = status.iter().filter(|status| has_lasted(&status.pod));
+        lasting.filter_map(|status| Some((status.pod.clone(), status.problem.clone()?))).collect()
     }
 
     fn log(&mut self, status: &[PodStatus]) {
@@ -276,6 +286,21 @@ mod tests {
         assert!(first.pod.ended.is_cancelled() && first.closed.is_cancelled() && !second.ended.is_cancelled());
         roster.update(Some(&state(false)), &reported(1, 8, None)).await;
         assert!(second.ended.is_cancelled() && pods.get(ADDRESS).is_none() && pods.status().is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_problem_is_a_failure_once_it_has_lasted_and_until_capture_is_in_place() {
+        let ((mut roster, pods), state, taken) = (roster(), state(true), reported(1, 7, Some("port taken")));
+        let (failures, cart) = (pods.failures(), key("shop/cart"));
+        roster.update(Some(&state), &taken).await;
+        assert!(failures.borrow().is_empty());
+        roster.troubled.insert(cart.clone(), (Instant::now().checked_sub(REPORT_AFTER).unwrap(), true));
+        roster.update(Some(&state), &taken).await;
+        assert_eq!(*failures.borrow(), [(cart, "port taken".to_owned())]);
+        roster.update(Some(&state), &reported(1, 7, None)).await;
+        assert!(failures.borrow().is_empty());
+        roster.update(Some(&state), &Helper::Unreachable("gone".to_owned())).await;
+        assert!(failures.borrow().is_empty(), "the wait starts again");
     }
 
     #[tokio::test]

@@ -1,5 +1,5 @@
-//! Creates an Event for each pod that a label selects for the ambient mesh but that is not enrolled. A pod has no
-//! status that meshgate could write.
+//! Creates an Event for each pod that a label selects for the ambient mesh but that is refused, or that its node
+//! fails to capture. A pod has no status that meshgate could write.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ use tracing::warn;
 use super::reader::explain;
 use crate::LeaderHandle;
 
-/// The findings that get an Event.
+/// The compiler's findings that get an Event.
 const REFUSALS: [&str; 2] = [codes::POD_NOT_ENROLLABLE.id, codes::ENROLLMENT_BLOCKED.id];
 
 /// Time between two passes over the findings.
@@ -47,7 +47,9 @@ async fn follow(client: &Client, leader: &LeaderHandle) {
     let failures = LogThrottle::default();
     loop {
         tokio::time::sleep(PASS_INTERVAL).await;
-        let findings = leader.term().map(|_| leader.book().compiled_with(&REFUSALS)).unwrap_or_default();
+        let book = leader.term().map(|_| leader.book());
+        let findings =
+            book.map(|book| [book.compiled_with(&REFUSALS), book.uncaptured_pods()].concat()).unwrap_or_default();
         let now = Instant::now();
         let with_time = |finding: Finding| {
             let at = due.get(&finding).copied().unwrap_or(now);

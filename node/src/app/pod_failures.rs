@@ -1,0 +1,118 @@
+//! Turns a node's lasting failures to capture pods into findings on the leader.
+//!
+//! They travel among the bind errors of the node's acknowledgement, under the pod's key.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use meshgate_control::{LeaderHandle, status_store};
+use meshgate_core::intent::{Finding, Severity};
+use meshgate_core::snapshot::{Key, Kind};
+use meshgate_core::table::Table;
+use meshgate_replica::replicate::{BindError, FollowerMap, Followers};
+use meshgate_runtime::drain::{Drain, Phase};
+
+use super::wiring::node_problem;
+
+/// Code of the finding about a pod that its node fails to capture.
+const POD_UNCAPTURED: &str = "MG0506";
+
+/// The most pods that one node reports.
+const MAX_PODS: usize = 128;
+
+/// The most characters of one reason.
+const MAX_REASON: usize = 512;
+
+/// Time between two updates of the findings.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The entries for this node's acknowledgement.
+pub(super) fn entries(failures: &[(Key, String)]) -> Vec<BindError> {
+    failures.iter().take(MAX_PODS).map(|(pod, reason)| node_problem(pod.clone(), one_line(reason))).collect()
+}
+
+/// Keeps the findings up to date while this process is the leader, until it drains.
+pub(super) async fn record(leader: LeaderHandle, followers: Followers, table: Arc<ArcSwap<Table>>, drain: Drain) {
+    loop {
+        tokio::select! {
+            () = tokio::time::sleep(INTERVAL) => {}
+            () = drain.reached(Phase::Draining) => return,
+        }
+        if leader.term().is_some() {
+            let pods = table.load().population();
+            let enrolled = pods.iter().filter(|(_, pod)| pod.mesh.mode.is_enrolled());
+            let found = findings(&followers.snapshot(), enrolled.map(|(key, pod)| (key, pod.node.as_str())));
+            leader.book().set_uncaptured_pods(found);
+        }
+    }
+}
+
+/// The findings about the `enrolled` pods, each given with its node. Only that node's report counts.
+fn findings<'p>(followers: &FollowerMap, enrolled: impl Iterator<Item = (&'p Key, &'p str)>) -> Vec<Finding> {
+    let mut reasons: BTreeMap<&Key, BTreeMap<&str, &str>> = BTreeMap::new();
+    for (node, follower) in followers.iter().filter(|(_, follower)| follower.connected) {
+        for error in follower.ack.bind_errors.iter().filter(|error| error.gateway.kind == Kind::Workload) {
+            reasons.entry(&error.gateway).or_default().insert(&*node.0, error.message.as_str());
+        }
+    }
+    if reasons.is_empty() {
+        return Vec::new();
+    }
+    enrolled.filter_map(|(pod, node)| Some(finding(pod, node, reasons.get(pod)?.get(node)?))).collect()
+}
+
+fn finding(pod: &Key, node: &str, reason: &str) -> Finding {
+    Finding {
+        code: POD_UNCAPTURED,
+        severity: Severity::Warning,
+        object: status_store::object(pod),
+        field: String::new(),
+        message: format!("is not captured on node {node}: {}", one_line(reason)),
+        origin: String::new(),
+    }
+}
+
+/// Shortens a reason, and replaces its control characters.
+fn one_line(reason: &str) -> String {
+    reason.chars().take(MAX_REASON).map(|c| if c.is_control() { ' ' } else { c }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use meshgate_core::intent::{ObjectKind, ObjectRef};
+    use meshgate_identity::{InstanceId, NodeName};
+    use meshgate_replica::replicate::{Ack, Follower};
+
+    use super::*;
+
+    fn pod(name: &str) -> Key {
+        Key::new(Kind::Workload, "shop", name)
+    }
+
+    fn follower(node: &str, connected: bool, failures: &[(&str, &str)]) -> (NodeName, Follower) {
+        let bind_errors = failures.iter().map(|&(name, why)| node_problem(pod(name), why.to_owned())).collect();
+        (node.into(), Follower::of(InstanceId(1), connected, Ack { bind_errors, ..Ack::default() }))
+    }
+
+    #[test]
+    fn only_the_connected_node_of_an_enrolled_pod_reports_about_it() {
+        let followers = FollowerMap::from([
+            follower("a", true, &[("cart", "port\ntaken"), ("till", "not its pod"), ("gone", "not enrolled")]),
+            follower("b", true, &[("cart", "not its pod")]),
+            follower("c", false, &[("stock", "outdated")]),
+        ]);
+        let enrolled = [(pod("cart"), "a"), (pod("till"), "b"), (pod("stock"), "c")];
+        let found = findings(&followers, enrolled.iter().map(|(key, node)| (key, *node)));
+        assert_eq!(found.len(), 1, "{found:?}");
+        assert_eq!(found[0].object, Some(ObjectRef::new(ObjectKind::Pod, "shop", "cart")));
+        assert_eq!(found[0].message, "is not captured on node a: port taken");
+    }
+
+    #[test]
+    fn a_report_is_bounded() {
+        let sent = entries(&vec![(pod("cart"), "x".repeat(MAX_REASON + 1)); MAX_PODS + 1]);
+        assert_eq!((sent.len(), sent[0].message.len()), (MAX_PODS, MAX_REASON));
+    }
+}
