@@ -26,8 +26,9 @@ pub struct VerdictCache<K>(Mutex<CachedVerdicts<K>>);
 /// peer has learned of it.
 pub const UNKNOWN_POD_GRACE: Duration = Duration::from_secs(2);
 
-/// The verdicts of one connection: for the Gateway itself (`None`), and for each pod that it has reached.
-pub type ConnectionVerdicts = VerdictCache<Option<SocketAddr>>;
+/// The verdicts of one connection: for the Gateway itself (`None`), and for each pod that it has reached. The flag
+/// marks those that include the policies in audit mode.
+pub type ConnectionVerdicts = VerdictCache<(Option<SocketAddr>, bool)>;
 
 #[derive(Debug)]
 struct CachedVerdicts<K> {
@@ -116,7 +117,7 @@ impl ConnectionInfo {
             return Ok(());
         }
         let evaluate = || table.judge_entering(&self.gateway, self.port);
-        self.verdicts.with_verdict(table, None, evaluate, |verdict| verdict.of_request(method.as_str(), path))
+        self.verdicts.with_verdict(table, (None, false), evaluate, |verdict| verdict.of_request(method.as_str(), path))
     }
 
     /// Checks that policies let a request reach a pod. `parts` is the head that the pod will get.
@@ -136,12 +137,14 @@ impl ConnectionInfo {
         };
         let of_request = |verdict: &PolicyVerdict| verdict.of_request(parts.method.as_str(), parts.uri.path());
         if table.has_policies(is_captured(&self.gateway)) {
-            self.verdicts.with_verdict(table, Some(endpoint.address), || table.judge(&flow()), of_request)?;
+            self.verdicts.with_verdict(table, (Some(endpoint.address), false), || table.judge(&flow()), of_request)?;
         }
         if table.has_audit_policies() {
             let enters =
                 audit_entering(table, &self.gateway, self.port).of_request(parts.method.as_str(), original_path);
-            let would = enters.and_then(|()| of_request(&table.audit(&flow())));
+            let key = (Some(endpoint.address), true);
+            let would =
+                enters.and_then(|()| self.verdicts.with_verdict(table, key, || table.audit(&flow()), of_request));
             report_audit(context, table, (self.client.ip(), endpoint.address), would);
         }
         Ok(())
