@@ -409,8 +409,10 @@ impl<'a> Base<'a> {
         };
         let (leader, leading) = meshgate_control::start(config, terms, self.drain.clone());
         tasks.spawn("reconciler", leading);
-        let (followers, table) = (replica.followers.clone(), Arc::clone(&replica.table));
-        tasks.spawn_ok("pod failures", pod_failures::record(leader.clone(), followers, table, self.drain.clone()));
+        if self.config.kubernetes.as_ref().is_none_or(|kubernetes| kubernetes.ambient) {
+            let (followers, table) = (replica.followers.clone(), Arc::clone(&replica.table));
+            tasks.spawn_ok("pod failures", pod_failures::record(leader.clone(), followers, table, self.drain.clone()));
+        }
         candidate::start_writers(self.config, &source, leader.clone(), Box::new(peers), scene, self.drain, tasks)
             .await?;
         Ok(leader)
