@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use meshgate_core::snapshot::MeshMode;
 
+use crate::cni::files;
 use crate::network::PodRules;
 use crate::protocol::{Mode, State, mode_of, pod_name};
 
@@ -49,12 +50,11 @@ impl Enrollment {
 
     /// Replaces the file, so that a reader or a crash finds either the old or the new one.
     pub(crate) fn write(&self, state_dir: &Path) -> io::Result<()> {
-        let temporary = state_dir.join(FILE).with_extension("tmp");
-        let mut file = File::create(&temporary)?;
-        file.write_all(&serde_json::to_vec(&self.0)?)?;
-        file.sync_all()?;
-        fs::rename(temporary, state_dir.join(FILE))?;
-        File::open(state_dir)?.sync_all()
+        files::replace(&state_dir.join(FILE), |temporary| {
+            let mut file = File::create(temporary)?;
+            file.write_all(&serde_json::to_vec(&self.0)?)?;
+            file.sync_all()
+        })
     }
 
     /// Removes the file, if there is one.

@@ -37,8 +37,7 @@ pub(super) fn without_plugin(text: &str) -> Result<String> {
 }
 
 /// Fails if the runtime could choose a version of CNI that the plugin does not support.
-pub(super) fn check_versions(text: &str) -> Result<()> {
-    let list: Value = serde_json::from_str(text)?;
+pub(super) fn check_versions(list: &Value) -> Result<()> {
     let several = list["cniVersions"].as_array().into_iter().flatten();
     let versions: Vec<_> = several.chain([&list["cniVersion"]]).filter_map(Value::as_str).collect();
     ensure!(!versions.is_empty(), "it has no `cniVersion`");
@@ -128,6 +127,7 @@ mod tests {
 
     #[test]
     fn every_listed_version_must_be_supported() {
+        let check_versions = |text: &str| check_versions(&serde_json::from_str(text).unwrap());
         assert!(check_versions(r#"{"cniVersion": "0.3.1"}"#).is_ok());
         assert!(check_versions(r#"{"cniVersions": ["1.0.0", "1.1.0"]}"#).is_ok());
         for text in ["{}", r#"{"cniVersion": "0.2.0"}"#, r#"{"cniVersion": "1.1.0", "cniVersions": ["2.0.0"]}"#] {

@@ -49,7 +49,7 @@ pub(super) fn remove_folder(path: &Path) -> io::Result<()> {
 }
 
 /// Renames the file that `create` makes to `path`.
-fn replace(path: &Path, create: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
+pub(crate) fn replace(path: &Path, create: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
     // The runtime does not take a file with this extension for a configuration.
     let temporary = path.with_file_name(".meshgate.tmp");
     // A crash may have left one.

@@ -130,9 +130,9 @@ impl Installer {
     fn add_entry_to(&self, path: &Path) -> Result<()> {
         ensure!(is_list(path), "it configures a single plugin, and only a .conflist can have a chain");
         let old = fs::read_to_string(path)?;
-        conflist::check_versions(&old)?;
-        // An entry for a plugin that the runtime cannot find would stop every pod.
         let list: Value = serde_json::from_str(&old)?;
+        conflist::check_versions(&list)?;
+        // An entry for a plugin that the runtime cannot find would stop every pod.
         let network = list["plugins"][0]["type"].as_str().context("its first plugin has no `type`")?;
         ensure!(
             fs::symlink_metadata(self.bin_dir.join(network)).is_ok(),

@@ -2,7 +2,7 @@
 //! `docs/design/ambient-start.md` has the reasons.
 
 mod conflist;
-mod files;
+pub(crate) mod files;
 mod installer;
 mod plugin;
 mod program;

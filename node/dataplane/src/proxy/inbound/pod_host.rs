@@ -25,10 +25,10 @@ use super::source::{Source, Sources};
 use crate::proxy::policy::authorization::{ActiveStream, Initiator, Leg};
 use crate::proxy::state::context::ProxyContext;
 use crate::proxy::transport::fault::Fault;
-use crate::proxy::transport::inside::Inside;
+use crate::proxy::transport::inside::{Inside, dial_udp_from};
 use crate::proxy::transport::pool::{Owner, Pool, Target, connect};
 use crate::proxy::transport::proxy_protocol::ProxiedAddresses;
-use crate::proxy::transport::socket::{dial_udp, is_overload};
+use crate::proxy::transport::socket::is_overload;
 use crate::proxy::transport::tls::UpstreamTlsConfig;
 
 /// How long a stream waits for this peer to reach the table revision that the sender used.
@@ -293,10 +293,7 @@ impl InboundConnector for PodHost {
             let (verdict, opener) = host.authorize(&source, &header, Transport::Udp).await?;
             verdict.of_bytes().map_err(|denial| deny_stream(&header, denial))?;
             let inside = host.inside(&source, &header);
-            let dialled = match &inside {
-                Some(inside) => inside.dial_udp(header.endpoint, host.context.source).await,
-                None => dial_udp(header.endpoint, host.context.source),
-            };
+            let dialled = dial_udp_from(inside.as_deref(), header.endpoint, host.context.source).await;
             let (pod, port) = dialled.map_err(|error| dial_refusal(&header, &error))?;
             let admitted = host.admit(pod, &inbound_stream(&source, &header, Transport::Udp), opener, inside.is_some());
             Ok(Admitted { held: Some(Box::new((admitted.held, port))), ..admitted })

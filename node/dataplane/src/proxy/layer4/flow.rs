@@ -16,7 +16,8 @@ use super::session::Layer4Session;
 use crate::proxy::exchange::InFlight;
 use crate::proxy::reason::REVOKED;
 use crate::proxy::telemetry::metrics::{OK, Via};
-use crate::proxy::transport::socket::{UdpPermit, dial_udp};
+use crate::proxy::transport::inside::dial_udp_from;
+use crate::proxy::transport::socket::UdpPermit;
 
 /// The largest UDP datagram.
 const MAX_DATAGRAM: usize = 65_535;
@@ -126,10 +127,7 @@ impl Layer4Session {
                 flow.map(PathKind::Tunnel).map_err(|error| failure(&error))
             }
             _ => {
-                let dialled = match &next.inside {
-                    Some(inside) => inside.dial_udp(next.endpoint.address, context.source).await,
-                    None => dial_udp(next.endpoint.address, context.source),
-                };
+                let dialled = dial_udp_from(next.inside.as_deref(), next.endpoint.address, context.source).await;
                 let (socket, _permit) = dialled.map_err(|error| dial_failure(&error))?;
                 Ok(PathKind::Direct { socket, _permit })
             }

@@ -90,7 +90,7 @@ impl Inside {
     }
 
     /// Opens a UDP socket that is connected to `to`. `source` is the node's address.
-    pub(crate) async fn dial_udp(&self, to: SocketAddr, source: Option<IpAddr>) -> io::Result<(UdpSocket, UdpPermit)> {
+    async fn dial_udp(&self, to: SocketAddr, source: Option<IpAddr>) -> io::Result<(UdpSocket, UdpPermit)> {
         let (socket, ends) = match self {
             Inside::Client(pod) => (pod.socket(SocketKind::UdpPlain, to.is_ipv6()).await?, None),
             Inside::Destination { pods, client } => {
@@ -109,6 +109,18 @@ impl Inside {
             }
         };
         connect_udp(|| Ok(socket.into()), to, ends)
+    }
+}
+
+/// Opens a UDP socket that is connected to `to`: in a pod, or else on the node, whose address is `source`.
+pub(crate) async fn dial_udp_from(
+    inside: Option<&Inside>,
+    to: SocketAddr,
+    source: Option<IpAddr>,
+) -> io::Result<(UdpSocket, UdpPermit)> {
+    match inside {
+        Some(inside) => inside.dial_udp(to, source).await,
+        None => dial_udp(to, source),
     }
 }
 
