@@ -51,7 +51,7 @@ class Run:
     def __init__(self, cluster: Cluster) -> None:
         self.cluster, self.pods, self.wire = cluster, cluster.pods, cluster.wire
         # For a reply that must come, and for one that must not.
-        self.patience, self.silence = 5 * cluster.slack, 0.5
+        self.timeout, self.silence = 5 * cluster.slack, 0.5
         self.failures: list[str] = []
 
     def did(self, action: str) -> None:
@@ -73,7 +73,7 @@ class Run:
             self.must(rule, False, str(broken).replace(f": {rule}", ""))
 
     def open(self, source: Pod, target: Target) -> Conversation:
-        return Conversation(source.netns, target, self.patience)
+        return Conversation(source.netns, target, self.timeout)
 
     @contextlib.contextmanager
     def held(self, calls: list[Call]) -> Iterator["Held"]:
@@ -105,7 +105,7 @@ class Run:
         return f"{call}: the route was not applied" if call.target.protocol == "http" and not reply.routed else None
 
     def problems(self, calls: Iterable[Call], expected: Outcome, timeout: float | None = None) -> list[str]:
-        timeout = timeout or (self.silence if expected == "refused" else self.patience)
+        timeout = timeout or (self.silence if expected == "refused" else self.timeout)
         found = in_parallel(lambda call: self.problem(call, client.call(call.source.netns, call.target, timeout), expected), calls)
         return [problem for problem in found if problem]
 
@@ -135,7 +135,7 @@ class Held:
         return [found for found in in_parallel(problem, self.conversations) if found]
 
     def failing(self) -> list[str]:
-        return self.problems("encrypted", self.run.patience)
+        return self.problems("encrypted", self.run.timeout)
 
     def working(self) -> list[str]:
         return self.problems("refused", self.run.silence)

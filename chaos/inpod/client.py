@@ -108,11 +108,11 @@ class Conversation:
         return body
 
 
-def call(netns: Netns, to: Target, timeout: float, padding: int = 0) -> Reply:
+def call(netns: Netns, to: Target, timeout: float) -> Reply:
     """One call on a new connection or flow."""
     try:
         with Conversation(netns, to, timeout) as conversation:
-            return conversation.call(padding)
+            return conversation.call()
     except OSError as error:
         return Reply(new_marker(), type(error).__name__)
 

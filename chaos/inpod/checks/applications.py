@@ -40,11 +40,11 @@ def tcp(run: Run) -> None:
     """Server-first protocols, half-close, resets, a closed port and a large transfer work as without the mesh."""
     for source, pod, family in paths(run):
         target = pod.at("tcp", family)
-        with client.connect(source.netns, target, run.patience) as stream:
+        with client.connect(source.netns, target, run.timeout) as stream:
             run.equal("the server speaks first", client.read_line(stream).split(), [pod.key, source.address(family)])
             marker = new_marker()
             data = (marker.encode() + os.urandom(1001)) * 2048
-            stream.settimeout(6 * run.patience)
+            stream.settimeout(6 * run.timeout)
             stream.sendall(b"mirror\n" + data)
             stream.shutdown(socket.SHUT_WR)
             back, crossed = client.read_all(stream), run.wire.interfaces_with(marker)
@@ -64,7 +64,7 @@ def tcp(run: Run) -> None:
             marker = open_one.call().marker
             server.reset(open_one.socket)
         run.equal("the client's reset arrives", ending(run, pod, marker), "reset")
-        reply = client.call(source.netns, pod.at("tcp", family, server.CLOSED), run.patience)
+        reply = client.call(source.netns, pod.at("tcp", family, server.CLOSED), run.timeout)
         run.must("a closed port resets", reply.error in ("ConnectionResetError", "ConnectionRefusedError"), reply)
 
 
@@ -78,7 +78,7 @@ def udp(run: Run) -> None:
             run.must("datagrams of up to 60,000 bytes are echoed, encrypted", not any(found), [*filter(None, found)] or "all 4")
         with source.netns.open(socket.AF_INET6, socket.SOCK_DGRAM) as own, pod.netns.open(socket.AF_INET6, socket.SOCK_DGRAM) as other:
             for end in (own, other):
-                end.settimeout(run.patience)
+                end.settimeout(run.timeout)
                 end.bind(("::", 7946))
             marker, prefix = new_marker(), "::ffff:" if family == 4 else ""
             own.sendto(marker.encode(), (prefix + pod.address(family), 7946))
@@ -91,9 +91,9 @@ def udp(run: Run) -> None:
         # An ICMP error quotes the datagram that caused it.
         markers = [new_marker(), new_marker()]
         for marker, port in zip(markers, (server.UDP, server.CLOSED), strict=True):
-            with client.connect(source.netns, pod.at("udp", family, port), run.patience) as closing:
+            with client.connect(source.netns, pod.at("udp", family, port), run.timeout) as closing:
                 closing.send(marker.encode())
-        client.call(source.netns, call.target, run.patience)
+        client.call(source.netns, call.target, run.timeout)
         time.sleep(0.1)
         run.equal("interfaces with plain text after datagrams to closed sockets", sum(map(len, map(run.wire.interfaces_with, markers))), 0)
 
@@ -107,9 +107,9 @@ def outside(run: Run) -> None:
             calls = [call for call in run.ways(source, run.pods[name]) if call.target.protocol != "http"]
             run.expect(f"to {name} and its Service", calls, "plain")
         run.expect("to the internet", direct(source, run.cluster.internet), "plain")
-        routed = client.call(source.netns, run.cluster.services["legacy/far"].at("http"), run.patience)
+        routed = client.call(source.netns, run.cluster.services["legacy/far"].at("http"), run.timeout)
         run.must("the route of legacy/far applies", routed.routed and not routed.error, routed)
-        own = [client.call(source.netns, Target(kind, address, source.at(kind).port), run.patience)
+        own = [client.call(source.netns, Target(kind, address, source.at(kind).port), run.timeout)
                for kind in TRANSPORTS for address in ("127.0.0.1", "::1", *source.addresses)]
         run.equal("it reaches itself", {reply.error or reply.server for reply in own}, {source.key})
     run.did("called from outside the mesh")
@@ -130,7 +130,7 @@ def services(run: Run) -> None:
     cluster.apply()
 
     def servers(target: Target) -> dict[str, int]:
-        replies = [client.call(source.netns, target, run.patience) for _ in range(24)]
+        replies = [client.call(source.netns, target, run.timeout) for _ in range(24)]
         return dict(collections.Counter(reply.error or reply.server for reply in replies))
 
     for kind, family in zip(TRANSPORTS, FAMILIES, strict=True):
@@ -142,7 +142,7 @@ def services(run: Run) -> None:
         run.equal("with the policy Local, the one on the node is", servers(local.at(kind, family)), {near.key: 24})
     for what, service in (("the policy Local and no pod on the node", remote), ("no pod", empty)):
         run.expect(f"a Service with {what}", [Call(source, service.at(kind), far) for kind in TRANSPORTS], "refused")
-    saw = {str(reply): 1 for reply in (client.call(source.netns, itself.at(kind), run.patience) for kind in TRANSPORTS)}
+    saw = {str(reply): 1 for reply in (client.call(source.netns, itself.at(kind), run.timeout) for kind in TRANSPORTS)}
     run.must("a pod reaches itself through a Service", all(text.startswith(source.key) for text in saw), [*saw])
 
 

@@ -156,13 +156,13 @@ def fallback_ends(run: Run) -> None:
     source, other, target = run.pods["open/client"], run.pods["open/near"], cluster.services[far.key].at("http")
 
     def problem() -> str:
-        reply = client.call(source.netns, target, run.patience)
+        reply = client.call(source.netns, target, run.timeout)
         return reply.error or ("" if run.wire.interfaces_with(reply.marker) else "encrypted")
 
     far.node.peer.kill()
     run.did("killed the peer of node 2")
     run.eventually("routed requests to that node fall back", problem, 30)
-    with client.endless(other.netns, target, run.patience) as staying, client.endless(source.netns, target, run.patience) as ending:
+    with client.endless(other.netns, target, run.timeout) as staying, client.endless(source.netns, target, run.timeout) as ending:
         source.labels[LABEL] = "strict"
         cluster.publish()
         run.did(f"labeled {source} strict, under open responses to it and to {other}")
@@ -210,7 +210,7 @@ def churn(run: Run) -> None:
 @check(short=False)
 def upgrade(run: Run) -> None:
     """Each peer hands over to a successor under open connections, and no call fails."""
-    with scene(run, run.patience) as made, contextlib.ExitStack() as replaced:
+    with scene(run, run.timeout) as made, contextlib.ExitStack() as replaced:
         olds = [node.peer for node in run.cluster.nodes]
         with run.held(made.lasting_calls()) as held:
             for node, old in zip(run.cluster.nodes, olds, strict=True):

@@ -107,6 +107,20 @@ def authorization(run: Run) -> None:
 
 
 @check()
+def counters(run: Run) -> None:
+    """Connections and their bytes are counted by source and destination workload."""
+    source, server = run.pods["open/client"], run.pods["open/far"]
+
+    def counted(name: str) -> float:
+        return source.node.metric(f"meshgate_workload_{name}_total", f'source="{source}"', f'destination="{server}"', 'path="tunnel"')
+
+    connections, moved, calls = counted("connections"), counted("bytes"), direct(source, server)
+    run.expect(f"{source} calls {server}", calls, "encrypted")
+    run.equal("counted connections and flows", counted("connections") - connections, len(calls))
+    run.eventually("their bytes are counted", lambda: counted("bytes") <= moved)
+
+
+@check()
 def denials(run: Run) -> None:
     """Each denied connection and routed request is counted once, by source and destination workload."""
     source, allowed = run.pods["open/client"], run.pods["vault/client"]
@@ -120,7 +134,7 @@ def denials(run: Run) -> None:
     run.did("allowed only the service account of vault/client to call open/near and open/far")
     for pod, protocol in itertools.product(servers, ("http", "tcp")):
         before, calls = counted(pod), [call for call in run.ways(source, pod) if call.target.protocol == protocol]
-        found = in_parallel(lambda call: client.call(source.netns, call.target, run.patience).error, calls)
+        found = in_parallel(lambda call: client.call(source.netns, call.target, run.timeout).error, calls)
         run.must(f"{protocol.upper()} to {pod} is denied", all(found), found)
         run.equal("counted denials", counted(pod) - before, len(calls))
 
@@ -153,7 +167,7 @@ def revoked_response(run: Run) -> None:
     targets = [run.cluster.services[pod.key].at("http") for pod in servers]
     with contextlib.ExitStack() as stack:
         staying, ending = (
-            [stack.enter_context(client.endless(source.netns, to, run.patience)) for to in targets] for source in (allowed, denied)
+            [stack.enter_context(client.endless(source.netns, to, run.timeout)) for to in targets] for source in (allowed, denied)
         )
         enforce(run, *(objects.authorization_policy(pod, allowed) for pod in servers))
         run.did("added an AuthorizationPolicy under open responses of open/near and open/far")
@@ -163,7 +177,7 @@ def revoked_response(run: Run) -> None:
 
 @check()
 def audit(run: Run) -> None:
-    """A policy in audit mode denies nothing, and counts what it would deny."""
+    """A policy in audit mode denies nothing, and counts and logs what it would deny."""
     def counted() -> float:
         return sum(node.metric("meshgate_workload_audit_denials_total") for node in run.cluster.nodes)
 
@@ -176,6 +190,17 @@ def audit(run: Run) -> None:
         before, calls = counted(), run.ways(run.pods["open/client"], run.pods[name])
         run.expect(f"calls to {name} that it would deny", calls, "encrypted")
         run.equal("audited denials", counted() - before, len(calls))
+        logged = run.pods["open/client"].node.peer.log.read_text().splitlines()
+        run.equal("it is logged", any("audit mode would deny" in line and name in line for line in logged), True)
+
+
+@check()
+def helper_ports(run: Run) -> None:
+    """The helper listens on no network port of its node."""
+    for node in run.cluster.nodes:
+        listeners = node.netns.run("ss", "-Hlntup")
+        found = [f"pid={process.proc.name}," in listeners for process in (node.peer, node.helper)]
+        run.equal(f"the peer and the helper of node {node.number} listen", found, [True, False])
 
 
 @check()
@@ -190,7 +215,7 @@ def strict(run: Run) -> None:
     run.expect("exempt ports from an enrolled pod", direct(run.pods["open/client"], far, server.EXEMPT_TCP, server.EXEMPT_UDP), "encrypted")
 
     def from_node(index: int, port: int) -> list[str]:
-        replies = [client.call(run.cluster.nodes[index].netns, near.at("tcp", family, port), run.patience) for family in FAMILIES]
+        replies = [client.call(run.cluster.nodes[index].netns, near.at("tcp", family, port), run.timeout) for family in FAMILIES]
         return [reply.error or reply.server for reply in replies]
 
     refused = ["ConnectionRefusedError"] * 2
@@ -203,7 +228,7 @@ def strict(run: Run) -> None:
     run.cluster.apply()
     run.did("labeled the pod behind the NodePort permissive")
     run.eventually("it is reached from its node's address", lambda: [
-        str(reply) for reply in (client.call(run.pods["legacy/far"].netns, to, run.patience) for to in node_port)
+        str(reply) for reply in (client.call(run.pods["legacy/far"].netns, to, run.timeout) for to in node_port)
         if reply.client not in near.node.routers
     ])
 
@@ -226,6 +251,6 @@ def gateway(run: Run) -> None:
     """A Gateway reaches a strict pod."""
     for node in run.cluster.nodes:
         run.did(f"sent 8 requests for vault/far to the Gateway on {node.name}")
-        replies = [client.call(node.netns, node.gateway, run.patience) for _ in range(8)]
+        replies = [client.call(node.netns, node.gateway, run.timeout) for _ in range(8)]
         run.equal("the pod responds", {reply.error or reply.server for reply in replies}, {"vault/far"})
         run.equal("interfaces with plain text", sorted({name for reply in replies for name in run.wire.interfaces_with(reply.marker)}), [])
