@@ -1,4 +1,4 @@
-//! Opens the peer's sockets inside a pod. A socket stays in the namespace that it was opened in, whoever holds it.
+//! Opens the peer's sockets inside a pod. A socket stays in the namespace that it was opened in, in any process.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};

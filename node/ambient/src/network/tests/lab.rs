@@ -13,7 +13,7 @@ use crate::netlink::nftables::counted_packets;
 use crate::network::{self, Listeners, NodeRules, PodRules, SocketKind};
 
 /// How long a test waits for something that must happen.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long it waits for something that must not.
 const SILENCE: Duration = Duration::from_millis(200);
@@ -152,13 +152,13 @@ impl Lab {
 
 fn patient<S: AsFd>(socket: S) -> S {
     SockRef::from(&socket).set_nonblocking(false).unwrap();
-    SockRef::from(&socket).set_read_timeout(Some(PATIENCE)).unwrap();
+    SockRef::from(&socket).set_read_timeout(Some(TIMEOUT)).unwrap();
     socket
 }
 
 fn join(socket: Socket, from: (IpAddr, u16), to: (IpAddr, u16)) -> io::Result<Socket> {
     socket.bind(&SocketAddr::from(from).into())?;
-    socket.connect_timeout(&SocketAddr::from(to).into(), PATIENCE)?;
+    socket.connect_timeout(&SocketAddr::from(to).into(), TIMEOUT)?;
     Ok(patient(socket))
 }
 
