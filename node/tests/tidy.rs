@@ -14,7 +14,7 @@ use std::process::Command;
 const CRATE_LAYERS: &[&[&str]] = &[
     &["node", "node/fuzz", "ctl", "bench"],
     &["node/demo", "node/dataplane", "node/control"],
-    &["node/tunnel", "node/replica"],
+    &["node/tunnel", "node/replica", "ctl/dashboard"],
     &["node/identity", "node/http", "node/ambient"],
     &["node/config", "node/runtime", "node/wire", "node/api"],
     &["node/core", "proto"],

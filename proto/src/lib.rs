@@ -2,6 +2,7 @@
 
 pub use generated::admin::v1 as admin;
 pub use generated::join::v1 as join;
+pub use generated::observe::v1 as observe;
 pub use generated::replication::v1 as replication;
 pub use generated::snapshot::v1 as snapshot;
 pub use generated::tunnel::v1 as tunnel;
@@ -18,6 +19,12 @@ mod generated {
         /// The service that issues node certificates.
         pub mod v1 {
             tonic::include_proto!("meshgate.join.v1");
+        }
+    }
+    pub mod observe {
+        /// How one peer watches the traffic of another.
+        pub mod v1 {
+            tonic::include_proto!("meshgate.observe.v1");
         }
     }
     pub mod replication {

@@ -21,6 +21,7 @@ pub mod filter;
 pub mod htpasswd;
 pub mod intent;
 pub mod limit;
+pub mod printable;
 pub mod replica;
 pub mod route_regex;
 pub mod sanitize;

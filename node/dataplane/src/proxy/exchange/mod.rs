@@ -309,6 +309,9 @@ impl Exchange {
             failed: self.failed,
             duration: now.saturating_sub(self.started),
             own: responded.saturating_sub(self.started).saturating_sub(self.upstream),
+            first_byte: responded.saturating_sub(self.started),
+            request_bytes: self.read.as_ref().map_or(0, |read| read.0.load(Ordering::Relaxed)),
+            response_bytes: self.sent_bytes,
             via: self.via,
             backend: self.backend,
         };

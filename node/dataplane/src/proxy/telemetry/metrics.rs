@@ -222,6 +222,12 @@ pub struct RequestOutcome {
     pub duration: u64,
     /// Nanoseconds spent in the proxy until the response head.
     pub own: u64,
+    /// Nanoseconds from the request head to the response head.
+    pub first_byte: u64,
+    /// Bytes of the request body that were read.
+    pub request_bytes: u64,
+    /// Bytes of the response body that were sent.
+    pub response_bytes: u64,
     /// How the last attempt was sent.
     pub via: Option<Via>,
     /// Which of the rule's backends was chosen.

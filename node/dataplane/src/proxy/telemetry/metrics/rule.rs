@@ -112,6 +112,9 @@ mod tests {
             failed: false,
             duration: 1,
             own: 1,
+            first_byte: 1,
+            request_bytes: 0,
+            response_bytes: 0,
             via: None,
             backend: None,
         };
