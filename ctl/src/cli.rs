@@ -14,9 +14,9 @@ Exit codes:
 
 meshctl is read-only. It queries a peer's admin API; only `migrate` reads the Kubernetes API.
 
-Without --server, meshctl uses unix:/run/meshgate/admin.sock if that socket exists, and otherwise
-tries 127.0.0.1:15000 and the demo's peers. If none responds, it connects to a meshgate pod through
-`kubectl port-forward`. With --context or --kubeconfig it uses kubectl straight away.
+Without --server, meshctl tries unix:/run/meshgate/admin.sock, 127.0.0.1:15000 and the demo's peers.
+If none responds, it connects to a meshgate pod through `kubectl port-forward`, or for live traffic
+through `kubectl exec`. With --context or --kubeconfig it uses kubectl straight away.
 If the API server is down, run meshctl on a node with --server 127.0.0.1:15000.";
 
 /// Inspect a running meshgate mesh.
@@ -57,6 +57,9 @@ pub enum Verb {
     Status,
     /// Print the versions of meshctl and of the peers
     Version(crate::version::Args),
+    /// Copy standard input and output to the admin socket; run in a pod by `kubectl exec`
+    #[command(hide = true)]
+    Relay,
 }
 
 #[cfg(test)]

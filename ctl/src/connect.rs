@@ -1,16 +1,22 @@
 //! The admin API client: address parsing, connecting, and failover between peers. Every call is read-only, so retrying
 //! it on another peer is always safe.
 
-use std::cell::{Cell, OnceCell};
+mod socket;
+
+use std::cell::{Cell, RefCell};
 use std::error::Error;
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use meshgate_proto::admin::admin_client::AdminClient;
+use meshgate_proto::admin::inspect_client::InspectClient;
+use meshgate_proto::admin::{GetSocketRequest, GetStatusRequest};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
@@ -28,6 +34,8 @@ const DEFAULT_ADDRESSES: [&str; 4] = ["127.0.0.1:15000", "127.1.0.1:15000", "127
 const CONNECT: Duration = Duration::from_secs(3);
 /// Timeout for one peer's response, after which the next peer is tried.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same for a peer that asks the others first, and may have to give up on some.
+const GATHER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum response size, enough for 100,000 routes.
 pub const MAX_RESPONSE_SIZE: usize = 64 << 20;
 /// The HTTP/2 flow-control window, large enough for several thousand routes without a window update.
@@ -58,20 +66,29 @@ impl Server {
         Ok(Server::Tcp(text.to_owned()))
     }
 
-    async fn connect(&self) -> Result<Channel, Box<dyn Error>> {
+    async fn connect(&self) -> Result<Channel, tonic::transport::Error> {
         match self {
-            Server::Tcp(address) => Ok(endpoint(format!("http://{address}"))?.connect().await?),
+            Server::Tcp(address) => endpoint(format!("http://{address}"))?.connect().await,
             Server::Unix(path) => {
                 let path = path.clone();
-                let connector = tower::service_fn(move |_| {
-                    let path = path.clone();
-                    async move { Ok::<_, io::Error>(TokioIo::new(UnixStream::connect(path).await?)) }
-                });
-                // HTTP/2 requires an authority, although it means nothing on a Unix socket.
-                Ok(endpoint("http://localhost".to_owned())?.connect_with_connector(connector).await?)
+                connect_with(move || UnixStream::connect(path.clone())).await
             }
         }
     }
+}
+
+/// A channel over the streams that `open` returns.
+async fn connect_with<F, S>(open: impl Fn() -> F + Send + 'static) -> Result<Channel, tonic::transport::Error>
+where
+    F: Future<Output = io::Result<S>> + Send + 'static,
+    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+{
+    let connector = tower::service_fn(move |_| {
+        let opening = open();
+        async move { opening.await.map(TokioIo::new) }
+    });
+    // HTTP/2 requires an authority, although it means nothing here.
+    endpoint("http://localhost".to_owned())?.connect_with_connector(connector).await
 }
 
 impl fmt::Display for Server {
@@ -88,14 +105,48 @@ fn endpoint(uri: String) -> Result<Endpoint, tonic::transport::Error> {
 }
 
 /// An admin API client that fails over between peers.
+#[derive(Clone)]
 pub struct Mesh {
     servers: Vec<Server>,
     /// The kubectl fallback, used when none of `servers` responds.
     cluster: Option<Kubectl>,
-    forward: Rc<OnceCell<Forward>>,
+    /// The port forward through which a peer responded last.
+    forward: Rc<RefCell<Option<Arc<Forward>>>>,
+    /// The pods were searched for a newer peer than that of `forward`, in vain.
+    only_older_pods: Cell<bool>,
     connect: Duration,
     /// Index of the server that responded last, which is tried first.
     first: Cell<usize>,
+}
+
+/// Why the peers that were tried so far gave no result.
+#[derive(Default)]
+struct Misses {
+    attempts: Vec<Attempt>,
+    /// The peers that do not know the call.
+    older: Vec<String>,
+}
+
+impl Misses {
+    /// Records a failure after which another peer is worth trying, and returns any other.
+    fn add(&mut self, failure: Failure) -> Result<(), Failure> {
+        match failure {
+            Failure::Unreachable(failed) if failed.iter().all(|attempt| attempt.retryable) => {
+                self.attempts.extend(failed);
+            }
+            Failure::Older(servers) => self.older.extend(servers),
+            failure => return Err(failure),
+        }
+        Ok(())
+    }
+
+    fn add_kubectl(&mut self, problem: String) {
+        self.attempts.push(Attempt { server: "kubectl".to_owned(), problem, timed_out: false, retryable: true });
+    }
+
+    fn into_failure(self) -> Failure {
+        if self.older.is_empty() { Failure::Unreachable(self.attempts) } else { Failure::Older(self.older) }
+    }
 }
 
 impl Mesh {
@@ -110,13 +161,37 @@ impl Mesh {
         }
         let cluster = (!named).then(|| Kubectl::new(global));
         let connect = global.timeout.unwrap_or(CONNECT);
-        Ok(Self { servers, cluster, forward: Rc::default(), connect, first: Cell::new(0) })
+        let (only_older_pods, first) = Default::default();
+        Ok(Self { servers, cluster, forward: Rc::default(), only_older_pods, connect, first })
     }
 
     /// A copy that uses the default connect timeout, regardless of `--timeout`.
     pub fn with_default_connect_timeout(&self) -> Self {
-        let (servers, cluster, forward) = (self.servers.clone(), self.cluster.clone(), Rc::clone(&self.forward));
-        Self { servers, cluster, forward, connect: CONNECT, first: self.first.clone() }
+        Self { connect: CONNECT, ..self.clone() }
+    }
+
+    /// A connection to the first peer that responds, preferring one that has the `Inspect` service. It keeps its port
+    /// forward running. When a call on it fails, ask for a new one.
+    pub async fn channel(&self) -> Result<Channel, Failure> {
+        let current = async |channel: Channel| {
+            Ok(InspectClient::new(channel.clone()).get_socket(GetSocketRequest {}).await?.map(|_| channel))
+        };
+        let any = async |channel: Channel| {
+            Ok(AdminClient::new(channel.clone()).get_status(GetStatusRequest {}).await?.map(|_| channel))
+        };
+        match self.call_channel(RESPONSE_TIMEOUT, current).await {
+            Err(Failure::Older(_) | Failure::Refused { .. }) => self.call_channel(RESPONSE_TIMEOUT, any).await,
+            result => result,
+        }
+    }
+
+    /// Like [`Mesh::call`], for the `Inspect` service. Fails with [`Failure::Older`] if only older peers respond.
+    pub async fn inspect<T>(
+        &self,
+        ask: impl AsyncFn(InspectClient<Channel>) -> Result<Response<T>, Status>,
+    ) -> Result<T, Failure> {
+        let client = |channel: Channel| InspectClient::new(channel).max_decoding_message_size(MAX_RESPONSE_SIZE);
+        self.call_channel(GATHER_TIMEOUT, async |channel| ask(client(channel)).await).await
     }
 
     /// Tries the peers in turn, giving each one `limit` to respond.
@@ -135,68 +210,117 @@ impl Mesh {
         limit: Duration,
         ask: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
     ) -> Result<T, Failure> {
-        let mut attempts = Vec::new();
-        let count = self.servers.len();
+        let mut misses = Misses::default();
+        let forward = self.forward.borrow().clone();
         // Once kubectl has found a peer, skip the servers that have already failed.
-        let known = if self.forward.get().is_some() { 0 } else { count };
-        for index in (0..known).map(|n| (self.first.get() + n) % count) {
-            match self.ask(&self.servers[index], limit, &ask).await {
+        if let Some(forward) = forward {
+            match self.ask_pod(&forward, limit, &ask).await {
+                Ok(answer) => return Ok(answer),
+                Err(failure @ Failure::Older(_)) if self.only_older_pods.get() => return Err(failure),
+                Err(Failure::Older(_)) => {}
+                Err(failure) => misses.add(failure)?,
+            }
+        } else if let Some(answer) = self.ask_servers(limit, &ask, &mut misses).await? {
+            return Ok(answer);
+        }
+        // If an older peer responded here, kubectl might lead to another mesh.
+        let Some(cluster) = self.cluster.as_ref().filter(|_| misses.older.is_empty()) else {
+            return Err(misses.into_failure());
+        };
+        let answer = self.ask_pods(cluster, limit, &ask, &mut misses).await?;
+        self.only_older_pods.set(answer.is_none() && !misses.older.is_empty());
+        answer.ok_or_else(|| misses.into_failure())
+    }
+
+    /// Tries the servers in turn.
+    async fn ask_servers<T>(
+        &self,
+        limit: Duration,
+        ask: &impl AsyncFn(Channel) -> Result<Response<T>, Status>,
+        misses: &mut Misses,
+    ) -> Result<Option<T>, Failure> {
+        let (first, count) = (self.first.get(), self.servers.len());
+        for index in (0..count).map(|n| (first + n) % count) {
+            let server = &self.servers[index];
+            match self.ask(&server.to_string(), server.connect(), limit, ask).await {
                 Ok(answer) => {
                     self.first.set(index);
-                    return Ok(answer);
+                    return Ok(Some(answer));
                 }
-                Err(Failure::Unreachable(failed)) if failed.iter().all(|attempt| attempt.retryable) => {
-                    attempts.extend(failed);
-                }
-                Err(failure) => return Err(failure),
+                Err(failure) => misses.add(failure)?,
             }
         }
-        let Some(cluster) = &self.cluster else { return Err(Failure::Unreachable(attempts)) };
-        let forwarded = match self.forward.get() {
-            Some(forward) => Ok(forward),
-            None => cluster.forward().await.map(|forward| self.forward.get_or_init(|| forward)),
-        };
-        match forwarded {
-            Ok(forward) => self.ask(&Server::Tcp(forward.address.clone()), limit, &ask).await,
-            Err(problem) => {
-                let server = "kubectl".to_owned();
-                attempts.push(Attempt { server, problem, timed_out: false, retryable: true });
-                Err(Failure::Unreachable(attempts))
+        Ok(None)
+    }
+
+    /// Tries the pods in turn, each through a new port forward, and keeps the last one through which a peer responded.
+    async fn ask_pods<T>(
+        &self,
+        cluster: &Kubectl,
+        limit: Duration,
+        ask: &impl AsyncFn(Channel) -> Result<Response<T>, Status>,
+        misses: &mut Misses,
+    ) -> Result<Option<T>, Failure> {
+        for pod in cluster.pods().await.map_err(|problem| misses.add_kubectl(problem)).unwrap_or_default() {
+            let forward = match cluster.forward_to(&pod).await {
+                Ok(forward) => Arc::new(forward),
+                Err(problem) => {
+                    misses.add_kubectl(format!("{pod}: {problem}"));
+                    continue;
+                }
+            };
+            let result = self.ask_pod(&forward, limit, ask).await;
+            if !matches!(result, Err(Failure::Unreachable(_))) {
+                self.forward.replace(Some(forward));
+            }
+            match result {
+                Ok(answer) => return Ok(Some(answer)),
+                Err(failure) => misses.add(failure)?,
             }
         }
+        Ok(None)
+    }
+
+    async fn ask_pod<T>(
+        &self,
+        forward: &Arc<Forward>,
+        limit: Duration,
+        ask: &impl AsyncFn(Channel) -> Result<Response<T>, Status>,
+    ) -> Result<T, Failure> {
+        let (name, forward) = (format!("pod/{}", forward.pod), Arc::clone(forward));
+        self.ask(&name, connect_with(move || Arc::clone(&forward).open()), limit, ask).await
     }
 
     /// Sends the request to one peer.
     async fn ask<T>(
         &self,
-        server: &Server,
+        server: &str,
+        connecting: impl Future<Output = Result<Channel, tonic::transport::Error>>,
         limit: Duration,
         ask: &impl AsyncFn(Channel) -> Result<Response<T>, Status>,
     ) -> Result<T, Failure> {
         let failed = |problem, silent| {
-            let attempt = Attempt { server: server.to_string(), problem, timed_out: silent, retryable: true };
+            let attempt = Attempt { server: server.to_owned(), problem, timed_out: silent, retryable: true };
             Err(Failure::Unreachable(vec![attempt]))
         };
-        let channel = match timeout(self.connect, server.connect()).await {
+        let channel = match timeout(self.connect, connecting).await {
             Ok(Ok(channel)) => channel,
-            Ok(Err(error)) => return failed(root_cause(&*error), false),
+            Ok(Err(error)) => return failed(root_cause(&error), false),
             Err(_) => return failed(format!("no connection within {:?}", self.connect), false),
         };
         match timeout(limit, ask(channel)).await {
             Ok(Ok(answer)) => Ok(answer.into_inner()),
-            Ok(Err(status)) if should_try_next_peer(&status) => failed(describe(&status), false),
-            Ok(Err(status)) => Err(refusal(server, &status)),
+            Ok(Err(status)) => Err(failure_of(server, &status)),
             Err(_) => failed(format!("connected, but no response within {limit:?}"), true),
         }
     }
 }
 
-/// The default servers: the local admin socket if it exists, otherwise the default TCP addresses.
+/// The default servers: the local admin socket if it exists, then the default TCP addresses. The socket may be left
+/// over from another version, or belong to another user.
 fn default_servers(socket: &Path) -> Vec<Server> {
-    if socket.exists() {
-        return vec![Server::Unix(socket.to_owned())];
-    }
-    DEFAULT_ADDRESSES.iter().map(|address| Server::Tcp((*address).to_owned())).collect()
+    let socket = socket.exists().then(|| Server::Unix(socket.to_owned()));
+    socket.into_iter().chain(DEFAULT_ADDRESSES.iter().map(|address| Server::Tcp((*address).to_owned()))).collect()
 }
 
 /// Whether to try another peer, because this one is unavailable or is not meshgate at all.
@@ -204,21 +328,24 @@ fn should_try_next_peer(status: &Status) -> bool {
     matches!(status.code(), Code::Unavailable | Code::Cancelled) || status.source().is_some()
 }
 
-fn refusal(server: &Server, status: &Status) -> Failure {
+/// The failure that a call to `server` ended with.
+pub fn failure_of(server: &str, status: &Status) -> Failure {
+    let (server, problem) = (server.to_owned(), describe(status));
+    if should_try_next_peer(status) {
+        return Failure::Unreachable(vec![Attempt { server, problem, timed_out: false, retryable: true }]);
+    }
     match status.code() {
-        Code::InvalidArgument => Failure::Usage(describe(status)),
-        Code::DeadlineExceeded => Failure::Unreachable(vec![Attempt {
-            server: server.to_string(),
-            problem: describe(status),
-            timed_out: true,
-            retryable: false,
-        }]),
-        _ => Failure::Refused { server: server.to_string(), problem: describe(status) },
+        Code::InvalidArgument => Failure::Usage(problem),
+        Code::Unimplemented => Failure::Older(vec![server]),
+        Code::DeadlineExceeded => {
+            Failure::Unreachable(vec![Attempt { server, problem, timed_out: true, retryable: false }])
+        }
+        _ => Failure::Refused { server, problem },
     }
 }
 
 /// Formats a gRPC status for the user.
-fn describe(status: &Status) -> String {
+pub fn describe(status: &Status) -> String {
     let message = match status.source() {
         Some(source) => root_cause(source),
         None => status.message().to_owned(),
@@ -255,11 +382,11 @@ mod tests {
     }
 
     #[test]
-    fn the_local_socket_comes_before_the_demo() {
+    fn the_local_socket_comes_first_but_does_not_hide_loopback() {
         let dir = tempfile::tempdir().unwrap();
         let socket = dir.path().join("admin.sock");
         assert_eq!(default_servers(&socket).len(), DEFAULT_ADDRESSES.len());
         std::fs::write(&socket, "").unwrap();
-        assert_eq!(default_servers(&socket), [Server::Unix(socket)]);
+        assert_eq!(default_servers(&socket)[..2], [Server::Unix(socket), Server::Tcp("127.0.0.1:15000".into())]);
     }
 }

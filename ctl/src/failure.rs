@@ -57,6 +57,15 @@ pub enum Failure {
         /// Its error message.
         problem: String,
     },
+    /// These peers responded, but none of them knows the call: exit 3.
+    Older(Vec<String>),
+    /// A peer's admin socket, which serves live traffic, cannot be used: exit 3.
+    Socket {
+        /// What went wrong.
+        problem: String,
+        /// The permission or step that is missing.
+        advice: String,
+    },
     /// The request needs a leader and there is none: exit 3.
     NoLeader,
     /// kubectl could not read the cluster: exit 3.
@@ -72,8 +81,26 @@ impl Failure {
             Failure::Usage(_) => 2,
             Failure::Unreachable(attempts) if attempts.iter().any(|attempt| attempt.timed_out) => 4,
             Failure::Unreachable(_) | Failure::Refused { .. } | Failure::NoLeader | Failure::Local(_) => 3,
-            Failure::Cluster(_) => 3,
+            Failure::Cluster(_) | Failure::Older(_) | Failure::Socket { .. } => 3,
         })
+    }
+
+    /// What went wrong in one line, without advice.
+    pub fn summary(&self) -> String {
+        let text = match self {
+            Failure::Usage(problem) | Failure::Cluster(problem) | Failure::Socket { problem, .. } => problem.clone(),
+            Failure::Unreachable(attempts) => {
+                Vec::from_iter(attempts.iter().map(|it| format!("{}: {}", it.server, it.problem))).join("; ")
+            }
+            Failure::Refused { server, problem } => format!("{server} returned an error: {problem}"),
+            Failure::Older(servers) => format!(
+                "every peer that responded runs an older version, which does not support this: {}",
+                servers.join(", ")
+            ),
+            Failure::NoLeader => "the mesh has no leader".to_owned(),
+            Failure::Local(problem) => problem.to_string(),
+        };
+        crate::table::clean(&text)
     }
 }
 
@@ -105,6 +132,21 @@ impl fmt::Display for Failure {
                  cause: a problem on that peer, or a version mismatch between it and meshctl\n\
                  retry: safe, meshctl is read-only\n\
                  check: `meshctl version`, the peer's log, or try another peer with --server"
+            ),
+            Failure::Older(servers) => write!(
+                f,
+                "error: every peer that responded runs an older version, which does not support this: {}\n\
+                 cause: meshctl is newer than these peers; traffic is unaffected\n\
+                 retry: safe, and succeeds once one of them is upgraded\n\
+                 check: `meshctl version`, then name an upgraded peer with --server",
+                servers.join(", ")
+            ),
+            Failure::Socket { problem, advice } => write!(
+                f,
+                "error: {problem}\n\
+                 cause: live traffic shows other people's requests, so only a peer's admin socket serves it\n\
+                 retry: safe, meshctl is read-only\n\
+                 check: {advice}"
             ),
             Failure::NoLeader => write!(
                 f,

@@ -13,9 +13,11 @@ mod leader;
 mod manifests;
 mod mesh;
 mod migrate;
+mod missing;
 mod output;
 mod peers;
 mod port_forward;
+mod relay;
 mod routes;
 mod screen;
 mod status;
@@ -61,7 +63,7 @@ fn run(cli: Cli) -> Result<Outcome, Failure> {
     }
     let mesh = Mesh::new(&cli.global)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Failure::Local)?;
-    runtime.block_on(async {
+    let result = runtime.block_on(async {
         match cli.verb {
             Verb::Routes(args) => routes::run(&mesh, &screen, args).await,
             Verb::Explain(args) => explain::run(&mesh, &screen, args).await,
@@ -74,6 +76,10 @@ fn run(cli: Cli) -> Result<Outcome, Failure> {
             Verb::Migrate(args) => migrate::run(&cli.global, &screen, args).await,
             Verb::Status => status::run(&mesh, &screen).await,
             Verb::Version(args) => version::run(&mesh, &screen, args).await,
+            Verb::Relay => relay::run(&mesh).await,
         }
-    })
+    });
+    // A read of standard input cannot be cancelled, so do not wait for one.
+    runtime.shutdown_background();
+    result
 }

@@ -1,20 +1,33 @@
-//! Reaches a peer in a Kubernetes cluster through a `kubectl port-forward` that runs until the subcommand ends.
+//! Reaches a peer in a Kubernetes cluster through kubectl: its admin port with `port-forward`, and its admin socket
+//! with `exec`.
 
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
 use std::process::Stdio;
+use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use tokio::io::{AsyncBufReadExt, BufReader, Lines};
-use tokio::process::{Child, ChildStdout, Command};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader, Lines, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::process::{Child, ChildStderr, ChildStdout, Command};
 use tokio::time::timeout;
 
 use crate::flags::Global;
 
 /// Timeout for a kubectl command, and for a port forward to start.
-const KUBECTL: Duration = Duration::from_secs(10);
+pub const KUBECTL: Duration = Duration::from_secs(10);
 /// The admin port of a peer.
 const PORT: u16 = 15000;
 /// Label selector for the pods of all peers.
 const PODS: &str = "app.kubernetes.io/part-of=meshgate";
+/// The `app.kubernetes.io/name` of the gateways' pods.
+const GATEWAY: &str = "meshgate-gateway";
+/// That of the ambient mesh's helper, which is not a peer.
+const HELPER: &str = "meshgate-helper";
+/// The peer's container in its pod.
+const CONTAINER: &str = "meshgate";
 /// Maximum number of pods to try.
 const TRIES: usize = 5;
 
@@ -28,11 +41,34 @@ pub struct Kubectl {
 
 /// A running port forward. Dropping it stops kubectl.
 pub struct Forward {
-    /// The local address to connect to.
-    pub address: String,
+    /// The name of the pod.
+    pub pod: String,
+    address: SocketAddr,
     _kubectl: Child,
     /// Must stay open: kubectl prints a line for each connection and exits if that fails.
     _output: Lines<BufReader<ChildStdout>>,
+}
+
+impl Forward {
+    /// Opens a connection, which keeps the port forward running.
+    pub async fn open(self: Arc<Self>) -> io::Result<impl AsyncRead + AsyncWrite + Send + Unpin> {
+        let stream = TcpStream::connect(self.address).await?;
+        stream.set_nodelay(true)?;
+        let (reader, writer) = stream.into_split();
+        Ok(tokio::io::join(Owning { reader, _owned: self }, writer))
+    }
+}
+
+/// A reader that owns the process that it depends on.
+struct Owning<R, T> {
+    reader: R,
+    _owned: T,
+}
+
+impl<R: AsyncRead + Unpin, T: Unpin> AsyncRead for Owning<R, T> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.reader).poll_read(cx, buf)
+    }
 }
 
 impl Kubectl {
@@ -54,26 +90,28 @@ impl Kubectl {
         command
     }
 
-    /// Forwards a local port to a peer, preferring one that is ready.
+    /// Runs `meshctl relay` in a pod. Returns its input and output, which stop kubectl when dropped, and its errors.
+    pub fn relay(&self, pod: &str) -> io::Result<(impl AsyncRead + AsyncWrite + Send + Unpin + use<>, ChildStderr)> {
+        let mut command = self.kubectl();
+        command.args(["exec", "--request-timeout=0", "-i", pod, "-c", CONTAINER, "--", "meshctl", "relay"]);
+        let mut kubectl = command.stdin(Stdio::piped()).spawn()?;
+        match (kubectl.stdin.take(), kubectl.stdout.take(), kubectl.stderr.take()) {
+            (Some(writer), Some(reader), Some(errors)) => {
+                Ok((tokio::io::join(Owning { reader, _owned: kubectl }, writer), errors))
+            }
+            _ => Err(io::Error::other("cannot read the output of kubectl")),
+        }
+    }
+
+    /// Names of the first few peers' pods: ready ones first, and gateways before reconcilers.
     ///
     /// # Errors
     /// A message for the user if kubectl is missing, cannot reach the cluster, or finds no peer.
-    pub async fn forward(&self) -> Result<Forward, String> {
-        let pods = self.pods().await?;
-        let mut last = format!("no running pod with label {PODS} in namespace {}", self.namespace);
-        for pod in pods.iter().take(TRIES) {
-            match self.forward_to(pod).await {
-                Ok(forward) => return Ok(forward),
-                Err(error) => last = format!("{pod}: {error}"),
-            }
-        }
-        Err(last)
-    }
-
-    /// Names of the peers' pods, ready ones first.
-    async fn pods(&self) -> Result<Vec<String>, String> {
-        let ready =
-            r#"{range .items[*]}{.metadata.name}{" "}{.status.conditions[?(@.type=="Ready")].status}{"\n"}{end}"#;
+    pub async fn pods(&self) -> Result<Vec<String>, String> {
+        let ready = concat!(
+            r#"{range .items[*]}{.metadata.name}{" "}{.status.conditions[?(@.type=="Ready")].status}{" "}"#,
+            r#"{.metadata.labels.app\.kubernetes\.io/name}{"\n"}{end}"#
+        );
         let mut command = self.kubectl();
         command.args(["get", "pods", "-l", PODS, "--field-selector=status.phase=Running", "-o"]);
         command.arg(format!("jsonpath={ready}"));
@@ -83,17 +121,15 @@ impl Kubectl {
         if !output.status.success() {
             return Err(format!("kubectl get pods: {}", first_line(&output.stderr)));
         }
-        let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        let mut pods: Vec<(bool, String)> = text
-            .lines()
-            .filter_map(|line| line.split_once(' '))
-            .map(|(name, ready)| (ready.trim() != "True", name.to_owned()))
-            .collect();
-        pods.sort();
-        Ok(pods.into_iter().map(|(_, name)| name).collect())
+        let pods = best_pods(&String::from_utf8_lossy(&output.stdout));
+        if pods.is_empty() {
+            return Err(format!("no running pod with label {PODS} in namespace {}", self.namespace));
+        }
+        Ok(pods)
     }
 
-    async fn forward_to(&self, pod: &str) -> Result<Forward, String> {
+    /// Forwards a local port to the admin port of a pod.
+    pub async fn forward_to(&self, pod: &str) -> Result<Forward, String> {
         let mut command = self.kubectl();
         // Let kubectl pick a free local port, because several meshctl processes may run at once.
         command.args(["port-forward", "--address=127.0.0.1", &format!("pod/{pod}"), &format!(":{PORT}")]);
@@ -102,7 +138,7 @@ impl Kubectl {
         let mut lines = lines.ok_or("cannot read the output of kubectl")?;
         match timeout(KUBECTL, lines.next_line()).await {
             Ok(Ok(Some(line))) => match forwarded(&line) {
-                Some(address) => Ok(Forward { address, _kubectl: kubectl, _output: lines }),
+                Some(address) => Ok(Forward { pod: pod.to_owned(), address, _kubectl: kubectl, _output: lines }),
                 None => Err(format!("unexpected output from kubectl port-forward: {line:?}")),
             },
             Ok(_) => {
@@ -115,10 +151,21 @@ impl Kubectl {
     }
 }
 
+/// Picks the pods to try from lines of name, readiness and `app.kubernetes.io/name`.
+fn best_pods(lines: &str) -> Vec<String> {
+    let pods = lines.lines().filter_map(|line| {
+        let mut fields = line.split(' ');
+        let (name, ready, app) = (fields.next()?, fields.next()?, fields.next());
+        (app != Some(HELPER)).then_some((ready != "True", app != Some(GATEWAY), name))
+    });
+    let mut pods = Vec::from_iter(pods);
+    pods.sort_unstable();
+    pods.into_iter().take(TRIES).map(|(.., name)| name.to_owned()).collect()
+}
+
 /// The address in `Forwarding from 127.0.0.1:41321 -> 15000`.
-fn forwarded(line: &str) -> Option<String> {
-    let address = line.strip_prefix("Forwarding from ")?.split(' ').next()?;
-    address.parse::<std::net::SocketAddr>().ok().map(|address| address.to_string())
+fn forwarded(line: &str) -> Option<SocketAddr> {
+    line.strip_prefix("Forwarding from ")?.split(' ').next()?.parse().ok()
 }
 
 /// The line of kubectl's error output that states the error.
@@ -132,8 +179,15 @@ mod tests {
     use super::*;
 
     #[test]
+    fn ready_gateways_come_first_and_helpers_never() {
+        let lines =
+            "a False meshgate-gateway\nb True meshgate-helper\nc True meshgate-reconciler\nd True meshgate-gateway\n";
+        assert_eq!(best_pods(lines), ["d", "c", "a"]);
+    }
+
+    #[test]
     fn the_forwarded_address_is_read() {
-        assert_eq!(forwarded("Forwarding from 127.0.0.1:41321 -> 15000").unwrap(), "127.0.0.1:41321");
+        assert_eq!(forwarded("Forwarding from 127.0.0.1:41321 -> 15000").unwrap().to_string(), "127.0.0.1:41321");
         assert_eq!(forwarded("error: lost connection"), None);
         assert_eq!(forwarded("Forwarding from nowhere"), None);
     }

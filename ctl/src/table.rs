@@ -1,5 +1,7 @@
 //! Aligned columns in the style of kubectl. Cells are never truncated, so values can be copied from the output.
 
+use meshgate_core::printable::needs_escape;
+
 /// The severity of a cell, which selects its color.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tint {
@@ -44,11 +46,11 @@ pub fn plain(text: impl AsRef<str>) -> Cell {
     Cell::new(text, Tint::Plain)
 }
 
-/// Escapes control characters, so that a name or message cannot inject terminal escape sequences.
+/// Escapes control characters and direction marks, so that a name or message cannot change how a terminal shows text.
 pub fn clean(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {
-        if c.is_control() { out.extend(c.escape_default()) } else { out.push(c) }
+        if needs_escape(c) { out.extend(c.escape_default()) } else { out.push(c) }
     }
     out
 }

@@ -57,8 +57,8 @@ fn a_silent_peer_costs_a_timeout() {
 #[test]
 fn errors_of_a_peer() {
     let refusing = |status| Fake { error: Some(status), ..mesh::fake() }.serve().run("routes");
-    let run = refusing(Status::unimplemented("what?"));
-    assert!(run.stderr.contains("returned an error: what? (Unimplemented)"), "{}", run.stderr);
+    let run = refusing(Status::internal("what?"));
+    assert!(run.stderr.contains("returned an error: what? (Internal)"), "{}", run.stderr);
     assert_eq!(run.code, 3);
     assert_eq!(refusing(Status::deadline_exceeded("leader is slow")).code, 4);
     let run = refusing(Status::invalid_argument("gateway: two slashes"));
