@@ -110,6 +110,16 @@ impl EndpointState {
         self.begun.load(Relaxed)
     }
 
+    /// Whether this peer has sent it a request.
+    pub fn is_used(&self) -> bool {
+        self.begun() != 0 || self.failures() != 0
+    }
+
+    /// Failures since the last success.
+    pub fn failures(&self) -> u32 {
+        self.failures.load(Relaxed)
+    }
+
     /// Records a successful response to a request sent at `sent`.
     pub fn succeeded(&self, now: u64, sent: u64) {
         if self.failures.load(Relaxed) != 0 {

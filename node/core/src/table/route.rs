@@ -293,6 +293,19 @@ impl CompiledRoute {
         }))
     }
 
+    /// The filters of all rules and of their backends.
+    pub(super) fn filters(&self) -> impl Iterator<Item = &Filter> {
+        self.rules.iter().flat_map(|rule| {
+            rule.action.filters.iter().chain(rule.action.backends.iter().flat_map(|backend| &backend.filters))
+        })
+    }
+
+    /// The targets of all backends, and of filters such as mirrors and external authorization.
+    pub(super) fn targets(&self) -> impl Iterator<Item = &BackendTarget> {
+        let backends = self.rules.iter().flat_map(|rule| &rule.action.backends);
+        backends.map(|backend| &backend.target).chain(self.filters().filter_map(Filter::target))
+    }
+
     /// Calls `place` for each host and rule that this route serves on a listener, with the specificity of the route
     /// hostname that attached it. The same combination may be reported twice.
     pub(super) fn placements<'r>(

@@ -12,7 +12,7 @@ use smallvec::SmallVec;
 use super::pods::{Slice, SliceEndpoint};
 use super::shared::SharedMap;
 use super::topology::{Locality, TopologyPreference};
-use super::{Endpoint, LocalEndpointState, ServicePort};
+use super::{Endpoint, LocalEndpointState, ServicePort, ServingEndpoint};
 use crate::balance::EndpointState;
 use crate::session;
 use crate::snapshot::{self, AppProtocol, Key, Resource, SessionAffinity};
@@ -112,6 +112,24 @@ impl Services {
     /// A Service's port.
     pub(super) fn port(&self, service: &Key, port: u16) -> Option<&ServicePort> {
         self.entries.get(service)?.ports.iter().find(|(number, _)| *number == port).map(|(_, port)| port)
+    }
+
+    /// All ports with their Services and numbers, in no order.
+    pub(super) fn ports(&self) -> impl Iterator<Item = (&Key, u16, &ServicePort)> {
+        self.entries.iter().flat_map(|(key, entry)| entry.ports.iter().map(move |(number, port)| (key, *number, port)))
+    }
+
+    /// The endpoints of a Service's port that are ready, or terminating and still serving.
+    pub(super) fn serving(&self, service: &Key, port: u16) -> Vec<ServingEndpoint> {
+        let listed = self.entries.get(service).and_then(|entry| {
+            let declared = self.declared(entry.service.as_deref()?).iter().find(|declared| declared.port == port)?;
+            merge(&entry.slices).remove(declared.name.as_str())
+        });
+        let serving = listed.into_iter().flatten().filter(|(_, pod)| pod.ready || pod.serving && pod.terminating);
+        let describe = |(address, pod): (SocketAddr, &SliceEndpoint)| {
+            Some(ServingEndpoint { endpoint: self.endpoint(address, pod)?, zone: pod.zone.clone(), ready: pod.ready })
+        };
+        serving.filter_map(describe).collect()
     }
 
     /// The cluster addresses of a Service.

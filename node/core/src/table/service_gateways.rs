@@ -6,7 +6,7 @@ use smallvec::SmallVec;
 
 use super::route::CompiledRoute;
 use super::shared::SharedMap;
-use crate::snapshot::{Backend, BackendTarget, Filter, Key, Kind};
+use crate::snapshot::{BackendTarget, Key, Kind};
 
 /// Maps a Service to its Gateways, sorted, each with the number of routes that connect the two.
 #[derive(Clone, Debug, Default)]
@@ -46,14 +46,9 @@ fn service_gateway_pairs(route: Option<&CompiledRoute>) -> BTreeSet<(&Key, &Key)
     let Some(route) = route else { return BTreeSet::new() };
     let gateways = route.attachments.iter().map(|attachment| &attachment.gateway);
     let gateways: BTreeSet<&Key> = gateways.filter(|gateway| gateway.kind == Kind::Gateway).collect();
-    let actions = || route.rules.iter().map(|rule| &rule.action);
-    let backends = || actions().flat_map(|action| &action.backends);
-    let filters = actions().flat_map(|action| &action.filters).chain(backends().flat_map(|backend| &backend.filters));
-    let of_filters = filters.filter_map(Filter::target);
-    let services =
-        backends().map(|Backend { target, .. }| target).chain(of_filters).filter_map(|target| match target {
-            BackendTarget::Service { service, .. } => Some(service),
-            _ => None,
-        });
+    let services = route.targets().filter_map(|target| match target {
+        BackendTarget::Service { service, .. } => Some(service),
+        _ => None,
+    });
     services.flat_map(|service| gateways.iter().map(move |gateway| (service, *gateway))).collect()
 }
