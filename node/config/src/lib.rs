@@ -397,6 +397,15 @@ impl Config {
         Ok(Settings { addresses, mesh, ambient, http3: self.http3, ..Settings::default() })
     }
 
+    /// The configuration as YAML, without credentials. `traces.endpoint` is the only key that can hold any.
+    ///
+    /// # Errors
+    /// A path is not UTF-8.
+    pub fn to_redacted_yaml(&self) -> anyhow::Result<String> {
+        let redacted = Config { traces: self.traces.as_ref().map(Traces::redacted), ..self.clone() };
+        serde_saphyr::to_string(&redacted).context("cannot write the configuration as YAML")
+    }
+
     /// A socket address on the base address.
     pub fn at(&self, port: u16) -> SocketAddr {
         SocketAddr::new(self.base(), port)

@@ -34,4 +34,36 @@ impl Traces {
         ensure!((0.0..=1.0).contains(&self.share), "traces.share: must be 0 to 1, is {}", self.share);
         Ok(())
     }
+
+    /// A copy whose endpoint keeps only its scheme, host and port, because any other part can hold a credential.
+    pub(super) fn redacted(&self) -> Traces {
+        let (scheme, rest) = self.endpoint.split_once("://").unwrap_or(("", &self.endpoint));
+        let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
+        let (user, host) = match authority.rsplit_once('@') {
+            // A password with an unescaped `/` makes the user's name look like the host.
+            _ if path.contains('@') => ("", "REDACTED"),
+            Some((_, host)) => ("REDACTED@", host),
+            None => ("", authority),
+        };
+        let path = if matches!(path, "" | "/") { path } else { "/REDACTED" };
+        Traces { endpoint: format!("{scheme}://{user}{host}{path}"), share: self.share }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_scheme_host_and_port_of_the_endpoint_are_shown() {
+        for (endpoint, shown) in [
+            ("http://collector:4317", "http://collector:4317"),
+            ("https://user:p@ss@[::1]:4317/", "https://REDACTED@[::1]:4317/"),
+            ("https://collector/key/v1?token=t#t", "https://collector/REDACTED"),
+            ("https://collector?token=t", "https://collector/REDACTED"),
+            ("https://user:12/34@collector", "https://REDACTED/REDACTED"),
+        ] {
+            assert_eq!(Traces { endpoint: endpoint.to_owned(), share: 1.0 }.redacted().endpoint, shown);
+        }
+    }
 }

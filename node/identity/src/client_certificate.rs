@@ -43,7 +43,8 @@ impl ClientCertificate {
     }
 }
 
-fn names(certificate: &X509Certificate<'_>) -> Vec<String> {
+/// The first subject alternative names of a certificate.
+pub(super) fn names(certificate: &X509Certificate<'_>) -> Vec<String> {
     let Ok(Some(names)) = certificate.subject_alternative_name() else { return Vec::new() };
     let names = names.value.general_names.iter().filter_map(|name| match name {
         GeneralName::DNSName(name) | GeneralName::URI(name) | GeneralName::RFC822Name(name) => Some(short(name)),
@@ -52,6 +53,7 @@ fn names(certificate: &X509Certificate<'_>) -> Vec<String> {
     names.take(MAX_NAMES).collect()
 }
 
-fn short(name: &str) -> String {
+/// Truncates a name.
+pub(super) fn short(name: &str) -> String {
     name.chars().take(MAX_LENGTH).collect()
 }

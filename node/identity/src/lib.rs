@@ -10,6 +10,7 @@
 //! - Verifying: `trust`, `proof` and `snapshot_signing`.
 //! - TLS between peers: `tls` and `mesh_tls`.
 //! - Listeners and their clients: `keys`, `client_certificate` and `seal`.
+//! - Inspection: `summary`.
 
 mod account;
 mod authority;
@@ -31,6 +32,7 @@ mod run_dir;
 mod seal;
 mod snapshot_signing;
 mod spiffe;
+mod summary;
 mod tls;
 mod trust;
 mod workloads;
@@ -53,6 +55,7 @@ pub use run_dir::RunDir;
 pub use seal::{PASSWORDS, Seal};
 pub use snapshot_signing::{EpochSigner, MeshVerifier};
 pub use spiffe::{Role, SpiffeId};
+pub use summary::CertificateSummary;
 pub use trust::{EXPIRED_GRACE, Trust};
 pub use workloads::{WORKLOAD_LIFE, WorkloadCertificate, Workloads};
 pub use x509::pem;

@@ -42,6 +42,7 @@ pub struct Trust {
 struct Roots {
     anchors: Vec<TrustAnchor<'static>>,
     digests: Vec<String>,
+    certificates: Vec<CertificateDer<'static>>,
     /// Caches, by certificate digest, whether the signing CA issued a certificate.
     current: Mutex<HashMap<blake3::Hash, bool>>,
 }
@@ -51,7 +52,9 @@ impl Roots {
         let anchors: Result<Vec<_>, _> =
             roots.iter().map(|root| webpki::anchor_from_trusted_cert(root).map(|anchor| anchor.to_owned())).collect();
         let anchors = anchors.map_err(|error| IdentityError::Untrusted(format!("root certificate: {error}")))?;
-        Ok(Roots { anchors, digests: roots.iter().map(|root| fingerprint(root)).collect(), current: Mutex::default() })
+        let digests = roots.iter().map(|root| fingerprint(root)).collect();
+        let certificates = roots.iter().map(|root| root.clone().into_owned()).collect();
+        Ok(Roots { anchors, digests, certificates, current: Mutex::default() })
     }
 }
 
@@ -75,6 +78,12 @@ impl Trust {
     /// Fingerprints of the roots, with the signing CA first.
     pub fn roots(&self) -> Vec<String> {
         self.roots.load().digests.clone()
+    }
+
+    /// The roots, each with its fingerprint.
+    pub fn root_certificates(&self) -> Vec<(String, CertificateDer<'static>)> {
+        let roots = self.roots.load();
+        roots.digests.iter().cloned().zip(roots.certificates.iter().cloned()).collect()
     }
 
     /// Whether the current signing CA issued a certificate. Expiry is ignored.

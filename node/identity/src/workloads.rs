@@ -149,6 +149,11 @@ impl Workloads {
         self.0.held.borrow().get(account).cloned()
     }
 
+    /// All certificates that this node holds.
+    pub fn all(&self) -> Vec<Arc<WorkloadCertificate>> {
+        self.0.held.borrow().values().cloned().collect()
+    }
+
     /// Like [`Workloads::get`], but waits up to `limit`, because an account's first pod on a node can send traffic
     /// before its certificate arrives.
     pub async fn wait(&self, account: &Account, limit: Duration) -> Option<Arc<WorkloadCertificate>> {
