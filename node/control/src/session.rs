@@ -374,6 +374,7 @@ impl LeaderSession<'_> {
         if !self.term.holds() {
             return Err(anyhow!("the term of epoch {} ended before head {head} was sent", self.term.epoch));
         }
+        self.store.record_publication(head, &changed);
         self.config.commits.blocking_send(commit).map_err(|_| anyhow!("this peer's replica is gone"))?;
         self.pending.clear();
         info!(%head, changes = changed.len(), "published");

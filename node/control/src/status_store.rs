@@ -3,9 +3,9 @@
 //! The leader session writes it, except for what nodes report about their pods. The admin API and the Kubernetes
 //! writers read it.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Instant, SystemTime};
 
 use meshgate_core::compile::ObjectStatus;
 use meshgate_core::intent::{Finding, ObjectKind, ObjectRef, Severity};
@@ -17,6 +17,26 @@ use tokio::sync::watch;
 const SOURCE_UNREADABLE: &str = "MG0502";
 /// Code of the finding about a pass that can't be published.
 const UNPUBLISHED: &str = "MG0503";
+
+/// The number of recent revisions that are remembered.
+pub const MAX_PUBLICATIONS: usize = 256;
+/// The most changed resources that a [`Publication`] names.
+const MAX_NAMED_CHANGES: usize = 8;
+
+/// A revision that this leader published.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Publication {
+    /// Its epoch and revision.
+    pub head: SnapshotId,
+    /// When it was published.
+    pub at: Instant,
+    /// The same moment on the wall clock.
+    pub time: SystemTime,
+    /// The first resources that it changed.
+    pub changed: Vec<Key>,
+    /// The number of resources that it changed.
+    pub changed_total: usize,
+}
 
 /// The last change of a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +71,8 @@ struct Contents {
     unpublished: bool,
     changed: HashMap<Key, ChangeStamp>,
     changed_last: Option<ChangeStamp>,
+    /// Oldest first.
+    publications: VecDeque<Publication>,
 }
 
 impl Contents {
@@ -125,6 +147,17 @@ impl StatusStore {
             origin: source.to_owned(),
         };
         self.contents.write().source_error = Some(finding);
+    }
+
+    /// Records a revision just before it is sent, so that no acknowledgement can precede the record.
+    pub(crate) fn record_publication(&self, head: SnapshotId, changed: &[Key]) {
+        let named = changed.iter().take(MAX_NAMED_CHANGES).cloned().collect();
+        let (at, time) = (Instant::now(), SystemTime::now());
+        let mut pages = self.contents.write();
+        if pages.publications.len() == MAX_PUBLICATIONS {
+            pages.publications.pop_front();
+        }
+        pages.publications.push_back(Publication { head, at, time, changed: named, changed_total: changed.len() });
     }
 
     /// Records a pass. Returns the findings that are new, ignoring changes of location.
@@ -240,6 +273,25 @@ impl StatusReader {
     pub fn findings_count(&self) -> usize {
         self.read(|pages| {
             pages.compiled.values().map(Vec::len).sum::<usize>() + pages.others().count() + pages.uncaptured.len()
+        })
+    }
+
+    /// How many findings there are of each code and severity.
+    pub fn findings_by_code(&self) -> BTreeMap<(&'static str, Severity), usize> {
+        self.read(|pages| {
+            let mut counts = BTreeMap::new();
+            for finding in pages.compiled.values().flatten().chain(pages.others()).chain(&pages.uncaptured) {
+                *counts.entry((finding.code, finding.severity)).or_default() += 1;
+            }
+            counts
+        })
+    }
+
+    /// The remembered revisions that are newer than `head`, oldest first.
+    pub fn publications_after(&self, head: SnapshotId) -> Vec<Publication> {
+        self.read(|pages| {
+            let first = pages.publications.partition_point(|publication| publication.head <= head);
+            pages.publications.range(first..).cloned().collect()
         })
     }
 
