@@ -131,7 +131,7 @@ pub async fn run(candidate: FileCandidate, terms: watch::Sender<Option<Term>>, d
         .await
         .context("the election task ended")?;
         election = back;
-        publish(&terms, term);
+        publish(&terms, term, &drain);
         tokio::select! {
             () = tokio::time::sleep(DIRECTORY_TIMES.retry) => {}
             () = drain.reached(Phase::Draining) => break,
@@ -141,14 +141,15 @@ pub async fn run(candidate: FileCandidate, terms: watch::Sender<Option<Term>>, d
     tokio::task::spawn_blocking(move || election.release()).await.context("the election task ended")
 }
 
-/// Announces the start or end of a term.
-pub(super) fn publish(terms: &watch::Sender<Option<Term>>, term: Option<Term>) {
+/// Announces the start or end of a term. An end is expected only during a drain.
+pub(super) fn publish(terms: &watch::Sender<Option<Term>>, term: Option<Term>, drain: &Drain) {
     terms.send_if_modified(|now| {
         let changed = now.as_ref().map(|term| term.epoch) != term.as_ref().map(|term| term.epoch);
         if changed {
             match &term {
                 Some(term) => info!(epoch = term.epoch, "this peer is now the leader"),
-                None => warn!("this peer is no longer the leader"),
+                None if drain.phase() == Phase::Serving => warn!("this peer is no longer the leader"),
+                None => info!("this peer is no longer the leader"),
             }
             *now = term;
         }

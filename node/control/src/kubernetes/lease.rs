@@ -125,7 +125,7 @@ pub async fn run_with(times: LeaseTimes, candidate: LeaseCandidate, terms: watch
             None if election.may_be_free_soon() => FAST_POLL_INTERVAL,
             None => election.poll_interval(),
         };
-        publish(&terms, term);
+        publish(&terms, term, &drain);
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
             () = drain.reached(Phase::Lead), if !leaving => {}

@@ -74,11 +74,15 @@ impl ClientTask {
                 continue;
             };
             following.lock().begin(source.node.clone(), Instant::now());
+            let mut opened = false;
             let end = tokio::select! {
-                end = self.session(&source, &following) => end,
+                end = self.session(&source, &following, &mut opened) => end,
                 end = self.better_source(&following) => end,
             };
-            tracing::info!(node = %source.node, ?end, "replication stream ended");
+            // Attempts to reach a dead source repeat until gossip notices, and are logged only at the debug level.
+            if opened {
+                tracing::info!(node = %source.node, ?end, "replication stream ended");
+            }
             following.lock().ended(end, Instant::now(), rand::random());
         }
     }
@@ -139,8 +143,8 @@ impl ClientTask {
         }
     }
 
-    /// Runs one Sync stream until it ends.
-    async fn session(&self, source: &PeerInfo, following: &SharedFollowState) -> SyncEnd {
+    /// Runs one Sync stream until it ends. Sets `opened` once the source has accepted it.
+    async fn session(&self, source: &PeerInfo, following: &SharedFollowState, opened: &mut bool) -> SyncEnd {
         let broken = SyncEnd::Broken;
         let mut client = match connect(self.dialer.as_ref(), &source.node, source.address).await {
             Ok(client) => client,
@@ -165,6 +169,7 @@ impl ClientTask {
             Err(_) => return broken,
         };
         following.lock().opened();
+        *opened = true;
         tracing::info!(node = %source.node, "following a replication source");
         let is_leader = self.view.borrow().leader.as_ref() == Some(&source.node);
         let mut inbound = SyncReader {
