@@ -7,6 +7,7 @@ mod one_line;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use meshgate_core::printable::needs_escape;
 use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -90,7 +91,7 @@ impl Telemetry {
         let mut text = String::with_capacity(16 * 1024);
         let registry = self.registry.lock();
         prometheus_client::encoding::text::encode(&mut text, &registry)?;
-        Ok(text)
+        Ok(escape_labels(text))
     }
 
     /// Encodes all metrics in Prometheus' older text format, for scrapers that do not ask for OpenMetrics.
@@ -100,6 +101,22 @@ impl Telemetry {
     pub fn text(&self) -> Result<String, std::fmt::Error> {
         Ok(downgrade(&self.openmetrics()?))
     }
+}
+
+/// Replaces control characters and direction marks with text such as `\u202e`. Only label values can contain them. The
+/// encoder escapes quotes, backslashes and newlines there, and the format has no escape for anything else.
+fn escape_labels(text: String) -> String {
+    // Without an early exit, this check is vectorized.
+    if text.bytes().fold(true, |plain, byte| plain & matches!(byte, b' '..=b'~' | b'\n')) {
+        return text;
+    }
+    let (mut escaped, mut copied) = (String::with_capacity(text.len()), 0);
+    for (at, c) in text.char_indices().filter(|(_, c)| *c != '\n' && needs_escape(*c)) {
+        escaped.push_str(&text[copied..at]);
+        escaped.push_str(&format!("\\\\u{:04x}", u32::from(c)));
+        copied = at + c.len_utf8();
+    }
+    escaped + &text[copied..]
 }
 
 /// Converts OpenMetrics to the older format. That has no `info` type, and names a family like its samples, so a
@@ -214,6 +231,14 @@ mod tests {
             ["process_resident_memory_bytes", "process_open_fds", "process_cpu_seconds_total", "meshgate_build_info"]
         {
             assert!(text.contains(name), "{name} is missing in\n{text}");
+        }
+    }
+
+    #[test]
+    fn a_label_value_stays_text() {
+        let telemetry = Telemetry::new("a\"\\\n\r\x1b\u{202e}é");
+        for text in [telemetry.openmetrics().unwrap(), telemetry.text().unwrap()] {
+            assert!(text.contains(r#"node="a\"\\\n\\u000d\\u001b\\u202eé"} 1"#), "{text}");
         }
     }
 

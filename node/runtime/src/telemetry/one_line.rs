@@ -2,7 +2,10 @@
 
 use std::io::{self, Write};
 
-/// Escapes the control characters in each write, apart from a final newline. The log writes one event at a time.
+use meshgate_core::printable::needs_escape;
+
+/// Escapes the control characters and direction marks in each write, apart from a final newline. The log writes one
+/// event at a time.
 pub(super) struct OneLine<W>(pub(super) W);
 
 impl<W: Write> Write for OneLine<W> {
@@ -13,7 +16,7 @@ impl<W: Write> Write for OneLine<W> {
             match c {
                 '\n' | '\r' | '\t' => line.extend(c.escape_default()),
                 // The form of JSON, whose events may contain these characters as they are.
-                _ if c.is_control() || matches!(c, '\u{2028}' | '\u{2029}') => {
+                _ if needs_escape(c) => {
                     line.push_str(&format!("\\u{:04x}", u32::from(c)));
                 }
                 _ => line.push(c),
@@ -35,7 +38,7 @@ mod tests {
     #[test]
     fn only_the_last_newline_stays() {
         let mut log = OneLine(Vec::new());
-        log.write_all("a\nERROR b\r\x1b[2J\u{85}\u{2028}é\n".as_bytes()).unwrap();
-        assert_eq!(String::from_utf8(log.0).unwrap(), "a\\nERROR b\\r\\u001b[2J\\u0085\\u2028é\n");
+        log.write_all("a\nERROR b\r\x1b[2J\u{85}\u{2028}\u{202e}\u{2066}é\n".as_bytes()).unwrap();
+        assert_eq!(String::from_utf8(log.0).unwrap(), "a\\nERROR b\\r\\u001b[2J\\u0085\\u2028\\u202e\\u2066é\n");
     }
 }
