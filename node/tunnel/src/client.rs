@@ -37,7 +37,7 @@ impl Tunnel {
     ) -> Result<Response<Body>, TunnelFailure> {
         let result = self.exchange(node, header, head, body).await;
         if let Err(failure) = &result {
-            self.shared.metrics.failed(&failure.kind);
+            self.shared.metrics.failed(node, &failure.kind);
         }
         result
     }

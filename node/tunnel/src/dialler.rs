@@ -4,12 +4,13 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 
 use meshgate_identity::{MeshTls, NodeName};
-use quinn::{Connection, Endpoint};
+use quinn::{ClientConfig, Connection, Endpoint};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::class::Class;
 use super::endpoint::{self, CONNECT_TIMEOUT, SERVER_NAME, Underlay};
+use super::metrics::PeerFailure;
 use super::peers::{Peer, Reader};
 use super::tcp::{self, Carrier};
 use super::window::Window;
@@ -63,6 +64,9 @@ impl Dialler {
         }
         let (reader, dialled) = (Reader::default(), connection.as_ref().ok().cloned());
         peer.end_dial((class, window), below, connection.map(|connection| (connection, reader.clone())));
+        if dialled.is_none() && peer.unreachable().is_some() {
+            metrics.peer_failed(&peer.node, PeerFailure::Dial);
+        }
         drop(peer);
         let received = async {
             if let Some(connection) = dialled {
@@ -91,9 +95,14 @@ impl Dialler {
         }
         let tls = endpoint::client_config(&self.config, node, alpn, below, window, self.worker)
             .map_err(|error| error.to_string())?;
-        let connecting = self.endpoint.connect_with(tls, address, SERVER_NAME).map_err(|error| error.to_string())?;
+        Ok((self.dial_udp(tls, address).await?, None))
+    }
+
+    /// Connects over UDP with the given settings.
+    pub(super) async fn dial_udp(&self, client: ClientConfig, address: SocketAddr) -> Result<Connection, String> {
+        let connecting = self.endpoint.connect_with(client, address, SERVER_NAME).map_err(|error| error.to_string())?;
         match timeout(CONNECT_TIMEOUT, connecting).await {
-            Ok(connected) => Ok((connected.map_err(|error| error.to_string())?, None)),
+            Ok(connected) => connected.map_err(|error| error.to_string()),
             Err(_) => Err(format!("no response from {address} within {CONNECT_TIMEOUT:?}")),
         }
     }

@@ -42,8 +42,8 @@ pub(super) const SERVER_NAME: &str = "meshgate";
 pub(super) const CLOSE_NORMAL: VarInt = VarInt::from_u32(0);
 
 /// Upper bound of MTU discovery. quinn sends up to ten packets in one GSO batch, which must stay below 64 KiB.
-const MAX_MTU: u16 = 6500;
-const INITIAL_MTU: u16 = 1200;
+pub(super) const MAX_MTU: u16 = 6500;
+pub(super) const INITIAL_MTU: u16 = 1200;
 /// Size of a connection's datagram buffers, for UDP flows. When one is full, the oldest datagrams are dropped.
 const DATAGRAM_BUFFER: usize = 1024 * 1024;
 /// The largest packet, in bytes.
@@ -209,6 +209,16 @@ fn transport(below: Underlay, window: Window) -> TransportConfig {
         .enable_segmentation_offload(true)
         .datagram_receive_buffer_size(Some(DATAGRAM_BUFFER))
         .datagram_send_buffer_size(DATAGRAM_BUFFER);
+    transport
+}
+
+/// Transport settings whose MTU discovery tries `size` first. quinn bisects, but goes straight to the upper bound when
+/// half the range is less than the minimum change.
+pub(super) fn probing(size: u16) -> TransportConfig {
+    let mut mtu = MtuDiscoveryConfig::default();
+    mtu.upper_bound(size).minimum_change(size.saturating_sub(INITIAL_MTU).max(1));
+    let mut transport = transport(Underlay::Udp, Window::Small);
+    transport.mtu_discovery_config(Some(mtu));
     transport
 }
 

@@ -14,6 +14,7 @@
 //! - Receiving: `server`, `inbound`, which calls the proxy through the traits in `host`, and `principals`.
 //! - Threads: `runner`, `worker`, `shard` and `shared`.
 //! - Connections: `peers`, `class`, `window`, `dialler`, `liveness`, `retire` and `gossip`.
+//! - Diagnosis: `probe` and `metrics`.
 //! - Wire format: `header`, `frame`, `codec`, `raw` and `flow`.
 //! - Sockets: `endpoint`, `steering`, `cid_filter`, `shared_socket`, `udp` and `tcp` (the fallback).
 
@@ -38,6 +39,7 @@ mod metrics;
 mod open;
 mod peers;
 mod principals;
+mod probe;
 mod prove;
 mod raw;
 mod retire;
@@ -62,6 +64,7 @@ pub use header::{ClientConnection, StreamHeader, StreamPrincipal, StreamRefusal,
 pub use host::{Admitted, Connected, InboundConnector, PodConnection, Revoked, TlsFailure, Unsent};
 pub use meshgate_http::InvalidResponse;
 pub use metrics::TunnelMetrics;
+pub use probe::{PROBE_TIMEOUT, TunnelProbe};
 pub use runner::TunnelRunner;
 pub use shared_socket::shared_quic_socket;
 pub use stream_id::{ConnectionName, StreamIdCell, StreamName};

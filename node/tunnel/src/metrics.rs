@@ -1,5 +1,11 @@
 //! Prometheus metrics of the tunnel.
 
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use meshgate_identity::NodeName;
+use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -9,16 +15,69 @@ use prometheus_client::registry::{Registry, Unit};
 
 use super::{StreamRefusal, Transport, TunnelFailureKind, TunnelStats};
 
+/// How long the counters of a peer outlive its entry in the directory. A dead peer is removed within seconds, often
+/// before its failures have been scraped.
+const DEPARTED_RETENTION: Duration = Duration::from_secs(600);
+/// The most departed peers whose counters are kept. Beyond that, the oldest are removed early.
+const MAX_DEPARTED: usize = 256;
+
+/// The reasons of failed streams and dials. Their series start at 0, so that `increase()` sees the first failure.
+const FAILURES: [&str; 11] = [
+    "not_here",
+    "terminating",
+    "denied",
+    "overloaded",
+    "draining",
+    "tls_failed",
+    "unreachable",
+    "broken",
+    "pod",
+    "revoked",
+    "client",
+];
+const FAILED_DIALS: [&str; 3] = ["failed", "tcp_failed", "gossip_failed"];
+const FAILED_PROOFS: [&str; 3] = ["no_certificate", "refused", "broken"];
+
 /// A peer's node name. Its cardinality is the number of nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub(super) struct PeerLabel {
-    pub peer: String,
+struct PeerLabel {
+    peer: String,
 }
 
 /// A reason or result, from a fixed set.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(super) struct ReasonLabel {
     pub reason: &'static str,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct PeerFailureLabels {
+    peer: String,
+    reason: &'static str,
+}
+
+/// A failure of the tunnel to a peer, as opposed to one of a pod, a policy or a client.
+#[derive(Clone, Copy)]
+pub(super) enum PeerFailure {
+    /// A dial failed while neither UDP nor TCP reaches the peer.
+    Dial,
+    /// A stream found no connection.
+    Unreachable,
+    /// A stream broke.
+    Broken,
+    /// The peer or the connections to it had no room for a stream.
+    Overloaded,
+}
+
+/// The `reason` label of each [`PeerFailure`].
+const PEER_FAILURES: [&str; 4] = ["dial", "unreachable", "broken", "overloaded"];
+
+/// The peers that have counters. Only the directory adds one, so a connection that outlives its peer leaves no series.
+#[derive(Debug, Default)]
+struct CountedPeers {
+    failures: HashMap<NodeName, [Counter; PEER_FAILURES.len()]>,
+    /// Those that have left the directory, oldest first.
+    departed: VecDeque<(NodeName, Instant)>,
 }
 
 type FloatGauge = Gauge<f64, std::sync::atomic::AtomicU64>;
@@ -32,7 +91,10 @@ pub struct TunnelMetrics {
     path_mtu_bytes: Family<PeerLabel, Gauge>,
     fallback: Family<PeerLabel, Gauge>,
     cwnd_bytes: Family<PeerLabel, Gauge>,
-    pub(super) lost_packets: Family<PeerLabel, Counter>,
+    sent_packets: Family<PeerLabel, Counter>,
+    lost_packets: Family<PeerLabel, Counter>,
+    peer_failures: Family<PeerFailureLabels, Counter>,
+    peers: Arc<Mutex<CountedPeers>>,
     pub(super) gso_enabled: Gauge,
     pub(super) streams_opened: Counter,
     pub(super) stream_open_wait: Histogram,
@@ -54,18 +116,29 @@ impl Default for TunnelMetrics {
             path_mtu_bytes: Family::default(),
             fallback: Family::default(),
             cwnd_bytes: Family::default(),
+            sent_packets: Family::default(),
             lost_packets: Family::default(),
+            peer_failures: Family::default(),
+            peers: Arc::default(),
             gso_enabled: Gauge::default(),
             streams_opened: Counter::default(),
             stream_open_wait: Histogram::new(waits),
-            dials: Family::default(),
-            failures: Family::default(),
+            dials: at_zero(&FAILED_DIALS),
+            failures: at_zero(&FAILURES),
             hosted: Family::default(),
-            shown: Family::default(),
+            shown: at_zero(&FAILED_PROOFS),
             heard: Family::default(),
             gossip_dropped: Counter::default(),
         }
     }
+}
+
+fn at_zero(reasons: &[&'static str]) -> Family<ReasonLabel, Counter> {
+    let family = Family::<ReasonLabel, Counter>::default();
+    for &reason in reasons {
+        family.get_or_create_owned(&ReasonLabel { reason });
+    }
+    family
 }
 
 impl TunnelMetrics {
@@ -78,6 +151,8 @@ impl TunnelMetrics {
         tunnel.register_with_unit("path_mtu", "Path MTU to a peer", Unit::Bytes, self.path_mtu_bytes.clone());
         tunnel.register("fallback", "1 if UDP to a peer is blocked and the tunnel uses TCP", self.fallback.clone());
         tunnel.register_with_unit("cwnd", "Congestion window", Unit::Bytes, self.cwnd_bytes.clone());
+        tunnel.register("sent_packets", "Packets sent to a peer", self.sent_packets.clone());
+        tunnel.register("peer_failures", "Failures of the tunnel to a peer, by reason", self.peer_failures.clone());
         tunnel.register("lost_packets", "Packets lost on the way to a peer", self.lost_packets.clone());
         tunnel.register("gso_enabled", "1 if UDP segmentation offload (GSO) is available", self.gso_enabled.clone());
         tunnel.register("streams_opened", "Streams opened", self.streams_opened.clone());
@@ -93,7 +168,7 @@ impl TunnelMetrics {
         tunnel.register("gossip_dropped", "Gossip messages dropped", self.gossip_dropped.clone());
     }
 
-    pub(super) fn failed(&self, kind: &TunnelFailureKind) {
+    pub(super) fn failed(&self, peer: &NodeName, kind: &TunnelFailureKind) {
         let reason = match kind {
             TunnelFailureKind::Refused(refusal) => refusal_reason(*refusal),
             TunnelFailureKind::Unreachable(_) => "unreachable",
@@ -104,6 +179,64 @@ impl TunnelMetrics {
             TunnelFailureKind::Client(_) => "client",
         };
         self.failures.get_or_create(&ReasonLabel { reason }).inc();
+        match kind {
+            TunnelFailureKind::Unreachable(_) => self.peer_failed(peer, PeerFailure::Unreachable),
+            TunnelFailureKind::Broken(_) => self.peer_failed(peer, PeerFailure::Broken),
+            TunnelFailureKind::Refused(StreamRefusal::Overloaded) => self.peer_failed(peer, PeerFailure::Overloaded),
+            _ => {}
+        }
+    }
+
+    pub(super) fn peer_failed(&self, peer: &NodeName, failure: PeerFailure) {
+        let peers = self.peers.lock();
+        if let Some(counters) = peers.failures.get(peer) {
+            counters[failure as usize].inc();
+        }
+    }
+
+    /// Adds to a peer's packets. Both series appear with its first connection, and continue across connections.
+    pub(super) fn packets(&self, peer: &NodeName, sent: u64, lost: u64) {
+        if sent == 0 && lost == 0 {
+            return;
+        }
+        let peers = self.peers.lock();
+        if peers.failures.contains_key(peer) {
+            let label = PeerLabel { peer: peer.to_string() };
+            self.sent_packets.get_or_create(&label).inc_by(sent);
+            self.lost_packets.get_or_create(&label).inc_by(lost);
+        }
+    }
+
+    /// Starts a peer's failure counters at 0, or continues them if it has returned.
+    pub(super) fn peer_joined(&self, peer: &NodeName) {
+        let counter =
+            |reason| self.peer_failures.get_or_create_owned(&PeerFailureLabels { peer: peer.to_string(), reason });
+        let mut peers = self.peers.lock();
+        peers.departed.retain(|(departed, _)| departed != peer);
+        peers.failures.insert(peer.clone(), PEER_FAILURES.map(counter));
+    }
+
+    /// Removes a peer's gauges. Its counters stay for [`DEPARTED_RETENTION`].
+    pub(super) fn peer_left(&self, peer: &NodeName, now: Instant) {
+        self.remove_gauges(&peer.0);
+        self.peers.lock().departed.push_back((peer.clone(), now));
+    }
+
+    /// Removes the counters of peers that left long ago.
+    pub(super) fn expire(&self, now: Instant) {
+        let mut peers = self.peers.lock();
+        let old = peers.departed.partition_point(|(_, left)| now.duration_since(*left) >= DEPARTED_RETENTION);
+        let CountedPeers { failures, departed } = &mut *peers;
+        let expired = old.max(departed.len().saturating_sub(MAX_DEPARTED));
+        for (peer, _) in departed.drain(..expired) {
+            failures.remove(&peer);
+            let label = PeerLabel { peer: peer.to_string() };
+            self.sent_packets.remove(&label);
+            self.lost_packets.remove(&label);
+            for reason in PEER_FAILURES {
+                self.peer_failures.remove(&PeerFailureLabels { peer: peer.to_string(), reason });
+            }
+        }
     }
 
     pub(super) fn hosted(&self, reason: &'static str) {
@@ -133,15 +266,26 @@ impl TunnelMetrics {
         self.fallback.get_or_create(&label).set(i64::from(stats.transport == Transport::Tcp));
     }
 
-    pub(super) fn forget(&self, peer: &str) {
+    /// Shows that a peer has no connection, and removes the gauges that describe one.
+    pub(super) fn disconnected(&self, peer: &str) {
+        let label = PeerLabel { peer: peer.to_owned() };
+        self.connections.get_or_create(&label).set(0);
+        self.streams_active.get_or_create(&label).set(0);
+        self.remove_path_gauges(&label);
+    }
+
+    pub(super) fn remove_gauges(&self, peer: &str) {
         let label = PeerLabel { peer: peer.to_owned() };
         self.connections.remove(&label);
         self.streams_active.remove(&label);
-        self.rtt_seconds.remove(&label);
-        self.path_mtu_bytes.remove(&label);
-        self.fallback.remove(&label);
-        self.cwnd_bytes.remove(&label);
-        self.lost_packets.remove(&label);
+        self.remove_path_gauges(&label);
+    }
+
+    fn remove_path_gauges(&self, label: &PeerLabel) {
+        self.rtt_seconds.remove(label);
+        self.path_mtu_bytes.remove(label);
+        self.fallback.remove(label);
+        self.cwnd_bytes.remove(label);
     }
 }
 
@@ -153,5 +297,48 @@ pub(super) fn refusal_reason(refusal: StreamRefusal) -> &'static str {
         StreamRefusal::Overloaded => "overloaded",
         StreamRefusal::Draining => "draining",
         StreamRefusal::TlsFailed => "tls_failed",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn lost(metrics: &TunnelMetrics, peer: &str) -> Option<u64> {
+        metrics.lost_packets.get(&PeerLabel { peer: peer.to_owned() }).map(|counter| counter.get())
+    }
+
+    #[test]
+    fn counters_continue_when_a_peer_returns_and_are_removed_when_it_does_not() {
+        let (metrics, peer, start) = (TunnelMetrics::default(), NodeName::from("b"), Instant::now());
+        metrics.peer_joined(&peer);
+        metrics.packets(&peer, 10, 2);
+        metrics.remove_gauges("b");
+        metrics.peer_left(&peer, start);
+        metrics.expire(start + DEPARTED_RETENTION / 2);
+        metrics.peer_joined(&peer);
+        metrics.expire(start + DEPARTED_RETENTION);
+        metrics.packets(&peer, 10, 1);
+        assert_eq!(lost(&metrics, "b"), Some(3));
+
+        metrics.peer_left(&peer, start);
+        metrics.expire(start + DEPARTED_RETENTION);
+        metrics.packets(&peer, 10, 1);
+        metrics.peer_failed(&peer, PeerFailure::Broken);
+        assert_eq!(lost(&metrics, "b"), None);
+        assert!(metrics.peer_failures.get(&PeerFailureLabels { peer: "b".to_owned(), reason: "broken" }).is_none());
+    }
+
+    #[test]
+    fn departed_peers_are_bounded() {
+        let (metrics, now) = (TunnelMetrics::default(), Instant::now());
+        for number in 0..=MAX_DEPARTED {
+            let peer = NodeName::from(number.to_string().as_str());
+            metrics.peer_joined(&peer);
+            metrics.packets(&peer, 1, 0);
+            metrics.peer_left(&peer, now);
+        }
+        metrics.expire(now);
+        assert_eq!([lost(&metrics, "0"), lost(&metrics, "1")], [None, Some(0)]);
     }
 }

@@ -99,7 +99,7 @@ impl Tunnel {
             return Some(peer);
         }
         let mut replaced = self.shared.peers.replaced();
-        if !self.shared.directory.borrow().contains_key(node) {
+        if !self.shared.config.peers.borrow().contains_key(node) {
             return None;
         }
         // The runner may have added it since the first lookup.

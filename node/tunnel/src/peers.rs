@@ -110,7 +110,10 @@ impl Peers {
         let is_kept = |peer: &&Arc<Peer>| new.get(&peer.node).is_some_and(|kept| Arc::ptr_eq(kept, peer));
         old.values().filter(|peer| !is_kept(peer)).for_each(|peer| peer.record_health(false));
         for node in old.keys().filter(|node| !new.contains_key(*node)) {
-            metrics.forget(&node.0);
+            metrics.peer_left(node, Instant::now());
+        }
+        for node in new.keys().filter(|node| !old.contains_key(*node)) {
+            metrics.peer_joined(node);
         }
         self.all.store(Arc::new(new));
         self.watch(metrics);
@@ -123,7 +126,7 @@ impl Peers {
         for peer in all.values() {
             let watched = all.len() <= WATCH_ALL || peer.is_in_use();
             if peer.demand.set_watched(watched) && !watched {
-                metrics.forget(&peer.node.0);
+                metrics.remove_gauges(&peer.node.0);
             }
             if !watched {
                 // No dial will correct an old failure, which would then fail the next request.

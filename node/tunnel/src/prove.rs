@@ -42,7 +42,7 @@ impl Shared {
         if link.proven.unsupported.load(Ordering::Relaxed) {
             return Ok(UNSPECIFIED);
         }
-        match self.workloads.wait(account, CERTIFICATE_TIMEOUT).await {
+        match self.config.workloads.wait(account, CERTIFICATE_TIMEOUT).await {
             // Boxed: a proof is rare, and should not enlarge the future of every request.
             Some(certificate) => Box::pin(prove(link, certificate, &self.metrics)).await,
             // The receiver can still identify the pod by its address in the snapshot, which some policies accept.
@@ -62,7 +62,7 @@ impl Shared {
     async fn renew_on(&self, link: &Link) {
         let shown = link.proven.by_account.load_full();
         for (account, shown) in shown.iter() {
-            let renewed = self.workloads.get(account).filter(|now| !Arc::ptr_eq(now, &shown.certificate));
+            let renewed = self.config.workloads.get(account).filter(|now| !Arc::ptr_eq(now, &shown.certificate));
             if let Some(certificate) = renewed
                 && let Err(error) = prove(link, certificate, &self.metrics).await
             {

@@ -64,10 +64,11 @@ impl Tunnel {
         let dialling = endpoint::bind_for_dialling(&config)?;
         let (main, dials) = Shard::new();
         let (channel, gossip) = gossip::channel();
-        let shared = Arc::new(Shared::new(config.peers.clone(), config.workloads.clone(), main));
+        let config = Arc::new(config);
+        let shared = Arc::new(Shared::new(Arc::clone(&config), main));
         let runner = TunnelRunner {
             shared: shared.clone(),
-            config: Arc::new(config),
+            config,
             listening,
             listening_tcp,
             dialling,

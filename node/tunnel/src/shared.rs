@@ -2,19 +2,19 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Instant;
 
-use meshgate_identity::Workloads;
 use tokio::sync::Semaphore;
 
 use super::peers::Peers;
+use super::probe::MAX_PROBES;
 use super::shard::Shard;
-use super::{PeerDirectory, TunnelMetrics};
+use super::{TunnelConfig, TunnelMetrics};
 
 /// State shared by the handles, the runner and the workers.
 pub(super) struct Shared {
     pub peers: Peers,
-    pub directory: PeerDirectory,
-    pub workloads: Workloads,
+    pub config: Arc<TunnelConfig>,
     /// The runner's shard.
     pub main: Shard,
     /// The shards of the worker threads, if there are any.
@@ -23,13 +23,16 @@ pub(super) struct Shared {
     pub gso: AtomicBool,
     /// One permit for each inbound stream that may be served.
     pub inbound_permits: Arc<Semaphore>,
+    /// One permit for each probe that may run.
+    pub probe_permits: Semaphore,
 }
 
 impl Shared {
-    pub(super) fn new(directory: PeerDirectory, workloads: Workloads, main: Shard) -> Self {
+    pub(super) fn new(config: Arc<TunnelConfig>, main: Shard) -> Self {
         let (peers, metrics, gso) = (Peers::new(), TunnelMetrics::default(), AtomicBool::new(false));
         let inbound_permits = Arc::new(Semaphore::new(meshgate_runtime::limits::get().inbound_streams));
-        Shared { peers, directory, workloads, main, workers: OnceLock::new(), metrics, gso, inbound_permits }
+        let probe_permits = Semaphore::new(MAX_PROBES);
+        Shared { peers, config, main, workers: OnceLock::new(), metrics, gso, inbound_permits, probe_permits }
     }
 
     pub(super) fn started(&self, gso: bool) {
@@ -42,13 +45,14 @@ impl Shared {
         self.peers.watch(&self.metrics);
         for peer in self.peers.all() {
             peer.tick(&self.metrics);
-            if gauges
-                && peer.is_watched()
-                && let Some(stats) = peer.stats(self.gso.load(Ordering::Relaxed))
-            {
-                self.metrics.set_peer_gauges(&peer.node.0, &stats, peer.congestion_window());
+            if gauges && peer.is_watched() {
+                match peer.stats(self.gso.load(Ordering::Relaxed)) {
+                    Some(stats) => self.metrics.set_peer_gauges(&peer.node.0, &stats, peer.congestion_window()),
+                    None => self.metrics.disconnected(&peer.node.0),
+                }
             }
         }
+        self.metrics.expire(Instant::now());
         self.main.ticked.notify_waiters();
     }
 }

@@ -28,7 +28,7 @@ impl Tunnel {
     pub async fn connect(&self, node: &NodeName, header: StreamHeader) -> Result<Stream, TunnelFailure> {
         let result = self.connected_stream(node, header).await;
         result.map_err(|kind| {
-            self.shared.metrics.failed(&kind);
+            self.shared.metrics.failed(node, &kind);
             TunnelFailure { kind, accepted: false }
         })
     }
@@ -49,7 +49,7 @@ impl Tunnel {
     pub async fn flow(&self, node: &NodeName, header: StreamHeader) -> Result<Box<dyn Flow>, TunnelFailure> {
         let result = self.opened_flow(node, header).await;
         result.map_err(|kind| {
-            self.shared.metrics.failed(&kind);
+            self.shared.metrics.failed(node, &kind);
             TunnelFailure { kind, accepted: false }
         })
     }

@@ -1,7 +1,7 @@
 //! One outgoing connection: its streams, its liveness and its rank for new streams.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use meshgate_identity::NodeName;
@@ -13,7 +13,7 @@ use crate::class::{Class, IDLE_TICKS};
 use crate::endpoint::{CLOSE_NORMAL, Underlay};
 use crate::flow::Flows;
 use crate::liveness::{LivenessMonitor, SILENT_TICKS, SUSPECT_TICKS, probe};
-use crate::metrics::{PeerLabel, TunnelMetrics};
+use crate::metrics::TunnelMetrics;
 use crate::principals::ProvenAccounts;
 use crate::window::Window;
 use crate::{ConnectionName, retire};
@@ -34,7 +34,9 @@ pub(crate) struct Link {
     pub(super) underlay: Underlay,
     pub(super) streams: AtomicUsize,
     liveness: Mutex<LivenessMonitor>,
-    lost: AtomicUsize,
+    /// The sent and lost packets that the metrics already count.
+    sent: AtomicU64,
+    lost: AtomicU64,
     pub(super) silent_ticks: AtomicU32,
     idle_ticks: AtomicU32,
     closed: AtomicBool,
@@ -105,7 +107,8 @@ impl Link {
             underlay: below,
             streams: AtomicUsize::new(0),
             liveness: Mutex::default(),
-            lost: AtomicUsize::new(0),
+            sent: AtomicU64::new(0),
+            lost: AtomicU64::new(0),
             silent_ticks: AtomicU32::new(0),
             idle_ticks: AtomicU32::new(0),
             closed: AtomicBool::new(false),
@@ -161,11 +164,13 @@ impl Link {
     /// Updates liveness and metrics. Returns whether the connection is still open. It is probed while it has streams, or
     /// if `watched` is set.
     pub(super) fn tick(&self, node: &NodeName, metrics: &TunnelMetrics, watched: bool) -> bool {
+        let stats = self.connection.stats();
+        let more = |counted: &AtomicU64, now: u64| now.saturating_sub(counted.swap(now, Ordering::Relaxed));
+        metrics.packets(node, more(&self.sent, stats.path.sent_packets), more(&self.lost, stats.path.lost_packets));
         if self.closed.load(Ordering::Relaxed) || self.connection.close_reason().is_some() {
             self.closed.store(true, Ordering::Relaxed);
             return false;
         }
-        let stats = self.connection.stats();
         let has_streams = self.streams.load(Ordering::Relaxed) > 0;
         let ticks = self.liveness.lock().tick(&stats, watched || has_streams);
         self.silent_ticks.store(ticks, Ordering::Relaxed);
@@ -174,11 +179,6 @@ impl Link {
             self.idle_ticks.fetch_add(1, Ordering::Relaxed);
         } else {
             self.idle_ticks.store(0, Ordering::Relaxed);
-        }
-        let lost = usize::try_from(stats.path.lost_packets).unwrap_or(usize::MAX);
-        let more = lost.saturating_sub(self.lost.swap(lost, Ordering::Relaxed));
-        if more > 0 {
-            metrics.lost_packets.get_or_create(&PeerLabel { peer: node.to_string() }).inc_by(more as u64);
         }
         true
     }
