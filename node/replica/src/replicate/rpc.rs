@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use pb::mesh_client::MeshClient;
 use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, Status};
+use tonic::{Code, Request, Status};
 
 use super::delta_log::MAX_DELTA_BYTES;
 use super::types::{BoxedIo, Dialer, ForwardError};
@@ -40,6 +40,13 @@ pub(super) const MAX_FORWARD_BYTES: usize = MAX_DELTA_BYTES;
 
 /// Connects to a peer's Mesh service.
 pub(super) async fn connect(dialer: &dyn Dialer, node: &NodeName, addr: SocketAddr) -> io::Result<MeshClient<Channel>> {
+    Ok(MeshClient::new(channel(dialer, node, addr).await?)
+        .max_decoding_message_size(MAX_MESSAGE_BYTES)
+        .max_encoding_message_size(MAX_MESSAGE_BYTES))
+}
+
+/// Connects to a peer's replication server.
+pub(super) async fn channel(dialer: &dyn Dialer, node: &NodeName, addr: SocketAddr) -> io::Result<Channel> {
     let connecting = async {
         let io = dialer.dial(node, addr).await?;
         // The channel gets only this stream, so it cannot reconnect by itself.
@@ -51,16 +58,13 @@ pub(super) async fn connect(dialer: &dyn Dialer, node: &NodeName, addr: SocketAd
         let endpoint = Endpoint::from_static("http://mesh");
         endpoint.connect_with_connector(connector).await.map_err(io::Error::other)
     };
-    let channel = timeout(DIAL_WAIT, connecting).await.map_err(io::Error::from)??;
-    Ok(MeshClient::new(channel)
-        .max_decoding_message_size(MAX_MESSAGE_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES))
+    timeout(DIAL_WAIT, connecting).await.map_err(io::Error::from)?
 }
 
-/// Makes one-off calls to a peer's Mesh service: key fetches and forwarded calls.
+/// Makes one-off calls to a peer: key fetches, forwarded calls and watches of its traffic.
 #[derive(Clone)]
 pub struct MeshRpcClient {
-    dialer: Arc<dyn Dialer>,
+    pub(super) dialer: Arc<dyn Dialer>,
 }
 
 impl MeshRpcClient {
@@ -160,3 +164,9 @@ pub(super) struct PeerIo {
 /// The authenticated peer. The server adds it to the extensions of each request.
 #[derive(Clone, Debug)]
 pub(super) struct PeerIdentity(pub(super) NodeName);
+
+/// The node that sent a request.
+pub(super) fn peer<T>(request: &Request<T>) -> Result<NodeName, Status> {
+    let identity = request.extensions().get::<PeerIdentity>();
+    identity.map(|identity| identity.0.clone()).ok_or_else(|| Status::unauthenticated("no peer certificate"))
+}

@@ -21,8 +21,9 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::acks::FollowerRegistry;
 use super::metrics::Metrics;
+use super::observe::{self, TrafficSource};
 use super::replica::Published;
-use super::rpc::{MAX_FORWARD_BYTES, MAX_KEYS, MAX_MESSAGE_BYTES, PeerIdentity, PeerIo, to_status};
+use super::rpc::{MAX_FORWARD_BYTES, MAX_KEYS, MAX_MESSAGE_BYTES, PeerIdentity, PeerIo, peer, to_status};
 use super::session::SyncSession;
 use super::transfer_slots::TransferSlots;
 use super::types::{BoxedIo, ForwardHandler, KeyLookup};
@@ -48,12 +49,19 @@ pub struct ServerTask {
 }
 
 impl ServerTask {
+    /// Also lets other peers watch the traffic of `source`.
+    #[must_use]
+    pub fn with_traffic(mut self, source: Arc<dyn TrafficSource>) -> Self {
+        self.service.traffic = Some(source);
+        self
+    }
+
     /// Serves authenticated streams, each with its peer's name, until the drain reaches [`Phase::Cut`].
     pub async fn run<S>(self, incoming: S, drain: Drain)
     where
         S: Stream<Item = (BoxedIo, NodeName)> + Send + Unpin + 'static,
     {
-        let MeshService { tracker, ended, .. } = self.service.clone();
+        let MeshService { tracker, ended, traffic, .. } = self.service.clone();
         // Dropping this future ends the sessions too.
         let _guard = ended.clone().drop_guard();
         let incoming = incoming.map(|(io, node)| Ok::<_, io::Error>(PeerIo { io, peer: PeerIdentity(node) }));
@@ -65,6 +73,7 @@ impl ServerTask {
             .http2_keepalive_interval(Some(PING_EVERY))
             .http2_keepalive_timeout(Some(PING_EVERY))
             .add_service(service)
+            .add_optional_service(traffic.map(observe::server))
             .serve_with_incoming_shutdown(incoming, ended.clone().cancelled_owned());
         let ending = async {
             drain.reached(Phase::Cut).await;
@@ -95,6 +104,7 @@ pub(super) struct MeshService {
     pub(super) snapshots: Arc<TransferSlots>,
     /// Permits for sending a delta of at least [`LARGE_DELTA`](super::session::LARGE_DELTA) bytes.
     pub(super) large_deltas: Arc<Semaphore>,
+    traffic: Option<Arc<dyn TrafficSource>>,
     sessions: Arc<Semaphore>,
     forwards: Arc<Semaphore>,
     tracker: TaskTracker,
@@ -117,17 +127,13 @@ impl MeshService {
             forward,
             snapshots: Arc::default(),
             large_deltas: Arc::new(Semaphore::new(LARGE_DELTAS)),
+            traffic: None,
             sessions: Arc::new(Semaphore::new(MAX_SESSIONS)),
             forwards: Arc::new(Semaphore::new(MAX_FORWARDS)),
             tracker: TaskTracker::new(),
             ended: CancellationToken::new(),
         }
     }
-}
-
-fn peer<T>(request: &Request<T>) -> Result<NodeName, Status> {
-    let identity = request.extensions().get::<PeerIdentity>();
-    identity.map(|identity| identity.0.clone()).ok_or_else(|| Status::unauthenticated("no peer certificate"))
 }
 
 #[tonic::async_trait]
