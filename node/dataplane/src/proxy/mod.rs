@@ -17,7 +17,7 @@
 //! | [`state`] | what lives for a process, a thread or a connection |
 //! | [`transport`] | connections to pods and to other peers |
 //! | [`client_chain`] | verifies and describes a client's certificate |
-//! | [`telemetry`] | access log, metrics and traces |
+//! | [`telemetry`] | access log, metrics, traces, tap and top |
 
 mod client_chain;
 mod exchange;
@@ -52,6 +52,7 @@ pub use state::unknown_addresses::UnknownAddresses;
 pub use telemetry::access_log::{self, AccessLog, AccessLogTarget};
 pub use telemetry::metrics::{self, ProxyMetrics, Totals};
 pub use telemetry::spans::Spans;
+pub use telemetry::watch::{self, TrafficWatch};
 pub use telemetry::workload_metrics::TrafficPath;
 pub use transport::dns::NameServers;
 pub use transport::inside::Inside;

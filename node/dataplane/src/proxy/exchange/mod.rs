@@ -8,6 +8,7 @@ pub(crate) mod grpc;
 pub(crate) mod reply;
 pub mod response_body;
 pub(crate) mod tee;
+mod watched;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -26,6 +27,7 @@ use super::telemetry::access_log::{BodyBytes, LogOutcome, Record, pod_of, report
 use super::telemetry::mesh_metrics::{MeshRequest, account_of, gateway_name};
 use super::telemetry::metrics::{OK, RequestOutcome, Via, backend_name};
 use super::telemetry::spans::{Span, TRACEPARENT};
+use watched::Watched;
 
 /// The default reason: the exchange was dropped before its response was complete.
 const CLIENT_GONE: &str = "client_gone";
@@ -58,7 +60,7 @@ pub struct Exchange {
     backend: Option<usize>,
     /// The endpoint of the latest attempt.
     endpoint: Option<IpAddr>,
-    /// Request body bytes read so far. Counted only for the access log and mesh metrics.
+    /// Request body bytes read so far. `None` for a request without a body.
     read: Option<BodyBytes>,
     /// Counts the request against the client's concurrency limit, if there is one.
     permit: Option<ConcurrencyPermit>,
@@ -66,6 +68,8 @@ pub struct Exchange {
     span: Option<Box<Span>>,
     /// Set only if the request is written to the access log.
     record: Option<Box<Record>>,
+    /// Set only if a tap or top was open when the request arrived.
+    watched: Option<Box<Watched>>,
 }
 
 /// Counts one request as in flight at an endpoint until it is dropped.
@@ -96,6 +100,7 @@ impl Exchange {
         let context = local.context();
         let now = context.clock.now();
         let logged = connection.logged && context.access_log.on();
+        let interest = local.recorder.interest();
         Box::new(Exchange {
             local: Arc::clone(local),
             connection: Arc::clone(connection),
@@ -115,10 +120,11 @@ impl Exchange {
             sent_bytes: 0,
             backend: None,
             endpoint: None,
-            read: (logged || connection.caller.is_some()).then(BodyBytes::default),
+            read: None,
             permit: None,
             span: span.map(Box::new),
             record: logged.then(|| Box::new(record(context, connection, parts))),
+            watched: interest.any().then(|| Box::new(Watched::begin(interest, connection, parts))),
         })
     }
 
@@ -162,6 +168,9 @@ impl Exchange {
             record.src_pod = pod_of(table, record.src_ip);
             record.src_workload = account_of(table, record.src_ip);
         }
+        if let Some(watched) = &mut self.watched {
+            watched.record_target(host, path);
+        }
     }
 
     /// Records the rule that matched.
@@ -188,9 +197,9 @@ impl Exchange {
         }
     }
 
-    /// The counter for request body bytes, or `None` if nothing reports them.
-    pub fn count_body(&self) -> Option<Arc<AtomicU64>> {
-        self.read.as_ref().map(|read| Arc::clone(&read.0))
+    /// The counter for request body bytes. The first call allocates it, so call this only if there is a body.
+    pub fn count_body(&mut self) -> Arc<AtomicU64> {
+        Arc::clone(&self.read.get_or_insert_default().0)
     }
 
     /// Adds to the count of response body bytes.
@@ -221,6 +230,9 @@ impl Exchange {
             record.dst_node.clone_from(&endpoint.node);
             record.dst_workload = account_of(&self.local.table(), endpoint.address.ip());
             record.tunnel = (via == Via::Tunnel).then(StreamIdCell::default);
+        }
+        if let Some(watched) = &mut self.watched {
+            watched.record_attempt(endpoint);
         }
     }
 
@@ -322,14 +334,16 @@ impl Exchange {
         }
         if let Some(caller) = &self.connection.caller {
             let called = self.endpoint.map(|endpoint| (endpoint, self.via == Some(Via::Local)));
-            let sent = self.read.as_ref().map_or(0, |read| read.0.load(Ordering::Relaxed));
-            let received = self.sent_bytes;
+            let (sent, received) = (end.request_bytes, end.response_bytes);
             caller.sent(self.via);
             caller.finished(
                 &self.local,
                 called,
                 &MeshRequest { status: end.status, duration: end.duration, sent, received },
             );
+        }
+        if let Some(watched) = &self.watched {
+            watched.end(self, &end, now);
         }
         if let Some(mut span) = self.span.take() {
             self.annotate_span(&mut span);
@@ -341,7 +355,9 @@ impl Exchange {
             record.dur_us = end.duration / 1_000;
             record.proxy_us = end.own / 1_000;
             record.ttfb_us = responded.saturating_sub(self.started) / 1_000;
-            record.req_bytes = self.read.take().unwrap_or_default();
+            if let Some(read) = self.read.take() {
+                record.req_bytes = read;
+            }
             record.resp_bytes = self.sent_bytes;
             record.upstream_us = self.upstream / 1_000;
             record.retries = self.retries;
@@ -354,6 +370,15 @@ impl Exchange {
 impl Drop for Exchange {
     fn drop(&mut self) {
         self.end();
+    }
+}
+
+/// The `protocol` field of the access log.
+fn protocol_name(version: Version) -> &'static str {
+    match version {
+        Version::HTTP_3 => "HTTP/3.0",
+        Version::HTTP_2 => "HTTP/2.0",
+        _ => "HTTP/1.1",
     }
 }
 
@@ -390,11 +415,7 @@ fn record(context: &ProxyContext, connection: &ConnectionInfo, parts: &request::
         dst_node: None,
         via: None,
         tunnel: None,
-        protocol: match parts.version {
-            Version::HTTP_3 => "HTTP/3.0",
-            Version::HTTP_2 => "HTTP/2.0",
-            _ => "HTTP/1.1",
-        },
+        protocol: protocol_name(parts.version),
         tls_version: connection.tls_version,
         sni: connection.sni.as_deref().map(|name| text(name.as_bytes())),
         reason: OK,

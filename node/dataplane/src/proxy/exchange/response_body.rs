@@ -346,9 +346,7 @@ impl Drop for ResponseBody {
             BodySource::Own(_) | BodySource::Recoded(_) => {}
             BodySource::Switched(copied) => {
                 exchange.add_sent_bytes(copied.received.load(Ordering::Relaxed));
-                if let Some(count) = exchange.count_body() {
-                    count.fetch_add(copied.sent.load(Ordering::Relaxed), Ordering::Relaxed);
-                }
+                exchange.count_body().fetch_add(copied.sent.load(Ordering::Relaxed), Ordering::Relaxed);
             }
             BodySource::Pooled(_) | BodySource::Remote(_) => exchange.record_client_gone(),
         }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use meshgate_ambient::peer::CapturedPod;
 use meshgate_core::balance::choose_backend;
 use meshgate_core::snapshot::{BackendTarget, ExternalTarget, Key, Kind, Protocol};
-use meshgate_core::table::ServicePort;
+use meshgate_core::table::{OwnedMatch, ServicePort};
 use meshgate_http::relay::{IDLE, PlainSocket, RelayError, RelayedBytes, splice_both_ways};
 use meshgate_tunnel::{StreamIdCell, StreamPrincipal};
 use prometheus_client::metrics::gauge::Gauge;
@@ -22,6 +22,7 @@ use crate::proxy::telemetry::access_log::{BodyBytes, LogOutcome, Record, pod_of,
 use crate::proxy::telemetry::mesh_metrics::{account_of, gateway_name};
 use crate::proxy::telemetry::metrics::{OK, Via, backend_name};
 use crate::proxy::telemetry::stream_metrics::StreamLabels;
+use crate::proxy::telemetry::watch::{Observation, Stage};
 use crate::proxy::telemetry::workload_metrics::WorkloadConnection;
 
 /// Describes a newly accepted connection or flow.
@@ -76,8 +77,9 @@ struct SessionStats {
     reason: &'static str,
     listener: String,
     route: String,
-    rule: Option<usize>,
+    rule: Option<OwnedMatch>,
     backend: String,
+    backend_index: Option<usize>,
     via: Option<Via>,
     dst: Option<SocketAddr>,
     pod: Option<Arc<str>>,
@@ -107,12 +109,13 @@ impl Layer4Session {
         stats.listener = decision.map(|decision| decision.listener.name.clone()).unwrap_or_default();
         let chosen = decision.and_then(|decision| decision.route).and_then(|matched| {
             stats.route = format!("{}/{}", matched.route.namespace, matched.route.name);
-            stats.rule = Some(matched.rule());
+            stats.rule = Some(matched.owned());
             stats.reason = "client_denied";
             matched.action.admits_connection(info.client.ip()).then_some(())?;
             stats.reason = "no_backend";
             let backends = &matched.action.backends;
-            let backend = backends.get(choose_backend(backends, rand::random())?)?;
+            stats.backend_index = choose_backend(backends, rand::random());
+            let backend = backends.get(stats.backend_index?)?;
             stats.backend = backend_name(backend);
             stats.reason = "backend_invalid";
             let (service, port, external) = match &backend.target {
@@ -221,6 +224,7 @@ impl Layer4Session {
         active.inc();
         self.stats.active = Some(active);
         self.counted = self.count_for_workload(OK);
+        self.stats.observe(&self.local, &self.info, Stage::Opened);
     }
 
     fn count_for_workload(&self, reason: &'static str) -> Option<WorkloadConnection> {
@@ -267,6 +271,7 @@ impl SessionStats {
             route: String::new(),
             rule: None,
             backend: String::new(),
+            backend_index: None,
             via: None,
             dst: None,
             pod: None,
@@ -279,6 +284,7 @@ impl SessionStats {
 
     fn end(&mut self, local: &LocalState, info: &SessionInfo) {
         let context = local.context();
+        self.observe(local, info, if self.connected == 0 { Stage::NeverOpened } else { Stage::Closed });
         let gateway = gateway_name(&info.gateway);
         if context.access_log.on() {
             context.access_log.write(Box::new(self.record(local, info, gateway.clone())));
@@ -289,6 +295,42 @@ impl SessionStats {
         if let Some(active) = self.active.take() {
             active.dec();
         }
+    }
+
+    /// Passes the session to tap and top, if one is open.
+    fn observe(&self, local: &LocalState, info: &SessionInfo, stage: Stage) {
+        if !local.recorder.interest().any() {
+            return;
+        }
+        let now = local.context().clock.now();
+        let reason = if stage == Stage::Opened { OK } else { self.reason };
+        let seen = Observation {
+            stage,
+            now,
+            kind: protocol_label(info.protocol),
+            protocol: info.protocol.name(),
+            gateway: &info.gateway,
+            port: info.port,
+            rule: self.rule.as_ref(),
+            backend: self.backend_index,
+            method: "",
+            host: info.sni.as_deref().unwrap_or_default(),
+            path: "",
+            status: 0,
+            reason,
+            failed: !BENIGN_REASONS.contains(&reason),
+            duration: now.saturating_sub(self.started),
+            first_byte: self.connected.saturating_sub(self.started),
+            request_bytes: self.moved.sent,
+            response_bytes: self.moved.received,
+            retries: self.retries,
+            client: info.client.ip(),
+            endpoint: self.dst,
+            endpoint_pod: self.pod.as_deref(),
+            endpoint_node: self.node.as_ref(),
+            via: self.via,
+        };
+        local.recorder.record(&seen, true);
     }
 
     fn record(&self, local: &LocalState, info: &SessionInfo, gateway: String) -> Record {
@@ -307,7 +349,7 @@ impl SessionStats {
             gateway,
             listener: self.listener.clone(),
             route: self.route.clone(),
-            rule: self.rule,
+            rule: self.rule.as_ref().map(|rule| rule.matched().rule()),
             backend: Some(self.backend.clone()).filter(|backend| !backend.is_empty()),
             method: String::new(),
             host: String::new(),

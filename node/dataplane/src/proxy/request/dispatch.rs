@@ -54,7 +54,8 @@ pub(super) async fn to_backend(
     };
     // Extended CONNECT, which carries an upgrade to an HTTP/2 pod, has no place for a body.
     let can_upgrade = app == AppProtocol::Http1 || body.is_end_stream();
-    let body = request.hooks.request_body(parts, body, exchange.count_body(), &context.retained);
+    let count = (!body.is_end_stream()).then(|| exchange.count_body());
+    let body = request.hooks.request_body(parts, body, count, &context.retained);
     // After the body hooks, so that a mirrored copy does not ask for an upgrade.
     upgrade::prepare_request(canonical, parts, can_upgrade);
     let timeouts = if rpc { grpc::timeouts(action.timeouts(), &parts.headers) } else { action.timeouts() };

@@ -33,6 +33,7 @@ use crate::proxy::policy::authorization::{ConnectionVerdicts, Permits};
 use crate::proxy::telemetry::access_log::AccessLog;
 use crate::proxy::telemetry::metrics::ProxyMetrics;
 use crate::proxy::telemetry::spans::Spans;
+use crate::proxy::telemetry::watch::{Recorder, TrafficWatch};
 use crate::proxy::transport::pool::Pool;
 use crate::proxy::transport::tls::UpstreamTls;
 use crate::proxy::transport::tunnel::Remote;
@@ -58,6 +59,8 @@ pub struct ProxyContext {
     pub clock: Clock,
     /// Where finished requests are written.
     pub access_log: AccessLog,
+    /// The open sessions of `meshctl tap` and `meshctl top`.
+    pub watch: TrafficWatch,
     /// The span exporter, if tracing is configured.
     pub spans: Option<Spans>,
     /// Adds debug headers such as `x-meshgate-via` to responses. For demos and tests.
@@ -99,6 +102,8 @@ pub struct LocalState {
     pub(crate) credentials: CredentialCache,
     /// Long-lived traffic that a policy change may revoke.
     pub(crate) permits: Permits,
+    /// Passes traffic to tap and top.
+    pub(crate) recorder: Recorder,
     view: Mutex<Arc<View>>,
 }
 
@@ -137,7 +142,7 @@ pub struct ConnectionInfo {
     pub header_timeout: Duration,
     /// How long the connection may be idle between requests.
     pub idle_timeout: Duration,
-    /// Whether requests are written to the access log, if that is enabled.
+    /// Whether requests are written to the access log, if that is enabled, and shown to taps.
     pub logged: bool,
     /// Whether header names keep their case over HTTP/1.1.
     pub keep_case: bool,
@@ -158,6 +163,7 @@ impl LocalState {
             mirrors: Mirrors::default(),
             credentials: CredentialCache::default(),
             permits: Permits::default(),
+            recorder: context.watch.recorder(&context.node.0, &context.table),
             view: Mutex::new(Arc::new(View::new(context.table.load_full()))),
             context,
         }

@@ -1,4 +1,4 @@
-//! Telemetry of proxied traffic: the access log, metrics and traces.
+//! Telemetry of proxied traffic: the access log, metrics, traces and live views.
 
 pub mod access_log;
 pub(crate) mod latency;
@@ -8,4 +8,5 @@ pub(crate) mod shortage;
 mod span_export;
 pub(crate) mod spans;
 pub(crate) mod stream_metrics;
+pub mod watch;
 pub mod workload_metrics;
