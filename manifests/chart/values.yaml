@@ -119,6 +119,28 @@ serviceMonitor:
   # Labels by which your Prometheus selects ServiceMonitors.
   labels: {}
 
+# A PrometheusRule with meshgate's alerts (docs/guides/alerts.md). It needs the Prometheus operator's CRDs.
+alerts:
+  enabled: false
+  # Labels by which your Prometheus selects PrometheusRules.
+  labels: {}
+  # Labels for every alert, such as {team: platform}.
+  alertLabels: {}
+  # Alerts to leave out, such as [MeshgateTunnelOnTCP].
+  disabled: []
+  # The URL of your copy of the repository, such as https://git.example/meshgate/blob/main. If it is empty, an alert's
+  # runbook_url is a path in the repository.
+  runbookBaseUrl: ""
+
+# Grafana dashboards, in ConfigMaps with the label grafana_dashboard: "1".
+dashboards:
+  enabled: false
+  # Where Grafana's sidecar looks for them. If it is empty, the release's namespace.
+  namespace: ""
+  labels: {}
+  # Such as {grafana_folder: meshgate}.
+  annotations: {}
+
 # Runs gateways with the SELinux type spc_t, so that they may write to their host folders.
 selinux:
   enabled: false

@@ -12,7 +12,7 @@ import unittest
 from typing import Any
 
 import yaml
-from generate import CHART, MANIFESTS, generated
+from generate import ALERTS, CHART, MANIFESTS, alert_rules, generated
 
 Objects = dict[str, Any]
 
@@ -23,7 +23,9 @@ HELPER = "DaemonSet/meshgate-helper"
 
 # Each component, and the values that stand for it. A cluster's lack of CRDs stands for ingress-only.
 COMPONENTS: dict[str, dict[str, Any]] = {
+    "alerts": {"alerts": {"enabled": True}},
     "ambient": {"ambient": {"enabled": True}},
+    "dashboards": {"dashboards": {"enabled": True}},
     "host": {"addresses": {"mode": "host"}},
     "ingress-only": {},
     "low-ports": {"lowPorts": {"enabled": True}},
@@ -117,7 +119,7 @@ class SameObjects(unittest.TestCase):
                 self.check(folder.name)
 
     def test_with_components_together(self) -> None:
-        self.check("pool", "mesh", "selinux", "openshift", "service-monitor")
+        self.check("pool", "mesh", "selinux", "openshift", "service-monitor", "alerts", "dashboards")
         self.check("host", "mesh", "ambient", "selinux", "openshift")
 
     def test_generated_files_are_current(self) -> None:
@@ -190,6 +192,10 @@ class Values(unittest.TestCase):
             "addresses.serviceType=Node": "addresses serviceType",
             "ambient.cni.binDir=opt/cni": "ambient cni binDir",
             "gateway.config.ambient.socket=/run/a": "gateway config ambient",
+            "alerts.disabled={PeerDown}": "alerts disabled",
+            "alerts.runbookBaseUrl=git.example": "alerts runbookBaseUrl",
+            "alerts.alertLabels.on-call=a": "on-call",
+            "dashboards.label.a=b": "dashboards label",
             "mesh.enabled=yes": "mesh enabled",
             "image.architectures={x86}": "image architectures",
             "gatewayClass.parameters.service.name=web": "gatewayClass.parameters.service.name",
@@ -240,7 +246,8 @@ class Values(unittest.TestCase):
                 self.assertEqual(spec["imagePullSecrets"], [{"name": "pull"}])
 
     def test_another_namespace(self) -> None:
-        objects = chart("--namespace=edge", "--set=serviceMonitor.enabled=true,openshift.enabled=true,parameters.accessLog=false")
+        switches = ",".join(f"{one}.enabled=true" for one in ("serviceMonitor", "alerts", "dashboards", "openshift"))
+        objects = chart("--namespace=edge", f"--set={switches},parameters.accessLog=false")
         self.assertNotIn("meshgate-system", json.dumps(objects))
         self.assertEqual(config(objects, "reconciler.yaml", RECONCILER)["kubernetes"], {"namespace": "edge"})
 
@@ -299,6 +306,45 @@ class Ambient(unittest.TestCase):
         spec = pod(chart("--set=ambient.enabled=true,ambient.cni.enabled=false"), HELPER)
         self.assertNotIn("cni", json.dumps(spec))
         self.assertEqual(spec["containers"][0]["securityContext"]["capabilities"]["add"], ["SYS_ADMIN", "NET_ADMIN", "NET_RAW"])
+
+
+class Monitoring(unittest.TestCase):
+    def test_the_rule_is_the_plain_file(self) -> None:
+        self.assertEqual(chart(values=COMPONENTS["alerts"])["PrometheusRule/meshgate"]["spec"], yaml.safe_load(ALERTS.read_text()))
+
+    def test_alerts_can_be_adapted(self) -> None:
+        values = {
+            "enabled": True,
+            "labels": {"release": "prometheus"},
+            "alertLabels": {"team": "edge"},
+            "disabled": ["MeshgateTunnelOnTCP"],
+            "runbookBaseUrl": "https://git.example/main/",
+        }
+        rule = chart(values={"alerts": values})["PrometheusRule/meshgate"]
+        self.assertEqual(rule["metadata"]["labels"]["release"], "prometheus")
+        expected = yaml.safe_load(ALERTS.read_text())["groups"][0]["rules"]
+        expected.remove(alert_rules()["MeshgateTunnelOnTCP"])
+        for alert in (one for one in expected if "alert" in one):
+            alert["labels"]["team"] = "edge"
+            alert["annotations"]["runbook_url"] = "https://git.example/main/" + alert["annotations"]["runbook_url"]
+        self.assertEqual(rule["spec"]["groups"][0]["rules"], expected)
+
+    def test_dashboards_can_be_placed(self) -> None:
+        values = {"enabled": True, "namespace": "grafana", "labels": {"grafana_dashboard": "edge"}, "annotations": {"folder": "a"}}
+        objects = chart(values={"dashboards": values})
+        for name in ("routes", "mesh", "fleet"):
+            one = objects[f"ConfigMap/meshgate-dashboard-{name}"]
+            self.assertEqual((one["metadata"]["namespace"], one["metadata"]["annotations"]), ("grafana", {"folder": "a"}))
+            self.assertEqual(one["metadata"]["labels"]["grafana_dashboard"], "edge")
+            self.assertEqual(json.loads(one["data"][f"meshgate-{name}.json"])["uid"], f"meshgate-{name}")
+
+    def test_values_of_a_chart_without_them_still_work(self) -> None:
+        self.assertEqual(chart("--set=alerts=null,dashboards=null"), chart())
+
+    def test_helpers_are_not_scraped(self) -> None:
+        objects = kustomize("ambient", "service-monitor")
+        (drop,) = objects["ServiceMonitor/meshgate"]["spec"]["endpoints"][0]["relabelings"]
+        self.assertEqual(drop["regex"], objects[HELPER]["spec"]["template"]["metadata"]["labels"]["app.kubernetes.io/name"])
 
 
 class Presets(unittest.TestCase):

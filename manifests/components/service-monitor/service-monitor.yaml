@@ -32,3 +32,8 @@ spec:
   endpoints:
   - port: metrics
     interval: 15s
+    relabelings:
+    # A helper has no metrics, and its address is that of its node's gateway, which would be scraped twice.
+    - sourceLabels: [__meta_kubernetes_pod_label_app_kubernetes_io_name]
+      regex: meshgate-helper
+      action: drop

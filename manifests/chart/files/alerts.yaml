@@ -1,0 +1,254 @@
+# Copied from manifests/monitoring/alerts.yaml by `.ci/chart --update`. Do not edit.
+groups:
+- name: meshgate
+  rules:
+  # The node name of each scrape target. A target that stops responding keeps its name until it is removed. During a
+  # rollout, both pods of a node have the same `instance`.
+  - record: meshgate:target:info
+    expr: |
+      topk by (instance) (1,
+        group by (instance, node) (label_replace(meshgate_build_info, "node", "$1", "exported_node", "(.+)"))
+        or on (instance) (meshgate:target:info and on (instance) up == 0)
+      )
+
+  # 0 if no other peer sees the node alive. Peers forget a dead node after some minutes, so the 0 is kept for as long as
+  # the node is a scrape target.
+  - record: meshgate:peer:up
+    expr: |
+      max by (node) (label_replace(meshgate_peer_up, "node", "$1", "peer", "(.+)"))
+      or (meshgate:peer:up == 0 and on (node) meshgate:target:info)
+
+  # Nodes that are down have their own alert. Joining with this leaves them out of the others.
+  - record: meshgate:live_target:info
+    expr: meshgate:target:info unless on (node) meshgate:peer:up == 0
+
+  - alert: MeshgateMetricsAbsent
+    expr: absent(meshgate_build_info)
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: Prometheus scrapes no meshgate peer
+      description: Either all peers are down or scraping is not set up. No other meshgate alert can fire. Run `meshctl peers`.
+      runbook_url: docs/guides/troubleshooting.md#meshgatemetricsabsent
+
+  - alert: MeshgatePeerDown
+    expr: meshgate:peer:up == 0 and on (node) meshgate:target:info
+    for: 3m
+    labels: {severity: critical}
+    annotations:
+      summary: A meshgate peer is down
+      description: No other peer can reach {{ $labels.node }}. Run `meshctl peers`.
+      runbook_url: docs/guides/troubleshooting.md#meshgatepeerdown
+
+  - alert: MeshgateNoLeader
+    expr: max(meshgate_leader_known) == 0
+    for: 2m
+    labels: {severity: critical}
+    annotations:
+      summary: meshgate has no leader
+      description: Traffic flows, but changes to routes and endpoints are not applied. Run `meshctl leader`.
+      runbook_url: docs/guides/troubleshooting.md#meshgatenoleader
+
+  # The epoch and the revision as one number that only grows.
+  - record: meshgate:config:position
+    expr: |
+      max by (node) (
+        (meshgate_config_applied_epoch * 2 ^ 32 + meshgate_config_applied_rev)
+        * on (instance) group_left (node) meshgate:live_target:info
+      )
+
+  # The comparison is with the past, because peers are scraped at different moments while edits go on.
+  - alert: MeshgateConfigLagging
+    expr: meshgate:config:position < scalar(max(meshgate:config:position offset 1m))
+    for: 3m
+    labels: {severity: warning}
+    annotations:
+      summary: A meshgate peer serves an old configuration
+      description: '{{ $labels.node }} is more than a minute behind the other peers. Run `meshctl verify`.'
+      runbook_url: docs/guides/troubleshooting.md#meshgateconfiglagging
+
+  # `for` is longer than the window, so one slow edit does not fire it.
+  - alert: MeshgatePropagationSlow
+    expr: histogram_quantile(0.9, sum by (le) (rate(meshgate_config_propagation_seconds_bucket[10m]))) > 2
+    for: 15m
+    labels: {severity: warning}
+    annotations:
+      summary: Edits reach meshgate's peers slowly
+      description: One edit in ten takes {{ $value | humanizeDuration }} or more to go live on all peers. Run `meshctl peers`.
+      runbook_url: docs/guides/troubleshooting.md#meshgatepropagationslow
+
+  - alert: MeshgateResourcesHeld
+    expr: count(max by (instance) (meshgate_config_held_resources) > 0)
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: meshgate peers are holding back resources
+      description: '{{ $value }} peer(s) cannot apply a resource, and serve its previous version if there is one. Run `meshctl peers`.'
+      runbook_url: docs/guides/troubleshooting.md#meshgateresourcesheld
+
+  - alert: MeshgatePersistFailing
+    expr: max by (node) (meshgate_config_persist_failed * on (instance) group_left (node) meshgate:live_target:info) == 1
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: A meshgate peer cannot store its configuration
+      description: '{{ $labels.node }} cannot write to its state directory. Check the disk of that node.'
+      runbook_url: docs/guides/troubleshooting.md#meshgatepersistfailing
+
+  - alert: MeshgateConfigErrors
+    expr: max by (code) (meshgate_findings{severity="error"}) > 0
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: Objects are not served as written
+      description: The configuration has {{ $value }} error(s) with the code {{ $labels.code }}. Run `meshctl analyze`.
+      runbook_url: docs/guides/troubleshooting.md#meshgateconfigerrors
+
+  - record: meshgate:route_errors:increase5m
+    expr: sum by (gateway, route) (increase(meshgate_http_errors_total[5m])) > 0
+
+  # The error counter starts at 0, but a series of responses may first appear with a count, which increase() misses. So
+  # the divisor is at least the number of errors.
+  - alert: MeshgateRouteErrors
+    expr: |
+      (meshgate:route_errors:increase5m >= 3)
+      / (
+        sum by (gateway, route) (increase(meshgate_http_responses_total[5m])) > meshgate:route_errors:increase5m
+        or meshgate:route_errors:increase5m
+      ) > 0.05
+    for: 2m
+    labels: {severity: critical}
+    annotations:
+      summary: Requests to a route are failing
+      description: >-
+        {{ $value | humanizePercentage }} of the requests to {{ $labels.route }} at {{ $labels.gateway }} fail.
+        Run `meshctl tap --status 5xx --route {{ $labels.route }}`.
+      runbook_url: docs/guides/troubleshooting.md#meshgaterouteerrors
+
+  # A fault of one node affects its tunnels to all others. So each tunnel alert is one alert for the whole mesh, and
+  # names some of the tunnels. `offset` requires the same tunnel to stay affected, which a rollout does not cause.
+  - record: meshgate:tunnel_failures:increase2m
+    expr: |
+      max by (node, peer) (
+        (sum without (reason) (increase(meshgate_tunnel_peer_failures_total[2m])) >= 3)
+        * on (instance) group_left (node) meshgate:live_target:info
+      )
+      unless on (peer) label_replace(meshgate:peer:up == 0, "peer", "$1", "node", "(.+)")
+
+  - alert: MeshgateTunnelFailing
+    expr: count(meshgate:tunnel_failures:increase2m and meshgate:tunnel_failures:increase2m offset 4m)
+    for: 1m
+    labels: {severity: critical}
+    annotations:
+      summary: Tunnels fail between meshgate peers that are up
+      description: >-
+        {{ $value }} tunnel(s) keep failing:
+        {{ range query "topk(5, meshgate:tunnel_failures:increase2m)" | sortByLabel "node" }}{{ .Labels.node }} to {{ .Labels.peer }}; {{ end }}run `meshctl doctor`.
+      runbook_url: docs/guides/troubleshooting.md#meshgatetunnelfailing
+
+  - record: meshgate:tunnel_fallback:info
+    expr: |
+      max by (node, peer) ((meshgate_tunnel_fallback == 1) * on (instance) group_left (node) meshgate:live_target:info)
+      unless on (peer) label_replace(meshgate:peer:up == 0, "peer", "$1", "node", "(.+)")
+
+  - alert: MeshgateTunnelOnTCP
+    expr: count(meshgate:tunnel_fallback:info and meshgate:tunnel_fallback:info offset 4m)
+    for: 1m
+    labels: {severity: warning}
+    annotations:
+      summary: UDP is blocked between meshgate peers
+      description: >-
+        {{ $value }} tunnel(s) use TCP:
+        {{ range query "topk(5, meshgate:tunnel_fallback:info)" | sortByLabel "node" }}{{ .Labels.node }} to {{ .Labels.peer }}; {{ end }}run `meshctl doctor`.
+      runbook_url: docs/guides/troubleshooting.md#meshgatetunnelontcp
+
+  # Only tunnels that lose over 5 %. A nearly idle tunnel has too few packets for a meaningful ratio.
+  - record: meshgate:tunnel_loss:ratio2m
+    expr: |
+      max by (node, peer) (
+        (rate(meshgate_tunnel_lost_packets_total[2m]) / (rate(meshgate_tunnel_sent_packets_total[2m]) > 10) > 0.05)
+        * on (instance) group_left (node) meshgate:live_target:info
+      )
+      unless on (peer) label_replace(meshgate:peer:up == 0, "peer", "$1", "node", "(.+)")
+      unless meshgate:tunnel_fallback:info
+
+  - alert: MeshgateTunnelLoss
+    expr: count(meshgate:tunnel_loss:ratio2m and meshgate:tunnel_loss:ratio2m offset 4m)
+    for: 1m
+    labels: {severity: warning}
+    annotations:
+      summary: Packets are lost between meshgate peers
+      description: >-
+        {{ $value }} tunnel(s) lose over 5% of their packets:
+        {{ range query "topk(5, meshgate:tunnel_loss:ratio2m)" | sortByLabel "node" }}{{ .Labels.node }} to {{ .Labels.peer }}; {{ end }}run `meshctl doctor`.
+      runbook_url: docs/guides/troubleshooting.md#meshgatetunnelloss
+
+  # Node and workload certificates last a day, and MeshgateRenewalFailing covers them. Peers ignore the expiry of the
+  # leader's.
+  - record: meshgate:certificate_remaining:seconds
+    expr: min by (kind, name) (meshgate_certificate_expiry_timestamp_seconds{kind!~"node|workload|leader"}) - time()
+
+  - alert: MeshgateCertificateExpiring
+    expr: meshgate:certificate_remaining:seconds > 0 < 14 * 86400
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: A certificate expires within 14 days
+      description: The {{ $labels.kind }} certificate {{ $labels.name }} expires in {{ $value | humanizeDuration }}. Run `meshctl certs`.
+      runbook_url: docs/guides/troubleshooting.md#meshgatecertificateexpiring
+
+  - alert: MeshgateCertificateExpired
+    expr: meshgate:certificate_remaining:seconds <= 0
+    for: 1m
+    labels: {severity: critical}
+    annotations:
+      summary: A certificate has expired
+      description: The {{ $labels.kind }} certificate {{ $labels.name }} has expired. Run `meshctl certs`.
+      runbook_url: docs/guides/troubleshooting.md#meshgatecertificateexpired
+
+  # Peers renew with at least 12 hours left, and retry every minute.
+  - alert: MeshgateRenewalFailing
+    expr: |
+      count(group by (instance) (
+        meshgate_expired_certificates_accepted == 1
+        or increase(meshgate_certificate_renewal_failures_total[5m]) > 0
+        or meshgate_certificate_expiry_timestamp_seconds{kind=~"node|workload"} - time() < 6 * 3600
+      ))
+    for: 15m
+    labels: {severity: critical}
+    annotations:
+      summary: meshgate cannot renew its own certificates
+      description: '{{ $value }} peer(s) cannot renew their node or workload certificates. Run `meshctl certs`.'
+      runbook_url: docs/guides/troubleshooting.md#meshgaterenewalfailing
+
+  # Shedding switches on and off while an overload lasts.
+  - alert: MeshgateMemoryShedding
+    expr: max by (node) (max_over_time(meshgate_memory_shedding[2m]) * on (instance) group_left (node) meshgate:live_target:info) == 1
+    for: 3m
+    labels: {severity: critical}
+    annotations:
+      summary: A meshgate gateway rejects requests for lack of memory
+      description: '{{ $labels.node }} is near its memory limit, and responds to new requests with 503. Run `meshctl top`.'
+      runbook_url: docs/guides/troubleshooting.md#meshgatememoryshedding
+
+  - alert: MeshgateCaptureBroken
+    expr: |
+      max by (node) (
+        (meshgate_capture_broken or meshgate_ambient_pods{capture="failed"})
+        * on (instance) group_left (node) meshgate:live_target:info
+      ) > 0
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: meshgate cannot capture the traffic of pods
+      description: Mesh routes, policies or encryption do not apply to some pods on {{ $labels.node }}. Run `meshctl mesh`.
+      runbook_url: docs/guides/troubleshooting.md#meshgatecapturebroken
+
+  - alert: MeshgateSeriesOverflow
+    expr: sum by (metric) (increase(meshgate_series_overflow_total[10m])) > 0
+    for: 15m
+    labels: {severity: info}
+    annotations:
+      summary: A meshgate metric has reached its limit of series
+      description: '{{ $labels.metric }} counts some traffic under the label value `other`. Run `meshctl routes --stats`.'
+      runbook_url: docs/guides/troubleshooting.md#meshgateseriesoverflow
