@@ -1,0 +1,66 @@
+// The latest revisions, and how each spread to the nodes.
+
+import { get } from "./api.js";
+import { h, patch, svg } from "./dom.js";
+import { clock, compare, count, duration, revision, some } from "./format.js";
+import { poll } from "./live.js";
+import { badge, card, heading, muted } from "./parts.js";
+import { Table } from "./table.js";
+
+const EDITS_POLL_MS = 1000;
+const MAX_CHANGES_IN_ROW = 2;
+
+/** @param {Edit} edit */
+const slowest = (edit) => Math.max(0, ...edit.arrivals.filter((arrival) => arrival.live).map((arrival) => arrival.afterMs));
+
+/** @param {Edit} edit */
+const isLive = (edit) => edit.arrivals.every((arrival) => arrival.live);
+
+/** @param {Edit} edit */
+function progress(edit) {
+  const live = edit.arrivals.filter((arrival) => arrival.live).length;
+  return badge(`live on ${live} of ${count(edit.arrivals.length, "node")}`, isLive(edit) ? "good" : "warn");
+}
+
+/** @type {(edit: Edit, most: number) => string} */
+const changes = (edit, most) =>
+  edit.changed.length ? some(edit.changed, most, edit.changedTotal) : count(edit.changedTotal, "resource");
+
+/** Without an argument, the view follows the latest revision. @type {View} */
+export function editsView(root, signal, chosen) {
+  /** @type {Column<Edit>[]} */
+  const columns = [
+    { title: "Revision", cell: ({ head }) => h("a", { href: `#/edits/${revision(head)}` }, revision(head)) },
+    { title: "Published", cell: (edit) => clock(edit.publishedMs) },
+    { title: "Changed", cell: (edit) => changes(edit, MAX_CHANGES_IN_ROW) },
+    { title: "State", cell: progress },
+    { title: "Slowest node", numeric: true, cell: (edit) => (isLive(edit) ? duration(slowest(edit)) : muted("–")) },
+  ];
+  const table = new Table("Edits", columns, (edit) => revision(edit.head));
+  const spread = card("", h("p", { class: "empty" }, "Loading…"));
+  const latest = chosen && h("a", { class: "button", href: "#/edits" }, "Follow the latest");
+  root.append(heading("Edits", "The time from the leader's publication until each node serves a revision.", latest), spread, card("Latest revisions", table.element));
+  poll("the edits", EDITS_POLL_MS, signal, async (active) => {
+    const { edits } = await get("edits", active);
+    const edit = chosen ? edits.find(({ head }) => revision(head) === chosen) : edits[0];
+    const none = "The current leader has published nothing yet.";
+    patch(spread, edit ? timeline(edit) : h("p", { class: "empty" }, chosen ? "The leader no longer lists this revision." : none));
+    table.update(edits, none);
+  });
+}
+
+/** @param {Edit} edit */
+function timeline(edit) {
+  const scale = slowest(edit) || 1;
+  // Nodes that hold the edit up come first.
+  const arrivals = edit.arrivals.toSorted((a, b) => Number(a.live) - Number(b.live) || b.afterMs - a.afterMs || compare(a.node, b.node));
+  const bars = arrivals.map(({ node, live, afterMs }) => {
+    const bar = svg("rect", { class: live ? "done" : "waiting", height: "100%", rx: 3, width: `${live ? Math.max(0.5, (100 * afterMs) / scale) : 100}%` });
+    return h("li", {}, h("span", {}, node), svg("svg", { "aria-hidden": "true" }, bar), h("span", { class: "number" }, live ? duration(afterMs) : badge("waiting", "warn")));
+  });
+  return [
+    h("h2", {}, `Revision ${revision(edit.head)} `, progress(edit)),
+    h("p", { class: "text" }, `Published at ${clock(edit.publishedMs)}. Changed ${changes(edit, edit.changed.length)}.`),
+    h("ul", { class: "bars", "aria-label": "Time until live on each node" }, bars),
+  ];
+}

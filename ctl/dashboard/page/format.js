@@ -1,0 +1,67 @@
+// Names and numbers as text. Objects are spelled as in meshctl.
+
+/** `httproute/shop/cart`. @param {ObjectName} object */
+export const reference = ({ kind, namespace, name }) => [kind.toLowerCase(), namespace, name].filter(Boolean).join("/");
+
+/** The Gateway, Ingress class or Service that a route is attached to. @param {Route | Explained} route */
+export function parent({ gatewayKind, gatewayNamespace: namespace, gatewayName: name }) {
+  return reference({ kind: namespace ? gatewayKind || "Gateway" : "IngressClass", namespace, name });
+}
+
+/** The host of a rule. A route that is attached to a Service matches any host. @param {Route} route */
+export const host = (route) => (route.gatewayKind === "Service" ? parent(route) : route.host || "*");
+
+/** @param {Head | null} head */
+export const revision = (head) => (head ? `${head.epoch}/${head.rev}` : "none");
+
+const WHOLE = new Intl.NumberFormat("en-US", { maximumFractionDigits: 0 });
+
+/** @param {number} value */
+export const whole = (value) => WHOLE.format(value);
+
+/** @param {number} value */
+export const decimal = (value) => (value >= 100 ? whole(value) : value.toFixed(1));
+
+/** @type {(number: number, noun: string) => string} */
+export const count = (number, noun) => `${whole(number)} ${noun}${number === 1 ? "" : "s"}`;
+
+/** @param {number} ms */
+export const duration = (ms) => (ms >= 1000 ? `${decimal(ms / 1000)} s` : `${ms < 1 ? ms.toFixed(2) : decimal(ms)} ms`);
+
+/** @param {Stats | null | undefined} stats */
+export const errorShare = (stats) => (stats?.count ? stats.errors / stats.count : 0);
+
+/** A share that is not zero never looks like zero. @param {number} share */
+export const percent = (share) => (share > 0 && share < 0.001 ? "<0.1%" : `${share ? decimal(share * 100) : 0}%`);
+
+/** The local time of day. @param {number} unixMs */
+export const clock = (unixMs) => new Date(unixMs).toTimeString().slice(0, 8);
+
+/** The first few items, and how many are left out. @type {(items: string[], most: number, total?: number) => string} */
+export function some(items, most, total = items.length) {
+  const shown = items.slice(0, most);
+  return shown.join(", ") + (total > shown.length ? ` and ${whole(total - shown.length)} more` : "");
+}
+
+/** Cuts out the middle, because names often differ only at the end. @type {(text: string, length: number) => string} */
+export function shorten(text, length) {
+  const half = Math.floor((length - 1) / 2);
+  return text.length > length ? `${text.slice(0, half)}…${text.slice(-half)}` : text;
+}
+
+/** Orders `node-2` before `node-10`. */
+export const compare = new Intl.Collator("en", { numeric: true }).compare;
+
+/** @type {<T>(items: T[], key: (item: T) => string) => Map<string, T[]>} */
+export function groupBy(items, key) {
+  const groups = new Map();
+  for (const item of items) {
+    const name = key(item);
+    if (groups.has(name)) groups.get(name).push(item);
+    else groups.set(name, [item]);
+  }
+  return groups;
+}
+
+/** @type {(items: string[]) => string[]} */
+export const distinct = (items) => [...new Set(items)];

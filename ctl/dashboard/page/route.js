@@ -1,0 +1,125 @@
+// One route: its rules and policies, its backends with their endpoints, and its findings.
+
+import { get } from "./api.js";
+import { reportMissing } from "./banners.js";
+import { watchRoutes } from "./catalog.js";
+import { h, patch } from "./dom.js";
+import { distinct, duration, groupBy, host, parent, reference, some, whole } from "./format.js";
+import { poll, watchTraffic } from "./live.js";
+import { badge, card, code, muted, trafficColumns, trafficTiles } from "./parts.js";
+import { Table } from "./table.js";
+
+const ENDPOINTS_POLL_MS = 2000;
+const MAX_LISTED = 6;
+
+/** @type {View} */
+export function routeView(root, signal, name) {
+  /** @type {Route[][]} */
+  let rules = [];
+  /** @type {Top | undefined} */
+  let top;
+  const own = (/** @type {RouteTraffic} */ traffic) => reference(traffic) === name;
+  const namespaced = name.slice(name.indexOf("/") + 1);
+  // The name comes from the address, so it is shown only once a route has it.
+  const title = h("h1", {}, "Route");
+  const summary = h("p", { class: "muted" }, "Loading…");
+  const tiles = h("dl", { class: "tiles" });
+  const ruleTable = rulesTable((rule) => top?.rules.find((traffic) => own(traffic) && traffic.rule === rule)?.stats);
+  const endpoints = endpointsTable();
+  const findings = findingsTable();
+  const tap = h("a", { class: "button", href: `#/tap/${encodeURI(namespaced)}` }, "Tap this route");
+  root.append(
+    h("div", { class: "heading" }, h("div", {}, h("a", { href: "#/routes" }, "← All routes"), title, summary), tap),
+    tiles,
+    card("Rules and policies", ruleTable.element),
+    card("Backends", endpoints.element),
+    card("Findings", findings.element),
+  );
+  const render = () => {
+    patch(tiles, trafficTiles(top && (top.routes.find(own)?.stats ?? null)));
+    ruleTable.update(rules, "No rule is served.");
+  };
+  render();
+  watchRoutes(signal, (routes) => {
+    const route = routes.find((route) => route.name === name);
+    rules = [...groupBy(route?.lines ?? [], (line) => String(line.rule)).values()].sort(([a], [b]) => a.rule - b.rule);
+    patch(title, route?.name ?? "No such route");
+    patch(summary, route ? attachments(route.lines) : "It may have been deleted.");
+    findings.update(route?.findings ?? [], "No findings.");
+    render();
+  });
+  watchTraffic(signal, ["routes", "rules"], (latest) => {
+    top = latest;
+    render();
+  });
+  poll("the endpoints", ENDPOINTS_POLL_MS, signal, async (active) => {
+    const response = await get("endpoints", active, [["route", namespaced]]);
+    const empty = response.emptyBackends.map((backend) => ({ backend, address: "", pod: "", node: "", state: "no endpoints", loads: [] }));
+    reportMissing("endpoints", response.missing);
+    endpoints.update([...empty, ...response.endpoints], "The route has no backends.");
+  });
+}
+
+/** @param {Route[]} lines */
+function attachments(lines) {
+  const parents = [...groupBy(lines, parent)].map(([name, attached]) => {
+    const ports = distinct(attached.map((line) => `${line.protocol} ${line.port}`)).join(", ");
+    return `${name} (${ports})${attached[0].clients && ` for clients in ${attached[0].clients}`}`;
+  });
+  return lines.length ? `Attached to ${some(parents, MAX_LISTED)}` : "Not served; the findings say why.";
+}
+
+/** @type {(traffic: (rule: number) => Stats | null | undefined) => Table<Route[]>} */
+function rulesTable(traffic) {
+  /** @type {(texts: string[]) => Child} */
+  const stacked = (texts) => {
+    const all = distinct(texts);
+    const more = all.length > MAX_LISTED && muted(`and ${whole(all.length - MAX_LISTED)} more`);
+    return [all.slice(0, MAX_LISTED).map((text) => h("div", {}, code(text))), more];
+  };
+  /** @type {Column<Route[]>[]} */
+  const columns = [
+    { title: "Rule", cell: ([first]) => [`#${first.rule} `, muted(first.ruleName)] },
+    { title: "Hosts", cell: (lines) => stacked(lines.map(host)) },
+    { title: "Matches", cell: (lines) => stacked(lines.map((line) => `${line.path} ${line.matches}`.trim())) },
+    { title: "Backends", cell: (lines) => stacked(lines.flatMap((line) => line.backends.split(", "))) },
+    { title: "Policies", cell: (lines) => stacked(lines.map((line) => line.policies)) },
+    ...trafficColumns((/** @type {Route[]} */ [first]) => traffic(first.rule)),
+  ];
+  return new Table("Rules", columns, ([first]) => String(first.rule));
+}
+
+function endpointsTable() {
+  /** @param {EndpointInfo} endpoint */
+  const state = ({ state, address, loads }) => {
+    const ejecting = loads.filter((load) => load.ejected).map((load) => load.node);
+    if (ejecting.length) return badge(`ejected by ${some(ejecting, 3)}`, "bad");
+    return badge(state, state === "ready" ? "good" : address ? "warn" : "bad");
+  };
+  /** @param {EndpointInfo} endpoint */
+  const latency = ({ loads }) => {
+    const slowest = Math.max(0, ...loads.map((load) => load.latencyMs));
+    return slowest ? duration(slowest) : muted("–");
+  };
+  /** @type {Column<EndpointInfo>[]} */
+  const columns = [
+    { title: "Backend", cell: (endpoint) => endpoint.backend },
+    { title: "Endpoint", cell: (endpoint) => code(endpoint.address) },
+    { title: "Pod", cell: (endpoint) => endpoint.pod },
+    { title: "Node", cell: (endpoint) => endpoint.node },
+    { title: "State", cell: state },
+    { title: "In flight", numeric: true, cell: ({ loads }) => whole(loads.reduce((sum, load) => sum + load.inFlight, 0)) },
+    { title: "Latency (slowest node)", numeric: true, cell: latency },
+  ];
+  return new Table("Endpoints", columns, (endpoint) => `${endpoint.backend} ${endpoint.address}`);
+}
+
+function findingsTable() {
+  /** @type {Column<Finding>[]} */
+  const columns = [
+    { title: "Finding", cell: ({ severity, code }) => badge(`${severity} ${code}`, severity === "error" ? "bad" : "warn") },
+    { title: "Field", cell: (finding) => code(finding.field) },
+    { title: "Message", cell: (finding) => finding.message },
+  ];
+  return new Table("Findings", columns, (finding) => `${finding.code} ${finding.field}`);
+}

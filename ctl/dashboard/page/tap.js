@@ -1,0 +1,100 @@
+// Requests and connections as they happen. The stream is open only from Start until Stop, or until the view is left.
+
+import { reportMissing, warn } from "./banners.js";
+import { h, patch } from "./dom.js";
+import { clock, count, duration, whole } from "./format.js";
+import { follow } from "./live.js";
+import { badge, card, code, field, heading, input, muted, routeLink } from "./parts.js";
+import { Table } from "./table.js";
+
+/** @typedef {TapEvent & { id: number }} Row */
+
+/** Older events are discarded. */
+const MAX_EVENTS = 500;
+const FILTERS = [
+  ["route", "Route", "shop/cart"],
+  ["host", "Host", "*.example.com"],
+  ["path", "Path prefix", "/cart"],
+  ["status", "Status", "503 or 5xx"],
+  ["source", "Source", "IP, namespace or pod"],
+  ["destination", "Destination", "IP, namespace or Service"],
+];
+
+/** @type {Column<Row>[]} */
+const COLUMNS = [
+  { title: "Time", cell: (event) => clock(event.ts * 1000) },
+  { title: "Result", cell: outcome },
+  { title: "Request", cell: (event) => code(`${event.method || event.kind.toUpperCase()} ${event.host}${event.path}`) },
+  { title: "Route", cell: (event) => (event.route && event.routeKind ? routeLink(`${event.routeKind.toLowerCase()}/${event.route}`) : muted(event.route || "–")) },
+  { title: "Source", cell: (event) => [event.srcPod || event.srcIp, " ", muted(`via ${event.node}`)] },
+  { title: "Destination", cell: (event) => [event.dstPod || event.dst || muted("–"), " ", event.dstNode && muted(`on ${event.dstNode}`)] },
+  { title: "Duration", numeric: true, cell: (event) => duration(event.durUs / 1000) },
+];
+
+/** @param {Row} event */
+function outcome({ kind, phase, status, reason }) {
+  const why = reason !== "ok" && [" ", muted(reason)];
+  if (kind !== "http") return [badge(phase === "open" ? "open" : "closed"), why];
+  const tone = status >= 500 ? "bad" : status >= 400 || !status ? "warn" : "good";
+  return [badge(status ? String(status) : "no response", tone), why];
+}
+
+/** The argument is a route to filter by. @type {View} */
+export function tapView(root, signal, route) {
+  /** @type {AbortController | undefined} */
+  let running;
+  /** @type {Row[]} */
+  let rows = [];
+  let [received, dropped] = [0, 0];
+  const inputs = FILTERS.map(([name, , example]) => input(name, example));
+  inputs[0].value = route;
+  const submit = h("button", { class: "primary" }, "Start");
+  const stopButton = h("button", { type: "button" }, "Stop");
+  const form = h("form", { class: "tap" }, inputs.map((control, index) => field(FILTERS[index][1], control)), submit, stopButton);
+  const state = h("span", { role: "status" });
+  const totals = h("span", { class: "muted" });
+  const table = new Table("Events", COLUMNS, (event) => String(event.id));
+
+  /** @param {string} text @param {string} [tone] */
+  function render(text, tone) {
+    patch(submit, running ? "Restart" : "Start");
+    stopButton.setAttribute("aria-disabled", String(!running));
+    patch(state, badge(text, tone));
+    patch(totals, received > 0 && count(received, "event"), dropped > 0 && `; ${whole(dropped)} more dropped by the rate limit or a slow page`);
+    table.update(rows, running ? "No matching traffic yet." : "Choose filters, if any, and press Start.");
+  }
+  function stop() {
+    running?.abort();
+    running = undefined;
+    reportMissing("tap", []);
+    warn("tap", "");
+    render("stopped");
+  }
+  /** @param {Api["tap"]} message */
+  function receive(message) {
+    rows = [...message.events.map((event) => ({ ...event, id: received++ })).reverse(), ...rows].slice(0, MAX_EVENTS);
+    dropped += message.dropped;
+    warn("tap", "");
+    render(`watching ${count(message.nodes, "node")}`, "good");
+  }
+  /** @param {string} problem @param {boolean} final */
+  function failed(problem, final) {
+    if (final) stop();
+    else render("reconnecting", "warn");
+    warn("tap", `Cannot tap: ${problem}`);
+  }
+
+  form.addEventListener("submit", (event) => {
+    event.preventDefault();
+    stop();
+    running = new AbortController();
+    [rows, received, dropped] = [[], 0, 0];
+    render("connecting");
+    table.rewind();
+    void follow("tap", running.signal, inputs.map((control) => [control.name, control.value.trim()]), receive, failed);
+  });
+  stopButton.addEventListener("click", stop);
+  signal.addEventListener("abort", stop);
+  root.append(heading("Tap", "Requests and connections on all nodes as they happen, the newest first."), card("", form), card(["Events ", state, " ", totals], table.element));
+  render("stopped");
+}
