@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use meshgate_config::Ports;
 use meshgate_proto::admin::admin_client::AdminClient;
+use meshgate_proto::admin::inspect_client::InspectClient;
 use meshgate_proto::admin::{
-    Finding, GetLeaderRequest, GetLeaderResponse, GetStatusRequest, GetStatusResponse, ListFindingsRequest,
-    ListRoutesRequest, Route, WaitRequest, WaitResponse,
+    Finding, GetLeaderRequest, GetLeaderResponse, GetSocketRequest, GetStatusRequest, GetStatusResponse,
+    ListFindingsRequest, ListRoutesRequest, Route, WaitRequest, WaitResponse,
 };
 use tonic::transport::{Channel, Endpoint};
 
@@ -24,7 +25,7 @@ const WAIT_SLACK: Duration = Duration::from_secs(2);
 pub struct Admin {
     node: Node,
     ports: Ports,
-    client: AdminClient<Channel>,
+    channel: Channel,
 }
 
 impl Admin {
@@ -38,7 +39,7 @@ impl Admin {
             .with_context(|| format!("{address} is not a valid address"))?
             .connect_timeout(TIMEOUT)
             .connect_lazy();
-        Ok(Admin { node, ports, client: AdminClient::new(channel) })
+        Ok(Admin { node, ports, channel })
     }
 
     /// The node.
@@ -71,8 +72,29 @@ impl Admin {
     /// # Errors
     /// The call fails or times out.
     pub async fn status(&self) -> anyhow::Result<GetStatusResponse> {
-        let mut client = self.client.clone();
+        let mut client = AdminClient::new(self.channel.clone());
         self.bounded(TIMEOUT, client.get_status(GetStatusRequest {})).await
+    }
+
+    /// The channel to the peer, if it responds.
+    ///
+    /// # Errors
+    /// The peer does not respond.
+    pub async fn channel(&self) -> anyhow::Result<Channel> {
+        self.status().await?;
+        Ok(self.channel.clone())
+    }
+
+    /// A new connection to the peer's admin socket.
+    ///
+    /// # Errors
+    /// The peer does not respond, or has no socket.
+    pub async fn socket_channel(&self) -> anyhow::Result<Channel> {
+        let mut client = InspectClient::new(self.channel.clone());
+        let socket = self.bounded(TIMEOUT, client.get_socket(GetSocketRequest {})).await?;
+        ensure!(!socket.path.is_empty(), "{} has no admin socket: {}", self.node.name, socket.problem);
+        let endpoint = Endpoint::from_shared(format!("unix://{}", socket.path))?.connect_timeout(TIMEOUT);
+        endpoint.connect().await.with_context(|| format!("cannot connect to {}", socket.path))
     }
 
     /// The current leader, as this peer knows it.
@@ -80,7 +102,7 @@ impl Admin {
     /// # Errors
     /// The call fails or times out.
     pub async fn leader(&self) -> anyhow::Result<GetLeaderResponse> {
-        let mut client = self.client.clone();
+        let mut client = AdminClient::new(self.channel.clone());
         self.bounded(TIMEOUT, client.get_leader(GetLeaderRequest {})).await
     }
 
@@ -89,7 +111,7 @@ impl Admin {
     /// # Errors
     /// The call fails or times out.
     pub async fn routes(&self) -> anyhow::Result<Vec<Route>> {
-        let mut client = self.client.clone();
+        let mut client = AdminClient::new(self.channel.clone());
         Ok(self.bounded(TIMEOUT, client.list_routes(ListRoutesRequest::default())).await?.routes)
     }
 
@@ -98,7 +120,7 @@ impl Admin {
     /// # Errors
     /// The call fails or times out.
     pub async fn findings(&self) -> anyhow::Result<Vec<Finding>> {
-        let mut client = self.client.clone();
+        let mut client = AdminClient::new(self.channel.clone());
         Ok(self.bounded(TIMEOUT, client.list_findings(ListFindingsRequest::default())).await?.findings)
     }
 
@@ -108,7 +130,7 @@ impl Admin {
     /// The call fails. A wait that times out is reported in the response instead.
     pub async fn wait(&self, request: WaitRequest) -> anyhow::Result<WaitResponse> {
         let limit = Duration::from_millis(request.timeout_ms) + WAIT_SLACK;
-        let mut client = self.client.clone();
+        let mut client = AdminClient::new(self.channel.clone());
         self.bounded(limit, client.wait(request)).await
     }
 }

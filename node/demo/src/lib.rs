@@ -7,6 +7,7 @@ mod admin;
 mod certificate;
 mod check;
 mod client;
+mod dashboard;
 mod echo;
 mod environment;
 mod examples;
@@ -27,6 +28,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use environment::Environment;
+use meshgate_dashboard::Dashboard;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use layout::Layout;
@@ -84,10 +86,18 @@ async fn start_and_run(options: &Options, layout: &Layout, stage: &mut Environme
     let mut screen = Screen::stdout();
     screen.print(&["meshgate demo: starting node-a, node-b and node-c ...".to_owned()])?;
     let access = stage.start(layout).await?;
-    if options.check {
-        check::run(layout, stage, &access, &mut screen).await
-    } else {
-        live::run(layout, stage, &access, &mut screen).await.map(|()| true)
+    let server = Dashboard::bind(0).await.context("cannot bind a port for the dashboard")?;
+    let url = server.url();
+    let run = async {
+        if options.check {
+            check::run(layout, stage, &access, &url, &mut screen).await
+        } else {
+            live::run(layout, stage, &access, &url, &mut screen).await.map(|()| true)
+        }
+    };
+    tokio::select! {
+        passed = run => passed,
+        never = server.serve(dashboard::Peers(&access.admins)) => match never {},
     }
 }
 

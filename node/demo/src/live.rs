@@ -24,13 +24,14 @@ pub async fn run<W: Write>(
     layout: &Layout,
     stage: &Environment,
     access: &Access,
+    dashboard_url: &str,
     screen: &mut Screen<W>,
 ) -> anyhow::Result<()> {
     let fleet = stage.fleet.as_ref().context("no peers are running")?;
     let mut current = overview(layout, stage, access, access.listeners.clone()).await?;
     let mut shown_for = None;
     let mut starts = [1; NODES.len()];
-    let mut shown = screen.print(&current.lines());
+    let mut shown = screen.print(&current.lines(dashboard_url));
     while shown.is_ok() {
         let view = poll_status(&access.admins, fleet, stage.echoes.as_ref()).await;
         let mut lines = restarts(fleet, &mut starts);

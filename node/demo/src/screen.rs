@@ -58,7 +58,7 @@ impl Overview {
     }
 
     /// The whole overview.
-    pub fn lines(&self) -> Vec<String> {
+    pub fn lines(&self, dashboard_url: &str) -> Vec<String> {
         let mut lines = vec![
             "meshgate demo: three peers on this machine, each a gateway and a reconciler. Ctrl-C to stop.".to_owned(),
         ];
@@ -66,7 +66,9 @@ impl Overview {
         self.node_lines(&mut lines);
         lines.extend(self.served_lines());
         lines.extend([String::new(), "INSPECT AND EDIT".to_owned()]);
-        lines.push("  meshctl routes     (or: peers, verify, leader, analyze)".to_owned());
+        lines.push(format!("  dashboard  {dashboard_url}"));
+        lines.push("  meshctl routes     (or: peers, endpoints, certs, verify, leader, analyze)".to_owned());
+        lines.push("  meshctl tap        (requests as they happen; `meshctl top` sums them up by route)".to_owned());
         lines.push("  in a checkout, meshctl is: cargo run --release -p meshctl --".to_owned());
         let copied = if self.own_source { " (a copy; edit it and watch the revision)" } else { "" };
         lines.push(format!("  manifests  {}{copied}", self.source.display()));

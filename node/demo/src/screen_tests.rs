@@ -5,6 +5,8 @@ use meshgate_proto::admin::Bound;
 use super::super::view::tests::view;
 use super::*;
 
+const URL: &str = "http://127.0.0.1:40000/#token=00112233445566778899aabbccddeeff";
+
 /// Captures the output as it is written to a pipe.
 pub fn captured(print: impl FnOnce(&mut Screen<Vec<u8>>)) -> String {
     let mut screen = Screen::new(Vec::new(), false);
@@ -74,13 +76,15 @@ TRY
   curl http://127.1.1.1:8080/
 
 INSPECT AND EDIT
-  meshctl routes     (or: peers, verify, leader, analyze)
+  dashboard  http://127.0.0.1:40000/#token=00112233445566778899aabbccddeeff
+  meshctl routes     (or: peers, endpoints, certs, verify, leader, analyze)
+  meshctl tap        (requests as they happen; `meshctl top` sums them up by route)
   in a checkout, meshctl is: cargo run --release -p meshctl --
   manifests  /tmp/demo/source (a copy; edit it and watch the revision)
   logs       /tmp/demo/logs
   kill -9 the leader's PID to see a failover; the demo restarts a peer that exits
 ";
-    assert_eq!(scene().lines().join("\n"), expected);
+    assert_eq!(scene().lines(URL).join("\n"), expected);
 }
 
 #[test]
@@ -102,7 +106,7 @@ fn a_directory_of_the_user_shows_its_routes() {
         routes: vec![route; MAX_ROUTES + 3],
         ..scene()
     };
-    let text = scene.lines().join("\n");
+    let text = scene.lines(URL).join("\n");
     assert!(text.contains("No echo backends"), "{text}");
     assert!(text.contains("  127.1.1.1:8080     a.example/x  HTTPRoute ns/r#0 -> svc:80 100%"), "{text}");
     assert!(text.contains("and 3 more"), "{text}");
@@ -115,7 +119,7 @@ fn no_line_is_wider_than_promised() {
     let one = scene.backends[0].clone();
     scene.backends.extend((1..=60).map(|n| Backend { pod: format!("pod-{n}"), ..one.clone() }));
     let wide = |line: &&String| line.chars().count() > WIDTH;
-    assert_eq!(scene.lines().iter().find(wide), None);
+    assert_eq!(scene.lines(URL).iter().find(wide), None);
     assert_eq!(view().lines().iter().find(wide), None);
 }
 

@@ -1,6 +1,7 @@
 //! `demo --check`: sends requests to the demo and reports whether each check passes.
 
 mod context;
+mod dashboard;
 mod edits;
 mod failover;
 mod probe;
@@ -29,6 +30,7 @@ pub async fn run<W: Write>(
     layout: &Layout,
     stage: &Environment,
     access: &Access,
+    dashboard_url: &str,
     screen: &mut Screen<W>,
 ) -> anyhow::Result<bool> {
     let start = Instant::now();
@@ -37,6 +39,8 @@ pub async fn run<W: Write>(
     routing::check(&bench, &mut report).await?;
     edits::check(&bench, &mut report).await?;
     failover::check(&bench, &mut report).await?;
+    // Last, so that it also runs against peers that were restarted.
+    dashboard::check(dashboard_url, &mut report).await?;
     let passed = report.finish(&format_duration(start.elapsed()))?;
     if !passed {
         let logs = NODES.map(|node| format!("last lines of the log of {}:\n{}", node.name, log_end(&layout.log(node))));
