@@ -1,0 +1,157 @@
+//! This peer's own traffic, as a stream for whichever peer asks.
+
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::{self, BoxStream};
+use meshgate_dataplane::proxy::TrafficWatch;
+use meshgate_dataplane::proxy::watch::{TapFilter, TapSession, TopSession};
+use meshgate_identity::NodeName;
+use meshgate_proto::observe::watch_request::View;
+use meshgate_proto::observe::{WatchRequest, WatchResponse};
+use meshgate_replica::replicate::{MAX_WATCH_MESSAGE, TrafficSource, WatchStream};
+use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_runtime::handover::Handover;
+use prost::Message;
+use tokio::task::spawn_blocking;
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+use tonic::Status;
+use tracing::info;
+
+/// How often a tap's events are passed on.
+pub(super) const TAP_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How often counts are reported. An idle tap sends an empty response as often.
+pub(super) const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The traffic that this process accepts.
+#[derive(Clone)]
+pub(crate) struct LocalTraffic {
+    pub(super) node: NodeName,
+    pub(super) drain: Drain,
+    handover: Handover,
+    watch: TrafficWatch,
+}
+
+impl LocalTraffic {
+    pub(crate) fn new(node: NodeName, drain: Drain, handover: Handover) -> Self {
+        LocalTraffic { node, drain, handover, watch: TrafficWatch::default() }
+    }
+
+    /// The handle through which the proxy reports its traffic.
+    pub(crate) fn watch(&self) -> TrafficWatch {
+        self.watch.clone()
+    }
+
+    /// Completes when this process no longer serves its node. Watchers then connect to its successor.
+    pub(super) fn ended(&self) -> impl Future<Output = ()> + Send + use<> {
+        let (drain, handover) = (self.drain.clone(), self.handover.clone());
+        async move {
+            tokio::select! {
+                () = drain.reached(Phase::Cut) => {}
+                () = handover.passive() => {}
+            }
+        }
+    }
+}
+
+impl TrafficSource for LocalTraffic {
+    fn open(&self, asker: &NodeName, request: WatchRequest) -> Result<WatchStream, Status> {
+        let (view, responses) = match request.view {
+            Some(View::Tap(tap)) => {
+                let filter = TapFilter::parse(&tap.filter.unwrap_or_default()).map_err(Status::invalid_argument)?;
+                ("tap", self.watch.tap(filter, tap.max_rate).map(events))
+            }
+            Some(View::Top(top)) => ("top", self.watch.top(&top).map(reports)),
+            None => return Err(Status::unimplemented("this peer does not know the requested view")),
+        };
+        let responses = responses.ok_or_else(|| Status::resource_exhausted("too many open watches"))?;
+        info!(view, "a viewer on node {asker} started to watch this node's traffic");
+        let responses = responses.flat_map(|response| stream::iter(split(response)));
+        Ok(stream::iter([WatchResponse::default()]).chain(responses).map(Ok).take_until(self.ended()).boxed())
+    }
+}
+
+fn every(period: Duration) -> Interval {
+    let mut ticks = interval_at(Instant::now() + period, period);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    ticks
+}
+
+fn events(session: TapSession) -> BoxStream<'static, WatchResponse> {
+    let next = |(mut session, mut ticks): (TapSession, Interval)| async move {
+        let since = Instant::now();
+        loop {
+            ticks.tick().await;
+            let (events, dropped) = session.take();
+            if !events.is_empty() || dropped > 0 || since.elapsed() + TAP_INTERVAL >= REPORT_INTERVAL {
+                return Some((WatchResponse { events, dropped, ..WatchResponse::default() }, (session, ticks)));
+            }
+        }
+    };
+    stream::unfold((session, every(TAP_INTERVAL)), next).boxed()
+}
+
+fn reports(session: TopSession) -> BoxStream<'static, WatchResponse> {
+    let next = |(mut session, mut ticks): (TopSession, Interval)| async move {
+        ticks.tick().await;
+        // Naming tens of thousands of rows would hold up replication, whose threads serve this stream.
+        let (report, session) = spawn_blocking(move || (session.take(), session)).await.ok()?;
+        Some((report, (session, ticks)))
+    };
+    stream::unfold((session, every(REPORT_INTERVAL)), next).boxed()
+}
+
+/// Spreads the events and rows of a response over messages that another peer accepts.
+fn split(mut part: WatchResponse) -> Vec<WatchResponse> {
+    let (events, rows) = (std::mem::take(&mut part.events), std::mem::take(&mut part.rows));
+    let (mut parts, mut bytes) = (Vec::new(), 0);
+    // The other half is more than enough for the framing and the total.
+    let mut reserve = |part: &mut WatchResponse, needed: usize| {
+        bytes += needed;
+        if bytes > MAX_WATCH_MESSAGE / 2 {
+            parts.push(std::mem::take(part));
+            bytes = needed;
+        }
+    };
+    for event in events {
+        reserve(&mut part, event.encoded_len());
+        part.events.push(event);
+    }
+    for row in rows {
+        reserve(&mut part, row.encoded_len());
+        part.rows.push(row);
+    }
+    parts.push(part);
+    parts
+}
+
+#[cfg(test)]
+mod tests {
+    use meshgate_proto::observe::{Counts, Row};
+    use meshgate_runtime::drain;
+
+    use super::*;
+
+    #[test]
+    fn a_large_report_is_split_and_only_its_first_part_has_the_total() {
+        let row = |index| Row { names: vec![format!("{index:0100}")], ..Row::default() };
+        let rows: Vec<Row> = (0..10_000).map(row).collect();
+        let total = Some(Counts::default());
+        let parts = split(WatchResponse { total, rows: rows.clone(), ..WatchResponse::default() });
+        assert!(parts.iter().all(|part| part.encoded_len() <= MAX_WATCH_MESSAGE));
+        assert!(parts[0].total.is_some() && parts[1..].iter().all(|part| part.total.is_none()));
+        assert_eq!(parts.into_iter().flat_map(|part| part.rows).collect::<Vec<_>>(), rows);
+    }
+
+    #[tokio::test]
+    async fn a_watch_is_confirmed_at_once_and_ends_with_the_process() {
+        let (control, drain) = drain::channel();
+        let local = LocalTraffic::new("n1".into(), drain, Handover::default());
+        let request = WatchRequest { view: Some(View::Top(Default::default())) };
+        let mut responses = local.open(&"n2".into(), request).unwrap();
+        assert_eq!(responses.next().await.unwrap().unwrap(), WatchResponse::default());
+        control.advance(Phase::Cut);
+        assert!(responses.next().await.is_none());
+    }
+}
