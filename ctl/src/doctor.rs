@@ -1,0 +1,109 @@
+//! `meshctl doctor`: checks an installation end to end, and says what to do about each failure. It changes nothing.
+
+mod addresses;
+mod certificates;
+mod clocks;
+pub mod cluster;
+mod crds;
+mod members;
+pub mod peer;
+mod permissions;
+pub mod report;
+mod tunnels;
+mod workloads;
+
+use self::cluster::{Access, Cluster};
+use self::peer::Peer;
+use self::report::{Check, Report, Status};
+use crate::connect::Mesh;
+use crate::failure::{Failure, Outcome};
+use crate::flags::{Format, Global};
+use crate::screen::Screen;
+
+/// Flags of `meshctl doctor`.
+#[derive(clap::Args)]
+pub struct Args {}
+
+/// Runs all checks and prints their results. The exit code is 1 if one failed.
+pub async fn run(global: &Global, mesh: &Mesh, screen: &Screen, _: Args) -> Result<Outcome, Failure> {
+    screen.refuse_names("doctor")?;
+    let report = Installation::find(global, mesh).await.examine().await;
+    if matches!(screen.format, Format::Json | Format::Yaml) {
+        screen.document(&report)?;
+    } else {
+        screen.lines(&report.lines(screen.is_wide()))?;
+    }
+    Ok(Outcome::finding_if(!report.ok))
+}
+
+/// The two ways to see an installation. Either can be unavailable.
+pub struct Installation {
+    /// A peer's admin API, or why none responds.
+    pub peer: Result<Peer, Vec<String>>,
+    /// The cluster that the mesh runs on.
+    pub access: Access,
+}
+
+impl Installation {
+    /// Connects to a peer, and finds its cluster.
+    pub async fn find(global: &Global, mesh: &Mesh) -> Self {
+        let peer = Peer::connect(mesh).await;
+        let access = Access::find(global, peer.as_ref().ok()).await;
+        Self { peer, access }
+    }
+
+    /// Runs all checks.
+    pub async fn examine(&self) -> Report {
+        let (peer, cluster) = (self.peer.as_ref().ok(), self.access.cluster());
+        let (in_cluster, in_mesh) = tokio::join!(cluster_checks(cluster, peer), mesh_checks(peer));
+        let mut checks = vec![self.access.check()];
+        checks.extend(in_cluster);
+        checks.push(self.connection());
+        checks.extend(in_mesh);
+        Report::new(checks)
+    }
+
+    fn connection(&self) -> Check {
+        let check = Check::new(report::ADMIN_API);
+        match &self.peer {
+            Ok(peer) => check.passes(format!("the admin API of {} responds", peer.status.node)),
+            Err(attempts) => check.problem(
+                Status::Failed,
+                "no peer responds",
+                attempts.clone(),
+                "On a cluster, correct the failures above, and check that you may port-forward to meshgate's pods. \
+                 Otherwise start the peer or `meshgate demo`, or name its admin address with --server.",
+            ),
+        }
+    }
+}
+
+async fn cluster_checks(cluster: Option<&Cluster>, peer: Option<&Peer>) -> Vec<Check> {
+    let Some(cluster) = cluster else { return report::skip_all(report::NEED_CLUSTER, "it needs a cluster") };
+    let (definitions, workloads) = tokio::join!(crds::read(cluster), workloads::read(cluster));
+    let (permissions, placement, addresses) = tokio::join!(
+        permissions::check(cluster, &workloads, &definitions),
+        workloads::check(cluster, &workloads, peer),
+        addresses::in_cluster(cluster),
+    );
+    let mut checks = Vec::from(crds::check(&definitions));
+    checks.push(permissions);
+    checks.extend(placement);
+    checks.extend(addresses);
+    checks
+}
+
+async fn mesh_checks(peer: Option<&Peer>) -> Vec<Check> {
+    let Some(peer) = peer else { return report::skip_all(report::NEED_PEER, "it needs a peer") };
+    // The clocks are read first and alone, because a delay makes their readings less exact.
+    let clocks = clocks::read(peer).await;
+    let (agreement, findings, listeners, certificates, tunnels) = tokio::join!(
+        members::agreement(peer),
+        members::findings(peer),
+        addresses::listeners(peer),
+        certificates::check(peer, clocks.now()),
+        tunnels::check(peer),
+    );
+    let (ready, leader, versions) = (members::ready(peer), members::leader(peer), members::versions(peer));
+    vec![ready, leader, agreement, versions, clocks.check(), findings, listeners, certificates, tunnels]
+}

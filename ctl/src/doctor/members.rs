@@ -1,0 +1,153 @@
+//! Checks the members of the mesh: their state and versions, the leader, its findings, and whether all agree.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use meshgate_proto::admin::{self as proto, HeadId, ListFindingsRequest, VerifyRequest, VerifyResponse};
+
+use super::addresses::few;
+use super::peer::{self, Peer};
+use super::report::{self, Check, Status};
+use crate::human;
+
+/// How long a peer may take to reach the newest revision. It covers an edit in flight and the delay of gossip.
+const CATCH_UP: Duration = Duration::from_secs(3);
+const OWN_VERSION: &str = env!("CARGO_PKG_VERSION");
+
+pub(super) fn ready(peer: &Peer) -> Check {
+    let line = |member: &proto::Peer| match peer.status.not_ready_reason.as_str() {
+        reason if member.self_ && !reason.is_empty() => format!("{} is {}: {reason}", member.node, member.state),
+        _ => format!("{} ({}) is {}", member.node, member.address, member.state),
+    };
+    let (lost, unready): (Vec<_>, Vec<_>) =
+        peer.members.iter().filter(|member| !member.ready).partition(|member| peer::is_unreachable(member));
+    Check::new(report::PEERS)
+        .passes(format!("each peer is serving ({})", peer.members.len()))
+        .problem(
+            Status::Failed,
+            format!("{} unreachable", human::count(lost.len(), "peer")),
+            lost.into_iter().map(line).collect(),
+            "Check that the node is up and its peer runs, and that port 15443 (UDP and TCP) is open between the nodes.",
+        )
+        .problem(
+            Status::Warning,
+            format!("{} not ready", human::count(unready.len(), "peer")),
+            unready.into_iter().map(line).collect(),
+            "This is normal during a rollout. Otherwise /readyz on the peer's port 15020 says what it waits for.",
+        )
+}
+
+pub(super) fn leader(peer: &Peer) -> Check {
+    let (node, leader) = (&peer.status.node, &peer.status.leader);
+    Check::new(report::LEADER).passes(format!("{leader} is the leader")).problem(
+        Status::Failed,
+        "the mesh has no leader, so edits have no effect",
+        Vec::from_iter(leader.is_empty().then(|| format!("{node} knows of none"))),
+        "An election takes a few seconds. If this lasts, check that a reconciler runs, and read its log. On a \
+         cluster it must reach the API server and be allowed to update the Lease meshgate-leader.",
+    )
+}
+
+pub(super) fn versions(peer: &Peer) -> Check {
+    let mut nodes: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for member in peer.members.iter().filter(|member| !peer::is_unreachable(member)) {
+        nodes.entry(&member.version).or_default().push(&member.node);
+    }
+    let mut details: Vec<_> = nodes.iter().map(|(version, nodes)| format!("{version} on {}", few(nodes))).collect();
+    let check = Check::new(report::VERSIONS).passes(format!("meshctl and all peers are version {OWN_VERSION}"));
+    if nodes.len() > 1 {
+        let advice = "Different versions work together. Finish the upgrade, so that all peers have the same features.";
+        return check.problem(Status::Warning, "the peers run different versions", details, advice);
+    }
+    if nodes.contains_key(OWN_VERSION) {
+        details.clear();
+    }
+    let summary = format!("meshctl is version {OWN_VERSION}, unlike the peers");
+    check.problem(Status::Warning, summary, details, "Use the meshctl of the peers' version. Their image contains it.")
+}
+
+fn order(head: Option<HeadId>) -> (u64, u64) {
+    head.map_or((0, 0), |head| (head.epoch, head.rev))
+}
+
+fn behind(response: &VerifyResponse, newest: (u64, u64)) -> Vec<String> {
+    let late = response.peers.iter().filter(|peer| peer.verdict != "unreachable" && order(peer.head) < newest);
+    let line = |peer: &proto::PeerDigest| {
+        let (epoch, rev) = order(peer.head);
+        format!("{} is at {epoch}/{rev}, not at {}/{}", peer.node, newest.0, newest.1)
+    };
+    late.map(line).collect()
+}
+
+pub(super) async fn agreement(peer: &Peer) -> Check {
+    let check = Check::new(report::AGREEMENT);
+    let verify = async || peer.ask(peer.admin().verify(VerifyRequest {})).await;
+    let mut response = match verify().await {
+        Ok(response) => response,
+        Err(error) => return check.unreadable(error),
+    };
+    let newest = response.peers.iter().map(|peer| order(peer.head)).fold(order(response.head), Ord::max);
+    if !behind(&response, newest).is_empty() {
+        tokio::time::sleep(CATCH_UP).await;
+        response = verify().await.unwrap_or(response);
+    }
+    let own = (!response.signature_ok || !response.problem.is_empty())
+        .then(|| format!("{}: {}", peer.status.node, response.problem));
+    let with = |verdict: &'static str| response.peers.iter().filter(move |peer| peer.verdict == verdict);
+    let held = response.peers.iter().flat_map(|peer| peer.held.iter().map(move |it| format!("{}: {it}", peer.node)));
+    let unreachable = with("unreachable")
+        .map(|it| proto::MissingNode { node: it.node.clone(), problem: "is unreachable".to_owned() });
+    check
+        .passes(format!("all peers serve the signed configuration {}/{}", newest.0, newest.1))
+        .problem(
+            Status::Failed,
+            "the configuration cannot be verified",
+            Vec::from_iter(own),
+            "If the peer has none yet, it needs a leader and TCP port 15444. Otherwise save a `meshctl bug-report`, \
+             then restart the peer.",
+        )
+        .problem(
+            Status::Failed,
+            "peers serve different content under one revision",
+            with("divergent").map(|peer| format!("{} has the digest {}", peer.node, peer.root)).collect(),
+            "Save a `meshctl bug-report`, then restart those peers. `meshctl verify` shows all digests.",
+        )
+        .problem(
+            Status::Failed,
+            "peers could not apply some resources, and serve their previous versions",
+            held.collect(),
+            "Correct or remove these objects. If the peer is of an older version, upgrade it.",
+        )
+        .problem(
+            Status::Failed,
+            format!("peers did not catch up within {CATCH_UP:?}"),
+            behind(&response, newest),
+            "Check that they reach the other peers on TCP port 15444, and read their logs.",
+        )
+        .without(&Vec::from_iter(unreachable))
+}
+
+pub(super) async fn findings(peer: &Peer) -> Check {
+    let check = Check::new(report::FINDINGS);
+    let findings = match peer.ask(peer.admin().list_findings(ListFindingsRequest::default())).await {
+        Ok(response) => response.findings,
+        Err(error) => return check.unreadable(error),
+    };
+    let line = |finding: &proto::Finding| {
+        let object = [finding.namespace.as_str(), finding.name.as_str()].join("/");
+        let parts = [finding.code.as_str(), finding.kind.as_str(), object.trim_matches('/'), finding.field.as_str()];
+        let subject = Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(" ");
+        format!("{subject}: {}", finding.message)
+    };
+    let errors: Vec<_> = findings.iter().filter(|finding| finding.severity == "error").map(line).collect();
+    let warnings = match findings.len() - errors.len() {
+        0 => String::new(),
+        count => format!("; `meshctl analyze` shows {}", human::count(count, "warning")),
+    };
+    check.passes(format!("the configuration has no errors{warnings}")).problem(
+        Status::Failed,
+        format!("the configuration has {}", human::count(errors.len(), "error")),
+        errors,
+        "Correct these objects. `meshctl analyze` lists all findings, and the manual's finding codes give the remedies.",
+    )
+}

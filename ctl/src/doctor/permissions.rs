@@ -1,0 +1,193 @@
+//! Asks the API server whether the installed service accounts may do what meshgate does. A SubjectAccessReview is
+//! only a question: the API server does not store it.
+
+use std::collections::BTreeMap;
+
+use meshgate_core::intent::ObjectKind;
+use serde_json::{Value, json};
+
+use super::cluster::{self, Cluster, items, text};
+use super::crds::{self, Definitions};
+use super::report::{self, Check, Status};
+use super::workloads::{self, HELPER, RECONCILER, Workloads};
+use crate::human;
+
+/// Verbs, an API group, a resource with its subresource, and an object's name, which is empty for all objects.
+type Rule = (&'static [&'static str], &'static str, &'static str, &'static str);
+
+const READ: &[&str] = &["get", "list", "watch"];
+const WRITE: &[&str] = &["create", "delete", "patch"];
+
+/// What a reconciler needs in all namespaces, besides reading each [`ObjectKind`] and writing statuses.
+const EVERYWHERE: &[Rule] = &[
+    (READ, "", "nodes", ""),
+    (WRITE, "", "services", ""),
+    (WRITE, "discovery.k8s.io", "endpointslices", ""),
+    (&["create"], "authentication.k8s.io", "tokenreviews", ""),
+    (&["get"], "apiextensions.k8s.io", "customresourcedefinitions", "gateways.gateway.networking.k8s.io"),
+];
+
+/// What a reconciler needs in its own namespace.
+const OWN_NAMESPACE: &[Rule] = &[
+    (&["create"], "coordination.k8s.io", "leases", ""),
+    (&["get", "update"], "coordination.k8s.io", "leases", "meshgate-leader"),
+    (&["create"], "", "configmaps", ""),
+    (&["update"], "", "configmaps", "meshgate-epoch"),
+    (&["patch"], "", "configmaps", "meshgate-trust"),
+    (&["create"], "", "secrets", ""),
+    (&["update"], "", "secrets", "meshgate-ca-rotation"),
+];
+
+/// What only some admission plugins ask for.
+const ADMISSION: &[Rule] = &[
+    (&["create"], "discovery.k8s.io", "endpointslices/restricted", ""),
+    (&["update"], "gateway.networking.k8s.io", "gateways/finalizers", ""),
+];
+
+/// What a reconciler needs for the ambient mesh.
+const AMBIENT: &[Rule] = &[
+    (&["list"], "cilium.io", "ciliumclusterwidenetworkpolicies", ""),
+    (&["list"], "cilium.io", "ciliumnetworkpolicies", ""),
+    (&["list"], "crd.projectcalico.org", "globalnetworkpolicies", ""),
+    (&["list"], "crd.projectcalico.org", "networkpolicies", ""),
+    (&["list"], "policy.networking.k8s.io", "adminnetworkpolicies", ""),
+    (&["list"], "policy.networking.k8s.io", "baselineadminnetworkpolicies", ""),
+    (&["list"], "policy.networking.k8s.io", "clusternetworkpolicies", ""),
+    (&["create"], "", "events", ""),
+];
+
+/// One verb on one resource, for one service account.
+struct Need {
+    account: String,
+    verb: &'static str,
+    group: &'static str,
+    /// With its subresource, as in a Role.
+    resource: String,
+    name: String,
+    /// Empty for all namespaces.
+    namespace: String,
+}
+
+impl Need {
+    fn review(&self, system_namespace: &str) -> Value {
+        let (resource, subresource) = self.resource.split_once('/').unwrap_or((&self.resource, ""));
+        json!({"apiVersion": "authorization.k8s.io/v1", "kind": "SubjectAccessReview", "spec": {
+            "user": format!("system:serviceaccount:{system_namespace}:{}", self.account),
+            "groups": ["system:authenticated", "system:serviceaccounts", format!("system:serviceaccounts:{system_namespace}")],
+            "resourceAttributes": {
+                "verb": self.verb, "group": self.group, "resource": resource, "subresource": subresource,
+                "name": self.name, "namespace": self.namespace,
+            },
+        }})
+    }
+
+    fn target(&self) -> String {
+        let optional =
+            |before: &str, text: &str| if text.is_empty() { String::new() } else { format!("{before}{text}") };
+        let (name, group) = (optional(" named ", &self.name), optional(" of ", self.group));
+        format!("{}{group}{name}{}", self.resource, optional(" in namespace ", &self.namespace))
+    }
+
+    fn is_for_admission(&self) -> bool {
+        ADMISSION.iter().any(|&(_, _, resource, _)| self.resource == resource)
+    }
+}
+
+/// The verb with which the status of a kind is written, if it is.
+fn status_verb(kind: ObjectKind) -> Option<&'static str> {
+    use ObjectKind::{AuthorizationPolicy, BackendTlsPolicy, Gateway, GatewayClass, Ingress, ListenerSet, Mesh};
+    match kind {
+        Ingress => Some("patch"),
+        GatewayClass | Gateway | ListenerSet | BackendTlsPolicy | Mesh | AuthorizationPolicy => Some("update"),
+        _ => kind.is_route().then_some("update"),
+    }
+}
+
+fn needs(all: &[Value], definitions: &Definitions, own_namespace: &str) -> Vec<Need> {
+    let mut needs = Vec::new();
+    let mut add =
+        |workload: &Value, namespace: &str, verbs: &[&'static str], group: &'static str, resource: &str, name: &str| {
+            let account =
+                Some(text(workload, "/spec/template/spec/serviceAccountName")).filter(|name| !name.is_empty());
+            needs.extend(verbs.iter().map(|&verb| Need {
+                account: account.unwrap_or("default").to_owned(),
+                verb,
+                group,
+                resource: resource.to_owned(),
+                name: name.to_owned(),
+                namespace: namespace.to_owned(),
+            }));
+        };
+    let has_helper = workloads::of_part(all, HELPER).next().is_some();
+    for reconciler in workloads::of_part(all, RECONCILER) {
+        for &kind in ObjectKind::ALL.iter().filter(|&&kind| !crds::is_absent(definitions, kind)) {
+            add(reconciler, "", READ, kind.group(), kind.plural(), "");
+            add(reconciler, "", status_verb(kind).as_slice(), kind.group(), &format!("{}/status", kind.plural()), "");
+        }
+        let ambient: &[Rule] = if has_helper || enrolls(reconciler) { AMBIENT } else { &[] };
+        for (namespace, rules) in [("", EVERYWHERE), (own_namespace, OWN_NAMESPACE), ("", ADMISSION), ("", ambient)] {
+            for &(verbs, group, resource, name) in rules {
+                add(reconciler, namespace, verbs, group, resource, name);
+            }
+        }
+    }
+    for helper in workloads::of_part(all, HELPER) {
+        add(helper, own_namespace, &["get"], "apps", "daemonsets", cluster::name(helper));
+    }
+    needs
+}
+
+fn enrolls(reconciler: &Value) -> bool {
+    let containers = items(reconciler, "/spec/template/spec/containers").iter();
+    containers.flat_map(|it| items(it, "/env")).any(|it| it["name"] == "MESHGATE_ENROLLMENT" && it["value"] == "true")
+}
+
+pub(super) async fn check(cluster: &Cluster, workloads: &Workloads, definitions: &Definitions) -> Check {
+    let check = Check::new(report::PERMISSIONS);
+    let needs = match workloads {
+        Ok(all) => needs(all, definitions, &cluster.namespace),
+        Err(error) => return check.unreadable(error),
+    };
+    if needs.is_empty() {
+        return check.skipped("no reconciler is installed");
+    }
+    let reviews: Vec<Value> = needs.iter().map(|need| need.review(&cluster.namespace)).collect();
+    let list = json!({"apiVersion": "v1", "kind": "List", "items": reviews}).to_string();
+    let arguments = ["create", "--filename=-", "--validate=false", "--output=json"];
+    let output = cluster.run(&arguments, Some(list.as_bytes())).await;
+    let answers = match output.and_then(|output| cluster::objects(&output)) {
+        Ok(answers) if answers.len() == needs.len() => answers,
+        Ok(answers) => {
+            return check.unreadable(format!("kubectl returned {} of {} reviews", answers.len(), needs.len()));
+        }
+        Err(cluster::Error::Forbidden(_)) => return check.skipped("you may not create SubjectAccessReviews"),
+        Err(error) => return check.unreadable(error),
+    };
+    // kubectl creates the reviews one after the other, so the answers are in the order of the questions.
+    let denied = needs.iter().zip(&answers).filter(|(_, answer)| answer["status"]["allowed"] != true);
+    let (minor, major): (Vec<&Need>, Vec<&Need>) = denied.map(|(need, _)| need).partition(|it| it.is_for_admission());
+    check
+        .passes(format!("the service accounts have all {} permissions that they need", needs.len()))
+        .problem(
+            Status::Failed,
+            format!("the service accounts lack {}", human::count(major.len(), "permission")),
+            describe(&major),
+            "Restore meshgate's roles and their bindings: apply the manifests again with `kubectl apply -k`, or run \
+             `helm upgrade`.",
+        )
+        .problem(
+            Status::Warning,
+            "permissions that some admission plugins require are missing",
+            describe(&minor),
+            "If Gateways get no Service or no endpoints, as on OpenShift, add these to the reconciler's ClusterRole.",
+        )
+}
+
+/// One line for each account and resource.
+fn describe(denied: &[&Need]) -> Vec<String> {
+    let mut verbs: BTreeMap<(&str, String), Vec<&str>> = BTreeMap::new();
+    for need in denied {
+        verbs.entry((&need.account, need.target())).or_default().push(need.verb);
+    }
+    verbs.iter().map(|((account, target), verbs)| format!("{account} may not {} {target}", verbs.join(", "))).collect()
+}
