@@ -51,6 +51,10 @@ pub enum Verb {
     /// List configuration errors and warnings (findings)
     #[command(visible_alias = "check")]
     Analyze(crate::analyze::Args),
+    /// Check an installation end to end, and say what to do about each failure
+    Doctor(crate::doctor::Args),
+    /// Write an archive of the installation's state and logs, without keys or passwords
+    BugReport(crate::bug_report::Args),
     /// Report what a move from another Ingress controller takes, and write the class that replaces it
     Migrate(crate::migrate::Args),
     /// Show a summary of one peer

@@ -17,7 +17,7 @@ use self::peer::Peer;
 use self::report::{Check, Report, Status};
 use crate::connect::Mesh;
 use crate::failure::{Failure, Outcome};
-use crate::flags::{Format, Global};
+use crate::flags::Global;
 use crate::screen::Screen;
 
 /// Flags of `meshctl doctor`.
@@ -28,7 +28,7 @@ pub struct Args {}
 pub async fn run(global: &Global, mesh: &Mesh, screen: &Screen, _: Args) -> Result<Outcome, Failure> {
     screen.refuse_names("doctor")?;
     let report = Installation::find(global, mesh).await.examine().await;
-    if matches!(screen.format, Format::Json | Format::Yaml) {
+    if screen.is_document() {
         screen.document(&report)?;
     } else {
         screen.lines(&report.lines(screen.is_wide()))?;

@@ -2,8 +2,10 @@
 //! server only through kubectl, to find a peer or to read what `migrate` reports on. Each subcommand has its own file.
 
 mod analyze;
+mod bug_report;
 mod cli;
 mod connect;
+mod doctor;
 mod explain;
 mod failure;
 mod flags;
@@ -73,6 +75,8 @@ fn run(cli: Cli) -> Result<Outcome, Failure> {
             Verb::Leader => leader::run(&mesh, &screen).await,
             Verb::Wait(args) => wait::run(&mesh, &screen, args, cli.global.timeout).await,
             Verb::Analyze(args) => analyze::run(&mesh, &screen, args).await,
+            Verb::Doctor(args) => doctor::run(&cli.global, &mesh, &screen, args).await,
+            Verb::BugReport(args) => bug_report::run(&cli.global, &mesh, &screen, args).await,
             Verb::Migrate(args) => migrate::run(&cli.global, &screen, args).await,
             Verb::Status => status::run(&mesh, &screen).await,
             Verb::Version(args) => version::run(&mesh, &screen, args).await,

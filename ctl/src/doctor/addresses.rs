@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use meshgate_core::compile::{GATEWAY_CONTROLLER, INGRESS_CONTROLLER};
 use meshgate_core::intent::ObjectKind;
-use meshgate_proto::admin::{GatewayInfo, ListGatewaysRequest};
+use meshgate_proto::admin::ListGatewaysRequest;
 use serde_json::Value;
 
-use super::cluster::{self, Cluster, Error, MANAGED, explanation, is_true, items, name, path, text};
+use super::cluster::{self, Cluster, Error, MANAGED, explanation, is_true, items, name, reference, text};
 use super::peer::Peer;
 use super::report::{self, Check, Status};
-use crate::human;
+use crate::{human, kinds};
 
 /// Nodes that are named in one detail.
 const NAMED_NODES: usize = 3;
@@ -42,15 +42,15 @@ pub(super) async fn in_cluster(cluster: &Cluster) -> [Check; 3] {
 }
 
 fn classes(gateway_classes: &[Value], ingress_classes: &[Value]) -> Check {
-    let line = |class: &Value, kind| format!("GatewayClass {}: {}", name(class), explanation(class, kind));
+    let line = |class: &Value, kind| format!("gatewayclass/{}: {}", name(class), explanation(class, kind));
     let rejected = gateway_classes.iter().filter(|class| !is_true(class, "Accepted"));
     let unsupported = gateway_classes
         .iter()
         .filter(|class| cluster::condition(class, "SupportedVersion").is_some_and(|it| it["status"] == "False"));
     let is_empty = gateway_classes.is_empty() && ingress_classes.is_empty();
     let none = is_empty.then(|| format!("none has the controller {GATEWAY_CONTROLLER} or {INGRESS_CONTROLLER}"));
-    let names = gateway_classes.iter().map(|class| format!("GatewayClass {}", name(class)));
-    let names: Vec<_> = names.chain(ingress_classes.iter().map(|it| format!("IngressClass {}", name(it)))).collect();
+    let names = gateway_classes.iter().map(|class| format!("gatewayclass/{}", name(class)));
+    let names: Vec<_> = names.chain(ingress_classes.iter().map(|it| format!("ingressclass/{}", name(it)))).collect();
     Check::new(report::CLASSES)
         .passes(format!("meshgate serves {}", names.join(", ")))
         .problem(
@@ -82,7 +82,7 @@ fn addresses(classes: &[Value], gateways: &[Value]) -> Check {
     }
     let (mut without, mut unprogrammed) = (Vec::new(), Vec::new());
     for gateway in &ours {
-        let line = format!("Gateway {}: {}", path(gateway), explanation(gateway, "Programmed"));
+        let line = format!("{}: {}", reference("Gateway", gateway), explanation(gateway, "Programmed"));
         if items(gateway, "/status/addresses").is_empty() {
             without.push(line);
         } else if !is_true(gateway, "Programmed") {
@@ -116,7 +116,8 @@ fn load_balancers(services: Result<Vec<Value>, Error>) -> Check {
         return check.skipped("meshgate has no Service of that type");
     }
     let pending = services.iter().filter(|service| items(service, "/status/loadBalancer/ingress").is_empty());
-    let pending: Vec<_> = pending.map(|service| format!("Service {} has no external address", path(service))).collect();
+    let pending: Vec<_> =
+        pending.map(|service| format!("{} has no external address", reference("Service", service))).collect();
     check.passes(format!("each LoadBalancer Service has an address ({})", services.len())).problem(
         Status::Failed,
         format!("{} pending", human::count(pending.len(), "load balancer")),
@@ -135,8 +136,9 @@ pub(super) async fn listeners(peer: &Peer) -> Check {
     };
     let (mut total, mut unbound, mut unserved) = (0, Vec::new(), Vec::new());
     for gateway in &response.gateways {
+        let parent = kinds::reference(&gateway.kind, &gateway.namespace, &gateway.name);
         for listener in &gateway.listeners {
-            let subject = format!("{}, listener {} (port {})", gateway_name(gateway), listener.name, listener.port);
+            let subject = format!("{}, listener {} (port {})", parent, listener.name, listener.port);
             let mut nodes_by_error: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
             for socket in listener.sockets.iter().filter(|socket| !socket.error.is_empty()) {
                 nodes_by_error.entry(&socket.error).or_default().push(&socket.node);
@@ -168,20 +170,14 @@ pub(super) async fn listeners(peer: &Peer) -> Check {
 fn own_listeners(check: Check, peer: &Peer, error: String) -> Check {
     let node = &peer.status.node;
     let unbound = peer.status.bound.iter().filter(|socket| !socket.error.is_empty());
-    let unbound = unbound.map(|it| format!("{}, port {} on {node}: {}", it.gateway, it.port, it.error)).collect();
+    let unbound = unbound
+        .map(|it| format!("{}, port {} on {node}: {}", kinds::respell(&it.gateway), it.port, it.error))
+        .collect();
     check.problem(Status::Failed, "listeners cannot bind their ports", unbound, BIND_ADVICE).problem(
         Status::Warning,
         format!("only the listeners of {node} were checked"),
         vec![error],
         "Run `meshctl status` against each of the other peers.",
-    )
-}
-
-fn gateway_name(gateway: &GatewayInfo) -> String {
-    format!(
-        "{} {}",
-        gateway.kind,
-        [gateway.namespace.as_str(), gateway.name.as_str()].join("/").trim_start_matches('/')
     )
 }
 

@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use super::peer::Peer;
 use super::report::{self, Check, Status};
 use crate::flags::Global;
+use crate::kinds;
 use crate::port_forward::{Kubectl, first_line};
 
 /// Timeout for one kubectl command, which may need many requests.
@@ -214,9 +215,9 @@ pub fn name(object: &Value) -> &str {
     text(object, "/metadata/name")
 }
 
-/// `namespace/name`
-pub(super) fn path(object: &Value) -> String {
-    format!("{}/{}", text(object, "/metadata/namespace"), name(object))
+/// `kind/namespace/name`
+pub(super) fn reference(kind: &str, object: &Value) -> String {
+    kinds::reference(kind, text(object, "/metadata/namespace"), name(object))
 }
 
 /// Whether the object has this condition with the status `True`.

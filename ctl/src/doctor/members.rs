@@ -8,7 +8,7 @@ use meshgate_proto::admin::{self as proto, HeadId, ListFindingsRequest, VerifyRe
 use super::addresses::few;
 use super::peer::{self, Peer};
 use super::report::{self, Check, Status};
-use crate::human;
+use crate::{human, kinds};
 
 /// How long a peer may take to reach the newest revision. It covers an edit in flight and the delay of gossip.
 const CATCH_UP: Duration = Duration::from_secs(3);
@@ -94,7 +94,10 @@ pub(super) async fn agreement(peer: &Peer) -> Check {
     let own = (!response.signature_ok || !response.problem.is_empty())
         .then(|| format!("{}: {}", peer.status.node, response.problem));
     let with = |verdict: &'static str| response.peers.iter().filter(move |peer| peer.verdict == verdict);
-    let held = response.peers.iter().flat_map(|peer| peer.held.iter().map(move |it| format!("{}: {it}", peer.node)));
+    let held = response
+        .peers
+        .iter()
+        .flat_map(|peer| peer.held.iter().map(move |it| format!("{}: {}", peer.node, kinds::respell(it))));
     let unreachable = with("unreachable")
         .map(|it| proto::MissingNode { node: it.node.clone(), problem: "is unreachable".to_owned() });
     check
@@ -134,10 +137,10 @@ pub(super) async fn findings(peer: &Peer) -> Check {
         Err(error) => return check.unreadable(error),
     };
     let line = |finding: &proto::Finding| {
-        let object = [finding.namespace.as_str(), finding.name.as_str()].join("/");
-        let parts = [finding.code.as_str(), finding.kind.as_str(), object.trim_matches('/'), finding.field.as_str()];
+        let object = kinds::reference(&finding.kind, &finding.namespace, &finding.name);
+        let parts = [finding.code.as_str(), object.trim_matches('/'), finding.field.as_str()];
         let subject = Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(" ");
-        format!("{subject}: {}", finding.message)
+        format!("{subject}: {}", kinds::respell(&finding.message))
     };
     let errors: Vec<_> = findings.iter().filter(|finding| finding.severity == "error").map(line).collect();
     let warnings = match findings.len() - errors.len() {

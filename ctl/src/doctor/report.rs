@@ -3,8 +3,8 @@
 use meshgate_proto::admin::MissingNode;
 use serde::Serialize;
 
-use crate::human;
 use crate::table::{Cell, Tint, plain};
+use crate::{human, program};
 
 /// Details that are printed for a check without `-o wide`.
 const SHOWN_DETAILS: usize = 8;
@@ -88,7 +88,7 @@ impl Check {
     /// Sets the summary that applies if there is no problem.
     pub(super) fn passes(mut self, summary: impl Into<String>) -> Self {
         if self.status == Status::Ok {
-            self.summary = summary.into();
+            self.summary = program::hint(&summary.into());
         }
         self
     }
@@ -109,11 +109,11 @@ impl Check {
             details.truncate(MAX_DETAILS);
             details.push(format!("and {rest} more"));
         }
-        let summary = summary.into();
+        let summary = program::hint(&summary.into());
         self.summary = if self.status == Status::Ok { summary } else { format!("{}; {summary}", self.summary) };
         self.status = self.status.max(status);
         self.details.extend(details);
-        self.advice.push(advice.into());
+        self.advice.push(program::hint(&advice.into()));
         self
     }
 

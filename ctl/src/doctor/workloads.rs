@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
-use super::cluster::{self, Cluster, Error, PART_OF, items, name, text};
+use super::cluster::{self, Cluster, Error, PART_OF, items, name, reference, text};
 use super::peer::{self, Peer};
 use super::report::{self, Check, Status};
 use crate::human;
@@ -92,8 +92,8 @@ fn why_unready(pod: &Value) -> Option<String> {
     }
     let waiting = containers(pod).map(|container| text(container, "/state/waiting/reason")).find(|it| !it.is_empty());
     Some(match (text(pod, "/spec/nodeName"), waiting) {
-        ("", _) => format!("pod {} is not scheduled: {}", name(pod), cluster::explanation(pod, "PodScheduled")),
-        (node, reason) => format!("pod {} on {node}: {}", name(pod), reason.unwrap_or("not ready")),
+        ("", _) => format!("{} is not scheduled: {}", reference("Pod", pod), cluster::explanation(pod, "PodScheduled")),
+        (node, reason) => format!("{} on {node}: {}", reference("Pod", pod), reason.unwrap_or("not ready")),
     })
 }
 
@@ -101,7 +101,7 @@ fn recent_crashes(pod: &Value) -> impl Iterator<Item = String> {
     containers(pod).filter_map(move |container| {
         let last = container.pointer("/lastState/terminated").filter(|last| last["exitCode"] != 0)?;
         let ended: Timestamp = text(last, "/finishedAt").parse().ok()?;
-        let line = format!("pod {}: {} with exit code {}", name(pod), text(last, "/reason"), last["exitCode"]);
+        let line = format!("{}: {} with exit code {}", reference("Pod", pod), text(last, "/reason"), last["exitCode"]);
         (Timestamp::now().duration_since(ended) < RECENT_CRASH).then_some(line)
     })
 }
