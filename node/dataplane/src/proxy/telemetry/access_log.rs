@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use meshgate_core::printable::needs_escape;
 use meshgate_core::snapshot::Key;
 use meshgate_core::table::{Denial, Table};
 use meshgate_identity::ClientCertificate;
@@ -189,8 +190,8 @@ impl Serialize for BodyBytes {
     }
 }
 
-/// Converts a client-supplied value for logging: cuts it to 1,024 bytes and makes it valid UTF-8. The JSON encoding
-/// escapes control characters.
+/// Converts a client-supplied value for logging: cuts it to 1,024 bytes and makes it valid UTF-8. The writer escapes
+/// control characters and direction marks.
 pub fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes.get(..MAX_TEXT).unwrap_or(bytes)).into_owned()
 }
@@ -287,10 +288,25 @@ impl AccessLogWriter {
 }
 
 fn write_line(output: &mut impl Write, record: &Record) {
-    if let Ok(mut line) = serde_json::to_vec(record) {
-        line.push(b'\n');
-        let _ = output.write_all(&line);
+    if let Ok(json) = serde_json::to_string(record) {
+        let _ = output.write_all((escape(json) + "\n").as_bytes());
     }
+}
+
+/// Escapes the characters that JSON allows in a string, but that a terminal or log viewer would act on.
+fn escape(json: String) -> String {
+    if json.is_ascii() && !json.contains('\x7f') {
+        return json;
+    }
+    let mut escaped = String::with_capacity(json.len());
+    for c in json.chars() {
+        if needs_escape(c) {
+            escaped.push_str(&format!("\\u{:04x}", u32::from(c)));
+        } else {
+            escaped.push(c);
+        }
+    }
+    escaped
 }
 
 /// Unix time in seconds, with microseconds.
@@ -362,6 +378,17 @@ mod tests {
         let line: serde_json::Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
         assert_eq!(line["path"], "/a\"b\n{}");
         assert_eq!(line["ts"], 1.5);
+    }
+
+    #[test]
+    fn controls_and_direction_marks_are_escaped_and_read_back_unchanged() {
+        for path in [('\0'..='\u{3000}').collect::<String>(), "\x7f".to_owned()] {
+            let mut output = Vec::new();
+            write_line(&mut output, &Record { path: path.clone(), ..*record() });
+            let line = String::from_utf8(output).unwrap();
+            assert!(!line.strip_suffix('\n').unwrap().chars().any(needs_escape));
+            assert_eq!(serde_json::from_str::<serde_json::Value>(&line).unwrap()["path"], path);
+        }
     }
 
     #[test]
