@@ -65,6 +65,14 @@ impl Collector for StatsCollector {
         let help = "Client TLS handshakes that failed or timed out";
         let descriptor = encoder.encode_descriptor("meshgate_tls_handshakes_failed", help, None, failed.metric_type());
         failed.encode(descriptor?)?;
+        let floods = read(&self.0.floods);
+        let help = "HTTP/2 and HTTP/3 connections closed for a flood of control frames or of aborted requests";
+        floods.encode(encoder.encode_descriptor(
+            "meshgate_connections_flooded",
+            help,
+            None,
+            floods.metric_type(),
+        )?)?;
         let refused = [
             ("over_limit", &self.0.over_limit),
             ("low_memory", &self.0.low_memory),

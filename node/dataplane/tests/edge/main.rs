@@ -4,6 +4,7 @@
 
 mod access_filters;
 mod backend;
+mod backend_log;
 mod backend_tls;
 mod backend_tls_streams;
 mod balance;
@@ -48,6 +49,7 @@ mod resources;
 mod retries;
 mod retry;
 mod revoked;
+mod route_metrics;
 mod scripted;
 mod serving;
 mod sessions;

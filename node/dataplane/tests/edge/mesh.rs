@@ -142,6 +142,7 @@ pub fn context(node: &str, table: Table, options: &Options, registry: &mut Regis
         external: ExternalHosts::new(NameServers::new(options.name_servers.clone()), watch::channel(Arc::default()).1),
         keys: options.keys.clone(),
         pods: Default::default(),
+        watch: Default::default(),
     })
 }
 

@@ -184,7 +184,7 @@ async fn more_clients_are_answered_than_have_room_at_a_time() {
         assert_eq!(Client::of(address).await.ask(b"x").await.2, b"x");
     }
     assert!(mesh.stats.flows.load(Ordering::Relaxed) <= 100);
-    assert!(!mesh.metrics().contains("meshgate_datagrams_dropped_total{"), "{}", mesh.metrics());
+    assert!(mesh.metrics().contains("meshgate_datagrams_dropped_total{protocol=\"udp\"} 0\n"), "{}", mesh.metrics());
     mesh.stop().await;
 }
 

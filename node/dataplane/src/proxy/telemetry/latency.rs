@@ -31,23 +31,58 @@ const SECOND: f64 = 1e9;
 
 /// A histogram of durations. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct Latency(Arc<Inner>);
+pub struct Latency(Arc<Buckets>);
 
+/// The counts of a histogram. The sum comes first, next to the buckets of the shortest durations.
 #[derive(Debug, Default)]
-struct Inner {
+#[repr(C)]
+pub(crate) struct Buckets {
+    nanos: AtomicU64,
     /// One bucket for each bound, and a last one for larger values.
     buckets: [AtomicU64; BOUNDS.len() + 1],
-    nanos: AtomicU64,
 }
 
 impl Latency {
     /// Records a duration in nanoseconds.
     pub fn observe(&self, nanos: u64) {
+        self.0.observe(nanos);
+    }
+}
+
+impl Buckets {
+    /// Records a duration in nanoseconds.
+    pub(crate) fn observe(&self, nanos: u64) {
         let index = BOUNDS.partition_point(|bound| *bound < nanos);
-        if let Some(bucket) = self.0.buckets.get(index) {
+        if let Some(bucket) = self.buckets.get(index) {
             bucket.fetch_add(1, Ordering::Relaxed);
         }
-        self.0.nanos.fetch_add(nanos, Ordering::Relaxed);
+        self.nanos.fetch_add(nanos, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.buckets.iter().all(|bucket| bucket.load(Ordering::Relaxed) == 0)
+    }
+
+    /// Moves all observations to `other`, and returns their number.
+    pub(crate) fn move_to(&self, other: &Buckets) -> u64 {
+        let transfer = |(from, to): (&AtomicU64, &AtomicU64)| {
+            if from.load(Ordering::Relaxed) == 0 {
+                return 0;
+            }
+            let count = from.swap(0, Ordering::Relaxed);
+            to.fetch_add(count, Ordering::Relaxed);
+            count
+        };
+        transfer((&self.nanos, &other.nanos));
+        self.buckets.iter().zip(&other.buckets).map(transfer).sum()
+    }
+
+    pub(crate) fn encode(&self, mut encoder: MetricEncoder<'_>) -> Result<(), std::fmt::Error> {
+        let counts: Vec<u64> = self.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed)).collect();
+        let bounds = BOUNDS.iter().map(|bound| *bound as f64 / SECOND).chain([f64::INFINITY]);
+        let buckets: Vec<(f64, u64)> = bounds.zip(counts.iter().copied()).collect();
+        let sum = self.nanos.load(Ordering::Relaxed) as f64 / SECOND;
+        encoder.encode_histogram::<NoLabelSet>(sum, counts.iter().sum(), &buckets, None)
     }
 }
 
@@ -56,12 +91,8 @@ impl TypedMetric for Latency {
 }
 
 impl EncodeMetric for Latency {
-    fn encode(&self, mut encoder: MetricEncoder<'_>) -> Result<(), std::fmt::Error> {
-        let counts: Vec<u64> = self.0.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed)).collect();
-        let bounds = BOUNDS.iter().map(|bound| *bound as f64 / SECOND).chain([f64::INFINITY]);
-        let buckets: Vec<(f64, u64)> = bounds.zip(counts.iter().copied()).collect();
-        let sum = self.0.nanos.load(Ordering::Relaxed) as f64 / SECOND;
-        encoder.encode_histogram::<NoLabelSet>(sum, counts.iter().sum(), &buckets, None)
+    fn encode(&self, encoder: MetricEncoder<'_>) -> Result<(), std::fmt::Error> {
+        self.0.encode(encoder)
     }
 
     fn metric_type(&self) -> MetricType {

@@ -2,9 +2,8 @@
 //! the destination node each count a request.
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 
-use arc_swap::ArcSwap;
 use http::StatusCode;
 use meshgate_core::snapshot::{Key, Kind};
 use meshgate_core::table::Table;
@@ -13,7 +12,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 
 use super::latency::Latency;
-use super::metrics::{self, Bounded, OTHER};
+use super::metrics::{self, Bounded, OTHER, SeriesLimits};
 
 /// The most label sets of each counter. Further ones are counted as `other`.
 const MAX_SERIES: usize = 2_000;
@@ -136,16 +135,13 @@ pub fn account_of(table: &Table, address: IpAddr) -> Option<String> {
 
 impl CallerMetrics {
     /// Creates and registers the metrics.
-    pub(crate) fn new(registry: &mut Registry, table: &Arc<ArcSwap<Table>>) -> Self {
-        let requests = Bounded::new(table, MAX_SERIES);
+    pub(crate) fn new(registry: &mut Registry, limits: &SeriesLimits) -> Self {
         let help = "HTTP requests from pods to Services, by the service accounts of the source and destination pods";
-        registry.register("meshgate_mesh_requests", help, requests.family());
-        let durations = Bounded::new(table, MAX_DURATIONS);
+        let requests = limits.family(registry, "meshgate_mesh_requests", help, MAX_SERIES);
         let help = "Duration of HTTP requests from pods to Services, from the request head to the end of the response";
-        registry.register("meshgate_mesh_request_duration_seconds", help, durations.family());
-        let bytes = Bounded::new(table, MAX_SERIES);
+        let durations = limits.family(registry, "meshgate_mesh_request_duration_seconds", help, MAX_DURATIONS);
         let help = "Body bytes of HTTP requests (sent) and responses (received) between pods and Services";
-        registry.register("meshgate_mesh_bytes", help, bytes.family());
+        let bytes = limits.family(registry, "meshgate_mesh_bytes", help, MAX_SERIES);
         CallerMetrics { requests, durations, bytes }
     }
 }

@@ -2,6 +2,7 @@
 //! request hashes no labels.
 
 mod bounded;
+mod route;
 mod rule;
 
 use std::hash::Hash;
@@ -13,19 +14,20 @@ use http::{StatusCode, Version};
 use meshgate_core::snapshot::{Backend, BackendTarget, Key};
 use meshgate_core::table::{Matched, Table};
 use parking_lot::Mutex;
-use prometheus_client::encoding::{EncodeLabelSet, EncodeMetric};
-use prometheus_client::metrics::TypedMetric;
+use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
+use super::backend_log::{BackendId, BackendLog};
 use super::latency::Latency;
 use super::mesh_metrics::CallerMetrics;
 use super::stream_metrics::StreamMetrics;
 use super::workload_metrics::WorkloadMetrics;
 
-pub(crate) use bounded::{Bounded, Labels, OTHER};
+pub(crate) use bounded::{Bounded, Labels, OTHER, SeriesLimits};
+use route::RouteMetrics;
 pub use rule::RuleMetrics;
 
 /// The most label sets of `meshgate_http_requests_total`. Further ones are counted as `other`.
@@ -39,6 +41,13 @@ const MAX_EJECTION_SERIES: usize = 500;
 
 /// The values of the `protocol` label: HTTP/1, HTTP/2 and HTTP/3.
 const PROTOCOLS: [&str; 3] = ["h1", "h2", "h3"];
+
+/// The reasons of retries that the retry budget can prevent.
+const BUDGETED_RETRIES: [&str; 3] = ["status", "broken", "timeout"];
+
+/// The reasons of failed TLS handshakes with clients.
+const HANDSHAKE_FAILURES: [&str; 7] =
+    ["unknown_sni", "no_certificate", "client_certificate", "protocol", "timeout", "http3", "other"];
 
 /// The `reason` of a request that the proxy served without an error.
 pub const OK: &str = "ok";
@@ -177,6 +186,7 @@ pub struct Totals {
 pub struct ProxyMetrics {
     requests: Bounded<RequestLabels, Counter>,
     durations: Bounded<DurationLabels, Latency>,
+    routes: Arc<RouteMetrics>,
     /// Time from the request head to the response head, excluding the time spent waiting for backends.
     pub own_time: Latency,
     retries: Family<RetryLabels, Counter>,
@@ -192,10 +202,24 @@ pub struct ProxyMetrics {
     pub callers: CallerMetrics,
     /// Metrics of traffic that is captured inside pods.
     pub workloads: WorkloadMetrics,
+    /// Logs backends that fail and recover.
+    pub(crate) backends: Arc<BackendLog>,
     picked: [Counter; 4],
     total: Sums,
-    /// See [`ProxyMetrics::gateway`].
-    gateways: Mutex<Vec<Arc<Key>>>,
+    /// See [`ProxyMetrics::group`].
+    groups: Mutex<Vec<Arc<Group>>>,
+}
+
+/// The labels that the counters of many rules have in common.
+struct Group {
+    gateway: Key,
+    reason: &'static str,
+}
+
+impl Group {
+    fn is(&self, gateway: &Key, reason: &str) -> bool {
+        self.reason == reason && self.gateway == *gateway
+    }
 }
 
 #[derive(Default)]
@@ -241,77 +265,55 @@ impl ProxyMetrics {
         super::shortage::register(registry);
         let picks = Family::<PickLabels, Counter>::default();
         let pick = |via: Via| picks.get_or_create_owned(&PickLabels { via: via.name() });
+        let (limits, backends) = (SeriesLimits::new(table), Arc::new(BackendLog::new(table)));
+        limits.register_overflow(registry);
+        let duration = "Duration of HTTP requests, from the request head to the end of the response";
+        let ejections = "Temporary ejections of endpoints from load balancing after consecutive failures";
         let metrics = ProxyMetrics {
-            requests: Bounded::new(table, MAX_REQUEST_SERIES),
-            durations: Bounded::new(table, MAX_DURATION_SERIES),
+            requests: limits.family(registry, "meshgate_http_requests", "Finished HTTP requests", MAX_REQUEST_SERIES),
+            durations: limits.family(registry, "meshgate_http_request_duration_seconds", duration, MAX_DURATION_SERIES),
+            routes: RouteMetrics::register(registry, &limits),
             own_time: Latency::default(),
-            retries: Family::default(),
+            retries: at_zero(BUDGETED_RETRIES.map(|reason| RetryLabels { reason, outcome: "over_budget" })),
             mirrors: Family::default(),
-            ejections: Bounded::new(table, MAX_EJECTION_SERIES),
+            ejections: limits.family(registry, "meshgate_endpoint_ejections", ejections, MAX_EJECTION_SERIES),
             picked: [pick(Via::Local), pick(Via::Tunnel), pick(Via::Direct), pick(Via::Fallback)],
             picks: picks.clone(),
-            handshakes: Family::default(),
+            handshakes: at_zero(HANDSHAKE_FAILURES.map(|reason| HandshakeLabels { reason })),
             connections: Gauge::default(),
-            streams: StreamMetrics::new(registry, table),
-            callers: CallerMetrics::new(registry, table),
-            workloads: WorkloadMetrics::new(registry, table),
+            streams: StreamMetrics::new(registry, &limits, Arc::clone(&backends)),
+            callers: CallerMetrics::new(registry, &limits),
+            workloads: WorkloadMetrics::new(registry, &limits),
+            backends,
             total: Sums::default(),
-            gateways: Mutex::default(),
+            groups: Mutex::default(),
         };
         metrics.register(registry);
         metrics
     }
 
     fn register(&self, registry: &mut Registry) {
-        fn family<L, M>(registry: &mut Registry, name: &str, help: &str, family: &Family<L, M>)
-        where
-            L: EncodeLabelSet + Clone + Eq + Hash + Send + Sync + std::fmt::Debug + 'static,
-            M: EncodeMetric + TypedMetric + Send + Sync + std::fmt::Debug + 'static,
-        {
-            registry.register(name, help, family.clone());
-        }
-        family(registry, "meshgate_http_requests", "Finished HTTP requests", &self.requests.family());
-        family(
-            registry,
-            "meshgate_http_request_duration_seconds",
-            "Duration of HTTP requests, from the request head to the end of the response",
-            &self.durations.family(),
-        );
         let help = "Time from the request head to the response head, excluding the time spent waiting for backends";
         registry.register("meshgate_proxy_duration_seconds", help, self.own_time.clone());
         let help = "Retries that were made or that the retry budget prevented, by reason and outcome";
-        family(registry, "meshgate_http_retries", help, &self.retries);
-        family(registry, "meshgate_http_mirrors", "Mirrored requests, by outcome", &self.mirrors);
-        family(
-            registry,
-            "meshgate_endpoint_ejections",
-            "Temporary ejections of endpoints from load balancing after consecutive failures",
-            &self.ejections.family(),
-        );
-        family(
-            registry,
-            "meshgate_picks",
-            "Endpoints picked by the load balancer, by how they are reached",
-            &self.picks,
-        );
-        family(
-            registry,
-            "meshgate_tls_handshake_failures",
-            "Failed TLS handshakes with clients, by reason",
-            &self.handshakes,
-        );
+        registry.register("meshgate_http_retries", help, self.retries.clone());
+        registry.register("meshgate_http_mirrors", "Mirrored requests, by outcome", self.mirrors.clone());
+        let help = "Endpoints picked by the load balancer, by how they are reached";
+        registry.register("meshgate_picks", help, self.picks.clone());
+        let help = "Failed TLS handshakes with clients, by reason";
+        registry.register("meshgate_tls_handshake_failures", help, self.handshakes.clone());
         registry.register("meshgate_connections_active", "Open client connections", self.connections.clone());
     }
 
-    /// Interns a Gateway's key, so that all counters share one copy.
-    fn gateway(&self, key: &Key) -> Arc<Key> {
-        let mut known = self.gateways.lock();
-        if let Some(known) = known.iter().find(|known| ***known == *key) {
+    /// Interns a group, so that all counters share one copy.
+    fn group(&self, gateway: &Key, reason: &'static str) -> Arc<Group> {
+        let mut known = self.groups.lock();
+        if let Some(known) = known.iter().find(|known| known.is(gateway, reason)) {
             return Arc::clone(known);
         }
-        // Drop the keys that no counter uses any more.
+        // Drop the groups that no counter uses any more.
         known.retain(|known| Arc::strong_count(known) > 1);
-        let new = Arc::new(key.clone());
+        let new = Arc::new(Group { gateway: gateway.clone(), reason });
         known.push(Arc::clone(&new));
         new
     }
@@ -319,6 +321,7 @@ impl ProxyMetrics {
     /// An endpoint of a backend was ejected.
     pub fn ejected(&self, backend: &str) {
         self.ejections.get(&BackendLabels { backend: backend.to_owned() }).inc();
+        self.backends.failed(BackendId::parse(backend), "endpoint_ejected");
     }
 
     /// Counts a mirrored request with its outcome.
@@ -354,6 +357,10 @@ impl ProxyMetrics {
         // Nothing else uses the rule's extension slot.
         if let Some(counters) = rule.action.beside.get_or_init(make) {
             counters.count(gateway, end, make);
+        }
+        // A backend's own 5xx does not show that it has recovered.
+        if end.reason != OK || end.status.is_some_and(|status| !status.is_server_error()) {
+            self.backends.finished(end.reason, || BackendId::of(&rule.action.backends.get(end.backend?)?.target));
         }
         self.finished(end);
     }
@@ -392,6 +399,15 @@ impl ProxyMetrics {
             hosted: read(&self.total.hosted),
         }
     }
+}
+
+/// A family whose series for `labels` start at 0, so that `increase()` sees their first event.
+fn at_zero<L: Clone + Eq + Hash>(labels: impl IntoIterator<Item = L>) -> Family<L, Counter> {
+    let family = Family::<L, Counter>::default();
+    for labels in labels {
+        family.get_or_create_owned(&labels);
+    }
+    family
 }
 
 /// `namespace/name:port` of a backend's Service; `invalid` for one that does not resolve.

@@ -1,6 +1,7 @@
 //! Telemetry of proxied traffic: the access log, metrics, traces and live views.
 
 pub mod access_log;
+pub(crate) mod backend_log;
 pub(crate) mod latency;
 pub(crate) mod mesh_metrics;
 pub mod metrics;

@@ -11,6 +11,9 @@ use prometheus_client::registry::Registry;
 
 static FAILURES: LazyLock<Family<[(&str, &str); 1], Counter>> = LazyLock::new(Family::default);
 
+/// The `reason` label of each [`Shortage`].
+const REASONS: [&str; 3] = ["no_descriptors", "no_tcp_ports", "no_udp_ports"];
+
 /// One for each [`Shortage`].
 static THROTTLES: [LogThrottle; 3] = [const { LogThrottle::new() }; 3];
 
@@ -28,25 +31,25 @@ pub(crate) enum Shortage {
 impl Shortage {
     /// Records that no socket to `destination` could be opened.
     pub(crate) fn record(self, destination: SocketAddr) {
-        let (reason, remedy) = match self {
-            Shortage::Files => ("no_descriptors", "out of file descriptors; raise the hard limit of open files"),
-            Shortage::TcpPorts => (
-                "no_tcp_ports",
-                "no free source port for this destination; add pods, or widen net.ipv4.ip_local_port_range",
-            ),
-            Shortage::UdpPorts => {
-                ("no_udp_ports", "too many UDP flows; widen net.ipv4.ip_local_port_range, or allow more open files")
+        let remedy = match self {
+            Shortage::Files => "out of file descriptors; raise the hard limit of open files",
+            Shortage::TcpPorts => {
+                "no free source port for this destination; add pods, or widen net.ipv4.ip_local_port_range"
             }
+            Shortage::UdpPorts => "too many UDP flows; widen net.ipv4.ip_local_port_range, or allow more open files",
         };
-        FAILURES.get_or_create(&[("reason", reason)]).inc();
+        FAILURES.get_or_create(&[("reason", REASONS[self as usize])]).inc();
         if let Some(suppressed) = THROTTLES[self as usize].allow() {
             tracing::warn!(%destination, suppressed, "cannot open an upstream socket: {remedy}");
         }
     }
 }
 
-/// Registers the counters.
+/// Registers the counters, which start at 0.
 pub(super) fn register(registry: &mut Registry) {
+    for reason in REASONS {
+        FAILURES.get_or_create_owned(&[("reason", reason)]);
+    }
     let help = "Sockets to pods that could not be opened for lack of file descriptors or ports";
     registry.register("meshgate_upstream_socket_failures", help, FAILURES.clone());
 }

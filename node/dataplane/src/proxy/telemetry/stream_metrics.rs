@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use arc_swap::ArcSwap;
-use meshgate_core::table::Table;
 use meshgate_http::relay::RelayedBytes;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -11,7 +9,8 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use super::metrics::{Bounded, Labels, OTHER};
+use super::backend_log::{BackendId, BackendLog};
+use super::metrics::{Bounded, Labels, OTHER, SeriesLimits};
 
 /// The most label sets of each metric. Further ones are counted as `other`.
 const MAX_SERIES: usize = 1_000;
@@ -78,21 +77,18 @@ pub struct StreamMetrics {
     bytes: Bounded<ByteLabels, Counter>,
     active: Family<ActiveLabels, Gauge>,
     dropped: Family<ActiveLabels, Counter>,
+    backends: Arc<BackendLog>,
 }
 
 impl StreamMetrics {
     /// Creates and registers the metrics.
-    pub(crate) fn new(registry: &mut Registry, table: &Arc<ArcSwap<Table>>) -> Self {
-        let metrics = StreamMetrics {
-            ended: Bounded::new(table, MAX_SERIES),
-            bytes: Bounded::new(table, MAX_SERIES),
-            active: Family::default(),
-            dropped: Family::default(),
-        };
+    pub(crate) fn new(registry: &mut Registry, limits: &SeriesLimits, backends: Arc<BackendLog>) -> Self {
         let help = "Finished TCP and TLS connections and UDP flows, by reason";
-        registry.register("meshgate_streams", help, metrics.ended.family());
+        let ended = limits.family(registry, "meshgate_streams", help, MAX_SERIES);
         let help = "Bytes that clients sent and received on finished TCP and TLS connections and UDP flows";
-        registry.register("meshgate_stream_bytes", help, metrics.bytes.family());
+        let bytes = limits.family(registry, "meshgate_stream_bytes", help, MAX_SERIES);
+        let metrics = StreamMetrics { ended, bytes, active: Family::default(), dropped: Family::default(), backends };
+        metrics.dropped.get_or_create_owned(&ActiveLabels { protocol: "udp" });
         let help = "TCP and TLS connections and UDP flows that are connected to a pod";
         registry.register("meshgate_streams_active", help, metrics.active.clone());
         let help = "UDP datagrams from clients that were dropped instead of forwarded";
@@ -113,6 +109,7 @@ impl StreamMetrics {
     /// Records a finished connection or flow.
     pub fn ended(&self, labels: StreamLabels, reason: &'static str, moved: RelayedBytes) {
         let StreamLabels { gateway, route, backend, protocol } = labels;
+        self.backends.finished(reason, || BackendId::parse(&backend));
         for (direction, bytes) in [("sent", moved.sent), ("received", moved.received)] {
             if bytes > 0 {
                 let (gateway, route, backend) = (gateway.clone(), route.clone(), backend.clone());

@@ -5,7 +5,6 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use arc_swap::ArcSwap;
 use meshgate_core::snapshot::{Key, Transport};
 use meshgate_core::table::{Denial, Table};
 use meshgate_http::relay::RelayedBytes;
@@ -16,7 +15,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 
 use super::mesh_metrics::account_of;
-use super::metrics::{Bounded, Labels, OK, OTHER};
+use super::metrics::{Bounded, Labels, OK, OTHER, SeriesLimits};
 use crate::proxy::reason::DENIED_BY_PEER;
 
 /// The most label sets of each counter. Further ones are counted as `other`.
@@ -148,25 +147,24 @@ impl WorkloadConnection {
 
 impl WorkloadMetrics {
     /// Creates and registers the metrics.
-    pub(crate) fn new(registry: &mut Registry, table: &Arc<ArcSwap<Table>>) -> Self {
-        let metrics = WorkloadMetrics {
-            connections: Bounded::new(table, MAX_SERIES),
-            bytes: Arc::new(Bounded::new(table, MAX_SERIES)),
-            denials: Bounded::new(table, MAX_SERIES),
-            audited: Bounded::new(table, MAX_SERIES),
+    pub(crate) fn new(registry: &mut Registry, limits: &SeriesLimits) -> Self {
+        let help = "TCP connections and UDP flows that enrolled pods opened, by workload, path and outcome";
+        let connections = limits.family(registry, "meshgate_workload_connections", help, MAX_SERIES);
+        let help = "Bytes that enrolled pods sent and received on finished TCP connections and UDP flows";
+        let bytes = limits.family(registry, "meshgate_workload_bytes", help, MAX_SERIES);
+        let help = "TCP connections, UDP flows and routed requests of enrolled pods that a policy denied";
+        let denials = limits.family(registry, "meshgate_workload_denials", help, MAX_SERIES);
+        let help = "Traffic that was allowed, but that a policy in audit mode would deny";
+        let audited = limits.family(registry, "meshgate_workload_audit_denials", help, MAX_SERIES);
+        WorkloadMetrics {
+            connections,
+            bytes: Arc::new(bytes),
+            denials,
+            audited,
             audit_logs: Mutex::default(),
             audit_overflow_log: LogThrottle::new(),
             pods: Mutex::default(),
-        };
-        let help = "TCP connections and UDP flows that enrolled pods opened, by workload, path and outcome";
-        registry.register("meshgate_workload_connections", help, metrics.connections.family());
-        let help = "Bytes that enrolled pods sent and received on finished TCP connections and UDP flows";
-        registry.register("meshgate_workload_bytes", help, metrics.bytes.family());
-        let help = "TCP connections, UDP flows and routed requests of enrolled pods that a policy denied";
-        registry.register("meshgate_workload_denials", help, metrics.denials.family());
-        let help = "Traffic that was allowed, but that a policy in audit mode would deny";
-        registry.register("meshgate_workload_audit_denials", help, metrics.audited.family());
-        metrics
+        }
     }
 
     /// Counts a captured connection or flow between `ends`, the source first. `reason` is [`OK`] if it was

@@ -23,6 +23,7 @@ use crate::proxy::local_reply::{self, LocalReply};
 use crate::proxy::policy::revocation::{RevocationWatch, may_be_long_lived};
 use crate::proxy::state::context::ProxyContext;
 use crate::proxy::state::session::StickySession;
+use crate::proxy::telemetry::backend_log::{self, BackendId};
 use crate::proxy::telemetry::metrics::{OK, Via};
 use crate::proxy::transport::fault::Fault;
 use crate::proxy::transport::pool::PooledBody;
@@ -247,18 +248,27 @@ impl<'a> Forward<'a> {
     /// Updates the endpoint's health from its response status.
     fn record_status(&self, status: StatusCode, endpoint: &Endpoint, exchange: &Exchange) {
         match status {
-            StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT => {
-                self.record_failure(endpoint, exchange);
-            }
+            StatusCode::BAD_GATEWAY => self.record_failure(endpoint, "status_502", exchange),
+            StatusCode::SERVICE_UNAVAILABLE => self.record_failure(endpoint, "status_503", exchange),
+            StatusCode::GATEWAY_TIMEOUT => self.record_failure(endpoint, "status_504", exchange),
             _ => endpoint.state.succeeded(exchange.now(), exchange.sent()),
         }
     }
 
-    fn record_failure(&self, endpoint: &Endpoint, exchange: &Exchange) {
-        if balance::failed(self.port, endpoint, exchange.now()) {
+    /// Counts a failure against the endpoint. If that keeps failing, logs its backend with `reason`.
+    fn record_failure(&self, endpoint: &Endpoint, reason: &'static str, exchange: &Exchange) {
+        let ejected = balance::failed(self.port, endpoint, exchange.now());
+        if backend_log::is_failing(endpoint) {
+            self.log_failure(reason);
+        }
+        if ejected {
             tracing::debug!(endpoint = %endpoint.address, "endpoint ejected after consecutive failures");
             exchange.record_ejection();
         }
+    }
+
+    fn log_failure(&self, reason: &'static str) {
+        self.context.metrics.backends.failed(BackendId::of(self.backend), reason);
     }
 
     /// Decides whether to retry after this status. Returns `None` to forward the response. If the request's deadline

@@ -2,6 +2,7 @@
 
 use std::cell::LazyCell;
 use std::collections::HashSet;
+use std::fmt::Debug;
 use std::hash::Hash;
 use std::sync::Arc;
 
@@ -9,7 +10,11 @@ use arc_swap::ArcSwap;
 use meshgate_core::snapshot::{Key, Kind, SnapshotId};
 use meshgate_core::table::Table;
 use parking_lot::Mutex;
+use prometheus_client::encoding::{EncodeLabelSet, EncodeMetric};
+use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::{MetricType, TypedMetric};
+use prometheus_client::registry::Registry;
 
 /// The label value for series over the limit.
 pub(crate) const OTHER: &str = "other";
@@ -32,12 +37,49 @@ pub(crate) trait Labels: Clone + Eq + Hash {
     }
 }
 
+/// Creates bounded families, and counts how often each is over its limit.
+pub(crate) struct SeriesLimits {
+    pub(super) table: Arc<ArcSwap<Table>>,
+    overflow: Family<[(&'static str, String); 1], Counter>,
+}
+
+impl SeriesLimits {
+    pub(crate) fn new(table: &Arc<ArcSwap<Table>>) -> Self {
+        SeriesLimits { table: Arc::clone(table), overflow: Family::default() }
+    }
+
+    pub(crate) fn register_overflow(&self, registry: &mut Registry) {
+        let help = "Times that a metric was at its limit of series, so that something was counted as `other`";
+        registry.register("meshgate_series_overflow", help, self.overflow.clone());
+    }
+
+    /// The overflow counter of the metric that is exported under this name.
+    pub(super) fn overflow(&self, metric: &str) -> Counter {
+        self.overflow.get_or_create_owned(&[("metric", metric.to_owned())])
+    }
+
+    /// Creates and registers a family with at most `limit` label sets.
+    pub(crate) fn family<L, M>(&self, registry: &mut Registry, name: &str, help: &str, limit: usize) -> Bounded<L, M>
+    where
+        L: Labels + EncodeLabelSet + Debug + Send + Sync + 'static,
+        M: EncodeMetric + TypedMetric + Default + Debug + Send + Sync + 'static,
+    {
+        let family = Family::<L, M>::default();
+        registry.register(name, help, family.clone());
+        let suffix = if matches!(M::TYPE, MetricType::Counter) { "_total" } else { "" };
+        let known = Mutex::new(LabelSets { labels: HashSet::new(), swept: SnapshotId::default() });
+        let overflow = self.overflow(&format!("{name}{suffix}"));
+        Bounded { family, known, table: Arc::clone(&self.table), limit, overflow }
+    }
+}
+
 /// A family with at most `limit` label sets, plus the overflow sets.
 pub(crate) struct Bounded<L, M> {
     family: Family<L, M>,
     known: Mutex<LabelSets<L>>,
     table: Arc<ArcSwap<Table>>,
     limit: usize,
+    overflow: Counter,
 }
 
 struct LabelSets<L> {
@@ -47,16 +89,6 @@ struct LabelSets<L> {
 }
 
 impl<L: Labels, M: Clone + Default> Bounded<L, M> {
-    pub(crate) fn new(table: &Arc<ArcSwap<Table>>, limit: usize) -> Self {
-        let known = Mutex::new(LabelSets { labels: HashSet::new(), swept: SnapshotId::default() });
-        Bounded { family: Family::default(), known, table: Arc::clone(table), limit }
-    }
-
-    /// The underlying family, for the registry.
-    pub(crate) fn family(&self) -> Family<L, M> {
-        self.family.clone()
-    }
-
     pub(crate) fn get(&self, labels: &L) -> M {
         let mut known = self.known.lock();
         if known.labels.contains(labels) {
@@ -69,6 +101,7 @@ impl<L: Labels, M: Clone + Default> Bounded<L, M> {
             known.labels.insert(labels.clone());
             return self.family.get_or_create_owned(labels);
         }
+        self.overflow.inc();
         self.family.get_or_create_owned(&labels.overflow())
     }
 
@@ -95,7 +128,7 @@ impl<L: Labels, M: Clone + Default> Bounded<L, M> {
 }
 
 /// Whether the table still has all named objects. A value without a namespace, such as `other`, names no object.
-fn all_exist(table: &Table, [gateway, route, backend]: [&str; 3]) -> bool {
+pub(super) fn all_exist(table: &Table, [gateway, route, backend]: [&str; 3]) -> bool {
     let there = |name: &str, kinds: &[Kind]| {
         let Some((namespace, name)) = name.split_once('/') else { return true };
         kinds.iter().any(|kind| table.knows(&Key::new(*kind, namespace, name)))
@@ -107,7 +140,6 @@ fn all_exist(table: &Table, [gateway, route, backend]: [&str; 3]) -> bool {
 #[cfg(test)]
 mod tests {
     use meshgate_core::snapshot::{Resource, Route};
-    use prometheus_client::metrics::counter::Counter;
 
     use super::*;
 
@@ -132,7 +164,7 @@ mod tests {
         let route = Route { generation: 1, created: None, attachments: vec![], rules: vec![], needs: vec![] };
         let there = |name: &str| (key(name), Some(Arc::new(Resource::Route(route.clone()))));
         let table = Arc::new(ArcSwap::from_pointee(Table::default()));
-        let bounded = Bounded::<Of, Counter>::new(&table, 2);
+        let bounded = SeriesLimits::new(&table).family::<Of, Counter>(&mut Registry::default(), "of", "Of", 2);
         let count = |name| {
             bounded.get(&Of { route: format!("n/{name}") }).inc();
         };
@@ -147,5 +179,6 @@ mod tests {
         change(2, &[(key("a"), None)]);
         ["b", "c"].into_iter().for_each(count);
         assert_eq!([counted("n/a"), counted("n/b"), counted("n/c"), counted(OTHER)], [None, Some(3), Some(1), Some(1)]);
+        assert_eq!(bounded.overflow.get(), 1);
     }
 }

@@ -7,7 +7,10 @@ use meshgate_core::snapshot::Key;
 use meshgate_core::table::Matched;
 use prometheus_client::metrics::counter::Counter;
 
-use super::{DurationLabels, OTHER, PROTOCOLS, ProxyMetrics, RequestLabels, RequestOutcome, backend_name, short};
+use super::route::RouteCounters;
+use super::{
+    DurationLabels, Group, OTHER, PROTOCOLS, ProxyMetrics, RequestLabels, RequestOutcome, backend_name, short,
+};
 use crate::proxy::telemetry::latency::Latency;
 use crate::proxy::telemetry::mesh_metrics::gateway_name;
 
@@ -16,21 +19,21 @@ use crate::proxy::telemetry::mesh_metrics::gateway_name;
 #[repr(align(64))]
 pub struct RuleMetrics {
     /// Shared by all rules.
-    gateway: Arc<Key>,
+    group: Arc<Group>,
     key: SeriesKey,
     requests: Counter,
     duration: Latency,
+    route: Arc<RouteCounters>,
     next: OnceLock<Box<RuleMetrics>>,
 }
 
-/// The labels that distinguish the series of one rule.
+/// The labels that distinguish the series of one rule, apart from those of the [`Group`].
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct SeriesKey {
     backend: Option<u16>,
     /// The first digit of the status.
     class: u8,
     protocol: u8,
-    reason: &'static str,
 }
 
 impl SeriesKey {
@@ -44,7 +47,6 @@ impl SeriesKey {
                 Version::HTTP_2 => 1,
                 _ => 0,
             },
-            reason: end.reason,
         }
     }
 }
@@ -68,9 +70,10 @@ impl RuleMetrics {
             backend,
             code_class: CLASSES.get(usize::from(way.class)).copied().unwrap_or(OTHER),
             protocol: PROTOCOLS.get(usize::from(way.protocol)).copied().unwrap_or(OTHER),
-            reason: way.reason,
+            reason: end.reason,
         });
-        RuleMetrics { gateway: metrics.gateway(of), key: way, requests, duration, next: OnceLock::new() }
+        let route = metrics.routes.counters(of, rule.map(|rule| rule.route));
+        RuleMetrics { group: metrics.group(of, end.reason), key: way, requests, duration, route, next: OnceLock::new() }
     }
 
     /// Counts a request in the matching entry. If there is none, appends the one that `make` creates.
@@ -78,11 +81,12 @@ impl RuleMetrics {
         let (way, mut found) = (SeriesKey::of(end), self);
         // The loop ends because a new entry always matches. The list is short: a rule has few Gateways, backends and
         // outcomes.
-        while found.key != way || *found.gateway != *gateway {
+        while found.key != way || !found.group.is(gateway, end.reason) {
             found = found.next.get_or_init(|| Box::new(make()));
         }
         found.requests.inc();
         found.duration.observe(end.duration);
+        found.route.count(end);
     }
 }
 

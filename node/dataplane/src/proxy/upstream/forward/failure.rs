@@ -46,7 +46,7 @@ impl<'a> Forward<'a> {
             }
             AttemptError::Broken { silent, reused, lost, fault } => {
                 if !(reused && silent) {
-                    self.record_failure(endpoint, exchange);
+                    self.record_failure(endpoint, fault.reply().reason, exchange);
                 }
                 if !(self.policy.retries_abort(silent, fault) && repeats && self.may_retry("broken", tried, exchange)) {
                     return NextStep::Reply(fault.reply());
@@ -72,9 +72,10 @@ impl<'a> Forward<'a> {
                 return NextStep::Reply(local_reply::TIMEOUT);
             }
             AttemptError::TimedOut => {
-                self.record_failure(endpoint, exchange);
+                self.record_failure(endpoint, local_reply::TIMEOUT.reason, exchange);
                 // Waiting as long again is only worthwhile if the rule asks for retries.
                 if !(repeats && self.policy.retries_timeout() && self.may_retry("timeout", tried, exchange)) {
+                    self.log_failure(local_reply::TIMEOUT.reason);
                     return NextStep::Reply(local_reply::TIMEOUT);
                 }
                 tried.refused.push(endpoint.address);
@@ -98,9 +99,9 @@ impl<'a> Forward<'a> {
         tried: &mut RetryState<'a>,
         exchange: &Exchange,
     ) -> NextStep {
-        self.record_failure(endpoint, exchange);
         tried.record_refusal(endpoint, exchange.now());
         tried.tls_failed |= matches!(failed, AttemptError::Handshake);
+        self.record_failure(endpoint, tried.refusal().reason, exchange);
         NextStep::Reply(tried.last_reply.take().unwrap_or_else(|| tried.refusal()))
     }
 
@@ -112,9 +113,9 @@ impl<'a> Forward<'a> {
         tried: &mut RetryState<'a>,
         exchange: &mut Exchange,
     ) -> Duration {
-        self.record_failure(endpoint, exchange);
         tried.attempts += 1;
         tried.record_refusal(endpoint, exchange.now());
+        self.record_failure(endpoint, tried.refusal().reason, exchange);
         exchange.record_retry(why);
         self.pause_after_refusal(tried)
     }
