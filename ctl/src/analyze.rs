@@ -12,10 +12,11 @@ use crate::failure::{Failure, Outcome};
 use crate::flags::Format;
 use crate::human;
 use crate::kinds;
+use crate::listing::{self, Listing, Row, View, Watch};
 use crate::manifests::Manifests;
 use crate::output::{Finding, Findings};
-use crate::screen::Screen;
-use crate::table::{Cell, Tint, plain};
+use crate::screen::{Screen, note};
+use crate::table::{Cell, Table, Tint, plain};
 
 /// Flags of `meshctl analyze`.
 #[derive(clap::Args)]
@@ -27,7 +28,7 @@ pub struct Args {
     #[arg(short = 'A', long, conflicts_with = "namespace")]
     all_namespaces: bool,
     /// Check manifests offline: a file, a folder at any depth, or - for standard input; may be repeated
-    #[arg(short = 'f', long = "file", value_name = "PATH")]
+    #[arg(short = 'f', long = "file", value_name = "PATH", conflicts_with = "watch")]
     file: Vec<PathBuf>,
     /// With -f: check the Ingresses of this class as if meshgate served it
     #[arg(long, value_name = "CLASS", requires = "file")]
@@ -35,13 +36,15 @@ pub struct Args {
     /// The lowest severity that results in exit code 1; MG0032 (no endpoints in the files) never does
     #[arg(long, value_name = "SEVERITY", value_enum, default_value_t = FailOn::Warning)]
     fail_on: FailOn,
+    #[command(flatten)]
+    watch: Watch,
 }
 
 /// How long `explain` waits for the leader's findings, after it has printed its answer.
 const CAVEATS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// The lowest severity that results in exit code 1.
-#[derive(Clone, Copy, clap::ValueEnum)]
+#[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
 pub enum FailOn {
     Warning,
     Error,
@@ -49,35 +52,34 @@ pub enum FailOn {
 }
 
 /// The document of `-o json` and `-o yaml`.
-#[derive(serde::Serialize)]
+#[derive(PartialEq, serde::Serialize)]
 struct Report {
     #[serde(flatten)]
     found: Findings,
     /// What `-f` read.
     #[serde(skip_serializing_if = "Option::is_none")]
     read: Option<Summary>,
+    #[serde(skip)]
+    fail_on: FailOn,
 }
 
 /// Prints the findings, errors first.
 pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
+    listing::show(screen, args.watch, async || report(mesh, &args).await).await
+}
+
+async fn report(mesh: &Mesh, args: &Args) -> Result<Report, Failure> {
     let (mut findings, read) = if args.file.is_empty() {
         (live(mesh).await?, None)
     } else {
-        let Manifests { findings, summary, .. } = Manifests::read(&args.file, args.ingress_class)?;
+        let Manifests { findings, summary, .. } = Manifests::read(&args.file, args.ingress_class.clone())?;
         (findings, Some(summary))
     };
-    if let Some(namespace) = args.namespace.filter(|namespace| !namespace.is_empty()) {
-        findings.retain(|finding| concerns(finding, &namespace));
+    if let Some(namespace) = args.namespace.as_ref().filter(|namespace| !namespace.is_empty()) {
+        findings.retain(|finding| concerns(finding, namespace));
     }
     sort(&mut findings);
-    let fails = findings.iter().any(|finding| match args.fail_on {
-        // On a cluster, Kubernetes creates the endpoints that the files lack.
-        FailOn::Warning => finding.code != code::NO_ENDPOINTS,
-        FailOn::Error => finding.severity == "error",
-        FailOn::Never => false,
-    });
-    print(screen, &Report { found: Findings { findings }, read })?;
-    Ok(Outcome::finding_if(fails))
+    Ok(Report { found: Findings { findings }, read, fail_on: args.fail_on })
 }
 
 /// Whether a finding may be about a namespace. An error without an object, or in a misspelt field near the top, may be
@@ -130,8 +132,11 @@ pub async fn print_live_caveats(mesh: &Mesh) {
 }
 
 fn print_to_stderr(finding: &Finding) {
-    let words: Vec<String> = line(finding).iter().map(|cell| cell.paint(false)).collect();
-    eprintln!("{}", words.join(" "));
+    note(&sentence(finding));
+}
+
+fn sentence(finding: &Finding) -> String {
+    Vec::from_iter(line(finding).iter().map(|cell| cell.paint(false))).join(" ")
 }
 
 /// Errors first, then by object, then by field.
@@ -143,42 +148,49 @@ fn sort(findings: &mut [Finding]) {
     });
 }
 
-fn print(screen: &Screen, report: &Report) -> Result<(), Failure> {
-    let findings = &report.found.findings;
-    match screen.format {
-        Format::Json | Format::Yaml => screen.document(report),
-        Format::Name => {
-            let name = |it: &Finding| kinds::reference(&it.object.kind, &it.object.namespace, &it.object.name);
-            let (unnamed, named): (Vec<_>, Vec<_>) = findings.iter().partition(|it| it.object.kind.is_empty());
-            unnamed.into_iter().for_each(print_to_stderr);
-            screen.names(named.into_iter().map(name))
-        }
-        Format::Table | Format::Wide | Format::Markdown if findings.is_empty() => {
-            screen.lines(&[vec![Cell::new("No findings.", Tint::Good)]])
-        }
-        Format::Table | Format::Wide | Format::Markdown => {
-            screen.lines(&findings.iter().map(line).collect::<Vec<_>>())?;
+impl Listing for Report {
+    fn view(&self, screen: &Screen) -> View {
+        let findings = &self.found.findings;
+        let row = |finding| Row::new(object(finding), sentence(finding), line(finding));
+        let mut view = View { table: Table::text(), rows: findings.iter().map(row).collect(), notes: Vec::new() };
+        if screen.format == Format::Name {
+            view.notes.extend(findings.iter().filter(|finding| finding.object.kind.is_empty()).map(sentence));
+        } else if findings.is_empty() {
+            view.rows.push(Row { cells: vec![Cell::new("No findings.", Tint::Good)], ..Row::default() });
+        } else {
             let errors = findings.iter().filter(|finding| finding.severity == "error").count();
             let warnings = findings.len() - errors;
-            eprintln!("{}, {}.", human::count(errors, "error"), human::count(warnings, "warning"));
-            Ok(())
+            view.notes.push(format!("{}, {}.", human::count(errors, "error"), human::count(warnings, "warning")));
         }
+        view
+    }
+
+    fn outcome(&self) -> Outcome {
+        Outcome::finding_if(self.found.findings.iter().any(|finding| match self.fail_on {
+            // On a cluster, Kubernetes creates the endpoints that the files lack.
+            FailOn::Warning => finding.code != code::NO_ENDPOINTS,
+            FailOn::Error => finding.severity == "error",
+            FailOn::Never => false,
+        }))
     }
 }
 
-/// `Warning MG0102 HTTPRoute shop/all spec.rules[0]: shadowed by shop/cart rule 2 (routes.yaml:31)`
+/// The reference to a finding's object; empty if it has none.
+fn object(Finding { object, .. }: &Finding) -> String {
+    if object.kind.is_empty() { String::new() } else { kinds::reference(&object.kind, &object.namespace, &object.name) }
+}
+
+/// `Warning MG0102 httproute/shop/all spec.rules[0]: shadowed by shop/cart rule 2 (routes.yaml:31)`
 fn line(finding: &Finding) -> Vec<Cell> {
     let severity = match finding.severity.as_str() {
         "error" => Cell::new("Error", Tint::Bad),
         "warning" => Cell::new("Warning", Tint::Warn),
         other => plain(other),
     };
-    let object = &finding.object;
-    let name =
-        if object.namespace.is_empty() { object.name.clone() } else { format!("{}/{}", object.namespace, object.name) };
-    let field = finding.field.as_ref().map(|field| format!(" {field}")).unwrap_or_default();
-    let mut line = vec![severity, plain(&finding.code), plain(&object.kind), plain(format!("{name}{field}:"))];
-    line.push(plain(&finding.message));
+    let subject = format!("{} {}", object(finding), finding.field.as_deref().unwrap_or_default());
+    let mut line = vec![severity, plain(&finding.code)];
+    line.extend((!subject.trim().is_empty()).then(|| plain(format!("{}:", subject.trim()))));
+    line.push(plain(kinds::respell(&finding.message)));
     line.extend(finding.origin.as_ref().map(|origin| plain(format!("({origin})"))));
     line
 }

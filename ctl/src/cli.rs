@@ -12,7 +12,8 @@ Exit codes:
   3  no peer could be reached, or it could not complete the request
   4  timeout
 
-meshctl is read-only. It queries a peer's admin API; only `migrate` reads the Kubernetes API.
+meshctl is read-only. It queries a peer's admin API; only `migrate`, `doctor` and `bug-report` read
+the Kubernetes API.
 
 Without --server, meshctl tries unix:/run/meshgate/admin.sock, 127.0.0.1:15000 and the demo's peers.
 If none responds, it connects to a meshgate pod through `kubectl port-forward`, or for live traffic
@@ -21,7 +22,7 @@ If the API server is down, run meshctl on a node with --server 127.0.0.1:15000."
 
 /// Inspect a running meshgate mesh.
 #[derive(Parser)]
-#[command(name = "meshctl", version, after_help = AFTER_HELP, disable_help_subcommand = true)]
+#[command(name = "meshctl", version, after_help = AFTER_HELP)]
 pub struct Cli {
     /// The global flags.
     #[command(flatten)]
@@ -36,10 +37,22 @@ pub struct Cli {
 pub enum Verb {
     /// List the routes that a peer serves
     Routes(crate::routes::Args),
+    /// List the Gateways and their listeners, and whether every node has bound them
+    Gateways(crate::gateways::Args),
+    /// List the endpoints of the backends, with their load and ejections
+    Endpoints(crate::endpoints::Args),
+    /// List the certificates of all peers, starting with the one that expires first
+    Certs(crate::certs::Args),
+    /// Stream the requests and connections of all nodes as they happen
+    Tap(crate::tap::Args),
+    /// Show a live table of rate, errors and latency, by route or workload
+    Top(crate::top::Args),
+    /// Open a read-only web page of routes, traffic, nodes and edits
+    Dashboard(crate::dashboard::Args),
     /// Show the status that a request would get, and which route would serve it
     Explain(crate::explain::Args),
     /// List the peers with their state, configuration revision and tunnel health
-    Peers,
+    Peers(crate::listing::Watch),
     /// List the pods of the ambient mesh, whether they are captured, and how much they encrypt
     Mesh(crate::mesh::Args),
     /// Verify the leader's signature and check that all peers serve the same configuration
@@ -61,6 +74,8 @@ pub enum Verb {
     Status,
     /// Print the versions of meshctl and of the peers
     Version(crate::version::Args),
+    /// Print a completion script for bash, zsh or fish
+    Completion(crate::completion::Args),
     /// Copy standard input and output to the admin socket; run in a pod by `kubectl exec`
     #[command(hide = true)]
     Relay,

@@ -33,11 +33,11 @@ pub struct Args {
     /// IP address of the client
     #[arg(long, value_name = "ADDRESS")]
     source: Option<IpAddr>,
-    /// Service account of the client's pod, as NAMESPACE/NAME
+    /// Service account of the client's pod, as serviceaccount/NAMESPACE/NAME or NAMESPACE/NAME
     #[arg(long, value_name = "ACCOUNT", value_parser = account, conflicts_with = "source")]
     service_account: Option<String>,
-    /// Consider only this Gateway, given as NAMESPACE/NAME or NAME
-    #[arg(long, default_value = "", hide_default_value = true)]
+    /// Consider only this Gateway, as KIND/NAMESPACE/NAME, NAMESPACE/NAME or NAME
+    #[arg(long, default_value = "", hide_default_value = true, value_parser = kinds::parent_filter)]
     gateway: String,
     /// Use manifests offline: a file, a folder at any depth, or - for standard input; may be repeated
     #[arg(short = 'f', long = "file", value_name = "PATH")]
@@ -51,7 +51,9 @@ fn header(text: &str) -> Result<Header, String> {
 
 fn account(text: &str) -> Result<String, String> {
     match text.split('/').collect::<Vec<_>>()[..] {
-        [namespace, name] if !namespace.is_empty() && !name.is_empty() => Ok(text.to_owned()),
+        [namespace, name] | ["serviceaccount" | "sa", namespace, name] if !namespace.is_empty() && !name.is_empty() => {
+            Ok(format!("{namespace}/{name}"))
+        }
         _ => Err("expected NAMESPACE/NAME".to_owned()),
     }
 }
@@ -112,6 +114,7 @@ fn print(screen: &Screen, request: &ExplainRequest, explanation: &Explanation) -
         Format::Table | Format::Wide | Format::Markdown => {}
     }
     if let Some(client) = &explanation.client {
+        let client = client.replace(", pod ", ", pod/").replace(", service account ", ", serviceaccount/");
         screen.lines(&[vec![plain(format!("Client: {client}"))]])?;
     }
     if let (Some(status), Some(reason)) = (explanation.refused, &explanation.reason) {
@@ -151,14 +154,10 @@ fn print(screen: &Screen, request: &ExplainRequest, explanation: &Explanation) -
     Ok(())
 }
 
-/// `Gateway infra/web, port 80: HTTPRoute shop/cart#0`, with the status before the rule if it is a local reply.
+/// `gateway/infra/web, port 80: httproute/shop/cart#0`, with the status before the rule if it is a local reply.
 fn headline(told: &Explained) -> Vec<Cell> {
     let ObjectName { namespace, name } = &told.gateway;
-    let gateway = match namespace.is_empty() {
-        true => format!("IngressClass {name}"),
-        false => format!("{} {namespace}/{name}", told.gateway_kind),
-    };
-    let gateway = plain(format!("{gateway}, port {}:", told.port));
+    let gateway = plain(format!("{}, port {}:", kinds::parent(&told.gateway_kind, namespace, name), told.port));
     let tint = match told.status {
         _ if told.succeeds() => Tint::Good,
         Some(_) => Tint::Bad,
@@ -220,8 +219,7 @@ fn name(tried: &Tried) -> String {
     kinds::reference(&tried.route.kind, &tried.route.namespace, &tried.route.name)
 }
 
-/// `HTTPRoute shop/cart#0`
+/// `httproute/shop/cart#0`
 fn rule(tried: &Tried) -> String {
-    let route = &tried.route;
-    format!("{} {}/{}#{}", route.kind, route.namespace, route.name, route.rule)
+    format!("{}#{}", name(tried), tried.route.rule)
 }

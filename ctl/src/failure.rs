@@ -3,6 +3,9 @@
 use std::fmt;
 use std::process::ExitCode;
 
+use crate::program;
+use crate::table::clean;
+
 /// The result of a subcommand that completed and printed its output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
@@ -100,71 +103,60 @@ impl Failure {
             Failure::NoLeader => "the mesh has no leader".to_owned(),
             Failure::Local(problem) => problem.to_string(),
         };
-        crate::table::clean(&text)
+        clean(&text)
     }
 }
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Failure::Usage(problem) => write!(f, "error: {problem}\nFor more information, try 'meshctl --help'."),
-            Failure::Unreachable(attempts) => {
-                writeln!(f, "error: no peer responded")?;
-                for attempt in attempts {
-                    writeln!(f, "  {}: {}", attempt.server, attempt.problem)?;
-                }
-                let whose = if attempts.iter().any(|attempt| attempt.timed_out) {
+        const SAFE: &str = "safe, meshctl is read-only";
+        if let Failure::Unreachable(attempts) = self {
+            f.write_str("error: no peer responded")?;
+            for attempt in attempts {
+                write!(f, "\n  {}: {}", clean(&attempt.server), clean(&attempt.problem))?;
+            }
+        } else {
+            write!(f, "error: {}", self.summary())?;
+        }
+        let (cause, retry, check) = match self {
+            Failure::Usage(_) => return write!(f, "\nFor more information, try '{} --help'.", program::name()),
+            Failure::Unreachable(attempts) => (
+                if attempts.iter().any(|attempt| attempt.timed_out) {
                     "a peer accepted the request but did not respond; it may be stopped, overloaded, or not meshgate"
                 } else {
                     "the admin API is unreachable; traffic uses other ports and may be unaffected"
-                };
-                writeln!(f, "cause: {whose}")?;
-                writeln!(f, "retry: safe, meshctl is read-only")?;
-                write!(
-                    f,
-                    "check: is the peer running? For the demo, run `meshgate demo` in another terminal; \
-                     otherwise set --server or MESHCTL_SERVER to host:port or unix:PATH"
-                )
-            }
-            Failure::Refused { server, problem } => write!(
-                f,
-                "error: {server} returned an error: {problem}\n\
-                 cause: a problem on that peer, or a version mismatch between it and meshctl\n\
-                 retry: safe, meshctl is read-only\n\
-                 check: `meshctl version`, the peer's log, or try another peer with --server"
+                },
+                SAFE,
+                "is the peer running? For the demo, run `meshgate demo` in another terminal; \
+                 otherwise set --server or MESHCTL_SERVER to host:port or unix:PATH",
             ),
-            Failure::Older(servers) => write!(
-                f,
-                "error: every peer that responded runs an older version, which does not support this: {}\n\
-                 cause: meshctl is newer than these peers; traffic is unaffected\n\
-                 retry: safe, and succeeds once one of them is upgraded\n\
-                 check: `meshctl version`, then name an upgraded peer with --server",
-                servers.join(", ")
+            Failure::Refused { .. } => (
+                "a problem on that peer, or a version mismatch between it and meshctl",
+                SAFE,
+                "`meshctl version`, the peer's log, or try another peer with --server",
             ),
-            Failure::Socket { problem, advice } => write!(
-                f,
-                "error: {problem}\n\
-                 cause: live traffic shows other people's requests, so only a peer's admin socket serves it\n\
-                 retry: safe, meshctl is read-only\n\
-                 check: {advice}"
+            Failure::Older(_) => (
+                "meshctl is newer than these peers; traffic is unaffected",
+                "safe, and succeeds once one of them is upgraded",
+                "`meshctl version`, then name an upgraded peer with --server",
             ),
-            Failure::NoLeader => write!(
-                f,
-                "error: the mesh has no leader\n\
-                 cause: no reconciler is elected; peers keep serving their current configuration\n\
-                 retry: safe and likely to succeed; an election takes a few seconds\n\
-                 check: `meshctl leader`, `meshctl peers -o wide` for a peer with role reconciler, and its log"
+            Failure::Socket { advice, .. } => (
+                "live traffic shows other people's requests, so only a peer's admin socket serves it",
+                SAFE,
+                advice.as_str(),
             ),
-            Failure::Cluster(problem) => write!(
-                f,
-                "error: {problem}\n\
-                 cause: kubectl is missing, cannot reach the cluster, or may not read these objects\n\
-                 retry: safe, meshctl is read-only\n\
-                 check: `kubectl get ingresses -A`, --context and --kubeconfig; or read manifests with -f"
+            Failure::NoLeader => (
+                "no reconciler is elected; peers keep serving their current configuration",
+                "safe and likely to succeed; an election takes a few seconds",
+                "`meshctl leader`, `meshctl peers -o wide` for a peer with role reconciler, and its log",
             ),
-            Failure::Local(problem) => {
-                write!(f, "error: {problem}\ncause: a local error on this machine\nretry: safe, meshctl is read-only")
-            }
-        }
+            Failure::Cluster(_) => (
+                "kubectl is missing, cannot reach the cluster, or may not read these objects",
+                SAFE,
+                "`kubectl get ingresses -A`, --context and --kubeconfig; or read manifests with -f",
+            ),
+            Failure::Local(_) => return write!(f, "\ncause: a local error on this machine\nretry: {SAFE}"),
+        };
+        write!(f, "\ncause: {cause}\nretry: {retry}\ncheck: {}", program::hint(check))
     }
 }

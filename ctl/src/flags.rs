@@ -40,7 +40,7 @@ pub enum Format {
     Table,
     /// Aligned columns, with additional detail
     Wide,
-    /// One JSON document; fields are added, never renamed or removed
+    /// One JSON document, or one a line from `tap` and `top`; fields are added, never renamed or removed
     Json,
     /// The same document as YAML
     Yaml,

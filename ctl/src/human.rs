@@ -6,6 +6,9 @@ use jiff::Timestamp;
 
 use crate::table::{Cell, Tint};
 
+/// The most names that [`some_of`] lists.
+const MAX_NAMED: usize = 10;
+
 /// The first four and the last two characters of a digest: `9f3a…c1`.
 pub fn short_root(root: &str) -> String {
     let count = root.chars().count();
@@ -22,6 +25,28 @@ pub fn millis(ms: f64) -> String {
         ms if ms >= 999.5 => format!("{}s", one_decimal(ms / 1000.0)),
         ms if ms >= 9.95 => format!("{ms:.0}ms"),
         ms => format!("{}ms", one_decimal(ms)),
+    }
+}
+
+/// Events a second: `0.3`, `12.5`, `1250`.
+pub fn rate(per_second: f64) -> String {
+    match per_second {
+        rate if rate >= 99.95 => format!("{rate:.0}"),
+        rate if rate > 0.0 && rate < 0.05 => "<0.1".to_owned(),
+        rate => one_decimal(rate),
+    }
+}
+
+/// `0%`, `<0.1%`, `12.5%`.
+pub fn percent(percent: f64) -> String {
+    rate(percent) + "%"
+}
+
+/// The first few names, and how many more there are.
+pub fn some_of(names: &[&str]) -> String {
+    match names.split_at_checked(MAX_NAMED) {
+        Some((named, rest)) if !rest.is_empty() => format!("{} and {} more", named.join(", "), rest.len()),
+        _ => names.join(", "),
     }
 }
 
@@ -83,6 +108,11 @@ mod tests {
         for (ms, text) in cases {
             assert_eq!(millis(ms), text);
         }
+    }
+
+    #[test]
+    fn a_rare_error_is_not_rounded_away() {
+        assert_eq!([0.0, 0.01, 12.54, 100.0].map(percent), ["0%", "<0.1%", "12.5%", "100%"]);
     }
 
     #[test]

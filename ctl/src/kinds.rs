@@ -1,4 +1,5 @@
-//! Parses object references as kubectl does: a kind in any case, a plural or a short name, with an optional group.
+//! Spells objects as `kind/namespace/name`, and parses such references as kubectl does: a kind in any case, a plural or a
+//! short name, with an optional group.
 
 use meshgate_core::intent::ObjectKind;
 
@@ -23,7 +24,7 @@ impl Object {
                 "`{text}` is not an object reference; try httproute/NAME or httproute/NAMESPACE/NAME"
             ))
         };
-        let parts: Vec<&str> = text.split('/').collect();
+        let parts: Vec<&str> = split_number(text).0.split('/').collect();
         if parts.iter().any(|part| part.is_empty()) {
             return Err(wrong());
         }
@@ -47,6 +48,66 @@ impl Object {
     }
 }
 
+/// An object that a filter names, perhaps without its kind or namespace.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Selector {
+    /// `HTTPRoute`, `Service`, ...
+    pub kind: Option<&'static str>,
+    /// Its namespace.
+    pub namespace: Option<String>,
+    /// Its name.
+    pub name: String,
+    /// The rule after `#`, or the port after `:`.
+    pub number: Option<u32>,
+}
+
+impl Selector {
+    /// Parses `kind/namespace/name`, `kind/name`, `namespace/name` or `name`, where the kind is one of `kinds`.
+    pub fn parse(text: &str, kinds: &[&str]) -> Result<Self, String> {
+        let wrong =
+            || format!("expected NAME, NAMESPACE/NAME or KIND/NAMESPACE/NAME, for the kind {}", kinds.join(" or "));
+        let known = |kind: &str| resolve(kind).ok().map(|(kind, _)| kind).filter(|kind| kinds.contains(kind));
+        let (text, number) = split_number(text);
+        let (kind, namespace, name) = match text.split('/').collect::<Vec<_>>()[..] {
+            [name] => (None, None, name),
+            [kind, name] if known(kind).is_some() => (known(kind), None, name),
+            [namespace, name] => (None, Some(namespace), name),
+            [kind, namespace, name] => (Some(known(kind).ok_or_else(wrong)?), Some(namespace), name),
+            _ => return Err(wrong()),
+        };
+        if name.is_empty() || namespace == Some("") {
+            return Err(wrong());
+        }
+        Ok(Self { kind, namespace: namespace.map(str::to_owned), name: name.to_owned(), number })
+    }
+
+    /// Parses a route of any kind, or an Ingress.
+    pub fn route(text: &str) -> Result<Self, String> {
+        Self::parse(text, &["HTTPRoute", "GRPCRoute", "TLSRoute", "TCPRoute", "UDPRoute", "Ingress"])
+    }
+
+    /// `namespace/name` or `name`, as peers expect it.
+    pub fn filter(&self) -> String {
+        self.namespace.as_ref().map_or_else(|| self.name.clone(), |namespace| format!("{namespace}/{}", self.name))
+    }
+}
+
+/// Converts the value of `--gateway` to what peers expect. Of two parts, the first is a namespace unless it is
+/// `ingressclass`, because `gateway` is a common name for a namespace.
+pub fn parent_filter(text: &str) -> Result<String, String> {
+    match text.split('/').collect::<Vec<_>>()[..] {
+        ["ingressclass", name] => Ok(format!("/{name}")),
+        [_] | [_, _] => Ok(text.to_owned()),
+        _ => Selector::parse(text, &["Gateway", "Service"]).map(|selector| selector.filter()),
+    }
+}
+
+/// Splits off the rule of `httproute/shop/cart#2`, or the port of `service/shop/cart:80`.
+fn split_number(text: &str) -> (&str, Option<u32>) {
+    let split = text.rsplit_once(['#', ':']).and_then(|(object, number)| Some((object, Some(number.parse().ok()?))));
+    split.unwrap_or((text, None))
+}
+
 /// Resolves a kind, plural or short name to the manifest's `kind` and whether it is namespaced.
 fn resolve(text: &str) -> Result<(&'static str, bool), Failure> {
     // A ConfigMap cannot be named; wait for the object that refers to it.
@@ -64,6 +125,37 @@ fn resolve(text: &str) -> Result<(&'static str, bool), Failure> {
 pub fn reference(kind: &str, namespace: &str, name: &str) -> String {
     let kind = kind.to_ascii_lowercase();
     if namespace.is_empty() { format!("{kind}/{name}") } else { format!("{kind}/{namespace}/{name}") }
+}
+
+/// The reference to a route's parent. Peers describe an IngressClass as a Gateway without a namespace.
+pub fn parent(kind: &str, namespace: &str, name: &str) -> String {
+    reference(if kind == "Gateway" && namespace.is_empty() { "IngressClass" } else { kind }, namespace, name)
+}
+
+/// The namespace in a [`reference`].
+pub fn namespace_of(reference: &str) -> Option<&str> {
+    reference.split_once('/')?.1.split_once('/').map(|(namespace, _)| namespace)
+}
+
+/// Rewrites each `HTTPRoute shop/cart` in a message, which is how peers name an object, as a [`reference`].
+pub fn respell(message: &str) -> String {
+    let is_label = |text: &str| text.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
+    let mut words = message.split(' ').peekable();
+    let mut out = Vec::new();
+    while let Some(word) = words.next() {
+        let (bracket, bare) = word.split_at(usize::from(word.starts_with('(')));
+        let kind = ObjectKind::ALL.iter().find(|kind| kind.name() == bare);
+        let object = kind.zip(words.peek()).and_then(|(kind, next)| match next.split_once('/') {
+            Some((namespace, name)) => is_label(namespace).then(|| parent(bare, namespace, name)),
+            // Elsewhere, the word after a cluster-scoped kind may be prose.
+            None => (!kind.is_namespaced() && out.is_empty() && next.ends_with(':')).then(|| reference(bare, "", next)),
+        });
+        if object.is_some() {
+            words.next();
+        }
+        out.push(object.map_or_else(|| word.to_owned(), |object| format!("{bracket}{object}")));
+    }
+    out.join(" ")
 }
 
 #[cfg(test)]
@@ -84,6 +176,18 @@ mod tests {
         assert_eq!(parsed("ing/edge", None).as_deref(), Some("Ingress default edge"));
         assert_eq!(parsed("hr/shop/cart", Some("shop")).as_deref(), Some("HTTPRoute shop cart"));
         assert_eq!(parsed("gc/meshgate", Some("shop")).as_deref(), Some("GatewayClass  meshgate"));
+    }
+
+    #[test]
+    fn objects_in_messages_become_references() {
+        for (message, expected) in [
+            ("HTTPRoute a/b: loses to (Ingress c/d.e)", "httproute/a/b: loses to (ingress/c/d.e)"),
+            ("Gateway /nginx", "ingressclass/nginx"),
+            ("IngressClass nginx: no IngressClass has it", "ingressclass/nginx: no IngressClass has it"),
+            ("no Secret kubernetes.io/tls  or Service", "no Secret kubernetes.io/tls  or Service"),
+        ] {
+            assert_eq!(respell(message), expected);
+        }
     }
 
     #[test]

@@ -1,17 +1,26 @@
 //! `meshctl` inspects a running mesh through the admin API of any peer. It is read-only and contacts the Kubernetes API
-//! server only through kubectl, to find a peer or to read what `migrate` reports on. Each subcommand has its own file.
+//! server only through kubectl, to find a peer or to read what `migrate`, `doctor` and `bug-report` report on. Each
+//! subcommand has its own file.
 
 mod analyze;
 mod bug_report;
+mod certs;
 mod cli;
+mod completion;
 mod connect;
+mod dashboard;
 mod doctor;
+mod endpoints;
 mod explain;
 mod failure;
+mod feed;
 mod flags;
+mod gateways;
 mod human;
+mod interrupt;
 mod kinds;
 mod leader;
+mod listing;
 mod manifests;
 mod mesh;
 mod migrate;
@@ -19,32 +28,49 @@ mod missing;
 mod output;
 mod peers;
 mod port_forward;
+mod program;
 mod relay;
 mod routes;
 mod screen;
 mod status;
 mod table;
+mod tap;
+mod terminal;
+mod top;
 mod verify;
 mod version;
 mod wait;
 
+use std::io::Write;
 use std::process::ExitCode;
 
-use clap::Parser;
+use clap::{CommandFactory, FromArgMatches};
+use meshgate_core::printable::needs_escape;
 
 use crate::cli::{Cli, Verb};
 use crate::connect::Mesh;
 use crate::failure::{Failure, Outcome};
 use crate::flags::Format;
-use crate::screen::Screen;
+use crate::screen::{Screen, note};
 
 fn main() -> ExitCode {
-    let cli = match Cli::try_parse() {
+    let words = Vec::from_iter(std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()));
+    // Below, a failed write is ignored because there is nowhere to report it.
+    if program::is_plugin_completer() {
+        let _ = std::io::stdout().write_all(completion::for_kubectl(&Cli::command(), &words).as_bytes());
+        return ExitCode::SUCCESS;
+    }
+    let matches = Cli::command().bin_name(program::name()).try_get_matches();
+    let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
+        // clap also reports --help and --version as errors; they print to stdout and exit with 0.
         Err(error) => {
-            // clap also reports --help and --version as errors; they print to stdout and exit with 0. If stdout is
-            // closed, there is nowhere to report that.
-            let _ = error.print();
+            if error.use_stderr() && words.iter().any(|word| word.contains(needs_escape)) {
+                // clap quotes a wrong argument as it is.
+                error.to_string().lines().for_each(note);
+            } else {
+                let _ = error.print();
+            }
             return ExitCode::from(u8::try_from(error.exit_code()).unwrap_or(2));
         }
     };
@@ -68,8 +94,14 @@ fn run(cli: Cli) -> Result<Outcome, Failure> {
     let result = runtime.block_on(async {
         match cli.verb {
             Verb::Routes(args) => routes::run(&mesh, &screen, args).await,
+            Verb::Gateways(args) => gateways::run(&mesh, &screen, args).await,
+            Verb::Endpoints(args) => endpoints::run(&mesh, &screen, args).await,
+            Verb::Certs(args) => certs::run(&mesh, &screen, args).await,
+            Verb::Tap(args) => tap::run(&mesh, &screen, args).await,
+            Verb::Top(args) => top::run(&mesh, &screen, args).await,
+            Verb::Dashboard(args) => dashboard::run(&mesh, &screen, args).await,
             Verb::Explain(args) => explain::run(&mesh, &screen, args).await,
-            Verb::Peers => peers::run(&mesh, &screen).await,
+            Verb::Peers(watch) => peers::run(&mesh, &screen, watch).await,
             Verb::Mesh(args) => mesh::run(&mesh, &screen, args).await,
             Verb::Verify => verify::run(&mesh, &screen).await,
             Verb::Leader => leader::run(&mesh, &screen).await,
@@ -80,6 +112,7 @@ fn run(cli: Cli) -> Result<Outcome, Failure> {
             Verb::Migrate(args) => migrate::run(&cli.global, &screen, args).await,
             Verb::Status => status::run(&mesh, &screen).await,
             Verb::Version(args) => version::run(&mesh, &screen, args).await,
+            Verb::Completion(args) => completion::run(&Cli::command(), &screen, &args),
             Verb::Relay => relay::run(&mesh).await,
         }
     });

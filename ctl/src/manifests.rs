@@ -9,6 +9,7 @@ use meshgate_core::intent::{IngressClass, Meta, Object, ObjectKind, ObjectRef, S
 
 use crate::failure::Failure;
 use crate::output::Finding;
+use crate::screen::note;
 
 /// A set of compiled manifests.
 pub struct Manifests {
@@ -37,10 +38,10 @@ impl Manifests {
         let settings = Settings::default();
         if let Some(name) = ingress_class {
             match count_ingresses(&objects, &name) {
-                Ok(count) => eprintln!("{count} Ingress{} of class {name}.", if count == 1 { "" } else { "es" }),
+                Ok(count) => note(&format!("{count} Ingress{} of class {name}.", if count == 1 { "" } else { "es" })),
                 Err(problem) if unread.is_empty() => return Err(Failure::Usage(problem)),
                 // The Ingresses may be among what could not be read, which the report must show.
-                Err(problem) => eprintln!("So far {problem}."),
+                Err(problem) => note(&format!("So far {problem}.")),
             }
             let [theirs, ours] = adopted(&settings, name);
             let is_there = objects.iter().any(|(object, _)| *object == theirs.0);

@@ -5,12 +5,14 @@ use meshgate_proto::admin::ambient_client::AmbientClient;
 
 use crate::connect::{MAX_RESPONSE_SIZE, Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
-use crate::flags::Format;
+use crate::kinds;
+use crate::listing::{self, Listing, Row, View, Watch};
+use crate::missing::Missing;
 use crate::output::{MeshPod, MeshPods};
 use crate::screen::Screen;
-use crate::table::{Cell, Table, Tint, clean, plain};
+use crate::table::{Cell, Table, Tint, plain};
 
-const COLUMNS: [&str; 6] = ["NAMESPACE", "POD", "NODE", "MODE", "CAPTURE", "ENCRYPTED"];
+const COLUMNS: [&str; 5] = ["POD", "NODE", "MODE", "CAPTURE", "ENCRYPTED"];
 const MORE_COLUMNS: [&str; 3] = ["SERVICE-ACCOUNT", "PROTECTED", "PLAIN"];
 
 /// Flags of `meshctl mesh`.
@@ -22,44 +24,48 @@ pub struct Args {
     /// Show pods in all namespaces (the default)
     #[arg(short = 'A', long, conflicts_with = "namespace")]
     all_namespaces: bool,
+    #[command(flatten)]
+    watch: Watch,
 }
 
 /// Prints the labeled pods. It is a finding if any of them is not known to be captured.
 pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
     let request = ListPodsRequest { namespace: args.namespace.unwrap_or_default() };
-    let answer = mesh
-        .call_channel(RESPONSE_TIMEOUT, async |channel| {
-            AmbientClient::new(channel).max_decoding_message_size(MAX_RESPONSE_SIZE).list_pods(request.clone()).await
-        })
-        .await?;
-    let listed = MeshPods::from(answer);
-    match screen.format {
-        Format::Json | Format::Yaml => screen.document(&listed)?,
-        Format::Name => screen.names(listed.pods.iter().map(|pod| format!("pod/{}/{}", pod.namespace, pod.name)))?,
-        Format::Table | Format::Wide | Format::Markdown => print(screen, &listed)?,
-    }
-    Ok(Outcome::finding_if(!listed.pods.iter().all(MeshPod::is_captured)))
+    let list = async |channel| {
+        AmbientClient::new(channel).max_decoding_message_size(MAX_RESPONSE_SIZE).list_pods(request.clone()).await
+    };
+    listing::show(screen, args.watch, async || mesh.call_channel(RESPONSE_TIMEOUT, &list).await.map(MeshPods::from))
+        .await
 }
 
-fn print(screen: &Screen, listed: &MeshPods) -> Result<(), Failure> {
-    if listed.pods.is_empty() {
-        eprintln!("No pods are enrolled. That takes the ambient mesh, and the label meshgate.dev/mesh.");
-        return Ok(());
+impl Listing for MeshPods {
+    fn view(&self, screen: &Screen) -> View {
+        if self.pods.is_empty() {
+            let note = "No pods are enrolled. That takes the ambient mesh, and the label meshgate.dev/mesh.";
+            return View { notes: vec![note.to_owned()], ..View::default() };
+        }
+        let more: &[&'static str] = if screen.is_wide() { &MORE_COLUMNS } else { &[] };
+        let notes = self.nodes.iter().filter(|node| node.fallbacks > 0).map(|node| {
+            let (name, count) = (&node.node, node.fallbacks);
+            format!("{name}: unencrypted connections while no peer was serving: {count}. ENCRYPTED leaves them out.")
+        });
+        View {
+            table: Table::new(&[&COLUMNS[..], more, &["PROBLEM"][..]].concat()),
+            rows: self.pods.iter().map(|pod| row(pod, screen.is_wide())).collect(),
+            notes: notes.collect(),
+        }
     }
-    let more: &[&'static str] = if screen.is_wide() { &MORE_COLUMNS } else { &[] };
-    let mut table = Table::new(&[&COLUMNS[..], more, &["PROBLEM"][..]].concat());
-    for pod in &listed.pods {
-        table.push(row(pod, screen.is_wide()));
+
+    fn missing(&self) -> &[Missing] {
+        &self.missing
     }
-    screen.table(&table)?;
-    for node in listed.nodes.iter().filter(|node| node.fallbacks > 0) {
-        let (name, count) = (clean(&node.node), node.fallbacks);
-        eprintln!("{name}: unencrypted connections while no peer was serving: {count}. ENCRYPTED leaves them out.");
+
+    fn outcome(&self) -> Outcome {
+        Outcome::finding_if(!self.pods.iter().all(MeshPod::is_captured))
     }
-    Ok(())
 }
 
-fn row(pod: &MeshPod, wide: bool) -> Vec<Cell> {
+fn row(pod: &MeshPod, wide: bool) -> Row {
     let capture = match pod.capture.as_str() {
         "captured" => Tint::Good,
         "unknown" => Tint::Warn,
@@ -69,11 +75,13 @@ fn row(pod: &MeshPod, wide: bool) -> Vec<Cell> {
         Some(percent) => Cell::new(format!("{percent}%"), if percent == 100 { Tint::Good } else { Tint::Warn }),
         None => plain(""),
     };
-    let mut cells = Vec::from([&pod.namespace, &pod.name, &pod.node, &pod.mode].map(plain));
+    let name = kinds::reference("Pod", &pod.namespace, &pod.name);
+    let mut cells = Vec::from([&name, &pod.node, &pod.mode].map(plain));
     cells.extend([Cell::new(&pod.capture, capture), encrypted]);
     if wide {
-        cells.extend([plain(&pod.service_account), plain(pod.protected.to_string()), plain(pod.plain.to_string())]);
+        let account = kinds::reference("ServiceAccount", &pod.namespace, &pod.service_account);
+        cells.extend([plain(account), plain(pod.protected.to_string()), plain(pod.plain.to_string())]);
     }
     cells.push(plain(pod.problem.as_deref().unwrap_or_default()));
-    cells
+    Row::new(name.clone(), name, cells)
 }

@@ -23,7 +23,7 @@ use crate::analyze::FailOn;
 use crate::failure::{Failure, Outcome};
 use crate::flags::Global;
 use crate::output::migrate::{Migration, Severity};
-use crate::screen::Screen;
+use crate::screen::{self, Screen, note};
 
 /// Flags of `meshctl migrate`.
 #[derive(clap::Args)]
@@ -90,7 +90,7 @@ pub async fn run(global: &Global, screen: &Screen, args: Args) -> Result<Outcome
             let failed = |error| Failure::Local(io::Error::other(format!("cannot write {}: {error}", path.display())));
             std::fs::write(path, yaml(&report.manifests)?).map_err(failed)?;
             print::print(screen, &report)?;
-            eprintln!("Wrote {0}. Review it, then run: kubectl apply -f {0}", path.display());
+            note(&format!("Wrote {0}. Review it, then run: kubectl apply -f {0}", path.display()));
         }
         None => {
             print::print(screen, &report)?;
@@ -111,6 +111,6 @@ fn fails(report: &Migration, fail_on: FailOn) -> bool {
 }
 
 fn yaml(manifests: &[Value]) -> Result<String, Failure> {
-    let documents: Result<Vec<_>, _> = manifests.iter().map(serde_saphyr::to_string).collect();
-    Ok(documents.map_err(|error| Failure::Local(io::Error::other(error)))?.join("---\n"))
+    let documents: Result<Vec<_>, _> = manifests.iter().map(screen::yaml).collect();
+    Ok(documents?.join("---\n"))
 }

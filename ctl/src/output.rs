@@ -5,6 +5,11 @@
 //! | subcommand | document |
 //! |---|---|
 //! | `routes` | [`Routes`] |
+//! | `gateways` | [`Gateways`] |
+//! | `endpoints` | [`Endpoints`] |
+//! | `certs` | [`Certificates`] |
+//! | `tap` | one [`TapEvent`] after another |
+//! | `top` | one [`Top`] after another |
 //! | `explain` | [`Explanation`] |
 //! | `peers` | [`Peers`] |
 //! | `mesh` | [`MeshPods`] |
@@ -18,9 +23,11 @@
 
 mod check;
 mod explain;
+mod inventory;
 mod mesh;
 pub mod migrate;
 mod status;
+mod traffic;
 
 use std::fmt;
 
@@ -28,10 +35,14 @@ use jiff::Timestamp;
 use meshgate_proto::admin as proto;
 use serde::Serialize;
 
+use crate::missing::Missing;
+
 pub use check::{Finding, Findings, Leader, ObjectRef, PeerDigest, Verification, WaitReport};
 pub use explain::{Explained, Explanation, PossibleReply, Tried};
+pub use inventory::{Certificate, Certificates, Endpoint, Endpoints, Gateway, Gateways, Listener, Load};
 pub use mesh::{MeshPod, MeshPods};
 pub use status::{Bound, PeerVersion, Status, Version};
+pub use traffic::{Stats, TapEvent, Top, TopRow};
 
 /// Identifies a configuration snapshot. Snapshots are ordered by epoch, then by revision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -74,7 +85,25 @@ pub struct Routes {
     /// Number of peers that should serve it.
     pub expected: u32,
     /// One entry per host, match and listener.
-    pub routes: Vec<Route>,
+    pub routes: Vec<ListedRoute>,
+    /// With `--stats`, what the figures lack.
+    pub missing: Vec<Missing>,
+    /// Whether `--stats` was given.
+    #[serde(skip)]
+    pub wants_stats: bool,
+    /// Whether a flag excludes some routes.
+    #[serde(skip)]
+    pub is_filtered: bool,
+}
+
+/// An entry of [`Routes`].
+#[derive(Debug, PartialEq, Serialize)]
+pub struct ListedRoute {
+    /// The route.
+    #[serde(flatten)]
+    pub route: Route,
+    /// With `--stats`, the traffic of the whole rule on all listeners and nodes; `null` if that is unknown.
+    pub stats: Option<Stats>,
 }
 
 /// One match of one rule on one listener.
@@ -133,7 +162,10 @@ impl From<proto::ListRoutesResponse> for Routes {
             head: answer.head.map(Head::from),
             live: answer.live,
             expected: answer.expected,
-            routes: answer.routes.into_iter().map(Route::from).collect(),
+            routes: answer.routes.into_iter().map(|route| ListedRoute { route: route.into(), stats: None }).collect(),
+            missing: Vec::new(),
+            wants_stats: false,
+            is_filtered: false,
         }
     }
 }

@@ -5,8 +5,8 @@ use meshgate_proto::admin::ListPeersRequest;
 
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
-use crate::flags::Format;
 use crate::human;
+use crate::listing::{self, Listing, Row, View, Watch};
 use crate::output::{self, Peer, Peers, Tunnel};
 use crate::screen::Screen;
 use crate::table::{Cell, Table, Tint, plain};
@@ -16,42 +16,39 @@ const COLUMNS: [&str; 13] =
 const MORE_COLUMNS: [&str; 5] = ["LEADER", "ROLES", "ADDRESS", "INSTANCE", "CA"];
 
 /// Prints the peers known to the queried peer.
-pub async fn run(mesh: &Mesh, screen: &Screen) -> Result<Outcome, Failure> {
-    let answer = mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.list_peers(ListPeersRequest {}).await).await?;
-    let peers = Peers::from(answer);
-    match screen.format {
-        Format::Json | Format::Yaml => screen.document(&peers)?,
-        Format::Name => screen.names(peers.peers.iter().map(|peer| format!("peer/{}", peer.node)))?,
-        Format::Table | Format::Wide | Format::Markdown => {
-            screen.table(&table(&peers, screen.is_wide(), Timestamp::now()))?
-        }
-    }
-    Ok(Outcome::Success)
+pub async fn run(mesh: &Mesh, screen: &Screen, watch: Watch) -> Result<Outcome, Failure> {
+    let fetch = async || {
+        mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.list_peers(ListPeersRequest {}).await).await.map(Peers::from)
+    };
+    listing::show(screen, watch, fetch).await
 }
 
-fn table(peers: &Peers, wide: bool, now: Timestamp) -> Table {
-    let mut columns = COLUMNS.to_vec();
+impl Listing for Peers {
+    fn view(&self, screen: &Screen) -> View {
+        let more: &[&'static str] = if screen.is_wide() { &MORE_COLUMNS } else { &[] };
+        let now = Timestamp::now();
+        View {
+            table: Table::new(&[&COLUMNS[..], more].concat()),
+            rows: self.peers.iter().map(|peer| row(peer, screen.is_wide(), now)).collect(),
+            notes: Vec::new(),
+        }
+    }
+}
+
+fn row(peer: &Peer, wide: bool, now: Timestamp) -> Row {
+    let mut cells = cells(peer, now);
     if wide {
-        columns.extend(MORE_COLUMNS);
+        cells.extend([plain(yes(peer.leader)), plain(peer.roles.join(",")), plain(&peer.address)]);
+        cells.extend([plain(&peer.instance), authorities(peer)]);
     }
-    let mut table = Table::new(&columns);
-    for peer in &peers.peers {
-        let mut row = row(peer, now);
-        if wide {
-            row.extend([
-                plain(yes(peer.leader)),
-                plain(peer.roles.join(",")),
-                plain(&peer.address),
-                plain(&peer.instance),
-                authorities(peer),
-            ]);
-        }
-        table.push(row);
-    }
-    table
+    // A tunnel's loss and round-trip time change all the time.
+    let tunnel = peer.tunnel.as_ref().map(|tunnel| (&tunnel.transport, tunnel.mtu));
+    let trust = (peer.certificate_not_after, &peer.authorities, peer.settled);
+    let state = (&peer.instance, peer.ready, &peer.state, peer.head, peer.lag, peer.leader, tunnel, trust);
+    Row { name: format!("peer/{}", peer.node), key: peer.node.clone(), state: format!("{state:?}"), cells }
 }
 
-fn row(peer: &Peer, now: Timestamp) -> Vec<Cell> {
+fn cells(peer: &Peer, now: Timestamp) -> Vec<Cell> {
     let ready = if peer.ready { Tint::Good } else { Tint::Bad };
     let state = match peer.state.as_str() {
         "serving" => Tint::Good,

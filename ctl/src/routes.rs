@@ -1,23 +1,30 @@
-//! `meshctl routes`: lists the routes in a peer's routing table.
+//! `meshctl routes`: lists the routes in a peer's routing table, and with `--stats` their traffic on all nodes.
 
-use std::collections::HashSet;
-use std::time::Duration;
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
 
-use meshgate_proto::admin::ListRoutesRequest;
+use meshgate_proto::admin::{ListRoutesRequest, TopRequest, TopResponse};
 
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
-use crate::flags::Format;
-use crate::human;
-use crate::kinds;
-use crate::output::{self, Route, Routes};
+use crate::feed::Feed;
+use crate::listing::{self, Listing, Row, View, Watch};
+use crate::missing::Missing;
+use crate::output::{self, ListedRoute, Route, Routes, Stats};
 use crate::screen::Screen;
-use crate::table::{Cell, Table, Tint, plain};
+use crate::table::{Table, plain};
+use crate::top::SAMPLE_WINDOW;
+use crate::{human, kinds};
 
-const COLUMNS: [&str; 9] = ["HOST", "PORT", "PATH", "MATCH", "RULE", "BACKENDS", "POLICIES", "REV", "LIVE"];
-const MORE_COLUMNS: [&str; 5] = ["GATEWAY", "LISTENER", "PROTOCOL", "ADDRESSES", "GENERATION"];
-/// Poll interval of `--watch`.
-const WATCH: Duration = Duration::from_secs(1);
+const COLUMNS: [&str; 5] = ["HOST", "PORT", "PATH", "MATCH", "RULE"];
+const WIDE_COLUMNS: [&str; 9] =
+    ["BACKENDS", "POLICIES", "REV", "LIVE", "GATEWAY", "LISTENER", "PROTOCOL", "ADDRESSES", "GENERATION"];
+/// The shares of the width that `COLUMNS` and BACKENDS get if they do not fit. RULE is the one to copy from.
+const SHARES: [usize; 6] = [4, 0, 3, 1, 8, 3];
+/// The default table fits this many columns, or the terminal if that is wider.
+const WIDTH: usize = 120;
+/// With `--watch`, the time after which figures that were not available are asked for again.
+const STATS_RETRY: Duration = Duration::from_secs(5);
 
 /// Flags of `meshctl routes`.
 #[derive(clap::Args)]
@@ -31,150 +38,133 @@ pub struct Args {
     /// Show routes in all namespaces (the default)
     #[arg(short = 'A', long, conflicts_with = "namespace")]
     all_namespaces: bool,
-    /// Show only routes attached to this Gateway or Service, given as NAMESPACE/NAME or NAME
-    #[arg(long)]
+    /// Show only routes attached to this Gateway, IngressClass or Service, as KIND/NAMESPACE/NAME, NAMESPACE/NAME or NAME
+    #[arg(long, value_parser = kinds::parent_filter)]
     gateway: Option<String>,
-    /// After listing the routes, print changes until interrupted
-    #[arg(short = 'w', long)]
-    watch: bool,
+    /// Measure the traffic on all nodes for 3 seconds, and show each rule's rate, errors and latency in all of its rows
+    #[arg(long)]
+    stats: bool,
+    #[command(flatten)]
+    watch: Watch,
 }
 
 /// Prints the routes, once or as they change.
 pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
-    let watch = args.watch;
     let request = ListRoutesRequest {
         host: args.host.unwrap_or_default(),
         namespace: args.namespace.unwrap_or_default(),
         gateway: args.gateway.unwrap_or_default(),
     };
-    let routes = fetch(mesh, &request).await?;
-    print(screen, &routes)?;
-    if watch {
-        follow(mesh, screen, &request, routes).await?;
-    } else if routes.routes.is_empty() && !is_document(screen) {
-        let filtered = request != ListRoutesRequest::default();
-        eprintln!("No routes{}.", if filtered { " match; try without --host, -n and --gateway" } else { "" });
-    }
-    Ok(Outcome::Success)
+    let top = TopRequest { window_seconds: SAMPLE_WINDOW, rules: true, ..TopRequest::default() };
+    let mut meter = args.stats.then(|| Meter { feed: Feed::new(mesh, top), failed: None });
+    let fetch = async || {
+        let listed = mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.list_routes(request.clone()).await).await?;
+        let mut routes = Routes::from(listed);
+        routes.is_filtered = request != ListRoutesRequest::default();
+        if let Some(meter) = &mut meter {
+            meter.add_figures(&mut routes).await;
+        }
+        Ok(routes)
+    };
+    listing::show(screen, args.watch, fetch).await
 }
 
-async fn fetch(mesh: &Mesh, request: &ListRoutesRequest) -> Result<Routes, Failure> {
-    let answer = mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.list_routes(request.clone()).await).await?;
-    Ok(Routes::from(answer))
+/// Measures the traffic of the rules.
+struct Meter<'a> {
+    feed: Feed<'a, TopRequest>,
+    /// When and why that last failed.
+    failed: Option<(Instant, String)>,
 }
 
-/// Prints changes until stdout is closed. Keeps polling while no peer is reachable.
-async fn follow(mesh: &Mesh, screen: &Screen, request: &ListRoutesRequest, first: Routes) -> Result<(), Failure> {
-    let screen = screen.without_headers();
-    let mut before = first;
-    let mut away = false;
-    while !screen.is_closed() {
-        tokio::time::sleep(WATCH).await;
-        let now = match fetch(mesh, request).await {
-            Ok(now) => now,
-            Err(failure @ Failure::Usage(_)) => return Err(failure),
-            Err(failure) => {
-                if !away {
-                    eprintln!("{failure}\nstill watching; retrying until a peer responds");
+impl Meter<'_> {
+    /// Adds the figures to the routes, or else the reason why there are none.
+    async fn add_figures(&mut self, routes: &mut Routes) {
+        routes.wants_stats = true;
+        if self.failed.as_ref().is_none_or(|(at, _)| at.elapsed() >= STATS_RETRY) {
+            self.failed = match self.feed.full_window().await {
+                Ok(report) => {
+                    join(routes, self.feed.skip_to_latest().unwrap_or(report));
+                    None
                 }
-                away = true;
-                continue;
-            }
+                Err(Failure::Socket { problem, advice }) => Some((Instant::now(), format!("{problem}; {advice}"))),
+                Err(failure) => Some((Instant::now(), failure.summary())),
+            };
+        }
+        let missing = |(_, problem): &(_, String)| Missing { node: None, problem: format!("no figures: {problem}") };
+        routes.missing.extend(self.failed.as_ref().map(missing));
+    }
+}
+
+fn join(routes: &mut Routes, report: TopResponse) {
+    let by_rule: HashMap<_, _> =
+        report.rules.iter().map(|it| ((&it.kind, &it.namespace, &it.name, it.rule), it.stats)).collect();
+    for ListedRoute { route, stats } in &mut routes.routes {
+        let counted = by_rule.get(&(&route.kind, &route.namespace, &route.name, route.rule)).copied().flatten();
+        // A rule without a row had no traffic, unless rows were left out.
+        *stats = counted.map(Stats::from).or((!report.truncated).then(Stats::default));
+    }
+    routes.missing = Missing::all(report.missing);
+    if report.truncated {
+        routes.missing.push(Missing { node: None, problem: "too many rules have traffic to count each".to_owned() });
+    }
+}
+
+impl Listing for Routes {
+    fn view(&self, screen: &Screen) -> View {
+        let wide = screen.is_wide();
+        let details: &[&'static str] = match (wide, self.wants_stats) {
+            (true, _) => &WIDE_COLUMNS,
+            (false, true) => &[],
+            (false, false) => &["BACKENDS", "LIVE"],
         };
-        away = false;
-        if is_document(&screen) {
-            if now != before {
-                screen.separate()?;
-                screen.document(&now)?;
-            }
-        } else {
-            print_changes(&screen, &before, &now)?;
+        let figures = if self.wants_stats { Stats::columns(wide) } else { &[] };
+        let mut table = Table::new(&[&COLUMNS[..], details, figures].concat());
+        if !wide {
+            let width = screen.terminal_size().map_or(WIDTH, |(width, _)| width.max(WIDTH));
+            table.fit(width, if self.wants_stats { &SHARES[..COLUMNS.len()] } else { &SHARES });
         }
-        before = now;
-    }
-    Ok(())
-}
-
-fn is_document(screen: &Screen) -> bool {
-    matches!(screen.format, Format::Json | Format::Yaml)
-}
-
-fn print(screen: &Screen, routes: &Routes) -> Result<(), Failure> {
-    match screen.format {
-        Format::Json | Format::Yaml => screen.document(routes),
-        Format::Name => screen.names(routes.routes.iter().map(name)),
-        Format::Table | Format::Wide | Format::Markdown => {
-            let mut table = header(screen);
-            let rev = output::head_text(routes.head);
-            let live = human::fraction(routes.live, routes.expected);
-            for route in &routes.routes {
-                table.push(row(route, &rev, &live, screen.is_wide()));
-            }
-            screen.table(&table)
+        let hint = if self.is_filtered { " match; try without --host, -n and --gateway" } else { "" };
+        View {
+            table,
+            rows: self.routes.iter().map(|route| row(self, route, wide)).collect(),
+            notes: Vec::from_iter(self.routes.is_empty().then(|| format!("No routes{hint}."))),
         }
     }
+
+    fn missing(&self) -> &[Missing] {
+        &self.missing
+    }
 }
 
-/// Prints new and changed routes as they are, and removed ones as `gone`.
-fn print_changes(screen: &Screen, before: &Routes, now: &Routes) -> Result<(), Failure> {
-    let old: HashSet<&Route> = before.routes.iter().collect();
-    let keys: HashSet<_> = now.routes.iter().map(key).collect();
-    let changed: Vec<&Route> = now.routes.iter().filter(|route| !old.contains(route)).collect();
-    let gone: Vec<&Route> = before.routes.iter().filter(|route| !keys.contains(&key(route))).collect();
-    if changed.is_empty() && gone.is_empty() {
-        return Ok(());
-    }
-    if screen.format == Format::Name {
-        return screen.names(changed.into_iter().map(name));
-    }
-    let mut table = header(screen);
-    let rev = output::head_text(now.head);
-    let live = human::fraction(now.live, now.expected);
-    let removed = Cell::new("gone", Tint::Warn);
-    for (routes, live) in [(changed, &live), (gone, &removed)] {
-        for route in routes {
-            table.push(row(route, &rev, live, screen.is_wide()));
-        }
-    }
-    screen.table(&table)
-}
-
-/// The identity of a route across changes to its backends.
-fn key(route: &Route) -> impl std::hash::Hash + Eq + '_ {
-    let matched = (&route.host, &route.path, &route.matches);
-    (matched, (&route.kind, &route.namespace, &route.name, route.rule), (&route.gateway, &route.listener, route.port))
-}
-
-fn header(screen: &Screen) -> Table {
-    let mut columns = COLUMNS.to_vec();
-    if screen.is_wide() {
-        columns.extend(MORE_COLUMNS);
-    }
-    Table::new(&columns)
-}
-
-fn row(route: &Route, rev: &str, live: &Cell, wide: bool) -> Vec<Cell> {
+fn row(routes: &Routes, ListedRoute { route, stats }: &ListedRoute, wide: bool) -> Row {
+    let text = |text: &Option<String>| plain(text.as_deref().unwrap_or_default());
+    let name = kinds::reference(&route.kind, &route.namespace, &route.name);
+    let live = human::fraction(routes.live, routes.expected);
     let mut cells = vec![
         plain(host(route)),
         plain(route.port.to_string()),
         plain(&route.path),
-        plain(route.matches.as_deref().unwrap_or_default()),
-        plain(rule(route)),
-        plain(route.backends.as_deref().unwrap_or_default()),
-        plain(route.policies.as_deref().unwrap_or_default()),
-        plain(rev),
-        live.clone(),
+        text(&route.matches),
+        plain(format!("{name}#{}", route.rule)),
     ];
     if wide {
-        cells.extend([
-            plain(gateway(route)),
-            plain(&route.listener),
-            plain(&route.protocol),
-            plain(route.addresses.join(",")),
-            plain(route.generation.to_string()),
-        ]);
+        cells.extend([text(&route.backends), text(&route.policies), plain(output::head_text(routes.head)), live]);
+        cells.extend([plain(gateway(route)), plain(&route.listener), plain(&route.protocol)]);
+        cells.extend([plain(route.addresses.join(",")), plain(route.generation.to_string())]);
+    } else if !routes.wants_stats {
+        cells.extend([text(&route.backends), live]);
     }
-    cells
+    let figures = match stats {
+        Some(stats) => stats.cells(wide),
+        None if routes.wants_stats => vec![plain("?"); Stats::columns(wide).len()],
+        None => Vec::new(),
+    };
+    let state = format!("{route:?} {figures:?}");
+    cells.extend(figures);
+    // The identity of a route across changes to its backends.
+    let key =
+        (&route.host, &route.path, &route.matches, &name, route.rule, gateway(route), &route.listener, route.port);
+    Row { key: format!("{key:?}"), name, state, cells }
 }
 
 /// The HOST column. A route attached to a Service matches any host, so the Service is shown instead.
@@ -182,22 +172,8 @@ fn host(route: &Route) -> String {
     if route.gateway_kind == "Gateway" { route.host.clone() } else { gateway(route) }
 }
 
-/// `infra/web`, `Service shop/cart`, or `Service shop/cart for web` if it applies only to clients in namespace `web`.
+/// `gateway/infra/web`, or `service/shop/cart for web` if it applies only to clients in namespace `web`.
 fn gateway(route: &Route) -> String {
-    let name = format!("{}/{}", route.gateway.namespace, route.gateway.name);
     let clients = route.clients.as_ref().map(|clients| format!(" for {clients}")).unwrap_or_default();
-    if route.gateway_kind == "Gateway" { name } else { format!("{} {name}{clients}", route.gateway_kind) }
-}
-
-/// `shop/cart#2`, prefixed with the kind unless that is HTTPRoute.
-fn rule(route: &Route) -> String {
-    let object = match route.kind.as_str() {
-        "HTTPRoute" => format!("{}/{}", route.namespace, route.name),
-        _ => name(route),
-    };
-    format!("{object}#{}", route.rule)
-}
-
-fn name(route: &Route) -> String {
-    kinds::reference(&route.kind, &route.namespace, &route.name)
+    kinds::parent(&route.gateway_kind, &route.gateway.namespace, &route.gateway.name) + &clients
 }

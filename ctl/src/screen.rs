@@ -1,13 +1,15 @@
-//! Writes tables, lines and JSON or YAML documents to stdout.
+//! Writes tables, lines and JSON or YAML documents to stdout, and remarks to stderr.
 
 use std::cell::Cell as Flag;
 use std::io::{self, IsTerminal, Write};
 
+use meshgate_core::printable::needs_escape;
 use serde::Serialize;
 
 use crate::failure::Failure;
 use crate::flags::{Color, Format, Global};
-use crate::table::{Cell, Table};
+use crate::program;
+use crate::table::{Cell, Table, clean};
 
 /// Stdout and its output settings.
 pub struct Screen {
@@ -15,6 +17,8 @@ pub struct Screen {
     pub format: Format,
     headers: bool,
     color: bool,
+    /// Stdout is a terminal that understands escape sequences.
+    terminal: bool,
     closed: Flag<bool>,
 }
 
@@ -23,13 +27,25 @@ impl Screen {
     pub fn new(global: &Global) -> Self {
         let set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
         let dumb = std::env::var_os("TERM").is_some_and(|term| term == "dumb");
-        let color = is_coloured(global.color, io::stdout().is_terminal(), set("NO_COLOR") || dumb);
-        Self { format: global.format, headers: !global.no_headers, color, closed: Flag::new(false) }
+        let terminal = io::stdout().is_terminal() && !dumb;
+        let color = is_coloured(global.color, terminal, set("NO_COLOR"));
+        Self { format: global.format, headers: !global.no_headers, color, terminal, closed: Flag::new(false) }
     }
 
-    /// A copy that omits headers, for rows that continue an earlier table.
-    pub fn without_headers(&self) -> Self {
-        Self { format: self.format, headers: false, color: self.color, closed: self.closed.clone() }
+    /// The current columns and lines of the terminal, if stdout is one.
+    pub fn terminal_size(&self) -> Option<(usize, usize)> {
+        let size = rustix::termios::tcgetwinsize(io::stdout()).ok().filter(|_| self.terminal)?;
+        (size.ws_col > 0 && size.ws_row > 0).then_some((size.ws_col.into(), size.ws_row.into()))
+    }
+
+    /// Whether `-o json` or `-o yaml` was given.
+    pub fn is_document(&self) -> bool {
+        matches!(self.format, Format::Json | Format::Yaml)
+    }
+
+    /// Whether `--no-headers` was left out.
+    pub fn has_headers(&self) -> bool {
+        self.headers
     }
 
     /// Rejects `-o name` for a subcommand that lists no objects.
@@ -52,7 +68,22 @@ impl Screen {
 
     /// Prints a table.
     pub fn table(&self, table: &Table) -> Result<(), Failure> {
-        self.write(&table.render(self.headers, self.color))
+        self.write(&self.render(table))
+    }
+
+    /// Prints rows that continue an earlier table.
+    pub fn continue_table(&self, table: &Table) -> Result<(), Failure> {
+        self.write(&table.render_rows(self.headers, self.color))
+    }
+
+    /// A table as [`Screen::table`] prints it.
+    pub fn render(&self, table: &Table) -> String {
+        table.render(self.headers, self.color)
+    }
+
+    /// A cell with its color, if colors are on.
+    pub fn paint(&self, cell: &Cell) -> String {
+        cell.paint(self.color)
     }
 
     /// Prints each list of cells as one line, separated by spaces.
@@ -72,7 +103,7 @@ impl Screen {
         let mut text = String::new();
         for name in names {
             if seen.insert(name.clone()) {
-                text.push_str(&crate::table::clean(&name));
+                text.push_str(&clean(&name));
                 text.push('\n');
             }
         }
@@ -81,12 +112,14 @@ impl Screen {
 
     /// Prints a document as YAML with `-o yaml`, otherwise as JSON.
     pub fn document(&self, value: &impl Serialize) -> Result<(), Failure> {
-        let text = if self.format == Format::Yaml {
-            serde_saphyr::to_string(value).map_err(io::Error::other)
-        } else {
-            serde_json::to_string_pretty(value).map(|text| text + "\n").map_err(io::Error::other)
-        };
-        self.write(&text.map_err(Failure::Local)?)
+        let text = if self.format == Format::Yaml { yaml(value) } else { json(serde_json::to_string_pretty(value)) };
+        self.write(&text?)
+    }
+
+    /// Prints one of a series of documents: JSON on one line, or YAML after a separator.
+    pub fn record(&self, value: &impl Serialize) -> Result<(), Failure> {
+        self.separate()?;
+        self.write(&if self.format == Format::Yaml { yaml(value) } else { json(serde_json::to_string(value)) }?)
     }
 
     /// Prints the separator between consecutive documents, if the format has one.
@@ -105,6 +138,40 @@ impl Screen {
             result => result.map_err(Failure::Local),
         }
     }
+}
+
+/// Prints a line to stderr, escaped, and with the commands in it as the user would type them.
+pub fn note(text: &str) {
+    // If stderr is closed, there is nowhere to report that.
+    let _ = writeln!(io::stderr(), "{}", clean(&program::hint(text)));
+}
+
+fn is_raw_control(c: char) -> bool {
+    c != '\n' && needs_escape(c)
+}
+
+/// Ends serialized JSON with a newline, and escapes what `serde_json` leaves as it is. That only occurs in strings.
+fn json(serialized: serde_json::Result<String>) -> Result<String, Failure> {
+    let text = serialized.map_err(|error| Failure::Local(error.into()))?;
+    let mut out = String::with_capacity(text.len() + 1);
+    for c in text.chars() {
+        if is_raw_control(c) { out.push_str(&format!("\\u{:04x}", u32::from(c))) } else { out.push(c) }
+    }
+    Ok(out + "\n")
+}
+
+/// Serializes a YAML document. The serializer cannot escape direction marks, so a document with one is written in the
+/// syntax of JSON, which is also YAML.
+pub fn yaml(value: &impl Serialize) -> Result<String, Failure> {
+    let text = serde_saphyr::to_string(value).map_err(|error| Failure::Local(io::Error::other(error)))?;
+    if text.contains(is_raw_control) {
+        // Without the comment, kubectl would take a whole file for JSON.
+        return Ok(format!(
+            "# In JSON syntax, to escape control characters.\n{}",
+            json(serde_json::to_string_pretty(value))?
+        ));
+    }
+    Ok(text)
 }
 
 /// Whether to use colors. `unwanted` means that the environment disables them, which `--color always` overrides.

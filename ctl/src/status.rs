@@ -6,18 +6,17 @@ use meshgate_proto::admin::GetStatusRequest;
 
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
-use crate::flags::Format;
-use crate::human;
 use crate::output::{self, Bound, Status};
 use crate::screen::Screen;
 use crate::table::{Cell, Table, Tint, plain};
+use crate::{human, kinds};
 
 /// Prints the status of the queried peer. The exit code is 1 if it is not ready.
 pub async fn run(mesh: &Mesh, screen: &Screen) -> Result<Outcome, Failure> {
     screen.refuse_names("status")?;
     let answer = mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.get_status(GetStatusRequest {}).await).await?;
     let status = Status::from(answer);
-    if matches!(screen.format, Format::Json | Format::Yaml) {
+    if screen.is_document() {
         screen.document(&status)?;
     } else {
         screen.table(&summary(&status))?;
@@ -70,7 +69,13 @@ fn sockets(bound: &[Bound]) -> Table {
             None => Cell::new("yes", Tint::Good),
         };
         let port = plain(socket.port.to_string());
-        table.push(vec![plain(&socket.gateway), port, plain(&socket.protocol), plain(&socket.address), state]);
+        table.push(vec![
+            plain(kinds::respell(&socket.gateway)),
+            port,
+            plain(&socket.protocol),
+            plain(&socket.address),
+            state,
+        ]);
     }
     table
 }

@@ -1,6 +1,11 @@
-//! Aligned columns in the style of kubectl. Cells are never truncated, so values can be copied from the output.
+//! Aligned columns in the style of kubectl. Cells are shortened only in a table that is told to fit a width.
 
 use meshgate_core::printable::needs_escape;
+
+/// Spaces between columns.
+const GAP: usize = 3;
+/// The same in a table that would otherwise not fit.
+const NARROW_GAP: usize = 2;
 
 /// The severity of a cell, which selects its color.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,47 +60,121 @@ pub fn clean(text: &str) -> String {
     out
 }
 
+/// Replaces the middle of a text that is longer than `width` with `…`. Names tend to differ at their ends.
+pub fn shorten(text: &str, width: usize) -> String {
+    let length = text.chars().count();
+    if length <= width {
+        return text.to_owned();
+    }
+    let tail = width.saturating_sub(1) / 2;
+    text.chars().take(width / 2).chain(['…']).chain(text.chars().skip(length - tail)).collect()
+}
+
 /// A table with optional headers.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Table {
     headers: Vec<&'static str>,
     rows: Vec<Vec<Cell>>,
+    /// The widest cell of each column so far, without the headers.
+    widths: Vec<usize>,
+    /// The arguments of [`Table::fit`].
+    fit: Option<(usize, Vec<usize>)>,
+    /// Cells are words of a sentence, not columns.
+    is_text: bool,
 }
 
 impl Table {
     /// A table without rows; without headers too if `headers` is empty.
     pub fn new(headers: &[&'static str]) -> Self {
-        Self { headers: headers.to_vec(), rows: Vec::new() }
+        Self { headers: headers.to_vec(), ..Self::default() }
+    }
+
+    /// A table whose cells are not aligned, but separated by one space.
+    pub fn text() -> Self {
+        Self { is_text: true, ..Self::default() }
+    }
+
+    /// Limits the table to `width`. The first columns are shortened if necessary, towards widths in the proportion of
+    /// `shares`. A column without a share, or with 0, is never shortened.
+    pub fn fit(&mut self, width: usize, shares: &[usize]) {
+        self.fit = Some((width, shares.to_vec()));
     }
 
     /// Adds a row.
     pub fn push(&mut self, row: Vec<Cell>) {
+        self.make_room_for(&row);
         self.rows.push(row);
     }
 
-    /// Pads every column but the last to its widest cell plus three spaces.
-    pub fn render(&self, headers: bool, color: bool) -> String {
-        let header: Vec<Cell> = if headers { self.headers.iter().map(plain).collect() } else { Vec::new() };
-        let lines = || std::iter::once(&header).chain(&self.rows).filter(|line| !line.is_empty());
-        let mut widths: Vec<usize> = Vec::new();
-        for line in lines() {
-            widths.resize(widths.len().max(line.len()), 0);
-            for (width, cell) in widths.iter_mut().zip(line) {
-                *width = (*width).max(cell.text.chars().count());
+    /// Widens the columns as if the table had this row.
+    pub fn make_room_for(&mut self, row: &[Cell]) {
+        widen(&mut self.widths, row.iter().map(|cell| cell.text.chars().count()));
+    }
+
+    /// Removes the rows and keeps the widths of the columns.
+    pub fn clear(&mut self) {
+        self.rows.clear();
+    }
+
+    /// Whether [`Table::fit`] shortens any cell.
+    pub fn is_shortened(&self) -> bool {
+        self.layout(true).0.iter().zip(&self.widths).any(|(width, needed)| width < needed)
+    }
+
+    /// The widths of the columns, and the gap between them.
+    fn layout(&self, headers: bool) -> (Vec<usize>, usize) {
+        let mut widths = self.widths.clone();
+        if headers {
+            widen(&mut widths, self.headers.iter().map(|header| header.len()));
+        }
+        let total = |widths: &[usize], gap| widths.iter().sum::<usize>() + gap * widths.len().saturating_sub(1);
+        let Some((limit, shares)) = self.fit.as_ref().filter(|(limit, _)| total(&widths, GAP) > *limit) else {
+            return (widths, GAP);
+        };
+        for _ in *limit..total(&widths, NARROW_GAP) {
+            let columns = widths.iter_mut().zip(shares).zip(&self.headers);
+            let elastic = columns.filter(|((width, share), header)| **share > 0 && **width > header.len());
+            match elastic.map(|(column, _)| column).max_by(|a, b| (*a.0 * b.1).cmp(&(*b.0 * a.1))) {
+                Some((width, _)) => *width -= 1,
+                None => break,
             }
         }
+        (widths, NARROW_GAP)
+    }
+
+    /// Pads every column but the last to its widest cell.
+    pub fn render(&self, headers: bool, color: bool) -> String {
+        let header = Vec::from_iter(self.headers.iter().filter(|_| headers).map(plain));
+        self.render_lines(std::iter::once(&header).chain(&self.rows), headers, color)
+    }
+
+    /// Like [`Table::render`], for rows that stand below headers that were printed earlier.
+    pub fn render_rows(&self, headers: bool, color: bool) -> String {
+        self.render_lines(self.rows.iter(), headers, color)
+    }
+
+    fn render_lines<'a>(&self, lines: impl Iterator<Item = &'a Vec<Cell>>, headers: bool, color: bool) -> String {
+        let (widths, gap) = self.layout(headers);
         let mut out = String::new();
-        for line in lines() {
+        for line in lines.filter(|line| !line.is_empty()) {
             for (column, (cell, width)) in line.iter().zip(&widths).enumerate() {
+                let cell = Cell { text: shorten(&cell.text, *width), tint: cell.tint };
                 out.push_str(&cell.paint(color));
                 if column + 1 < line.len() {
-                    let gap = width + 3 - cell.text.chars().count();
-                    out.extend(std::iter::repeat_n(' ', gap));
+                    let spaces = if self.is_text { 1 } else { width + gap - cell.text.chars().count() };
+                    out.extend(std::iter::repeat_n(' ', spaces));
                 }
             }
             out.push('\n');
         }
         out
+    }
+}
+
+fn widen(widths: &mut Vec<usize>, needed: impl ExactSizeIterator<Item = usize>) {
+    widths.resize(widths.len().max(needed.len()), 0);
+    for (width, needed) in widths.iter_mut().zip(needed) {
+        *width = (*width).max(needed);
     }
 }
 
@@ -120,6 +199,17 @@ mod tests {
     fn colours_do_not_move_columns() {
         let expected = "node-a   9f3a…c1   \x1b[32m0\x1b[0m\nb        -         12\n";
         assert_eq!(table().render(false, true), expected);
+    }
+
+    #[test]
+    fn only_columns_with_a_share_are_shortened_and_never_below_their_header() {
+        let mut table = Table::new(&["HOST", "PORT", "PATH"]);
+        table.push(vec![plain("abcdefghijklmnop"), plain("65535"), plain("/0123456789")]);
+        table.fit(24, &[2, 0, 1]);
+        assert_eq!(table.render(false, false), "abcde…mnop  65535  /0…89\n");
+        assert!(table.is_shortened());
+        table.fit(1, &[2, 0, 1]);
+        assert_eq!(table.render(true, false), "HOST  PORT   PATH\nab…p  65535  /0…9\n");
     }
 
     #[test]

@@ -4,11 +4,10 @@ use meshgate_proto::admin::{GetStatusRequest, VerifyRequest};
 
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
-use crate::flags::Format;
-use crate::human;
 use crate::output::{self, PeerDigest, Verification};
 use crate::screen::Screen;
 use crate::table::{Cell, Table, Tint, plain};
+use crate::{human, kinds};
 
 /// Prints a summary line, followed by the differences if there are any.
 pub async fn run(mesh: &Mesh, screen: &Screen) -> Result<Outcome, Failure> {
@@ -22,7 +21,7 @@ pub async fn run(mesh: &Mesh, screen: &Screen) -> Result<Outcome, Failure> {
         })
         .await?;
     let found = Verification::new(node, answer);
-    if matches!(screen.format, Format::Json | Format::Yaml) {
+    if screen.is_document() {
         screen.document(&found)?;
     } else {
         screen.lines(&[summary(&found)])?;
@@ -56,7 +55,7 @@ fn problems(found: &Verification) -> Vec<Vec<Cell>> {
         found.problem.iter().map(|problem| vec![Cell::new(format!("{}:", found.node), Tint::Bad), plain(problem)]);
     let held = found.peers.iter().flat_map(|peer| {
         let line = |key: &String| {
-            let text = format!("could not apply {key} and serves its previous version");
+            let text = format!("could not apply {} and serves its previous version", kinds::respell(key));
             vec![Cell::new(format!("{}:", peer.node), Tint::Warn), plain(text)]
         };
         peer.held.iter().map(line)

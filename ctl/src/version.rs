@@ -4,7 +4,6 @@ use meshgate_proto::admin::ListPeersRequest;
 
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
-use crate::flags::Format;
 use crate::output::{PeerVersion, Version};
 use crate::screen::Screen;
 use crate::table::{Cell, Table, Tint, plain};
@@ -33,7 +32,7 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
     };
     let named = |peers: Vec<_>| peers.into_iter().map(peer_version).collect();
     let version = Version { client: OWN, peers: peers.map(named) };
-    if matches!(screen.format, Format::Json | Format::Yaml) {
+    if screen.is_document() {
         screen.document(&version)?;
     } else {
         screen.table(&table(&version))?;

@@ -7,7 +7,6 @@ use meshgate_proto::admin::{WaitRequest, WaitResponse};
 
 use crate::connect::Mesh;
 use crate::failure::{Attempt, Failure, Outcome};
-use crate::flags::Format;
 use crate::human;
 use crate::kinds::{self, Object};
 use crate::output::{self, ObjectRef, WaitReport};
@@ -78,7 +77,7 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args, patience: Option<Dura
         ("no_leader", _) => return Err(Failure::NoLeader),
         _ => Outcome::Finding,
     };
-    if matches!(screen.format, Format::Json | Format::Yaml) {
+    if screen.is_document() {
         screen.document(&waited)?;
     } else {
         screen.lines(&report(&waited, patience))?;
@@ -159,6 +158,6 @@ fn report(waited: &WaitReport, patience: Duration) -> Vec<Vec<Cell>> {
         "not_found" => line.push(Cell::new("not found: the object does not exist; check the namespace", Tint::Bad)),
         other => line.push(Cell::new(other, Tint::Bad)),
     }
-    let reasons = waited.reasons.iter().map(|reason| vec![plain(format!("  {reason}"))]);
+    let reasons = waited.reasons.iter().map(|reason| vec![plain(format!("  {}", kinds::respell(reason)))]);
     std::iter::once(line).chain(reasons).collect()
 }

@@ -72,7 +72,8 @@ fn sentence(step: &Step) -> String {
         }
     });
     let origin = step.origin.as_ref().map(|origin| format!("({origin})"));
-    Vec::from_iter([step.code.clone(), subject, Some(step.message.clone()), origin].into_iter().flatten()).join(" ")
+    let [subject, message] = [subject.as_ref(), Some(&step.message)].map(|text| text.map(|text| kinds::respell(text)));
+    Vec::from_iter([step.code.clone(), subject, message, origin].into_iter().flatten()).join(" ")
 }
 
 fn severity(step: &Step) -> (&'static str, Tint) {
@@ -112,11 +113,15 @@ fn table(screen: &Screen, report: &Migration) -> Result<(), Failure> {
     }
     lines.push(Vec::new());
     screen.lines(&lines)?;
-    let mut table = Table::new(&["NAMESPACE", "INGRESS", "VERDICT", "TO DO"]);
+    let mut table = Table::new(&["INGRESS", "VERDICT", "TO DO"]);
     for ingress in &report.ingresses {
         let (word, tint) = verdict(ingress);
         for row in rows(ingress) {
-            table.push(vec![plain(&ingress.namespace), plain(&ingress.name), Cell::new(word, tint), plain(row)]);
+            table.push(vec![
+                plain(kinds::reference("Ingress", &ingress.namespace, &ingress.name)),
+                Cell::new(word, tint),
+                plain(row),
+            ]);
         }
     }
     screen.table(&table)

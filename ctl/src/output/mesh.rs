@@ -6,6 +6,7 @@ use meshgate_proto::admin as proto;
 use serde::Serialize;
 
 use super::some;
+use crate::missing::Missing;
 
 /// Output of `mesh`: the pods that are labeled for the ambient mesh.
 #[derive(Debug, PartialEq, Serialize)]
@@ -14,6 +15,8 @@ pub struct MeshPods {
     pub pods: Vec<MeshPod>,
     /// The nodes of the enrolled pods.
     pub nodes: Vec<MeshNode>,
+    /// Those of them that did not report.
+    pub missing: Vec<Missing>,
 }
 
 /// A labeled pod.
@@ -93,7 +96,12 @@ impl From<proto::ListPodsResponse> for MeshPods {
             problem: some(node.problem),
             fallbacks: node.fallbacks,
         };
+        let missing = response.nodes.iter().filter(|node| !node.problem.is_empty()).map(|node| Missing {
+            node: Some(node.node.clone()),
+            problem: format!("did not report its pods: {}", node.problem),
+        });
         Self {
+            missing: missing.collect(),
             pods: response.pods.into_iter().map(pod).collect(),
             nodes: response.nodes.into_iter().map(node).collect(),
         }

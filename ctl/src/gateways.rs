@@ -1,0 +1,163 @@
+//! `meshctl gateways`: lists the Gateways and Ingress classes, their listeners, and whether the nodes have bound those.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use meshgate_proto::admin::{self as proto, GetStatusRequest, ListGatewaysRequest, ListRoutesRequest};
+
+use crate::connect::{Mesh, RESPONSE_TIMEOUT};
+use crate::failure::{Failure, Outcome};
+use crate::listing::{self, Listing, Row, View, Watch};
+use crate::missing::Missing;
+use crate::output::{Gateway, Gateways, Listener};
+use crate::screen::Screen;
+use crate::table::{Cell, Table, Tint, plain};
+use crate::{human, kinds};
+
+const COLUMNS: [&str; 8] = ["GATEWAY", "LISTENER", "PROTOCOL", "PORT", "HOSTNAME", "ROUTES", "BOUND", "ADDRESSES"];
+
+/// Flags of `meshctl gateways`.
+#[derive(clap::Args)]
+pub struct Args {
+    /// Show only Gateways in this namespace
+    #[arg(short = 'n', long)]
+    namespace: Option<String>,
+    /// Show Gateways in all namespaces (the default)
+    #[arg(short = 'A', long, conflicts_with = "namespace")]
+    all_namespaces: bool,
+    #[command(flatten)]
+    watch: Watch,
+}
+
+/// Prints one row for each listener. It is a finding if a node could not bind one.
+pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
+    let request = ListGatewaysRequest { namespace: args.namespace.unwrap_or_default() };
+    let fetch = async || match mesh.inspect(async |mut peer| peer.list_gateways(request.clone()).await).await {
+        Err(Failure::Older(_)) => from_older_peer(mesh, &request.namespace).await.map(Gateways::from),
+        result => result.map(Gateways::from),
+    };
+    listing::show(screen, args.watch, fetch).await
+}
+
+/// Derives the listeners that have routes from an older peer's routes, and their sockets from its status.
+async fn from_older_peer(mesh: &Mesh, namespace: &str) -> Result<proto::ListGatewaysResponse, Failure> {
+    let (routes, status) = mesh
+        .call(RESPONSE_TIMEOUT, async |mut peer| {
+            let routes = peer.list_routes(ListRoutesRequest::default()).await?.into_inner();
+            Ok(peer.get_status(GetStatusRequest {}).await?.map(|status| (routes, status)))
+        })
+        .await?;
+    let mut by_gateway: BTreeMap<_, Vec<&proto::Route>> = BTreeMap::new();
+    for route in routes.routes.iter().filter(|route| route.gateway_kind != "Service") {
+        by_gateway.entry((&route.gateway_namespace, &route.gateway_name)).or_default().push(route);
+    }
+    by_gateway.retain(|(own, _), _| namespace.is_empty() || *own == namespace);
+    let gateways = by_gateway.into_iter().map(|((namespace, name), routes)| proto::GatewayInfo {
+        kind: if namespace.is_empty() { "IngressClass" } else { "Gateway" }.to_owned(),
+        namespace: namespace.clone(),
+        name: name.clone(),
+        addresses: Vec::new(),
+        listeners: Vec::from_iter(
+            routes.chunk_by(|a, b| a.listener == b.listener).filter_map(|routes| older_listener(routes, &status)),
+        ),
+        routes: count_objects(&routes),
+    });
+    let problem = "runs an older version: it shows only listeners with routes, no hostnames, and only its own sockets";
+    let missing = vec![proto::MissingNode { node: status.node.clone(), problem: problem.to_owned() }];
+    Ok(proto::ListGatewaysResponse { head: routes.head, gateways: gateways.collect(), missing })
+}
+
+fn older_listener(routes: &[&proto::Route], status: &proto::GetStatusResponse) -> Option<proto::ListenerInfo> {
+    let first = routes.first()?;
+    let gateway = format!("Gateway {}/{}", first.gateway_namespace, first.gateway_name);
+    let bound = status.bound.iter().filter(|bound| bound.gateway == gateway && bound.port == first.port);
+    let socket = |bound: &proto::Bound| proto::NodeSocket {
+        node: status.node.clone(),
+        address: bound.address.clone(),
+        error: bound.error.clone(),
+    };
+    Some(proto::ListenerInfo {
+        name: first.listener.clone(),
+        protocol: first.protocol.clone(),
+        port: first.port,
+        hostname: String::new(),
+        routes: count_objects(routes),
+        sockets: bound.map(socket).collect(),
+    })
+}
+
+fn count_objects(routes: &[&proto::Route]) -> u32 {
+    let objects = BTreeSet::from_iter(routes.iter().map(|route| (&route.kind, &route.namespace, &route.name)));
+    u32::try_from(objects.len()).unwrap_or(u32::MAX)
+}
+
+impl Listing for Gateways {
+    fn view(&self, screen: &Screen) -> View {
+        let more: &[&'static str] = if screen.is_wide() { &["SOCKETS"] } else { &[] };
+        let mut view = View { table: Table::new(&[&COLUMNS[..], more].concat()), ..View::default() };
+        for gateway in &self.gateways {
+            let name = kinds::reference(&gateway.kind, &gateway.namespace, &gateway.name);
+            for listener in &gateway.listeners {
+                let cells = cells(&name, gateway, listener, screen.is_wide());
+                view.rows.push(Row::new(name.clone(), format!("{name} {}", listener.name), cells));
+                view.notes.extend(problems(&name, listener));
+            }
+            if gateway.listeners.is_empty() {
+                let blanks = std::iter::repeat_n(plain(""), COLUMNS.len() + more.len() - 1);
+                view.rows.push(Row::new(
+                    name.clone(),
+                    name.clone(),
+                    [plain(&name)].into_iter().chain(blanks).collect(),
+                ));
+            }
+        }
+        if view.rows.is_empty() {
+            view.notes.push("No Gateways. If you expected one, `meshctl analyze` may say why.".to_owned());
+        }
+        view
+    }
+
+    fn missing(&self) -> &[Missing] {
+        &self.missing
+    }
+
+    fn outcome(&self) -> Outcome {
+        let mut sockets = self.gateways.iter().flat_map(|it| &it.listeners).flat_map(|it| &it.sockets);
+        Outcome::finding_if(sockets.any(|socket| socket.error.is_some()))
+    }
+}
+
+fn cells(name: &str, gateway: &Gateway, listener: &Listener, wide: bool) -> Vec<Cell> {
+    let nodes = BTreeSet::from_iter(listener.sockets.iter().map(|it| &it.node)).len();
+    let failed = BTreeSet::from_iter(listener.sockets.iter().filter(|it| it.error.is_some()).map(|it| &it.node)).len();
+    let tint = if failed > 0 || nodes == 0 { Tint::Bad } else { Tint::Good };
+    let mut cells = vec![
+        plain(name),
+        plain(&listener.name),
+        plain(&listener.protocol),
+        plain(listener.port.to_string()),
+        plain(listener.hostname.as_deref().unwrap_or("*")),
+        plain(listener.routes.to_string()),
+        Cell::new(format!("{}/{nodes}", nodes - failed), tint),
+        plain(gateway.addresses.join(",")),
+    ];
+    if wide {
+        let bound = listener.sockets.iter().filter(|socket| socket.error.is_none());
+        let sockets = bound.filter_map(|socket| Some(format!("{}={}", socket.node, socket.address.as_ref()?)));
+        cells.push(plain(Vec::from_iter(sockets).join(",")));
+    }
+    cells
+}
+
+/// One line for each distinct reason why a listener is not bound.
+fn problems(gateway: &str, listener: &Listener) -> Vec<String> {
+    let mut by_error: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for socket in &listener.sockets {
+        if let Some(error) = &socket.error {
+            by_error.entry(error).or_default().push(&socket.node);
+        }
+    }
+    let line = |(error, nodes): (&str, Vec<&str>)| {
+        format!("{gateway}: listener {} is not bound on {}: {error}", listener.name, human::some_of(&nodes))
+    };
+    by_error.into_iter().map(line).collect()
+}
