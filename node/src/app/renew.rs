@@ -192,7 +192,7 @@ impl Renewal {
         members: watch::Receiver<Arc<Members>>,
         drain: Drain,
     ) {
-        let mut not_before = Instant::now();
+        let (mut not_before, mut failing) = (Instant::now(), false);
         loop {
             self.follow_trust();
             let due = self.identity.spent() >= self.renew_at || !self.identity.is_current();
@@ -200,12 +200,16 @@ impl Renewal {
                 match self.renew(&members).await {
                     Ok(()) => {
                         info!(node = %self.identity.node(), "node certificate renewed");
+                        failing = false;
                         alarm.begin_recovery();
                     }
                     Err(error) => {
                         failures.inc();
                         not_before = Instant::now() + RETRY;
-                        warn!("node certificate not renewed; retrying: {error}");
+                        match std::mem::replace(&mut failing, true) {
+                            false => warn!("node certificate not renewed; retrying: {error}"),
+                            true => tracing::debug!("node certificate still not renewed: {error}"),
+                        }
                         match error {
                             JoinError::Unavailable(why) => alarm.raise(&why),
                             JoinError::Refused(_) => alarm.begin_recovery(),

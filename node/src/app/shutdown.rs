@@ -50,6 +50,9 @@ pub(super) async fn requested(with_parent: bool) {
 const HOSTED_POLL: Duration = Duration::from_millis(10);
 /// How long a replaced process stays after its last stream. QUIC's send buffers, unlike TCP's, end with the process.
 const FLUSH: Duration = Duration::from_secs(1);
+/// The shortest drain of a node's active process. Gossip needs this time to tell the other peers that it leaves on
+/// purpose.
+const ANNOUNCE_TIME: Duration = Duration::from_millis(400);
 /// The longest lead and drain after a component has failed, when the node is waiting for a restart.
 const AFTER_FAILURE: (Duration, Duration) = (Duration::from_secs(3), Duration::from_secs(30));
 
@@ -81,6 +84,7 @@ pub(super) async fn drain(
     handover: &Handover,
 ) {
     control.advance(Phase::Lead);
+    let announced = Instant::now() + ANNOUNCE_TIME;
     let again = requested(false);
     tokio::pin!(again);
     let orderly = async {
@@ -106,6 +110,9 @@ pub(super) async fn drain(
         };
         if tokio::time::timeout(times.limit, finished).await.is_err() {
             warn!("requests are still running after {} s: aborting them", times.limit.as_secs());
+        }
+        if handover.is_active() {
+            tokio::time::sleep_until(announced.into()).await;
         }
     };
     tokio::select! {
