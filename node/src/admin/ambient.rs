@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -18,19 +17,12 @@ use meshgate_replica::replicate::{ForwardError, ForwardHandler};
 use prost::Message;
 use tonic::{Request, Response, Status};
 
+use super::fan_out::FanOut;
+use super::leader::NeverLeads;
 use super::{AdminContext, DataPlaneInfo};
 
 /// The forwarded call by which a peer reports on its own node. It has no body, and returns a `ListPodsResponse`.
 const NODE_PODS: &str = "node_pods";
-
-/// The most nodes that one call asks at a time.
-const MAX_NODES_AT_ONCE: usize = 64;
-
-/// How long one node may take to respond.
-const NODE_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// How long all nodes may take. It is shorter than meshctl's own timeout.
-const TOTAL_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The values of `MeshPod.capture`.
 pub(crate) const CAPTURED: &str = "captured";
@@ -57,14 +49,20 @@ impl ForwardHandler for PodReporter {
 }
 
 /// The admin API's `Ambient` service.
-pub(super) struct AmbientService(pub Arc<AdminContext>);
+pub(super) struct AmbientService(FanOut);
+
+impl AmbientService {
+    pub(super) fn new(context: Arc<AdminContext>) -> Self {
+        let local =
+            Arc::new(PodReporter { data_plane: Arc::clone(&context.surroundings), others: Arc::new(NeverLeads) });
+        AmbientService(FanOut { context, local, peers_up: None })
+    }
+}
 
 #[tonic::async_trait]
 impl Ambient for AmbientService {
     async fn list_pods(&self, request: Request<pb::ListPodsRequest>) -> Result<Response<pb::ListPodsResponse>, Status> {
-        let Some(applied) = self.0.applied.borrow().clone() else {
-            return Err(Status::unavailable("this peer has no configuration yet; retry in a moment"));
-        };
+        let applied = self.0.context.configured()?;
         let namespace = request.into_inner().namespace;
         let population = applied.table.population();
         let wanted = population.iter().filter(|(key, _)| namespace.is_empty() || *key.namespace == *namespace);
@@ -75,18 +73,13 @@ impl Ambient for AmbientService {
             by_node.entry(pod.node.clone()).or_default().push(pod);
         }
 
-        let deadline = Instant::now() + TOTAL_TIMEOUT;
-        let asking = |(node, mut pods): (String, Vec<pb::MeshPod>)| {
-            let context = Arc::clone(&self.0);
-            async move {
-                let report = ask(&context, &node, deadline).await;
-                (merge(node, &mut pods, report), pods)
-            }
-        };
-        let mut reports = futures_util::stream::iter(by_node).map(asking).buffer_unordered(MAX_NODES_AT_ONCE);
+        let nodes = by_node.keys().map(|node| NodeName::from(node.as_str())).collect();
+        let mut reports = self.0.ask_each(nodes, NODE_PODS, Bytes::new());
         let mut response = pb::ListPodsResponse { pods: refused, nodes: Vec::new() };
-        while let Some((node, pods)) = reports.next().await {
-            response.nodes.push(node);
+        while let Some((node, report)) = reports.next().await {
+            let mut pods = by_node.remove(&*node.0).unwrap_or_default();
+            let report = report.map_err(|error| format!("the peer on its node {error}"));
+            response.nodes.push(merge(node.to_string(), &mut pods, report));
             response.pods.extend(pods);
         }
         response.pods.sort_by(|a, b| (&a.namespace, &a.name).cmp(&(&b.namespace, &b.name)));
@@ -112,28 +105,6 @@ fn labeled(key: &Key, workload: &Workload) -> Option<pb::MeshPod> {
         problem,
         ..pb::MeshPod::default()
     })
-}
-
-async fn ask(context: &AdminContext, node: &str, deadline: Instant) -> NodeReport {
-    let node = NodeName::from(node);
-    if node == context.node {
-        return Ok(context.surroundings.enrolled_pods());
-    }
-    let address = context.members.borrow().node(&node).filter(|member| member.alive).map(|member| member.facts.sync);
-    let address = address.ok_or("its node has no reachable peer")?;
-    let within = deadline.saturating_duration_since(Instant::now()).min(NODE_TIMEOUT);
-    if within.is_zero() {
-        return Err("there was no time left to ask its node; try one namespace".to_owned());
-    }
-    match context.caller.forward(&node, address, NODE_PODS, Bytes::new(), within).await {
-        Ok(body) => {
-            pb::ListPodsResponse::decode(body).map_err(|error| format!("its node's report is malformed: {error}"))
-        }
-        Err(ForwardError::Timeout) => Err("the peer on its node did not respond".to_owned()),
-        // An older peer rejects the call in the same way as one that cannot serve it now.
-        Err(ForwardError::Unavailable(why)) => Err(format!("the peer on its node is unreachable or too old: {why}")),
-        Err(error) => Err(format!("the peer on its node did not report: {error}")),
-    }
 }
 
 /// Completes the enrolled `pods` of a node from its report. Whatever it says about other pods is ignored.

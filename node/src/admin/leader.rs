@@ -1,6 +1,7 @@
 //! Admin calls that only the leader can serve: waiting until a change is live everywhere, and listing findings. Other
 //! peers forward these calls to it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -14,11 +15,11 @@ use meshgate_core::snapshot::{Frontend, Key, Kind, SnapshotId};
 use meshgate_identity::NodeName;
 use meshgate_proto::admin as pb;
 use meshgate_replica::gossip::Members;
-use meshgate_replica::replicate::{BindError, Follower, Followers, ForwardError, ForwardHandler, RequiredAcks};
+use meshgate_replica::replicate::{BindError, Follower, Followers, ForwardError, ForwardHandler, ISSUE, RequiredAcks};
 use prost::Message;
 use tokio::sync::watch;
 
-use super::head_to_proto;
+use super::{count, head_to_proto};
 
 #[doc(hidden)]
 pub use crate::compat::admin::leader::*;
@@ -59,11 +60,11 @@ impl ForwardHandler for LeaderService {
     fn forward(&self, _: &NodeName, method: &str, body: Bytes) -> BoxFuture<'static, Result<Bytes, ForwardError>> {
         let (side, method) = (self.clone(), method.to_owned());
         Box::pin(async move {
-            if side.leader.term().is_none() {
-                return Err(ForwardError::Unavailable("this peer is not the leader".to_owned()));
-            }
             let invalid = |error: prost::DecodeError| ForwardError::Invalid(error.to_string());
             match method.as_str() {
+                WAIT | FINDINGS if side.leader.term().is_none() => {
+                    Err(ForwardError::Unavailable("this peer is not the leader".to_owned()))
+                }
                 WAIT => Ok(side.wait(pb::WaitRequest::decode(body).map_err(invalid)?).await.encode_to_vec().into()),
                 FINDINGS => {
                     let request = pb::ListFindingsRequest::decode(body).map_err(invalid)?;
@@ -79,8 +80,11 @@ impl ForwardHandler for LeaderService {
 pub struct NeverLeads;
 
 impl ForwardHandler for NeverLeads {
-    fn forward(&self, _: &NodeName, _: &str, _: Bytes) -> BoxFuture<'static, Result<Bytes, ForwardError>> {
-        Box::pin(async { Err(ForwardError::Unavailable("this peer is not a reconciler".to_owned())) })
+    fn forward(&self, _: &NodeName, method: &str, _: Bytes) -> BoxFuture<'static, Result<Bytes, ForwardError>> {
+        Box::pin(std::future::ready(Err(match method {
+            WAIT | FINDINGS | ISSUE => ForwardError::Unavailable("this peer is not a reconciler".to_owned()),
+            _ => ForwardError::UnknownMethod(method.to_owned()),
+        })))
     }
 }
 
@@ -94,6 +98,15 @@ impl LeaderService {
             request.namespace.is_empty() || namespace == request.namespace
         });
         pb::ListFindingsResponse { findings: wanted.map(finding_to_proto).collect() }
+    }
+
+    /// How many findings there are of each code and severity.
+    pub(super) fn findings_by_code(&self) -> BTreeMap<(&'static str, Severity), usize> {
+        let mut counts = self.leader.book().findings_by_code();
+        for finding in self.uncaptured() {
+            *counts.entry((finding.code, finding.severity)).or_default() += 1;
+        }
+        counts
     }
 
     /// Findings for the nodes on which routes attached to Services have no effect.
@@ -160,8 +173,12 @@ impl LeaderService {
     }
 
     fn expected(&self, asked: Instant) -> RequiredAcks {
+        self.required_acks(asked.elapsed() >= FOLLOWER_WAIT)
+    }
+
+    /// The peers on which a change must be live, with their acknowledgements.
+    pub(super) fn required_acks(&self, settled: bool) -> RequiredAcks {
         let nodes = self.leader.nodes().borrow().clone();
-        let settled = asked.elapsed() >= FOLLOWER_WAIT;
         RequiredAcks::new(&self.followers.snapshot(), &self.members.borrow(), nodes.as_deref(), settled)
     }
 
@@ -264,7 +281,6 @@ impl WaitTarget {
             .filter(|(_, follower)| exact(follower.ack.live))
             .filter_map(|(node, follower)| follower.acked_at.map(|at| (node, since_read(at))))
             .max_by(|a, b| a.1.total_cmp(&b.1));
-        let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
         pb::WaitResponse {
             head: Some(head_to_proto(self.changed.head)),
             live: count(live.len()),
@@ -351,15 +367,19 @@ pub(super) fn object_ref(request: &pb::WaitRequest) -> Option<ObjectRef> {
     Some(ObjectRef::new(*kind, namespace, &request.name))
 }
 
+/// A severity as the admin API and the metrics spell it.
+pub(super) fn severity_name(severity: Severity) -> &'static str {
+    match severity {
+        Severity::Warning => "warning",
+        Severity::Error => "error",
+    }
+}
+
 fn finding_to_proto(finding: &Finding) -> pb::Finding {
     let object = finding.object.as_ref();
     pb::Finding {
         code: finding.code.to_owned(),
-        severity: match finding.severity {
-            Severity::Warning => "warning",
-            Severity::Error => "error",
-        }
-        .to_owned(),
+        severity: severity_name(finding.severity).to_owned(),
         kind: object.map(|object| object.kind.name().to_owned()).unwrap_or_default(),
         namespace: object.map(|object| object.namespace.to_string()).unwrap_or_default(),
         name: object.map(|object| object.name.to_string()).unwrap_or_default(),
@@ -374,35 +394,10 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+    use crate::admin::testing::{HEAD, member};
     use meshgate_identity::InstanceId;
-    use meshgate_replica::gossip::{Member, NodeMetadata, Roles};
+    use meshgate_replica::gossip::Member;
     use meshgate_replica::replicate::Ack;
-
-    const HEAD: SnapshotId = SnapshotId { epoch: 2, rev: 7 };
-
-    fn member(node: &str, alive: bool) -> Member {
-        let address = "127.0.0.1:1".parse().unwrap();
-        let facts = NodeMetadata {
-            node: node.into(),
-            instance: InstanceId(1),
-            tunnel: address,
-            more_addresses: Vec::new(),
-            sync: address,
-            admin: String::new(),
-            roles: Roles { gateway: true, reconciler: true },
-            head: HEAD,
-            roots: String::new(),
-            leader: None,
-            ready: true,
-            draining: false,
-            version: String::new(),
-            cert_not_after: 0,
-            authorities: Vec::new(),
-            settled: true,
-            tls_hosts: true,
-        };
-        Member { facts, alive, last_change: Instant::now(), generation: 1 }
-    }
 
     fn follower(node: &str, instance: u64, connected: bool, live: SnapshotId) -> (NodeName, Follower) {
         let ack = Ack { applied: live, live, ..Ack::default() };

@@ -1,14 +1,26 @@
 //! The operator's interfaces: the admin API ([`service`]), and metrics and health ([`http`]).
 //!
 //! Responses come from this peer's own memory, so that inspection works during an outage. Calls that only the leader
-//! can serve ([`leader`]) are forwarded to it over the replication service.
+//! can serve ([`leader`]) are forwarded to it over the replication service, and calls about the whole mesh
+//! ask every peer in the same way.
 
 pub(crate) mod ambient;
+mod certificates;
+mod edits;
+mod fan_out;
 pub mod http;
+pub(crate) mod inspect;
 pub mod leader;
+mod mesh_health;
+pub(crate) mod metrics;
+mod names;
 mod peers;
 mod routes;
 pub mod service;
+pub(crate) mod socket;
+#[cfg(test)]
+mod testing;
+pub(crate) mod traffic;
 
 #[doc(hidden)]
 pub use crate::compat::admin::*;
@@ -17,6 +29,7 @@ pub use peers::short_root;
 use std::sync::Arc;
 use std::time::Instant;
 
+use futures_util::future::BoxFuture;
 use meshgate_control::LeaderHandle;
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_core::table::Sender;
@@ -27,6 +40,12 @@ use meshgate_replica::gossip::{LeaderClaim, Members};
 use meshgate_replica::replicate::{Applied, Followers, MeshRpcClient};
 use meshgate_wire::LeaderVerifier;
 use tokio::sync::watch;
+use tonic::Status;
+
+use self::leader::LeaderService;
+
+/// The `transport` of a tunnel without a connection.
+pub(crate) const NO_TRANSPORT: &str = "none";
 
 /// The readiness check of a peer.
 pub trait Readiness: Send + Sync {
@@ -45,6 +64,10 @@ pub trait DataPlaneInfo: Send + Sync {
     /// This node and its enrolled pods. Empty without the ambient mesh.
     fn enrolled_pods(&self) -> pb::ListPodsResponse {
         pb::ListPodsResponse::default()
+    }
+    /// Sends packets of full size through the tunnel to a node. `from` and `to` are left empty. `None` without tunnels.
+    fn probe_tunnel<'a>(&'a self, _node: &'a NodeName) -> BoxFuture<'a, Option<pb::TunnelProbe>> {
+        Box::pin(std::future::ready(None))
     }
 }
 
@@ -83,6 +106,27 @@ impl AdminContext {
         }
         self.members.borrow().leader()
     }
+
+    /// The applied configuration, if there is one yet.
+    fn current(&self) -> Option<Arc<Applied>> {
+        self.applied.borrow().clone()
+    }
+
+    /// The applied configuration, for a call that fails without one.
+    fn configured(&self) -> Result<Arc<Applied>, Status> {
+        self.current().ok_or_else(|| Status::unavailable("this peer has no configuration yet; retry in a moment"))
+    }
+
+    /// The handler of leader-only calls, if this process is a reconciler.
+    pub(crate) fn reconciler_service(&self) -> Option<LeaderService> {
+        let (followers, members) = (self.followers.clone(), self.members.clone());
+        Some(LeaderService { leader: self.leader.clone()?, followers, members })
+    }
+
+    /// The same, if this process is the leader now.
+    fn leader_service(&self) -> Option<LeaderService> {
+        self.reconciler_service().filter(|service| service.leader.term().is_some())
+    }
 }
 
 /// The settings of a peer that `Explain` needs.
@@ -95,4 +139,9 @@ pub(crate) fn sender(config: &meshgate_config::Config) -> anyhow::Result<Sender>
 /// Converts a head ID to its protobuf message.
 fn head_to_proto(id: SnapshotId) -> pb::HeadId {
     pb::HeadId { epoch: id.epoch, rev: id.rev }
+}
+
+/// Converts a number of items to a protobuf field.
+fn count(items: usize) -> u32 {
+    u32::try_from(items).unwrap_or(u32::MAX)
 }

@@ -33,7 +33,7 @@ pub(super) fn list(context: &AdminContext) -> Vec<pb::Peer> {
 
 /// Whether to list a member. A dead gateway stays, because its node remains. A dead reconciler-only pod never returns
 /// under the same name.
-fn is_shown(member: &Member) -> bool {
+pub(super) fn is_shown(member: &Member) -> bool {
     member.alive || member.facts.roles.gateway
 }
 

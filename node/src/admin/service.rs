@@ -1,25 +1,32 @@
-//! The admin API's gRPC service.
+//! The admin API's gRPC servers, and its `Admin` service.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use meshgate_control::status_store::resource_key;
 use meshgate_core::snapshot::{Key, Resource, SnapshotId};
 use meshgate_proto::admin as pb;
 use meshgate_proto::admin::admin_server::{Admin, AdminServer};
 use meshgate_proto::admin::ambient_server::AmbientServer;
-use meshgate_replica::replicate::ForwardError;
+use meshgate_proto::admin::inspect_server::InspectServer;
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::handover::Handover;
 use meshgate_wire::admin_messages;
 use prost::Message;
 use tokio::net::TcpListener;
+use tonic::transport::Server;
+use tonic::transport::server::{Router, TcpIncoming};
 use tonic::{Request, Response, Status};
 
 use super::ambient::AmbientService;
-use super::leader::{FINDINGS, LeaderService, MAX_WAIT, WAIT, object_ref};
-use super::{AdminContext, head_to_proto, peers, routes};
+use super::fan_out::{LEADER_TIMEOUT, ask_leader};
+use super::inspect::{InspectService, Inspector};
+use super::leader::{FINDINGS, MAX_WAIT, WAIT, object_ref};
+use super::socket::AdminSocket;
+use super::traffic::{self, LocalTraffic};
+use super::{AdminContext, count, head_to_proto, peers, routes};
 
 /// Maximum response size, enough for `ListRoutes` with tens of thousands of routes.
 const MAX_MESSAGE: usize = 64 * 1024 * 1024;
@@ -27,67 +34,60 @@ const MAX_MESSAGE: usize = 64 * 1024 * 1024;
 /// Maximum concurrent calls on one connection.
 const MAX_CALLS: usize = 64;
 
-/// Timeout for calls forwarded to the leader. A `Wait` gets this on top of its own timeout.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Serves the admin API until [`Phase::Cut`].
+/// Serves the `Admin` and `Ambient` services until [`Phase::Cut`].
 ///
 /// # Errors
 /// The listener failed.
 pub async fn serve(context: Arc<AdminContext>, listener: TcpListener, drain: Drain) -> anyhow::Result<()> {
-    serve_shared(context, listener, drain, Handover::default()).await
+    let incoming = TcpIncoming::from(listener);
+    Ok(router(&context).serve_with_incoming_shutdown(incoming, drain.reached(Phase::Cut)).await?)
 }
 
-/// Like [`serve`], but accepts only while this process is the node's active one.
-pub(crate) async fn serve_shared(
-    context: Arc<AdminContext>,
-    listener: TcpListener,
-    drain: Drain,
-    handover: Handover,
-) -> anyhow::Result<()> {
-    let accept = |()| async { Some((handover.accept(&listener).await.map(|(stream, _)| stream), ())) };
-    let ambient = AmbientServer::new(AmbientService(Arc::clone(&context))).max_encoding_message_size(MAX_MESSAGE);
-    let service = AdminServer::new(Service(context)).max_encoding_message_size(MAX_MESSAGE);
-    tonic::transport::Server::builder()
+/// The whole admin API of a peer.
+pub(crate) struct AdminApi {
+    pub context: Arc<AdminContext>,
+    pub inspector: Arc<Inspector>,
+    pub traffic: LocalTraffic,
+    pub socket: AdminSocket,
+}
+
+impl AdminApi {
+    /// Serves on `listener` and on the admin socket until [`Phase::Cut`], and accepts only while this process is the
+    /// node's active one. Only the socket has the `Traffic` service.
+    pub(crate) async fn serve(self, listener: TcpListener, drain: Drain, handover: Handover) -> anyhow::Result<()> {
+        let AdminApi { context, inspector, traffic, socket } = self;
+        let peers_up = inspector.state.peers_up.subscribe();
+        let inspect = InspectServer::new(InspectService::new(inspector, socket.clone()));
+        let inspect = inspect.max_encoding_message_size(MAX_MESSAGE);
+        let (traffic, calls) = traffic::service(Arc::clone(&context), traffic, peers_up);
+
+        let accept = |()| async { Some((handover.accept(&listener).await.map(|(stream, _)| stream), ())) };
+        let on_port = router(&context)
+            .add_service(inspect.clone())
+            .add_service(traffic::refused())
+            .serve_with_incoming_shutdown(futures_util::stream::unfold((), accept), drain.reached(Phase::Cut));
+        let on_socket = router(&context)
+            .add_service(inspect)
+            .add_service(traffic)
+            .serve_with_incoming_shutdown(socket.incoming(), drain.reached(Phase::Cut));
+        tokio::try_join!(on_port, on_socket, calls.map(Ok))?;
+        Ok(())
+    }
+}
+
+/// A server with the services that need only the context.
+fn router(context: &Arc<AdminContext>) -> Router {
+    Server::builder()
         .concurrency_limit_per_connection(MAX_CALLS)
-        .add_service(service)
-        .add_service(ambient)
-        .serve_with_incoming_shutdown(futures_util::stream::unfold((), accept), async move {
-            drain.reached(Phase::Cut).await;
-        })
-        .await?;
-    Ok(())
+        .add_service(AdminServer::new(Service(Arc::clone(context))).max_encoding_message_size(MAX_MESSAGE))
+        .add_service(
+            AmbientServer::new(AmbientService::new(Arc::clone(context))).max_encoding_message_size(MAX_MESSAGE),
+        )
 }
 
 struct Service(Arc<AdminContext>);
 
 impl Service {
-    fn leader_side(&self) -> Option<LeaderService> {
-        let leader = self.0.leader.clone()?;
-        leader.term()?;
-        Some(LeaderService { leader, followers: self.0.followers.clone(), members: self.0.members.clone() })
-    }
-
-    /// Forwards a call to the leader.
-    async fn forward(&self, method: &str, body: Vec<u8>, timeout: Duration) -> Result<bytes::Bytes, Status> {
-        let nobody = || Status::unavailable("this peer knows of no leader; retry in a moment");
-        let claim = self.0.leader_claim().ok_or_else(nobody)?;
-        let address = {
-            let members = self.0.members.borrow();
-            members.nodes().find(|member| member.facts.node == claim.node).map(|member| member.facts.sync)
-        };
-        let address = address.ok_or_else(nobody)?;
-        let answer = self.0.caller.forward(&claim.node, address, method, body.into(), timeout).await;
-        answer.map_err(|error| match error {
-            ForwardError::Invalid(reason) => Status::invalid_argument(reason),
-            ForwardError::UnknownMethod(_) => Status::unimplemented(error.to_string()),
-            ForwardError::Timeout => Status::deadline_exceeded(format!("the leader {} did not respond", claim.node)),
-            ForwardError::Unavailable(reason) => {
-                Status::unavailable(format!("the leader {} is unavailable: {reason}; retry in a moment", claim.node))
-            }
-        })
-    }
-
     /// The generation of a resource as applied on this peer; 0 if it is absent or has none.
     fn generation(&self, key: &Key) -> u64 {
         let applied = self.0.applied.borrow().clone();
@@ -140,9 +140,7 @@ impl Admin for Service {
     }
 
     async fn explain(&self, request: Request<pb::ExplainRequest>) -> Result<Response<pb::ExplainResponse>, Status> {
-        let Some(applied) = self.0.applied.borrow().clone() else {
-            return Err(Status::unavailable("this peer has no configuration yet; retry in a moment"));
-        };
+        let applied = self.0.configured()?;
         let explained = admin_messages::explain_with(&applied.table, &self.0.sender, request.get_ref())
             .map_err(|error| Status::invalid_argument(format!("invalid request: {error}")))?;
         Ok(Response::new(pb::ExplainResponse { head: Some(head_to_proto(applied.id())), ..explained }))
@@ -172,12 +170,11 @@ impl Admin for Service {
             response.generation = key.as_ref().map_or(0, |key| self.generation(key));
             Response::new(response)
         };
-        if let Some(side) = self.leader_side() {
+        if let Some(side) = self.0.leader_service() {
             return Ok(numbered(side.wait(request).await));
         }
         let timeout = Duration::from_millis(request.timeout_ms).min(MAX_WAIT) + LEADER_TIMEOUT;
-        let answer = self.forward(WAIT, request.encode_to_vec(), timeout).await?;
-        decode(answer).map(numbered)
+        ask_leader(&self.0, WAIT, request.encode_to_vec(), timeout).await.map(numbered)
     }
 
     async fn list_findings(
@@ -185,11 +182,10 @@ impl Admin for Service {
         request: Request<pb::ListFindingsRequest>,
     ) -> Result<Response<pb::ListFindingsResponse>, Status> {
         let request = request.into_inner();
-        if let Some(side) = self.leader_side() {
+        if let Some(side) = self.0.leader_service() {
             return Ok(Response::new(side.findings(&request)));
         }
-        let answer = self.forward(FINDINGS, request.encode_to_vec(), LEADER_TIMEOUT).await?;
-        decode(answer).map(Response::new)
+        ask_leader(&self.0, FINDINGS, request.encode_to_vec(), LEADER_TIMEOUT).await.map(Response::new)
     }
 
     async fn get_status(&self, _: Request<pb::GetStatusRequest>) -> Result<Response<pb::GetStatusResponse>, Status> {
@@ -199,8 +195,7 @@ impl Admin for Service {
         let claim = context.leader_claim();
         let not_ready = context.readiness.not_ready();
         let alive = context.members.borrow().nodes().filter(|member| member.alive).count();
-        let findings = self.leader_side().map_or(0, |side| side.leader.book().findings_count());
-        let count = |n: usize| u32::try_from(n).unwrap_or(u32::MAX);
+        let findings = self.0.leader_service().map_or(0, |side| side.leader.book().findings_count());
         Ok(Response::new(pb::GetStatusResponse {
             node: context.node.to_string(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -221,8 +216,4 @@ impl Admin for Service {
             uptime_ms: u64::try_from(context.started.elapsed().as_millis()).unwrap_or(u64::MAX),
         }))
     }
-}
-
-fn decode<T: Message + Default>(bytes: bytes::Bytes) -> Result<T, Status> {
-    T::decode(bytes).map_err(|error| Status::internal(format!("the leader's response is malformed: {error}")))
 }

@@ -28,7 +28,7 @@ use tokio::sync::watch;
 use tracing::debug;
 
 use super::{pod_report, views};
-use crate::admin::DataPlaneInfo;
+use crate::admin::{DataPlaneInfo, NO_TRANSPORT};
 
 /// Dials the replication service of peers, by mTLS, from this node's own address.
 pub(super) struct SyncDialer {
@@ -246,12 +246,7 @@ impl DataPlaneInfo for DataPath {
     fn tunnel(&self, node: &NodeName) -> Option<pb::Tunnel> {
         let stats = self.tunnel.stats(node)?;
         Some(pb::Tunnel {
-            transport: match stats.transport {
-                _ if stats.connections == 0 => "none",
-                Transport::Quic => "quic",
-                Transport::Tcp => "tcp",
-            }
-            .to_owned(),
+            transport: transport_name((stats.connections > 0).then_some(stats.transport)),
             rtt_ms: stats.rtt.as_secs_f64() * 1e3,
             loss_percent: stats.lost_percent,
             mtu: u32::from(stats.mtu),
@@ -267,4 +262,27 @@ impl DataPlaneInfo for DataPath {
     fn enrolled_pods(&self) -> pb::ListPodsResponse {
         pod_report::enrolled_pods(&self.pods, &self.metrics)
     }
+
+    fn probe_tunnel<'a>(&'a self, node: &'a NodeName) -> BoxFuture<'a, Option<pb::TunnelProbe>> {
+        Box::pin(async move {
+            let probe = self.tunnel.probe(node).await;
+            Some(pb::TunnelProbe {
+                problem: probe.problem.unwrap_or_default(),
+                transport: transport_name(probe.transport),
+                packet_bytes: probe.packet_bytes.into(),
+                full_bytes: probe.full_bytes.into(),
+                rtt_ms: probe.rtt.as_secs_f64() * 1e3,
+                ..pb::TunnelProbe::default()
+            })
+        })
+    }
+}
+
+fn transport_name(transport: Option<Transport>) -> String {
+    match transport {
+        Some(Transport::Quic) => "quic",
+        Some(Transport::Tcp) => "tcp",
+        None => NO_TRANSPORT,
+    }
+    .to_owned()
 }

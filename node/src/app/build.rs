@@ -5,13 +5,14 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use anyhow::Context;
+use arc_swap::ArcSwap;
 use meshgate_config::{Config, Role};
 use meshgate_control;
 use meshgate_control::elect::KnownEpochs;
 use meshgate_control::{LeaderHandle, ReconcileConfig};
 use meshgate_core::compile::Settings;
 use meshgate_core::snapshot::SnapshotId;
-use meshgate_core::table::Locality;
+use meshgate_core::table::{Locality, Table};
 use meshgate_identity::{EpochSigner, KeyStore, LeaderKey, MeshCa, MeshTls, MeshVerifier, NodeName, Workloads};
 use meshgate_replica::gossip::{GossipConfig, GossipHandle, INTERVAL, Members};
 use meshgate_replica::replicate::{self, Dialer, ForwardHandler, Handles, MeshRpcClient, ReplicaConfig};
@@ -35,10 +36,15 @@ use super::{
     RunOptions, Tasks, adapters, candidate, data_plane, discovery, node_metadata, pod_failures, published_state, ready,
     views, wiring, workloads,
 };
+use crate::admin::AdminContext;
 use crate::admin::ambient::PodReporter;
 use crate::admin::http::Health;
-use crate::admin::leader::{LeaderService, NeverLeads};
-use crate::admin::{AdminContext, DataPlaneInfo};
+use crate::admin::inspect::{Inspector, NodeReporter, NodeState};
+use crate::admin::leader::NeverLeads;
+use crate::admin::metrics::StateCollector;
+use crate::admin::service::AdminApi;
+use crate::admin::socket::AdminSocket;
+use crate::admin::traffic::LocalTraffic;
 
 /// The parts that run outside the control runtime.
 pub(super) struct Threads {
@@ -56,6 +62,7 @@ pub(super) struct Base<'a> {
     workloads: Workloads,
     pub keys: Arc<KeyStore>,
     pub telemetry: Telemetry,
+    pub traffic: LocalTraffic,
     pub drain: &'a Drain,
     pub handover: Handover,
 }
@@ -100,7 +107,6 @@ pub(super) async fn build(
         false => None,
     };
     base.maintain_membership(&cluster, &mesh.replica, leader.clone(), tasks).await?;
-    mesh.set_forward_handler(leader.clone(), members.clone(), base.ca(), Arc::clone(&data.surroundings));
     let readiness = Arc::new(ready::Ready {
         node: base.node.clone(),
         started,
@@ -112,7 +118,7 @@ pub(super) async fn build(
     });
     let publisher = base.metadata_publisher(cluster, &mesh.replica, leader.clone(), Arc::clone(&readiness));
     tasks.spawn_ok("facts", publisher.run());
-    let admin = AdminContext {
+    let context = AdminContext {
         node: base.node.clone(),
         started,
         applied: mesh.replica.applied,
@@ -125,6 +131,8 @@ pub(super) async fn build(
         surroundings: data.surroundings,
         sender: crate::admin::sender(config)?,
     };
+    let admin = base.admin_api(context, tasks);
+    mesh.forward.set(forward_handler(&admin, base.ca(), mesh.replica.table));
     takeover.start(tasks, Arc::clone(&readiness), drain.clone());
     let health = Health { telemetry: base.telemetry, readiness };
     handles.push(wiring::admin_thread(tasks, admin_sockets, admin, health, drain.clone())?);
@@ -139,26 +147,18 @@ struct Replication {
     verifier: Arc<MeshVerifier>,
 }
 
-impl Replication {
-    /// Installs the handler for forwarded calls: those for the leader, reports on this node's pods, and certificate
-    /// requests if this process has the CA.
-    fn set_forward_handler(
-        &self,
-        leader: Option<LeaderHandle>,
-        members: watch::Receiver<Arc<Members>>,
-        ca: Option<MeshCa>,
-        data_plane: Arc<dyn DataPlaneInfo>,
-    ) {
-        let followers = self.replica.followers.clone();
-        let others: Arc<dyn ForwardHandler> = match leader {
-            Some(leader) => Arc::new(LeaderService { leader, followers, members }),
-            None => Arc::new(NeverLeads),
-        };
-        let others: Arc<dyn ForwardHandler> = Arc::new(PodReporter { data_plane, others });
-        self.forward.set(match ca {
-            Some(ca) => Arc::new(IssuingHandler { ca, table: Arc::clone(&self.replica.table), others }),
-            None => others,
-        });
+/// The handler of forwarded calls: those for the leader, reports on this node, and certificate requests if this process
+/// has the CA.
+fn forward_handler(admin: &AdminApi, ca: Option<MeshCa>, table: Arc<ArcSwap<Table>>) -> Arc<dyn ForwardHandler> {
+    let others: Arc<dyn ForwardHandler> = match admin.context.reconciler_service() {
+        Some(service) => Arc::new(service),
+        None => Arc::new(NeverLeads),
+    };
+    let others = Arc::new(PodReporter { data_plane: Arc::clone(&admin.context.surroundings), others });
+    let others: Arc<dyn ForwardHandler> = Arc::new(NodeReporter { inspector: Arc::clone(&admin.inspector), others });
+    match ca {
+        Some(ca) => Arc::new(IssuingHandler { ca, table, others }),
+        None => others,
     }
 }
 
@@ -170,7 +170,23 @@ impl<'a> Base<'a> {
         info!(mesh = member.mesh_id(), instance = %member.identity.instance(), listener_keys, "identity loaded");
         let telemetry = Telemetry::new(&config.node);
         let workloads = workloads::load_saved(config, &member);
-        Ok(Base { config, node, member, workloads, keys, telemetry, drain, handover })
+        let traffic = LocalTraffic::new(node.clone(), drain.clone(), handover.clone());
+        Ok(Base { config, node, member, workloads, keys, telemetry, traffic, drain, handover })
+    }
+
+    /// Builds the admin API, and starts following the state that it shares with the metrics.
+    fn admin_api(&self, context: AdminContext, tasks: &mut Tasks) -> AdminApi {
+        let context = Arc::new(context);
+        let (identity, workloads) = (self.member.identity.clone(), self.workloads.clone());
+        let state = NodeState::new(Arc::clone(&context), self.config, identity, workloads);
+        tasks.spawn_ok("mesh state", Arc::clone(&state).run(self.handover.clone(), self.drain.clone()));
+        self.telemetry.register(|registry| registry.register_collector(Box::new(StateCollector(Arc::clone(&state)))));
+        AdminApi {
+            context,
+            inspector: Inspector::new(state, self.config.clone(), self.telemetry.clone()),
+            traffic: self.traffic.clone(),
+            socket: AdminSocket::new(self.config, self.handover.clone()),
+        }
     }
 
     /// The mesh's CA, where this process holds it.
@@ -335,7 +351,8 @@ impl<'a> Base<'a> {
         tasks.spawn_ok("replica", parts.replica.run(self.drain.clone()));
         tasks.spawn_ok("sync client", parts.client.run(self.drain.clone()));
         let incoming = wiring::accept(tasks, incoming, tls, self.handover.clone());
-        tasks.spawn_ok("sync server", parts.server.run(incoming, self.drain.clone()));
+        let server = parts.server.with_traffic(Arc::new(self.traffic.clone()));
+        tasks.spawn_ok("sync server", server.run(incoming, self.drain.clone()));
         if self.config.has(Role::Gateway) {
             self.certify_pods(&replica, &caller, members.clone(), tasks);
         }

@@ -172,6 +172,7 @@ impl Base<'_> {
             clock: Clock::start(),
             access_log,
             spans,
+            watch: self.traffic.watch(),
             max_requests_per_endpoint: match self.config.max_requests_per_endpoint {
                 0 => u32::MAX,
                 limit => limit,

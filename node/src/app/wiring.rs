@@ -31,8 +31,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tracing::{debug, error};
 
 use super::{Tasks, pod_failures, views};
+use crate::admin;
 use crate::admin::http::Health;
-use crate::admin::{self, AdminContext};
+use crate::admin::service::AdminApi;
 
 /// Limits on concurrent replication handshakes, in total and for each source IP. The total also bounds the accept
 /// queue, and is large because all peers connect to a new leader at once.
@@ -384,7 +385,7 @@ impl AdminSockets {
 pub(super) fn admin_thread(
     tasks: &mut Tasks,
     AdminSockets { api, metrics, handover }: AdminSockets,
-    context: AdminContext,
+    services: AdminApi,
     health: Health,
     drain: Drain,
 ) -> anyhow::Result<JoinHandle<()>> {
@@ -393,7 +394,7 @@ pub(super) fn admin_thread(
             let (api, metrics) = (TcpListener::from_std(api)?, TcpListener::from_std(metrics)?);
             let health = admin::http::serve_shared(metrics, health, drain.clone(), handover.clone());
             let serving = async {
-                let api = admin::service::serve_shared(Arc::new(context), api, drain.clone(), handover);
+                let api = services.serve(api, drain.clone(), handover);
                 let (served, ()) = tokio::join!(api, health);
                 served
             };

@@ -1,0 +1,181 @@
+//! Asks other peers for their part of an admin response, over the replication service.
+//!
+//! Concurrency and time are bounded. A node that is dead, slow or older yields a [`NodeError`], and never fails the
+//! whole call.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
+use meshgate_identity::NodeName;
+use meshgate_proto::admin as pb;
+use meshgate_replica::replicate::{ForwardError, ForwardHandler};
+use prost::Message;
+use tokio::sync::watch;
+use tonic::Status;
+
+use super::AdminContext;
+use super::mesh_health::PeersUp;
+
+/// The most nodes that one call asks at a time.
+const MAX_NODES_AT_ONCE: usize = 64;
+
+/// How long one node may take to respond.
+const NODE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long all nodes may take. It is shorter than meshctl's own timeout.
+const TOTAL_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Timeout for calls forwarded to the leader. A `Wait` gets this on top of its own timeout.
+pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// An older peer takes every unknown call for one to the leader, and rejects it with one of these texts unless it
+/// leads. Gossip cannot identify such a peer, because builds share a version number.
+const OLDER_REJECTIONS: [&str; 4] = [
+    "this peer does not lead",
+    "this peer is no reconciler",
+    "this peer is not the leader",
+    "this peer is not a reconciler",
+];
+
+/// Why a node's data is missing. It is displayed as a clause that follows the node's name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum NodeError {
+    Unknown,
+    Dead,
+    Older,
+    Timeout,
+    NotAsked,
+    TooLarge,
+    Failed(String),
+}
+
+impl NodeError {
+    /// The entry for a response's `missing` list.
+    pub(super) fn of(&self, node: &NodeName) -> pb::MissingNode {
+        pb::MissingNode { node: node.to_string(), problem: self.to_string() }
+    }
+}
+
+impl fmt::Display for NodeError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            NodeError::Unknown => "is not in the mesh",
+            NodeError::Dead => "is unreachable",
+            NodeError::Older => "runs an older version",
+            NodeError::Timeout => "did not respond in time",
+            NodeError::NotAsked => "was not asked, because other nodes used up the time",
+            NodeError::TooLarge => "is left out, fully or in part, to limit the size of the response",
+            NodeError::Failed(problem) => problem,
+        })
+    }
+}
+
+impl From<ForwardError> for NodeError {
+    fn from(error: ForwardError) -> Self {
+        match error {
+            ForwardError::UnknownMethod(_) => NodeError::Older,
+            ForwardError::Timeout => NodeError::Timeout,
+            ForwardError::Unavailable(why) if OLDER_REJECTIONS.iter().any(|text| why.ends_with(text)) => {
+                NodeError::Older
+            }
+            ForwardError::Unavailable(why) => NodeError::Failed(format!("is unreachable ({why})")),
+            ForwardError::Invalid(why) => NodeError::Failed(format!("could not report ({why})")),
+        }
+    }
+}
+
+/// Makes calls that every peer serves about its own node.
+#[derive(Clone)]
+pub(super) struct FanOut {
+    pub context: Arc<AdminContext>,
+    /// Serves the calls to this node.
+    pub local: Arc<dyn ForwardHandler>,
+    /// Tells a dead node that gossip has forgotten from one that was never in the mesh.
+    pub peers_up: Option<watch::Receiver<PeersUp>>,
+}
+
+impl FanOut {
+    /// Asks all `nodes`, and yields their reports as they arrive.
+    pub(super) fn ask_each<T: Message + Default + 'static>(
+        &self,
+        nodes: Vec<NodeName>,
+        method: &'static str,
+        body: Bytes,
+    ) -> BoxStream<'static, (NodeName, Result<T, NodeError>)> {
+        let (this, deadline) = (self.clone(), Instant::now() + TOTAL_TIMEOUT);
+        let ask = move |node: NodeName| {
+            let (this, body) = (this.clone(), body.clone());
+            async move {
+                let within = deadline.saturating_duration_since(Instant::now()).min(NODE_TIMEOUT);
+                let report = this.ask(&node, method, body, within).await;
+                (node, report)
+            }
+        };
+        futures_util::stream::iter(nodes).map(ask).buffer_unordered(MAX_NODES_AT_ONCE).boxed()
+    }
+
+    /// Asks one node, which may be this one.
+    pub(super) async fn ask<T: Message + Default>(
+        &self,
+        node: &NodeName,
+        method: &str,
+        body: Bytes,
+        within: Duration,
+    ) -> Result<T, NodeError> {
+        let report = if *node == self.context.node {
+            let report = tokio::time::timeout(within, self.local.forward(node, method, body)).await;
+            report.map_err(|_| NodeError::Timeout)??
+        } else {
+            let member = self.context.members.borrow().node(node).map(|member| (member.alive, member.facts.sync));
+            let is_remembered = self.peers_up.as_ref().is_some_and(|peers| peers.borrow().contains_key(node));
+            match member {
+                None if is_remembered => return Err(NodeError::Dead),
+                None => return Err(NodeError::Unknown),
+                Some((false, _)) => return Err(NodeError::Dead),
+                Some(_) if within.is_zero() => return Err(NodeError::NotAsked),
+                Some((true, address)) => self.context.caller.forward(node, address, method, body, within).await?,
+            }
+        };
+        T::decode(report).map_err(|error| NodeError::Failed(format!("sent a malformed report ({error})")))
+    }
+}
+
+/// Forwards a call to the leader.
+pub(super) async fn ask_leader<T: Message + Default>(
+    context: &AdminContext,
+    method: &str,
+    body: Vec<u8>,
+    within: Duration,
+) -> Result<T, Status> {
+    let nobody = || Status::unavailable("this peer knows of no leader; retry in a moment");
+    let leader = context.leader_claim().ok_or_else(nobody)?.node;
+    let address = context.members.borrow().node(&leader).map(|member| member.facts.sync).ok_or_else(nobody)?;
+    let response = context.caller.forward(&leader, address, method, body.into(), within).await;
+    let response = response.map_err(|error| match error {
+        ForwardError::Invalid(reason) => Status::invalid_argument(reason),
+        ForwardError::UnknownMethod(_) => Status::unimplemented(format!("the leader {leader} {}", NodeError::Older)),
+        ForwardError::Timeout => Status::deadline_exceeded(format!("the leader {leader} did not respond")),
+        ForwardError::Unavailable(reason) => {
+            Status::unavailable(format!("the leader {leader} is unavailable: {reason}; retry in a moment"))
+        }
+    })?;
+    T::decode(response).map_err(|error| Status::internal(format!("the leader's response is malformed: {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_older_peer_is_told_from_an_unreachable_one() {
+        let unavailable = |why: &str| NodeError::from(ForwardError::Unavailable(why.to_owned()));
+        assert_eq!(NodeError::from(ForwardError::UnknownMethod("node_pods".to_owned())), NodeError::Older);
+        assert_eq!(unavailable("Unavailable: this peer does not lead"), NodeError::Older);
+        assert_eq!(unavailable("Unavailable: this peer is no reconciler"), NodeError::Older);
+        assert!(unavailable("b can't be reached: Connection refused").to_string().starts_with("is unreachable"));
+    }
+}
