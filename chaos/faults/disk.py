@@ -6,13 +6,16 @@ import shutil
 import subprocess
 import time
 
+from mesh import ledger
 from mesh.fault import Fault, Skipped
+
+RAISED, CLEARED = "the peer raises the alarm meshgate_config_persist_failed", "the alarm ends"
 
 
 class CorruptSnapshots(Fault):
     """Invariant: what is damaged on disk is noticed and never served. Bound: ready in 2 s, with the newest head."""
 
-    help = "kill -9 a peer, then truncate, flip, empty or halve its files: ready in 2 s, never with nonsense"
+    help = "kill -9 a peer and corrupt its files: it is ready in 2 s, and serves the newest configuration"
     order = 30
 
     def damage(self, path, how, dice):
@@ -37,26 +40,26 @@ class CorruptSnapshots(Fault):
     def run(self):
         seed = int.from_bytes(os.urandom(4), "big")
         dice = random.Random(seed)
-        self.note(f"seed {seed}")
         peer = self.fleet.followers()[0]
         slowest = 0.0
+        self.broke(f"killed {peer.node} 10 times with SIGKILL; before each restart, truncated, emptied, half overwrote or "
+                   f"flipped a bit in one or all of its stored files (random seed {seed})",
+                   ledger.sent_to(peer, "which was killed 10 times"), ledger.forwarded_to(peer, "POST"))
         for how in ["bit flipped", "truncated", "emptied", "half written", "bit flipped"]:
             for victims in ["one", "all"]:
                 version = self.fleet.edit()
                 self.wait("the edit is live", lambda: peer.probe() == version, 5)
                 peer.kill()
                 files = [os.path.join(folder, name) for folder, _, names in os.walk(peer.snapshots()) for name in names]
-                self.check(files, "there are no files to damage")
+                self.check(files, "the peer stores its configuration; observed: no files")
                 for path in files if victims == "all" else [dice.choice(files)]:
                     self.damage(path, how, dice)
                 peer.start()
-                took = self.wait(f"ready with {victims} of {[os.path.basename(f) for f in files]} {how}",
+                took = self.wait(f"with {victims} of {[os.path.basename(f) for f in files]} {how}, it is ready",
                                  lambda: peer.ready() and time.monotonic() - peer.started, 10)
                 slowest = max(slowest, took)
-                self.wait("it serves the newest", lambda: peer.probe() == version, 2)
-        self.bound("the slowest start of 10", slowest, 2)
-        self.only("damaged files", self.load.failures(), lambda failure: failure.peer == peer.number
-                  or failure.target in (f"on-{peer.number}", "any") and failure.method == "POST")
+                self.wait("it serves the newest edit", lambda: peer.probe() == version, 2)
+        self.bound("it serves the newest edit after every restart, and the slowest restart is ready", slowest, 2)
 
 
 class OwnDisk(Fault):
@@ -73,27 +76,34 @@ class OwnDisk(Fault):
 
     def edits(self, count):
         """Edits that each go live on all in time."""
+        slowest = 0.0
         for _ in range(count):
-            version = self.fleet.edit()
-            self.wait(f"edit {version} is live on all", lambda: all(p.probe() == version for p in self.fleet.peers), 5)
+            since, version = time.monotonic(), self.fleet.edit()
+            self.wait(f"edit {version} is live on all peers", lambda: all(p.probe() == version for p in self.fleet.peers), 5)
+            slowest = max(slowest, time.monotonic() - since)
+        return slowest
+
+    def edits_go_on(self, count):
+        """The same, and reports it."""
+        self.must(f"each of {count} edits is live on all peers within {5 * self.slack:g} s", True,
+                  f"the slowest took {self.edits(count) * 1000:.0f} ms")
 
     def alarm(self):
         """The victim says that it can't keep its configuration."""
         return self.victim.metric("meshgate_config_persist_failed") == 1
 
-    def goes_on(self, what):
+    def goes_on(self):
         """Traffic and applies go on, and the alarm is raised."""
         since = time.monotonic()
-        self.edits(5)
-        self.timed(f"the alarm is raised ({what})", self.alarm, 10, since=since)
-        self.edits(5)
-        self.check(not self.load.failures(), f"requests fail: {self.load.failures()[:3]}")
+        self.edits_go_on(5)
+        self.timed(RAISED, self.alarm, 10, since=since)
+        self.edits_go_on(5)
 
 
 class FullDisk(OwnDisk):
     """Invariant: a full disk stops neither traffic nor applies; an alarm is raised, and ends with the fault."""
 
-    help = "a peer's disk is full: traffic and applies go on, an alarm is raised, and ends"
+    help = "a peer's disk is full: traffic and edits go on, an alarm is raised, and ends"
     order = 31
 
     def run(self):
@@ -104,15 +114,17 @@ class FullDisk(OwnDisk):
                     file.write(bytes(4096))
             except OSError:
                 pass
-        self.goes_on("full")
+        self.broke(f"filled the disk of {self.victim.node}")
+        self.goes_on()
         os.unlink(ballast)
-        self.timed("with room again the alarm ends", lambda: not self.alarm(), 10)
+        self.did("freed the space")
+        self.timed(CLEARED, lambda: not self.alarm(), 10)
 
 
 class ReadOnlyDisk(OwnDisk):
     """Invariant: the same for a file system that became read-only; and a start from it works."""
 
-    help = "a peer's disk becomes read-only: traffic and applies go on, and it starts from it"
+    help = "a peer's disk becomes read-only: traffic and edits go on, and the peer can start from that disk"
     order = 32
 
     def remount(self, how):
@@ -122,24 +134,27 @@ class ReadOnlyDisk(OwnDisk):
 
     def run(self):
         self.edits(3)
-        if not self.remount("ro"):
+        if self.remount("ro"):
+            self.broke(f"made the disk of {self.victim.node} read-only")
+        else:
             # Files open for writing keep it writable: the next process finds it read-only.
             self.victim.kill()
-            self.check(self.remount("ro"), "it can't be made read-only")
+            self.check(self.remount("ro"), "the script could not make the disk read-only")
             self.victim.start()
-            self.timed("ready from a read-only disk", self.victim.ready, 2, since=self.victim.started)
-        down = [failure for failure in self.load.failures()]
-        self.edits(5)
-        self.timed("the alarm is raised", self.alarm, 10)
-        self.only("a read-only disk", down, lambda failure: self.victim.down_since and failure.in_hand(self.victim))
-        self.check(self.remount("rw"), "it can't be made writable")
-        self.timed("writable again, the alarm ends", lambda: not self.alarm(), 10)
+            self.broke(f"killed {self.victim.node} with SIGKILL, made its disk read-only, and started it again",
+                       *ledger.outage(self.victim))
+            self.timed("it is ready from the read-only disk", self.victim.ready, 2, since=self.victim.started)
+        self.edits_go_on(5)
+        self.timed(RAISED, self.alarm, 10)
+        self.check(self.remount("rw"), "the script could not make the disk writable")
+        self.did("made the disk writable")
+        self.timed(CLEARED, lambda: not self.alarm(), 10)
 
 
 class SlowDisk(OwnDisk):
     """Invariant: an fsync that hangs for 5 s delays neither traffic nor applies; an alarm is raised, and ends."""
 
-    help = "writes to a peer's disk hang for 5 s: traffic and applies go on, an alarm is raised, and ends"
+    help = "writes to a peer's disk hang for 5 s: traffic and edits go on, an alarm is raised, and ends"
     order = 33
     frozen = False
 
@@ -166,6 +181,7 @@ class SlowDisk(OwnDisk):
         self.edits(3)
         if not self.freeze(True):
             raise Skipped("the file system can't be frozen")
+        self.broke(f"froze the file system of {self.victim.node} for 5 s, so that its writes hang")
         began = time.monotonic()
         done, alarmed = 0, None
         while time.monotonic() < began + 5:
@@ -173,14 +189,13 @@ class SlowDisk(OwnDisk):
             done += 1
             if alarmed is None and self.alarm():
                 alarmed = time.monotonic() - began
-        self.note(f"{done} edits went live while writes hung for 5 s")
-        self.check(self.freeze(False), "it can't be thawed")
-        self.check(done >= 5, "applies waited for the disk")
-        self.check(alarmed is not None, "no alarm was raised")
-        self.bound("the alarm is raised", alarmed, 4)
-        self.check(not self.load.failures(), f"requests fail: {self.load.failures()[:3]}")
-        self.edits(3)
-        self.timed("writes pass again, the alarm ends", lambda: not self.alarm(), 2)
+        self.check(self.freeze(False), "the script could not unfreeze the file system")
+        self.must("at least 5 edits go live on all peers meanwhile", done >= 5, done)
+        self.check(alarmed is not None, f"{RAISED}; observed: no alarm")
+        self.bound(RAISED, alarmed, 4)
+        self.did("unfroze the file system")
+        self.edits_go_on(3)
+        self.timed(CLEARED, lambda: not self.alarm(), 2)
 
     def undo(self):
         if self.frozen:

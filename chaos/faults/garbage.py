@@ -14,7 +14,7 @@ class Garbage(Fault):
     """Invariant: packets from strangers change nothing and stop nothing; by UDP they get no answer, whatever they
     are, by TCP a refusal at most."""
 
-    help = "garbage by UDP and TCP at every port: nothing changes, no peer dies, no packet of UDP is answered"
+    help = "garbage by UDP and TCP at every port: nothing changes, no peer exits, and no UDP packet gets a reply"
     order = 45
     # Connections that hang until their deadlines.
     descriptor_slack = 64
@@ -22,7 +22,6 @@ class Garbage(Fault):
     def run(self):
         seed = int.from_bytes(os.urandom(4), "big")
         dice = random.Random(seed)
-        self.note(f"seed {seed}")
         heads = [self.head(peer) for peer in self.fleet.peers]
         ends = time.monotonic() + 8
         sent = 0
@@ -44,13 +43,13 @@ class Garbage(Fault):
         for each in open_sockets:
             each.close()
         answers = self.heard(stranger)
-        self.note(f"{sent} packets and connections, {answers} UDP packets were answered")
-        self.check(answers == 0, f"{answers} UDP packets were answered")
-        self.check([self.head(peer) for peer in self.fleet.peers] == heads, "the configuration changed")
-        self.check(all(peer.alive() for peer in self.fleet.peers), "a peer died")
-        self.only("garbage", self.load.failures(), lambda failure: False)
+        self.broke(f"sent {sent:,} random UDP packets and TCP messages to all ports of the peers (random seed {seed})")
+        self.must("no UDP packet gets a reply", answers == 0, f"{answers} replies")
+        self.all_alive()
+        self.none("no peer's configuration changes",
+                  [peer.node for peer, head in zip(self.fleet.peers, heads) if self.head(peer) != head], f"{self.peers} peers")
         version = self.fleet.edit()
-        self.timed("an edit is live on all", lambda: all(p.probe() == version for p in self.fleet.peers), 1)
+        self.timed("an edit is live on all peers", lambda: all(p.probe() == version for p in self.fleet.peers), 1)
 
     def packet(self, dice):
         """Noise, or noise behind something that looks right."""

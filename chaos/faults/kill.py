@@ -2,32 +2,35 @@
 
 import time
 
+from mesh import ledger
 from mesh.fault import Fault
 
 
 class KillFollower(Fault):
     """Invariant: only requests in flight on the killed process fail. Bound: ready from disk in 1 s."""
 
-    help = "kill -9 a follower: only what it had in flight fails, and it is ready from disk in 1 s"
+    help = "kill -9 a follower: only requests that depend on it fail, and it is ready from disk in 1 s"
     order = 10
 
     def run(self):
         peer = self.fleet.followers()[0]
         peer.kill()
+        self.broke(f"killed {peer.node}, a follower, with SIGKILL", *ledger.outage(peer))
         time.sleep(1)
         self.fleet.edit()
         peer.start()
+        self.did(f"after 1 s, edited a route and started {peer.node} again")
         self.timed("the killed peer is ready again", peer.ready, 1, since=peer.started)
-        self.check(peer.metric('meshgate_config_bootstrap_total{source="disk"') == 1, "it did not start from disk")
-        self.timed("and serves what was edited meanwhile", lambda: peer.probe() == self.fleet.version, 1)
-        self.only("kill -9", self.load.failures(), lambda failure: failure.in_hand(peer))
+        loads = peer.metric('meshgate_config_bootstrap_total{source="disk"')
+        self.must("it loads its configuration from its own disk", loads == 1, f"{loads:.0f} x loaded from disk")
+        self.timed("it serves the edit that it missed", lambda: peer.probe() == self.fleet.version, 1)
 
 
 class KillLeader(Fault):
     """Invariant: as above, and somebody leads again. Bound: 2 s from the kill until an edit made after it is
     live on all others, while routes change all the time."""
 
-    help = "kill -9 the leader amid edits: the next one acts in 2 s, and only what it had in flight fails"
+    help = "kill -9 the leader amid edits: another peer leads in 2 s, and only requests that depend on the old one fail"
     order = 11
 
     def run(self):
@@ -37,15 +40,16 @@ class KillLeader(Fault):
     def amid_edits(self):
         """Kills the leader and starts it again."""
         leader = self.fleet.leader()
-        epoch = self.head(leader)[0]
+        before = self.head(leader)
         time.sleep(0.5)
         leader.kill()
+        self.broke(f"killed {leader.node}, the leader, with SIGKILL while a route changes 50 times a second", *ledger.outage(leader))
         version = self.fleet.edit()
         others = [peer for peer in self.fleet.peers if peer is not leader]
-        self.timed("the next leader has made an edit live on all others",
+        self.timed("an edit made after the kill is live on the other peers",
                    lambda: all(peer.probe() == version for peer in others), 2, since=leader.down_since)
-        self.check(self.head(others[0])[0] > epoch, f"still epoch {epoch}")
+        self.moved_on("a new leader begins a new epoch", others[:1], before, lambda head: head[0] > before[0])
         leader.start()
+        self.did(f"started {leader.node} again")
         self.timed("the killed leader is ready again", leader.ready, 1, since=leader.started)
-        self.wait("it serves the edit", lambda: leader.probe() == version, 5)
-        self.only("kill -9", self.load.failures(), lambda failure: failure.in_hand(leader))
+        self.eventually("it serves the edit", lambda: leader.probe() == version, 5)

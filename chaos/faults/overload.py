@@ -12,7 +12,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from mesh import cgroup, manifests
+from mesh import cgroup, ledger, manifests
 from mesh.fault import Fault
 
 LIMIT = 128 << 20
@@ -75,7 +75,7 @@ class Overload(Fault):
             self.peer.wrapper = cgroup.wrapper(self.cgroup)
         else:
             self.peer.settings["memoryLimitBytes"] = LIMIT
-        self.note(f"a limit of {LIMIT >> 20} MiB, set by {'a cgroup' if self.cgroup else 'memoryLimitBytes'}")
+        self.did(f"limited {self.peer.node} to {LIMIT >> 20} MiB with {'a cgroup' if self.cgroup else 'memoryLimitBytes'}")
         _, files = resource.getrlimit(resource.RLIMIT_NOFILE)
         resource.setrlimit(resource.RLIMIT_NOFILE, (files, files))
         self.fleet.put("slow.yaml", manifests.service("slow", [(SLOW_POD, self.peer.node)]))
@@ -89,21 +89,24 @@ class Overload(Fault):
         server = asyncio.run_coroutine_threadsafe(listen, loop).result()
         self.load.pods.held.add("running")
         running = self.send("/running")
+        self.broke(f"sent {self.peer.node} {CLIENTS:,} clients with large requests that stall",
+                   ledger.sent_to(self.peer, "which sheds load"),
+                   ledger.Allowance(f"requests through other peers for the pod on {self.peer.node}",
+                                    lambda request: request.target == f"on-{self.peer.number}"))
         self.flood()
         self.while_shedding()
         self.load.pods.held.clear()
-        self.check(running.getresponse().status == 200, "a running request did not finish")
+        status = running.getresponse().status
+        self.must("a request from before the overload finishes", status == 200, f"status {status}")
         running.close()
 
         loop.call_soon_threadsafe(server.close)
         self.end_clients()
+        self.did("closed the slow clients")
         self.timed("it serves again", lambda: self.peer.probe() is not None, 10)
         self.note(f"it then uses {self.used() >> 20} MiB")
         began, ended = (len(self.peer.said(words)) for words in ("memory is near its limit", "memory has recovered"))
-        self.check(began > 0, "it did not log that it sheds")
-        self.note(f"it logged {began} times that it sheds, and {ended} times that it has recovered")
-        self.only("overload", self.load.failures(),
-                  lambda failure: failure.peer == self.peer.number or failure.target == f"on-{self.peer.number}")
+        self.must("it logs that it sheds load", began > 0, f"{began} x shedding, {ended} x recovered")
 
     def used(self) -> int:
         return int(self.peer.metric("meshgate_memory_used_bytes"))
@@ -116,7 +119,7 @@ class Overload(Fault):
 
     def add_clients(self) -> None:
         """Opens a batch of connections, fills their buffers, and closes those that were shed."""
-        self.check(self.peer.alive(), f"the peer was killed with {len(self.clients)} slow clients")
+        self.check(self.peer.alive(), f"the peer survives; observed: it exited with {len(self.clients)} slow clients")
         for number in range(BATCH):
             client = socket.socket()
             self.clients.append(client)
@@ -140,8 +143,8 @@ class Overload(Fault):
             self.add_clients()
             if batch % 10 == 0:
                 peak = max(peak, self.used())
-        self.note(f"{len(self.clients)} of {CLIENTS} slow clients were served; it used at most {peak >> 20} MiB")
-        self.check(peak < LIMIT, "it went over its limit")
+        self.must(f"it stays below {LIMIT >> 20} MiB", peak < LIMIT,
+                  f"at most {peak >> 20} MiB, with {len(self.clients):,} of the slow clients admitted")
 
     def sheds(self) -> bool:
         """Whether a request gets the 503. If it is served, adds to the load."""
@@ -159,9 +162,10 @@ class Overload(Fault):
                    for failure in self.load.failures())
 
     def while_shedding(self) -> None:
-        self.wait("a new request gets 503", self.sheds, 5)
-        self.wait("streams from other peers are refused", self.refuses_streams, 5)
-        self.check(self.peer.ready(), "it is not ready")
+        self.eventually("a new request gets 503", self.sheds, 5)
+        self.eventually("streams from other peers are refused", self.refuses_streams, 5)
+        ready = self.peer.ready()
+        self.must("it stays ready", ready, "ready" if ready else "not ready")
         before = self.head(self.peer)
         self.fleet.edit()
         self.timed("it applies an edit meanwhile", lambda: self.head(self.peer) > before, 2)

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from faults.keys import RemoveKey
-from mesh import manifests, net
+from mesh import ledger, manifests, net
 from mesh.fault import Fault, Skipped
 from mesh.fleet import Peer
 
@@ -83,6 +83,8 @@ class Soak(Fault):
             self.wait(f"{kind} through {peer.node}", lambda p=peer, k=kind: not self.attempt(k, p, 2), 10)
         seconds, self.began = self.fleet.world.soak, time.monotonic()
         self.pause = min(10.0, seconds / 50)
+        self.broke(f"for {seconds:g} s, in turn: killed {self.victim.node}, froze it, cut it off, blocked its UDP, and wrote an "
+                   "invalid manifest", ledger.sent_to(self.victim, "which all faults hit"), ledger.forwarded_to(self.victim))
         self.mix(seconds / 5)
         base = self.settled("after the warm-up")
         for eighth in range(1, 9):
@@ -100,12 +102,14 @@ class Soak(Fault):
         deadline = time.monotonic() + 40 * self.slack
         while (found := grown()) and time.monotonic() < deadline:
             time.sleep(0.5)
-        self.settled("at the end")
+        end = self.settled("at the end")
         self.note(", ".join(f"{count} x {what}" for what, count in sorted(self.seen.items())))
-        self.check(not found, f"not back to base: {found}")
-        self.check(not self.errors, f"{len(self.errors)} mixed requests failed: {self.errors[:3]}")
-        self.only("faults", self.load.failures(), lambda failure: failure.peer == self.victim.number
-                  or failure.target in (f"on-{self.victim.number}", "any"))
+        self.must(f"the other peers gain at most {MORE_MIB:g} MiB or {MORE_SHARE:.0%}, and {MORE_DESCRIPTORS} descriptors",
+                  not found, "; ".join(found or (
+                      f"{node} {mib - base[node][0]:+.1f} MiB, {files - base[node][1]:+} descriptors"
+                      for node, (mib, files) in end.items())))
+        self.none("no upload, TLS, TCP or HTTP/2 request between those peers fails", self.errors,
+                  f"{sum(self.seen[kind] for kind in KINDS):,} requests")
 
     def undo(self) -> None:
         net.heal()
@@ -113,7 +117,7 @@ class Soak(Fault):
     def settled(self, when: str) -> dict[str, tuple[float, int]]:
         """Measures the steady peers between two requests, and prints the result at once."""
         for peer in self.steady:
-            self.check(peer.alive(), f"{peer.node} has ended")
+            self.check(peer.alive(), f"{peer.node} keeps running; observed: it has exited")
         with self.load.between_requests():
             usages = {peer.node: usage(peer.process.pid) for peer in self.steady}
         words = "; ".join(f"{node} {mib:5.1f} MiB, {files} descriptors" for node, (mib, files) in usages.items())

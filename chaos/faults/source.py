@@ -15,15 +15,13 @@ class Source(Fault):
         """All goes on with the last good configuration for a while."""
         rev = self.head(self.fleet.peers[0])
         time.sleep(seconds)
-        self.check(not self.load.failures(), f"requests fail: {self.load.failures()[:3]}")
-        heads = {self.head(peer) for peer in self.fleet.peers}
-        self.check(heads == {rev}, f"something was published: {rev}, then {heads}")
+        self.moved_on(f"the configuration stays the same for {seconds} s", self.fleet.peers, rev, lambda head: head == rev)
 
     def heals(self):
         """Edits go live again."""
         since = time.monotonic()
         version = self.fleet.edit()
-        self.timed("an edit is live on all", lambda: all(p.probe() == version for p in self.fleet.peers), 10, since)
+        self.timed("an edit is live on all peers", lambda: all(p.probe() == version for p in self.fleet.peers), 10, since)
 
 
 class TakeSource(Source):
@@ -34,15 +32,17 @@ class TakeSource(Source):
 
     def run(self):
         self.fleet.take_source()
+        self.broke("removed the directory of manifests")
         self.unharmed(3)
         self.fleet.bring_source()
+        self.did("put the directory back")
         self.heals()
 
 
 class EmptyFiles(Source):
     """Invariant: a file that is empty, cut off or no YAML keeps its last good objects."""
 
-    help = "files of the source are emptied, cut off, made nonsense: their last good objects stay"
+    help = "a manifest is emptied, truncated or made invalid: its last good objects stay"
     order = 41
 
     def run(self):
@@ -53,16 +53,17 @@ class EmptyFiles(Source):
             # Written in place, as a careless editor does.
             with open(path, "w", encoding="latin-1") as file:
                 file.write(bad)
+            self.broke(f"overwrote the manifest of a route in use with {len(bad)} bytes: {bad[:20]!a}{'...' * (len(bad) > 20)}")
             time.sleep(0.7)
-            self.check(not self.load.failures(), f"requests fail with {bad[:20]!r}: {self.load.failures()[:3]}")
         self.fleet.put("on-1.yaml", good)
+        self.did("restored the file")
         self.heals()
 
 
 class OldSource(Source):
     """Invariant: an older source becomes a new rev, never a lower one."""
 
-    help = "the source is replaced by an older copy of it: a new rev, never a lower one"
+    help = "the source is replaced by an older copy: it is published as a new revision"
     order = 42
 
     def run(self):
@@ -75,17 +76,16 @@ class OldSource(Source):
         before = self.head(self.fleet.peers[0])
         os.rename(self.fleet.source, self.fleet.source + ".new")
         os.rename(old, self.fleet.source)
-        self.timed("the old source is served", lambda: all(p.probe() == 0 for p in self.fleet.peers), 10)
-        for peer in self.fleet.peers:
-            self.check(self.head(peer) > before, f"{peer.node} went from {before} to {self.head(peer)}")
+        self.broke("replaced the directory of manifests with a copy from 5 edits earlier")
+        self.timed("all peers serve the old copy", lambda: all(p.probe() == 0 for p in self.fleet.peers), 10)
+        self.moved_on("the revision goes up on all peers", self.fleet.peers, before, lambda head: head > before)
         self.heals()
-        self.only("an old source", self.load.failures(), lambda failure: False)
 
 
 class Poison(Source):
     """Invariant: a bad object affects itself only. Bound: the good one beside it is live at once."""
 
-    help = "objects that make no sense among good ones: only they suffer, and nobody dies"
+    help = "invalid routes among valid ones: the others keep working, and no peer exits"
     order = 43
 
     def run(self):
@@ -95,6 +95,6 @@ class Poison(Source):
         for index, spec in enumerate(bad):
             self.fleet.put(f"bad-{index}.yaml", "apiVersion: gateway.networking.k8s.io/v1\nkind: HTTPRoute\n"
                            f"metadata: {{name: bad-{index}, namespace: chaos}}\n{spec}\n---\n" + manifests.route(f"beside-{index}", "any"))
+        self.broke(f"added {len(bad)} invalid HTTPRoutes, each in a file with a valid one")
         self.heals()
-        self.check(all(peer.alive() for peer in self.fleet.peers), "a peer died")
-        self.only("poison", self.load.failures(), lambda failure: False)
+        self.all_alive()

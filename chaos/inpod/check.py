@@ -6,6 +6,7 @@ import dataclasses
 from collections.abc import Callable, Iterable, Iterator
 from typing import Literal, TypeVar
 
+import transcript
 from inpod import client
 from inpod.client import Conversation, Protocol, Reply, Target
 from inpod.cluster import Broken, Cluster
@@ -13,6 +14,9 @@ from inpod.pod import FAMILIES, Pod
 from inpod.wire import LINK
 
 Outcome = Literal["encrypted", "plain", "refused"]
+OUTCOMES: dict[Outcome, str] = {
+    "encrypted": "calls succeed, encrypted", "plain": "calls succeed, in plain text", "refused": "calls are refused",
+}
 TRANSPORTS: tuple[Protocol, ...] = ("tcp", "udp")
 Item = TypeVar("Item")
 Result = TypeVar("Result")
@@ -54,23 +58,28 @@ class Run:
         self.timeout, self.silence = 5 * cluster.slack, 0.5
         self.failures: list[str] = []
 
+    def broke(self, fault: str) -> None:
+        transcript.line("broke", fault)
+
     def did(self, action: str) -> None:
-        print(f"  did   {action}", flush=True)
+        transcript.line("did", action)
 
     def must(self, rule: str, holds: object, saw: object) -> None:
         """Records a result. The check goes on after a failure."""
-        print(f"  {'ok  ' if holds else 'FAIL'}  {rule}: {saw}", flush=True)
+        transcript.line("held" if holds else "FAIL", transcript.finding(rule, saw))
         if not holds:
-            self.failures.append(f"{rule}: {saw}")
+            self.failures.append(transcript.finding(rule, saw))
 
     def equal(self, rule: str, saw: object, expected: object) -> None:
-        self.must(rule, saw == expected, saw if saw == expected else f"{saw}, expected {expected}")
+        shown, wanted = ("none" if value == [] else value for value in (saw, expected))
+        self.must(f"{rule} (expected: {wanted})", saw == expected, shown)
 
     def eventually(self, rule: str, problems: Callable[[], object], seconds: float = 20) -> None:
+        limited = f"{rule} within {seconds * self.cluster.slack:g} s"
         try:
-            self.must(rule, True, f"after {self.cluster.wait(rule, problems, seconds):.1f} s")
+            self.must(limited, True, transcript.duration(self.cluster.wait(rule, problems, seconds)))
         except Broken as broken:
-            self.must(rule, False, str(broken).replace(f": {rule}", ""))
+            self.must(limited, False, str(broken).partition(f"{rule}; saw ")[2] or broken)
 
     def open(self, source: Pod, target: Target) -> Conversation:
         return Conversation(source.netns, target, self.timeout)
@@ -112,12 +121,12 @@ class Run:
     def expect(self, what: str, calls: list[Call], expected: Outcome) -> None:
         """Makes each call once. Unless it is refused, the right pod must respond and see the client's address."""
         found = self.problems(calls, expected)
-        saw = "".join(f"\n          {problem}" for problem in found[:12])
-        self.must(f"{what}: {expected}", not found, f"{len(calls) - len(found)} of {len(calls)} calls{saw}")
+        saw = "".join(f"\n{problem}" for problem in found[:12])
+        self.must(f"{what}: {OUTCOMES[expected]}", not found, f"{len(calls) - len(found)} of {len(calls)} calls{saw}")
 
     def becomes(self, what: str, calls: list[Call], expected: Outcome, seconds: float = 20) -> None:
         timeout = None if expected == "refused" else self.cluster.slack
-        self.eventually(f"{what}: {expected}", lambda: self.problems(calls, expected, timeout)[:6], seconds)
+        self.eventually(f"{what}: all {len(calls)} {OUTCOMES[expected]},", lambda: self.problems(calls, expected, timeout)[:6], seconds)
 
 
 @dataclasses.dataclass
@@ -136,6 +145,11 @@ class Held:
 
     def failing(self) -> list[str]:
         return self.problems("encrypted", self.run.timeout)
+
+    def must_work(self) -> None:
+        failing = self.failing()
+        saw = "\n".join([f"{len(failing)} of {len(self.conversations)} failed", *failing[:6]])
+        self.run.must("connections and flows from before the fault keep working", not failing, saw)
 
     def working(self) -> list[str]:
         return self.problems("refused", self.run.silence)

@@ -14,6 +14,7 @@ import time
 import traceback
 from pathlib import Path
 
+import transcript
 from inpod import cluster as layout
 from inpod import netns, server
 from inpod.check import CHECKS, Run, Skipped
@@ -100,6 +101,7 @@ def inside(options: argparse.Namespace) -> int:
 
 def run_all(cluster: Cluster, names: list[str]) -> int:
     passed, skipped, failures = 0, 0, []
+    print(transcript.LEGEND)
     for name in names:
         print(f"\n{name}: {CHECKS[name].summary}", flush=True)
         started, run = time.monotonic(), Run(cluster)

@@ -2,6 +2,8 @@
 
 import time
 
+import transcript
+from mesh import ledger
 from mesh.fleet import Fleet
 from mesh.load import PERIOD, Load
 
@@ -35,7 +37,8 @@ class Fault:
 
     def __init__(self, folder):
         self.folder = folder
-        self.measured = []
+        # The requests that may fail, see `ledger`. All others must succeed.
+        self.allowances = []
         self.slack = 1.0
         self.fleet = None
         self.load = None
@@ -59,8 +62,17 @@ class Fault:
             self.load.start()
             self.load.settle()
             self.fleet.note_base()
-            self.run()
-            self.after()
+            self.did(f"started {self.peers} peers and {len(self.load.clients)} clients, which keep sending GETs and POSTs "
+                     "through every peer to a pod on every node")
+            try:
+                self.run()
+                self.after()
+            except Broken as broken:
+                transcript.line("FAIL", str(broken))
+                self.account()
+                raise
+            if unexpected := self.account():
+                raise Broken(unexpected)
         finally:
             if self.load:
                 self.load.stop()
@@ -79,14 +91,18 @@ class Fault:
 
     def after(self):
         """What holds after every fault."""
-        self.wait("traffic flows again", lambda: self.load.clean_for(0.5), 10)
-        heads = self.wait("all peers serve the same", self.fleet.agreed, 10)
+        self.eventually("afterwards all clients get responses, with no failure for 0.5 s,", lambda: self.load.clean_for(0.5), 10)
+        self.eventually("all peers are ready and serve the same configuration", self.fleet.agreed, 10)
         wrong, twice = self.load.wrong(), self.load.twice()
-        self.check(not wrong, f"wrong answers: {wrong[:3]}")
-        self.check(not twice, f"requests that a pod received twice: {twice[:3]}")
-        self.note(f"{self.load.total()} requests, {len(self.load.failures())} failed; all peers at {heads}")
+        self.none("no client gets a response from the wrong pod or for another request", wrong,
+                  f"{self.load.total() + len(wrong):,} responses")
+        self.none("no POST reaches a pod twice", twice, f"{len(self.load.pods.posts):,} POSTs")
         if self.bounded:
             self.back_to_base()
+
+    def account(self):
+        """Prints what became of all requests; returns the broken expectation, if there is one."""
+        return ledger.report(self.load.successes + self.load.failures(), self.allowances)
 
     def back_to_base(self):
         """Memory and descriptors of all peers."""
@@ -95,33 +111,62 @@ class Fault:
         deadline = time.monotonic() + 10
         while (found := over()) and time.monotonic() < deadline:
             time.sleep(0.2)
-        self.check(not found, f"not back to base: {found}")
+        self.must(f"no peer keeps more than {self.memory_slack_mb} MB or {self.descriptor_slack} file descriptors extra",
+                  not found, ", ".join(found) or self.fleet.largest_usage())
+
+    def broke(self, words, *allowances):
+        """Reports the fault, and which requests it is expected to fail."""
+        transcript.line("broke", words)
+        self.allowances += allowances
+
+    def did(self, words):
+        """Reports a step that is not a fault."""
+        transcript.line("did", words)
 
     def note(self, words):
         """Something that was measured."""
-        self.measured.append(words)
+        transcript.line("saw", words)
 
     def check(self, true, words):
         """Fails with these words."""
         if not true:
             raise Broken(words)
 
+    def must(self, rule, holds, observed):
+        """Reports an expectation with the observation; fails unless it holds."""
+        self.check(holds, transcript.finding(rule, observed))
+        transcript.line("held", transcript.finding(rule, observed))
+
+    def none(self, rule, found, among):
+        """Reports the exceptions to a rule, among for example "3 peers"; fails if there is one."""
+        self.must(rule, not found, "\n".join([f"{len(found):,} exceptions among {among}", *map(str, found[:3])]))
+
+    def all_alive(self):
+        """Fails if a peer has exited."""
+        self.none("no peer exits", [peer.node for peer in self.fleet.peers if not peer.alive()], f"{self.peers} peers")
+
     def bound(self, what, seconds, limit):
         """Notes a time and fails above its limit."""
         allowed = limit * self.slack
-        self.note(f"{what}: {seconds * 1000:.0f} ms (bound {allowed * 1000:.0f} ms)")
-        self.check(seconds <= allowed, f"{what} took {seconds:.3f} s, the bound is {allowed:g} s")
+        self.must(f"{what} within {allowed:g} s", seconds <= allowed, transcript.duration(seconds))
 
-    def wait(self, what, look, seconds):
-        """Waits until `look` returns something; fails after the limit."""
+    def wait(self, what, look, seconds, limit=None):
+        """Waits until `look` returns something; fails after `seconds`, and names `limit` as the time allowed."""
         deadline = time.monotonic() + seconds * self.slack
         while True:
             found = look()
             if found:
                 return found
             if time.monotonic() > deadline:
-                raise Broken(f"not within {seconds * self.slack:g} s: {what}")
+                raise Broken(transcript.finding(f"{what} within {(limit or seconds) * self.slack:g} s",
+                                                f"still not after {seconds * self.slack:g} s"))
             time.sleep(0.005)
+
+    def eventually(self, what, look, seconds):
+        """As `wait`, and reports how long it took."""
+        started = time.monotonic()
+        self.wait(what, look, seconds)
+        self.must(f"{what} within {seconds * self.slack:g} s", True, transcript.duration(time.monotonic() - started))
 
     def ready_times(self, peers):
         """How long each took from its start until it was ready, by node; fails when one does not get there."""
@@ -131,24 +176,23 @@ class Fault:
                 if peer.node not in took and peer.ready():
                     took[peer.node] = time.monotonic() - peer.started
                 elif peer.node not in took and time.monotonic() > deadline:
-                    raise Broken(f"{peer.node} does not get ready: {peer.get('/readyz')[1].strip()}")
+                    raise Broken(transcript.finding(f"{peer.node} gets ready", peer.get("/readyz")[1].strip() or "no response"))
         return took
 
     def head(self, peer):
         """What the peer serves; waits for an answer."""
-        return self.wait(f"{peer.node} answers", peer.head, 5)
+        return self.wait(f"{peer.node} reports its revision", peer.head, 5)
 
     def timed(self, what, look, limit, since=None):
         """Waits, notes how long it took, fails above the limit."""
         started = time.monotonic() if since is None else since
         # Waits a little longer than allowed, so that the figure is known.
-        found = self.wait(what, look, 2 * limit + 2)
+        found = self.wait(what, look, 2 * limit + 2, limit)
         self.bound(what, time.monotonic() - started, limit)
         return found
 
-    def only(self, what, failures, allowed):
-        """Fails when there are failures that are not allowed."""
-        others = [failure for failure in failures if not allowed(failure)]
-        self.note(f"{what}: {len(failures)} requests failed, {len(others)} of them should not have")
-        self.check(not others, f"{what}: {len(others)} requests failed that should not have: "
-                   + "; ".join(map(str, others[:5])))
+    def moved_on(self, rule, peers, before, holds):
+        """Reports how the (epoch, revision) of the peers has changed; fails unless `holds` for each new one."""
+        heads = [self.head(peer) for peer in peers]
+        now = " and ".join(f"epoch {epoch} revision {rev}" for epoch, rev in sorted(set(heads)))
+        self.must(rule, all(map(holds, heads)), f"epoch {before[0]} revision {before[1]} before, {now} now")

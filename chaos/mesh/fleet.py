@@ -289,6 +289,12 @@ class Fleet:
             found += [f"{old:.0f} -> {new:.0f} {what}" for old, new in zip(before, after) if new > old + slack]
         return found
 
+    def largest_usage(self):
+        """The most that a peer used before the fault and uses now, in words."""
+        alive = [peer for peer in self.peers if peer.base and peer.alive()]
+        before, now = (map(max, zip(*usages)) for usages in ([p.base for p in alive], [p.usage() for p in alive]))
+        return ", ".join(f"{old:.0f} -> {new:.0f} {what}" for old, new, what in zip(before, now, ["MB", "descriptors"]))
+
     def end(self):
         """Ends all, at once: nothing here is kept."""
         for peer in self.peers:

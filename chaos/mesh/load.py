@@ -19,8 +19,8 @@ NOTICED = 2.0
 
 
 @dataclasses.dataclass
-class Failure:
-    """A request that failed."""
+class Request:
+    """A request that has ended."""
 
     start: float
     end: float
@@ -29,12 +29,6 @@ class Failure:
     # Service, `on-2` or `any`.
     target: str
     method: str
-    reason: str
-    id: str = ""
-
-    def __str__(self):
-        took = (self.end - self.start) * 1000
-        return f"{self.method} by node-{self.peer} to {self.target} after {took:.0f} ms: {self.reason}"
 
     def in_hand(self, peer):
         """The peer had it in hand when it went down, or it was sent to the peer while that was away. What
@@ -43,6 +37,18 @@ class Failure:
             return self.end >= peer.down_since and (peer.up_since is None or self.start <= peer.up_since)
         unnoticed = peer.down_since + (NOTICED if self.method == "POST" else 0.0)
         return self.target in (f"on-{peer.number}", "any") and self.start <= unnoticed and self.end >= peer.down_since
+
+
+@dataclasses.dataclass
+class Failure(Request):
+    """A request that failed."""
+
+    reason: str
+    id: str = ""
+
+    def __str__(self):
+        took = (self.end - self.start) * 1000
+        return f"{self.method} through node-{self.peer} to the Service {self.target} after {took:.0f} ms: {self.reason}"
 
 
 class Load:
@@ -56,6 +62,7 @@ class Load:
                         for target in [f"on-{other.number}" for other in fleet.peers] + ["any"]]
         self._failures = []
         self._wrong = []
+        self.successes = []
         self.ids = itertools.count(1)
         self.loop = asyncio.new_event_loop()
         self.thread = threading.Thread(target=self._run, daemon=True)
@@ -92,7 +99,7 @@ class Load:
             if time.monotonic() > deadline:
                 raise RuntimeError(f"the mesh does not answer before any fault: {self._failures[-3:]}")
             time.sleep(0.02)
-        self._failures = []
+        self._failures, self.successes = [], []
 
     @contextlib.contextmanager
     def between_requests(self):
@@ -191,6 +198,8 @@ class Client:
         if reason is not None:
             self.close()
             self.load.failed(Failure(started, time.monotonic(), self.peer.number, self.target, method, reason, self.id))
+        else:
+            self.load.successes.append(Request(started, time.monotonic(), self.peer.number, self.target, method))
 
     async def request(self, method, started):
         """Sends one; returns what was wrong, if something was."""

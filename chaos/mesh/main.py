@@ -9,6 +9,7 @@ import time
 import traceback
 
 import faults
+import transcript
 from mesh import world
 from mesh.fault import Broken, Fault, Skipped
 
@@ -73,7 +74,7 @@ def main():
 
 def run(chosen, inside):
     """Runs them one after another; returns the exit code."""
-    print(f"{inside.binary} ({inside.kind}; bounds of time times {inside.slack:g})", flush=True)
+    print(f"{inside.binary} ({inside.kind} build; time limits are multiplied by {inside.slack:g})\n{transcript.LEGEND}", flush=True)
     passed, failed, skipped = 0, [], 0
     for number, kind in enumerate(chosen):
         started = time.monotonic()
@@ -91,9 +92,8 @@ def run(chosen, inside):
             return 130
         except Exception:  # a fault that breaks itself must not hide the others
             word = f"FAILED, the script broke:\n{traceback.format_exc()}"
-        for line in fault.measured:
-            print(f"  {line}")
-        print(f"  {word} ({time.monotonic() - started:.1f} s)", flush=True)
+        # A broken expectation has been printed already.
+        print(f"  {'FAILED' if word.startswith('FAILED:') else word} ({time.monotonic() - started:.1f} s)", flush=True)
         if word.startswith("FAILED"):
             failed.append(f"{kind.name()} {word}")
         inside.clean(fault, word.startswith("FAILED"))

@@ -109,7 +109,7 @@ def new_pod(run: Run) -> None:
         later.join()
         run.equal("its plain packets", run.wire.sent_by({*pod.addresses}), [])
     node.helper.kill()
-    run.did("killed the helper, and created three more pods")
+    run.broke("killed the helper, and created three more pods")
     started = [name for name in ("vault", "open", "legacy") if not cluster.add_pod(f"{name}/late", node).run_plugin()]
     run.equal("the plugin lets all but the strict one start", started, ["open", "legacy"])
 

@@ -7,6 +7,7 @@ import threading
 import time
 from collections.abc import Iterator
 
+import transcript
 from inpod import client
 from inpod.check import Call, Run, check, direct
 from inpod.objects import LABEL
@@ -26,9 +27,34 @@ class Scene:
     strict: list[Pod]
     permissive: list[Pod]
     deleted: list[Pod] = dataclasses.field(default_factory=list)
-    # The calls of the background traffic, and those that failed.
-    made: int = 0
-    failed: list[str] = dataclasses.field(default_factory=list)
+    # The background calls, each with its error if it failed.
+    made: list[tuple[Call, str]] = dataclasses.field(default_factory=list)
+    # The number of those that ended before the first fault.
+    before_fault: int | None = None
+
+    @contextlib.contextmanager
+    def breaking(self, fault: str) -> Iterator[None]:
+        """Reports a fault, during which strict pods are expected to fail."""
+        if self.before_fault is None:
+            self.before_fault = len(self.made)
+        yield
+        self.run.broke(fault)
+
+    def account(self, timeout: float) -> None:
+        """Reports what became of the background calls. Without a fault, all must succeed."""
+        def summary(calls: list[tuple[Call, str]]) -> str:
+            return transcript.failed_of((error for _, error in calls if error), len(calls))
+
+        if self.before_fault is None:
+            failed = [f"{call}: {error}" for call, error in self.made if error]
+            self.run.must("all background calls succeed", not failed, "\n".join([summary(self.made), *failed[:6]]))
+            return
+        early, later = self.made[:self.before_fault], self.made[self.before_fault:]
+        if any(error for _, error in early):
+            rule = f"background calls before the fault may fail, because they wait only {timeout:g} s for a reply"
+            transcript.line("allowed", transcript.finding(rule, summary(early)))
+        rule = "from the fault until the recovery, background calls of strict pods may fail, as they must not use plain text"
+        transcript.line("allowed", transcript.finding(rule, summary(later)))
 
     def strict_calls(self) -> list[Call]:
         """In both directions. A permissive server would accept plain text, so a leak would not go unnoticed."""
@@ -58,9 +84,7 @@ class Scene:
             while not done.wait(0.05):
                 share.append(call := share.pop(0))
                 reply = client.call(call.source.netns, call.target, timeout)
-                self.made += 1
-                if reply.error:
-                    self.failed.append(f"{call}: {reply}")
+                self.made.append((call, reply.error))
 
         threads = [threading.Thread(target=repeat, args=(calls[start::4],)) for start in range(4)]
         for thread in threads:
@@ -84,12 +108,14 @@ def scene(run: Run, timeout: float = 0.3) -> Iterator[Scene]:
         cluster.add_service(pod.key, [pod])
     cluster.apply()
     made = Scene(run, strict, permissive)
-    run.expect("at first", made.all_calls(), "encrypted")
+    run.did("added a strict and a permissive pod to each node; the strict ones keep making background calls")
+    run.expect("before the fault", made.all_calls(), "encrypted")
     with made.traffic(timeout):
         yield made
-        run.becomes("in the end", made.all_calls(), "encrypted", 30)
+        run.becomes("after the recovery", made.all_calls(), "encrypted", 30)
+    made.account(timeout)
     leaks = run.wire.sent_by({address for pod in strict for address in pod.addresses})
-    run.must("strict pods send no plain packet", not leaks, leaks[:6] or f"none in {made.made} background calls")
+    run.must("strict pods send no plain packet", not leaks, leaks[:6] or f"none in {len(made.made)} background calls")
     enrolled = [pod for pod in run.pods.values() if cluster.enrolled(pod)]
     run.eventually("each enrolled pod has one listener for each family", lambda: {
         pod.key: count for pod in enrolled if (count := pod.netns.tcp_listeners(CAPTURE_PORT)) != 2
@@ -111,13 +137,13 @@ def lose_peer(run: Run, number: signal.Signals) -> None:
     node = run.cluster.nodes[0]
     with scene(run) as made:
         before = node.metric(FALLBACKS)
-        node.peer.signal(number)
-        run.did(f"sent {number.name} to the peer of node 1")
+        with made.breaking(f"sent {number.name} to the peer of node 1"):
+            node.peer.signal(number)
         run.becomes("permissive pods on that node", made.permissive_calls(0), "plain")
         run.becomes("permissive pods that call that node", made.permissive_calls(1), "plain", 30)
         run.expect("strict pods", made.strict_calls(), "refused")
         node.peer.start()
-        run.did("let it run again")
+        run.did("let the peer run again")
         run.eventually(f"{FALLBACKS} counts the plain connections", lambda: node.metric(FALLBACKS) <= before and "no increase")
 
 
@@ -127,14 +153,14 @@ def lose_helper(run: Run, number: signal.Signals) -> None:
         # A permissive pod falls back with each datagram, also in an open flow.
         call for call in made.lasting_calls() if call.target.protocol != "udp" or call.source in made.strict
     ]) as held:
-        node.helper.signal(number)
-        run.did(f"sent {number.name} to the helper of node 1")
+        with made.breaking(f"sent {number.name} to the helper of node 1"):
+            node.helper.signal(number)
         run.becomes("permissive pods on that node", made.permissive_calls(0), "plain")
-        run.equal("open connections and flows that fail", held.failing(), [])
+        held.must_work()
         node.helper.start()
-        run.did("let it run again")
+        run.did("let the helper run again")
         run.becomes("new calls", made.all_calls(), "encrypted")
-        run.equal("open connections and flows that fail", held.failing(), [])
+        held.must_work()
 
 
 @check()
@@ -145,7 +171,7 @@ def kill_peer(run: Run) -> None:
 
 @check(short=False)
 def stop_peer(run: Run) -> None:
-    """The same while the peer is stopped."""
+    """While the peer is frozen, strict pods leak nothing and permissive pods fall back."""
     lose_peer(run, signal.SIGSTOP)
 
 
@@ -160,15 +186,16 @@ def fallback_ends(run: Run) -> None:
         return reply.error or ("" if run.wire.interfaces_with(reply.marker) else "encrypted")
 
     far.node.peer.kill()
-    run.did("killed the peer of node 2")
-    run.eventually("routed requests to that node fall back", problem, 30)
+    run.broke("killed the peer of node 2")
+    run.eventually("routed requests to that node fall back to plain text", problem, 30)
     with client.endless(other.netns, target, run.timeout) as staying, client.endless(source.netns, target, run.timeout) as ending:
         source.labels[LABEL] = "strict"
         cluster.publish()
         run.did(f"labeled {source} strict, under open responses to it and to {other}")
         run.eventually("its response ends", lambda: client.is_open(ending) and "open", 10)
-        run.equal("the other one is open", client.is_open(staying), True)
+        run.must(f"the response to {other} stays open", stays := client.is_open(staying), "open" if stays else "closed")
     far.node.peer.start()
+    run.did("started the peer again")
     run.becomes("with the peer back", run.ways(source, far), "encrypted", 30)
 
 
@@ -180,7 +207,7 @@ def kill_helper(run: Run) -> None:
 
 @check(short=False)
 def stop_helper(run: Run) -> None:
-    """The same while the helper is stopped."""
+    """While the helper is frozen, open connections go on, strict pods leak nothing and permissive pods fall back."""
     lose_helper(run, signal.SIGSTOP)
 
 
@@ -192,8 +219,10 @@ def churn(run: Run) -> None:
         pods = [cluster.add_pod(f"vault/churn-0-{index}", node) for index in range(4)]
         cluster.apply()
         for turn, victims in enumerate(([node.peer], [node.helper], [node.peer, node.helper], []), 1):
-            for process in victims:
-                process.kill()
+            if victims:
+                with made.breaking(f"killed {' and '.join(victim.log.stem for victim in victims)}"):
+                    for process in victims:
+                        process.kill()
             for index, old in enumerate(pods):
                 if index == 2:
                     for process in victims:
@@ -201,7 +230,7 @@ def churn(run: Run) -> None:
                 made.delete(old)
                 pods[index] = cluster.add_pod(f"vault/churn-{turn}-{index}", node, old.addresses if index % 2 else None)
                 cluster.publish()
-            run.did(f"replaced 4 pods, 2 of them at the same address, and restarted {[victim.log.stem for victim in victims]}")
+            run.did("replaced 4 pods, 2 of them at the same address" + (", and restarted what was killed halfway" if victims else ""))
             cluster.apply()
             calls = [call for pod in pods for call in direct(pod, made.strict[1]) + direct(made.strict[1], pod)]
             run.becomes("to and from the new pods", calls, "encrypted")
@@ -220,12 +249,11 @@ def upgrade(run: Run) -> None:
                 node.peer.start()
                 run.cluster.wait("the successor takes over", lambda: b"took over" not in old.log.read_bytes()[start:])  # noqa: B023
                 old.signal(signal.SIGTERM)
-                run.did(f"started a successor on {node.name}, and sent SIGTERM to the old peer")
+                run.broke(f"started a successor on {node.name}, and sent SIGTERM to the old peer")
                 # Longer than the helper waits for a heartbeat.
                 time.sleep(2.5)
                 run.expect("new calls", made.all_calls(), "encrypted")
-                run.equal("open connections and flows that fail", held.failing(), [])
-        run.must("no background call fails", not made.failed, made.failed[:6] or f"none of {made.made}")
+                held.must_work()
         run.eventually("the old peers exit", lambda: [old.log.stem for old in olds if old.running], 90)
 
 
@@ -242,7 +270,7 @@ def reboot(run: Run) -> None:
     cluster.delete_pod(old)
     pod = cluster.add_pod(old.key, node, old.addresses)
     node.helper.start()
-    run.did("killed the reconciler and all of node 1, gave a strict pod a new namespace, and started only the helper")
+    run.broke("killed the reconciler and all of node 1, gave a strict pod a new namespace, and started only the helper")
     run.eventually("the CNI plugin succeeds", pod.run_plugin)
     run.expect("plain calls to it", direct(run.pods["legacy/client"], pod), "refused")
     run.expect("its calls", direct(pod, run.pods["open/far"]), "refused")

@@ -78,7 +78,7 @@ def reachability(run: Run, name: str, allows: Callable[[Call], bool]) -> None:
     found = in_parallel(lambda call: run.problems([call], "encrypted" if allows(call) else "refused"), calls)
     wrong = [problem for problems in found for problem in problems]
     allowed = sum(map(allows, calls))
-    saw = f"{len(wrong)} wrong" + "".join(f"\n          {problem}" for problem in wrong[:8])
+    saw = f"{len(wrong)} wrong" + "".join(f"\n{problem}" for problem in wrong[:8])
     run.must(f"{name}: {allowed} calls are allowed and {len(calls) - allowed} denied", not wrong, saw)
 
 
