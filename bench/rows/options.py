@@ -64,7 +64,7 @@ def parser(rows: Sequence[str]) -> argparse.ArgumentParser:
     add("--seconds", type=positive, default=1, help="length of a turn (default: 1)")
     add("--rate", type=positive, default=1000, help="requests per second in the p99 rows, in hundreds (default: 1000)")
     add("--connections", type=positive, default=100_000, help="connections that idle-many tries (default: 100000)")
-    add("--bin", type=Path, metavar="DIR", help="folder that holds meshgate; nothing is built")
+    add("--bin", type=Path, metavar="DIR", help="folder that holds meshgate and meshctl; nothing is built")
     add("--meshgate", type=Path, metavar="FILE", help="the meshgate binary; nothing is built")
     add("--baseline", type=Path, metavar="FILE", help="a second meshgate binary to measure in the same rounds")
     add("--peers", metavar="NAMES", help="proxies to compare with (default: nginx,haproxy; with --baseline: none)")

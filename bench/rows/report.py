@@ -32,18 +32,24 @@ def figures(rounds: Sequence[Round]) -> list[str]:
     return lines
 
 
+def judged(paired: Sequence[float], target: float | None) -> str:
+    """The ratios of all rounds, and whether their median meets the target."""
+    verdict = f", target {target}: {'met' if statistics.median(paired) <= target else 'MISSED'}" if target else ""
+    return median_and_range(paired) + verdict
+
+
 def ratios(row: Row, rounds: Sequence[Round]) -> list[str]:
-    """meshgate's ratio to each other contender, computed within each round."""
-    bases = {name: [each[name].value for each in rounds] for name in rounds[0] if name != "meshgate"}
+    """meshgate's ratio to each other contender, and each variant's ratio to meshgate, computed within each round."""
+    bases = {name: [each[name].value for each in rounds] for name in rounds[0] if name not in ("meshgate", *row.variants)}
     if row.published:
         bases[row.published[0]] = [row.published[1]] * len(rounds)
     lines = []
     for name, values in bases.items():
         paired = [each["meshgate"].value / base for each, base in zip(rounds, values, strict=True)]
-        line = f"meshgate / {name}: {median_and_range(paired)}"
-        if row.target and name != "baseline":
-            line += f", target {row.target}: {'met' if statistics.median(paired) <= row.target else 'MISSED'}"
-        lines.append(line)
+        lines.append(f"meshgate / {name}: {judged(paired, None if name == 'baseline' else row.target)}")
+    for name, target in row.variants.items():
+        paired = [each[name].value / each["meshgate"].value for each in rounds]
+        lines.append(f"{name} / meshgate: {judged(paired, target)}")
     return lines
 
 

@@ -1,9 +1,9 @@
 """The rows: what each measures, and against what."""
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
-from rows import memory, traffic
+from rows import inspection, memory, traffic
 from rows.memory import AtRest
 from rows.profile import Profile
 from rows.proxies import Lab
@@ -28,6 +28,8 @@ class Row:
     published: tuple[str, float] | None = None
     # Whether further rounds would only repeat the result.
     once: bool = False
+    # Further measurements of meshgate itself, each with the highest ratio to plain meshgate that it aims for.
+    variants: dict[str, float | None] = field(default_factory=dict)
 
 
 CPU, P99 = Traffic(traffic.cpu), Traffic(traffic.tail_latency, paced=True)
@@ -58,4 +60,8 @@ ROWS = {
                      Workload(), once=True),
     "routes-memory": Row("a gateway with 5,000 routes", "MB resident", AtRest(memory.gateway), Workload(routes=5000),
                          target=1.0, published=("agentgateway's published 40 MB", 40)),
+    "watch": Row("local-128 while nobody watches, and with tap or the dashboard open", PER_REQUEST, inspection.watched,
+                 Workload(), variants={name: None if name == "again" else 1.05 for name in inspection.WATCHERS}),
+    "scrape": Row("a gateway with 5,000 routes that have all had a request", "ms per scrape in the slower format",
+                  AtRest(inspection.scrape), Workload(routes=5000), target=1.0, published=("100 ms", 100), once=True),
 }
