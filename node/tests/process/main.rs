@@ -10,6 +10,7 @@ mod api_server;
 mod conditions;
 mod demo;
 mod explain;
+mod inspect;
 mod memory;
 mod namespace;
 mod open_files;
@@ -19,4 +20,5 @@ mod standalone;
 #[path = "../support/mod.rs"]
 mod support;
 mod traces;
+mod traffic;
 mod wait;
