@@ -79,17 +79,22 @@ pub async fn show<L: Listing>(
     mut fetch: impl AsyncFnMut() -> Result<L, Failure>,
 ) -> Result<Outcome, Failure> {
     let mut printer = Printer { screen, before: None, view: View::default(), missing: MissingReporter::default() };
-    let first = fetch().await?;
-    let outcome = first.outcome();
-    printer.print(first)?;
-    if watch.watch { until_interrupted(follow(printer, fetch)).await } else { Ok(outcome) }
+    if watch.watch {
+        return until_interrupted(follow(printer, fetch)).await;
+    }
+    let listing = fetch().await?;
+    let outcome = listing.outcome();
+    printer.print(listing)?;
+    Ok(outcome)
 }
 
-/// Prints changes until stdout is closed. Keeps polling while no peer is reachable.
+/// Prints the listing and then its changes, until stdout is closed. After the first response, it keeps polling while no
+/// peer is reachable.
 async fn follow<L: Listing>(
     mut printer: Printer<'_, L>,
     mut fetch: impl AsyncFnMut() -> Result<L, Failure>,
 ) -> Result<Outcome, Failure> {
+    printer.print(fetch().await?)?;
     let mut failing = false;
     while !printer.screen.is_closed() {
         tokio::time::sleep(WATCH_INTERVAL).await;

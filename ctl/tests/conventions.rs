@@ -110,12 +110,17 @@ fn a_reader_that_goes_away_is_no_error() {
 /// The output schema is stable, so a change here must be an addition. Set UPDATE_GOLDEN to rewrite the files.
 #[test]
 fn the_schema_of_documents() {
-    let mut fake = mesh::fake();
+    let mut fake = fake::inspect::current();
     fake.findings = mesh::findings();
     fake.verify.peers[0].held = vec!["HTTPRoute/shop/cart".into()];
-    let peer = fake.serve();
+    let peer = fake.serve_with_socket();
     let verbs = [
-        "routes",
+        "routes --stats",
+        "gateways",
+        "endpoints",
+        "certs",
+        "tap --count 1",
+        "top --once",
         "explain -X POST shop.example/cart",
         "peers",
         "mesh",

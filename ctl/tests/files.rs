@@ -254,11 +254,11 @@ fn the_paths_of_a_rejected_ingress_do_not_fall_to_another() {
         let (_, stdout, stderr) = explain(&folder, "a.test/admin/users");
         assert!(stdout.contains(": 500 ") && stderr.contains("respond with 500"), "{wrong}: {stdout}{stderr}");
         let (code, stdout, _) = explain(&folder, "a.test/other");
-        assert!(code == 1 && stdout.contains("80: Ingress default/open#0"), "{wrong}: {stdout}");
+        assert!(code == 1 && stdout.contains("80: ingress/default/open#0"), "{wrong}: {stdout}");
     }
     // It takes neither a path that is served, nor the hosts of others.
     let same = with(ingress("admin", "a.test", "/").replace("annotations:", "anotations:"));
-    assert!(explain(&same, "a.test/").1.contains("80: Ingress default/open#0"));
+    assert!(explain(&same, "a.test/").1.contains("80: ingress/default/open#0"));
     let hostless = with(ingress("admin", "a.test", "/").replace("host:", "domain:"));
     assert!(!explain(&hostless, "b.test/").1.contains("500"));
 }
@@ -340,7 +340,7 @@ fn a_policy_of_another_implementation_names_the_routes() {
         let policy = format!("apiVersion: {version}\nkind: {kind}\nmetadata: {{name: guard}}\nspec: {{{spec}}}\n");
         let folder = Folder::new().with("p.yaml", policy);
         match protects {
-            true => folder.reports("MG", &["Error MG0030 HTTPRoute default/basket", "guard", "p.yaml:1"]),
+            true => folder.reports("MG", &["Error MG0030 httproute/default/basket", "guard", "p.yaml:1"]),
             false => assert_eq!(folder.findings("Error"), [""; 0], "{spec}"),
         }
     }
@@ -353,7 +353,7 @@ fn an_annotation_of_another_implementation_names_the_routes() {
     for key in
         ["haproxy.org/allow-list", "traefik.ingress.kubernetes.io/router.middlewares", "nginx.org/basic-auth-secret"]
     {
-        with(key).reports("MG", &["Error MG0030 Ingress default/office", key]);
+        with(key).reports("MG", &["Error MG0030 ingress/default/office", key]);
     }
     assert_eq!(with("example.com/author").findings("MG"), [""; 0]);
     let service = SERVICE.replace("{name: cart}", "{name: cart, annotations: {konghq.com/plugins: extra}}");
@@ -363,7 +363,7 @@ fn an_annotation_of_another_implementation_names_the_routes() {
         )
     };
     let with = |name| Folder::new().with("service.yaml", &service).with("p.yaml", plugin(name));
-    with("key-auth").reports("MG", &["MG0030 HTTPRoute default/basket", "Service default/cart"]);
+    with("key-auth").reports("MG", &["MG0030 httproute/default/basket", "service/default/cart"]);
     assert_eq!(with("prometheus").findings("MG"), [""; 0]);
 }
 

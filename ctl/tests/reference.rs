@@ -23,7 +23,7 @@ fn the_meshctl_page_matches_the_help() {
     let commands = overview.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
     // Lines that continue a description are indented further.
     let commands = commands.filter(|line| !line.starts_with("   ")).filter_map(|line| line.split_whitespace().next());
-    let sections = Vec::from_iter(commands.map(|command| {
+    let sections = Vec::from_iter(commands.filter(|command| *command != "help").map(|command| {
         format!("## meshctl {command}\n\n{}", without_global_options(&help(MESHCTL, Some(command)), &overview))
     }));
     assert!(!sections.is_empty(), "{overview}");

@@ -21,17 +21,19 @@ fn routes() {
     let peer = fake.serve();
     let run = peer.run("routes");
     let expected = lines(&[
-        "HOST                        PORT   PATH      MATCH   RULE                 BACKENDS                         POLICIES   REV       LIVE",
-        "shop.example                443    /cart/*   GET     shop/cart#2          cart:8080 90% cart-v2:8080 10%   retry      2/18233   3/3",
-        "*                           80     /*        -       ingress/shop/all#0   shop:80                          -          2/18233   3/3",
-        "Service shop/cart for web   80     /v2/*     -       shop/split#0         cart-v2:80                       -          2/18233   3/3",
+        "HOST                        PORT   PATH      MATCH   RULE                     BACKENDS                         LIVE",
+        "shop.example                443    /cart/*   GET     httproute/shop/cart#2    cart:8080 90% cart-v2:8080 10%   3/3",
+        "*                           80     /*        -       ingress/shop/all#0       shop:80                          3/3",
+        "service/shop/cart for web   80     /v2/*     -       httproute/shop/split#0   cart-v2:80                       3/3",
     ]);
     assert_eq!((run.code, run.stdout), (0, expected));
 
     let wide = peer.run("routes -o wide --no-headers");
     let first = wide.stdout.lines().next().unwrap();
     assert!(
-        first.ends_with("3/3   infra/edge                  https   HTTPS   127.1.0.2:10443                   7"),
+        first.ends_with(
+            "retry   2/18233   3/3   gateway/infra/edge          https   HTTPS   127.1.0.2:10443                   7"
+        ),
         "{first}"
     );
     assert_eq!(peer.run("routes -o name -A").stdout, "httproute/shop/cart\ningress/shop/all\nhttproute/shop/split\n");
@@ -48,10 +50,10 @@ fn mesh_pods() {
     let peer = fake.serve();
     let run = peer.run("mesh -n shop");
     let expected = lines(&[
-        "NAMESPACE   POD      NODE     MODE     CAPTURE    ENCRYPTED   PROBLEM",
-        "shop        cart-0   node-a   strict   captured   99%         -",
-        "shop        cart-1   node-a   strict   captured   99%         -",
-        "shop        cart-2   node-b   strict   unknown    -           no response",
+        "POD               NODE     MODE     CAPTURE    ENCRYPTED   PROBLEM",
+        "pod/shop/cart-0   node-a   strict   captured   99%         -",
+        "pod/shop/cart-1   node-a   strict   captured   99%         -",
+        "pod/shop/cart-2   node-b   strict   unknown    -           no response",
     ]);
     assert_eq!((run.code, run.stdout), (1, expected));
     assert!(run.stderr.starts_with("node-a: unencrypted connections while no peer was serving: 4."), "{}", run.stderr);
@@ -61,7 +63,10 @@ fn mesh_pods() {
     let mut healthy = mesh::fake();
     healthy.pods.pods.truncate(1);
     let run = healthy.serve().run("mesh -o wide --no-headers");
-    assert_eq!(run.stdout, "shop   cart-0   node-a   strict   captured   100%   cart   999   0   -\n");
+    assert_eq!(
+        run.stdout,
+        "pod/shop/cart-0   node-a   strict   captured   100%   serviceaccount/shop/cart   999   0   -\n"
+    );
     assert_eq!(run.code, 0);
 
     let run = Fake::default().serve().run("mesh");
@@ -76,10 +81,10 @@ fn explain() {
     let peer = fake.serve();
     let run = peer.run("explain -X POST https://shop.example/cart -H x-a:b");
     let expected = lines(&[
-        "Gateway infra/edge, port 443: Ingress shop/all#0",
+        "gateway/infra/edge, port 443: ingress/shop/all#0",
         "TRIED            HOST           PATH      MATCH   RULE                    BACKENDS                         POLICIES",
-        "no: method GET   shop.example   /cart/*   GET     HTTPRoute shop/cart#2   cart:8080 90% cart-v2:8080 10%   retry",
-        "taken            *              /*        -       Ingress shop/all#0      shop:80                          -",
+        "no: method GET   shop.example   /cart/*   GET     httproute/shop/cart#2   cart:8080 90% cart-v2:8080 10%   retry",
+        "taken            *              /*        -       ingress/shop/all#0      shop:80                          -",
         "",
         "BACKEND   ENDPOINT        NODE     POD",
         "shop:80   10.0.0.7:8080   node-b   shop-0",
@@ -97,7 +102,7 @@ fn explain_offline() {
     let ask = |question: &str| fake::run(&format!("explain -f {examples} {question} --gateway edge/web"));
     let run = ask("http://shop.example/checkout/1 -H x-canary:always");
     let said = |text: &str| run.stdout.lines().any(|line| line.starts_with(text));
-    assert!(said("Gateway edge/web, port 8080: HTTPRoute shop/checkout-canary#0"), "{}", run.stdout);
+    assert!(said("gateway/edge/web, port 8080: httproute/shop/checkout-canary#0"), "{}", run.stdout);
     assert!(said("taken") && said("later"), "{}", run.stdout);
     assert_eq!(ask("http://shop.example/checkout/1 -o name").stdout, "httproute/shop/checkout-canary\n");
     for (question, code, text) in [
@@ -131,7 +136,7 @@ fn five_thousand_routes_arrive_whole() {
             .map(|n| Route { host: format!("h{n}.example"), backends: "b".repeat(1200), ..route.clone() })
             .collect();
     }
-    let run = fake.serve().run("routes --no-headers");
+    let run = fake.serve().run("routes -o wide --no-headers");
     assert_eq!((run.code, run.stdout.lines().count()), (0, 5000));
     // Above the usual limit of 4 MiB a message, and nothing is truncated.
     assert!(run.stdout.len() > 6 << 20);
@@ -142,7 +147,7 @@ fn watched_routes() {
     let fake = mesh::fake();
     let routes = fake.routes.clone();
     let peer = fake.serve();
-    let command = format!("--server {} routes --watch --no-headers", peer.address);
+    let command = format!("--server {} routes --watch -o wide --no-headers", peer.address);
     let mut child = meshctl(&command).stdout(Stdio::piped()).spawn().unwrap();
     let mut out = BufReader::new(child.stdout.take().unwrap()).lines().map(|line| line.unwrap());
     assert!(out.next().unwrap().contains("cart-v2:8080 10%"));
@@ -198,13 +203,13 @@ fn verify() {
 fn verify_finds() {
     let mut fake = mesh::fake();
     fake.verify.peers[0].verdict = "divergent".into();
-    fake.verify.peers[1].held = vec!["HTTPRoute/shop/cart".into()];
+    fake.verify.peers[1].held = vec!["HTTPRoute shop/cart".into()];
     let run = fake.serve().run("verify");
     assert_eq!(run.code, 1);
     let root = mesh::ROOT;
     let expected = lines(&[
         "2/3 nodes at epoch 2 rev 18233 root 9f3a…c1; signature ok (leader node-c); 1 divergent",
-        "node-c: could not apply HTTPRoute/shop/cart and serves its previous version",
+        "node-c: could not apply httproute/shop/cart and serves its previous version",
         &format!("NODE     HEAD      ROOT{:63}VERDICT     HELD", ""),
         &format!("node-b   2/18233   {root}   divergent   0"),
         &format!("node-c   2/18233   {root}   same        1"),
@@ -238,8 +243,8 @@ fn analyze() {
     fake.findings = mesh::findings();
     let run = fake.serve().run("analyze");
     let expected = lines(&[
-        "Error MG0201 GatewayClass meshgate: no such controller",
-        "Warning MG0102 HTTPRoute shop/all spec.rules[0]: shadowed by shop/cart rule 2 (routes.yaml:31)",
+        "Error MG0201 gatewayclass/meshgate: no such controller",
+        "Warning MG0102 httproute/shop/all spec.rules[0]: shadowed by shop/cart rule 2 (routes.yaml:31)",
     ]);
     assert_eq!((run.code, run.stdout), (1, expected));
     assert_eq!(run.stderr, "1 error, 1 warning.\n");
@@ -250,7 +255,9 @@ fn analyze() {
 
 #[test]
 fn status() {
-    let run = mesh::fake().serve().run("status");
+    let mut fake = mesh::fake();
+    fake.status.bound.iter_mut().for_each(|bound| bound.gateway = "Gateway infra/edge".into());
+    let run = fake.serve().run("status");
     let expected = lines(&[
         "node       node-a, version 0.1.0, up 3m",
         "ready      yes",
@@ -261,9 +268,9 @@ fn status() {
         "findings   1",
         "requests   1000 (600 local, 398 by tunnel, 2 failed)",
         "",
-        "GATEWAY      PORT   PROTOCOL   ADDRESS           BOUND",
-        "infra/edge   443    HTTPS      127.1.0.2:10443   yes",
-        "infra/edge   80     HTTP       127.1.0.2:10443   no: address in use",
+        "GATEWAY              PORT   PROTOCOL   ADDRESS           BOUND",
+        "gateway/infra/edge   443    HTTPS      127.1.0.2:10443   yes",
+        "gateway/infra/edge   80     HTTP       127.1.0.2:10443   no: address in use",
     ]);
     assert_eq!((run.code, run.stdout), (0, expected));
 

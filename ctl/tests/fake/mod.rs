@@ -4,16 +4,21 @@
 #![allow(dead_code, reason = "each test file uses its part of it")]
 #![allow(clippy::unwrap_used, reason = "only tests use it, though it holds none")]
 
+pub mod inspect;
 pub mod mesh;
 
+use std::io::{BufRead, BufReader, Lines, Read};
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::{Child, ChildStdout, Command, Output, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use meshgate_proto::admin::admin_server::{Admin, AdminServer};
 use meshgate_proto::admin::ambient_server::{Ambient, AmbientServer};
+use meshgate_proto::admin::inspect_server::InspectServer;
+use meshgate_proto::admin::traffic_server::TrafficServer;
 use meshgate_proto::admin::*;
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::net::{TcpListener, UnixListener};
 use tokio::runtime::Runtime;
 use tokio_stream::wrappers::{TcpListenerStream, UnixListenerStream};
@@ -32,6 +37,8 @@ pub struct Fake {
     pub waits: Arc<Mutex<Vec<WaitResponse>>>,
     pub findings: ListFindingsResponse,
     pub status: GetStatusResponse,
+    /// Without it, the peer is an older one.
+    pub inspection: Option<inspect::Inspection>,
     /// If set, every request fails with this error.
     pub error: Option<Status>,
     /// Accepts requests and never responds.
@@ -58,9 +65,18 @@ impl Fake {
         let runtime = Runtime::new().unwrap();
         let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        let server = self.router();
+        let server = self.router(false);
         runtime.spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
-        Served { address, _runtime: runtime }
+        Served { address, _runtime: runtime, _socket: None }
+    }
+
+    /// Serves on a free loopback port, and on an admin socket whose path it tells there.
+    pub fn serve_with_socket(mut self) -> Served {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("admin.sock");
+        self.inspection.as_mut().unwrap().socket.path = path.display().to_string();
+        let socket = self.clone().serve_unix(&path);
+        Served { _socket: Some(Box::new((socket, folder))), ..self.serve() }
     }
 
     /// Serves on a Unix socket.
@@ -69,14 +85,19 @@ impl Fake {
         let guard = runtime.enter();
         let listener = UnixListener::bind(path).unwrap();
         drop(guard);
-        let server = self.router();
+        let server = self.router(true);
         runtime.spawn(server.serve_with_incoming(UnixListenerStream::new(listener)));
-        Served { address: format!("unix:{}", path.display()), _runtime: runtime }
+        Served { address: format!("unix:{}", path.display()), _runtime: runtime, _socket: None }
     }
 
-    fn router(self) -> tonic::transport::server::Router {
+    fn router(self, is_socket: bool) -> tonic::transport::server::Router {
         let admin = AdminServer::new(self.clone()).max_encoding_message_size(64 << 20);
-        tonic::transport::Server::builder().add_service(admin).add_service(AmbientServer::new(self))
+        let current = self.inspection.clone().map(|inspection| inspect::Current(self.clone(), inspection));
+        tonic::transport::Server::builder()
+            .add_service(admin)
+            .add_service(AmbientServer::new(self))
+            .add_optional_service(current.clone().map(InspectServer::new))
+            .add_optional_service(current.filter(|_| is_socket).map(TrafficServer::new))
     }
 }
 
@@ -84,6 +105,7 @@ impl Fake {
 pub struct Served {
     pub address: String,
     _runtime: Runtime,
+    _socket: Option<Box<(Served, tempfile::TempDir)>>,
 }
 
 impl Served {
@@ -113,13 +135,51 @@ impl From<Output> for Run {
 /// The meshctl command, isolated from the environment.
 pub fn meshctl(args: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_meshctl"));
-    command.args(args.split_whitespace()).env_remove("MESHCTL_SERVER").env_remove("NO_COLOR");
+    command.args(args.split_whitespace()).env_remove("MESHCTL_SERVER").env_remove("NO_COLOR").env("TZ", "UTC");
     command
 }
 
 /// Runs meshctl to completion.
 pub fn run(args: &str) -> Run {
     meshctl(args).output().unwrap().into()
+}
+
+/// A meshctl that runs until it is stopped or dropped.
+pub struct Running {
+    child: Child,
+    stdout: Lines<BufReader<ChildStdout>>,
+}
+
+impl Running {
+    pub fn start(mut command: Command) -> Self {
+        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+        Self { stdout: BufReader::new(child.stdout.take().unwrap()).lines(), child }
+    }
+
+    /// Waits for the next line of its output.
+    pub fn line(&mut self) -> String {
+        self.stdout.next().unwrap().unwrap()
+    }
+
+    /// Interrupts it, and returns its exit code and stderr.
+    pub fn stop(mut self) -> (i32, String) {
+        kill_process(Pid::from_child(&self.child), Signal::INT).unwrap();
+        let mut stderr = String::new();
+        self.child.stderr.take().unwrap().read_to_string(&mut stderr).unwrap();
+        (self.child.wait().unwrap().code().unwrap(), stderr)
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// The lines of a table, with single spaces between the cells.
+pub fn squeezed(table: &str) -> Vec<String> {
+    table.lines().map(|line| Vec::from_iter(line.split_whitespace()).join(" ")).collect()
 }
 
 /// A loopback port with no listener.

@@ -106,7 +106,7 @@ fn the_manifests_reproduce_the_controller_and_serve_its_ingresses() {
     let run = place.run("-f all.json --write class.yaml");
     assert_eq!(run.code, 0, "{}", run.stdout);
     assert!(run.stdout.starts_with("1 Ingress: 1 ready, 0 with differences, 0 blocked.\n"), "{}", run.stdout);
-    assert!(run.stdout.contains("ConfigMap edge/nginx: the new class uses it; `helm uninstall` deletes it"));
+    assert!(run.stdout.contains("configmap/edge/nginx: the new class uses it; `helm uninstall` deletes it"));
     let written = place.read("class.yaml");
     assert_eq!(place.run("-f all.json --write -").stdout, written);
     // kubectl reads YAML 1.1, where these would be a boolean and a number.
@@ -259,7 +259,7 @@ fn ports_that_were_closed_are_reported() {
     objects[3]["spec"]["ports"] = json!([{"name": "https", "port": 443}]);
     let run = Place::new(&objects).run("-f all.json --write -");
     assert_eq!(run.code, 1);
-    for line in ["Error Service edge/nginx spec.ports: has no TCP port 5432", "has no TCP port 80,"] {
+    for line in ["Error service/edge/nginx spec.ports: has no TCP port 5432", "has no TCP port 80,"] {
         assert!(run.stderr.contains(line), "{}", run.stderr);
     }
     assert!(!run.stderr.contains("port 443"), "{}", run.stderr);
