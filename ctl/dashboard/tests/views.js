@@ -1,0 +1,150 @@
+// Each view with live traffic, and the use of the keyboard.
+
+import assert from "node:assert/strict";
+
+import { eventually, route } from "./mesh.js";
+
+export default {
+  async "routes show rate, errors and latency"({ tab }) {
+    await tab.hasRow("Routes", /^httproute\/shop\/cart \| shop.example \| .*\/cart.* \| [\d.]+ \| [\d.]+% \| [\d.]+ m?s \| [\d.]+ m?s$/);
+    await tab.hasRow("Routes", /^httproute\/shop\/broken .* \| 100% \|/);
+    await tab.hasRow("Routes", /^httproute\/shop\/dangling 1 finding /);
+    await tab.hasRow("Routes", /^ingress\/legacy\/intranet /);
+    await tab.isReadable("routes");
+  },
+
+  async "routes can be sorted and filtered"({ tab }) {
+    await tab.page.getByRole("button", { name: "Errors" }).click();
+    assert.match((await tab.rows("Routes"))[0], /shop\/broken/);
+    await tab.page.getByLabel("Filter").fill("shop.example/CHECKOUT");
+    assert.deepEqual((await tab.rows("Routes")).map((row) => row.split(" ")[0]), ["httproute/shop/checkout-canary"]);
+    await tab.page.getByLabel("Filter").fill("");
+  },
+
+  async "a route opens to its rules, policies, backends and findings"({ tab }) {
+    await tab.page.getByRole("link", { name: "httproute/shop/cart" }).click();
+    await tab.hasRow("Rules", /^#1 cart \| shop.example \| \/cart\S* \| cart:80 \| .*10s.* \| [\d.]+ \| /);
+    await tab.hasRow("Endpoints", /shop\/cart:80 \| 127.2.0.\d+:9080 \| cart-b \| node-b \| ready /);
+    await tab.isReadable("route");
+    await tab.page.goBack();
+    await tab.page.getByRole("link", { name: "httproute/shop/dangling" }).click();
+    await tab.hasRow("Findings", /MG\d+ .*absent/);
+  },
+
+  async "the map shows nodes, tunnels and their traffic"({ tab }) {
+    await tab.go("Nodes");
+    await tab.hasRow("Nodes", /^node-\w leader \| serving /);
+    await tab.hasRow("Tunnels", /^node-a \| node-b \| QUIC \| [\d.]+ ms \| .* \| [\d.]+ m?s$/);
+    await tab.shows("svg .line-label", /\d\/s/);
+    assert.equal(await tab.page.locator("svg .node").count(), 3);
+    await tab.isReadable("nodes");
+    await tab.page.locator('[data-name="node-c"] circle').click();
+    assert.ok((await tab.rows("Tunnels")).every((row) => row.includes("node-c")));
+  },
+
+  async "the graph shows which workload calls which"({ tab }) {
+    await tab.go("Workloads");
+    await tab.hasRow("Calls", /^gateway\/edge\/web \| service\/shop\/cart \| [\d.]+ /);
+    await tab.shows("svg .line.bad title", /gateway\/edge\/web → service\/shop\/broken/);
+    await tab.isReadable("workloads");
+    await tab.page.getByRole("combobox").selectOption("service/shop/cart");
+    assert.equal(await tab.page.locator("svg .box").count(), 2);
+  },
+
+  async "an edit is seen to reach every node"({ tab, mesh }) {
+    await tab.go("Edits");
+    await tab.streams();
+    mesh.put("81-edit.yaml", [route("fresh", "/fresh")]);
+    await tab.hasRow("Edits", /httproute\/shop\/fresh.* \| live on 3 of 3 nodes \| [\d.]+ m?s$/);
+    for (const node of ["a", "b", "c"]) await tab.shows(".bars li", new RegExp(`node-${node}[\\d.]+ m?s`));
+    await tab.isReadable("edits");
+  },
+
+  async "a URL is explained"({ tab }) {
+    await tab.go("Explain");
+    const explain = async (url, headers = "") => {
+      await tab.page.getByLabel("Headers").fill(headers);
+      await tab.page.getByLabel("URL").fill(url);
+      await tab.page.keyboard.press("Enter");
+    };
+    await explain("shop.example/checkout");
+    await tab.hasRow("Rules tried", /^no: header x-canary \| httproute\/shop\/checkout-canary#0 /);
+    await tab.isReadable("explain");
+    await explain("shop.example/checkout", "x-canary: always");
+    await tab.hasRow("Rules tried", /^taken \| httproute\/shop\/checkout-canary#0 /);
+    await explain("shop.example/", "no colon");
+    await tab.shows("main .banner", /`no colon` is not `name: value`/);
+    await explain("https://nobody.example:1/");
+    await tab.shows("main .banner", /reaches no listener/);
+  },
+
+  async "tap runs only from Start to Stop, and filters"({ tab }) {
+    await tab.go("Tap");
+    assert.equal(tab.calls("tap"), 0);
+    await tab.page.getByRole("button", { name: "Start" }).click();
+    await tab.hasRow("Events", /200.* \| GET shop.example\/cart\/items \| httproute\/shop\/cart \| .* \| \S*cart-b on node-b /);
+    await tab.hasRow("Events", /\/broken/);
+    await tab.isReadable("tap");
+    await tab.page.getByLabel("Status").fill("5xx");
+    await tab.page.keyboard.press("Enter");
+    await eventually(async () => assert.ok((await tab.rows("Events")).length > 2));
+    assert.deepEqual((await tab.rows("Events")).filter((row) => !/ \| 5\d\d /.test(row)), []);
+    await tab.streams("tap");
+    await tab.page.getByRole("button", { name: "Stop" }).click();
+    await tab.streams();
+    await tab.page.getByLabel("Status").fill("teapot");
+    await tab.page.keyboard.press("Enter");
+    await tab.shows("#banners", /Cannot tap: .*status/);
+    await tab.shows("h2", /stopped/);
+  },
+
+  async "live traffic stops while the tab is hidden or paused"({ tab }) {
+    // A headless tab is never hidden.
+    const hide = (value) => tab.page.evaluate((value) => {
+      Object.defineProperty(document, "hidden", { value, configurable: true });
+      document.dispatchEvent(new Event("visibilitychange"));
+    }, value);
+    await tab.go("Routes");
+    await tab.streams("top");
+    await hide(true);
+    await tab.streams();
+    await hide(false);
+    await tab.streams("top");
+    await tab.page.getByRole("button", { name: "Pause" }).click();
+    await tab.streams();
+    await tab.page.getByRole("button", { name: "Resume" }).click();
+    await tab.streams("top");
+  },
+
+  async "the keyboard reaches a route and its tap, and updates keep the focus"({ tab, mesh }) {
+    const { keyboard } = tab.page;
+    await tab.page.reload();
+    await tab.hasRow("Routes", /shop\/cart /);
+    await keyboard.press("/");
+    assert.equal(await tab.focused(), "filter");
+    await keyboard.type("cart");
+    await tab.tabTo("httproute/shop/cart");
+    mesh.put("82-keyboard.yaml", [route("a-cart", "/a-cart")]);
+    await tab.hasRow("Routes", /shop\/a-cart /);
+    await tab.hasRow("Routes", /shop\/cart .* m?s$/);
+    assert.equal(await tab.focused(), "httproute/shop/cart");
+    assert.notEqual(await tab.page.evaluate(() => getComputedStyle(document.activeElement).outlineStyle), "none");
+    await keyboard.press("Enter");
+    await tab.shows("h1", /httproute\/shop\/cart/);
+    await tab.tabTo("Tap this route");
+    await keyboard.press("Enter");
+    await tab.shows("h1", /Tap/);
+    await tab.tabTo("Start");
+    await keyboard.press("Enter");
+    await tab.hasRow("Events", /httproute\/shop\/cart/);
+    assert.equal(await tab.focused(), "Restart");
+    assert.ok((await tab.rows("Events")).every((row) => row.includes("httproute/shop/cart")));
+    await tab.tabTo("Nodes");
+    await keyboard.press("Enter");
+    await tab.hasRow("Tunnels", /^node-b \| node-c /);
+    await tab.streams("top");
+    await keyboard.press("Tab");
+    await keyboard.press("ArrowDown");
+    await tab.shows("svg .chosen title", /node-a/);
+  },
+};
