@@ -1,5 +1,5 @@
 //! `meshctl doctor` and `meshctl bug-report`, against a fake peer and a script that stands in for kubectl.
-//! `conformance/inspect` runs them on a real cluster.
+//! `conformance/doctor` runs them on a real cluster.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "an integration test")]
 
