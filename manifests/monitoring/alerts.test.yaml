@@ -269,7 +269,7 @@ tests:
     - exp_labels: {severity: warning}
       exp_annotations:
         summary: meshgate peers are holding back resources
-        description: 2 peer(s) cannot apply a resource, and serve its previous version if there is one. Run `meshctl peers`.
+        description: 2 peer(s) cannot apply a resource, and serve its previous version if there is one. Run `meshctl verify`.
         runbook_url: docs/guides/troubleshooting.md#meshgateresourcesheld
   promql_expr_test:
   - expr: *fired
@@ -597,21 +597,21 @@ tests:
     exp_samples:
     - {labels: '{alertname="MeshgateCaptureBroken"}', value: 1}
 
-- name: one metric keeps overflowing, and another did once
+- name: the route counters overflow for half an hour, and a histogram all the time
   interval: 1m
   input_series:
   - *a
-  - {series: 'meshgate_series_overflow_total{instance="a:15020",metric="meshgate_http_requests_total"}', values: 0+5x60}
-  - {series: 'meshgate_series_overflow_total{instance="a:15020",metric="meshgate_streams_total"}', values: 0 5x59}
+  - {series: 'meshgate_series_overflow_total{instance="a:15020",metric="meshgate_http_responses_total"}', values: 0+5x29 150x30}
+  - {series: 'meshgate_series_overflow_total{instance="a:15020",metric="meshgate_http_first_byte_seconds"}', values: 0+5x60}
   alert_rule_test:
-  - {alertname: MeshgateSeriesOverflow, eval_time: 10m, exp_alerts: []}
+  - {alertname: MeshgateSeriesOverflow, eval_time: 50m, exp_alerts: []}
   - alertname: MeshgateSeriesOverflow
     eval_time: 20m
     exp_alerts:
-    - exp_labels: {severity: info, metric: meshgate_http_requests_total}
+    - exp_labels: {severity: info}
       exp_annotations:
-        summary: A meshgate metric has reached its limit of series
-        description: meshgate_http_requests_total counts some traffic under the label value `other`. Run `meshctl routes --stats`.
+        summary: meshgate has more routes than its metrics can name
+        description: Some routes are counted as `other`, so alerts cannot name them. Run `meshctl top`.
         runbook_url: docs/guides/troubleshooting.md#meshgateseriesoverflow
   promql_expr_test:
   - expr: *fired

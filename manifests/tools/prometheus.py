@@ -19,7 +19,7 @@ MINUTE = 3
 API = client.Target("http", "127.0.0.1", 9090)
 API_ATTEMPTS = 3
 # What tells one alert from another of the same name.
-SUBJECTS = ("node", "route", "code", "name", "metric")
+SUBJECTS = ("node", "route", "code", "name")
 # The peers of chaos/inpod. Node 1 and the reconciler have the labels that the ServiceMonitor gives, and node 1 has two
 # pods, as during a rollout. Node 2 is a plain static target.
 TARGETS = [

@@ -83,7 +83,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: meshgate peers are holding back resources
-      description: '{{ $value }} peer(s) cannot apply a resource, and serve its previous version if there is one. Run `meshctl peers`.'
+      description: '{{ $value }} peer(s) cannot apply a resource, and serve its previous version if there is one. Run `meshctl verify`.'
       runbook_url: docs/guides/troubleshooting.md#meshgateresourcesheld
 
   - alert: MeshgatePersistFailing
@@ -105,7 +105,7 @@ groups:
       runbook_url: docs/guides/troubleshooting.md#meshgateconfigerrors
 
   - record: meshgate:route_errors:increase5m
-    expr: sum by (gateway, route) (increase(meshgate_http_errors_total[5m])) > 0
+    expr: sum by (gateway, route) (increase(meshgate_http_errors_total{route!=""}[5m])) > 0
 
   # The error counter starts at 0, but a series of responses may first appear with a count, which increase() misses. So
   # the divisor is at least the number of errors.
@@ -244,11 +244,12 @@ groups:
       description: Mesh routes, policies or encryption do not apply to some pods on {{ $labels.node }}. Run `meshctl mesh`.
       runbook_url: docs/guides/troubleshooting.md#meshgatecapturebroken
 
+  # Only the counters that MeshgateRouteErrors needs. Histograms and detailed counters overflow in any large cluster.
   - alert: MeshgateSeriesOverflow
-    expr: sum by (metric) (increase(meshgate_series_overflow_total[10m])) > 0
+    expr: sum(increase(meshgate_series_overflow_total{metric="meshgate_http_responses_total"}[10m])) > 0
     for: 15m
     labels: {severity: info}
     annotations:
-      summary: A meshgate metric has reached its limit of series
-      description: '{{ $labels.metric }} counts some traffic under the label value `other`. Run `meshctl routes --stats`.'
+      summary: meshgate has more routes than its metrics can name
+      description: Some routes are counted as `other`, so alerts cannot name them. Run `meshctl top`.
       runbook_url: docs/guides/troubleshooting.md#meshgateseriesoverflow
