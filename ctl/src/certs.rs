@@ -90,7 +90,7 @@ impl Listing for Certificates {
 fn row(certificate: &Certificate, wide: bool, now: Timestamp) -> Row {
     let text = |text: &Option<String>| plain(text.as_deref().unwrap_or_default());
     let time = |time: Option<Timestamp>| text(&time.map(|time| time.to_string()));
-    let name = name(certificate);
+    let name = object(&certificate.kind, &certificate.name);
     let nodes = match certificate.nodes.len() {
         count if count > 1 && !wide => count.to_string(),
         _ => certificate.nodes.join(","),
@@ -112,14 +112,14 @@ fn row(certificate: &Certificate, wide: bool, now: Timestamp) -> Row {
 }
 
 /// The object that a certificate belongs to or comes from.
-fn name(certificate: &Certificate) -> String {
-    let kind = match certificate.kind.as_str() {
+pub fn object(kind: &str, name: &str) -> String {
+    let kind = match kind {
         "node" | "leader" => "peer",
         "workload" => "ServiceAccount",
         "listener" | "backend_client" => "Secret",
-        _ => return certificate.name.clone(),
+        _ => return name.to_owned(),
     };
-    kinds::reference(kind, "", &certificate.name)
+    kinds::reference(kind, "", name)
 }
 
 fn time_left(certificate: &Certificate, now: Timestamp) -> Cell {

@@ -20,7 +20,7 @@ const COLUMNS: [&str; 5] = ["HOST", "PORT", "PATH", "MATCH", "RULE"];
 const WIDE_COLUMNS: [&str; 9] =
     ["BACKENDS", "POLICIES", "REV", "LIVE", "GATEWAY", "LISTENER", "PROTOCOL", "ADDRESSES", "GENERATION"];
 /// The shares of the width that `COLUMNS` and BACKENDS get if they do not fit. RULE is the one to copy from.
-const SHARES: [usize; 6] = [4, 0, 3, 1, 8, 3];
+const SHARES: [usize; 6] = [4, 0, 3, 2, 9, 3];
 /// The default table fits this many columns, or the terminal if that is wider.
 const WIDTH: usize = 120;
 /// With `--watch`, the time after which figures that were not available are asked for again.
@@ -115,7 +115,7 @@ impl Listing for Routes {
         let details: &[&'static str] = match (wide, self.wants_stats) {
             (true, _) => &WIDE_COLUMNS,
             (false, true) => &[],
-            (false, false) => &["BACKENDS", "LIVE"],
+            (false, false) => &["BACKENDS"],
         };
         let figures = if self.wants_stats { Stats::columns(wide) } else { &[] };
         let mut table = Table::new(&[&COLUMNS[..], details, figures].concat());
@@ -124,11 +124,12 @@ impl Listing for Routes {
             table.fit(width, if self.wants_stats { &SHARES[..COLUMNS.len()] } else { &SHARES });
         }
         let hint = if self.is_filtered { " match; try without --host, -n and --gateway" } else { "" };
-        View {
-            table,
-            rows: self.routes.iter().map(|route| row(self, route, wide)).collect(),
-            notes: Vec::from_iter(self.routes.is_empty().then(|| format!("No routes{hint}."))),
+        let mut notes = Vec::from_iter(self.routes.is_empty().then(|| format!("No routes{hint}.")));
+        if self.live < self.expected {
+            let (live, expected) = (self.live, self.expected);
+            notes.push(format!("Only {live} of {expected} peers serve this revision; `meshctl peers` shows which."));
         }
+        View { table, rows: self.routes.iter().map(|route| row(self, route, wide)).collect(), notes }
     }
 
     fn missing(&self) -> &[Missing] {
@@ -139,7 +140,6 @@ impl Listing for Routes {
 fn row(routes: &Routes, ListedRoute { route, stats }: &ListedRoute, wide: bool) -> Row {
     let text = |text: &Option<String>| plain(text.as_deref().unwrap_or_default());
     let name = kinds::reference(&route.kind, &route.namespace, &route.name);
-    let live = human::fraction(routes.live, routes.expected);
     let mut cells = vec![
         plain(host(route)),
         plain(route.port.to_string()),
@@ -148,18 +148,20 @@ fn row(routes: &Routes, ListedRoute { route, stats }: &ListedRoute, wide: bool) 
         plain(format!("{name}#{}", route.rule)),
     ];
     if wide {
+        let live = human::fraction(routes.live, routes.expected);
         cells.extend([text(&route.backends), text(&route.policies), plain(output::head_text(routes.head)), live]);
         cells.extend([plain(gateway(route)), plain(&route.listener), plain(&route.protocol)]);
         cells.extend([plain(route.addresses.join(",")), plain(route.generation.to_string())]);
     } else if !routes.wants_stats {
-        cells.extend([text(&route.backends), live]);
+        cells.push(text(&route.backends));
     }
     let figures = match stats {
         Some(stats) => stats.cells(wide),
         None if routes.wants_stats => vec![plain("?"); Stats::columns(wide).len()],
         None => Vec::new(),
     };
-    let state = format!("{route:?} {figures:?}");
+    // REV and LIVE change for all rows at once, which is no reason to print them all.
+    let state = if wide { format!("{route:?} {figures:?}") } else { format!("{cells:?} {figures:?}") };
     cells.extend(figures);
     // The identity of a route across changes to its backends.
     let key =

@@ -60,14 +60,17 @@ pub fn clean(text: &str) -> String {
     out
 }
 
-/// Replaces the middle of a text that is longer than `width` with `…`. Names tend to differ at their ends.
+/// Shortens a text to `width` with `…`. A host, path or object name loses its middle, because those tend to differ at
+/// both ends. Anything else loses its end, so that a list does not appear to have an entry made of two.
 pub fn shorten(text: &str, width: usize) -> String {
     let length = text.chars().count();
     if length <= width {
         return text.to_owned();
     }
-    let tail = width.saturating_sub(1) / 2;
-    text.chars().take(width / 2).chain(['…']).chain(text.chars().skip(length - tail)).collect()
+    let is_name = text.contains(['/', '.']) && !text.contains(' ');
+    let tail = if is_name { width.saturating_sub(1) / 2 } else { 0 };
+    let head = width.saturating_sub(tail + 1);
+    text.chars().take(head).chain(['…']).chain(text.chars().skip(length - tail)).collect()
 }
 
 /// A table with optional headers.
@@ -206,10 +209,10 @@ mod tests {
         let mut table = Table::new(&["HOST", "PORT", "PATH"]);
         table.push(vec![plain("abcdefghijklmnop"), plain("65535"), plain("/0123456789")]);
         table.fit(24, &[2, 0, 1]);
-        assert_eq!(table.render(false, false), "abcde…mnop  65535  /0…89\n");
+        assert_eq!(table.render(false, false), "abcdefghi…  65535  /0…89\n");
         assert!(table.is_shortened());
         table.fit(1, &[2, 0, 1]);
-        assert_eq!(table.render(true, false), "HOST  PORT   PATH\nab…p  65535  /0…9\n");
+        assert_eq!(table.render(true, false), "HOST  PORT   PATH\nabc…  65535  /0…9\n");
     }
 
     #[test]

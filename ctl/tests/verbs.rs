@@ -21,10 +21,10 @@ fn routes() {
     let peer = fake.serve();
     let run = peer.run("routes");
     let expected = lines(&[
-        "HOST                        PORT   PATH      MATCH   RULE                     BACKENDS                         LIVE",
-        "shop.example                443    /cart/*   GET     httproute/shop/cart#2    cart:8080 90% cart-v2:8080 10%   3/3",
-        "*                           80     /*        -       ingress/shop/all#0       shop:80                          3/3",
-        "service/shop/cart for web   80     /v2/*     -       httproute/shop/split#0   cart-v2:80                       3/3",
+        "HOST                        PORT   PATH      MATCH   RULE                     BACKENDS",
+        "shop.example                443    /cart/*   GET     httproute/shop/cart#2    cart:8080 90% cart-v2:8080 10%",
+        "*                           80     /*        -       ingress/shop/all#0       shop:80",
+        "service/shop/cart for web   80     /v2/*     -       httproute/shop/split#0   cart-v2:80",
     ]);
     assert_eq!((run.code, run.stdout), (0, expected));
 
@@ -116,6 +116,13 @@ fn explain_offline() {
         assert_eq!(run.code, code, "{question}: {}{}", run.stdout, run.stderr);
         assert!(run.stdout.contains(text), "{question}: {}", run.stdout);
     }
+}
+
+#[test]
+fn routes_say_when_some_peers_lag() {
+    let fake = mesh::fake();
+    fake.routes.lock().unwrap().live = 2;
+    assert!(fake.serve().run("routes").stderr.starts_with("Only 2 of 3 peers serve this revision"));
 }
 
 #[test]

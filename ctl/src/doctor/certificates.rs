@@ -7,7 +7,7 @@ use meshgate_proto::admin::{CertificateInfo, ListCertificatesRequest};
 use super::addresses::few;
 use super::peer::Peer;
 use super::report::{self, Check, Status};
-use crate::human;
+use crate::{certs, human};
 
 const DAY: i64 = 24 * 3600;
 /// The notice before a certificate expires, in seconds.
@@ -59,7 +59,7 @@ fn problem(certificate: &CertificateInfo, all: &[&CertificateInfo], now: i64) ->
         |it: &&CertificateInfo| it.kind == *kind && it.name == *name && (it.not_before..it.not_after).contains(&now);
     let status = if kind.ends_with("_ca") && all.iter().any(is_valid_sibling) { Status::Warning } else { status };
     let nodes: Vec<&str> = certificate.nodes.iter().map(String::as_str).collect();
-    Some((status, remedy(kind), format!("{kind} {name} {state} (on {})", few(&nodes))))
+    Some((status, remedy(kind), format!("{kind} {} {state} (on {})", certs::object(kind, name), few(&nodes))))
 }
 
 fn remedy(kind: &str) -> Remedy {

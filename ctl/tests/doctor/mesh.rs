@@ -48,11 +48,11 @@ fn certificates_are_judged_by_their_lifetime() {
     assert_eq!(
         report.details("certificates"),
         [
-            "listener shop/old expired 3d ago (on node-a)",
-            "listener shop/early is not valid for another 2d (on node-a)",
+            "listener secret/shop/old expired 3d ago (on node-a)",
+            "listener secret/shop/early is not valid for another 2d (on node-a)",
             "client_ca shop/bundle expired 3d ago (on node-a)",
-            "listener shop/soon expires in 5d (on node-a)",
-            "node node-b expires in 3h (on node-a)",
+            "listener secret/shop/soon expires in 5d (on node-a)",
+            "node peer/node-b expires in 3h (on node-a)",
         ]
     );
 }
