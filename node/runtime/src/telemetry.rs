@@ -5,6 +5,7 @@ mod log_targets;
 mod one_line;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use meshgate_core::printable::needs_escape;
@@ -64,6 +65,8 @@ fn log_filter(configured: &str) -> Option<EnvFilter> {
 #[derive(Clone, Debug)]
 pub struct Telemetry {
     registry: Arc<Mutex<Registry>>,
+    /// The bytes of the last scrape.
+    last_size: Arc<AtomicUsize>,
 }
 
 impl Telemetry {
@@ -75,7 +78,7 @@ impl Telemetry {
         registry.register_collector(Box::new(Process { started: unix_seconds() }));
         crate::limits::get().register(&mut registry);
         crate::memory::register(&mut registry);
-        Telemetry { registry: Arc::new(Mutex::new(registry)) }
+        Telemetry { registry: Arc::new(Mutex::new(registry)), last_size: Arc::default() }
     }
 
     /// Lets a component register its metrics.
@@ -88,10 +91,15 @@ impl Telemetry {
     /// # Errors
     /// A metric could not be encoded, which is a bug in the component that registered it.
     pub fn openmetrics(&self) -> Result<String, std::fmt::Error> {
-        let mut text = String::with_capacity(16 * 1024);
+        // With room for the last scrape and a little more, megabytes of text are not copied as they grow.
+        let last = self.last_size.load(Ordering::Relaxed);
+        let mut text = String::with_capacity(last + last / 8);
         let registry = self.registry.lock();
         prometheus_client::encoding::text::encode(&mut text, &registry)?;
-        Ok(escape_labels(text))
+        self.last_size.store(text.len(), Ordering::Relaxed);
+        // Only label values can contain controls. The encoder escapes their quotes, backslashes and newlines, and the
+        // format has no escape for anything else, so the rest becomes text such as `\u202e`.
+        Ok(escape_controls(text, r"\\u"))
     }
 
     /// Encodes all metrics in Prometheus' older text format, for scrapers that do not ask for OpenMetrics.
@@ -103,9 +111,8 @@ impl Telemetry {
     }
 }
 
-/// Replaces control characters and direction marks with text such as `\u202e`. Only label values can contain them. The
-/// encoder escapes quotes, backslashes and newlines there, and the format has no escape for anything else.
-fn escape_labels(text: String) -> String {
+/// Replaces each control character and direction mark, apart from newlines, with `prefix` and four hexadecimal digits.
+pub fn escape_controls(text: String, prefix: &str) -> String {
     // Without an early exit, this check is vectorized.
     if text.bytes().fold(true, |plain, byte| plain & matches!(byte, b' '..=b'~' | b'\n')) {
         return text;
@@ -113,7 +120,7 @@ fn escape_labels(text: String) -> String {
     let (mut escaped, mut copied) = (String::with_capacity(text.len()), 0);
     for (at, c) in text.char_indices().filter(|(_, c)| *c != '\n' && needs_escape(*c)) {
         escaped.push_str(&text[copied..at]);
-        escaped.push_str(&format!("\\\\u{:04x}", u32::from(c)));
+        escaped.push_str(&format!("{prefix}{:04x}", u32::from(c)));
         copied = at + c.len_utf8();
     }
     escaped + &text[copied..]
@@ -123,9 +130,19 @@ fn escape_labels(text: String) -> String {
 /// counter's family ends in `_total`.
 fn downgrade(openmetrics: &str) -> String {
     let mut families: Vec<(&str, &str, &str)> = Vec::new();
-    let mut text = String::with_capacity(openmetrics.len());
+    let mut text = String::with_capacity(openmetrics.len() + 4096);
     let mut help = ("", "");
-    for line in openmetrics.lines() {
+    let mut rest = openmetrics;
+    while !rest.is_empty() {
+        // One comment, or all samples up to the next one.
+        let end = if rest.starts_with('#') {
+            rest.find('\n').map(|at| at + 1)
+        } else {
+            rest.match_indices('#').map(|(at, _)| at).find(|at| rest[..*at].ends_with('\n'))
+        };
+        let (piece, after) = rest.split_at(end.unwrap_or(rest.len()));
+        let line = piece.strip_suffix('\n').unwrap_or(piece);
+        rest = after;
         if let Some((name, words)) = line.strip_prefix("# HELP ").and_then(|rest| rest.split_once(' ')) {
             help = (name, words);
         } else if let Some((name, kind)) = line.strip_prefix("# TYPE ").and_then(|rest| rest.split_once(' ')) {
@@ -244,8 +261,8 @@ mod tests {
 
     #[test]
     fn the_older_format_names_families_as_samples() {
-        let open = "# HELP a_b Help of it.\n# TYPE a_b counter\n# UNIT a_b seconds\na_b_total 1\n# HELP c C.\n# TYPE c info\nc_info{v=\"1\"} 1\n# EOF\n";
-        let text = "# HELP a_b_total Help of it.\n# TYPE a_b_total counter\na_b_total 1\n# HELP c_info C.\n# TYPE c_info gauge\nc_info{v=\"1\"} 1\n";
+        let open = "# HELP a_b Help of it.\n# TYPE a_b counter\n# UNIT a_b seconds\na_b_total 1\n# HELP c C.\n# TYPE c info\nc_info{v=\"#1\"} 1\n# EOF\n";
+        let text = "# HELP a_b_total Help of it.\n# TYPE a_b_total counter\na_b_total 1\n# HELP c_info C.\n# TYPE c_info gauge\nc_info{v=\"#1\"} 1\n";
         assert_eq!(downgrade(open), text);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use meshgate_core::printable::needs_escape;
+use super::escape_controls;
 
 /// Escapes the control characters and direction marks in each write, apart from a final newline. The log writes one
 /// event at a time.
@@ -11,18 +11,9 @@ pub(super) struct OneLine<W>(pub(super) W);
 impl<W: Write> Write for OneLine<W> {
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(event.strip_suffix(b"\n").unwrap_or(event));
-        let mut line = String::with_capacity(event.len());
-        for c in text.chars() {
-            match c {
-                '\n' | '\r' | '\t' => line.extend(c.escape_default()),
-                // The form of JSON, whose events may contain these characters as they are.
-                _ if needs_escape(c) => {
-                    line.push_str(&format!("\\u{:04x}", u32::from(c)));
-                }
-                _ => line.push(c),
-            }
-        }
-        line.push('\n');
+        let text = text.replace('\n', r"\n").replace('\r', r"\r").replace('\t', r"\t");
+        // The form of JSON, whose events may contain these characters as they are.
+        let line = escape_controls(text, r"\u") + "\n";
         self.0.write_all(line.as_bytes()).map(|()| event.len())
     }
 

@@ -9,10 +9,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use meshgate_core::printable::needs_escape;
 use meshgate_core::snapshot::Key;
 use meshgate_core::table::{Denial, Table};
 use meshgate_identity::ClientCertificate;
+use meshgate_runtime::telemetry::escape_controls;
 use meshgate_tunnel::StreamIdCell;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -289,24 +289,9 @@ impl AccessLogWriter {
 
 fn write_line(output: &mut impl Write, record: &Record) {
     if let Ok(json) = serde_json::to_string(record) {
-        let _ = output.write_all((escape(json) + "\n").as_bytes());
+        // JSON allows some characters in a string that a terminal or log viewer would act on.
+        let _ = output.write_all((escape_controls(json, r"\u") + "\n").as_bytes());
     }
-}
-
-/// Escapes the characters that JSON allows in a string, but that a terminal or log viewer would act on.
-fn escape(json: String) -> String {
-    if json.is_ascii() && !json.contains('\x7f') {
-        return json;
-    }
-    let mut escaped = String::with_capacity(json.len());
-    for c in json.chars() {
-        if needs_escape(c) {
-            escaped.push_str(&format!("\\u{:04x}", u32::from(c)));
-        } else {
-            escaped.push(c);
-        }
-    }
-    escaped
 }
 
 /// Unix time in seconds, with microseconds.
@@ -317,6 +302,8 @@ pub fn timestamp(time: SystemTime) -> f64 {
 
 #[cfg(test)]
 mod tests {
+    use meshgate_core::printable::needs_escape;
+
     use super::*;
 
     fn record() -> Box<Record> {
