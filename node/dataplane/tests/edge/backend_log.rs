@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use meshgate_core::snapshot::AppProtocol;
-use tokio::net::TcpListener;
+use meshgate_core::snapshot::{AppProtocol, HostPattern};
+use tokio::net::TcpSocket;
 
 use crate::client::get;
 use crate::flaky_backend::{Act, Shaky};
@@ -11,12 +11,13 @@ use crate::http::one;
 use crate::resources::prefix;
 
 /// Each Service, the status of its requests while it fails, and the reason in the log.
-const SERVICES: [(&str, u16, &str); 6] = [
+const SERVICES: [(&str, u16, &str); 7] = [
     ("refuses", 503, "endpoints_refused"),
     ("closes", 502, "upstream_broken"),
     ("hangs", 504, "timeout"),
     ("empty", 503, "no_endpoints"),
     ("unavailable", 503, "status_503"),
+    ("buggy", 500, "status_500"),
     ("half", 200, "upstream_broken"),
 ];
 
@@ -28,13 +29,17 @@ async fn fail_and_recover() {
     let (mut mesh, address) = one(&[], rules.to_vec()).await;
     let (good, closes) = (Shaky::start(&[Act::Status(200)]).await, Shaky::start(&[Act::Close]).await);
     let (hangs, unavailable) = (Shaky::start(&[Act::Hang]).await, Shaky::start(&[Act::Status(503)]).await);
-    let refuses = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    let buggy = Shaky::start(&[Act::Status(500)]).await;
+    // It keeps its port, but does not listen.
+    let refusing = TcpSocket::new_v4().unwrap();
+    refusing.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let pods = [
-        vec![refuses],
+        vec![refusing.local_addr().unwrap()],
         vec![closes.address],
         vec![hangs.address],
         vec![],
         vec![unavailable.address],
+        vec![buggy.address],
         vec![closes.address, good.address],
     ];
     for ((name, ..), pods) in SERVICES.iter().zip(pods) {
@@ -46,7 +51,9 @@ async fn fail_and_recover() {
             assert_eq!(get(address, &format!("http://s/{name}")).await.status, status, "{name}");
         }
     }
-    for (name, ..) in &SERVICES[..5] {
+    rules[2].timeouts.request = None;
+    mesh.resources.route("shop", &[("http", HostPattern::Any)], rules.to_vec());
+    for (name, ..) in &SERVICES[..6] {
         mesh.resources.endpoints(name, &[(good.address, None)]);
     }
     mesh.apply().await;

@@ -25,7 +25,7 @@ use super::state::context::{ConnectionInfo, LocalState, ProxyContext};
 use super::state::limits::ConcurrencyPermit;
 use super::telemetry::access_log::{BodyBytes, LogOutcome, Record, pod_of, reporter, text, timestamp, trace};
 use super::telemetry::mesh_metrics::{MeshRequest, account_of, gateway_name};
-use super::telemetry::metrics::{OK, RequestOutcome, Via, backend_name};
+use super::telemetry::metrics::{MeasuredRequest, OK, RequestOutcome, Via, backend_name};
 use super::telemetry::spans::{Span, TRACEPARENT};
 use watched::Watched;
 
@@ -314,23 +314,26 @@ impl Exchange {
     fn end(&mut self) {
         let now = self.local.context().clock.now();
         let responded = if self.responded == 0 { now } else { self.responded };
-        let end = RequestOutcome {
+        let outcome = RequestOutcome {
             status: self.status,
             version: self.version,
             reason: self.reason,
             failed: self.failed,
             duration: now.saturating_sub(self.started),
             own: responded.saturating_sub(self.started).saturating_sub(self.upstream),
-            first_byte: responded.saturating_sub(self.started),
-            request_bytes: self.read.as_ref().map_or(0, |read| read.0.load(Ordering::Relaxed)),
-            response_bytes: self.sent_bytes,
             via: self.via,
             backend: self.backend,
         };
+        let end = MeasuredRequest {
+            outcome,
+            first_byte: responded.saturating_sub(self.started),
+            request_bytes: self.read.as_ref().map_or(0, |read| read.0.load(Ordering::Relaxed)),
+            response_bytes: self.sent_bytes,
+        };
         let (metrics, gateway) = (&self.local.context().metrics, &self.connection.gateway);
         match &self.rule {
-            Some(rule) => metrics.routed(gateway, &rule.matched(), &end),
-            None => metrics.unrouted(gateway, &self.local.view().unrouted(gateway), &end),
+            Some(rule) => metrics.record_routed(gateway, &rule.matched(), &end),
+            None => metrics.record_unrouted(gateway, &self.local.view().unrouted(gateway), &end),
         }
         if let Some(caller) = &self.connection.caller {
             let called = self.endpoint.map(|endpoint| (endpoint, self.via == Some(Via::Local)));

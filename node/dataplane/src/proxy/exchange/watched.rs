@@ -9,7 +9,7 @@ use meshgate_core::table::Endpoint;
 use super::{Exchange, protocol_name};
 use crate::proxy::state::context::ConnectionInfo;
 use crate::proxy::telemetry::access_log::text;
-use crate::proxy::telemetry::metrics::RequestOutcome;
+use crate::proxy::telemetry::metrics::MeasuredRequest;
 use crate::proxy::telemetry::watch::{Interest, Observation, Stage};
 
 /// The parts of a request that are gone by the time it ends.
@@ -54,7 +54,7 @@ impl Watched {
     }
 
     /// Passes the finished request to the watchers.
-    pub(super) fn end(&self, exchange: &Exchange, end: &RequestOutcome, now: u64) {
+    pub(super) fn end(&self, exchange: &Exchange, end: &MeasuredRequest, now: u64) {
         let status = end.status.map_or(0, |status| status.as_u16());
         let seen = Observation {
             stage: Stage::Request,

@@ -6,19 +6,20 @@ use std::hash::BuildHasher as _;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use http::StatusCode;
 use meshgate_core::snapshot::{BackendTarget, Key, Kind};
-use meshgate_core::table::{Endpoint, Table};
+use meshgate_core::table::{Endpoint, ServicePort, Table};
 use meshgate_runtime::throttle::LogThrottle;
 use parking_lot::Mutex;
 
 use super::metrics::OK;
 use crate::proxy::reason::UPSTREAM_TLS_FAILED;
 
-/// The most backends that are tracked as failing. Further ones share one throttled warning.
+/// The most backends that are tracked. Further ones share one throttled warning.
 const MAX_FAILING: usize = 1_024;
 
 /// The time without a failure after which a success counts as recovery.
@@ -27,13 +28,14 @@ const QUIET_PERIOD: Duration = Duration::from_secs(10);
 /// The time without a failure after which a backend or pod may be forgotten, though it was not seen to recover.
 const FORGET_AFTER: Duration = Duration::from_secs(600);
 
-/// The consecutive failures from which an endpoint counts as failing, even if retries hide them from clients.
+/// The consecutive failures from which a backend or an endpoint counts as failing. An endpoint's count even if retries
+/// hide them from clients.
 const CONSECUTIVE_FAILURES: u32 = 3;
 
 /// The reasons of finished requests, connections and flows that are the backend's fault. `timeout` is not among them,
 /// because a client can choose its own deadline.
-const BACKEND_REASONS: [&str; 6] =
-    ["no_endpoints", "endpoints_refused", "all_refused", "upstream_broken", "response_refused", UPSTREAM_TLS_FAILED];
+const BACKEND_REASONS: [&str; 5] =
+    ["endpoints_refused", "all_refused", "upstream_broken", "response_refused", UPSTREAM_TLS_FAILED];
 
 /// A Service port, or with an empty namespace, a host outside the cluster.
 #[derive(Clone, Copy, Hash)]
@@ -64,11 +66,15 @@ impl<'a> BackendId<'a> {
         Some(BackendId { namespace, name, port: port.parse().ok()? })
     }
 
+    /// The Service's TCP and UDP port of this number.
+    fn ports(self, table: &Table) -> impl Iterator<Item = &ServicePort> {
+        let service = Key::new(Kind::Service, self.namespace, self.name);
+        table.service(&service, self.port).into_iter().chain(table.udp_service(&service, self.port))
+    }
+
     /// Whether the table shows that the backend has no endpoint, or a failing one.
     fn is_impaired(self, table: &Table) -> bool {
-        let service = Key::new(Kind::Service, self.namespace, self.name);
-        let mut ports = table.service(&service, self.port).into_iter().chain(table.udp_service(&service, self.port));
-        ports.any(|port| port.endpoints.is_empty() || port.endpoints.iter().any(is_failing))
+        self.ports(table).any(|port| port.endpoints.is_empty() || port.endpoints.iter().any(is_failing))
     }
 }
 
@@ -87,17 +93,39 @@ pub(crate) fn is_failing(endpoint: &Endpoint) -> bool {
     endpoint.state.is_ejected() || endpoint.state.failures() >= CONSECUTIVE_FAILURES
 }
 
-/// The time of the last failure in milliseconds since the start, by the hash of the backend.
-type LastFailures = HashMap<u64, Arc<AtomicU64>, foldhash::fast::RandomState>;
+/// The `reason` in the log for a backend's own 5xx.
+pub(crate) fn status_reason(status: StatusCode) -> &'static str {
+    match status.as_u16() {
+        500 => "status_500",
+        502 => "status_502",
+        503 => "status_503",
+        504 => "status_504",
+        _ => "status_5xx",
+    }
+}
 
-/// The backends that are failing. While there are none, a successful request costs one atomic load.
+/// A backend that has failed recently.
+#[derive(Default)]
+struct Failures {
+    /// When it last failed, in milliseconds since the start. Once it is logged, isolated failures do not count.
+    last: AtomicU64,
+    /// The failures since its last success.
+    consecutive: AtomicU32,
+    is_logged: AtomicBool,
+}
+
+/// By the hash of the backend.
+type FailuresByBackend = HashMap<u64, Arc<Failures>, foldhash::fast::RandomState>;
+
+/// The backends that have failed recently. While there are none, a successful request costs one atomic load.
 pub(crate) struct BackendLog {
-    any_failing: AtomicBool,
-    failing: ArcSwap<LastFailures>,
-    /// Held to replace `failing`.
+    any_failures: AtomicBool,
+    failures: ArcSwap<FailuresByBackend>,
+    /// Held to replace `failures`.
     writing: Mutex<()>,
+    /// When old entries were last removed, in milliseconds since the start.
+    expired: AtomicU64,
     hasher: foldhash::quality::RandomState,
-    full: LogThrottle,
     table: Arc<ArcSwap<Table>>,
     start: Instant,
 }
@@ -105,11 +133,11 @@ pub(crate) struct BackendLog {
 impl BackendLog {
     pub(crate) fn new(table: &Arc<ArcSwap<Table>>) -> Self {
         BackendLog {
-            any_failing: AtomicBool::new(false),
-            failing: ArcSwap::default(),
+            any_failures: AtomicBool::new(false),
+            failures: ArcSwap::default(),
             writing: Mutex::default(),
+            expired: AtomicU64::new(0),
             hasher: foldhash::quality::RandomState::default(),
-            full: LogThrottle::new(),
             table: Arc::clone(table),
             start: Instant::now(),
         }
@@ -118,63 +146,110 @@ impl BackendLog {
     /// Records how a request, connection or flow ended.
     pub(crate) fn finished<'a>(&self, reason: &'static str, backend: impl FnOnce() -> Option<BackendId<'a>>) {
         if reason == OK {
-            if self.any_failing.load(Relaxed)
+            if self.any_failures.load(Relaxed)
                 && let Some(backend) = backend()
-                && self.recovers(backend, || self.start.elapsed())
+                && self.recovers(backend, self.start.elapsed())
             {
                 tracing::info!(%backend, "backend has recovered");
             }
+        } else if reason == "no_endpoints" {
+            self.keeps_failing(backend(), reason, None);
         } else if BACKEND_REASONS.contains(&reason) {
             self.failed(backend(), reason);
         }
     }
 
-    /// Records a failure, and logs it unless the backend is known to be failing.
+    /// Records one failure. The backend is logged after [`CONSECUTIVE_FAILURES`] of them.
     pub(crate) fn failed(&self, backend: Option<BackendId<'_>>, reason: &'static str) {
-        if let Some(backend) = backend.filter(|backend| self.starts_failing(*backend, self.start.elapsed())) {
+        if let Some(backend) = backend.filter(|backend| self.starts_failing(*backend, 1, self.start.elapsed())) {
+            self.log(backend, reason, None);
+        }
+    }
+
+    /// Records a failure that is known not to be an isolated one, such as that of a failing `pod`.
+    pub(crate) fn keeps_failing(&self, backend: Option<BackendId<'_>>, reason: &'static str, pod: Option<SocketAddr>) {
+        let starts =
+            |backend: &BackendId<'_>| self.starts_failing(*backend, CONSECUTIVE_FAILURES, self.start.elapsed());
+        if let Some(backend) = backend.filter(starts) {
+            self.log(backend, reason, pod);
+        }
+    }
+
+    /// Warns, unless a warning with the error's text has been logged for one of the backend's pods.
+    fn log(&self, backend: BackendId<'_>, reason: &'static str, pod: Option<SocketAddr>) {
+        let pod_log = match reason {
+            UPSTREAM_TLS_FAILED => Some(&TLS_LOG),
+            "response_refused" => Some(&INVALID_RESPONSE_LOG),
+            _ => None,
+        };
+        let table = self.table.load();
+        let mut pods = backend.ports(&table).flat_map(|port| &port.endpoints).map(|pod| pod.address).chain(pod);
+        if pod_log.is_some_and(|log| pods.any(|pod| log.has_logged(pod))) {
+            tracing::info!(%backend, %reason, "backend is failing");
+        } else {
             tracing::warn!(%backend, %reason, "backend is failing");
         }
     }
 
-    fn starts_failing(&self, backend: BackendId<'_>, now: Duration) -> bool {
+    fn starts_failing(&self, backend: BackendId<'_>, count: u32, now: Duration) -> bool {
+        self.expire(now);
         let id = self.hasher.hash_one(backend);
-        let failing = self.failing.load();
-        if let Some(last) = failing.get(&id) {
-            last.store(millis(now), Relaxed);
+        let known = self.failures.load().get(&id).cloned();
+        let Some(failures) = known.or_else(|| self.insert(id, now)) else {
+            meshgate_runtime::warn_throttled!(%backend, "more than {MAX_FAILING} backends have failures");
             return false;
+        };
+        let consecutive = failures.consecutive.load(Relaxed).saturating_add(count);
+        failures.consecutive.store(consecutive, Relaxed);
+        let is_failing = consecutive >= CONSECUTIVE_FAILURES;
+        if is_failing || !failures.is_logged.load(Relaxed) {
+            failures.last.store(millis(now), Relaxed);
         }
-        if failing.len() >= MAX_FAILING {
-            let Some(suppressed) = self.full.allow() else { return false };
-            self.change(|failing| failing.retain(|_, last| since(last, now) < FORGET_AFTER));
-            if self.failing.load().len() >= MAX_FAILING {
-                tracing::warn!(%backend, suppressed, "more than {MAX_FAILING} backends are failing");
-                return false;
-            }
-        }
-        self.change(|failing| failing.len() < MAX_FAILING && failing.insert(id, Arc::new(millis(now).into())).is_none())
+        is_failing && !failures.is_logged.swap(true, Relaxed)
     }
 
-    fn recovers(&self, backend: BackendId<'_>, now: impl FnOnce() -> Duration) -> bool {
-        let (id, failing) = (self.hasher.hash_one(backend), self.failing.load());
-        let Some(last) = failing.get(&id) else { return false };
-        let now = now();
-        if since(last, now) < QUIET_PERIOD {
+    fn insert(&self, id: u64, now: Duration) -> Option<Arc<Failures>> {
+        if self.failures.load().len() >= MAX_FAILING {
+            return None;
+        }
+        let new = || Arc::new(Failures { last: millis(now).into(), ..Failures::default() });
+        self.change(|all| (all.len() < MAX_FAILING).then(|| Arc::clone(all.entry(id).or_insert_with(new))))
+    }
+
+    /// Records a success. Returns whether a backend that was logged as failing has recovered.
+    fn recovers(&self, backend: BackendId<'_>, now: Duration) -> bool {
+        self.expire(now);
+        let (id, all) = (self.hasher.hash_one(backend), self.failures.load());
+        let Some(failures) = all.get(&id) else { return false };
+        // Reading first keeps the threads from taking the cache line from each other.
+        if failures.consecutive.load(Relaxed) != 0 {
+            failures.consecutive.store(0, Relaxed);
+        }
+        if since(&failures.last, now) < QUIET_PERIOD {
             return false;
         }
         // An ejected endpoint gets no requests, so it is quiet without having recovered.
         if backend.is_impaired(&self.table.load()) {
-            last.store(millis(now), Relaxed);
+            failures.last.store(millis(now), Relaxed);
             return false;
         }
-        self.change(|failing| failing.remove(&id).is_some())
+        self.change(|all| all.remove(&id)).is_some_and(|failures| failures.is_logged.load(Relaxed))
     }
 
-    fn change<T>(&self, edit: impl FnOnce(&mut LastFailures) -> T) -> T {
+    /// Forgets backends that have neither failed nor been seen to recover for long, such as deleted ones.
+    fn expire(&self, now: Duration) {
+        if since(&self.expired, now) >= QUIET_PERIOD {
+            self.expired.store(millis(now), Relaxed);
+            self.change(|all| all.retain(|_, failures| since(&failures.last, now) < FORGET_AFTER));
+        }
+    }
+
+    fn change<T>(&self, edit: impl FnOnce(&mut FailuresByBackend) -> T) -> T {
         let _writing = self.writing.lock();
-        let mut failing = LastFailures::clone(&self.failing.load());
-        let result = edit(&mut failing);
-        self.any_failing.store(!failing.is_empty(), Relaxed);
-        self.failing.store(Arc::new(failing));
+        let mut all = FailuresByBackend::clone(&self.failures.load());
+        let result = edit(&mut all);
+        self.any_failures.store(!all.is_empty(), Relaxed);
+        self.failures.store(Arc::new(all));
         result
     }
 }
@@ -187,33 +262,46 @@ fn since(last: &AtomicU64, now: Duration) -> Duration {
     now.saturating_sub(Duration::from_millis(last.load(Relaxed)))
 }
 
-/// A [`LogThrottle`] that allows only one line about a pod for as long as its fault keeps recurring.
+/// Limits the warnings that quote a pod's TLS error.
+pub(crate) static TLS_LOG: PodLogThrottle = PodLogThrottle::new();
+
+/// Limits the warnings that say what is wrong with a pod's response.
+pub(crate) static INVALID_RESPONSE_LOG: PodLogThrottle = PodLogThrottle::new();
+
+/// A [`LogThrottle`] that allows only one line about a pod or an error text, for as long as the fault keeps recurring.
 pub(crate) struct PodLogThrottle {
-    /// The last fault of each pod that has been logged. The throttle and [`FORGET_AFTER`] limit how fast it grows.
-    logged: Mutex<Option<HashMap<SocketAddr, Instant>>>,
+    logged: Mutex<Vec<LoggedFault>>,
     throttle: LogThrottle,
 }
 
+struct LoggedFault {
+    pod: SocketAddr,
+    error: String,
+    last: Instant,
+}
+
 impl PodLogThrottle {
-    pub(crate) const fn new() -> Self {
-        PodLogThrottle { logged: Mutex::new(None), throttle: LogThrottle::new() }
+    const fn new() -> Self {
+        PodLogThrottle { logged: Mutex::new(Vec::new()), throttle: LogThrottle::new() }
     }
 
-    /// Records a fault. If it is to be logged, returns how many of other pods were not since the last line.
-    pub(crate) fn allow(&self, pod: SocketAddr) -> Option<usize> {
+    /// Records a fault. If it is to be logged, returns how many other faults were not since the last line.
+    pub(crate) fn allow(&self, pod: SocketAddr, error: &str) -> Option<usize> {
         let (mut logged, now) = (self.logged.lock(), Instant::now());
-        let logged = logged.get_or_insert_default();
-        let is_recent = |last: &Instant| now.duration_since(*last) < FORGET_AFTER;
-        if let Some(last) = logged.get_mut(&pod).filter(|last| is_recent(last)) {
-            *last = now;
+        logged.retain(|fault| now.duration_since(fault.last) < FORGET_AFTER);
+        if let Some(fault) = logged.iter_mut().find(|fault| fault.pod == pod || fault.error == error) {
+            fault.last = now;
             return None;
         }
         let suppressed = self.throttle.allow()?;
-        logged.retain(|_, last| is_recent(last));
         if logged.len() < MAX_FAILING {
-            logged.insert(pod, now);
+            logged.push(LoggedFault { pod, error: error.to_owned(), last: now });
         }
         Some(suppressed)
+    }
+
+    fn has_logged(&self, pod: SocketAddr) -> bool {
+        self.logged.lock().iter().any(|fault| fault.pod == pod)
     }
 }
 
@@ -226,26 +314,28 @@ mod tests {
     }
 
     #[test]
-    fn successes_between_failures_are_not_a_recovery() {
+    fn only_consecutive_failures_are_logged_and_only_once() {
         let (log, second) = (BackendLog::new(&Arc::default()), Duration::from_secs(1));
-        assert!(log.starts_failing(backend(80), Duration::ZERO));
-        for time in (1..100).map(|count| second * count) {
-            assert!(!log.recovers(backend(80), || time) && !log.starts_failing(backend(80), time));
+        let fail = |time| log.starts_failing(backend(80), 1, time);
+        for time in (0..100).map(|count| second * count) {
+            assert_eq!([fail(time), fail(time), log.recovers(backend(80), time)], [false; 3]);
         }
-        let later = second * 99 + QUIET_PERIOD;
-        assert_eq!([81, 80, 80].map(|port| log.recovers(backend(port), || later)), [false, true, false]);
-        assert!(!log.any_failing.load(Relaxed));
-        assert!(log.starts_failing(backend(80), later));
+        assert!(!log.recovers(backend(80), second * 200) && !log.any_failures.load(Relaxed));
+
+        assert_eq!([200; 4].map(|time| fail(second * time)), [false, false, true, false]);
+        assert!(!log.recovers(backend(80), second * 201) && !fail(second * 209));
+        let later = second * 200 + QUIET_PERIOD;
+        assert_eq!([81, 80, 80].map(|port| log.recovers(backend(port), later)), [false, true, false]);
     }
 
     #[test]
-    fn at_the_limit_only_backends_that_stopped_failing_make_room() {
-        for (later, has_room) in [(QUIET_PERIOD, false), (FORGET_AFTER, true)] {
-            let log = BackendLog::new(&Arc::default());
-            assert!((1..=MAX_FAILING as u16).all(|port| log.starts_failing(backend(port), Duration::ZERO)));
-            assert_eq!(log.starts_failing(backend(0), later), has_room);
-            assert!(log.failing.load().len() <= MAX_FAILING);
-        }
+    fn backends_are_bounded_and_forgotten_in_time() {
+        let log = BackendLog::new(&Arc::default());
+        let fails = |port, time| log.starts_failing(backend(port), CONSECUTIVE_FAILURES, time);
+        assert!((1..=MAX_FAILING as u16).all(|port| fails(port, Duration::ZERO)));
+        assert!(!fails(0, QUIET_PERIOD));
+        assert!(fails(1, FORGET_AFTER), "a failure long after the last one is logged again");
+        assert!(!log.recovers(backend(0), 2 * FORGET_AFTER) && !log.any_failures.load(Relaxed));
     }
 
     #[test]
@@ -259,8 +349,10 @@ mod tests {
     #[test]
     fn a_pods_repeated_fault_does_not_reach_the_throttle() {
         let (mut throttle, pod) = (PodLogThrottle::new(), SocketAddr::from(([127, 0, 0, 1], 80)));
-        assert_eq!(throttle.allow(pod), Some(0));
+        assert_eq!(throttle.allow(pod, "a"), Some(0));
         throttle.throttle = LogThrottle::new();
-        assert_eq!([pod, SocketAddr::new(pod.ip(), 81)].map(|pod| throttle.allow(pod)), [None, Some(0)]);
+        let other = SocketAddr::new(pod.ip(), 81);
+        let faults = [(pod, "b"), (other, "a"), (other, "b")];
+        assert_eq!(faults.map(|(pod, error)| throttle.allow(pod, error)), [None, None, Some(0)]);
     }
 }

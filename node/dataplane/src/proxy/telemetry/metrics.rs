@@ -6,6 +6,7 @@ mod route;
 mod rule;
 
 use std::hash::Hash;
+use std::ops::Deref;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -20,7 +21,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use super::backend_log::{BackendId, BackendLog};
+use super::backend_log::{BackendId, BackendLog, status_reason};
 use super::latency::Latency;
 use super::mesh_metrics::CallerMetrics;
 use super::stream_metrics::StreamMetrics;
@@ -246,16 +247,36 @@ pub struct RequestOutcome {
     pub duration: u64,
     /// Nanoseconds spent in the proxy until the response head.
     pub own: u64,
+    /// How the last attempt was sent.
+    pub via: Option<Via>,
+    /// Which of the rule's backends was chosen.
+    pub backend: Option<usize>,
+}
+
+/// A [`RequestOutcome`] with the measurements that its released form lacks.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct MeasuredRequest {
+    pub outcome: RequestOutcome,
     /// Nanoseconds from the request head to the response head.
     pub first_byte: u64,
     /// Bytes of the request body that were read.
     pub request_bytes: u64,
     /// Bytes of the response body that were sent.
     pub response_bytes: u64,
-    /// How the last attempt was sent.
-    pub via: Option<Via>,
-    /// Which of the rule's backends was chosen.
-    pub backend: Option<usize>,
+}
+
+impl From<RequestOutcome> for MeasuredRequest {
+    fn from(outcome: RequestOutcome) -> Self {
+        MeasuredRequest { outcome, first_byte: outcome.duration, request_bytes: 0, response_bytes: 0 }
+    }
+}
+
+impl Deref for MeasuredRequest {
+    type Target = RequestOutcome;
+
+    fn deref(&self) -> &RequestOutcome {
+        &self.outcome
+    }
 }
 
 impl ProxyMetrics {
@@ -321,7 +342,7 @@ impl ProxyMetrics {
     /// An endpoint of a backend was ejected.
     pub fn ejected(&self, backend: &str) {
         self.ejections.get(&BackendLabels { backend: backend.to_owned() }).inc();
-        self.backends.failed(BackendId::parse(backend), "endpoint_ejected");
+        self.backends.keeps_failing(BackendId::parse(backend), "endpoint_ejected", None);
     }
 
     /// Counts a mirrored request with its outcome.
@@ -351,22 +372,33 @@ impl ProxyMetrics {
         self.total.hosted.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Records a finished request that matched a rule. The counters are cached in the rule.
+    /// Records a finished request without bodies that matched a rule.
     pub fn routed(&self, gateway: &Key, rule: &Matched<'_>, end: &RequestOutcome) {
+        self.record_routed(gateway, rule, &(*end).into());
+    }
+
+    /// Records a finished request without bodies that matched no rule. `cache` caches the counters.
+    pub fn unrouted(&self, gateway: &Key, cache: &OnceLock<RuleMetrics>, end: &RequestOutcome) {
+        self.record_unrouted(gateway, cache, &(*end).into());
+    }
+
+    /// Records a finished request that matched a rule. The counters are cached in the rule.
+    pub(crate) fn record_routed(&self, gateway: &Key, rule: &Matched<'_>, end: &MeasuredRequest) {
         let make = || RuleMetrics::new(self, gateway, Some(rule), end);
         // Nothing else uses the rule's extension slot.
         if let Some(counters) = rule.action.beside.get_or_init(make) {
             counters.count(gateway, end, make);
         }
-        // A backend's own 5xx does not show that it has recovered.
-        if end.reason != OK || end.status.is_some_and(|status| !status.is_server_error()) {
-            self.backends.finished(end.reason, || BackendId::of(&rule.action.backends.get(end.backend?)?.target));
+        let backend = || BackendId::of(&rule.action.backends.get(end.backend?)?.target);
+        match end.status.filter(|status| end.reason == OK && status.is_server_error()) {
+            Some(status) => self.backends.failed(backend(), status_reason(status)),
+            None => self.backends.finished(end.reason, backend),
         }
         self.finished(end);
     }
 
     /// Records a finished request that matched no rule. `cache` caches the counters.
-    pub fn unrouted(&self, gateway: &Key, cache: &OnceLock<RuleMetrics>, end: &RequestOutcome) {
+    pub(crate) fn record_unrouted(&self, gateway: &Key, cache: &OnceLock<RuleMetrics>, end: &MeasuredRequest) {
         let make = || RuleMetrics::new(self, gateway, None, end);
         cache.get_or_init(make).count(gateway, end, make);
         self.finished(end);

@@ -8,10 +8,7 @@ use meshgate_http::{BodyError, InvalidResponse};
 use meshgate_tunnel::TlsFailure;
 
 use crate::proxy::local_reply::{self, LocalReply};
-use crate::proxy::telemetry::backend_log::PodLogThrottle;
-
-static TLS_LOG: PodLogThrottle = PodLogThrottle::new();
-static INVALID_RESPONSE_LOG: PodLogThrottle = PodLogThrottle::new();
+use crate::proxy::telemetry::backend_log::{INVALID_RESPONSE_LOG, TLS_LOG};
 
 /// Why a connection to a pod failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,7 +47,7 @@ impl Fault {
         }
     }
 
-    /// Logs the failure: once for each pod as a warning, and otherwise for debugging.
+    /// Logs the failure: as a warning if its pod and its error are new, and otherwise for debugging.
     pub(crate) fn log(self, endpoint: SocketAddr, error: &dyn Display) {
         let (throttle, what) = match self {
             Fault::Connection => (None, "backend connection failed before the response"),
@@ -58,7 +55,7 @@ impl Fault {
             Fault::InvalidResponse => (Some(&INVALID_RESPONSE_LOG), "a pod sent a malformed response"),
         };
         // The error may quote the pod's certificate, so it is logged as an escaped string.
-        if let Some(suppressed) = throttle.and_then(|throttle| throttle.allow(endpoint)) {
+        if let Some(suppressed) = throttle.and_then(|throttle| throttle.allow(endpoint, &error.to_string())) {
             tracing::warn!(%endpoint, suppressed, error = ?error.to_string(), "{what}");
         } else {
             tracing::debug!(%endpoint, error = ?error.to_string(), "{what}");

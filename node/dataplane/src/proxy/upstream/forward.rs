@@ -248,9 +248,9 @@ impl<'a> Forward<'a> {
     /// Updates the endpoint's health from its response status.
     fn record_status(&self, status: StatusCode, endpoint: &Endpoint, exchange: &Exchange) {
         match status {
-            StatusCode::BAD_GATEWAY => self.record_failure(endpoint, "status_502", exchange),
-            StatusCode::SERVICE_UNAVAILABLE => self.record_failure(endpoint, "status_503", exchange),
-            StatusCode::GATEWAY_TIMEOUT => self.record_failure(endpoint, "status_504", exchange),
+            StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT => {
+                self.record_failure(endpoint, backend_log::status_reason(status), exchange);
+            }
             _ => endpoint.state.succeeded(exchange.now(), exchange.sent()),
         }
     }
@@ -259,16 +259,12 @@ impl<'a> Forward<'a> {
     fn record_failure(&self, endpoint: &Endpoint, reason: &'static str, exchange: &Exchange) {
         let ejected = balance::failed(self.port, endpoint, exchange.now());
         if backend_log::is_failing(endpoint) {
-            self.log_failure(reason);
+            self.context.metrics.backends.keeps_failing(BackendId::of(self.backend), reason, Some(endpoint.address));
         }
         if ejected {
             tracing::debug!(endpoint = %endpoint.address, "endpoint ejected after consecutive failures");
             exchange.record_ejection();
         }
-    }
-
-    fn log_failure(&self, reason: &'static str) {
-        self.context.metrics.backends.failed(BackendId::of(self.backend), reason);
     }
 
     /// Decides whether to retry after this status. Returns `None` to forward the response. If the request's deadline

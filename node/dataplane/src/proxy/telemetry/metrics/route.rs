@@ -21,7 +21,7 @@ use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::registry::Registry;
 
 use super::bounded::{SeriesLimits, all_exist};
-use super::{OTHER, RequestOutcome, short};
+use super::{MeasuredRequest, OTHER, short};
 use crate::proxy::telemetry::latency::Buckets;
 use crate::proxy::telemetry::mesh_metrics::gateway_name;
 
@@ -88,6 +88,8 @@ pub(super) struct RouteCounters {
     has_series: AtomicBool,
     /// The same for the histogram.
     has_histogram: AtomicBool,
+    /// Whether a scrape has shown the series of errors.
+    has_shown_errors: AtomicBool,
     first_byte: FirstByte,
 }
 
@@ -106,7 +108,7 @@ impl RouteCounters {
         counters
     }
 
-    pub(super) fn count(&self, end: &RequestOutcome) {
+    pub(super) fn count(&self, end: &MeasuredRequest) {
         self.add_responses(end.status.map_or(NO_STATUS, |status| status.as_u16()), 1);
         if end.failed || end.status.is_some_and(|status| status.is_server_error()) {
             self.errors.fetch_add(1, Relaxed);
@@ -154,6 +156,11 @@ impl RouteCounters {
         }
     }
 
+    /// The errors, or 0 for the first sample of the series: `increase()` ignores the value with which a series appears.
+    fn errors_to_show(&self) -> u64 {
+        if self.has_shown_errors.swap(true, Relaxed) { self.errors.load(Relaxed) } else { 0 }
+    }
+
     fn totals(&self) -> [&AtomicU64; 4] {
         [&self.request_bytes, &self.response_bytes, &self.errors, &self.other_codes]
     }
@@ -169,7 +176,7 @@ type Route = (Arc<RouteId>, Arc<RouteCounters>);
 /// The counters of all routes.
 pub(super) struct RouteMetrics {
     table: Arc<ArcSwap<Table>>,
-    known: Mutex<Known>,
+    known: Mutex<CountersByRoute>,
     other: Route,
     counter_overflow: Counter,
     histogram_overflow: Counter,
@@ -177,13 +184,13 @@ pub(super) struct RouteMetrics {
 
 /// Counters are never removed while a rule caches them, because its requests would then be lost.
 #[derive(Default)]
-struct Known {
+struct CountersByRoute {
     counters: HashMap<Arc<RouteId>, Arc<RouteCounters>>,
     /// The number of entries after the last removal.
     swept: usize,
 }
 
-impl Known {
+impl CountersByRoute {
     fn retain(&mut self, keep: impl Fn(&RouteId) -> bool) {
         self.counters.retain(|id, counters| Arc::strong_count(counters) > 1 || keep(id));
         self.swept = self.counters.len();
@@ -227,6 +234,7 @@ impl RouteMetrics {
         for id in &attached {
             known.counters.entry(Arc::clone(id)).or_insert_with(|| Arc::new(RouteCounters::new()));
         }
+        known.swept = known.counters.len();
         let mut routes = Vec::from_iter(known.counters.iter().map(|(id, of)| (Arc::clone(id), Arc::clone(of))));
         drop(known);
         routes.retain(|(id, _)| is_current(id));
@@ -244,6 +252,7 @@ impl RouteMetrics {
             |had_series: &AtomicBool| if had_series.swap(false, Relaxed) { &exported_before } else { &**other };
         for (_, counters) in &excess {
             self.counter_overflow.inc_by(counters.is_active().into());
+            counters.has_shown_errors.store(false, Relaxed);
             counters.move_to(target(&counters.has_series));
         }
         for (_, counters) in untimed.iter().chain(&excess) {
@@ -291,18 +300,27 @@ impl Collector for RouteMetrics {
         let routes = self.current();
         let (counted, timed) = self.limit(&routes);
         let active = Vec::from_iter(counted.iter().copied().filter(|(_, counters)| counters.is_active()));
-        let mut total = |name: &str, help: &str, routes: &[&Route], of: fn(&RouteCounters) -> &AtomicU64| {
+        let mut total = |name: &str, help: &str, routes: &[&Route], of: fn(&RouteCounters) -> u64| {
             if routes.is_empty() {
                 return Ok(());
             }
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
             routes.iter().try_for_each(|(id, counters)| {
-                ConstCounter::new(of(counters).load(Relaxed)).encode(family.encode_family(&id.labels())?)
+                ConstCounter::new(of(counters)).encode(family.encode_family(&id.labels())?)
             })
         };
-        total("meshgate_http_errors", "HTTP responses that were 5xx or aborted", &counted, |of| &of.errors)?;
-        total("meshgate_http_request_bytes", "Bytes of HTTP request bodies", &active, |of| &of.request_bytes)?;
-        total("meshgate_http_response_bytes", "Bytes of HTTP response bodies", &active, |of| &of.response_bytes)?;
+        total(
+            "meshgate_http_errors",
+            "HTTP responses that were 5xx or aborted",
+            &counted,
+            RouteCounters::errors_to_show,
+        )?;
+        total("meshgate_http_request_bytes", "Bytes of HTTP request bodies", &active, |of| {
+            of.request_bytes.load(Relaxed)
+        })?;
+        total("meshgate_http_response_bytes", "Bytes of HTTP response bodies", &active, |of| {
+            of.response_bytes.load(Relaxed)
+        })?;
         if !active.is_empty() {
             let help = "Finished HTTP requests, by status code";
             let mut family = encoder.encode_descriptor("meshgate_http_responses", help, None, MetricType::Counter)?;

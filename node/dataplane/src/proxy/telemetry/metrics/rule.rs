@@ -9,7 +9,8 @@ use prometheus_client::metrics::counter::Counter;
 
 use super::route::RouteCounters;
 use super::{
-    DurationLabels, Group, OTHER, PROTOCOLS, ProxyMetrics, RequestLabels, RequestOutcome, backend_name, short,
+    DurationLabels, Group, MeasuredRequest, OTHER, PROTOCOLS, ProxyMetrics, RequestLabels, RequestOutcome,
+    backend_name, short,
 };
 use crate::proxy::telemetry::latency::Latency;
 use crate::proxy::telemetry::mesh_metrics::gateway_name;
@@ -77,7 +78,7 @@ impl RuleMetrics {
     }
 
     /// Counts a request in the matching entry. If there is none, appends the one that `make` creates.
-    pub(super) fn count(&self, gateway: &Key, end: &RequestOutcome, make: impl Fn() -> RuleMetrics) {
+    pub(super) fn count(&self, gateway: &Key, end: &MeasuredRequest, make: impl Fn() -> RuleMetrics) {
         let (way, mut found) = (SeriesKey::of(end), self);
         // The loop ends because a new entry always matches. The list is short: a rule has few Gateways, backends and
         // outcomes.
@@ -116,9 +117,6 @@ mod tests {
             failed: false,
             duration: 1,
             own: 1,
-            first_byte: 1,
-            request_bytes: 0,
-            response_bytes: 0,
             via: None,
             backend: None,
         };
@@ -126,7 +124,7 @@ mod tests {
             (RequestOutcome { reason: "client_gone", ..ok }, RequestOutcome { version: Version::HTTP_2, ..ok });
         let first = RuleMetrics::new(&metrics, &a, None, &ok);
         for (gateway, end) in [(&a, ok), (&b, ok), (&a, gone), (&b, ok), (&a, h2), (&a, ok), (&a, ok)] {
-            first.count(gateway, &end, || RuleMetrics::new(&metrics, gateway, None, &end));
+            first.count(gateway, &end.into(), || RuleMetrics::new(&metrics, gateway, None, &end));
         }
         let all = std::iter::successors(Some(&first), |one| one.next.get().map(Box::as_ref));
         assert_eq!(Vec::from_iter(all.map(|one| one.requests.get())), [3, 2, 1, 1]);

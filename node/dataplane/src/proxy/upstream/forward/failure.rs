@@ -8,6 +8,7 @@ use super::{Forward, NextStep};
 use crate::proxy::exchange::Exchange;
 use crate::proxy::local_reply::{self, LocalReply};
 use crate::proxy::reason::REVOKED;
+use crate::proxy::telemetry::backend_log::BackendId;
 use crate::proxy::telemetry::metrics::Via;
 use crate::proxy::upstream::attempt::AttemptError;
 use crate::proxy::upstream::retry::RetryState;
@@ -75,7 +76,7 @@ impl<'a> Forward<'a> {
                 self.record_failure(endpoint, local_reply::TIMEOUT.reason, exchange);
                 // Waiting as long again is only worthwhile if the rule asks for retries.
                 if !(repeats && self.policy.retries_timeout() && self.may_retry("timeout", tried, exchange)) {
-                    self.log_failure(local_reply::TIMEOUT.reason);
+                    self.context.metrics.backends.failed(BackendId::of(self.backend), local_reply::TIMEOUT.reason);
                     return NextStep::Reply(local_reply::TIMEOUT);
                 }
                 tried.refused.push(endpoint.address);

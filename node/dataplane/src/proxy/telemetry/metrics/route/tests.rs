@@ -4,11 +4,13 @@ use http::Version;
 use meshgate_core::snapshot::{self, Attachment, Kind, Resource, SnapshotId};
 
 use super::*;
-use crate::proxy::telemetry::metrics::OK;
+use crate::proxy::telemetry::metrics::{OK, RequestOutcome};
 
 struct Scraped {
     registry: Registry,
     metrics: Arc<RouteMetrics>,
+    /// Holds counters as the rules of a table do.
+    cached: Mutex<Vec<Arc<RouteCounters>>>,
 }
 
 fn gateway() -> Key {
@@ -25,7 +27,7 @@ impl Scraped {
         let limits = SeriesLimits::new(&Arc::default());
         let metrics = RouteMetrics::register(&mut registry, &limits);
         limits.register_overflow(&mut registry);
-        Scraped { registry, metrics }
+        Scraped { registry, metrics, cached: Mutex::default() }
     }
 
     fn set(&self, keys: &[Key], present: bool) {
@@ -38,19 +40,19 @@ impl Scraped {
     }
 
     fn respond(&self, route: &Key, status: u16) {
-        self.metrics.counters(&gateway(), Some(route)).count(&RequestOutcome {
+        let counters = self.metrics.counters(&gateway(), Some(route));
+        let outcome = RequestOutcome {
             status: StatusCode::from_u16(status).ok(),
             version: Version::HTTP_11,
             reason: OK,
             failed: false,
             duration: 1,
             own: 1,
-            first_byte: 1,
-            request_bytes: 0,
-            response_bytes: 0,
             via: None,
             backend: None,
-        });
+        };
+        counters.count(&outcome.into());
+        self.cached.lock().push(counters);
     }
 
     fn text(&self) -> String {
@@ -80,7 +82,14 @@ fn unusual_statuses_displace_neither_usual_ones_nor_those_of_other_routes() {
     for part in [r#"r0",code="200""#, r#"r0",code="503""#, r#"r0",code="none""#, r#"r1",code="999""#] {
         assert_eq!(responses(part), (1, 1), "{part}");
     }
-    assert_eq!(series(&text, "http_errors_total", ""), (2, 1));
+}
+
+#[test]
+fn errors_before_the_first_scrape_show_as_an_increase() {
+    let (scraped, keys) = (Scraped::new(), routes("n", 1));
+    scraped.set(&keys, true);
+    [500, 503, 404].into_iter().for_each(|status| scraped.respond(&keys[0], status));
+    assert_eq!([(); 3].map(|()| series(&scraped.text(), "http_errors_total", "")), [(1, 0), (1, 2), (1, 2)]);
 }
 
 #[test]
@@ -122,6 +131,6 @@ fn only_the_namespace_with_the_most_routes_loses_series() {
 #[test]
 fn counters_of_deleted_routes_are_freed_without_a_scrape() {
     let scraped = Scraped::new();
-    routes("gone", 10 * SWEEP_SLACK).iter().for_each(|route| scraped.respond(route, 200));
+    routes("gone", 10 * SWEEP_SLACK).iter().for_each(|route| drop(scraped.metrics.counters(&gateway(), Some(route))));
     assert!(scraped.metrics.known.lock().counters.len() <= SWEEP_SLACK);
 }
