@@ -180,7 +180,7 @@ fn object(Finding { object, .. }: &Finding) -> String {
     if object.kind.is_empty() { String::new() } else { kinds::reference(&object.kind, &object.namespace, &object.name) }
 }
 
-/// `Warning MG0102 httproute/shop/all spec.rules[0]: shadowed by shop/cart rule 2 (routes.yaml:31)`
+/// `Warning MG0102 httproute/shop/all spec.rules[0]: httproute/shop/cart has the same match (routes.yaml:31)`
 fn line(finding: &Finding) -> Vec<Cell> {
     let severity = match finding.severity.as_str() {
         "error" => Cell::new("Error", Tint::Bad),

@@ -71,7 +71,7 @@ pub struct Args {
 enum Source {
     /// A client, in the syntax of the peers' filter.
     Client(String),
-    /// Whatever came through this Gateway or IngressClass.
+    /// Whatever came through this Gateway or IngressClass, in the syntax of the peers' filter.
     Gateway(String),
     /// The clients on this node that are not pods.
     Node(String),
@@ -79,7 +79,8 @@ enum Source {
 
 fn source(text: &str) -> Result<Source, String> {
     match text.split('/').collect::<Vec<_>>()[..] {
-        ["gateway", _, _] | ["ingressclass", _] => Ok(Source::Gateway(text.to_owned())),
+        ["gateway", namespace, name] => Ok(Source::Gateway(format!("{namespace}/{name}"))),
+        ["ingressclass", name] => Ok(Source::Gateway(format!("/{name}"))),
         ["node", name] => Ok(Source::Node(name.to_owned())),
         _ => party(text).map(Source::Client),
     }
@@ -107,6 +108,9 @@ impl Args {
         let text = |flag: &Option<String>| flag.clone().unwrap_or_default();
         let mut filter = TrafficFilter {
             route: self.route.as_ref().map(Selector::filter).unwrap_or_default(),
+            route_kind: self.route.as_ref().and_then(|route| route.kind).unwrap_or_default().to_owned(),
+            rule: self.route.as_ref().and_then(|route| route.number),
+            gateway: String::new(),
             host: text(&self.host),
             path: text(&self.path),
             status: text(&self.status),
@@ -117,24 +121,17 @@ impl Args {
         };
         match &self.source {
             Some(Source::Client(client)) => filter.source.clone_from(client),
+            Some(Source::Gateway(gateway)) => filter.gateway.clone_from(gateway),
             Some(Source::Node(node)) if filter.node.is_empty() => filter.node.clone_from(node),
             _ => {}
         }
         TapRequest { filter: Some(filter), max_rate: self.max_rate }
     }
 
-    /// Checks the conditions that the peers' filter cannot express.
+    /// For a node as the source, peers send all of its traffic. This keeps that of its clients that are not pods.
     fn admits(&self, event: &TapEvent) -> bool {
-        let is_route = |route: &Selector| {
-            route.kind.is_none_or(|kind| event.route_kind.as_deref() == Some(kind))
-                && route.number.is_none_or(|rule| event.rule == Some(rule))
-        };
-        let is_source = match &self.source {
-            Some(Source::Gateway(wanted)) => gateway(event) == *wanted,
-            Some(Source::Node(node)) => event.node == *node && event.reporter != "gateway" && event.src_pod.is_none(),
-            Some(Source::Client(_)) | None => true,
-        };
-        is_source && self.route.as_ref().is_none_or(is_route)
+        let Some(Source::Node(node)) = &self.source else { return true };
+        event.node == *node && event.reporter != "gateway" && event.src_pod.is_none()
     }
 }
 

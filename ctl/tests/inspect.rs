@@ -177,7 +177,9 @@ fn what_one_command_prints_is_an_argument_of_another() {
             r#"source: "10.0.0.0/8", destination: "shop/cart""#,
         ),
         ("tap -c 1 --source gateway/infra/edge --to serviceaccount/a/b", r#"source: "", destination: "a/b""#),
-        ("tap -c 1 -n shop --node peer/node-a --max-rate 5", r#"namespace: "shop", node: "node-a" }), max_rate: 5"#),
+        ("tap -c 1 -n shop --node peer/node-a", r#"namespace: "shop", node: "node-a""#),
+        ("tap -c 1 --max-rate 5", "max_rate: 5"),
+        ("tap -c 1 --source gateway/infra/edge", r#"gateway: "infra/edge""#),
     ] {
         let run = peer.run(args);
         let asked = std::mem::take(&mut *asked.lock().unwrap());

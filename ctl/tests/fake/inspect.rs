@@ -222,7 +222,14 @@ impl Traffic for Current {
     type TopStream = Messages<TopResponse>;
 
     async fn tap(&self, q: Request<TapRequest>) -> Reply<Self::TapStream> {
-        let stream: Self::TapStream = Box::pin(tokio_stream::iter(self.1.tap.clone()).map(Ok));
+        let (filter, mut responses) = (q.get_ref().filter.clone().unwrap_or_default(), self.1.tap.clone());
+        for response in &mut responses {
+            response.events.retain(|event| {
+                (filter.route_kind.is_empty() || event.route_kind == filter.route_kind)
+                    && (filter.rule.is_none() || event.rule == filter.rule)
+            });
+        }
+        let stream: Self::TapStream = Box::pin(tokio_stream::iter(responses).map(Ok));
         self.0.answer(q, stream).await
     }
 

@@ -8,6 +8,7 @@ use meshgate_core::table::Table;
 use meshgate_proto::admin as pb;
 
 use super::observation::Observation;
+use crate::proxy::origin::is_captured;
 
 /// The most bytes in one condition. A longer path could never match, because a tap keeps no more of it.
 const MAX_CONDITION: usize = 1_024;
@@ -19,6 +20,10 @@ pub struct TapFilter {
     namespace: Option<String>,
     /// The route's namespace, if it is given, and its name.
     route: Option<(Option<String>, String)>,
+    route_kind: Option<String>,
+    rule: Option<usize>,
+    /// The Gateway's namespace and name.
+    gateway: Option<(String, String)>,
     host: Option<Host>,
     path: Option<String>,
     source: Option<Party>,
@@ -52,7 +57,12 @@ impl TapFilter {
         let parties = "an IP address, a CIDR range, NAMESPACE or NAMESPACE/NAME";
         let path = |path: &str| (path.starts_with('/') && !path.contains('?')).then(|| path.to_owned());
         let namespace = |name: &str| (!name.contains('/')).then(|| name.to_owned());
+        let gateway =
+            |text: &str| text.split_once('/').map(|(namespace, name)| (namespace.to_owned(), name.to_owned()));
         Ok(TapFilter {
+            route_kind: condition("route kind", &filter.route_kind, |kind| Some(kind.to_owned()), "a kind")?,
+            rule: filter.rule.map(|rule| rule as usize),
+            gateway: condition("gateway", &filter.gateway, gateway, "NAMESPACE/NAME")?,
             status: condition("status", &filter.status, status, "a code such as 503 or a class such as 5xx")?,
             namespace: condition("namespace", &filter.namespace, namespace, "a name without a slash")?,
             route: condition("route", &filter.route, route, "NAME or NAMESPACE/NAME")?,
@@ -69,9 +79,15 @@ impl TapFilter {
         let is_route = |(namespace, name): &(Option<String>, String)| {
             seen.route().is_some_and(|route| *route.name == **name) && namespace.as_ref().is_none_or(is_in)
         };
+        let is_gateway = |(namespace, name): &(String, String)| {
+            !is_captured(seen.gateway) && *seen.gateway.namespace == **namespace && *seen.gateway.name == **name
+        };
         self.status.as_ref().is_none_or(|range| range.contains(&seen.status))
             && self.namespace.as_ref().is_none_or(is_in)
             && self.route.as_ref().is_none_or(is_route)
+            && self.route_kind.as_ref().is_none_or(|kind| seen.route().is_some_and(|route| route.kind.name() == kind))
+            && self.rule.is_none_or(|index| seen.rule.is_some_and(|rule| rule.matched().rule() == index))
+            && self.gateway.as_ref().is_none_or(is_gateway)
             && self.host.as_ref().is_none_or(|host| host.matches(seen.host))
             && self.path.as_ref().is_none_or(|prefix| seen.path.starts_with(prefix.as_str()))
             && self.source.as_ref().is_none_or(|source| source.has_address(seen.client, table))

@@ -108,8 +108,13 @@ impl Fixture {
 
 fn filter(field: &str, value: &str) -> Result<TapFilter, String> {
     let mut filter = pb::TrafficFilter::default();
+    if field == "rule" {
+        return TapFilter::parse(&pb::TrafficFilter { rule: value.parse().ok(), ..filter });
+    }
     *match field {
         "route" => &mut filter.route,
+        "route kind" => &mut filter.route_kind,
+        "gateway" => &mut filter.gateway,
         "host" => &mut filter.host,
         "path" => &mut filter.path,
         "status" => &mut filter.status,
@@ -140,6 +145,9 @@ fn each_condition_selects_its_traffic() {
     let fixture = Fixture::new();
     for (field, matching, others) in [
         ("route", "cart shop/cart", "shop edge/cart shop/basket"),
+        ("route kind", "TCPRoute", "HTTPRoute"),
+        ("rule", "0", "1"),
+        ("gateway", "edge/web", "shop/web edge/cart /web"),
         ("namespace", "shop", "edge"),
         ("host", "www.example.com WWW.example.com. *.example.com *.com", "example.com *.www.example.com [::1]"),
         ("path", "/ /cart/it", "/items /cart/items/"),
