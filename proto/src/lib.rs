@@ -23,6 +23,7 @@ mod generated {
     }
     pub mod observe {
         /// How one peer watches the traffic of another.
+        #[allow(clippy::large_enum_variant, reason = "a request is sent once for each watch")]
         pub mod v1 {
             tonic::include_proto!("meshgate.observe.v1");
         }

@@ -31,7 +31,9 @@ pub(super) async fn check(peer: &Peer) -> Check {
         } else if probe.transport == "tcp" {
             over_tcp.push((probe, "uses TCP".to_owned()));
         } else if probe.packet_bytes < probe.full_bytes {
-            narrow.push((probe, format!("{} of {} bytes fit in a packet", probe.packet_bytes, probe.full_bytes)));
+            let (least, size, full) =
+                (if probe.cut_short { "at least " } else { "" }, probe.packet_bytes, probe.full_bytes);
+            narrow.push((probe, format!("{least}{size} of {full} bytes fit in a packet")));
         }
     }
     let share = |part: &[Path<'_>]| format!("{} of {}", part.len(), human::count(probes.len(), "path"));

@@ -270,6 +270,7 @@ impl DataPlaneInfo for DataPath {
                 problem: probe.problem.unwrap_or_default(),
                 transport: transport_name(probe.transport),
                 packet_bytes: probe.packet_bytes.into(),
+                cut_short: probe.cut_short,
                 full_bytes: probe.full_bytes.into(),
                 rtt_ms: probe.rtt.as_secs_f64() * 1e3,
                 ..pb::TunnelProbe::default()

@@ -1,5 +1,8 @@
 //! Values of the `reason` label and log field that several parts of the proxy report.
 
+/// The `reason` of a request that the proxy served without an error.
+pub const OK: &str = "ok";
+
 /// A policy change ended a request or connection that was in progress.
 pub(crate) const REVOKED: &str = "revoked";
 

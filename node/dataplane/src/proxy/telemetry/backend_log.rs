@@ -16,8 +16,7 @@ use meshgate_core::table::{Endpoint, ServicePort, Table};
 use meshgate_runtime::throttle::LogThrottle;
 use parking_lot::Mutex;
 
-use super::metrics::OK;
-use crate::proxy::reason::UPSTREAM_TLS_FAILED;
+use crate::proxy::reason::{OK, UPSTREAM_TLS_FAILED};
 
 /// The most backends that are tracked. Further ones share one throttled warning.
 const MAX_FAILING: usize = 1_024;

@@ -31,6 +31,8 @@ pub(crate) use bounded::{Bounded, Labels, OTHER, SeriesLimits};
 use route::RouteMetrics;
 pub use rule::RuleMetrics;
 
+pub use crate::proxy::reason::OK;
+
 /// The most label sets of `meshgate_http_requests_total`. Further ones are counted as `other`.
 const MAX_REQUEST_SERIES: usize = 2_000;
 
@@ -49,9 +51,6 @@ const BUDGETED_RETRIES: [&str; 3] = ["status", "broken", "timeout"];
 /// The reasons of failed TLS handshakes with clients.
 const HANDSHAKE_FAILURES: [&str; 7] =
     ["unknown_sni", "no_certificate", "client_certificate", "protocol", "timeout", "http3", "other"];
-
-/// The `reason` of a request that the proxy served without an error.
-pub const OK: &str = "ok";
 
 /// How an endpoint is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

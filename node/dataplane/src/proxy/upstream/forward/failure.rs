@@ -76,8 +76,7 @@ impl<'a> Forward<'a> {
                 self.record_failure(endpoint, local_reply::TIMEOUT.reason, exchange);
                 // Waiting as long again is only worthwhile if the rule asks for retries.
                 if !(repeats && self.policy.retries_timeout() && self.may_retry("timeout", tried, exchange)) {
-                    self.context.metrics.backends.failed(BackendId::of(self.backend), local_reply::TIMEOUT.reason);
-                    return NextStep::Reply(local_reply::TIMEOUT);
+                    return self.on_final_timeout();
                 }
                 tried.refused.push(endpoint.address);
                 tried.last_reply = Some(local_reply::TIMEOUT);
@@ -150,6 +149,12 @@ impl<'a> Forward<'a> {
         }
         exchange.record_retry(why);
         NextStep::Retry(Duration::ZERO)
+    }
+
+    /// Ends the request after a timeout that is the backend's fault.
+    fn on_final_timeout(&self) -> NextStep {
+        self.context.metrics.backends.failed(BackendId::of(self.backend), local_reply::TIMEOUT.reason);
+        NextStep::Reply(local_reply::TIMEOUT)
     }
 
     /// Counts an attempt that may have reached a pod, and returns whether a retry may follow.
