@@ -23,10 +23,14 @@ use super::endpoint::{CLOSE_NORMAL, Underlay};
 use super::metrics::TunnelMetrics;
 use super::window::{MAX_STREAMS, Window};
 use super::{Transport, TunnelStats};
-use crate::liveness::TICK;
+use crate::liveness::{SILENT_TICKS, TICK};
 pub(super) use link::{Link, Reader, Slot};
 pub(super) use workers::{MAX_SHARDS, spread};
 use workers::{Path, Role};
+
+/// Checks on TCP after which the fallback is logged. When a peer stalls, its TCP connection can seem alive for a moment
+/// longer than its UDP connection, and that is not blocked UDP.
+const FALLBACK_LOG_CHECKS: u32 = 2 * SILENT_TICKS;
 
 /// With at most this many peers, each is watched. With more, only those in use are, and the others have no connection.
 const WATCH_ALL: usize = 16;
@@ -57,6 +61,8 @@ pub(super) struct Peer {
     tcp: Dialling,
     /// Whether new streams use the TCP fallback.
     on_tcp: AtomicBool,
+    /// Consecutive checks at which TCP was the best transport.
+    tcp_checks: AtomicU32,
     path: Arc<Path>,
     role: Role,
 }
@@ -148,6 +154,7 @@ impl Peer {
             udp: Dialling::default(),
             tcp: Dialling::default(),
             on_tcp: AtomicBool::new(false),
+            tcp_checks: AtomicU32::new(0),
             path,
             role,
         }
@@ -272,10 +279,13 @@ impl Peer {
             return;
         };
         let tcp = best == Link::TCP_RANK;
-        match (self.on_tcp.swap(tcp, Ordering::Relaxed), tcp) {
-            (false, true) => tracing::warn!(%node, "UDP to the peer is blocked; the tunnel falls back to TCP"),
-            (true, false) => tracing::info!(%node, "UDP to the peer works again; the tunnel is back on QUIC"),
-            _ => {}
+        self.on_tcp.store(tcp, Ordering::Relaxed);
+        let checks = if tcp { self.tcp_checks.load(Ordering::Relaxed).saturating_add(1) } else { 0 };
+        let before = self.tcp_checks.swap(checks, Ordering::Relaxed);
+        if checks == FALLBACK_LOG_CHECKS {
+            tracing::warn!(%node, "UDP to the peer is blocked; the tunnel falls back to TCP");
+        } else if !tcp && before >= FALLBACK_LOG_CHECKS {
+            tracing::info!(%node, "UDP to the peer works again; the tunnel is back on QUIC");
         }
     }
 
