@@ -24,6 +24,7 @@ averages. EJECTED counts those that avoid it after failures. -o wide has a row f
 #[command(after_help = AFTER_HELP)]
 pub struct Args {
     /// Show only this Service, as service/NAMESPACE/NAME[:PORT], NAMESPACE/NAME or NAME
+    #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is help text")]
     #[arg(value_parser = |text: &str| Selector::parse(text, &["Service"]))]
     service: Option<Selector>,
     /// Show only the backends of this route or Ingress, as KIND/NAMESPACE/NAME or NAMESPACE/NAME

@@ -132,12 +132,12 @@ pub fn parent(kind: &str, namespace: &str, name: &str) -> String {
     reference(if kind == "Gateway" && namespace.is_empty() { "IngressClass" } else { kind }, namespace, name)
 }
 
-/// The namespace in a [`reference`].
+/// The namespace in a [`reference()`].
 pub fn namespace_of(reference: &str) -> Option<&str> {
     reference.split_once('/')?.1.split_once('/').map(|(namespace, _)| namespace)
 }
 
-/// Rewrites each `HTTPRoute shop/cart` in a message, which is how peers name an object, as a [`reference`].
+/// Rewrites each `HTTPRoute shop/cart` in a message, which is how peers name an object, as a [`reference()`].
 pub fn respell(message: &str) -> String {
     let is_label = |text: &str| text.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
     let mut words = message.split(' ').peekable();
