@@ -113,6 +113,13 @@ class Cluster:
             lambda: [key for key, pod in self.pods.items() if pod.netns.has_mesh_rules() != self.enrolled(pod)],
         )
 
+    def wait_for_tunnels(self) -> None:
+        """A peer is ready before it has reached the other, and until then permissive pods fall back to plain text."""
+        def unconnected() -> list[str]:
+            return [node.name for node in self.nodes if not node.metric("meshgate_tunnel_connections")]
+
+        self.wait("each peer has a tunnel to the other", unconnected)
+
     def restore(self) -> None:
         """Undoes what a check has changed, and starts every process that does not run."""
         for pod in [pod for key, pod in self.pods.items() if key not in self.standard[0]]:

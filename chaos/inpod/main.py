@@ -107,6 +107,7 @@ def run_all(cluster: Cluster, names: list[str]) -> int:
         started, run = time.monotonic(), Run(cluster)
         try:
             cluster.restore()
+            cluster.wait_for_tunnels()
         except Broken as broken:
             print_logs(cluster)
             failures.append(f"FAILED {name} and all later checks, because the mesh does not work: {broken}")
