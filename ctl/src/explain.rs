@@ -172,7 +172,7 @@ fn headline(told: &Explained) -> Vec<Cell> {
     vec![gateway, Cell::new(answer, tint)]
 }
 
-/// `  or 503 no_endpoints if the backend cart-v2:80 is chosen (10% of requests)`
+/// `  or 503 no_endpoints if the backend service/shop/cart-v2:80 is chosen (10% of requests)`
 fn possible(PossibleReply { status, reason, condition, percent }: &PossibleReply) -> Vec<Cell> {
     let share = percent.map(|percent| format!(" ({}% of requests)", (percent * 100.0).ceil() / 100.0));
     let reply = Cell::new(format!("{status} {reason}"), Tint::Warn);
@@ -195,8 +195,8 @@ fn matches(shown: &[&Tried]) -> Table {
             plain(&route.path),
             text(&route.matches),
             plain(rule(tried)),
-            text(&route.backends),
-            text(&route.policies),
+            plain(&route.backends_text),
+            plain(&route.policies_text),
         ]);
     }
     table
@@ -206,7 +206,12 @@ fn endpoints(told: &Explained) -> Table {
     let mut table = Table::new(&["BACKEND", "ENDPOINT", "NODE", "POD"]);
     for endpoint in &told.endpoints {
         let text = |text: &Option<String>| plain(text.as_deref().unwrap_or_default());
-        table.push(vec![plain(&endpoint.backend), plain(&endpoint.address), text(&endpoint.node), text(&endpoint.pod)]);
+        let spell = |kind: &str, name: &String| match &endpoint.namespace {
+            Some(namespace) => kinds::reference(kind, namespace, name),
+            None => name.clone(),
+        };
+        let (backend, pod) = (spell("Service", &endpoint.backend), endpoint.pod.as_ref().map(|pod| spell("Pod", pod)));
+        table.push(vec![plain(backend), plain(&endpoint.address), text(&endpoint.node), text(&pod)]);
     }
     table
 }

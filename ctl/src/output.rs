@@ -145,6 +145,12 @@ pub struct Route {
     pub gateway_kind: String,
     /// If set, the route applies only to clients in this namespace.
     pub clients: Option<String>,
+    /// `backends` as tables show it, with namespaces unless the peer is too old to send them.
+    #[serde(skip)]
+    pub backends_text: String,
+    /// `policies` in the same way.
+    #[serde(skip)]
+    pub policies_text: String,
 }
 
 /// Namespace and name.
@@ -181,6 +187,8 @@ impl From<proto::Route> for Route {
             name: route.name,
             rule: route.rule,
             rule_name: some(route.rule_name),
+            backends_text: some(route.qualified_backends).unwrap_or_else(|| route.backends.clone()),
+            policies_text: some(route.qualified_policies).unwrap_or_else(|| route.policies.clone()),
             backends: some(route.backends),
             policies: some(route.policies),
             generation: route.generation,

@@ -20,7 +20,7 @@ const COLUMNS: [&str; 5] = ["HOST", "PORT", "PATH", "MATCH", "RULE"];
 const WIDE_COLUMNS: [&str; 9] =
     ["BACKENDS", "POLICIES", "REV", "LIVE", "GATEWAY", "LISTENER", "PROTOCOL", "ADDRESSES", "GENERATION"];
 /// The shares of the width that `COLUMNS` and BACKENDS get if they do not fit. RULE is the one to copy from.
-const SHARES: [usize; 6] = [4, 0, 3, 2, 9, 3];
+const SHARES: [usize; 6] = [4, 0, 3, 2, 11, 5];
 /// The default table fits this many columns, or the terminal if that is wider.
 const WIDTH: usize = 120;
 /// With `--watch`, the time after which figures that were not available are asked for again.
@@ -149,11 +149,16 @@ fn row(routes: &Routes, ListedRoute { route, stats }: &ListedRoute, wide: bool) 
     ];
     if wide {
         let live = human::fraction(routes.live, routes.expected);
-        cells.extend([text(&route.backends), text(&route.policies), plain(output::head_text(routes.head)), live]);
+        cells.extend([
+            plain(&route.backends_text),
+            plain(&route.policies_text),
+            plain(output::head_text(routes.head)),
+            live,
+        ]);
         cells.extend([plain(gateway(route)), plain(&route.listener), plain(&route.protocol)]);
         cells.extend([plain(route.addresses.join(",")), plain(route.generation.to_string())]);
     } else if !routes.wants_stats {
-        cells.push(text(&route.backends));
+        cells.push(plain(&route.backends_text));
     }
     let figures = match stats {
         Some(stats) => stats.cells(wide),

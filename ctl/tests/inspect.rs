@@ -86,7 +86,7 @@ fn long_routes_fit_120_columns_except_in_wide() {
         matches: "POST x-feature-flag:new-checkout-experience".into(),
         namespace: "payments-staging".into(),
         name: "checkout-canary".into(),
-        backends: "checkout-api-stable:8080 90%, checkout-api-canary:8080 10%".into(),
+        qualified_backends: "service/payments/stable:8080 90%, service/payments/canary:8080 10%".into(),
         ..mesh::routes().routes.remove(0)
     };
     fake.routes.lock().unwrap().routes.push(long.clone());
@@ -96,7 +96,10 @@ fn long_routes_fit_120_columns_except_in_wide() {
         assert!(run.stdout.lines().all(|line| line.chars().count() <= 120), "{}", run.stdout);
         assert!(run.stderr.contains("-o wide shows them in full"), "{}", run.stderr);
         let wide = peer.run(&format!("{args} -o wide")).stdout;
-        assert!([&long.host, &long.path, &long.matches, &long.backends].iter().all(|it| wide.contains(*it)), "{wide}");
+        assert!(
+            [&long.host, &long.path, &long.matches, &long.qualified_backends].iter().all(|it| wide.contains(*it)),
+            "{wide}"
+        );
     }
     assert!(peer.run("routes").stdout.contains("httproute/payments-staging/checkout-canary#2"));
 }

@@ -22,8 +22,8 @@ fn routes() {
     let run = peer.run("routes");
     let expected = lines(&[
         "HOST                        PORT   PATH      MATCH   RULE                     BACKENDS",
-        "shop.example                443    /cart/*   GET     httproute/shop/cart#2    cart:8080 90% cart-v2:8080 10%",
-        "*                           80     /*        -       ingress/shop/all#0       shop:80",
+        "shop.example                443    /cart/*   GET     httproute/shop/cart#2    service/shop/cart:8080",
+        "*                           80     /*        -       ingress/shop/all#0       service/shop/shop:80",
         "service/shop/cart for web   80     /v2/*     -       httproute/shop/split#0   cart-v2:80",
     ]);
     assert_eq!((run.code, run.stdout), (0, expected));
@@ -82,12 +82,12 @@ fn explain() {
     let run = peer.run("explain -X POST https://shop.example/cart -H x-a:b");
     let expected = lines(&[
         "gateway/infra/edge, port 443: ingress/shop/all#0",
-        "TRIED            HOST           PATH      MATCH   RULE                    BACKENDS                         POLICIES",
-        "no: method GET   shop.example   /cart/*   GET     httproute/shop/cart#2   cart:8080 90% cart-v2:8080 10%   retry",
-        "taken            *              /*        -       ingress/shop/all#0      shop:80                          -",
+        "TRIED            HOST           PATH      MATCH   RULE                    BACKENDS                 POLICIES",
+        "no: method GET   shop.example   /cart/*   GET     httproute/shop/cart#2   service/shop/cart:8080   retry",
+        "taken            *              /*        -       ingress/shop/all#0      service/shop/shop:80     -",
         "",
-        "BACKEND   ENDPOINT        NODE     POD",
-        "shop:80   10.0.0.7:8080   node-b   shop-0",
+        "BACKEND                ENDPOINT        NODE     POD",
+        "service/shop/shop:80   10.0.0.7:8080   node-b   pod/shop/shop-0",
     ]);
     assert_eq!((run.code, run.stdout), (0, expected));
     assert_eq!(run.stderr, "1 other rule for this host has a different path; use -o wide to show them.\n");
@@ -140,7 +140,7 @@ fn five_thousand_routes_arrive_whole() {
         let mut answer = fake.routes.lock().unwrap();
         let route = answer.routes[0].clone();
         answer.routes = (0..5000)
-            .map(|n| Route { host: format!("h{n}.example"), backends: "b".repeat(1200), ..route.clone() })
+            .map(|n| Route { host: format!("h{n}.example"), qualified_backends: "b".repeat(1200), ..route.clone() })
             .collect();
     }
     let run = fake.serve().run("routes -o wide --no-headers");
@@ -157,20 +157,20 @@ fn watched_routes() {
     let command = format!("--server {} routes --watch -o wide --no-headers", peer.address);
     let mut child = meshctl(&command).stdout(Stdio::piped()).spawn().unwrap();
     let mut out = BufReader::new(child.stdout.take().unwrap()).lines().map(|line| line.unwrap());
-    assert!(out.next().unwrap().contains("cart-v2:8080 10%"));
+    assert!(out.next().unwrap().contains("service/shop/cart:8080"));
     assert!(out.next().unwrap().contains("ingress/shop/all#0"));
     assert!(out.next().unwrap().contains("shop/split#0"));
     {
         let mut answer = routes.lock().unwrap();
         answer.head = Some(HeadId { epoch: 2, rev: 18234 });
-        answer.routes[0].backends = "cart:8080".into();
+        answer.routes[0].qualified_backends = "service/shop/cart:9090".into();
         answer.routes.truncate(1);
     }
     let changed = out.next().unwrap();
     let gone = out.next().unwrap();
     child.kill().unwrap();
     child.wait().unwrap();
-    assert!(changed.contains("cart:8080   ") && changed.contains("2/18234"), "{changed}");
+    assert!(changed.contains("cart:9090   ") && changed.contains("2/18234"), "{changed}");
     assert!(gone.contains("ingress/shop/all#0") && gone.ends_with("gone"), "{gone}");
 }
 

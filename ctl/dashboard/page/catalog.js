@@ -1,7 +1,7 @@
 // The routes and their findings, shared by the list and the page of one route.
 
 import { get } from "./api.js";
-import { compare, distinct, groupBy, host, reference, revision } from "./format.js";
+import { backends, compare, distinct, groupBy, host, reference, revision } from "./format.js";
 import { mesh, poll } from "./live.js";
 
 const ROUTES_POLL_MS = 1000;
@@ -52,7 +52,7 @@ function combine(routes, all) {
   const byRoute = groupBy(all.filter(({ kind }) => kind.endsWith("Route") || kind === "Ingress"), reference);
   return distinct([...routes.keys(), ...byRoute.keys()]).sort(compare).map((name) => {
     const lines = routes.get(name) ?? [];
-    const text = [name, ...lines.map((line) => `${host(line)}${line.path} ${line.backends}`)].join(" ").toLowerCase();
+    const text = [name, ...lines.map((line) => `${host(line)}${line.path} ${backends(line)}`)].join(" ").toLowerCase();
     return { name, lines, findings: byRoute.get(name) ?? [], text };
   });
 }

@@ -2,7 +2,7 @@
 
 import { describe, get } from "./api.js";
 import { h } from "./dom.js";
-import { count, host, parent, percent, reference } from "./format.js";
+import { backends, count, host, parent, percent, policies, qualified, reference } from "./format.js";
 import { badge, card, code, field, heading, input, muted, routeLink } from "./parts.js";
 import { Table } from "./table.js";
 
@@ -75,14 +75,14 @@ function result(explained) {
     { title: "Rule", cell: ({ route }) => [routeLink(reference(route)), `#${route.rule}`] },
     { title: "Host", cell: ({ route }) => code(host(route)) },
     { title: "Matches", cell: ({ route }) => code(`${route.path} ${route.matches}`.trim()) },
-    { title: "Backends", cell: ({ route }) => code(route.backends) },
-    { title: "Policies", cell: ({ route }) => code(route.policies) },
+    { title: "Backends", cell: ({ route }) => code(backends(route)) },
+    { title: "Policies", cell: ({ route }) => code(policies(route)) },
   ];
   /** @type {Column<Endpoint>[]} */
   const endpointColumns = [
-    { title: "Backend", cell: (endpoint) => endpoint.backend },
+    { title: "Backend", cell: (endpoint) => qualified("service", endpoint.backend, endpoint.namespace) },
     { title: "Endpoint", cell: (endpoint) => code(endpoint.address) },
-    { title: "Pod", cell: (endpoint) => endpoint.pod },
+    { title: "Pod", cell: (endpoint) => qualified("pod", endpoint.pod, endpoint.namespace) },
     { title: "Node", cell: (endpoint) => endpoint.node },
   ];
   /** @type {(label: string, shown: typeof rows) => HTMLElement} */

@@ -11,6 +11,21 @@ export function parent({ gatewayKind, gatewayNamespace: namespace, gatewayName: 
 /** The host of a rule. A route that is attached to a Service matches any host. @param {Route} route */
 export const host = (route) => (route.gatewayKind === "Service" ? parent(route) : route.host || "*");
 
+/** The backends of a rule. An older peer sends them only without namespaces. @param {Route} route */
+export const backends = (route) => route.qualifiedBackends || route.backends;
+
+/** The filters and timeouts of a rule. @param {Route} route */
+export const policies = (route) => route.qualifiedPolicies || route.policies;
+
+/**
+ * Spells a pod or a Service port, whose `name` may already start with its namespace.
+ * @type {(kind: string, name: string, namespace?: string) => string}
+ */
+export function qualified(kind, name, namespace = "") {
+  if (name.includes("/")) return `${kind}/${name}`;
+  return name && namespace ? reference({ kind, namespace, name }) : name;
+}
+
 /** @param {Head | null} head */
 export const revision = (head) => (head ? `${head.epoch}/${head.rev}` : "none");
 

@@ -4,7 +4,7 @@ import { get } from "./api.js";
 import { reportMissing } from "./banners.js";
 import { watchRoutes } from "./catalog.js";
 import { h, patch } from "./dom.js";
-import { distinct, duration, groupBy, host, parent, reference, some, whole } from "./format.js";
+import { backends, distinct, duration, groupBy, host, parent, policies, qualified, reference, some, whole } from "./format.js";
 import { poll, watchTraffic } from "./live.js";
 import { badge, card, code, muted, trafficColumns, trafficTiles } from "./parts.js";
 import { Table } from "./table.js";
@@ -82,8 +82,8 @@ function rulesTable(traffic) {
     { title: "Rule", cell: ([first]) => [`#${first.rule} `, muted(first.ruleName)] },
     { title: "Hosts", cell: (lines) => stacked(lines.map(host)) },
     { title: "Matches", cell: (lines) => stacked(lines.map((line) => `${line.path} ${line.matches}`.trim())) },
-    { title: "Backends", cell: (lines) => stacked(lines.flatMap((line) => line.backends.split(", "))) },
-    { title: "Policies", cell: (lines) => stacked(lines.map((line) => line.policies)) },
+    { title: "Backends", cell: (lines) => stacked(lines.flatMap((line) => backends(line).split(", "))) },
+    { title: "Policies", cell: (lines) => stacked(lines.map(policies)) },
     ...trafficColumns((/** @type {Route[]} */ [first]) => traffic(first.rule)),
   ];
   return new Table("Rules", columns, ([first]) => String(first.rule));
@@ -103,9 +103,9 @@ function endpointsTable() {
   };
   /** @type {Column<EndpointInfo>[]} */
   const columns = [
-    { title: "Backend", cell: (endpoint) => endpoint.backend },
+    { title: "Backend", cell: (endpoint) => qualified("service", endpoint.backend) },
     { title: "Endpoint", cell: (endpoint) => code(endpoint.address) },
-    { title: "Pod", cell: (endpoint) => endpoint.pod },
+    { title: "Pod", cell: (endpoint) => qualified("pod", endpoint.pod, endpoint.backend.split("/")[0]) },
     { title: "Node", cell: (endpoint) => endpoint.node },
     { title: "State", cell: state },
     { title: "In flight", numeric: true, cell: ({ loads }) => whole(loads.reduce((sum, load) => sum + load.inFlight, 0)) },

@@ -2,7 +2,7 @@
 
 import { reportMissing, warn } from "./banners.js";
 import { h, patch } from "./dom.js";
-import { clock, count, duration, whole } from "./format.js";
+import { clock, count, duration, qualified, whole } from "./format.js";
 import { follow } from "./live.js";
 import { badge, card, code, field, heading, input, muted, routeLink } from "./parts.js";
 import { Table } from "./table.js";
@@ -26,10 +26,15 @@ const COLUMNS = [
   { title: "Result", cell: outcome },
   { title: "Request", cell: (event) => code(`${event.method || event.kind.toUpperCase()} ${event.host}${event.path}`) },
   { title: "Route", cell: (event) => (event.route && event.routeKind ? routeLink(`${event.routeKind.toLowerCase()}/${event.route}`) : muted(event.route || "–")) },
-  { title: "Source", cell: (event) => [event.srcPod || event.srcIp, " ", muted(`via ${event.node}`)] },
-  { title: "Destination", cell: (event) => [event.dstPod || event.dst || muted("–"), " ", event.dstNode && muted(`on ${event.dstNode}`)] },
+  { title: "Source", cell: (event) => [qualified("pod", event.srcPod) || event.srcIp, " ", muted(`via ${event.node}`)] },
+  { title: "Destination", cell: (event) => [destinationPod(event) || event.dst || muted("–"), " ", event.dstNode && muted(`on ${event.dstNode}`)] },
   { title: "Duration", numeric: true, cell: (event) => duration(event.durUs / 1000) },
 ];
+
+/** @param {Row} event */
+function destinationPod({ dstPod, dstWorkload, backend }) {
+  return qualified("pod", dstPod, [dstWorkload, backend].find((name) => name.includes("/"))?.split("/")[0]);
+}
 
 /** @param {Row} event */
 function outcome({ kind, phase, status, reason }) {

@@ -9,11 +9,12 @@ interface Finding extends ObjectName { code: string; severity: string; field: st
 
 interface Route extends ObjectName {
   host: string; path: string; matches: string; rule: number; ruleName: string; backends: string; policies: string;
+  qualifiedBackends: string; qualifiedPolicies: string;
   gatewayKind: string; gatewayNamespace: string; gatewayName: string; port: number; protocol: string; clients: string;
 }
 
 interface Load { node: string; inFlight: number; latencyMs: number; ejected: boolean }
-interface Endpoint { backend: string; address: string; pod: string; node: string }
+interface Endpoint { backend: string; address: string; pod: string; node: string; namespace?: string }
 interface EndpointInfo extends Endpoint { state: string; loads: Load[] }
 interface Tunnel { transport: string; rttMs: number; lossPercent: number; mtu: number }
 interface TunnelInfo { from: string; to: string; tunnel: Tunnel | null }
@@ -38,7 +39,7 @@ interface Top {
 interface TapEvent {
   ts: number; kind: string; phase: string; node: string; route: string; routeKind: string; method: string; host: string;
   path: string; status: number; reason: string; durUs: number; srcIp: string; srcPod: string; dst: string;
-  dstPod: string; dstNode: string;
+  backend: string; dstWorkload: string; dstPod: string; dstNode: string;
 }
 
 /** The response of each path below /api/. For a stream, one of its messages. */

@@ -23,8 +23,8 @@ export default {
 
   async "a route opens to its rules, policies, backends and findings"({ tab }) {
     await tab.page.getByRole("link", { name: "httproute/shop/cart" }).click();
-    await tab.hasRow("Rules", /^#1 cart \| shop.example \| \/cart\S* \| cart:80 \| .*10s.* \| [\d.]+ \| /);
-    await tab.hasRow("Endpoints", /shop\/cart:80 \| 127.2.0.\d+:9080 \| cart-b \| node-b \| ready /);
+    await tab.hasRow("Rules", /^#1 cart \| shop.example \| \/cart\S* \| service\/shop\/cart:80 \| .*10s.* \| [\d.]+ \| /);
+    await tab.hasRow("Endpoints", /^service\/shop\/cart:80 \| 127.2.0.\d+:9080 \| pod\/shop\/cart-b \| node-b \| ready /);
     await tab.isReadable("route");
     await tab.page.goBack();
     await tab.page.getByRole("link", { name: "httproute/shop/dangling" }).click();
@@ -82,7 +82,7 @@ export default {
     await tab.go("Tap");
     assert.equal(tab.calls("tap"), 0);
     await tab.page.getByRole("button", { name: "Start" }).click();
-    await tab.hasRow("Events", /200.* \| GET shop.example\/cart\/items \| httproute\/shop\/cart \| .* \| \S*cart-b on node-b /);
+    await tab.hasRow("Events", /200.* \| GET shop.example\/cart\/items \| httproute\/shop\/cart \| .* \| pod\/shop\/cart-b on node-b /);
     await tab.hasRow("Events", /\/broken/);
     await tab.isReadable("tap");
     await tab.page.getByLabel("Status").fill("5xx");

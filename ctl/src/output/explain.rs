@@ -89,6 +89,9 @@ pub struct Endpoint {
     pub node: Option<String>,
     /// Its pod, if known.
     pub pod: Option<String>,
+    /// The namespace of the Service and the pod, unless the peer is too old to send it.
+    #[serde(skip)]
+    pub namespace: Option<String>,
 }
 
 impl From<proto::ExplainResponse> for Explanation {
@@ -138,6 +141,7 @@ impl From<proto::Endpoint> for Endpoint {
             address: endpoint.address,
             node: some(endpoint.node),
             pod: some(endpoint.pod),
+            namespace: some(endpoint.namespace),
         }
     }
 }

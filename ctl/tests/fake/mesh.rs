@@ -60,6 +60,8 @@ pub fn routes() -> ListRoutesResponse {
         rule_name: "canary".into(),
         backends: "cart:8080 90% cart-v2:8080 10%".into(),
         policies: "retry".into(),
+        qualified_backends: "service/shop/cart:8080".into(),
+        qualified_policies: "retry".into(),
         generation: 7,
         gateway_namespace: "infra".into(),
         gateway_name: "edge".into(),
@@ -80,6 +82,8 @@ pub fn routes() -> ListRoutesResponse {
         rule_name: String::new(),
         backends: "shop:80".into(),
         policies: String::new(),
+        qualified_backends: "service/shop/shop:80".into(),
+        qualified_policies: String::new(),
         generation: 1,
         listener: "http".into(),
         port: 80,
@@ -92,6 +96,8 @@ pub fn routes() -> ListRoutesResponse {
         kind: "HTTPRoute".into(),
         name: "split".into(),
         backends: "cart-v2:80".into(),
+        // As an older peer sends it.
+        qualified_backends: String::new(),
         gateway_kind: "Service".into(),
         gateway_namespace: "shop".into(),
         gateway_name: "cart".into(),
@@ -113,7 +119,7 @@ pub fn explained() -> ExplainResponse {
     };
     let tried = vec![one("lacks", "method GET"), one("taken", ""), one("lacks", "path")];
     let (backend, address) = ("shop:80".into(), "10.0.0.7:8080".into());
-    let endpoint = Endpoint { backend, address, node: "node-b".into(), pod: "shop-0".into() };
+    let endpoint = Endpoint { backend, address, node: "node-b".into(), pod: "shop-0".into(), namespace: "shop".into() };
     let explained = Explained {
         gateway_namespace: "infra".into(),
         gateway_name: "edge".into(),

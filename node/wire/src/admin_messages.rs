@@ -43,6 +43,8 @@ pub fn route(line: RouteLine, addresses: &BTreeMap<(String, u32), Vec<String>>) 
         rule_name: line.rule_name.unwrap_or_default(),
         backends: line.backends,
         policies: line.policies,
+        qualified_backends: line.qualified_backends,
+        qualified_policies: line.qualified_policies,
         generation: line.generation,
         gateway_namespace: namespace.to_owned(),
         gateway_name: name.to_owned(),
@@ -161,8 +163,10 @@ fn explanation_to_proto(explained: RouteExplanation<'_>) -> pb::Explained {
         };
         pb::Tried { route: Some(self::route(line, &BTreeMap::new())), verdict: verdict.to_owned(), lacks }
     });
-    let endpoints = explained.endpoints.into_iter().map(|(backend, endpoint)| pb::Endpoint {
+    let endpoints = explained.endpoints.into_iter().zip(explained.services);
+    let endpoints = endpoints.map(|((backend, endpoint), service)| pb::Endpoint {
         backend,
+        namespace: service.namespace.to_string(),
         address: endpoint.address.to_string(),
         node: endpoint.node.as_deref().unwrap_or_default().to_owned(),
         pod: endpoint.pod.as_deref().unwrap_or_default().to_owned(),

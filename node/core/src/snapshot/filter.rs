@@ -111,8 +111,8 @@ impl Filter {
         self.is_guard() && !matches!(self, Filter::Clients(_) | Filter::BodySize(_))
     }
 
-    /// The filter as `meshctl routes` shows it.
-    pub(crate) fn summary(&self) -> String {
+    /// The filter as `meshctl routes` shows it. `name` spells a backend.
+    pub(crate) fn summary(&self, name: fn(&BackendTarget) -> String) -> String {
         match self {
             Filter::Block(_) => "blocklist".to_owned(),
             Filter::Compress(_) => "compression".to_owned(),
@@ -123,10 +123,10 @@ impl Filter {
             Filter::Redirect(redirect) if redirect.unless_tls => format!("redirect {} unless TLS", redirect.status),
             Filter::Redirect(redirect) => format!("redirect {}", redirect.status),
             Filter::Rewrite(_) => "rewrite".to_owned(),
-            Filter::Mirror(mirror) => format!("mirror {}{}", mirror.target.summary(), mirror.share()),
+            Filter::Mirror(mirror) => format!("mirror {}{}", name(&mirror.target), mirror.share()),
             Filter::Rules(_) => "request rules".to_owned(),
-            Filter::ErrorPages(errors) => format!("error pages {}", errors.pages.target.summary()),
-            Filter::Fallback(fallback) => format!("fallback {}", fallback.target.summary()),
+            Filter::ErrorPages(errors) => format!("error pages {}", name(&errors.pages.target)),
+            Filter::Fallback(fallback) => format!("fallback {}", name(&fallback.target)),
             Filter::Balancing(Balancing::LeastLoaded) => "least loaded".to_owned(),
             Filter::Balancing(Balancing::RoundRobin) => "round robin".to_owned(),
             Filter::Balancing(Balancing::Hash { key, .. }) => format!("hash by {key}"),

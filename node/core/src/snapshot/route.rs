@@ -262,8 +262,18 @@ impl BackendTarget {
         matches!(self, BackendTarget::Invalid { reason } if reason == NO_PATHS)
     }
 
-    /// The target as `meshctl routes` shows it.
-    pub(crate) fn summary(&self) -> String {
+    /// The target as meshctl spells it: `service/shop/cart:80`.
+    pub(crate) fn reference(&self) -> String {
+        match self {
+            BackendTarget::Service { service, port } => {
+                format!("service/{}/{}:{port}", service.namespace, service.name)
+            }
+            other => other.short_name(),
+        }
+    }
+
+    /// The target without its namespace, as the JSON output has it: `cart:80`.
+    pub(crate) fn short_name(&self) -> String {
         match self {
             BackendTarget::Service { service, port } => format!("{}:{port}", service.name),
             BackendTarget::External(target) => target.to_string(),

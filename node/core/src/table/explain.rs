@@ -56,6 +56,8 @@ pub struct RouteExplanation<'t> {
     pub tried: Vec<(RouteLine, MatchOutcome<'t>)>,
     /// Endpoints of the rule's backends, each with the backend's `name:port`.
     pub endpoints: Vec<(String, &'t Endpoint)>,
+    /// The Service of each entry of `endpoints`.
+    pub services: Vec<&'t Key>,
     /// The response that the client would get.
     pub forecast: Forecast,
 }
@@ -256,8 +258,7 @@ impl Table {
             secure,
             tls: sent.tls,
         };
-        let (endpoints, forecast) = (self.endpoints_of(&matched), routed.forecast());
-        Some(RouteExplanation { gateway, port, rejected: None, tried, endpoints, forecast })
+        Some(self.served((gateway, port), &matched, tried, routed.forecast()))
     }
 
     /// Explains a request whose TLS a class passes through. A client that is not admitted sees a closed connection,
@@ -272,22 +273,23 @@ impl Table {
         let tried = vec![(line(gateway, entry, &HostPattern::Exact(sent.server.clone()), found), MatchOutcome::Taken)];
         let is_denied = sent.sender.address.is_some_and(|client| !matched.action.admits_connection(client));
         let forecast = Forecast { reply: is_denied.then_some((403, "client_denied")), possible: Vec::new() };
-        Some(RouteExplanation {
-            gateway,
-            port,
-            rejected: None,
-            tried,
-            endpoints: self.endpoints_of(&matched),
-            forecast,
-        })
+        Some(self.served((gateway, port), &matched, tried, forecast))
     }
 
-    fn endpoints_of<'t>(&'t self, matched: &Matched<'t>) -> Vec<(String, &'t Endpoint)> {
+    /// The explanation of a request that a rule serves.
+    fn served<'t>(
+        &'t self,
+        (gateway, port): (&'t Key, u16),
+        matched: &Matched<'t>,
+        tried: Vec<(RouteLine, MatchOutcome<'t>)>,
+        forecast: Forecast,
+    ) -> RouteExplanation<'t> {
         let backends = matched.action.backends.iter().filter_map(|backend| self.resolve(backend));
         let endpoints = backends.flat_map(|(service, number, port)| {
-            port.endpoints.iter().map(move |endpoint| (format!("{}:{number}", service.name), endpoint))
+            port.endpoints.iter().map(move |endpoint| (service, (format!("{}:{number}", service.name), endpoint)))
         });
-        endpoints.collect()
+        let (services, endpoints) = endpoints.unzip();
+        RouteExplanation { gateway, port, rejected: None, tried, endpoints, services, forecast }
     }
 }
 
@@ -317,5 +319,13 @@ fn rejection<'t>(
     tried: Vec<(RouteLine, MatchOutcome<'t>)>,
 ) -> RouteExplanation<'t> {
     let forecast = Forecast { reply: Some(reply), possible: Vec::new() };
-    RouteExplanation { gateway, port, rejected: Some(reply), tried, endpoints: Vec::new(), forecast }
+    RouteExplanation {
+        gateway,
+        port,
+        rejected: Some(reply),
+        tried,
+        endpoints: Vec::new(),
+        services: Vec::new(),
+        forecast,
+    }
 }

@@ -287,7 +287,7 @@ impl RoutedRequest<'_> {
         let total: f64 = results.iter().map(|(backend, _)| f64::from(backend.weight)).sum();
         for (backend, other) in results.iter().filter(|(_, other)| *other != result) {
             let Err(reply) = *other else { continue };
-            let condition = format!("if the backend {} is chosen", backend.target.summary());
+            let condition = format!("if the backend {} is chosen", backend.target.reference());
             let percent = Some(100.0 * f64::from(backend.weight) / total);
             forecast.possible.push(PossibleReply { reply, condition, percent });
         }
@@ -329,7 +329,7 @@ impl RoutedRequest<'_> {
         if denying == all {
             return Err(denied(*denial));
         }
-        let name = backend.target.summary();
+        let name = backend.target.reference();
         let condition = format!("if every attempt goes to a pod of {name} that denies it ({denying} of {all} do)");
         forecast.may_get(denied(*denial), condition);
         Ok(())

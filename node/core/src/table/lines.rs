@@ -7,7 +7,7 @@ use super::gateway::ListenerEntry;
 use super::path::Candidate;
 use super::route::{CompiledMatch, CompiledRule, Value};
 use super::{RouteLine, Table};
-use crate::snapshot::{Backend, Filter, HostPattern, Key, PathMatch, StringMatch, Timeouts};
+use crate::snapshot::{Backend, BackendTarget, HostPattern, Key, PathMatch, StringMatch, Timeouts};
 
 impl Table {
     /// One line for each (listener, host, match), in order of precedence within a host. Sorted by
@@ -47,8 +47,10 @@ pub(super) fn line(gateway: &Key, entry: &ListenerEntry, host: &HostPattern, can
         route: rule.route.clone(),
         rule: rule.number,
         rule_name: rule.name.as_deref().map(str::to_owned),
-        backends: backends(&rule.action.backends),
-        policies: policies(rule),
+        backends: backends(&rule.action.backends, BackendTarget::short_name),
+        policies: policies(rule, BackendTarget::short_name),
+        qualified_backends: backends(&rule.action.backends, BackendTarget::reference),
+        qualified_policies: policies(rule, BackendTarget::reference),
         generation: rule.generation,
     }
 }
@@ -87,10 +89,10 @@ fn condition(value: &Value, equal: char) -> String {
     }
 }
 
-fn backends(backends: &[Backend]) -> String {
+fn backends(backends: &[Backend], name: fn(&BackendTarget) -> String) -> String {
     let total: u64 = backends.iter().map(|backend| u64::from(backend.weight)).sum();
     let one = |backend: &Backend| {
-        let mut text = backend.target.summary();
+        let mut text = name(&backend.target);
         if backends.len() > 1 {
             // Rounded to the nearest percent; writing to a String can't fail.
             let percent = (u64::from(backend.weight) * 200 + total) / (2 * total.max(1));
@@ -101,9 +103,9 @@ fn backends(backends: &[Backend]) -> String {
     backends.iter().map(one).collect::<Vec<_>>().join(", ")
 }
 
-fn policies(rule: &CompiledRule) -> String {
+fn policies(rule: &CompiledRule, name: fn(&BackendTarget) -> String) -> String {
     let action = &rule.action;
-    let mut parts: Vec<String> = action.filters.iter().map(Filter::summary).collect();
+    let mut parts: Vec<String> = action.filters.iter().map(|filter| filter.summary(name)).collect();
     if action.backends.iter().any(|backend| !backend.filters.is_empty()) {
         parts.push("filters by backend".to_owned());
     }

@@ -254,6 +254,10 @@ pub struct RouteLine {
     pub backends: String,
     /// A summary of filters and timeouts.
     pub policies: String,
+    /// `backends`, with each Service spelled `service/namespace/name:port`.
+    pub qualified_backends: String,
+    /// `policies`, with each Service spelled in the same way.
+    pub qualified_policies: String,
     /// Generation of the route.
     pub generation: u64,
 }
