@@ -125,9 +125,10 @@ impl Check {
 
     /// Warns that the result does not cover these nodes.
     pub(super) fn without(self, missing: &[MissingNode]) -> Self {
+        let summary = format!("{} could not be checked on {}", self.subject, human::count(missing.len(), "node"));
         self.problem(
             Status::Warning,
-            format!("{} not checked", human::count(missing.len(), "node")),
+            summary,
             missing.iter().map(|missing| format!("{} {}", missing.node, missing.problem)).collect(),
             "Bring back the peers that are unreachable and upgrade older ones, then run this again.",
         )
