@@ -4,6 +4,7 @@
 mod log_targets;
 mod one_line;
 
+use std::hash::Hash;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -12,7 +13,8 @@ use meshgate_core::printable::needs_escape;
 use parking_lot::Mutex;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
-use prometheus_client::metrics::counter::ConstCounter;
+use prometheus_client::metrics::counter::{ConstCounter, Counter};
+use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
@@ -109,6 +111,15 @@ impl Telemetry {
     pub fn text(&self) -> Result<String, std::fmt::Error> {
         Ok(downgrade(&self.openmetrics()?))
     }
+}
+
+/// A family whose series for `labels` start at 0, so that `increase()` sees their first event.
+pub fn at_zero<L: Clone + Eq + Hash>(labels: impl IntoIterator<Item = L>) -> Family<L, Counter> {
+    let family = Family::<L, Counter>::default();
+    for labels in labels {
+        family.get_or_create_owned(&labels);
+    }
+    family
 }
 
 /// Replaces each control character and direction mark, apart from newlines, with `prefix` and four hexadecimal digits.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meshgate_identity::NodeName;
+use meshgate_runtime::telemetry::at_zero;
 use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -123,22 +124,14 @@ impl Default for TunnelMetrics {
             gso_enabled: Gauge::default(),
             streams_opened: Counter::default(),
             stream_open_wait: Histogram::new(waits),
-            dials: at_zero(&FAILED_DIALS),
-            failures: at_zero(&FAILURES),
+            dials: at_zero(FAILED_DIALS.map(|reason| ReasonLabel { reason })),
+            failures: at_zero(FAILURES.map(|reason| ReasonLabel { reason })),
             hosted: Family::default(),
-            shown: at_zero(&FAILED_PROOFS),
+            shown: at_zero(FAILED_PROOFS.map(|reason| ReasonLabel { reason })),
             heard: Family::default(),
             gossip_dropped: Counter::default(),
         }
     }
-}
-
-fn at_zero(reasons: &[&'static str]) -> Family<ReasonLabel, Counter> {
-    let family = Family::<ReasonLabel, Counter>::default();
-    for &reason in reasons {
-        family.get_or_create_owned(&ReasonLabel { reason });
-    }
-    family
 }
 
 impl TunnelMetrics {

@@ -357,7 +357,7 @@ impl Exchange {
             record.judged = LogOutcome::by(self.reason, self.failed || record.status >= 500);
             record.dur_us = end.duration / 1_000;
             record.proxy_us = end.own / 1_000;
-            record.ttfb_us = responded.saturating_sub(self.started) / 1_000;
+            record.ttfb_us = end.first_byte / 1_000;
             if let Some(read) = self.read.take() {
                 record.req_bytes = read;
             }

@@ -5,7 +5,6 @@ mod bounded;
 mod route;
 mod rule;
 
-use std::hash::Hash;
 use std::ops::Deref;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -14,6 +13,7 @@ use arc_swap::ArcSwap;
 use http::{StatusCode, Version};
 use meshgate_core::snapshot::{Backend, BackendTarget, Key};
 use meshgate_core::table::{Matched, Table};
+use meshgate_runtime::telemetry::at_zero;
 use parking_lot::Mutex;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -430,15 +430,6 @@ impl ProxyMetrics {
             hosted: read(&self.total.hosted),
         }
     }
-}
-
-/// A family whose series for `labels` start at 0, so that `increase()` sees their first event.
-fn at_zero<L: Clone + Eq + Hash>(labels: impl IntoIterator<Item = L>) -> Family<L, Counter> {
-    let family = Family::<L, Counter>::default();
-    for labels in labels {
-        family.get_or_create_owned(&labels);
-    }
-    family
 }
 
 /// `namespace/name:port` of a backend's Service; `invalid` for one that does not resolve.
