@@ -67,7 +67,17 @@ const HOMES: &[(&str, &[&str])] = &[
     ("h3", &["node/dataplane/src/edge"]),
     ("kube", &["node/control", "node/api"]),
     ("k8s_openapi", &["node/control", "node/api"]),
-    ("prost", &["node/wire", "node/tunnel", "node/replica", "node/src/admin", "node/fuzz"]),
+    (
+        "prost",
+        &[
+            "node/wire",
+            "node/tunnel",
+            "node/replica",
+            "node/src/admin",
+            "node/fuzz",
+            "node/dataplane/src/proxy/filter/external_auth/grpc.rs",
+        ],
+    ),
     ("tonic", &["node/replica/src/replicate", "node/src/admin", "node/demo", "node/identity/src/join"]),
     ("opentelemetry", &["node/dataplane/src/proxy/telemetry"]),
     ("opentelemetry_sdk", &["node/dataplane/src/proxy/telemetry"]),
@@ -86,6 +96,10 @@ const SPAWNS: &[(&str, &str)] = &[
     ("node/ambient/src/helper/server.rs", "the threads of the helper's clients: end with their connections"),
     ("node/dataplane/src/edge/listen.rs", "a listener's acceptor: stopped and awaited by the acceptor thread"),
     ("node/dataplane/src/edge/mod.rs", "the acceptor thread: joined by the edge's future"),
+    (
+        "node/dataplane/src/proxy/filter/oidc/refresh.rs",
+        "refreshes one session, even if its client leaves: has a timeout",
+    ),
     ("node/dataplane/src/edge/http2.rs", "a stream of an HTTP/2 connection: ends with it"),
     (
         "node/dataplane/src/edge/worker_thread.rs",

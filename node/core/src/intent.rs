@@ -14,6 +14,7 @@ use crate::snapshot::{
 
 mod access;
 mod config_map;
+mod experimental;
 mod finding;
 mod gateway;
 mod grant;
@@ -24,6 +25,7 @@ mod mesh;
 mod parameters;
 mod policy;
 mod references;
+mod route_policy;
 mod secret;
 mod upstream;
 
@@ -31,6 +33,7 @@ mod upstream;
 pub use crate::compat::intent::*;
 pub use access::{AccessOptions, AuthHost, BasicAuthOptions, ExternalAuthOptions, GlobalAuth};
 pub use config_map::{ConfigMap, ControllerSettings, StreamTarget};
+pub use experimental::{BackendTrafficPolicy, TelemetryPolicy, XBackend, XBackendDestination};
 pub use finding::{Finding, ObjectRejection, Severity};
 pub use gateway::{ClientValidation, Frontend, Infrastructure, ListenerSet, RequestedAddress};
 pub use grant::{GrantFrom, GrantTo, ReferenceGrant};
@@ -44,6 +47,9 @@ pub use kind::ObjectKind;
 pub use mesh::Pod;
 pub use parameters::{GatewayParameters, IngressParameters, ServiceParameters, ServiceType};
 pub use policy::{AuthorizationPolicy, BackendTlsPolicy, PolicyTarget};
+pub use route_policy::{
+    ApiKeysPolicy, BasicAuthPolicy, DeclaredKeys, JwtPolicy, JwtProviderPolicy, OidcPolicy, ProviderUrl, RoutePolicy,
+};
 pub use secret::{Certificate, TrustBundle};
 pub use upstream::{MirrorOptions, UpstreamOptions, cluster_service};
 

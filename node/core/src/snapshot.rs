@@ -12,6 +12,8 @@ use crate::sanitize::Cidr;
 
 mod access;
 mod auth;
+mod authentication;
+mod backend_settings;
 mod blocklist;
 mod client_certificate;
 mod compression;
@@ -20,20 +22,27 @@ mod external;
 mod filter;
 mod host;
 mod key;
+mod key_set;
 mod labels;
 mod mesh;
 mod policy;
+mod rate_limit;
+mod responses;
 mod route;
+mod route_policy;
 pub mod rules;
 mod tls;
 mod tls_host;
+mod tracing;
 mod traffic;
 mod upstream;
 
 #[doc(hidden)]
 pub use crate::compat::snapshot::*;
 pub use access::{BasicAuth, ClientLimits, ClientRanges, ExternalAuth, Passwords};
-pub use auth::{AuthCache, AuthOptions, LocalHost};
+pub use auth::{AuthCache, AuthOptions, AuthProtocol, LocalHost, StandardAuth};
+pub use authentication::{ApiKeys, ClaimRequirement, ClaimRules, CredentialSource, Jwt, JwtKeys, JwtProvider, Oidc};
+pub use backend_settings::{BackendSettings, HealthCheck, RetryConstraint};
 pub use blocklist::{Blocklist, ValuePatterns};
 pub use client_certificate::{
     CertificateForwarding, ClientCertificateCheck, ClientCertificateMode, ClientCertificateRules,
@@ -44,16 +53,24 @@ pub use external::{AddressScope, ExternalAccess, ExternalTarget};
 pub use filter::*;
 pub use host::{HostPattern, Specificity};
 pub use key::{Key, Kind, Root};
+pub use key_set::{KeySet, KeySource, LoginEndpoints};
 pub use labels::{LabelRequirement, LabelSelector, Labels};
 pub use mesh::{Frontend, NamedPort, Workload};
 pub use policy::{
     AuthorizationPolicy, AuthorizationRule, AuthorizationSource, AuthorizationTarget, HttpAttributes, NetworkPeer,
     NetworkPolicy, NetworkPort, NetworkRule, PathRange,
 };
+pub use rate_limit::{RateLimit, RateLimitKey};
+pub use responses::{DirectResponse, ErrorPage, PageContent};
 pub use route::{
     Attachment, Backend, BackendTarget, HttpMatch, PathMatch, Retry, Route, RouteHost, RpcMatch, Rule, SameSite,
     SessionCookie, SessionPersistence, StringMatch, Timeouts, ValueMatch,
 };
+pub use route_policy::{
+    CompressionSettings, ListenerFilter, ListenerPolicies, PolicyBinding, PolicyScope, PolicySettings, RetrySettings,
+    RoutePolicy, SecretValue,
+};
+pub use tracing::{AttributeSource, Tracing};
 
 pub use tls::{
     Authorities, BackendTls, ClientValidation, ClientValidationMode, SubjectName, TlsVersion, TlsVersions, TrustBundle,

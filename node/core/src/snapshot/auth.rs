@@ -32,6 +32,27 @@ pub struct AuthOptions {
     pub rules: Vec<Statement>,
 }
 
+/// The settings of the Gateway API's `ExternalAuth` filter that an Ingress does not have. The filter's `path` is then a
+/// prefix of the request's path, and its `headers` are `allowedResponseHeaders`, of which none means all.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct StandardAuth {
+    /// How the service is asked.
+    pub protocol: AuthProtocol,
+    /// `allowedHeaders`, in lower case.
+    pub request_headers: Vec<String>,
+    /// `forwardBody.maxSize`; zero sends no body. A request with a longer body is rejected.
+    pub max_body: u32,
+}
+
+/// The protocol of an authorization service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum AuthProtocol {
+    /// A copy of the request's head. Only 200 admits the request.
+    Http,
+    /// Envoy's `ext_authz`.
+    Grpc,
+}
+
 /// The routes that are trusted to answer for the host of an authorization service. They must name it exactly.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct LocalHost {
