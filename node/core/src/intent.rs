@@ -47,6 +47,7 @@ pub use kind::ObjectKind;
 pub use mesh::Pod;
 pub use parameters::{GatewayParameters, IngressParameters, ServiceParameters, ServiceType};
 pub use policy::{AuthorizationPolicy, BackendTlsPolicy, PolicyTarget};
+pub(crate) use references::REFERENCED_KINDS;
 pub use route_policy::{
     ApiKeysPolicy, BasicAuthPolicy, DeclaredKeys, JwtPolicy, JwtProviderPolicy, OidcPolicy, ProviderUrl, RoutePolicy,
 };
@@ -156,6 +157,16 @@ pub enum Spec {
     NetworkPolicy(snapshot::NetworkPolicy),
     /// An AuthorizationPolicy.
     AuthorizationPolicy(AuthorizationPolicy),
+    /// A RoutePolicy.
+    RoutePolicy(RoutePolicy),
+    /// An XBackend.
+    XBackend(XBackend),
+    /// An XBackendTrafficPolicy.
+    BackendTrafficPolicy(BackendTrafficPolicy),
+    /// An XTelemetryPolicy.
+    TelemetryPolicy(TelemetryPolicy),
+    /// Any other Secret: its values by key.
+    OpaqueSecret(BTreeMap<String, snapshot::SecretValue>),
 }
 
 impl Spec {
@@ -241,6 +252,8 @@ pub struct Listener {
     pub allowed_namespaces: AllowedNamespaces,
     /// `allowedRoutes.kinds` by (group, kind); empty means "what the protocol implies".
     pub allowed_kinds: Vec<(String, String)>,
+    /// `filters.requests`, in order: [`Filter::ExternalAuth`] and [`Filter::Policy`].
+    pub filters: Vec<Filter>,
     /// Unsupported settings, as a field path within the listener (`.filters`) and a message. A listener with any is
     /// rejected, because ignoring them could admit traffic that they were meant to block.
     pub unsupported: Vec<(String, String)>,
@@ -341,6 +354,22 @@ pub enum Filter {
         /// The numerator of that fraction.
         numerator: u32,
     },
+    /// `ExternalAuth`.
+    ExternalAuth {
+        /// Position in its list, for findings.
+        index: usize,
+        /// The authorization service.
+        backend: BackendRef,
+        /// The other settings. Its target is not resolved yet.
+        filter: snapshot::ExternalAuth,
+    },
+    /// An `ExtensionRef` to a RoutePolicy of the same namespace.
+    Policy {
+        /// Position in its list, for findings.
+        index: usize,
+        /// The policy's name.
+        name: String,
+    },
 }
 
 /// A backend as declared.
@@ -348,7 +377,7 @@ pub enum Filter {
 pub struct BackendRef {
     /// API group; empty is core.
     pub group: String,
-    /// Kind; `Service` is the only one served.
+    /// Kind: `Service`, `XBackend`, or one that compile reports as unsupported.
     pub kind: String,
     /// Namespace; `None` is the route's own.
     pub namespace: Option<String>,

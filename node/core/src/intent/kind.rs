@@ -80,6 +80,11 @@ kinds! {
     NetworkPolicy: "NetworkPolicy", NETWORKING, ["v1"], "networkpolicies", ["netpol"], Namespaced;
     AuthorizationPolicy: "AuthorizationPolicy", MESHGATE, ["v1alpha1"], "authorizationpolicies", [], Namespaced;
     ExperimentalListenerSet: "XListenerSet", GATEWAY_EXPERIMENTAL, ["v1alpha1"], "xlistenersets", [], Namespaced;
+    RoutePolicy: "RoutePolicy", MESHGATE, ["v1alpha1"], "routepolicies", [], Namespaced;
+    XBackend: "XBackend", GATEWAY_EXPERIMENTAL, ["v1alpha1"], "xbackends", [], Namespaced;
+    BackendTrafficPolicy: "XBackendTrafficPolicy", GATEWAY_EXPERIMENTAL, ["v1alpha1"], "xbackendtrafficpolicies",
+        ["xbtrafficpolicy"], Namespaced;
+    TelemetryPolicy: "XTelemetryPolicy", GATEWAY_EXPERIMENTAL, ["v1alpha1"], "xtelemetrypolicies", [], Namespaced;
 }
 
 impl ObjectKind {

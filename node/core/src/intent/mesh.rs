@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::{Object, ObjectKind, ParentRef, Spec};
+use super::{Object, ObjectKind, ParentRef, Spec, XBackendDestination};
 use crate::snapshot::{NamedPort, Transport};
 
 impl ParentRef {
@@ -24,7 +24,11 @@ impl Object {
 
     /// Returns whether this object needs pod information. `mesh` is true if routes with a Service parent are served.
     pub fn concerns_pods(&self, mesh: bool) -> bool {
-        mesh && self.is_for_mesh() || matches!(self.spec, Spec::AuthorizationPolicy(_))
+        match &self.spec {
+            Spec::AuthorizationPolicy(_) => true,
+            Spec::XBackend(backend) => matches!(backend.destination, XBackendDestination::Pods(_)),
+            _ => mesh && self.is_for_mesh(),
+        }
     }
 }
 
@@ -41,6 +45,8 @@ pub struct Pod {
     pub host_network: bool,
     /// `status.phase` is `Succeeded` or `Failed`, so other pods may reuse its addresses.
     pub ended: bool,
+    /// Its `Ready` condition is true, and it is not being deleted.
+    pub ready: bool,
     /// The named ports of its containers.
     pub ports: Vec<NamedPort>,
     /// `spec.runtimeClassName`.

@@ -22,6 +22,8 @@ pub struct GatewayParameters {
     pub external: ExternalAccess,
     /// `spec.ingress`, which only an IngressClass uses.
     pub ingress: IngressParameters,
+    /// `spec.defaultPolicy.name`: a RoutePolicy in the namespace of these parameters.
+    pub default_policy: Option<String>,
 }
 
 /// What the flags of an ingress-nginx controller set for all of its Ingresses. An operator chooses these objects by
@@ -123,11 +125,12 @@ impl GatewayParameters {
                     .allow_hidden_dot_segments
                     .or(parameters.allow_hidden_dot_segments),
                 preserve_header_case: self.parameters.preserve_header_case.or(parameters.preserve_header_case),
-                traffic: self.parameters.traffic,
+                ..self.parameters
             },
             full_header_match: self.full_header_match.or(others.full_header_match),
             external: others.external.clone(),
             ingress: self.ingress,
+            default_policy: self.default_policy,
         }
     }
 }

@@ -23,11 +23,11 @@ pub struct BackendTlsPolicy {
 pub struct PolicyTarget {
     /// API group; empty is core.
     pub group: String,
-    /// Kind; `Service` is the only one served.
+    /// Kind.
     pub kind: String,
     /// Name.
     pub name: String,
-    /// `sectionName`: the name of a Service port. `None` covers all ports that no other policy names.
+    /// `sectionName`: the name of a Service port, a listener or a rule.
     pub section: Option<String>,
 }
 

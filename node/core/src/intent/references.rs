@@ -1,17 +1,18 @@
 //! Lists the objects that an object refers to by name.
 
-use super::{BackendRef, Filter, HttpRoute, Object, ObjectKind, ObjectRef, ObjectReference, Spec};
+use super::{BackendRef, Filter, HttpRoute, Listener, Object, ObjectKind, ObjectRef, ObjectReference, Spec};
 
 /// The kinds whose references are tracked, because they can be created, changed and deleted independently.
-const TARGETS: [ObjectKind; 3] = [ObjectKind::Service, ObjectKind::Secret, ObjectKind::ConfigMap];
+pub(crate) const REFERENCED_KINDS: [ObjectKind; 4] =
+    [ObjectKind::Service, ObjectKind::Secret, ObjectKind::ConfigMap, ObjectKind::XBackend];
 
 impl Object {
-    /// Returns the Services, Secrets and ConfigMaps that this object refers to, whether or not they exist. The list is
-    /// unordered and may have duplicates.
+    /// Returns the Services, XBackends, Secrets and ConfigMaps that this object refers to, whether or not they exist.
+    /// The list is unordered and may have duplicates.
     pub fn refers_to(&self) -> Vec<ObjectRef> {
         let own = &*self.meta.object.namespace;
         let target = |group: &str, kind: &str, namespace: Option<&str>, name: &str| {
-            let kind = TARGETS.into_iter().find(|known| known.name() == kind && known.group() == group)?;
+            let kind = REFERENCED_KINDS.into_iter().find(|known| known.name() == kind && known.group() == group)?;
             Some(ObjectRef::new(kind, namespace.unwrap_or(own), name))
         };
         let reference = |to: &ObjectReference| target(&to.group, &to.kind, to.namespace.as_deref(), &to.name);
@@ -21,11 +22,27 @@ impl Object {
                 let certificates = gateway.listeners.iter().flat_map(|listener| &listener.certificates);
                 let clients = gateway.frontend.default.iter().chain(gateway.frontend.ports.values().flatten());
                 let all = certificates.chain(clients.flat_map(|clients| &clients.refs));
-                all.chain(&gateway.client_certificate).filter_map(reference).collect()
+                let auth = listener_backends(&gateway.listeners).filter_map(backend);
+                all.chain(&gateway.client_certificate).filter_map(reference).chain(auth).collect()
             }
             Spec::ListenerSet(set) => {
-                set.listeners.iter().flat_map(|listener| &listener.certificates).filter_map(reference).collect()
+                let certificates = set.listeners.iter().flat_map(|listener| &listener.certificates);
+                certificates
+                    .filter_map(reference)
+                    .chain(listener_backends(&set.listeners).filter_map(backend))
+                    .collect()
             }
+            Spec::RoutePolicy(policy) => {
+                policy.references().filter_map(reference).chain(policy.backends().filter_map(backend)).collect()
+            }
+            Spec::XBackend(own) => {
+                let authorities = own.tls.iter().flat_map(|tls| &tls.authorities);
+                authorities.chain(&own.client_certificate).filter_map(reference).collect()
+            }
+            Spec::BackendTrafficPolicy(policy) => {
+                policy.targets.iter().filter_map(|to| target(&to.group, &to.kind, None, &to.name)).collect()
+            }
+            Spec::TelemetryPolicy(policy) => policy.collector.iter().filter_map(backend).collect(),
             Spec::BackendTlsPolicy(policy) => {
                 let targets = policy.targets.iter().filter_map(|to| target(&to.group, &to.kind, None, &to.name));
                 policy.authorities.iter().filter_map(reference).chain(targets).collect()
@@ -71,6 +88,7 @@ impl Object {
             | Spec::Certificate(_)
             | Spec::TrustBundle(_)
             | Spec::Passwords(_)
+            | Spec::OpaqueSecret(_)
             | Spec::Namespace
             | Spec::Pod(_)
             | Spec::Mesh(_)
@@ -80,15 +98,26 @@ impl Object {
     }
 }
 
-/// Returns all backends of a route, including those of mirrors.
+impl Filter {
+    /// The backend to which the filter sends requests of its own.
+    fn backend(&self) -> Option<&BackendRef> {
+        match self {
+            Filter::Mirror { backend, .. } | Filter::ExternalAuth { backend, .. } => Some(backend),
+            Filter::Plain(_) | Filter::Policy { .. } => None,
+        }
+    }
+}
+
+fn listener_backends(listeners: &[Listener]) -> impl Iterator<Item = &BackendRef> {
+    listeners.iter().flat_map(|listener| &listener.filters).filter_map(Filter::backend)
+}
+
+/// Returns all backends of a route, including those of filters.
 fn backends(route: &HttpRoute) -> Vec<&BackendRef> {
     let mut all = Vec::new();
     for rule in &route.rules {
         let filters = rule.backends.iter().flat_map(|backend| &backend.filters).chain(&rule.filters);
-        all.extend(filters.filter_map(|filter| match filter {
-            Filter::Mirror { backend, .. } => Some(backend),
-            Filter::Plain(_) => None,
-        }));
+        all.extend(filters.filter_map(Filter::backend));
         all.extend(&rule.backends);
     }
     all

@@ -26,6 +26,31 @@ pub struct RoutePolicy {
     pub broken: Option<String>,
 }
 
+impl RoutePolicy {
+    fn provider_urls(&self) -> impl Iterator<Item = &ProviderUrl> {
+        let providers = self.jwt.iter().flat_map(|jwt| &jwt.providers);
+        let urls = providers.filter_map(|provider| match &provider.keys {
+            DeclaredKeys::Inline(_) => None,
+            DeclaredKeys::Url(url) | DeclaredKeys::Discovery(url) => Some(url),
+        });
+        urls.chain(self.oidc.iter().map(|oidc| &oidc.issuer))
+    }
+
+    /// The Secrets and ConfigMaps that it names.
+    pub(super) fn references(&self) -> impl Iterator<Item = &ObjectReference> {
+        let passwords = self.basic_auth.iter().map(|auth| &auth.secret);
+        let keys = self.api_keys.iter().flat_map(|keys| &keys.secrets);
+        let client = self.oidc.iter().flat_map(|oidc| &oidc.client_secret).map(|(secret, _)| secret);
+        passwords.chain(keys).chain(client).chain(self.provider_urls().flat_map(|url| &url.authorities))
+    }
+
+    /// The Services and XBackends that it names.
+    pub(super) fn backends(&self) -> impl Iterator<Item = &BackendRef> {
+        let pages = self.error_pages.iter().filter_map(|(_, backend)| backend.as_ref());
+        self.provider_urls().filter_map(|url| url.backend.as_ref()).chain(pages)
+    }
+}
+
 /// `spec.basicAuth`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BasicAuthPolicy {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::intent::{Object, ObjectKind, ObjectRef};
+use crate::intent::{Object, ObjectRef, REFERENCED_KINDS};
 
 /// Referring objects by target. The target need not exist.
 #[derive(Debug, Default)]
@@ -39,8 +39,7 @@ impl Referrers {
 
     /// Returns the objects in other namespaces that refer into `namespace`. A ReferenceGrant there affects only these.
     pub(crate) fn cross_namespace(&self, namespace: &Arc<str>) -> impl Iterator<Item = &ObjectRef> {
-        let kinds = [ObjectKind::Service, ObjectKind::Secret, ObjectKind::ConfigMap];
-        let all = kinds.into_iter().flat_map(move |kind| {
+        let all = REFERENCED_KINDS.into_iter().flat_map(move |kind| {
             let first = ObjectRef { kind, namespace: Arc::clone(namespace), name: "".into() };
             self.to.range(first..).take_while(move |(to, _)| to.kind == kind && to.namespace == *namespace)
         });
