@@ -1,7 +1,7 @@
 //! Echo backends. They report the request that they received, and accept connections only from their own node's peer.
 //!
 //! That restriction is what the demo's proof rests on: a response from a pod of another node can only have come through
-//! that node's peer, and so through the tunnel.
+//! that node's peer, and so through the tunnel. The identity provider's pod is the exception, because browsers visit it.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -22,6 +22,8 @@ use serde::{Deserialize, Serialize};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
+
+use crate::provider::{self, Provider};
 
 /// Connections that one backend serves at once; more wait in the kernel's queue.
 const MAX_CONNECTIONS: usize = 512;
@@ -103,7 +105,9 @@ impl EchoBackends {
             let listener = TcpListener::bind(backend.address)
                 .await
                 .with_context(|| format!("cannot start the echo backend {} on {}", backend.pod, backend.address))?;
-            tasks.spawn(accept(listener, Arc::new(backend.clone()), Arc::clone(&counters)));
+            let provider =
+                (backend.service == provider::SERVICE).then(|| Provider::new(backend.address)).transpose()?;
+            tasks.spawn(accept(listener, Arc::new(Pod { backend: backend.clone(), provider }), Arc::clone(&counters)));
         }
         Ok(EchoBackends { counters, tasks, backends })
     }
@@ -124,7 +128,14 @@ impl EchoBackends {
     }
 }
 
-async fn accept(listener: TcpListener, backend: Arc<Backend>, counters: Arc<Counters>) {
+/// What listens at a backend's address.
+struct Pod {
+    backend: Backend,
+    /// If set, it responds instead of the echo.
+    provider: Option<Provider>,
+}
+
+async fn accept(listener: TcpListener, pod: Arc<Pod>, counters: Arc<Counters>) {
     let limit = Arc::new(Semaphore::new(MAX_CONNECTIONS));
     let mut connections = JoinSet::new();
     loop {
@@ -134,28 +145,28 @@ async fn accept(listener: TcpListener, backend: Arc<Backend>, counters: Arc<Coun
             tokio::time::sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        if from.ip() != base_address(backend.number) {
+        if pod.provider.is_none() && from.ip() != base_address(pod.backend.number) {
             counters.refused.fetch_add(1, Ordering::Relaxed);
             continue;
         }
         counters.accepted.fetch_add(1, Ordering::Relaxed);
-        let (backend, counters) = (Arc::clone(&backend), Arc::clone(&counters));
+        let (pod, counters) = (Arc::clone(&pod), Arc::clone(&counters));
         connections.spawn(async move {
-            serve(stream, from, backend, counters).await;
+            serve(stream, from, pod, counters).await;
             drop(permit);
         });
     }
 }
 
-async fn serve(stream: TcpStream, from: SocketAddr, backend: Arc<Backend>, counters: Arc<Counters>) {
+async fn serve(stream: TcpStream, from: SocketAddr, pod: Arc<Pod>, counters: Arc<Counters>) {
     // An error here only costs latency.
     let _ = stream.set_nodelay(true);
     let service = service_fn(move |request: Request<Incoming>| {
-        counters.requests.fetch_add(1, Ordering::Relaxed);
+        counters.requests.fetch_add(u64::from(pod.provider.is_none()), Ordering::Relaxed);
         if delay(request.uri().query()).is_some() {
             counters.slow.fetch_add(1, Ordering::Relaxed);
         }
-        handle(request, from, Arc::clone(&backend))
+        handle(request, from, Arc::clone(&pod))
     });
     // The peer may abort a connection, which is not an error here.
     let _ = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
@@ -164,12 +175,16 @@ async fn serve(stream: TcpStream, from: SocketAddr, backend: Arc<Backend>, count
 async fn handle(
     request: Request<Incoming>,
     from: SocketAddr,
-    backend: Arc<Backend>,
+    pod: Arc<Pod>,
 ) -> Result<Response<Full<Bytes>>, Infallible> {
     let (head, body) = request.into_parts();
     let Ok(body) = Limited::new(body, MAX_BODY).collect().await else {
         return Ok(respond(StatusCode::PAYLOAD_TOO_LARGE, Bytes::new()));
     };
+    if let Some(provider) = &pod.provider {
+        return Ok(provider.respond(&head.uri, &body.to_bytes()).map(Full::new));
+    }
+    let backend = &pod.backend;
     if let Some(delay) = delay(head.uri.query()) {
         tokio::time::sleep(delay).await;
     }

@@ -10,6 +10,8 @@ use super::manifest;
 
 /// The host that is served over TLS.
 pub const TLS_HOST: &str = "shop.example";
+/// The Gateway and port with the login and the rate limit.
+pub const PORTAL: (&str, u16) = ("team-b/portal", 8090);
 
 /// A file of the examples, by name and text.
 macro_rules! example {
@@ -19,13 +21,14 @@ macro_rules! example {
 }
 
 /// All files of the examples.
-const FILES: [(&str, &str); 7] = [
+const FILES: [(&str, &str); 8] = [
     example!("00-namespaces.yaml"),
     example!("10-gateways.yaml"),
     example!("20-shop.yaml"),
     example!("30-team-b.yaml"),
     example!("40-ingress.yaml"),
     example!("50-services.yaml"),
+    example!("60-policies.yaml"),
     example!("shop-tls.yaml"),
 ];
 
@@ -72,7 +75,7 @@ mod tests {
         assert_eq!(fs::read_to_string(layout.certificate()).unwrap(), fresh.certificate_pem);
 
         let documents = manifest::of_folder(layout.source()).unwrap();
-        assert_eq!(manifest::ports(&documents), [80, 443, 8080, 8443]);
+        assert_eq!(manifest::ports(&documents), [80, 443, 8080, 8090, 8443]);
         let backends = manifest::backends(&documents).unwrap();
         let nodes = |service: &str| {
             backends.iter().filter(|one| one.service == service).map(|one| one.node.clone()).collect::<Vec<_>>()

@@ -17,6 +17,7 @@ mod listeners;
 mod live;
 mod manifest;
 mod preflight;
+mod provider;
 mod screen;
 mod suggestions;
 mod via;

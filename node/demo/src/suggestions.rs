@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::examples::TLS_HOST;
+use super::examples::{PORTAL, TLS_HOST};
 use super::fleet::NODES;
 use crate::listeners::Listeners;
 
@@ -19,6 +19,7 @@ pub struct Suggestion {
 pub fn all(places: &Listeners, certificate: &Path) -> Vec<Suggestion> {
     let [a, b, _] = NODES;
     let web = |node| places.entry(node, "edge/web", 8080).ok();
+    let portal = places.entry(a, PORTAL.0, PORTAL.1).ok();
     let plain = |what: &str, node, path: &str| {
         Some(Suggestion {
             what: what.to_owned(),
@@ -45,10 +46,27 @@ pub fn all(places: &Listeners, certificate: &Path) -> Vec<Suggestion> {
             what: "an Ingress (port 80)".to_owned(),
             command: format!("curl -i -H 'Host: intranet.example' http://{address}/wiki/start"),
         }),
+        portal.map(|address| Suggestion {
+            what: format!("a login: open http://{address}/ in a browser; curl shows the redirect to the provider"),
+            command: format!("curl -i -H 'Accept: text/html' http://{address}/"),
+        }),
+        rate_limit(places),
     ]
     .into_iter()
     .flatten()
     .collect()
+}
+
+fn rate_limit(places: &Listeners) -> Option<Suggestion> {
+    let [a, b, c] = NODES.map(|node| places.entry(node, PORTAL.0, PORTAL.1).ok());
+    Some(Suggestion {
+        what: "a rate limit of 5 a minute that all nodes share".to_owned(),
+        command: format!(
+            "for i in 1 2 3; do for node in {} {} {}; do \\\n  \
+             curl -s -o /dev/null -w '%{{http_code}} ' http://$node/limited; done; done; echo",
+            a?, b?, c?
+        ),
+    })
 }
 
 fn tls(places: &Listeners, certificate: &Path) -> Option<Suggestion> {
@@ -83,7 +101,8 @@ mod tests {
                 bound("edge/web", 8080, format!("127.{n}.1.1:8080")),
                 bound("edge/web", 8443, format!("127.{n}.1.1:8443")),
                 bound("team-b/api", 8080, format!("127.{n}.2.1:8080")),
-                bound("legacy/ingress", 80, format!("127.{n}.3.1:10080")),
+                bound("team-b/portal", 8090, format!("127.{n}.3.1:8090")),
+                bound("legacy/ingress", 80, format!("127.{n}.4.1:10080")),
             ]
         };
         Listeners::new(NODES.iter().map(|node| (*node, of(node.number))).collect())
@@ -92,14 +111,14 @@ mod tests {
     #[test]
     fn commands_can_be_copied_and_fit() {
         let all = all(&places(), Path::new("/dev/shm/meshgate-demo-AbCdEf/shop.pem"));
-        assert_eq!(all.len(), 7);
+        assert_eq!(all.len(), 9);
         assert_eq!(all[0].command, "curl -i -H 'Host: shop.example' http://127.1.1.1:8080/");
         assert_eq!(
             all[1].command,
             "curl -i --cacert /dev/shm/meshgate-demo-AbCdEf/shop.pem \\\n  \
              --resolve shop.example:8443:127.1.1.1 https://shop.example:8443/cart/items"
         );
-        assert!(all[6].command.ends_with("http://127.1.3.1:10080/wiki/start"));
+        assert!(all[6].command.ends_with("http://127.1.4.1:10080/wiki/start"));
         for line in all.iter().flat_map(|one| one.command.lines().chain(one.what.lines())) {
             assert!(line.len() + 4 <= WIDTH, "{line}");
         }

@@ -4,6 +4,7 @@ mod context;
 mod dashboard;
 mod edits;
 mod failover;
+mod policies;
 mod probe;
 mod report;
 mod routing;
@@ -37,6 +38,7 @@ pub async fn run<W: Write>(
     let bench = CheckContext::new(layout, stage, access)?;
     let mut report = Report::new(screen);
     routing::check(&bench, &mut report).await?;
+    policies::check(&bench, &mut report).await?;
     edits::check(&bench, &mut report).await?;
     failover::check(&bench, &mut report).await?;
     // Last, so that it also runs against peers that were restarted.
