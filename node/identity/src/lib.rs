@@ -10,6 +10,7 @@
 //! - Verifying: `trust`, `proof` and `snapshot_signing`.
 //! - TLS between peers: `tls` and `mesh_tls`.
 //! - Listeners and their clients: `keys`, `client_certificate` and `seal`.
+//! - The tokens of clients: [`jwks`] and [`jwt`].
 //! - Inspection: `summary`.
 
 mod account;
@@ -21,6 +22,8 @@ mod files;
 pub mod join;
 mod join_tls;
 mod joined;
+pub mod jwks;
+pub mod jwt;
 mod keys;
 mod leader;
 mod mesh_tls;
