@@ -2,7 +2,7 @@
 # Builds programs and images into the cache. A target is a function build_NAME
 # and folders of sources; it is built when either has changed since its stamp.
 
-targets=(tools lab balancer runtime coredns crds echo cert-manager protocols login netpol suite-v1.6.3 suite-v1.7.0)
+targets=(tools lab balancer runtime coredns crds echo cert-manager protocols login ext-authz netpol suite-v1.6.3 suite-v1.7.0)
 bare_targets=(tools lab balancer runtime)
 cluster_targets=("${bare_targets[@]}" coredns crds)
 
@@ -41,6 +41,7 @@ stamp_of() { # TARGET : the same in every checkout
     balancer) folder="lab/balancer lab/go.mod" ;;
     netpol) folder="lab/netpol lab/go.mod" ;;
     echo) folder="suite-v1.6.3 echo-advanced" ;;
+    ext-authz) folder=echo-advanced ;;
     crds) folder=suite-v1.6.3/go.mod ;;
     suite-v1.7.0) folder="suite-v1.7.0 suite-v1.6.3/cmd" ;;
   esac
@@ -136,6 +137,7 @@ build_protocols() { # without optimization, like cert-manager
   place protocols grpc-interop-server google.golang.org/grpc/interop/server "${flags[@]}"
 }
 build_login() { place login oidc-provider .; }
+build_ext-authz() { place echo-advanced ext-authz istio.io/istio/samples/extauthz/cmd/extauthz; }
 build_netpol() {
   local name
   place lab netpol ./netpol

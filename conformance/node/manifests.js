@@ -1,0 +1,84 @@
+// The objects that the tests serve: one HTTPRoute with a rule for each kind of protection.
+
+import { AUDIENCE, CLIENT, ISSUER } from "./provider.js";
+
+export const HOST = "shop.test";
+export const PORT = 8443;
+/** The pod of every Service except the provider. It is on node-b. */
+export const POD = "127.2.0.11";
+export const PORTS = { web: 3000, "oauth2-proxy": 4180, "authz-http": 8000, "authz-grpc": 9000 };
+
+const GATEWAY_API = "gateway.networking.k8s.io/v1";
+const object = (apiVersion, kind, name, rest) => ({ apiVersion, kind, metadata: { name, namespace: "shop" }, ...rest });
+const secret = (name, type, values) =>
+  object("v1", "Secret", name, { type, data: Object.fromEntries(Object.entries(values).map(([key, value]) => [key, btoa(value)])) });
+
+function service(name, address, port, nodeName) {
+  const slice = object("discovery.k8s.io/v1", "EndpointSlice", name, {
+    addressType: "IPv4",
+    ports: [{ port }],
+    endpoints: [{ addresses: [address], nodeName }],
+  });
+  slice.metadata.labels = { "kubernetes.io/service-name": name };
+  return [object("v1", "Service", name, { spec: { ports: [{ port: 80, targetPort: port }] } }), slice];
+}
+
+const rule = (name, filters = [], backend = "web") => ({
+  name,
+  matches: [{ path: { value: `/${name}` } }],
+  filters,
+  backendRefs: [{ name: backend, port: 80 }],
+});
+
+const externalAuth = (name, settings) => [{ type: "ExternalAuth", externalAuth: { backendRef: { name, port: 80 }, ...settings } }];
+
+const policy = (name, spec) =>
+  object("meshgate.dev/v1alpha1", "RoutePolicy", name, {
+    spec: { targetRefs: [{ kind: "HTTPRoute", name: "site", sectionName: name }], ...spec },
+  });
+
+export function manifests(certificate, key) {
+  const provider = { issuer: ISSUER, backendRef: { name: "provider", port: 80 } };
+  const listener = { name: "https", port: PORT, protocol: "HTTPS", tls: { certificateRefs: [{ name: "tls" }] } };
+  const rules = [
+    rule("public"),
+    rule("login"),
+    rule("api"),
+    rule("grpc", externalAuth("authz-grpc", { protocol: "GRPC", grpc: {}, forwardBody: { maxSize: 100 } })),
+    rule("http", externalAuth("authz-http", {
+      protocol: "HTTP",
+      http: { allowedHeaders: ["x-ext-authz"], allowedResponseHeaders: ["x-ext-authz-check-result"] },
+    })),
+    rule("proxy", [], "oauth2-proxy"),
+    rule("behind-proxy", externalAuth("oauth2-proxy", {
+      protocol: "HTTP",
+      http: { allowedHeaders: ["cookie"], allowedResponseHeaders: ["x-auth-request-email"] },
+    })),
+  ];
+  return [
+    { apiVersion: GATEWAY_API, kind: "GatewayClass", metadata: { name: "meshgate" }, spec: { controllerName: "meshgate.dev/gateway-controller" } },
+    object(GATEWAY_API, "Gateway", "web", { spec: { gatewayClassName: "meshgate", listeners: [listener] } }),
+    object(GATEWAY_API, "HTTPRoute", "site", { spec: { parentRefs: [{ name: "web" }], hostnames: [HOST], rules } }),
+    secret("tls", "kubernetes.io/tls", { "tls.crt": certificate, "tls.key": key }),
+    secret("client", "Opaque", { "client-secret": CLIENT.secret }),
+    ...service("provider", new URL(ISSUER).hostname, Number(new URL(ISSUER).port), "node-a"),
+    ...Object.entries(PORTS).flatMap(([name, port]) => service(name, POD, port, "node-b")),
+    policy("login", {
+      oidc: {
+        ...provider,
+        clientID: CLIENT.id,
+        clientSecretRef: { name: "client" },
+        afterLogoutPath: "/public",
+        require: [{ claim: "groups", values: ["staff"] }],
+        claimsToHeaders: [{ claim: "email", header: "X-Email" }, { claim: "groups", header: "X-Groups" }],
+      },
+    }),
+    policy("api", {
+      jwt: {
+        providers: [{ ...provider, audiences: [AUDIENCE] }],
+        require: [{ claim: "scope", values: ["read"] }],
+        claimsToHeaders: [{ claim: "client_id", header: "X-Client" }],
+      },
+    }),
+  ];
+}
