@@ -27,10 +27,12 @@ mod labels;
 mod mesh;
 mod policy;
 mod rate_limit;
+mod references;
 mod responses;
 mod route;
 mod route_policy;
 pub mod rules;
+mod service;
 mod tls;
 mod tls_host;
 mod tracing;
@@ -70,6 +72,7 @@ pub use route_policy::{
     CompressionSettings, ListenerFilter, ListenerPolicies, PolicyBinding, PolicyScope, PolicySettings, RetrySettings,
     RoutePolicy, SecretValue,
 };
+pub use service::{AppProtocol, Endpoint, EndpointSlice, Service, ServicePort, SessionAffinity, TrafficDistribution};
 pub use tracing::{AttributeSource, Tracing};
 
 pub use tls::{
@@ -92,6 +95,8 @@ pub mod feature {
     pub const CLIENT_CERT: u32 = 40;
     /// The traffic settings of the route's Gateway.
     pub const TRAFFIC_SETTINGS: u32 = 50;
+    /// The restrictions of RoutePolicies, and listener filters.
+    pub const ROUTE_POLICIES: u32 = 60;
 }
 
 /// A BLAKE3 digest.
@@ -166,6 +171,10 @@ pub enum Resource {
     AuthorizationPolicy(AuthorizationPolicy),
     /// For [`Kind::NamespaceMesh`].
     NamespaceMesh(NamespaceMesh),
+    /// For [`Kind::RoutePolicy`].
+    RoutePolicy(Arc<RoutePolicy>),
+    /// For [`Kind::KeySet`].
+    KeySet(Arc<KeySet>),
     /// For [`Kind::Other`].
     Unknown,
 }
@@ -223,6 +232,8 @@ pub struct Parameters {
     pub traffic: Option<Arc<TrafficSettings>>,
     /// Whether pods get the certificate that a listener verified.
     pub forward_client_certificate: Option<CertificateForwarding>,
+    /// The tracing settings of an XTelemetryPolicy.
+    pub tracing: Option<Arc<Tracing>>,
 }
 
 impl Parameters {
@@ -306,6 +317,8 @@ pub struct Listener {
     pub versions: TlsVersions,
     /// Client certificate validation (HTTPS only).
     pub clients: Option<ClientValidation>,
+    /// Its filters, and the RoutePolicies that cover it.
+    pub policies: ListenerPolicies,
 }
 
 impl Listener {
@@ -371,73 +384,6 @@ impl Protocol {
     }
 }
 
-/// A Service.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Service {
-    /// Its TCP ports.
-    pub ports: Vec<ServicePort>,
-    /// Its UDP ports.
-    pub udp: Vec<ServicePort>,
-    /// Session affinity.
-    pub affinity: SessionAffinity,
-    /// Which endpoints are preferred.
-    pub distribution: TrafficDistribution,
-    /// `internalTrafficPolicy: Local`: traffic from within the cluster stays on its node.
-    pub internal_local: bool,
-    /// Its `clusterIPs`; empty for a headless Service.
-    pub cluster_ips: Vec<IpAddr>,
-}
-
-/// `trafficDistribution`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
-pub enum TrafficDistribution {
-    /// No preference.
-    #[default]
-    Any,
-    /// Prefer endpoints in the client's zone (`PreferSameZone`, `PreferClose`).
-    PreferSameZone,
-    /// Prefer endpoints on the client's node, then those in its zone.
-    PreferSameNode,
-}
-
-/// A port of a Service.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ServicePort {
-    /// Name; joins it to the ports of EndpointSlices.
-    pub name: String,
-    /// Number.
-    pub port: u16,
-    /// The application protocol of the pods.
-    pub app: AppProtocol,
-    /// Upstream TLS settings, if any.
-    pub tls: Option<BackendTls>,
-    /// The pods expect a PROXY protocol v2 header with the client's address.
-    pub proxy_protocol: bool,
-}
-
-/// The application protocol of the pods behind a port (`appProtocol`).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
-pub enum AppProtocol {
-    /// HTTP/1.1, the default.
-    #[default]
-    Http1,
-    /// HTTP/2 without TLS (`kubernetes.io/h2c`).
-    H2c,
-}
-
-/// `sessionAffinity`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
-pub enum SessionAffinity {
-    /// Any endpoint.
-    #[default]
-    None,
-    /// The same endpoint for the same client address.
-    ClientIp {
-        /// For this long after its last request (`clientIP.timeoutSeconds`, 3 hours by default).
-        timeout: Duration,
-    },
-}
-
 /// The public half of a TLS Secret.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Certificate {
@@ -449,40 +395,4 @@ pub struct Certificate {
     pub dns_names: Vec<String>,
     /// notAfter in seconds since the epoch.
     pub not_after: i64,
-}
-
-/// The endpoints of a Service, or a part of them.
-#[derive(Clone, Debug, PartialEq)]
-pub struct EndpointSlice {
-    /// The Service they belong to.
-    pub service: Key,
-    /// TCP ports: (name, number).
-    pub ports: Vec<(String, u16)>,
-    /// UDP ports: (name, number).
-    pub udp: Vec<(String, u16)>,
-    /// The endpoints.
-    pub endpoints: Vec<Endpoint>,
-}
-
-/// One endpoint: a pod, or an address that was written by hand.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Endpoint {
-    /// Its address.
-    pub address: IpAddr,
-    /// The node it runs on, if known.
-    pub node: Option<String>,
-    /// Its zone, if known.
-    pub zone: Option<String>,
-    /// The pod's name, for display.
-    pub pod: Option<String>,
-    /// `conditions.ready` (default true).
-    pub ready: bool,
-    /// `conditions.serving` (default: as ready).
-    pub serving: bool,
-    /// `conditions.terminating` (default false).
-    pub terminating: bool,
-    /// `hints.forZones`: the zones whose clients should use it; empty is all.
-    pub for_zones: Vec<String>,
-    /// `hints.forNodes`: the nodes whose clients should use it; empty is all.
-    pub for_nodes: Vec<String>,
 }

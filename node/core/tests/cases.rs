@@ -208,7 +208,11 @@ fn session_of(text: &str) -> SessionToken {
     let backend = BackendTarget::Service { service: key(Kind::Service, service), port: port.parse().unwrap() };
     let address = ([192, 0, 2, 1], 80).into();
     let id = endpoint_id(Some(pod), address);
-    SessionToken::at(&backend, &Endpoint { address, node: None, pod: None, id, state: Default::default() }, 0)
+    SessionToken::at(
+        &backend,
+        &Endpoint { address, node: None, pod: None, id, state: Default::default(), ready_since: None },
+        0,
+    )
 }
 
 fn met_shown(met: Option<Layer4Match<'_>>) -> String {

@@ -41,6 +41,7 @@ fn listener(name: &str, hostname: &str, clients: Option<ClientValidation>) -> Li
         certificates: vec![Key::new(Kind::Certificate, "infra", name)],
         versions: TlsVersions::default(),
         clients,
+        policies: Default::default(),
     }
 }
 
@@ -63,8 +64,14 @@ fn route(listener: &str, hosts: &[&str]) -> (Key, Arc<Resource>) {
         session: None,
         broken: false,
     };
-    let route =
-        Route { generation: 1, created: None, attachments: vec![attachment], rules: vec![rule], needs: Vec::new() };
+    let route = Route {
+        generation: 1,
+        created: None,
+        attachments: vec![attachment],
+        rules: vec![rule],
+        needs: Vec::new(),
+        policies: Vec::new(),
+    };
     (Key::new(Kind::HttpRoute, "infra", listener), Arc::new(Resource::Route(route)))
 }
 

@@ -60,6 +60,7 @@ fn gateway(address: GatewayAddress) -> Resource {
             trust: vec![Key::new(Kind::TrustBundle, "shop", "configmap/clients")],
             mode: ClientValidationMode::AllowInsecureFallback,
         }),
+        policies: Default::default(),
     };
     Resource::Gateway(Gateway {
         generation: 3,
@@ -148,6 +149,7 @@ fn streams() -> Resource {
         certificates: vec![],
         versions: TlsVersions::default(),
         clients: None,
+        policies: Default::default(),
     };
     let listeners = vec![
         listener("tls", Protocol::Tls),
@@ -193,6 +195,7 @@ fn route() -> Route {
             rule(PathMatch::RegexPrefix("/b".to_owned())),
         ],
         needs: vec![1, 300],
+        policies: Vec::new(),
     }
 }
 
@@ -363,6 +366,7 @@ fn service() -> Resource {
         distribution: TrafficDistribution::PreferSameZone,
         internal_local: true,
         cluster_ips: vec![],
+        retry: None,
     })
 }
 
@@ -457,6 +461,7 @@ fn endpoints() -> Resource {
         terminating: node.is_none(),
         for_zones: vec!["zone-1".to_owned()],
         for_nodes: vec!["node-a".to_owned()],
+        ready_since: None,
     };
     Resource::Endpoints(EndpointSlice {
         service: Key::new(Kind::Service, "shop", "cart"),

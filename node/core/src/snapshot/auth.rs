@@ -30,6 +30,8 @@ pub struct AuthOptions {
     pub any_of: Option<Vec<Cidr>>,
     /// Statements that run before the service is asked. A reply of theirs counts as the service's.
     pub rules: Vec<Statement>,
+    /// Set for the Gateway API's `ExternalAuth` filter.
+    pub standard: Option<StandardAuth>,
 }
 
 /// The settings of the Gateway API's `ExternalAuth` filter that an Ingress does not have. The filter's `path` is then a
@@ -72,6 +74,6 @@ pub struct AuthCache {
 impl AuthOptions {
     /// Whether a peer that ignored these settings would ask the wrong service, or ask the wrong question.
     pub fn are_binding(&self) -> bool {
-        self.path.is_some() || self.local.is_some() || !self.set_headers.is_empty()
+        self.path.is_some() || self.local.is_some() || !self.set_headers.is_empty() || self.standard.is_some()
     }
 }

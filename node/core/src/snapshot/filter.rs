@@ -1,6 +1,9 @@
 //! The filters of a rule or backend. The proxy's filter pipeline enforces them.
 
+use std::sync::Arc;
+
 use super::ClientCertificateCheck;
+use super::{ApiKeys, DirectResponse, Jwt, Oidc, RateLimit};
 use super::{BackendTarget, BasicAuth, ClientLimits, ClientRanges, ExternalAuth};
 use super::{Balancing, ErrorBackend, ErrorPages, Failover, MirrorRequest, ResponseRewrite};
 use super::{Blocklist, Compression, ResponseDefaults};
@@ -25,7 +28,7 @@ pub enum Filter {
     /// `URLRewrite`.
     Rewrite(Rewrite),
     /// Conditions, replies, rewrites and header changes (an Ingress's snippets).
-    Rules(std::sync::Arc<super::rules::RequestRules>),
+    Rules(Arc<super::rules::RequestRules>),
     /// `RequestMirror`; may occur more than once.
     Mirror(Mirror),
     /// Replaces error responses; may occur more than once.
@@ -52,6 +55,16 @@ pub enum Filter {
     ExternalAuth(ExternalAuth),
     /// The maximum request body size in bytes (an Ingress's `proxy-body-size`). Larger requests get 413.
     BodySize(u64),
+    /// Requires a JSON Web Token. Clients without a valid one get 401.
+    Jwt(Arc<Jwt>),
+    /// Requires a login with OpenID Connect.
+    Oidc(Arc<Oidc>),
+    /// Requires an API key. Clients without a valid one get 401.
+    ApiKeys(Arc<ApiKeys>),
+    /// A rate limit of a RoutePolicy. Excess requests get 429.
+    RateLimit(Arc<RateLimit>),
+    /// Responds in place of a backend.
+    DirectResponse(Arc<DirectResponse>),
 }
 
 // A match here has a wildcard arm only if that is safe for any filter, so that a new one must be considered.
@@ -69,7 +82,15 @@ impl Filter {
             Filter::RequestHeaders(_) | Filter::ResponseHeaders(_) | Filter::Redirect(_) => false,
             Filter::Rewrite(_) | Filter::Mirror(_) | Filter::Cors(_) => false,
             Filter::Rules(rules) => rules.restricts(),
+            Filter::Jwt(_) | Filter::Oidc(_) | Filter::ApiKeys(_) => true,
+            Filter::RateLimit(limit) => !limit.count_only,
+            Filter::DirectResponse(_) => false,
         }
+    }
+
+    /// Whether the filter can keep a request from the backend: an access filter, or a direct response.
+    pub(crate) fn restricts(&self) -> bool {
+        self.is_guard() || matches!(self, Filter::DirectResponse(_))
     }
 
     /// Whether a peer that does not know this filter may serve the rule without it.
@@ -79,6 +100,7 @@ impl Filter {
             Filter::Balancing(_) | Filter::Failover(_) | Filter::ResponseRewrite(_) => true,
             Filter::Mirror(mirror) => mirror.request.is_some(),
             Filter::Rules(rules) => rules.is_optional,
+            Filter::RateLimit(limit) => limit.count_only,
             // Skipping any other filter could open the rule, or send its requests astray.
             _ => false,
         }
@@ -97,6 +119,10 @@ impl Filter {
             Filter::RequestHeaders(_) | Filter::ResponseHeaders(_) | Filter::Redirect(_) | Filter::Rewrite(_) => None,
             Filter::Cors(_) | Filter::Clients(_) | Filter::Limits(_) | Filter::BasicAuth(_) => None,
             Filter::BodySize(_) | Filter::Rules(_) => None,
+            Filter::Oidc(login) => login.provider.backend.as_ref(),
+            // Only the leader fetches keys.
+            Filter::Jwt(_) => None,
+            Filter::ApiKeys(_) | Filter::RateLimit(_) | Filter::DirectResponse(_) => None,
         }
     }
 
@@ -139,6 +165,11 @@ impl Filter {
             Filter::ExternalAuth(_) => "external auth".to_owned(),
             Filter::BasicAuth(_) => "basic auth".to_owned(),
             Filter::BodySize(most) => format!("body up to {most} B"),
+            Filter::Jwt(_) => "JWT".to_owned(),
+            Filter::Oidc(_) => "OIDC login".to_owned(),
+            Filter::ApiKeys(_) => "API key".to_owned(),
+            Filter::RateLimit(limit) => format!("rate limit {} per {:?}", limit.requests, limit.period),
+            Filter::DirectResponse(response) => format!("direct response {}", response.status),
         }
     }
 }

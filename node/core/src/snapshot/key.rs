@@ -41,6 +41,10 @@ pub enum Kind {
     NetworkPolicy,
     /// An [`AuthorizationPolicy`](super::AuthorizationPolicy) (code 34).
     AuthorizationPolicy,
+    /// A [`RoutePolicy`](super::RoutePolicy) (code 35).
+    RoutePolicy,
+    /// A [`KeySet`](super::KeySet) (code 36), named after its [`KeySource`](super::KeySource).
+    KeySet,
     /// The enrollment of a namespace in the ambient mesh. The namespace is the key's name.
     NamespaceMesh,
     /// A [`Workload`](super::Workload) (code 0x8001), named after its pod.
@@ -78,6 +82,8 @@ impl Kind {
             Kind::Namespace => 32,
             Kind::NetworkPolicy => 33,
             Kind::AuthorizationPolicy => 34,
+            Kind::RoutePolicy => 35,
+            Kind::KeySet => 36,
             Kind::Workload => 0x8001,
             Kind::NamespaceMesh => 0x8002,
             Kind::Other(code) => code,
@@ -103,6 +109,8 @@ impl Kind {
             32 => Kind::Namespace,
             33 => Kind::NetworkPolicy,
             34 => Kind::AuthorizationPolicy,
+            35 => Kind::RoutePolicy,
+            36 => Kind::KeySet,
             0x8001 => Kind::Workload,
             0x8002 => Kind::NamespaceMesh,
             other => Kind::Other(other),
@@ -143,6 +151,8 @@ impl Kind {
             Kind::Namespace => "Namespace",
             Kind::NetworkPolicy => "NetworkPolicy",
             Kind::AuthorizationPolicy => "AuthorizationPolicy",
+            Kind::RoutePolicy => "RoutePolicy",
+            Kind::KeySet => "KeySet",
             Kind::NamespaceMesh => "NamespaceMesh",
             Kind::Workload => "Pod",
             Kind::Other(_) => "Unknown",

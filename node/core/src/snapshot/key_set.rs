@@ -1,6 +1,13 @@
 //! The public keys of a token issuer, and where the leader fetches them.
 
-use super::{Authorities, BackendTarget, ExternalAccess, Key};
+use std::sync::Arc;
+
+use http::Uri;
+
+use super::{Authorities, BackendTarget, ExternalAccess, ExternalTarget, Key, Kind};
+
+/// The most characters of a host that appear in the name of a key set.
+const MAX_HOST_IN_NAME: usize = 100;
 
 /// Where an issuer publishes its keys.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -17,6 +24,54 @@ pub struct KeySource {
     pub authorities: Authorities,
     /// The addresses that hosts outside the cluster may have.
     pub access: ExternalAccess,
+}
+
+impl KeySource {
+    /// A source for a policy in `namespace`. Its key depends on every argument, so no policy can supply the keys that
+    /// another one trusts.
+    pub fn new(
+        namespace: &str,
+        url: impl Into<String>,
+        discovery: bool,
+        backend: Option<BackendTarget>,
+        authorities: Authorities,
+        access: ExternalAccess,
+    ) -> Self {
+        let url = url.into();
+        // If a later version prints these types differently, its leader only has to fetch the keys again.
+        let digest = blake3::hash(format!("{:?}", (&url, discovery, &backend, &authorities, &access)).as_bytes());
+        let parsed = url.parse::<Uri>().ok();
+        let host = parsed.as_ref().and_then(Uri::host).unwrap_or_default().to_ascii_lowercase();
+        let name = format!("{host:.MAX_HOST_IN_NAME$}-{:.32}", digest.to_hex().as_str());
+        KeySource { key: Key::new(Kind::KeySet, namespace, &name), url, discovery, backend, authorities, access }
+    }
+
+    /// Where a request for one of the provider's URLs goes: to `backend` if the URL has the host and port of the
+    /// source, and otherwise to a host outside the cluster. Returns `None` for a URL that is not `http` or `https`, and
+    /// for an `http` URL of an `https` source.
+    pub fn target(&self, url: &Uri) -> Option<BackendTarget> {
+        let own = self.url.parse::<Uri>().ok()?;
+        let ((own_tls, own_host, own_port), (tls, host, port)) = (origin(&own)?, origin(url)?);
+        if own_tls && !tls {
+            return None;
+        }
+        if let Some(backend) = self.backend.as_ref().filter(|_| host.eq_ignore_ascii_case(own_host) && port == own_port)
+        {
+            return Some(backend.clone());
+        }
+        let target = ExternalTarget::new(host, port, &self.access);
+        Some(BackendTarget::External(Arc::new(if tls { target.with_tls(self.authorities.clone()) } else { target })))
+    }
+}
+
+/// Whether a URL is `https`, with its host and port.
+fn origin(url: &Uri) -> Option<(bool, &str, u16)> {
+    let tls = match url.scheme_str()? {
+        "https" => true,
+        "http" => false,
+        _ => return None,
+    };
+    Some((tls, url.host()?.trim_end_matches('.'), url.port_u16().unwrap_or(if tls { 443 } else { 80 })))
 }
 
 /// What the leader last fetched from a [`KeySource`].

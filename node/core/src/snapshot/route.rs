@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{ExternalTarget, Filter, HostPattern, Key};
+use super::{ExternalTarget, Filter, HostPattern, Key, PolicyBinding};
 
 /// A route: its attachments to listeners, and its rules.
 #[derive(Clone, Debug, PartialEq)]
@@ -18,6 +18,8 @@ pub struct Route {
     pub rules: Vec<Rule>,
     /// Features that a peer needs to serve the route. A peer that lacks one responds with 500.
     pub needs: Vec<u32>,
+    /// The RoutePolicies of the route and of its rules, from the lowest to the highest precedence.
+    pub policies: Vec<PolicyBinding>,
 }
 
 /// A route on a listener.

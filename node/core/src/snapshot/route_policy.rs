@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use http::{HeaderName, HeaderValue};
 
-use super::{BackendSettings, Coding, ErrorPage, Filter, Key, Passwords, Timeouts};
+use super::{BackendSettings, Coding, ErrorPage, Filter, Jwt, JwtKeys, Key, KeySource, Passwords, Timeouts};
 
 /// A secret in a resource. The leader encrypts it before it is published, as it does password files.
 pub type SecretValue = Passwords;
@@ -23,6 +23,35 @@ pub struct RoutePolicy {
     pub settings: PolicySettings,
     /// A restriction cannot be enforced, so every request that the policy covers gets 500.
     pub broken: bool,
+}
+
+impl RoutePolicy {
+    /// Whether a peer that ignored this policy would serve requests that must not reach the backend.
+    pub fn restricts(&self) -> bool {
+        self.broken || self.filters.iter().any(Filter::restricts)
+    }
+
+    /// The sources of the key sets that the leader must fetch for it, including duplicates.
+    pub fn key_sources(&self) -> Vec<&KeySource> {
+        fn remote(jwt: &Jwt) -> impl Iterator<Item = &KeySource> {
+            jwt.providers.iter().filter_map(|provider| match &provider.keys {
+                JwtKeys::Remote(source) => Some(source),
+                JwtKeys::Inline(_) => None,
+            })
+        }
+        let mut sources = Vec::new();
+        for filter in &self.filters {
+            match filter {
+                Filter::Jwt(jwt) => sources.extend(remote(jwt)),
+                Filter::Oidc(login) => {
+                    sources.push(&login.provider);
+                    sources.extend(login.bearer.as_deref().into_iter().flat_map(remote));
+                }
+                _ => {}
+            }
+        }
+        sources
+    }
 }
 
 /// The settings of a RoutePolicy. `None` leaves a setting to a less specific policy, or to the peer's default.
@@ -101,6 +130,22 @@ pub struct ListenerPolicies {
     pub bindings: Vec<PolicyBinding>,
     /// A filter cannot be enforced, so every request gets 500.
     pub broken: bool,
+}
+
+impl ListenerPolicies {
+    /// Whether nothing applies to the listener.
+    pub fn is_empty(&self) -> bool {
+        self.filters.is_empty() && self.bindings.is_empty() && !self.broken
+    }
+
+    /// The policies that its bindings and filters name.
+    pub fn policies(&self) -> impl Iterator<Item = &Key> {
+        let filters = self.filters.iter().filter_map(|filter| match filter {
+            ListenerFilter::Policy(key) => Some(key),
+            ListenerFilter::ExternalAuth(_) => None,
+        });
+        self.bindings.iter().map(|binding| &binding.policy).chain(filters)
+    }
 }
 
 /// A step that runs before a route is chosen.

@@ -1,6 +1,6 @@
 //! The hosts that an IngressClass serves over TLS. There may be tens of thousands, so each is a separate resource.
 
-use super::{HostPattern, Key, Kind, Listener, Protocol, TlsVersions};
+use super::{HostPattern, Key, Kind, Listener, ListenerPolicies, Protocol, TlsVersions};
 
 /// A host from an Ingress's `spec.tls`. Its key has the namespace that provides the certificates, and the name
 /// `CLASS/HOST`.
@@ -28,6 +28,7 @@ impl TlsHost {
             certificates: Vec::new(),
             versions: TlsVersions::default(),
             clients: None,
+            policies: ListenerPolicies::default(),
         }
     }
 

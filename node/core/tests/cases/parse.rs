@@ -96,6 +96,7 @@ fn resource(head: &Line<'_>, body: &[Line<'_>]) -> ResourceChange {
             distribution: TrafficDistribution::Any,
             internal_local: false,
             cluster_ips: vec![],
+            retry: None,
         }),
         "slice" => slice(head, body),
         "certificate" => Resource::Certificate(Certificate {
@@ -179,6 +180,7 @@ fn gateway(head: &Line<'_>, body: &[Line<'_>]) -> Resource {
             .collect(),
         versions: TlsVersions::default(),
         clients: None,
+        policies: Default::default(),
     };
     Resource::Gateway(Gateway {
         generation: 1,
@@ -202,6 +204,7 @@ fn route(head: &Line<'_>, body: &[Line<'_>]) -> Resource {
         attachments: body.iter().filter(|line| line.word(0) == "attach").map(attach).collect(),
         rules: blocks(body).filter(|(head, _)| head.word(0) == "rule").map(|(head, body)| rule(head, body)).collect(),
         needs: head.option("needs").map(number).into_iter().collect(),
+        policies: Vec::new(),
     })
 }
 
@@ -353,6 +356,7 @@ fn slice(head: &Line<'_>, body: &[Line<'_>]) -> Resource {
         terminating: line.has("terminating") || line.has("draining"),
         for_zones: Vec::new(),
         for_nodes: Vec::new(),
+        ready_since: None,
     };
     let ports = |udp| ports(head.rest(3), udp).map(|port| (port.name, port.port)).collect();
     Resource::Endpoints(EndpointSlice {

@@ -150,7 +150,17 @@ fn routes() -> impl Strategy<Value = (Key, Resource)> {
             Attachment { gateway, listener: listener.into(), hosts }
         });
     (key, of(0i64..3), vec(attachment, 1..8), vec(rules(), 1..4)).prop_map(|(key, created, attachments, rules)| {
-        (key, Resource::Route(Route { generation: 1, created, attachments, rules, needs: Vec::new() }))
+        (
+            key,
+            Resource::Route(Route {
+                generation: 1,
+                created,
+                attachments,
+                rules,
+                needs: Vec::new(),
+                policies: Vec::new(),
+            }),
+        )
     })
 }
 
@@ -165,6 +175,7 @@ fn gateways() -> impl Strategy<Value = (Key, Resource)> {
             certificates: certificates.into_iter().map(certificate_key).collect(),
             versions: TlsVersions::default(),
             clients: None,
+            policies: Default::default(),
         });
         let address = GatewayAddress::Loopback(address);
         (
@@ -223,6 +234,7 @@ fn services() -> impl Strategy<Value = (Key, Resource)> {
                     distribution,
                     internal_local,
                     cluster_ips: vec![],
+                    retry: None,
                 }),
             )
         },
@@ -236,7 +248,7 @@ fn slices() -> impl Strategy<Value = (Key, Resource)> {
         |(last, node, zone, for_zones, (ready, serving, terminating))| {
             let address = [10, 0, 0, last].into();
             let (pod, for_nodes) = (None, Vec::new());
-            Endpoint { address, node, zone, pod, ready, serving, terminating, for_zones, for_nodes }
+            Endpoint { address, node, zone, pod, ready, serving, terminating, for_zones, for_nodes, ready_since: None }
         },
     );
     let port = (select(vec!["", "http"]).prop_map(String::from), 8080u16..8082);

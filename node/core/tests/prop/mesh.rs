@@ -29,7 +29,8 @@ fn services() -> impl Strategy<Value = (Key, Resource)> {
             };
             let (affinity, distribution) = Default::default();
             let ports = ports.into_iter().map(port).collect();
-            let service = Service { ports, udp: vec![], affinity, distribution, internal_local: false, cluster_ips };
+            let service =
+                Service { ports, udp: vec![], affinity, distribution, internal_local: false, cluster_ips, retry: None };
             (Key::new(Kind::Service, namespace, name), Resource::Service(service))
         },
     )
@@ -46,6 +47,7 @@ fn frontends() -> impl Strategy<Value = (Key, Resource)> {
             certificates: vec![],
             versions: TlsVersions::default(),
             clients: None,
+            policies: Default::default(),
         };
         let listeners = ports.into_iter().map(listener).collect();
         let (client_certificate, parameters) = Default::default();

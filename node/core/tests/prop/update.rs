@@ -93,6 +93,7 @@ fn service(name: &str) -> (Key, Option<Arc<Resource>>) {
         distribution: Default::default(),
         internal_local: false,
         cluster_ips: vec![],
+        retry: None,
     };
     (Key::new(Kind::Service, "n1", name), Some(Arc::new(Resource::Service(service))))
 }
@@ -108,6 +109,7 @@ fn slice(of: &str, addresses: &[u8]) -> (Key, Option<Arc<Resource>>) {
         terminating: false,
         for_zones: vec![],
         for_nodes: vec![],
+        ready_since: None,
     };
     let endpoints = addresses.iter().map(endpoint).collect();
     let service = Key::new(Kind::Service, "n1", of);
@@ -193,6 +195,7 @@ fn gateway(hostnames: impl IntoIterator<Item = HostPattern>) -> ResourceChange {
         certificates: Vec::new(),
         versions: TlsVersions::default(),
         clients: None,
+        policies: Default::default(),
     };
     let gateway = Gateway {
         generation: 1,
@@ -222,7 +225,8 @@ fn plain_route(n: u32, path: &str) -> ResourceChange {
     let hosts = hosts.into_iter().map(RouteHost::named).collect();
     let gateway = Key::new(Kind::Gateway, "infra", "g1");
     let attachments = vec![Attachment { gateway, listener: "l0".into(), hosts }];
-    let route = Route { generation: 1, created: None, attachments, rules: vec![rule], needs: vec![] };
+    let route =
+        Route { generation: 1, created: None, attachments, rules: vec![rule], needs: vec![], policies: Vec::new() };
     (Key::new(Kind::HttpRoute, "n1", &format!("r{n}")), Some(Arc::new(Resource::Route(route))))
 }
 
@@ -270,6 +274,7 @@ fn named(slice_name: &str, ports: &[(&str, u16)], targets: &[(&str, u16)], node:
         distribution: Default::default(),
         internal_local: false,
         cluster_ips: vec![],
+        retry: None,
     };
     let (key, Some(resource)) = slice("s1", &[1, 2]) else { return Vec::new() };
     let Resource::Endpoints(mut endpoints) = Resource::clone(&resource) else { return Vec::new() };

@@ -33,6 +33,7 @@ pub fn verified() -> Resource {
         cache: Some(AuthCache { key: text("key"), lifetimes: vec![(200, Duration::from_secs(5))] }),
         any_of: any_of(),
         rules: Vec::new(),
+        standard: None,
     };
     let external = ExternalAuth {
         target: Some(BackendTarget::external("auth.example", 443, true, &ExternalAccess::default())),

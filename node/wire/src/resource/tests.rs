@@ -123,7 +123,14 @@ fn an_unknown_filter_breaks_its_rule() {
 
 #[test]
 fn needs_reach_the_table_or_hold_the_resource_back() {
-    let route = Route { generation: 1, created: None, attachments: vec![], rules: vec![], needs: vec![77] };
+    let route = Route {
+        generation: 1,
+        created: None,
+        attachments: vec![],
+        rules: vec![],
+        needs: vec![77],
+        policies: Vec::new(),
+    };
     let value = encode(&Resource::Route(route.clone()));
     assert_eq!(decode(Kind::Ingress, &value).unwrap(), Resource::Route(route));
     let value = pb::Service { needs: vec![77], ..Default::default() }.encode_to_vec();
@@ -135,7 +142,7 @@ fn a_peer_that_knows_no_proxy_protocol_holds_a_service_back_that_asks_for_it() {
     let port = ServicePort { name: "http".into(), port: 80, app: Default::default(), tls: None, proxy_protocol: true };
     let (affinity, distribution) = Default::default();
     let (ports, udp, cluster_ips) = (vec![port], vec![], vec![]);
-    let service = Service { ports, udp, affinity, distribution, internal_local: false, cluster_ips };
+    let service = Service { ports, udp, affinity, distribution, internal_local: false, cluster_ips, retry: None };
     let value = encode(&Resource::Service(service.clone()));
     // Feature 18, then the port: `http`, 80, field 10.
     assert_eq!(value, &b"\x0a\x01\x12\x12\x0a\x0a\x04http\x10\x50\x50\x01"[..]);
@@ -162,7 +169,15 @@ fn to_a_peer_that_knows_no_unchecked_certificates_nobody_is_trusted() {
         ServicePort { name: "s".into(), port: 443, app: Default::default(), tls: Some(tls), proxy_protocol: false };
     let (affinity, distribution) = Default::default();
     let (ports, udp, cluster_ips) = (vec![port], vec![], vec![]);
-    let service = Resource::Service(Service { ports, udp, affinity, distribution, internal_local: false, cluster_ips });
+    let service = Resource::Service(Service {
+        ports,
+        udp,
+        affinity,
+        distribution,
+        internal_local: false,
+        cluster_ips,
+        retry: None,
+    });
     let value = encode(&service);
     assert_eq!(decode(Kind::Service, &value).unwrap(), service);
     // The TLS message has only field 5. Older peers skip it and then trust no CA.

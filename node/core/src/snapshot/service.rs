@@ -1,0 +1,113 @@
+//! Services and their endpoints.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use super::{BackendTls, Key, RetryConstraint};
+
+/// A Service.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Service {
+    /// Its TCP ports.
+    pub ports: Vec<ServicePort>,
+    /// Its UDP ports.
+    pub udp: Vec<ServicePort>,
+    /// Session affinity.
+    pub affinity: SessionAffinity,
+    /// Which endpoints are preferred.
+    pub distribution: TrafficDistribution,
+    /// `internalTrafficPolicy: Local`: traffic from within the cluster stays on its node.
+    pub internal_local: bool,
+    /// Its `clusterIPs`; empty for a headless Service.
+    pub cluster_ips: Vec<IpAddr>,
+    /// The retry budget of an XBackendTrafficPolicy; `None` is the peer's default.
+    pub retry: Option<RetryConstraint>,
+}
+
+/// `trafficDistribution`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
+pub enum TrafficDistribution {
+    /// No preference.
+    #[default]
+    Any,
+    /// Prefer endpoints in the client's zone (`PreferSameZone`, `PreferClose`).
+    PreferSameZone,
+    /// Prefer endpoints on the client's node, then those in its zone.
+    PreferSameNode,
+}
+
+/// A port of a Service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServicePort {
+    /// Name; joins it to the ports of EndpointSlices.
+    pub name: String,
+    /// Number.
+    pub port: u16,
+    /// The application protocol of the pods.
+    pub app: AppProtocol,
+    /// Upstream TLS settings, if any.
+    pub tls: Option<BackendTls>,
+    /// The pods expect a PROXY protocol v2 header with the client's address.
+    pub proxy_protocol: bool,
+}
+
+/// The application protocol of the pods behind a port (`appProtocol`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
+pub enum AppProtocol {
+    /// HTTP/1.1, the default.
+    #[default]
+    Http1,
+    /// HTTP/2 without TLS (`kubernetes.io/h2c`).
+    H2c,
+}
+
+/// `sessionAffinity`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
+pub enum SessionAffinity {
+    /// Any endpoint.
+    #[default]
+    None,
+    /// The same endpoint for the same client address.
+    ClientIp {
+        /// For this long after its last request (`clientIP.timeoutSeconds`, 3 hours by default).
+        timeout: Duration,
+    },
+}
+
+/// The endpoints of a Service, or a part of them.
+#[derive(Clone, Debug, PartialEq)]
+pub struct EndpointSlice {
+    /// The Service they belong to.
+    pub service: Key,
+    /// TCP ports: (name, number).
+    pub ports: Vec<(String, u16)>,
+    /// UDP ports: (name, number).
+    pub udp: Vec<(String, u16)>,
+    /// The endpoints.
+    pub endpoints: Vec<Endpoint>,
+}
+
+/// One endpoint: a pod, or an address that was written by hand.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Endpoint {
+    /// Its address.
+    pub address: IpAddr,
+    /// The node it runs on, if known.
+    pub node: Option<String>,
+    /// Its zone, if known.
+    pub zone: Option<String>,
+    /// The pod's name, for display.
+    pub pod: Option<String>,
+    /// `conditions.ready` (default true).
+    pub ready: bool,
+    /// `conditions.serving` (default: as ready).
+    pub serving: bool,
+    /// `conditions.terminating` (default false).
+    pub terminating: bool,
+    /// `hints.forZones`: the zones whose clients should use it; empty is all.
+    pub for_zones: Vec<String>,
+    /// `hints.forNodes`: the nodes whose clients should use it; empty is all.
+    pub for_nodes: Vec<String>,
+    /// When the leader saw it become ready, in Unix seconds. Slow start counts from then.
+    pub ready_since: Option<u64>,
+}
