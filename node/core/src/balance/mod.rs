@@ -1,11 +1,15 @@
 //! Load balancing. A backend is chosen by weight, then an endpoint by the power of two choices on requests in flight
 //! and peak-EWMA latency ([`pick()`]). Endpoints that are ejected or full are skipped ([`EndpointState`]).
+//! A [`Balancer`] does the same with the backend settings of a route.
 //!
 //! Peak-EWMA jumps at once to a latency above the average and then decays. A slow endpoint is therefore avoided after
 //! its first slow response, and tried again after it has been idle for a while.
 
+mod balancer;
 mod budget;
+mod ejection;
 mod pick;
+mod slow_start;
 mod state;
 mod strategy;
 #[cfg(test)]
@@ -13,9 +17,11 @@ mod testing;
 
 #[doc(hidden)]
 pub use crate::compat::balance::*;
+pub use balancer::Balancer;
 pub use budget::RetryBudget;
+pub use ejection::{EJECTION, EJECTION_MAX, FAILURES};
 pub use pick::{PickRequest, Picked, failed, pick};
-pub use state::{EJECTION, EJECTION_MAX, EndpointState, FAILURES, TAU};
+pub use state::{EndpointState, TAU};
 pub use strategy::Strategy;
 
 use crate::snapshot::Backend;
@@ -42,6 +48,11 @@ pub fn choose_backend(backends: &[Backend], entropy: u64) -> Option<usize> {
 /// Maps uniform entropy to `0..below` by its high bits.
 fn scale(entropy: u64, below: u64) -> u64 {
     ((u128::from(entropy) * u128::from(below)) >> 64) as u64
+}
+
+/// A duration in nanoseconds.
+fn nanos(duration: std::time::Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

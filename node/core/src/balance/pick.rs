@@ -4,9 +4,12 @@
 //! concurrency limit. If all endpoints are ejected, ejection is ignored: a failing endpoint is better than none.
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::Ordering::Relaxed;
 
-use super::scale;
+use super::ejection::{Ejection, FailureRecord};
+use super::slow_start::Warmup;
 use super::state::Availability;
+use super::{Balancer, scale};
 use crate::snapshot::SessionAffinity;
 use crate::table::{Endpoint, ServicePort};
 
@@ -47,9 +50,14 @@ pub enum Picked<'p> {
 /// hashing). A client moves only when its endpoint disappears, fails, is full or comes back, so `timeoutSeconds` has no
 /// effect.
 pub fn pick<'p>(port: &'p ServicePort, asked: &PickRequest<'_>) -> Picked<'p> {
-    if let Some(wanted) = asked.wanted {
+    Balancer::DEFAULT.pick(port, asked, None)
+}
+
+/// Picks the `wanted` endpoint if it is usable, even during its slow start, and otherwise the best one.
+pub(super) fn pick_for<'p>(port: &'p ServicePort, asked: &Selection<'_>, wanted: Option<u64>) -> Picked<'p> {
+    if let Some(wanted) = wanted {
         let mut belongs = port.endpoints.iter().filter(|endpoint| endpoint.id == wanted && !asked.excludes(endpoint));
-        if let Some(endpoint) = belongs.find(|endpoint| asked.try_use(endpoint)) {
+        if let Some(endpoint) = belongs.find(|endpoint| asked.try_use(endpoint, asked.health(endpoint))) {
             return Picked::Endpoint(endpoint);
         }
     }
@@ -63,13 +71,16 @@ pub fn pick<'p>(port: &'p ServicePort, asked: &PickRequest<'_>) -> Picked<'p> {
             Some(endpoint) if asked.availability(endpoint) != Availability::HalfOpen => {
                 return Picked::Endpoint(endpoint);
             }
-            Some(endpoint) if endpoint.state.claim(asked.now) => return Picked::Endpoint(endpoint),
+            Some(endpoint) if asked.claim(endpoint) => return Picked::Endpoint(endpoint),
             // Another request has just claimed the probe.
-            Some(_) => match best(port, endpoints, asked, |standing| standing == Availability::Good) {
-                Some(endpoint) => return Picked::Endpoint(endpoint),
-                None => continue,
-            },
+            Some(_) => {}
+            None if asked.warmup.is_none() => continue,
+            // Topology ranks above slow start.
             None => {}
+        }
+        let healthy = |standing| matches!(standing, Availability::Good | Availability::Warming);
+        if let Some(endpoint) = best(port, endpoints, asked, healthy) {
+            return Picked::Endpoint(endpoint);
         }
     }
     let full = |endpoint: &Endpoint| asked.availability(endpoint) == Availability::Full;
@@ -86,58 +97,94 @@ pub fn pick<'p>(port: &'p ServicePort, asked: &PickRequest<'_>) -> Picked<'p> {
 /// At most half of a port's endpoints are ejected, rounded down. Threads that eject at the same time
 /// may exceed that by one each; [`pick`] serves even when all are.
 pub fn failed(port: &ServicePort, endpoint: &Endpoint, now: u64) -> bool {
-    endpoint.state.record_failure(now, || {
-        let ejected = port.endpoints.iter().filter(|endpoint| endpoint.state.is_ejected()).count();
-        ejected < port.endpoints.len() / 2
-    })
+    Balancer::DEFAULT.failed(port, endpoint, now)
 }
 
-impl PickRequest<'_> {
-    /// The availability of an endpoint for this request.
-    fn availability(&self, endpoint: &Endpoint) -> Availability {
-        match endpoint.state.availability(self.now, self.limit) {
-            Availability::HalfOpen if !self.may_try => Availability::Ejected,
+/// A request, with the settings of its route.
+pub(super) struct Selection<'a> {
+    pub request: &'a PickRequest<'a>,
+    /// `None` stands for the default settings.
+    pub ejection: Option<&'a Ejection>,
+    /// The sorted addresses that fail the route's health check.
+    pub unhealthy: &'a [SocketAddr],
+    pub warmup: Option<Warmup>,
+}
+
+impl Selection<'_> {
+    /// The availability of an endpoint, apart from slow start.
+    fn health(&self, endpoint: &Endpoint) -> Availability {
+        if endpoint.state.in_flight.load(Relaxed) >= self.request.limit {
+            return Availability::Full;
+        }
+        match endpoint.state.with_record(self.ejection, |record| record.availability(self.request.now)) {
+            Availability::HalfOpen if !self.request.may_try => Availability::Ejected,
             standing => standing,
         }
     }
 
+    /// The availability of an endpoint for this request.
+    fn availability(&self, endpoint: &Endpoint) -> Availability {
+        match self.health(endpoint) {
+            Availability::Good if self.is_warming(endpoint) => Availability::Warming,
+            standing => standing,
+        }
+    }
+
+    /// Whether slow start keeps this request away from the endpoint.
+    pub fn is_warming(&self, endpoint: &Endpoint) -> bool {
+        self.warmup.as_ref().is_some_and(|warmup| warmup.skips(endpoint))
+    }
+
     fn excludes(&self, endpoint: &Endpoint) -> bool {
-        self.exclude.contains(&endpoint.address)
+        self.request.exclude.contains(&endpoint.address) || self.fails_check(endpoint)
+    }
+
+    fn fails_check(&self, endpoint: &Endpoint) -> bool {
+        self.unhealthy.binary_search(&endpoint.address).is_ok()
+    }
+
+    fn is_ejected(&self, endpoint: &Endpoint) -> bool {
+        endpoint.state.with_record(self.ejection, FailureRecord::is_ejected)
+    }
+
+    fn claim(&self, endpoint: &Endpoint) -> bool {
+        endpoint.state.with_record(self.ejection, |record| record.claim(self.request.now))
     }
 
     /// Whether the endpoint is healthy or due for a probe, has room, and has not failed this request.
-    pub(super) fn may_use(&self, endpoint: &Endpoint) -> bool {
-        !self.excludes(endpoint) && matches!(self.availability(endpoint), Availability::Good | Availability::HalfOpen)
+    pub fn may_use(&self, endpoint: &Endpoint) -> bool {
+        !self.excludes(endpoint) && matches!(self.health(endpoint), Availability::Good | Availability::HalfOpen)
     }
 
-    /// Whether the endpoint can be used now. If it is half-open, this request claims the probe.
-    fn try_use(&self, endpoint: &Endpoint) -> bool {
-        match self.availability(endpoint) {
+    /// Whether an endpoint with this availability can be used now. If it is half-open, this request claims the probe.
+    fn try_use(&self, endpoint: &Endpoint, availability: Availability) -> bool {
+        match availability {
             Availability::Good => true,
-            Availability::HalfOpen => endpoint.state.claim(self.now),
-            Availability::Ejected | Availability::Full => false,
+            Availability::HalfOpen => self.claim(endpoint),
+            Availability::Warming | Availability::Ejected | Availability::Full => false,
         }
     }
 }
 
 /// The constant-time fast path: draws two endpoints at random. Returns `None` if neither is usable.
-fn quick<'p>(port: &ServicePort, endpoints: &'p [Endpoint], asked: &PickRequest<'_>) -> Option<&'p Endpoint> {
-    if !asked.exclude.is_empty() || port.affinity != SessionAffinity::None {
+fn quick<'p>(port: &ServicePort, endpoints: &'p [Endpoint], asked: &Selection<'_>) -> Option<&'p Endpoint> {
+    if !asked.request.exclude.is_empty() || port.affinity != SessionAffinity::None {
         return None;
     }
-    let good = |endpoint: &&Endpoint| asked.try_use(endpoint);
+    let good =
+        |endpoint: &&Endpoint| !asked.fails_check(endpoint) && asked.try_use(endpoint, asked.availability(endpoint));
     if endpoints.len() < 2 {
         return endpoints.first().filter(good);
     }
-    let (first, second) = two(endpoints.len(), asked.entropy);
+    let (first, second) = two(endpoints.len(), asked.request.entropy);
     // Claim a probe only for the endpoint that will get the request.
     let (one, two) = (endpoints.get(first)?, endpoints.get(second)?);
-    if one.state.is_ejected() || two.state.is_ejected() {
+    if asked.is_ejected(one) || asked.is_ejected(two) {
         return Some(one).filter(good).or_else(|| Some(two).filter(good));
     }
     match (good(&one), good(&two)) {
         // Ties go to the first draw, which is random.
-        (true, true) => Some(if one.state.beats(&two.state, asked.now) { one } else { two }),
+        (true, true) => Some(if one.state.beats(&two.state, asked.request.now) { one } else { two }),
         (true, false) => Some(one),
         (false, true) => Some(two),
         (false, false) => None,
@@ -148,25 +195,25 @@ fn quick<'p>(port: &ServicePort, endpoints: &'p [Endpoint], asked: &PickRequest<
 fn best<'p>(
     port: &ServicePort,
     endpoints: &'p [Endpoint],
-    asked: &PickRequest<'_>,
+    asked: &Selection<'_>,
     will_do: impl Fn(Availability) -> bool,
 ) -> Option<&'p Endpoint> {
     let mut candidates =
         endpoints.iter().filter(|endpoint| !asked.excludes(endpoint) && will_do(asked.availability(endpoint)));
     if port.affinity != SessionAffinity::None {
-        return candidates.max_by_key(|endpoint| score(asked.client, endpoint.address));
+        return candidates.max_by_key(|endpoint| score(asked.request.client, endpoint.address));
     }
     let count = candidates.clone().count();
     if count < 2 {
         return candidates.next();
     }
-    let (first, second) = two(count, asked.entropy);
+    let (first, second) = two(count, asked.request.entropy);
     let (low, high) = (first.min(second), first.max(second));
     let one = candidates.nth(low)?;
     let Some(two) = candidates.nth(high - low - 1) else { return Some(one) };
     // Ties go to the first draw, which is random.
     let (one, two) = if first < second { (one, two) } else { (two, one) };
-    Some(if one.state.beats(&two.state, asked.now) { one } else { two })
+    Some(if one.state.beats(&two.state, asked.request.now) { one } else { two })
 }
 
 /// Two distinct random indices below `count`, which is at least two.
@@ -180,7 +227,7 @@ fn two(count: usize, entropy: u64) -> (usize, usize) {
 }
 
 /// The rendezvous hash of a client and an endpoint.
-fn score(client: IpAddr, endpoint: SocketAddr) -> u64 {
+pub(super) fn score(client: IpAddr, endpoint: SocketAddr) -> u64 {
     let bits = |address: IpAddr| match address.to_canonical() {
         IpAddr::V4(address) => u128::from(address.to_bits()),
         IpAddr::V6(address) => address.to_bits(),
@@ -199,7 +246,6 @@ pub(super) fn mix(number: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use std::collections::HashMap;
-    use std::sync::atomic::Ordering::Relaxed;
     use std::time::Duration;
 
     use proptest::prelude::*;
@@ -418,7 +464,7 @@ mod tests {
                     exclude.push(endpoint.address);
                 }
                 if ejected >> n & 1 == 1 {
-                    (0..FAILURES).for_each(|_| _ = endpoint.state.record_failure(S, || true));
+                    (0..FAILURES).for_each(|_| _ = endpoint.state.record.record_failure(&Ejection::DEFAULT, S, || true));
                 }
                 if full >> n & 1 == 1 {
                     endpoint.state.in_flight.store(100, Relaxed);

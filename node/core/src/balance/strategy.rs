@@ -4,8 +4,8 @@
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering::Relaxed;
 
-use super::pick::{PickRequest, mix};
-use super::scale;
+use super::pick::{PickRequest, Selection, mix};
+use super::{Balancer, scale};
 use crate::table::{Endpoint, ServicePort};
 
 /// How one request chooses its endpoint.
@@ -32,24 +32,33 @@ impl Strategy {
 
     /// The [`Endpoint::id`] to prefer, or `None` if no endpoint is healthy and has room.
     pub fn select(self, port: &ServicePort, asked: &PickRequest<'_>) -> Option<u64> {
+        self.select_for(port, &Balancer::DEFAULT.selection(port, asked, None))
+    }
+
+    pub(super) fn select_for(self, port: &ServicePort, asked: &Selection<'_>) -> Option<u64> {
         let is_usable = |endpoint: &&Endpoint| asked.may_use(endpoint);
         match self {
             Strategy::RoundRobin => {
                 let turn = |endpoint: &&Endpoint| endpoint.state.turn.load(Relaxed);
-                let next = port.endpoints.iter().take(port.preferred).filter(is_usable).min_by_key(turn)?;
-                let latest = port.endpoints.iter().map(|endpoint| turn(&endpoint)).max()?;
-                next.state.turn.store(latest.wrapping_add(1), Relaxed);
+                let usable = port.endpoints.iter().take(port.preferred).filter(is_usable);
+                let next = usable.clone().filter(|endpoint| !asked.is_warming(endpoint)).min_by_key(turn)?;
+                let (due, latest) = (turn(&next), port.endpoints.iter().map(|endpoint| turn(&endpoint)).max()?);
+                // An endpoint that slow start skips loses its turn.
+                for skipped in asked.warmup.iter().flat_map(|_| usable.clone()).filter(|other| turn(other) < due) {
+                    skipped.state.turn.store(latest.wrapping_add(1), Relaxed);
+                }
+                next.state.turn.store(latest.wrapping_add(2), Relaxed);
                 Some(next.id)
             }
             Strategy::Hash { key, subset } => {
-                let ids = port.endpoints.iter().filter(is_usable).map(|endpoint| endpoint.id);
-                let rank = |id: &u64| Reverse(mix(key ^ mix(*id)));
+                let usable = port.endpoints.iter().filter(is_usable);
+                let rank = |endpoint: &&Endpoint| (asked.is_warming(endpoint), Reverse(mix(key ^ mix(endpoint.id))));
                 if subset <= 1 {
-                    return ids.min_by_key(rank);
+                    return usable.min_by_key(rank).map(|endpoint| endpoint.id);
                 }
-                let mut ids: Vec<u64> = ids.collect();
-                let place = scale(asked.entropy, u64::from(subset).min(ids.len() as u64)) as usize;
-                (!ids.is_empty()).then(|| *ids.select_nth_unstable_by_key(place, rank).1)
+                let mut usable: Vec<&Endpoint> = usable.collect();
+                let place = scale(asked.request.entropy, u64::from(subset).min(usable.len() as u64)) as usize;
+                (!usable.is_empty()).then(|| usable.select_nth_unstable_by_key(place, rank).1.id)
             }
         }
     }

@@ -25,6 +25,7 @@ pub fn port(count: u8) -> ServicePort {
         pod: None,
         id: u64::from(n),
         state: Arc::default(),
+        ready_since: None,
     };
     let endpoints = (0..count).map(endpoint).collect();
     ServicePort {
@@ -35,5 +36,6 @@ pub fn port(count: u8) -> ServicePort {
         endpoints,
         preferred: usize::from(count),
         retries: Arc::default(),
+        retry: None,
     }
 }
