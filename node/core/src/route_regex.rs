@@ -47,7 +47,7 @@ impl RegexContext {
 /// A regex in the syntax of the `regex` crate. Matching takes time linear in the input.
 ///
 /// As in nginx, `\w`, `\d`, `\s`, `\b` and `(?i)` are ASCII-only, unless the pattern names non-ASCII characters.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct RouteRegex {
     context: RegexContext,
     prefix: SmolStr,

@@ -2,10 +2,11 @@
 
 use std::any::Any;
 use std::fmt;
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
 use smallvec::SmallVec;
 
+use super::applied::{AppliedPolicies, merge_timeouts};
 use crate::snapshot::{Backend, Filter, Retry, SessionPersistence, Timeouts};
 
 /// The action of a rule, ready to execute.
@@ -26,6 +27,18 @@ pub struct Action {
     pub session: Option<Box<SessionPersistence>>,
     /// Weighted backends.
     pub backends: SmallVec<[Backend; 1]>,
+    /// The RoutePolicies that cover the rule. `retry`, `broken`, `guarded` and the timeouts already include them.
+    pub policies: Option<Arc<AppliedPolicies>>,
+    /// With `policies`, the rule's own settings, unless they are the defaults.
+    pub(super) declared: Option<Box<DeclaredSettings>>,
+}
+
+/// The settings of a rule that policies can change, as the rule itself has them.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct DeclaredSettings {
+    pub(super) timeouts: Timeouts,
+    pub(super) retry: Option<Retry>,
+    broken: bool,
 }
 
 impl Action {
@@ -41,13 +54,54 @@ impl Action {
 
     /// Whether this action enforces an access rule that `other` does not. A broken rule counts as rejecting everything.
     pub(super) fn is_stricter_than(&self, other: &Action) -> bool {
-        let is_missing = |filter: &Filter| filter.is_guard() && !other.filters.contains(filter);
-        !other.broken && (self.broken || self.guarded && self.filters.iter().any(is_missing))
+        let is_missing = |filter: &Filter| filter.restricts() && other.all_filters().all(|it| it != filter);
+        let may_restrict = self.guarded || self.policies.is_some();
+        !other.broken && (self.broken || may_restrict && self.all_filters().any(is_missing))
+    }
+
+    /// The filters of the rule's policies, and then its own.
+    pub(super) fn all_filters(&self) -> impl Iterator<Item = &Filter> {
+        self.policies.iter().flat_map(|policies| policies.filters()).chain(&self.filters)
+    }
+
+    /// The rule's settings without its policies.
+    pub(super) fn declared(&self) -> DeclaredSettings {
+        if self.policies.is_some() {
+            return self.declared.as_deref().cloned().unwrap_or_default();
+        }
+        DeclaredSettings { timeouts: self.timeouts(), retry: self.retry.as_deref().cloned(), broken: self.broken }
+    }
+
+    /// Whether exactly these policies are applied.
+    pub(super) fn has_policies(&self, policies: Option<&AppliedPolicies>) -> bool {
+        match (self.policies.as_deref(), policies) {
+            (Some(ours), Some(theirs)) => ours.sources.is_same(&theirs.sources),
+            (ours, theirs) => ours.is_none() && theirs.is_none(),
+        }
+    }
+
+    /// A copy that has `policies` in place of those that it had.
+    pub(super) fn with_policies(&self, policies: Option<Arc<AppliedPolicies>>) -> Action {
+        let (own, outer) = (self.declared(), policies.as_deref());
+        let timeouts = merge_timeouts(own.timeouts, outer.map(|outer| outer.timeouts).unwrap_or_default());
+        let guarded = outer.into_iter().flat_map(AppliedPolicies::filters).chain(&self.filters).any(Filter::is_guard);
+        Action {
+            filters: self.filters.clone(),
+            beside: RuleExtension::default(),
+            timeouts: (timeouts != Timeouts::default()).then(|| Box::new(timeouts)),
+            retry: own.retry.clone().or_else(|| outer?.retry.clone()).map(Box::new),
+            broken: own.broken || outer.is_some_and(|outer| outer.broken),
+            guarded,
+            session: self.session.clone(),
+            backends: self.backends.clone(),
+            declared: (policies.is_some() && own != DeclaredSettings::default()).then(|| Box::new(own)),
+            policies,
+        }
     }
 }
 
 /// An extension slot in which the proxy stores per-rule state. The value is created once, needs no lookup, and is
-/// shared by successive tables until the rule's route changes.
+/// shared by successive tables until the rule's route or one of its policies changes.
 #[derive(Default)]
 pub struct RuleExtension(OnceLock<Box<dyn Any + Send + Sync>>);
 

@@ -245,6 +245,8 @@ impl RoutedRequest<'_> {
             Filter::ExternalAuth(auth) => self.external_auth(auth, forecast)?,
             Filter::RequestHeaders(_) | Filter::ResponseHeaders(_) | Filter::Redirect(_) => {}
             Filter::Rewrite(_) | Filter::Mirror(_) | Filter::Cors(_) | Filter::Rules(_) => {}
+            Filter::Jwt(_) | Filter::Oidc(_) | Filter::ApiKeys(_) | Filter::RateLimit(_) => {}
+            Filter::DirectResponse(_) => {}
             Filter::ErrorPages(_) | Filter::Fallback(_) => {}
             Filter::Balancing(_) | Filter::Failover(_) | Filter::ResponseRewrite(_) => {}
         }

@@ -289,8 +289,9 @@ impl ListenerEntry {
         route.placements(gateway, &self.listener.name, |host, declared, rule| {
             rules.entry((host, rule)).and_modify(|known| *known = declared.min(*known)).or_insert(declared);
         });
+        let bound = route.rules_on(gateway, &self.listener.name);
         let of_rule = |((host, rule), declared): ((&'r HostPattern, usize), Specificity)| {
-            let rule = &route.rules[rule];
+            let rule = &bound[rule];
             (0..rule.matches.len()).map(move |index| (host, Candidate::new(declared, rule, index)))
         };
         rules.into_iter().flat_map(of_rule).collect()

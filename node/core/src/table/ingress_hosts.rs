@@ -63,10 +63,12 @@ impl ListenerEntry {
 impl Action {
     /// Whether the rule admits a connection whose requests the proxy cannot see.
     pub fn admits_connection(&self, client: IpAddr) -> bool {
-        self.filters.iter().all(|filter| match filter {
-            Filter::Clients(ranges) => ranges.admits(client),
-            other => !other.needs_termination(),
-        })
+        let is_closed = self.policies.as_ref().is_some_and(|policies| policies.broken);
+        !is_closed
+            && self.all_filters().all(|filter| match filter {
+                Filter::Clients(ranges) => ranges.admits(client),
+                other => !other.needs_termination(),
+            })
     }
 }
 

@@ -87,6 +87,7 @@ impl Table {
         for route in self.routes.values() {
             uses.extend(route_uses(route));
         }
+        uses.extend(self.route_policies.gateways.values().flat_map(|gateway| gateway.targets()).flat_map(target_uses));
         uses.into_iter().filter_map(|(purpose, key)| Some(((purpose, key), self.certificates.get(key)?))).collect()
     }
 }
@@ -96,11 +97,15 @@ fn route_uses(route: &CompiledRoute) -> impl Iterator<Item = (CertificateUse, &K
         Filter::ClientCertificate(check) => Some((CertificateUse::ClientCa, &check.trust)),
         _ => None,
     });
-    let outside = route.targets().filter_map(|target| match target {
+    clients.chain(route.targets().flat_map(target_uses))
+}
+
+fn target_uses(target: &BackendTarget) -> impl Iterator<Item = (CertificateUse, &Key)> {
+    let tls = match target {
         BackendTarget::External(target) => target.tls.as_ref(),
         BackendTarget::Service { .. } | BackendTarget::Invalid { .. } => None,
-    });
-    clients.chain(outside.flat_map(backend_uses))
+    };
+    tls.into_iter().flat_map(backend_uses)
 }
 
 fn backend_uses(tls: &BackendTls) -> impl Iterator<Item = (CertificateUse, &Key)> {

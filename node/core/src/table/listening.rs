@@ -23,7 +23,7 @@ pub struct ListenerRequirements {
     gateways: SharedMap<Key, Arc<GatewayTlsNeeds>>,
     /// By Gateway.
     hosts: SharedMap<Key, TlsHostIndex>,
-    /// The client certificates for backends, by the Service or Ingress that has the TLS settings.
+    /// The client certificates for backends, by the resource that has the TLS settings.
     backends: SharedMap<Key, Arc<[Key]>>,
     /// The reference count of each certificate and trust bundle.
     references: SharedMap<Key, usize>,
@@ -174,22 +174,21 @@ impl ListenerRequirements {
         self.refer(before, host.map_or(&[], |host| &host.certificates), here);
     }
 
-    /// Records the client certificates for the backends of a Service or Ingress. Nothing is copied unless they changed.
+    /// Records the client certificates for the backends of a resource. Nothing is copied unless they changed.
     pub(super) fn put_backends(this: &mut Arc<Self>, key: &Key, resource: Option<&Resource>, here: &Certificates) {
         let presented = |tls: Option<&BackendTls>| tls?.client_certificate.clone();
         let now: Vec<Key> = match resource {
             Some(Resource::Service(service)) => {
                 service.ports.iter().filter_map(|port| presented(port.tls.as_ref())).collect()
             }
-            Some(Resource::Route(route)) => {
-                let backends = route.rules.iter().flat_map(|rule| &rule.backends);
-                let outside = backends.filter_map(|backend| match &backend.target {
+            Some(other) => {
+                let outside = other.targets().into_iter().filter_map(|target| match target {
                     BackendTarget::External(target) => presented(target.tls.as_ref()),
                     _ => None,
                 });
                 outside.collect()
             }
-            _ => Vec::new(),
+            None => Vec::new(),
         };
         if this.backends.get(key).map_or(&[][..], |before| &before[..]) != now.as_slice() {
             let this = Arc::make_mut(this);
@@ -220,7 +219,7 @@ impl ListenerRequirements {
 }
 
 /// Adjusts a reference count. Returns true if the count was zero or is now zero.
-fn count<K: Hash + Eq + Clone>(counts: &mut SharedMap<K, usize>, key: &K, by: isize) -> bool {
+pub(super) fn count<K: Hash + Eq + Clone>(counts: &mut SharedMap<K, usize>, key: &K, by: isize) -> bool {
     let before = counts.get(key).copied().unwrap_or(0);
     let now = before.saturating_add_signed(by);
     counts.set(key.clone(), (now > 0).then_some(now));

@@ -233,8 +233,8 @@ impl Table {
         let (service, port) = self.service_at(to)?;
         let target = BackendTarget::Service { service: service.clone(), port };
         let rule = Rule::catch_all(target);
-        let (generation, created, attachments, needs) = Default::default();
-        let route = Route { generation, created, attachments, rules: vec![rule], needs };
+        let (generation, created, attachments, needs, policies) = Default::default();
+        let route = Route { generation, created, attachments, rules: vec![rule], needs, policies };
         let compiled = CompiledRoute::compile(&service, &route, CompileContext::standalone(&self.expressions)).ok()?;
         Some(OwnedMatch(Candidate::new(HostPattern::Any.specificity(), compiled.rules.first()?, 0)))
     }

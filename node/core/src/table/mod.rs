@@ -3,6 +3,7 @@
 
 mod action;
 mod ambient;
+mod applied;
 mod attachments;
 mod client;
 mod explain;
@@ -15,6 +16,7 @@ mod ingress_hosts;
 mod inventory;
 mod layer4;
 mod lines;
+mod listener_policies;
 mod listening;
 mod matched;
 mod mesh;
@@ -24,6 +26,7 @@ mod pods;
 mod policy;
 mod query;
 mod route;
+mod route_policies;
 mod rpc;
 mod service;
 mod service_gateways;
@@ -48,7 +51,7 @@ use crate::sanitize::Canonical;
 use crate::sanitize::path::readings;
 use crate::snapshot::{
     AppProtocol, BackendTls, GatewayAddress, HostPattern, Key, Kind, Listener, Parameters, Protocol, Resource,
-    SessionAffinity, SnapshotId, Transport, feature,
+    RetryConstraint, SessionAffinity, SnapshotId, Transport, feature,
 };
 
 #[doc(hidden)]
@@ -56,6 +59,7 @@ pub use crate::compat::table::*;
 pub use crate::snapshot::NamespaceMesh;
 pub use action::{Action, RuleExtension};
 pub use ambient::CaptureScope;
+pub use applied::{AppliedPolicies, AppliedPolicy};
 pub use client::{forwarded_tls, trusted_ranges};
 pub use explain::{MatchOutcome, RouteExplanation, Sender};
 pub use forecast::{Forecast, PossibleReply, Reply};
@@ -80,7 +84,8 @@ pub use verdict::{Denial, PolicyVerdict};
 pub use tls::{covers_name, server_name};
 
 /// The features that this version supports (`Route::needs`).
-pub const FEATURES: &[u32] = &[feature::SESSION_PERSISTENCE, feature::CLIENT_CERT, feature::TRAFFIC_SETTINGS];
+pub const FEATURES: &[u32] =
+    &[feature::SESSION_PERSISTENCE, feature::CLIENT_CERT, feature::TRAFFIC_SETTINGS, feature::ROUTE_POLICIES];
 
 /// A change of one resource.
 pub type ResourceChange = (Key, Option<Arc<Resource>>);
@@ -97,6 +102,7 @@ pub struct Table {
     attachments: attachments::AttachmentCounts,
     gateways_by_service: GatewaysByService,
     head_sizes: head_sizes::HeadSizes,
+    route_policies: route_policies::RoutePolicies,
     services: Services,
     /// The same index for UDP ports.
     datagrams: Services,
@@ -192,6 +198,8 @@ pub struct ServicePort {
     pub preferred: usize,
     /// The retry budget. It is carried over between tables for as long as the port exists.
     pub retries: Arc<RetryBudget>,
+    /// The size of that budget, if an XBackendTrafficPolicy sets it.
+    pub retry: Option<RetryConstraint>,
 }
 
 impl ServicePort {
@@ -214,6 +222,8 @@ pub struct Endpoint {
     pub id: u64,
     /// Requests in flight and latency as seen from this peer.
     pub state: Arc<EndpointState>,
+    /// When it became ready, in Unix seconds, if the leader saw that.
+    pub ready_since: Option<u64>,
 }
 
 /// The state of a local endpoint that another peer wants to reach.
@@ -282,6 +292,7 @@ impl Table {
             attachments: attachments::AttachmentCounts::default(),
             gateways_by_service: leads,
             head_sizes: head_sizes::HeadSizes::default(),
+            route_policies: route_policies::RoutePolicies::default(),
             services,
             datagrams,
             certificates,

@@ -253,7 +253,14 @@ mod tests {
             broken: false,
         };
         let created = i64::try_from(number).ok();
-        Route { generation: 1, created, attachments: Vec::new(), rules: vec![rule], needs: Vec::new() }
+        Route {
+            generation: 1,
+            created,
+            attachments: Vec::new(),
+            rules: vec![rule],
+            needs: Vec::new(),
+            policies: Vec::new(),
+        }
     }
 
     fn candidates(number: usize, matches: Vec<(PathMatch, bool)>) -> Vec<Candidate> {

@@ -20,6 +20,8 @@ pub(super) struct SliceEndpoint {
     pub(super) ready: bool,
     pub(super) serving: bool,
     pub(super) terminating: bool,
+    /// Unix seconds, or 0 if unknown. It fits in the padding after the fields above.
+    pub(super) ready_since: u32,
     pub(super) node: Option<Arc<str>>,
     pub(super) zone: Option<Arc<str>>,
     pub(super) pod: Option<Arc<str>>,
@@ -54,7 +56,8 @@ impl Slice {
 
 impl SliceEndpoint {
     pub(super) fn of(endpoint: &Endpoint, mut shared: impl FnMut(&Option<String>) -> Option<Arc<str>>) -> Self {
-        let Endpoint { address, node, zone, pod, ready, serving, terminating, for_zones, for_nodes } = endpoint;
+        let Endpoint { address, node, zone, pod, ready, serving, terminating, for_zones, for_nodes, ready_since } =
+            endpoint;
         let hinted = !(for_zones.is_empty() && for_nodes.is_empty());
         let hints = || Hints { zones: for_zones.as_slice().into(), nodes: for_nodes.as_slice().into() };
         SliceEndpoint {
@@ -62,6 +65,7 @@ impl SliceEndpoint {
             ready: *ready,
             serving: *serving,
             terminating: *terminating,
+            ready_since: ready_since.and_then(|since| since.try_into().ok()).unwrap_or(0),
             node: shared(node),
             zone: shared(zone),
             pod: pod.as_deref().map(Arc::from),

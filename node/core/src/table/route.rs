@@ -5,6 +5,7 @@ use std::sync::Arc;
 use http::{HeaderMap, HeaderName, Method};
 use smallvec::SmallVec;
 
+use super::applied::AppliedPolicies;
 use super::mismatch::Mismatch;
 use super::rpc::RpcNames;
 use super::{Action, FEATURES, RequestHead, RuleExtension, query};
@@ -13,15 +14,20 @@ use crate::filter::MatchedPath;
 use crate::route_regex::{RegexCache, RegexContext, RouteRegex};
 use crate::sanitize::path;
 use crate::snapshot::{
-    Attachment, Backend, BackendTarget, Filter, HostPattern, HttpMatch, Key, PathMatch, Route, RouteHost, Rule,
-    Specificity, StringMatch, Timeouts, ValueMatch,
+    Attachment, Backend, BackendTarget, Filter, HostPattern, HttpMatch, Key, PathMatch, PolicyBinding, PolicyScope,
+    Route, RouteHost, Rule, Specificity, StringMatch, Timeouts, ValueMatch,
 };
 
 /// A compiled route, shared by successive tables until it changes.
 #[derive(Debug)]
 pub(super) struct CompiledRoute {
     pub(super) attachments: Vec<Attachment>,
+    /// The rules, with the policies that they have on the first attachment.
     pub(super) rules: Vec<Arc<CompiledRule>>,
+    /// The rules for each further attachment; empty if all attachments have the same policies.
+    other_rules: Box<[Vec<Arc<CompiledRule>>]>,
+    /// The policies of the route and of its rules.
+    pub(super) policies: Box<[PolicyBinding]>,
 }
 
 /// A compiled rule. The common case fits in one allocation, which limits cache misses when there are many routes.
@@ -40,7 +46,7 @@ pub(super) struct CompiledRule {
 }
 
 /// A match of a rule. The path is in the form of [`path::pattern`].
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct CompiledMatch {
     pub(super) path: PathMatch,
     pub(super) precedence: Precedence,
@@ -51,7 +57,7 @@ pub(super) struct CompiledMatch {
 }
 
 /// The method, header and query conditions of a match.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Conditions {
     pub(super) method: Option<Method>,
     pub(super) headers: Vec<(HeaderName, Value)>,
@@ -59,7 +65,7 @@ pub(super) struct Conditions {
 }
 
 /// A condition on a header or query value.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) enum Value {
     /// Equal.
     Exact(String),
@@ -268,8 +274,45 @@ impl CompiledRule {
                 broken: rule.broken || !supported,
                 guarded: rule.filters.iter().any(Filter::is_guard),
                 beside: RuleExtension::default(),
+                policies: None,
+                declared: None,
             },
         })
+    }
+
+    /// A rule of a Gateway itself, which matches everything and has no backends.
+    pub(super) fn synthetic(gateway: &Key, number: usize, filters: Vec<Filter>) -> Self {
+        let (path, headers, query) = (PathMatch::Prefix("/".to_owned()), Vec::new(), Vec::new());
+        let all = HttpMatch { path, method: None, headers, query };
+        let precedence = precedence(&all, None, gateway, number, 0);
+        let all = CompiledMatch { path: all.path, precedence, conditions: None, regex: None, rpc: None };
+        let action = Action {
+            guarded: filters.iter().any(Filter::is_guard),
+            filters: filters.into(),
+            beside: RuleExtension::default(),
+            timeouts: None,
+            retry: None,
+            broken: false,
+            session: None,
+            backends: SmallVec::new(),
+            policies: None,
+            declared: None,
+        };
+        let matches = SmallVec::from_buf([all]);
+        CompiledRule { action, route: gateway.clone(), number, generation: 0, name: None, host: None, matches }
+    }
+
+    /// A copy that has `policies` in place of those that it had.
+    pub(super) fn with_policies(&self, policies: Option<Arc<AppliedPolicies>>) -> Self {
+        CompiledRule {
+            action: self.action.with_policies(policies),
+            route: self.route.clone(),
+            number: self.number,
+            generation: self.generation,
+            name: self.name.clone(),
+            host: self.host.clone(),
+            matches: self.matches.clone(),
+        }
     }
 }
 
@@ -290,7 +333,44 @@ impl CompiledRoute {
             rules: rules
                 .map(|(number, rule)| CompiledRule::compile(rule, route, key, number, supported, known).map(Arc::new))
                 .collect::<Result<_, _>>()?,
+            other_rules: Box::default(),
+            policies: route.policies.as_slice().into(),
         }))
+    }
+
+    /// A copy with these rules for each attachment. Returns `None` if it already has them.
+    pub(super) fn with_rules(&self, mut bound: Vec<Vec<Arc<CompiledRule>>>) -> Option<Self> {
+        let is_same =
+            |a: &[Arc<CompiledRule>], b: &[Arc<CompiledRule>]| a.iter().zip(b).all(|(a, b)| Arc::ptr_eq(a, b));
+        if bound.iter().enumerate().all(|(index, rules)| is_same(rules, self.rules_of_attachment(index))) {
+            return None;
+        }
+        let rules = bound.remove(0);
+        if bound.iter().all(|other| is_same(other, &rules)) {
+            bound.clear();
+        }
+        let (attachments, policies) = (self.attachments.clone(), self.policies.clone());
+        Some(CompiledRoute { attachments, rules, other_rules: bound.into(), policies })
+    }
+
+    fn rules_of_attachment(&self, index: usize) -> &[Arc<CompiledRule>] {
+        index.checked_sub(1).and_then(|index| self.other_rules.get(index)).unwrap_or(&self.rules)
+    }
+
+    /// The rules with the policies that they have on a listener.
+    pub(super) fn rules_on(&self, gateway: &Key, listener: &str) -> &[Arc<CompiledRule>] {
+        let index = self.attachments.iter().position(|to| to.listener == listener && to.gateway == *gateway);
+        self.rules_of_attachment(index.unwrap_or(0))
+    }
+
+    /// The lists of rules that the attachments have.
+    pub(super) fn versions(&self) -> impl Iterator<Item = &Vec<Arc<CompiledRule>>> {
+        std::iter::once(&self.rules).chain(&self.other_rules)
+    }
+
+    /// The rules of all attachments. A rule may be repeated.
+    pub(super) fn all_rules(&self) -> impl Iterator<Item = &Arc<CompiledRule>> {
+        self.versions().flatten().filter(|_| !self.attachments.is_empty())
     }
 
     /// The filters of all rules and of their backends.
@@ -300,10 +380,14 @@ impl CompiledRoute {
         })
     }
 
-    /// The targets of all backends, and of filters such as mirrors and external authorization.
+    /// The targets of all backends, of filters such as mirrors and external authorization, and of the policies of the
+    /// route and its rules.
     pub(super) fn targets(&self) -> impl Iterator<Item = &BackendTarget> {
         let backends = self.rules.iter().flat_map(|rule| &rule.action.backends);
-        backends.map(|backend| &backend.target).chain(self.filters().filter_map(Filter::target))
+        let applied = self.all_rules().filter_map(|rule| rule.action.policies.as_ref());
+        let policies = applied.flat_map(|applied| &applied.sources.policies).map(|source| &source.applied);
+        let policies = policies.filter(|it| it.scope >= PolicyScope::Route).flat_map(|it| it.policy.targets());
+        backends.map(|backend| &backend.target).chain(self.filters().filter_map(Filter::target)).chain(policies)
     }
 
     /// Calls `place` for each host and rule that this route serves on a listener, with the specificity of the route
@@ -339,8 +423,8 @@ mod tests {
 
     /// With many routes, rules account for most of a table's memory.
     #[test]
-    fn a_rule_takes_448_bytes() {
+    fn a_rule_takes_464_bytes() {
         let size = size_of::<CompiledRule>();
-        assert!(size <= 448, "{size}; a match takes {}", size_of::<CompiledMatch>());
+        assert!(size <= 464, "{size}; a match takes {}", size_of::<CompiledMatch>());
     }
 }

@@ -5,13 +5,13 @@ use crate::route_regex::{RegexCache, RegexContext, RouteRegex};
 use crate::snapshot::{RpcMatch, StringMatch};
 
 /// The compiled service and method conditions of a match.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct RpcNames {
     service: Name,
     method: Name,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Name {
     Exact(String),
     Regex(RouteRegex),

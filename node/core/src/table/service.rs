@@ -350,7 +350,8 @@ impl Services {
                 _ => Arc::new(tls.clone()),
             });
             let (app, proxy_protocol) = (port.app, port.proxy_protocol);
-            (port.port, ServicePort { app, tls, proxy_protocol, affinity, endpoints, preferred, retries })
+            let retry = declared.and_then(|service| service.retry);
+            (port.port, ServicePort { app, tls, proxy_protocol, affinity, endpoints, preferred, retries, retry })
         };
         entry.ports = ports.iter().map(of).collect();
         self.entries.insert(key.clone(), Arc::new(entry));
@@ -400,6 +401,7 @@ impl Services {
             pod: endpoint.pod.clone(),
             id: session::endpoint_id(endpoint.pod.as_deref(), address),
             state: Arc::clone(&addresses.get(&at(address))?.state),
+            ready_since: (endpoint.ready_since > 0).then(|| endpoint.ready_since.into()),
         })
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use smallvec::SmallVec;
 
+use super::listener_policies::BoundGateway;
 use super::route::CompiledRoute;
 use super::shared::SharedMap;
 use crate::snapshot::{BackendTarget, Key, Kind};
@@ -20,8 +21,20 @@ impl GatewaysByService {
 
     /// Updates the index for a route that was added, changed or removed.
     pub(super) fn replace(&mut self, before: Option<&CompiledRoute>, after: Option<&CompiledRoute>) {
-        let (before, after) = (service_gateway_pairs(before), service_gateway_pairs(after));
-        for (service, gateway) in before.difference(&after) {
+        self.replace_pairs(&service_gateway_pairs(before), &service_gateway_pairs(after));
+    }
+
+    /// Updates the index for the backends of a Gateway's listener filters, policies and tracing.
+    pub(super) fn replace_own(&mut self, gateway: &Key, before: Option<&BoundGateway>, after: Option<&BoundGateway>) {
+        let [before, after] = [before, after].map(|bound| {
+            let services = bound.into_iter().flat_map(BoundGateway::targets).filter_map(service_of);
+            services.map(|service| (service, gateway)).collect::<BTreeSet<_>>()
+        });
+        self.replace_pairs(&before, &after);
+    }
+
+    fn replace_pairs(&mut self, before: &BTreeSet<(&Key, &Key)>, after: &BTreeSet<(&Key, &Key)>) {
+        for (service, gateway) in before.difference(after) {
             let Some(leading) = self.0.get_mut(*service) else { continue };
             leading.retain(|(known, routes)| {
                 *routes -= usize::from(known == *gateway);
@@ -31,7 +44,7 @@ impl GatewaysByService {
                 self.0.remove(*service);
             }
         }
-        for (service, gateway) in after.difference(&before) {
+        for (service, gateway) in after.difference(before) {
             let Some(leading) = self.0.get_or_default(service) else { continue };
             match leading.binary_search_by(|(known, _)| known.cmp(gateway)) {
                 Ok(at) => leading[at].1 += 1,
@@ -46,9 +59,10 @@ fn service_gateway_pairs(route: Option<&CompiledRoute>) -> BTreeSet<(&Key, &Key)
     let Some(route) = route else { return BTreeSet::new() };
     let gateways = route.attachments.iter().map(|attachment| &attachment.gateway);
     let gateways: BTreeSet<&Key> = gateways.filter(|gateway| gateway.kind == Kind::Gateway).collect();
-    let services = route.targets().filter_map(|target| match target {
-        BackendTarget::Service { service, .. } => Some(service),
-        _ => None,
-    });
+    let services = route.targets().filter_map(service_of);
     services.flat_map(|service| gateways.iter().map(move |gateway| (service, *gateway))).collect()
+}
+
+fn service_of(target: &BackendTarget) -> Option<&Key> {
+    if let BackendTarget::Service { service, .. } = target { Some(service) } else { None }
 }

@@ -103,6 +103,7 @@ mod tests {
             terminating: false,
             for_zones: all(for_zones),
             for_nodes: all(for_nodes),
+            ready_since: None,
         };
         SliceEndpoint::of(&endpoint, |name| name.as_deref().map(Arc::from))
     }

@@ -7,7 +7,7 @@ use super::gateway::{ChangedRoute, GatewayEntry};
 use super::listening::ListenerRequirements;
 use super::route::{CompileContext, CompiledRoute};
 use super::{Bind, HeldResource, ResourceChange, Table};
-use crate::snapshot::{Gateway, Key, Kind, Resource, SnapshotId, TlsHost};
+use crate::snapshot::{Gateway, Key, Kind, Resource, Route, RoutePolicy, SnapshotId, TlsHost};
 
 /// The kinds whose resource is a route.
 macro_rules! route {
@@ -26,10 +26,10 @@ pub(super) fn update(old: &Table, head: SnapshotId, changes: &[ResourceChange]) 
         changes.iter().map(|(key, resource)| (key, resource.as_ref())).collect();
     let mut gateways: BTreeMap<&Key, Option<&Gateway>> = BTreeMap::new();
     let mut routes = ChangedRoutes::new();
-    let (mut declared, mut services) = (Vec::new(), Vec::new());
+    let (mut declared, mut services, mut policies) = (Vec::new(), Vec::new(), Vec::new());
     for (key, resource) in last {
         next.unhold(key);
-        if matches!(key.kind, Kind::Service | Kind::Ingress) {
+        if matches!(key.kind, Kind::Service | Kind::Gateway | Kind::RoutePolicy | route!()) {
             ListenerRequirements::put_backends(&mut next.listening, key, resource.map(|it| &**it), &next.certificates);
         }
         match (key.kind, resource.map(|resource| &**resource)) {
@@ -59,22 +59,21 @@ pub(super) fn update(old: &Table, head: SnapshotId, changes: &[ResourceChange]) 
                 Arc::make_mut(&mut next.listening).put_host(key, Some(host), &next.certificates);
             }
             (Kind::TlsHost, None) => Arc::make_mut(&mut next.listening).put_host(key, None, &next.certificates),
+            (Kind::RoutePolicy, Some(Resource::RoutePolicy(policy))) => policies.push((key, Some(policy))),
+            (Kind::RoutePolicy, None) => policies.push((key, None)),
+            (Kind::KeySet, Some(Resource::KeySet(keys))) => {
+                next.route_policies.key_sets.insert(key.clone(), Arc::clone(keys));
+            }
+            (Kind::KeySet, None) => drop(next.route_policies.key_sets.remove(key)),
             (Kind::Other(_), _) => {}
             (_, Some(_)) => next.hold(key, "the content of the resource does not match its kind".to_owned()),
         }
     }
     let capture = !services.is_empty() && next.update_services(old, &services);
-    // Routes are compiled after Services, because they share the Services' keys.
-    for (key, route) in declared {
-        let known = |key: &Key| match key.kind {
-            Kind::Service => next.services.key(key).cloned(),
-            _ => next.gateways.get_key_value(key).map(|(key, _)| key.clone()),
-        };
-        match CompiledRoute::compile(key, route, CompileContext { key: &known, expressions: &old.expressions }) {
-            Ok(compiled) => next.replace_route(key, Some(compiled), &mut routes),
-            Err(reason) => next.hold(key, reason),
-        }
-    }
+    // Routes are compiled last, because they share the Services' keys and the listeners' policies.
+    let stale = next.update_policies(old, &policies, &gateways);
+    next.compile_routes(declared, &mut routes);
+    next.rebind(&stale, &mut routes);
     next.reroute(old, &gateways, &routes);
     let changed = |kind| gateways.keys().any(|key| key.kind == kind);
     if capture || changed(Kind::Frontend) {
@@ -114,6 +113,72 @@ impl Table {
         readdressed
     }
 
+    /// Applies changed policies, and binds the listeners that they or changed Gateways affect. Returns the routes whose
+    /// policies may have changed.
+    fn update_policies(
+        &mut self,
+        old: &Table,
+        policies: &[(&Key, Option<&Arc<RoutePolicy>>)],
+        gateways: &BTreeMap<&Key, Option<&Gateway>>,
+    ) -> BTreeSet<Key> {
+        policies.iter().for_each(|(key, policy)| self.route_policies.put(key, *policy));
+        let users = policies.iter().flat_map(|(key, _)| old.route_policies.users(key));
+        let (mut covered, routes): (BTreeSet<&Key>, BTreeSet<&Key>) =
+            users.partition(|user| matches!(user.kind, Kind::Gateway | Kind::Frontend));
+        covered.extend(gateways.keys());
+        let mut listeners: BTreeSet<(&Key, String)> = BTreeSet::new();
+        for key in covered {
+            match gateways.get(key) {
+                Some(gateway) => self.route_policies.put_gateway(key, *gateway),
+                None => self.route_policies.refresh_gateway(key),
+            }
+            let [before, now] = [&old.route_policies, &self.route_policies].map(|it| it.gateways.get(key).cloned());
+            self.gateways_by_service.replace_own(key, before.as_deref(), now.as_deref());
+            for name in before.iter().chain(&now).flat_map(|bound| bound.listeners.keys()) {
+                let [was, is] = [&before, &now].map(|bound| bound.as_ref()?.listeners.get(name).map(Arc::as_ptr));
+                if was != is && old.attachments.has(key, name) {
+                    listeners.insert((key, name.clone()));
+                }
+            }
+        }
+        let mut stale: BTreeSet<Key> = routes.into_iter().cloned().collect();
+        // No index lists the routes of a listener, because this is the only use for one and it is rare.
+        for (key, route) in old.routes.iter().take_while(|_| !listeners.is_empty()) {
+            self.touched += 1;
+            if route.attachments.iter().any(|to| listeners.contains(&(&to.gateway, to.listener.clone()))) {
+                stale.insert(key.clone());
+            }
+        }
+        stale
+    }
+
+    fn compile_routes(&mut self, declared: Vec<(&Key, &Route)>, changed: &mut ChangedRoutes) {
+        for (key, route) in declared {
+            let known = |key: &Key| match key.kind {
+                Kind::Service => self.services.key(key).cloned(),
+                _ => self.gateways.get_key_value(key).map(|(key, _)| key.clone()),
+            };
+            match CompiledRoute::compile(key, route, CompileContext { key: &known, expressions: &self.expressions }) {
+                Ok(compiled) => {
+                    let bound = self.route_policies.bind(key, &compiled).unwrap_or(compiled);
+                    self.replace_route(key, Some(bound), changed);
+                }
+                Err(reason) => self.hold(key, reason),
+            }
+        }
+    }
+
+    /// Applies the current policies to those of the `stale` routes that this update has not replaced.
+    fn rebind(&mut self, stale: &BTreeSet<Key>, changed: &mut ChangedRoutes) {
+        for key in stale {
+            let route = self.routes.get(key).filter(|_| !changed.contains_key(key));
+            if let Some(bound) = route.and_then(|route| self.route_policies.bind(key, route)) {
+                self.replace_route(key, Some(bound), changed);
+            }
+        }
+        self.route_policies.index_logins(&self.routes);
+    }
+
     /// Updates the needed sockets and certificates. The entries of the changed Gateways must already be rebuilt.
     fn listen(&mut self, changed: &BTreeMap<&Key, Option<&Gateway>>) {
         let listening = Arc::make_mut(&mut self.listening);
@@ -132,6 +197,7 @@ impl Table {
         self.gateways_by_service.replace(before.as_deref(), compiled.as_deref());
         self.attachments.replace(before.as_deref(), compiled.as_deref());
         self.head_sizes.replace(before.as_deref(), compiled.as_deref());
+        self.route_policies.replace_route(key, before.as_deref(), compiled.as_deref());
         changed.insert(key.clone(), (before, compiled));
     }
 

@@ -1,0 +1,200 @@
+//! Combines the RoutePolicies that cover a rule: restrictions add up, and the most specific value of each setting wins.
+
+use std::sync::Arc;
+
+use http::HeaderName;
+
+use crate::snapshot::{
+    BackendSettings, Coding, CodingSettings, Compression, CompressionSettings, ErrorPage, Filter, Key, PolicyScope,
+    PolicySettings, ResponseDefaults, Retry, RetrySettings, RoutePolicy, Timeouts,
+};
+use crate::template::Template;
+
+/// The default of `compression.codings`.
+const DEFAULT_CODINGS: [Coding; 3] = [Coding::Zstd, Coding::Brotli, Coding::Gzip];
+
+/// The default of `compression.minSize`.
+const DEFAULT_MIN_SIZE: u64 = 1024;
+
+/// The default of `compression.types`.
+const DEFAULT_TYPES: &str = "text/html text/plain text/css text/csv text/javascript text/markdown text/xml \
+                             application/javascript application/json application/ld+json application/manifest+json \
+                             application/problem+json application/graphql-response+json application/xml \
+                             application/xhtml+xml application/atom+xml application/rss+xml application/yaml \
+                             application/wasm image/svg+xml image/x-icon font/otf font/ttf";
+
+/// The default of `retry.attempts`, as for an HTTPRoute.
+const DEFAULT_ATTEMPTS: u32 = 1;
+
+/// A RoutePolicy that covers a rule.
+#[derive(Clone, Debug)]
+pub struct AppliedPolicy {
+    /// Its key.
+    pub key: Key,
+    /// What it is attached to. The index of a rule is always 0, so that rules can share this value.
+    pub scope: PolicyScope,
+    /// The policy. One that this peer does not have is broken and empty.
+    pub policy: Arc<RoutePolicy>,
+}
+
+/// A policy among those that are combined.
+#[derive(Clone, Debug)]
+pub(super) struct Source {
+    pub(super) applied: AppliedPolicy,
+    /// Whether its filters run with the rule. Those of a listener filter have run before routing.
+    pub(super) runs: bool,
+}
+
+/// Everything that decides the [`AppliedPolicies`] of a rule.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Sources {
+    /// From the lowest to the highest precedence. A policy may occur more than once.
+    pub(super) policies: Vec<Source>,
+    /// The listener has a filter that cannot be enforced.
+    pub(super) broken: bool,
+    /// The rule forwards connections or datagrams, to which no setting applies.
+    pub(super) opaque: bool,
+}
+
+impl Sources {
+    /// Whether both have the same versions of the same policies.
+    pub(super) fn is_same(&self, other: &Sources) -> bool {
+        let is_same = |(ours, theirs): (&Source, &Source)| {
+            let (a, b) = (&ours.applied, &theirs.applied);
+            Arc::ptr_eq(&a.policy, &b.policy) && (&a.key, a.scope, ours.runs) == (&b.key, b.scope, theirs.runs)
+        };
+        (self.broken, self.opaque, self.policies.len()) == (other.broken, other.opaque, other.policies.len())
+            && self.policies.iter().zip(&other.policies).all(is_same)
+    }
+
+    /// The policies whose settings apply, from the lowest to the highest precedence.
+    pub(super) fn with_settings(&self) -> impl DoubleEndedIterator<Item = &AppliedPolicy> + Clone {
+        self.policies.iter().filter(|_| !self.opaque).map(|source| &source.applied)
+    }
+
+    fn settings(&self) -> impl DoubleEndedIterator<Item = &PolicySettings> + Clone {
+        self.with_settings().map(|applied| &applied.policy.settings)
+    }
+
+    /// The value from the most specific policy that has one.
+    fn pick<T>(&self, field: impl Fn(&PolicySettings) -> Option<T>) -> Option<T> {
+        self.settings().rev().find_map(field)
+    }
+}
+
+/// The combined policies of a rule. Rules with the same policies share one allocation.
+#[derive(Debug)]
+pub struct AppliedPolicies {
+    /// The policies whose filters run, in that order: from the least to the most specific, each once.
+    pub layers: Vec<AppliedPolicy>,
+    /// The merged settings that are filters: compression, response headers and balancing.
+    pub settings: Vec<Filter>,
+    /// The error pages. The first that covers a response is used.
+    pub error_pages: Vec<ErrorPage>,
+    /// The merged backend settings.
+    pub backend: BackendSettings,
+    pub(super) timeouts: Timeouts,
+    pub(super) retry: Option<Retry>,
+    /// A restriction cannot be enforced.
+    pub(super) broken: bool,
+    pub(super) sources: Sources,
+}
+
+impl AppliedPolicies {
+    pub(super) fn combine(sources: Sources) -> Self {
+        let mut layers: Vec<AppliedPolicy> = Vec::new();
+        for Source { applied, .. } in sources.policies.iter().filter(|source| source.runs) {
+            // A policy that ran twice would count each request twice.
+            if layers.iter().all(|layer| layer.key != applied.key) {
+                layers.push(applied.clone());
+            }
+        }
+        let is_broken = |Source { applied: AppliedPolicy { policy, .. }, .. }: &Source| {
+            policy.broken || sources.opaque && policy.filters.iter().any(Filter::needs_termination)
+        };
+        let backend = backend(&sources);
+        let settings = [
+            compression(&sources).map(Filter::Compress),
+            response_headers(&sources).map(|headers| Filter::ResponseDefaults(Box::new(headers))),
+            backend.balancing.clone().map(Filter::Balancing),
+        ];
+        AppliedPolicies {
+            layers,
+            settings: settings.into_iter().flatten().collect(),
+            error_pages: sources.settings().rev().flat_map(|it| &it.error_pages).cloned().collect(),
+            backend,
+            timeouts: sources.settings().fold(Timeouts::default(), |outer, it| merge_timeouts(it.timeouts, outer)),
+            retry: retry(&sources),
+            broken: sources.broken || sources.policies.iter().any(is_broken),
+            sources,
+        }
+    }
+
+    /// The filters of all layers.
+    pub(super) fn filters(&self) -> impl Iterator<Item = &Filter> {
+        self.layers.iter().flat_map(|layer| &layer.policy.filters)
+    }
+}
+
+/// The timeouts of `inner`, and those of `outer` where it has none.
+pub(super) fn merge_timeouts(inner: Timeouts, outer: Timeouts) -> Timeouts {
+    Timeouts {
+        request: inner.request.or(outer.request),
+        backend_request: inner.backend_request.or(outer.backend_request),
+        idle: inner.idle.or(outer.idle),
+        send: inner.send.or(outer.send),
+    }
+}
+
+fn retry(sources: &Sources) -> Option<Retry> {
+    sources.settings().any(|it| it.retry != RetrySettings::default()).then(|| Retry {
+        attempts: sources.pick(|it| it.retry.attempts).unwrap_or(DEFAULT_ATTEMPTS),
+        codes: sources.pick(|it| it.retry.codes.clone()).unwrap_or_default(),
+        backoff: sources.pick(|it| it.retry.backoff),
+    })
+}
+
+/// Compression that is disabled has no codings, so that it overrides that of an IngressClass.
+fn compression(sources: &Sources) -> Option<Compression> {
+    if sources.settings().all(|it| it.compression == CompressionSettings::default()) {
+        return None;
+    }
+    if sources.pick(|it| it.compression.enabled) == Some(false) {
+        return Some(Compression::default());
+    }
+    let codings = sources.pick(|it| it.compression.codings.clone()).unwrap_or_else(|| DEFAULT_CODINGS.to_vec());
+    let min_length = sources.pick(|it| it.compression.min_size).unwrap_or(DEFAULT_MIN_SIZE);
+    let types = sources.pick(|it| it.compression.types.clone());
+    let types = types.unwrap_or_else(|| DEFAULT_TYPES.split_whitespace().map(str::to_owned).collect());
+    let settings = |coding| {
+        // Low levels, because compression runs on the threads that serve requests.
+        let level = match coding {
+            Coding::Zstd => 3,
+            Coding::Brotli | Coding::Gzip => 4,
+        };
+        CodingSettings { coding, level, min_length, types: types.clone() }
+    };
+    Some(Compression { codings: codings.into_iter().map(settings).collect() })
+}
+
+fn response_headers(sources: &Sources) -> Option<ResponseDefaults> {
+    let mut set: Vec<(HeaderName, Template)> = Vec::new();
+    for (name, value) in sources.settings().flat_map(|it| &it.response_headers) {
+        let text = value.as_ref().map(|value| String::from_utf8_lossy(value.as_bytes())).unwrap_or_default();
+        set.retain(|(known, _)| known != name);
+        set.push((name.clone(), Template::literal(&text)));
+    }
+    (!set.is_empty()).then(|| ResponseDefaults { set, ..ResponseDefaults::default() })
+}
+
+fn backend(sources: &Sources) -> BackendSettings {
+    BackendSettings {
+        balancing: sources.pick(|it| it.backend.balancing.clone()),
+        slow_start: sources.pick(|it| it.backend.slow_start),
+        health_check: sources.pick(|it| it.backend.health_check.clone()),
+        eject_after: sources.pick(|it| it.backend.eject_after),
+        eject_for: sources.pick(|it| it.backend.eject_for),
+        max_ejected_percent: sources.pick(|it| it.backend.max_ejected_percent),
+        max_requests_per_endpoint: sources.pick(|it| it.backend.max_requests_per_endpoint),
+    }
+}

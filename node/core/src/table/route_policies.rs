@@ -1,0 +1,232 @@
+//! The RoutePolicies and key sets of a table, and the listeners and routes that they are bound to.
+//!
+//! Policies are combined when the table is built, never for a request. A change to a policy binds only the listeners
+//! and routes that it covers again.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::{Arc, LazyLock, Weak};
+
+use super::applied::{AppliedPolicies, AppliedPolicy, Source, Sources};
+use super::listener_policies::{BoundGateway, BoundListener};
+use super::listening::count;
+use super::route::{CompiledRoute, CompiledRule};
+use super::shared::SharedMap;
+use super::{Matched, Table};
+use crate::snapshot::{
+    Attachment, BackendTarget, Filter, HealthCheck, Key, KeySet, Kind, Oidc, PolicyScope, RoutePolicy, TlsHost,
+};
+
+/// Stands for a policy that is bound but that this peer does not have.
+static MISSING: LazyLock<Arc<RoutePolicy>> =
+    LazyLock::new(|| Arc::new(RoutePolicy { broken: true, ..RoutePolicy::default() }));
+
+/// The logins of each Gateway, by callback or logout path.
+type Logins = HashMap<Key, HashMap<String, Vec<Arc<Oidc>>>>;
+
+/// The part of a table that concerns RoutePolicies.
+#[derive(Clone, Debug, Default)]
+pub(super) struct RoutePolicies {
+    policies: SharedMap<Key, Arc<RoutePolicy>>,
+    pub(super) key_sets: SharedMap<Key, Arc<KeySet>>,
+    /// The Gateways that have a policy, a listener filter or a trace collector.
+    pub(super) gateways: SharedMap<Key, Arc<BoundGateway>>,
+    /// The Gateways and routes that name each policy, whether or not it exists.
+    users: SharedMap<Key, SharedMap<Key, ()>>,
+    /// The combinations that rules can share, by their most specific policy.
+    combinations: SharedMap<Key, Vec<Weak<AppliedPolicies>>>,
+    /// The number of backends that ask for each health check.
+    health_checks: SharedMap<(Key, u16, HealthCheck), usize>,
+    /// The login of each policy that has one.
+    login_policies: SharedMap<Key, Arc<Oidc>>,
+    logins: Arc<Logins>,
+    /// A login or one of its users changed in this update.
+    logins_are_stale: bool,
+}
+
+impl AppliedPolicy {
+    /// Whether this peer does not have the policy.
+    pub(super) fn is_missing(&self) -> bool {
+        Arc::ptr_eq(&self.policy, &MISSING)
+    }
+}
+
+impl RoutePolicies {
+    /// Adds, replaces or removes a policy. Its users must then be bound again.
+    pub(super) fn put(&mut self, key: &Key, policy: Option<&Arc<RoutePolicy>>) {
+        self.policies.set(key.clone(), policy.cloned());
+        self.combinations.remove(key);
+        let login = policy.into_iter().flat_map(|policy| &policy.filters).find_map(|filter| match filter {
+            Filter::Oidc(login) => Some(Arc::clone(login)),
+            _ => None,
+        });
+        self.logins_are_stale |= login.is_some();
+        self.logins_are_stale |= self.login_policies.set(key.clone(), login).is_some();
+    }
+
+    /// The Gateways and routes that name a policy.
+    pub(super) fn users(&self, policy: &Key) -> impl Iterator<Item = &Key> {
+        self.users.get(policy).into_iter().flat_map(SharedMap::iter).map(|(user, ())| user)
+    }
+
+    /// Records the policies that a changed Gateway or route named before, and those that it names now.
+    pub(super) fn replace_user(&mut self, user: &Key, before: &BTreeSet<&Key>, now: &BTreeSet<&Key>) {
+        self.logins_are_stale |= before.union(now).any(|policy| self.login_policies.get(*policy).is_some());
+        for policy in before.symmetric_difference(now) {
+            let mut users = self.users.get(*policy).cloned().unwrap_or_default();
+            users.set(user.clone(), now.contains(policy).then_some(()));
+            self.users.set((*policy).clone(), (!users.is_empty()).then_some(users));
+        }
+    }
+
+    /// Records that a route was added, changed or removed.
+    pub(super) fn replace_route(&mut self, key: &Key, before: Option<&CompiledRoute>, now: Option<&CompiledRoute>) {
+        let [named_before, named_now] = [before, now].map(|route| {
+            route.into_iter().flat_map(|route| &route.policies).map(|binding| &binding.policy).collect::<BTreeSet<_>>()
+        });
+        self.replace_user(key, &named_before, &named_now);
+        for (route, by) in [(now, 1), (before, -1)] {
+            for check in route.into_iter().flat_map(CompiledRoute::all_rules).flat_map(|rule| health_checks(rule)) {
+                count(&mut self.health_checks, &check, by);
+            }
+        }
+    }
+
+    /// The current version of a policy.
+    pub(super) fn applied(&self, key: &Key, scope: PolicyScope) -> AppliedPolicy {
+        let scope = if let PolicyScope::Rule(_) = scope { PolicyScope::Rule(0) } else { scope };
+        AppliedPolicy { key: key.clone(), scope, policy: Arc::clone(self.policies.get(key).unwrap_or(&MISSING)) }
+    }
+
+    /// Combines policies, or returns the combination that another rule already has. `None` if there is nothing to apply.
+    pub(super) fn combine(&mut self, sources: Sources) -> Option<Arc<AppliedPolicies>> {
+        let Some(last) = sources.policies.iter().rfind(|source| !source.applied.is_missing()) else {
+            let is_closed = sources.broken || !sources.policies.is_empty();
+            return is_closed.then(|| Arc::new(AppliedPolicies::combine(sources)));
+        };
+        let last = last.applied.key.clone();
+        let mut known = self.combinations.get(&last).into_iter().flatten().filter_map(Weak::upgrade);
+        if let Some(shared) = known.find(|known| known.sources.is_same(&sources)) {
+            return Some(shared);
+        }
+        let combined = Arc::new(AppliedPolicies::combine(sources));
+        if let Some(known) = self.combinations.get_or_default(&last) {
+            known.retain(|known| known.strong_count() > 0);
+            known.push(Arc::downgrade(&combined));
+        }
+        Some(combined)
+    }
+
+    /// Returns the route with the current policies applied to its rules, or `None` if it already has them.
+    pub(super) fn bind(&mut self, key: &Key, route: &CompiledRoute) -> Option<Arc<CompiledRoute>> {
+        let is_covered = |to: &Attachment| self.listener(&to.gateway, &to.listener).is_some();
+        if route.policies.is_empty()
+            && !route.attachments.iter().any(is_covered)
+            && route.all_rules().all(|rule| rule.action.policies.is_none())
+        {
+            return None;
+        }
+        let mut bound: Vec<Vec<Arc<CompiledRule>>> = Vec::with_capacity(route.attachments.len());
+        for attachment in &route.attachments {
+            let opaque = key.kind.is_layer4() || attachment.listener == TlsHost::PASSTHROUGH;
+            let listener = self.listener(&attachment.gateway, &attachment.listener);
+            let outer = listener.map_or(Sources { opaque, ..Sources::default() }, |it| it.sources_of_routes(opaque));
+            let rules = route.rules.iter().enumerate().map(|(number, rule)| {
+                let policies = self.combine(self.sources_of_rule(&outer, route, number));
+                // A rule that is reused keeps the proxy's state for it.
+                let mut known = route.versions().chain(&bound).filter_map(|rules| rules.get(number));
+                let known = known.find(|known| known.action.has_policies(policies.as_deref()));
+                known.cloned().unwrap_or_else(|| Arc::new(rule.with_policies(policies)))
+            });
+            let rules = rules.collect();
+            bound.push(rules);
+        }
+        route.with_rules(bound).map(Arc::new)
+    }
+
+    /// Adds the policies of a route and of one of its rules to those of a listener.
+    fn sources_of_rule(&self, outer: &Sources, route: &CompiledRoute, number: usize) -> Sources {
+        let mut sources = outer.clone();
+        for binding in &route.policies {
+            if !matches!(binding.scope, PolicyScope::Rule(index) if usize::try_from(index) != Ok(number)) {
+                // A policy that is also a listener filter has run before routing.
+                let runs = outer.policies.iter().all(|it| it.runs || it.applied.key != binding.policy);
+                sources.policies.push(Source { applied: self.applied(&binding.policy, binding.scope), runs });
+            }
+        }
+        sources
+    }
+
+    fn listener(&self, gateway: &Key, name: &str) -> Option<&Arc<BoundListener>> {
+        self.gateways.get(gateway)?.listeners.get(name)
+    }
+
+    /// Indexes the logins again, if an update changed one of them or one of their users.
+    pub(super) fn index_logins(&mut self, routes: &SharedMap<Key, Arc<CompiledRoute>>) {
+        if !std::mem::take(&mut self.logins_are_stale) {
+            return;
+        }
+        let mut logins = Logins::new();
+        for (policy, login) in self.login_policies.iter().collect::<BTreeMap<_, _>>() {
+            let gateways = self.users(policy).flat_map(|user| {
+                let attached = routes.get(user).into_iter().flat_map(|route| &route.attachments);
+                attached.map(|to| &to.gateway).chain((user.kind == Kind::Gateway).then_some(user))
+            });
+            for gateway in gateways.collect::<BTreeSet<_>>() {
+                for path in BTreeSet::from([&login.callback_path, &login.logout_path]) {
+                    logins.entry(gateway.clone()).or_default().entry(path.clone()).or_default().push(Arc::clone(login));
+                }
+            }
+        }
+        self.logins = Arc::new(logins);
+    }
+}
+
+/// The health check of a rule, with each Service port that it applies to.
+fn health_checks(rule: &CompiledRule) -> impl Iterator<Item = (Key, u16, HealthCheck)> {
+    let check = rule.action.policies.as_ref().and_then(|policies| policies.backend.health_check.as_ref()?.as_ref());
+    rule.action.backends.iter().filter_map(move |backend| match (&backend.target, check) {
+        (BackendTarget::Service { service, port }, Some(check)) => Some((service.clone(), *port, check.clone())),
+        _ => None,
+    })
+}
+
+impl Table {
+    /// Whether any listener or route has a RoutePolicy, or any listener has a filter.
+    pub fn has_route_policies(&self) -> bool {
+        !self.route_policies.users.is_empty()
+            || self.route_policies.gateways.values().any(|gateway| !gateway.listeners.is_empty())
+    }
+
+    /// The filters of the listener for a host, each as a rule without backends, in the order in which they run. The
+    /// route of those rules is the Gateway. Returns `None` if the listener has no filter.
+    pub fn before_routing(&self, gateway: &Key, port: u16, host: &str) -> Option<Vec<Matched<'_>>> {
+        let bound = self.route_policies.gateways.get(gateway).filter(|bound| bound.has_filters)?;
+        let name = &self.gateways.get(gateway)?.listener(port, host)?.listener.name;
+        let filters = &bound.listeners.get(name)?.filters;
+        (!filters.is_empty()).then(|| filters.iter().map(|rule| Matched::new(name, rule)).collect())
+    }
+
+    /// A rule without backends that has the policies of the listener for a host, for requests that match no route. Its
+    /// route is the Gateway. Returns `None` if the listener has no policy and no filter.
+    pub fn unrouted_rule(&self, gateway: &Key, port: u16, host: &str) -> Option<Matched<'_>> {
+        let bound = self.route_policies.gateways.get(gateway)?;
+        let name = &self.gateways.get(gateway)?.listener(port, host)?.listener.name;
+        Some(Matched::new(name, &bound.listeners.get(name)?.unrouted))
+    }
+
+    /// What the leader last fetched for a [`KeySource`](crate::snapshot::KeySource). The allocation is the same until
+    /// that changes.
+    pub fn key_set(&self, key: &Key) -> Option<&Arc<KeySet>> {
+        self.route_policies.key_sets.get(key)
+    }
+
+    /// The logins of a Gateway's listeners and routes whose callback or logout path is `path`, sorted by policy.
+    pub fn logins_at<'t>(&'t self, gateway: &Key, path: &str) -> impl Iterator<Item = &'t Arc<Oidc>> + use<'t> {
+        self.route_policies.logins.get(gateway).and_then(|paths| paths.get(path)).into_iter().flatten()
+    }
+
+    /// The health checks that policies ask for, each with its Service and port; without duplicates, in no order.
+    pub fn health_checks(&self) -> Vec<(Key, u16, HealthCheck)> {
+        self.route_policies.health_checks.iter().map(|(check, _)| check.clone()).collect()
+    }
+}
