@@ -73,27 +73,44 @@ fn valid_objects() -> Value {
 fn gaps() -> Vec<(&'static str, &'static str, Value)> {
     const RULE: &str = "/HTTPRoute/spec/rules/0";
     const BACKEND: &str = "/HTTPRoute/spec/rules/0/backendRefs/0";
-    let auth = json!({"protocol": "HTTP", "backendRef": {"name": "a", "port": 80}, "http": {}});
-    let extension = json!({"group": "example.com", "kind": "Filter", "name": "a"});
-    let experimental = |kind: &'static str| {
+    let auth = json!({"protocol": "HTTP", "backendRef": {"name": "a", "port": 80}, "http": {}, "forwardBody": {"maxSize": 2 << 20}});
+    let extension = |group: &str, kind: &str| json!({"filters": [{"type": "ExtensionRef", "extensionRef": {"group": group, "kind": kind, "name": "a"}}]});
+    let experimental = |kind: &str, spec: Value| {
         let version = "gateway.networking.x-k8s.io/v1alpha1";
-        (kind, "", json!({kind: {"apiVersion": version, "kind": kind, "metadata": {"name": "a"}, "spec": {}}}))
+        json!({kind: {"apiVersion": version, "kind": kind, "metadata": {"name": "a"}, "spec": spec}})
     };
+    let backend = |protocol: &str, port: Value| {
+        let pods = json!({"matchLabels": {"app": "a"}});
+        experimental(
+            "XBackend",
+            json!({"type": "EndpointSelector", "endpointSelector": pods, "protocol": protocol, "port": port}),
+        )
+    };
+    let attributes =
+        Vec::from_iter((0..65).map(|n| json!({"name": format!("a{n}"), "sourceType": "Literal", "literalValue": "a"})));
+    let telemetry = json!({
+        "targetRefs": [{"group": "gateway.networking.k8s.io", "kind": "Gateway", "name": "a"}],
+        "tracing": {"mode": "Enabled", "provider": {"backendRef": {"name": "a", "port": 80}}, "attributes": attributes},
+    });
     let tcp_route = json!({"apiVersion": V1, "kind": "TCPRoute", "metadata": {"name": "a"}, "spec": {
         "parentRefs": [{"group": "", "kind": "Service", "name": "a", "port": 80}],
         "rules": [{"backendRefs": [{"name": "a", "port": 80}]}],
     }});
     vec![
-        ("ExternalAuth filter", RULE, json!({"filters": [{"type": "ExternalAuth", "externalAuth": auth}]})),
-        ("ExtensionRef filter", RULE, json!({"filters": [{"type": "ExtensionRef", "extensionRef": extension}]})),
-        ("Listener filters", "/Gateway/spec/listeners/0", json!({"filters": {"requests": []}})),
+        ("ExtensionRef to another kind than [RoutePolicy](route-policy.md)", RULE, extension("example.com", "Filter")),
+        ("ExtensionRef on a backendRef", BACKEND, extension("meshgate.dev", "RoutePolicy")),
+        ("forwardBody.maxSize above 1 MiB", RULE, json!({"filters": [{"type": "ExternalAuth", "externalAuth": auth}]})),
         ("Custom listener protocols", "/Gateway/spec/listeners/0", json!({"protocol": "example.com/sctp"})),
-        experimental("XBackendTrafficPolicy"),
-        experimental("XBackend"),
-        experimental("XTelemetryPolicy"),
-        ("Backends other than Services", BACKEND, json!({"group": "multicluster.x-k8s.io", "kind": "ServiceImport"})),
+        ("XBackend with protocol: MCP", "", backend("MCP", json!({"number": 80}))),
+        ("XBackend without port.number", "", backend("HTTP", json!({}))),
+        ("More than 64 tracing.attributes", "", experimental("XTelemetryPolicy", telemetry)),
         (
-            "ExternalName Services as backends",
+            "Backends other than Services and XBackends",
+            BACKEND,
+            json!({"group": "multicluster.x-k8s.io", "kind": "ServiceImport"}),
+        ),
+        (
+            "ExternalName Services, and XBackends with a hostname",
             "/Service",
             json!({"spec": {
                 "type": "ExternalName", "externalName": "a.example", "ports": [{"port": 80}],
@@ -135,6 +152,9 @@ fn the_gateway_api_page_matches_the_kinds_features_and_gaps() {
         objects.pointer_mut(pointer).unwrap().as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
         let documented = &rows.iter().find(|row| row[0] == gap).unwrap()[1];
         let reported = finding_codes(&objects);
-        assert!(reported.contains(documented), "{gap}: the page says {documented}, meshctl reports {reported:?}");
+        assert!(
+            reported.iter().any(|code| documented.contains(code)),
+            "{gap}: the page says {documented}, meshctl reports {reported:?}"
+        );
     }
 }

@@ -1,10 +1,16 @@
-//! Translates a single backend reference, for rules and for the mirror filter.
+//! Translates a single backend reference, for rules, filters and policies.
 
-use meshgate_core::intent::{BackendRef, PortRef};
+use meshgate_core::intent::{BackendRef, ObjectKind, PortRef};
 
 use super::check::{Checker, check_group_kind};
 use super::{code, pattern};
-use crate::types::BackendReference;
+use crate::types::{BackendObjectReference, BackendReference};
+
+/// Translates a reference that has neither a weight nor filters.
+pub(super) fn object_reference(at: &str, item: BackendObjectReference, check: &mut Checker) -> BackendRef {
+    let BackendObjectReference { group, kind, namespace, name, port } = item;
+    reference(at, BackendReference { group, kind, namespace, name, port, ..BackendReference::default() }, check)
+}
 
 /// Translates a backend reference, ignoring its filters.
 pub(super) fn reference(at: &str, item: BackendReference, check: &mut Checker) -> BackendRef {
@@ -15,6 +21,11 @@ pub(super) fn reference(at: &str, item: BackendReference, check: &mut Checker) -
     let port = item.port.map(|port| PortRef::Number(check.port(&format!("{at}.port"), port)));
     if port.is_none() && item.group.is_empty() && kind == "Service" {
         check.refuse(code::REQUIRED, &format!("{at}.port"), "is required for a Service: 1 to 65535");
+    }
+    // An API server with older CRDs accepts the port, which then has no effect.
+    let is_xbackend = item.group == ObjectKind::XBackend.group() && kind == ObjectKind::XBackend.name();
+    if port.is_some() && is_xbackend && check.from_file {
+        check.refuse(code::CONFLICT, &format!("{at}.port"), "is not allowed for an XBackend, which has its own port");
     }
     let weight = item.weight.unwrap_or(1);
     if !(0..=1_000_000).contains(&weight) {

@@ -15,9 +15,13 @@ pub(super) fn policy(policy: types::BackendTlsPolicy, check: &mut Checker) -> Ba
     let spec = policy.spec;
     check.count("spec.options", spec.options.len(), 0, 16);
     let targets = targets(spec.target_refs, check);
+    BackendTlsPolicy { targets, ..validation("spec.validation", spec.validation, check) }
+}
+
+/// Translates the validation of a backend's certificate into a policy without targets.
+pub(super) fn validation(at: &str, validation: BackendTlsValidation, check: &mut Checker) -> BackendTlsPolicy {
     let BackendTlsValidation { ca_certificate_refs, well_known_ca_certificates, hostname, subject_alt_names } =
-        spec.validation;
-    let at = "spec.validation";
+        validation;
     check.text(&format!("{at}.hostname"), &hostname, &pattern::PRECISE_HOSTNAME);
     if ca_certificate_refs.is_empty() == well_known_ca_certificates.is_none() {
         check.refuse(code::CONFLICT, at, "needs either caCertificateRefs or wellKnownCACertificates, and not both");
@@ -27,7 +31,7 @@ pub(super) fn policy(policy: types::BackendTlsPolicy, check: &mut Checker) -> Ba
     let refs = ca_certificate_refs.into_iter().enumerate();
     let names = subject_alt_names.into_iter().enumerate();
     BackendTlsPolicy {
-        targets,
+        targets: Vec::new(),
         authorities: refs.map(|(i, item)| reference(&format!("{at}.caCertificateRefs[{i}]"), item, check)).collect(),
         well_known: well_known_ca_certificates,
         hostname,
@@ -56,6 +60,12 @@ fn targets(refs: Vec<PolicyTargetReference>, check: &mut Checker) -> Vec<PolicyT
         out.push(target);
     }
     out
+}
+
+/// Translates the `targetRefs` of a policy that applies to whole objects.
+pub(super) fn whole_targets(refs: Vec<LocalReference>, check: &mut Checker) -> Vec<PolicyTarget> {
+    let whole = |LocalReference { group, kind, name }| PolicyTargetReference { group, kind, name, section_name: None };
+    targets(refs.into_iter().map(whole).collect(), check)
 }
 
 fn reference(at: &str, item: LocalReference, check: &mut Checker) -> ObjectReference {

@@ -1,5 +1,7 @@
 //! Collects the findings about one object, and provides the validations that many fields share.
 
+use std::ops::RangeInclusive;
+
 use meshgate_core::intent::{Finding, ObjectKind, ObjectRef, Severity};
 
 use super::{code, pattern};
@@ -131,6 +133,50 @@ impl Checker {
             return 1;
         }
         self.port(field, value)
+    }
+
+    /// Validates an optional number. Returns `None` if it is missing or out of range.
+    pub(super) fn number(&mut self, field: &str, value: Option<i64>, range: RangeInclusive<u32>) -> Option<u32> {
+        let value = value?;
+        let number = u32::try_from(value).ok().filter(|number| range.contains(number));
+        if number.is_none() {
+            let message = format!("{value} is not allowed: must be {} to {}", range.start(), range.end());
+            self.refuse(code::VALUE, field, message);
+        }
+        number
+    }
+
+    /// Looks up an optional enum value. Returns `None` if it is missing or unknown.
+    pub(super) fn choice<T: Copy>(&mut self, field: &str, value: Option<&str>, known: &[(&str, T)]) -> Option<T> {
+        let value = value?;
+        let found = known.iter().find(|(name, _)| *name == value).map(|(_, meaning)| *meaning);
+        if found.is_none() {
+            self.unknown_value(field, value, &known.iter().map(|(name, _)| *name).collect::<Vec<_>>());
+        }
+        found
+    }
+
+    /// Like [`Self::choice`], for a required field.
+    pub(super) fn required_choice<T: Copy>(
+        &mut self,
+        field: &str,
+        value: Option<&str>,
+        known: &[(&str, T)],
+    ) -> Option<T> {
+        if value.is_none() {
+            let names: Vec<_> = known.iter().map(|(name, _)| *name).collect();
+            self.refuse(code::REQUIRED, field, format!("is required: one of {}", names.join(", ")));
+        }
+        self.choice(field, value, known)
+    }
+
+    /// Checks that a field is set if, and only if, a condition such as `type: Header` holds.
+    pub(super) fn set_only_with(&mut self, field: &str, is_set: bool, condition: &str, holds: bool) {
+        match (is_set, holds) {
+            (false, true) => self.refuse(code::REQUIRED, field, format!("is required with {condition}")),
+            (true, false) => self.refuse(code::CONFLICT, field, format!("is allowed only with {condition}")),
+            _ => {}
+        }
     }
 
     /// Rejects an unknown enum value.

@@ -44,6 +44,15 @@ pub(super) fn timeout(field: &str, text: Option<&str>, check: &mut Checker) -> O
     value
 }
 
+/// Like [`timeout`], for a duration from `min` to `max`, which are written in the same format.
+pub(super) fn bounded(field: &str, text: Option<&str>, [min, max]: [&str; 2], check: &mut Checker) -> Option<Duration> {
+    let value = timeout(field, text, check)?;
+    if Some(value) < parse(min) || Some(value) > parse(max) {
+        check.refuse(code::VALUE, field, format!("{} is not allowed: must be {min} to {max}", quote(text?)));
+    }
+    Some(value)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

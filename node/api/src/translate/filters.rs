@@ -1,17 +1,18 @@
-//! Translates the filters of rules and backends.
+//! Translates the filters of rules, backends and listeners.
 
 use std::collections::HashSet;
 
-use meshgate_core::intent;
+use meshgate_core::intent::{self, ObjectKind};
 use meshgate_core::snapshot::{Filter, HeaderModifier, PathRewrite, Redirect, Rewrite};
 
-use super::check::{Checker, quote};
+use super::check::{Checker, check_group_kind, quote};
 use super::cors::cors;
+use super::external_auth::external_auth;
 use super::mirror::mirror;
 use super::{code, pattern};
 use crate::types::{
-    FilterType, HeaderFilter, HttpHeader, HttpRouteFilter, PathModifier, PathModifierType, RedirectFilter,
-    RewriteFilter,
+    FilterType, HeaderFilter, HttpHeader, HttpRouteFilter, ListenerFilter, ListenerFilters, LocalReference,
+    PathModifier, PathModifierType, RedirectFilter, RewriteFilter,
 };
 
 /// Headers that control framing or routing. Header modifiers never change them (see
@@ -38,59 +39,114 @@ pub(super) fn filters(
     check_combination(&list, &filters, check);
     let mut out = Vec::with_capacity(filters.len());
     for (i, item) in filters.into_iter().enumerate() {
-        let at = format!("{list}[{i}]");
-        let Some(kind) = item.kind.clone() else {
-            check.refuse(
-                code::REQUIRED,
-                &format!("{at}.type"),
-                format!("is required: one of {}", FilterType::KNOWN.join(", ")),
-            );
-            continue;
+        let mut note =
+            |field: &str, value| unsupported.push((format!("{}filters[{i}].{field}", place.within_rule), value));
+        match filter(&format!("{list}[{i}]"), i, item, check) {
+            Ok(Some(intent::Filter::Policy { .. })) if !place.within_rule.is_empty() => {
+                note("extensionRef", "a RoutePolicy on a backendRef".to_owned());
+            }
+            Ok(filter) => out.extend(filter),
+            Err((field, value)) => note(&field, value),
+        }
+    }
+    out
+}
+
+/// Translates the filters of the listener at `at`. Unsupported ones are added to `unsupported`.
+pub(super) fn listener_filters(
+    at: &str,
+    filters: ListenerFilters,
+    unsupported: &mut Vec<(String, String)>,
+    check: &mut Checker,
+) -> Vec<intent::Filter> {
+    check.count(&format!("{at}.filters.requests"), filters.requests.len(), 0, 16);
+    let mut out = Vec::with_capacity(filters.requests.len());
+    for (i, ListenerFilter { kind, extension_ref, external_auth }) in filters.requests.into_iter().enumerate() {
+        let within = format!(".filters.requests[{i}]");
+        let translated = match kind {
+            None | Some(FilterType::ExternalAuth | FilterType::ExtensionRef) => {
+                let item = HttpRouteFilter {
+                    kind,
+                    extension: extension_ref,
+                    auth: external_auth,
+                    ..HttpRouteFilter::default()
+                };
+                filter(&format!("{at}{within}"), i, item, check)
+            }
+            Some(other) => Err(("type".to_owned(), other.as_str().to_owned())),
         };
-        check_members(&at, &kind, &item, check);
-        match kind {
-            FilterType::RequestHeaderModifier => {
-                let modifier = item.request_header_modifier.unwrap_or_default();
-                out.push(intent::Filter::Plain(Filter::RequestHeaders(headers(
-                    &format!("{at}.requestHeaderModifier"),
-                    modifier,
-                    check,
-                ))));
-            }
-            FilterType::ResponseHeaderModifier => {
-                let modifier = item.response_header_modifier.unwrap_or_default();
-                out.push(intent::Filter::Plain(Filter::ResponseHeaders(headers(
-                    &format!("{at}.responseHeaderModifier"),
-                    modifier,
-                    check,
-                ))));
-            }
-            FilterType::RequestRedirect => {
-                let filter = item.request_redirect.unwrap_or_default();
-                out.push(intent::Filter::Plain(Filter::Redirect(redirect(
-                    &format!("{at}.requestRedirect"),
-                    filter,
-                    check,
-                ))));
-            }
-            FilterType::URLRewrite => {
-                let filter = item.url_rewrite.unwrap_or_default();
-                out.push(intent::Filter::Plain(Filter::Rewrite(rewrite(&format!("{at}.urlRewrite"), filter, check))));
-            }
-            FilterType::RequestMirror => {
-                let filter = item.request_mirror.unwrap_or_default();
-                out.push(mirror(&format!("{at}.requestMirror"), i, filter, check));
-            }
-            FilterType::CORS => {
-                let filter = item.cors.unwrap_or_default();
-                out.push(intent::Filter::Plain(Filter::Cors(cors(&format!("{at}.cors"), filter, check))));
-            }
-            other => {
-                unsupported.push((format!("{}filters[{i}].type", place.within_rule), other.as_str().to_owned()));
+        match translated {
+            Ok(filter) => out.extend(filter),
+            Err((field, value)) => {
+                unsupported.push((format!("{within}.{field}"), format!("{value} is not supported here; remove it")));
             }
         }
     }
     out
+}
+
+/// Translates one filter; `None` if it has no type. An error is an unsupported setting: its field in the filter, and its
+/// value.
+fn filter(
+    at: &str,
+    index: usize,
+    item: HttpRouteFilter,
+    check: &mut Checker,
+) -> Result<Option<intent::Filter>, (String, String)> {
+    let Some(kind) = item.kind.clone() else {
+        let message = format!("is required: one of {}", FilterType::KNOWN.join(", "));
+        check.refuse(code::REQUIRED, &format!("{at}.type"), message);
+        return Ok(None);
+    };
+    check_members(at, &kind, &item, check);
+    let plain = intent::Filter::Plain;
+    Ok(Some(match kind {
+        FilterType::RequestHeaderModifier => {
+            let modifier = item.request_header_modifier.unwrap_or_default();
+            plain(Filter::RequestHeaders(headers(&format!("{at}.requestHeaderModifier"), modifier, check)))
+        }
+        FilterType::ResponseHeaderModifier => {
+            let modifier = item.response_header_modifier.unwrap_or_default();
+            plain(Filter::ResponseHeaders(headers(&format!("{at}.responseHeaderModifier"), modifier, check)))
+        }
+        FilterType::RequestRedirect => {
+            let filter = item.request_redirect.unwrap_or_default();
+            plain(Filter::Redirect(redirect(&format!("{at}.requestRedirect"), filter, check)))
+        }
+        FilterType::URLRewrite => {
+            plain(Filter::Rewrite(rewrite(&format!("{at}.urlRewrite"), item.url_rewrite.unwrap_or_default(), check)))
+        }
+        FilterType::RequestMirror => {
+            mirror(&format!("{at}.requestMirror"), index, item.request_mirror.unwrap_or_default(), check)
+        }
+        FilterType::CORS => plain(Filter::Cors(cors(&format!("{at}.cors"), item.cors.unwrap_or_default(), check))),
+        FilterType::ExternalAuth => {
+            let Some(filter) = item.auth else { return Ok(None) };
+            external_auth(&format!("{at}.externalAuth"), index, filter, check)
+                .map_err(|(field, value)| (format!("externalAuth.{field}"), value))?
+        }
+        FilterType::ExtensionRef => {
+            let Some(reference) = item.extension else { return Ok(None) };
+            extension(&format!("{at}.extensionRef"), index, reference, check)?
+        }
+        FilterType::Unsupported(other) => return Err(("type".to_owned(), other)),
+    }))
+}
+
+fn extension(
+    at: &str,
+    index: usize,
+    LocalReference { group, kind, name }: LocalReference,
+    check: &mut Checker,
+) -> Result<intent::Filter, (String, String)> {
+    check_group_kind(at, &group, &kind, check);
+    check.text(&format!("{at}.name"), &name, &pattern::OBJECT_NAME);
+    let policy = ObjectKind::RoutePolicy;
+    if group == policy.group() && kind == policy.name() {
+        return Ok(intent::Filter::Policy { index, name });
+    }
+    let value = format!("{} of the group {} (not a RoutePolicy of {})", quote(&kind), quote(&group), policy.group());
+    Err(("extensionRef".to_owned(), value))
 }
 
 fn check_combination(list: &str, filters: &[HttpRouteFilter], check: &mut Checker) {
@@ -119,9 +175,9 @@ fn check_members(at: &str, kind: &FilterType, item: &HttpRouteFilter, check: &mu
         (FilterType::RequestMirror, "requestMirror", item.request_mirror.is_some()),
         (FilterType::RequestRedirect, "requestRedirect", item.request_redirect.is_some()),
         (FilterType::URLRewrite, "urlRewrite", item.url_rewrite.is_some()),
-        (FilterType::ExtensionRef, "extensionRef", item.extension_ref.is_some()),
+        (FilterType::ExtensionRef, "extensionRef", item.extension.is_some()),
         (FilterType::CORS, "cors", item.cors.is_some()),
-        (FilterType::ExternalAuth, "externalAuth", item.external_auth.is_some()),
+        (FilterType::ExternalAuth, "externalAuth", item.auth.is_some()),
     ];
     for (owner, field, present) in members {
         if owner == *kind && !present {

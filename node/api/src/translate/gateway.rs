@@ -9,6 +9,7 @@ use meshgate_core::intent::{
 };
 
 use super::check::{Checker, check_group_kind, quote};
+use super::filters::listener_filters;
 use super::gateway_tls::{frontend, reference, versions};
 use super::route::scope;
 use super::{code, pattern};
@@ -110,10 +111,10 @@ pub(super) fn listener(at: &str, listener: types::Listener, clients: &Frontend, 
     check.optional(&format!("{at}.hostname"), listener.hostname.as_deref(), &pattern::HOSTNAME);
     let port = check.required_port(&format!("{at}.port"), listener.port);
     let mut unsupported = Vec::new();
-    if listener.filters.is_some() {
-        let message = "listener filters are not supported; remove them, or use route filters";
-        unsupported.push((".filters".to_owned(), message.to_owned()));
+    if listener.filter_lists.is_some() && !matches!(listener.protocol.as_str(), "HTTP" | "HTTPS") {
+        check.refuse(code::CONFLICT, &format!("{at}.filters"), "is allowed only with the protocols HTTP and HTTPS");
     }
+    let filters = listener_filters(at, listener.filter_lists.unwrap_or_default(), &mut unsupported, check);
     if listener.hostname.is_some() && matches!(listener.protocol.as_str(), "TCP" | "UDP") {
         let message = format!("is not allowed with the protocol {}", listener.protocol);
         check.refuse(code::CONFLICT, &format!("{at}.hostname"), message);
@@ -134,6 +135,7 @@ pub(super) fn listener(at: &str, listener: types::Listener, clients: &Frontend, 
         clients,
         allowed_namespaces,
         allowed_kinds,
+        filters,
         unsupported,
     }
 }

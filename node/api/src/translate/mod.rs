@@ -8,10 +8,12 @@ mod authorization;
 mod backend;
 mod backend_ref;
 mod backend_tls;
+mod backend_traffic;
 mod check;
 mod config_map;
 mod cors;
 mod duration;
+mod external_auth;
 mod filters;
 pub(crate) mod foreign;
 mod gateway;
@@ -32,12 +34,15 @@ mod pem;
 mod pod;
 mod probe;
 mod route;
+mod route_policy;
 mod secret;
 mod session;
 mod spelling;
 pub(crate) mod stand_in;
 mod stream;
+mod telemetry;
 mod unknown_fields;
+mod xbackend;
 
 use meshgate_core::intent::{Finding, Object, ObjectKind, ObjectRef, ObjectRejection, Severity, Spec};
 use serde::de::DeserializeOwned;
@@ -161,12 +166,14 @@ fn translate_kind(kind: ObjectKind, mut value: Value, mut check: Checker) -> Tra
     let name = head.object.clone();
     let is_certificate = kind == ObjectKind::Secret && secret::is_tls(&value, &mut check);
     let of_interest = match kind {
-        ObjectKind::Secret => {
-            is_certificate
-                || secret::has_bundle(&value)
-                || secret::has_passwords(&value)
-                || secret::has_user_map(&value)
+        ObjectKind::Secret if is_certificate || secret::has_bundle(&value) => true,
+        ObjectKind::Secret if secret::has_passwords(&value) || secret::has_user_map(&value) => true,
+        ObjectKind::Secret if secret::has_opaque_type(&value) => {
+            let object = Object { meta: head, spec: Spec::OpaqueSecret(secret::opaque(&value, &mut check)) };
+            let findings = check.into_findings();
+            return Translated { name: Some(name), object: Some(object), findings, ..Translated::default() };
         }
+        ObjectKind::Secret => false,
         ObjectKind::ConfigMap => secret::has_bundle(&value) || config_map::is_of_interest(&value),
         ObjectKind::ExperimentalListenerSet => {
             let message =
@@ -253,6 +260,12 @@ fn spec(kind: ObjectKind, value: Value, check: &mut Checker, key: Option<&mut Op
         ObjectKind::Pod => Spec::Pod(pod::pod(value, check)?),
         ObjectKind::NetworkPolicy => Spec::NetworkPolicy(network_policy::policy(value, check)),
         ObjectKind::AuthorizationPolicy => Spec::AuthorizationPolicy(authorization::policy(value, check)),
+        ObjectKind::RoutePolicy => Spec::RoutePolicy(Box::new(route_policy::policy(&value, check))),
+        ObjectKind::XBackend => Spec::XBackend(xbackend::backend(decode(value, check)?, check)),
+        ObjectKind::BackendTrafficPolicy => {
+            Spec::BackendTrafficPolicy(backend_traffic::policy(decode(value, check)?, check))
+        }
+        ObjectKind::TelemetryPolicy => Spec::TelemetryPolicy(telemetry::policy(decode(value, check)?, check)),
         ObjectKind::ExperimentalListenerSet => return None,
     })
 }

@@ -230,6 +230,7 @@ fn endpoints(kind: &str, declared: Vec<discovery::Endpoint>, check: &mut Checker
             terminating: conditions.terminating.unwrap_or(false),
             for_zones: hints.for_zones.unwrap_or_default().into_iter().map(|zone| zone.name).collect(),
             for_nodes: hints.for_nodes.unwrap_or_default().into_iter().map(|node| node.name).collect(),
+            ready_since: None,
         });
     }
     out

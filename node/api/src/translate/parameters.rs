@@ -41,11 +41,16 @@ pub(super) fn parameters(item: types::GatewayParameters, check: &mut Checker) ->
             allow_hidden_dot_segments: spec.allow_hidden_dot_segments,
             preserve_header_case: spec.preserve_header_case,
             traffic: None,
+            tracing: None,
             forward_client_certificate: spec.forward_client_certificate.map(|what| forwarding(what, check)),
         },
         full_header_match,
         external: external(&spec.external_backends, check),
         ingress: ingress(&spec.ingress, check),
+        default_policy: spec.default_policy.map(|policy| {
+            check.text("spec.defaultPolicy.name", &policy.name, &pattern::SUBDOMAIN);
+            policy.name
+        }),
     }
 }
 
@@ -175,6 +180,11 @@ fn proxy_protocol(declared: types::ProxyProtocol, check: &mut Checker) -> ProxyP
 
 fn ranges(field: &str, ranges: &[String], min: usize, check: &mut Checker) -> Vec<Cidr> {
     check.count(field, ranges.len(), min, 64);
+    parse_ranges(field, ranges, check)
+}
+
+/// Parses a list of addresses and CIDR ranges.
+pub(super) fn parse_ranges(field: &str, ranges: &[String], check: &mut Checker) -> Vec<Cidr> {
     let mut parsed = Vec::with_capacity(ranges.len());
     for (i, range) in ranges.iter().enumerate() {
         match range.parse() {

@@ -82,6 +82,7 @@ struct PodIp {
 
 pub(super) fn pod(value: Value, check: &mut Checker) -> Option<Pod> {
     let plain_ports = mesh_annotations::plain_ports(&value, check);
+    let ready = is_ready(&value, check.from_file);
     let pod: PodObject = decode(value, check)?;
     let (spec, status) = (pod.spec.unwrap_or_default(), pod.status.unwrap_or_default());
     let containers: Vec<Container> = spec.containers.into_iter().chain(spec.init_containers).flatten().collect();
@@ -100,7 +101,15 @@ pub(super) fn pod(value: Value, check: &mut Checker) -> Option<Pod> {
         runtime_class: spec.runtime_class_name,
         plain_ports,
         probe_ports,
+        ready,
     })
+}
+
+/// Whether a pod is ready and not terminating. No kubelet reports on a pod in a file, so there it is ready by default.
+fn is_ready(pod: &Value, from_file: bool) -> bool {
+    let mut conditions = pod["status"]["conditions"].as_array().into_iter().flatten();
+    let status = conditions.find(|condition| condition["type"] == "Ready").map(|condition| &condition["status"]);
+    pod["metadata"]["deletionTimestamp"].is_null() && status.map_or(from_file, |it| *it == "True" || *it == true)
 }
 
 fn named(port: ContainerPort) -> Option<NamedPort> {

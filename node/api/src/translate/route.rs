@@ -143,7 +143,7 @@ fn check_prefixes(at: &str, filters: &[intent::Filter], matches: &[HttpMatch], c
     let replaces = |filter: &intent::Filter| match filter {
         intent::Filter::Plain(Filter::Redirect(redirect)) => matches!(redirect.path, Some(PathRewrite::Prefix(_))),
         intent::Filter::Plain(Filter::Rewrite(rewrite)) => matches!(rewrite.path, Some(PathRewrite::Prefix(_))),
-        intent::Filter::Plain(_) | intent::Filter::Mirror { .. } => false,
+        _ => false,
     };
     let single_prefix = matches!(matches, [HttpMatch { path: PathMatch::Prefix(_), .. }]);
     if !single_prefix && filters.iter().any(replaces) {
@@ -152,7 +152,7 @@ fn check_prefixes(at: &str, filters: &[intent::Filter], matches: &[HttpMatch], c
     }
 }
 
-fn timeouts(at: &str, timeouts: &HttpTimeouts, check: &mut Checker) -> Timeouts {
+pub(super) fn timeouts(at: &str, timeouts: &HttpTimeouts, check: &mut Checker) -> Timeouts {
     let request = timeout(&format!("{at}.request"), timeouts.request.as_deref(), check);
     let backend_request = timeout(&format!("{at}.backendRequest"), timeouts.backend_request.as_deref(), check);
     if let (Some(whole), Some(one)) = (request, backend_request)
@@ -165,7 +165,7 @@ fn timeouts(at: &str, timeouts: &HttpTimeouts, check: &mut Checker) -> Timeouts 
     Timeouts { request, backend_request, idle: None, send: None }
 }
 
-fn retry(at: &str, policy: RetryPolicy, check: &mut Checker) -> Retry {
+pub(super) fn retry(at: &str, policy: RetryPolicy, check: &mut Checker) -> Retry {
     let mut codes = Vec::with_capacity(policy.codes.len());
     for (i, code) in policy.codes.iter().enumerate() {
         let field = format!("{at}.codes[{i}]");

@@ -1,6 +1,7 @@
-//! Translates Secrets and ConfigMaps: certificates, CA bundles and htpasswd files. A private key is returned separately
-//! and never becomes part of the intent.
+//! Translates Secrets and ConfigMaps: certificates, CA bundles, htpasswd files and opaque values. A private key is
+//! returned separately and never becomes part of the intent.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -8,6 +9,7 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use meshgate_core::htpasswd;
 use meshgate_core::intent::{Certificate, Passwords, Spec, TrustBundle};
+use meshgate_core::snapshot::SecretValue;
 use rustls_pki_types::PrivateKeyDer;
 use serde_json::Value;
 use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate};
@@ -217,6 +219,36 @@ pub(super) fn passwords(secret: Secret) -> Passwords {
     // Other values may be secrets of any kind, so they are left out. Their users get a finding.
     let lines = data.iter().map(|(user, value)| format!("{user}:{}\n", hash(&value.0).unwrap_or_default()));
     Passwords::Plain([htpasswd::FROM_MAP, lines.collect::<String>().as_bytes()].concat())
+}
+
+/// Whether a Secret has the type `Opaque`. A policy must not be able to send a Secret of another type, such as the token
+/// of a service account, to an identity provider.
+pub(super) fn has_opaque_type(value: &Value) -> bool {
+    value["type"].is_null() || value["type"] == "" || value["type"] == "Opaque"
+}
+
+/// The entries of a Secret, without the white space around each value. The Secret may belong to an application, so an
+/// invalid entry is only left out.
+pub(super) fn opaque(value: &Value, check: &mut Checker) -> BTreeMap<String, SecretValue> {
+    let mut entries = BTreeMap::new();
+    for section in ["data", "stringData"] {
+        for (key, entry) in value[section].as_object().into_iter().flatten().filter(|(_, entry)| !entry.is_null()) {
+            let (bytes, problem) = match entry.as_str() {
+                None => (None, "is not a string, so it is ignored; put it in quotes"),
+                Some(text) if section == "data" => {
+                    let encoded = Value::from(text.replace(['\r', '\n'], ""));
+                    let decoded = serde_json::from_value::<ByteString>(encoded).ok();
+                    (decoded.map(|bytes| bytes.0), "is not base64, so it is ignored; plain text belongs in stringData")
+                }
+                Some(text) => (Some(text.as_bytes().to_vec()), ""),
+            };
+            match bytes {
+                Some(bytes) => drop(entries.insert(key.clone(), SecretValue::Plain(bytes.trim_ascii().to_vec()))),
+                None => check.warn(code::TYPE, &format!("{section}[{key:?}]"), problem),
+            }
+        }
+    }
+    entries
 }
 
 /// Parses a PEM bundle, in which every certificate must be valid DER.

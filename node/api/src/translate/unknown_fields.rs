@@ -59,12 +59,14 @@ const INGRESS: Narrowing = &[
     ("spec.rules[].http.paths[]", &["path", "pathType"]),
 ];
 
-const PARAMETERS: Narrowing =
-    &[("spec", &["service", "proxyProtocol"]), ("spec.service", &["type", "loadBalancerSourceRanges", "annotations"])];
+const PARAMETERS: Narrowing = &[
+    ("spec", &["service", "proxyProtocol", "defaultPolicy"]),
+    ("spec.service", &["type", "loadBalancerSourceRanges", "annotations"]),
+];
 
 /// Fields whose whole content is conditions or restrictions, so that no part of it may be ignored.
 const CONDITIONS: &str = "matches filters parentRefs allowedRoutes allowedListeners frontend from to proxyProtocol \
-                          selector podSelector namespaceSelector";
+                          selector podSelector namespaceSelector defaultPolicy endpointSelector";
 
 /// Names that are too common to show that an unknown field holds a restriction.
 const COMMON: [&str; 6] = ["type", "value", "port", "weight", "namespace", "options"];
@@ -89,6 +91,8 @@ fn narrowing(kind: ObjectKind) -> impl Iterator<Item = (&'static str, &'static s
         ObjectKind::Namespace | ObjectKind::Pod => &[("metadata", &["labels"])],
         ObjectKind::AuthorizationPolicy => &[("spec", &["targetRefs", "rules", "action"])],
         ObjectKind::NetworkPolicy => &[("spec", &["podSelector", "policyTypes", "ingress", "egress"])],
+        ObjectKind::RoutePolicy => &[("spec", &["targetRefs"])],
+        ObjectKind::XBackend => &[("spec", &["tls"]), ("spec.tls.validation", &["subjectAltNames"])],
         _ => &[],
     };
     let all = own.iter().chain(if own.is_empty() { &[] } else { EVERY_KIND });
@@ -181,7 +185,8 @@ fn judge(field: &UnknownField<'_>, check: &mut Checker) {
     }
 }
 
-fn has_key(value: &Value, key: &str) -> bool {
+/// Whether a key occurs at any depth.
+pub(super) fn has_key(value: &Value, key: &str) -> bool {
     match value {
         Value::Object(fields) => fields.iter().any(|(name, value)| name == key || has_key(value, key)),
         Value::Array(items) => items.iter().any(|item| has_key(item, key)),

@@ -6,8 +6,8 @@ use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, ObjectMeta};
 use serde::{Deserialize, Serialize};
 
-use super::lenient::{Present, or_default, required_enum, text};
-use super::{ParametersReference, open_enum, resource};
+use super::lenient::{Present, or_default, record_presence, required_enum, text};
+use super::{ExternalAuthFilter, FilterType, LocalReference, ParametersReference, open_enum, resource};
 
 /// A Gateway.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -166,7 +166,7 @@ open_enum! {
 
 /// A listener.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
+#[serde(remote = "Self", default, rename_all = "camelCase")]
 pub struct Listener {
     /// Name, unique within the Gateway.
     #[serde(deserialize_with = "or_default")]
@@ -186,7 +186,35 @@ pub struct Listener {
     #[serde(deserialize_with = "or_default")]
     pub allowed_routes: AllowedRoutes,
     /// Filters of the listener (experimental).
+    #[serde(rename = "filters")]
+    pub filter_lists: Option<ListenerFilters>,
+    /// Whether `filter_lists` was read.
+    #[serde(skip)]
     pub filters: Option<Present>,
+}
+
+record_presence!(Listener { filters: filter_lists });
+
+/// `filters` of a listener.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ListenerFilters {
+    /// The filters that run before a route is chosen, in order.
+    #[serde(deserialize_with = "or_default")]
+    pub requests: Vec<ListenerFilter>,
+}
+
+/// A filter of a listener.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct ListenerFilter {
+    /// `ExternalAuth` or `ExtensionRef`; `None` if it is missing.
+    #[serde(rename = "type", deserialize_with = "required_enum")]
+    pub kind: Option<FilterType>,
+    /// For `ExtensionRef`.
+    pub extension_ref: Option<LocalReference>,
+    /// For `ExternalAuth`.
+    pub external_auth: Option<ExternalAuthFilter>,
 }
 
 /// `tls` of a listener.

@@ -20,6 +20,27 @@ pub(super) fn text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Present;
 
+/// Implements the serde traits for a struct with `#[serde(remote = "Self")]`, and sets each `flag` if its `field` was read.
+/// The flags are released fields from before the contents were supported.
+macro_rules! record_presence {
+    ($name:ident { $($flag:ident: $field:ident),+ }) => {
+        impl<'de> serde::Deserialize<'de> for $name {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                let mut value = $name::deserialize(deserializer)?;
+                $(value.$flag = value.$field.as_ref().map(|_| Present);)+
+                Ok(value)
+            }
+        }
+
+        impl serde::Serialize for $name {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                $name::serialize(self, serializer)
+            }
+        }
+    };
+}
+pub(super) use record_presence;
+
 impl<'de> Deserialize<'de> for Present {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         serde::de::IgnoredAny::deserialize(deserializer).map(|_| Present)

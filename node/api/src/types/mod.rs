@@ -7,6 +7,8 @@
 mod authorization;
 mod backend_tls;
 mod class;
+pub(crate) mod experimental;
+mod external_auth;
 mod gateway;
 mod grant;
 mod grpc;
@@ -14,6 +16,7 @@ mod lenient;
 mod listener_set;
 mod parameters;
 mod route;
+pub(crate) mod route_policy;
 mod session;
 mod stream;
 
@@ -27,19 +30,21 @@ pub use backend_tls::{
     SubjectAltName, SubjectAltNameType,
 };
 pub use class::{GatewayClass, GatewayClassSpec, ParametersReference};
+pub use external_auth::{BackendObjectReference, ExternalAuthFilter, ForwardBody, GrpcAuth, HttpAuth};
 pub use gateway::{
     AllowedListeners, AllowedRoutes, BackendTls, ClientValidation, FromNamespaces, FrontendTls, Gateway,
-    GatewayAddress, GatewaySpec, GatewayTls, Infrastructure, Listener, ListenerNamespaces, ListenerTls, PortTls,
-    PortTlsConfig, RouteGroupKind, RouteNamespaces, SecretReference, TlsMode, ValidationMode,
+    GatewayAddress, GatewaySpec, GatewayTls, Infrastructure, Listener, ListenerFilter, ListenerFilters,
+    ListenerNamespaces, ListenerTls, PortTls, PortTlsConfig, RouteGroupKind, RouteNamespaces, SecretReference, TlsMode,
+    ValidationMode,
 };
 pub use grant::{ReferenceGrant, ReferenceGrantFrom, ReferenceGrantSpec, ReferenceGrantTo};
 pub use grpc::{GrpcMethodMatch, GrpcRoute, GrpcRouteMatch, GrpcRouteRule, GrpcRouteSpec};
 pub use lenient::Present;
 pub use listener_set::{ListenerSet, ListenerSetSpec};
 pub use parameters::{
-    ClientTimeouts, ExternalBackends, ForwardClientCertificate, GatewayParameters, GatewayParametersSpec,
-    GatewayServiceType, HeaderRegexMatch, IngressParameters, NamespacedName, ProxyProtocol, ProxyProtocolMode,
-    ServiceParameters, TrafficPolicy,
+    ClientTimeouts, DefaultPolicy, ExternalBackends, ForwardClientCertificate, GatewayParameters,
+    GatewayParametersSpec, GatewayServiceType, HeaderRegexMatch, IngressParameters, NamespacedName, ProxyProtocol,
+    ProxyProtocolMode, ServiceParameters, TrafficPolicy,
 };
 pub use route::*;
 pub use session::{CookieLifetimeType, SessionCookie, SessionHeader, SessionPersistence, SessionPersistenceType};
@@ -135,7 +140,23 @@ macro_rules! open_enum {
     };
 }
 
-pub(crate) use {open_enum, resource};
+/// Declares structs that only this crate decodes. A field that is missing or null has its default value.
+macro_rules! internal_structs {
+    ($($(#[$doc:meta])* struct $name:ident { $($(#[$attribute:meta])* $field:ident: $type:ty,)* })*) => {$(
+        $(#[$doc])*
+        #[derive(Default, serde::Deserialize)]
+        #[serde(default, rename_all = "camelCase")]
+        pub(crate) struct $name {
+            $(
+                $(#[$attribute])*
+                #[serde(deserialize_with = "crate::types::lenient::or_default")]
+                pub(crate) $field: $type,
+            )*
+        }
+    )*};
+}
+
+pub(crate) use {internal_structs, open_enum, resource};
 
 #[cfg(test)]
 mod tests {

@@ -39,6 +39,17 @@ pub struct GatewayParametersSpec {
     /// Settings for all Ingresses of an IngressClass.
     #[serde(deserialize_with = "or_default")]
     pub ingress: IngressParameters,
+    /// The RoutePolicy that applies to all routes.
+    pub default_policy: Option<DefaultPolicy>,
+}
+
+/// `spec.defaultPolicy`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct DefaultPolicy {
+    /// The name of a RoutePolicy in the namespace of the parameters.
+    #[serde(deserialize_with = "or_default")]
+    pub name: String,
 }
 
 /// `spec.externalBackends`.

@@ -4,8 +4,8 @@ use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
 
-use super::lenient::{Present, or_default, required_enum, text};
-use super::{SessionPersistence, open_enum, resource};
+use super::lenient::{Present, or_default, record_presence, required_enum, text};
+use super::{ExternalAuthFilter, LocalReference, SessionPersistence, open_enum, resource};
 
 /// An HTTPRoute.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -143,7 +143,7 @@ open_enum! {
 
 /// A filter.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
+#[serde(remote = "Self", default, rename_all = "camelCase")]
 pub struct HttpRouteFilter {
     /// The filter type; `None` if it is missing.
     #[serde(rename = "type", deserialize_with = "required_enum")]
@@ -160,11 +160,21 @@ pub struct HttpRouteFilter {
     pub request_mirror: Option<MirrorFilter>,
     /// For `CORS`.
     pub cors: Option<CorsFilter>,
-    /// For `ExtensionRef` (not supported).
+    /// For `ExtensionRef`.
+    #[serde(rename = "extensionRef")]
+    pub extension: Option<LocalReference>,
+    /// For `ExternalAuth` (experimental).
+    #[serde(rename = "externalAuth")]
+    pub auth: Option<ExternalAuthFilter>,
+    /// Whether `extension` was read.
+    #[serde(skip)]
     pub extension_ref: Option<Present>,
-    /// For `ExternalAuth` (not supported).
+    /// Whether `auth` was read.
+    #[serde(skip)]
     pub external_auth: Option<Present>,
 }
+
+record_presence!(HttpRouteFilter { extension_ref: extension, external_auth: auth });
 
 open_enum! {
     /// `type` of a filter.

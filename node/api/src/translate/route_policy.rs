@@ -1,0 +1,131 @@
+//! Translates meshgate's RoutePolicy.
+//!
+//! An invalid policy that may restrict its targets is not rejected, because its previous version could admit more. It
+//! is marked as broken, which closes them. One that has nothing but settings is rejected like any other object.
+
+mod authentication;
+mod backend;
+mod fields;
+mod jwks;
+mod limits;
+mod responses;
+mod targets;
+
+use meshgate_core::intent::RoutePolicy;
+use meshgate_core::snapshot::{PolicySettings, RetrySettings, Timeouts};
+use serde_json::Value;
+
+use super::check::Checker;
+use super::duration::timeout;
+use super::probe::{self, Failure, UnknownField};
+use super::{code, route, spelling};
+use crate::types::route_policy::{self as types, RoutePolicySpec};
+use crate::types::{HttpTimeouts, RetryPolicy};
+
+/// The fields of `spec` that can keep a request from its backend.
+const RESTRICTIONS: [&str; 8] =
+    ["addresses", "maxBodySize", "basicAuth", "apiKeys", "jwt", "oidc", "rateLimits", "directResponse"];
+
+/// The other fields of `spec`.
+const SETTINGS: [&str; 7] =
+    ["targetRefs", "compression", "errorPages", "timeouts", "retry", "responseHeaders", "backend"];
+
+pub(super) fn policy(value: &Value, check: &mut Checker) -> RoutePolicy {
+    // Field names are checked on a cluster too, where a newer CRD may have a restriction that this version lacks.
+    let (decoded, mut unknown) = probe::decode::<types::RoutePolicy>(value, "");
+    unknown.retain(|it| !it.parent.is_empty() || !matches!(it.name, "apiVersion" | "kind" | "metadata" | "status"));
+    unknown.iter().for_each(|field| reject_unknown(field, check));
+    for name in RESTRICTIONS.iter().filter(|name| value["spec"].get(name).is_some_and(Value::is_null)) {
+        check.refuse(code::REQUIRED, &format!("spec.{name}"), "is empty: give its settings, or remove it");
+    }
+    let policy = match decoded {
+        Ok(object) => declared(object.spec, check),
+        Err(failure) => {
+            reject_type(&failure, check);
+            RoutePolicy::default()
+        }
+    };
+    if !check.refused {
+        return policy;
+    }
+    let targets = targets::intended(value);
+    if unknown.is_empty() && has_only_settings(&value["spec"]) {
+        return RoutePolicy { targets, ..RoutePolicy::default() };
+    }
+    check.refused = false;
+    let broken = Some(check.errors());
+    check.error(code::DENIES, "", "cannot be enforced as written, so all requests that it covers get 500");
+    RoutePolicy { targets, broken, ..RoutePolicy::default() }
+}
+
+/// Whether a `spec` has no restriction, not even one that is indented under a setting.
+fn has_only_settings(spec: &Value) -> bool {
+    let is_setting = |(name, value): (&String, &Value)| {
+        SETTINGS.contains(&name.as_str()) && !RESTRICTIONS.iter().any(|it| super::unknown_fields::has_key(value, it))
+    };
+    spec.as_object().is_some_and(|fields| fields.iter().all(is_setting))
+}
+
+fn reject_unknown(field: &UnknownField<'_>, check: &mut Checker) {
+    let UnknownField { parent, name, known, .. } = field;
+    let hint = match spelling::nearest(name, known.iter().copied()) {
+        _ if RESTRICTIONS.contains(name) || SETTINGS.contains(name) => format!("`{name}` belongs in spec"),
+        Some(meant) => format!("did you mean `{meant}`?"),
+        None => format!("the fields here are {}", known.join(", ")),
+    };
+    let name = name.escape_debug();
+    let path = if parent.is_empty() { name.to_string() } else { format!("{parent}.{name}") };
+    check.refuse(code::UNKNOWN_FIELD, &path, format!("is not a field here ({hint})"));
+}
+
+/// Reports a value of the wrong type without quoting it, because it may be a secret in the wrong place.
+fn reject_type(failure: &Failure, check: &mut Checker) {
+    let message = failure.inner().to_string();
+    let expected = match message.rsplit_once(", expected ").map_or("", |(_, expected)| expected) {
+        "a string" => "a string: put it in quotes",
+        "a sequence" => "a list",
+        "a boolean" => "true or false",
+        "i64" => "a whole number without quotes",
+        _ => "a mapping",
+    };
+    check.refuse(code::TYPE, &failure.path().to_string(), format!("must be {expected}"));
+}
+
+fn declared(spec: RoutePolicySpec, check: &mut Checker) -> RoutePolicy {
+    let targets = targets::targets(spec.target_refs, check);
+    let mut filters = limits::filters(spec.addresses, spec.max_body_size.as_ref(), spec.rate_limits, check);
+    filters.extend(spec.direct_response.map(|item| responses::direct_response(item, check)));
+    RoutePolicy {
+        targets,
+        filters,
+        basic_auth: spec.basic_auth.map(|item| authentication::basic_auth(item, check)),
+        api_keys: spec.api_keys.and_then(|item| authentication::api_keys(item, check)),
+        jwt: spec.jwt.map(|item| authentication::jwt(item, check)),
+        oidc: spec.oidc.map(|item| authentication::oidc(item, check)),
+        settings: PolicySettings {
+            timeouts: timeouts(spec.timeouts, check),
+            retry: retry(spec.retry, check),
+            compression: spec.compression.map(|item| responses::compression(item, check)).unwrap_or_default(),
+            response_headers: responses::response_headers(spec.response_headers, check),
+            error_pages: Vec::new(),
+            backend: backend::settings(spec.backend, check),
+        },
+        error_pages: responses::error_pages(spec.error_pages, check),
+        broken: None,
+    }
+}
+
+fn timeouts(types::Timeouts { request, backend_request, idle }: types::Timeouts, check: &mut Checker) -> Timeouts {
+    let idle = timeout("spec.timeouts.idle", idle.as_deref(), check);
+    Timeouts { idle, ..route::timeouts("spec.timeouts", &HttpTimeouts { request, backend_request }, check) }
+}
+
+fn retry(types::Retry { attempts, codes, backoff }: types::Retry, check: &mut Checker) -> RetrySettings {
+    let has_codes = codes.is_some();
+    let retry = route::retry("spec.retry", RetryPolicy { codes: codes.unwrap_or_default(), attempts, backoff }, check);
+    RetrySettings {
+        attempts: attempts.map(|_| retry.attempts),
+        codes: has_codes.then_some(retry.codes),
+        backoff: retry.backoff,
+    }
+}

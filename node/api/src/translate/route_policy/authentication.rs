@@ -1,0 +1,338 @@
+//! The `basicAuth`, `apiKeys`, `jwt` and `oidc` of a RoutePolicy.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use http::header::{AUTHORIZATION, COOKIE};
+use http::{HeaderName, Uri};
+use meshgate_core::intent::{
+    ApiKeysPolicy, BackendRef, BasicAuthPolicy, DeclaredKeys, JwtPolicy, JwtProviderPolicy, ObjectKind,
+    ObjectReference, OidcPolicy, ProviderUrl, cluster_service,
+};
+use meshgate_core::sanitize::path;
+use meshgate_core::snapshot::{ClaimRequirement, ClaimRules, CredentialSource, Jwt};
+
+use super::fields::{self, CLAIM, LOCAL_PATH, LOCAL_TARGET, is_plain_text};
+use super::jwks;
+use crate::translate::check::{Checker, quote};
+use crate::translate::code;
+use crate::translate::duration::bounded;
+use crate::translate::pattern::{self, StringConstraints};
+use crate::types::route_policy::{self as types, ClaimHeader, Jwks, SecretRef};
+use crate::types::{BackendObjectReference, LocalReference};
+
+/// The most providers of a policy's `jwt`.
+const MAX_JWT_PROVIDERS: usize = 8;
+
+/// The longest URL or issuer, in bytes.
+const MAX_URL: usize = 2048;
+
+const TEXT: StringConstraints =
+    StringConstraints { test: is_plain_text, max: MAX_URL, allowed: "text without control characters is allowed" };
+
+const REALM: StringConstraints = StringConstraints {
+    test: |text| is_plain_text(text) && !text.contains(['"', '\\']),
+    max: 256,
+    allowed: "text without quotes, backslashes and control characters is allowed",
+};
+
+const PREFIX: StringConstraints = StringConstraints {
+    test: |text| !text.starts_with(' ') && text.bytes().all(|byte| (b' '..=b'~').contains(&byte)),
+    max: 64,
+    allowed: "printable ASCII that does not start with a space is allowed",
+};
+
+/// RFC 6749, section 3.3.
+const SCOPE: StringConstraints = StringConstraints {
+    test: |text| text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'"' && byte != b'\\'),
+    max: 256,
+    allowed: "one scope without spaces, quotes and backslashes is allowed",
+};
+
+/// The name of a query parameter that needs no escapes, or the key of a Secret's entry.
+const PLAIN_NAME: StringConstraints = StringConstraints {
+    test: |text| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)),
+    max: 253,
+    allowed: "letters, digits, '-', '_' and '.' are allowed",
+};
+
+pub(super) fn basic_auth(item: types::BasicAuth, check: &mut Checker) -> BasicAuthPolicy {
+    check.optional("spec.basicAuth.realm", item.realm.as_deref(), &REALM);
+    BasicAuthPolicy {
+        secret: secret("spec.basicAuth.secretRef", item.secret_ref, check),
+        realm: item.realm.unwrap_or_else(|| "Authentication Required".to_owned()),
+    }
+}
+
+pub(super) fn api_keys(item: types::ApiKeys, check: &mut Checker) -> Option<ApiKeysPolicy> {
+    const AT: &str = "spec.apiKeys";
+    check.count(&format!("{AT}.secretRefs"), item.secret_refs.len(), 1, 16);
+    let secrets = item.secret_refs.into_iter().enumerate();
+    let secrets = secrets.map(|(i, item)| secret(&format!("{AT}.secretRefs[{i}]"), item, check)).collect();
+    let from = sources(AT, item.from, (HeaderName::from_static("x-api-key"), ""), check);
+    let name = item.client_header.as_deref().unwrap_or("X-API-Client");
+    let client_header = identity_header(&format!("{AT}.clientHeader"), name, &from, check)?;
+    Some(ApiKeysPolicy { secrets, from, client_header })
+}
+
+pub(super) fn jwt(item: types::Jwt, check: &mut Checker) -> JwtPolicy {
+    const AT: &str = "spec.jwt";
+    check.count(&format!("{AT}.providers"), item.providers.len(), 1, MAX_JWT_PROVIDERS);
+    let mut providers: Vec<JwtProviderPolicy> = Vec::new();
+    for (i, item) in item.providers.into_iter().enumerate().take(MAX_JWT_PROVIDERS) {
+        let at = format!("{AT}.providers[{i}]");
+        fields::check_unique(
+            &format!("{at}.issuer"),
+            &item.issuer,
+            providers.iter().map(|it| it.issuer.as_str()),
+            check,
+        );
+        providers.push(provider(&at, item, check));
+    }
+    let from = sources(AT, item.from, (AUTHORIZATION, "Bearer "), check);
+    let claims = claims(AT, item.require, &item.claims_to_headers, &from, check);
+    let forward_token = item.forward_token.unwrap_or(true);
+    JwtPolicy { providers, filter: Jwt { providers: Vec::new(), from, optional: item.optional, forward_token, claims } }
+}
+
+fn provider(at: &str, item: types::JwtProvider, check: &mut Checker) -> JwtProviderPolicy {
+    texts(&format!("{at}.audiences"), &item.audiences, 16, &TEXT, check);
+    let issuer = format!("{at}.issuer");
+    if item.jwks.is_some() {
+        check.text(&issuer, &item.issuer, &TEXT);
+    }
+    let connection = Connection { at, backend: item.backend_ref, authorities: item.ca_certificate_refs };
+    let keys = match item.jwks {
+        None => DeclaredKeys::Discovery(connection.reach_issuer(item.issuer.clone(), check)),
+        Some(Jwks { url: Some(url), inline: None }) => DeclaredKeys::Url(connection.reach("jwks.url", url, check)),
+        Some(Jwks { url: None, inline: Some(keys) }) => {
+            if connection.backend.is_some() || !connection.authorities.is_empty() {
+                check.refuse(code::CONFLICT, at, "backendRef and caCertificateRefs are not allowed with jwks.inline");
+            }
+            jwks::check_inline(&format!("{at}.jwks.inline"), &keys, check);
+            DeclaredKeys::Inline(keys)
+        }
+        Some(_) => {
+            check.refuse(code::CONFLICT, &format!("{at}.jwks"), "needs either url or inline, and not both");
+            DeclaredKeys::Inline(String::new())
+        }
+    };
+    JwtProviderPolicy { issuer: item.issuer, audiences: item.audiences, keys }
+}
+
+pub(super) fn oidc(item: types::Oidc, check: &mut Checker) -> OidcPolicy {
+    const AT: &str = "spec.oidc";
+    let field = |name: &str| format!("{AT}.{name}");
+    let connection = Connection { at: AT, backend: item.backend_ref, authorities: item.ca_certificate_refs };
+    let issuer = connection.reach_issuer(item.issuer, check);
+    check.text(&field("clientID"), &item.client_id, &TEXT);
+    let client_secret = item.client_secret_ref.map(|types::SecretKeyRef { name, namespace, key }| {
+        check.optional(&field("clientSecretRef.key"), key.as_deref(), &PLAIN_NAME);
+        let secret = secret(&field("clientSecretRef"), SecretRef { name, namespace }, check);
+        (secret, key.unwrap_or_else(|| "client-secret".to_owned()))
+    });
+    let mut scopes = item.scopes.unwrap_or_else(|| ["openid", "email", "profile"].map(str::to_owned).into());
+    texts(&field("scopes"), &scopes, 32, &SCOPE, check);
+    if !scopes.iter().any(|scope| scope == "openid") {
+        scopes.insert(0, "openid".to_owned());
+    }
+    let callback_path = endpoint(&field("callbackPath"), item.callback_path.as_deref(), "/oauth2/callback", check);
+    let logout_path = endpoint(&field("logoutPath"), item.logout_path.as_deref(), "/oauth2/logout", check);
+    if callback_path == logout_path {
+        check.refuse(code::CONFLICT, &field("logoutPath"), "must differ from callbackPath");
+    }
+    check.optional(&field("afterLogoutPath"), item.after_logout_path.as_deref(), &LOCAL_TARGET);
+    let after_logout_path = item.after_logout_path.unwrap_or_else(|| "/".to_owned());
+    if [&callback_path, &logout_path].contains(&&path::pattern(after_logout_path.split('?').next().unwrap_or_default()))
+    {
+        check.refuse(code::CONFLICT, &field("afterLogoutPath"), "must differ from callbackPath and logoutPath");
+    }
+    // Browsers ignore a leading dot.
+    let cookie_domain = item.cookie_domain.map(|domain| domain.strip_prefix('.').unwrap_or(&domain).to_owned());
+    check.optional(&field("cookieDomain"), cookie_domain.as_deref(), &pattern::PRECISE_HOSTNAME);
+    let lifetime = bounded(&field("sessionLifetime"), item.session_lifetime.as_deref(), ["1s", "8760h"], check);
+    OidcPolicy {
+        issuer,
+        client_id: item.client_id,
+        client_secret,
+        scopes,
+        callback_path,
+        logout_path,
+        after_logout_path,
+        cookie_domain,
+        session_lifetime: lifetime.unwrap_or(Duration::from_secs(24 * 3600)),
+        forward_access_token: item.forward_access_token,
+        claims: claims(AT, item.require, &item.claims_to_headers, &[], check),
+    }
+}
+
+/// A path that meshgate answers itself, normalized like that of a request.
+fn endpoint(field: &str, declared: Option<&str>, default: &str, check: &mut Checker) -> String {
+    check.optional(field, declared, &LOCAL_PATH);
+    if declared == Some("/") {
+        check.refuse(code::VALUE, field, format!("\"/\" is not allowed: use a path of its own, such as {default}"));
+    }
+    path::pattern(declared.unwrap_or(default))
+}
+
+/// The fields beside a provider's URL that say how to reach it.
+struct Connection<'a> {
+    at: &'a str,
+    backend: Option<BackendObjectReference>,
+    authorities: Vec<LocalReference>,
+}
+
+impl Connection<'_> {
+    fn reach_issuer(self, url: String, check: &mut Checker) -> ProviderUrl {
+        if url.contains('?') {
+            check.refuse(code::VALUE, &format!("{}.issuer", self.at), "must not have a query");
+        }
+        self.reach("issuer", url, check)
+    }
+
+    fn reach(self, name: &str, url: String, check: &mut Checker) -> ProviderUrl {
+        let at = self.at;
+        let field = format!("{at}.{name}");
+        let parsed = parse_url(&url);
+        if parsed.is_none() {
+            // The URL is not quoted, because it may have a password.
+            let allowed = "must be an https:// or http:// URL with a host, and without a user or a fragment";
+            check.refuse(if url.is_empty() { code::REQUIRED } else { code::VALUE }, &field, allowed);
+        }
+        let backend = self.backend.or_else(|| parsed.as_ref().and_then(service_of));
+        let backend: Option<BackendRef> = backend.map(|item| fields::backend(&format!("{at}.backendRef"), item, check));
+        if backend.is_none() && parsed.as_ref().is_some_and(is_exposed) {
+            check.warn(code::VALUE, &field, "uses http://, so anyone on the way can replace the keys; use https://");
+        }
+        check.count(&format!("{at}.caCertificateRefs"), self.authorities.len(), 0, 8);
+        let authority = |(i, item)| authority(&format!("{at}.caCertificateRefs[{i}]"), item, check);
+        ProviderUrl { url, backend, authorities: self.authorities.into_iter().enumerate().map(authority).collect() }
+    }
+}
+
+fn parse_url(url: &str) -> Option<Uri> {
+    let uri: Uri = url.parse().ok()?;
+    let authority = uri.authority()?;
+    let has_valid_port = authority.as_str() == authority.host() || authority.port_u16().is_some_and(|port| port > 0);
+    let is_valid = (url.starts_with("https://") || url.starts_with("http://"))
+        && url.len() <= MAX_URL
+        && url.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#')
+        && !authority.as_str().contains('@')
+        && !authority.host().is_empty();
+    (is_valid && has_valid_port).then_some(uri)
+}
+
+/// The Service whose cluster DNS name is the host of a URL.
+fn service_of(url: &Uri) -> Option<BackendObjectReference> {
+    let host = url.host()?.to_ascii_lowercase();
+    let (namespace, name) = cluster_service(&host)?;
+    let port = url.port_u16().unwrap_or(if url.scheme_str() == Some("https") { 443 } else { 80 });
+    let (namespace, name) = (Some(namespace.to_owned()), name.to_owned());
+    Some(BackendObjectReference { namespace, name, port: Some(port.into()), ..BackendObjectReference::default() })
+}
+
+/// Whether requests for a URL leave the machine unencrypted.
+fn is_exposed(url: &Uri) -> bool {
+    let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
+    let is_loopback =
+        host.rsplit('.').next() == Some("localhost") || host.parse().is_ok_and(|it: IpAddr| it.is_loopback());
+    url.scheme_str() == Some("http") && !is_loopback
+}
+
+/// A ConfigMap or Secret with CA certificates.
+fn authority(at: &str, item: LocalReference, check: &mut Checker) -> ObjectReference {
+    let kinds = [ObjectKind::ConfigMap, ObjectKind::Secret].map(|kind| (kind.name(), kind));
+    let kind = check.choice(&format!("{at}.kind"), Some(item.kind.as_str()).filter(|kind| !kind.is_empty()), &kinds);
+    if !item.group.is_empty() {
+        check.refuse(code::VALUE, &format!("{at}.group"), format!("{} is not allowed: remove it", quote(&item.group)));
+    }
+    check.text(&format!("{at}.name"), &item.name, &pattern::SUBDOMAIN);
+    let kind = kind.unwrap_or(ObjectKind::ConfigMap).name().to_owned();
+    ObjectReference { group: String::new(), kind, namespace: None, name: item.name }
+}
+
+fn secret(at: &str, SecretRef { name, namespace }: SecretRef, check: &mut Checker) -> ObjectReference {
+    check.text(&format!("{at}.name"), &name, &pattern::SUBDOMAIN);
+    check.optional(&format!("{at}.namespace"), namespace.as_deref(), &pattern::LABEL);
+    ObjectReference { group: String::new(), kind: ObjectKind::Secret.name().to_owned(), namespace, name }
+}
+
+fn texts(field: &str, items: &[String], max: usize, rule: &StringConstraints, check: &mut Checker) {
+    check.count(field, items.len(), 0, max);
+    items.iter().enumerate().for_each(|(i, item)| check.text(&format!("{field}[{i}]"), item, rule));
+}
+
+/// Translates `from`. By default, the credential is in a header with a prefix.
+fn sources(
+    at: &str,
+    items: Option<Vec<types::CredentialSource>>,
+    (name, prefix): (HeaderName, &str),
+    check: &mut Checker,
+) -> Vec<CredentialSource> {
+    let Some(items) = items else { return vec![CredentialSource::Header { name, prefix: prefix.to_owned() }] };
+    check.count(&format!("{at}.from"), items.len(), 1, 8);
+    items.into_iter().enumerate().filter_map(|(i, item)| source(&format!("{at}.from[{i}]"), item, check)).collect()
+}
+
+fn source(at: &str, item: types::CredentialSource, check: &mut Checker) -> Option<CredentialSource> {
+    match (item.header, item.prefix, item.cookie, item.query) {
+        (Some(name), prefix, None, None) => {
+            check.optional(&format!("{at}.prefix"), prefix.as_deref(), &PREFIX);
+            let name = fields::writable_header(&format!("{at}.header"), &name, check)?;
+            Some(CredentialSource::Header { name, prefix: prefix.unwrap_or_default() })
+        }
+        (None, None, Some(name), None) => {
+            check.text(&format!("{at}.cookie"), &name, &pattern::HEADER_NAME);
+            Some(CredentialSource::Cookie(name))
+        }
+        (None, None, None, Some(name)) => {
+            check.text(&format!("{at}.query"), &name, &PLAIN_NAME);
+            Some(CredentialSource::Query(name))
+        }
+        _ => {
+            check.refuse(code::CONFLICT, at, "needs exactly one of header, cookie and query; prefix needs header");
+            None
+        }
+    }
+}
+
+fn claims(
+    at: &str,
+    require: Vec<types::ClaimRequirement>,
+    to_headers: &[ClaimHeader],
+    from: &[CredentialSource],
+    check: &mut Checker,
+) -> ClaimRules {
+    let mut rules = ClaimRules::default();
+    check.count(&format!("{at}.require"), require.len(), 0, 16);
+    for (i, types::ClaimRequirement { claim, values }) in require.into_iter().enumerate() {
+        check.text(&format!("{at}.require[{i}].claim"), &claim, &CLAIM);
+        let field = format!("{at}.require[{i}].values");
+        // An empty list, as a template may leave it, would admit every value.
+        if let Some(values) = &values {
+            check.count(&field, values.len(), 1, 64);
+            values.iter().enumerate().for_each(|(i, value)| check.text(&format!("{field}[{i}]"), value, &TEXT));
+        }
+        rules.require.push(ClaimRequirement { claim, values: values.unwrap_or_default() });
+    }
+    check.count(&format!("{at}.claimsToHeaders"), to_headers.len(), 0, 16);
+    for (i, ClaimHeader { claim, header }) in to_headers.iter().enumerate().take(16) {
+        check.text(&format!("{at}.claimsToHeaders[{i}].claim"), claim, &CLAIM);
+        let field = format!("{at}.claimsToHeaders[{i}].header");
+        let Some(header) = identity_header(&field, header, from, check) else { continue };
+        fields::check_unique(&field, header.as_str(), rules.to_headers.iter().map(|(_, name)| name.as_str()), check);
+        rules.to_headers.push((claim.clone(), header));
+    }
+    rules
+}
+
+/// A header that tells the backend who the client is. It is removed from requests, so it cannot carry a credential.
+fn identity_header(field: &str, name: &str, from: &[CredentialSource], check: &mut Checker) -> Option<HeaderName> {
+    let header = fields::writable_header(field, name, check)?;
+    let is_source =
+        from.iter().any(|source| matches!(source, CredentialSource::Header { name, .. } if *name == header));
+    if is_source || header == AUTHORIZATION || header == COOKIE {
+        check.refuse(code::CONFLICT, field, format!("{} is not allowed: this header carries credentials", quote(name)));
+    }
+    Some(header)
+}

@@ -1,0 +1,93 @@
+//! The `targetRefs` of a RoutePolicy, and the targets that an invalid policy is meant to have.
+
+use meshgate_core::intent::{ObjectKind, PolicyTarget};
+use serde_json::{Map, Value};
+
+use crate::translate::check::Checker;
+use crate::translate::{code, pattern, spelling};
+use crate::types::route_policy::Target;
+
+/// The most targets of a policy, which is also the most entries of its status.
+const MAX_POLICY_TARGETS: usize = 16;
+
+const KINDS: [ObjectKind; 8] = [
+    ObjectKind::Gateway,
+    ObjectKind::ListenerSet,
+    ObjectKind::HttpRoute,
+    ObjectKind::GrpcRoute,
+    ObjectKind::TcpRoute,
+    ObjectKind::TlsRoute,
+    ObjectKind::UdpRoute,
+    ObjectKind::Ingress,
+];
+
+pub(super) fn targets(refs: Vec<Target>, check: &mut Checker) -> Vec<PolicyTarget> {
+    check.count("spec.targetRefs", refs.len(), 0, MAX_POLICY_TARGETS);
+    let kinds = KINDS.map(|kind| (kind.name(), kind));
+    let mut out = Vec::with_capacity(refs.len());
+    for (i, item) in refs.into_iter().enumerate() {
+        let at = format!("spec.targetRefs[{i}]");
+        check.text(&format!("{at}.name"), &item.name, &pattern::SUBDOMAIN);
+        check.optional(&format!("{at}.sectionName"), item.section_name.as_deref(), &pattern::SUBDOMAIN);
+        let Some(kind) = check.required_choice(&format!("{at}.kind"), item.kind.as_deref(), &kinds) else { continue };
+        if let Some(group) = item.group.as_deref().filter(|group| *group != kind.group()) {
+            check.unknown_value(&format!("{at}.group"), group, &[kind.group()]);
+        }
+        if kind == ObjectKind::Ingress && item.section_name.is_some() {
+            check.refuse(code::CONFLICT, &format!("{at}.sectionName"), "is not allowed: an Ingress has no sections");
+        }
+        let target = target(kind, &item.name, item.section_name.as_deref());
+        if out.contains(&target) {
+            check.refuse(code::CONFLICT, &at, "is the same as another entry: remove one");
+        }
+        out.push(target);
+    }
+    out
+}
+
+fn target(kind: ObjectKind, name: &str, section: Option<&str>) -> PolicyTarget {
+    let (group, kind) = (kind.group().to_owned(), kind.name().to_owned());
+    PolicyTarget { group, kind, name: name.to_owned(), section: section.map(str::to_owned) }
+}
+
+/// The targets of an invalid policy. They are recognized even if they are misspelt, misplaced or not in a list.
+pub(super) fn intended(policy: &Value) -> Vec<PolicyTarget> {
+    let own = policy["metadata"]["namespace"].as_str().filter(|name| !name.is_empty()).unwrap_or("default");
+    let mut found = Vec::new();
+    for (_, value) in
+        policy.as_object().into_iter().flatten().filter(|(name, _)| *name != "metadata" && *name != "status")
+    {
+        collect(value, own, &mut found);
+    }
+    found
+}
+
+/// Adds every mapping below `value` that names an object of a target's kind.
+fn collect(value: &Value, own: &str, found: &mut Vec<PolicyTarget>) {
+    match value {
+        Value::Array(items) => items.iter().for_each(|item| collect(item, own, found)),
+        Value::Object(fields) => {
+            let target = recognize(fields, own).filter(|target| !found.contains(target));
+            found.extend(target);
+            fields.values().for_each(|field| collect(field, own, found));
+        }
+        _ => {}
+    }
+}
+
+fn recognize(fields: &Map<String, Value>, own: &str) -> Option<PolicyTarget> {
+    let text = |wanted: &str| {
+        let similar = || fields.iter().find(|(name, _)| spelling::is_close(name, wanted)).map(|(_, value)| value);
+        match fields.get(wanted).or_else(similar)? {
+            Value::String(text) => Some(text.trim().to_ascii_lowercase()),
+            Value::Number(number) => Some(number.to_string()),
+            _ => None,
+        }
+    };
+    let kind = spelling::nearest(&text("kind")?, KINDS.map(ObjectKind::name))?;
+    let kind = KINDS.into_iter().find(|known| known.name() == kind)?;
+    let name = text("name").filter(|name| name.len() <= pattern::SUBDOMAIN.max && pattern::subdomain(name))?;
+    // A section that cannot exist would leave the whole object open.
+    let section = text("sectionName").filter(|name| kind != ObjectKind::Ingress && pattern::subdomain(name));
+    text("namespace").is_none_or(|namespace| namespace == own).then(|| target(kind, &name, section.as_deref()))
+}
