@@ -1,6 +1,7 @@
 //! Turns compiled resources into signed commits: assigns generations, drops unchanged resources and applies quotas.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use meshgate_core::intent::{Finding, Severity};
@@ -148,6 +149,7 @@ fn generation_of(resource: &mut Resource) -> Option<&mut u64> {
     match resource {
         Resource::Gateway(gateway) => Some(&mut gateway.generation),
         Resource::Route(route) => Some(&mut route.generation),
+        Resource::RoutePolicy(policy) => Some(&mut Arc::make_mut(policy).generation),
         _ => None,
     }
 }
@@ -165,7 +167,14 @@ mod tests {
     }
 
     fn route(needs: Vec<u32>) -> Resource {
-        Resource::Route(Route { generation: 0, created: None, attachments: Vec::new(), rules: Vec::new(), needs })
+        Resource::Route(Route {
+            generation: 0,
+            created: None,
+            attachments: Vec::new(),
+            rules: Vec::new(),
+            needs,
+            policies: Vec::new(),
+        })
     }
 
     fn generation(publisher: &Publisher<'_>, key: &Key) -> u64 {

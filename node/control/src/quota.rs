@@ -111,7 +111,7 @@ pub(super) fn admit(published: &Snapshot, changes: &mut Vec<LeafChange>, mesh: S
 enum QuotaClass {
     /// A policy, or labels that policies select by.
     Policy,
-    /// An update of a published resource, or a pod or its endpoints, so that rollouts can continue.
+    /// An update of a published resource, an issuer's keys, or a pod or its endpoints, so that rollouts can continue.
     Existing,
     New,
 }
@@ -119,10 +119,12 @@ enum QuotaClass {
 impl QuotaClass {
     fn of(key: &Key, before: Option<usize>) -> Self {
         match key.kind {
-            Kind::NetworkPolicy | Kind::AuthorizationPolicy | Kind::Namespace | Kind::NamespaceMesh => {
-                QuotaClass::Policy
-            }
-            Kind::Workload | Kind::Endpoints => QuotaClass::Existing,
+            Kind::NetworkPolicy
+            | Kind::AuthorizationPolicy
+            | Kind::RoutePolicy
+            | Kind::Namespace
+            | Kind::NamespaceMesh => QuotaClass::Policy,
+            Kind::Workload | Kind::Endpoints | Kind::KeySet => QuotaClass::Existing,
             _ if before.is_some() => QuotaClass::Existing,
             _ => QuotaClass::New,
         }

@@ -396,6 +396,7 @@ const COMPILED: &[(ObjectKind, Kind)] = &[
     (ObjectKind::Pod, Kind::Workload),
     (ObjectKind::NetworkPolicy, Kind::NetworkPolicy),
     (ObjectKind::AuthorizationPolicy, Kind::AuthorizationPolicy),
+    (ObjectKind::RoutePolicy, Kind::RoutePolicy),
 ];
 
 /// The key of the resource that an object compiles to, if its kind does.

@@ -55,6 +55,10 @@ impl WatchedKind {
             | ObjectKind::UdpRoute
             | ObjectKind::ListenerSet
             | ObjectKind::BackendTlsPolicy
+            | ObjectKind::RoutePolicy
+            | ObjectKind::XBackend
+            | ObjectKind::BackendTrafficPolicy
+            | ObjectKind::TelemetryPolicy
             | ObjectKind::Ingress
             | ObjectKind::Mesh
             | ObjectKind::AuthorizationPolicy => WatchPolicy::Status,

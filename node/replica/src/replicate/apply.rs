@@ -209,6 +209,7 @@ mod tests {
             distribution: Default::default(),
             internal_local: false,
             cluster_ips: vec![],
+            retry: None,
         });
         let change = |name: &str, value| LeafChange { key: Key::new(Kind::Service, "a", name), value: Some(value) };
         let changes = [change("bad", Bytes::from_static(&[0xff])), change("good", encode(&good))];
@@ -228,6 +229,7 @@ mod tests {
             distribution: Default::default(),
             internal_local: true,
             cluster_ips: vec![],
+            retry: None,
         }));
         let change = LeafChange { key: Key::new(Kind::Service, "a", "b"), value: Some(value) };
         let quarantine = BTreeSet::from_iter(pairs(std::slice::from_ref(&change)));

@@ -165,7 +165,14 @@ async fn other_changes_leave_what_serves_for_a_resource_that_is_held_back() {
         let (filters, backends, timeouts) = Default::default();
         let (name, host, retry, session) = Default::default();
         let rule = Rule { name, matches, host, filters, backends, timeouts, retry, session, broken: false };
-        let route = Route { generation: 1, created: None, attachments: vec![], rules: vec![rule], needs: vec![] };
+        let route = Route {
+            generation: 1,
+            created: None,
+            attachments: vec![],
+            rules: vec![rule],
+            needs: vec![],
+            policies: vec![],
+        };
         LeafChange { key: key.clone(), value: Some(encode(&Resource::Route(route))) }
     };
     for change in [route("/cart.*"), route("/cart("), put("other", 1), put("other", 2)] {

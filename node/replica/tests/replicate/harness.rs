@@ -96,6 +96,7 @@ pub fn put(name: &str, size: usize) -> LeafChange {
         distribution: Default::default(),
         internal_local: false,
         cluster_ips: vec![],
+        retry: None,
     };
     let mut value = encode(&Resource::Service(service)).to_vec();
     if size > 0 {

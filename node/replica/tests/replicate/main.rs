@@ -251,6 +251,7 @@ fn https(hash: [u8; 32], referred: bool) -> Vec<LeafChange> {
         certificates: if referred { vec![certificate.clone()] } else { Vec::new() },
         versions: Default::default(),
         clients: None,
+        policies: Default::default(),
     };
     let gateway = Gateway {
         generation: 1,

@@ -67,7 +67,9 @@ fn shape(kind: ObjectKind) -> Option<StatusLayout> {
         "GatewayClass" | "XMesh" => StatusLayout::Class,
         "Gateway" => StatusLayout::Gateway,
         "ListenerSet" => StatusLayout::ListenerSet,
-        "BackendTLSPolicy" => StatusLayout::Policy,
+        "BackendTLSPolicy" | "RoutePolicy" | "XBackend" | "XBackendTrafficPolicy" | "XTelemetryPolicy" => {
+            StatusLayout::Policy
+        }
         "AuthorizationPolicy" => StatusLayout::Plain,
         "Ingress" => StatusLayout::Ingress,
         name if name.ends_with("Route") => StatusLayout::Route,
