@@ -5,7 +5,7 @@
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::Context;
@@ -26,6 +26,7 @@ pub struct Term {
     /// Start of the term, as Unix time in milliseconds. For display only.
     pub since_ms: u64,
     deadline: Arc<SharedDeadline>,
+    needs_route_policies: Arc<AtomicBool>,
 }
 
 impl Term {
@@ -39,7 +40,12 @@ impl Term {
     pub fn fixed(epoch: u64, duration: Duration) -> Self {
         let deadline = Arc::new(SharedDeadline::new());
         deadline.set(Instant::now() + duration);
-        Term { epoch, since_ms: now_ms(), deadline }
+        Term { epoch, since_ms: now_ms(), deadline, needs_route_policies: Arc::default() }
+    }
+
+    /// Sets whether later leaders must know RoutePolicy. The election stores that with its next renewal.
+    pub(crate) fn set_needs_route_policies(&self, needs: bool) {
+        self.needs_route_policies.store(needs, Ordering::Relaxed);
     }
 }
 
@@ -161,12 +167,24 @@ pub(super) fn publish(terms: &watch::Sender<Option<Term>>, term: Option<Term>, d
 pub(super) struct ElectionState {
     pub(super) rules: Rules,
     deadline: Arc<SharedDeadline>,
+    needs_route_policies: Arc<AtomicBool>,
     epochs: KnownEpochs,
 }
 
 impl ElectionState {
     pub(super) fn new(node: &str, instance: &str, times: LeaseTimes, epochs: KnownEpochs) -> Self {
-        ElectionState { rules: Rules::new(node, instance, times), deadline: Arc::new(SharedDeadline::new()), epochs }
+        let (rules, deadline) = (Rules::new(node, instance, times), Arc::new(SharedDeadline::new()));
+        ElectionState { rules, deadline, needs_route_policies: Arc::default(), epochs }
+    }
+
+    /// Whether the stored epoch must have the marker that excludes [older versions](crate::rollback).
+    pub(super) fn needs_marker(&self) -> bool {
+        self.needs_route_policies.load(Ordering::Relaxed)
+    }
+
+    /// Lets the next term start with the marker as it is stored, until its session has read the source.
+    pub(super) fn inherit_marker(&mut self, marked: bool) {
+        self.needs_route_policies = Arc::new(AtomicBool::new(marked));
     }
 
     /// Decides whether to take, renew or leave the lease `current`. `stored` is the highest stored epoch read so far.
@@ -199,7 +217,8 @@ impl ElectionState {
         };
         self.deadline.set(deadline);
         let since_ms = current.filter(|term| term.epoch == epoch).map_or_else(now_ms, |term| term.since_ms);
-        Some(Term { epoch, since_ms, deadline: Arc::clone(&self.deadline) })
+        let needs_route_policies = Arc::clone(&self.needs_route_policies);
+        Some(Term { epoch, since_ms, deadline: Arc::clone(&self.deadline), needs_route_policies })
     }
 }
 
@@ -227,12 +246,20 @@ impl FileElection {
         let started = Instant::now();
         let locked = self.file.lock().context("cannot lock the lease")?;
         let lease = locked.lease().context("cannot read the lease")?;
-        let stored = locked.epoch()?;
+        let (stored, marked) = locked.marked_epoch()?;
         match self.tenure.decide(started, lease, stored) {
             LeaseAction::Leave => {}
             LeaseAction::Renew(record) => {
                 locked.put_lease(&record).context("cannot write the lease")?;
                 self.tenure.rules.written(started, record);
+                let needs_marker = self.tenure.needs_marker();
+                // A failure must not cost the term. The next renewal tries again.
+                if let Some(epoch) = self.tenure.rules.term(started).filter(|_| marked != needs_marker)
+                    && let Err(error) = locked.put_marked_epoch(epoch.max(stored), needs_marker)
+                    && let Some(suppressed) = self.failures.allow()
+                {
+                    warn!(suppressed, "cannot record whether older versions may lead: {error}");
+                }
             }
             LeaseAction::Take(record) => {
                 let epoch = self.tenure.next_epoch(stored);
@@ -240,7 +267,8 @@ impl FileElection {
                 locked.put_lease(&record).context("cannot write the lease")?;
                 self.tenure.rules.written(started, record);
                 // The epoch must be durable before it is announced.
-                locked.put_epoch(epoch).context("cannot store the epoch")?;
+                locked.put_marked_epoch(epoch, marked).context("cannot store the epoch")?;
+                self.tenure.inherit_marker(marked);
                 self.tenure.open(epoch);
             }
         }

@@ -14,6 +14,8 @@ use meshgate_core::replica::LeaseRecord;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
+use crate::rollback::{format_epoch, parse_epoch};
+
 const LEASE: &str = "lease.json";
 const EPOCH: &str = "epoch";
 const LOCK: &str = "lease.lock";
@@ -97,10 +99,15 @@ impl Locked<'_> {
     /// # Errors
     /// The file exists but can't be read or understood. Guessing would break the fence.
     pub fn epoch(&self) -> anyhow::Result<u64> {
+        Ok(self.marked_epoch()?.0)
+    }
+
+    /// Like [`Locked::epoch`], and whether it has the marker that excludes older versions.
+    pub(crate) fn marked_epoch(&self) -> anyhow::Result<(u64, bool)> {
         let path = self.file.folder.join(EPOCH);
         match fs::read_to_string(&path) {
-            Ok(text) => text.trim().parse().with_context(|| format!("{} does not contain a number", path.display())),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(0),
+            Ok(text) => parse_epoch(&text).with_context(|| format!("{} does not contain a number", path.display())),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok((0, false)),
             Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
         }
     }
@@ -110,7 +117,12 @@ impl Locked<'_> {
     /// # Errors
     /// The file can't be written.
     pub fn put_epoch(&self, epoch: u64) -> io::Result<()> {
-        self.replace(EPOCH, format!("{epoch}\n").as_bytes(), true)
+        self.put_marked_epoch(epoch, false)
+    }
+
+    /// Like [`Locked::put_epoch`], with or without that marker.
+    pub(crate) fn put_marked_epoch(&self, epoch: u64, marked: bool) -> io::Result<()> {
+        self.replace(EPOCH, format!("{}\n", format_epoch(epoch, marked)).as_bytes(), true)
     }
 
     fn replace(&self, name: &str, bytes: &[u8], durable: bool) -> io::Result<()> {

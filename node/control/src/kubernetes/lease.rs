@@ -27,6 +27,7 @@ use tracing::{info, warn};
 use self::encoding::{lease, meta, record, stated_duration};
 use super::source::KubeSource;
 use crate::elect::{ElectionState, KnownEpochs, Term, publish};
+use crate::rollback::{format_epoch, parse_epoch};
 use crate::source::Enrolled;
 
 /// Names of the Lease and of the ConfigMap with the epoch, in meshgate's own namespace.
@@ -100,6 +101,7 @@ pub async fn run_with(times: LeaseTimes, candidate: LeaseCandidate, terms: watch
         known: None,
         unread: 0,
         enrolled: Enrolled::new(),
+        marked: false,
         failures: LogThrottle::new(),
         troubled_since: None,
         source,
@@ -151,6 +153,8 @@ struct Versioned<T> {
 #[derive(Clone, Debug, Default)]
 struct StoredEpoch {
     epoch: u64,
+    /// Whether it has the marker that excludes older versions.
+    marked: bool,
     leader: String,
     enrolled: Enrolled,
 }
@@ -180,6 +184,8 @@ struct LeaseElection {
     unread: u32,
     /// The enrolled namespaces that this process last saw stored.
     enrolled: Enrolled,
+    /// Whether the epoch had its marker then.
+    marked: bool,
     failures: LogThrottle,
     /// When requests to the API server began to fail.
     troubled_since: Option<Instant>,
@@ -230,7 +236,7 @@ impl LeaseElection {
     async fn attempt(&mut self, current: Option<Term>) -> anyhow::Result<Option<Term>> {
         let started = Instant::now();
         let leading = self.tenure.rules.term(started).is_some();
-        let is_stored = self.enrolled == *self.source.enrolled.lock();
+        let is_stored = self.is_stored();
         let known = self.known.take().filter(|_| leading && is_stored && self.unread < READ_EVERY);
         let mut stored = None;
         let lease = match known {
@@ -280,6 +286,7 @@ impl LeaseElection {
                 self.put_lease(lease, &record).await?;
                 self.tenure.rules.written(sent, record);
                 self.source.enrolled.lock().clone_from(&stored.value.enrolled);
+                self.tenure.inherit_marker(stored.value.marked);
                 // If two candidates pick the same epoch, only one gets past this write.
                 self.put_epoch(stored, epoch).await?;
                 self.prepare_source(others, released, after);
@@ -289,6 +296,11 @@ impl LeaseElection {
         Ok(self.tenure.term(started, current))
     }
 
+    /// Whether the ConfigMap, as last seen, has what the session has recorded.
+    fn is_stored(&self) -> bool {
+        self.enrolled == *self.source.enrolled.lock() && self.marked == self.tenure.needs_marker()
+    }
+
     /// Brings the ConfigMap up to date during the term of `epoch`.
     async fn update_stored(&mut self, stored: Versioned<StoredEpoch>, epoch: u64) -> anyhow::Result<()> {
         if stored.value.epoch < epoch {
@@ -296,14 +308,14 @@ impl LeaseElection {
             return self.put_epoch(stored, epoch).await;
         }
         self.enrolled.clone_from(&stored.value.enrolled);
-        let is_stored = self.enrolled == *self.source.enrolled.lock();
+        self.marked = stored.value.marked;
         // A failure must not cost the term. The next renewal tries again.
         if stored.value.epoch == epoch
-            && !is_stored
+            && !self.is_stored()
             && let Err(error) = self.put_epoch(stored, epoch).await
             && let Some(suppressed) = self.failures.allow()
         {
-            warn!(suppressed, "the enrolled namespaces are not recorded: {error:#}");
+            warn!(suppressed, "ConfigMap {EPOCH} is not up to date: {error:#}");
         }
         Ok(())
     }
@@ -417,18 +429,19 @@ impl LeaseElection {
         };
         let field = |name| map.data.as_ref().and_then(|data| data.get(name)).map(String::as_str).unwrap_or_default();
         let text = field("epoch");
-        let Ok(epoch) = text.trim().parse() else {
+        let Some((epoch, marked)) = parse_epoch(text) else {
             // Guessing would break the fence.
             bail!("ConfigMap {EPOCH}: data.epoch: {text:?} is not a number; delete the ConfigMap to have it recreated");
         };
         let enrolled = field(ENROLLED).split_whitespace().map(Arc::from).collect();
-        let value = StoredEpoch { epoch, leader: field(LEADER).to_owned(), enrolled };
+        let value = StoredEpoch { epoch, marked, leader: field(LEADER).to_owned(), enrolled };
         Ok(Versioned { value, version: map.metadata.resource_version })
     }
 
     async fn put_epoch(&mut self, over: Versioned<StoredEpoch>, epoch: u64) -> anyhow::Result<()> {
         let metadata = meta(EPOCH, over.version.clone(), BTreeMap::new());
-        let data = [("epoch".to_owned(), epoch.to_string()), (LEADER.to_owned(), self.own.clone())];
+        let marked = self.tenure.needs_marker();
+        let data = [("epoch".to_owned(), format_epoch(epoch, marked)), (LEADER.to_owned(), self.own.clone())];
         let enrolled = self.source.enrolled.lock().clone();
         let lines: String = enrolled.iter().flat_map(|name| [&**name, "\n"]).collect();
         let listed = (!lines.is_empty()).then(|| (ENROLLED.to_owned(), lines));
@@ -439,7 +452,7 @@ impl LeaseElection {
             None => self.maps.create(&PostParams::default(), &map).await,
         };
         stored.context("cannot store the epoch")?;
-        self.enrolled = enrolled;
+        (self.enrolled, self.marked) = (enrolled, marked);
         Ok(())
     }
 

@@ -1,0 +1,122 @@
+//! Keeps versions that do not know RoutePolicy from leading a mesh that has restrictions.
+//!
+//! Such a leader would publish every route without its policies. It cannot be told so, but it never takes the lease
+//! while the stored epoch is not a plain number. The leader therefore appends a marker to the epoch.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use meshgate_core::compile::ObjectChange;
+use meshgate_core::intent::{Listener, ObjectKind, ObjectRef, RoutePolicy, Spec};
+
+/// The word that follows a marked epoch.
+const MARKER: &str = "needs-route-policies";
+
+/// Follows the marker, because older versions quote the text in their logs and advise deleting it.
+const WARNING: &str =
+    "(older versions would serve restricted routes open; see docs/guides/upgrade.md before removing this)";
+
+/// The text that stores an epoch.
+pub(crate) fn format_epoch(epoch: u64, marked: bool) -> String {
+    if marked { format!("{epoch} {MARKER} {WARNING}") } else { epoch.to_string() }
+}
+
+/// Reads an epoch and whether it is marked. Returns `None` for anything else, such as the marker of a later version.
+pub(crate) fn parse_epoch(text: &str) -> Option<(u64, bool)> {
+    let mut words = text.split_whitespace();
+    let epoch = words.next()?.parse().ok()?;
+    match words.next() {
+        None => Some((epoch, false)),
+        Some(word) => (word == MARKER).then_some((epoch, true)),
+    }
+}
+
+/// Tracks the restrictions that an older leader would ignore. An `ExtensionRef` in a rule is not one of them, because
+/// older versions respond with 500 for that rule.
+#[derive(Default)]
+pub(super) struct NewRestrictions {
+    /// Restricting policies with `targetRefs`, and the owners of listeners with filters.
+    attached: BTreeSet<ObjectRef>,
+    /// The default policy of each GatewayParameters.
+    defaults: BTreeMap<ObjectRef, ObjectRef>,
+    /// The policies that have only settings.
+    settings_only: BTreeSet<ObjectRef>,
+}
+
+impl NewRestrictions {
+    /// Takes in the changes of one pass. Returns whether there are such restrictions now.
+    pub(super) fn update(&mut self, changes: &[ObjectChange], refused: &BTreeSet<ObjectRef>) -> bool {
+        let has_filters = |listeners: &[Listener]| listeners.iter().any(|listener| !listener.filters.is_empty());
+        for (object, now) in changes {
+            self.attached.remove(object);
+            self.defaults.remove(object);
+            self.settings_only.remove(object);
+            let is_attached = match now.as_ref().map(|now| &now.spec) {
+                Some(Spec::Gateway(gateway)) => has_filters(&gateway.listeners),
+                Some(Spec::ListenerSet(set)) => has_filters(&set.listeners),
+                Some(Spec::RoutePolicy(policy)) if restricts(policy) => !policy.targets.is_empty(),
+                Some(Spec::RoutePolicy(_)) => {
+                    self.settings_only.insert(object.clone());
+                    false
+                }
+                Some(Spec::GatewayParameters(parameters)) => {
+                    let policy = |name| ObjectRef::new(ObjectKind::RoutePolicy, &object.namespace, name);
+                    self.defaults
+                        .extend(parameters.default_policy.as_deref().map(|name| (object.clone(), policy(name))));
+                    false
+                }
+                _ => false,
+            };
+            if is_attached {
+                self.attached.insert(object.clone());
+            }
+        }
+        !self.attached.is_empty()
+            || self.defaults.values().any(|policy| !self.settings_only.contains(policy))
+            || refused.iter().any(|object| object.kind == ObjectKind::RoutePolicy)
+    }
+}
+
+fn restricts(policy: &RoutePolicy) -> bool {
+    let RoutePolicy { filters, basic_auth, api_keys, jwt, oidc, broken, .. } = policy;
+    !filters.is_empty()
+        || basic_auth.is_some()
+        || api_keys.is_some()
+        || jwt.is_some()
+        || oidc.is_some()
+        || broken.is_some()
+}
+
+#[cfg(test)]
+mod tests {
+    use meshgate_api::translate;
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn a_marked_epoch_is_not_a_number() {
+        for marked in [false, true] {
+            let text = format_epoch(7, marked);
+            assert_eq!(parse_epoch(&format!("{text}\n")), Some((7, marked)));
+            assert_eq!(text.parse::<u64>().is_err(), marked);
+        }
+        assert_eq!([parse_epoch(""), parse_epoch("seven"), parse_epoch("7 needs-something-newer")], [None; 3]);
+    }
+
+    #[test]
+    fn only_restrictions_that_an_older_leader_would_ignore_count() {
+        let mut restrictions = NewRestrictions::default();
+        let mut put = |kind: &str, spec: Value| {
+            let metadata = json!({"namespace": "shop", "name": "one"});
+            let object =
+                json!({"apiVersion": "meshgate.dev/v1alpha1", "kind": kind, "metadata": metadata, "spec": spec});
+            let read = translate(object, "");
+            restrictions.update(&[(read.name.unwrap(), Some(read.object.unwrap()))], &BTreeSet::new())
+        };
+        let (targets, addresses) = (json!([{"kind": "HTTPRoute", "name": "cart"}]), json!({"allow": ["10.0.0.0/8"]}));
+        assert!(put("RoutePolicy", json!({"targetRefs": targets, "addresses": addresses})));
+        assert!(!put("RoutePolicy", json!({"addresses": addresses})), "only an ExtensionRef can use it");
+        assert!(put("GatewayParameters", json!({"defaultPolicy": {"name": "one"}})));
+        assert!(!put("RoutePolicy", json!({"targetRefs": targets, "timeouts": {"request": "5s"}})));
+    }
+}
