@@ -6,14 +6,17 @@
 
 pub mod elect;
 mod fault_log;
+pub mod key_sets;
 pub mod kubernetes;
 mod last_good;
 pub mod lease_file;
-mod passwords;
 mod private_keys;
 mod publish;
 mod quota;
+mod ready_since;
 mod references;
+mod rollback;
+mod secrets;
 mod session;
 pub mod source;
 pub mod status_store;
@@ -23,17 +26,19 @@ use std::time::Duration;
 
 use meshgate_core::compile::{RouteSocket, Settings};
 use meshgate_core::intent::ObjectRef;
-use meshgate_core::snapshot::SnapshotId;
+use meshgate_core::snapshot::{Key, SnapshotId};
 use meshgate_identity::KeyStore;
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::throttle::LogThrottle;
 use meshgate_wire::{Commit, HeaderSigner, Snapshot};
 use parking_lot::Mutex;
+use prometheus_client::registry::Registry;
 use status_store::{StatusReader, StatusStore};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tracing::warn;
 
 use self::elect::Term;
+use self::key_sets::{KeySetChannels, KeySetFetcher, ProviderResolver};
 use self::source::{Nodes, SourceConfig, Wake};
 
 /// Timeout for a requested read of the source.
@@ -112,6 +117,7 @@ pub struct LeaderHandle {
     waker: SharedWaker,
     terms: watch::Receiver<Option<Term>>,
     book: StatusReader,
+    key_sets: Arc<KeySetChannels>,
 }
 
 impl LeaderHandle {
@@ -136,6 +142,16 @@ impl LeaderHandle {
     /// The names of the cluster's Nodes, if known.
     pub fn nodes(&self) -> watch::Receiver<Nodes> {
         self.source.nodes()
+    }
+
+    /// Creates the fetcher of key sets. A process needs one, or policies with remote keys admit no request.
+    pub fn key_set_fetcher(&self, resolver: Arc<dyn ProviderResolver>, registry: &mut Registry) -> KeySetFetcher {
+        KeySetFetcher::new(Arc::clone(&self.key_sets), self.terms.clone(), resolver, registry)
+    }
+
+    /// Has a key set fetched again, at once or after the pause that protects its provider.
+    pub fn refresh_key_set(&self, key: Key) {
+        self.key_sets.request(key);
     }
 
     /// Publishes the source's current version of `object`, or of everything. Returns the head that reflects it.
@@ -180,6 +196,7 @@ struct LeaderState {
     waiting: mpsc::Receiver<ReadNow>,
     waker: SharedWaker,
     failures: LogThrottle,
+    key_sets: Arc<KeySetChannels>,
 }
 
 /// Creates a reconciler. Returns its handle and the future that runs it.
@@ -190,7 +207,7 @@ pub fn start(
 ) -> (LeaderHandle, impl Future<Output = anyhow::Result<()>> + Send) {
     let book = StatusStore::default();
     let (requests, waiting) = mpsc::channel(READ_REQUESTS);
-    let waker = SharedWaker::default();
+    let (waker, key_sets) = (SharedWaker::default(), Arc::default());
     let handle = LeaderHandle {
         requests,
         permits: Arc::new(Semaphore::new(READ_REQUESTS)),
@@ -198,16 +215,10 @@ pub fn start(
         waker: Arc::clone(&waker),
         terms: terms.clone(),
         book: book.reader(),
+        key_sets: Arc::clone(&key_sets),
     };
-    (
-        handle,
-        run(
-            config,
-            LeaderState { last_rev: 0, store: book, waiting, waker, failures: LogThrottle::new() },
-            terms,
-            drain,
-        ),
-    )
+    let state = LeaderState { last_rev: 0, store: book, waiting, waker, failures: LogThrottle::new(), key_sets };
+    (handle, run(config, state, terms, drain))
 }
 
 /// Runs a session for every term, until the process drains.

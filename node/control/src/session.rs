@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow};
 use meshgate_api::Batch;
 use meshgate_core::compile::{Allocations, Compiled, Compiler};
-use meshgate_core::intent::{Finding, ObjectRef};
+use meshgate_core::intent::{Finding, ObjectKind, ObjectRef};
 use meshgate_core::replica::first_rev;
 use meshgate_core::snapshot::{Gateway, GatewayAddress, Key, Kind, Resource, SnapshotId};
 use meshgate_identity::{PASSWORDS, Seal};
@@ -21,9 +21,11 @@ use super::elect::Term;
 use super::private_keys::PrivateKeys;
 use super::publish::{Publisher, Resources};
 use super::source::Source;
-use super::{LeaderState, ReadNow, Reading, ReconcileConfig, passwords};
+use super::{LeaderState, ReadNow, Reading, ReconcileConfig, ready_since, secrets};
 use crate::fault_log::log_findings;
+use crate::key_sets::{KeySetChanges, KeySetPublisher};
 use crate::last_good::LastGood;
+use crate::rollback::NewRestrictions;
 use crate::status_store::{PassRecord, StatusStore};
 
 /// Pause after an error.
@@ -55,6 +57,8 @@ pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut LeaderState
     };
     if source.bypassed_policies().is_some() {
         catch_up(config, term, CATCH_UP_FOR_ENROLLMENT);
+    } else if batch.changes.iter().any(|(object, _)| object.kind == ObjectKind::RoutePolicy) {
+        catch_up(config, term, CATCH_UP_FOR_KEY_SETS);
     }
     let held = config.replica.held();
     let rev = first_rev(held.0, config.replica.newest(), desk.last_rev);
@@ -64,6 +68,7 @@ pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut LeaderState
     compiler.resume_enrollment(enrolled.map(|(key, _)| Arc::clone(&key.name)).chain(source.enrolled()));
     let kept = LastGood::from_first_read(&mut batch, &held.1);
     let older_until = was_for_older_peers(&held.1).then(|| Instant::now() + DISCOVERY_TIME);
+    let key_sets = KeySetPublisher::new(&desk.key_sets, term.epoch, &held.1);
     let publisher = Publisher::new(&config.mesh_id, signer.as_ref(), SnapshotId { epoch: term.epoch, rev }, held);
     let mut session = LeaderSession {
         config,
@@ -72,6 +77,8 @@ pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut LeaderState
         publisher,
         compiler,
         private_keys: PrivateKeys::default(),
+        key_sets,
+        restrictions: NewRestrictions::default(),
         first: true,
         last_good: kept,
         older_until,
@@ -159,6 +166,9 @@ const CATCH_UP: Duration = Duration::from_secs(1);
 /// How much longer it waits if that state may have enrolled namespaces that the source has not recorded yet.
 const CATCH_UP_FOR_ENROLLMENT: Duration = Duration::from_secs(30);
 
+/// How much longer it waits if that state may have key sets, whose providers may be down.
+const CATCH_UP_FOR_KEY_SETS: Duration = Duration::from_secs(10);
+
 /// Poll interval during that wait.
 const CATCH_UP_POLL: Duration = Duration::from_millis(5);
 
@@ -178,6 +188,8 @@ struct LeaderSession<'a> {
     publisher: Publisher<'a>,
     compiler: Compiler,
     private_keys: PrivateKeys,
+    key_sets: KeySetPublisher<'a>,
+    restrictions: NewRestrictions,
     first: bool,
     last_good: LastGood,
     /// Until this instant, there may be older peers that gossip has not reported yet.
@@ -211,7 +223,7 @@ impl LeaderSession<'_> {
             let batch = if !asked.is_empty() || read_last.elapsed() >= RESCAN_INTERVAL {
                 read_last = read_at;
                 source.read(!asked.is_empty())
-            } else if changed || self.update_surroundings(source) {
+            } else if changed || self.key_sets.has_changes() || self.update_surroundings(source) {
                 source.read_changes()
             } else {
                 continue;
@@ -247,7 +259,12 @@ impl LeaderSession<'_> {
         self.trouble.0.clear();
         let Batch { mut changes, keys, findings: of_source, moved, refused, refusals, .. } = batch;
         let freed = self.last_good.release(&refused, &mut changes);
-        let is_outdated = self.update_surroundings(source);
+        self.term.set_needs_route_policies(self.restrictions.update(&changes, &refused));
+        let KeySetChanges { resources: key_sets, problems } = self.key_sets.take_changes();
+        let is_outdated = self.update_surroundings(source) || !key_sets.is_empty() || problems.is_some();
+        if let Some(problems) = problems {
+            self.compiler.set_key_problems(problems);
+        }
         let quiet = changes.is_empty() && keys.is_empty() && freed.is_empty() && !self.first && !is_outdated;
         let (gone, appeared): (Vec<_>, Vec<_>) = changes.iter().partition(|(_, object)| object.is_none());
         let name = |pairs: Vec<&(ObjectRef, _)>| pairs.into_iter().map(|(object, _)| object.clone()).collect();
@@ -261,7 +278,9 @@ impl LeaderSession<'_> {
         self.last_good.restore_attachments(&mut resources, self.publisher.snapshot());
         let compiled = self.compiler.resources();
         resources.extend(freed.into_iter().map(|key| (compiled.get(&key).cloned(), key)).map(|(now, key)| (key, now)));
-        passwords::seal(&mut resources, self.seal().as_ref());
+        secrets::seal(&mut resources, self.seal().as_ref());
+        ready_since::stamp(&mut resources, self.publisher.snapshot(), ready_since::now());
+        resources.extend(key_sets);
         if self.first {
             resources.extend(self.left_over());
         }
@@ -327,7 +346,7 @@ impl LeaderSession<'_> {
         self.compiler.serve_older_peers(why.is_some())
     }
 
-    /// The key that encrypts password files.
+    /// The key that encrypts the secrets in resources.
     fn seal(&self) -> Option<Seal> {
         let key = self.config.keys.der(&self.config.settings.sealing_key?)?;
         Seal::new(PASSWORDS, key.secret_der())
@@ -362,7 +381,7 @@ impl LeaderSession<'_> {
     /// Commits the pending resources. Returns the keys that changed.
     fn publish(&mut self) -> anyhow::Result<Vec<Key>> {
         let commit = self.publisher.commit(&mut self.pending, self.first).map_err(|error| anyhow!(error))?;
-        self.first = false;
+        let first = std::mem::take(&mut self.first);
         let Some(commit) = commit else {
             self.pending.clear();
             return Ok(Vec::new());
@@ -377,14 +396,16 @@ impl LeaderSession<'_> {
         self.store.record_publication(head, &changed);
         self.config.commits.blocking_send(commit).map_err(|_| anyhow!("this peer's replica is gone"))?;
         self.pending.clear();
+        self.key_sets.follow(&changed, self.publisher.snapshot(), head, first);
         info!(%head, changes = changed.len(), "published");
         Ok(changed)
     }
 
-    /// Deletions for resources that an earlier leader published and that are no longer in the source.
+    /// Deletions for resources that an earlier leader published and that are no longer in the source. Key sets never
+    /// are, and go with the last policy that uses them.
     fn left_over(&self) -> Vec<(Key, Option<Resource>)> {
         let compiled = self.compiler.resources();
-        let held = |key: &Key| compiled.contains_key(key) || self.last_good.has(key);
+        let held = |key: &Key| compiled.contains_key(key) || self.last_good.has(key) || key.kind == Kind::KeySet;
         let published = self.publisher.snapshot().iter();
         published.filter(|(key, _)| !held(key)).map(|(key, _)| (key.clone(), None)).collect()
     }
