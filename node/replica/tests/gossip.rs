@@ -68,6 +68,7 @@ fn facts(identity: &NodeIdentity, at: SocketAddr) -> NodeMetadata {
         authorities: Vec::new(),
         settled: true,
         tls_hosts: true,
+        peer_calls: true,
     }
 }
 

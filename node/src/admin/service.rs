@@ -133,7 +133,9 @@ impl Admin for Service {
         };
         let addresses = self.bound();
         let lines = applied.table.lines().into_iter().filter(|line| routes::wanted(line, &request));
-        let routes = lines.map(|line| admin_messages::route(line, &addresses)).collect();
+        let routes = lines
+            .filter_map(|line| admin_messages::requested_route(&applied.table, &request, line, &addresses))
+            .collect();
         let (live, expected) = self.live(applied.id());
         let head = Some(head_to_proto(applied.id()));
         Ok(Response::new(pb::ListRoutesResponse { head, routes, live, expected }))

@@ -30,6 +30,7 @@ pub(super) fn member(node: &str, alive: bool) -> Member {
         authorities: Vec::new(),
         settled: true,
         tls_hosts: true,
+        peer_calls: true,
     };
     Member { facts, alive, last_change: Instant::now(), generation: 1 }
 }

@@ -13,6 +13,7 @@ use meshgate_control::{LeaderHandle, ReconcileConfig};
 use meshgate_core::compile::Settings;
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_core::table::{Locality, Table};
+use meshgate_dataplane::edge;
 use meshgate_identity::{EpochSigner, KeyStore, LeaderKey, MeshCa, MeshTls, MeshVerifier, NodeName, Workloads};
 use meshgate_replica::gossip::{GossipConfig, GossipHandle, INTERVAL, Members};
 use meshgate_replica::replicate::{self, Dialer, ForwardHandler, Handles, MeshRpcClient, ReplicaConfig};
@@ -33,8 +34,8 @@ use super::rotation::{Rotation, RotationStore};
 use super::takeover::Takeover;
 use super::workloads::{Certifier, IssuingHandler, WorkloadCertifier};
 use super::{
-    RunOptions, Tasks, adapters, candidate, data_plane, discovery, node_metadata, pod_failures, published_state, ready,
-    views, wiring, workloads,
+    RunOptions, Tasks, adapters, candidate, data_plane, discovery, key_sets, node_metadata, pod_failures,
+    published_state, ready, views, wiring, workloads,
 };
 use crate::admin::AdminContext;
 use crate::admin::ambient::PodReporter;
@@ -101,21 +102,17 @@ pub(super) async fn build(
     };
     tasks.spawn_ok("members", peers.run(members.clone()));
     wiring::follow_live(tasks, (data.live.clone(), data.captured), &data.pods, &mesh.replica, live_sender);
+    if let Some(requests) = data.key_requests {
+        let calls = key_sets::request_refreshes(requests, mesh.caller.clone(), members.clone(), drain.clone());
+        tasks.spawn_ok("key set requests", calls);
+    }
 
     let leader = match config.has(Role::Reconciler) {
         true => Some(base.reconciler(&mesh.replica, members.clone(), tasks).await?),
         false => None,
     };
     base.maintain_membership(&cluster, &mesh.replica, leader.clone(), tasks).await?;
-    let readiness = Arc::new(ready::Ready {
-        node: base.node.clone(),
-        started,
-        applied: mesh.replica.applied.clone(),
-        live: data.live.clone(),
-        members: members.clone(),
-        drain: drain.clone(),
-        caught_up: false.into(),
-    });
+    let readiness = base.readiness(started, &mesh.replica, data.live.clone(), members.clone());
     let publisher = base.metadata_publisher(cluster, &mesh.replica, leader.clone(), Arc::clone(&readiness));
     tasks.spawn_ok("facts", publisher.run());
     let context = AdminContext {
@@ -154,6 +151,7 @@ fn forward_handler(admin: &AdminApi, ca: Option<MeshCa>, table: Arc<ArcSwap<Tabl
         Some(service) => Arc::new(service),
         None => Arc::new(NeverLeads),
     };
+    let others = Arc::new(key_sets::RefreshHandler { leader: admin.context.leader.clone(), others });
     let others = Arc::new(PodReporter { data_plane: Arc::clone(&admin.context.surroundings), others });
     let others: Arc<dyn ForwardHandler> = Arc::new(NodeReporter { inspector: Arc::clone(&admin.inspector), others });
     match ca {
@@ -359,6 +357,17 @@ impl<'a> Base<'a> {
         Ok(Replication { replica, forward, caller, verifier })
     }
 
+    fn readiness(
+        &self,
+        started: Instant,
+        replica: &Handles,
+        live: watch::Receiver<edge::LiveReport>,
+        members: watch::Receiver<Arc<Members>>,
+    ) -> Arc<ready::Ready> {
+        let (node, applied, drain) = (self.node.clone(), replica.applied.clone(), self.drain.clone());
+        Arc::new(ready::Ready { node, started, applied, live, members, drain, caught_up: false.into() })
+    }
+
     fn metadata_publisher(
         &self,
         cluster: GossipHandle,
@@ -411,6 +420,8 @@ impl<'a> Base<'a> {
         );
         let (followers, nodes) = (replica.followers.clone(), source.nodes());
         let peers = adapters::StatusPeers { followers, members: members.clone(), nodes };
+        let (keys, directory_mode) = (Arc::clone(&self.keys), self.config.kubernetes.is_none());
+        let resolver = Arc::new(key_sets::TableResolver::new(replica, members.clone(), keys, directory_mode));
         let node = self.node.clone();
         let config = ReconcileConfig {
             mesh_id: self.member.mesh_id().to_owned(),
@@ -426,6 +437,8 @@ impl<'a> Base<'a> {
         };
         let (leader, leading) = meshgate_control::start(config, terms, self.drain.clone());
         tasks.spawn("reconciler", leading);
+        let fetcher = self.telemetry.register(|registry| leader.key_set_fetcher(resolver, registry));
+        tasks.spawn_ok("key sets", fetcher.run(self.drain.clone()));
         if self.config.kubernetes.as_ref().is_none_or(|kubernetes| kubernetes.ambient) {
             let (followers, table) = (replica.followers.clone(), Arc::clone(&replica.table));
             tasks.spawn_ok("pod failures", pod_failures::record(leader.clone(), followers, table, self.drain.clone()));

@@ -6,19 +6,20 @@ use std::thread::JoinHandle;
 use anyhow::Context;
 use meshgate_ambient::peer::{self, CapturedPods, FollowerDeps};
 use meshgate_config::AccessLogOutput;
-use meshgate_core::snapshot::SnapshotId;
+use meshgate_core::snapshot::{Key, SnapshotId};
 use meshgate_dataplane::capture::{Capture, CaptureDeps, CaptureStatusHandle};
 use meshgate_dataplane::edge::{CaptureSockets, Edge, EdgeConfig, EdgeDeps, LiveReport, SocketStore};
 use meshgate_dataplane::proxy::access_log::AccessLogWriter;
 use meshgate_dataplane::proxy::{
-    AccessLog, AccessLogTarget, ClientLimiter, Clock, ExternalHosts, NameServers, PodHost, ProxyContext, ProxyMetrics,
-    Spans, UpstreamTls,
+    AccessLog, AccessLogTarget, ClientLimiter, Clock, ExternalHosts, NameServers, PeerCalls, PodHost, PolicyState,
+    ProxyContext, ProxyMetrics, Spans, UpstreamTls, run_health_checks,
 };
 use meshgate_identity::NodeName;
 use meshgate_replica::replicate::Handles;
+use meshgate_runtime::drain::Phase;
 use meshgate_runtime::watchdog::Watchdog;
 use meshgate_tunnel::{Connected, InboundConnector, PodConnection, StreamHeader, StreamRefusal, Tunnel, TunnelRunner};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 use super::build::Base;
 use super::peer_directory::PeerPublisher;
@@ -37,6 +38,8 @@ pub(super) struct DataPlane {
     pub pods: CapturedPods,
     /// The state that the admin API shows.
     pub surroundings: Arc<dyn DataPlaneInfo>,
+    /// The key sets that the proxy wants the leader to fetch now.
+    pub key_requests: Option<mpsc::Receiver<Key>>,
 }
 
 /// Starts the edge, the proxy, and the inbound side of the tunnel.
@@ -94,9 +97,10 @@ pub(super) fn start(
         ended.send_replace(true);
     });
     base.telemetry.register(|registry| pod_report::register(&proxy.pods, registry));
+    let key_requests = base.start_policies(&proxy, tasks);
     let (metrics, pods, shown) = (Arc::clone(&proxy.metrics), proxy.pods.clone(), captured.clone());
     let surroundings = Arc::new(adapters::DataPath { live: live.clone(), tunnel, metrics, pods, captured: shown });
-    Ok(DataPlane { live, done, captured, pods: proxy.pods.clone(), surroundings })
+    Ok(DataPlane { live, done, captured, pods: proxy.pods.clone(), surroundings, key_requests })
 }
 
 /// Starts the stub for a process without the gateway role. It reports every applied head as live.
@@ -120,7 +124,8 @@ pub(super) fn none(
         }
     });
     let (done, captured) = (watch::channel(true).1, Some(CaptureStatusHandle::default()));
-    Ok(DataPlane { live, done, captured, pods: CapturedPods::default(), surroundings: Arc::new(adapters::NoDataPath) })
+    let surroundings = Arc::new(adapters::NoDataPath);
+    Ok(DataPlane { live, done, captured, pods: CapturedPods::default(), surroundings, key_requests: None })
 }
 
 /// Refuses all inbound tunnel streams.
@@ -188,7 +193,21 @@ impl Base<'_> {
             external: ExternalHosts::new(NameServers::of_system(), peers.directory()),
             keys: Some(Arc::clone(&self.keys)),
             pods,
+            policies: PolicyState { peer_calls: PeerCalls::new(peers.owners()), ..PolicyState::default() },
         }))
+    }
+
+    /// Registers the metrics of route policies and starts the health checks. Returns the requests for key sets.
+    fn start_policies(&self, proxy: &Arc<ProxyContext>, tasks: &mut Tasks) -> Option<mpsc::Receiver<Key>> {
+        self.telemetry.register(|registry| proxy.policies.register(registry));
+        let (checks, drain) = (run_health_checks(Arc::clone(proxy)), self.drain.clone());
+        tasks.spawn_ok("health checks", async move {
+            tokio::select! {
+                () = checks => {}
+                () = drain.reached(Phase::Cut) => {}
+            }
+        });
+        proxy.policies.authentication.key_requests()
     }
 
     fn edge_config(&self) -> anyhow::Result<EdgeConfig> {

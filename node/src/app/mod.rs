@@ -7,6 +7,7 @@ mod candidate;
 mod data_plane;
 mod discovery;
 mod enrollment;
+mod key_sets;
 mod node_metadata;
 mod ownership;
 mod peer_directory;

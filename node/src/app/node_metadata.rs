@@ -43,6 +43,7 @@ pub(super) fn initial(config: &Config, identity: &NodeIdentity) -> NodeMetadata 
         authorities: identity.trust().roots(),
         settled: false,
         tls_hosts: true,
+        peer_calls: true,
     }
 }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use meshgate_config::{Config, Role};
 use meshgate_core::snapshot::SnapshotId;
-use meshgate_dataplane::proxy::ExpectedPeers;
+use meshgate_dataplane::proxy::{ExpectedPeers, Owners};
 use meshgate_identity::NodeName;
 use meshgate_replica::gossip::Members;
 use meshgate_replica::replicate::{PeerInfo, PeerView};
@@ -40,6 +40,8 @@ pub(super) struct PeerPublisher {
     directory: watch::Sender<Arc<Addresses>>,
     /// The nodes whose pods are reached by tunnel: the keys of `directory`.
     expected: ExpectedPeers,
+    /// The gateways that share rate limits and login state.
+    owners: Arc<ArcSwap<Owners>>,
     view: watch::Sender<Arc<PeerView>>,
 }
 
@@ -53,6 +55,7 @@ impl PeerPublisher {
             file: takeover::folder(config).join("peers"),
             directory: watch::Sender::default(),
             expected: Arc::new(ArcSwap::default()),
+            owners: Arc::default(),
             view: watch::Sender::default(),
         };
         if !publisher.handover.is_active() {
@@ -67,6 +70,10 @@ impl PeerPublisher {
 
     pub(super) fn expected(&self) -> ExpectedPeers {
         Arc::clone(&self.expected)
+    }
+
+    pub(super) fn owners(&self) -> Arc<ArcSwap<Owners>> {
+        Arc::clone(&self.owners)
     }
 
     pub(super) fn view(&self) -> watch::Receiver<Arc<PeerView>> {
@@ -98,6 +105,7 @@ impl PeerPublisher {
         loop {
             let now = members.borrow_and_update().clone();
             if self.gateway {
+                self.owners.store(Arc::new(views::owners(&now)));
                 let mut addresses = earlier.clone();
                 addresses.extend(views::tunnels(&self.own.node, &now));
                 if self.set_directory(addresses) && self.handover.is_enabled() {

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 
 use meshgate_core::snapshot::SnapshotId;
+use meshgate_dataplane::proxy::Owners;
 use meshgate_identity::NodeName;
 use meshgate_replica::gossip::{Member, Members};
 use meshgate_replica::replicate::{PeerInfo, PeerView};
@@ -30,6 +31,16 @@ pub(super) fn peer_view(own: &NodeName, members: &Members) -> PeerView {
 pub(super) fn tunnels(own: &NodeName, members: &Members) -> HashMap<NodeName, SocketAddr> {
     let others = members.nodes().filter(|member| member.facts.roles.gateway && member.facts.node != *own);
     others.map(|member| (member.facts.node.clone(), member.facts.tunnel)).collect()
+}
+
+/// The gateways that can own a key, this one included. One that has announced its shutdown does not count as lost.
+pub(super) fn owners(members: &Members) -> Owners {
+    let can_own = |member: &&Member| {
+        let facts = &member.facts;
+        facts.roles.gateway && facts.peer_calls && facts.ready && !facts.draining
+    };
+    let (live, lost): (Vec<_>, Vec<_>) = members.nodes().filter(can_own).partition(|member| member.alive);
+    Owners::new(live.into_iter().map(|member| member.facts.node.clone()), lost.len())
 }
 
 /// The standby: the longest-running reconciler other than the leader.

@@ -48,6 +48,8 @@ pub struct NodeMetadata {
     pub settled: bool,
     /// Whether it supports TLS hosts as resources of their own. Older peers do not.
     pub tls_hosts: bool,
+    /// Whether it serves calls from the proxies of other peers. Older peers do not.
+    pub peer_calls: bool,
 }
 
 /// The roles of a node.
@@ -119,6 +121,8 @@ struct MetadataJson {
     settled: bool,
     #[serde(default)]
     tls_hosts: bool,
+    #[serde(default)]
+    peer_calls: bool,
 }
 
 /// A signed announcement: the two values that gossip carries for a node.
@@ -242,6 +246,7 @@ impl MetadataJson {
             authorities: facts.authorities.clone(),
             settled: facts.settled,
             tls_hosts: facts.tls_hosts,
+            peer_calls: facts.peer_calls,
         }
     }
 
@@ -268,6 +273,7 @@ impl MetadataJson {
             authorities: self.authorities,
             settled: self.settled,
             tls_hosts: self.tls_hosts,
+            peer_calls: self.peer_calls,
         }
     }
 }
@@ -296,6 +302,7 @@ mod tests {
             authorities: vec!["0badcafe".into()],
             settled: true,
             tls_hosts: true,
+            peer_calls: true,
         }
     }
 
@@ -341,6 +348,7 @@ mod tests {
             authorities: vec![],
             settled: false,
             tls_hosts: false,
+            peer_calls: false,
             ..facts("a")
         };
         assert_eq!(read.into_metadata(), without, "which it did not have");

@@ -59,8 +59,8 @@ pub(super) fn make(
 ) -> Option<PreparedTable> {
     let mut order: Vec<&LeafChange> = changes.iter().collect();
     if changes.len() > STEP {
-        // Services go first, so that routes can share their keys.
-        order.sort_by_key(|change| !matches!(change.key.kind, Kind::Service | Kind::Endpoints));
+        // Services and policies go first, so that routes can share their keys and are bound only once.
+        order.sort_by_key(|change| !matches!(change.key.kind, Kind::Service | Kind::Endpoints | Kind::RoutePolicy));
     }
     let (first, rest) = order.split_at(changes.len().min(STEP));
     let step = |table: &Table, changes: &[&LeafChange]| {
