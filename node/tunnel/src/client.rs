@@ -49,7 +49,7 @@ impl Tunnel {
         head: &request::Parts,
         mut body: AttemptBody,
     ) -> Result<Response<Body>, TunnelFailure> {
-        let opened = self.open(node, Class::Http, &header).await;
+        let opened = self.open(node, Class::Http, Some(&header)).await;
         let Opened { shard, slot, speaker, send, receive } =
             opened.map_err(|kind| TunnelFailure { kind, accepted: false })?;
         let mut writer = FrameWriter::new(send, CLIENT_GONE);

@@ -79,13 +79,15 @@ pub(super) enum Kind {
     OpenSecure = 16,
     Prove = 17,
     Login = 18,
+    Call = 19,
+    Reply = 20,
 }
 
 impl Kind {
     fn of(code: u8) -> Option<Self> {
         use Kind::*;
         let openings = [Open, OpenSecure, Connect, ConnectSecure, Flow, Proxied, Prove, Accepted, Refused, Failed];
-        let others = [Head, Data, End, Trailers, Interim, Datagram, Login];
+        let others = [Head, Data, End, Trailers, Interim, Datagram, Login, Call, Reply];
         others.into_iter().chain(openings).find(|kind| *kind as u8 == code)
     }
 }

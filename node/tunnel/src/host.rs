@@ -2,6 +2,7 @@
 
 use std::any::Any;
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::{Request, Response};
 use meshgate_http::relay::{PodStream, ResetOnDrop};
@@ -45,6 +46,11 @@ pub trait InboundConnector: Send + Sync + 'static {
     /// Returns a UDP socket that is connected to the endpoint, or refuses.
     fn connect_udp(&self, _: &NodeName, _: StreamHeader) -> Connected<UdpSocket> {
         Box::pin(async { Err(StreamRefusal::NotHere) })
+    }
+
+    /// Returns the reply to a peer's [call](crate::Tunnel::call), or `None` if this peer does not serve the topic.
+    fn serve_call(&self, _peer: &NodeName, _topic: u8, _body: Bytes) -> BoxFuture<'static, Option<Bytes>> {
+        Box::pin(async { None })
     }
 }
 

@@ -29,7 +29,7 @@ use super::frame::{
 use super::metrics::{TunnelMetrics, refusal_reason};
 use super::{
     Admitted, ClientConnection, Connected, ConnectionName, InboundConnector, InvalidResponse, PodConnection, Revoked,
-    StreamHeader, StreamRefusal, TlsFailure, Unsent, codec, raw,
+    StreamHeader, StreamRefusal, TlsFailure, Unsent, call, codec, raw,
 };
 use crate::principals::VerifiedPrincipals;
 use crate::shared::Shared;
@@ -121,6 +121,8 @@ impl StreamServer {
         let (header, speaker, opened) = match opening? {
             Opening::Stream(header, speaker, opened) => (header, speaker, opened),
             Opening::Proof(content) => return self.verify_proof(origin, content, writer).await,
+            // A call takes no permit, so that rate limits keep working on a peer that is full of requests.
+            Opening::Call(content) => return Box::pin(call::serve(&*self.host, &origin.peer, content, writer)).await,
         };
         let Some(_room) = self.permits.try_acquire().ok().filter(|_| !meshgate_runtime::memory::is_shedding()) else {
             return refuse(writer, StreamRefusal::Overloaded).await;
@@ -302,6 +304,8 @@ enum Opening {
     Stream(StreamHeader, u32, Opened),
     /// A workload identity proof.
     Proof(Bytes),
+    /// A call from the peer itself.
+    Call(Bytes),
 }
 
 async fn opening(reader: &mut FrameReader) -> Result<Opening, StreamError> {
@@ -319,6 +323,10 @@ async fn opening(reader: &mut FrameReader) -> Result<Opening, StreamError> {
     };
     if kind == Kind::Prove && proxied.is_none() {
         return Ok(Opening::Proof(content));
+    }
+    // A stream that says anything about a client is not the peer's own.
+    if kind == Kind::Call && proxied.is_none() && !login {
+        return Ok(Opening::Call(content));
     }
     let secure = matches!(kind, Kind::OpenSecure | Kind::ConnectSecure);
     if !secure && !matches!(kind, Kind::Open | Kind::Connect | Kind::Flow) {

@@ -11,6 +11,7 @@
 //! # Modules
 //!
 //! - Sending: `handle`, `open`, `client` (HTTP), `stream` (TCP and UDP) and `prove` (workload identity).
+//! - Calls from one peer to another, on both sides: `call`.
 //! - Receiving: `server`, `inbound`, which calls the proxy through the traits in `host`, and `principals`.
 //! - Threads: `runner`, `worker`, `shard` and `shared`.
 //! - Connections: `peers`, `class`, `window`, `dialler`, `liveness`, `retire` and `gossip`.
@@ -18,6 +19,7 @@
 //! - Wire format: `header`, `frame`, `codec`, `raw` and `flow`.
 //! - Sockets: `endpoint`, `steering`, `cid_filter`, `shared_socket`, `udp` and `tcp` (the fallback).
 
+mod call;
 mod cid_filter;
 mod class;
 mod client;
@@ -58,6 +60,7 @@ mod upgrade_body;
 mod window;
 mod worker;
 
+pub use call::MAX_CALL_BODY;
 pub use gossip::{GossipChannel, MAX_GOSSIP_MESSAGE, Received};
 pub use handle::Tunnel;
 pub use header::{ClientConnection, StreamHeader, StreamPrincipal, StreamRefusal, UpstreamTlsTarget};

@@ -15,7 +15,7 @@ use super::class::Class;
 use super::endpoint::CONNECT_TIMEOUT;
 use super::peers::{Peer, Slot};
 use super::shard::{self, DialRequest, Shard};
-use super::{StreamHeader, StreamName, StreamRefusal, Tunnel, TunnelFailureKind};
+use super::{StreamHeader, StreamName, StreamPrincipal, StreamRefusal, Tunnel, TunnelFailureKind};
 
 /// How long a request waits for a free stream when all connections are full.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -34,18 +34,20 @@ pub(super) struct Opened<'t> {
 }
 
 impl Tunnel {
-    /// Opens a stream on a live connection.
+    /// Opens a stream on a live connection. One without a header is the node's own, and carries no client's traffic.
     pub(super) async fn open(
         &self,
         node: &NodeName,
         class: Class,
-        header: &StreamHeader,
+        header: Option<&StreamHeader>,
     ) -> Result<Opened<'_>, TunnelFailureKind> {
         let unreachable = |reason: &str| TunnelFailureKind::Unreachable(reason.to_owned());
         let started = Instant::now();
         let peer = self.peer(node).await.ok_or_else(|| unreachable("the node is not a known peer"))?;
+        let principal = header.map_or(&StreamPrincipal::Node, |header| &header.speaker);
+        let login = header.and_then(|header| header.connection).is_some_and(|connection| connection.login);
         for _ in 0..OPEN_ATTEMPTS {
-            let Some((shard, pool, slot)) = self.slot(&peer, class, header).await else {
+            let Some((shard, pool, slot)) = self.slot(&peer, class, login).await else {
                 Box::pin(self.connected(&peer, class)).await?;
                 continue;
             };
@@ -53,7 +55,7 @@ impl Tunnel {
             if pool.wants_more(class) {
                 shard.request(&pool);
             }
-            let speaker = self.shared.principal_number(slot.link(), &header.speaker).await?;
+            let speaker = self.shared.principal_number(slot.link(), principal).await?;
             let opened = tokio::select! {
                 biased;
                 opened = within(OPEN_TIMEOUT, slot.link().connection.open_bi()) => opened,
@@ -62,7 +64,7 @@ impl Tunnel {
             };
             match opened {
                 Some(Ok((send, receive))) => {
-                    if let Some(carriage) = &header.carriage {
+                    if let Some(carriage) = header.and_then(|header| header.carriage.as_ref()) {
                         carriage.record(StreamName { connection: slot.link().name, number: send.id().index() });
                     }
                     self.shared.metrics.streams_opened.inc();
@@ -77,8 +79,7 @@ impl Tunnel {
     }
 
     /// Takes a slot in a worker's pool if possible, and otherwise in the main one.
-    async fn slot(&self, peer: &Arc<Peer>, class: Class, header: &StreamHeader) -> Option<(&Shard, Arc<Peer>, Slot)> {
-        let login = header.connection.is_some_and(|connection| connection.login);
+    async fn slot(&self, peer: &Arc<Peer>, class: Class, login: bool) -> Option<(&Shard, Arc<Peer>, Slot)> {
         let workers = self.shared.workers.get().filter(|_| !login);
         if let Some((shard, pool)) = workers.and_then(|workers| shard::choose(workers, peer)) {
             let slot = match pool.slot(class) {

@@ -34,7 +34,7 @@ impl Tunnel {
     }
 
     async fn connected_stream(&self, node: &NodeName, header: StreamHeader) -> Result<Stream, TunnelFailureKind> {
-        let Opened { shard, slot, speaker, send, receive } = self.open(node, Class::Tcp, &header).await?;
+        let Opened { shard, slot, speaker, send, receive } = self.open(node, Class::Tcp, Some(&header)).await?;
         let mut writer = FrameWriter::new(send, CLIENT_GONE);
         let mut reader = FrameReader::new(receive);
         let gives_up = shard.accept_failure(slot.link());
@@ -55,7 +55,7 @@ impl Tunnel {
     }
 
     async fn opened_flow(&self, node: &NodeName, header: StreamHeader) -> Result<Box<dyn Flow>, TunnelFailureKind> {
-        let Opened { shard, slot, speaker, send, receive } = self.open(node, Class::Udp, &header).await?;
+        let Opened { shard, slot, speaker, send, receive } = self.open(node, Class::Udp, Some(&header)).await?;
         let (mut writer, mut reader) = (FrameWriter::new(send, CLIENT_GONE), FrameReader::new(receive));
         let gives_up = shard.accept_failure(slot.link());
         await_acceptance(Kind::Flow, (&header, speaker), gives_up, &mut writer, &mut reader).await?;

@@ -4,7 +4,9 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use meshgate_core::snapshot::{AppProtocol, MeshMode, SnapshotId, Transport};
 use meshgate_core::table::{Denial, LocalEndpointState as Known, PolicyVerdict};
 use meshgate_http::relay::{PodStream, ResetOnDrop};
@@ -22,8 +24,11 @@ use super::authorization::{InboundAuthorizer, InboundStream};
 use super::metrics::InboundMetrics;
 use super::pod_request::{Checkout, Connected};
 use super::source::{Source, Sources};
+use crate::proxy::filter::oidc;
 use crate::proxy::policy::authorization::{ActiveStream, Initiator, Leg};
-use crate::proxy::state::context::ProxyContext;
+use crate::proxy::state::context::{LocalState, ProxyContext};
+use crate::proxy::state::peer_calls::Topic;
+use crate::proxy::state::{health, rate_limits};
 use crate::proxy::transport::fault::Fault;
 use crate::proxy::transport::inside::{Inside, dial_udp_from};
 use crate::proxy::transport::pool::{Owner, Pool, Target, connect};
@@ -54,6 +59,8 @@ pub(super) struct Host {
     pub authorizer: Arc<InboundAuthorizer>,
     /// The timer of the host's thread.
     pub timer: CoarseTimer,
+    /// The state for calls from other peers. It has the same pool and timer.
+    local: Arc<LocalState>,
 }
 
 impl PodHost {
@@ -68,9 +75,10 @@ impl PodHost {
     }
 
     fn with_sources(context: Arc<ProxyContext>, applied: watch::Receiver<SnapshotId>, sources: Sources) -> Self {
-        let pool = Pool::with_idle_timeout(context.source, context.upstream_idle);
-        let (authorizer, metrics, timer) = Default::default();
-        PodHost(Arc::new(Host { context, applied, pool, sources, authorizer, metrics, timer }))
+        let local = Arc::new(LocalState::new(Arc::clone(&context)));
+        let (pool, timer) = (local.pool.clone(), local.timer.clone());
+        let (authorizer, metrics) = Default::default();
+        PodHost(Arc::new(Host { context, applied, pool, sources, authorizer, metrics, timer, local }))
     }
 
     /// Runs until dropped, on the host's thread. Closes idle connections, and ends streams whose source pod has
@@ -82,11 +90,13 @@ impl PodHost {
             let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
             loop {
                 tokio::select! {
-                    _ = sweep.tick() => host.pool.sweep(),
+                    _ = sweep.tick() => host.local.tick(),
                     () = host.timer.due(SWEEP_INTERVAL) => host.timer.tick(),
                     changed = applied.changed(), if followed => {
                         host.sources.apply_table(&host.context.table.load());
                         host.authorizer.permits.revoke_denied(&host.context);
+                        // Releases the replaced table.
+                        host.local.view();
                         followed = changed.is_ok();
                     }
                 }
@@ -299,6 +309,16 @@ impl InboundConnector for PodHost {
             Ok(Admitted { held: Some(Box::new((admitted.held, port))), ..admitted })
         };
         connected.boxed()
+    }
+
+    fn serve_call(&self, peer: &NodeName, topic: u8, body: Bytes) -> BoxFuture<'static, Option<Bytes>> {
+        let (local, peer) = (Arc::clone(&self.0.local), peer.clone());
+        match Topic::from_code(topic) {
+            Some(Topic::RateLimit) => async move { Some(rate_limits::serve_call(&local, body)) }.boxed(),
+            Some(Topic::Login) => async move { Some(oidc::serve_call(&local, &peer, body).await) }.boxed(),
+            Some(Topic::Health) => async move { Some(health::serve_call(&local, &peer, body).await) }.boxed(),
+            None => async { None }.boxed(),
+        }
     }
 }
 

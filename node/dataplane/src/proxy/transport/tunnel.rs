@@ -1,5 +1,6 @@
 //! The proxy's interface to the tunnel.
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::{Response, request};
 use meshgate_http::relay::{Flow, Stream};
@@ -28,6 +29,11 @@ pub trait Remote: Send + Sync + 'static {
     /// Opens a flow of datagrams to a pod of `node`.
     fn flow<'a>(&'a self, _: &'a NodeName, _: StreamHeader) -> BoxFuture<'a, Result<Box<dyn Flow>, RemoteError>> {
         Box::pin(async { Err(RemoteError::Unreachable("this tunnel carries requests only".into())) })
+    }
+
+    /// Calls the peer of `node` itself, and returns its reply.
+    fn call<'a>(&'a self, _: &'a NodeName, _topic: u8, _: Bytes) -> BoxFuture<'a, Result<Bytes, TunnelFailureKind>> {
+        Box::pin(async { Err(TunnelFailureKind::Unreachable("this tunnel carries requests only".into())) })
     }
 }
 
@@ -72,6 +78,15 @@ impl Remote for Tunnel {
         header: StreamHeader,
     ) -> BoxFuture<'a, Result<Box<dyn Flow>, RemoteError>> {
         Box::pin(async move { Tunnel::flow(self, node, header).await.map_err(RemoteError::from) })
+    }
+
+    fn call<'a>(
+        &'a self,
+        node: &'a NodeName,
+        topic: u8,
+        body: Bytes,
+    ) -> BoxFuture<'a, Result<Bytes, TunnelFailureKind>> {
+        Box::pin(Tunnel::call(self, node, topic, body))
     }
 }
 

@@ -1,0 +1,110 @@
+//! Enforces the rate limits of a RoutePolicy, and tells clients about them in `X-RateLimit-*` headers.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use meshgate_core::snapshot::{RateLimit, RateLimitKey};
+
+use super::request::{FilteredRequest, Routed};
+use crate::proxy::local_reply::LocalReply;
+use crate::proxy::state::limits::client_key;
+use crate::proxy::state::peer_calls::stable_hash;
+use crate::proxy::state::rate_limits::{self, MAX_WAIT, Verdict};
+
+const LIMIT: HeaderName = HeaderName::from_static("x-ratelimit-limit");
+const REMAINING: HeaderName = HeaderName::from_static("x-ratelimit-remaining");
+const RESET: HeaderName = HeaderName::from_static("x-ratelimit-reset");
+
+/// The request exceeds a rate limit of a RoutePolicy.
+const RATE_LIMITED: LocalReply = LocalReply::error(
+    StatusCode::TOO_MANY_REQUESTS,
+    "rate_limited",
+    "this request exceeds a rate limit of the route; nothing was sent to the backend, so it is safe to retry after the \
+     time in Retry-After",
+);
+
+/// The time for which a request may still wait for other peers. It is set once the request has waited.
+#[derive(Clone, Copy)]
+struct WaitLeft(Duration);
+
+/// Enforces a limit whose key needs no identity, so that it also protects the authentication.
+pub(super) async fn before_authentication(
+    limit: &RateLimit,
+    request: &mut FilteredRequest<'_>,
+) -> Result<(), LocalReply> {
+    if limit.key.needs_identity() { Ok(()) } else { Box::pin(enforce(limit, request)).await }
+}
+
+/// Enforces a limit whose key is a claim or the client of an API key.
+pub(super) async fn after_authentication(
+    limit: &RateLimit,
+    request: &mut FilteredRequest<'_>,
+) -> Result<(), LocalReply> {
+    if limit.key.needs_identity() { Box::pin(enforce(limit, request)).await } else { Ok(()) }
+}
+
+async fn enforce(limit: &RateLimit, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
+    let (local, key) = (request.routed.local, key_of(limit, request));
+    let mut wait = request.parts.extensions.get::<WaitLeft>().map_or(MAX_WAIT, |left| left.0);
+    let verdict = rate_limits::charge(local.context(), limit, key, &mut wait).await;
+    if wait < MAX_WAIT {
+        request.parts.extensions.insert(WaitLeft(wait));
+    }
+    let requests = limit.requests;
+    if limit.count_only {
+        Ok(())
+    } else if verdict.admitted {
+        request.hooks.on_response(move |response| describe(response.headers_mut(), requests, verdict));
+        Ok(())
+    } else {
+        let mut headers = HeaderMap::from_iter([(header::RETRY_AFTER, seconds(verdict.retry_in.max(1)))]);
+        describe(&mut headers, requests, verdict);
+        let mut reply = RATE_LIMITED;
+        reply.headers = Some(Box::new(headers));
+        Err(reply)
+    }
+}
+
+/// Hashes what the request is counted by, so that a key has a fixed size and a header's value never leaves this peer.
+/// The hash includes the rate: an edited limit starts with full buckets.
+fn key_of(limit: &RateLimit, request: &FilteredRequest<'_>) -> u64 {
+    let Routed { connection, matched, .. } = request.routed;
+    let headers = &request.parts.headers;
+    let rate = [limit.requests.into(), limit.period.as_secs(), limit.burst.into()].map(u64::to_be_bytes);
+    let route = matched.route;
+    let [kind, namespace, name] = match limit.per_route {
+        true => [route.kind.name().as_bytes(), route.namespace.as_bytes(), route.name.as_bytes()],
+        false => [&[][..]; 3],
+    };
+    let hash = |source: &[u8], value: &[u8]| {
+        stable_hash(&[limit.id.as_bytes(), rate.as_flattened(), kind, namespace, name, source, value])
+    };
+    let named = |value: &[u8]| (!value.is_empty()).then(|| hash(b"name", value));
+    let key = match &limit.key {
+        RateLimitKey::Global => Some(hash(b"global", b"")),
+        RateLimitKey::Address => None,
+        RateLimitKey::Header(name) => headers.get(name).and_then(|value| named(value.as_bytes())),
+        RateLimitKey::Claim(claim) => request.identity.claim(claim).and_then(|value| named(value.as_bytes())),
+        RateLimitKey::ApiKey => request.identity.api_client().and_then(|client| named(client.as_bytes())),
+    };
+    key.unwrap_or_else(|| match client_key(connection.client_address(headers)) {
+        IpAddr::V4(address) => hash(b"address", &address.octets()),
+        IpAddr::V6(address) => hash(b"address", &address.octets()),
+    })
+}
+
+/// Sets the headers of a limit, unless another limit or the backend has reported one that is at least as close.
+fn describe(headers: &mut HeaderMap, requests: u32, verdict: Verdict) {
+    let reported = headers.get(REMAINING).and_then(|value| value.to_str().ok()?.parse::<u32>().ok());
+    if reported.is_none_or(|reported| verdict.remaining < reported) {
+        headers.insert(LIMIT, requests.into());
+        headers.insert(REMAINING, verdict.remaining.into());
+        headers.insert(RESET, seconds(verdict.full_in));
+    }
+}
+
+/// Whole seconds, rounded up.
+fn seconds(nanoseconds: u64) -> HeaderValue {
+    nanoseconds.div_ceil(1_000_000_000).into()
+}
