@@ -1,6 +1,8 @@
 //! The state of per-client rate and concurrency limits. All threads share it, because a client's connections are spread
 //! over them. Only rules with limits use it.
 
+pub(crate) mod keys;
+
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
@@ -9,6 +11,8 @@ use std::sync::Arc;
 use meshgate_core::limit::spend;
 use meshgate_core::snapshot::{ClientLimits, Key};
 use parking_lot::Mutex;
+
+use keys::Keys;
 
 /// The number of shards, each with its own lock.
 const SHARDS: usize = 64;
@@ -31,7 +35,7 @@ struct Inner {
 #[derive(Debug, Default)]
 struct Shard {
     /// For each client and rate, the time up to which the allowance is spent.
-    rates: HashMap<u64, u64>,
+    rates: Keys<u64, MAX_CLIENTS>,
     /// The number of requests in flight for each client.
     open: HashMap<u64, u32>,
 }
@@ -100,7 +104,7 @@ impl ClientLimiter {
 }
 
 /// The key that a client is limited by. For IPv6 that is the /64, because one host can use all of its addresses.
-fn client_key(client: IpAddr) -> IpAddr {
+pub(crate) fn client_key(client: IpAddr) -> IpAddr {
     match client.to_canonical() {
         IpAddr::V6(address) => IpAddr::V6((address.to_bits() >> 64 << 64).into()),
         address => address,
@@ -115,18 +119,7 @@ impl Inner {
 
 impl Shard {
     fn spend(&mut self, id: u64, now: u64, interval: u64, burst: u32) -> Result<(), LimitExceeded> {
-        if self.rates.len() >= MAX_CLIENTS && !self.rates.contains_key(&id) {
-            self.rates.retain(|_, until| *until > now);
-            if self.rates.len() >= MAX_CLIENTS {
-                // Too many clients are active. Evict a quarter of them, which resets their limits.
-                let mut turn = 0;
-                self.rates.retain(|_, _| {
-                    turn += 1;
-                    turn % 4 != 0
-                });
-            }
-        }
-        let until = self.rates.entry(id).or_default();
+        let until = self.rates.entry(id, now);
         *until = spend(*until, now, interval, burst).ok_or(LimitExceeded)?;
         Ok(())
     }
@@ -185,16 +178,5 @@ mod tests {
         assert!(take().is_ok_and(|permit| permit.is_some()));
         drop(second);
         assert!(limiter.0.shards.iter().all(|part| part.lock().open.is_empty()));
-    }
-
-    #[test]
-    fn what_is_remembered_is_bounded() {
-        let (mut part, now) = (Shard::default(), 1);
-        for id in 0..3 * MAX_CLIENTS as u64 {
-            part.spend(id, now, SECOND, 0).unwrap();
-            assert!(part.rates.len() <= MAX_CLIENTS);
-        }
-        part.spend(u64::MAX, 2 * SECOND, SECOND, 0).unwrap();
-        assert!(part.rates.len() <= MAX_CLIENTS);
     }
 }

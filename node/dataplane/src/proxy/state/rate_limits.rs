@@ -47,7 +47,7 @@ const SWEEP_INTERVAL: u64 = 10_000_000_000;
 #[derive(Debug, Default)]
 pub struct RateLimits {
     /// By the hash of the limit's ID.
-    limits: RwLock<foldhash::HashMap<u64, Arc<Limit>>>,
+    limits: RwLock<HashMap<u64, Arc<Limit>, foldhash::fast::RandomState>>,
     next_sweep: AtomicU64,
     /// The time of the last failed call to each peer that has failed lately.
     failures: Mutex<HashMap<NodeName, Instant>>,

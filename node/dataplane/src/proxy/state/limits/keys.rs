@@ -1,6 +1,8 @@
 //! A bounded map from the hashed keys of a limit to their state.
 
-use foldhash::{HashMap, HashMapExt as _};
+use std::collections::HashMap;
+
+use foldhash::fast::RandomState;
 
 /// The state of one key. After [`Expiring::expires`] it is as good as the default, and can be dropped.
 pub(crate) trait Expiring: Default {
@@ -19,7 +21,7 @@ impl Expiring for u64 {
 /// budget, so a flood of new keys does not reset a client that is over its limit.
 #[derive(Debug, Default)]
 pub(crate) struct Keys<T, const MAX: usize> {
-    map: HashMap<u64, T>,
+    map: HashMap<u64, T, RandomState>,
     evicted: u64,
 }
 
@@ -51,7 +53,7 @@ impl<T: Expiring, const MAX: usize> Keys<T, MAX> {
             self.evicted += (active.len() - keep) as u64;
             active.truncate(keep);
         }
-        self.map = HashMap::with_capacity((2 * active.len() + 1).min(MAX));
+        self.map = HashMap::with_capacity_and_hasher((2 * active.len() + 1).min(MAX), RandomState::default());
         self.map.extend(active);
     }
 }
