@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meshgate_core::sanitize::Cidr;
-use meshgate_core::snapshot::{AuthCache, AuthOptions, LocalHost};
+use meshgate_core::snapshot::{AuthCache, AuthOptions, AuthProtocol, LocalHost, StandardAuth};
 use meshgate_core::template::Template;
 use meshgate_proto::snapshot as pb;
 
@@ -31,6 +31,11 @@ pub(super) fn encode(options: &AuthOptions) -> Option<pb::AuthOptions> {
         cache_lifetimes: options.cache.iter().flat_map(|cache| &cache.lifetimes).map(lifetime).collect(),
         any_of: options.any_of.as_deref().map(encode_any_of),
         rules: encode_block(&options.rules),
+        standard: options.standard.as_ref().map(|standard| pb::StandardAuth {
+            grpc: standard.protocol == AuthProtocol::Grpc,
+            request_headers: standard.request_headers.clone(),
+            max_body: standard.max_body,
+        }),
     })
 }
 
@@ -53,6 +58,11 @@ pub(super) fn decode(message: pb::AuthOptions) -> Decoded<AuthOptions> {
         cache: message.cache_key.map(template).transpose()?.map(|key| AuthCache { key, lifetimes }),
         any_of: message.any_of.as_ref().map(decode_any_of).transpose()?,
         rules: decode_block(message.rules).ok_or_else(|| malformed("a statement is invalid or unknown"))?,
+        standard: message.standard.map(|pb::StandardAuth { grpc, request_headers, max_body }| StandardAuth {
+            protocol: if grpc { AuthProtocol::Grpc } else { AuthProtocol::Http },
+            request_headers,
+            max_body,
+        }),
     })
 }
 

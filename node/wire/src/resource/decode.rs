@@ -9,8 +9,9 @@ use bytes::Bytes;
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::{
     AppProtocol, Certificate, ClientValidation, ClientValidationMode, Endpoint, EndpointSlice, Gateway, GatewayAddress,
-    HostPattern, Kind, Listener, Parameters, Protocol, ProxyProtocol, Resource, Service, ServicePort, SessionAffinity,
-    TargetPort, TlsHost, TlsVersion, TlsVersions, TrafficDistribution, Transport, TrustBundle, Workload, feature,
+    HostPattern, KeySet, Kind, Listener, Parameters, Protocol, ProxyProtocol, Resource, RoutePolicy, Service,
+    ServicePort, SessionAffinity, TargetPort, TlsHost, TlsVersion, TlsVersions, TrafficDistribution, Transport,
+    TrustBundle, Workload, feature,
 };
 use meshgate_proto::snapshot as pb;
 use prost::Message;
@@ -18,8 +19,8 @@ use prost::Message;
 use super::client_certificate;
 use super::decode_route::route;
 use super::enrollment;
-use super::policy;
 use super::value::{DecodeError, Decoded, all, backend_tls, key, malformed, port, status};
+use super::{authentication, policy, policy_settings, route_policy};
 use crate::MAX_VALUE_BYTES;
 
 /// The feature number of TLS, TCP and UDP listeners.
@@ -53,7 +54,8 @@ pub fn generation(value: &Bytes) -> Option<u64> {
 /// Decodes the value of a resource of `kind`.
 ///
 /// A route that needs unsupported features still decodes, with its `needs`, and the table responds with 500 for it. An
-/// unknown filter likewise marks its rule as broken, because ignoring a policy would fail open.
+/// unknown filter likewise marks its rule, listener or RoutePolicy as broken,
+/// because ignoring it would fail open.
 ///
 /// # Errors
 /// This version cannot decode the value.
@@ -77,6 +79,8 @@ pub fn decode(kind: Kind, value: &Bytes) -> Result<Resource, DecodeError> {
         Kind::NetworkPolicy => Resource::NetworkPolicy(policy::network(message(value)?)?),
         Kind::AuthorizationPolicy => Resource::AuthorizationPolicy(policy::authorization(message(value)?)?),
         Kind::NamespaceMesh => Resource::NamespaceMesh(enrollment::namespace(message(value)?)?),
+        Kind::RoutePolicy => Resource::RoutePolicy(Arc::new(route_policy(message(value)?))),
+        Kind::KeySet => Resource::KeySet(Arc::new(key_set(message(value)?)?)),
         Kind::Other(_) => Resource::Unknown,
     })
 }
@@ -129,6 +133,17 @@ fn listening(message: pb::Gateway, address: GatewayAddress) -> Decoded<Gateway> 
     })
 }
 
+/// A policy that this version cannot enforce is broken. An error would keep its previous version, which may admit more.
+fn route_policy(message: pb::RoutePolicy) -> RoutePolicy {
+    let broken = RoutePolicy { generation: message.generation, broken: true, ..RoutePolicy::default() };
+    check_needs(&message.needs).and_then(|()| route_policy::decode::policy(message)).unwrap_or(broken)
+}
+
+fn key_set(message: pb::KeySet) -> Decoded<KeySet> {
+    check_needs(&message.needs)?;
+    Ok(authentication::decode::key_set(message))
+}
+
 fn tls_host(message: pb::TlsHost) -> Decoded<TlsHost> {
     check_needs(&message.needs)?;
     Ok(TlsHost { certificates: all(message.certificates, |certificate| key(Some(certificate)))? })
@@ -151,6 +166,7 @@ fn parameters(message: pb::Parameters) -> Decoded<Parameters> {
         preserve_header_case: message.preserve_header_case,
         forward_client_certificate: message.forward_client_certificate.map(client_certificate::forwarding_from_proto),
         traffic: message.traffic.map(traffic).transpose()?.map(Arc::new),
+        tracing: message.tracing.map(super::tracing::decode).transpose()?.map(Arc::new),
     })
 }
 
@@ -190,6 +206,7 @@ fn listener(message: pb::Listener) -> Decoded<Listener> {
     Ok(Listener {
         versions,
         clients: message.clients.map(clients).transpose()?,
+        policies: message.policies.map(route_policy::decode::listener_policies).unwrap_or_default(),
         name: message.name,
         port: port(message.port)?,
         protocol,
@@ -251,7 +268,8 @@ fn service(message: pb::Service) -> Decoded<Service> {
         Ok(ServicePort { port: port(message.port)?, name: message.name, app, tls, proxy_protocol })
     };
     let (ports, udp) = (all(message.ports, service_port)?, all(message.udp_ports, service_port)?);
-    Ok(Service { ports, udp, affinity, distribution, internal_local, cluster_ips })
+    let retry = message.retry.map(policy_settings::decode::retry_constraint);
+    Ok(Service { ports, udp, affinity, distribution, internal_local, cluster_ips, retry })
 }
 
 fn certificate(message: pb::Certificate) -> Decoded<Certificate> {
@@ -308,5 +326,6 @@ fn endpoint(message: pb::Endpoint) -> Decoded<Endpoint> {
         terminating: message.terminating,
         for_zones: message.for_zones,
         for_nodes: message.for_nodes,
+        ready_since: message.ready_since,
     })
 }

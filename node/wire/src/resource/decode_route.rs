@@ -19,6 +19,7 @@ pub(super) fn route(message: pb::Route) -> Decoded<Route> {
         attachments: all(message.attachments, attachment)?,
         rules: all(message.rules, rule)?,
         needs: message.needs,
+        policies: all(message.policies, super::route_policy::decode::binding)?,
     })
 }
 

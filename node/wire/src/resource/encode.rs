@@ -17,8 +17,8 @@ use super::client_certificate;
 use super::decode::{CLIENT_PROXY_PROTOCOL, LAYER4, TLS_HOSTS};
 use super::encode_route::route_message;
 use super::enrollment;
-use super::policy;
 use super::value::{backend_tls_to_proto, nanos};
+use super::{authentication, policy, policy_settings, route_policy};
 use crate::commit::key_to_proto;
 
 /// Encodes a resource. [`Resource::Unknown`] yields an empty value; such resources are relayed as the bytes that were
@@ -42,6 +42,8 @@ pub fn encode(resource: &Resource) -> Bytes {
         Resource::NetworkPolicy(declared) => policy::network_to_proto(declared).encode_to_vec().into(),
         Resource::AuthorizationPolicy(declared) => policy::authorization_to_proto(declared).encode_to_vec().into(),
         Resource::NamespaceMesh(mesh) => enrollment::namespace_to_proto(mesh).encode_to_vec().into(),
+        Resource::RoutePolicy(declared) => route_policy::encode::policy(declared).encode_to_vec().into(),
+        Resource::KeySet(keys) => authentication::encode::key_set(keys).encode_to_vec().into(),
         Resource::Unknown => Bytes::new(),
     }
 }
@@ -84,6 +86,7 @@ fn parameters(parameters: &Parameters) -> pb::Parameters {
         preserve_header_case: parameters.preserve_header_case,
         forward_client_certificate: parameters.forward_client_certificate.map(client_certificate::forwarding_to_proto),
         traffic: parameters.traffic.as_deref().map(traffic),
+        tracing: parameters.tracing.as_deref().map(super::tracing::encode),
     }
 }
 
@@ -140,6 +143,7 @@ fn listener(listener: &Listener) -> pb::Listener {
         min_tls: listener.versions.min.map(|version| tls_version(version).into()),
         max_tls: listener.versions.max.map(|version| tls_version(version).into()),
         clients: listener.clients.as_ref().map(clients),
+        policies: route_policy::encode::listener_policies(&listener.policies),
     }
 }
 
@@ -209,6 +213,7 @@ fn service_message(service: &Service) -> pb::Service {
         distribution: distribution.into(),
         internal_local: service.internal_local,
         cluster_ips: service.cluster_ips.iter().map(ip).collect(),
+        retry: service.retry.as_ref().map(policy_settings::encode::retry_constraint),
     }
 }
 
@@ -269,6 +274,7 @@ fn endpoint(endpoint: &Endpoint) -> pb::Endpoint {
         terminating: endpoint.terminating,
         for_zones: endpoint.for_zones.clone(),
         for_nodes: endpoint.for_nodes.clone(),
+        ready_since: endpoint.ready_since,
     }
 }
 

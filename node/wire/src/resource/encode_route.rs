@@ -18,6 +18,7 @@ pub(super) fn route_message(route: &Route) -> pb::Route {
         created: route.created,
         attachments: route.attachments.iter().map(attachment).collect(),
         rules: route.rules.iter().map(rule).collect(),
+        policies: route.policies.iter().map(super::route_policy::encode::binding).collect(),
     }
 }
 

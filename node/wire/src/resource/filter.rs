@@ -1,22 +1,21 @@
 //! Filters to messages and back. An unknown filter breaks its rule, because ignoring it could fail open.
 
-use bytes::Bytes;
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::ClientCertificateCheck;
 use meshgate_core::snapshot::{
     BackendTarget, BasicAuth, ClientLimits, ClientRanges, Cors, ExternalAuth, Filter, HeaderModifier, Mirror,
-    Passwords, PathRewrite, Redirect, Rewrite,
+    PathRewrite, Redirect, Rewrite,
 };
 use meshgate_proto::snapshot as pb;
 
 use super::auth as auth_options;
 use super::client_certificate;
-use super::{external, upstream};
+use super::{authentication, external, route_policy, upstream};
 
 pub(super) mod encode {
     use super::*;
     use crate::resource::traffic::encode as traffic;
-    use crate::resource::value::service_ref_to_proto;
+    use crate::resource::value::{secret_to_proto, service_ref_to_proto};
 
     pub(in crate::resource) fn filter(filter: &Filter) -> pb::Filter {
         use pb::filter::Filter as Kind;
@@ -43,6 +42,9 @@ pub(super) mod encode {
             Filter::Clients(clients) => Kind::Clients(client_ranges(clients)),
             Filter::BasicAuth(auth) => Kind::BasicAuth(basic_auth(auth)),
             Filter::Limits(limits) => Kind::Limits(client_limits(limits)),
+            Filter::ExternalAuth(auth) if auth.options.standard.is_some() => {
+                Kind::StandardExternalAuth(external_auth(auth))
+            }
             Filter::ExternalAuth(auth) if !auth.options.rules.is_empty() => {
                 Kind::ExternalAuthWithRules(external_auth(auth))
             }
@@ -51,6 +53,11 @@ pub(super) mod encode {
             }
             Filter::ExternalAuth(auth) => Kind::ExternalAuth(external_auth(auth)),
             Filter::BodySize(most) => Kind::BodySize(*most),
+            Filter::Jwt(jwt) => Kind::Jwt(authentication::encode::jwt(jwt)),
+            Filter::Oidc(login) => Kind::Oidc(authentication::encode::oidc(login)),
+            Filter::ApiKeys(keys) => Kind::ApiKeys(authentication::encode::api_keys(keys)),
+            Filter::RateLimit(limit) => Kind::RateLimit(route_policy::encode::rate_limit(limit)),
+            Filter::DirectResponse(response) => Kind::DirectResponse(route_policy::encode::direct_response(response)),
         };
         pb::Filter { filter: Some(filter) }
     }
@@ -82,15 +89,19 @@ pub(super) mod encode {
         pb::ClientRanges { allow: texts(&clients.allow), deny: texts(&clients.deny) }
     }
 
-    fn external_auth(auth: &ExternalAuth) -> pb::ExternalAuth {
+    pub(in crate::resource) fn target(target: &BackendTarget) -> pb::AuthTarget {
         use pb::auth_target::Target;
-        let target = |target: &BackendTarget| match target {
+        let target = match target {
             BackendTarget::Service { service, port } => Target::Service(service_ref_to_proto(service, *port)),
             BackendTarget::External(target) => Target::External(external::encode(target)),
             BackendTarget::Invalid { reason } => Target::Invalid(reason.clone()),
         };
+        pb::AuthTarget { target: Some(target) }
+    }
+
+    fn external_auth(auth: &ExternalAuth) -> pb::ExternalAuth {
         pb::ExternalAuth {
-            target: auth.target.as_ref().map(|to| pb::AuthTarget { target: Some(target(to)) }),
+            target: auth.target.as_ref().map(target),
             host: auth.host.clone(),
             path: auth.path.clone(),
             method: auth.method.clone(),
@@ -115,14 +126,9 @@ pub(super) mod encode {
     }
 
     fn basic_auth(auth: &BasicAuth) -> pb::BasicAuth {
-        let users = match &auth.users {
-            Passwords::Sealed(sealed) => sealed.clone().into(),
-            // Unsealed password files are never replicated.
-            Passwords::Plain(_) => Bytes::new(),
-        };
         pb::BasicAuth {
             realm: auth.realm.clone(),
-            users,
+            users: secret_to_proto(&auth.users),
             any_of: auth.any_of.as_deref().map(auth_options::encode_any_of),
         }
     }
@@ -160,7 +166,7 @@ pub(super) mod encode {
 pub(super) mod decode {
     use super::*;
     use crate::resource::traffic::decode as traffic;
-    use crate::resource::value::{Decoded, key, malformed, port, service_ref, status};
+    use crate::resource::value::{Decoded, key, malformed, port, secret, service_ref, status};
 
     /// The known filters, and whether any filter is unknown.
     pub(in crate::resource) fn filters(messages: Vec<pb::Filter>) -> Decoded<(Vec<Filter>, bool)> {
@@ -202,15 +208,23 @@ pub(super) mod decode {
                 Some(Kind::ClientCertificate(check)) => known.push(certificate_check(check)?),
                 Some(Kind::Clients(clients)) => known.push(Filter::Clients(client_ranges(&clients)?)),
                 Some(Kind::BasicAuth(auth)) => {
-                    let users = Passwords::Sealed(auth.users.to_vec());
+                    let users = secret(&auth.users);
                     let any_of = auth.any_of.as_ref().map(auth_options::decode_any_of).transpose()?;
                     known.push(Filter::BasicAuth(BasicAuth { realm: auth.realm, users, any_of }));
                 }
                 Some(Kind::Limits(limits)) => known.push(Filter::Limits(client_limits(&limits)?)),
                 Some(
-                    Kind::ExternalAuth(auth) | Kind::ExternalAuthWithOptions(auth) | Kind::ExternalAuthWithRules(auth),
+                    Kind::ExternalAuth(auth)
+                    | Kind::ExternalAuthWithOptions(auth)
+                    | Kind::ExternalAuthWithRules(auth)
+                    | Kind::StandardExternalAuth(auth),
                 ) => known.push(Filter::ExternalAuth(external_auth(auth)?)),
                 Some(Kind::BodySize(most)) => known.push(Filter::BodySize(most)),
+                Some(Kind::Jwt(it)) => known.push(Filter::Jwt(authentication::decode::jwt(it)?)),
+                Some(Kind::Oidc(it)) => known.push(Filter::Oidc(authentication::decode::oidc(it)?)),
+                Some(Kind::ApiKeys(it)) => known.push(Filter::ApiKeys(authentication::decode::api_keys(it)?)),
+                Some(Kind::RateLimit(it)) => known.push(Filter::RateLimit(route_policy::decode::rate_limit(it)?)),
+                Some(Kind::DirectResponse(it)) => known.push(route_policy::decode::direct_response(it)?),
                 None => unknown = true,
             }
         }
@@ -230,14 +244,17 @@ pub(super) mod decode {
         Ok(ClientRanges { allow: ranges(&message.allow)?, deny: ranges(&message.deny)? })
     }
 
-    fn external_auth(message: pb::ExternalAuth) -> Decoded<ExternalAuth> {
+    pub(in crate::resource) fn target(message: pb::AuthTarget) -> Decoded<BackendTarget> {
         use pb::auth_target::Target;
-        let target = |message: pb::AuthTarget| match message.target {
+        match message.target {
             Some(Target::Service(service)) => service_ref(service),
             Some(Target::External(target)) => external::decode(target),
             Some(Target::Invalid(reason)) => Ok(BackendTarget::Invalid { reason }),
             None => Ok(unknown_target()),
-        };
+        }
+    }
+
+    fn external_auth(message: pb::ExternalAuth) -> Decoded<ExternalAuth> {
         Ok(ExternalAuth {
             target: message.target.map(target).transpose()?,
             host: message.host,

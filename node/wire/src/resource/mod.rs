@@ -1,6 +1,7 @@
 //! Encoding and decoding of resources.
 
 mod auth;
+mod authentication;
 mod client_certificate;
 mod decode;
 mod decode_route;
@@ -10,7 +11,10 @@ mod enrollment;
 mod external;
 mod filter;
 mod policy;
+mod policy_settings;
+mod route_policy;
 mod rules;
+mod tracing;
 mod traffic;
 mod upstream;
 mod value;

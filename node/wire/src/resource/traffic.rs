@@ -89,11 +89,14 @@ pub(super) mod decode {
         Ok(Blocklist { clients: all(message.clients, range)?, user_agents, referers })
     }
 
+    pub(in crate::resource) fn coding(name: &str) -> Option<Coding> {
+        [Coding::Gzip, Coding::Brotli, Coding::Zstd].into_iter().find(|coding| coding.name() == name)
+    }
+
     /// An unknown coding is left out: its clients get another one, or none.
     pub(in crate::resource) fn compression(message: pb::Compression) -> Compression {
         let known = |pb::CodingSettings { name, level, min_length, types }| {
-            let coding = [Coding::Gzip, Coding::Brotli].into_iter().find(|coding| coding.name() == name)?;
-            Some(CodingSettings { coding, level, min_length, types })
+            Some(CodingSettings { coding: coding(&name)?, level, min_length, types })
         };
         Compression { codings: message.codings.into_iter().filter_map(known).collect() }
     }

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use meshgate_core::snapshot::{Authorities, BackendTarget, BackendTls, Key, SubjectName};
+use bytes::Bytes;
+use http::HeaderName;
+use meshgate_core::snapshot::{Authorities, BackendTarget, BackendTls, Key, SecretValue, SubjectName};
 use meshgate_proto::snapshot as pb;
 
 use crate::MAX_VALUE_BYTES;
@@ -95,4 +97,20 @@ pub(super) fn backend_tls_to_proto(tls: &BackendTls) -> pb::BackendTls {
 /// A duration in nanoseconds, saturating at about 584 years.
 pub(super) fn nanos(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+}
+
+pub(super) fn header_name(name: &str) -> Decoded<HeaderName> {
+    HeaderName::try_from(name).map_err(|_| malformed("a header name is invalid"))
+}
+
+/// A secret that is not sealed is never replicated. It becomes an empty value, which no peer can open.
+pub(super) fn secret_to_proto(secret: &SecretValue) -> Bytes {
+    match secret {
+        SecretValue::Sealed(sealed) => sealed.clone().into(),
+        SecretValue::Plain(_) => Bytes::new(),
+    }
+}
+
+pub(super) fn secret(sealed: &Bytes) -> SecretValue {
+    SecretValue::Sealed(sealed.to_vec())
 }

@@ -1,0 +1,161 @@
+//! RoutePolicies, their bindings, rate limits and direct responses to messages and back.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meshgate_core::snapshot::{
+    DirectResponse, Filter, ListenerFilter, ListenerPolicies, PolicyBinding, PolicyScope, RateLimit, RateLimitKey,
+    RoutePolicy,
+};
+use meshgate_proto::snapshot as pb;
+use pb::rate_limit::Key as KeyMessage;
+
+use super::{filter, policy_settings};
+
+pub(super) mod encode {
+    use super::*;
+    use crate::commit::key_to_proto;
+    use crate::resource::value::nanos;
+
+    pub(in crate::resource) fn policy(policy: &RoutePolicy) -> pb::RoutePolicy {
+        pb::RoutePolicy {
+            needs: Vec::new(),
+            generation: policy.generation,
+            filters: policy.filters.iter().map(filter::encode::filter).collect(),
+            settings: Some(policy_settings::encode::settings(&policy.settings)),
+            broken: policy.broken,
+        }
+    }
+
+    pub(in crate::resource) fn binding(binding: &PolicyBinding) -> pb::PolicyBinding {
+        let (scope, rule) = match binding.scope {
+            PolicyScope::Default => (pb::PolicyScope::Default, 0),
+            PolicyScope::Gateway => (pb::PolicyScope::Gateway, 0),
+            PolicyScope::ListenerSet => (pb::PolicyScope::ListenerSet, 0),
+            PolicyScope::Listener => (pb::PolicyScope::Listener, 0),
+            PolicyScope::Route => (pb::PolicyScope::Route, 0),
+            PolicyScope::Rule(index) => (pb::PolicyScope::Rule, index),
+        };
+        pb::PolicyBinding { policy: Some(key_to_proto(&binding.policy)), scope: scope.into(), rule }
+    }
+
+    /// A listener to which nothing applies has no message.
+    pub(in crate::resource) fn listener_policies(policies: &ListenerPolicies) -> Option<pb::ListenerPolicies> {
+        let step = |step: &ListenerFilter| match step {
+            ListenerFilter::ExternalAuth(auth) => {
+                let auth = filter::encode::filter(&Filter::ExternalAuth((**auth).clone()));
+                pb::ListenerFilter { filter: Some(auth), policy: None }
+            }
+            ListenerFilter::Policy(key) => pb::ListenerFilter { filter: None, policy: Some(key_to_proto(key)) },
+        };
+        (!policies.is_empty()).then(|| pb::ListenerPolicies {
+            filters: policies.filters.iter().map(step).collect(),
+            bindings: policies.bindings.iter().map(binding).collect(),
+            broken: policies.broken,
+        })
+    }
+
+    pub(in crate::resource) fn rate_limit(limit: &RateLimit) -> pb::RateLimit {
+        let key = match &limit.key {
+            RateLimitKey::Global => KeyMessage::Global(pb::Any {}),
+            RateLimitKey::Address => KeyMessage::Address(pb::Any {}),
+            RateLimitKey::Header(name) => KeyMessage::Header(name.to_string()),
+            RateLimitKey::Claim(claim) => KeyMessage::Claim(claim.clone()),
+            RateLimitKey::ApiKey => KeyMessage::ApiKey(pb::Any {}),
+        };
+        pb::RateLimit {
+            id: limit.id.clone(),
+            requests: limit.requests,
+            period_ns: nanos(limit.period),
+            burst: limit.burst,
+            key: Some(key),
+            per_route: limit.per_route,
+            per_peer: limit.per_peer,
+            count_only: limit.count_only,
+        }
+    }
+
+    pub(in crate::resource) fn direct_response(response: &DirectResponse) -> pb::DirectResponse {
+        let headers = response.headers.iter().map(|(name, value)| policy_settings::encode::header(name, Some(value)));
+        pb::DirectResponse { status: response.status.into(), headers: headers.collect(), body: response.body.clone() }
+    }
+}
+
+pub(super) mod decode {
+    use super::*;
+    use crate::resource::value::{Decoded, all, header_name, key, malformed, status};
+
+    pub(in crate::resource) fn policy(message: pb::RoutePolicy) -> Decoded<RoutePolicy> {
+        let (filters, unknown) = filter::decode::filters(message.filters)?;
+        Ok(RoutePolicy {
+            generation: message.generation,
+            broken: message.broken || unknown || !filters.iter().all(is_for_policies),
+            filters,
+            settings: policy_settings::decode::settings(message.settings.unwrap_or_default())?,
+        })
+    }
+
+    /// Whether this version enforces a filter when a policy has it. A later one may allow more.
+    fn is_for_policies(filter: &Filter) -> bool {
+        matches!(filter, Filter::Clients(_) | Filter::BodySize(_) | Filter::RateLimit(_) | Filter::DirectResponse(_))
+            || matches!(filter, Filter::BasicAuth(_) | Filter::ApiKeys(_) | Filter::Jwt(_) | Filter::Oidc(_))
+    }
+
+    pub(in crate::resource) fn binding(message: pb::PolicyBinding) -> Decoded<PolicyBinding> {
+        let scope = match message.scope() {
+            pb::PolicyScope::Default => PolicyScope::Default,
+            pb::PolicyScope::Gateway => PolicyScope::Gateway,
+            pb::PolicyScope::ListenerSet => PolicyScope::ListenerSet,
+            pb::PolicyScope::Listener => PolicyScope::Listener,
+            pb::PolicyScope::Route => PolicyScope::Route,
+            pb::PolicyScope::Rule => PolicyScope::Rule(message.rule),
+        };
+        Ok(PolicyBinding { policy: key(message.policy)?, scope })
+    }
+
+    /// What cannot be decoded breaks the listener. An error would keep the previous version of the whole Gateway.
+    pub(in crate::resource) fn listener_policies(message: pb::ListenerPolicies) -> ListenerPolicies {
+        match (all(message.filters, listener_filter), all(message.bindings, binding)) {
+            (Ok(filters), Ok(bindings)) => ListenerPolicies { filters, bindings, broken: message.broken },
+            _ => ListenerPolicies { broken: true, ..ListenerPolicies::default() },
+        }
+    }
+
+    fn listener_filter(message: pb::ListenerFilter) -> Decoded<ListenerFilter> {
+        let Some(step) = message.filter else { return key(message.policy).map(ListenerFilter::Policy) };
+        match filter::decode::filters(vec![step])?.0.pop() {
+            Some(Filter::ExternalAuth(auth)) => Ok(ListenerFilter::ExternalAuth(Box::new(auth))),
+            _ => Err(malformed("unknown kind of listener filter")),
+        }
+    }
+
+    pub(in crate::resource) fn rate_limit(message: pb::RateLimit) -> Decoded<Arc<RateLimit>> {
+        if message.requests == 0 || message.burst == 0 || message.period_ns == 0 {
+            return Err(malformed("a rate limit is zero"));
+        }
+        let key = match message.key.ok_or_else(|| malformed("unknown key of a rate limit"))? {
+            KeyMessage::Global(_) => RateLimitKey::Global,
+            KeyMessage::Address(_) => RateLimitKey::Address,
+            KeyMessage::Header(name) => RateLimitKey::Header(header_name(&name)?),
+            KeyMessage::Claim(claim) => RateLimitKey::Claim(claim),
+            KeyMessage::ApiKey(_) => RateLimitKey::ApiKey,
+        };
+        Ok(Arc::new(RateLimit {
+            id: message.id,
+            requests: message.requests,
+            period: Duration::from_nanos(message.period_ns),
+            burst: message.burst,
+            key,
+            per_route: message.per_route,
+            per_peer: message.per_peer,
+            count_only: message.count_only,
+        }))
+    }
+
+    pub(in crate::resource) fn direct_response(message: pb::DirectResponse) -> Decoded<Filter> {
+        let headers = all(message.headers, policy_settings::decode::header)?;
+        let headers = headers.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
+        let response = DirectResponse { status: status(message.status)?, headers, body: message.body };
+        Ok(Filter::DirectResponse(Arc::new(response)))
+    }
+}
