@@ -1,0 +1,115 @@
+//! One thread's cache of verified tokens. It outlives routing tables, so that a change of endpoints does not empty it.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use http::{HeaderName, HeaderValue};
+use meshgate_core::snapshot::ClaimRules;
+use meshgate_identity::jwt::Claims;
+use parking_lot::Mutex;
+
+/// The most memory that one thread's cache uses, in bytes.
+const MAX_CACHE_BYTES: usize = 16 * 1024 * 1024;
+
+/// The memory of an entry without its claims and headers.
+const ENTRY_BYTES: usize = 256;
+
+/// Verified claims, and the result of a filter's rules on them.
+pub(crate) struct VerifiedToken {
+    pub claims: Arc<Claims>,
+    /// Whether all requirements hold.
+    pub is_permitted: bool,
+    /// The headers for the backend.
+    pub headers: Vec<(HeaderName, HeaderValue)>,
+    expires: Option<u64>,
+}
+
+impl VerifiedToken {
+    pub(crate) fn new(claims: Claims, rules: &ClaimRules) -> Self {
+        let header = |(claim, name): &(String, HeaderName)| Some((name.clone(), claims.header_value(claim)?));
+        VerifiedToken {
+            is_permitted: rules.require.iter().all(|requirement| claims.satisfies(requirement)),
+            headers: rules.to_headers.iter().filter_map(header).collect(),
+            expires: claims.expires(),
+            claims: Arc::new(claims),
+        }
+    }
+
+    fn memory(&self) -> usize {
+        let headers = self.headers.iter().map(|header| size_of_val(header) + header.1.len());
+        ENTRY_BYTES + self.claims.memory() + headers.sum::<usize>()
+    }
+}
+
+/// A digest of a token, its filter's settings and their keys. A change to any of them misses the cache.
+pub(crate) type TokenDigest = [u8; 32];
+
+type Generation = HashMap<TokenDigest, Arc<VerifiedToken>, foldhash::fast::RandomState>;
+
+/// Keeps two generations. When the newer one is full, the tokens that were not used during it are dropped.
+#[derive(Default)]
+pub(crate) struct TokenCache(Mutex<Generations>);
+
+#[derive(Default)]
+struct Generations {
+    newer: Generation,
+    newer_bytes: usize,
+    older: Generation,
+}
+
+impl TokenCache {
+    /// The token, unless it has expired at the Unix time `now`.
+    pub(crate) fn get(&self, digest: &TokenDigest, now: u64) -> Option<Arc<VerifiedToken>> {
+        let mut generations = self.0.lock();
+        let token = generations.newer.get(digest).cloned().or_else(|| {
+            let token = generations.older.remove(digest)?;
+            generations.insert(*digest, Arc::clone(&token));
+            Some(token)
+        });
+        token.filter(|token| token.expires.is_none_or(|expires| now < expires))
+    }
+
+    pub(crate) fn insert(&self, digest: TokenDigest, token: Arc<VerifiedToken>) {
+        self.0.lock().insert(digest, token);
+    }
+}
+
+impl Generations {
+    fn insert(&mut self, digest: TokenDigest, token: Arc<VerifiedToken>) {
+        let bytes = token.memory();
+        if self.newer_bytes + bytes > MAX_CACHE_BYTES / 2 {
+            (self.older, self.newer_bytes) = (std::mem::take(&mut self.newer), 0);
+        }
+        self.newer_bytes += bytes;
+        self.newer.insert(digest, token);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn token(claims: serde_json::Value) -> Arc<VerifiedToken> {
+        Arc::new(VerifiedToken::new(serde_json::from_value(claims).unwrap(), &ClaimRules::default()))
+    }
+
+    #[test]
+    fn an_expired_token_is_not_returned() {
+        let cache = TokenCache::default();
+        cache.insert([1; 32], token(serde_json::json!({"exp": 100})));
+        assert!(cache.get(&[1; 32], 99).is_some() && cache.get(&[1; 32], 100).is_none());
+    }
+
+    #[test]
+    fn a_flood_of_tokens_is_bounded_and_keeps_those_in_use() {
+        let (cache, large) = (TokenCache::default(), token(serde_json::json!({"pad": "x".repeat(12_000)})));
+        cache.insert([1; 32], token(serde_json::json!({})));
+        for index in 0..5_000_u32 {
+            cache.insert(blake3::hash(&index.to_be_bytes()).into(), Arc::clone(&large));
+            assert!(cache.get(&[1; 32], 0).is_some());
+        }
+        let generations = cache.0.lock();
+        let bytes: usize = generations.newer.values().chain(generations.older.values()).map(|t| t.memory()).sum();
+        assert!(bytes <= MAX_CACHE_BYTES, "{bytes}");
+    }
+}
