@@ -1,0 +1,164 @@
+//! The steps of a login that the browser sees: the redirect to the provider, the callback and the logout.
+
+use aws_lc_rs::digest::{SHA256, digest};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use http::request;
+use meshgate_core::sanitize::Canonical;
+use meshgate_core::sanitize::percent::escape;
+use meshgate_core::snapshot::{Filter, Oidc, RateLimitKey};
+
+use super::cookies::{self, LOGIN_TIMEOUT};
+use super::site::{LoginState, Session, Site, random_text, tag};
+use super::{owner, provider, replies};
+use crate::proxy::filter::request::FilteredRequest;
+use crate::proxy::local_reply::{self, LocalReply};
+use crate::proxy::state::authentication::unix_time;
+
+/// The longest path and query to which a login returns. The provider has to accept it as part of the state.
+const MAX_RETURN_BYTES: usize = 2_048;
+
+/// The redirect that starts a login.
+pub(super) async fn start(site: &Site, request: &mut FilteredRequest<'_>) -> LocalReply {
+    let endpoints = match provider::endpoints(site).await {
+        Ok(endpoints) => endpoints,
+        Err(reply) => return reply,
+    };
+    let (browser, cookies) = cookies::bind_browser(site, request.parts);
+    let state = LoginState {
+        nonce: random_text(),
+        verifier: random_text(),
+        browser,
+        target: return_target(&request.sent_target()),
+        claims: counted_claims(request),
+        began: unix_time(),
+    };
+    let Some(sealed) = site.seal_state(&state) else { return local_reply::RULE_BROKEN };
+    let parameters: [(&str, &str); 8] = [
+        ("response_type", "code"),
+        ("client_id", &site.oidc.client_id),
+        ("redirect_uri", &site.url(&site.oidc.callback_path)),
+        ("scope", &site.oidc.scopes.join(" ")),
+        ("state", &format!("{}.{sealed}", tag(&site.oidc))),
+        ("nonce", &state.nonce),
+        ("code_challenge", &URL_SAFE_NO_PAD.encode(digest(&SHA256, state.verifier.as_bytes()))),
+        ("code_challenge_method", "S256"),
+    ];
+    let location = with_query(&endpoints.authorization, &parameters);
+    replies::with_cookies(replies::redirect("login_started", &location), cookies)
+}
+
+/// The client's path and query. If that is too long, it is only the path, or else the root.
+fn return_target(sent: &[u8]) -> String {
+    let escaped = escape(sent, |byte| !byte.is_ascii_graphic() || b"\\\"".contains(&byte));
+    let target = String::from_utf8_lossy(&escaped);
+    let choices = [&*target, target.split('?').next().unwrap_or_default()];
+    let is_usable = |choice: &&str| choice.starts_with('/') && choice.len() <= MAX_RETURN_BYTES;
+    choices.into_iter().find(is_usable).unwrap_or("/").to_owned()
+}
+
+/// The claims by which the rule's rate limits count. The session has to keep them too.
+fn counted_claims(request: &FilteredRequest<'_>) -> Vec<String> {
+    let layers = request.routed.matched.action.policies.iter().flat_map(|policies| &policies.layers);
+    let claim = |filter: &Filter| match filter {
+        Filter::RateLimit(limit) => match &limit.key {
+            RateLimitKey::Claim(name) => Some(name.clone()),
+            _ => None,
+        },
+        _ => None,
+    };
+    layers.flat_map(|layer| &layer.policy.filters).filter_map(claim).collect()
+}
+
+fn with_query(url: &str, parameters: &[(&str, &str)]) -> String {
+    let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(parameters).finish();
+    format!("{url}{}{query}", if url.contains('?') { '&' } else { '?' })
+}
+
+/// The query parameters of a callback.
+#[derive(Default)]
+pub(super) struct Callback {
+    tag: String,
+    sealed_state: String,
+    code: Option<String>,
+    issuer: Option<String>,
+}
+
+impl Callback {
+    pub(super) fn parse(canonical: &Canonical) -> Self {
+        let mut callback = Callback::default();
+        for (name, value) in form_urlencoded::parse(canonical.query.as_deref().unwrap_or_default().as_bytes()) {
+            match &*name {
+                "state" => {
+                    let (tag, sealed) = value.split_once('.').unwrap_or_default();
+                    (callback.tag, callback.sealed_state) = (tag.to_owned(), sealed.to_owned());
+                }
+                "code" => callback.code = Some(value.into_owned()),
+                "iss" => callback.issuer = Some(value.into_owned()),
+                _ => {}
+            }
+        }
+        callback
+    }
+
+    /// Whether the state claims to be of this policy.
+    pub(super) fn is_for(&self, oidc: &Oidc) -> bool {
+        !self.tag.is_empty() && self.tag == tag(oidc)
+    }
+}
+
+/// Exchanges the code of a callback for a session, and sends the browser back to its page.
+pub(super) async fn finish(site: &Site, callback: &Callback, parts: &request::Parts) -> Result<LocalReply, LocalReply> {
+    let state = site.open_state(&callback.sealed_state).ok_or(replies::STATE_INVALID)?;
+    // RFC 9207: the code of one provider must not be sent to another.
+    if callback.issuer.as_deref().is_some_and(|issuer| issuer != site.oidc.provider.url) {
+        return Err(replies::STATE_INVALID);
+    }
+    if unix_time().saturating_sub(state.began) >= LOGIN_TIMEOUT.as_secs() {
+        // The page starts a new login.
+        return Err(replies::redirect("login_expired", &site.url(&state.target)));
+    }
+    if !cookies::is_same_browser(site, &state.browser, parts) {
+        return Err(replies::COOKIE_MISSING);
+    }
+    let code = callback.code.as_deref().ok_or(replies::DENIED)?;
+    let _slot = site.state().provider_calls.try_acquire(site.oidc.policy.clone()).ok_or(replies::BUSY)?;
+    if !owner::use_state(site, &state).await {
+        return Err(replies::REPLAYED);
+    }
+    let (session, sealed) = provider::redeem(site, code, &state).await?;
+    let cookies = cookies::write_session(site, &session, &sealed, parts);
+    Ok(replies::with_cookies(replies::redirect("login_completed", &site.url(&state.target)), cookies))
+}
+
+/// Deletes the session's cookies, and ends the provider's session too if it has an endpoint for that.
+pub(super) fn log_out(site: &Site, session: Option<&Session>, parts: &request::Parts) -> LocalReply {
+    let (table, after) = (site.local.table(), site.url(&site.oidc.after_logout_path));
+    let endpoint = table.key_set(&site.oidc.provider.key).and_then(|set| set.login.as_ref()?.end_session.as_deref());
+    let location = match endpoint {
+        Some(endpoint) => {
+            let mut parameters =
+                vec![("client_id", site.oidc.client_id.as_str()), ("post_logout_redirect_uri", after.as_str())];
+            parameters.extend(session.and_then(|session| Some(("id_token_hint", session.id_token.as_deref()?))));
+            with_query(endpoint, &parameters)
+        }
+        None => after,
+    };
+    replies::with_cookies(replies::redirect("logout", &location), cookies::clear_session(site, parts))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_return_target_is_a_bounded_path() {
+        let long = "x".repeat(MAX_RETURN_BYTES);
+        assert_eq!(return_target(b"/a%2Fb?c=\\d\xff"), "/a%2Fb?c=%5Cd%FF");
+        assert_eq!(return_target(format!("/a?{long}").as_bytes()), "/a");
+        assert_eq!(return_target(format!("/{long}").as_bytes()), "/");
+        for foreign in ["@other.test/", ".other.test", "https://other.test/", "*"] {
+            assert_eq!(return_target(foreign.as_bytes()), "/");
+        }
+    }
+}
