@@ -2,6 +2,7 @@
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files = [
+        "proto/envoy/ext_authz.proto",
         "proto/meshgate/admin.proto",
         "proto/meshgate/inspect.proto",
         "proto/meshgate/join.proto",

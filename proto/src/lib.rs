@@ -7,6 +7,11 @@ pub use generated::replication::v1 as replication;
 pub use generated::snapshot::v1 as snapshot;
 pub use generated::tunnel::v1 as tunnel;
 
+/// The part of Envoy's external authorization protocol that the `ExternalAuth` filter speaks.
+pub mod ext_authz {
+    tonic::include_proto!("envoy.service.auth.v3");
+}
+
 /// Modules nested as the packages are, because messages of one refer to another's by path.
 mod generated {
     pub mod admin {

@@ -33,6 +33,14 @@ impl LocalReply {
         LocalReply { status, reason, location: None, close: false, headers: None, body: None, text }
     }
 
+    /// A reply with the body of a policy or of another service.
+    pub(crate) fn with_body(status: StatusCode, reason: &'static str, mut headers: HeaderMap, body: Bytes) -> Self {
+        headers.remove(header::CONTENT_LENGTH);
+        let may_have_body = !matches!(status.as_u16(), 204 | 205 | 304);
+        let (headers, body) = (Some(Box::new(headers)), may_have_body.then(|| Box::new(body)));
+        LocalReply { headers, body, ..LocalReply::error(status, reason, "") }
+    }
+
     /// The reply to a request that the routing table rejected.
     pub fn rejected(status: StatusCode, reason: &'static str) -> Self {
         let text = match status {
@@ -203,7 +211,7 @@ pub const PASSWORDS_BUSY: LocalReply = LocalReply::error(
 pub const BODY_TOO_LARGE: LocalReply = LocalReply::error(
     StatusCode::PAYLOAD_TOO_LARGE,
     "body_too_large",
-    "the request body is larger than the route allows; check the route's proxy-body-size",
+    "the request body is larger than the route allows; check its proxy-body-size or the maxBodySize of its policies",
 );
 
 /// The rule cannot be served as configured.

@@ -3,6 +3,9 @@
 /// The `reason` of a request that the proxy served without an error.
 pub const OK: &str = "ok";
 
+/// A RoutePolicy responded in place of a backend.
+pub(crate) const DIRECT_RESPONSE: &str = "direct_response";
+
 /// A policy change ended a request or connection that was in progress.
 pub(crate) const REVOKED: &str = "revoked";
 

@@ -114,7 +114,13 @@ pub fn bundle_key() -> Key {
 
 pub fn policy() -> BackendTls {
     let authorities = Authorities::Bundles(vec![bundle_key()]);
-    BackendTls { hostname: "pods.test".to_owned(), names: Vec::new(), authorities, client_certificate: None }
+    BackendTls {
+        hostname: "pods.test".to_owned(),
+        names: Vec::new(),
+        authorities,
+        client_certificate: None,
+        any_gateway: false,
+    }
 }
 
 /// Puts a policy on Service `a`.

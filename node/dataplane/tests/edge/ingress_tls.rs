@@ -110,7 +110,7 @@ impl Site {
         };
         let (attachments, rules) =
             (listeners.iter().map(on).collect(), vec![Rule { host: Some(pattern.clone()), ..rule }]);
-        let route = Route { generation: 1, created: None, attachments, rules, needs: Vec::new() };
+        let route = Route { generation: 1, created: None, attachments, rules, needs: Vec::new(), policies: Vec::new() };
         self.mesh.resources.put(Key::new(Kind::Ingress, "default", host), Resource::Route(route));
         self.mesh.apply().await;
     }

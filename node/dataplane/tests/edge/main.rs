@@ -3,6 +3,13 @@
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 mod access_filters;
+mod jwt;
+mod oidc;
+mod api_keys;
+mod rate_limits;
+mod backend_settings;
+mod telemetry_policy;
+mod route_policies;
 mod backend;
 mod backend_log;
 mod backend_tls;

@@ -9,16 +9,16 @@ use arc_swap::ArcSwap;
 use futures_util::future::BoxFuture;
 use http::{Request, Response, request};
 use http_body_util::BodyExt;
-use meshgate_core::snapshot::{Key, Resource, SnapshotId};
+use meshgate_core::snapshot::{Certificate, Key, Resource, SnapshotId};
 use meshgate_core::table::Table;
 use meshgate_dataplane::edge::{CaptureSockets, Edge, EdgeConfig, EdgeDeps, EdgeStats, LiveReport, SocketStore};
 use meshgate_dataplane::proxy::{
-    AccessLog, Clock, ExternalHosts, NameServers, PodHost, ProxyContext, ProxyMetrics, Remote, RemoteError, Spans,
-    UpstreamTls,
+    AccessLog, Clock, ExternalHosts, NameServers, PodHost, PolicyState, ProxyContext, ProxyMetrics, Remote,
+    RemoteError, Spans, UpstreamTls,
 };
 use meshgate_http::Body;
 use meshgate_http::replay::AttemptBody;
-use meshgate_identity::{KeyStore, NodeName};
+use meshgate_identity::{CaFiles, KeyStore, MeshCa, NodeName, PASSWORDS, Seal};
 use meshgate_runtime::drain::{self, DrainControl, Phase};
 use meshgate_runtime::watchdog::Watchdog;
 use meshgate_tunnel::{InboundConnector, StreamHeader};
@@ -118,7 +118,10 @@ impl Remote for Direct {
 /// What requests are handed to on a node.
 pub fn context(node: &str, table: Table, options: &Options, registry: &mut Registry) -> Arc<ProxyContext> {
     let table = Arc::new(ArcSwap::from_pointee(table));
+    let policies = PolicyState::default();
+    policies.register(registry);
     Arc::new(ProxyContext {
+        policies,
         node: NodeName::from(node),
         source: Some(IpAddr::V4(Ipv4Addr::LOCALHOST)),
         table: Arc::clone(&table),
@@ -215,6 +218,16 @@ impl Mesh {
     fn swap_to(&self, next: Table) {
         self.context.table.store(Arc::new(next));
         self.changed.send_replace(SnapshotId { epoch: 1, rev: self.rev });
+    }
+
+    /// Gives the node the mesh's key for secrets, from the next [`Mesh::apply`] on. Returns what encrypts them.
+    pub fn install_sealing_key(&mut self) -> Seal {
+        let files = CaFiles::generate().unwrap();
+        let key = MeshCa::open(&files, &files.certificate, "test").unwrap().sealing_key();
+        let key_hash = self.keys.keep(&key).unwrap();
+        let names = Certificate { chain: Vec::new(), key_hash, dns_names: Vec::new(), not_after: i64::MAX };
+        self.resources.put(meshgate_core::session::sealing_key(), Resource::Certificate(names));
+        Seal::new(PASSWORDS, key.secret_der()).unwrap()
     }
 
     /// Metrics as text.

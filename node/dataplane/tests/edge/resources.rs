@@ -6,8 +6,9 @@ use std::sync::{Arc, Mutex};
 
 use meshgate_core::snapshot::{
     AppProtocol, Attachment, Backend, BackendTarget, Certificate, Endpoint, EndpointSlice, Filter, Gateway,
-    GatewayAddress, HostPattern, HttpMatch, Key, Kind, Listener, PathMatch, Protocol, Resource, Route, RouteHost, Rule,
-    Service, ServicePort, SessionAffinity, SnapshotId, Timeouts, Workload,
+    GatewayAddress, HostPattern, HttpMatch, Key, Kind, Listener, ListenerFilter, PathMatch, PolicyBinding, PolicyScope,
+    Protocol, Resource, Route, RouteHost, RoutePolicy, Rule, Service, ServicePort, SessionAffinity, SnapshotId,
+    Timeouts, Workload,
 };
 use meshgate_core::table::{Locality, ResourceChange, Table};
 
@@ -36,6 +37,10 @@ pub fn certificate_key(name: &str) -> Key {
     Key::new(Kind::Certificate, "default", name)
 }
 
+pub fn route_policy_key(name: &str) -> Key {
+    Key::new(Kind::RoutePolicy, "default", name)
+}
+
 pub fn pod_key(name: &str) -> Key {
     Key::new(Kind::Workload, "default", name)
 }
@@ -53,6 +58,7 @@ pub fn listener(name: &str, port: u16, host: Option<&str>, certificate: Option<&
         certificates,
         versions: Default::default(),
         clients: None,
+        policies: Default::default(),
     }
 }
 
@@ -97,6 +103,13 @@ fn backend(service: &str, weight: u32) -> Backend {
     Backend { target, weight, filters: Vec::new() }
 }
 
+fn bind(bindings: &mut Vec<PolicyBinding>, name: &str, scope: PolicyScope) {
+    let binding = PolicyBinding { policy: route_policy_key(name), scope };
+    if !bindings.contains(&binding) {
+        bindings.push(binding);
+    }
+}
+
 impl Resources {
     /// Nothing yet, for the tables of a node.
     pub fn at(node: &str) -> Resources {
@@ -123,8 +136,31 @@ impl Resources {
                 hosts: vec![RouteHost::named(host.clone())],
             })
             .collect();
-        let route = Route { generation: 1, created: None, attachments, rules, needs: Vec::new() };
+        let route = Route { generation: 1, created: None, attachments, rules, needs: Vec::new(), policies: Vec::new() };
         self.put(route_key(name), Resource::Route(route));
+    }
+
+    /// Stores a policy and attaches it to a route, above the policies that the route has.
+    pub fn route_policy(&mut self, route: &str, name: &str, policy: RoutePolicy) {
+        let Some(Resource::Route(route)) = self.all.get_mut(&route_key(route)).map(Arc::make_mut) else { panic!() };
+        bind(&mut route.policies, name, PolicyScope::Route);
+        self.put(route_policy_key(name), Resource::RoutePolicy(Arc::new(policy)));
+    }
+
+    /// Stores a policy and attaches it to all listeners, above the policies that they have.
+    pub fn listener_policy(&mut self, name: &str, policy: RoutePolicy) {
+        self.listeners().iter_mut().for_each(|it| bind(&mut it.policies.bindings, name, PolicyScope::Listener));
+        self.put(route_policy_key(name), Resource::RoutePolicy(Arc::new(policy)));
+    }
+
+    /// Appends a filter to all listeners.
+    pub fn listener_filter(&mut self, filter: ListenerFilter) {
+        self.listeners().iter_mut().for_each(|listener| listener.policies.filters.push(filter.clone()));
+    }
+
+    fn listeners(&mut self) -> &mut [Listener] {
+        let Some(Resource::Gateway(gateway)) = self.all.get_mut(&gateway_key()).map(Arc::make_mut) else { panic!() };
+        &mut gateway.listeners
     }
 
     pub fn service(&mut self, name: &str, app: AppProtocol, endpoints: &[(SocketAddr, Option<&str>)]) {
@@ -138,6 +174,7 @@ impl Resources {
                 distribution: Default::default(),
                 internal_local: false,
                 cluster_ips: vec![],
+                retry: None,
             }),
         );
         self.endpoints(name, endpoints);
@@ -200,5 +237,6 @@ pub fn ready(name: &str, index: usize, address: IpAddr, node: Option<&str>) -> E
         terminating: false,
         for_zones: vec![],
         for_nodes: vec![],
+        ready_since: None,
     }
 }

@@ -65,6 +65,7 @@ pub fn service(resources: &mut Resources, name: &str, pods: &[(SocketAddr, Optio
         distribution: Default::default(),
         internal_local: false,
         cluster_ips: vec![],
+        retry: None,
     };
     resources.put(service_key(name), Resource::Service(service));
     let own = format!("{name}-udp-");

@@ -16,7 +16,7 @@ const MAX_ACTIVE: usize = 256;
 /// The bytes that are compressed before other tasks get a turn.
 const SLICE: usize = 64 * 1024;
 
-/// The largest Brotli window, as a power of two.
+/// The largest window of Brotli and zstd, as a power of two.
 const WINDOW_BITS: u32 = 18;
 
 static ACTIVE: AtomicUsize = AtomicUsize::new(0);
@@ -26,13 +26,30 @@ pub(super) type Polled = Poll<Option<Result<Frame<Bytes>, BodyError>>>;
 enum Encoder {
     Gzip(Box<GzEncoder<Vec<u8>>>),
     Brotli(Box<brotli::CompressorWriter<Vec<u8>>>),
+    Zstd(Box<zstd::Encoder<'static, Vec<u8>>>),
 }
 
 impl Encoder {
+    /// `length` is that of the input, if it is known. It only keeps the window small.
+    fn new(coding: Coding, level: u32, length: Option<u64>) -> io::Result<Self> {
+        let level = level.min(MAX_COMPRESSION_LEVEL);
+        let bits = length.map_or(WINDOW_BITS, |length| (length.max(1).ilog2() + 1).clamp(10, WINDOW_BITS));
+        Ok(match coding {
+            Coding::Gzip => Encoder::Gzip(Box::new(GzEncoder::new(Vec::new(), flate2::Compression::new(level)))),
+            Coding::Brotli => Encoder::Brotli(Box::new(brotli::CompressorWriter::new(Vec::new(), 0, level, bits))),
+            Coding::Zstd => {
+                let mut encoder = zstd::Encoder::new(Vec::new(), level.cast_signed())?;
+                encoder.window_log(bits)?;
+                Encoder::Zstd(Box::new(encoder))
+            }
+        })
+    }
+
     fn writer(&mut self) -> &mut dyn Write {
         match self {
             Encoder::Gzip(encoder) => &mut **encoder,
             Encoder::Brotli(encoder) => &mut **encoder,
+            Encoder::Zstd(encoder) => &mut **encoder,
         }
     }
 
@@ -40,6 +57,7 @@ impl Encoder {
         std::mem::take(match self {
             Encoder::Gzip(encoder) => encoder.get_mut(),
             Encoder::Brotli(encoder) => encoder.get_mut(),
+            Encoder::Zstd(encoder) => encoder.get_mut(),
         })
     }
 
@@ -47,6 +65,7 @@ impl Encoder {
         match self {
             Encoder::Gzip(encoder) => (*encoder).finish(),
             Encoder::Brotli(encoder) => (*encoder).finish(),
+            Encoder::Zstd(encoder) => (*encoder).finish(),
         }
     }
 }
@@ -65,19 +84,14 @@ pub(crate) struct Compressor {
 impl Compressor {
     /// Returns `None` if too many responses are being compressed. `length` is that of the input, if it is known.
     pub(crate) fn new(coding: Coding, level: u32, length: Option<u64>) -> Option<Self> {
-        if ACTIVE.fetch_add(1, Ordering::Relaxed) >= MAX_ACTIVE {
-            ACTIVE.fetch_sub(1, Ordering::Relaxed);
+        let is_full = ACTIVE.fetch_add(1, Ordering::Relaxed) >= MAX_ACTIVE;
+        // Dropping it gives the place back.
+        let mut compressor = Compressor { encoder: None, input: Bytes::new(), is_dirty: false, trailers: None };
+        if is_full {
             return None;
         }
-        let level = level.min(MAX_COMPRESSION_LEVEL);
-        let encoder = match coding {
-            Coding::Gzip => Encoder::Gzip(Box::new(GzEncoder::new(Vec::new(), flate2::Compression::new(level)))),
-            Coding::Brotli => {
-                let bits = length.map_or(WINDOW_BITS, |length| (length.max(1).ilog2() + 1).clamp(10, WINDOW_BITS));
-                Encoder::Brotli(Box::new(brotli::CompressorWriter::new(Vec::new(), 0, level, bits)))
-            }
-        };
-        Some(Compressor { encoder: Some(encoder), input: Bytes::new(), is_dirty: false, trailers: None })
+        compressor.encoder = Some(Encoder::new(coding, level, length).ok()?);
+        Some(compressor)
     }
 
     /// Whether the last frame was returned.

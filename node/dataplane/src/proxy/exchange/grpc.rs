@@ -20,6 +20,9 @@ const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 
+/// The gRPC status of a request that exceeds a rate limit of a policy.
+const RESOURCE_EXHAUSTED: u16 = 8;
+
 /// The gRPC variant that a content type names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum GrpcVariant {
@@ -104,10 +107,12 @@ pub(crate) fn to_grpc_reply(call: GrpcProtocol, mut response: Response<ResponseB
     if !status.is_client_error() && !status.is_server_error() {
         return response;
     }
+    let code =
+        if response.body().local_reason() == Some("rate_limited") { RESOURCE_EXHAUSTED } else { grpc_code(status) };
     let Some(text) = response.body_mut().local_text() else { return response };
-    // The texts are printable ASCII, so they are valid header values as they are.
+    // The proxy's own texts are printable ASCII, so they are valid header values as they are.
     let message = HeaderValue::from_bytes(text.trim_ascii()).ok();
-    let mut fields = HeaderMap::from_iter([(GRPC_STATUS, HeaderValue::from(grpc_code(status)))]);
+    let mut fields = HeaderMap::from_iter([(GRPC_STATUS, HeaderValue::from(code))]);
     fields.extend(message.map(|message| (GRPC_MESSAGE, message)));
     *text = match call {
         GrpcProtocol::Grpc => Bytes::new(),

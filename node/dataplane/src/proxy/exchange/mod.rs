@@ -81,6 +81,11 @@ impl InFlight {
         state.begins();
         InFlight(Arc::clone(state))
     }
+
+    /// The same, unless the endpoint already has `limit` requests in flight.
+    pub fn within(state: &Arc<EndpointState>, limit: u32) -> Option<Self> {
+        state.begins_within(limit).then(|| InFlight(Arc::clone(state)))
+    }
 }
 
 impl Drop for InFlight {

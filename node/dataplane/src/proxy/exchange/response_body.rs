@@ -132,6 +132,13 @@ impl ResponseBody {
         self.exchange.take()
     }
 
+    /// Drops the body and sends `bytes` instead, in the same exchange.
+    pub(crate) fn replace(&mut self, bytes: Bytes) {
+        let exchange = self.exchange.take();
+        *self = ResponseBody::none();
+        (self.inner, self.exchange) = (BodySource::Own(bytes), exchange);
+    }
+
     /// Translates the body to gRPC-Web with `encoder`.
     pub(crate) fn into_grpc_web(mut self, encoder: Encoder) -> Self {
         self.web = Some(Box::new(encoder));

@@ -1,4 +1,4 @@
-//! Compresses responses with gzip or Brotli.
+//! Compresses responses with gzip, Brotli or zstd.
 
 use std::cmp::Reverse;
 
@@ -12,6 +12,10 @@ use super::request::FilteredRequest;
 use crate::proxy::exchange::compressor::Compressor;
 use crate::proxy::exchange::response_body::{Coder, ResponseBody};
 use crate::proxy::local_reply::LocalReply;
+use crate::proxy::reason::DIRECT_RESPONSE;
+
+/// Checksums of the uncompressed bytes.
+const DIGESTS: [&str; 4] = ["content-digest", "repr-digest", "digest", "content-md5"];
 
 pub(super) async fn apply<'a>(config: &'a Compression, request: &mut FilteredRequest<'a>) -> Result<(), LocalReply> {
     // Read now: a later filter may remove `Accept-Encoding`, so that the pod's response can be edited.
@@ -24,7 +28,7 @@ pub(super) async fn apply<'a>(config: &'a Compression, request: &mut FilteredReq
 
 /// `qualities` says how much the client wants each coding.
 fn compress(config: &Compression, qualities: &[u16], response: &mut Response<ResponseBody>) {
-    if response.body_mut().local_text().is_some() {
+    if response.body().local_reason() != Some(DIRECT_RESPONSE) && response.body_mut().local_text().is_some() {
         return;
     }
     let declared = response.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
@@ -41,6 +45,9 @@ fn compress(config: &Compression, qualities: &[u16], response: &mut Response<Res
     headers.insert(CONTENT_ENCODING, HeaderValue::from_static(coding.name()));
     headers.remove(CONTENT_LENGTH);
     headers.remove(ACCEPT_RANGES);
+    for name in DIGESTS {
+        headers.remove(name);
+    }
     weaken_etag(headers);
     response.body_mut().recode(Coder::Compress(compressor));
 }

@@ -67,6 +67,20 @@ pub(super) async fn on_response<'a>(
     Ok(())
 }
 
+/// The `responseHeaders` of the rule's policies. The rule's own filters run later, and so take precedence.
+pub(super) fn of_policy(defaults: &ResponseDefaults, request: &mut FilteredRequest<'_>) {
+    let changes = expand(&defaults.set, || request.variables());
+    let (mut for_replies, is_ingress) = (changes.clone(), request.routed.is_ingress());
+    request.hooks.on_upstream_response(move |response| set(&changes, response));
+    request.hooks.on_response(move |response| {
+        // The hook above sees neither local replies nor the error pages of an Ingress. They keep their own headers.
+        if is_ingress || response.body_mut().local_text().is_some() {
+            for_replies.retain(|(name, value)| value.is_none() || !response.headers().contains_key(name));
+            set(&for_replies, response.headers_mut());
+        }
+    });
+}
+
 /// The changes to a response, on a connection with or without TLS.
 pub(super) fn of_response<'r>(
     defaults: &ResponseDefaults,

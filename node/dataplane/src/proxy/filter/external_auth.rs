@@ -1,15 +1,19 @@
-//! Asks an authentication service whether a request may pass (an Ingress's `auth-url`).
+//! Asks an authentication service whether a request may pass (an Ingress's `auth-url`, and the `ExternalAuth` filter).
 
 mod destination;
+mod grpc;
 mod head;
+mod plain_http;
+mod standard;
 mod variables;
+mod verdict;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header, request};
 use meshgate_core::filter::remove_lookalikes;
-use meshgate_core::snapshot::{ExternalAuth, Filter};
+use meshgate_core::snapshot::{BackendTarget, ExternalAuth, Filter};
 use meshgate_core::template::{Template, Variable};
 use meshgate_http::replay::{self, Replay};
 
@@ -29,6 +33,9 @@ const DISCARD_TIMEOUT: Duration = Duration::from_millis(100);
 const WITH_COOKIES: [u16; 10] = [200, 201, 204, 206, 301, 302, 303, 304, 307, 308];
 
 pub(super) async fn apply(auth: &ExternalAuth, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
+    if let Some(standard) = &auth.options.standard {
+        return Box::pin(standard::check(auth, standard, request)).await;
+    }
     let is_admitted = |ranges| request.password_accepted == Some(true) || is_among(ranges, request);
     if auth.options.any_of.as_deref().is_some_and(is_admitted) {
         copy_headers(auth, &HeaderMap::new(), &mut request.parts.headers);
@@ -112,19 +119,16 @@ async fn ask(auth: &ExternalAuth, routed: Routed<'_>, mut head: request::Parts) 
             return Some(AuthResponse { status: response.status, headers: response.headers });
         }
     };
-    let subrequest = Subrequest {
-        local: Arc::clone(routed.local),
-        connection: Arc::clone(routed.connection),
-        view: Arc::clone(routed.view),
-        target,
-        rpc: false,
-        parts: head,
-        body: Replay::new(replay::empty(), &routed.local.context().retained),
-    };
+    let subrequest = subrequest(routed, target, head, Replay::new(replay::empty(), &routed.local.context().retained));
     let (response, body, _in_flight) =
         tokio::time::timeout(DEFAULT_HEAD_TIMEOUT, subrequest.run_with(needs_tls)).await.ok()?.ok()?;
     let _ = tokio::time::timeout(DISCARD_TIMEOUT, discard(body)).await;
     Some(AuthResponse { status: response.status, headers: response.headers })
+}
+
+fn subrequest(routed: Routed<'_>, target: BackendTarget, parts: request::Parts, body: Replay) -> Subrequest {
+    let (local, connection, view) = (Arc::clone(routed.local), Arc::clone(routed.connection), Arc::clone(routed.view));
+    Subrequest { local, connection, view, target, rpc: false, parts, body }
 }
 
 /// Replaces the configured headers of the request with those of the response, so that the client cannot forge them.

@@ -8,6 +8,7 @@
 //! steps that no single filter configures. Each is an `async fn(&mut FilteredRequest) -> Result<(), LocalReply>` that
 //! returns at once if it does not apply.
 
+mod api_keys;
 mod backend;
 mod basic_auth;
 mod block;
@@ -17,12 +18,17 @@ mod client_ranges;
 mod compress;
 mod cors;
 mod default_headers;
+mod direct_response;
 mod external_auth;
 mod headers;
 mod hooks;
 mod ingress_headers;
+mod jwt;
 mod limits;
 mod mirror;
+pub(crate) mod oidc;
+mod policies;
+mod rate_limit;
 mod redirect;
 mod request;
 mod response_rewrite;
@@ -39,8 +45,9 @@ use super::exchange::response_body::ResponseBody;
 use super::local_reply::{self, LocalReply};
 
 use backend::Choice;
+pub(super) use policies::{apply_settings, run_listener_filter};
 pub(super) use request::{FilteredRequest, Routed};
-pub(super) use rules::steer;
+pub(super) use rules::{Planned, steer};
 pub(super) use unrouted::reject;
 pub(super) use upstream::describe_error;
 
@@ -61,6 +68,7 @@ macro_rules! pipeline {
         }
 
         /// The match has no wildcard arm, so a filter that the list lacks does not compile.
+        #[allow(unreachable_patterns, reason = "a filter may have two entries in its stage")]
         fn stage_of(filter: &Filter) -> Stage {
             match filter {
                 $($($($(Filter::$variant(_))|+ => Stage::$stage,)?)+)+
@@ -96,11 +104,13 @@ pipeline! {
     pub(super) fn before_authorization {
         default_headers::request_id();
         // These come first, so that their response hooks run last and see every response.
-        run_entry(gateway, rule) as Entry {
+        run_entry(gateway) as Entry {
             Compress => compress::apply,
             ResponseDefaults => default_headers::on_response,
             Block => block::apply,
         };
+        policies::apply_settings();
+        run_entry(rule);
         client_certificate::before_all();
         // A CORS preflight carries no credentials, and so must come before every other access check.
         run_preflight(rule) as Preflight {
@@ -117,29 +127,38 @@ pipeline! {
 
     /// Decides whether the request goes to a backend at all. An authentication subrequest starts here.
     fn admit {
-        // Redirects come before the access filters, as in ingress-nginx, so no password is asked for without TLS.
+        policies::restrict();
+        // Redirects come before the rule's own access filters, as in ingress-nginx, so no password is asked for without TLS.
         run_redirect(rule) as Redirect {
             Rules => rules::apply,
             Redirect => redirect::apply,
         };
         rules::check_client();
-        // The cheap checks come first.
+        // The cheap checks come first. Each policy and each listener filter runs this stage too.
         run_access(rule) as Access {
             ClientCertificate => client_certificate::apply,
             Limits => limits::apply,
             Clients => client_ranges::apply,
+            RateLimit => rate_limit::before_authentication,
             BodySize => body_size::apply,
             BasicAuth => basic_auth::apply,
+            ApiKeys => api_keys::apply,
+            Jwt => jwt::apply,
+            Oidc => oidc::apply,
             ExternalAuth => external_auth::apply,
+            RateLimit => rate_limit::after_authentication,
+            DirectResponse => direct_response::remember,
         };
         headers::remove_consumed();
+        direct_response::send();
     }
 
     /// Changes the request and its response, once a backend is chosen.
     fn transform {
         run_redirect(backend);
         run_preflight(backend);
-        run_transform(gateway, rule) as Transform {
+        run_access(backend);
+        run_transform(gateway, settings, rule) as Transform {
             Balancing => upstream::balancing,
             Failover => upstream::failover,
             ResponseRewrite => response_rewrite::apply,
@@ -165,8 +184,12 @@ pub(super) async fn prepare<'a>(
     request.uses_fallback = !std::ptr::eq(choice.target, &choice.backend.target);
     // A backend's own filters apply to the requests that would go to it (HTTPBackendRef.filters).
     request.of_backend = &choice.backend.filters;
-    // Access filters are not run for a backend, and a restriction that is not enforced denies.
-    if request.of_backend.iter().any(|filter| filter.is_guard() || stage_of(filter) == Stage::Access) {
+    // A backend's only access filter is the standard `ExternalAuth`, and a restriction that is not enforced denies.
+    let is_enforced = |filter: &Filter| match filter {
+        Filter::ExternalAuth(auth) => auth.options.standard.is_some(),
+        other => !other.is_guard() && stage_of(other) != Stage::Access,
+    };
+    if !request.of_backend.iter().all(is_enforced) {
         return Err(local_reply::RULE_BROKEN);
     }
     transform(request).await?;

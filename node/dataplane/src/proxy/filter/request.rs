@@ -7,15 +7,18 @@ use http::uri::PathAndQuery;
 use http::{HeaderName, HeaderValue, Uri, Version, request};
 use meshgate_core::sanitize::path::{escaped, is_spelling_of};
 use meshgate_core::sanitize::{Canonical, TARGET_TOO_LONG};
-use meshgate_core::snapshot::{Filter, Key, Kind};
-use meshgate_core::table::Matched;
+use meshgate_core::snapshot::{DirectResponse, Filter, Key, Kind};
+use meshgate_core::table::{AppliedPolicy, Matched};
 use meshgate_core::template::{RequestVariables, Variable, Variables};
-use meshgate_http::RawTarget;
+use meshgate_http::{RawTarget, h1};
+use parking_lot::Mutex;
 
 use super::hooks::Hooks;
 use super::rules::Planned;
 use super::upstream::UpstreamSettings;
+use crate::proxy::exchange::client_body::ClientBody;
 use crate::proxy::local_reply::{self, LocalReply};
+use crate::proxy::state::authentication::Identity;
 use crate::proxy::state::context::{ConnectionInfo, LocalState};
 use crate::proxy::state::limits::ConcurrencyPermit;
 use crate::proxy::state::view::View;
@@ -29,7 +32,7 @@ pub(crate) struct Routed<'a> {
     pub connection: &'a Arc<ConnectionInfo>,
     /// The table that routed the request.
     pub view: &'a Arc<View>,
-    /// The rule that matched.
+    /// The rule that matched. For a listener's filters and policies, it is one that the table has made for them.
     pub matched: &'a Matched<'a>,
     /// The normalized host, path and query, before any rewrite.
     pub canonical: &'a Canonical,
@@ -60,6 +63,14 @@ pub(crate) struct FilteredRequest<'a> {
     pub permit: Option<ConcurrencyPermit>,
     /// The settings for error pages, balancing and failover.
     pub upstream: UpstreamSettings<'a>,
+    /// What authentication filters have found out about the client.
+    pub identity: Identity,
+    /// The local reply has the body of an authorization service, which error pages treat like a backend's.
+    pub relays_denial: bool,
+    /// The response that is sent once all restrictions have admitted the request.
+    pub(super) direct_response: Option<&'a DirectResponse>,
+    /// For a subrequest, the policies that have admitted the client's request already.
+    pub(super) passed_policies: &'a [AppliedPolicy],
     /// The filters of the chosen backend.
     pub(super) of_backend: &'a [Filter],
     /// The request goes to the rule's fallback instead of the chosen backend.
@@ -75,10 +86,13 @@ pub(crate) struct FilteredRequest<'a> {
     /// Whether the password was right, if it is only one of several ways in.
     pub(super) password_accepted: Option<bool>,
     consumed: Vec<(HeaderName, HeaderValue)>,
+    removed_parameters: Vec<String>,
+    /// Never locked: the mutex only makes the request `Sync`.
+    body: Mutex<ClientBody>,
 }
 
 impl<'a> FilteredRequest<'a> {
-    /// A request that no filter has seen yet.
+    /// A request without a body that no filter has seen yet.
     pub(crate) fn new(routed: Routed<'a>, parts: &'a mut request::Parts) -> Self {
         let (upstream, uses_fallback) = Default::default();
         let (hooks, set_variables, consumed) = Default::default();
@@ -88,6 +102,10 @@ impl<'a> FilteredRequest<'a> {
             hooks,
             permit: None,
             upstream,
+            identity: Identity::default(),
+            relays_denial: false,
+            direct_response: None,
+            passed_policies: &[],
             of_backend: &[],
             uses_fallback,
             rewritten_path: None,
@@ -96,7 +114,24 @@ impl<'a> FilteredRequest<'a> {
             set_variables,
             password_accepted: None,
             consumed,
+            removed_parameters: Vec::new(),
+            body: Mutex::new(ClientBody::H1(h1::Body::empty())),
         }
+    }
+
+    /// Gives the request its body.
+    pub(crate) fn put_body(&mut self, body: ClientBody) {
+        *self.body.get_mut() = body;
+    }
+
+    /// Takes the body, and leaves an empty one.
+    pub(crate) fn take_body(&mut self) -> ClientBody {
+        std::mem::replace(self.body.get_mut(), ClientBody::H1(h1::Body::empty()))
+    }
+
+    /// The merged settings of the rule's policies.
+    pub(super) fn settings(&self) -> &'a [Filter] {
+        self.routed.matched.action.policies.as_deref().map(|policies| policies.settings.as_slice()).unwrap_or_default()
     }
 
     /// The filters of the Gateway.
@@ -127,6 +162,35 @@ impl<'a> FilteredRequest<'a> {
         }
     }
 
+    /// Lets the pod have a header that an earlier filter has consumed.
+    pub(super) fn keep_header(&mut self, name: &HeaderName) {
+        self.consumed.retain(|(consumed, _)| consumed != name);
+    }
+
+    /// Marks a query parameter as a credential for the gateway. Later access filters still see it, but the pod does not.
+    pub(super) fn remove_query_parameter(&mut self, name: &str) {
+        self.removed_parameters.push(name.to_owned());
+    }
+
+    /// The path and query as they were matched.
+    pub(super) fn normalized_target(&self) -> String {
+        let Canonical { path, query, .. } = self.routed.canonical;
+        query.as_ref().map_or_else(|| path.clone(), |query| format!("{path}?{query}"))
+    }
+
+    /// Rewrites the query without the removed parameters, however their names are escaped.
+    fn strip_query(&mut self) {
+        let Some(query) = self.rewritten_query.as_ref().or(self.routed.canonical.query.as_ref()) else { return };
+        let is_removed = |pair: &&str| {
+            form_urlencoded::parse(pair.as_bytes())
+                .any(|(name, _)| self.removed_parameters.iter().any(|it| *it == name))
+        };
+        let rest = query.split('&').filter(|pair| !is_removed(pair)).collect::<Vec<_>>().join("&");
+        if rest != *query {
+            self.rewritten_query = Some(rest);
+        }
+    }
+
     /// Removes the consumed headers, except those that a later filter has replaced with a value for the pod.
     pub(super) fn remove_consumed_headers(&mut self) {
         while let Some((name, value)) = self.consumed.pop() {
@@ -144,6 +208,9 @@ impl<'a> FilteredRequest<'a> {
     /// Puts the final target into the head: normalized in the URI, which policies inspect, and as the client spelled it
     /// in a [`RawTarget`].
     pub(super) fn finish_head(&mut self) -> Result<(), LocalReply> {
+        if !self.removed_parameters.is_empty() {
+            self.strip_query();
+        }
         let (canonical, rewritten) = (self.routed.canonical, self.rewritten_path.take());
         let path = rewritten.as_deref().unwrap_or(&canonical.path);
         // An absolute form without a path (`http://a?x`) has the path `/`, which was not written.

@@ -73,7 +73,7 @@ impl<'a> FilteredRequest<'a> {
     }
 
     /// Whether the rules reply with a text of their own, which no error page replaces.
-    pub(super) fn has_own_text(&self) -> bool {
+    pub(crate) fn has_own_text(&self) -> bool {
         self.planned.as_ref().is_some_and(|planned| planned.plan.has_own_text())
     }
 }

@@ -12,6 +12,7 @@ use crate::proxy::exchange::reply::send_local_reply;
 use crate::proxy::exchange::response_body::ResponseBody;
 use crate::proxy::filter::{FilteredRequest, Routed, describe_error};
 use crate::proxy::local_reply;
+use crate::proxy::reason::DIRECT_RESPONSE;
 use crate::proxy::upstream::attempt::Sender;
 use crate::proxy::upstream::destination::upstream_tls;
 use crate::proxy::upstream::forward::{self, Forward};
@@ -24,17 +25,19 @@ const OMITTED: [HeaderName; 3] = [header::CONNECTION, header::TE, header::UPGRAD
 /// Headers of the error that the client needs with the page too.
 const KEPT: [HeaderName; 3] = [header::CONNECTION, header::SET_COOKIE, header::WWW_AUTHENTICATE];
 
-/// Returns the page for `response`, or else `response` itself.
+/// The code under which the rule's error backend replaces this response, if it does.
+pub(super) fn code(request: &FilteredRequest<'_>, response: &Response<ResponseBody>) -> Option<u16> {
+    let errors = request.upstream.errors?;
+    let reason = response.body().local_reason().filter(|reason| *reason != DIRECT_RESPONSE)?;
+    Some(ErrorPages::code(response.status().as_u16(), reason)).filter(|code| errors.codes.contains(code))
+}
+
+/// Returns the page for `response`.
 pub(super) async fn replace(
     request: &mut FilteredRequest<'_>,
     mut response: Response<ResponseBody>,
+    code: u16,
 ) -> Response<ResponseBody> {
-    let Some(errors) = request.upstream.errors.take() else { return response };
-    let Some(reason) = response.body().local_reason() else { return response };
-    let code = ErrorPages::code(response.status().as_u16(), reason);
-    if !errors.codes.contains(&code) {
-        return response;
-    }
     let Some(exchange) = response.body_mut().take_exchange() else { return response };
     let target = request.sent_target();
     let mut page = fetch(request.routed, request.parts, (code, &target), exchange).await;
@@ -98,7 +101,7 @@ async fn fetch(
 }
 
 /// The request's headers, and those that describe the error.
-fn headers(
+pub(super) fn headers(
     routed: Routed<'_>,
     original: &HeaderMap,
     (code, target): (u16, &[u8]),

@@ -1,8 +1,12 @@
 //! The entry point for HTTP requests of clients: sanitize, route, filter, forward.
 
+mod arrival;
 mod captured;
 mod dispatch;
 mod error_page;
+mod listener;
+mod policy_page;
+mod routed;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -10,19 +14,20 @@ use std::sync::Arc;
 use http::{HeaderValue, Request, Response, Version, header, request};
 use http_body::Body as _;
 use meshgate_core::sanitize::{Canonical, Refused};
-use meshgate_core::snapshot::{Kind, SnapshotId};
-use meshgate_core::table::{Decision, Matched, Table};
+use meshgate_core::table::Table;
 use meshgate_http::h1;
 use meshgate_http::relay::Interim;
-use meshgate_runtime::{coop, memory};
 
+use self::arrival::Arrival;
+use self::listener::Unrouted;
 use super::exchange::client_body::ClientBody;
-use super::exchange::reply::{VIA, send_local_reply};
+use super::exchange::reply::send_local_reply;
 use super::exchange::response_body::ResponseBody;
 use super::exchange::{Exchange, grpc};
-use super::filter::{self, FilteredRequest, Routed};
+use super::filter::{FilteredRequest, oidc};
 use super::local_reply;
-use super::state::context::{ConnectionInfo, LocalState, ProxyContext};
+use super::state::context::{ConnectionInfo, LocalState};
+use super::upstream::span_export::begin_span;
 
 /// Serves a client's request. A backend's interim responses are put into `interim`.
 ///
@@ -56,65 +61,41 @@ async fn serve(
     let context = local.context();
     let view = local.view();
     let (connection, passing) = captured::refresh(&view.table, connection);
-    let span = context.spans.as_ref().and_then(|spans| spans.begin(&mut parts));
     if let Some(forwarding) = &connection.forwarding {
         forwarding.normalize(&mut parts.headers);
     }
+    let span = begin_span(context, &view.table, &connection, &mut parts);
     let mut exchange = Exchange::begin(&local, &connection, &parts, span);
     let canonical = match sanitized(&view.table, &connection, &mut parts) {
         Ok(canonical) => canonical,
         Err(refused) => return send_local_reply(context, exchange, &local_reply::refused(refused)),
     };
     exchange.record_target(&canonical.host, &canonical.path, &view.table);
-    let mut decision = match &passing {
-        Some(passing) => Decision::Rule(passing.matched()),
-        None => connection.route(&view.table, &canonical, &parts),
-    };
-    let planned = filter::steer(&view.table, &connection, (&canonical, &parts), &mut decision);
-    let matched = match decision {
-        Decision::Rule(matched) => matched,
-        Decision::Reject(status, reason) => {
-            let reply = filter::reject(&view.table, &connection, (&canonical, &mut parts), (status, reason));
-            return send_local_reply(context, exchange, &reply);
-        }
-    };
-    exchange.record_match(&matched);
-    if memory::is_shedding() {
-        return send_local_reply(context, exchange, &local_reply::low_memory(parts.version));
-    }
-    // Requests that arrived together are then also written together.
-    coop::yield_once().await;
-    let routed = Routed {
+    let arrival = Arrival {
         local: &local,
         connection: &connection,
         view: &view,
-        matched: &matched,
         canonical: &canonical,
-        traffic: view.table.traffic(&connection.gateway, matched.route),
-        // Without a route, a pod is assumed to speak HTTP/2 if its client does.
-        rpc: matched.route.kind == Kind::GrpcRoute || passing.is_some() && parts.version == Version::HTTP_2,
+        passing: passing.as_ref(),
         declared_length: body.size_hint().lower(),
     };
-    let mut request = FilteredRequest::new(routed, &mut parts);
-    request.follow(planned);
-    if let Err(reply) = filter::before_authorization(&mut request).await {
-        return filter::finish(&mut request, send_local_reply(context, exchange, &reply));
+    // The rare cases are boxed, to keep the future of every other request small.
+    if view.table.logins_at(&connection.gateway, &canonical.path).next().is_some()
+        && let Some(reply) = Box::pin(oidc::intercept(&local, &connection, &view, &canonical, &parts)).await
+    {
+        return listener::reject(arrival, &mut parts, Unrouted::Refused(reply), exchange).await;
     }
-    if let Err(denial) = connection.authorize_gateway(&view.table, &request.parts.method, &canonical.path) {
-        return send_local_reply(context, exchange, &local_reply::denied(denial.name()));
+    if let Some(filters) = view.table.before_routing(&connection.gateway, connection.port, &canonical.host) {
+        return Box::pin(listener::serve(arrival, &filters, (&mut parts, body), interim, exchange)).await;
     }
-    let mut response = match filter::after_authorization(&mut request).await {
-        Ok(()) => dispatch::to_backend(&mut request, body, interim, exchange).await,
-        Err(reply) => send_local_reply(context, exchange, &reply),
+    let (matched, planned) = match arrival.route(&mut parts) {
+        Ok(found) => found,
+        Err(reply) => return listener::reject(arrival, &mut parts, Unrouted::rejected(reply), exchange).await,
     };
-    if request.upstream.errors.is_some() && response.status().as_u16() >= 400 {
-        response = Box::pin(error_page::replace(&mut request, response)).await;
-    }
-    response = filter::finish(&mut request, response);
-    if context.debug_headers {
-        add_route_to_debug_header(context, &matched, view.table.head(), &mut response);
-    }
-    response
+    let mut request = FilteredRequest::new(arrival.routed(&matched, parts.version), &mut parts);
+    request.put_body(body);
+    request.follow(planned);
+    routed::serve(&mut request, interim, exchange).await
 }
 
 /// Checks and normalizes a request's head.
@@ -164,20 +145,4 @@ pub fn refuse(
         Exchange::begin(local, connection, &parts, None),
         &local_reply::malformed(refused),
     )
-}
-
-/// Adds the node, the rule and the revision to the debug header.
-fn add_route_to_debug_header(
-    context: &ProxyContext,
-    matched: &Matched<'_>,
-    head: SnapshotId,
-    response: &mut Response<ResponseBody>,
-) {
-    let via = response.headers().get(VIA).and_then(|via| via.to_str().ok()).unwrap_or("none");
-    let way = via.split(' ').next().unwrap_or("none");
-    let (namespace, name) = (&matched.route.namespace, &matched.route.name);
-    let text = format!("{way} node={} route={namespace}/{name}#{} rev={head}", context.node, matched.rule());
-    if let Ok(value) = HeaderValue::try_from(text) {
-        response.headers_mut().insert(VIA, value);
-    }
 }

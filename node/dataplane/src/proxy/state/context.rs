@@ -18,6 +18,7 @@ use meshgate_runtime::timer::CoarseTimer;
 use meshgate_tunnel::StreamPrincipal;
 use parking_lot::Mutex;
 
+use super::authentication::TokenCache;
 use super::caller::Caller;
 use super::client_certificate::{ForwardedCertificate, PresentedChain};
 use super::clock::Clock;
@@ -26,6 +27,7 @@ use super::external_hosts::ExternalHosts;
 use super::limits::ClientLimiter;
 use super::logins::Logins;
 use super::mirrors::Mirrors;
+use super::policies::PolicyState;
 use super::unknown_addresses::UnknownAddresses;
 use super::view::View;
 use crate::proxy::origin::is_captured;
@@ -87,6 +89,8 @@ pub struct ProxyContext {
     pub keys: Option<Arc<KeyStore>>,
     /// This node's pods in the ambient mesh.
     pub pods: CapturedPods,
+    /// The state of route policies.
+    pub policies: PolicyState,
 }
 
 /// The state of one worker thread.
@@ -100,6 +104,8 @@ pub struct LocalState {
     pub(crate) mirrors: Mirrors,
     /// Credentials that were verified earlier.
     pub(crate) credentials: CredentialCache,
+    /// Tokens that were verified earlier.
+    pub(crate) tokens: TokenCache,
     /// Long-lived traffic that a policy change may revoke.
     pub(crate) permits: Permits,
     /// Passes traffic to tap and top.
@@ -162,6 +168,7 @@ impl LocalState {
             timer: CoarseTimer::default(),
             mirrors: Mirrors::default(),
             credentials: CredentialCache::default(),
+            tokens: TokenCache::default(),
             permits: Permits::default(),
             recorder: context.watch.recorder(&context.node.0, &context.table),
             view: Mutex::new(Arc::new(View::new(context.table.load_full()))),

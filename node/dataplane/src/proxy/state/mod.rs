@@ -1,15 +1,20 @@
 //! State that outlives a request. It belongs to the process, to one thread, or to one client connection.
 
 pub(crate) mod auth_cache;
+pub(crate) mod authentication;
 pub(crate) mod caller;
 pub(crate) mod client_certificate;
 pub(crate) mod clock;
 pub(crate) mod context;
 pub(crate) mod credentials;
 pub(crate) mod external_hosts;
+pub(crate) mod health;
 pub(crate) mod limits;
 pub(crate) mod logins;
 pub(crate) mod mirrors;
+pub(crate) mod peer_calls;
+pub(crate) mod policies;
+pub(crate) mod rate_limits;
 pub(crate) mod session;
 pub(crate) mod unknown_addresses;
 pub(crate) mod view;

@@ -8,6 +8,7 @@ use meshgate_core::table::Table;
 use meshgate_identity::KeyStore;
 use parking_lot::Mutex;
 
+use super::authentication::ViewCache;
 use super::credentials::Users;
 use super::session::TokenCipher;
 use crate::proxy::telemetry::metrics::RuleMetrics;
@@ -17,6 +18,8 @@ use crate::proxy::transport::tls::{UpstreamTls, UpstreamTlsConfig};
 pub struct View {
     /// The table.
     pub table: Arc<Table>,
+    /// Parsed keys of the JWT, OIDC and API key filters.
+    pub(crate) authentication: ViewCache,
     /// Counters of requests that no rule matched.
     unrouted: Mutex<HashMap<Key, Arc<OnceLock<RuleMetrics>>>>,
     /// TLS configurations, by the memory address of the port's `BackendTls` and then by Gateway.
@@ -40,8 +43,8 @@ const MAX_TLS_PORTS: usize = 65_536;
 impl View {
     /// A view with empty caches.
     pub fn new(table: Arc<Table>) -> Self {
-        let (unrouted, tls, users, seal) = Default::default();
-        View { table, unrouted, tls, users, seal }
+        let (authentication, unrouted, tls, users, seal) = Default::default();
+        View { table, authentication, unrouted, tls, users, seal }
     }
 
     /// The TLS configuration for a Gateway's connections to a port's pods. Returns `None` if none is usable.

@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use http::{StatusCode, request};
 use meshgate_core::sanitize::Canonical;
 use meshgate_core::snapshot::{BackendTarget, ExternalAuth, Filter, LocalHost};
-use meshgate_core::table::{Decision, Matched};
+use meshgate_core::table::{AppliedPolicy, Decision, Matched};
 
 use crate::proxy::filter::{self, FilteredRequest, Routed, basic_auth};
 use crate::proxy::local_reply::LocalReply;
@@ -53,6 +53,7 @@ pub(super) async fn find(auth: &ExternalAuth, routed: Routed<'_>, head: &mut req
             && auth.options.local.as_ref().map_or(routed.matched.trusts(&matched), |local| is_trusted(local, &matched))
         {
             let connection = Arc::new(connection);
+            let passed = routed.matched.action.policies.as_deref().map(|policies| policies.layers.as_slice());
             let routed = Routed {
                 connection: &connection,
                 matched: &matched,
@@ -60,7 +61,7 @@ pub(super) async fn find(auth: &ExternalAuth, routed: Routed<'_>, head: &mut req
                 declared_length: 0,
                 ..routed
             };
-            return follow(routed, head, !is_own_host && auth.host != client_host).await;
+            return follow(routed, head, passed.unwrap_or_default(), !is_own_host && auth.host != client_host).await;
         }
     }
     auth.target.clone().map(Destination::Named)
@@ -96,25 +97,31 @@ fn is_trusted(LocalHost { namespaces }: &LocalHost, matched: &Matched<'_>) -> bo
     matched.names_host() && (is_listed || namespaces.is_empty())
 }
 
-/// Runs the filters of the rule.
-async fn follow(routed: Routed<'_>, head: &mut request::Parts, is_other_host: bool) -> Option<Destination> {
+/// Runs the filters of the rule, and those of its policies that the client's request has not `passed`.
+async fn follow(
+    routed: Routed<'_>,
+    head: &mut request::Parts,
+    passed: &[AppliedPolicy],
+    is_other_host: bool,
+) -> Option<Destination> {
     // A rule that uses external authentication itself could loop.
     if routed.matched.action.filters.iter().any(|filter| matches!(filter, Filter::ExternalAuth(_))) {
         return None;
     }
     let mut subrequest = FilteredRequest::new(routed, head);
-    let admitted = if is_other_host { admit(&mut subrequest).await } else { admit_known(&mut subrequest).await };
-    if let Err(reply) = admitted {
+    subrequest.passed_policies = passed;
+    if let Err(reply) = admit(&mut subrequest, is_other_host).await {
         return Some(Destination::Replied(reply));
     }
-    let choice = filter::prepare(&mut subrequest, None).await.ok()?;
+    let target = choose_target(&mut subrequest).await?;
     // A fallback may respond with 200 to everything, which would let every client in.
-    (!subrequest.uses_fallback).then(|| Destination::Routed(choice.target.clone()))
+    (!subrequest.uses_fallback).then_some(Destination::Routed(target))
 }
 
-/// The checks on the client's own host. Address lists and limits are left out: such a path is often open only to the
+/// The checks on the client's own host. The rule's own address lists and limits are left out: such a path is often open only to the
 /// proxy itself.
 async fn admit_known(request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
+    filter::policies::restrict(request).await?;
     let filters = request.rule();
     filter::run_redirect(filters, request).await?;
     for filter in filters {
@@ -123,10 +130,15 @@ async fn admit_known(request: &mut FilteredRequest<'_>) -> Result<(), LocalReply
         }
     }
     request.remove_consumed_headers();
-    Ok(())
+    filter::direct_response::send(request).await
 }
 
 /// Boxed, because the pipeline contains this filter.
-fn admit<'r>(request: &'r mut FilteredRequest<'_>) -> BoxFuture<'r, Result<(), LocalReply>> {
-    Box::pin(filter::admit(request))
+fn admit<'r>(request: &'r mut FilteredRequest<'_>, is_other_host: bool) -> BoxFuture<'r, Result<(), LocalReply>> {
+    if is_other_host { Box::pin(filter::admit(request)) } else { Box::pin(admit_known(request)) }
+}
+
+/// Boxed for the same reason.
+fn choose_target<'r>(request: &'r mut FilteredRequest<'_>) -> BoxFuture<'r, Option<BackendTarget>> {
+    Box::pin(async move { Some(filter::prepare(request, None).await.ok()?.target.clone()) })
 }

@@ -23,10 +23,9 @@ pub(super) struct AuthVariables<'a> {
 
 impl<'a> AuthVariables<'a> {
     pub(super) fn new(request: &'a FilteredRequest<'_>, response: Option<&'a AuthResponse>) -> Self {
-        let (path, query) = (&request.routed.canonical.path, &request.routed.canonical.query);
         AuthVariables {
             request: RequestVariables { response: response.map(|response| &response.headers), ..request.variables() },
-            target: query.as_ref().map_or_else(|| path.clone(), |query| format!("{path}?{query}")),
+            target: request.normalized_target(),
             backend: request.routed.matched.action.backends.first(),
             response,
         }

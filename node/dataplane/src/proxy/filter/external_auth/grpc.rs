@@ -1,0 +1,173 @@
+//! The `GRPC` protocol of the `ExternalAuth` filter: Envoy's `ext_authz`, version 3.
+//!
+//! The call is an ordinary subrequest, so it is balanced, tunnelled and encrypted like any request to the Service.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use bytes::{BufMut, Bytes, BytesMut};
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, TE};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, Version, request};
+use meshgate_core::snapshot::{BackendTarget, ExternalAuth, StandardAuth};
+use meshgate_proto::ext_authz as pb;
+use prost::Message;
+
+use super::verdict::{Admission, Answer, Verdict};
+use crate::proxy::exchange::grpc::GrpcProtocol;
+use crate::proxy::filter::{FilteredRequest, Routed};
+
+const CHECK: &str = "/envoy.service.auth.v3.Authorization/Check";
+
+/// The length of a gRPC message's prefix: a flag for compression, and the length.
+const PREFIX: usize = 5;
+
+/// The most headers that are taken from one list of a response.
+const MAX_HEADERS: usize = meshgate_core::sanitize::HEADER_LINES;
+
+/// The call to the service. Returns `None` if the filter has no valid backend.
+pub(super) fn question(
+    auth: &ExternalAuth,
+    standard: &StandardAuth,
+    request: &FilteredRequest<'_>,
+    body: Option<Bytes>,
+) -> Option<(request::Parts, Bytes)> {
+    let authority = match auth.target.as_ref()? {
+        BackendTarget::Service { service, port } => format!("{}.{}:{port}", service.name, service.namespace),
+        BackendTarget::External(target) if target.host.contains(':') => format!("[{}]:{}", target.host, target.port),
+        BackendTarget::External(target) => format!("{}:{}", target.host, target.port),
+        BackendTarget::Invalid { .. } => return None,
+    };
+    let call = Request::post(CHECK).header(HOST, authority).header(CONTENT_TYPE, "application/grpc");
+    let (head, ()) = call.header(TE, "trailers").body(()).ok()?.into_parts();
+    let message = pb::CheckRequest { attributes: Some(attributes(standard, request, body)) };
+    let mut framed = BytesMut::with_capacity(PREFIX + message.encoded_len());
+    framed.put_u8(0);
+    framed.put_u32(message.encoded_len().try_into().ok()?);
+    message.encode(&mut framed).ok()?;
+    Some((head, framed.freeze()))
+}
+
+fn attributes(standard: &StandardAuth, request: &FilteredRequest<'_>, body: Option<Bytes>) -> pb::AttributeContext {
+    let connection = request.routed.connection;
+    let peer = |address: SocketAddr| {
+        let socket =
+            pb::SocketAddress { address: address.ip().to_canonical().to_string(), port_value: address.port().into() };
+        Some(pb::Peer { address: Some(pb::Address { socket_address: Some(socket) }) })
+    };
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let time = pb::Timestamp { seconds: now.as_secs().cast_signed(), nanos: now.subsec_nanos().cast_signed() };
+    pb::AttributeContext {
+        source: peer(SocketAddr::new(connection.client_address(&request.parts.headers), connection.client.port())),
+        destination: peer(connection.dialled),
+        request: Some(pb::Request { time: Some(time), http: Some(http_request(standard, request, body)) }),
+        tls_session: connection.sni.clone().map(|sni| pb::TlsSession { sni }),
+    }
+}
+
+fn http_request(standard: &StandardAuth, request: &FilteredRequest<'_>, body: Option<Bytes>) -> pb::HttpRequest {
+    let (Routed { connection, canonical, .. }, sent) = (request.routed, &request.parts.headers);
+    let declared = || sent.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok();
+    let mut described = pb::HttpRequest {
+        method: request.parts.method.to_string(),
+        path: request.normalized_target(),
+        host: canonical.authority().into_owned(),
+        scheme: connection.scheme(sent).to_owned(),
+        size: body.as_ref().and_then(|body| body.len().try_into().ok()).or_else(declared).unwrap_or(-1),
+        protocol: match request.parts.version {
+            Version::HTTP_3 => "HTTP/3",
+            Version::HTTP_2 => "HTTP/2",
+            Version::HTTP_10 => "HTTP/1.0",
+            _ => "HTTP/1.1",
+        }
+        .to_owned(),
+        ..pb::HttpRequest::default()
+    };
+    // Services that were written for Envoy read these pseudo-headers.
+    let pb::HttpRequest { method, path, host, scheme, .. } = &described;
+    let pseudo = [(":method", method), (":path", path), (":authority", host), (":scheme", scheme)];
+    let mut headers: HashMap<_, _> = pseudo.into_iter().map(|(name, value)| (name.to_owned(), value.clone())).collect();
+    let allowed = &standard.request_headers;
+    for name in sent.keys().filter(|name| allowed.is_empty() || allowed.iter().any(|it| it == name.as_str())) {
+        let values: Vec<_> = sent.get_all(name).iter().map(|value| String::from_utf8_lossy(value.as_bytes())).collect();
+        headers.insert(name.to_string(), if name == HOST { host.clone() } else { values.join(",") });
+    }
+    described.headers = headers;
+    let body = body.unwrap_or_default();
+    match str::from_utf8(&body) {
+        Ok(text) if GrpcProtocol::of(sent).is_none() => described.body = text.to_owned(),
+        _ => described.raw_body = body,
+    }
+    described
+}
+
+/// The meaning of the service's response. Returns `None` if the call failed, or if the response decides nothing.
+pub(super) fn verdict(Answer { head, body, trailers }: Answer) -> Option<Verdict> {
+    if head.status != StatusCode::OK || trailers?.get("grpc-status")? != "0" {
+        return None;
+    }
+    let ([0, length @ ..], message) = body.split_first_chunk::<PREFIX>()? else { return None };
+    if u32::from_be_bytes(*length) as usize != message.len() {
+        return None;
+    }
+    let response = pb::CheckResponse::decode(message).ok()?;
+    match (response.status.map(|status| status.code), response.denied_response, response.ok_response) {
+        (None, None, None) => None,
+        (None | Some(0), None, changes) => Some(Verdict::Admit(Box::new(admission(changes.unwrap_or_default())?))),
+        (_, denied, _) => {
+            let denied = denied.unwrap_or_default();
+            let code = denied.status.and_then(|status| u16::try_from(status.code).ok());
+            let status = code.filter(|code| (200..600).contains(code)).and_then(|code| StatusCode::from_u16(code).ok());
+            let headers = header_map(&denied.headers)?;
+            Some(Verdict::Deny { status: status.unwrap_or(StatusCode::FORBIDDEN), headers, body: denied.body.into() })
+        }
+    }
+}
+
+fn admission(changes: pb::OkResponse) -> Option<Admission> {
+    let is_appended = |option: &pb::HeaderOption| option.append.is_some_and(|append| append.value);
+    let (append, set): (Vec<_>, Vec<_>) = changes.headers.into_iter().partition(is_appended);
+    Some(Admission {
+        set: header_map(&set)?,
+        append: header_map(&append)?,
+        remove: changes.headers_to_remove,
+        remove_parameters: changes.query_parameters_to_remove,
+        for_client: header_map(&changes.response_headers_to_add)?,
+    })
+}
+
+/// Returns `None` if a header is invalid: skipping it would leave the client's value in its place. Pseudo-headers cannot
+/// be changed, and are ignored.
+fn header_map(options: &[pb::HeaderOption]) -> Option<HeaderMap> {
+    if options.len() > MAX_HEADERS {
+        return None;
+    }
+    let mut headers = HeaderMap::new();
+    for header in options.iter().filter_map(|option| option.header.as_ref()).filter(|it| !it.key.starts_with(':')) {
+        let value = if header.raw_value.is_empty() { header.value.as_bytes() } else { &header.raw_value };
+        headers.append(HeaderName::try_from(&header.key).ok()?, HeaderValue::from_bytes(value.trim_ascii()).ok()?);
+    }
+    Some(headers)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn decide(body: &'static [u8], grpc_status: &'static str) -> Option<Verdict> {
+        let trailers = [(HeaderName::from_static("grpc-status"), HeaderValue::from_static(grpc_status))];
+        let (head, ()) = http::Response::new(()).into_parts();
+        verdict(Answer { head, body: Bytes::from_static(body), trailers: Some(trailers.into_iter().collect()) })
+    }
+
+    #[test]
+    fn only_a_complete_message_with_the_status_ok_admits() {
+        assert!(matches!(decide(b"\0\0\0\0\x02\x0a\0", "0"), Some(Verdict::Admit(_))));
+        let permission_denied = decide(b"\0\0\0\0\x04\x0a\x02\x08\x07", "0");
+        assert!(matches!(permission_denied, Some(Verdict::Deny { status: StatusCode::FORBIDDEN, .. })));
+        assert!(decide(b"\0\0\0\0\x02\x0a\0", "13").is_none(), "the call failed");
+        for broken in [&b""[..], b"\0\0\0\0\0", b"\x01\0\0\0\x02\x0a\0", b"\0\0\0\0\x04\x0a\0", b"\0\0\0\0\x01\xff"] {
+            assert!(decide(broken, "0").is_none(), "{broken:?}");
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Serves a request that has a rule: its filters, its backend, and the changes to its response.
+
+use http::{HeaderValue, Response};
+use meshgate_http::relay::Interim;
+use meshgate_runtime::{coop, memory};
+
+use super::{dispatch, error_page, policy_page};
+use crate::proxy::exchange::Exchange;
+use crate::proxy::exchange::reply::{VIA, send_local_reply};
+use crate::proxy::exchange::response_body::ResponseBody;
+use crate::proxy::filter::{self, FilteredRequest, Routed};
+use crate::proxy::local_reply::{self, LocalReply};
+
+/// Runs the pipeline, and returns the response of a backend or a local reply.
+pub(super) async fn serve(
+    request: &mut FilteredRequest<'_>,
+    interim: &Interim,
+    mut exchange: Box<Exchange>,
+) -> Response<ResponseBody> {
+    let (context, matched) = (request.routed.local.context(), request.routed.matched);
+    exchange.record_match(matched);
+    if memory::is_shedding() {
+        return send_local_reply(context, exchange, &local_reply::low_memory(request.parts.version));
+    }
+    // Requests that arrived together are then also written together.
+    coop::yield_once().await;
+    if let Err(reply) = filter::before_authorization(request).await {
+        return complete(request, send_local_reply(context, exchange, &reply)).await;
+    }
+    if let Err(reply) = authorize(request) {
+        let response = send_local_reply(context, exchange, &reply);
+        return if matched.action.policies.is_some() { complete(request, response).await } else { response };
+    }
+    let response = match filter::after_authorization(request).await {
+        Ok(()) => dispatch::to_backend(request, interim, exchange).await,
+        Err(reply) => send_local_reply(context, exchange, &reply),
+    };
+    let mut response = complete(request, response).await;
+    if context.debug_headers {
+        add_route_to_debug_header(request.routed, &mut response);
+    }
+    response
+}
+
+/// Checks the Gateway's AuthorizationPolicies.
+pub(super) fn authorize(request: &FilteredRequest<'_>) -> Result<(), LocalReply> {
+    let Routed { connection, view, canonical, .. } = request.routed;
+    let verdict = connection.authorize_gateway(&view.table, &request.parts.method, &canonical.path);
+    verdict.map(drop).map_err(|denial| local_reply::denied(denial.name()))
+}
+
+/// Gives an error its page, and runs the response phases of the filters.
+pub(super) async fn complete(
+    request: &mut FilteredRequest<'_>,
+    mut response: Response<ResponseBody>,
+) -> Response<ResponseBody> {
+    if response.status().as_u16() >= 400 {
+        // An Ingress's own error backend is more specific than any policy.
+        if let Some(code) = error_page::code(request, &response) {
+            response = Box::pin(error_page::replace(request, response, code)).await;
+        } else if let Some(page) = policy_page::find(request, &response) {
+            Box::pin(policy_page::replace(request, page, &mut response)).await;
+        }
+    }
+    filter::finish(request, response)
+}
+
+/// Adds the node, the rule and the revision to the debug header.
+fn add_route_to_debug_header(routed: Routed<'_>, response: &mut Response<ResponseBody>) {
+    let (node, matched, head) = (&routed.local.context().node, routed.matched, routed.view.table.head());
+    let via = response.headers().get(VIA).and_then(|via| via.to_str().ok()).unwrap_or("none");
+    let way = via.split(' ').next().unwrap_or("none");
+    let (namespace, name) = (&matched.route.namespace, &matched.route.name);
+    let text = format!("{way} node={node} route={namespace}/{name}#{} rev={head}", matched.rule());
+    if let Ok(value) = HeaderValue::try_from(text) {
+        response.headers_mut().insert(VIA, value);
+    }
+}
