@@ -9,6 +9,7 @@ resources:
 - priority.yaml
 - crds.yaml
 - crd-authorization.yaml
+- crd-route-policy.yaml
 - classes.yaml
 - rbac.yaml
 - service.yaml

@@ -30,10 +30,10 @@ rules:
   - udproutes
   verbs: [get, list, watch]
 - apiGroups: [gateway.networking.x-k8s.io]
-  resources: [xlistenersets, xmeshes]
+  resources: [xbackends, xbackendtrafficpolicies, xlistenersets, xmeshes, xtelemetrypolicies]
   verbs: [get, list, watch]
 - apiGroups: [meshgate.dev]
-  resources: [authorizationpolicies, gatewayparameters]
+  resources: [authorizationpolicies, gatewayparameters, routepolicies]
   verbs: [get, list, watch]
 - apiGroups: [networking.k8s.io]
   resources: [ingresses, ingressclasses, networkpolicies]
@@ -45,7 +45,7 @@ rules:
 - apiGroups: [discovery.k8s.io]
   resources: [endpointslices]
   verbs: [get, list, watch]
-# Listener certificates and trust bundles. meshgate reads only those that other objects refer to, by name.
+# Certificates, trust bundles and credentials. meshgate reads only those that other objects refer to, by name.
 # Users choose the names, so the rule cannot be narrower.
 - apiGroups: [""]
   resources: [configmaps, secrets]
@@ -64,10 +64,10 @@ rules:
   - udproutes/status
   verbs: [patch, update]
 - apiGroups: [gateway.networking.x-k8s.io]
-  resources: [xmeshes/status]
+  resources: [xbackends/status, xbackendtrafficpolicies/status, xmeshes/status, xtelemetrypolicies/status]
   verbs: [patch, update]
 - apiGroups: [meshgate.dev]
-  resources: [authorizationpolicies/status]
+  resources: [authorizationpolicies/status, routepolicies/status]
   verbs: [patch, update]
 - apiGroups: [networking.k8s.io]
   resources: [ingresses/status]

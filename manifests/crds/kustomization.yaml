@@ -1,5 +1,5 @@
-# The CRDs of the Gateway API, as released with v1.6.3 (experimental channel, without the kinds that meshgate does
-# not serve). Copyright The Kubernetes Authors, Apache-2.0, https://github.com/kubernetes-sigs/gateway-api.
+# The CRDs of the Gateway API, as released with v1.6.3 (experimental channel, without XBackend and
+# XBackendTrafficPolicy). Copyright The Kubernetes Authors, Apache-2.0, https://github.com/kubernetes-sigs/gateway-api.
 #   kubectl apply --server-side -k manifests/crds
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization

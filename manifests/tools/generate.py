@@ -253,6 +253,7 @@ metadata:
     return {
         CHART / "crds/crds.yaml": header + (MANIFESTS / "base/crds.yaml").read_text().replace("\nmetadata:\n", owner),
         CHART / "files/crd-authorization.yaml": header + (MANIFESTS / "base/crd-authorization.yaml").read_text(),
+        CHART / "files/crd-route-policy.yaml": header + (MANIFESTS / "base/crd-route-policy.yaml").read_text(),
         CHART / "values.schema.json": json.dumps(values(), indent=1) + "\n",
         **monitoring_files(),
     }

@@ -161,7 +161,7 @@ class Upgrades(unittest.TestCase):
     def test_an_uninstall_keeps_the_crds_and_the_ca(self) -> None:
         objects = chart()
         crds = [one for one in objects.values() if one["kind"] == "CustomResourceDefinition"]
-        self.assertEqual([one["metadata"]["annotations"]["helm.sh/resource-policy"] for one in crds], ["keep", "keep"])
+        self.assertEqual([one["metadata"]["annotations"]["helm.sh/resource-policy"] for one in crds], ["keep"] * 3)
         self.assertFalse({one["kind"] for one in objects.values()} & {"Secret", "Namespace"})
 
 

@@ -120,6 +120,18 @@ spec:
                     minItems: 1
                     maxItems: 64
                     items: {type: string, maxLength: 49}
+              defaultPolicy:
+                description: >-
+                  A RoutePolicy that applies to all routes of the Gateways or Ingresses that use these parameters. If a
+                  class and its Gateway both have one, both apply. While it does not exist, all requests get 500.
+                type: object
+                required: [name]
+                properties:
+                  name:
+                    description: Its name. It is in the namespace of this object.
+                    type: string
+                    minLength: 1
+                    maxLength: 253
               externalBackends:
                 description: >-
                   Allows backends outside the cluster. It applies only in the parameters of a GatewayClass or an
@@ -135,8 +147,8 @@ spec:
                     items: {type: string, maxLength: 49}
                   enabled:
                     description: >-
-                      Whether ExternalName Services and mirror targets outside the cluster are allowed, and whether an
-                      auth-url may have a private address.
+                      Whether ExternalName Services, XBackends and mirror targets outside the cluster are allowed, and
+                      whether an auth-url or an identity provider may have a private address.
                     type: boolean
               headerRegexMatch:
                 description: >-

@@ -5,7 +5,7 @@ because Helm can create an object in a first install only if its CRD is there. T
 A hook is no alternative: it would create the parameters after the classes, whose first load balancers would lack them.
 */}}
 {{- if .Values.crds.install }}
-{{- $paths := list "files/crd-authorization.yaml" }}
+{{- $paths := list "files/crd-authorization.yaml" "files/crd-route-policy.yaml" }}
 {{- $claim := include "meshgate.claimCrd" . }}
 {{- if not $claim }}
 {{- $paths = append $paths "crds/crds.yaml" }}
