@@ -96,9 +96,11 @@ impl Need {
 /// The verb with which the status of a kind is written, if it is.
 fn status_verb(kind: ObjectKind) -> Option<&'static str> {
     use ObjectKind::{AuthorizationPolicy, BackendTlsPolicy, Gateway, GatewayClass, Ingress, ListenerSet, Mesh};
+    use ObjectKind::{BackendTrafficPolicy, RoutePolicy, TelemetryPolicy, XBackend};
     match kind {
         Ingress => Some("patch"),
         GatewayClass | Gateway | ListenerSet | BackendTlsPolicy | Mesh | AuthorizationPolicy => Some("update"),
+        RoutePolicy | XBackend | BackendTrafficPolicy | TelemetryPolicy => Some("update"),
         _ => kind.is_route().then_some("update"),
     }
 }
