@@ -22,7 +22,7 @@ const LAST_TRIGGER: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 /// The pod fields to keep. The others make up most of a pod's size.
 const OF_POD: [(&str, &[&str]); 2] = [
     ("spec", &["nodeName", "serviceAccountName", "hostNetwork", "runtimeClassName", CONTAINERS[0], CONTAINERS[1]]),
-    ("status", &["phase", "podIP", "podIPs"]),
+    ("status", &["phase", "podIP", "podIPs", "conditions"]),
 ];
 
 /// A pod's container lists, of which only the named ports and the targets of probes are kept.
@@ -70,6 +70,7 @@ impl Raw {
                 fields.into_iter().for_each(|fields| fields.retain(|name, _| kept.contains(&name.as_str())));
             }
             value.get_mut("spec").and_then(Value::as_object_mut).into_iter().for_each(keep_ports);
+            value.pointer_mut("/status/conditions").and_then(Value::as_array_mut).into_iter().for_each(keep_readiness);
         }
         Raw { meta, value }
     }
@@ -106,6 +107,14 @@ impl Raw {
         }
         let digest = blake3::hash(self.value.to_string().as_bytes());
         (self.value, digest.into())
+    }
+}
+
+/// Reduces a pod's conditions to the status of `Ready`, which an XBackend's selector needs.
+fn keep_readiness(conditions: &mut Vec<Value>) {
+    conditions.retain(|condition| condition["type"] == "Ready");
+    for fields in conditions.iter_mut().filter_map(Value::as_object_mut) {
+        fields.retain(|name, _| name == "type" || name == "status");
     }
 }
 
@@ -213,24 +222,29 @@ mod tests {
     #[test]
     fn of_a_pod_little_is_kept_and_its_addresses_count() {
         let gvk = kube::core::GroupVersionKind::gvk("", "v1", "Pod");
-        let pod = |ip: &str, ready: bool| -> Raw {
+        let pod = |ip: &str, ready: &str, time: &str| -> Raw {
             serde_json::from_value(json!({
                 "metadata": {"name": "cart-1", "namespace": "shop"},
                 "spec": {
                     "containers": [{"name": "c", "ports": [{"containerPort": 1}]}, {"ports": [{"name": "p", "containerPort": 2}]}],
                     "initContainers": [{"name": "i"}], "volumes": [], "nodeName": "n1",
                 },
-                "status": {"phase": "Running", "podIP": ip, "podIPs": [{"ip": ip}], "conditions": [ready]},
+                "status": {"phase": "Running", "podIP": ip, "podIPs": [{"ip": ip}], "conditions": [
+                    {"type": "Initialized", "status": time}, {"type": "Ready", "status": ready, "lastProbeTime": time},
+                ]},
             }))
             .unwrap()
         };
         let essence = |pod: Raw| pod.into_translatable(&ApiResource::from_gvk_with_plural(&gvk, "pods"));
-        let (value, digest) = essence(pod("10.0.0.1", false));
+        let (value, digest) = essence(pod("10.0.0.1", "False", "a"));
         let containers = json!([{"ports": [{"name": "p", "containerPort": 2}]}]);
         assert_eq!(value["spec"], json!({"nodeName": "n1", "containers": containers}));
-        assert_eq!(value["status"], json!({"phase": "Running", "podIP": "10.0.0.1", "podIPs": [{"ip": "10.0.0.1"}]}));
-        assert_eq!(digest, essence(pod("10.0.0.1", true)).1);
-        assert_ne!(digest, essence(pod("10.0.0.2", true)).1);
+        let (ips, conditions) = (json!([{"ip": "10.0.0.1"}]), json!([{"type": "Ready", "status": "False"}]));
+        let status = json!({"phase": "Running", "podIP": "10.0.0.1", "podIPs": ips, "conditions": conditions});
+        assert_eq!(value["status"], status);
+        assert_eq!(digest, essence(pod("10.0.0.1", "False", "b")).1);
+        assert_ne!(digest, essence(pod("10.0.0.1", "True", "a")).1);
+        assert_ne!(digest, essence(pod("10.0.0.2", "False", "a")).1);
     }
 
     #[test]
