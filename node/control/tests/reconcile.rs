@@ -467,6 +467,35 @@ spec:
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn older_versions_cannot_read_the_epoch_while_a_policy_restricts() {
+    let (folder, applied) = (folders(), Applied::default());
+    let policy = "{apiVersion: meshgate.dev/v1alpha1, kind: RoutePolicy, metadata: {name: office, namespace: shop},
+        spec: {targetRefs: [{kind: Gateway, name: web}], addresses: {allow: [10.0.0.0/8]}}}";
+    write(folder.path(), "policy", policy);
+    let stored = || fs::read_to_string(folder.path().join("run/epoch")).unwrap();
+    let until = async |start: &str| {
+        let is_stored = async {
+            while !stored().starts_with(start) {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        assert!(tokio::time::timeout(Duration::from_secs(20), is_stored).await.is_ok(), "{}", stored());
+    };
+    let mut first = reconciler(folder.path(), 1, &applied);
+    first.next(&applied).await;
+    until("1 needs-route-policies").await;
+    first.end().await;
+
+    let mut second = reconciler(folder.path(), 2, &applied);
+    second.next(&applied).await;
+    assert!(stored().starts_with("2 needs-route-policies"), "{}", stored());
+    fs::remove_file(folder.path().join("source/policy.yaml")).unwrap();
+    second.next(&applied).await;
+    until("2\n").await;
+    second.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn tls_hosts_are_resources_while_every_peer_knows_them() {
     let (folder, applied, text) = (folders(), Applied::default(), secure_ingress());
     write(folder.path(), "ingress", &text);

@@ -42,10 +42,11 @@ impl Administered {
 /// The manifest of an object in the default namespace. `rest` is a list of YAML fields in flow style.
 pub fn manifest(kind: &str, name: &str, rest: &str) -> String {
     let version = match kind {
-        "Service" | "Pod" | "Secret" => "v1",
+        "Service" | "Pod" | "Secret" | "ConfigMap" => "v1",
         "EndpointSlice" => "discovery.k8s.io/v1",
         "Ingress" | "IngressClass" | "NetworkPolicy" => "networking.k8s.io/v1",
-        "AuthorizationPolicy" => "meshgate.dev/v1alpha1",
+        "AuthorizationPolicy" | "GatewayParameters" | "RoutePolicy" => "meshgate.dev/v1alpha1",
+        "XTelemetryPolicy" => "gateway.networking.x-k8s.io/v1alpha1",
         _ => "gateway.networking.k8s.io/v1",
     };
     format!("{{apiVersion: {version}, kind: {kind}, metadata: {{name: {name}}}, {rest}}}\n")

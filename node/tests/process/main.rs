@@ -11,11 +11,14 @@ mod conditions;
 mod demo;
 mod explain;
 mod inspect;
+mod key_sets;
 mod memory;
 mod namespace;
 mod open_files;
 mod peer;
+mod policy_secrets;
 mod ports;
+mod rate_limits;
 mod standalone;
 #[path = "../support/mod.rs"]
 mod support;

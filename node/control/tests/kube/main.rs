@@ -21,6 +21,7 @@ mod parameters;
 mod policies;
 mod proxy;
 mod reads;
+mod route_policies;
 mod seen;
 mod server;
 mod session;

@@ -289,7 +289,10 @@ impl Objects {
             "leases" => "/apis/coordination.k8s.io/v1",
             "ingresses" => "/apis/networking.k8s.io/v1",
             "endpointslices" => "/apis/discovery.k8s.io/v1",
-            "gatewayparameters" => "/apis/meshgate.dev/v1alpha1",
+            "gatewayparameters" | "routepolicies" => "/apis/meshgate.dev/v1alpha1",
+            "xbackends" | "xbackendtrafficpolicies" | "xtelemetrypolicies" => {
+                "/apis/gateway.networking.x-k8s.io/v1alpha1"
+            }
             _ => "/apis/gateway.networking.k8s.io/v1",
         };
         format!("{group}/namespaces/{}/{plural}", self.namespace)
@@ -310,6 +313,7 @@ impl Objects {
             "gateways" => "Gateway",
             "gatewayparameters" => "GatewayParameters",
             "httproutes" => "HTTPRoute",
+            "routepolicies" => "RoutePolicy",
             other => panic!("{other}"),
         }
         .into();

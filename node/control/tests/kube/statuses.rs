@@ -40,7 +40,7 @@ impl Peers for One {
 }
 
 /// Reads an object until it is so.
-async fn until(objects: &Objects, plural: &str, name: &str, what: &str, good: impl Fn(&Value) -> bool) -> Value {
+pub async fn until(objects: &Objects, plural: &str, name: &str, what: &str, good: impl Fn(&Value) -> bool) -> Value {
     let give_up = Instant::now() + Duration::from_secs(20);
     loop {
         let object = objects.read(plural, name).await;
@@ -60,14 +60,14 @@ fn ours(object: &Value) -> bool {
     entries(object).iter().any(|entry| entry["controllerName"] == OURS)
 }
 
-fn says(conditions: &Value, kind: &str, status: &str) -> bool {
+pub fn says(conditions: &Value, kind: &str, status: &str) -> bool {
     let is = |condition: &Value| condition["type"] == kind && condition["status"] == status;
     conditions.as_array().is_some_and(|all| all.iter().any(is))
 }
 
 /// A leader that writes statuses.
-struct Running {
-    leading: Leading,
+pub struct Running {
+    pub leading: Leading,
     /// What the peer says.
     answer: watch::Sender<bool>,
     writing: JoinHandle<()>,
@@ -75,7 +75,7 @@ struct Running {
 }
 
 impl Running {
-    async fn start(server: &Server, applied: &Applied) -> Running {
+    pub async fn start(server: &Server, applied: &Applied) -> Running {
         let config = server.config(server.port);
         let watching = watching(&config).await;
         let leading = lead(&watching.source, 1, applied);
@@ -93,7 +93,7 @@ impl Running {
         Running { leading, answer, writing, _kept: (watching, told, control) }
     }
 
-    async fn end(self) {
+    pub async fn end(self) {
         self.writing.abort();
         self.leading.end().await;
     }

@@ -1,0 +1,160 @@
+//! RoutePolicies and the experimental kinds on a real API server, from the watches to statuses and the stored epoch.
+
+use std::time::Duration;
+
+use meshgate_control::kubernetes::lease;
+use meshgate_core::compile::Settings;
+use meshgate_core::snapshot::{Key, Kind, Resource};
+use meshgate_runtime::drain::Phase;
+use meshgate_wire::{Snapshot, decode};
+use serde_json::{Value, json};
+
+use super::election::candidate;
+use super::reads::route;
+use super::server::{Objects, Server, UP};
+use super::session::{Applied, class, lead_in};
+use super::statuses::{Running, says, until};
+
+const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+
+/// The experimental kinds with their plurals.
+const EXPERIMENTAL: [(&str, &str); 3] = [
+    ("XBackend", "xbackends"),
+    ("XBackendTrafficPolicy", "xbackendtrafficpolicies"),
+    ("XTelemetryPolicy", "xtelemetrypolicies"),
+];
+
+/// Creates the Gateway `web`, and the route `cart` with its Service.
+async fn shop(server: &Server) -> Objects {
+    let objects = server.namespace("shop").await;
+    class(&objects).await;
+    let listeners = json!([{"name": "http", "port": 80, "protocol": "HTTP"}]);
+    objects.create("gateways", "web", json!({"spec": {"gatewayClassName": "meshgate", "listeners": listeners}})).await;
+    objects.create("services", "cart", json!({"spec": {"ports": [{"port": 80}]}})).await;
+    objects.create("httproutes", "cart", route("cart.example")).await;
+    objects
+}
+
+async fn install_route_policy(objects: &Objects) {
+    let crd = serde_saphyr::from_str(include_str!("../../../../manifests/base/crd-route-policy.yaml")).unwrap();
+    objects.put(CRDS, crd).await;
+}
+
+/// Installs the CRD of RoutePolicy, and has the route require a key from the Secret `keys`.
+async fn require_keys(objects: &Objects) {
+    install_route_policy(objects).await;
+    let spec =
+        json!({"targetRefs": [{"kind": "HTTPRoute", "name": "cart"}], "apiKeys": {"secretRefs": [{"name": "keys"}]}});
+    objects.create("routepolicies", "keys", json!({"spec": spec})).await;
+}
+
+/// Installs CRDs for the experimental kinds that accept any content.
+async fn install_experimental(objects: &Objects) {
+    for (kind, plural) in EXPERIMENTAL {
+        let any = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
+        let version = json!({
+            "name": "v1alpha1", "served": true, "storage": true, "schema": {"openAPIV3Schema": any},
+            "subresources": {"status": {}},
+        });
+        let (group, names) = ("gateway.networking.x-k8s.io", json!({"kind": kind, "plural": plural}));
+        let spec = json!({"group": group, "scope": "Namespaced", "names": names, "versions": [version]});
+        objects.put(CRDS, json!({"metadata": {"name": format!("{plural}.{group}")}, "spec": spec})).await;
+    }
+}
+
+fn is_accepted(object: &Value) -> bool {
+    says(&object["status"]["ancestors"][0]["conditions"], "Accepted", "True")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
+async fn policies_get_a_status_once_their_crds_are_installed() {
+    let server = Server::separate("route-policies");
+    let (objects, applied) = (shop(&server).await, Applied::default());
+    let running = Running::start(&server, &applied).await;
+    let key = |kind, name| Key::new(kind, &objects.namespace, name);
+    running
+        .leading
+        .until(&applied, "the route", |snapshot| snapshot.get(&key(Kind::HttpRoute, "cart")).is_some())
+        .await;
+
+    install_experimental(&objects).await;
+    require_keys(&objects).await;
+    let is_broken =
+        |snapshot: &Snapshot| match decode(Kind::RoutePolicy, &snapshot.get(&key(Kind::RoutePolicy, "keys"))?.value) {
+            Ok(Resource::RoutePolicy(policy)) => Some(policy.broken),
+            _ => None,
+        };
+    running.leading.until(&applied, "it lacks its Secret", |snapshot| is_broken(snapshot) == Some(true)).await;
+    let names_secret = |policy: &Value| policy["status"].to_string().contains("Secret");
+    until(&objects, "routepolicies", "keys", "its status says why", names_secret).await;
+    objects.create("secrets", "keys", json!({"stringData": {"till": "the-key-of-the-till"}})).await;
+    running.leading.until(&applied, "the Secret is read", |snapshot| is_broken(snapshot) == Some(false)).await;
+    let is_enforced = |policy: &Value| is_accepted(policy) && !names_secret(policy);
+    let policy = until(&objects, "routepolicies", "keys", "it is accepted", is_enforced).await;
+    assert_eq!(policy["status"]["ancestors"][0]["ancestorRef"]["name"], "cart", "{policy:#}");
+
+    let pods = json!({"matchLabels": {"app": "cart"}});
+    let specs = [
+        json!({"type": "EndpointSelector", "endpointSelector": pods, "port": {"number": 80}}),
+        json!({"targetRefs": [{"group": "", "kind": "Service", "name": "cart"}], "retryConstraint": {}}),
+        json!({"targetRefs": [{"group": "gateway.networking.k8s.io", "kind": "Gateway", "name": "web"}], "tracing": {"mode": "Disabled"}}),
+    ];
+    let backends = json!([{"group": "gateway.networking.x-k8s.io", "kind": "XBackend", "name": "one"}]);
+    let uses_backend = json!({"spec": {"parentRefs": [{"name": "web"}], "rules": [{"backendRefs": backends}]}});
+    objects.create("httproutes", "selected", uses_backend).await;
+    for ((kind, plural), spec) in EXPERIMENTAL.into_iter().zip(specs) {
+        let version = "gateway.networking.x-k8s.io/v1alpha1";
+        let object = json!({"apiVersion": version, "kind": kind, "metadata": {"name": "one"}, "spec": spec});
+        objects.put(&objects.folder(plural), object).await;
+        until(&objects, plural, "one", "it is accepted", is_accepted).await;
+    }
+    running.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
+async fn the_epoch_excludes_older_versions_while_a_policy_restricts() {
+    let server = Server::separate("older-leaders");
+    let (objects, applied) = (shop(&server).await, Applied::default());
+    require_keys(&objects).await;
+    let stored = |map: &Value| map["data"]["epoch"].as_str().unwrap().to_owned();
+    let is_marked = |map: &Value| stored(map).parse::<u64>().is_err();
+
+    let mut first = candidate(&server, server.port, &objects, "a", 0).await;
+    let epoch = first.leads(0, Duration::from_secs(20)).await.epoch;
+    let leading = lead_in(first.terms.clone(), Settings::default(), &first.source, &applied);
+    until(&objects, "configmaps", lease::EPOCH, "it is marked", is_marked).await;
+    leading.end().await;
+    first.control.advance(Phase::Draining);
+
+    let mut second = candidate(&server, server.port, &objects, "b", 0).await;
+    second.leads(epoch, Duration::from_secs(20)).await;
+    assert!(is_marked(&objects.read("configmaps", lease::EPOCH).await), "before it has read any policy");
+    let leading = lead_in(second.terms.clone(), Settings::default(), &second.source, &applied);
+    objects.delete("routepolicies", "keys").await;
+    until(&objects, "configmaps", lease::EPOCH, "it is a number again", |map| !is_marked(map)).await;
+    leading.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
+async fn the_schema_accepts_every_field_and_rejects_invalid_policies() {
+    let server = Server::get();
+    let _up = UP.read().await;
+    let objects = server.namespace("schema").await;
+    install_route_policy(&objects).await;
+    let cases: Value = serde_saphyr::from_str(include_str!("../../../testdata/route_policies.yaml")).unwrap();
+    let path = format!("{}?dryRun=All&fieldValidation=Strict", objects.folder("routepolicies"));
+    let object = |spec: &Value| json!({"apiVersion": "meshgate.dev/v1alpha1", "kind": "RoutePolicy", "metadata": {"name": "p"}, "spec": spec});
+    objects.put(&path, object(&cases["complete"])).await;
+    let mut accepted = Vec::new();
+    for case in cases["invalid"].as_array().unwrap() {
+        let section = format!("spec.{}", case[0].as_str().unwrap().split('.').next().unwrap());
+        match objects.send("POST", &path, object(&case[1])).await {
+            Err(kube::Error::Api(status)) if status.message.contains(&section) => {}
+            other => accepted.push(format!("{case}: {other:?}")),
+        }
+    }
+    assert!(accepted.is_empty(), "{accepted:#?}");
+}
