@@ -17,7 +17,7 @@ use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
 
 /// The timeout of one export.
-const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// OpenTelemetry's variable for a PEM file with the CAs of the collector.
 const CA_FILE: &str = "OTEL_EXPORTER_OTLP_CERTIFICATE";

@@ -1,6 +1,8 @@
 //! Exports request spans to an OpenTelemetry collector in the background. Unless tracing is configured, requests do no
 //! work for it and `traceparent` is forwarded unchanged.
 
+mod gateway;
+
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -18,7 +20,13 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 
 use super::access_log::text;
+pub(crate) use super::span_export::EXPORT_TIMEOUT;
 use super::span_export::Exporter;
+pub(crate) use gateway::Batch;
+pub use gateway::GatewaySpans;
+
+/// The name of the instrumentation scope.
+const SCOPE: &str = "meshgate";
 
 /// The header that names a request's trace and its parent (W3C Trace Context 3.2).
 pub const TRACEPARENT: &str = "traceparent";
@@ -35,12 +43,17 @@ const EXPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// Creates spans. Queued spans are flushed on drop.
 pub struct Spans {
     tracer: SdkTracer,
+    sample_ratio: f64,
     export_failures: Counter,
     _provider: SdkTracerProvider,
 }
 
 /// The span of one request, sent when it is dropped.
-pub struct Span(Recorded);
+pub struct Span {
+    recorded: Recorded,
+    /// Set if the span goes to a Gateway's own collector.
+    destination: Option<Box<gateway::Destination>>,
+}
 
 /// Reads the context that a client sent.
 struct HeaderExtractor<'h>(&'h HeaderMap);
@@ -71,9 +84,9 @@ impl Spans {
         let provider = SdkTracerProvider::builder()
             .with_span_processor(processor)
             .with_sampler(Sampler::ParentBased(Box::new(Sampler::TraceIdRatioBased(sample_ratio))))
-            .with_resource(resource(node))
+            .with_resource(resource(node, None))
             .build();
-        Ok(Spans { tracer: provider.tracer("meshgate"), export_failures, _provider: provider })
+        Ok(Spans { tracer: provider.tracer(SCOPE), sample_ratio, export_failures, _provider: provider })
     }
 
     /// Registers the exporter's metrics.
@@ -85,32 +98,45 @@ impl Spans {
     /// Starts a span if the request is sampled, and makes it the parent in `traceparent`. If the client sent no trace
     /// context, the header is also set for an unsampled request, to pass the sampling decision on.
     pub fn begin(&self, parts: &mut request::Parts) -> Option<Span> {
-        let parent =
-            TraceContextPropagator::new().extract_with_context(&Context::new(), &HeaderExtractor(&parts.headers));
-        let builder = self.tracer.span_builder(text(parts.method.as_str().as_bytes())).with_kind(SpanKind::Server);
-        let span = builder.start_with_context(&self.tracer, &parent);
-        let context = span.span_context();
-        let has_parent = parent.span().span_context().is_valid();
-        if !has_parent {
-            // It belongs to another trace than the one that starts here.
-            parts.headers.remove(TRACESTATE);
-        }
-        if span.is_recording() || !has_parent {
-            let (trace, id, flags) = (context.trace_id(), context.span_id(), context.trace_flags().to_u8());
-            if let Ok(value) = HeaderValue::try_from(format!("00-{trace:032x}-{id:016x}-{flags:02x}")) {
-                parts.headers.insert(TRACEPARENT, value);
-            }
-        }
-        let method = KeyValue::new("http.request.method", text(parts.method.as_str().as_bytes()));
-        let mut span = Some(span).filter(Recorded::is_recording)?;
-        span.set_attribute(method);
-        Some(Span(span))
+        let recorded = start(&self.tracer, None, &parent_of(parts), parts)?;
+        Some(Span { recorded, destination: None })
     }
 }
 
+/// The trace context that the client sent.
+fn parent_of(parts: &request::Parts) -> Context {
+    TraceContextPropagator::new().extract_with_context(&Context::new(), &HeaderExtractor(&parts.headers))
+}
+
+/// Starts a span and updates the request's trace context. Without a `name`, the span is named after the method.
+fn start(tracer: &SdkTracer, name: Option<&str>, parent: &Context, parts: &mut request::Parts) -> Option<Recorded> {
+    let name = name.map_or_else(|| text(parts.method.as_str().as_bytes()), str::to_owned);
+    let span = tracer.span_builder(name).with_kind(SpanKind::Server).start_with_context(tracer, parent);
+    let context = span.span_context();
+    let has_parent = parent.span().span_context().is_valid();
+    if !has_parent {
+        // It belongs to another trace than the one that starts here.
+        parts.headers.remove(TRACESTATE);
+    }
+    if span.is_recording() || !has_parent {
+        let (trace, id, flags) = (context.trace_id(), context.span_id(), context.trace_flags().to_u8());
+        if let Ok(value) = HeaderValue::try_from(format!("00-{trace:032x}-{id:016x}-{flags:02x}")) {
+            parts.headers.insert(TRACEPARENT, value);
+        }
+    }
+    let method = KeyValue::new("http.request.method", text(parts.method.as_str().as_bytes()));
+    let mut span = Some(span).filter(Recorded::is_recording)?;
+    span.set_attribute(method);
+    Some(span)
+}
+
 /// Describes this process. `OTEL_RESOURCE_ATTRIBUTES` overrides the defaults, and `OTEL_SERVICE_NAME` overrides both.
-fn resource(node: &str) -> Resource {
-    let name = std::env::var("OTEL_SERVICE_NAME").ok().filter(|name| !name.is_empty());
+/// A policy's `service_name` overrides all of them.
+fn resource(node: &str, service_name: Option<&str>) -> Resource {
+    let name = service_name
+        .map(str::to_owned)
+        .or_else(|| std::env::var("OTEL_SERVICE_NAME").ok())
+        .filter(|name| !name.is_empty());
     Resource::builder_empty()
         .with_service_name("meshgate")
         .with_attribute(KeyValue::new("k8s.node.name", node.to_owned()))
@@ -122,12 +148,22 @@ fn resource(node: &str) -> Resource {
 impl Span {
     /// Sets an attribute. Use the OpenTelemetry semantic conventions where they define a name.
     pub fn set_attribute(&mut self, name: &'static str, value: impl Into<Value>) {
-        self.0.set_attribute(KeyValue::new(name, value));
+        self.recorded.set_attribute(KeyValue::new(name, value));
     }
 
     /// Marks the span as failed.
     pub fn failed(&mut self, reason: &'static str) {
         self.set_attribute("error.type", reason);
-        self.0.set_status(Status::error(reason));
+        self.recorded.set_status(Status::error(reason));
+    }
+}
+
+impl Drop for Span {
+    fn drop(&mut self) {
+        if let Some(destination) = self.destination.take()
+            && let Some(data) = self.recorded.exported_data()
+        {
+            destination.finish(data);
+        }
     }
 }

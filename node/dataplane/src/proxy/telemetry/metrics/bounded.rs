@@ -161,7 +161,8 @@ mod tests {
     #[test]
     fn what_is_gone_makes_room_and_what_is_there_goes_on_counting() {
         let key = |name: &str| Key::new(Kind::GrpcRoute, "n", name);
-        let route = Route { generation: 1, created: None, attachments: vec![], rules: vec![], needs: vec![], policies: vec![] };
+        let route =
+            Route { generation: 1, created: None, attachments: vec![], rules: vec![], needs: vec![], policies: vec![] };
         let there = |name: &str| (key(name), Some(Arc::new(Resource::Route(route.clone()))));
         let table = Arc::new(ArcSwap::from_pointee(Table::default()));
         let bounded = SeriesLimits::new(&table).family::<Of, Counter>(&mut Registry::default(), "of", "Of", 2);

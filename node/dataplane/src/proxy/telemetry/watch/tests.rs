@@ -30,8 +30,16 @@ struct Fixture {
 fn gateway_resource() -> Resource {
     let (certificates, versions, client_certificate, parameters) = Default::default();
     let (name, hostname) = ("tcp".to_owned(), HostPattern::Any);
-    let listener =
-        Listener { name, port: 80, protocol: Protocol::Tcp, hostname, certificates, versions, clients: None, policies: Default::default() };
+    let listener = Listener {
+        name,
+        port: 80,
+        protocol: Protocol::Tcp,
+        hostname,
+        certificates,
+        versions,
+        clients: None,
+        policies: Default::default(),
+    };
     let (address, listeners) = (GatewayAddress::Fixed(Vec::new()), vec![listener]);
     Resource::Gateway(Gateway { generation: 1, address, listeners, tls_hosts: false, client_certificate, parameters })
 }
@@ -52,7 +60,14 @@ fn route_resource(gateway: &Key) -> Resource {
     };
     let hosts = vec![RouteHost::named(HostPattern::Any)];
     let attachments = vec![Attachment { gateway: gateway.clone(), listener: "tcp".to_owned(), hosts }];
-    Resource::Route(Route { generation: 1, created: None, attachments, rules: vec![rule], needs: Vec::new(), policies: Vec::new() })
+    Resource::Route(Route {
+        generation: 1,
+        created: None,
+        attachments,
+        rules: vec![rule],
+        needs: Vec::new(),
+        policies: Vec::new(),
+    })
 }
 
 fn pod(address: IpAddr, account: &str) -> Resource {

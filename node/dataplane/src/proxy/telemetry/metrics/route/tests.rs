@@ -32,7 +32,14 @@ impl Scraped {
 
     fn set(&self, keys: &[Key], present: bool) {
         let attachments = vec![Attachment { gateway: gateway(), listener: "http".into(), hosts: vec![] }];
-        let route = snapshot::Route { generation: 1, created: None, attachments, rules: vec![], needs: vec![], policies: vec![] };
+        let route = snapshot::Route {
+            generation: 1,
+            created: None,
+            attachments,
+            rules: vec![],
+            needs: vec![],
+            policies: vec![],
+        };
         let route = present.then(|| Arc::new(Resource::Route(route)));
         let changes = Vec::from_iter(keys.iter().map(|key| (key.clone(), route.clone())));
         let table = &self.metrics.table;

@@ -1,0 +1,238 @@
+//! The spans of Gateways that have an XTelemetryPolicy: sampling, custom attributes, and a queue for each Gateway.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use http::{Version, header, request};
+use meshgate_core::snapshot::{AttributeSource, Key, Tracing};
+use opentelemetry::trace::{Span as _, SpanContext, TraceContextExt as _, TracerProvider as _};
+use opentelemetry::{KeyValue, Value};
+use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
+use opentelemetry_proto::tonic::common::v1::InstrumentationScope;
+use opentelemetry_proto::tonic::resource::v1::Resource;
+use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span as ProtoSpan};
+use opentelemetry_proto::transform::common::tonic::ResourceAttributesWithSchema;
+use opentelemetry_sdk::trace::{Sampler, SdkTracer, SdkTracerProvider, SpanData};
+use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::registry::Registry;
+use prost::Message as _;
+
+use super::{SCOPE, Span, Spans, parent_of, resource, start};
+use crate::proxy::telemetry::access_log::text;
+
+/// The most bytes of encoded spans that wait for export for one Gateway. Further spans are dropped.
+const MAX_BATCH_BYTES: usize = 1024 * 1024;
+
+/// The most Gateways whose spans wait for export.
+const MAX_BATCHES: usize = 256;
+
+/// The fraction of requests that are sampled if neither the policy nor the peer's configuration sets one.
+const DEFAULT_SAMPLE_RATIO: f64 = 0.01;
+
+/// Creates and queues the spans of Gateways that have their own collector.
+pub struct GatewaySpans {
+    /// The tracers for requests that are sampled, and for those that are not. Neither exports anything itself.
+    sampled: SdkTracer,
+    unsampled: SdkTracer,
+    queue: Arc<Queue>,
+}
+
+#[derive(Default)]
+struct Queue {
+    batches: Mutex<HashMap<Key, Batch>>,
+    lost: Family<[(&'static str, &'static str); 1], Counter>,
+}
+
+/// The finished spans of one Gateway.
+#[derive(Default)]
+pub(crate) struct Batch {
+    spans: Vec<ProtoSpan>,
+    bytes: usize,
+}
+
+/// Where a span goes when it ends.
+pub(super) struct Destination {
+    gateway: Key,
+    policy: Arc<Tracing>,
+    queue: Arc<Queue>,
+}
+
+impl Default for GatewaySpans {
+    fn default() -> Self {
+        let tracer = |sampler: Sampler| SdkTracerProvider::builder().with_sampler(sampler).build().tracer(SCOPE);
+        GatewaySpans {
+            sampled: tracer(Sampler::AlwaysOn),
+            unsampled: tracer(Sampler::AlwaysOff),
+            queue: Arc::default(),
+        }
+    }
+}
+
+impl GatewaySpans {
+    /// Registers the metrics.
+    pub fn register(&self, registry: &mut Registry) {
+        let help = "Spans that did not reach the collector of an XTelemetryPolicy, by reason";
+        registry.register("meshgate_policy_spans_lost", help, self.queue.lost.clone());
+    }
+
+    /// Starts a span as [`Spans::begin`] does, with the policy's settings. `peer` has the default sampling rate.
+    pub(crate) fn begin(
+        &self,
+        (gateway, policy): (&Key, &Arc<Tracing>),
+        peer: Option<&Spans>,
+        parts: &mut request::Parts,
+    ) -> Option<Span> {
+        let parent = parent_of(parts);
+        let default = peer.map_or(DEFAULT_SAMPLE_RATIO, |spans| spans.sample_ratio);
+        let is_sampled = rand::random::<f64>() < sample_ratio(policy, parent.span().span_context(), default);
+        let tracer = if is_sampled { &self.sampled } else { &self.unsampled };
+        let recorded = start(tracer, policy.span_name.as_deref(), &parent, parts)?;
+        let (gateway, policy, queue) = (gateway.clone(), Arc::clone(policy), Arc::clone(&self.queue));
+        Some(Span { recorded, destination: Some(Box::new(Destination { gateway, policy, queue })) })
+    }
+
+    /// Removes and returns the waiting spans of the Gateways that `is_wanted` selects.
+    pub(crate) fn take_batches(&self, is_wanted: impl Fn(&Key) -> bool) -> Vec<(Key, Batch)> {
+        self.queue.batches.lock().extract_if(|gateway, _| is_wanted(gateway)).collect()
+    }
+
+    /// Counts spans that were not exported.
+    pub(crate) fn count_lost(&self, reason: &'static str, spans: usize) {
+        self.queue.count_lost(reason, spans);
+    }
+}
+
+/// The probability that a request with this parent is sampled.
+fn sample_ratio(policy: &Tracing, parent: &SpanContext, default: f64) -> f64 {
+    let ratio = |(numerator, denominator): (u32, u32)| f64::from(numerator) / f64::from(denominator.max(1));
+    match parent.is_valid() && policy.parent_based != Some(false) {
+        true if parent.is_sampled() => policy.parent_sampling.map_or(1.0, ratio),
+        true => 0.0,
+        false => policy.sampling.map_or(default, ratio),
+    }
+}
+
+impl Span {
+    /// Sets the policy's attributes that are known when the request arrives.
+    pub(crate) fn copy_request_attributes(&mut self, parts: &request::Parts, client: IpAddr, port: u16) {
+        let Some(destination) = &self.destination else { return };
+        let header = |name| parts.headers.get(name).map(|value| Value::from(text(value.as_bytes())));
+        for (name, source) in &destination.policy.attributes {
+            let value = match source {
+                AttributeSource::Literal(value) => Some(value.clone().into()),
+                AttributeSource::Header(name) => header(name.clone()),
+                AttributeSource::Attribute(key) => match key.as_str() {
+                    "client.address" => Some(client.to_canonical().to_string().into()),
+                    "server.port" => Some(i64::from(port).into()),
+                    "user_agent.original" => header(header::USER_AGENT),
+                    "network.protocol.version" => Some(protocol_version(parts.version).into()),
+                    _ => None,
+                },
+            };
+            if let Some(value) = value {
+                self.recorded.set_attribute(KeyValue::new(name.clone(), value));
+            }
+        }
+    }
+}
+
+fn protocol_version(version: Version) -> &'static str {
+    match version {
+        Version::HTTP_10 => "1.0",
+        Version::HTTP_2 => "2",
+        Version::HTTP_3 => "3",
+        _ => "1.1",
+    }
+}
+
+impl Destination {
+    /// Ends a span: adds the attributes that copy others, and queues it.
+    pub(super) fn finish(self, mut span: SpanData) {
+        span.end_time = SystemTime::now();
+        for (name, source) in &self.policy.attributes {
+            if let AttributeSource::Attribute(key) = source
+                && let Some(original) = span.attributes.iter().rfind(|known| known.key.as_str() == key)
+            {
+                span.attributes.push(KeyValue::new(name.clone(), original.value.clone()));
+            }
+        }
+        // OTLP forbids duplicate keys. The last value wins, as in OpenTelemetry's API.
+        span.attributes.reverse();
+        span.attributes.sort_by(|a, b| a.key.cmp(&b.key));
+        span.attributes.dedup_by(|a, b| a.key == b.key);
+        if !self.queue.push(self.gateway, span.into()) {
+            self.queue.count_lost("queue_full", 1);
+        }
+    }
+}
+
+impl Queue {
+    /// Returns false if there is no room.
+    fn push(&self, gateway: Key, span: ProtoSpan) -> bool {
+        let (bytes, mut batches) = (span.encoded_len(), self.batches.lock());
+        if batches.len() >= MAX_BATCHES && !batches.contains_key(&gateway) {
+            return false;
+        }
+        let batch = batches.entry(gateway).or_default();
+        let fits = batch.bytes + bytes <= MAX_BATCH_BYTES;
+        if fits {
+            batch.bytes += bytes;
+            batch.spans.push(span);
+        }
+        fits
+    }
+
+    fn count_lost(&self, reason: &'static str, spans: usize) {
+        self.lost.get_or_create(&[("reason", reason)]).inc_by(spans as u64);
+    }
+}
+
+impl Batch {
+    /// The number of spans.
+    pub fn count(&self) -> usize {
+        self.spans.len()
+    }
+
+    /// The OTLP request that exports the spans of `node`.
+    pub fn encode(self, node: &str, service_name: Option<&str>) -> Vec<u8> {
+        let attributes = ResourceAttributesWithSchema::from(&resource(node, service_name)).attributes.0;
+        let scope = Some(InstrumentationScope { name: SCOPE.to_owned(), ..Default::default() });
+        let spans = ResourceSpans {
+            resource: Some(Resource { attributes, ..Default::default() }),
+            scope_spans: vec![ScopeSpans { scope, spans: self.spans, ..Default::default() }],
+            ..Default::default()
+        };
+        ExportTraceServiceRequest { resource_spans: vec![spans] }.encode_to_vec()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meshgate_core::snapshot::Kind;
+    use opentelemetry::trace::{SpanId, TraceFlags, TraceId, TraceState};
+
+    use super::*;
+
+    #[test]
+    fn the_parent_decides_unless_the_policy_ignores_it() {
+        let parent = |flags| SpanContext::new(TraceId::from(1), SpanId::from(1), flags, true, TraceState::NONE);
+        let parents = [SpanContext::NONE, parent(TraceFlags::SAMPLED), parent(TraceFlags::NOT_SAMPLED)];
+        let ratios = |policy: Tracing| parents.each_ref().map(|parent| sample_ratio(&policy, parent, 0.125));
+        let quarter = Tracing { sampling: Some((1, 4)), ..Tracing::default() };
+        assert_eq!(ratios(Tracing::default()), [0.125, 1.0, 0.0]);
+        assert_eq!(ratios(Tracing { parent_sampling: Some((50, 100)), ..quarter.clone() }), [0.25, 0.5, 0.0]);
+        assert_eq!(ratios(Tracing { parent_based: Some(false), ..quarter }), [0.25; 3]);
+    }
+
+    #[test]
+    fn a_full_queue_leaves_room_for_other_gateways() {
+        let (queue, gateway) = (Queue::default(), |name| Key::new(Kind::Gateway, "edge", name));
+        let span = || ProtoSpan { name: "x".repeat(MAX_BATCH_BYTES / 10), ..Default::default() };
+        assert_eq!((0..20).filter(|_| queue.push(gateway("busy"), span())).count(), 9);
+        assert!(queue.push(gateway("quiet"), span()));
+    }
+}

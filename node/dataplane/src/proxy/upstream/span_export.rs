@@ -1,0 +1,163 @@
+//! Traces the requests of Gateways that have an XTelemetryPolicy. Spans reach the policy's collector as any request
+//! reaches a backend: through the tunnel, with its TLS settings, and within network policies and address checks.
+
+use std::collections::HashSet;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, header, request};
+use http_body_util::{BodyExt, Full};
+use meshgate_core::sanitize;
+use meshgate_core::snapshot::{BackendTarget, Key, SecretValue};
+use meshgate_core::table::Table;
+use meshgate_http::replay::Replay;
+use meshgate_identity::{PASSWORDS, Seal};
+
+use super::subrequest::Subrequest;
+use crate::proxy::state::context::{ConnectionInfo, LocalState, ProxyContext};
+use crate::proxy::telemetry::mesh_metrics::gateway_name;
+use crate::proxy::telemetry::spans::{Batch, EXPORT_TIMEOUT, Span};
+
+/// How often the spans of each Gateway are exported.
+const EXPORT_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The method that receives spans by OTLP over gRPC.
+const EXPORT_METHOD: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
+
+/// Starts the span of a request, as the Gateway's policy or else the peer's configuration says.
+pub(crate) fn begin_span(
+    context: &ProxyContext,
+    table: &Table,
+    connection: &ConnectionInfo,
+    parts: &mut request::Parts,
+) -> Option<Span> {
+    let policy = table.parameters(&connection.gateway).and_then(|parameters| parameters.tracing.as_ref());
+    match policy.and_then(|policy| Some((policy, policy.enabled?))) {
+        None => context.spans.as_ref()?.begin(parts),
+        Some((_, false)) => None,
+        Some((policy, true)) => {
+            let spans = &context.policies.gateway_spans;
+            let mut span = spans.begin((&connection.gateway, policy), context.spans.as_ref(), parts)?;
+            span.copy_request_attributes(parts, connection.client_address(&parts.headers), connection.port);
+            Some(span)
+        }
+    }
+}
+
+/// Exports the spans of XTelemetryPolicies. Each Gateway has one export at a time, so a slow collector delays no other.
+/// It runs until it is dropped.
+pub async fn run_span_export(context: Arc<ProxyContext>) {
+    let (mut running, mut busy) = (FuturesUnordered::new(), HashSet::new());
+    // It is created on first use, because its pool takes a share of the process's idle connections.
+    let mut local: Option<Arc<LocalState>> = None;
+    let mut tick = tokio::time::interval(EXPORT_INTERVAL);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            Some(gateway) = running.next() => {
+                busy.remove(&gateway);
+            }
+            _ = tick.tick() => {
+                local.iter().for_each(|local| local.tick());
+                for (gateway, batch) in context.policies.gateway_spans.take_batches(|gateway| !busy.contains(gateway)) {
+                    let local = local.get_or_insert_with(|| Arc::new(LocalState::new(Arc::clone(&context))));
+                    busy.insert(gateway.clone());
+                    running.push(export(Arc::clone(local), gateway, batch));
+                }
+            }
+        }
+    }
+}
+
+/// Sends one batch, which is lost if that fails. Returns the Gateway.
+async fn export(local: Arc<LocalState>, gateway: Key, batch: Batch) -> Key {
+    let spans = batch.count();
+    let sent = tokio::time::timeout(EXPORT_TIMEOUT, send(&local, &gateway, batch)).await;
+    if let Err(cause) = sent.unwrap_or_else(|_| Err("the export timed out".to_owned())) {
+        local.context().policies.gateway_spans.count_lost("export_failed", spans);
+        let gateway = gateway_name(&gateway);
+        meshgate_runtime::warn_throttled!(gateway, spans, "cannot export traces of an XTelemetryPolicy: {cause}");
+    }
+    gateway
+}
+
+async fn send(local: &Arc<LocalState>, gateway: &Key, batch: Batch) -> Result<(), String> {
+    let (context, view) = (local.context(), local.view());
+    let policy = view.table.parameters(gateway).and_then(|parameters| parameters.tracing.clone());
+    let policy = policy.ok_or("the policy was removed")?;
+    let (target, host) = match &policy.collector {
+        Some(target @ BackendTarget::Service { service, port }) => {
+            (target.clone(), format!("{}.{}:{port}", service.name, service.namespace))
+        }
+        Some(target @ BackendTarget::External(host)) => (target.clone(), host.to_string()),
+        _ => return Err("tracing.provider.backendRef does not resolve; check the policy's status".to_owned()),
+    };
+    let (mut parts, ()) = Request::post(EXPORT_METHOD).body(()).map_err(|error| error.to_string())?.into_parts();
+    if let Some(sealed) = &policy.collector_headers {
+        parts.headers = open_headers(context, &view.table, sealed).ok_or("the key for its headers is unavailable")?;
+    }
+    parts.headers.insert(header::HOST, HeaderValue::try_from(host).map_err(|error| error.to_string())?);
+    parts.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    parts.headers.insert(header::TE, HeaderValue::from_static("trailers"));
+    let message = batch.encode(&context.node.0, policy.service_name.as_deref());
+    let length = u32::try_from(message.len()).map_err(|error| error.to_string())?;
+    let body = Full::new(Bytes::from([&[0][..], &length.to_be_bytes(), &message].concat()));
+    let (connection, body) = (Arc::new(connection_of(context, gateway)), Replay::new(body, &context.retained));
+    let request = Subrequest { local: Arc::clone(local), connection, view, target, rpc: true, parts, body };
+    let (head, mut body, _in_flight) = request.run().await.map_err(|why| format!("no response ({why})"))?;
+    let mut status = head.headers.get("grpc-status").cloned();
+    while let Some(frame) = body.frame().await {
+        let frame = frame.map_err(|error| error.to_string())?;
+        status = frame.trailers_ref().and_then(|trailers| trailers.get("grpc-status").cloned()).or(status);
+    }
+    match status.and_then(|status| status.to_str().ok()?.parse::<u32>().ok()) {
+        Some(0) if head.status == StatusCode::OK => Ok(()),
+        Some(code) => Err(format!("the collector responded with gRPC status {code}")),
+        None => Err(format!("the collector responded with {} and no gRPC status", head.status)),
+    }
+}
+
+/// Decrypts `tracing.provider.headers`.
+fn open_headers(context: &ProxyContext, table: &Table, sealed: &SecretValue) -> Option<HeaderMap> {
+    let SecretValue::Sealed(sealed) = sealed else { return None };
+    let (key, mut bytes) = (context.keys.as_ref()?.der(&table.sealing_key()?)?, sealed.to_vec());
+    let lines = Seal::new(PASSWORDS, key.secret_der())?.open("", &mut bytes)?;
+    let parse = |line: &str| {
+        let (name, value) = line.split_once(':')?;
+        let mut value = HeaderValue::try_from(value).ok()?;
+        value.set_sensitive(true);
+        Some((HeaderName::try_from(name).ok()?, value))
+    };
+    Some(std::str::from_utf8(lines).ok()?.lines().filter_map(parse).collect())
+}
+
+/// Stands for the Gateway itself as the client of a request.
+fn connection_of(context: &ProxyContext, gateway: &Key) -> ConnectionInfo {
+    let address = SocketAddr::new(context.source.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), 0);
+    ConnectionInfo {
+        gateway: gateway.clone(),
+        port: 0,
+        tls: false,
+        client: address,
+        dialled: address,
+        caller: None,
+        sni: None,
+        certificate: None,
+        presented: None,
+        forwarded_certificate: None,
+        tls_version: None,
+        canonical: sanitize::Connection::new(address.ip(), 0),
+        trusted: None,
+        forwarding: None,
+        header_timeout: Duration::ZERO,
+        idle_timeout: Duration::ZERO,
+        logged: false,
+        keep_case: false,
+        alternative: None,
+        verdicts: Arc::default(),
+        logins: Arc::default(),
+    }
+}
