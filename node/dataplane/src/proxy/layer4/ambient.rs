@@ -114,9 +114,10 @@ fn port_of(address: SocketAddr) -> ServicePort {
         tls: None,
         proxy_protocol: false,
         affinity: SessionAffinity::None,
-        endpoints: vec![Endpoint { address, node: None, pod: None, id: 0, state: Arc::default() }],
+        endpoints: vec![Endpoint { address, node: None, pod: None, id: 0, state: Arc::default(), ready_since: None }],
         preferred: 1,
         retries: Arc::default(),
+        retry: None,
     }
 }
 

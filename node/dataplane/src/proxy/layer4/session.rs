@@ -15,6 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use super::ambient::traffic_path;
 use super::connect::{Established, PodConnection};
 use super::protocol_label;
+use crate::proxy::local_reply::RULE_BROKEN;
 use crate::proxy::reason::REVOKED;
 use crate::proxy::state::caller::principal;
 use crate::proxy::state::context::LocalState;
@@ -49,7 +50,7 @@ pub struct SessionInfo {
 pub(super) struct ChosenBackend {
     pub(super) service: Key,
     pub(super) port: u16,
-    /// The host outside the cluster, if the Service is of type ExternalName.
+    /// The host outside the cluster, for an XBackend or a Service of type ExternalName.
     pub(super) external: Option<Arc<ExternalTarget>>,
     /// Its endpoints once they are looked up, or the one address that an enrolled pod dialled.
     pub(super) resolved: Option<Arc<ServicePort>>,
@@ -110,6 +111,8 @@ impl Layer4Session {
         let chosen = decision.and_then(|decision| decision.route).and_then(|matched| {
             stats.route = format!("{}/{}", matched.route.namespace, matched.route.name);
             stats.rule = Some(matched.owned());
+            stats.reason = RULE_BROKEN.reason;
+            (!matched.action.broken || matched.action.policies.is_none()).then_some(())?;
             stats.reason = "client_denied";
             matched.action.admits_connection(info.client.ip()).then_some(())?;
             stats.reason = "no_backend";

@@ -104,6 +104,26 @@ impl ExternalHosts {
         }
     }
 
+    /// Looks a host up now, for a caller outside the proxy. Returns the addresses that pass the checks, IPv4 first.
+    ///
+    /// # Errors
+    /// There is no such address. The message says why.
+    pub async fn addresses(&self, target: &ExternalTarget, table: &Table) -> Result<Vec<SocketAddr>, String> {
+        let mut found = Vec::from_iter(target.address());
+        if found.is_empty() {
+            let answers = self.servers.lookup(&target.host).await;
+            found.extend(answers.into_iter().flatten().flat_map(|answer| answer.addresses));
+        }
+        let (mut allowed, mut problem) = (Vec::new(), format!("DNS gave no address for {}", target.host));
+        for ip in found.iter().map(IpAddr::to_canonical) {
+            match self.refusal(ip, target, table) {
+                Some(why) => problem = format!("the address {ip} {why}"),
+                None => allowed.push(SocketAddr::new(ip, target.port)),
+            }
+        }
+        if allowed.is_empty() { Err(problem) } else { Ok(allowed) }
+    }
+
     fn host(&self, target: &Arc<ExternalTarget>, now: Instant) -> Arc<Host> {
         let mut hosts = self.hosts.lock();
         if let Some((host, used)) = hosts.get_mut(target) {
@@ -132,7 +152,8 @@ impl ExternalHosts {
             }
             let known = state.port.endpoints.iter().find(|known| known.address == address);
             let live = known.map(|known| Arc::clone(&known.state)).unwrap_or_default();
-            endpoints.push(Endpoint { address, node: None, pod: None, id: endpoint_id(None, address), state: live });
+            let id = endpoint_id(None, address);
+            endpoints.push(Endpoint { address, node: None, pod: None, id, state: live, ready_since: None });
         }
         endpoints.sort_unstable_by_key(|endpoint| endpoint.address);
         endpoints.dedup_by_key(|endpoint| endpoint.address);
@@ -140,7 +161,9 @@ impl ExternalHosts {
             0 => endpoints.len(),
             count => count,
         };
-        ServicePort { endpoints, preferred, ..ServicePort::clone(&state.port) }
+        // An XBackend's retry budget is in the Service that stands for it.
+        let retry = target.service.as_ref().and_then(|service| table.service(service, target.port)?.retry);
+        ServicePort { endpoints, preferred, retry, ..ServicePort::clone(&state.port) }
     }
 
     fn refusal(&self, ip: IpAddr, target: &ExternalTarget, table: &Table) -> Option<&'static str> {
@@ -172,6 +195,7 @@ impl Host {
             endpoints: Vec::new(),
             preferred: 0,
             retries: Arc::default(),
+            retry: None,
         });
         let addresses = [Vec::from_iter(target.address()), Vec::new()];
         Host { lookup: Arc::default(), state: Mutex::new(HostState { addresses, due: now, port, checked: None }) }
