@@ -46,7 +46,11 @@ pub(super) async fn balancing(how: &Balancing, request: &mut FilteredRequest<'_>
         Balancing::LeastLoaded => None,
         Balancing::RoundRobin => Some(Strategy::RoundRobin),
         Balancing::Hash { key, subset } => {
-            Some(Strategy::hash(&key.expand(&request.variables()).unwrap_or_default(), *subset))
+            let key = key.expand(&request.variables()).unwrap_or_default();
+            // A policy spreads the requests that lack the key. An Ingress hashes the empty key, as ingress-nginx does.
+            let of_policy =
+                request.routed.matched.action.policies.as_ref().and_then(|it| it.backend.balancing.as_ref());
+            (!key.is_empty() || of_policy != Some(how)).then(|| Strategy::hash(&key, *subset))
         }
     };
     Ok(())

@@ -5,7 +5,6 @@ use http_body::Body as _;
 use meshgate_core::snapshot::{AppProtocol, BackendTarget};
 use meshgate_http::relay::Interim;
 
-use crate::proxy::exchange::client_body::ClientBody;
 use crate::proxy::exchange::reply::send_local_reply;
 use crate::proxy::exchange::response_body::ResponseBody;
 use crate::proxy::exchange::{Exchange, grpc};
@@ -14,6 +13,7 @@ use crate::proxy::local_reply::LocalReply;
 use crate::proxy::state::session::StickySession;
 use crate::proxy::transport::upgrade;
 use crate::proxy::upstream::attempt::{Sender, ServiceTls};
+use crate::proxy::upstream::backend_policy::BackendPolicy;
 use crate::proxy::upstream::destination::{Destination, upstream_tls};
 use crate::proxy::upstream::forward::{self, Forward};
 use crate::proxy::upstream::retry::RetryPolicy;
@@ -21,7 +21,6 @@ use crate::proxy::upstream::retry::RetryPolicy;
 /// Chooses a backend, sends the request there and returns its response, or a local reply.
 pub(super) async fn to_backend(
     request: &mut FilteredRequest<'_>,
-    body: ClientBody,
     interim: &Interim,
     mut exchange: Box<Exchange>,
 ) -> Response<ResponseBody> {
@@ -33,6 +32,7 @@ pub(super) async fn to_backend(
         Ok(choice) => choice,
         Err(reply) => return send_local_reply(context, exchange, &reply),
     };
+    let body = request.take_body();
     exchange.record_backend(choice.index, choice.backend);
     let destination = match choice.port {
         Some(port) => Ok(Destination::Service(port)),
@@ -59,6 +59,7 @@ pub(super) async fn to_backend(
     // After the body hooks, so that a mirrored copy does not ask for an upgrade.
     upgrade::prepare_request(canonical, parts, can_upgrade);
     let timeouts = if rpc { grpc::timeouts(action.timeouts(), &parts.headers) } else { action.timeouts() };
+    let settings = action.policies.as_ref().map(|policies| &policies.backend);
     let forward = Forward {
         context,
         sender: Sender {
@@ -75,6 +76,7 @@ pub(super) async fn to_backend(
         backend: choice.target,
         sticky,
         strategy: request.upstream.strategy,
+        backend_policy: settings.map(|settings| BackendPolicy::new(context, settings, (choice.target, port))),
         intercepted: errors.map_or(&[][..], |errors| errors.codes.as_slice()),
         response_hooks: request.hooks.upstream_response(),
         timeouts,
@@ -84,10 +86,7 @@ pub(super) async fn to_backend(
         parts,
     };
     let response = forward::forward(&forward, exchange).await;
-    match web {
-        Some(web) => web.translate_response(response),
-        None => response,
-    }
+    if let Some(web) = web { web.translate_response(response) } else { response }
 }
 
 /// The client's session, if the rule has session persistence. Until this peer has the key for session tokens, the rule

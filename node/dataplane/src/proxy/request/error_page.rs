@@ -89,6 +89,7 @@ async fn fetch(
         backend: &backend.target,
         sticky: None,
         strategy: None,
+        backend_policy: None,
         response_hooks: &[],
         intercepted: &[],
         timeouts: Timeouts::default(),

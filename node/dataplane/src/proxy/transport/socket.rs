@@ -46,7 +46,7 @@ pub(crate) fn is_local_address(address: IpAddr) -> bool {
 }
 
 /// The address from which the kernel would reach `to`. No packet is sent.
-pub(super) fn source_address(to: IpAddr) -> io::Result<IpAddr> {
+pub(crate) fn source_address(to: IpAddr) -> io::Result<IpAddr> {
     let any: IpAddr = if to.is_ipv4() { [0, 0, 0, 0].into() } else { [0_u16; 8].into() };
     let socket = std::net::UdpSocket::bind((any, 0))?;
     socket.connect((to, 9))?;

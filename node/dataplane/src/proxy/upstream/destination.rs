@@ -12,7 +12,7 @@ use crate::proxy::state::context::ProxyContext;
 use crate::proxy::state::view::View;
 
 /// A Gateway that presents no client certificate, neither here nor on the peer of the pod's node.
-static ANONYMOUS: LazyLock<Key> = LazyLock::new(|| Key::new(Kind::Gateway, "", ""));
+pub(super) static ANONYMOUS: LazyLock<Key> = LazyLock::new(|| Key::new(Kind::Gateway, "", ""));
 
 /// The port of a backend, with its endpoints.
 pub(crate) enum Destination<'t> {

@@ -8,14 +8,15 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Version, header, request, response};
-use meshgate_core::balance::{self, PickRequest, Picked, Strategy, pick};
+use meshgate_core::balance::{Balancer, PickRequest, Picked, Strategy};
 use meshgate_core::sanitize;
 use meshgate_core::snapshot::{BackendTarget, Timeouts};
 use meshgate_core::table::{Endpoint, ServicePort};
 use meshgate_http::replay::Replay;
 
 use super::attempt::{AttemptError, Sender};
-use super::retry::{ROLLOUT_GRACE, RetryPolicy, RetryState};
+use super::backend_policy::{BackendPolicy, endpoint_limit_reply};
+use super::retry::{BUDGET_SPENT, ROLLOUT_GRACE, RetryPolicy, RetryState};
 use crate::proxy::exchange::reply::{VIA, send_local_reply};
 use crate::proxy::exchange::response_body::{BodyLimits, BodySource, Guards, ResponseBody};
 use crate::proxy::exchange::{Exchange, InFlight};
@@ -55,6 +56,8 @@ pub struct Forward<'a> {
     pub sticky: Option<StickySession<'a>>,
     /// How an endpoint is chosen without a session; `None` is the least loaded.
     pub strategy: Option<Strategy>,
+    /// The backend settings of the rule's policies, if it has any policy.
+    pub backend_policy: Option<BackendPolicy<'a>>,
     /// The statuses of responses that are dropped, because an error page replaces them.
     pub intercepted: &'a [u16],
     /// The filters' changes to the backend's response.
@@ -139,6 +142,7 @@ async fn attempt_loop<'f>(
                 None => return send_local_reply(forward.context, exchange, &reply),
             },
         };
+        let Some(in_flight) = forward.reserve(endpoint, &mut tried) else { continue };
         let Some(body) = forward.body.attempt() else {
             // The body can no longer be replayed. If every endpoint refused it, report that rather than a broken
             // request.
@@ -146,7 +150,6 @@ async fn attempt_loop<'f>(
             return send_local_reply(forward.context, exchange, &refused.unwrap_or_else(|| forward.aborted_reply()));
         };
         exchange.record_attempt(endpoint, via);
-        let in_flight = InFlight::new(&endpoint.state);
         let timeouts = forward.attempt_timeouts(&exchange);
         let how = (tried.dial, exchange.carriage());
         let attempt = pin!(forward.sender.send((endpoint, via), how, forward.parts, body));
@@ -160,13 +163,8 @@ async fn attempt_loop<'f>(
                     Some(then) => then,
                     None => {
                         tried.attempts += 1;
-                        return forward.finish_response(
-                            (endpoint, via, tried.attempts),
-                            parts,
-                            inner,
-                            in_flight,
-                            exchange,
-                        );
+                        let attempt = (endpoint, via, tried.attempts);
+                        return forward.finish_response(attempt, parts, inner, in_flight, exchange);
                     }
                 }
             }
@@ -177,6 +175,9 @@ async fn attempt_loop<'f>(
         };
         drop(in_flight);
         match then {
+            NextStep::Reply(_) if tried.over_budget => {
+                return send_local_reply(forward.context, exchange, &BUDGET_SPENT);
+            }
             NextStep::Reply(reply) => return send_local_reply(forward.context, exchange, &reply),
             NextStep::Retry(pause) if pause.is_zero() => {}
             // Boxed because it is rare. It uses Tokio's timer, because the pause may be shorter than a tick of the
@@ -219,10 +220,31 @@ impl<'a> Forward<'a> {
         }
         let none = match (over, full) {
             (true, _) => local_reply::ALL_REFUSED,
+            (_, true) if self.policy_limit().is_some() => endpoint_limit_reply(),
             (_, true) => local_reply::OVERLOADED,
             _ => local_reply::NO_ENDPOINTS,
         };
         Err(tried.last_reply.take().unwrap_or(none))
+    }
+
+    fn balancer(&self) -> Balancer<'_> {
+        self.backend_policy.as_ref().map_or(Balancer::DEFAULT, |policy| policy.balancer(self.context))
+    }
+
+    fn policy_limit(&self) -> Option<u32> {
+        self.backend_policy.as_ref()?.limit()
+    }
+
+    /// Counts the request as in flight. A policy's limit is exact, so this fails if another thread has taken the
+    /// endpoint's last place since it was picked.
+    fn reserve(&self, endpoint: &Endpoint, tried: &mut RetryState<'_>) -> Option<InFlight> {
+        let Some(limit) = self.policy_limit() else { return Some(InFlight::new(&endpoint.state)) };
+        let in_flight = InFlight::within(&endpoint.state, limit);
+        if in_flight.is_none() {
+            tried.refused.push(endpoint.address);
+            tried.last_reply.get_or_insert_with(endpoint_limit_reply);
+        }
+        in_flight
     }
 
     /// The ID of the endpoint that the client's login or session is pinned to.
@@ -238,11 +260,10 @@ impl<'a> Forward<'a> {
             exclude: &tried.refused,
             wanted: self.sticky_endpoint(),
             client: self.sender.connection.client_address(&self.parts.headers),
-            limit: self.context.max_requests_per_endpoint,
+            limit: self.policy_limit().unwrap_or(self.context.max_requests_per_endpoint),
             may_try: true,
         };
-        let wanted = pick_request.wanted.or_else(|| self.strategy?.select(self.port, &pick_request));
-        pick(self.port, &PickRequest { wanted, ..pick_request })
+        self.balancer().pick(self.port, &pick_request, self.strategy)
     }
 
     /// Updates the endpoint's health from its response status.
@@ -251,13 +272,13 @@ impl<'a> Forward<'a> {
             StatusCode::BAD_GATEWAY | StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT => {
                 self.record_failure(endpoint, backend_log::status_reason(status), exchange);
             }
-            _ => endpoint.state.succeeded(exchange.now(), exchange.sent()),
+            _ => self.balancer().succeeded(endpoint, exchange.now(), exchange.sent()),
         }
     }
 
     /// Counts a failure against the endpoint. If that keeps failing, logs its backend with `reason`.
     fn record_failure(&self, endpoint: &Endpoint, reason: &'static str, exchange: &Exchange) {
-        let ejected = balance::failed(self.port, endpoint, exchange.now());
+        let ejected = self.balancer().failed(self.port, endpoint, exchange.now());
         if backend_log::is_failing(endpoint) {
             self.context.metrics.backends.keeps_failing(BackendId::of(self.backend), reason, Some(endpoint.address));
         }
@@ -287,8 +308,8 @@ impl<'a> Forward<'a> {
         if !self.has_time_for(pause, exchange) {
             return Some(NextStep::Reply(local_reply::TIMEOUT));
         }
-        if !self.take_retry_budget("status", exchange) {
-            return None;
+        if !self.take_retry_budget("status", tried, exchange) {
+            return tried.over_budget.then_some(NextStep::Reply(BUDGET_SPENT));
         }
         tried.attempts += 1;
         tried.maybe_received = true;
@@ -300,10 +321,11 @@ impl<'a> Forward<'a> {
     }
 
     /// Takes one retry from the retry budget. Returns false if the budget is spent.
-    fn take_retry_budget(&self, reason: &'static str, exchange: &Exchange) -> bool {
+    fn take_retry_budget(&self, reason: &'static str, tried: &mut RetryState<'_>, exchange: &Exchange) -> bool {
         let affords = self.port.retries.withdraw(self.port, exchange.now());
         if !affords {
             self.context.metrics.retried(reason, "over_budget");
+            tried.over_budget = self.port.retry.is_some();
         }
         affords
     }

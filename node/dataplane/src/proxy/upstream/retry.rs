@@ -12,7 +12,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use http::Method;
+use http::{Method, StatusCode};
 use meshgate_core::snapshot::{Failover, Retry};
 use meshgate_core::table::{Denial, Endpoint, ServicePort};
 
@@ -44,6 +44,14 @@ const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// The latency that is recorded for a refusal, in nanoseconds. Refusals are fast, so without a penalty the load
 /// balancer would prefer their endpoint.
 const PENALTY: u64 = 1_000_000_000;
+
+/// The reply when the budget of an XBackendTrafficPolicy denies a retry. GEP-3388 requires the status.
+pub(super) const BUDGET_SPENT: LocalReply = LocalReply::error(
+    StatusCode::SERVICE_UNAVAILABLE,
+    "retry_budget_spent",
+    "the backend failed, and the retryConstraint of its XBackendTrafficPolicy allows no more retries; the backend may \
+     have received the request",
+);
 
 /// The retry policy of a rule.
 #[derive(Clone, Copy)]
@@ -168,6 +176,8 @@ pub struct RetryState<'a> {
     pub tls_failed: bool,
     /// A pod may have received the request.
     pub maybe_received: bool,
+    /// The budget of an XBackendTrafficPolicy denied a retry.
+    pub over_budget: bool,
     /// Policies denied the request at an endpoint. Unlike a refusal, that is no sign of a rollout.
     denied: bool,
     /// Endpoints whose pods are not known yet, so policies cannot be evaluated.
@@ -322,7 +332,7 @@ mod tests {
     #[test]
     fn what_a_pod_may_have_seen_stays_the_answer() {
         let address = SocketAddr::from(([10, 0, 0, 1], 80));
-        let endpoint = Endpoint { address, node: None, pod: None, id: 0, state: Arc::default() };
+        let endpoint = Endpoint { address, node: None, pod: None, id: 0, state: Arc::default(), ready_since: None };
         for seen in [false, true] {
             let mut tried = RetryState {
                 maybe_received: seen,

@@ -29,6 +29,7 @@ static UNVERIFIED: LazyLock<Arc<BackendTls>> = LazyLock::new(|| {
         names: Vec::new(),
         authorities: Authorities::Anybody,
         client_certificate: None,
+        any_gateway: false,
     })
 });
 
@@ -59,12 +60,20 @@ impl Subrequest {
 
     /// The same. With `needs_tls`, a Service that has no TLS settings is asked over TLS without verification.
     pub async fn run_with(&self, needs_tls: bool) -> Result<(response::Parts, BodySource, InFlight), &'static str> {
+        self.run_with_tls(needs_tls.then(|| &*UNVERIFIED)).await
+    }
+
+    /// The same. A Service that has no TLS settings is asked with `default_tls`.
+    pub async fn run_with_tls(
+        &self,
+        default_tls: Option<&Arc<BackendTls>>,
+    ) -> Result<(response::Parts, BodySource, InFlight), &'static str> {
         let (local, connection) = (&self.local, &self.connection);
         let found = Destination::find(local.context(), &self.view.table, &self.target).await;
         let found = found.map_err(|reply| if reply == BACKEND_INVALID { "invalid" } else { reply.reason })?;
         let port = &*found;
-        let unverified = (needs_tls && port.tls.is_none()).then(|| &*UNVERIFIED);
-        let tls = port.tls.as_ref().or(unverified);
+        let own_tls = default_tls.filter(|_| port.tls.is_none());
+        let tls = port.tls.as_ref().or(own_tls);
         let secure = upstream_tls(local.context(), (&self.view, &connection.gateway, None), (&self.target, tls));
         let secure = secure.map_err(|_| "invalid")?;
         // Interim responses are dropped.
@@ -84,7 +93,7 @@ impl Subrequest {
         let mut tried = RetryState::default();
         while let Some((endpoint, via)) = self.next_endpoint(port, &mut tried) {
             // The pod's own peer would follow the Service's settings, and use no TLS.
-            let via = if unverified.is_some() && via == Via::Tunnel { Via::Direct } else { via };
+            let via = if own_tls.is_some() && via == Via::Tunnel { Via::Direct } else { via };
             let body = self.body.attempt().ok_or("failed")?;
             let in_flight = InFlight::new(&endpoint.state);
             let sent = clock.now();

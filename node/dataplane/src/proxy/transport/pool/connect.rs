@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use h2::client::SendRequest;
+use http::{StatusCode, request};
 use meshgate_core::snapshot::AppProtocol;
 use meshgate_http::h1::Connection;
 use meshgate_http::http2::{Client, header_list_size, ping_timed_out};
@@ -21,7 +22,8 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use super::{H1, H2_STREAMS, Target};
+use super::lease::absolute;
+use super::{H1, H2_STREAMS, RequestBody, Target};
 use crate::proxy::transport::fault::Fault;
 use crate::proxy::transport::socket::dial_tcp;
 use crate::proxy::transport::tls::UpstreamTlsConfig;
@@ -69,6 +71,25 @@ pub(super) async fn http2_connect(target: &Target, source: Option<IpAddr>) -> io
     });
     let allows = tokio::time::timeout(SETTINGS_TIMEOUT, settled).await.unwrap_or(false);
     Ok(allows.then(|| drive(target.address, sender, connection)))
+}
+
+/// Sends a request without a body on a connection of its own, and returns the response's status.
+pub(crate) async fn send_once(
+    target: &Target,
+    source: Option<IpAddr>,
+    head: &request::Parts,
+) -> io::Result<StatusCode> {
+    match target.app {
+        AppProtocol::Http1 => {
+            let sent = http1(target, source).await?.send(head, RequestBody::Empty, None).await;
+            sent.map(|response| response.status()).map_err(|failure| io::Error::other(failure.error))
+        }
+        AppProtocol::H2c => {
+            let stream = http2(target, source).await?.stream();
+            let sent = stream.client().send(absolute(head, target.tls.is_some()), RequestBody::Empty, None).await;
+            sent.map(|response| response.status()).map_err(|failure| io::Error::other(failure.error))
+        }
+    }
 }
 
 /// The future that drives an HTTP/2 connection.

@@ -22,7 +22,7 @@ use meshgate_core::snapshot::AppProtocol;
 use meshgate_runtime::limits;
 use parking_lot::Mutex;
 
-pub(crate) use connect::connect;
+pub(crate) use connect::{connect, send_once};
 
 pub use body::{PooledBody, RequestBody};
 pub use lease::{Lease, SendError};

@@ -164,7 +164,7 @@ impl<'a> Forward<'a> {
             && self.body.returns()
             && self.is_in_failover_time(exchange)
             && self.has_time_for(Duration::ZERO, exchange)
-            && self.take_retry_budget(reason, exchange);
+            && self.take_retry_budget(reason, tried, exchange);
         if may {
             exchange.record_retry(reason);
         }
