@@ -24,6 +24,7 @@ mod kind;
 mod mesh;
 mod parameters;
 mod policy;
+mod policy_links;
 mod references;
 mod route_policy;
 mod secret;

@@ -12,9 +12,9 @@
 //! | `objects` | the object store, and references between objects |
 //! | `gateway` | Gateways, listeners and addresses |
 //! | `ingress_class` | the state that the Ingresses of a class share |
-//! | `policy` | BackendTLSPolicies and AuthorizationPolicies |
+//! | `policy` | BackendTLSPolicies, AuthorizationPolicies and the settings of XBackends |
 //! | `world` | all of the above, as the input for compiling one route |
-//! | `route` | Gateway API routes |
+//! | `route` | Gateway API routes, and the RoutePolicies and experimental kinds that extend them |
 //! | `ingress` | Ingresses |
 //! | `incremental` | the [`Compiler`], which decides what to recompile after a change |
 

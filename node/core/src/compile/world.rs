@@ -3,8 +3,11 @@
 use super::gateway::gateways::Gateways;
 use super::ingress_class::classes::Classes;
 use super::matching::conflicts::HostConflicts;
+use super::objects::attached::{PolicyEffect, not_found};
 use super::objects::store::Objects;
 use super::policy::backend_tls::BackendPolicies;
+use crate::collections::HashMap;
+use crate::intent::ObjectRef;
 
 /// All objects, and the compiled state that routes and Ingresses depend on.
 #[derive(Debug, Default)]
@@ -21,4 +24,13 @@ pub(crate) struct World {
     pub(crate) policies: BackendPolicies,
     /// Hostname conflicts between HTTPRoutes and GRPCRoutes. `None` while there is no GRPCRoute.
     pub(crate) conflicts: Option<HostConflicts>,
+    /// What each RoutePolicy does to the routes that it covers.
+    pub(crate) effects: HashMap<ObjectRef, PolicyEffect>,
+}
+
+impl World {
+    /// The effect of a RoutePolicy. One that does not exist closes the routes that name it.
+    pub(crate) fn policy_effect(&self, policy: &ObjectRef) -> PolicyEffect {
+        self.effects.get(policy).cloned().unwrap_or_else(|| PolicyEffect::closed("PolicyNotFound", not_found(policy)))
+    }
 }

@@ -61,7 +61,7 @@ codes! {
     /// A certificate's Secret is in another namespace and no ReferenceGrant allows its use. Create a ReferenceGrant in
     /// the Secret's namespace, or move the Secret.
     CERTIFICATE_NOT_PERMITTED = "MG0105", Error;
-    /// A backend's Service does not exist. Create the Service or correct the name.
+    /// A backend's Service or XBackend does not exist. Create it or correct the name.
     BACKEND_NOT_FOUND = "MG0106", Error;
     /// A backend reference has no port, or names a port that the Service does not have. Use one of the ports that the
     /// message lists.
@@ -69,7 +69,8 @@ codes! {
     /// A backend's Service is in another namespace and no ReferenceGrant allows its use. Create a ReferenceGrant in the
     /// Service's namespace. The backends of an Ingress must be in its own namespace.
     BACKEND_NOT_PERMITTED = "MG0108", Error;
-    /// A backend reference names a kind other than Service. Refer to a Service.
+    /// A backend reference names an unsupported kind. Refer to a Service or, except in an Ingress or UDPRoute, an
+    /// XBackend.
     BACKEND_KIND = "MG0109", Error;
     /// A backend is a Service of type ExternalName, and its class does not allow that, or it names an invalid host or a
     /// refused address. Set `spec.externalBackends` in the GatewayParameters of the class, or use a Service with
@@ -151,8 +152,8 @@ codes! {
     MATCH_SHADOWED = "MG0306", Warning;
     /// A route has no parent, so it serves nothing. Add a Gateway or Service to `parentRefs`.
     NO_PARENT = "MG0307", Warning;
-    /// A rule has neither a backend nor a redirect, so its requests get 500. Add `backendRefs`, and check the spelling
-    /// of that field.
+    /// A rule has no backend, redirect or direct response, so its requests get 500. Add `backendRefs`, and check the
+    /// spelling of that field.
     RULE_WITHOUT_BACKEND = "MG0308", Warning;
     /// An HTTPRoute and a GRPCRoute claim the same hostname on a listener, or the same port of a Service. The older
     /// route wins on a listener, and the GRPCRoute wins on a Service. Give the routes different hostnames or ports.
@@ -194,6 +195,44 @@ codes! {
     /// The label `meshgate.dev/mesh` has no effect, because the reconcilers do not have `kubernetes.ambient` set.
     /// Install the ambient mesh, or remove the label.
     AMBIENT_OFF = "MG0374", Warning;
+    /// An `ExtensionRef` filter or a `defaultPolicy` names a RoutePolicy that does not exist, so the requests that it
+    /// would cover get 500. Create the policy in the namespace of the object that names it, or correct the name.
+    ROUTE_POLICY_NOT_FOUND = "MG0380", Error;
+    /// The requests of a route or Ingress fail, because one of its RoutePolicies or listener filters cannot be enforced.
+    /// Correct the object that the message names.
+    CLOSED_BY_POLICY = "MG0381", Error;
+    /// A RoutePolicy does not apply to a target, because the object, listener or rule does not exist or meshgate does
+    /// not serve it. Correct `targetRefs`. Until then the policy does not protect it.
+    ROUTE_POLICY_TARGET = "MG0382", Error;
+    /// A RoutePolicy has no target, and no `ExtensionRef` filter or `defaultPolicy` names it. Attach it or delete it.
+    ROUTE_POLICY_UNUSED = "MG0383", Warning;
+    /// A Secret of a RoutePolicy is missing, lacks the expected content, or is in another namespace without a
+    /// ReferenceGrant, so the requests that the policy covers get 500. Create or correct the Secret or the grant.
+    ROUTE_POLICY_SECRET = "MG0384", Error;
+    /// An entry in a Secret of API keys is empty, has an unusable name, or repeats another client's key, so it is
+    /// ignored. Give each client a key of its own.
+    API_KEY_IGNORED = "MG0385", Warning;
+    /// The URL of an identity provider has an address that one of the policy's classes does not allow, so the requests
+    /// that the policy covers get 500. Name the provider's Service in `backendRef`, or allow the address under
+    /// `spec.externalBackends` in the GatewayParameters of each class.
+    PROVIDER_ADDRESS = "MG0386", Error;
+    /// The leader has not been able to fetch the keys of an identity provider, so none of its tokens is accepted. The
+    /// leader keeps trying. Check the URL, the provider and `caCertificateRefs`.
+    KEYS_UNAVAILABLE = "MG0387", Error;
+    /// An XBackend has an unsupported setting, so requests for it get 500. Remove or change the setting that the message
+    /// names.
+    XBACKEND_UNSUPPORTED = "MG0390", Error;
+    /// A reference names an XBackend that has an unsupported setting or lacks a certificate, so requests for it get 500.
+    /// Correct the XBackend.
+    XBACKEND_UNUSABLE = "MG0391", Error;
+    /// A reference names an XBackend of type `ExternalHostname`, and the class does not allow hosts outside the cluster.
+    /// Set `spec.externalBackends.enabled` in the GatewayParameters of the class.
+    XBACKEND_NOT_ALLOWED = "MG0392", Error;
+    /// An XBackendTrafficPolicy or XTelemetryPolicy targets an object that does not exist or has an unsupported kind.
+    /// Correct `targetRefs`.
+    EXPERIMENTAL_POLICY_TARGET = "MG0393", Error;
+    /// An older XBackendTrafficPolicy or XTelemetryPolicy has the same target and takes precedence. Merge the two.
+    EXPERIMENTAL_POLICY_CONFLICT = "MG0394", Error;
     /// An Ingress names no class and there is no default IngressClass, so nothing serves it. Set `ingressClassName`, or
     /// mark a class as the default.
     NO_INGRESS_CLASS = "MG0401", Warning;

@@ -10,6 +10,7 @@ use crate::compile::diagnostics::status::{
     ACCEPTED, DEFAULT_GATEWAY, INSECURE_FRONTEND, PROGRAMMED, RESOLVED_REFS, SUPPORTED_VERSION, condition_false,
     condition_true, condition_true_with, status,
 };
+use crate::compile::objects::attached::PolicyEffect;
 use crate::compile::objects::certificates::{self, CertificateRefError};
 use crate::compile::objects::store::Objects;
 use crate::compile::{
@@ -110,6 +111,20 @@ impl Gateways {
         match object.kind {
             ObjectKind::ListenerSet => self.set(&object.namespace, &object.name),
             _ => self.get(&object.namespace, &object.name),
+        }
+    }
+
+    /// Returns the effect of the policies and filters of a Gateway's or ListenerSet's listener.
+    pub(crate) fn effect(&self, owner: &ObjectRef, listener: &str) -> Option<&PolicyEffect> {
+        Some(&self.parent(owner)?.sections.iter().find(|section| section.name == listener)?.effect)
+    }
+
+    /// Records that effect.
+    pub(crate) fn set_effect(&mut self, owner: &ObjectRef, listener: &str, effect: PolicyEffect) {
+        let all = if owner.kind == ObjectKind::ListenerSet { &mut self.sets } else { &mut self.gateways };
+        let parent = all.get_mut(&owner.namespace).and_then(|all| all.get_mut(&owner.name));
+        if let Some(section) = parent.into_iter().flat_map(|it| &mut it.sections).find(|it| it.name == listener) {
+            section.effect = effect;
         }
     }
 

@@ -6,6 +6,7 @@ use crate::compile::diagnostics::status::{
     ACCEPTED, CONFLICTED, OVERLAPPING_TLS, PROGRAMMED, RESOLVED_REFS, condition_false, condition_true,
     condition_true_with,
 };
+use crate::compile::objects::attached::PolicyEffect;
 use crate::compile::objects::certificates::{CertificateRefError, bundle, certificate};
 use crate::compile::objects::store::Objects;
 use crate::compile::{Condition, Finding, ListenerStatus, codes};
@@ -32,6 +33,8 @@ pub(crate) struct Section {
     pub(crate) namespaces: AllowedNamespaces,
     /// Whether it is in the snapshot. If not, it still accepts routes but serves nothing.
     pub(crate) served: bool,
+    /// What its policies and filters do to its routes.
+    pub(crate) effect: PolicyEffect,
 }
 
 /// The validated listeners of a Gateway or ListenerSet.
@@ -294,6 +297,7 @@ impl ValidatedListeners {
                 certificates,
                 versions: listener.versions,
                 clients,
+                policies: snapshot::ListenerPolicies::default(),
             });
         }
     }
@@ -413,5 +417,6 @@ fn section(meta: &Meta, listener: &Listener, kinds: Vec<ObjectKind>, served: boo
         kinds,
         namespaces: listener.allowed_namespaces.clone(),
         served,
+        effect: PolicyEffect::default(),
     }
 }

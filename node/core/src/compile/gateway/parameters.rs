@@ -1,7 +1,9 @@
 //! Resolves the parameter references of GatewayClasses, Gateways and IngressClasses.
 
+use crate::compile::objects::attached;
 use crate::compile::objects::store::Objects;
-use crate::intent::{Gateway, GatewayParameters, Meta, ObjectKind, ObjectReference, Spec};
+use crate::compile::{Finding, codes};
+use crate::intent::{Gateway, GatewayParameters, Meta, Object, ObjectKind, ObjectRef, ObjectReference, Spec};
 use crate::snapshot::ExternalAccess;
 
 /// Resolves a reference from the namespace `own`.
@@ -36,12 +38,33 @@ pub(crate) fn of_class<'a>(
     kind: ObjectKind,
     name: &str,
 ) -> Result<Option<&'a GatewayParameters>, String> {
-    let reference = match objects.get(kind, "", name).map(|class| &class.spec) {
-        Some(Spec::GatewayClass(class)) => class.parameters.as_ref(),
-        Some(Spec::IngressClass(class)) => class.parameters.as_ref(),
+    objects.get(kind, "", name).and_then(reference).map(|reference| resolve(objects, "", reference)).transpose()
+}
+
+/// The parameter reference of a class or Gateway.
+pub(crate) fn reference(object: &Object) -> Option<&ObjectReference> {
+    match &object.spec {
+        Spec::GatewayClass(class) => class.parameters.as_ref(),
+        Spec::IngressClass(class) => class.parameters.as_ref(),
+        Spec::Gateway(gateway) => gateway.parameters.as_ref(),
         _ => None,
-    };
-    reference.map(|reference| resolve(objects, "", reference)).transpose()
+    }
+}
+
+/// The `defaultPolicy` in the parameters of a class or Gateway, and a finding if that policy does not exist.
+pub(crate) fn default_policy(objects: &Objects, object: &Object) -> Option<(ObjectRef, Option<Finding>)> {
+    let (reference, own) = (reference(object)?, &object.meta.object);
+    let name = resolve(objects, &own.namespace, reference).ok()?.default_policy.as_deref()?;
+    let policy = attached::policy_name(reference.namespace.as_deref().unwrap_or(&own.namespace), name);
+    let finding = objects.named(&policy).is_none().then(|| {
+        let field = match own.kind {
+            ObjectKind::Gateway => "spec.infrastructure.parametersRef",
+            ObjectKind::GatewayClass => "spec.parametersRef",
+            _ => "spec.parameters",
+        };
+        codes::ROUTE_POLICY_NOT_FOUND.at(own, field, format!("spec.defaultPolicy: {}", attached::not_found(&policy)))
+    });
+    Some((policy, finding))
 }
 
 /// Returns a Gateway's parameters, with those of its class as defaults.

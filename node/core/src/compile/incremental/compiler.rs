@@ -4,6 +4,7 @@ mod full;
 mod ingress_classes;
 mod ingresses;
 mod mesh;
+mod policies;
 pub(crate) mod serving;
 mod shared;
 
@@ -25,7 +26,9 @@ use crate::compile::matching::regexes::RegexValidator;
 use crate::compile::objects::{certificates, convert};
 use crate::compile::policy::ancestors::ServiceAncestors;
 use crate::compile::policy::enrollment::Enrollments;
+use crate::compile::policy::xbackend;
 use crate::compile::route::frontends::Frontends;
+use crate::compile::route::policies::Inputs;
 use crate::compile::route::routes::{self, RouteOutput};
 use crate::compile::route::shadowing::ShadowIndex;
 use crate::compile::world::World;
@@ -45,8 +48,14 @@ pub struct Compiler {
     world: World,
     children: Children,
     resources: HashMap<Key, Resource>,
-    /// Reference counts of the certificates and CA bundles that Gateways, TLS hosts and routes use.
+    /// Reference counts of the certificates and CA bundles that Gateways, TLS hosts, routes and policies use.
     referred: Counts<Key>,
+    /// Those of them that each RoutePolicy and XBackend uses.
+    extension_certificates: HashMap<ObjectRef, Vec<Key>>,
+    /// See [`Compiler::set_key_problems`].
+    key_problems: BTreeMap<Key, String>,
+    /// The key sets whose problem changed since the last compilation.
+    changed_key_sets: BTreeSet<Key>,
     /// The side results of compiling each route and Ingress.
     units: HashMap<Key, RouteOutput>,
     /// Ingresses, indexed by their [`RouteOutput::hosts`].
@@ -96,6 +105,9 @@ impl Compiler {
             children: Children::default(),
             resources: HashMap::default(),
             referred: Counts::default(),
+            extension_certificates: HashMap::default(),
+            key_problems: BTreeMap::new(),
+            changed_key_sets: BTreeSet::new(),
             units: HashMap::default(),
             ingresses_by_host: HostSets::default(),
             findings: HashMap::default(),
@@ -146,8 +158,11 @@ impl Compiler {
             }
             self.note(&mut dirty, name, old.as_ref());
         }
+        self.note_key_problems(&mut dirty);
+        dirty.follow_backends(&self.world.objects);
         // The first full compilation also publishes the sealing key.
-        let is_shared = dirty.concerns_classes() || !(dirty.gateways.is_empty() && dirty.policies.is_empty());
+        let shared = [&dirty.gateways, &dirty.policies, &dirty.extensions];
+        let is_shared = dirty.concerns_classes() || !shared.into_iter().all(BTreeSet::is_empty);
         dirty.all |= self.class_addresses.is_none() && is_shared;
         let mut delta = Delta::default();
         self.update_policies(&mut dirty, &mut delta);
@@ -162,7 +177,7 @@ impl Compiler {
             self.compile_alone(name, &mut delta);
         }
         if dirty.all {
-            self.compile_all(&mut delta);
+            self.compile_all(&mut dirty, &mut delta);
         } else {
             self.compile_dirty_units(&dirty.units, &mut delta);
             for key in std::mem::take(&mut delta.affected) {
@@ -241,7 +256,9 @@ impl Compiler {
         let spoken = |port: &ServicePort| (policies.app(&key, port), policies.of(&key, port));
         let object = self.world.objects.get(name.kind, &name.namespace, &name.name);
         let resource = object.and_then(|object| match &object.spec {
-            Spec::Service(service) => Some(convert::service(service, spoken)),
+            Spec::Service(service) => {
+                Some(convert::service(service, xbackend::retry(&self.world.objects, name), spoken))
+            }
             Spec::EndpointSlice(slice) => convert::slice(&object.meta, slice),
             _ => None,
         });
@@ -317,7 +334,8 @@ impl Compiler {
                 let said = status.or_else(|| {
                     let draft = refusal.draft.as_deref().filter(|_| !in_use)?;
                     let made = |draft: &Object| make(&self.world, &mut self.regexes, draft).1.status;
-                    rejections::draft(&self.world, &self.settings.controller_name, &self.ancestors, draft, made)
+                    let (world, settings, key_problems) = (&self.world, &self.settings, &self.key_problems);
+                    rejections::draft(Inputs { world, settings, key_problems }, &self.ancestors, draft, made)
                 });
                 said.map(|said| rejections::refused(refusal, said, in_use))
             }

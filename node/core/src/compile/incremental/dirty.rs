@@ -5,8 +5,10 @@
 //! - A referenced object affects the objects that refer to it.
 //! - A Gateway, ListenerSet or BackendTLSPolicy affects the others of its kind, and the routes that see a difference.
 //! - An IngressClass or its settings affect the Gateways, and the Ingresses that it serves or served.
+//! - For RoutePolicies and the experimental kinds, see [`super::dirty_policies`].
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use crate::compile::ingress_class::classes::Classes;
 use crate::compile::ingress_class::controller;
@@ -15,7 +17,7 @@ use crate::compile::ingress_class::paths::host;
 use crate::compile::objects::convert;
 use crate::compile::objects::grants::selected;
 use crate::compile::objects::store::Objects;
-use crate::compile::route::routes;
+use crate::compile::route::{policies, routes};
 use crate::compile::world::World;
 use crate::intent::{GrantFrom, GrantTo, Object, ObjectKind, ObjectRef, Spec};
 use crate::snapshot::{Key, Kind};
@@ -35,6 +37,14 @@ pub(crate) struct Dirty {
     pub(crate) gateways: BTreeSet<ObjectRef>,
     /// BackendTLSPolicies.
     pub(crate) policies: BTreeSet<ObjectRef>,
+    /// RoutePolicies and objects of the experimental kinds.
+    pub(crate) extensions: BTreeSet<ObjectRef>,
+    /// Whether all of those must be compiled again, because the classes that serve them may have changed.
+    pub(crate) all_extensions: bool,
+    /// XBackends whose referrers must be compiled again. See [`Dirty::follow_backends`].
+    pub(crate) backends: BTreeSet<ObjectRef>,
+    /// The namespaces in which the RoutePolicies of an Ingress may have changed.
+    pub(crate) ingress_policies: BTreeSet<Arc<str>>,
     /// IngressClasses whose Ingresses must all be recompiled, by the key of their Gateway.
     pub(crate) classes: BTreeSet<Key>,
     /// GatewayParameters and ConfigMaps that a class may depend on. See [`Dirty::follow_settings`].
@@ -53,6 +63,7 @@ impl Dirty {
         if old == new {
             return;
         }
+        self.note_for_policies(objects, &name, old);
         match name.kind {
             ObjectKind::EndpointSlice
             | ObjectKind::Pod
@@ -158,6 +169,7 @@ impl Dirty {
 
     /// Records that an object's rejection was added, changed or removed.
     pub(crate) fn note_rejection(&mut self, objects: &Objects, name: &ObjectRef) {
+        self.note_for_policies(objects, name, None);
         match name.kind {
             ObjectKind::Secret | ObjectKind::ConfigMap => self.mark(objects.referrers.of(name)),
             ObjectKind::AuthorizationPolicy => drop(self.standalone.insert(name.clone())),
@@ -174,6 +186,10 @@ impl Dirty {
                 self.gateways.insert(object.clone());
             } else if object.kind == ObjectKind::BackendTlsPolicy {
                 self.policies.insert(object.clone());
+            } else if object.kind == ObjectKind::XBackend {
+                self.backends.insert(object.clone());
+            } else if policies::KINDS.contains(&object.kind) {
+                self.extensions.insert(object.clone());
             } else if object.kind == ObjectKind::IngressClass {
                 self.classes.insert(Key::new(Kind::Gateway, "", &object.name));
             } else if object.kind == ObjectKind::GatewayParameters {
@@ -223,14 +239,14 @@ impl Dirty {
     }
 }
 
-/// Replaces each ExternalName Service among the referrers with the routes and Ingresses that use it.
+/// Replaces each ExternalName Service among the referrers with the objects that use it as a backend.
 pub(crate) fn past_aliases<'a>(
     objects: &'a Objects,
     referrers: impl Iterator<Item = &'a ObjectRef>,
 ) -> impl Iterator<Item = &'a ObjectRef> {
     referrers.flat_map(|name| {
         let alias = Some(name).filter(|name| name.kind == ObjectKind::Service);
-        let users = alias.into_iter().flat_map(|alias| objects.referrers.of(alias)).filter(|user| is_unit(user));
+        let users = alias.into_iter().flat_map(|alias| objects.referrers.of(alias)).filter(|user| uses_backends(user));
         alias.is_none().then_some(name).into_iter().chain(users)
     })
 }
@@ -238,6 +254,12 @@ pub(crate) fn past_aliases<'a>(
 /// Returns whether the object is a route or an Ingress.
 pub(crate) fn is_unit(object: &ObjectRef) -> bool {
     object.kind == ObjectKind::Ingress || routes::KINDS.contains(&object.kind)
+}
+
+/// Returns whether the object resolves references to backends.
+pub(crate) fn uses_backends(object: &ObjectRef) -> bool {
+    let others = [ObjectKind::Gateway, ObjectKind::ListenerSet, ObjectKind::RoutePolicy, ObjectKind::TelemetryPolicy];
+    is_unit(object) || others.contains(&object.kind)
 }
 
 /// Returns the entries of a ReferenceGrant for the namespace of `from`, and the targets that they may use.

@@ -3,4 +3,5 @@
 mod children;
 pub(crate) mod compiler;
 pub(crate) mod dirty;
+mod dirty_policies;
 pub(crate) mod rejections;

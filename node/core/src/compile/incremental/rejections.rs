@@ -7,7 +7,7 @@ use crate::compile::diagnostics::status::{
 use crate::compile::gateway::gateways;
 use crate::compile::policy::ancestors::ServiceAncestors;
 use crate::compile::policy::backend_tls::BackendPolicies;
-use crate::compile::world::World;
+use crate::compile::route::policies::{self, Inputs};
 use crate::intent::{Object, ObjectKind, ObjectRejection, Spec};
 
 /// Derives a rejected object's status from that of its last known good version (if `in_use`) or of its draft.
@@ -16,6 +16,7 @@ pub(crate) fn refused(refusal: &ObjectRejection, said: ObjectStatus, in_use: boo
     let reason = match kind {
         ObjectKind::GatewayClass => "Unsupported",
         ObjectKind::Gateway | ObjectKind::ListenerSet | ObjectKind::BackendTlsPolicy => "Invalid",
+        _ if policies::KINDS.contains(&kind) => "Invalid",
         _ => "UnsupportedValue",
     };
     let message = match in_use {
@@ -44,12 +45,12 @@ pub(crate) fn refused(refusal: &ObjectRejection, said: ObjectStatus, in_use: boo
 /// Returns the base status of an object that never had a valid version, if this controller manages it. `made` computes
 /// the status of a route.
 pub(crate) fn draft(
-    world: &World,
-    controller: &str,
+    inputs: Inputs<'_>,
     users: &ServiceAncestors,
     draft: &Object,
     made: impl FnOnce(&Object) -> Option<ObjectStatus>,
 ) -> Option<ObjectStatus> {
+    let (world, controller) = (inputs.world, inputs.settings.controller_name.as_str());
     let objects = &world.objects;
     let meta = &draft.meta;
     let ours = match &draft.spec {
@@ -60,6 +61,7 @@ pub(crate) fn draft(
             world.gateways.get(namespace, &set.parent.name).is_some()
         }
         Spec::BackendTlsPolicy(policy) => return BackendPolicies::of_one(objects, meta, policy).statuses(users).next(),
+        _ if policies::KINDS.contains(&meta.object.kind) => return policies::compile(inputs, draft).status,
         _ => return made(draft),
     };
     ours.then(|| status(meta, None, vec![condition_true("", ACCEPTED, "Accepted")]))

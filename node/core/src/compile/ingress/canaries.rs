@@ -6,6 +6,7 @@ use crate::compile::ingress_class::classes::ClassState;
 use crate::compile::ingress_class::members::{self, IngressEntry, member};
 use crate::compile::ingress_class::paths::host;
 use crate::compile::matching::regexes::RegexValidator;
+use crate::compile::objects::attached;
 use crate::compile::route::backends::{self, ReferenceStyle};
 use crate::compile::route::routes::RouteOutput;
 use crate::compile::world::World;
@@ -14,8 +15,8 @@ use crate::intent::{Canary, Ingress, IngressPath, Meta, ObjectKind};
 use crate::route_regex::RegexContext;
 use crate::snapshot::{Backend, BackendTarget, HostPattern, Key, Rule, StringMatch, ValueMatch};
 
-/// Returns the canary of a main Ingress's path, and its backend. A canary whose backend does not resolve gets no
-/// requests.
+/// Returns the canary of a main Ingress's path, and its backend. A canary gets no requests if its backend does not
+/// resolve, or if a RoutePolicy restricts it: only the policies of the main Ingress are enforced.
 pub(crate) fn of<'a>(
     world: &'a World,
     class: &ClassState,
@@ -23,10 +24,13 @@ pub(crate) fn of<'a>(
     path: &IngressPath,
 ) -> Option<(&'a Canary, BackendTarget)> {
     let canaries = on(world, class, meta, &host(path));
-    let (_, ingress, own) = canaries.into_iter().find_map(|(meta, ingress)| {
+    let (canary, ingress, own) = canaries.into_iter().find_map(|(meta, ingress)| {
         let own = ingress.paths.iter().find(|own| own.is_same(path))?;
         Some((meta, ingress, own))
     })?;
+    if attached::is_restricted(&world.objects, &canary.object) {
+        return None;
+    }
     let from = (ObjectKind::Ingress, &*meta.object.namespace);
     let target =
         backends::resolve_external(world, from, &own.backend, ReferenceStyle::Ingress, &class.external).ok()?;

@@ -31,7 +31,7 @@ pub(super) fn finish(
                 unit.findings.push(finding);
                 passed_by_others.insert(at);
             } else if ingress.options.tls.passthrough {
-                match obstacle(class, (meta, ingress), rules, &at) {
+                match obstacle(world, class, (meta, ingress), rules, &at) {
                     Some(why) => {
                         let message = format!("TLS is terminated for host {at}, not passed through: {why}");
                         unit.findings.push(codes::PASSTHROUGH_UNUSED.at(&meta.object, PASSTHROUGH, message));
@@ -78,7 +78,13 @@ fn has_root(ingress: &Ingress, at: &HostPattern) -> bool {
 }
 
 /// Returns why an Ingress cannot pass a host's TLS through.
-fn obstacle(class: &ClassState, (meta, ingress): IngressEntry<'_>, rules: &[Rule], at: &HostPattern) -> Option<String> {
+fn obstacle(
+    world: &World,
+    class: &ClassState,
+    (meta, ingress): IngressEntry<'_>,
+    rules: &[Rule],
+    at: &HostPattern,
+) -> Option<String> {
     let mut here = rules.iter().filter(|rule| rule.host.as_ref() == Some(at));
     if !matches!(at, HostPattern::Exact(_)) {
         Some("as in ingress-nginx, only an exact host can be passed through".to_owned())
@@ -86,7 +92,7 @@ fn obstacle(class: &ClassState, (meta, ingress): IngressEntry<'_>, rules: &[Rule
         Some("connections go to the backend of the path /, which this Ingress does not have".to_owned())
     } else if let Some(owner) = class.oldest(at).filter(|owner| owner.namespace != meta.object.namespace) {
         Some(format!("{owner} in another namespace is older and would lose its HTTPS requests"))
-    } else if let Some(other) = class.restricting_neighbor(meta, at) {
+    } else if let Some(other) = class.restricting_neighbor(&world.objects, meta, at) {
         Some(format!("that would bypass the restrictions of {other}"))
     } else if here.any(|rule| rule.broken || rule.filters.iter().any(Filter::needs_termination)) {
         Some("the host has restrictions that need the request; remove them, or keep only source ranges".to_owned())
@@ -106,7 +112,7 @@ fn passed_by_another(
     let keys = class.host_wide_ingresses(at).filter(|key| key.namespace == owner.namespace);
     let mut entitled = keys.filter_map(|key| member(&world.objects, &key));
     let (by, _) = entitled.find(|(_, by)| by.options.tls.passthrough && has_root(by, at))?;
-    (by.object != meta.object && class.restricting_neighbor(by, at).is_none()).then(|| {
+    (by.object != meta.object && class.restricting_neighbor(&world.objects, by, at).is_none()).then(|| {
         let message = format!(
             "{} asks to pass TLS through for host {at}; its pods then get all HTTPS requests, whatever this Ingress says",
             by.object

@@ -8,6 +8,7 @@ mod host_tls;
 pub(crate) mod host_wide;
 pub(crate) mod inherit;
 mod pathless;
+mod policies;
 pub(crate) mod rules;
 pub(crate) mod snippets;
 pub(crate) mod stream_routes;

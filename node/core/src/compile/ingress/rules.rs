@@ -8,6 +8,7 @@ use super::client_certificates::ClientChecks;
 use super::host_tls;
 use super::host_wide::HostWideEffects;
 use super::inherit;
+use super::policies;
 use super::snippets;
 use super::upstream::{self, UpstreamFilters};
 use crate::compile::diagnostics::status::{
@@ -20,6 +21,7 @@ use crate::compile::ingress_class::paths::{
     common_start, host, is_challenge, on_path, other_way, path_match, prefix, stand_in,
 };
 use crate::compile::matching::regexes::{NEVER, RegexValidator};
+use crate::compile::objects::attached;
 use crate::compile::policy::backend_tls;
 use crate::compile::route::backends::{self, ReferenceStyle};
 use crate::compile::route::routes::{self, RouteOutput};
@@ -53,6 +55,7 @@ pub(crate) fn compile(
             let (served, findings) = inherit::with_defaults(&class.controller, meta, ingress);
             let (mut resource, mut unit) = route(world, class, regexes, (meta, &served));
             inherit::finish(&class.controller, resource.as_mut());
+            policies::apply(world, class, meta, resource.as_mut(), &mut unit);
             unit.findings.extend(findings);
             (resource, unit)
         }
@@ -124,6 +127,7 @@ fn route(
             attachments,
             rules,
             needs: ingress.options.session.iter().map(|_| feature::SESSION_PERSISTENCE).collect(),
+            policies: Vec::new(),
         })
     });
     let status = status(meta, resource.as_ref().map(|_| key(meta)), conditions(unresolved, resource.is_some()));
@@ -283,7 +287,12 @@ impl<'a> IngressRuleCompiler<'a> {
     fn restricts_access(&self) -> bool {
         let is_open = self.auth_filters.as_ref().is_ok_and(Vec::is_empty);
         let by_address = self.ingress.options.filters.iter().any(|filter| matches!(filter, Filter::Clients(_)));
-        self.ingress.options.broken || self.ingress.options.restricts_by_snippet() || !is_open || by_address
+        let by_policy = attached::is_restricted(&self.world.objects, &self.meta.object);
+        self.ingress.options.broken
+            || self.ingress.options.restricts_by_snippet()
+            || !is_open
+            || by_address
+            || by_policy
     }
 
     /// `app-root`: the exact path `/` of each host is redirected, before any other rule.

@@ -58,5 +58,15 @@ fn route(world: &World, gateway: &Key, stream: &Stream, findings: &mut Vec<Findi
     let needs = has_header.then_some(feature::TRAFFIC_SETTINGS).into_iter().collect();
     // No object has a `/` in its name.
     let key = Key::new(kind, &map.namespace, &format!("{}/{}", gateway.name, listener.port));
-    (key, Resource::Route(Route { generation: 0, created: None, attachments, rules: vec![rule], needs }))
+    (
+        key,
+        Resource::Route(Route {
+            generation: 0,
+            created: None,
+            attachments,
+            rules: vec![rule],
+            needs,
+            policies: Vec::new(),
+        }),
+    )
 }

@@ -12,9 +12,10 @@ use crate::compile::codes;
 use crate::compile::gateway::addresses::{Allocation, AllocationRequest, listener_transports};
 use crate::compile::gateway::{parameters, unavailable};
 use crate::compile::matching::candidate::RouteCandidate;
+use crate::compile::objects::attached;
 use crate::compile::objects::certificates::{certificate_key, no_certificate};
 use crate::compile::objects::store::Objects;
-use crate::intent::{Finding, Ingress, IngressParameters, Meta};
+use crate::intent::{Finding, Ingress, IngressParameters, Meta, ObjectKind, ObjectRef};
 use crate::snapshot::ExternalAccess;
 use crate::snapshot::{Gateway, GatewayAddress, HostPattern, Key, Listener, Parameters, PathMatch, Protocol, TlsHost};
 
@@ -32,6 +33,8 @@ pub(crate) struct ClassState {
     pub(crate) parameters: IngressParameters,
     /// `spec.externalBackends` of its parameters.
     pub(crate) external: ExternalAccess,
+    /// `spec.defaultPolicy` of its parameters.
+    pub(crate) default_policy: Option<ObjectRef>,
     pub(crate) tls: TlsHosts,
     /// The listeners whose ports were allocated. Empty if the class has no address.
     pub(crate) listeners: Vec<Listener>,
@@ -242,6 +245,7 @@ impl ClassState {
             meta: meta.clone(),
             parameters,
             external,
+            default_policy: None,
             tls,
             listeners,
             per_host_listeners: false,
@@ -281,8 +285,13 @@ impl ClassState {
     }
 
     /// Returns another Ingress of the same namespace that restricts access to its paths on a host.
-    pub(crate) fn restricting_neighbor(&self, meta: &Meta, host: &HostPattern) -> Option<Key> {
-        let (mut all, own) = (self.hosts.get(host)?.restricting.iter().map(RouteCandidate::key), key(meta));
+    pub(crate) fn restricting_neighbor(&self, objects: &Objects, meta: &Meta, host: &HostPattern) -> Option<Key> {
+        let (uses, own) = (self.hosts.get(host)?, key(meta));
+        let has_policies = objects.in_namespace(ObjectKind::RoutePolicy, &own.namespace).next().is_some();
+        let by_policy = uses.mains().take_while(|_| has_policies).filter(|other| {
+            attached::is_restricted(objects, &ObjectRef::new(ObjectKind::Ingress, &other.namespace, &other.name))
+        });
+        let mut all = uses.restricting.iter().map(RouteCandidate::key).chain(by_policy);
         all.find(|other| other.namespace == own.namespace && *other != own)
     }
 

@@ -40,7 +40,13 @@ pub(crate) fn route(
     let attachments = listeners
         .map(|listener| Attachment { gateway: key.clone(), listener: listener.name.clone(), hosts: hosts.clone() })
         .collect();
-    let route =
-        Route { generation: class.generation, created: None, attachments, rules: vec![rule], needs: Vec::new() };
+    let route = Route {
+        generation: class.generation,
+        created: None,
+        attachments,
+        rules: vec![rule],
+        needs: Vec::new(),
+        policies: Vec::new(),
+    };
     Some((Key { kind: Kind::Ingress, ..key.clone() }, Resource::Route(route)))
 }

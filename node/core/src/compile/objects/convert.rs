@@ -6,6 +6,7 @@ use crate::snapshot::{self, AppProtocol, BackendTls, Key, Kind, Resource};
 /// Converts a Service. `settings_of` returns the protocol and TLS settings of a TCP port.
 pub(crate) fn service(
     declared: &Service,
+    retry: Option<snapshot::RetryConstraint>,
     settings_of: impl Fn(&ServicePort) -> (AppProtocol, Option<BackendTls>),
 ) -> Resource {
     let ports = |protocol: &str| {
@@ -27,6 +28,7 @@ pub(crate) fn service(
         distribution: declared.distribution,
         internal_local: declared.internal_local,
         cluster_ips: declared.cluster_ips.clone(),
+        retry,
     })
 }
 

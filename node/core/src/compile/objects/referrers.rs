@@ -12,9 +12,14 @@ pub(crate) struct Referrers {
 }
 
 impl Referrers {
-    /// Records that an object changed from `old` to `new`.
-    pub(crate) fn change(&mut self, object: &ObjectRef, old: Option<&Object>, new: Option<&Object>) {
-        let targets = [old, new].map(|object| object.map(Object::refers_to).unwrap_or_default());
+    /// Records that an object changed from the first to the second of `versions`. `references` lists its targets.
+    pub(crate) fn change(
+        &mut self,
+        object: &ObjectRef,
+        versions: [Option<&Object>; 2],
+        references: fn(&Object) -> Vec<ObjectRef>,
+    ) {
+        let targets = versions.map(|object| object.map(references).unwrap_or_default());
         // Most edits do not change references.
         if targets[0] == targets[1] {
             return;
@@ -33,7 +38,7 @@ impl Referrers {
     }
 
     /// Returns the objects that refer to `target`.
-    pub(crate) fn of(&self, target: &ObjectRef) -> impl Iterator<Item = &ObjectRef> {
+    pub(crate) fn of(&self, target: &ObjectRef) -> impl Iterator<Item = &ObjectRef> + use<'_> {
         self.to.get(target).into_iter().flatten()
     }
 

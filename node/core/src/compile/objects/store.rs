@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::referrers::Referrers;
 use crate::intent::{
     BackendTlsPolicy, Certificate, Gateway, Ingress, IngressClass, ListenerSet, Meta, Object, ObjectKind, ObjectRef,
-    ObjectRejection, Passwords, ReferenceGrant, Service, Spec,
+    ObjectRejection, Passwords, ReferenceGrant, Service, Spec, XBackend,
 };
 
 type ByName<T> = BTreeMap<Arc<str>, T>;
@@ -19,6 +19,8 @@ pub(crate) struct Objects {
     pub(crate) mesh: bool,
     /// The reverse index of references.
     pub(crate) referrers: Referrers,
+    /// The policies that target each object, and the objects that name each RoutePolicy.
+    pub(crate) policy_links: Referrers,
     /// The objects whose current version is rejected.
     pub(crate) rejections: BTreeMap<ObjectRef, ObjectRejection>,
 }
@@ -31,7 +33,9 @@ impl Objects {
             Some(object) => all.insert(Arc::clone(&name.name), object),
             None => all.remove(&name.name),
         };
-        self.referrers.change(name, old.as_ref(), all.get(&name.name));
+        let versions = [old.as_ref(), all.get(&name.name)];
+        self.referrers.change(name, versions, Object::refers_to);
+        self.policy_links.change(name, versions, Object::policy_links);
         old
     }
 
@@ -44,6 +48,19 @@ impl Objects {
     /// One object.
     pub(crate) fn get(&self, kind: ObjectKind, namespace: &str, name: &str) -> Option<&Object> {
         self.kinds.get(&kind)?.get(namespace)?.get(name)
+    }
+
+    /// One object, by its full name.
+    pub(crate) fn named(&self, name: &ObjectRef) -> Option<&Object> {
+        self.get(name.kind, &name.namespace, &name.name)
+    }
+
+    /// An XBackend.
+    pub(crate) fn xbackend(&self, name: &ObjectRef) -> Option<(&Meta, &XBackend)> {
+        match self.named(name) {
+            Some(Object { meta, spec: Spec::XBackend(backend) }) => Some((meta, backend)),
+            _ => None,
+        }
     }
 
     /// All objects of a kind, by namespace and name.

@@ -1,11 +1,12 @@
-//! Resolves backend references to Service ports.
+//! Resolves backend references to Service ports and XBackends.
 
 use super::external_names::ExternalName;
+use super::xbackends;
 use crate::compile::codes::{self, Code};
 use crate::compile::objects::convert;
 use crate::compile::objects::grants::permitted;
 use crate::compile::world::World;
-use crate::intent::{BackendRef, ObjectKind, PortRef, Service, ServicePort};
+use crate::intent::{BackendRef, ObjectKind, ObjectRef, PortRef, Service, ServicePort};
 use crate::snapshot::{BackendTarget, ExternalAccess, Key, Kind};
 
 /// The kind of backend reference, which decides its field paths and cross-namespace rules.
@@ -16,6 +17,8 @@ pub(crate) enum ReferenceStyle {
     /// As in a route whose parents are all Services. Its clients can reach other Services directly anyway, so no
     /// ReferenceGrant is needed (GEP-1294, "Namespace boundaries").
     Mesh,
+    /// As in a route, for the host of an `https` URL. The URL asks for TLS, so the port needs no BackendTLSPolicy.
+    HttpsUrl,
     /// As in an Ingress: `.service.name`, `.service.port.number`.
     Ingress,
 }
@@ -43,7 +46,7 @@ pub(crate) fn resolve(
     resolve_external(world, from, reference, style, &ExternalAccess::default())
 }
 
-/// Like [`resolve`], but also follows an ExternalName Service if `access` allows that.
+/// Like [`resolve`], but also follows an ExternalName Service or an XBackend with a hostname if `access` allows that.
 pub(crate) fn resolve_external(
     world: &World,
     from: (ObjectKind, &str),
@@ -54,23 +57,31 @@ pub(crate) fn resolve_external(
     let fields = Fields::of(style, reference.port.as_ref());
     let (namespace, name) = (reference.namespace.as_deref().unwrap_or(from.1), reference.name.as_str());
     let fail = |code, field, reason, message| BackendError { code, field, reason, message };
-    if !reference.group.is_empty() || reference.kind != ObjectKind::Service.name() {
+    let others = (style != ReferenceStyle::Ingress).then_some(ObjectKind::XBackend);
+    let mut kinds = [ObjectKind::Service].into_iter().chain(others);
+    let Some(kind) = kinds.find(|kind| reference.group == kind.group() && reference.kind == kind.name()) else {
         let message = format!("a backend of kind {} is not supported; name a Service", reference.kind);
         return Err(fail(codes::BACKEND_KIND, fields.kind, "InvalidKind", message));
-    }
+    };
     if style == ReferenceStyle::Ingress && namespace != from.1 {
         let message = format!("Service {namespace}/{name} is in another namespace, which an Ingress cannot refer to");
         return Err(fail(codes::BACKEND_NOT_PERMITTED, fields.namespace, "RefNotPermitted", message));
     }
     // Check permission first, so that findings reveal nothing about the other namespace.
-    if style != ReferenceStyle::Mesh && !permitted(&world.objects, from, (ObjectKind::Service, namespace, name)) {
+    let is_reachable = style == ReferenceStyle::Mesh && kind == ObjectKind::Service;
+    if !is_reachable && !permitted(&world.objects, from, (kind, namespace, name)) {
         let message = format!(
-            "Service {namespace}/{name} is in another namespace; a ReferenceGrant in {namespace} must allow \
+            "{} {namespace}/{name} is in another namespace; a ReferenceGrant in {namespace} must allow \
              the kind {} of {} to use it",
+            kind.name(),
             from.0.name(),
             from.1
         );
         return Err(fail(codes::BACKEND_NOT_PERMITTED, fields.namespace, "RefNotPermitted", message));
+    }
+    if kind == ObjectKind::XBackend {
+        let name = ObjectRef::new(kind, namespace, name);
+        return xbackends::resolve(&world.objects, (from.0, style), &name, reference.port.as_ref(), access);
     }
     let Some((meta, service)) = world.objects.service(namespace, name) else {
         let message = format!("Service {namespace}/{name} does not exist; create it or correct the name");
@@ -85,7 +96,9 @@ pub(crate) fn resolve_external(
         let message = format!("Service {namespace}/{name} {problem}");
         fail(codes::BACKEND_PORT, fields.port, "BackendNotFound", message)
     })?;
-    check_app_protocol(world, from.0, (&key, port), &fields)?;
+    if style != ReferenceStyle::HttpsUrl {
+        check_app_protocol(world, from.0, (&key, port), &fields)?;
+    }
     Ok(BackendTarget::Service { service: key, port: port.port })
 }
 
@@ -159,7 +172,7 @@ pub(super) struct Fields {
 impl Fields {
     fn of(style: ReferenceStyle, port: Option<&PortRef>) -> Self {
         match (style, port) {
-            (ReferenceStyle::Route | ReferenceStyle::Mesh, _) => {
+            (ReferenceStyle::Route | ReferenceStyle::Mesh | ReferenceStyle::HttpsUrl, _) => {
                 Fields { kind: ".kind", name: ".name", namespace: ".namespace", port: ".port" }
             }
             (ReferenceStyle::Ingress, port) => Fields {

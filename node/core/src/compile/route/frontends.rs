@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::snapshot::{
-    Gateway, GatewayAddress, HostPattern, Key, Kind, Listener, Protocol, Resource, Route, TlsVersions,
+    Gateway, GatewayAddress, HostPattern, Key, Kind, Listener, ListenerPolicies, Protocol, Resource, Route, TlsVersions,
 };
 
 /// Route counts by frontend and port.
@@ -71,6 +71,7 @@ fn resource(ports: &BTreeMap<u16, u32>) -> Resource {
         certificates: Vec::new(),
         versions: TlsVersions::default(),
         clients: None,
+        policies: ListenerPolicies::default(),
     };
     let listeners = ports.keys().map(listener).collect();
     // No object provides a generation, so the snapshot counts one.

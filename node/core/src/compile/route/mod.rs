@@ -5,5 +5,8 @@ mod external_names;
 pub(crate) mod frontends;
 pub(crate) mod mesh;
 pub(crate) mod parents;
+pub(crate) mod policies;
 pub(crate) mod routes;
+mod rules;
 pub(crate) mod shadowing;
+mod xbackends;

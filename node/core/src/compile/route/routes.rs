@@ -1,27 +1,23 @@
-//! Compiles one Gateway API route: its parents, matches, filters and backends.
+//! Compiles one Gateway API route: its parents, policies and status.
 
 use std::borrow::Cow;
 
-use super::backends::{self, ReferenceStyle};
+use super::backends::ReferenceStyle;
 use super::mesh;
 use super::parents::{self, AttachResult};
+use super::policies::bindings::{self, RoutePolicies};
+use super::rules::RuleCompiler;
 use crate::compile::diagnostics::status::{
     ACCEPTED, PARTIALLY_INVALID, RESOLVED_REFS, condition_false, condition_true, condition_true_with, status,
 };
 use crate::compile::gateway::attached_routes::ListenerRef;
 use crate::compile::gateway::listeners::served_name;
-use crate::compile::matching::regexes::{NEVER, RegexValidator};
+use crate::compile::matching::regexes::RegexValidator;
+use crate::compile::objects::attached::PolicyEffect;
 use crate::compile::world::World;
 use crate::compile::{Condition, Finding, ObjectStatus, ParentStatus, codes};
-use crate::intent::{
-    BackendRef, DEFAULT_GATEWAYS, Filter, HttpRoute, HttpRule, Meta, ObjectKind, ObjectRef, ParentRef,
-};
-use crate::route_regex::RegexContext;
-use crate::session::default_name;
-use crate::snapshot::{
-    self, Attachment, Backend, BackendTarget, ExternalAccess, HostPattern, HttpMatch, Key, Kind, Mirror, PathMatch,
-    Resource, Route, Rule, SessionPersistence, StringMatch, feature,
-};
+use crate::intent::{DEFAULT_GATEWAYS, HttpRoute, Meta, ObjectKind, ObjectRef, ParentRef};
+use crate::snapshot::{Attachment, HostPattern, Key, Kind, Resource, Route, Rule, StringMatch, feature};
 
 /// The results of compiling a route or Ingress, other than its resource.
 #[derive(Debug, Default)]
@@ -77,26 +73,41 @@ pub(crate) fn compile(
     let full_headers = unit.matches_full_headers(world, meta, route, &parents.attachments);
     let (unresolved, broken) = (None, Vec::new());
     let external = world.gateways.external_access(&parents.attachments);
-    let mut body =
-        RuleCompiler { world, meta, style, external, full_headers, regexes, unit: &mut unit, unresolved, broken };
+    let mut body = RuleCompiler {
+        world,
+        meta,
+        style,
+        external,
+        full_headers,
+        regexes,
+        unit: &mut unit,
+        unresolved,
+        broken,
+        policies: RoutePolicies::of(world, &meta.object),
+        listeners_respond: parents.responding > 0 && parents.responding == parents.places.len(),
+    };
     let rules: Vec<Rule> = route.rules.iter().enumerate().map(|(index, rule)| body.rule(index, rule)).collect();
-    let (unresolved, broken) = (body.unresolved, body.broken);
+    let RuleCompiler { unresolved, broken, policies, .. } = body;
+    let closed = unit.policy_problems(&meta.object, &parents.effects, &policies.effect);
 
     let sessions = rules.iter().any(|rule| rule.session.is_some());
     let forwards = parents.attachments.iter().any(|to| world.gateways.forwarding_certificates.contains(&to.gateway));
     let forwards = (forwards && !key(&meta.object).kind.is_layer4()).then_some(feature::CLIENT_CERT);
-    let needs = sessions.then_some(feature::SESSION_PERSISTENCE).into_iter().chain(forwards).collect();
+    let restricted = policies.effect.restricts || parents.effects.iter().any(|effect| effect.restricts);
+    let needs = sessions.then_some(feature::SESSION_PERSISTENCE).into_iter().chain(forwards);
+    let needs = needs.chain(restricted.then_some(feature::ROUTE_POLICIES)).collect();
     let resource = (!parents.attachments.is_empty()).then_some(Resource::Route(Route {
         generation: meta.generation,
         created: meta.created,
         attachments: parents.attachments,
         rules,
         needs,
+        policies: policies.bindings,
     }));
     if !all_broken(&broken, route.rules.len()) {
         unit.attached = parents.places;
     }
-    let conditions = conditions(&parents.results, unresolved.as_ref(), &broken, route.rules.len());
+    let conditions = conditions(&parents.results, &closed, unresolved.as_ref(), &broken, route.rules.len());
     let parents = parents.results.into_iter().map(|(parent, _)| parent).collect();
     let key = resource.as_ref().map(|_| key(&meta.object));
     unit.status = Some(ObjectStatus { parents, ..status(meta, key, conditions) });
@@ -108,15 +119,17 @@ fn all_broken(broken: &[usize], rules: usize) -> bool {
     !broken.is_empty() && broken.len() == rules
 }
 
-/// Returns the conditions for each parent. `broken` lists the rules that respond with 500, out of `rules` in total.
+/// Returns the conditions for each parent. `closed` has the problem with the policies on each. `broken` lists the rules
+/// that respond with 500, out of `rules` in total.
 fn conditions(
     answers: &[(ParentStatus, RouteProblem)],
+    closed: &[RouteProblem],
     unresolved: Option<&(&'static str, String)>,
     broken: &[usize],
     rules: usize,
 ) -> Vec<Condition> {
     let mut conditions = Vec::new();
-    for (ParentStatus { scope, .. }, refusal) in answers {
+    for ((ParentStatus { scope, .. }, refusal), closed) in answers.iter().zip(closed) {
         conditions.push(match refusal {
             Some((reason, message)) => condition_false(scope, ACCEPTED, reason, message),
             None if all_broken(broken, rules) => condition_false(
@@ -134,7 +147,7 @@ fn conditions(
                 format!("Dropped Rule: requests get 500 from invalid or unsupported rules {}", list.join(", "));
             conditions.push(condition_true_with(scope, PARTIALLY_INVALID, "UnsupportedValue", message));
         }
-        conditions.push(match unresolved {
+        conditions.push(match closed.as_ref().or(unresolved) {
             Some((reason, message)) => condition_false(scope, RESOLVED_REFS, reason, message.clone()),
             None => condition_true(scope, RESOLVED_REFS, "ResolvedRefs"),
         });
@@ -161,6 +174,23 @@ struct ParentResults {
     results: Vec<(ParentStatus, RouteProblem)>,
     attachments: Vec<Attachment>,
     places: Vec<ListenerRef>,
+    /// For each of `results`: the effect of the policies and filters of its listeners.
+    effects: Vec<PolicyEffect>,
+    /// The number of `places` that have a direct response.
+    responding: usize,
+}
+
+impl ParentResults {
+    /// Records the effect of a parent's listeners, before they are added to `places`.
+    fn add_effect(&mut self, world: &World, places: &[ListenerRef]) {
+        let mut all = PolicyEffect::default();
+        for place in places {
+            let Some(effect) = world.gateways.effect(&place.0, &place.1) else { continue };
+            self.responding += usize::from(effect.responds && !self.places.contains(place));
+            all.add(effect.clone());
+        }
+        self.effects.push(all);
+    }
 }
 
 impl RouteOutput {
@@ -199,6 +229,7 @@ impl RouteOutput {
                 }
                 AttachResult::Taken { attachments, places } => {
                     parents.results.push((parent, None));
+                    parents.add_effect(world, &places);
                     // Two references may lead to one listener.
                     add(&mut parents.attachments, attachments);
                     add(&mut parents.places, places);
@@ -207,6 +238,7 @@ impl RouteOutput {
                     let field = if by_default { "spec.useDefaultGateways".to_owned() } else { field };
                     self.findings.push(code.at(&meta.object, field, message.clone()));
                     parents.results.push((parent, Some((reason, message))));
+                    parents.add_effect(world, &[]);
                 }
             }
         }
@@ -215,6 +247,24 @@ impl RouteOutput {
 }
 
 impl RouteOutput {
+    /// Returns, for each parent, why policies make the route's requests fail, and adds the findings.
+    fn policy_problems(
+        &mut self,
+        route: &ObjectRef,
+        parents: &[PolicyEffect],
+        own: &PolicyEffect,
+    ) -> Vec<RouteProblem> {
+        let is_opaque = key(route).kind.is_layer4();
+        let problem = |effect: &PolicyEffect| bindings::problem(effect, is_opaque);
+        let problems: Vec<RouteProblem> = parents.iter().map(|it| problem(it).or_else(|| problem(own))).collect();
+        // A rule that names a missing policy has a finding of its own.
+        let reported = self.findings.iter().filter(|finding| finding.code == codes::ROUTE_POLICY_NOT_FOUND.id);
+        let reported: Vec<String> = reported.map(|finding| finding.message.clone()).collect();
+        let messages = problems.iter().flatten().map(|(_, message)| message).filter(|it| !reported.contains(it));
+        self.findings.extend(messages.map(|message| codes::CLOSED_BY_POLICY.at(route, "", message)));
+        problems
+    }
+
     /// Returns whether the route's header regexes must match whole values. All parents share the compiled rules, so
     /// the stricter setting wins.
     fn matches_full_headers(&mut self, world: &World, meta: &Meta, route: &HttpRoute, to: &[Attachment]) -> bool {
@@ -258,171 +308,11 @@ impl RouteOutput {
     }
 }
 
-/// Makes header regexes match whole values. The anchors are part of the pattern, so peers of every version obey them.
-fn anchor_header_regexes(one: &mut HttpMatch) {
-    for header in &mut one.headers {
-        if let StringMatch::Regex(pattern) = &mut header.value {
-            *pattern = format!(r"\A(?:{pattern})\z");
-        }
-    }
-}
-
 /// Appends the items that are not in `all` yet.
 fn add<T: PartialEq>(all: &mut Vec<T>, more: Vec<T>) {
     for one in more {
         if !all.contains(&one) {
             all.push(one);
         }
-    }
-}
-
-/// Compiles the rules of a route.
-struct RuleCompiler<'a> {
-    world: &'a World,
-    meta: &'a Meta,
-    /// How its backends are resolved.
-    style: ReferenceStyle,
-    /// What the classes of all its parents allow outside the cluster.
-    external: ExternalAccess,
-    /// Whether header regexes must match the whole value.
-    full_headers: bool,
-    regexes: &'a mut RegexValidator,
-    unit: &'a mut RouteOutput,
-    unresolved: RouteProblem,
-    broken: Vec<usize>,
-}
-
-impl RuleCompiler<'_> {
-    fn rule(&mut self, index: usize, rule: &HttpRule) -> Rule {
-        if rule.backends.is_empty()
-            && !rule.filters.iter().any(|filter| matches!(filter, Filter::Plain(snapshot::Filter::Redirect(_))))
-        {
-            let field = format!("spec.rules[{index}].backendRefs");
-            let message = "is empty and the rule has no redirect, so requests get 500; check the field's spelling";
-            self.unit.findings.push(codes::RULE_WITHOUT_BACKEND.at(&self.meta.object, field, message.to_owned()));
-        }
-        let mut broken = !rule.unsupported.is_empty();
-        for (field, value) in &rule.unsupported {
-            let field = if field.starts_with("spec.") { field.clone() } else { format!("spec.rules[{index}].{field}") };
-            let message = format!("{value} is not supported, so requests to this rule get 500; remove it");
-            self.unit.findings.push(codes::RULE_UNSUPPORTED.at(&self.meta.object, field, message));
-        }
-        let mut matches = rule.matches.clone();
-        for (number, one) in matches.iter_mut().enumerate() {
-            broken |= self.replace_invalid_regexes(one, (index, number));
-            if self.full_headers {
-                // Anchor only what is valid by itself, and check again: anchoring can exceed a limit.
-                anchor_header_regexes(one);
-                broken |= self.replace_invalid_regexes(one, (index, number));
-            }
-        }
-        if broken {
-            self.broken.push(index);
-        }
-        Rule {
-            name: rule.name.clone(),
-            matches,
-            host: None,
-            filters: self.filters(&format!("spec.rules[{index}]"), &rule.filters),
-            backends: self.backends(index, rule),
-            timeouts: rule.timeouts,
-            retry: rule.retry.clone(),
-            session: rule.session.clone().map(|session| self.named(session, rule)),
-            broken,
-        }
-    }
-
-    /// Gives an unnamed session a default name that is unique to the rule.
-    fn named(&self, session: SessionPersistence, rule: &HttpRule) -> SessionPersistence {
-        if !session.name.is_empty() {
-            return session;
-        }
-        let matches = || format!("{:?}", rule.matches);
-        let name = default_name(&key(&self.meta.object), &rule.name.clone().unwrap_or_else(matches));
-        SessionPersistence { name, ..session }
-    }
-
-    /// Replaces invalid regexes with [`NEVER`]. Returns whether there were any.
-    fn replace_invalid_regexes(&mut self, one: &mut HttpMatch, (rule, number): (usize, usize)) -> bool {
-        let mut bad = false;
-        let field = || format!("spec.rules[{rule}].matches[{number}]");
-        match &mut one.path {
-            PathMatch::Regex(pattern) => {
-                bad |= self.replace_invalid_regex(pattern, RegexContext::Path, || field() + ".path.value")
-            }
-            PathMatch::RegexPrefix(pattern) => {
-                bad |= self.replace_invalid_regex(pattern, RegexContext::PathPrefix, || field() + ".path.value");
-            }
-            PathMatch::Rpc(rpc) => {
-                for (name, part) in [(&mut rpc.service, "service"), (&mut rpc.method, "method")] {
-                    if let Some(StringMatch::Regex(pattern)) = name {
-                        bad |= self.replace_invalid_regex(pattern, RegexContext::Path, || {
-                            format!("{}.method.{part}", field())
-                        });
-                    }
-                }
-            }
-            PathMatch::Exact(_) | PathMatch::Prefix(_) | PathMatch::TextPrefix(_) => {}
-        }
-        for (values, name) in [(&mut one.headers, "headers"), (&mut one.query, "queryParams")] {
-            for (index, value) in values.iter_mut().enumerate() {
-                if let StringMatch::Regex(pattern) = &mut value.value {
-                    bad |= self.replace_invalid_regex(pattern, RegexContext::Value, || {
-                        format!("{}.{name}[{index}].value", field())
-                    });
-                }
-            }
-        }
-        bad
-    }
-
-    fn replace_invalid_regex(&mut self, pattern: &mut String, place: RegexContext, field: impl Fn() -> String) -> bool {
-        let Some(problem) = self.regexes.problem(pattern, place) else { return false };
-        let message = format!(
-            "the regular expression {pattern:?} is invalid: {problem}; this match gets no requests, and requests to \
-             the rule's other matches get 500"
-        );
-        self.unit.findings.push(codes::REGEX_INVALID.at(&self.meta.object, field(), message));
-        NEVER.clone_into(pattern);
-        true
-    }
-
-    fn backends(&mut self, index: usize, rule: &HttpRule) -> Vec<Backend> {
-        let mut resolved = Vec::with_capacity(rule.backends.len());
-        for (number, reference) in rule.backends.iter().enumerate() {
-            let at = format!("spec.rules[{index}].backendRefs[{number}]");
-            let target = self.target(&at, reference);
-            let filters = self.filters(&at, &reference.filters);
-            resolved.push(Backend { target, weight: reference.weight, filters });
-        }
-        resolved
-    }
-
-    /// Resolves the references in the filters of the rule or backend at the field path `at`. A mirror whose backend
-    /// does not resolve sends no copies (HTTPRequestMirrorFilter.backendRef).
-    fn filters(&mut self, at: &str, declared: &[Filter]) -> Vec<snapshot::Filter> {
-        let resolve = |filter: &Filter| match filter {
-            Filter::Plain(filter) => filter.clone(),
-            Filter::Mirror { index, backend, denominator, numerator } => {
-                let target = self.target(&format!("{at}.filters[{index}].requestMirror.backendRef"), backend);
-                snapshot::Filter::Mirror(Mirror {
-                    target,
-                    denominator: *denominator,
-                    numerator: *numerator,
-                    request: None,
-                })
-            }
-        };
-        declared.iter().map(resolve).collect()
-    }
-
-    fn target(&mut self, at: &str, reference: &BackendRef) -> BackendTarget {
-        let from = (self.meta.object.kind, &*self.meta.object.namespace);
-        backends::resolve_external(self.world, from, reference, self.style, &self.external).unwrap_or_else(|problem| {
-            let field = format!("{at}{}", problem.field);
-            self.unit.findings.push(problem.code.at(&self.meta.object, field, problem.message.clone()));
-            self.unresolved.get_or_insert((problem.reason, problem.message));
-            BackendTarget::Invalid { reason: problem.reason.to_owned() }
-        })
     }
 }

@@ -3,7 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::{Compiler, Delta, Finding, Key, Kind, ObjectKind, ObjectRef, Resource, World, made_from, make, routes};
+use super::{
+    Compiler, Delta, Dirty, Finding, Key, Kind, ObjectKind, ObjectRef, Resource, World, made_from, make, routes,
+};
 use crate::compile::ObjectStatus;
 use crate::compile::gateway::gateways;
 use crate::compile::matching::conflicts::HostConflicts;
@@ -11,6 +13,7 @@ use crate::compile::matching::hosts::HostSets;
 use crate::compile::objects::certificates;
 use crate::compile::policy::authorization;
 use crate::compile::policy::backend_tls::BackendPolicies;
+use crate::compile::route::policies::{self, listeners};
 use crate::session;
 use crate::snapshot::Certificate;
 
@@ -18,12 +21,13 @@ use crate::snapshot::Certificate;
 type CompiledResources = BTreeMap<Key, Resource>;
 
 impl Compiler {
-    pub(super) fn compile_all(&mut self, delta: &mut Delta) {
+    pub(super) fn compile_all(&mut self, dirty: &mut Dirty, delta: &mut Delta) {
         self.regexes.begin_full_compile();
         self.units.clear();
         self.ingresses_by_host = HostSets::default();
         self.findings.clear();
         self.compile_policies(delta);
+        self.update_extensions(dirty, delta);
         let mut next = CompiledResources::new();
         let mut statuses = self.compile_gateways(&mut next);
         self.compile_units(&mut next);
@@ -37,7 +41,8 @@ impl Compiler {
         statuses.extend(self.units.values_mut().filter_map(|unit| unit.status.take()));
         self.add_certificates(&mut next);
         let made_here = |kind| {
-            let alone = matches!(kind, Kind::Service | Kind::Endpoints | Kind::Frontend | Kind::Workload);
+            let alone =
+                matches!(kind, Kind::Service | Kind::Endpoints | Kind::Frontend | Kind::Workload | Kind::RoutePolicy);
             !alone
                 && !matches!(
                     kind,
@@ -122,7 +127,8 @@ impl Compiler {
     fn compile_gateways(&mut self, next: &mut CompiledResources) -> Vec<ObjectStatus> {
         let (mut classes, allotments) = self.compile_classes();
         self.compile_config_maps(&mut classes);
-        let output = gateways::compile(&self.world.objects, &self.settings.controller_name, allotments);
+        let mut output = gateways::compile(&self.world.objects, &self.settings.controller_name, allotments);
+        listeners::apply(&self.world, &mut output);
         next.extend(classes.resources.into_iter().chain(output.resources));
         self.world.gateways = output.gateways;
         self.add_findings(classes.findings.into_iter().chain(output.findings));
@@ -131,7 +137,8 @@ impl Compiler {
 
     /// Adds the referenced certificates and CA bundles, and the hash of the key that seals session tokens.
     fn add_certificates(&self, next: &mut CompiledResources) {
-        let of_policies = self.world.policies.bundles.iter().cloned();
+        let of_policies =
+            self.world.policies.bundles.iter().chain(self.extension_certificates.values().flatten()).cloned();
         let referenced: BTreeSet<Key> =
             next.values().flat_map(certificates::referred_by).cloned().chain(of_policies).collect();
         for key in referenced {
@@ -151,6 +158,8 @@ impl Compiler {
         let known = self.reports.objects().chain(self.findings.keys());
         // Pods and namespaces are not part of a full compilation.
         let known = known.filter(|object| !matches!(object.kind, ObjectKind::Pod | ObjectKind::Namespace));
+        let is_reported = |object: &ObjectRef| policies::KINDS.contains(&object.kind);
+        let known = known.filter(|object| !is_reported(object));
         let others: BTreeSet<ObjectRef> = known.filter(|object| !of_units.contains(*object)).cloned().collect();
         units.iter().for_each(|key| self.report_route(key));
         for object in &others {
@@ -158,7 +167,8 @@ impl Compiler {
         }
         let mut statuses: HashMap<ObjectRef, ObjectStatus> =
             statuses.into_iter().map(|status| (status.object.clone(), status)).collect();
-        let known = self.reports.objects().chain(self.world.objects.rejections.keys());
+        let known =
+            self.reports.objects().chain(self.world.objects.rejections.keys()).filter(|object| !is_reported(object));
         let without: BTreeSet<ObjectRef> = known.filter(|object| !statuses.contains_key(*object)).cloned().collect();
         without.iter().for_each(|object| self.set_status(object, None));
         statuses.drain().for_each(|(object, status)| self.set_status(&object, Some(status)));

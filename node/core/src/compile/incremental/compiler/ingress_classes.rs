@@ -10,8 +10,10 @@ use crate::compile::gateway::addresses::{self, Allocation, AllocationRequest};
 use crate::compile::gateway::{gateways, parameters};
 use crate::compile::ingress::{inherit, stream_routes};
 use crate::compile::ingress_class::{classes, controller, default_backend, members, older_peers};
+use crate::compile::objects::attached;
 use crate::compile::{AddressMode, ObjectStatus, ServiceRequirements, codes};
 use crate::intent::GatewayParameters;
+use crate::snapshot::{PolicyScope, feature};
 
 /// The kinds whose findings and statuses result from compiling the classes.
 const OF_CLASSES: [ObjectKind; 3] = [ObjectKind::IngressClass, ObjectKind::GatewayParameters, ObjectKind::ConfigMap];
@@ -74,6 +76,10 @@ impl Compiler {
             let allotment = allotments.remove(&key).unwrap_or_default();
             findings.extend(class.serve(&allotment));
             findings.extend(class.check_default_certificate());
+            let default = objects.named(&class.meta.object).and_then(|it| parameters::default_policy(objects, it));
+            let (default_policy, missing) = default.unzip();
+            findings.extend(missing.flatten());
+            class.default_policy = default_policy;
             let meta = &class.meta;
             let of_class = parameters::of_class(objects, meta.object.kind, &meta.object.name);
             let unsettled = of_class.is_err();
@@ -94,6 +100,10 @@ impl Compiler {
                     next.extend(tls_hosts.into_iter().filter_map(|(key, resource)| Some((key, resource?))));
                 }
                 class.controller.configure(&mut gateway);
+                if let Some(policy) = &class.default_policy {
+                    let binding = attached::binding(policy, PolicyScope::Default);
+                    gateway.listeners.iter_mut().for_each(|listener| listener.policies.bindings.push(binding.clone()));
+                }
                 let named = (&class.meta, class.parameters.default_backend.as_ref());
                 let mut fallback = default_backend::route(objects, named, (&key, &gateway), &mut findings);
                 inherit::finish(&class.controller, fallback.as_mut().map(|(_, route)| route));
@@ -110,6 +120,13 @@ impl Compiler {
     pub(super) fn compile_config_maps(&mut self, output: &mut ClassOutput) {
         let (routes, findings) = stream_routes::compile(&self.world);
         output.resources.extend(routes);
+        for resource in output.resources.values_mut() {
+            let Resource::Route(route) = resource else { continue };
+            let class = route.attachments.first().and_then(|to| self.world.classes.get(&to.gateway));
+            let policy = class.and_then(|class| class.default_policy.as_ref());
+            let is_restricted = policy.is_some_and(|policy| attached::restricts(&self.world.objects, policy));
+            route.needs.extend(is_restricted.then_some(feature::ROUTE_POLICIES));
+        }
         let controllers = self.world.classes.values().map(|class| &class.controller);
         output.findings.extend(findings.into_iter().chain(controller::unnamed(&self.world.objects, controllers)));
         let own = output.resources.iter().filter(|(_, resource)| !is_tls_host(resource));

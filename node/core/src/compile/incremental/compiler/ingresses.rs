@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use super::{Compiler, Delta, Dirty, Key, ObjectKind, ObjectRef, World, certificates, made_from, routes};
-use crate::compile::incremental::dirty::{is_unit, past_aliases};
+use crate::compile::incremental::dirty::{past_aliases, uses_backends};
 use crate::compile::ingress_class::members::{self, gateway_key, member};
 use crate::compile::ingress_class::tls_hosts;
 use crate::snapshot::HostPattern;
@@ -32,9 +32,7 @@ impl Compiler {
             secrets.extend(bundles);
             for Key { namespace, name, .. } in services {
                 let service = ObjectRef { kind: ObjectKind::Service, namespace, name };
-                dirty.units.extend(
-                    past_aliases(objects, objects.referrers.of(&service)).filter(|name| is_unit(name)).cloned(),
-                );
+                dirty.mark(past_aliases(objects, objects.referrers.of(&service)).filter(|name| uses_backends(name)));
                 dirty.standalone.insert(service);
             }
         }

@@ -7,7 +7,7 @@ use crate::compile::diagnostics::status::{ACCEPTED, PROGRAMMED};
 use crate::compile::gateway::gateways;
 use crate::compile::ingress_class::members::{class_of, gateway_key};
 use crate::compile::objects::certificates;
-use crate::compile::route::routes;
+use crate::compile::route::{policies, routes};
 use crate::compile::{MESH_CONTROLLER, codes};
 use crate::intent::{Ingress, IngressClass, Meta, Object, ObjectKind, ObjectRef, Spec};
 use crate::snapshot::{Key, Kind, Resource};
@@ -52,6 +52,7 @@ impl Compiler {
             Spec::NetworkPolicy(_) => {
                 unless_published(Kind::NetworkPolicy, "no Service has routes, so it is left to the pod network")
             }
+            _ if policies::KINDS.contains(&name.kind) => self.unused_extension(name),
             _ if name.kind.is_route() => self.unserved_route(object),
             _ if matches!(name.kind, ObjectKind::Secret | ObjectKind::ConfigMap) => self.unused_secret(name),
             _ => None,
@@ -168,10 +169,19 @@ impl Compiler {
         (!is_used).then(|| "no route that meshgate serves leads to its Services".to_owned())
     }
 
+    /// A policy or XBackend has an effect only if it is accepted for one of its ancestors.
+    fn unused_extension(&self, name: &ObjectRef) -> Option<String> {
+        let ancestors = self.reports.status(name).into_iter().flat_map(|status| &status.parents);
+        let refusals: Vec<String> = ancestors.map(|it| self.refusal(name, &it.scope)).collect::<Option<_>>()?;
+        Some(refusals.into_iter().next().unwrap_or_else(|| "nothing that meshgate serves uses it".to_owned()))
+    }
+
     fn unused_secret(&self, name: &ObjectRef) -> Option<String> {
         let is_published = certificates::keys(name).iter().any(|key| self.resources.contains_key(key));
-        // Passwords are part of an Ingress's own resource.
-        let is_served = |user: &ObjectRef| user.kind == ObjectKind::Ingress && self.why_not_served(user).is_none();
+        // Passwords are part of the resource of an Ingress or RoutePolicy.
+        let is_served = |user: &ObjectRef| {
+            matches!(user.kind, ObjectKind::Ingress | ObjectKind::RoutePolicy) && self.why_not_served(user).is_none()
+        };
         let is_used = is_published || self.world.objects.referrers.of(name).any(is_served);
         (!is_used).then(|| "nothing that meshgate serves uses it".to_owned())
     }

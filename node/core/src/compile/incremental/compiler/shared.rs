@@ -8,6 +8,7 @@ use crate::collections::HashMap;
 use crate::compile::gateway::addresses::{self, Allocation, AllocationRequest};
 use crate::compile::gateway::gateways;
 use crate::compile::incremental::dirty::{OF_GATEWAYS, past_aliases};
+use crate::compile::route::policies::listeners;
 
 /// The addresses that the Gateways of IngressClasses asked for and got when they were last compiled.
 #[derive(Debug)]
@@ -35,20 +36,33 @@ impl Compiler {
         self.report_kinds(&[ObjectKind::BackendTlsPolicy], &dirty.policies, findings, statuses);
     }
 
-    /// Compiles the Gateways again, with the IngressClasses if needed, and marks the routes that the differences affect as dirty.
+    /// Compiles the IngressClasses, the policies and the Gateways again, each if needed, and marks the routes that the
+    /// differences affect as dirty.
     pub(super) fn update_gateways(&mut self, dirty: &mut Dirty, delta: &mut Delta) {
-        if dirty.all || (dirty.gateways.is_empty() && !dirty.concerns_classes()) {
+        if dirty.all {
             return;
         }
-        let allotments = if dirty.concerns_classes() { None } else { self.reallocate() };
-        let allotments = allotments.unwrap_or_else(|| self.update_classes(dirty, delta));
+        let allotments = self.update_addresses(dirty, delta);
+        self.update_extensions(dirty, delta);
+        // A policy can make a Gateway dirty, but cannot change its address.
+        let Some(allotments) = allotments.or_else(|| self.update_addresses(dirty, delta)) else { return };
         let mut output = gateways::compile(&self.world.objects, &self.settings.controller_name, allotments);
+        listeners::apply(&self.world, &mut output);
         let before = std::mem::replace(&mut self.world.gateways, output.gateways);
         dirty.units.extend(self.children.affected(&self.world.objects, &before, &self.world.gateways));
 
         self.replace_resources(before.keys().cloned(), output.resources, delta);
         output.statuses.iter_mut().for_each(|status| self.attached.fill(status));
         self.report_kinds(&OF_GATEWAYS, &dirty.gateways, output.findings, output.statuses);
+    }
+
+    /// Returns the addresses of the Gateways, unless neither they nor the IngressClasses are dirty.
+    fn update_addresses(&mut self, dirty: &mut Dirty, delta: &mut Delta) -> Option<BTreeMap<Key, Allocation>> {
+        if dirty.gateways.is_empty() && !dirty.concerns_classes() {
+            return None;
+        }
+        let allotments = if dirty.concerns_classes() { None } else { self.reallocate() };
+        Some(allotments.unwrap_or_else(|| self.update_classes(dirty, delta)))
     }
 
     /// Replaces the resources `old` with `new`, together with the certificates that they use.

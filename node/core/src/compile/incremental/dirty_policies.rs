@@ -1,0 +1,116 @@
+//! Decides what a change means for RoutePolicies and the experimental kinds, and what a change of theirs affects.
+
+use super::dirty::{Dirty, is_unit, past_aliases};
+use crate::compile::objects::store::Objects;
+use crate::compile::policy::xbackend;
+use crate::intent::{Object, ObjectKind, ObjectRef, Spec, XBackendDestination};
+
+/// The kinds that decide which classes serve a policy. They rarely change.
+const OF_CLASSES: [ObjectKind; 5] = [
+    ObjectKind::GatewayClass,
+    ObjectKind::IngressClass,
+    ObjectKind::GatewayParameters,
+    ObjectKind::Gateway,
+    ObjectKind::ListenerSet,
+];
+
+impl Dirty {
+    /// Records that an object changed from `old`, or that its rejection changed.
+    pub(super) fn note_for_policies(&mut self, objects: &Objects, name: &ObjectRef, old: Option<&Object>) {
+        let new = objects.named(name);
+        let versions = || old.into_iter().chain(new);
+        self.all_extensions |= OF_CLASSES.contains(&name.kind);
+        let backends = || objects.in_namespace(ObjectKind::XBackend, &name.namespace);
+        match name.kind {
+            ObjectKind::Pod => {
+                let selects = |backend: &&Object| match &backend.spec {
+                    Spec::XBackend(backend) => match &backend.destination {
+                        XBackendDestination::Pods(labels) => versions().any(|pod| xbackend::selects(labels, &pod.meta)),
+                        XBackendDestination::Hostname(_) => false,
+                    },
+                    _ => false,
+                };
+                self.extensions.extend(backends().filter(selects).map(|backend| backend.meta.object.clone()));
+            }
+            ObjectKind::ReferenceGrant => {
+                // Only permitted referrers count as the ancestors of an XBackend.
+                let rejected = objects.rejections.keys().filter(|name| name.kind == ObjectKind::XBackend);
+                self.extensions.extend(backends().map(|backend| &backend.meta.object).chain(rejected).cloned());
+            }
+            ObjectKind::RoutePolicy => self.route_policy(objects, name, old),
+            ObjectKind::BackendTrafficPolicy | ObjectKind::TelemetryPolicy => {
+                versions().for_each(|policy| self.exclusive_policy(objects, policy));
+            }
+            _ if is_unit(name) => self.route(objects, name, old),
+            _ => {}
+        }
+    }
+
+    fn route_policy(&mut self, objects: &Objects, name: &ObjectRef, old: Option<&Object>) {
+        let new = objects.named(name);
+        let [before, now] = [old, new].map(|policy| policy.map(|policy| (policy.meta.created, policy.spec.targets())));
+        if before != now {
+            self.mark_targets(objects, old);
+            self.mark_targets(objects, new);
+        }
+        // The routes of an IngressClass itself are compiled before the policies are.
+        self.mark(objects.policy_links.of(name).filter(|user| user.kind == ObjectKind::GatewayParameters));
+    }
+
+    /// Records a version of a policy that competes with the others of its kind for its targets.
+    fn exclusive_policy(&mut self, objects: &Objects, policy: &Object) {
+        let kind = policy.meta.object.kind;
+        for target in policy.policy_links() {
+            self.extensions.extend(objects.policy_links.of(&target).filter(|rival| rival.kind == kind).cloned());
+            match (kind, target.kind) {
+                (ObjectKind::BackendTrafficPolicy, ObjectKind::Service) => {
+                    self.mark(past_aliases(objects, objects.referrers.of(&target)).filter(|user| is_unit(user)));
+                    self.standalone.insert(target);
+                }
+                (ObjectKind::BackendTrafficPolicy, ObjectKind::XBackend) => drop(self.backends.insert(target)),
+                _ => {}
+            }
+        }
+        if kind == ObjectKind::TelemetryPolicy {
+            self.mark_targets(objects, Some(policy));
+        }
+    }
+
+    /// Marks the policies and XBackends that a route or Ingress is an ancestor of.
+    fn route(&mut self, objects: &Objects, name: &ObjectRef, old: Option<&Object>) {
+        let mut targeting = objects.policy_links.of(name).peekable();
+        if name.kind == ObjectKind::Ingress && targeting.peek().is_some() {
+            self.ingress_policies.insert(name.namespace.clone());
+        }
+        self.extensions.extend(targeting.cloned());
+        let [before, now] = [old, objects.named(name)].map(|route| {
+            let route = route?;
+            let backends = route.refers_to().into_iter().filter(|to| to.kind == ObjectKind::XBackend);
+            let named: Vec<ObjectRef> = backends.chain(route.policy_links()).collect();
+            Some((&route.spec.as_route()?.parents, named))
+        });
+        // Thousands of routes may name one policy, and most edits change nothing for it.
+        if before != now {
+            self.extensions.extend(before.into_iter().chain(now).flat_map(|(_, named)| named));
+        }
+    }
+
+    /// Marks the existing Gateways, ListenerSets, routes and Ingresses that a policy targets.
+    pub(crate) fn mark_targets(&mut self, objects: &Objects, policy: Option<&Object>) {
+        for target in policy.into_iter().flat_map(Object::policy_links) {
+            let is_parent = matches!(target.kind, ObjectKind::Gateway | ObjectKind::ListenerSet);
+            if (is_parent || is_unit(&target)) && objects.named(&target).is_some() {
+                self.ingress_policies.extend((target.kind == ObjectKind::Ingress).then(|| target.namespace.clone()));
+                self.mark([&target].into_iter());
+            }
+        }
+    }
+
+    /// Marks the objects that refer to the dirty XBackends.
+    pub(crate) fn follow_backends(&mut self, objects: &Objects) {
+        for backend in std::mem::take(&mut self.backends) {
+            self.mark(objects.referrers.of(&backend));
+            self.extensions.insert(backend);
+        }
+    }
+}

@@ -1,0 +1,198 @@
+//! Compiles one RoutePolicy: its targets, its references and its status.
+
+use std::sync::Arc;
+
+use super::{Ancestor, Inputs, PolicyOutput, TargetProblem, users};
+use crate::compile::codes::{self, Code};
+use crate::compile::objects::attached::{self, PolicyEffect};
+use crate::compile::route::backends::{self, ReferenceStyle};
+use crate::compile::route::routes::{self, RouteProblem};
+use crate::intent::{self, Meta, ObjectKind, ObjectRef, PolicyTarget, Spec};
+use crate::snapshot::{self, ErrorPage, ExternalAccess, Filter, PageContent, Resource};
+
+/// The reason in the status of a route whose policy cannot be enforced.
+pub(super) const NOT_ENFORCEABLE: &str = "PolicyNotEnforceable";
+
+/// Resolves the references of one policy.
+pub(super) struct Resolver<'a> {
+    pub(super) inputs: Inputs<'a>,
+    pub(super) meta: &'a Meta,
+    /// What all classes that serve the policy allow outside the cluster; `None` if no class serves it.
+    pub(super) access: Option<ExternalAccess>,
+    pub(super) output: PolicyOutput,
+    /// The first reference that does not resolve.
+    unresolved: RouteProblem,
+    /// The first reason why a restriction cannot be enforced.
+    broken: Option<String>,
+}
+
+impl Resolver<'_> {
+    /// Reports a reference that does not resolve, but that the policy can do without.
+    pub(super) fn report(&mut self, code: Code, field: &str, reason: &'static str, message: String) {
+        self.unresolved.get_or_insert_with(|| (reason, format!("{field}: {message}")));
+        self.output.findings.push(code.at(&self.meta.object, field, message));
+    }
+
+    /// Reports a reference without which a restriction cannot be enforced.
+    pub(super) fn close(&mut self, code: Code, field: &str, reason: &'static str, message: &str) {
+        self.broken.get_or_insert_with(|| format!("{field}: {message}"));
+        self.report(code, field, reason, format!("{message}; until then, requests that the policy covers get 500"));
+    }
+
+    /// The filters, in the order in which they run.
+    fn filters(&mut self, policy: &intent::RoutePolicy) -> Vec<Filter> {
+        let mut filters = policy.filters.clone();
+        filters.extend(policy.basic_auth.as_ref().and_then(|auth| self.basic_auth(auth)));
+        filters.extend(policy.api_keys.as_ref().and_then(|keys| self.api_keys(keys)));
+        let jwt = policy.jwt.as_ref().and_then(|jwt| self.jwt(jwt));
+        filters.extend(match &policy.oidc {
+            Some(oidc) => self.oidc(oidc, jwt),
+            None => jwt.map(Filter::Jwt),
+        });
+        filters.sort_by_key(|filter| match filter {
+            Filter::Clients(_) => 0,
+            Filter::RateLimit(limit) if !limit.key.needs_identity() => 1,
+            Filter::BodySize(_) => 2,
+            Filter::RateLimit(_) => 4,
+            Filter::DirectResponse(_) => 5,
+            _ => 3,
+        });
+        filters
+    }
+
+    /// The error pages. One whose backend does not resolve is left out.
+    fn error_pages(&mut self, policy: &intent::RoutePolicy) -> Vec<ErrorPage> {
+        let from = (ObjectKind::RoutePolicy, &*self.meta.object.namespace);
+        let access = self.access.clone().unwrap_or_default();
+        let mut pages = Vec::new();
+        for (index, (page, backend)) in policy.error_pages.iter().enumerate() {
+            let resolve = |to| backends::resolve_external(self.inputs.world, from, to, ReferenceStyle::Route, &access);
+            match backend.as_ref().map(resolve) {
+                None => pages.push(page.clone()),
+                Some(Ok(target)) => pages.push(ErrorPage { content: PageContent::Backend(target), ..page.clone() }),
+                Some(Err(error)) => {
+                    let field = format!("spec.errorPages[{index}].backendRef{}", error.field);
+                    self.report(error.code, &field, error.reason, error.message);
+                }
+            }
+        }
+        pages
+    }
+}
+
+pub(super) fn compile(inputs: Inputs<'_>, meta: &Meta, policy: &intent::RoutePolicy) -> PolicyOutput {
+    let (name, mut output) = (&meta.object, PolicyOutput::default());
+    let (ancestors, access) = ancestors(inputs, meta, policy, &mut output);
+    let mut resolver = Resolver { inputs, meta, access, output, unresolved: None, broken: policy.broken.clone() };
+    let (filters, mut settings) = (resolver.filters(policy), policy.settings.clone());
+    settings.error_pages.extend(resolver.error_pages(policy));
+    let broken = resolver.broken.is_some() || filters.len() < policy.filters.len() + required_filters(policy);
+    let compiled = snapshot::RoutePolicy { generation: meta.generation, filters, settings, broken };
+
+    let problem = match (&resolver.broken, compiled.key_sources().iter().find(|it| has_no_keys(inputs, it))) {
+        (Some(why), _) => Some((NOT_ENFORCEABLE, format!("{name} cannot be enforced, so requests get 500: {why}"))),
+        (None, Some(source)) => {
+            Some(("KeysUnavailable", format!("{name} has no keys from {} yet, so no token of it is valid", source.url)))
+        }
+        (None, None) => None,
+    };
+    let needs_http = attached::authenticates(policy) || policy.filters.iter().any(Filter::needs_termination);
+    let Resolver { mut output, unresolved, broken, .. } = resolver;
+    output.effect = Some(PolicyEffect {
+        restricts: compiled.restricts(),
+        responds: policy.filters.iter().any(|filter| matches!(filter, Filter::DirectResponse(_))),
+        needs_http: needs_http.then(|| name.clone()),
+        problem,
+    });
+    output.resources.push((attached::policy_key(name), Resource::RoutePolicy(Arc::new(compiled))));
+    let invalid = broken.map(|why| ("Invalid", format!("{why}; requests get 500 until this is fixed")));
+    let ancestors = ancestors.into_iter().map(|ancestor| {
+        let is_layer4 = ["TCPRoute", "TLSRoute", "UDPRoute"].contains(&ancestor.reference.kind.as_str());
+        let closes = (needs_http && is_layer4).then(|| {
+            ("Invalid", "authentication and rate limits need HTTP, so the route refuses all connections".to_owned())
+        });
+        let refusal = ancestor.refusal.or_else(|| invalid.clone()).or(closes);
+        Ancestor { refusal, unresolved: unresolved.clone(), reference: ancestor.reference }
+    });
+    output.report(meta, ancestors);
+    output
+}
+
+/// The number of authentication filters that a policy declares. A JWT and a login make one.
+fn required_filters(policy: &intent::RoutePolicy) -> usize {
+    let tokens = policy.jwt.is_some() || policy.oidc.is_some();
+    [policy.basic_auth.is_some(), policy.api_keys.is_some(), tokens].into_iter().filter(|has| *has).count()
+}
+
+fn has_no_keys(inputs: Inputs<'_>, source: &snapshot::KeySource) -> bool {
+    inputs.key_problems.contains_key(&source.key)
+}
+
+/// Returns the policy's targets, then the served objects that name it, and what all of their classes allow.
+fn ancestors(
+    inputs: Inputs<'_>,
+    meta: &Meta,
+    policy: &intent::RoutePolicy,
+    output: &mut PolicyOutput,
+) -> (Vec<Ancestor>, Option<ExternalAccess>) {
+    let (mut ancestors, mut servers) = (Vec::new(), Vec::new());
+    for (index, target) in policy.targets.iter().enumerate() {
+        let problem = check_target(inputs, &meta.object, target).map(|found| servers.extend(found)).err();
+        ancestors.push(output.target(meta, index, target, problem));
+    }
+    for user in inputs.world.objects.policy_links.of(&meta.object) {
+        let found = users::servers(inputs, user);
+        ancestors.extend((!found.is_empty()).then(|| Ancestor::of_object(user)));
+        servers.extend(found);
+    }
+    if ancestors.is_empty() {
+        let message = "the policy has no target, and nothing that meshgate serves names it, so it has no effect";
+        output.findings.push(codes::ROUTE_POLICY_UNUSED.at(&meta.object, "spec.targetRefs", message));
+    }
+    (ancestors, servers.into_iter().map(|(_, access)| access).reduce(|all, one| all.common(&one)))
+}
+
+/// Returns the servers of a target, or why the policy does not apply to it.
+fn check_target(
+    inputs: Inputs<'_>,
+    policy: &ObjectRef,
+    target: &PolicyTarget,
+) -> Result<Vec<users::Server>, TargetProblem> {
+    let fail = |part, reason, message| Err(TargetProblem { code: codes::ROUTE_POLICY_TARGET, part, reason, message });
+    let others = [ObjectKind::Gateway, ObjectKind::ListenerSet, ObjectKind::Ingress];
+    let is_supported = |name: &ObjectRef| others.contains(&name.kind) || routes::KINDS.contains(&name.kind);
+    let Some(name) = target.object(&policy.namespace).filter(is_supported) else {
+        let message = format!(
+            "the kind {} of the group {:?} is not supported; name a Gateway, ListenerSet, route or Ingress",
+            target.kind, target.group
+        );
+        return fail(".kind", "Invalid", message);
+    };
+    let objects = &inputs.world.objects;
+    let Some(object) = users::declared(objects, &name) else {
+        return fail(".name", "TargetNotFound", format!("{name} does not exist; create it or correct the name"));
+    };
+    if let Some(section) = target.section.as_deref().filter(|_| name.kind != ObjectKind::Ingress) {
+        let rules = object.spec.as_route().into_iter().flat_map(|route| &route.rules);
+        let listeners = object.spec.listeners().iter().map(|listener| listener.name.as_str());
+        let sections: Vec<&str> = rules.filter_map(|rule| rule.name.as_deref()).chain(listeners).collect();
+        if !sections.contains(&section) {
+            let what = if name.kind.is_route() { "rule" } else { "listener" };
+            let has = if sections.is_empty() { "none with a name".to_owned() } else { sections.join(", ") };
+            let message = format!("{name} has no {what} named {section}, so the policy does not apply; it has {has}");
+            return fail(".sectionName", "TargetNotFound", message);
+        }
+    }
+    if matches!(&object.spec, Spec::Ingress(ingress) if ingress.options.canary.is_some()) {
+        let then = if attached::restricts(objects, policy) { ". Until then the canary gets no requests" } else { "" };
+        let message = format!("{name} is a canary, to which the policies of its main Ingress apply; target that{then}");
+        return fail(".name", "Invalid", message);
+    }
+    let servers = users::servers(inputs, &name);
+    if servers.is_empty() {
+        let message =
+            format!("meshgate does not serve {name}, so the policy has no effect; check its class or parents");
+        return fail(".name", "TargetNotFound", message);
+    }
+    Ok(servers)
+}

@@ -1,0 +1,75 @@
+//! Finds the Gateways and classes that serve an object, and what their operators allow outside the cluster.
+//!
+//! Only declarations are read. A Gateway that a route names counts even if it rejects the route.
+
+use super::Inputs;
+use crate::compile::gateway::{gateways, parameters};
+use crate::compile::ingress_class::members;
+use crate::compile::objects::store::Objects;
+use crate::compile::route::parents;
+use crate::intent::{DEFAULT_GATEWAYS, Object, ObjectKind, ObjectRef, ObjectReference, ParentRef, Spec};
+use crate::snapshot::ExternalAccess;
+
+/// A Gateway, a class, or a Service with routes, and the addresses that it allows.
+pub(super) type Server = (ObjectRef, ExternalAccess);
+
+/// What a GatewayClass or IngressClass allows outside the cluster.
+pub(super) fn class_access(objects: &Objects, kind: ObjectKind, class: &str) -> ExternalAccess {
+    let external = parameters::of_class(objects, kind, class).ok().flatten().map(|parameters| &parameters.external);
+    external.filter(|external| external.enabled).cloned().unwrap_or_default()
+}
+
+/// The current version of an object, or else what could be read of a rejected one.
+pub(super) fn declared<'a>(objects: &'a Objects, name: &ObjectRef) -> Option<&'a Object> {
+    objects.named(name).or_else(|| objects.rejections.get(name)?.draft.as_deref())
+}
+
+/// The servers of a route, Ingress, Gateway, ListenerSet, class or GatewayParameters. Empty if meshgate does not serve it.
+pub(super) fn servers(inputs: Inputs<'_>, name: &ObjectRef) -> Vec<Server> {
+    let (objects, settings) = (&inputs.world.objects, inputs.settings);
+    let Some(Object { meta, spec }) = declared(objects, name) else { return Vec::new() };
+    let own = |kind, class: &str| vec![(name.clone(), class_access(objects, kind, class))];
+    match spec {
+        Spec::GatewayClass(class) if class.controller_name == settings.controller_name => own(name.kind, &name.name),
+        Spec::IngressClass(class) if class.controller == settings.ingress_controller => own(name.kind, &name.name),
+        Spec::Gateway(gateway) if gateways::is_ours(objects, &settings.controller_name, gateway) => {
+            own(ObjectKind::GatewayClass, &gateway.class)
+        }
+        Spec::ListenerSet(set) => {
+            let namespace = set.parent.namespace.as_deref().unwrap_or(&name.namespace);
+            servers(inputs, &ObjectRef::new(ObjectKind::Gateway, namespace, &set.parent.name))
+        }
+        Spec::Ingress(ingress) => {
+            members::class_of(objects, (meta, ingress)).map(|class| servers(inputs, &class.object)).unwrap_or_default()
+        }
+        Spec::GatewayParameters(_) => naming_parameters(objects, name).flat_map(|user| servers(inputs, user)).collect(),
+        _ => {
+            let parents = spec.as_route().into_iter().flat_map(|route| &route.parents);
+            parents.flat_map(|parent| of_parent(inputs, name, parent)).collect()
+        }
+    }
+}
+
+fn of_parent(inputs: Inputs<'_>, route: &ObjectRef, parent: &ParentRef) -> Vec<Server> {
+    let objects = &inputs.world.objects;
+    let named = |kind| ObjectRef::new(kind, parent.namespace.as_deref().unwrap_or(&route.namespace), &parent.name);
+    if parent.name == DEFAULT_GATEWAYS {
+        let defaults = objects.gateways().filter(|(_, gateway)| gateway.is_default);
+        defaults.flat_map(|(meta, _)| servers(inputs, &meta.object)).collect()
+    } else if parent.is_service() && objects.mesh {
+        vec![(named(ObjectKind::Service), ExternalAccess::default())]
+    } else {
+        parents::kind(parent).map(|kind| servers(inputs, &named(kind))).unwrap_or_default()
+    }
+}
+
+/// The classes and Gateways that name a GatewayParameters.
+fn naming_parameters<'a>(objects: &'a Objects, parameters: &'a ObjectRef) -> impl Iterator<Item = &'a ObjectRef> {
+    let kinds = [ObjectKind::GatewayClass, ObjectKind::IngressClass, ObjectKind::Gateway];
+    kinds.into_iter().flat_map(|kind| objects.of(kind)).filter_map(move |object| {
+        let ObjectReference { group, kind, namespace, name } = parameters::reference(object)?;
+        let namespace = namespace.as_deref().unwrap_or(&object.meta.object.namespace);
+        let is_kind = group == parameters.kind.group() && kind == parameters.kind.name();
+        (is_kind && namespace == &*parameters.namespace && **name == *parameters.name).then_some(&object.meta.object)
+    })
+}
