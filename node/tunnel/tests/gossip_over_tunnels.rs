@@ -32,6 +32,7 @@ fn facts(identity: &NodeIdentity, tunnel: SocketAddr) -> NodeMetadata {
         authorities: Vec::new(),
         settled: true,
         tls_hosts: true,
+        peer_calls: true,
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tunnels between nodes on loopback, over real sockets.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
+mod calls;
 mod probe;
 #[path = "../tunnel_nodes/mod.rs"]
 mod tunnel_nodes;

@@ -253,6 +253,26 @@ impl InboundConnector for EchoHost {
         }
         .boxed()
     }
+
+    /// Topic 1 echoes, 2 names the caller, 3 replies with twice the body, and 4 never replies.
+    fn serve_call(&self, peer: &NodeName, topic: u8, body: Bytes) -> BoxFuture<'static, Option<Bytes>> {
+        let reply = match topic {
+            1 => Some(body),
+            2 => Some(peer.to_string().into()),
+            3 => Some(body.repeat(2).into()),
+            4 => {
+                self.connects.fetch_add(1, Ordering::SeqCst);
+                let dropped = Dropped(self.dropped.clone());
+                return async move {
+                    let _dropped = dropped;
+                    std::future::pending().await
+                }
+                .boxed();
+            }
+            _ => None,
+        };
+        async { reply }.boxed()
+    }
 }
 
 struct Echo {
