@@ -62,9 +62,9 @@ def objects(workload: Workload, node: int, pem: Path) -> Iterator[Object]:
         yield route("HTTPRoute", f"r{index}", f"s{index % SERVICES}", hostnames=[f"r{index}.{HOST}"])
 
 
-def write(folder: Path, workload: Workload, node: int, pem: Path) -> None:
+def write(folder: Path, workload: Workload, node: int, pem: Path, more: Sequence[Object] = ()) -> None:
     """Writes the objects into a new folder. JSON is YAML."""
     folder.mkdir()
-    texts = [f"---\n{json.dumps(each)}\n" for each in objects(workload, node, pem)]
+    texts = [f"---\n{json.dumps(each)}\n" for each in [*objects(workload, node, pem), *more]]
     for start in range(0, len(texts), 500):
         (folder / f"{start:05}.yaml").write_text("".join(texts[start:start + 500]))

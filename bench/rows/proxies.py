@@ -87,6 +87,19 @@ class Lab:
         if workload.cross or workload.routes:
             roles = {first: ["gateway"], first + 1: roles[first] if workload.cross else ["reconciler"]}
         manifests.write(folder / "source", workload, first + workload.cross, self.pem)
+        return self.start_peers(stack, name, roles, workload, folder)
+
+    def start_mesh(self, stack: contextlib.ExitStack, numbers: range, workload: Workload,
+                   more: Sequence[manifests.Object]) -> Contender:
+        """Starts gateways that serve `more` objects too. The first is the reconciler, and its node has the backend."""
+        folder = Path(tempfile.mkdtemp(prefix="mesh-", dir=self.folder))
+        manifests.write(folder / "source", workload, numbers[0], self.pem, more)
+        roles = {number: ["gateway"] for number in numbers} | {numbers[0]: ["gateway", "reconciler"]}
+        return self.start_peers(stack, "meshgate", roles, workload, folder)
+
+    def start_peers(self, stack: contextlib.ExitStack, name: str, roles: dict[int, list[str]], workload: Workload,
+                    folder: Path) -> Contender:
+        """Starts a peer for each node number, on the source in `folder`."""
         processes = []
         for number in roles:
             config = folder / f"{name}-{number}.yaml"
@@ -96,7 +109,7 @@ class Lab:
                 **{key: str(folder / key) for key in ("source", "run", "state")}}))
             command: list[str | Path] = [self.options.programs[name], "run", "--config", config]
             processes.append(stack.enter_context(Process(command, self.options.proxy_core, config.with_suffix(".log"))))
-        return Contender(name, (f"127.{first}.1.1", manifests.PORT), processes, list(roles))
+        return Contender(name, (f"127.{min(roles)}.1.1", manifests.PORT), processes, list(roles))
 
 
 def wait_until_serving(contender: Contender, workload: Workload) -> None:

@@ -50,6 +50,10 @@ def ratios(row: Row, rounds: Sequence[Round]) -> list[str]:
     for name, target in row.variants.items():
         paired = [each[name].value / each["meshgate"].value for each in rounds]
         lines.append(f"{name} / meshgate: {judged(paired, target)}")
+    if row.band:
+        low, high = row.band
+        met = low <= statistics.median(each["meshgate"].value for each in rounds) <= high
+        lines.append(f"target {number(low)} to {number(high)}: {'met' if met else 'MISSED'}")
     return lines
 
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
-from rows import inspection, memory, traffic
+from rows import inspection, memory, policies, traffic
 from rows.memory import AtRest
 from rows.profile import Profile
 from rows.proxies import Lab
@@ -30,6 +30,8 @@ class Row:
     once: bool = False
     # Further measurements of meshgate itself, each with the highest ratio to plain meshgate that it aims for.
     variants: dict[str, float | None] = field(default_factory=dict)
+    # The lowest and the highest figure that meshgate aims for.
+    band: tuple[float, float] | None = None
 
 
 CPU, P99 = Traffic(traffic.cpu), Traffic(traffic.tail_latency, paced=True)
@@ -64,4 +66,12 @@ ROWS = {
                  Workload(), variants={name: None if name == "again" else 1.05 for name in inspection.WATCHERS}),
     "scrape": Row("a gateway with 5,000 routes that have all had a request", "ms per scrape in the slower format",
                   AtRest(inspection.scrape), Workload(routes=5000), target=1.0, published=("100 ms", 100), once=True),
+    "no-policy": Row("local-128 on a route without a policy, alone and beside a route that has one", PER_REQUEST,
+                     policies.without_policy, Workload(), variants={"beside": 1.03}),
+    "jwt": Row("local-128 with a JWT that the peer has seen before", PER_REQUEST, policies.cached_token, Workload(),
+               variants={"unchecked": None, "jwt": 1.2}),
+    "limit-even": Row("10 peers share a limit of 1,000 a second, even load", "admitted per second",
+                      policies.SharedLimit(skewed=False), Workload(), once=True, band=(950, 1050)),
+    "limit-skewed": Row("10 peers share a limit of 1,000 a second, 91 % of the load on one", "admitted per second",
+                        policies.SharedLimit(skewed=True), Workload(), once=True, band=(950, 1050)),
 }

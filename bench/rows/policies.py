@@ -1,0 +1,177 @@
+"""Measures what route policies cost a request, and how exactly ten peers keep a shared rate limit."""
+
+import asyncio
+import base64
+import contextlib
+import dataclasses
+import json
+import random
+import statistics
+import time
+from collections import Counter
+from collections.abc import Sequence
+
+from rows import client, load, manifests, traffic
+from rows.manifests import Object
+from rows.profile import Profile
+from rows.proxies import Contender, Lab
+from rows.sample import Sample
+from rows.system import Failure, output, wait_until
+from rows.traffic import Tally
+from rows.workload import HOST, Address, Workload
+
+ISSUER, GUARDED = "https://issuer.example", f"guarded.{HOST}"
+PEERS, FIRST_PEER = 10, 40
+# Requests per second: the limit, and the load of all clients together.
+LIMIT, OFFERED = 1000, 2000
+# The seconds in which the load uses up the first burst, and those that are then measured.
+SETTLING, MEASURED = 3, 10
+# Requests per second on one connection.
+CONNECTION_RATE = 20
+CALLS = 'meshgate_peer_calls_total{topic="rate_limit"'
+
+
+def policy(route: str, **spec: object) -> Object:
+    """A RoutePolicy for one HTTPRoute."""
+    return manifests.resource("meshgate.dev/v1alpha1", "RoutePolicy", route,
+                              spec={"targetRefs": [{"kind": "HTTPRoute", "name": route}], **spec})
+
+
+def base64url(data: bytes) -> str:
+    """Encodes as JSON Web Tokens do."""
+    return base64.urlsafe_b64encode(data).decode().rstrip("=")
+
+
+def guarded_route(lab: Lab) -> tuple[list[Object], str]:
+    """A second route to the backend with a policy that requires a JWT, and an RS256 token that it accepts."""
+    key, signed, signature = (lab.folder / name for name in ("jwt.key", "jwt.input", "jwt.signature"))
+    if not key.exists():
+        output(["openssl", "genrsa", "-out", key, "2048"])
+    modulus = bytes.fromhex(output(["openssl", "rsa", "-in", key, "-noout", "-modulus"]).strip().partition("=")[2])
+    keys = {"keys": [{"kty": "RSA", "kid": "bench", "alg": "RS256", "n": base64url(modulus), "e": "AQAB"}]}
+    header = {"alg": "RS256", "typ": "JWT", "kid": "bench"}
+    claims = {"iss": ISSUER, "aud": "bench", "sub": "alice", "exp": int(time.time()) + 3600}
+    signed.write_text(".".join(base64url(json.dumps(part).encode()) for part in (header, claims)))
+    output(["openssl", "dgst", "-sha256", "-sign", key, "-out", signature, signed])
+    provider = {"issuer": ISSUER, "audiences": ["bench"], "jwks": {"inline": json.dumps(keys)}}
+    objects = [manifests.route("HTTPRoute", "guarded", "backend", hostnames=[GUARDED]),
+               policy("guarded", jwt={"providers": [provider]})]
+    return objects, f"{signed.read_text()}.{base64url(signature.read_bytes())}"
+
+
+def start_guarded(lab: Lab, stack: contextlib.ExitStack, workload: Workload, objects: Sequence[Object]) -> Contender:
+    """Starts a peer that has the guarded route too. Fails unless that route refuses a request without a token."""
+    contender = lab.start_mesh(stack, range(FIRST_PEER, FIRST_PEER + 1), workload, objects)
+    wait_until("serve", lambda: client.serves(contender.address, workload), contender.processes)
+    if client.serves(contender.address, workload, GUARDED):
+        raise Failure("the route with a JWT policy serves a request without a token")
+    return contender
+
+
+def take_turns(lab: Lab, turns: dict[str, tuple[Contender, str]], workload: Workload) -> dict[str, Sample]:
+    """CPU time per request of each contender, with its Lua for wrk, in random order. Every second turn reverses it."""
+    tallies = {name: Tally() for name in turns}
+    order = random.sample(list(turns), len(turns))
+    for contender, _ in turns.values():
+        load.warm_up(contender.address, workload)
+    for number in range(lab.options.turns):
+        for name in order[::-1] if number % 2 else order:
+            (contender, setup), tally = turns[name], tallies[name]
+            before = contender.cpu()
+            turn = load.wrk(contender.address, workload, lab.options.seconds, lab.folder, setup)
+            tally.cpu += contender.cpu() - before
+            tally.requests += turn.requests
+            tally.seconds += turn.seconds
+    return {name: traffic.cpu(tally) for name, tally in tallies.items()}
+
+
+def without_policy(lab: Lab, names: Sequence[str], workload: Workload, _: Profile) -> dict[str, Sample]:
+    """A route without a policy: on a peer that has no policy at all, and beside a route that has one."""
+    with lab.contenders(names, workload) as started, contextlib.ExitStack() as stack:
+        beside = start_guarded(lab, stack, workload, guarded_route(lab)[0])
+        turns = {contender.name: (contender, "") for contender in started}
+        return take_turns(lab, turns | {"beside": (beside, "")}, workload)
+
+
+def cached_token(lab: Lab, _names: Sequence[str], workload: Workload, _: Profile) -> dict[str, Sample]:
+    """On one peer: a plain request, one whose token nothing checks, and one whose token a policy has seen before."""
+    objects, token = guarded_route(lab)
+    with contextlib.ExitStack() as stack:
+        peer = start_guarded(lab, stack, workload, objects)
+        bearer = f'wrk.headers["Authorization"] = "Bearer {token}"\n'
+        setups = {"meshgate": "", "unchecked": bearer, "jwt": f'{bearer}wrk.headers["Host"] = "{GUARDED}"\n'}
+        samples = take_turns(lab, {name: (peer, setup) for name, setup in setups.items()}, workload)
+        guarded = sum(value for name, value in peer.metrics().items()
+                      if name.startswith("meshgate_http_requests_total{") and 'route="bench/guarded"' in name)
+        if guarded < samples["jwt"].details["req/s"] / 2:
+            raise Failure(f"only {guarded:.0f} requests took the route with the JWT policy")
+        return samples
+
+
+async def send(address: Address, path: str, start: float, seen: Counter[tuple[int, int]]) -> None:
+    """Sends requests at a fixed rate on one connection, and counts the responses by second and status."""
+    reader, writer = await asyncio.open_connection(*address)
+    request = f"GET {path} HTTP/1.1\r\nHost: {HOST}\r\n\r\n".encode()
+    due = start + random.random() / CONNECTION_RATE
+    while time.monotonic() < start + SETTLING + MEASURED:
+        await asyncio.sleep(due - time.monotonic())
+        due += 1 / CONNECTION_RATE
+        writer.write(request)
+        head = (await reader.readuntil(b"\r\n\r\n")).lower()
+        await reader.readexactly(int(head.partition(b"content-length:")[2].split()[0]))
+        seen[int(time.monotonic() - start), int(head.split()[1])] += 1
+    writer.close()
+
+
+async def offer(addresses: Sequence[Address], path: str) -> Counter[tuple[int, int]]:
+    """Runs one connection to each address."""
+    seen: Counter[tuple[int, int]] = Counter()
+    start = time.monotonic()
+    await asyncio.gather(*(send(address, path, start, seen) for address in addresses))
+    return seen
+
+
+@dataclasses.dataclass(frozen=True)
+class SharedLimit:
+    """Offers twice the limit to ten peers, and counts the 200 responses that the clients get in each second."""
+
+    skewed: bool
+
+    def __call__(self, lab: Lab, _names: Sequence[str], workload: Workload, _: Profile) -> dict[str, Sample]:
+        numbers = range(FIRST_PEER, FIRST_PEER + PEERS)
+        addresses = [(f"127.{number}.1.1", manifests.PORT) for number in numbers]
+        with contextlib.ExitStack() as stack:
+            limited = policy("all", rateLimits=[{"requests": LIMIT, "key": {"type": "Global"}}])
+            mesh = lab.start_mesh(stack, numbers, workload, [limited])
+
+            def total(metric: str) -> list[float]:
+                return [client.total(mesh.metrics(index), metric) for index in range(PEERS)]
+
+            borrowers: list[Address] = []
+
+            def have_one_owner() -> bool:
+                if not all(client.serves(address, workload) for address in addresses):
+                    return False
+                # Loans expire, so each peer but the owner calls for its next request.
+                time.sleep(1.1)
+                before = total(CALLS)
+                served = all(client.serves(address, workload) for address in addresses)
+                borrowers[:] = [at for at, old, new in zip(addresses, before, total(CALLS), strict=True) if new > old]
+                return served and len(borrowers) == PEERS - 1
+
+            wait_until("agree on an owner", have_one_owner, mesh.processes)
+            connections = OFFERED // CONNECTION_RATE
+            rest = addresses + [borrowers[0]] * (connections - PEERS)
+            fallbacks, calls = sum(total("meshgate_rate_limit_fallbacks_total")), sum(total(CALLS))
+            seen = asyncio.run(offer(rest if self.skewed else addresses * (connections // PEERS), workload.path))
+            fallbacks, calls = sum(total("meshgate_rate_limit_fallbacks_total")) - fallbacks, sum(total(CALLS)) - calls
+        seconds = range(SETTLING, SETTLING + MEASURED)
+        admitted = [seen[second, 200] for second in seconds]
+        offered = sum(seen[second, 200] + seen[second, 429] for second in seconds) / MEASURED
+        if others := {status for _second, status in seen} - {200, 429}:
+            raise Failure(f"some responses had status {sorted(others)}")
+        if offered < 1.3 * LIMIT:
+            raise Failure(f"the machine managed only {offered:.0f} requests a second, too few to test the limit")
+        return {"meshgate": Sample(statistics.median(admitted), {
+            "in the lowest second": min(admitted), "in the highest": max(admitted), "offered/s": offered,
+            "calls/s": calls / (SETTLING + MEASURED), "fallbacks": fallbacks})}
