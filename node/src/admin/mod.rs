@@ -26,12 +26,13 @@ pub(crate) mod traffic;
 pub use crate::compat::admin::*;
 pub use peers::short_root;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Instant;
 
 use futures_util::future::BoxFuture;
 use meshgate_control::LeaderHandle;
-use meshgate_core::snapshot::SnapshotId;
+use meshgate_core::snapshot::{Key, SnapshotId};
 use meshgate_core::table::Sender;
 use meshgate_dataplane::proxy::Totals;
 use meshgate_identity::NodeName;
@@ -64,6 +65,10 @@ pub trait DataPlaneInfo: Send + Sync {
     /// This node and its enrolled pods. Empty without the ambient mesh.
     fn enrolled_pods(&self) -> pb::ListPodsResponse {
         pb::ListPodsResponse::default()
+    }
+    /// Whether this peer knows that an endpoint of a Service's port fails its health check.
+    fn is_unhealthy(&self, _service: &Key, _port: u16, _endpoint: SocketAddr) -> bool {
+        false
     }
     /// Sends packets of full size through the tunnel to a node. `from` and `to` are left empty. `None` without tunnels.
     fn probe_tunnel<'a>(&'a self, _node: &'a NodeName) -> BoxFuture<'a, Option<pb::TunnelProbe>> {

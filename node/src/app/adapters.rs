@@ -8,12 +8,11 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use meshgate_ambient::peer::CapturedPods;
 use meshgate_control::ReplicaView;
 use meshgate_control::kubernetes::status::{PeerAck, PeerAcks, Peers};
 use meshgate_control::source::Nodes;
-use meshgate_core::snapshot::SnapshotId;
-use meshgate_dataplane::proxy::{ProxyMetrics, Totals};
+use meshgate_core::snapshot::{Key, SnapshotId};
+use meshgate_dataplane::proxy::{ProxyContext, Totals};
 use meshgate_dataplane::{capture, edge};
 use meshgate_identity::{KeyStore, MeshTls, NodeName};
 use meshgate_proto::admin as pb;
@@ -215,8 +214,7 @@ impl DataPlaneInfo for NoDataPath {
 pub(super) struct DataPath {
     pub live: watch::Receiver<edge::LiveReport>,
     pub tunnel: Tunnel,
-    pub metrics: Arc<ProxyMetrics>,
-    pub pods: CapturedPods,
+    pub proxy: Arc<ProxyContext>,
     /// The state of capture, if it is enabled.
     pub captured: Option<capture::CaptureStatusHandle>,
 }
@@ -256,11 +254,15 @@ impl DataPlaneInfo for DataPath {
     }
 
     fn totals(&self) -> Totals {
-        self.metrics.totals()
+        self.proxy.metrics.totals()
+    }
+
+    fn is_unhealthy(&self, service: &Key, port: u16, endpoint: SocketAddr) -> bool {
+        self.proxy.policies.health.is_unhealthy(service, port, endpoint)
     }
 
     fn enrolled_pods(&self) -> pb::ListPodsResponse {
-        pod_report::enrolled_pods(&self.pods, &self.metrics)
+        pod_report::enrolled_pods(&self.proxy.pods, &self.proxy.metrics)
     }
 
     fn probe_tunnel<'a>(&'a self, node: &'a NodeName) -> BoxFuture<'a, Option<pb::TunnelProbe>> {

@@ -12,11 +12,11 @@ use meshgate_dataplane::edge::{CaptureSockets, Edge, EdgeConfig, EdgeDeps, LiveR
 use meshgate_dataplane::proxy::access_log::AccessLogWriter;
 use meshgate_dataplane::proxy::{
     AccessLog, AccessLogTarget, ClientLimiter, Clock, ExternalHosts, NameServers, PeerCalls, PodHost, PolicyState,
-    ProxyContext, ProxyMetrics, Spans, UpstreamTls, run_health_checks,
+    ProxyContext, ProxyMetrics, Spans, UpstreamTls, run_health_checks, run_span_export,
 };
 use meshgate_identity::NodeName;
 use meshgate_replica::replicate::Handles;
-use meshgate_runtime::drain::Phase;
+use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::watchdog::Watchdog;
 use meshgate_tunnel::{Connected, InboundConnector, PodConnection, StreamHeader, StreamRefusal, Tunnel, TunnelRunner};
 use tokio::sync::{mpsc, watch};
@@ -98,9 +98,9 @@ pub(super) fn start(
     });
     base.telemetry.register(|registry| pod_report::register(&proxy.pods, registry));
     let key_requests = base.start_policies(&proxy, tasks);
-    let (metrics, pods, shown) = (Arc::clone(&proxy.metrics), proxy.pods.clone(), captured.clone());
-    let surroundings = Arc::new(adapters::DataPath { live: live.clone(), tunnel, metrics, pods, captured: shown });
-    Ok(DataPlane { live, done, captured, pods: proxy.pods.clone(), surroundings, key_requests })
+    let (pods, shown) = (proxy.pods.clone(), captured.clone());
+    let surroundings = Arc::new(adapters::DataPath { live: live.clone(), tunnel, proxy, captured: shown });
+    Ok(DataPlane { live, done, captured, pods, surroundings, key_requests })
 }
 
 /// Starts the stub for a process without the gateway role. It reports every applied head as live.
@@ -126,6 +126,14 @@ pub(super) fn none(
     let (done, captured) = (watch::channel(true).1, Some(CaptureStatusHandle::default()));
     let surroundings = Arc::new(adapters::NoDataPath);
     Ok(DataPlane { live, done, captured, pods: CapturedPods::default(), surroundings, key_requests: None })
+}
+
+/// Runs a task that never ends by itself until [`Phase::Cut`].
+async fn until_cut(task: impl Future<Output = ()>, drain: Drain) {
+    tokio::select! {
+        () = task => {}
+        () = drain.reached(Phase::Cut) => {}
+    }
 }
 
 /// Refuses all inbound tunnel streams.
@@ -197,16 +205,11 @@ impl Base<'_> {
         }))
     }
 
-    /// Registers the metrics of route policies and starts the health checks. Returns the requests for key sets.
+    /// Registers the metrics of route policies and starts their tasks. Returns the requests for key sets.
     fn start_policies(&self, proxy: &Arc<ProxyContext>, tasks: &mut Tasks) -> Option<mpsc::Receiver<Key>> {
         self.telemetry.register(|registry| proxy.policies.register(registry));
-        let (checks, drain) = (run_health_checks(Arc::clone(proxy)), self.drain.clone());
-        tasks.spawn_ok("health checks", async move {
-            tokio::select! {
-                () = checks => {}
-                () = drain.reached(Phase::Cut) => {}
-            }
-        });
+        tasks.spawn_ok("health checks", until_cut(run_health_checks(Arc::clone(proxy)), self.drain.clone()));
+        tasks.spawn_ok("span export", until_cut(run_span_export(Arc::clone(proxy)), self.drain.clone()));
         proxy.policies.authentication.key_requests()
     }
 

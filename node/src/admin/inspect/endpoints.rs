@@ -16,9 +16,14 @@ use super::{Budget, InspectService, Inspector, MAX_REPORT_BYTES, MAX_RESPONSE_BY
 use crate::admin::fan_out::NodeError;
 use crate::admin::{head_to_proto, names};
 
+/// The state of an endpoint that fails its health check.
+const UNHEALTHY: &str = "unhealthy";
+
 /// A port of a Service that the request selects.
 struct Backend {
     name: String,
+    service: Key,
+    port: u16,
     /// Whether a route uses it. Pods of the ambient mesh also reach the others.
     routed: bool,
     endpoints: Vec<ServingEndpoint>,
@@ -37,24 +42,31 @@ fn backends(table: &Table, request: &pb::ListEndpointsRequest) -> Vec<Backend> {
     };
     let backend = |(service, port): (&Key, u16)| Backend {
         name: format!("{}:{port}", names::namespaced(service)),
+        service: service.clone(),
+        port,
         routed: routed.contains(&(service, port)),
         endpoints: table.serving_endpoints(service, port),
     };
     all.into_iter().filter(|(service, _)| is_wanted(service)).map(backend).collect()
 }
 
-/// The endpoints to which this node has sent requests, each with its load. If they do not all fit, those that fail are
-/// kept, and `missing` names this node.
+/// The endpoints to which this node has sent requests, each with its load, and those that it knows to be unhealthy. If
+/// they do not all fit, those that fail are kept, and `missing` names this node.
 pub(super) fn report(inspector: &Inspector, request: &pb::ListEndpointsRequest) -> pb::ListEndpointsResponse {
     let context = &inspector.state.context;
     let backends = context.current().map(|applied| backends(&applied.table, request)).unwrap_or_default();
     let all = backends.iter().flat_map(|backend| backend.endpoints.iter().map(move |it| (backend, &it.endpoint)));
-    let used = all.filter(|(_, endpoint)| endpoint.state.is_used());
-    let (failing, healthy): (Vec<_>, Vec<_>) = used.partition(|(_, endpoint)| endpoint.state.failures() > 0);
-    let entries = failing.into_iter().chain(healthy).map(|(backend, endpoint)| pb::EndpointInfo {
+    let known = all.filter_map(|(backend, endpoint)| {
+        let unhealthy = context.surroundings.is_unhealthy(&backend.service, backend.port, endpoint.address);
+        (unhealthy || endpoint.state.is_used()).then_some((backend, endpoint, unhealthy))
+    });
+    let (failing, healthy): (Vec<_>, Vec<_>) =
+        known.partition(|(_, endpoint, unhealthy)| *unhealthy || endpoint.state.failures() > 0);
+    let entries = failing.into_iter().chain(healthy).map(|(backend, endpoint, unhealthy)| pb::EndpointInfo {
         backend: backend.name.clone(),
         address: endpoint.address.to_string(),
-        loads: vec![load(&endpoint.state)],
+        state: if unhealthy { UNHEALTHY } else { "" }.to_owned(),
+        loads: Vec::from_iter(endpoint.state.is_used().then(|| load(&endpoint.state))),
         ..Default::default()
     });
     let (endpoints, truncated) = Budget(MAX_REPORT_BYTES).fill(entries);
@@ -125,8 +137,12 @@ fn merge(
     report: pb::ListEndpointsResponse,
     budget: &mut Budget,
 ) -> Result<(), NodeError> {
-    for pb::EndpointInfo { backend, address, mut loads, .. } in report.endpoints {
-        let (Some((info, _)), Some(load)) = (listing.get_mut(&(backend, address)), loads.pop()) else { continue };
+    for pb::EndpointInfo { backend, address, state, mut loads, .. } in report.endpoints {
+        let Some((info, _)) = listing.get_mut(&(backend, address)) else { continue };
+        if state == UNHEALTHY {
+            info.state = state;
+        }
+        let Some(load) = loads.pop() else { continue };
         // An address that serves both TCP and UDP is reported twice. The first entry is kept, which fails if either does.
         if info.loads.last().is_some_and(|last| *last.node == *node.0) {
             continue;
