@@ -15,7 +15,11 @@ use crate::paths::Way;
 use crate::upgrade::{WEBSOCKET, ask, rest, switching};
 
 /// Opens a WebSocket over HTTP/2.
-async fn open(address: SocketAddr, path: &str, protocol: &'static str) -> (Response<RecvStream>, SendStream<Bytes>) {
+pub async fn open(
+    address: SocketAddr,
+    path: &str,
+    protocol: &'static str,
+) -> (Response<RecvStream>, SendStream<Bytes>) {
     let mut sender = connect(address).await;
     let settled = async {
         while !sender.is_extended_connect_protocol_enabled() {
@@ -36,7 +40,7 @@ async fn open(address: SocketAddr, path: &str, protocol: &'static str) -> (Respo
 }
 
 /// Speaks over an open WebSocket until both ends have closed it.
-async fn talk(way: &Way, response: Response<RecvStream>, mut stream: SendStream<Bytes>) {
+pub async fn talk(way: &Way, response: Response<RecvStream>, mut stream: SendStream<Bytes>) {
     assert_eq!(response.status(), 200, "{}", way.name);
     for name in ["upgrade", "connection", "sec-websocket-accept"] {
         assert!(!response.headers().contains_key(name), "{}: {name}", way.name);

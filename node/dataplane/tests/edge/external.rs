@@ -184,7 +184,14 @@ async fn a_tcp_route_reaches_an_outside_host_only_at_an_allowed_address() {
             listener: "tcp".into(),
             hosts: vec![RouteHost::named(HostPattern::Any)],
         };
-        let route = Route { generation: 1, created: None, attachments: vec![to], rules: vec![rule], needs: Vec::new(), policies: Vec::new() };
+        let route = Route {
+            generation: 1,
+            created: None,
+            attachments: vec![to],
+            rules: vec![rule],
+            needs: Vec::new(),
+            policies: Vec::new(),
+        };
         mesh.resources.put(Key::new(Kind::TcpRoute, "default", "tcp"), Resource::Route(route));
         mesh.apply().await;
         let received = exchanged(TcpStream::connect(address).await.unwrap(), b"").await.unwrap_or_default();

@@ -92,7 +92,14 @@ pub fn stream_route(resources: &mut Resources, kind: Kind, at: &str, host: HostP
     let attachment =
         Attachment { gateway: gateway_key(), listener: at.to_owned(), hosts: vec![RouteHost::named(host)] };
     let rules = vec![rule(PathMatch::Prefix("/".into()), to)];
-    let route = Route { generation: 1, created: None, attachments: vec![attachment], rules, needs: Vec::new(), policies: Vec::new() };
+    let route = Route {
+        generation: 1,
+        created: None,
+        attachments: vec![attachment],
+        rules,
+        needs: Vec::new(),
+        policies: Vec::new(),
+    };
     resources.put(Key::new(kind, "default", at), Resource::Route(route));
 }
 

@@ -271,7 +271,14 @@ async fn a_tcp_port_has_its_own_proxy_protocol() {
     mesh.resources.gateway(vec![address.ip()], listeners);
     let hosts = vec![RouteHost::named(HostPattern::Any)];
     let attachments = vec![Attachment { gateway: gateway_key(), listener: "tcp".into(), hosts }];
-    let route = Route { generation: 0, created: None, attachments, rules: vec![prefix("/", "a")], needs: Vec::new(), policies: Vec::new() };
+    let route = Route {
+        generation: 0,
+        created: None,
+        attachments,
+        rules: vec![prefix("/", "a")],
+        needs: Vec::new(),
+        policies: Vec::new(),
+    };
     mesh.resources.put(Key::new(Kind::TcpRoute, "default", "web/1"), Resource::Route(route));
     let ports = vec![PortSettings { port: tcp.port(), reads_proxy_header: true, sends_proxy_header: true }];
     configure(&mut mesh, TrafficSettings { ports, ..TrafficSettings::default() }).await;
