@@ -60,10 +60,12 @@ fn every_field_arrives_and_what_is_missing_is_left_open() {
             allow_hidden_dot_segments: Some(true),
             preserve_header_case: Some(false),
             traffic: None,
+            tracing: None,
             forward_client_certificate: Some(meshgate_core::snapshot::CertificateForwarding::Chain),
         },
         full_header_match: Some(true),
         ingress: Default::default(),
+        default_policy: None,
     };
     assert_eq!(all, expected);
     assert_eq!(good(json!({})), GatewayParameters::default());

@@ -92,7 +92,7 @@ fn an_expired_certificate_is_served_with_a_warning() {
 #[test]
 fn other_secrets_are_left_alone() {
     let mut other = secret("", "");
-    other["type"] = json!("Opaque");
+    other["type"] = json!("kubernetes.io/basic-auth");
     other["stringData"] = json!({"password": "x"});
     let translated = translate(other.clone(), "");
     assert!(translated.name.is_none() && translated.findings.is_empty());

@@ -190,7 +190,7 @@ fn what_is_not_supported_is_listed_not_ignored() {
     let rule = json!({
         "filters": [{"type": "Teleport"}],
         "backendRefs": [{"name": "s", "port": 1, "filters": [
-            {"type": "ExtensionRef", "extensionRef": {}},
+            {"type": "ExtensionRef", "extensionRef": {"group": "example.com", "kind": "Plugin", "name": "p"}},
             {"type": "CORS", "cors": {}},
             {"type": "RequestRedirect", "requestRedirect": {}},
         ]}],
@@ -198,7 +198,8 @@ fn what_is_not_supported_is_listed_not_ignored() {
     let route = good_route(self::route(rule));
     let listed: Vec<_> =
         route.rules[0].unsupported.iter().map(|(field, value)| (field.as_str(), value.as_str())).collect();
-    let expected = [("filters[0].type", "Teleport"), ("backendRefs[0].filters[0].type", "ExtensionRef")];
+    let plugin = r#""Plugin" of the group "example.com" (not a RoutePolicy of meshgate.dev)"#;
+    let expected = [("filters[0].type", "Teleport"), ("backendRefs[0].filters[0].extensionRef", plugin)];
     assert_eq!(listed, expected);
     let others = route.rules[0].backends[0].filters.as_slice();
     assert!(matches!(others, [Plain(Filter::Cors(_)), Plain(Filter::Redirect(_))]), "{others:?}");
