@@ -141,7 +141,10 @@ impl fmt::Display for Template {
 fn split_name(text: &str) -> Result<(&str, &str), String> {
     let is_name = |c: char| c.is_ascii_alphanumeric() || c == '_';
     if let Some(braced) = text.strip_prefix('{') {
-        let split = braced.split_once('}').filter(|(name, _)| !name.is_empty() && name.chars().all(is_name));
+        // The hash key of a RoutePolicy can be a cookie or a parameter such as `session-id`.
+        let is_parameter = |name: &str| name.starts_with("cookie_") || name.starts_with("arg_");
+        let is_valid = |name: &str| name.chars().all(|c| is_name(c) || "-.".contains(c) && is_parameter(name));
+        let split = braced.split_once('}').filter(|(name, _)| !name.is_empty() && is_valid(name));
         return split.ok_or_else(|| "a `${` is not followed by a variable's name and `}`".to_owned());
     }
     let is_group = text.starts_with(|c: char| c.is_ascii_digit());
