@@ -17,7 +17,8 @@ const MORE_COLUMNS: [&str; 3] = ["FAILURES", "SEEN-FROM", "ZONE"];
 
 const AFTER_HELP: &str = "\
 IN-FLIGHT is the sum over the peers that send to the endpoint, and LATENCY the mean of their
-averages. EJECTED counts those that avoid it after failures. -o wide has a row for each such peer.";
+averages. EJECTED counts those that avoid it after failures. -o wide has a row for each such peer.
+The state `unhealthy` means that the endpoint fails the health check of a RoutePolicy.";
 
 /// Flags of `meshctl endpoints`.
 #[derive(clap::Args)]

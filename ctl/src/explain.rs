@@ -1,5 +1,5 @@
-//! `meshctl explain`: shows the status that a request would get, which route would serve it, and why the others
-//! would not.
+//! `meshctl explain`: shows the status that a request would get, which route would serve it, why the others would
+//! not, and which policies apply.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -139,6 +139,14 @@ fn print(screen: &Screen, request: &ExplainRequest, explanation: &Explanation) -
         if !shown.is_empty() {
             screen.table(&matches(&shown))?;
         }
+        if !told.policies.is_empty() {
+            screen.lines(&[Vec::new()])?;
+            screen.table(&policies(told))?;
+        }
+        if !told.settings.is_empty() {
+            screen.lines(&[Vec::new()])?;
+            screen.table(&settings(told))?;
+        }
         if !told.endpoints.is_empty() {
             screen.lines(&[Vec::new()])?;
             screen.table(&endpoints(told))?;
@@ -198,6 +206,31 @@ fn matches(shown: &[&Tried]) -> Table {
             plain(&route.backends_text),
             plain(&route.policies_text),
         ]);
+    }
+    table
+}
+
+/// One row for each restriction.
+fn policies(told: &Explained) -> Table {
+    let mut table = Table::new(&["POLICY", "SCOPE", "RESTRICTION"]);
+    for policy in &told.policies {
+        let problem = policy.problem.iter().map(|problem| Cell::new(format!("closes the route: {problem}"), Tint::Bad));
+        let mut cells: Vec<Cell> = problem.chain(policy.restrictions.iter().map(plain)).collect();
+        if cells.is_empty() {
+            cells.push(plain(""));
+        }
+        for cell in cells {
+            table.push(vec![plain(&policy.object), plain(&policy.scope), cell]);
+        }
+    }
+    table
+}
+
+fn settings(told: &Explained) -> Table {
+    let mut table = Table::new(&["SETTING", "VALUE", "FROM", "OVERRIDES"]);
+    for setting in &told.settings {
+        let overrides = setting.overrides.join(", ");
+        table.push(vec![plain(&setting.name), plain(&setting.value), plain(&setting.source), plain(overrides)]);
     }
     table
 }

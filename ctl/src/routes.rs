@@ -54,6 +54,7 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
         host: args.host.unwrap_or_default(),
         namespace: args.namespace.unwrap_or_default(),
         gateway: args.gateway.unwrap_or_default(),
+        name: String::new(),
     };
     let top = TopRequest { window_seconds: SAMPLE_WINDOW, rules: true, ..TopRequest::default() };
     let mut meter = args.stats.then(|| Meter { feed: Feed::new(mesh, top), failed: None });

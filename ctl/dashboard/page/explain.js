@@ -4,6 +4,7 @@ import { describe, get } from "./api.js";
 import { h } from "./dom.js";
 import { backends, count, host, parent, percent, policies, qualified, reference } from "./format.js";
 import { badge, card, code, field, heading, input, muted, routeLink } from "./parts.js";
+import { policyTables } from "./policies.js";
 import { Table } from "./table.js";
 
 // The form outlives the view, so that it is still filled in after a look at a route.
@@ -91,6 +92,7 @@ function result(explained) {
     [`${parent(explained)}, port ${explained.port} `, outcome],
     others,
     rules("Rules tried", samePath),
+    policyTables(explained.applied),
     endpoints.length > 0 && new Table("Endpoints", endpointColumns, (it) => `${it.backend} ${it.address}`).update(endpoints, "").element,
     otherPath.length > 0 && h("details", {}, h("summary", {}, `${count(otherPath.length, "rule")} with another path`), rules("Other rules", otherPath)),
   );

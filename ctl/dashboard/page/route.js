@@ -4,12 +4,14 @@ import { get } from "./api.js";
 import { reportMissing } from "./banners.js";
 import { watchRoutes } from "./catalog.js";
 import { h, patch } from "./dom.js";
-import { backends, distinct, duration, groupBy, host, parent, policies, qualified, reference, some, whole } from "./format.js";
+import { backends, compare, distinct, duration, groupBy, host, parent, policies, qualified, reference, some, whole } from "./format.js";
 import { poll, watchTraffic } from "./live.js";
 import { badge, card, code, muted, trafficColumns, trafficTiles } from "./parts.js";
+import { policyTables } from "./policies.js";
 import { Table } from "./table.js";
 
 const ENDPOINTS_POLL_MS = 2000;
+const POLICIES_POLL_MS = 500;
 const MAX_LISTED = 6;
 
 /** @type {View} */
@@ -25,6 +27,8 @@ export function routeView(root, signal, name) {
   const summary = h("p", { class: "muted" }, "Loading…");
   const tiles = h("dl", { class: "tiles" });
   const ruleTable = rulesTable((rule) => top?.rules.find((traffic) => own(traffic) && traffic.rule === rule)?.stats);
+  /** @type {Route[] | undefined} */
+  let lines;
   const endpoints = endpointsTable();
   const findings = findingsTable();
   const tap = h("a", { class: "button", href: `#/tap/${encodeURI(namespaced)}` }, "Tap this route");
@@ -32,6 +36,7 @@ export function routeView(root, signal, name) {
     h("div", { class: "heading" }, h("div", {}, h("a", { href: "#/routes" }, "← All routes"), title, summary), tap),
     tiles,
     card("Rules and policies", ruleTable.element),
+    policyCards(signal, name, () => lines),
     card("Backends", endpoints.element),
     card("Findings", findings.element),
   );
@@ -42,7 +47,8 @@ export function routeView(root, signal, name) {
   render();
   watchRoutes(signal, (routes) => {
     const route = routes.find((route) => route.name === name);
-    rules = [...groupBy(route?.lines ?? [], (line) => String(line.rule)).values()].sort(([a], [b]) => a.rule - b.rule);
+    lines = route?.lines;
+    rules = [...groupBy(lines ?? [], (line) => String(line.rule)).values()].sort(([a], [b]) => a.rule - b.rule);
     patch(title, route?.name ?? "No such route");
     patch(summary, route ? attachments(route.lines) : "It may have been deleted.");
     findings.update(route?.findings ?? [], "No findings.");
@@ -58,6 +64,36 @@ export function routeView(root, signal, name) {
     reportMissing("endpoints", response.missing);
     endpoints.update([...empty, ...response.endpoints], "The route has no backends.");
   });
+}
+
+/**
+ * One card for each set of policies, with the rules and listeners that have it. They are loaded again when `current`
+ * returns other lines.
+ * @type {(signal: AbortSignal, name: string, current: () => Route[] | undefined) => HTMLElement}
+ */
+function policyCards(signal, name, current) {
+  const element = h("div");
+  /** @type {Route[] | undefined} */
+  let loadedFor;
+  let shown = "";
+  poll("the policies", POLICIES_POLL_MS, signal, async (active) => {
+    const lines = current();
+    if (lines === loadedFor) return;
+    const first = lines?.[0];
+    const routes = first ? (await get("route", active, [["namespace", first.namespace], ["name", first.name]])).routes : [];
+    const covered = routes.filter((line) => reference(line) === name && line.applied);
+    loadedFor = lines;
+    // Every revision brings new lines, and most change nothing here.
+    if (shown === JSON.stringify(covered)) return;
+    shown = JSON.stringify(covered);
+    element.replaceChildren(...[...groupBy(covered, (line) => JSON.stringify(line.applied)).values()].map((group) => {
+      const rules = distinct(group.map((line) => `#${line.rule}`)).sort(compare);
+      const listeners = distinct(group.map((line) => `${parent(line)} (${line.listener})`));
+      const title = `Policies of ${rules.length > 1 ? "rules" : "rule"} ${some(rules, MAX_LISTED)} `;
+      return card([title, muted(`on ${some(listeners, MAX_LISTED)}`)], policyTables(group[0].applied));
+    }));
+  });
+  return element;
 }
 
 /** @param {Route[]} lines */

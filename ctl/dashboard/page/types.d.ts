@@ -11,7 +11,12 @@ interface Route extends ObjectName {
   host: string; path: string; matches: string; rule: number; ruleName: string; backends: string; policies: string;
   qualifiedBackends: string; qualifiedPolicies: string;
   gatewayKind: string; gatewayNamespace: string; gatewayName: string; port: number; protocol: string; clients: string;
+  listener: string; applied: AppliedPolicies | null;
 }
+
+interface AppliedPolicy { object: string; scope: string; restrictions: string[]; problem: string }
+interface AppliedSetting { name: string; value: string; source: string; overrides: string[] }
+interface AppliedPolicies { policies: AppliedPolicy[]; settings: AppliedSetting[] }
 
 interface Load { node: string; inFlight: number; latencyMs: number; ejected: boolean }
 interface Endpoint { backend: string; address: string; pod: string; node: string; namespace?: string }
@@ -24,7 +29,7 @@ interface Edit { head: Head | null; publishedMs: number; changed: string[]; chan
 interface Tried { route: Route | null; verdict: string; lacks: string }
 interface Explained {
   gatewayKind: string; gatewayNamespace: string; gatewayName: string; port: number; status: number; reason: string;
-  tried: Tried[]; endpoints: Endpoint[];
+  tried: Tried[]; endpoints: Endpoint[]; applied: AppliedPolicies | null;
   possible: { status: number; reason: string; condition: string; percent: number }[];
 }
 
@@ -47,6 +52,7 @@ interface Api {
   status: Status;
   peers: { peers: Peer[] };
   routes: { head: Head | null; routes: Route[] };
+  route: { routes: Route[] };
   findings: { findings: Finding[] };
   explain: { refused: number; reason: string; client: string; explained: Explained[] };
   endpoints: { endpoints: EndpointInfo[]; emptyBackends: string[]; missing: MissingNode[] };

@@ -46,6 +46,11 @@ impl<C: Connector> Api<C> {
             "status" => self.call(async |peer| admin(peer).get_status(pb::GetStatusRequest {}).await).await,
             "peers" => self.call(async |peer| admin(peer).list_peers(pb::ListPeersRequest {}).await).await,
             "routes" => self.call(async |peer| admin(peer).list_routes(pb::ListRoutesRequest::default()).await).await,
+            "route" => {
+                let (namespace, name) = (query.get("namespace"), query.get("name"));
+                let request = pb::ListRoutesRequest { namespace, name, ..Default::default() };
+                self.call(async |peer| admin(peer).list_routes(request.clone()).await).await
+            }
             "findings" => {
                 self.call(async |peer| admin(peer).list_findings(pb::ListFindingsRequest::default()).await).await
             }

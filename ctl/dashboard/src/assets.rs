@@ -28,6 +28,7 @@ const FILES: &[(&str, &str)] = embed![
     "node-map.js",
     "nodes.js",
     "parts.js",
+    "policies.js",
     "route.js",
     "routes.js",
     "table.js",

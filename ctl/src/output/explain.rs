@@ -39,6 +39,36 @@ pub struct Explained {
     pub possible: Vec<PossibleReply>,
     /// `Gateway`, or `Service` if `gateway` names a Service whose routes handle the request.
     pub gateway_kind: String,
+    /// The RoutePolicies and listener filters that cover the request, in the order in which they run.
+    pub policies: Vec<AppliedPolicy>,
+    /// The settings that result from them.
+    pub settings: Vec<AppliedSetting>,
+}
+
+/// A RoutePolicy, or an `ExternalAuth` filter of a listener.
+#[derive(Debug, PartialEq, Serialize)]
+pub struct AppliedPolicy {
+    /// Such as `routepolicy/shop/login`. For the filter of a listener, the Gateway.
+    pub object: String,
+    /// What it is attached to: `listener filter`, `default`, `gateway`, `listener set`, `listener`, `route` or `rule`.
+    pub scope: String,
+    /// A summary of each restriction.
+    pub restrictions: Vec<String>,
+    /// Why it closes the route, if it does.
+    pub problem: Option<String>,
+}
+
+/// The value that a setting has for the request.
+#[derive(Debug, PartialEq, Serialize)]
+pub struct AppliedSetting {
+    /// Its field in a RoutePolicy, such as `timeouts.request`.
+    pub name: String,
+    /// Its value.
+    pub value: String,
+    /// The policy or route that it comes from.
+    pub source: String,
+    /// The policies whose value it overrides.
+    pub overrides: Vec<String>,
 }
 
 impl Explained {
@@ -108,6 +138,19 @@ impl From<proto::ExplainResponse> for Explanation {
 
 impl From<proto::Explained> for Explained {
     fn from(explained: proto::Explained) -> Self {
+        let applied = explained.applied.unwrap_or_default();
+        let policy = |proto::AppliedPolicy { object, scope, restrictions, problem }| AppliedPolicy {
+            object,
+            scope,
+            restrictions,
+            problem: some(problem),
+        };
+        let setting = |proto::AppliedSetting { name, value, source, overrides }| AppliedSetting {
+            name,
+            value,
+            source,
+            overrides,
+        };
         Self {
             gateway: ObjectName { namespace: explained.gateway_namespace, name: explained.gateway_name },
             port: explained.port,
@@ -117,6 +160,8 @@ impl From<proto::Explained> for Explained {
             endpoints: explained.endpoints.into_iter().map(Endpoint::from).collect(),
             possible: explained.possible.into_iter().map(PossibleReply::from).collect(),
             gateway_kind: some(explained.gateway_kind).unwrap_or_else(|| "Gateway".to_owned()),
+            policies: applied.policies.into_iter().map(policy).collect(),
+            settings: applied.settings.into_iter().map(setting).collect(),
         }
     }
 }

@@ -71,6 +71,7 @@ pub fn routes() -> ListRoutesResponse {
         addresses: vec!["127.1.0.2:10443".into()],
         gateway_kind: "Gateway".into(),
         clients: String::new(),
+        applied: None,
     };
     let all = Route {
         host: String::new(),

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use http::{Request, request};
 use meshgate_core::sanitize::path::escaped;
 use meshgate_core::snapshot::{Frontend, Key};
-use meshgate_core::table::{MatchOutcome, RouteExplanation, RouteLine, Sender, Table};
+use meshgate_core::table::{MatchOutcome, PolicyReport, RouteExplanation, RouteLine, Sender, Table};
 use meshgate_proto::admin as pb;
 
 /// The kind, namespace and name of a route's parent: a Gateway or a Service.
@@ -54,7 +54,45 @@ pub fn route(line: RouteLine, addresses: &BTreeMap<(String, u32), Vec<String>>) 
         addresses: addresses.get(&(gateway, port)).cloned().unwrap_or_default(),
         gateway_kind: kind.to_owned(),
         clients: clients.unwrap_or_default().to_owned(),
+        applied: None,
     }
+}
+
+/// Like [`route`], for a line that a request lists. If the request names a route, only its lines are converted, each
+/// with its policies.
+pub fn requested_route(
+    table: &Table,
+    request: &pb::ListRoutesRequest,
+    line: RouteLine,
+    addresses: &BTreeMap<(String, u32), Vec<String>>,
+) -> Option<pb::Route> {
+    if request.name.is_empty() {
+        return Some(route(line, addresses));
+    }
+    let applied = (*line.route.name == *request.name).then(|| applied(table.policies_of(&line)))?;
+    Some(pb::Route { applied, ..route(line, addresses) })
+}
+
+/// A rule without policies has no message.
+fn applied(report: PolicyReport) -> Option<pb::AppliedPolicies> {
+    let reference = |key: &Key| match &*key.namespace {
+        "" => format!("ingressclass/{}", key.name),
+        namespace => format!("{}/{namespace}/{}", key.kind.name().to_ascii_lowercase(), key.name),
+    };
+    let policies = report.policies.into_iter().map(|line| pb::AppliedPolicy {
+        object: reference(&line.object),
+        scope: line.scope.to_owned(),
+        restrictions: line.restrictions,
+        problem: line.problem.unwrap_or_default().to_owned(),
+    });
+    let settings = report.settings.into_iter().map(|line| pb::AppliedSetting {
+        source: reference(&line.source),
+        overrides: line.overrides.iter().map(reference).collect(),
+        name: line.name,
+        value: line.value,
+    });
+    let applied = pb::AppliedPolicies { policies: policies.collect(), settings: settings.collect() };
+    (!applied.policies.is_empty()).then_some(applied)
 }
 
 /// Like [`explain_with`], for a peer with default settings. An invalid client counts as unknown.
@@ -181,5 +219,6 @@ fn explanation_to_proto(explained: RouteExplanation<'_>) -> pb::Explained {
         reason: reason.to_owned(),
         tried: tried.collect(),
         endpoints: endpoints.collect(),
+        applied: applied(explained.policies),
     }
 }

@@ -14,7 +14,7 @@ use super::gateway::ListenerEntry;
 use super::ingress_hosts::is_default;
 use super::lines::line;
 use super::mismatch::Mismatch;
-use super::{Decision, Endpoint, Matched, RequestHead, RouteLine, Table};
+use super::{Decision, Endpoint, Matched, PolicyReport, RequestHead, RouteLine, Table};
 use crate::sanitize::{self, Canonical, Cidr, Connection, Refused};
 use crate::snapshot::{HostPattern, Key, Kind, Protocol};
 use crate::template::RequestVariables;
@@ -60,6 +60,8 @@ pub struct RouteExplanation<'t> {
     pub services: Vec<&'t Key>,
     /// The response that the client would get.
     pub forecast: Forecast,
+    /// The RoutePolicies and listener filters that cover the request.
+    pub policies: PolicyReport,
 }
 
 /// A request as an HTTP/1.1 client sends it, and where the client connects to.
@@ -217,7 +219,7 @@ impl Table {
         let proxies = trusted.as_deref().filter(|_| gateway.kind == Kind::Gateway).unwrap_or_default();
         let client = sent.sender.address.map(|address| sanitize::client_address(address, head.headers, proxies));
         let secure = trusted.as_ref().and_then(|_| forwarded_tls(head.headers)).unwrap_or(sent.tls);
-        let mut decision = self.decide(gateway, port, &head);
+        let decision = self.decide(gateway, port, &head);
         let steered = self.request_rules_of((gateway, port), &head, &decision).and_then(|holder| {
             let variables = RequestVariables {
                 secure,
@@ -233,18 +235,20 @@ impl Table {
             };
             self.steer((gateway, port), &head, holder, variables)
         });
-        let plan = steered.map(|(matched, plan)| {
-            decision = Decision::Rule(matched);
-            plan
-        });
-        let matched = match decision {
-            Decision::Reject(StatusCode::NOT_FOUND, why) => {
+        let (decision, plan) = steered.map_or((decision, None), |(rule, plan)| (Decision::Rule(rule), Some(plan)));
+        let (matched, unrouted) = match (decision, self.unrouted_rule(gateway, port, head.host)) {
+            (Decision::Rule(matched), _) => (matched, None),
+            (Decision::Reject(status, why), Some(rule)) if status != StatusCode::MISDIRECTED_REQUEST => {
+                (rule, Some((status.as_u16(), why)))
+            }
+            (Decision::Reject(StatusCode::NOT_FOUND, why), _) => {
                 let forecast = Forecast::unrouted(self, gateway, client, head.headers);
                 let rejected = rejection((gateway, port), forecast.reply.unwrap_or((404, why)), tried);
                 return Some(RouteExplanation { forecast, ..rejected });
             }
-            Decision::Reject(status, why) => return Some(rejection((gateway, port), (status.as_u16(), why), tried)),
-            Decision::Rule(matched) => matched,
+            (Decision::Reject(status, why), _) => {
+                return Some(rejection((gateway, port), (status.as_u16(), why), tried));
+            }
         };
         let routed = RoutedRequest {
             plan,
@@ -257,8 +261,11 @@ impl Table {
             client,
             secure,
             tls: sent.tls,
+            before_routing: self.before_routing(gateway, port, head.host).unwrap_or_default(),
+            unrouted,
         };
-        Some(self.served((gateway, port), &matched, tried, routed.forecast()))
+        let served = self.served((gateway, port), &matched, tried, routed.forecast());
+        Some(RouteExplanation { rejected: unrouted.and(served.forecast.reply), ..served })
     }
 
     /// Explains a request whose TLS a class passes through. A client that is not admitted sees a closed connection,
@@ -271,7 +278,9 @@ impl Table {
         let (entry, found) = self.passthrough(gateway, port, &sent.server)?;
         let matched = Matched::new(&entry.listener.name, found);
         let tried = vec![(line(gateway, entry, &HostPattern::Exact(sent.server.clone()), found), MatchOutcome::Taken)];
-        let is_denied = sent.sender.address.is_some_and(|client| !matched.action.admits_connection(client));
+        let is_closed = matched.action.policies.as_ref().is_some_and(|policies| policies.broken);
+        let is_denied =
+            is_closed || sent.sender.address.is_some_and(|client| !matched.action.admits_connection(client));
         let forecast = Forecast { reply: is_denied.then_some((403, "client_denied")), possible: Vec::new() };
         Some(self.served((gateway, port), &matched, tried, forecast))
     }
@@ -289,7 +298,8 @@ impl Table {
             port.endpoints.iter().map(move |endpoint| (service, (format!("{}:{number}", service.name), endpoint)))
         });
         let (services, endpoints) = endpoints.unzip();
-        RouteExplanation { gateway, port, rejected: None, tried, endpoints, services, forecast }
+        let policies = self.report(gateway, matched.listener, matched.route, matched.action);
+        RouteExplanation { gateway, port, rejected: None, tried, endpoints, services, forecast, policies }
     }
 }
 
@@ -327,5 +337,6 @@ fn rejection<'t>(
         endpoints: Vec::new(),
         services: Vec::new(),
         forecast,
+        policies: PolicyReport::default(),
     }
 }

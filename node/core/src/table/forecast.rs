@@ -8,6 +8,7 @@ use std::net::IpAddr;
 use http::header::{AUTHORIZATION, CONTENT_LENGTH};
 use http::{HeaderMap, request};
 
+use super::forecast_policies::rate_limit;
 use super::{Denial, Endpoint, Flow, Matched, Origin, ServicePort, Table};
 use crate::evaluate::Plan;
 use crate::filter::{apply_rewrite, preflight};
@@ -18,7 +19,7 @@ use crate::snapshot::{Blocklist, ErrorPages, ExternalTarget};
 /// The status and reason of a local reply.
 pub type Reply = (u16, &'static str);
 
-const RULE_BROKEN: Reply = (500, "rule_broken");
+pub(super) const RULE_BROKEN: Reply = (500, "rule_broken");
 const NO_ROUTE: Reply = (404, "no_route");
 const CLIENT_BLOCKED: Reply = (403, "client_blocked");
 const CLIENT_DENIED: Reply = (403, "client_denied");
@@ -62,6 +63,10 @@ pub(super) struct RoutedRequest<'a> {
     pub(super) tls: bool,
     /// The result of its request rules.
     pub(super) plan: Option<Plan<'a>>,
+    /// The rules of the listener's filters.
+    pub(super) before_routing: Vec<Matched<'a>>,
+    /// The reply of the table, if `matched` is the listener's rule for requests without a route.
+    pub(super) unrouted: Option<Reply>,
 }
 
 impl Table {
@@ -95,16 +100,29 @@ impl Forecast {
     }
 
     pub(super) fn may_get(&mut self, reply: Reply, condition: impl Into<String>) {
-        self.possible.push(PossibleReply { reply, condition: condition.into(), percent: None });
+        let possible = PossibleReply { reply, condition: condition.into(), percent: None };
+        if !self.possible.contains(&possible) {
+            self.possible.push(possible);
+        }
     }
 }
 
 impl RoutedRequest<'_> {
     pub(super) fn forecast(&self) -> Forecast {
         let mut forecast = Forecast::default();
-        forecast.reply = self.admit(&mut forecast).and_then(|()| self.dispatch(&mut forecast)).err();
+        forecast.reply = self.serve(&mut forecast).err();
         self.error_pages(&mut forecast);
         forecast
+    }
+
+    fn serve(&self, forecast: &mut Forecast) -> Result<(), Reply> {
+        self.listener_filters(forecast)?;
+        match self.unrouted {
+            None => self.admit(forecast).and_then(|()| self.dispatch(forecast)),
+            Some((404, _)) if self.matched.action.broken => Err(RULE_BROKEN),
+            Some(reply @ (404, _)) => self.admit(forecast).and(Err(reply)),
+            Some(reply) => Err(reply),
+        }
     }
 
     /// Replaces the local replies that the rule has error pages for. A page comes from a pod.
@@ -146,6 +164,7 @@ impl RoutedRequest<'_> {
             let verdict = self.table.judge_entering(self.gateway, self.port);
             verdict.of_request(self.parts.method.as_str(), self.path).map_err(denied)?;
         }
+        self.policies(self.matched.action, forecast)?;
         if let Some(reply) = self.plan.as_ref().and_then(|plan| plan.reply.as_ref()) {
             return Err((reply.status, reply.reason));
         }
@@ -160,15 +179,15 @@ impl RoutedRequest<'_> {
             Some(plan) if plan.is_denied => return Err(CLIENT_DENIED),
             _ => {}
         }
+        self.access_filters(filters, forecast)?;
+        self.direct_response()
+    }
+
+    /// Runs the access filters of a rule, a policy or a listener.
+    pub(super) fn access_filters(&self, filters: &[Filter], forecast: &mut Forecast) -> Result<(), Reply> {
         let mut access: Vec<&Filter> = filters.iter().filter(|filter| filter.is_guard()).collect();
         access.retain(|filter| !matches!(filter, Filter::Block(_)));
-        access.sort_by_key(|filter| match filter {
-            Filter::Limits(_) => 0,
-            Filter::Clients(_) => 1,
-            Filter::BodySize(_) => 2,
-            Filter::BasicAuth(_) => 3,
-            _ => 4,
-        });
+        access.sort_by_key(|filter| access_order(filter));
         access.into_iter().try_for_each(|filter| match filter {
             Filter::BasicAuth(BasicAuth { any_of: Some(ranges), .. }) => self.one_of_several(filter, ranges, forecast),
             Filter::ExternalAuth(auth) => match &auth.options.any_of {
@@ -198,7 +217,10 @@ impl RoutedRequest<'_> {
     }
 
     fn traffic(&self) -> Option<&crate::snapshot::TrafficSettings> {
-        self.table.traffic(self.gateway, self.matched.route)
+        match self.unrouted {
+            Some(_) => self.table.gateway_traffic(self.gateway),
+            None => self.table.traffic(self.gateway, self.matched.route),
+        }
     }
 
     fn preflight(&self, filters: &[Filter]) -> Result<(), Reply> {
@@ -234,23 +256,28 @@ impl RoutedRequest<'_> {
                 Some(_) => return Err(CLIENT_DENIED),
                 None => forecast.may_get(CLIENT_DENIED, "if the route does not allow the source address"),
             },
-            Filter::BodySize(limit) => {
-                let declared = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse::<u64>().ok());
-                if declared.is_some_and(|length| length > *limit) {
-                    return Err((413, "body_too_large"));
-                }
-            }
+            Filter::BodySize(limit) => self.body_size(*limit)?,
             Filter::BasicAuth(_) if !headers.contains_key(AUTHORIZATION) => return Err(UNAUTHORIZED),
             Filter::BasicAuth(_) => forecast.may_get(UNAUTHORIZED, "if the credentials are wrong"),
             Filter::ExternalAuth(auth) => self.external_auth(auth, forecast)?,
             Filter::RequestHeaders(_) | Filter::ResponseHeaders(_) | Filter::Redirect(_) => {}
             Filter::Rewrite(_) | Filter::Mirror(_) | Filter::Cors(_) | Filter::Rules(_) => {}
-            Filter::Jwt(_) | Filter::Oidc(_) | Filter::ApiKeys(_) | Filter::RateLimit(_) => {}
+            Filter::ApiKeys(keys) => self.api_key(keys, forecast)?,
+            Filter::Jwt(jwt) => self.jwt(jwt, forecast)?,
+            Filter::Oidc(login) => self.login(login, forecast)?,
+            Filter::RateLimit(limit) => rate_limit(limit, forecast),
+            // It follows all access filters.
             Filter::DirectResponse(_) => {}
             Filter::ErrorPages(_) | Filter::Fallback(_) => {}
             Filter::Balancing(_) | Filter::Failover(_) | Filter::ResponseRewrite(_) => {}
         }
         Ok(())
+    }
+
+    fn body_size(&self, limit: u64) -> Result<(), Reply> {
+        let declared =
+            self.parts.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse::<u64>().ok());
+        if declared.is_some_and(|length| length > limit) { Err((413, "body_too_large")) } else { Ok(()) }
     }
 
     fn external_auth(&self, auth: &ExternalAuth, forecast: &mut Forecast) -> Result<(), Reply> {
@@ -262,12 +289,22 @@ impl RoutedRequest<'_> {
             BackendTarget::External(target) => target.refusal().is_none(),
             BackendTarget::Invalid { .. } => false,
         };
+        if let Some(standard) = auth.options.standard.as_ref().filter(|standard| standard.max_body > 0) {
+            self.body_size(standard.max_body.into())?;
+        }
         // Its rules may answer in place of the service.
         if auth.options.rules.is_empty()
             && auth.options.local.is_none()
             && !auth.target.as_ref().is_none_or(is_reachable)
         {
             return Err(FAILED);
+        }
+        if auth.options.standard.is_some() {
+            forecast
+                .may_get((403, "auth_denied"), "if the authorization service denies it; the service sets the status");
+            forecast.may_get(FAILED, "if the authorization service fails");
+            forecast.may_get((500, "auth_timeout"), "if the authorization service does not respond in time");
+            return Ok(());
         }
         let anonymous = if auth.sign_in.is_some() { (302, "redirect") } else { UNAUTHORIZED };
         forecast.may_get(anonymous, "if the authentication service does not know the client");
@@ -304,11 +341,13 @@ impl RoutedRequest<'_> {
             (None, target) if target.is_no_paths() => return Err(NO_ROUTE),
             (None, _) => return Err((500, "backend_invalid")),
         };
-        if backend.filters.iter().any(Filter::is_guard) {
+        let is_standard = |filter: &Filter| matches!(filter, Filter::ExternalAuth(it) if it.options.standard.is_some());
+        if backend.filters.iter().any(|filter| filter.restricts() && !is_standard(filter)) {
             return Err(RULE_BROKEN);
         }
         self.redirect(&backend.filters)?;
         self.preflight(&backend.filters)?;
+        self.access_filters(&backend.filters, forecast)?;
         let path = self.rewritten_path(backend)?;
         let port = match port {
             Ok(port) => port,
@@ -364,6 +403,23 @@ impl RoutedRequest<'_> {
 
     fn is_captured(&self) -> bool {
         self.gateway.kind == Kind::Frontend
+    }
+}
+
+/// The position of a filter among the access filters of one rule or policy.
+pub(super) fn access_order(filter: &Filter) -> u8 {
+    match filter {
+        Filter::Limits(_) => 0,
+        Filter::Clients(_) => 1,
+        Filter::RateLimit(limit) if !limit.key.needs_identity() => 2,
+        Filter::BodySize(_) => 3,
+        Filter::BasicAuth(_) => 4,
+        Filter::ApiKeys(_) => 5,
+        Filter::Jwt(_) => 6,
+        Filter::Oidc(_) => 7,
+        Filter::RateLimit(_) => 9,
+        Filter::DirectResponse(_) => 10,
+        _ => 8,
     }
 }
 

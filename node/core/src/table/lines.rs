@@ -7,7 +7,7 @@ use super::gateway::ListenerEntry;
 use super::path::Candidate;
 use super::route::{CompiledMatch, CompiledRule, Value};
 use super::{RouteLine, Table};
-use crate::snapshot::{Backend, BackendTarget, HostPattern, Key, PathMatch, StringMatch, Timeouts};
+use crate::snapshot::{Backend, BackendTarget, Filter, HostPattern, Key, PathMatch, StringMatch, Timeouts};
 
 impl Table {
     /// One line for each (listener, host, match), in order of precedence within a host. Sorted by
@@ -105,7 +105,10 @@ fn backends(backends: &[Backend], name: fn(&BackendTarget) -> String) -> String 
 
 fn policies(rule: &CompiledRule, name: fn(&BackendTarget) -> String) -> String {
     let action = &rule.action;
-    let mut parts: Vec<String> = action.filters.iter().map(|filter| filter.summary(name)).collect();
+    let mut parts: Vec<String> = action.all_filters().map(|filter| filter.summary(name)).collect();
+    let settings = action.policies.iter().flat_map(|policies| &policies.settings);
+    let is_off = |filter: &&Filter| matches!(filter, Filter::Compress(it) if it.codings.is_empty());
+    parts.extend(settings.filter(|filter| !is_off(filter)).map(|filter| filter.summary(name)));
     if action.backends.iter().any(|backend| !backend.filters.is_empty()) {
         parts.push("filters by backend".to_owned());
     }

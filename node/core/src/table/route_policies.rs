@@ -156,7 +156,8 @@ impl RoutePolicies {
         sources
     }
 
-    fn listener(&self, gateway: &Key, name: &str) -> Option<&Arc<BoundListener>> {
+    /// A listener, if it has a filter or a policy.
+    pub(super) fn listener(&self, gateway: &Key, name: &str) -> Option<&Arc<BoundListener>> {
         self.gateways.get(gateway)?.listeners.get(name)
     }
 
