@@ -5,23 +5,24 @@ use meshgate_core::snapshot::{
     AppProtocol, ClientValidationMode, HttpMatch, PathMatch, RpcMatch, StringMatch, ValueMatch,
 };
 
+use crate::any_policy;
 use crate::fixtures::*;
 
 /// A source of small choices.
-struct Bits(u64);
+pub struct Bits(u64);
 
 impl Bits {
-    fn below(&mut self, limit: u64) -> usize {
+    pub fn below(&mut self, limit: u64) -> usize {
         let choice = self.0 % limit;
         self.0 /= limit;
         usize::try_from(choice).expect("limits are small")
     }
 
-    fn one<'a, T: ?Sized>(&mut self, of: &[&'a T]) -> &'a T {
+    pub fn one<'a, T: ?Sized>(&mut self, of: &[&'a T]) -> &'a T {
         of[self.below(of.len() as u64)]
     }
 
-    fn maybe(&mut self) -> bool {
+    pub fn maybe(&mut self) -> bool {
         self.below(2) == 0
     }
 }
@@ -30,7 +31,7 @@ const NAMESPACES: [&str; 2] = ["a", "b"];
 const HOSTS: [&str; 5] = ["x.com", "*.x.com", "y.x.com", "*", "*.y.x.com"];
 const CLASSES: [&str; 2] = ["meshgate", "other"];
 
-fn name(bits: &mut Bits, of: &[&str]) -> String {
+pub fn name(bits: &mut Bits, of: &[&str]) -> String {
     format!("{}/{}", bits.one(&NAMESPACES), bits.one(of))
 }
 
@@ -246,7 +247,7 @@ fn some_config_map(bits: &mut Bits) -> Object {
 }
 
 /// How many kinds [`some_object`] knows; some of them stand for several.
-pub const KINDS: u8 = 25;
+pub const KINDS: u8 = 39;
 
 /// Mostly Ingresses, what they refer to, and routes to the same Services.
 pub const OF_INGRESSES: &[u8] = &[1, 4, 4, 4, 4, 4, 4, 5, 7, 7, 13, 18, 19, 20];
@@ -257,6 +258,17 @@ pub const OF_CLASSES: &[u8] = &[0, 2, 4, 4, 4, 4, 5, 7, 10, 10, 12, 18, 18, 19, 
 /// Mostly Gateways, ListenerSets and policies, what they refer to, and their routes.
 pub const OF_GATEWAYS: &[u8] =
     &[0, 0, 1, 1, 2, 2, 3, 4, 5, 7, 8, 9, 11, 12, 12, 13, 21, 21, 21, 21, 22, 22, 23, 24, 24];
+
+/// Mostly RoutePolicies, what they refer to, and what they are attached to.
+pub const OF_ROUTE_POLICIES: &[u8] =
+    &[3, 5, 12, 13, 22, 23, 25, 25, 25, 25, 25, 26, 26, 27, 27, 28, 28, 29, 30, 31, 32, 36, 37];
+
+/// Mostly RoutePolicies for Ingresses and their classes.
+pub const OF_INGRESS_POLICIES: &[u8] = &[4, 5, 7, 20, 26, 30, 30, 33, 37, 37, 37, 37, 38, 38, 38];
+
+/// Mostly the experimental kinds, what they refer to, and their users.
+pub const OF_EXPERIMENTAL: &[u8] =
+    &[4, 5, 7, 13, 23, 25, 27, 27, 27, 28, 29, 30, 31, 32, 32, 32, 33, 33, 34, 34, 35, 36];
 
 /// Some object of a kind.
 pub fn some_object(kind: u8, bits: u64) -> Object {
@@ -317,6 +329,20 @@ pub fn some_object(kind: u8, bits: u64) -> Object {
         24 => with_route(some_route(bits, &[ObjectKind::HttpRoute]), |route| {
             route.parents.iter_mut().filter(|to| to.name == "h").for_each(|to| to.name = "g".into());
         }),
+        25 => any_policy::some_route_policy(bits, false),
+        26 => any_policy::some_secret(bits),
+        27 => any_policy::some_route(bits),
+        28 => any_policy::with_listener_filters(some_edited_gateway(bits), bits),
+        29 => any_policy::with_listener_filters(some_edited_listener_set(bits), bits),
+        30 => any_policy::some_parameters(bits),
+        31 => any_policy::some_grant(bits),
+        32 => any_policy::some_xbackend(bits),
+        33 => any_policy::some_traffic_policy(bits),
+        34 => any_policy::some_telemetry_policy(bits),
+        35 => any_policy::some_pod(bits),
+        36 => any_policy::some_alias(bits),
+        37 => any_policy::some_ingress(bits),
+        38 => any_policy::some_route_policy(bits, true),
         _ => gateway_class(bits.one(&CLASSES)),
     }
 }

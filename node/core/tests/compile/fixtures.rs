@@ -76,6 +76,7 @@ pub fn listener(text: &str) -> Listener {
         clients: None,
         allowed_namespaces: AllowedNamespaces::All,
         allowed_kinds: Vec::new(),
+        filters: Vec::new(),
         unsupported: Vec::new(),
     }
 }
@@ -199,6 +200,7 @@ pub fn slice(name: &str, service: Option<&str>, endpoints: usize) -> Object {
         terminating: false,
         for_zones: vec![],
         for_nodes: vec![],
+        ready_since: None,
     };
     let spec = EndpointSlice {
         service: service.map(Into::into),

@@ -7,8 +7,11 @@ use meshgate_core::intent::*;
 use meshgate_core::snapshot::{AppProtocol, Resource};
 use proptest::prelude::*;
 
-use crate::any::{KINDS, OF_CLASSES, OF_GATEWAYS, OF_INGRESSES, some_object};
+use crate::any::{
+    KINDS, OF_CLASSES, OF_EXPERIMENTAL, OF_GATEWAYS, OF_INGRESS_POLICIES, OF_INGRESSES, OF_ROUTE_POLICIES, some_object,
+};
 use crate::fixtures::*;
+use crate::policy_fixtures::{basic_auth, password_secret, route_policy};
 
 fn change(kind: impl Strategy<Value = u8>) -> impl Strategy<Value = ObjectChange> {
     (kind, any::<u64>(), prop::bool::weighted(0.2)).prop_map(|(kind, bits, remove)| {
@@ -66,8 +69,8 @@ proptest! {
 }
 
 proptest! {
-    // As many as usual for each of the four kinds of steps.
-    #![proptest_config(ProptestConfig::with_cases(4 * ProptestConfig::default().cases))]
+    // As many as usual for each of the seven kinds of steps.
+    #![proptest_config(ProptestConfig::with_cases(7 * ProptestConfig::default().cases))]
 
     #[test]
     fn steps_lead_where_a_start_from_scratch_leads(
@@ -76,6 +79,9 @@ proptest! {
             steps(prop::sample::select(OF_INGRESSES)),
             steps(prop::sample::select(OF_GATEWAYS)),
             steps(prop::sample::select(OF_CLASSES)),
+            steps(prop::sample::select(OF_ROUTE_POLICIES)),
+            steps(prop::sample::select(OF_INGRESS_POLICIES)),
+            steps(prop::sample::select(OF_EXPERIMENTAL)),
         ]
     ) {
         let mut world = World::of([]);
@@ -309,6 +315,28 @@ fn a_grant_visits_only_the_routes_of_the_namespaces_that_it_names() {
     };
     let costs = costs(more, &[put(grant("a/g", "HTTPRoute c", "Service web"))]);
     assert_eq!(costs[0].1, 1);
+}
+
+#[test]
+fn a_route_policy_recompiles_routes_only_if_its_effect_on_them_changes() {
+    let with_realm = |name: &str, target: &str, realm: &str| {
+        route_policy(name, &[target], |policy| {
+            policy.basic_auth = Some(BasicAuthPolicy { realm: realm.into(), ..basic_auth("users") });
+        })
+    };
+    let more = |count: usize| -> Vec<Object> {
+        let own = (0..count).map(|n| route_policy(&format!("a/own{n}"), &[&format!("HTTPRoute r{n}")], |_| {}));
+        own.chain([with_realm("a/all", "Gateway g", "one"), password_secret("a/users", "ann")]).collect()
+    };
+    let changes = [
+        (put(with_realm("a/all", "Gateway g", "two")), 1),
+        (put(password_secret("a/users", "bob")), 1),
+        (put(with_realm("a/new", "HTTPRoute r7", "one")), 2),
+        (put(route("a/r7", "a/g", &["h3.x.com"], vec![rule("/new", &["web:80"])])), 1),
+        (gone(&with_realm("a/new", "HTTPRoute r7", "one")), 2),
+    ];
+    let (changes, resources): (Vec<ObjectChange>, Vec<usize>) = changes.into_iter().unzip();
+    assert_eq!(costs(more, &changes).iter().map(|(_, resources, _)| *resources).collect::<Vec<_>>(), resources);
 }
 
 #[test]

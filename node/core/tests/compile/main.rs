@@ -4,9 +4,11 @@
 
 mod addresses;
 mod any;
+mod any_policy;
 mod backend_tls;
 mod canaries;
 mod enrollment;
+mod experimental;
 mod fixtures;
 mod gateways;
 mod grpc;
@@ -17,7 +19,9 @@ mod listener_sets;
 mod mesh;
 mod parameters;
 mod policies;
+mod policy_fixtures;
 mod refusals;
+mod route_policies;
 mod routes;
 mod speed;
 mod status;
