@@ -128,7 +128,14 @@ fn row(endpoint: &Endpoint, loads: &[Load], wide: bool) -> Row {
         plain(&endpoint.address),
         text(&pod),
         text(&endpoint.node),
-        Cell::new(&endpoint.state, if endpoint.state == "ready" { Tint::Good } else { Tint::Warn }),
+        Cell::new(
+            &endpoint.state,
+            match endpoint.state.as_str() {
+                "ready" => Tint::Good,
+                "unhealthy" => Tint::Bad,
+                _ => Tint::Warn,
+            },
+        ),
         sum(|load| load.in_flight),
         text(&latency.map(human::millis)),
         ejected.clone(),

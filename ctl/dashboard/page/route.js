@@ -130,7 +130,7 @@ function endpointsTable() {
   const state = ({ state, address, loads }) => {
     const ejecting = loads.filter((load) => load.ejected).map((load) => load.node);
     if (ejecting.length) return badge(`ejected by ${some(ejecting, 3)}`, "bad");
-    return badge(state, state === "ready" ? "good" : address ? "warn" : "bad");
+    return badge(state, state === "ready" ? "good" : address && state !== "unhealthy" ? "warn" : "bad");
   };
   /** @param {EndpointInfo} endpoint */
   const latency = ({ loads }) => {

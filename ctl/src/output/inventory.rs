@@ -116,7 +116,7 @@ pub struct Endpoint {
     pub node: Option<String>,
     /// Its zone.
     pub zone: Option<String>,
-    /// `ready`, `terminating`
+    /// `ready`, `terminating`, `unhealthy` (it fails an active health check)
     pub state: String,
     /// One entry for each peer that has sent requests to it.
     pub loads: Vec<Load>,
