@@ -351,7 +351,13 @@ fn service() -> Resource {
     let bundles = Authorities::Bundles(vec![Key::new(Kind::TrustBundle, "shop", "configmap/pods")]);
     let names = vec![SubjectName::Dns("*.example".to_owned()), SubjectName::Uri("spiffe://mesh/cart".to_owned())];
     let tls = |names, authorities| {
-        Some(BackendTls { hostname: "cart.example".to_owned(), names, authorities, client_certificate: None })
+        Some(BackendTls {
+            hostname: "cart.example".to_owned(),
+            names,
+            authorities,
+            client_certificate: None,
+            any_gateway: false,
+        })
     };
     let port =
         |name: &str, port, app, tls| ServicePort { name: name.to_owned(), port, app, tls, proxy_protocol: false };

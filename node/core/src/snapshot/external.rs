@@ -120,8 +120,13 @@ impl ExternalTarget {
     /// Adds TLS, with the host as the server name.
     #[must_use]
     pub fn with_tls(self, authorities: Authorities) -> Self {
-        let tls =
-            Some(BackendTls { hostname: self.host.clone(), names: Vec::new(), authorities, client_certificate: None });
+        let tls = Some(BackendTls {
+            hostname: self.host.clone(),
+            names: Vec::new(),
+            authorities,
+            client_certificate: None,
+            any_gateway: false,
+        });
         ExternalTarget { tls, ..self }
     }
 

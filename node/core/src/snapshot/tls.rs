@@ -13,6 +13,8 @@ pub struct BackendTls {
     pub authorities: Authorities,
     /// The key of the certificate that IngressClasses present to the pod (`proxy-ssl-secret`).
     pub client_certificate: Option<Key>,
+    /// Every Gateway presents `client_certificate`, and never its own certificate, as for an XBackend.
+    pub any_gateway: bool,
 }
 
 /// The CAs trusted to issue a pod's certificate.

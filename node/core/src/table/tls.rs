@@ -38,11 +38,12 @@ impl Table {
 
     /// The client certificate that a Gateway presents to a backend with these settings. One that an Ingress names is
     /// presented only by IngressClasses, so that other Gateways and mesh clients do not gain its rights. A key
-    /// without a name presents none.
+    /// without a name presents none, and so does an XBackend that names no certificate.
     pub fn certificate_for_backend(&self, gateway: &Key, tls: &BackendTls) -> Option<&Certificate> {
         let is_class = gateway.kind == Kind::Gateway && gateway.namespace.is_empty() && !gateway.name.is_empty();
-        match tls.client_certificate.as_ref().filter(|_| is_class) {
+        match tls.client_certificate.as_ref().filter(|_| is_class || tls.any_gateway) {
             Some(key) => self.certificate_by_key(key),
+            None if tls.any_gateway => None,
             None => self.client_certificate(gateway).map(|(_, certificate)| certificate),
         }
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshgate_core::snapshot::{
-    ApiKeys, BackendTls, ClaimRequirement, ClaimRules, CredentialSource, ExternalAccess, Jwt, JwtKeys, JwtProvider,
+    ApiKeys, Authorities, ClaimRequirement, ClaimRules, CredentialSource, ExternalAccess, Jwt, JwtKeys, JwtProvider,
     KeySet, KeySource, LoginEndpoints, Oidc,
 };
 use meshgate_proto::snapshot as pb;
@@ -15,7 +15,7 @@ use super::filter;
 pub(super) mod encode {
     use super::*;
     use crate::commit::key_to_proto;
-    use crate::resource::value::{backend_tls_to_proto, nanos, secret_to_proto};
+    use crate::resource::value::{bundles_to_proto, nanos, secret_to_proto};
 
     pub(in crate::resource) fn jwt(jwt: &Jwt) -> pb::Jwt {
         let provider = |provider: &JwtProvider| {
@@ -90,14 +90,14 @@ pub(super) mod encode {
     }
 
     fn key_source(source: &KeySource) -> pb::KeySource {
-        let authorities = source.authorities.clone();
-        let tls = BackendTls { hostname: String::new(), names: Vec::new(), authorities, client_certificate: None };
         pb::KeySource {
             key: Some(key_to_proto(&source.key)),
             url: source.url.clone(),
             discovery: source.discovery,
             backend: source.backend.as_ref().map(filter::encode::target),
-            tls: Some(backend_tls_to_proto(&tls)),
+            bundles: bundles_to_proto(&source.authorities),
+            system: source.authorities == Authorities::System,
+            anybody: source.authorities == Authorities::Anybody,
             external_enabled: source.access.enabled,
             allowed_ranges: source.access.allowed_ranges.iter().map(ToString::to_string).collect(),
         }
@@ -106,7 +106,7 @@ pub(super) mod encode {
 
 pub(super) mod decode {
     use super::*;
-    use crate::resource::value::{Decoded, all, backend_tls, header_name, key, malformed, secret};
+    use crate::resource::value::{Decoded, all, authorities, header_name, key, malformed, secret};
 
     pub(in crate::resource) fn jwt(message: pb::Jwt) -> Decoded<Arc<Jwt>> {
         let provider = |pb::JwtProvider { issuer, audiences, inline, remote }| {
@@ -180,7 +180,7 @@ pub(super) mod decode {
             url: message.url,
             discovery: message.discovery,
             backend: message.backend.map(filter::decode::target).transpose()?,
-            authorities: backend_tls(message.tls.unwrap_or_default())?.authorities,
+            authorities: authorities(message.anybody, message.system, message.bundles)?,
             access: ExternalAccess { enabled: message.external_enabled, allowed_ranges },
         })
     }

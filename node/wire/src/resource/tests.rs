@@ -152,8 +152,13 @@ fn a_peer_that_knows_no_proxy_protocol_holds_a_service_back_that_asks_for_it() {
 #[test]
 fn the_client_certificate_for_a_backend_survives() {
     let client_certificate = Some(meshgate_core::snapshot::Key::new(Kind::Certificate, "shop", "client"));
-    let tls =
-        BackendTls { hostname: String::new(), names: vec![], authorities: Authorities::Anybody, client_certificate };
+    let tls = BackendTls {
+        hostname: String::new(),
+        names: vec![],
+        authorities: Authorities::Anybody,
+        client_certificate,
+        any_gateway: false,
+    };
     assert_eq!(super::value::backend_tls(super::value::backend_tls_to_proto(&tls)).unwrap(), tls);
 }
 
@@ -164,6 +169,7 @@ fn to_a_peer_that_knows_no_unchecked_certificates_nobody_is_trusted() {
         names: vec![],
         authorities: Authorities::Anybody,
         client_certificate: None,
+        any_gateway: false,
     };
     let port =
         ServicePort { name: "s".into(), port: 443, app: Default::default(), tls: Some(tls), proxy_protocol: false };

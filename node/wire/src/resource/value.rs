@@ -50,13 +50,30 @@ pub(super) fn backend_tls(message: pb::BackendTls) -> Decoded<BackendTls> {
         Some(Name::Uri(uri)) => Ok(SubjectName::Uri(uri)),
         None => Err(malformed("unknown kind of subject name")),
     };
-    let authorities = match (message.anybody, message.system) {
+    let authorities = authorities(message.anybody, message.system, message.bundles)?;
+    let client_certificate = message.client_certificate.map(|certificate| key(Some(certificate))).transpose()?;
+    Ok(BackendTls {
+        hostname: message.hostname,
+        names: all(message.names, name)?,
+        authorities,
+        client_certificate,
+        any_gateway: message.any_gateway,
+    })
+}
+
+pub(super) fn authorities(anybody: bool, system: bool, bundles: Vec<pb::Key>) -> Decoded<Authorities> {
+    Ok(match (anybody, system) {
         (true, _) => Authorities::Anybody,
         (_, true) => Authorities::System,
-        _ => Authorities::Bundles(all(message.bundles, |bundle| key(Some(bundle)))?),
-    };
-    let client_certificate = message.client_certificate.map(|certificate| key(Some(certificate))).transpose()?;
-    Ok(BackendTls { hostname: message.hostname, names: all(message.names, name)?, authorities, client_certificate })
+        _ => Authorities::Bundles(all(bundles, |bundle| key(Some(bundle)))?),
+    })
+}
+
+pub(super) fn bundles_to_proto(authorities: &Authorities) -> Vec<pb::Key> {
+    match authorities {
+        Authorities::Bundles(bundles) => bundles.iter().map(key_to_proto).collect(),
+        Authorities::System | Authorities::Anybody => Vec::new(),
+    }
 }
 
 pub(super) fn service_ref(message: pb::ServiceRef) -> Decoded<BackendTarget> {
@@ -79,16 +96,12 @@ pub(super) fn backend_tls_to_proto(tls: &BackendTls) -> pb::BackendTls {
             SubjectName::Uri(uri) => Name::Uri(uri.clone()),
         }),
     };
-    let (system, bundles) = match &tls.authorities {
-        Authorities::System => (true, Vec::new()),
-        Authorities::Bundles(bundles) => (false, bundles.iter().map(key_to_proto).collect()),
-        Authorities::Anybody => (false, Vec::new()),
-    };
     pb::BackendTls {
         hostname: tls.hostname.clone(),
         names: tls.names.iter().map(name).collect(),
-        system,
-        bundles,
+        system: tls.authorities == Authorities::System,
+        bundles: bundles_to_proto(&tls.authorities),
+        any_gateway: tls.any_gateway,
         anybody: tls.authorities == Authorities::Anybody,
         client_certificate: tls.client_certificate.as_ref().map(key_to_proto),
     }

@@ -222,6 +222,7 @@ impl BackendPolicies {
             names: policy.names.clone(),
             authorities: authorities.unwrap_or(Authorities::Bundles(Vec::new())),
             client_certificate: None,
+            any_gateway: false,
         };
         let (mut services, mut lost, mut missing) = (Vec::new(), 0, 0);
         for (index, target) in policy.targets.iter().enumerate() {
@@ -419,6 +420,7 @@ fn ingress_settings(objects: &Objects, (meta, ingress): IngressEntry<'_>) -> Vec
             names: Vec::new(),
             authorities: authorities.clone(),
             client_certificate: client_certificate.clone(),
+            any_gateway: false,
         });
         let spoken = UpstreamSettings { app: ingress.options.app.unwrap_or_default(), tls };
         Some(IngressPortSettings {

@@ -86,7 +86,7 @@ pub(crate) fn settings(
     });
     let authorities = if tls.authorities.is_empty() { Authorities::System } else { Authorities::Bundles(bundles) };
     let (hostname, names) = (tls.hostname.clone(), tls.names.clone());
-    (Some(BackendTls { hostname, names, authorities, client_certificate }), problems)
+    (Some(BackendTls { hostname, names, authorities, client_certificate, any_gateway: true }), problems)
 }
 
 /// The Service of an XBackend.
