@@ -76,6 +76,7 @@ const HOMES: &[(&str, &[&str])] = &[
             "node/src/admin",
             "node/fuzz",
             "node/dataplane/src/proxy/filter/external_auth/grpc.rs",
+            "node/dataplane/src/proxy/telemetry",
         ],
     ),
     ("tonic", &["node/replica/src/replicate", "node/src/admin", "node/demo", "node/identity/src/join"]),

@@ -10,6 +10,7 @@ mod api_server;
 mod conditions;
 mod demo;
 mod explain;
+mod health_checks;
 mod inspect;
 mod key_sets;
 mod memory;

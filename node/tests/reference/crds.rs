@@ -1,11 +1,16 @@
-//! `crds.md`, generated from the schemas in `manifests/base`.
+//! `crds.md` and `route-policy.md`, generated from the schemas in `manifests/base`.
 
 use meshgate_core::intent::ObjectKind;
 use serde_json::Value;
 
 use crate::page::{Page, assert_same, code_list, root, table};
 
-const MANIFESTS: [&str; 2] = ["manifests/base/crds.yaml", "manifests/base/crd-authorization.yaml"];
+/// Each CRD, with the page that describes it.
+const MANIFESTS: [(&str, &str); 3] = [
+    ("manifests/base/crds.yaml", "crds.md"),
+    ("manifests/base/crd-authorization.yaml", "crds.md"),
+    ("manifests/base/crd-route-policy.yaml", "route-policy.md"),
+];
 
 /// Schema keywords that constrain a value, with the text before and after their number.
 const BOUNDS: [(&str, &str, &str); 5] = [
@@ -26,6 +31,8 @@ fn list(value: &Value) -> impl Iterator<Item = &Value> {
 
 fn type_name(schema: &Value) -> String {
     match text(&schema["type"]).as_str() {
+        "array" if schema["items"]["x-kubernetes-int-or-string"] == true => "list of integers or strings".to_owned(),
+        "" if schema["x-kubernetes-int-or-string"] == true => "integer or string".to_owned(),
         "array" => format!("list of {}s", type_name(&schema["items"])),
         "object" if schema["additionalProperties"].is_object() => {
             format!("map of {}s", type_name(&schema["additionalProperties"]))
@@ -100,15 +107,15 @@ fn section(crd: &Value) -> String {
 
 #[test]
 fn the_page_matches_the_schemas() {
-    let mut page = Page::open("crds.md");
     let mut kinds = Vec::new();
-    for manifest in MANIFESTS {
+    for (manifest, page) in MANIFESTS {
+        let mut page = Page::open(page);
         let crd: Value = serde_saphyr::from_str(&std::fs::read_to_string(root().join(manifest)).unwrap()).unwrap();
         let kind = text(&crd["spec"]["names"]["kind"]);
         page.fill(&kind, &section(&crd["spec"]));
+        page.assert_current();
         kinds.push(kind);
     }
-    page.assert_current();
     let own_kinds = ObjectKind::ALL.iter().filter(|kind| kind.group() == "meshgate.dev");
     assert_same("CRDs", kinds, own_kinds.map(|kind| kind.name().to_owned()));
 }
