@@ -46,7 +46,7 @@ pub(crate) fn policy_key(policy: &ObjectRef) -> Key {
 
 /// The message for a RoutePolicy that is named but missing.
 pub(crate) fn not_found(policy: &ObjectRef) -> String {
-    format!("{policy} does not exist, so requests get 500; create it or correct the name")
+    format!("{policy} does not exist or is invalid, so requests get 500; create it or correct the name")
 }
 
 /// Binds a RoutePolicy.
