@@ -11,6 +11,8 @@ mod mesh;
 mod naive;
 #[path = "prop/policy.rs"]
 mod policy;
+#[path = "prop/route_policies.rs"]
+mod route_policies;
 #[path = "prop/update.rs"]
 mod update;
 

@@ -1,5 +1,6 @@
 //! One resource of each kind with every field set, for tests.
 
+mod route_policies;
 mod upstream;
 mod verified;
 
@@ -9,6 +10,7 @@ use std::time::Duration;
 
 use meshgate_core::snapshot::*;
 
+pub use route_policies::{route_policies, standard_auth};
 pub use upstream::upstream;
 pub use verified::{client_certificate_check, verified};
 

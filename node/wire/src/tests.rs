@@ -211,6 +211,9 @@ fn golden_files() {
     for (key, resource) in examples::resources().into_iter().chain(examples::policies()).chain(examples::tls_hosts()) {
         check_golden(&file_name(&key), &encode(&resource));
     }
+    for (key, resource) in examples::route_policies(&meshgate_core::snapshot::SecretValue::Sealed(vec![1, 2, 3])) {
+        check_golden(&file_name(&key), &encode(&resource));
+    }
     check_golden("httproute-sticky", &encode(&examples::sticky()));
     check_golden("ingress-guarded", &encode(&examples::guarded()));
     check_golden("gateway-tuned", &encode(&examples::tuned()));

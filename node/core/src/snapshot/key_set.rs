@@ -95,3 +95,44 @@ pub struct LoginEndpoints {
     /// The provider takes the client's secret in the request body, but not in `Authorization`.
     pub secret_in_body: bool,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn source(namespace: &str, url: &str, backend: Option<BackendTarget>) -> KeySource {
+        KeySource::new(namespace, url, true, backend, Authorities::System, ExternalAccess::default())
+    }
+
+    fn service() -> BackendTarget {
+        BackendTarget::Service { service: Key::new(Kind::Service, "auth", "id"), port: 8443 }
+    }
+
+    #[test]
+    fn only_equal_sources_share_a_key_set() {
+        let url = "https://id.example/a";
+        let (first, access) = (source("shop", url, None), ExternalAccess::default());
+        assert_eq!(first.key, source("shop", url, None).key);
+        for other in [
+            source("blog", url, None),
+            source("shop", "https://id.example/b", None),
+            source("shop", url, Some(service())),
+            KeySource::new("shop", url, false, None, Authorities::System, access.clone()),
+            KeySource::new("shop", url, true, None, Authorities::Bundles(Vec::new()), access.clone()),
+            KeySource::new("shop", url, true, None, Authorities::System, ExternalAccess { enabled: true, ..access }),
+        ] {
+            assert_ne!(first.key, other.key, "{other:?}");
+        }
+    }
+
+    #[test]
+    fn the_backend_serves_only_the_host_and_port_of_the_source() {
+        let source = source("shop", "https://id.example/realm", Some(service()));
+        let target = |url: &str| source.target(&url.parse().unwrap());
+        let outside = |host, port| Some(BackendTarget::external(host, port, true, &source.access));
+        assert_eq!(target("https://ID.example:443/token"), Some(service()));
+        assert_eq!(target("https://id.example:8443/token"), outside("id.example", 8443));
+        assert_eq!(target("https://keys.example/"), outside("keys.example", 443));
+        assert_eq!(["http://id.example/", "ftp://id.example/", "/token"].map(target), [None, None, None]);
+    }
+}

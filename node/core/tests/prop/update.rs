@@ -18,7 +18,7 @@ use proptest::prelude::*;
 use super::generate::{PORTS, Request, any_resource, requests};
 
 /// The results of every kind of table query, as text.
-fn all_answers(table: &Table, requests: &[Request]) -> Vec<String> {
+pub fn all_answers(table: &Table, requests: &[Request]) -> Vec<String> {
     let mut answers = vec![format!("{:?}", table.binds()), format!("{:?}", BTreeMap::from_iter(table.certificates()))];
     answers.extend(table.lines().iter().map(|line| format!("{line:?}")));
     for name in ["g1", "g2"] {
@@ -186,7 +186,7 @@ fn many(routes: u32) -> Table {
 }
 
 /// With listeners `l0`, `l1` and so on.
-fn gateway(hostnames: impl IntoIterator<Item = HostPattern>) -> ResourceChange {
+pub fn gateway(hostnames: impl IntoIterator<Item = HostPattern>) -> ResourceChange {
     let listener = |(n, hostname)| Listener {
         name: format!("l{n}"),
         port: 80,
@@ -208,7 +208,7 @@ fn gateway(hostnames: impl IntoIterator<Item = HostPattern>) -> ResourceChange {
     (Key::new(Kind::Gateway, "infra", "g1"), Some(Arc::new(Resource::Gateway(gateway))))
 }
 
-fn plain_route(n: u32, path: &str) -> ResourceChange {
+pub fn plain_route(n: u32, path: &str) -> ResourceChange {
     let one = HttpMatch { path: PathMatch::Prefix(path.into()), method: None, headers: vec![], query: vec![] };
     let rule = Rule {
         name: None,

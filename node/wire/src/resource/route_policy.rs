@@ -159,3 +159,99 @@ pub(super) mod decode {
         Ok(Filter::DirectResponse(Arc::new(response)))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use meshgate_core::snapshot::{AuthProtocol, Key, Kind, Resource, SecretValue};
+    use prost::Message;
+
+    use super::*;
+    use crate::examples;
+
+    fn sealed() -> Vec<(Key, Resource)> {
+        examples::route_policies(&SecretValue::Sealed(vec![1, 2, 3]))
+    }
+
+    fn example(kind: Kind) -> Resource {
+        sealed().into_iter().find(|(key, _)| key.kind == kind).unwrap().1
+    }
+
+    #[test]
+    fn policies_and_their_users_round_trip() {
+        for (key, resource) in sealed() {
+            assert_eq!(crate::decode(key.kind, &crate::encode(&resource)).unwrap(), resource, "{key}");
+        }
+        assert_eq!(crate::generation(&crate::encode(&example(Kind::RoutePolicy))), Some(4));
+    }
+
+    #[test]
+    fn plain_secrets_are_found_and_never_encoded() {
+        let (text, mut found) = (b"plain secret", 0);
+        for ((key, mut resource), (_, expected)) in
+            examples::route_policies(&SecretValue::Plain(text.to_vec())).into_iter().zip(sealed())
+        {
+            assert!(crate::encode(&resource).windows(text.len()).all(|bytes| bytes != text), "{key}");
+            for secret in resource.secrets_mut() {
+                *secret = SecretValue::Sealed(vec![1, 2, 3]);
+                found += 1;
+            }
+            assert_eq!(resource, expected, "{key}");
+        }
+        assert_eq!(found, 5);
+    }
+
+    /// A peer breaks a rule whose filter has a tag that it does not know.
+    #[test]
+    fn new_filters_have_tags_that_older_peers_do_not_know() {
+        const HIGHEST_OLDER_TAG: u32 = 80;
+        let Resource::RoutePolicy(policy) = example(Kind::RoutePolicy) else { panic!("a policy") };
+        let standard = Filter::ExternalAuth(examples::standard_auth(AuthProtocol::Http));
+        for new in policy.filters.iter().filter(|it| !matches!(it, Filter::BasicAuth(_))).chain([&standard]) {
+            let bytes = filter::encode::filter(new).encode_to_vec();
+            assert!(prost::encoding::decode_key(&mut &bytes[..]).unwrap().0 > HIGHEST_OLDER_TAG, "{new:?}");
+        }
+    }
+
+    #[test]
+    fn a_policy_from_a_later_version_is_broken() {
+        let is_broken = |change: fn(&mut pb::RoutePolicy)| {
+            let mut message = pb::RoutePolicy::decode(crate::encode(&example(Kind::RoutePolicy))).unwrap();
+            change(&mut message);
+            let decoded = crate::decode(Kind::RoutePolicy, &message.encode_to_vec().into()).unwrap();
+            matches!(decoded, Resource::RoutePolicy(policy) if policy.broken && policy.generation == 4)
+        };
+        fn add(message: &mut pb::RoutePolicy, filter: pb::filter::Filter) {
+            message.filters.push(pb::Filter { filter: Some(filter) });
+        }
+        assert!(!is_broken(|_| {}));
+        assert!(is_broken(|message| message.needs.push(999)));
+        assert!(is_broken(|message| message.filters.push(pb::Filter::default())));
+        assert!(is_broken(|message| add(message, pb::filter::Filter::Cors(pb::Cors::default()))));
+        assert!(is_broken(|message| {
+            let without_key = pb::RateLimit { requests: 1, burst: 1, period_ns: 1, ..Default::default() };
+            add(message, pb::filter::Filter::RateLimit(without_key));
+        }));
+    }
+
+    #[test]
+    fn an_unknown_listener_filter_breaks_only_its_listener() {
+        for filter in [None, Some(pb::Filter::default())] {
+            let mut message = pb::Gateway::decode(crate::encode(&example(Kind::Gateway))).unwrap();
+            assert!(message.needs.is_empty(), "an older peer still applies the Gateway");
+            message.listeners[1].policies = Some(pb::ListenerPolicies {
+                filters: vec![pb::ListenerFilter { filter, policy: None }],
+                ..Default::default()
+            });
+            let decoded = crate::decode(Kind::Gateway, &message.encode_to_vec().into()).unwrap();
+            let Resource::Gateway(gateway) = decoded else { panic!("a Gateway") };
+            assert_eq!(Vec::from_iter(gateway.listeners.iter().map(|it| it.policies.broken)), [false, true]);
+        }
+    }
+
+    #[test]
+    fn a_binding_with_an_unknown_scope_covers_the_whole_route() {
+        let policy = Key::new(Kind::RoutePolicy, "shop", "all");
+        let known = encode::binding(&PolicyBinding { policy, scope: PolicyScope::Rule(2) });
+        assert_eq!(decode::binding(pb::PolicyBinding { scope: 99, ..known }).unwrap().scope, PolicyScope::Route);
+    }
+}

@@ -10,7 +10,7 @@ use prost::Message;
 use super::*;
 use crate::examples;
 
-const KINDS: [Kind; 14] = [
+const KINDS: [Kind; 16] = [
     Kind::Gateway,
     Kind::HttpRoute,
     Kind::Ingress,
@@ -24,6 +24,8 @@ const KINDS: [Kind; 14] = [
     Kind::AuthorizationPolicy,
     Kind::Workload,
     Kind::NamespaceMesh,
+    Kind::RoutePolicy,
+    Kind::KeySet,
     Kind::Other(99),
 ];
 
@@ -222,7 +224,8 @@ proptest! {
 
     #[test]
     fn damaged_values_are_total(at in any::<prop::sample::Index>(), bit in 0..8_u8, cut in any::<prop::sample::Index>()) {
-        for (key, resource) in examples::resources() {
+        let policies = examples::route_policies(&meshgate_core::snapshot::SecretValue::Sealed(vec![1]));
+        for (key, resource) in examples::resources().into_iter().chain(policies) {
             let mut value = encode(&resource).to_vec();
             if value.is_empty() { continue; }
             let at = at.index(value.len());
