@@ -96,3 +96,41 @@ fn a_leader_that_hangs_does_not_hold_up_the_answer() {
     assert_eq!((run.code, run.stdout), (expected.code, expected.stdout));
     assert!(asked.lock().unwrap().iter().any(|request| request.starts_with("ListFindingsRequest")));
 }
+
+const POLICIES: &str = "
+{apiVersion: v1, kind: Secret, metadata: {name: keys}, stringData: {till: 0123456789abcdef0123}}
+---
+{apiVersion: meshgate.dev/v1alpha1, kind: RoutePolicy, metadata: {name: edge},
+ spec: {targetRefs: [{kind: Gateway, name: web}], addresses: {allow: [10.0.0.0/8]}, timeouts: {request: 30s, idle: 5m}}}
+---
+{apiVersion: meshgate.dev/v1alpha1, kind: RoutePolicy, metadata: {name: api},
+ spec: {targetRefs: [{kind: HTTPRoute, name: shop}], apiKeys: {secretRefs: [{name: keys}]}, timeouts: {request: 5s},
+  rateLimits: [{name: clients, requests: 100, per: 1m, key: {type: APIKey}}]}}
+";
+
+#[test]
+fn policies_are_listed_with_the_source_of_each_setting() {
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("all.yaml"), format!("---{MANIFESTS}---{POLICIES}")).unwrap();
+    let explain =
+        |question: &str| fake::run(&format!("explain -f {} a.test:8080/ {question}", folder.path().display()));
+    assert!(explain("--source 192.0.2.1").stdout.contains("8080: 403 client_denied"));
+    assert!(explain("--source 10.0.0.1").stdout.contains("8080: 401 api_key_missing"));
+    let run = explain("--source 10.0.0.1 -H x-api-key:any");
+    let lines = Vec::from_iter(run.stdout.lines().map(|line| Vec::from_iter(line.split_whitespace()).join(" ")));
+    for line in [
+        "or 429 rate_limited if the rate limit default/api/clients is exceeded",
+        "routepolicy/default/edge gateway addresses: allow 10.0.0.0/8",
+        "routepolicy/default/api route apiKeys: in header x-api-key",
+        "routepolicy/default/api route rateLimits[clients]: 100 per 1m by API key",
+        "timeouts.request 5s routepolicy/default/api routepolicy/default/edge",
+        "timeouts.idle 5m routepolicy/default/edge",
+    ] {
+        assert!(run.code == 0 && lines.iter().any(|it| it.starts_with(line)), "{line}\n{}{}", run.stdout, run.stderr);
+    }
+    let json = explain("-o json").stdout;
+    let explained = &serde_json::from_str::<serde_json::Value>(&json).unwrap()["explained"][0];
+    assert_eq!(explained["policies"][1]["scope"], "route");
+    assert_eq!(explained["settings"][1]["overrides"][0], "routepolicy/default/edge");
+    assert!(!json.contains("0123456789abcdef") && !json.contains("till"), "{json}");
+}

@@ -56,6 +56,26 @@ const RULES: &[&str] = &[
     "{httpAttributes: {paths: [{value: /r0}, {value: /r1}]}}",
     "{httpAttributes: {methods: [POST], paths: [{value: /r2}]}}",
 ];
+/// Fields of a RoutePolicy. The provider's Service has no endpoint, so no keys are ever fetched.
+const RESTRICTIONS: &[&str] = &[
+    "addresses: {allow: [127.187.8.0/24, 127.187.9.0/24]}",
+    "maxBodySize: 4",
+    "basicAuth: {secretRef: {name: users}}",
+    "apiKeys: {secretRefs: [{name: keys}], from: [{header: x-api-key}, {query: q}]}",
+    "apiKeys: {secretRefs: [{name: missing}]}",
+    "jwt: {providers: [{issuer: 'http://empty.default.svc.cluster.local'}]}",
+    "oidc: {issuer: 'http://empty.default.svc.cluster.local', clientID: shop}",
+    "rateLimits: [{requests: 3, per: 1h}]",
+    "directResponse: {status: 202}",
+    "errorPages: [{codes: [418], bodies: [{contentType: text/plain, body: sorry}]}]",
+];
+const CREDENTIALS: &[&[(&str, &str)]] = &[
+    &[("x-api-key", "0123456789abcdef0123")],
+    &[("authorization", "Basic YW5uOnNlY3JldA==")],
+    &[("cookie", "meshgate-session-0=stale")],
+    &[("origin", "http://o.test"), ("access-control-request-method", "GET")],
+    &[("content-length", "5")],
+];
 
 fn http_route() -> impl Strategy<Value = String> {
     let backend = (select(SERVICES), select(&[0, 1, 1, 1, 3][..]), prop_oneof![4 => Just(""), 1 => select(FILTERS)])
@@ -105,12 +125,23 @@ fn policies() -> impl Strategy<Value = Vec<String>> {
     )
 }
 
+fn route_policies() -> impl Strategy<Value = Vec<String>> {
+    let targets = ["{kind: Gateway, name: web}", "{kind: HTTPRoute, name: random}", "{kind: Ingress, name: random}"];
+    vec((select(targets.to_vec()), select(RESTRICTIONS)), 1..5).prop_map(|policies| {
+        let policies = policies.iter().enumerate().map(|(at, (target, field))| {
+            manifest("RoutePolicy", &format!("p{at}"), &format!("spec: {{targetRefs: [{target}], {field}}}"))
+        });
+        policies.collect()
+    })
+}
+
 /// The objects that every case has. Starts their pods.
 fn fixed_objects() -> Vec<String> {
     let tls = "validation: {hostname: a.test, caCertificateRefs: [{group: '', kind: ConfigMap, name: none}]}";
     let mut objects = vec![
         manifest("IngressClass", "ours", "spec: {controller: meshgate.dev/ingress-controller}"),
         manifest("Secret", "users", "stringData: {auth: 'ann:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ='}"),
+        manifest("Secret", "keys", "stringData: {till: 0123456789abcdef0123}"),
         manifest(
             "BackendTLSPolicy",
             "tls",
@@ -136,11 +167,11 @@ fn fixed_objects() -> Vec<String> {
     objects
 }
 
-fn requests() -> impl Strategy<Value = ExplainRequest> {
+fn requests(headers: &'static [&'static [(&'static str, &'static str)]]) -> impl Strategy<Value = ExplainRequest> {
     let paths =
         select(&["/r0", "/r1/x", "/r2?q=1", "/r3", "/r0/../r3", "/r1/<a>?\"b\"", "/r0/..%2Fr3", "/none", "/../r0"][..]);
     let methods = select(&["GET", "POST", "OPTIONS"][..]);
-    (any::<bool>(), methods, paths, subsequence(HEADERS, 0..4), select(SOURCES)).prop_map(
+    (any::<bool>(), methods, paths, subsequence(headers, 0..4), select(SOURCES)).prop_map(
         |(ingress, method, path, headers, source)| {
             let headers = headers.concat().into_iter().chain([("host", "a.test")]);
             ExplainRequest {
@@ -184,51 +215,71 @@ fn offline(source: &Path) -> Table {
     Table::build(SnapshotId::default(), resources.iter().map(|(key, resource)| (key, resource))).0
 }
 
+/// Compares `explain` with the peer for each case. Returns the replies that it predicted with certainty.
+fn compare(
+    (peer, folder, fixed): (&Administered, &Path, &[String]),
+    name: &str,
+    strategy: &impl Strategy<Value = (Vec<String>, Vec<ExplainRequest>)>,
+) -> BTreeSet<String> {
+    let settings = Sender { trusted_proxies: [PROXY.parse().unwrap()].into(), ..Sender::default() };
+    let (cases, certain) = (Cell::new(0), RefCell::new(BTreeSet::new()));
+    let config = Config { cases: 64, max_shrink_iters: 0, failure_persistence: None, ..Config::default() };
+    let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::default()));
+    let result = runner.run(strategy, |(objects, requests)| {
+        // A file is published as a whole, so the marker is live only when everything else is.
+        let marker = format!("{name}{}", cases.replace(cases.get() + 1));
+        let service = manifest("Service", &marker, "spec: {ports: [{port: 80}]}");
+        declare(folder, "", &[fixed, &objects, &[redirect(&marker), service]].concat());
+        // A policy that closes the Gateway also rejects its routes.
+        let may_be_closed = objects.iter().any(|it| it.contains("RoutePolicy") && it.contains("kind: Gateway"));
+        let waited = peer.wait(&format!("{}/{marker}", if may_be_closed { "Service" } else { "HTTPRoute" }));
+        assert_eq!(waited.result, "live", "{marker}: {:?}", waited.reasons);
+        let table = offline(&folder.join("source"));
+        for request in requests {
+            let mut told = peer.runtime.block_on(peer.client.clone().explain(request.clone())).unwrap().into_inner();
+            let mut from_files = explain_with(&table, &settings, &request).unwrap();
+            // Only a peer numbers the generations of files.
+            told.explained.iter_mut().chain(&mut from_files.explained).for_each(|it| it.tried.clear());
+            prop_assert_eq!((told.refused, &told.explained), (from_files.refused, &from_files.explained));
+            let expected: Vec<_> = match &told.explained[..] {
+                [] => vec![seen(told.refused, &told.reason)],
+                [one] => {
+                    let possible = one.possible.iter().map(|other| seen(other.status, &other.reason));
+                    possible.chain([seen(one.status, &one.reason)]).collect()
+                }
+                several => panic!("{several:?}"),
+            };
+            let got = peer.runtime.block_on(send(peer, &request));
+            prop_assert!(expected.contains(&got), "{:?} got {:?}, not {:?}", request, got, expected);
+            if expected.len() == 1 {
+                certain.borrow_mut().insert(format!("{} {}", got.0, got.1).trim().to_owned());
+            }
+        }
+        Ok(())
+    });
+    result.unwrap_or_else(|error| panic!("{error}"));
+    certain.into_inner()
+}
+
 #[test]
 fn explain_gives_the_status_that_the_client_gets() {
     let (folder, fixed) = (tempfile::tempdir().unwrap(), fixed_objects());
     declare(folder.path(), "", &fixed);
     let peer =
         Administered::start(folder.path(), NUMBER, &format!("trustedProxies: [{PROXY}/32]\nlowPortOffset: 18000\n"));
-    let settings = Sender { trusted_proxies: [PROXY.parse().unwrap()].into(), ..Sender::default() };
-    let (cases, certain) = (Cell::new(0), RefCell::new(BTreeSet::new()));
-    let config = Config { cases: 64, max_shrink_iters: 0, failure_persistence: None, ..Config::default() };
-    let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::default()));
-    let result = runner.run(
-        &(http_route(), ingress(), policies(), vec(requests(), 24)),
-        |(route, ingress, policies, requests)| {
-            // A file is published as a whole, so the marker is live only when everything else is.
-            let marker = format!("marker{}", cases.replace(cases.get() + 1));
-            declare(folder.path(), "", &[&fixed[..], &policies, &[route, ingress, redirect(&marker)]].concat());
-            prop_assert_eq!(peer.wait(&format!("HTTPRoute/{marker}")).result, "live");
-            let table = offline(&folder.path().join("source"));
-            for request in requests {
-                let mut told =
-                    peer.runtime.block_on(peer.client.clone().explain(request.clone())).unwrap().into_inner();
-                let mut from_files = explain_with(&table, &settings, &request).unwrap();
-                // Only a peer numbers the generations of files.
-                told.explained.iter_mut().chain(&mut from_files.explained).for_each(|it| it.tried.clear());
-                prop_assert_eq!((told.refused, &told.explained), (from_files.refused, &from_files.explained));
-                let expected: Vec<_> = match &told.explained[..] {
-                    [] => vec![seen(told.refused, &told.reason)],
-                    [one] => {
-                        let possible = one.possible.iter().map(|other| seen(other.status, &other.reason));
-                        possible.chain([seen(one.status, &one.reason)]).collect()
-                    }
-                    several => panic!("{several:?}"),
-                };
-                let got = peer.runtime.block_on(send(&peer, &request));
-                prop_assert!(expected.contains(&got), "{:?} got {:?}, not {:?}", request, got, expected);
-                if expected.len() == 1 {
-                    certain.borrow_mut().insert(format!("{} {}", got.0, got.1).trim().to_owned());
-                }
-            }
-            Ok(())
-        },
-    );
-    result.unwrap_or_else(|error| panic!("{error}"));
+    let site = (&peer, folder.path(), &fixed[..]);
+    let cases = (http_route(), ingress(), policies(), vec(requests(HEADERS), 24))
+        .prop_map(|(route, ingress, policies, requests)| ([policies, vec![route, ingress]].concat(), requests));
+    let certain = compare(site, "marker", &cases);
     let all = "200, 204, 301, 308, 400 path_above_root, 400 path_hidden_dots, 401 unauthorized, 403 client_denied, 403 denied_authorization, \
                404 no_route, 413 body_too_large, 500 auth_failed, 500 backend_invalid, 500 backend_untrusted, \
                500 no_backend, 500 rule_broken, 503 no_endpoints";
-    assert_eq!(Vec::from_iter(certain.into_inner()).join(", "), all, "every kind of reply is predicted exactly");
+    assert_eq!(Vec::from_iter(certain).join(", "), all, "every kind of reply is predicted exactly");
+
+    let cases = (http_route(), ingress(), route_policies(), vec(requests(CREDENTIALS), 16))
+        .prop_map(|(route, ingress, policies, requests)| ([policies, vec![route, ingress]].concat(), requests));
+    let certain = compare(site, "covered", &cases);
+    let replies = "202, 401 api_key_missing, 401 jwt_missing, 401 login_required, 401 unauthorized, 403 client_denied, \
+                   404 no_route, 413 body_too_large, 500 rule_broken";
+    assert!(replies.split(", ").all(|reply| certain.contains(reply)), "{certain:?}");
 }
