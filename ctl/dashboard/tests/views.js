@@ -78,6 +78,37 @@ export default {
     await tab.shows("main .banner", /reaches no listener/);
   },
 
+  async "policies and the sources of settings are shown, as text"({ tab, mesh }) {
+    const policy = (name, spec) => ({
+      apiVersion: "meshgate.dev/v1alpha1",
+      kind: "RoutePolicy",
+      metadata: { name, namespace: "shop" },
+      spec: { targetRefs: [{ kind: "HTTPRoute", name: "covered" }], ...spec },
+    });
+    const responseHeaders = { set: [{ name: "x-note", value: "<b>bold</b>" }] };
+    const first = policy("first", { addresses: { allow: ["10.0.0.0/8"] }, timeouts: { request: "5s" }, responseHeaders });
+    const objects = [route("covered", "/covered"), first, policy("second", { timeouts: { request: "9s" } })];
+    const shown = async () => {
+      await tab.hasRow("Policies", /^routepolicy\/shop\/first \| route \| addresses: allow 10.0.0.0\/8$/);
+      await tab.hasRow("Settings", /^timeouts.request \| 5s \| routepolicy\/shop\/first \| routepolicy\/shop\/second/);
+      await tab.hasRow("Settings", /^responseHeaders\[x-note\] \| <b>bold<\/b> /);
+    };
+    mesh.put("83-policies.yaml", objects);
+    await tab.go("Routes");
+    await tab.page.getByRole("link", { name: "httproute/shop/covered" }).click();
+    await shown();
+    await tab.isReadable("route-policies");
+    mesh.put("83-policies.yaml", [...objects, policy("third", { basicAuth: { secretRef: { name: "absent" } } })]);
+    await tab.hasRow("Policies", /^routepolicy\/shop\/third \| route \| closes the route /);
+    await tab.go("Explain");
+    await tab.page.getByLabel("URL").fill("shop.example/covered");
+    await tab.page.keyboard.press("Enter");
+    await tab.shows("h2", /500 rule_broken/);
+    await shown();
+    await tab.isReadable("explain-policies");
+    mesh.put("83-policies.yaml", []);
+  },
+
   async "tap runs only from Start to Stop, and filters"({ tab }) {
     await tab.go("Tap");
     assert.equal(tab.calls("tap"), 0);
