@@ -4,6 +4,7 @@
 //! retains what the previous leader published for that object and its dependents, until the object is fixed or deleted.
 
 mod ingress;
+mod policies;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -76,7 +76,8 @@ impl NewRestrictions {
     }
 }
 
-fn restricts(policy: &RoutePolicy) -> bool {
+/// Whether a policy has more than settings.
+pub(crate) fn restricts(policy: &RoutePolicy) -> bool {
     let RoutePolicy { filters, basic_auth, api_keys, jwt, oidc, broken, .. } = policy;
     !filters.is_empty()
         || basic_auth.is_some()

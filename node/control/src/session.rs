@@ -269,6 +269,7 @@ impl LeaderSession<'_> {
         let (gone, appeared): (Vec<_>, Vec<_>) = changes.iter().partition(|(_, object)| object.is_none());
         let name = |pairs: Vec<&(ObjectRef, _)>| pairs.into_iter().map(|(object, _)| object.clone()).collect();
         let (gone, appeared) = (name(gone), name(appeared));
+        let retained_targets = self.last_good.policy_targets(&changes);
         let Compiled { mut resources, findings, statuses } = self.compiler.apply_all(changes, refusals);
         if self.first || resources.iter().any(|(key, _)| key.kind == Kind::NamespaceMesh) {
             source.record_enrolled(self.compiler.enrolled_namespaces());
@@ -276,6 +277,7 @@ impl LeaderSession<'_> {
         // A peer that applies a certificate requests its key, so the key must be stored first.
         self.private_keys.update_store(&self.config.keys, keys, &resources);
         self.last_good.restore_attachments(&mut resources, self.publisher.snapshot());
+        retained_targets.into_iter().for_each(|target| target.bind(&mut resources, self.publisher.snapshot()));
         let compiled = self.compiler.resources();
         resources.extend(freed.into_iter().map(|key| (compiled.get(&key).cloned(), key)).map(|(now, key)| (key, now)));
         secrets::seal(&mut resources, self.seal().as_ref());

@@ -11,8 +11,9 @@ use serde_json::{Value, json};
 
 use super::election::candidate;
 use super::reads::route;
+use super::seen::watching;
 use super::server::{Objects, Server, UP};
-use super::session::{Applied, class, lead_in};
+use super::session::{Applied, class, lead, lead_in};
 use super::statuses::{Running, says, until};
 
 const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
@@ -157,4 +158,41 @@ async fn the_schema_accepts_every_field_and_rejects_invalid_policies() {
         }
     }
     assert!(accepted.is_empty(), "{accepted:#?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
+async fn a_new_policy_covers_a_rejected_object_that_an_earlier_leader_published() {
+    let server = Server::separate("retained-targets");
+    let (objects, applied) = (shop(&server).await, Applied::default());
+    install_route_policy(&objects).await;
+    let targets = [(Kind::HttpRoute, "cart"), (Kind::Gateway, "web")];
+    let all_have = |snapshot: &Snapshot, count: usize| {
+        targets.iter().all(|(kind, name)| {
+            let leaf = snapshot.get(&Key::new(*kind, &objects.namespace, name));
+            match leaf.map(|leaf| decode(*kind, &leaf.value).unwrap()) {
+                Some(Resource::Route(route)) => route.policies.len() == count,
+                Some(Resource::Gateway(gateway)) => gateway.listeners[0].policies.bindings.len() == count,
+                _ => false,
+            }
+        })
+    };
+    let first = watching(&server.config(server.port)).await;
+    let leading = lead(&first.source, 1, &applied);
+    leading.until(&applied, "both are published", |snapshot| all_have(snapshot, 0)).await;
+    leading.end().await;
+
+    let listeners = json!([{"name": "NO NAME", "port": 80, "protocol": "HTTP"}]);
+    objects.merge("gateways", "web", json!({"spec": {"listeners": listeners}})).await;
+    objects.merge("httproutes", "cart", route("NO HOST")).await;
+    let second = watching(&server.config(server.port)).await;
+    let leading = lead(&second.source, 2, &applied);
+    leading
+        .until(&applied, "both are retained", |snapshot| leading.leader.book().entered(2) && all_have(snapshot, 0))
+        .await;
+    let references = targets.map(|(kind, name)| json!({"kind": kind.name(), "name": name}));
+    let spec = json!({"targetRefs": references, "addresses": {"allow": ["10.0.0.0/8"]}});
+    objects.create("routepolicies", "office", json!({"spec": spec})).await;
+    leading.until(&applied, "both have the policy", |snapshot| all_have(snapshot, 1)).await;
+    leading.end().await;
 }
