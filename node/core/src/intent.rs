@@ -159,7 +159,7 @@ pub enum Spec {
     /// An AuthorizationPolicy.
     AuthorizationPolicy(AuthorizationPolicy),
     /// A RoutePolicy.
-    RoutePolicy(RoutePolicy),
+    RoutePolicy(Box<RoutePolicy>),
     /// An XBackend.
     XBackend(XBackend),
     /// An XBackendTrafficPolicy.

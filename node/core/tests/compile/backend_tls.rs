@@ -55,7 +55,13 @@ fn a_policy_holds_for_its_service_and_speaks_to_its_gateways() {
     let mut world = world([policy("ns/p", &["web"], &["ConfigMap/ca"])]);
     let bundles = Authorities::Bundles(vec![Key::new(Kind::TrustBundle, "ns", "configmap/ca")]);
     let names = vec![SubjectName::Uri("spiffe://x/y".into())];
-    let wanted = BackendTls { hostname: "pods.test".into(), names, authorities: bundles, client_certificate: None };
+    let wanted = BackendTls {
+        hostname: "pods.test".into(),
+        names,
+        authorities: bundles,
+        client_certificate: None,
+        any_gateway: false,
+    };
     assert_eq!([tls(&world, "ns/web", 80), tls(&world, "ns/web", 443)], [Some(wanted.clone()), Some(wanted)]);
     assert!(world.get(Kind::TrustBundle, "ns/configmap/ca").is_some());
     assert_eq!(conditions(&world, "ns/p"), ["True Accepted", "True ResolvedRefs"]);

@@ -376,6 +376,7 @@ fn an_ingress_says_what_pods_speak_where_their_service_does_not() {
         names: vec![],
         authorities: Authorities::Anybody,
         client_certificate: None,
+        any_gateway: false,
     };
     assert_eq!(port(&world), (AppProtocol::Http1, Some(anybody)));
     // Whom to believe comes later than the Ingress.
@@ -384,6 +385,7 @@ fn an_ingress_says_what_pods_speak_where_their_service_does_not() {
     let trusted = |keys: &[&str]| BackendTls {
         hostname: "web.ns.svc".into(),
         client_certificate: None,
+        any_gateway: false,
         names: vec![],
         authorities: Authorities::Bundles(keys.iter().map(|key| Key::new(Kind::TrustBundle, "ns", key)).collect()),
     };

@@ -27,7 +27,7 @@ fn targets(texts: &[&str]) -> Vec<PolicyTarget> {
 pub fn route_policy(name: &str, to: &[&str], change: impl FnOnce(&mut RoutePolicy)) -> Object {
     let mut policy = RoutePolicy { targets: targets(to), ..RoutePolicy::default() };
     change(&mut policy);
-    object(ObjectKind::RoutePolicy, name, Spec::RoutePolicy(policy.into()))
+    object(ObjectKind::RoutePolicy, name, Spec::RoutePolicy(Box::new(policy)))
 }
 
 /// A Secret by `[namespace/]name`.

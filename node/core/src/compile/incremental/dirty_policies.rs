@@ -19,6 +19,9 @@ impl Dirty {
     pub(super) fn note_for_policies(&mut self, objects: &Objects, name: &ObjectRef, old: Option<&Object>) {
         let new = objects.named(name);
         let versions = || old.into_iter().chain(new);
+        if matches!(name.kind, ObjectKind::RoutePolicy | ObjectKind::TelemetryPolicy) {
+            self.extensions.extend(old.into_iter().flat_map(xbackends_of));
+        }
         self.all_extensions |= OF_CLASSES.contains(&name.kind);
         let backends = || objects.in_namespace(ObjectKind::XBackend, &name.namespace);
         match name.kind {
@@ -85,8 +88,7 @@ impl Dirty {
         self.extensions.extend(targeting.cloned());
         let [before, now] = [old, objects.named(name)].map(|route| {
             let route = route?;
-            let backends = route.refers_to().into_iter().filter(|to| to.kind == ObjectKind::XBackend);
-            let named: Vec<ObjectRef> = backends.chain(route.policy_links()).collect();
+            let named: Vec<ObjectRef> = xbackends_of(route).chain(route.policy_links()).collect();
             Some((&route.spec.as_route()?.parents, named))
         });
         // Thousands of routes may name one policy, and most edits change nothing for it.
@@ -113,4 +115,9 @@ impl Dirty {
             self.extensions.insert(backend);
         }
     }
+}
+
+/// The XBackends that an object refers to. Its Gateways are among their ancestors.
+pub(super) fn xbackends_of(object: &Object) -> impl Iterator<Item = ObjectRef> + use<> {
+    object.refers_to().into_iter().filter(|to| to.kind == ObjectKind::XBackend)
 }

@@ -52,7 +52,6 @@ impl RuleCompiler<'_> {
             let message = format!("{value} is not supported, so requests to this rule get 500; remove it");
             self.unit.findings.push(codes::RULE_UNSUPPORTED.at(&self.meta.object, field, message));
         }
-        broken |= self.refuse_backend_filters(index, rule);
         let mut matches = rule.matches.clone();
         for (number, one) in matches.iter_mut().enumerate() {
             broken |= self.replace_invalid_regexes(one, (index, number));
@@ -66,7 +65,7 @@ impl RuleCompiler<'_> {
             self.broken.push(index);
         }
         let (filters, is_closed) = self.filters(&format!("spec.rules[{index}]"), &rule.filters);
-        let backends = self.backends(index, rule);
+        let (backends, is_closed_by_backend) = self.backends(index, rule);
         let is_http = !key(&self.meta.object).kind.is_layer4();
         let session = rule.session.clone().map(|session| self.named(session, rule));
         let session = session.or_else(|| xbackend::session(&self.world.objects, &backends).filter(|_| is_http));
@@ -79,22 +78,8 @@ impl RuleCompiler<'_> {
             timeouts: rule.timeouts,
             retry: rule.retry.clone(),
             session,
-            broken: broken || is_closed,
+            broken: broken || is_closed || is_closed_by_backend,
         }
-    }
-
-    /// Reports the access filters of backends, which would run too late. Returns whether there are any.
-    fn refuse_backend_filters(&mut self, rule_index: usize, rule: &HttpRule) -> bool {
-        let before = self.unit.findings.len();
-        for (number, backend) in rule.backends.iter().enumerate() {
-            for filter in &backend.filters {
-                let (Filter::ExternalAuth { index, .. } | Filter::Policy { index, .. }) = filter else { continue };
-                let field = format!("spec.rules[{rule_index}].backendRefs[{number}].filters[{index}]");
-                let message = "is not supported on a backend, so requests to this rule get 500; move it to the rule";
-                self.unit.findings.push(codes::RULE_UNSUPPORTED.at(&self.meta.object, field, message));
-            }
-        }
-        self.unit.findings.len() > before
     }
 
     /// Gives an unnamed session a default name that is unique to the rule.
@@ -152,15 +137,18 @@ impl RuleCompiler<'_> {
         true
     }
 
-    fn backends(&mut self, index: usize, rule: &HttpRule) -> Vec<Backend> {
-        let mut resolved = Vec::with_capacity(rule.backends.len());
+    /// Resolves the backends of a rule, and returns whether one of their filters closes it.
+    fn backends(&mut self, index: usize, rule: &HttpRule) -> (Vec<Backend>, bool) {
+        let (mut resolved, mut is_closed) = (Vec::with_capacity(rule.backends.len()), false);
         for (number, reference) in rule.backends.iter().enumerate() {
             let at = format!("spec.rules[{index}].backendRefs[{number}]");
             let target = self.target(&at, reference, self.style);
-            let (filters, _) = self.filters(&at, &reference.filters);
+            let (filters, closes) = self.filters(&at, &reference.filters);
+            // A policy cannot be bound to one backend.
+            is_closed |= closes || reference.filters.iter().any(|filter| filter.policy().is_some());
             resolved.push(Backend { target, weight: reference.weight, filters });
         }
-        resolved
+        (resolved, is_closed)
     }
 
     /// Resolves the references in the filters of the rule or backend at the field path `at`. A mirror whose backend

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Compiler, Delta, Dirty, Key, ObjectKind, ObjectRef, Resource, Spec};
+use crate::compile::incremental::dirty_policies::xbackends_of;
 use crate::compile::ingress_class::members::{self, gateway_key};
 use crate::compile::ingress_class::paths::host;
 use crate::compile::objects::attached;
@@ -41,6 +42,9 @@ impl Compiler {
             let rejected = objects.rejections.keys().filter(|name| policies::KINDS.contains(&name.kind));
             dirty.extensions.extend(all.chain(rejected).cloned());
         }
+        let backends: Vec<ObjectRef> =
+            dirty.extensions.iter().filter_map(|name| objects.named(name)).flat_map(xbackends_of).collect();
+        dirty.extensions.extend(backends);
         for name in std::mem::take(&mut dirty.extensions) {
             if self.compile_extension(&name, delta) {
                 self.mark_covered(&name, dirty);

@@ -6,7 +6,7 @@ use super::{Ancestor, Inputs, PolicyOutput, TargetProblem, users};
 use crate::compile::codes::{self, Code};
 use crate::compile::objects::attached::{self, PolicyEffect};
 use crate::compile::route::backends::{self, ReferenceStyle};
-use crate::compile::route::routes::{self, RouteProblem};
+use crate::compile::route::routes::RouteProblem;
 use crate::intent::{self, Meta, ObjectKind, ObjectRef, PolicyTarget, Spec};
 use crate::snapshot::{self, ErrorPage, ExternalAccess, Filter, PageContent, Resource};
 
@@ -159,9 +159,7 @@ fn check_target(
     target: &PolicyTarget,
 ) -> Result<Vec<users::Server>, TargetProblem> {
     let fail = |part, reason, message| Err(TargetProblem { code: codes::ROUTE_POLICY_TARGET, part, reason, message });
-    let others = [ObjectKind::Gateway, ObjectKind::ListenerSet, ObjectKind::Ingress];
-    let is_supported = |name: &ObjectRef| others.contains(&name.kind) || routes::KINDS.contains(&name.kind);
-    let Some(name) = target.object(&policy.namespace).filter(is_supported) else {
+    let Some(name) = target.object(&policy.namespace).filter(|name| users::is_target(name.kind)) else {
         let message = format!(
             "the kind {} of the group {:?} is not supported; name a Gateway, ListenerSet, route or Ingress",
             target.kind, target.group

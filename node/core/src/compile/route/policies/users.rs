@@ -24,30 +24,47 @@ pub(super) fn declared<'a>(objects: &'a Objects, name: &ObjectRef) -> Option<&'a
     objects.named(name).or_else(|| objects.rejections.get(name)?.draft.as_deref())
 }
 
-/// The servers of a route, Ingress, Gateway, ListenerSet, class or GatewayParameters. Empty if meshgate does not serve it.
+/// The servers of an object; empty if meshgate does not serve it. Each kind asks only kinds that are closer to a class.
 pub(super) fn servers(inputs: Inputs<'_>, name: &ObjectRef) -> Vec<Server> {
     let (objects, settings) = (&inputs.world.objects, inputs.settings);
-    let Some(Object { meta, spec }) = declared(objects, name) else { return Vec::new() };
+    let Some(object) = declared(objects, name) else { return Vec::new() };
     let own = |kind, class: &str| vec![(name.clone(), class_access(objects, kind, class))];
-    match spec {
-        Spec::GatewayClass(class) if class.controller_name == settings.controller_name => own(name.kind, &name.name),
-        Spec::IngressClass(class) if class.controller == settings.ingress_controller => own(name.kind, &name.name),
-        Spec::Gateway(gateway) if gateways::is_ours(objects, &settings.controller_name, gateway) => {
+    match (name.kind, &object.spec) {
+        (_, Spec::GatewayClass(class)) if class.controller_name == settings.controller_name => {
+            own(name.kind, &name.name)
+        }
+        (_, Spec::IngressClass(class)) if class.controller == settings.ingress_controller => own(name.kind, &name.name),
+        (_, Spec::Gateway(gateway)) if gateways::is_ours(objects, &settings.controller_name, gateway) => {
             own(ObjectKind::GatewayClass, &gateway.class)
         }
-        Spec::ListenerSet(set) => {
+        (ObjectKind::ListenerSet, Spec::ListenerSet(set)) => {
             let namespace = set.parent.namespace.as_deref().unwrap_or(&name.namespace);
             servers(inputs, &ObjectRef::new(ObjectKind::Gateway, namespace, &set.parent.name))
         }
-        Spec::Ingress(ingress) => {
-            members::class_of(objects, (meta, ingress)).map(|class| servers(inputs, &class.object)).unwrap_or_default()
+        (ObjectKind::Ingress, Spec::Ingress(ingress)) => {
+            let class = members::class_of(objects, (&object.meta, ingress));
+            class.map(|class| servers(inputs, &class.object)).unwrap_or_default()
         }
-        Spec::GatewayParameters(_) => naming_parameters(objects, name).flat_map(|user| servers(inputs, user)).collect(),
-        _ => {
+        (ObjectKind::GatewayParameters, _) => {
+            naming_parameters(objects, name).flat_map(|user| servers(inputs, user)).collect()
+        }
+        (ObjectKind::RoutePolicy | ObjectKind::TelemetryPolicy, _) => {
+            let targets = object.policy_links();
+            let users = targets.iter().chain(objects.policy_links.of(name));
+            let is_user = |user: &&ObjectRef| is_target(user.kind) || user.kind == ObjectKind::GatewayParameters;
+            users.filter(is_user).flat_map(|user| servers(inputs, user)).collect()
+        }
+        (kind, spec) if kind.is_route() => {
             let parents = spec.as_route().into_iter().flat_map(|route| &route.parents);
             parents.flat_map(|parent| of_parent(inputs, name, parent)).collect()
         }
+        _ => Vec::new(),
     }
+}
+
+/// Returns whether a RoutePolicy can target objects of a kind.
+pub(super) fn is_target(kind: ObjectKind) -> bool {
+    kind.is_route() || matches!(kind, ObjectKind::Gateway | ObjectKind::ListenerSet | ObjectKind::Ingress)
 }
 
 fn of_parent(inputs: Inputs<'_>, route: &ObjectRef, parent: &ParentRef) -> Vec<Server> {
