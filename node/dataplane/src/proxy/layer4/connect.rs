@@ -125,7 +125,11 @@ impl Layer4Session {
         if meshgate_runtime::memory::is_shedding() {
             return Err(LOW_MEMORY);
         }
-        self.resolve_external().await?;
+        if let Some(target) = self.chosen.external.clone() {
+            let (local, table) = (Arc::clone(&self.local), self.local.table());
+            let found = Box::pin(local.context().external.port(&target, &table)).await;
+            self.chosen.resolved = Some(found.map_err(|reply| reply.reason)?);
+        }
         let (mut tried, begun) = (FailedEndpoints::default(), Instant::now());
         loop {
             let next = match self.await_candidate(&mut tried, begun).await {
@@ -146,16 +150,6 @@ impl Layer4Session {
                 Err(failure) => self.record_failure(next.endpoint, next.via, &failure, &mut tried),
             }
         }
-    }
-
-    /// Looks up the endpoints of a host outside the cluster, if that is the backend.
-    pub(super) async fn resolve_external(&mut self) -> Result<(), &'static str> {
-        if let Some(target) = self.chosen.external.clone() {
-            let (local, table) = (Arc::clone(&self.local), self.local.table());
-            let found = Box::pin(local.context().external.port(&target, &table)).await;
-            self.chosen.resolved = Some(found.map_err(|reply| reply.reason)?);
-        }
-        Ok(())
     }
 
     /// Like [`Self::next_candidate`], but waits for pods that are not known yet.

@@ -57,9 +57,6 @@ impl Layer4Session {
         back: &impl Fn(&[u8]),
         moved: &mut RelayedBytes,
     ) -> &'static str {
-        if let Err(reason) = self.resolve_external().await {
-            return reason;
-        }
         let mut tried = FailedEndpoints::default();
         let (mut path, mut next, mut _in_flight) = match self.find(&mut tried).await {
             Ok(found) => found,
