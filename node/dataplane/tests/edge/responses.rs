@@ -5,7 +5,8 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 use http::{HeaderValue, Method};
 use meshgate_core::snapshot::{
-    AppProtocol, BackendTarget, ErrorPage, Filter, HeaderModifier, PageContent, PolicySettings, RoutePolicy,
+    ApiKeys, AppProtocol, BackendTarget, CredentialSource, ErrorBackend, ErrorPage, ErrorPages, Filter, HeaderModifier,
+    PageContent, PolicySettings, RoutePolicy, SecretValue,
 };
 
 use crate::backend::Backend;
@@ -145,6 +146,27 @@ async fn a_service_supplies_a_page_or_else_the_error_stays() {
     mesh.resources.service("pages", AppProtocol::Http1, &[]);
     mesh.apply().await;
     assert_eq!(outcome(&send(address, "/gone", &[]).await), "404 no_route");
+    mesh.stop().await;
+}
+
+#[tokio::test]
+async fn the_error_backend_of_an_ingress_comes_first_and_gets_no_api_key() {
+    let errors = Backend::start("errors").await;
+    let target = BackendTarget::Service { service: service_key("errors"), port: 80 };
+    let backend = ErrorBackend { target, service_name: "a".into(), service_port: "80".into() };
+    let own = Filter::ErrorPages(Box::new(ErrorPages { codes: vec![401], intercept: false, pages: backend }));
+    let (mut mesh, address) = one(&[("errors", &errors)], vec![filtered("/", "a", own)]).await;
+    let in_header = CredentialSource::Header { name: "x-key".parse().unwrap(), prefix: String::new() };
+    let keys = ApiKeys {
+        from: vec![in_header, CredentialSource::Query("key".into())],
+        digests: SecretValue::Sealed(mesh.install_sealing_key().seal("", b"\n".into()).unwrap()),
+        client_header: "x-client".parse().unwrap(),
+    };
+    let filters = vec![Filter::ApiKeys(keys.into())];
+    mesh.resources.listener_policy("keys", RoutePolicy { filters, ..pages(vec![inline(401..=401, false, "page")]) });
+    mesh.apply().await;
+    let page = send(address, "/x?key=secret", &[("x-key", "secret")]).await.text();
+    assert!(page.starts_with("errors GET /\n") && page.contains("x-code: 401") && !page.contains("secret"), "{page}");
     mesh.stop().await;
 }
 

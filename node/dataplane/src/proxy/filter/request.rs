@@ -172,6 +172,11 @@ impl<'a> FilteredRequest<'a> {
         self.removed_parameters.push(name.to_owned());
     }
 
+    /// Whether the query has a parameter that no backend may get.
+    pub(crate) fn has_secret_query(&self) -> bool {
+        !self.removed_parameters.is_empty()
+    }
+
     /// The path and query as they were matched.
     pub(super) fn normalized_target(&self) -> String {
         let Canonical { path, query, .. } = self.routed.canonical;
@@ -192,7 +197,7 @@ impl<'a> FilteredRequest<'a> {
     }
 
     /// Removes the consumed headers, except those that a later filter has replaced with a value for the pod.
-    pub(super) fn remove_consumed_headers(&mut self) {
+    pub(crate) fn remove_consumed_headers(&mut self) {
         while let Some((name, value)) = self.consumed.pop() {
             if self.parts.headers.get(&name) == Some(&value) {
                 self.parts.headers.remove(name);

@@ -39,8 +39,16 @@ pub(super) async fn replace(
     code: u16,
 ) -> Response<ResponseBody> {
     let Some(exchange) = response.body_mut().take_exchange() else { return response };
-    let target = request.sent_target();
-    let mut page = fetch(request.routed, request.parts, (code, &target), exchange).await;
+    let Routed { matched, canonical, .. } = request.routed;
+    // The credentials for a policy may be another team's, and a request that was refused still has them.
+    if matched.action.policies.is_some() {
+        request.remove_consumed_headers();
+    }
+    let (target, query) = match request.has_secret_query() {
+        true => (canonical.path.clone().into_bytes(), None),
+        false => (request.sent_target(), canonical.query.as_deref()),
+    };
+    let mut page = fetch(request.routed, request.parts, (code, &target, query), exchange).await;
     for name in KEPT {
         for value in response.headers().get_all(&name) {
             page.headers_mut().append(&name, value.clone());
@@ -52,7 +60,7 @@ pub(super) async fn replace(
 async fn fetch(
     routed: Routed<'_>,
     original: &request::Parts,
-    (code, target): (u16, &[u8]),
+    (code, target, query): (u16, &[u8], Option<&str>),
     exchange: Box<Exchange>,
 ) -> Response<ResponseBody> {
     let Routed { local, connection, view, matched, canonical, .. } = routed;
@@ -70,7 +78,7 @@ async fn fetch(
     };
     let (mut parts, ()) = Request::new(()).into_parts();
     parts.method = original.method.clone();
-    let with_query = canonical.query.as_ref().and_then(|query| Uri::try_from(format!("/?{query}")).ok());
+    let with_query = query.and_then(|query| Uri::try_from(format!("/?{query}")).ok());
     parts.uri = with_query.unwrap_or_default();
     parts.headers = headers(routed, &original.headers, (code, target), backend);
     let forward = Forward {
