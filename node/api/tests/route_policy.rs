@@ -195,8 +195,9 @@ fn every_hash_key_becomes_one_variable() {
 fn an_error_names_the_object_and_the_field_and_closes_a_restricting_policy() {
     let cases = cases();
     for case in ["invalid", "invalidForReader"].iter().flat_map(|list| cases[list].as_array().unwrap()) {
-        let mut spec = json!({"targetRefs": [{"kind": "Gateway", "name": "web"}], "maxBodySize": 1});
+        let mut spec = json!({"targetRefs": [], "maxBodySize": 1});
         spec.as_object_mut().unwrap().extend(case[1].as_object().unwrap().clone());
+        spec["targetRefs"].as_array_mut().unwrap().push(json!({"kind": "HTTPRoute", "name": "last"}));
         let translated = translated(&spec);
         let found: Vec<_> = translated.findings.iter().map(|it| it.field.replace('[', ".").replace(']', "")).collect();
         assert_eq!(found, [format!("spec.{}", case[0].as_str().unwrap()), String::new()], "{:?}", translated.findings);
@@ -206,9 +207,7 @@ fn an_error_names_the_object_and_the_field_and_closes_a_restricting_policy() {
         }
         let policy = policy(&translated);
         assert!(policy.broken.as_ref().unwrap().contains(&translated.findings[0].field), "{case}");
-        if case[1].get("targetRefs").is_none() {
-            assert_eq!(targets(&policy), ["gateway.networking.k8s.io/Gateway/web"], "{case}");
-        }
+        assert_eq!(targets(&policy).pop().unwrap(), "gateway.networking.k8s.io/HTTPRoute/last", "{case}");
     }
 }
 
@@ -234,6 +233,10 @@ fn a_mistake_in_a_file_closes_the_intended_target() {
     for (body, field) in [
         (format!("spec: {{targetRefs: [{target}], basicauth: {{secretRef: {{name: users}}}}}}"), "spec.basicauth"),
         (format!("spec: {{targetRefs: [{target}], basicAuth: null}}"), "spec.basicAuth"),
+        (
+            format!("spec: {{targetRefs: [{target}], addresses: {{allow: null, deny: ['::1']}}}}"),
+            "spec.addresses.allow",
+        ),
         (format!("spec: {{targetRefs: [{target}], compression: {{{auth}}}}}"), "spec.compression.basicAuth"),
         (format!("spec: {{targetRefs: [{target}], timeouts: [{{{auth}}}]}}"), "spec.timeouts"),
         (format!("spec: {{targetRefs: [{target}]}}\n{auth}"), "basicAuth"),
@@ -257,10 +260,31 @@ fn a_mistake_in_a_file_closes_the_intended_target() {
 }
 
 #[test]
-fn a_target_in_another_namespace_does_not_close_its_namesake() {
-    let (policy, _) = from_file("spec: {targetRefs: [{kind: Gateway, name: web, namespace: edge}], maxBodySize: 1}");
+fn a_policy_whose_targets_are_lost_is_rejected_so_that_its_previous_version_stays() {
+    for (spec, field) in [
+        (
+            json!({"targetRefs": [{"kind": "Gateway", "name": "web", "namespace": "edge"}], "maxBodySize": 1}),
+            "spec.targetRefs[0].namespace",
+        ),
+        (json!({"targetRefs": [{"name": "cart"}], "maxBodySize": 1}), "spec.targetRefs[0].kind"),
+        (Value::Null, "spec"),
+    ] {
+        let translated = translated(&spec);
+        assert!(translated.object.is_none() && translated.refusal.is_some(), "{translated:?}");
+        assert_eq!(translated.findings[0].field, field);
+    }
+    // An `ExtensionRef` filter may name this one.
+    assert!(policy(&translated(&json!({"maxBodySize": 0}))).broken.is_some());
+}
+
+#[test]
+fn a_policy_that_is_too_large_closes_its_targets() {
+    let body = "a".repeat(meshgate_api::source::MAX_OBJECT);
+    let (policy, _) =
+        from_file(&format!("spec: {{targetRefs: [{{kind: Ingress, name: blog}}], directResponse: {{body: {body}}}}}"));
     let policy = policy.unwrap();
-    assert!(policy.broken.is_some() && policy.targets.is_empty(), "{policy:?}");
+    assert_eq!(targets(&policy), ["networking.k8s.io/Ingress/blog"]);
+    assert!(policy.broken.unwrap().contains("an object may be at most"));
 }
 
 #[test]

@@ -61,6 +61,11 @@ impl Checker {
         finding.message.contains("so it is ignored")
     }
 
+    /// Whether the path of a field with an error contains `part`.
+    pub(super) fn has_error_in(&self, part: &str) -> bool {
+        self.findings.iter().any(|finding| finding.severity == Severity::Error && finding.field.contains(part))
+    }
+
     /// The errors so far, as one message.
     pub(super) fn errors(&self) -> String {
         errors(&self.findings)

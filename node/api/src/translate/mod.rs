@@ -308,15 +308,21 @@ pub(crate) fn unnamed(code: &'static str, severity: Severity, message: String, o
 }
 
 /// Rejects an object as a whole, for example for its size. The finding names the object if it has a usable name.
+/// A RoutePolicy closes its targets instead.
 pub(crate) fn refuse(value: &Value, code: &'static str, message: String) -> Translated {
     let mut check = Checker::new("");
     if let Ok(kind) = meta::kind_of(value)
         && let Some(head) = meta::read(value, kind, &mut check)
     {
         let name = Some(head.object.clone());
-        check.object = Some(head.object);
+        check.object = Some(head.object.clone());
         check.refuse(code, "", message);
+        let policy = (kind == ObjectKind::RoutePolicy).then(|| route_policy::invalid(value, false, &mut check));
         let findings = check.into_findings();
+        if let Some(policy) = policy.filter(|policy| policy.broken.is_some()) {
+            let object = Some(Object { meta: head, spec: Spec::RoutePolicy(Box::new(policy)) });
+            return Translated { name, object, findings, ..Translated::default() };
+        }
         let refusal = Some(refusal(head.generation, None, &findings));
         return Translated { name, findings, refusal, ..Translated::default() };
     }

@@ -1,7 +1,8 @@
 //! Translates meshgate's RoutePolicy.
 //!
 //! An invalid policy that may restrict its targets is not rejected, because its previous version could admit more. It
-//! is marked as broken, which closes them. One that has nothing but settings is rejected like any other object.
+//! is marked as broken, which closes them. One that has nothing but settings, or whose targets cannot be recognized, is
+//! rejected like any other object.
 
 mod authentication;
 mod backend;
@@ -26,6 +27,9 @@ use crate::types::{HttpTimeouts, RetryPolicy};
 const RESTRICTIONS: [&str; 8] =
     ["addresses", "maxBodySize", "basicAuth", "apiKeys", "jwt", "oidc", "rateLimits", "directResponse"];
 
+/// The fields within a restriction that admit more if they are missing.
+const CONDITIONS: [&str; 5] = ["allow", "deny", "audiences", "require", "values"];
+
 /// The other fields of `spec`.
 const SETTINGS: [&str; 7] =
     ["targetRefs", "compression", "errorPages", "timeouts", "retry", "responseHeaders", "backend"];
@@ -35,9 +39,10 @@ pub(super) fn policy(value: &Value, check: &mut Checker) -> RoutePolicy {
     let (decoded, mut unknown) = probe::decode::<types::RoutePolicy>(value, "");
     unknown.retain(|it| !it.parent.is_empty() || !matches!(it.name, "apiVersion" | "kind" | "metadata" | "status"));
     unknown.iter().for_each(|field| reject_unknown(field, check));
-    for name in RESTRICTIONS.iter().filter(|name| value["spec"].get(name).is_some_and(Value::is_null)) {
-        check.refuse(code::REQUIRED, &format!("spec.{name}"), "is empty: give its settings, or remove it");
+    if value["spec"].is_null() {
+        check.refuse(code::REQUIRED, "spec", "is required: the policy's targets, restrictions and settings");
     }
+    reject_empty("spec", &value["spec"], check);
     let policy = match decoded {
         Ok(object) => declared(object.spec, check),
         Err(failure) => {
@@ -48,14 +53,35 @@ pub(super) fn policy(value: &Value, check: &mut Checker) -> RoutePolicy {
     if !check.refused {
         return policy;
     }
+    invalid(value, unknown.is_empty() && has_only_settings(&value["spec"]), check)
+}
+
+/// A policy with the errors that `check` has. Unless it is harmless, it is broken and no longer rejected.
+pub(super) fn invalid(value: &Value, is_harmless: bool, check: &mut Checker) -> RoutePolicy {
     let targets = targets::intended(value);
-    if unknown.is_empty() && has_only_settings(&value["spec"]) {
+    // If its targets are lost, a broken policy would close nothing, while its previous version still protects them.
+    let expects_targets = !value["spec"].is_object() || check.has_error_in("targetRef");
+    if is_harmless || (targets.is_empty() && expects_targets) {
         return RoutePolicy { targets, ..RoutePolicy::default() };
     }
     check.refused = false;
     let broken = Some(check.errors());
     check.error(code::DENIES, "", "cannot be enforced as written, so all requests that it covers get 500");
     RoutePolicy { targets, broken, ..RoutePolicy::default() }
+}
+
+/// Rejects the restrictions and conditions without a value, which a template or a wrong indentation leaves behind.
+fn reject_empty(at: &str, value: &Value, check: &mut Checker) {
+    for (i, item) in value.as_array().into_iter().flatten().enumerate() {
+        reject_empty(&format!("{at}[{i}]"), item, check);
+    }
+    for (name, field) in value.as_object().into_iter().flatten() {
+        let path = format!("{at}.{}", name.escape_debug());
+        if field.is_null() && RESTRICTIONS.iter().chain(&CONDITIONS).any(|known| known == name) {
+            check.refuse(code::REQUIRED, &path, "is empty: give it a value, or remove it");
+        }
+        reject_empty(&path, field, check);
+    }
 }
 
 /// Whether a `spec` has no restriction, not even one that is indented under a setting.
