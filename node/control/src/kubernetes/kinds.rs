@@ -43,6 +43,12 @@ pub(super) const KINDS: &[WatchedKind] = &{
 };
 
 impl WatchedKind {
+    /// Whether `error` denies access to an experimental kind, which the role of an earlier release does not list. These
+    /// kinds restrict nothing, so the rest of the configuration can be published without them.
+    pub(super) fn is_denied_and_optional(&self, error: &str) -> bool {
+        self.kind.group() == "gateway.networking.x-k8s.io" && error.contains("is forbidden")
+    }
+
     const fn new(kind: ObjectKind) -> Self {
         // No wildcard: a new kind must not compile until it has a watch policy.
         let keep = match kind {

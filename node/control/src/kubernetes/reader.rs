@@ -239,7 +239,8 @@ impl Reader<'_> {
 
     async fn report_and_pause(&self, watched: &WatchedKind, error: String, backoff: &mut ExponentialBackoff) {
         debug!(kind = watched.kind.name(), "{error}");
-        if watched.kind.is_supported() {
+        let has_objects = self.with(|state| state.count(watched.kind)) != Some(0);
+        if watched.kind.is_supported() && (has_objects || !watched.is_denied_and_optional(&error)) {
             self.with(|state| state.set_read_error(watched.kind, Some(error)));
         } else {
             // Nothing is served from this kind, so nothing must wait for it, for example for want of a permission.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use meshgate_control::kubernetes::lease;
 use meshgate_core::compile::Settings;
+use meshgate_core::intent::ObjectKind;
 use meshgate_core::snapshot::{Key, Kind, Resource};
 use meshgate_runtime::drain::Phase;
 use meshgate_wire::{Snapshot, decode};
@@ -11,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::election::candidate;
 use super::reads::route;
-use super::seen::watching;
+use super::seen::{Seen, watching};
 use super::server::{Objects, Server, UP};
 use super::session::{Applied, class, lead, lead_in};
 use super::statuses::{Running, says, until};
@@ -111,6 +112,22 @@ async fn policies_get_a_status_once_their_crds_are_installed() {
         until(&objects, plural, "one", "it is accepted", is_accepted).await;
     }
     running.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
+async fn routes_are_read_without_permission_for_the_experimental_kinds() {
+    let server = Server::separate("old-role");
+    let objects = shop(&server).await;
+    install_experimental(&objects).await;
+    objects.put(&objects.folder("xbackends"), json!({"apiVersion": "gateway.networking.x-k8s.io/v1alpha1", "kind": "XBackend", "metadata": {"name": "one"}})).await;
+    let groups = ["", "gateway.networking.k8s.io", "discovery.k8s.io", "meshgate.dev", "networking.k8s.io"];
+    objects.let_reader(json!([{"apiGroups": groups, "resources": ["*"], "verbs": ["get", "list", "watch"]}])).await;
+    // The API server takes a moment to see a new role.
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    let watching = watching(&server.config_of_reader()).await;
+    let mut seen = Seen::open(&watching.source, &objects.namespace);
+    seen.until("the route", |seen| seen.has(ObjectKind::HttpRoute, "cart"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
