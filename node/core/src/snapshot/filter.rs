@@ -132,9 +132,10 @@ impl Filter {
     }
 
     /// Whether this is an access filter that cannot be enforced on a connection whose TLS is passed through. A body
-    /// size limit is not one, because it keeps no client out.
+    /// size limit is not one, because it keeps no client out. A direct response is one, because it keeps all of them out.
     pub(crate) fn needs_termination(&self) -> bool {
-        self.is_guard() && !matches!(self, Filter::Clients(_) | Filter::BodySize(_))
+        matches!(self, Filter::DirectResponse(_))
+            || self.is_guard() && !matches!(self, Filter::Clients(_) | Filter::BodySize(_))
     }
 
     /// The filter as `meshctl routes` shows it. `name` spells a backend.

@@ -56,7 +56,14 @@ impl Action {
     pub(super) fn is_stricter_than(&self, other: &Action) -> bool {
         let is_missing = |filter: &Filter| filter.restricts() && other.all_filters().all(|it| it != filter);
         let may_restrict = self.guarded || self.policies.is_some();
-        !other.broken && (self.broken || may_restrict && self.all_filters().any(is_missing))
+        let is_missing_on_backend = |filter: &Filter| {
+            is_missing(filter) && other.backends.iter().any(|backend| !backend.filters.contains(filter))
+        };
+        let of_backends = self.backends.iter().flat_map(|backend| &backend.filters);
+        !other.broken
+            && (self.broken
+                || may_restrict && self.all_filters().any(is_missing)
+                || of_backends.filter(|filter| filter.is_guard()).any(is_missing_on_backend))
     }
 
     /// The filters of the rule's policies, and then its own.

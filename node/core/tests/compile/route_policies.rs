@@ -304,6 +304,23 @@ fn authentication_closes_a_tcp_route_and_an_address_list_does_not() {
     world.apply(vec![put(with_password("shop/p", &["TCPRoute db"], "users"))]);
     assert_eq!(world.findings(), ["MG0381 TCPRoute shop/db "]);
     assert_eq!(world.ancestors(POLICY, "shop/p"), ["TCPRoute shop/db: Invalid, ResolvedRefs"]);
+    world.apply(vec![put(route_policy("shop/p", &["TCPRoute db"], |policy| policy.filters.push(direct_response())))]);
+    assert_eq!(world.findings(), ["MG0381 TCPRoute shop/db "]);
+}
+
+#[test]
+fn a_policy_covers_the_host_of_an_ingress_that_has_no_paths() {
+    let pathless = with_ingress(ingress("shop/i", None, &["i.com / web:80"]), |ingress| {
+        ingress.options.pathless_hosts.push(("spec.rules[1]".into(), "b.com".into()));
+    });
+    let mut world = shop([pathless]);
+    let matching = |world: &World| {
+        let route = world.route(Kind::Ingress, "shop/i").expect("served");
+        route.rules.iter().filter(|rule| !matches!(rule.matches[0].path, snapshot::PathMatch::Regex(_))).count()
+    };
+    let before = matching(&world);
+    world.apply(vec![put(route_policy("shop/p", &["Ingress i"], |policy| policy.filters.push(address_list())))]);
+    assert_eq!(matching(&world), before + 1);
 }
 
 #[test]

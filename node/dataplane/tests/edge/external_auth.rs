@@ -17,6 +17,7 @@ use crate::client::{Answer, Client};
 use crate::http::one;
 use crate::mesh::Mesh;
 use crate::resources::{filtered, prefix, route_key, service_key};
+use crate::route_policies::{outcome, responding, restricting};
 use crate::scripted::{response, scripted};
 use crate::serving::Serving;
 
@@ -163,6 +164,22 @@ async fn only_a_trusted_route_answers_for_the_host_of_an_auth_service() {
         assert_eq!(ask(address, "/trusted", &[ANN]).await.status, status);
         assert_eq!(ask(address, "/other", &[ANN]).await.status, 500);
     }
+
+    // A maintenance page of the service is no approval.
+    mesh.resources.route("login", &[("http", HostPattern::Exact("login.test".into()))], vec![prefix("/check", "gate")]);
+    mesh.resources.route_policy("login", "maintenance", restricting(vec![responding(200, "back soon")]));
+    mesh.apply().await;
+    assert_eq!(ask(address, "/trusted", &[]).await.status, 500);
+    mesh.stop().await;
+}
+
+#[tokio::test]
+async fn another_spelling_of_a_path_does_not_avoid_the_filter_of_its_backend() {
+    let mut admin = prefix("/admin", "a");
+    admin.backends[0].filters.push(Filter::ExternalAuth(gate(AuthOptions::default())));
+    let (mesh, address, _pods) = start(vec![admin, prefix("/", "a")]).await;
+    assert_eq!(outcome(&ask(address, "/admin%2Fusers", &[]).await), "400 path_of_guarded");
+    assert_eq!(ask(address, "/shop%2Fusers", &[]).await.status, 200);
     mesh.stop().await;
 }
 

@@ -163,10 +163,17 @@ async fn the_error_backend_of_an_ingress_comes_first_and_gets_no_api_key() {
         client_header: "x-client".parse().unwrap(),
     };
     let filters = vec![Filter::ApiKeys(keys.into())];
-    mesh.resources.listener_policy("keys", RoutePolicy { filters, ..pages(vec![inline(401..=401, false, "page")]) });
+    let policy = RoutePolicy { filters, ..pages(vec![inline(401..=401, false, "page")]) };
+    mesh.resources.route_policy("shop", "keys", policy.clone());
     mesh.apply().await;
     let page = send(address, "/x?key=secret", &[("x-key", "secret")]).await.text();
     assert!(page.starts_with("errors GET /\n") && page.contains("x-code: 401") && !page.contains("secret"), "{page}");
+
+    // What the operator's policy refuses never reaches a pod of the Ingress.
+    mesh.resources.listener_policy("outer", policy);
+    mesh.apply().await;
+    let refused = send(address, "/x", &[]).await;
+    assert_eq!((refused.status.as_u16(), errors.requests()), (401, 1));
     mesh.stop().await;
 }
 

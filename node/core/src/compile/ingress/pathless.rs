@@ -5,9 +5,16 @@ use crate::intent::IngressOptions;
 use crate::snapshot::{Backend, BackendTarget, ErrorBackend, Filter, PathMatch, Rule, StringMatch, ValueMatch};
 
 /// Sends the requests that pass the rule's filters to the class's default backend, or without one to 404. That backend
-/// is the rule's fallback, so it never answers an `auth-url`.
-pub(super) fn finish(rule: &mut Rule, options: &IngressOptions, default_backend: Option<BackendTarget>) {
-    narrow(rule, options);
+/// is the rule's fallback, so it never answers an `auth-url`. A restricting RoutePolicy (`has_policy`) acts on all requests.
+pub(super) fn finish(
+    rule: &mut Rule,
+    options: &IngressOptions,
+    default_backend: Option<BackendTarget>,
+    has_policy: bool,
+) {
+    if !has_policy {
+        narrow(rule, options);
+    }
     if rule.matches.iter().any(|one| matches!(one.path, PathMatch::Prefix(_))) {
         rule.backends.push(Backend { target: BackendTarget::no_paths(), weight: 1, filters: Vec::new() });
         let fallback = |target| ErrorBackend { target, service_name: String::new(), service_port: String::new() };

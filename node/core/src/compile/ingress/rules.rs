@@ -212,7 +212,13 @@ impl<'a> IngressRuleCompiler<'a> {
             }
             self.rule_to(field, Some(host), prefix("/"), Vec::new());
             if let Some(rule) = self.rules.last_mut() {
-                super::pathless::finish(rule, &ingress.options, upstream::class_backend(self.world, self.class));
+                let has_policy = attached::is_restricted(&self.world.objects, &self.meta.object);
+                super::pathless::finish(
+                    rule,
+                    &ingress.options,
+                    upstream::class_backend(self.world, self.class),
+                    has_policy,
+                );
             }
         }
     }

@@ -1,6 +1,6 @@
 //! Runs the RoutePolicies of a rule, and the filters of a listener.
 
-use meshgate_core::snapshot::{Filter, Redirect};
+use meshgate_core::snapshot::{Filter, PolicyScope, Redirect};
 
 use super::request::FilteredRequest;
 use super::{Stage, compress, default_headers, redirect, run_access, stage_of};
@@ -36,8 +36,15 @@ pub(super) async fn restrict(request: &mut FilteredRequest<'_>) -> Result<(), Lo
         }
     }
     for layer in &policies.layers {
-        if !request.passed_policies.iter().any(|passed| passed.key == layer.key) {
-            enforce(&layer.policy.filters, request).await?;
+        if request.passed_policies.iter().any(|passed| passed.key == layer.key) {
+            continue;
+        }
+        if let Err(reply) = enforce(&layer.policy.filters, request).await {
+            // An Ingress's own error backend must not serve what the operator's policy refuses.
+            if !matches!(layer.scope, PolicyScope::Route | PolicyScope::Rule(_)) {
+                request.upstream.errors = None;
+            }
+            return Err(reply);
         }
     }
     Ok(())

@@ -55,7 +55,8 @@ impl RoutePolicies {
 pub(crate) fn problem(effect: &PolicyEffect, is_opaque: bool) -> RouteProblem {
     let closes = effect.needs_http.as_ref().filter(|_| is_opaque).map(|policy| {
         let message = format!(
-            "{policy} has authentication or a rate limit, which need HTTP, so connections are refused; attach it to \
+            "{policy} has authentication, a rate limit or a direct response, which need HTTP, so connections are \
+             refused; attach it to \
              HTTP listeners or routes only"
         );
         (NOT_ENFORCEABLE, message)

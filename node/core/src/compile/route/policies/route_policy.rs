@@ -108,9 +108,8 @@ pub(super) fn compile(inputs: Inputs<'_>, meta: &Meta, policy: &intent::RoutePol
     let invalid = broken.map(|why| ("Invalid", format!("{why}; requests get 500 until this is fixed")));
     let ancestors = ancestors.into_iter().map(|ancestor| {
         let is_layer4 = ["TCPRoute", "TLSRoute", "UDPRoute"].contains(&ancestor.reference.kind.as_str());
-        let closes = (needs_http && is_layer4).then(|| {
-            ("Invalid", "authentication and rate limits need HTTP, so the route refuses all connections".to_owned())
-        });
+        let closes = (needs_http && is_layer4)
+            .then(|| ("Invalid", "this policy needs HTTP, so the route refuses all connections".to_owned()));
         let refusal = ancestor.refusal.or_else(|| invalid.clone()).or(closes);
         Ancestor { refusal, unresolved: unresolved.clone(), reference: ancestor.reference }
     });

@@ -11,6 +11,7 @@ use meshgate_core::table::{AppliedPolicy, Decision, Matched};
 
 use crate::proxy::filter::{self, FilteredRequest, Routed, basic_auth};
 use crate::proxy::local_reply::LocalReply;
+use crate::proxy::reason::DIRECT_RESPONSE;
 use crate::proxy::state::context::ConnectionInfo;
 
 /// Where a subrequest goes.
@@ -111,7 +112,9 @@ async fn follow(
     let mut subrequest = FilteredRequest::new(routed, head);
     subrequest.passed_policies = passed;
     if let Err(reply) = admit(&mut subrequest, is_other_host).await {
-        return Some(Destination::Replied(reply));
+        // A maintenance page with status 200 would let every client in.
+        let is_page = reply.reason == DIRECT_RESPONSE && reply.status.is_success();
+        return (!is_page).then_some(Destination::Replied(reply));
     }
     let target = choose_target(&mut subrequest).await?;
     // A fallback may respond with 200 to everything, which would let every client in.
