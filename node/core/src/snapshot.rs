@@ -26,6 +26,7 @@ mod key_set;
 mod labels;
 mod mesh;
 mod policy;
+mod policy_binding;
 mod rate_limit;
 mod references;
 mod responses;
@@ -44,7 +45,7 @@ pub use crate::compat::snapshot::*;
 pub use access::{BasicAuth, ClientLimits, ClientRanges, ExternalAuth, Passwords};
 pub use auth::{AuthCache, AuthOptions, AuthProtocol, LocalHost, StandardAuth};
 pub use authentication::{ApiKeys, ClaimRequirement, ClaimRules, CredentialSource, Jwt, JwtKeys, JwtProvider, Oidc};
-pub use backend_settings::{BackendSettings, HealthCheck, RetryConstraint};
+pub use backend_settings::{BackendSettings, HealthCheck};
 pub use blocklist::{Blocklist, ValuePatterns};
 pub use client_certificate::{
     CertificateForwarding, ClientCertificateCheck, ClientCertificateMode, ClientCertificateRules,
@@ -62,6 +63,7 @@ pub use policy::{
     AuthorizationPolicy, AuthorizationRule, AuthorizationSource, AuthorizationTarget, HttpAttributes, NetworkPeer,
     NetworkPolicy, NetworkPort, NetworkRule, PathRange,
 };
+pub use policy_binding::{PolicyBinding, PolicyScope};
 pub use rate_limit::{RateLimit, RateLimitKey};
 pub use responses::{DirectResponse, ErrorPage, PageContent};
 pub use route::{
@@ -69,10 +71,11 @@ pub use route::{
     SessionCookie, SessionPersistence, StringMatch, Timeouts, ValueMatch,
 };
 pub use route_policy::{
-    CompressionSettings, ListenerFilter, ListenerPolicies, PolicyBinding, PolicyScope, PolicySettings, RetrySettings,
-    RoutePolicy, SecretValue,
+    CompressionSettings, ListenerFilter, ListenerPolicies, PolicySettings, RetrySettings, RoutePolicy, SecretValue,
 };
-pub use service::{AppProtocol, Endpoint, EndpointSlice, Service, ServicePort, SessionAffinity, TrafficDistribution};
+pub use service::{
+    AppProtocol, Endpoint, EndpointSlice, RetryConstraint, Service, ServicePort, SessionAffinity, TrafficDistribution,
+};
 pub use tracing::{AttributeSource, Tracing};
 
 pub use tls::{

@@ -47,25 +47,7 @@ impl Object {
                 let targets = policy.targets.iter().filter_map(|to| target(&to.group, &to.kind, None, &to.name));
                 policy.authorities.iter().filter_map(reference).chain(targets).collect()
             }
-            Spec::Ingress(ingress) => {
-                let secrets = ingress.tls.iter().filter_map(|tls| tls.secret.as_deref());
-                let secrets = secrets.map(|secret| ObjectRef::new(ObjectKind::Secret, own, secret));
-                let secrets = secrets.chain(ingress.options.tls.clients.iter().filter_map(|to| reference(&to.secret)));
-                let of_pods = ingress
-                    .options
-                    .pods
-                    .iter()
-                    .flat_map(|tls| tls.authorities.iter().chain(&tls.secret))
-                    .filter_map(reference);
-                let passwords = ingress.options.passwords.iter().filter_map(|from| reference(&from.secret));
-                let headers = ingress.options.auth.iter().filter_map(|auth| reference(auth.header_map.as_ref()?));
-                let secrets = secrets.chain(of_pods).chain(passwords.chain(headers));
-                let secrets = secrets.chain(ingress.options.variable_rules.custom_headers.iter().filter_map(reference));
-                let backends = ingress.paths.iter().map(|path| &path.backend).chain(&ingress.default_backend);
-                let auth = ingress.options.auth.iter().filter_map(|auth| auth.service.as_ref());
-                let backends = backends.chain(auth);
-                backends.filter_map(backend).chain(secrets).chain(ingress.options.upstream.services(own)).collect()
-            }
+            Spec::Ingress(ingress) => of_ingress(ingress, own, &reference, &backend),
             Spec::HttpRoute(route)
             | Spec::GrpcRoute(route)
             | Spec::TlsRoute(route)
@@ -121,4 +103,26 @@ fn backends(route: &HttpRoute) -> Vec<&BackendRef> {
         all.extend(&rule.backends);
     }
     all
+}
+
+/// The objects that an Ingress in the namespace `own` refers to.
+fn of_ingress(
+    ingress: &super::Ingress,
+    own: &str,
+    reference: &impl Fn(&ObjectReference) -> Option<ObjectRef>,
+    backend: &impl Fn(&BackendRef) -> Option<ObjectRef>,
+) -> Vec<ObjectRef> {
+    let secrets = ingress.tls.iter().filter_map(|tls| tls.secret.as_deref());
+    let secrets = secrets.map(|secret| ObjectRef::new(ObjectKind::Secret, own, secret));
+    let secrets = secrets.chain(ingress.options.tls.clients.iter().filter_map(|to| reference(&to.secret)));
+    let of_pods =
+        ingress.options.pods.iter().flat_map(|tls| tls.authorities.iter().chain(&tls.secret)).filter_map(reference);
+    let passwords = ingress.options.passwords.iter().filter_map(|from| reference(&from.secret));
+    let headers = ingress.options.auth.iter().filter_map(|auth| reference(auth.header_map.as_ref()?));
+    let secrets = secrets.chain(of_pods).chain(passwords.chain(headers));
+    let secrets = secrets.chain(ingress.options.variable_rules.custom_headers.iter().filter_map(reference));
+    let backends = ingress.paths.iter().map(|path| &path.backend).chain(&ingress.default_backend);
+    let auth = ingress.options.auth.iter().filter_map(|auth| auth.service.as_ref());
+    let backends = backends.chain(auth);
+    backends.filter_map(backend).chain(secrets).chain(ingress.options.upstream.services(own)).collect()
 }

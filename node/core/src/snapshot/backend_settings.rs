@@ -42,16 +42,3 @@ pub struct HealthCheck {
     /// The consecutive successes that make it healthy again.
     pub healthy_after: u32,
 }
-
-/// The `retryConstraint` of an XBackendTrafficPolicy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct RetryConstraint {
-    /// The largest share of retries among the requests of one `interval`, in percent.
-    pub percent: u32,
-    /// The time over which that share is measured.
-    pub interval: Duration,
-    /// The retries that are allowed in each `min_interval`, whatever their share.
-    pub min_retries: u32,
-    /// See `min_retries`.
-    pub min_interval: Duration,
-}

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use http::{HeaderName, HeaderValue};
 
-use super::{BackendSettings, Coding, ErrorPage, Filter, Jwt, JwtKeys, Key, KeySource, Passwords, Timeouts};
+use super::{
+    BackendSettings, Coding, ErrorPage, Filter, Jwt, JwtKeys, Key, KeySource, Passwords, PolicyBinding, Timeouts,
+};
 
 /// A secret in a resource. The leader encrypts it before it is published, as it does password files.
 pub type SecretValue = Passwords;
@@ -93,32 +95,6 @@ pub struct CompressionSettings {
     pub min_size: Option<u64>,
     /// The media types; `*` stands for all.
     pub types: Option<Vec<String>>,
-}
-
-/// Applies a policy to a listener, a route or a rule. A peer that lacks the policy's resource responds with 500.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct PolicyBinding {
-    /// The key of the [`RoutePolicy`].
-    pub policy: Key,
-    /// What it is attached to.
-    pub scope: PolicyScope,
-}
-
-/// What a policy is attached to, from the least to the most specific.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum PolicyScope {
-    /// The default in the GatewayParameters of a class or a Gateway.
-    Default,
-    /// A Gateway.
-    Gateway,
-    /// A ListenerSet.
-    ListenerSet,
-    /// One listener.
-    Listener,
-    /// A route or an Ingress.
-    Route,
-    /// The rule of a route with this index.
-    Rule(u32),
 }
 
 /// What applies to all requests of one listener.

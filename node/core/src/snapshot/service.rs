@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::{BackendTls, Key, RetryConstraint};
+use super::{BackendTls, Key};
 
 /// A Service.
 #[derive(Clone, Debug, PartialEq)]
@@ -110,4 +110,17 @@ pub struct Endpoint {
     pub for_nodes: Vec<String>,
     /// When the leader saw it become ready, in Unix seconds. Slow start counts from then.
     pub ready_since: Option<u64>,
+}
+
+/// The `retryConstraint` of an XBackendTrafficPolicy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct RetryConstraint {
+    /// The largest share of retries among the requests of one `interval`, in percent.
+    pub percent: u32,
+    /// The time over which that share is measured.
+    pub interval: Duration,
+    /// The retries that are allowed in each `min_interval`, whatever their share.
+    pub min_retries: u32,
+    /// See `min_retries`.
+    pub min_interval: Duration,
 }

@@ -316,7 +316,9 @@ impl InboundConnector for PodHost {
         match Topic::from_code(topic) {
             Some(Topic::RateLimit) => async move { Some(rate_limits::serve_call(&local, body)) }.boxed(),
             Some(Topic::Login) => async move { Some(oidc::serve_call(&local, &peer, body).await) }.boxed(),
-            Some(Topic::Health) => async move { Some(health::serve_call(&local, &peer, body).await) }.boxed(),
+            Some(Topic::Health) => {
+                async move { Some(health::serve_call(&local.context().policies.health, &peer, body)) }.boxed()
+            }
             None => async { None }.boxed(),
         }
     }

@@ -20,8 +20,6 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-use super::context::LocalState;
-
 /// The most pairs of check and endpoint that one peer probes, and so the most entries of a report.
 pub(crate) const MAX_PROBES: usize = 2048;
 
@@ -74,12 +72,19 @@ struct Shared {
 #[derive(Default)]
 pub(crate) struct HealthMetrics {
     /// Probes, by result.
-    pub probes: Family<[(&'static str, &'static str); 1], Counter>,
+    probes: Family<[(&'static str, &'static str); 1], Counter>,
     /// Probes that are not made because of [`MAX_PROBES`].
     pub skipped: Gauge,
     /// Requests for which every endpoint was unhealthy.
     pub ignored: Counter,
     unhealthy: Family<[(&'static str, String); 1], Gauge>,
+}
+
+impl HealthMetrics {
+    /// Counts a probe that this peer made.
+    pub fn count_probe(&self, result: &'static str) {
+        self.probes.get_or_create(&[("result", result)]).inc();
+    }
 }
 
 impl Health {
@@ -196,9 +201,9 @@ fn decode_report(body: &[u8]) -> Option<BTreeSet<ProbeId>> {
 }
 
 /// Receives the report of another peer. The reply is empty.
-pub(crate) async fn serve_call(local: &Arc<LocalState>, from: &NodeName, body: Bytes) -> Bytes {
+pub(crate) fn serve_call(health: &Health, from: &NodeName, body: Bytes) -> Bytes {
     match decode_report(&body) {
-        Some(failing) => local.context().policies.health.store_report(from, failing, Instant::now()),
+        Some(failing) => health.store_report(from, failing, Instant::now()),
         None => meshgate_runtime::warn_throttled!(node = %from, "ignoring a malformed health report"),
     }
     Bytes::new()

@@ -15,7 +15,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 
-use super::context::ProxyContext;
+use crate::proxy::transport::tunnel::Remote;
 
 /// The subject of a call. Its number is part of the tunnel's protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -135,11 +135,11 @@ impl PeerCalls {
     }
 }
 
-/// The live peer that owns `key`, or `None` if that is this peer.
-pub(crate) fn owner(context: &ProxyContext, key: &[u8]) -> Option<NodeName> {
-    let owners = context.policies.peer_calls.owners();
+/// The live peer that owns `key`, or `None` if that is this peer, `own`.
+pub(crate) fn owner(calls: &PeerCalls, own: &NodeName, key: &[u8]) -> Option<NodeName> {
+    let owners = calls.owners();
     let [owner, _] = owners.ranked(stable_hash(&[key]));
-    owner.filter(|owner| **owner != context.node).cloned()
+    owner.filter(|owner| *owner != own).cloned()
 }
 
 /// Sends `body` to another peer and returns its reply. Each has at most 64 KiB.
@@ -147,18 +147,19 @@ pub(crate) fn owner(context: &ProxyContext, key: &[u8]) -> Option<NodeName> {
 /// # Errors
 /// The call failed, or took longer than `timeout`.
 pub(crate) async fn call(
-    context: &ProxyContext,
+    calls: &PeerCalls,
+    remote: &dyn Remote,
     node: &NodeName,
     topic: Topic,
     body: Bytes,
     timeout: Duration,
 ) -> Result<Bytes, CallError> {
-    let (label, result) = match within(timeout, context.remote.call(node, topic as u8, body)).await {
+    let (label, result) = match within(timeout, remote.call(node, topic as u8, body)).await {
         Some(Ok(reply)) => ("ok", Ok(reply)),
         Some(Err(failure)) => ("failed", Err(CallError::Failed(failure.to_string()))),
         None => ("timeout", Err(CallError::Timeout)),
     };
-    context.policies.peer_calls.calls.get_or_create(&[("topic", topic.label()), ("result", label)]).inc();
+    calls.calls.get_or_create(&[("topic", topic.label()), ("result", label)]).inc();
     result
 }
 

@@ -193,7 +193,16 @@ impl Limit {
         }
         let ask = self.with(context, key, |shard, now| shard.borrowed.entry(key, now).ask(rate, now));
         let body = Call { limit: self.id, key, ask }.encode();
-        let loan = match peer_calls::call(context, lender, Topic::RateLimit, body, timeout).await {
+        let loan = match peer_calls::call(
+            &context.policies.peer_calls,
+            &*context.remote,
+            lender,
+            Topic::RateLimit,
+            body,
+            timeout,
+        )
+        .await
+        {
             Ok(reply) => message::decode_loan(reply),
             // The request used most of its time elsewhere, so this says nothing about the lender.
             Err(CallError::Timeout) if timeout < MAX_WAIT / 2 => return None,

@@ -166,7 +166,7 @@ impl Schedule<'_> {
 
     /// Records the outcome of a probe, and schedules the next one.
     fn record(&mut self, id: &ProbeId, started: Instant, outcome: Outcome) {
-        self.context.policies.health.metrics().probes.get_or_create(&[("result", outcome.label())]).inc();
+        self.context.policies.health.metrics().count_probe(outcome.label());
         let Some(probe) = self.probes.get_mut(id) else { return };
         let ((service, port, check), endpoint) = (&*probe.check, probe.endpoint.address);
         // The probe starts at the first tick after that, so this is the nearest tick.
@@ -212,7 +212,16 @@ async fn send_reports(context: &ProxyContext, mut failing: watch::Receiver<BTree
         let send = |node| {
             let report = report.clone();
             async move {
-                if let Err(error) = peer_calls::call(context, &node, Topic::Health, report, REPORT_TIMEOUT).await {
+                if let Err(error) = peer_calls::call(
+                    &context.policies.peer_calls,
+                    &*context.remote,
+                    &node,
+                    Topic::Health,
+                    report,
+                    REPORT_TIMEOUT,
+                )
+                .await
+                {
                     tracing::debug!(%node, %error, "cannot send a health report");
                 }
             }

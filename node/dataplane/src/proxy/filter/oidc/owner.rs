@@ -39,7 +39,8 @@ pub(super) struct Owner<'s> {
 
 impl<'s> Owner<'s> {
     pub(super) fn of(site: &'s Site, id: RecordId) -> Self {
-        Owner { site, id, node: peer_calls::owner(site.local.context(), &id) }
+        let context = site.local.context();
+        Owner { site, id, node: peer_calls::owner(&context.policies.peer_calls, &context.node, &id) }
     }
 
     /// Sends a call to the owner. After a failure, this peer serves it and all later ones.
@@ -66,7 +67,16 @@ impl<'s> Owner<'s> {
 
     async fn call_peer(&self, node: &NodeName, call: LedgerCall) -> Option<LedgerReply> {
         let body = serde_json::to_vec(&Message { policy: self.site.oidc.policy.clone(), id: self.id, call }).ok()?;
-        let reply = peer_calls::call(self.site.local.context(), node, Topic::Login, body.into(), OWNER_TIMEOUT).await;
+        let context = self.site.local.context();
+        let reply = peer_calls::call(
+            &context.policies.peer_calls,
+            &*context.remote,
+            node,
+            Topic::Login,
+            body.into(),
+            OWNER_TIMEOUT,
+        )
+        .await;
         serde_json::from_slice(&reply.ok()?).ok()
     }
 }
