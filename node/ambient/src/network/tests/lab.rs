@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::os::fd::{AsFd, AsRawFd};
 use std::process::Command;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use socket2::{Domain, SockRef, Socket, Type};
@@ -17,6 +18,13 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long it waits for something that must not.
 const SILENCE: Duration = Duration::from_millis(200);
+
+/// Waits until no other test of this module runs. A child process holds a copy of every socket until it calls `exec`,
+/// so one test's shell would keep a socket open that another test has closed.
+pub fn exclusive() -> MutexGuard<'static, ()> {
+    static RUNNING: Mutex<()> = Mutex::new(());
+    RUNNING.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 /// The addresses of one family.
 #[derive(Clone, Copy)]
@@ -79,6 +87,17 @@ impl Namespace {
         String::from_utf8(output.stdout).unwrap()
     }
 
+    /// Runs a script that adds addresses, and waits until they can be used. Even without duplicate address detection,
+    /// the kernel completes an IPv6 address in the background, and `bind` fails until then.
+    pub fn add_addresses(&self, script: &str) {
+        let wait = r#"for _ in $(seq 500); do
+                          [ -z "$(ip -6 addr show tentative)" ] && exit 0
+                          sleep 0.02
+                      done
+                      ip -6 addr show tentative >&2; exit 1"#;
+        self.shell(&format!("{script}\n{wait}"));
+    }
+
     /// Adds a veth pair whose other end is `eth0` in `to`.
     pub fn link(&self, name: &str, to: &Namespace) {
         let path = format!("/proc/{}/fd/{}", std::process::id(), to.0.as_raw_fd());
@@ -110,13 +129,14 @@ impl Namespace {
 pub struct Lab {
     pub pod: Namespace,
     pub outside: Namespace,
+    _exclusive: MutexGuard<'static, ()>,
 }
 
 impl Lab {
     pub fn new() -> Lab {
-        let lab = Lab { pod: Namespace::new(), outside: Namespace::new() };
+        let lab = Lab { _exclusive: exclusive(), pod: Namespace::new(), outside: Namespace::new() };
         lab.outside.link("pod", &lab.pod);
-        lab.outside.shell(
+        lab.outside.add_addresses(
             "ip link set lo up
              for host in 1 3 10; do ip addr add 10.7.0.$host/24 dev pod; ip addr add fd07::$host/64 dev pod; done
              ip addr add 192.0.2.1 dev lo; ip addr add 2001:db8::1 dev lo
@@ -124,7 +144,7 @@ impl Lab {
                   add rule inet wire seen iif pod meta l4proto { tcp, udp, icmp } counter
                   add rule inet wire seen iif pod icmpv6 type destination-unreachable counter'",
         );
-        lab.pod.shell(
+        lab.pod.add_addresses(
             "echo 1 > /proc/sys/net/ipv4/conf/all/rp_filter
              ip addr add 10.7.0.2/24 dev eth0; ip route add default via 10.7.0.1
              ip addr add fd07::2/64 dev eth0; ip route add default via fd07::1",

@@ -265,7 +265,7 @@ fn applying_twice_changes_nothing_and_removing_restores_the_namespace() {
 #[test]
 #[ignore = "needs root, ip and nft"]
 fn a_namespace_whose_loopback_is_still_down_can_be_set_up_twice() {
-    let pod = Namespace::new();
+    let (_exclusive, pod) = (lab::exclusive(), Namespace::new());
     let open = || pod.run(|| listen(&families().map(|family| family.pod))).unwrap();
     let first = open();
     pod.run(|| apply(&strict(), &lab::node_rules(), true)).unwrap();
@@ -279,14 +279,14 @@ fn the_node_refuses_to_forward_to_a_probe_port() {
     in_each_family(|lab, at| {
         let (node, client) = (&lab.outside, Namespace::new());
         node.link("client", &client);
-        node.shell(
+        node.add_addresses(
             "ip addr add 10.8.0.1/24 dev client; ip addr add fd08::1/64 dev client
              echo 1 > /proc/sys/net/ipv4/ip_forward; echo 1 > /proc/sys/net/ipv6/conf/all/forwarding
              ip addr del fd07::3/64 dev pod; ip addr del fd07::10/64 dev pod
              nft 'add chain inet wire hide { type nat hook postrouting priority 100; }
                   add rule inet wire hide iif client masquerade'",
         );
-        client.shell(
+        client.add_addresses(
             "ip addr add 10.8.0.2/24 dev eth0; ip route add default via 10.8.0.1
              ip addr add fd08::2/64 dev eth0; ip route add default via fd08::1",
         );
@@ -307,7 +307,7 @@ fn the_node_refuses_to_forward_to_a_probe_port() {
 #[test]
 #[ignore = "needs root, ip and nft"]
 fn a_long_transaction_succeeds_and_an_error_at_its_end_is_reported() {
-    let pod = Namespace::new();
+    let (_exclusive, pod) = (lab::exclusive(), Namespace::new());
     let many = PodRules { plain_tcp: Vec::from_iter(1..=500), ..strict() };
     pod.run(|| apply(&many, &lab::node_rules(), true)).unwrap();
     let failing = transaction(rules::TABLE, |batch| {
