@@ -39,16 +39,18 @@ const DRAIN_FILE: &str = "94-drain.yaml";
 /// The report cannot be written.
 pub async fn check<W: Write>(bench: &CheckContext<'_>, report: &mut Report<'_, W>) -> anyhow::Result<()> {
     report.group("FAILOVER  kill -9 of the leader, then graceful shutdown of another peer")?;
-    match leader(bench, &NODES).await {
+    let killed = match leader(bench, &NODES).await {
         Ok(first) => {
             let killed = CheckContext::node(&first.node)?;
             kill(bench, report, killed, first.epoch).await?;
+            Some(killed)
         }
         Err(error) => {
             report.record("leader", Err(error))?;
+            None
         }
-    }
-    graceful_shutdown(bench, report).await
+    };
+    graceful_shutdown(bench, report, killed).await
 }
 
 /// The leader that all these nodes agree on.
@@ -206,10 +208,15 @@ async fn serves_edit(bench: &CheckContext<'_>, killed: Node) -> anyhow::Result<D
     .into())
 }
 
-/// Sends SIGTERM to a peer that is not the leader, while requests are in flight.
-async fn graceful_shutdown<W: Write>(bench: &CheckContext<'_>, report: &mut Report<'_, W>) -> anyhow::Result<()> {
+/// Sends SIGTERM to a peer that is not the leader, while requests are in flight. It is not the `killed` one either,
+/// because the other peers may still be reconnecting to that.
+async fn graceful_shutdown<W: Write>(
+    bench: &CheckContext<'_>,
+    report: &mut Report<'_, W>,
+    killed: Option<Node>,
+) -> anyhow::Result<()> {
     let leads = leader(bench, &NODES).await.map(|leader| leader.node).unwrap_or_default();
-    let Some(ended) = NODES.into_iter().find(|node| node.name != leads) else { return Ok(()) };
+    let Some(ended) = NODES.into_iter().find(|node| node.name != leads && Some(*node) != killed) else { return Ok(()) };
     let others: Vec<Node> = NODES.into_iter().filter(|node| *node != ended).collect();
     let probe = Probe::start(bench, &others)?;
     probe.running().await?;
@@ -265,11 +272,12 @@ async fn drained(bench: &CheckContext<'_>, ended: Node, others: &[Node]) -> anyh
         anyhow::Ok((process, start.elapsed()))
     };
     let (answers, order) = tokio::join!(join_all(slow.iter().map(|ask| ask.send())), order);
-    let (process, took) = order?;
+    // A failed response comes first, because it explains why its request did not arrive.
     for answer in answers {
         let echo = answer.context("an in-flight request was aborted")?.echo().context("an in-flight request failed")?;
         ensure!(echo.node == ended.name, "a request was served on {}, so it did not test the drain", echo.node);
     }
+    let (process, took) = order?;
     let how = process.ended.unwrap_or_default();
     ensure!(how == "exit code 0", "{} exited with {how}", ended.name);
     let bar = SLOW + EXIT_AFTER_DRAIN;
