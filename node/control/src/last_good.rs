@@ -3,6 +3,7 @@
 //! A new leader has no earlier version of an object that is already invalid when it first reads it. It therefore
 //! retains what the previous leader published for that object and its dependents, until the object is fixed or deleted.
 
+mod default_policies;
 mod ingress;
 mod policies;
 
@@ -15,6 +16,7 @@ use meshgate_core::snapshot::{Key, Kind, Resource};
 use meshgate_wire::{Snapshot, decode};
 
 use crate::status_store::resource_key;
+use default_policies::DefaultPolicies;
 use ingress::RetainedSecrets;
 
 /// Resources that stay as the previous leader published them.
@@ -28,6 +30,8 @@ pub(super) struct LastGood {
     secrets: RetainedSecrets,
     /// Retained Ingresses that were compiled for older peers.
     older: Vec<Key>,
+    /// The default policies of classes, which outlive their GatewayParameters.
+    default_policies: DefaultPolicies,
 }
 
 fn resource(published: &Snapshot, key: &Key) -> Option<Resource> {
@@ -74,6 +78,7 @@ impl LastGood {
             kept.recalled.insert(stand_in.meta.object.clone());
             batch.changes.push((stand_in.meta.object.clone(), Some(stand_in)));
         }
+        kept.default_policies = DefaultPolicies::published(&batch.changes, published);
         if !gateways.is_empty() {
             kept.retain_dependents(&gateways, published);
         }
@@ -111,6 +116,7 @@ impl LastGood {
             }
         }
         self.secrets.follow(refused, changes);
+        self.default_policies.follow(changes);
         if self.resources.is_empty() {
             return Vec::new();
         }
@@ -154,6 +160,8 @@ impl LastGood {
 
     /// Whether the compiler has the reconstructed version of the object instead of the source's.
     pub(super) fn is_recalled(&self, object: &ObjectRef) -> bool {
-        self.recalled.contains(object) || self.secrets.is_substituted(object)
+        self.recalled.contains(object)
+            || self.secrets.is_substituted(object)
+            || self.default_policies.is_substituted(object)
     }
 }

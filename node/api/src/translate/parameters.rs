@@ -51,6 +51,7 @@ pub(super) fn parameters(item: types::GatewayParameters, check: &mut Checker) ->
             check.text("spec.defaultPolicy.name", &policy.name, &pattern::SUBDOMAIN);
             policy.name
         }),
+        is_placeholder: false,
     }
 }
 

@@ -213,3 +213,42 @@ async fn a_new_policy_covers_a_rejected_object_that_an_earlier_leader_published(
     leading.until(&applied, "both have the policy", |snapshot| all_have(snapshot, 1)).await;
     leading.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
+async fn the_default_policy_of_a_class_outlives_its_parameters_and_the_leader() {
+    const CLASS: &str = "/apis/gateway.networking.k8s.io/v1/gatewayclasses/meshgate";
+    let server = Server::separate("lost-default");
+    let (objects, applied) = (shop(&server).await, Applied::default());
+    install_route_policy(&objects).await;
+    objects.create("routepolicies", "office", json!({"spec": {"addresses": {"allow": ["10.0.0.0/8"]}}})).await;
+    let spec = json!({"defaultPolicy": {"name": "office"}, "http3": false});
+    objects.create("gatewayparameters", "defaults", json!({"spec": spec})).await;
+    let name = async |reference: Value| {
+        objects.send("PATCH", CLASS, json!({"spec": {"parametersRef": reference}})).await.unwrap();
+    };
+    name(json!({"group": "meshgate.dev", "kind": "GatewayParameters", "name": "defaults", "namespace": objects.namespace}))
+        .await;
+    // The port of the listener, whether it has the parameters, and the number of its policies.
+    let seen = |snapshot: &Snapshot| {
+        let leaf = snapshot.get(&Key::new(Kind::Gateway, &objects.namespace, "web"))?;
+        let Resource::Gateway(gateway) = decode(Kind::Gateway, &leaf.value).unwrap() else { return None };
+        let listener = &gateway.listeners[0];
+        Some((listener.port, gateway.parameters.http3.is_some(), listener.policies.bindings.len()))
+    };
+    let first = watching(&server.config(server.port)).await;
+    let leading = lead(&first.source, 1, &applied);
+    leading.until(&applied, "the policy applies", |snapshot| seen(snapshot) == Some((80, true, 1))).await;
+    objects.delete("gatewayparameters", "defaults").await;
+    leading.until(&applied, "only the policy stays", |snapshot| seen(snapshot) == Some((80, false, 1))).await;
+    leading.end().await;
+
+    let listeners = json!([{"name": "http", "port": 81, "protocol": "HTTP"}]);
+    objects.merge("gateways", "web", json!({"spec": {"listeners": listeners}})).await;
+    let second = watching(&server.config(server.port)).await;
+    let leading = lead(&second.source, 2, &applied);
+    leading.until(&applied, "a new leader keeps it", |snapshot| seen(snapshot) == Some((81, false, 1))).await;
+    name(Value::Null).await;
+    leading.until(&applied, "it ends with the reference", |snapshot| seen(snapshot) == Some((81, false, 0))).await;
+    leading.end().await;
+}

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::ObjectRef;
+use super::{ObjectKind, ObjectRef, ObjectReference};
 use crate::sanitize::Cidr;
 use crate::snapshot::{ExternalAccess, Parameters};
 
@@ -24,6 +24,17 @@ pub struct GatewayParameters {
     pub ingress: IngressParameters,
     /// `spec.defaultPolicy.name`: a RoutePolicy in the namespace of these parameters.
     pub default_policy: Option<String>,
+    /// The object is deleted or invalid. References to it do not resolve, but its last `default_policy` still applies.
+    pub is_placeholder: bool,
+}
+
+impl ObjectReference {
+    /// The GatewayParameters that this reference names from the namespace `own`. `None` if it names another kind.
+    pub fn gateway_parameters(&self, own: &str) -> Option<ObjectRef> {
+        let kind = ObjectKind::GatewayParameters;
+        let is_kind = self.group == kind.group() && self.kind == kind.name();
+        is_kind.then(|| ObjectRef::new(kind, self.namespace.as_deref().unwrap_or(own), &self.name))
+    }
 }
 
 /// What the flags of an ingress-nginx controller set for all of its Ingresses. An operator chooses these objects by
@@ -131,6 +142,7 @@ impl GatewayParameters {
             external: others.external.clone(),
             ingress: self.ingress,
             default_policy: self.default_policy,
+            is_placeholder: false,
         }
     }
 }

@@ -23,7 +23,7 @@ pub(crate) fn resolve<'a>(
     }
     let namespace = namespace.as_deref().unwrap_or(own);
     match objects.get(known, namespace, name).map(|object| &object.spec) {
-        Some(Spec::GatewayParameters(parameters)) => Ok(parameters),
+        Some(Spec::GatewayParameters(parameters)) if !parameters.is_placeholder => Ok(parameters),
         _ if namespace.is_empty() => Err(format!("the reference to {} {name} has no namespace", known.name())),
         _ => Err(format!("{} {namespace}/{name} does not exist or is invalid; create or correct it", known.name())),
     }
@@ -54,8 +54,9 @@ pub(crate) fn reference(object: &Object) -> Option<&ObjectReference> {
 /// The `defaultPolicy` in the parameters of a class or Gateway, and a finding if that policy does not exist.
 pub(crate) fn default_policy(objects: &Objects, object: &Object) -> Option<(ObjectRef, Option<Finding>)> {
     let (reference, own) = (reference(object)?, &object.meta.object);
-    let name = resolve(objects, &own.namespace, reference).ok()?.default_policy.as_deref()?;
-    let policy = attached::policy_name(reference.namespace.as_deref().unwrap_or(&own.namespace), name);
+    let parameters = reference.gateway_parameters(&own.namespace)?;
+    let Spec::GatewayParameters(spec) = &objects.named(&parameters)?.spec else { return None };
+    let policy = attached::policy_name(&parameters.namespace, spec.default_policy.as_deref()?);
     let finding = objects.named(&policy).is_none().then(|| {
         let field = match own.kind {
             ObjectKind::Gateway => "spec.infrastructure.parametersRef",

@@ -7,7 +7,7 @@ use crate::compile::gateway::{gateways, parameters};
 use crate::compile::ingress_class::members;
 use crate::compile::objects::store::Objects;
 use crate::compile::route::parents;
-use crate::intent::{DEFAULT_GATEWAYS, Object, ObjectKind, ObjectRef, ObjectReference, ParentRef, Spec};
+use crate::intent::{DEFAULT_GATEWAYS, Object, ObjectKind, ObjectRef, ParentRef, Spec};
 use crate::snapshot::ExternalAccess;
 
 /// A Gateway, a class, or a Service with routes, and the addresses that it allows.
@@ -84,9 +84,7 @@ fn of_parent(inputs: Inputs<'_>, route: &ObjectRef, parent: &ParentRef) -> Vec<S
 fn naming_parameters<'a>(objects: &'a Objects, parameters: &'a ObjectRef) -> impl Iterator<Item = &'a ObjectRef> {
     let kinds = [ObjectKind::GatewayClass, ObjectKind::IngressClass, ObjectKind::Gateway];
     kinds.into_iter().flat_map(|kind| objects.of(kind)).filter_map(move |object| {
-        let ObjectReference { group, kind, namespace, name } = parameters::reference(object)?;
-        let namespace = namespace.as_deref().unwrap_or(&object.meta.object.namespace);
-        let is_kind = group == parameters.kind.group() && kind == parameters.kind.name();
-        (is_kind && namespace == &*parameters.namespace && **name == *parameters.name).then_some(&object.meta.object)
+        let named = parameters::reference(object)?.gateway_parameters(&object.meta.object.namespace)?;
+        (named == *parameters).then_some(&object.meta.object)
     })
 }
