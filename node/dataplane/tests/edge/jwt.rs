@@ -233,6 +233,10 @@ async fn a_token_that_is_not_forwarded_still_serves_a_later_policy() {
         let text = response.text();
         assert!(text.starts_with("a GET /x?a=1&b=2\n") && !text.contains(&token), "{text}");
     }
+    for (second, status) in [(token.as_str(), 200), ("forged", 401)] {
+        let response = send(address, "/x", &[("cookie", &format!("t={token}; t={second}"))]).await;
+        assert_eq!(response.status.as_u16(), status);
+    }
     mesh.stop().await;
 }
 

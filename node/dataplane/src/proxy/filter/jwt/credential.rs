@@ -8,7 +8,7 @@ use meshgate_core::snapshot::CredentialSource;
 use crate::proxy::filter::request::FilteredRequest;
 use crate::proxy::state::authentication::Event;
 
-/// A header or query parameter occurs more than once. A backend might read another one than the filter has verified.
+/// A credential occurs more than once. A backend might read another one than the filter has verified.
 pub(crate) struct Repeated;
 
 /// The cookies that filters have removed from a request. The filters of later policies still read them.
@@ -25,7 +25,15 @@ pub(crate) fn find<'r>(
             CredentialSource::Header { name, prefix } => single(request.parts.headers.get_all(name).iter())?
                 .and_then(|value| without_prefix(value.as_bytes(), prefix))
                 .map(Cow::Borrowed),
-            CredentialSource::Cookie(name) => cookie(request.parts, name).map(Cow::Borrowed),
+            CredentialSource::Cookie(name) => {
+                let mut values = cookies(request.parts).filter(|(found, _)| *found == name.as_bytes());
+                let first = values.next().map(|(_, value)| value);
+                // A browser repeats a cookie that was set for several paths or domains, which is harmless if it is equal.
+                if values.any(|(_, value)| Some(value) != first) {
+                    return Err(Repeated);
+                }
+                first.map(Cow::Borrowed)
+            }
             CredentialSource::Query(name) => {
                 let query = request.routed.canonical.query.as_deref().unwrap_or_default();
                 single(form_urlencoded::parse(query.as_bytes()).filter(|(found, _)| found == name))?
