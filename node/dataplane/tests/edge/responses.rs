@@ -169,11 +169,21 @@ async fn the_error_backend_of_an_ingress_comes_first_and_gets_no_api_key() {
     let page = send(address, "/x?key=secret", &[("x-key", "secret")]).await.text();
     assert!(page.starts_with("errors GET /\n") && page.contains("x-code: 401") && !page.contains("secret"), "{page}");
 
+    // A first filter refuses the request, so the one that would remove `x-other` and `x-name` does not run.
+    let Filter::ApiKeys(keys) = &policy.filters[0] else { unreachable!() };
+    let from = vec![CredentialSource::Header { name: "x-other".parse().unwrap(), prefix: String::new() }];
+    let skipped = ApiKeys { from, client_header: "x-name".parse().unwrap(), ..ApiKeys::clone(keys) };
+    let filters = vec![policy.filters[0].clone(), Filter::ApiKeys(skipped.into())];
+    mesh.resources.route_policy("shop", "keys", RoutePolicy { filters, ..policy.clone() });
+    mesh.apply().await;
+    let page = send(address, "/x", &[("x-other", "secret"), ("x-name", "forged")]).await.text();
+    assert!(page.starts_with("errors GET /\n") && !page.contains("secret") && !page.contains("forged"), "{page}");
+
     // What the operator's policy refuses never reaches a pod of the Ingress.
     mesh.resources.listener_policy("outer", policy);
     mesh.apply().await;
     let refused = send(address, "/x", &[]).await;
-    assert_eq!((refused.status.as_u16(), errors.requests()), (401, 1));
+    assert_eq!((refused.status.as_u16(), errors.requests()), (401, 2));
     mesh.stop().await;
 }
 

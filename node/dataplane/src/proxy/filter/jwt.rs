@@ -50,6 +50,14 @@ pub(super) async fn apply(jwt: &Arc<Jwt>, request: &mut FilteredRequest<'_>) -> 
     }
 }
 
+/// Removes the client's claim headers, and a token that is not forwarded, from a request that was not checked.
+pub(super) fn remove_unverified(jwt: &Jwt, request: &mut FilteredRequest<'_>) {
+    remove_forged(&jwt.claims, request);
+    if !jwt.forward_token {
+        credential::remove(&jwt.from, request);
+    }
+}
+
 /// Removes the client's versions of the headers that carry claims.
 pub(super) fn remove_forged(rules: &ClaimRules, request: &mut FilteredRequest<'_>) {
     rules.to_headers.iter().for_each(|(_, name)| credential::remove_forged(name, request));

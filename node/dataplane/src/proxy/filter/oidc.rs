@@ -30,6 +30,15 @@ pub(super) async fn apply(oidc: &Arc<Oidc>, request: &mut FilteredRequest<'_>) -
     Box::pin(require_login(oidc, request)).await
 }
 
+/// Removes the client's claim headers and the login cookies from a request that was not checked.
+pub(super) fn remove_unverified(oidc: &Oidc, request: &mut FilteredRequest<'_>) {
+    jwt::remove_forged(&oidc.claims, request);
+    credential::remove_cookies(request.parts, cookies::is_ours);
+    if let Some(bearer) = &oidc.bearer {
+        jwt::remove_unverified(bearer, request);
+    }
+}
+
 async fn require_login(oidc: &Arc<Oidc>, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
     jwt::remove_forged(&oidc.claims, request);
     credential::remove_cookies(request.parts, cookies::is_ours);

@@ -2,8 +2,9 @@
 
 use meshgate_core::snapshot::{Filter, PolicyScope, Redirect};
 
+use super::jwt::{self, credential};
 use super::request::FilteredRequest;
-use super::{Stage, compress, default_headers, redirect, run_access, stage_of};
+use super::{Stage, compress, default_headers, oidc, redirect, run_access, stage_of};
 use crate::proxy::local_reply::{self, LocalReply};
 
 /// Registers the hooks of the merged settings: compression and default response headers.
@@ -35,7 +36,7 @@ pub(super) async fn restrict(request: &mut FilteredRequest<'_>) -> Result<(), Lo
             redirect::apply(to, request).await?;
         }
     }
-    for layer in &policies.layers {
+    for (index, layer) in policies.layers.iter().enumerate() {
         if request.passed_policies.iter().any(|passed| passed.key == layer.key) {
             continue;
         }
@@ -43,11 +44,28 @@ pub(super) async fn restrict(request: &mut FilteredRequest<'_>) -> Result<(), Lo
             // An Ingress's own error backend must not serve what the operator's policy refuses.
             if !matches!(layer.scope, PolicyScope::Route | PolicyScope::Rule(_)) {
                 request.upstream.errors = None;
+            } else if request.upstream.errors.is_some() {
+                let remaining = policies.layers[index..].iter().flat_map(|layer| &layer.policy.filters);
+                remaining.for_each(|filter| remove_unverified(filter, request));
             }
             return Err(reply);
         }
     }
     Ok(())
+}
+
+/// Removes the identity headers and credentials that a filter removes when it runs. A refusal by an earlier filter
+/// skips it, and the request may still go to an error backend.
+fn remove_unverified(filter: &Filter, request: &mut FilteredRequest<'_>) {
+    match filter {
+        Filter::ApiKeys(keys) => {
+            credential::remove_forged(&keys.client_header, request);
+            credential::remove(&keys.from, request);
+        }
+        Filter::Jwt(config) => jwt::remove_unverified(config, request),
+        Filter::Oidc(config) => oidc::remove_unverified(config, request),
+        _ => {}
+    }
 }
 
 /// Runs one listener filter. The request's rule is the one that the table has made for that filter.
