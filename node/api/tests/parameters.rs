@@ -66,6 +66,7 @@ fn every_field_arrives_and_what_is_missing_is_left_open() {
         full_header_match: Some(true),
         ingress: Default::default(),
         default_policy: None,
+        is_placeholder: false,
     };
     assert_eq!(all, expected);
     assert_eq!(good(json!({})), GatewayParameters::default());

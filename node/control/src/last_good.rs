@@ -78,7 +78,7 @@ impl LastGood {
             kept.recalled.insert(stand_in.meta.object.clone());
             batch.changes.push((stand_in.meta.object.clone(), Some(stand_in)));
         }
-        kept.default_policies = DefaultPolicies::published(&batch.changes, published);
+        kept.default_policies = DefaultPolicies::published(batch, published);
         if !gateways.is_empty() {
             kept.retain_dependents(&gateways, published);
         }

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use meshgate_api::Batch;
 use meshgate_core::compile::ObjectChange;
 use meshgate_core::intent::{GatewayParameters, Meta, Object, ObjectKind, ObjectRef, Spec};
 use meshgate_core::snapshot::{Key, Kind, PolicyScope, Resource};
@@ -58,12 +59,23 @@ fn published_policy(gateways: &[Key], published: &Snapshot) -> Option<Key> {
 
 impl DefaultPolicies {
     /// Recovers from `published` the policies of the classes whose parameters are not in the first read of a term.
-    pub(super) fn published(first_read: &[ObjectChange], published: &Snapshot) -> DefaultPolicies {
-        let objects = || first_read.iter().filter_map(|(_, now)| now.as_ref());
+    pub(super) fn published(first_read: &Batch, published: &Snapshot) -> DefaultPolicies {
+        let objects = || first_read.changes.iter().filter_map(|(_, now)| now.as_ref());
+        let rejected =
+            || first_read.refused.iter().filter(|it| it.kind == ObjectKind::Gateway).filter_map(resource_key);
         let lost = objects().filter_map(|class| {
             let parameters = parameters_of_class(class).filter(|name| objects().all(|it| it.meta.object != *name))?;
-            let policy = published_policy(&gateways_of(&class.meta.object, objects()), published)?;
-            (policy.namespace == parameters.namespace).then(|| (parameters, policy.name.to_string()))
+            let gateways = gateways_of(&class.meta.object, objects());
+            let policy_of =
+                |keys: &[Key]| published_policy(keys, published).filter(|it| it.namespace == parameters.namespace);
+            let has_published = gateways.iter().any(|key| published.get(key).is_some());
+            let policy = if has_published || class.meta.object.kind == ObjectKind::IngressClass {
+                policy_of(&gateways)
+            } else {
+                // The class of a rejected Gateway is unknown, so any of them may be this one's.
+                rejected().find_map(|key| policy_of(&[key]))
+            }?;
+            Some((parameters, policy.name.to_string()))
         });
         DefaultPolicies { lost: lost.collect(), ..DefaultPolicies::default() }
     }
