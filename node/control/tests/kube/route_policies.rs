@@ -221,6 +221,7 @@ async fn the_default_policy_of_a_class_outlives_its_parameters_and_the_leader() 
     let server = Server::separate("lost-default");
     let (objects, applied) = (shop(&server).await, Applied::default());
     install_route_policy(&objects).await;
+    objects.put(CRDS, serde_saphyr::from_str(include_str!("../../../../manifests/base/crds.yaml")).unwrap()).await;
     objects.create("routepolicies", "office", json!({"spec": {"addresses": {"allow": ["10.0.0.0/8"]}}})).await;
     let spec = json!({"defaultPolicy": {"name": "office"}, "http3": false});
     objects.create("gatewayparameters", "defaults", json!({"spec": spec})).await;
