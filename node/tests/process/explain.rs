@@ -215,14 +215,23 @@ fn offline(source: &Path) -> Table {
     Table::build(SnapshotId::default(), resources.iter().map(|(key, resource)| (key, resource))).0
 }
 
-/// Compares `explain` with the peer for each case. Returns the replies that it predicted with certainty.
+/// The replies that the client got.
+#[derive(Debug, Default)]
+struct Replies {
+    /// `explain` named no other.
+    certain: BTreeSet<String>,
+    /// `explain` named them among others.
+    possible: BTreeSet<String>,
+}
+
+/// Compares `explain` with the peer for each case.
 fn compare(
     (peer, folder, fixed): (&Administered, &Path, &[String]),
     name: &str,
     strategy: &impl Strategy<Value = (Vec<String>, Vec<ExplainRequest>)>,
-) -> BTreeSet<String> {
+) -> Replies {
     let settings = Sender { trusted_proxies: [PROXY.parse().unwrap()].into(), ..Sender::default() };
-    let (cases, certain) = (Cell::new(0), RefCell::new(BTreeSet::new()));
+    let (cases, replies) = (Cell::new(0), RefCell::new(Replies::default()));
     let config = Config { cases: 64, max_shrink_iters: 0, failure_persistence: None, ..Config::default() };
     let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::default()));
     let result = runner.run(strategy, |(objects, requests)| {
@@ -251,14 +260,14 @@ fn compare(
             };
             let got = peer.runtime.block_on(send(peer, &request));
             prop_assert!(expected.contains(&got), "{:?} got {:?}, not {:?}", request, got, expected);
-            if expected.len() == 1 {
-                certain.borrow_mut().insert(format!("{} {}", got.0, got.1).trim().to_owned());
-            }
+            let Replies { certain, possible } = &mut *replies.borrow_mut();
+            let set = if expected.len() == 1 { certain } else { possible };
+            set.insert(format!("{} {}", got.0, got.1).trim().to_owned());
         }
         Ok(())
     });
     result.unwrap_or_else(|error| panic!("{error}"));
-    certain.into_inner()
+    replies.into_inner()
 }
 
 #[test]
@@ -270,7 +279,7 @@ fn explain_gives_the_status_that_the_client_gets() {
     let site = (&peer, folder.path(), &fixed[..]);
     let cases = (http_route(), ingress(), policies(), vec(requests(HEADERS), 24))
         .prop_map(|(route, ingress, policies, requests)| ([policies, vec![route, ingress]].concat(), requests));
-    let certain = compare(site, "marker", &cases);
+    let certain = compare(site, "marker", &cases).certain;
     let all = "200, 204, 301, 308, 400 path_above_root, 400 path_hidden_dots, 401 unauthorized, 403 client_denied, 403 denied_authorization, \
                404 no_route, 413 body_too_large, 500 auth_failed, 500 backend_invalid, 500 backend_untrusted, \
                500 no_backend, 500 rule_broken, 503 no_endpoints";
@@ -278,8 +287,10 @@ fn explain_gives_the_status_that_the_client_gets() {
 
     let cases = (http_route(), ingress(), route_policies(), vec(requests(CREDENTIALS), 16))
         .prop_map(|(route, ingress, policies, requests)| ([policies, vec![route, ingress]].concat(), requests));
-    let certain = compare(site, "covered", &cases);
-    let replies = "202, 401 api_key_missing, 401 jwt_missing, 401 login_required, 401 unauthorized, 403 client_denied, \
-                   404 no_route, 413 body_too_large, 500 rule_broken";
+    let Replies { certain, possible } = compare(site, "covered", &cases);
+    let replies = "202, 401 api_key_missing, 401 jwt_missing, 401 unauthorized, 403 client_denied, 404 no_route, \
+                   413 body_too_large, 500 rule_broken";
     assert!(replies.split(", ").all(|reply| certain.contains(reply)), "{certain:?}");
+    // A login always names the redirect that a browser would get, too.
+    assert!(possible.contains("401 login_required"), "{possible:?}");
 }
