@@ -98,7 +98,7 @@ fn explain() {
 
 #[test]
 fn explain_offline() {
-    let examples = concat!(env!("CARGO_MANIFEST_DIR"), "/../manifests/examples/demo");
+    let examples = std::env::var("CARGO_MANIFEST_DIR").unwrap() + "/../manifests/examples/demo";
     let ask = |question: &str| fake::run(&format!("explain -f {examples} {question} --gateway edge/web"));
     let run = ask("http://shop.example/checkout/1 -H x-canary:always");
     let said = |text: &str| run.stdout.lines().any(|line| line.starts_with(text));
