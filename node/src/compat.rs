@@ -1,5 +1,5 @@
 //! Aliases and stand-ins that keep the public paths of the first release compiling. New code does not use them, and
-//! `node/tests/released_api` fails to build without them.
+//! `.ci/api` fails without them.
 
 #![allow(missing_docs)]
 
