@@ -6,11 +6,10 @@ import collections
 import contextlib
 import http.client
 import itertools
-import os
 import shutil
 import socket
-import ssl
 import subprocess
+import sys
 import threading
 import time
 from collections.abc import Iterator
@@ -21,6 +20,11 @@ from faults.keys import RemoveKey
 from mesh import ledger, manifests, net
 from mesh.fault import Fault, Skipped
 from mesh.fleet import Peer
+
+sys.path.append(str(Path(__file__).resolve().parents[2]))
+
+from testkit import polling, process  # noqa: E402
+from testkit.tls import unverified_client  # noqa: E402
 
 TCP_PORT = 8090
 LISTENERS = f"""\
@@ -45,8 +49,7 @@ MORE_MIB, MORE_SHARE, MORE_DESCRIPTORS = 4.0, 0.1, 8
 
 def usage(pid: int) -> tuple[float, int]:
     """MiB of memory and descriptors. Pages of files are left out, because other programs push them out of memory."""
-    status = Path(f"/proc/{pid}/status").read_text(encoding="utf-8")
-    return int(status.partition("RssAnon:")[2].split()[0]) / 1024, len(os.listdir(f"/proc/{pid}/fd"))
+    return process.memory(pid, "RssAnon") / 2**20, process.descriptors(pid)
 
 
 class Soak(Fault):
@@ -68,8 +71,7 @@ class Soak(Fault):
         # A peer that becomes the leader takes more memory, so only one may lead.
         for peer in self.fleet.peers[1:]:
             peer.settings = {"roles": ["gateway"]}
-        self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        self.tls.check_hostname, self.tls.verify_mode = False, ssl.CERT_NONE
+        self.tls = unverified_client()
         self.seen: collections.Counter[str] = collections.Counter()
         self.errors: list[str] = []
         self.faults = [self.kill, self.stop, self.partition, self.block_udp, self.bad_manifest]
@@ -99,9 +101,7 @@ class Soak(Fault):
                     if new[0] > old[0] + max(MORE_MIB, MORE_SHARE * old[0]) or new[1] > old[1] + MORE_DESCRIPTORS]
 
         # Idle connections to pods are closed after 30 s.
-        deadline = time.monotonic() + 40 * self.slack
-        while (found := grown()) and time.monotonic() < deadline:
-            time.sleep(0.5)
+        found = polling.remaining(grown, 40 * self.slack, 0.5)
         end = self.settled("at the end")
         self.note(", ".join(f"{count} x {what}" for what, count in sorted(self.seen.items())))
         self.must(f"the other peers gain at most {MORE_MIB:g} MiB or {MORE_SHARE:.0%}, and {MORE_DESCRIPTORS} descriptors",

@@ -11,7 +11,6 @@ Each of these namespaces has the pods `client` and `near` on node 1 and `far` on
 """
 
 import itertools
-import json
 import os
 import time
 from collections.abc import Callable
@@ -19,23 +18,26 @@ from pathlib import Path
 
 from inpod import client, objects
 from inpod.node import USER, Node, Process
-from inpod.objects import LABEL, Object, Service
+from inpod.objects import LABEL, Service
 from inpod.pod import Pod
 from inpod.wire import LINK, Wire
+from testkit import Failure, polling
+from testkit.objects import Object
+from testkit.peers import MeshFolder
 
 MODES = {"shop": None, "open": "permissive", "vault": "strict", "legacy": None}
 
 
-class Broken(Exception):
+class Broken(Failure):
     """Something that must hold does not."""
 
 
 class Cluster:
     def __init__(self, folder: Path, slack: float) -> None:
         self.folder, self.slack = folder, slack
-        for name in ("source", "run", "state"):
-            (folder / name).mkdir(mode=0o700)
-            os.chown(folder / name, USER, USER)
+        self.files = MeshFolder(folder, folder / "meshgate")
+        for shared in self.files.folders.values():
+            os.chown(shared, USER, USER)
         self.nodes = one, two = Node(folder, 1), Node(folder, 2)
         one.netns.ip(f"link add {LINK} type veth peer name {LINK} netns {two.netns.path}")
         one.route_to(two)
@@ -89,8 +91,7 @@ class Cluster:
         items += [objects.pod(pod) for pod in self.pods.values()]
         items += [item for service in self.services.values() for item in service.objects()]
         items += [*self.policies, *objects.gateway(self.version)]
-        (self.folder / "objects").write_text("\n".join(map(json.dumps, items)))
-        (self.folder / "objects").rename(self.folder / "source/objects.json")
+        self.files.put("objects.json", items)
         rules = [objects.kube_proxy(node, [*self.services.values()], self.pods["vault/near"]) for node in self.nodes]
         if rules[0] != self.proxied:
             self.proxied = rules[0]
@@ -138,8 +139,6 @@ class Cluster:
     def wait(self, what: str, problems: Callable[[], object], seconds: float = 20) -> float:
         """Polls until `problems` returns nothing. Returns the seconds that this took."""
         started = time.monotonic()
-        while found := problems():
-            if time.monotonic() - started > seconds * self.slack:
-                raise Broken(f"not within {seconds * self.slack:g} s: {what}; saw {found}")
-            time.sleep(0.05)
+        if found := polling.remaining(problems, seconds * self.slack):
+            raise Broken(f"not within {seconds * self.slack:g} s: {what}; saw {found}")
         return time.monotonic() - started

@@ -3,22 +3,19 @@
 import argparse
 import importlib
 import os
-import resource
 import shlex
 import shutil
-import signal
-import subprocess
-import sys
-import tempfile
 import time
 import traceback
 from pathlib import Path
 
 import transcript
 from inpod import cluster as layout
-from inpod import netns, server
+from inpod import server
 from inpod.check import CHECKS, Run, Skipped
 from inpod.cluster import Broken, Cluster
+from testkit import namespaces
+from testkit.process import raise_open_files
 
 PROGRAMS = {**dict.fromkeys(("unshare", "nsenter", "setpriv", "prlimit"), "util-linux"), "ip": "iproute2", "nft": "nftables"}
 # The modules of `checks`, in the order in which they run.
@@ -64,33 +61,13 @@ def main() -> int:
         for name, check in CHECKS.items():
             print(f"{name:<18}{check.summary}{'' if check.short else ' Not in --short.'}")
         return 0
-    return inside(options) if options.inside else outside(options)
-
-
-def outside(options: argparse.Namespace) -> int:
-    """Runs this program again in namespaces of its own. No process or mount outlives those, however it ends."""
-    folder = Path(tempfile.mkdtemp(prefix="meshgate-ambient-", dir="/dev/shm"))
-    folder.chmod(0o755)
-    signal.signal(signal.SIGTERM, signal.default_int_handler)
-    unshare = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--"]
-    try:
-        return subprocess.call([*unshare, sys.executable, *sys.argv, "--inside", str(folder)])
-    except KeyboardInterrupt:
-        return 130
-    finally:
-        if options.keep:
-            print(f"The logs are in {folder}")
-        else:
-            shutil.rmtree(folder, ignore_errors=True)
+    return inside(options) if options.inside else namespaces.rerun_isolated(options.keep)
 
 
 def inside(options: argparse.Namespace) -> int:
     outer_pid = os.readlink("/proc/self")
-    netns.call("mount", b"proc", b"/proc", b"proc", 0, None)
-    os.umask(0o022)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
-    # The peers' user may have no access to the binary's folder.
-    netns.bind_mount(options.bin, options.inside / "meshgate")
+    namespaces.prepare_isolated(options.inside, options.bin)
+    raise_open_files()
     cluster = Cluster(options.inside, options.slack)
     everything = [name for name, check in CHECKS.items() if check.short or not options.short]
     status = run_all(cluster, options.names or everything) if options.names or options.hold is None else 0
@@ -135,9 +112,7 @@ def run_all(cluster: Cluster, names: list[str]) -> int:
 
 def print_logs(cluster: Cluster) -> None:
     for process in cluster.processes():
-        print(f"{process.log.name} ({'running' if process.running else 'exited'}):")
-        for line in process.log.read_text(errors="replace").splitlines()[-6:]:
-            print(f"  {line[:300]}")
+        print(process.log_tail())
 
 
 def hold(cluster: Cluster, outer_pid: str, seconds: float) -> None:

@@ -1,46 +1,22 @@
 """Network namespaces that are kept in files, as a container runtime keeps those of pods."""
 
 import contextlib
-import ctypes
-import os
 import socket
 import struct
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 
-CLONE_NEWNET, MS_BIND, MNT_DETACH = 0x40000000, 0x1000, 2
+from testkit.namespaces import CURRENT_NETWORK, bind_mount, call, entered
+
+MNT_DETACH = 2
 NETLINK_NETFILTER, NFT_NEWTABLE, NFT_GETTABLE, DUMP_REQUEST = 12, 0xA00, 0xA01, 0x301
-CURRENT = "/proc/thread-self/ns/net"
-LIBC = ctypes.CDLL(None, use_errno=True)
-
-
-def call(function: str, *arguments: object) -> None:
-    if getattr(LIBC, function)(*arguments) != 0:
-        raise RuntimeError(f"{function}{arguments}: {os.strerror(ctypes.get_errno())}")
-
-
-def bind_mount(source: Path, target: Path) -> None:
-    target.touch()
-    call("mount", bytes(source), bytes(target), None, ctypes.c_ulong(MS_BIND), None)
-
-
-@contextlib.contextmanager
-def returning() -> Iterator[None]:
-    """Moves the calling thread back to its present network namespace afterwards."""
-    with open(CURRENT, "rb") as home:
-        try:
-            yield
-        finally:
-            call("setns", home.fileno(), CLONE_NEWNET)
 
 
 class Netns:
     def __init__(self, path: Path) -> None:
         self.path = path
-        with returning():
-            call("unshare", CLONE_NEWNET)
-            bind_mount(Path(CURRENT), path)
+        with entered(None):
+            bind_mount(CURRENT_NETWORK, path)
         self.sysctl({"ipv6/conf/default/accept_dad": 0, "ipv6/conf/default/addr_gen_mode": 1})
 
     def delete(self) -> None:
@@ -48,12 +24,9 @@ class Netns:
         call("umount2", bytes(self.path), MNT_DETACH)
         self.path.unlink()
 
-    @contextlib.contextmanager
-    def entered(self) -> Iterator[None]:
+    def entered(self) -> contextlib.AbstractContextManager[None]:
         """Sockets and processes that the calling thread creates meanwhile stay in this namespace."""
-        with returning(), self.path.open("rb") as there:
-            call("setns", there.fileno(), CLONE_NEWNET)
-            yield
+        return entered(self.path)
 
     def open(self, family: int, kind: int, protocol: int = 0) -> socket.socket:
         with self.entered():

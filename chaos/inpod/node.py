@@ -1,14 +1,13 @@
 """A node: its network, and the meshgate processes on it."""
 
-import json
-import signal
-import subprocess
 from pathlib import Path
 
 from inpod import client
 from inpod.client import Target
 from inpod.netns import Netns
 from inpod.wire import LINK
+from testkit import metrics, process
+from testkit.peers import METRICS_PORT, MeshFolder, gateway_address, node_name, own_address
 
 # Peers run as this user, without any capability.
 USER = 65532
@@ -17,44 +16,15 @@ UNPRIVILEGED = ["setpriv", f"--reuid={USER}", f"--regid={USER}", "--clear-groups
 HELPER = ["setpriv", "--bounding-set=-all,+sys_admin,+net_admin,+net_raw,+chown,+dac_override", "--inh-caps=-all"]
 # The reconciler is a process of its own on node 1, because only a pure gateway can hand over.
 RECONCILER = 3
-GATEWAY_PORT, METRICS_PORT = 8000, 15020
+GATEWAY_PORT = 8000
 
 
-class Process:
-    """A program that can be started again."""
+class Process(process.Process):
+    """A program in the network of a node or pod."""
 
     def __init__(self, netns: Netns, log: Path, command: list[str]) -> None:
-        self.netns, self.log, self.command = netns, log, command
-        self.child: subprocess.Popen[bytes] | None = None
-
-    @property
-    def running(self) -> bool:
-        return self.child is not None and self.child.poll() is None
-
-    @property
-    def proc(self) -> Path:
-        assert self.child is not None
-        return Path(f"/proc/{self.child.pid}")
-
-    def start(self) -> None:
-        """Starts the program, or resumes it if it is stopped."""
-        if self.running:
-            self.signal(signal.SIGCONT)
-            return
-        with self.log.open("ab") as log, self.netns.entered():
-            self.child = subprocess.Popen(self.command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-
-    def signal(self, number: int) -> None:
-        if self.child is not None:
-            self.child.send_signal(number)
-
-    def kill(self) -> None:
-        if self.child is not None:
-            self.child.kill()
-            self.child.wait()
-
-    def descriptors(self) -> int:
-        return len(list((self.proc / "fd").iterdir()))
+        super().__init__(command, log, netns.path)
+        self.netns = netns
 
     def anonymous_kib(self) -> int:
         return int((self.proc / "smaps_rollup").read_text().split("Anonymous:")[1].split()[0])
@@ -64,7 +34,9 @@ class Node:
     """In directory mode the peer of node N has the addresses 127.N.0.0/16, so these are routed over the link."""
 
     def __init__(self, folder: Path, number: int) -> None:
-        self.number, self.name, self.root = number, f"node-{number}", folder
+        self.number = number
+        self.name = node_name(number)
+        self.root = folder
         self.folder = folder / self.name
         self.pod_folder = self.folder / "netns"
         self.pod_folder.mkdir(parents=True)
@@ -73,7 +45,7 @@ class Node:
         self.addresses = (f"192.168.50.{number}", f"fd00:50::{number}")
         # The node's end of every pod's veth.
         self.routers = (f"10.244.{number}.1", f"fd00:244:{number}::1")
-        self.gateway = Target("http", f"127.{number}.1.1", GATEWAY_PORT)
+        self.gateway = Target("http", gateway_address(number), GATEWAY_PORT)
         self.program, self.socket = str(folder / "meshgate"), str(self.folder / "helper.sock")
         self.helper_command = [*HELPER, self.program, "helper", "--socket", self.socket, "--netns-dir", str(self.pod_folder)]
         self.helper_command += ["--state-dir", str(self.folder / "helper"), "--user", str(USER)]
@@ -82,19 +54,16 @@ class Node:
         self.peer = self.new_peer()
 
     def new_peer(self) -> Process:
-        settings = {"node": self.name, "number": self.number, "roles": ["gateway"], "seeds": [RECONCILER]}
-        settings |= {"moreAddresses": self.addresses, "ambient": {"socket": self.socket}, "accessLog": "stderr"}
-        return self.meshgate(f"peer-{self.number}", settings, "--handover")
+        settings = {"roles": ["gateway"], "seeds": [RECONCILER], "moreAddresses": self.addresses,
+                    "ambient": {"socket": self.socket}, "accessLog": "stderr"}
+        return self.meshgate(f"peer-{self.number}", self.number, settings, "--handover")
 
     def new_reconciler(self) -> Process:
-        return self.meshgate("reconciler", {"node": "reconciler", "number": RECONCILER, "roles": ["reconciler"]})
+        return self.meshgate("reconciler", RECONCILER, {"node": "reconciler", "roles": ["reconciler"]})
 
-    def meshgate(self, name: str, settings: dict[str, object], *flags: str) -> Process:
-        config = self.root / f"{name}.json"
-        folders = {key: str(self.root / key) for key in ("source", "run", "state")}
-        config.write_text(json.dumps({**settings, **folders, "threads": 2, "drainSeconds": 600}))
-        command = [*UNPRIVILEGED, self.program, "run", "--config", str(config), *flags]
-        return Process(self.netns, self.root / f"{name}.log", command)
+    def meshgate(self, name: str, number: int, settings: dict[str, object], *flags: str) -> Process:
+        command = MeshFolder(self.root, Path(self.program)).command(name, number, {**settings, "threads": 2, "drainSeconds": 600})
+        return Process(self.netns, self.root / f"{name}.log", [*UNPRIVILEGED, *command, *flags])
 
     def route_to(self, other: "Node") -> None:
         def peers(node: Node) -> list[int]:
@@ -116,9 +85,9 @@ class Node:
         ]))
 
     def get(self, path: str) -> tuple[int, str]:
-        return client.get(self.netns, Target("http", f"127.{self.number}.0.1", METRICS_PORT), path)
+        return client.get(self.netns, Target("http", own_address(self.number), METRICS_PORT), path)
 
     def metric(self, name: str, *labels: str) -> float:
         """The sum of the series that have all of these labels."""
-        series = [line.rpartition(" ") for line in self.get("/metrics")[1].splitlines()]
-        return sum(float(value) for key, _, value in series if key.split("{")[0] == name and all(map(key.count, labels)))
+        status, text = self.get("/metrics")
+        return metrics.total(metrics.parse(text), name, *labels) if status == 200 else 0

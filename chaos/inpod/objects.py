@@ -1,25 +1,18 @@
 """The Kubernetes objects that the reconciler reads, and the rules that kube-proxy would make of them."""
 
 import dataclasses
-from typing import Any
 
 from inpod import server
 from inpod.client import ROUTED, Protocol, Target
 from inpod.node import GATEWAY_PORT, Node
 from inpod.pod import FAMILIES, PORTS, Pod
+from testkit import objects
+from testkit.objects import MESHGATE_API, NETWORKING_API, Object, make
 
-Object = dict[str, Any]
 LABEL = "meshgate.dev/mesh"
-GATEWAY_API = "gateway.networking.k8s.io/v1"
 SERVICE_PORTS: dict[Protocol, int] = {"http": 80, "tcp": 700, "udp": 530}
 # Forwarded to the probe port of `vault/near`, and masqueraded.
 NODE_PORT = 30081
-
-
-def make(version: str, kind: str, key: str, metadata: Object | None = None, **fields: object) -> Object:
-    namespace, _, name = key.rpartition("/")
-    names = {"name": name, **({"namespace": namespace} if namespace else {})}
-    return {"apiVersion": version, "kind": kind, "metadata": names | (metadata or {}), **fields}
 
 
 def namespace(name: str, mode: str | None) -> Object:
@@ -39,28 +32,22 @@ def pod(of: Pod) -> Object:
 
 def network_policy(key: str, spec: Object, audit: bool = False) -> Object:
     metadata = {"annotations": {"meshgate.dev/audit": "true"}} if audit else None
-    return make("networking.k8s.io/v1", "NetworkPolicy", key, metadata, spec=spec)
+    return make(NETWORKING_API, "NetworkPolicy", key, metadata, spec=spec)
 
 
 def authorization_policy(target: Pod, allowed: Pod) -> Object:
     source = {"type": "ServiceAccount", "serviceAccount": {"namespace": allowed.namespace, "name": allowed.name}}
     spec = {"targetRefs": [{"kind": "Pod", "selector": {"matchLabels": target.labels}}], "rules": [{"sources": [source]}]}
-    return make("meshgate.dev/v1alpha1", "AuthorizationPolicy", target.key, spec=spec)
+    return make(MESHGATE_API, "AuthorizationPolicy", target.key, spec=spec)
 
 
 def gateway(version: int) -> list[Object]:
     """A Gateway with a route to each strict server, and a redirect that shows which version a peer serves."""
-    def route(name: str, host: str, rules: list[Object]) -> Object:
-        spec = {"parentRefs": [{"name": "edge"}], "hostnames": [host], "rules": rules}
-        return make(GATEWAY_API, "HTTPRoute", f"vault/{name}", spec=spec)
-
-    redirect = {"path": {"type": "ReplaceFullPath", "replaceFullPath": f"/{version}"}}
-    listener = {"name": "http", "port": GATEWAY_PORT, "protocol": "HTTP"}
     return [
-        make(GATEWAY_API, "GatewayClass", "meshgate", spec={"controllerName": "meshgate.dev/gateway-controller"}),
-        make(GATEWAY_API, "Gateway", "vault/edge", spec={"gatewayClassName": "meshgate", "listeners": [listener]}),
-        route("edge", "app.test", [{"backendRefs": [{"name": "far", "port": SERVICE_PORTS["http"]}]}]),
-        route("version", "version.test", [{"filters": [{"type": "RequestRedirect", "requestRedirect": redirect}]}]),
+        objects.gateway_class(),
+        objects.gateway("vault/edge", [objects.listener("http", GATEWAY_PORT)]),
+        objects.route("vault/edge", "edge", [objects.forward("far", SERVICE_PORTS["http"])], hostnames=["app.test"]),
+        objects.route("vault/version", "edge", [objects.redirect(f"/{version}")], hostnames=["version.test"]),
     ]
 
 
@@ -85,20 +72,15 @@ class Service:
         found = [make("v1", "Service", self.key, spec={**spec, "ports": ports(SERVICE_PORTS), **self.spec})]
         for family in FAMILIES:
             endpoints = [
-                {"addresses": [pod.address(family)], "nodeName": pod.node.name, "conditions": {"ready": True},
-                 "targetRef": {"kind": "Pod", "namespace": pod.namespace, "name": pod.name}}
+                objects.endpoint(pod.address(family), pod.node.name, targetRef={"kind": "Pod", "namespace": pod.namespace, "name": pod.name})
                 for pod in self.pods
             ]
-            found.append(make(
-                "discovery.k8s.io/v1", "EndpointSlice", f"{self.key}-{family}", {"labels": {"kubernetes.io/service-name": name}},
-                addressType=f"IPv{family}", ports=ports(PORTS), endpoints=endpoints,
-            ))
+            found.append(objects.endpoint_slice(self.key, ports(PORTS), endpoints, family))
         if self.headless:
             return found
-        backend = {"name": name, "port": SERVICE_PORTS["http"]}
+        parent = {"group": "", "kind": "Service", "name": name, "port": SERVICE_PORTS["http"]}
         mark = {"type": "ResponseHeaderModifier", "responseHeaderModifier": {"set": [{"name": ROUTED, "value": "yes"}]}}
-        route = {"parentRefs": [{"group": "", "kind": "Service", **backend}], "rules": [{"filters": [mark], "backendRefs": [backend]}]}
-        return [*found, make(GATEWAY_API, "HTTPRoute", self.key, spec=route)]
+        return [*found, objects.route(self.key, [parent], [objects.forward(name, SERVICE_PORTS["http"], filters=[mark])])]
 
     @property
     def headless(self) -> bool:

@@ -4,11 +4,11 @@ import contextlib
 import http.client
 import ipaddress
 import pathlib
-import re
 from collections.abc import Iterator
 from typing import Any
 
 from mesh import GATEWAY_API, Client, Lab, until
+from testkit import metrics
 
 CONFORMANCE = pathlib.Path(__file__).resolve().parent.parent
 HTTP_PORT, TCP_PORT = 80, 81
@@ -46,11 +46,9 @@ def responds(address: str, port: int = HTTP_PORT, host: str = "web.test") -> boo
     return status == 200 and body.startswith(b"web on ")
 
 
-def metric(lab: Lab, node: str, series: str) -> float:
-    """Sums the series that start with a regular expression, on the gateway that holds the node's ports."""
-    with contextlib.closing(Client(lab.nodes[node], 15020)) as client:
-        text = client.send("GET", "/metrics")[2].decode()
-    return sum(float(value) for value in re.findall(rf"^{series}.* (\S+)$", text, re.MULTILINE))
+def metric(lab: Lab, node: str, name: str, *labels: str) -> float:
+    """Sums a metric's series with these labels, on the gateway that holds the node's ports."""
+    return metrics.total(metrics.scrape(lab.nodes[node]), name, *labels)
 
 
 def receiving_nodes(lab: Lab, address: str) -> set[str]:

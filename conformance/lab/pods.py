@@ -1,20 +1,18 @@
 """Namespaces and pods of the test cluster, and a view into their networks."""
 
 import contextlib
-import ctypes
 import dataclasses
-import os
 import pathlib
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any
 
 from mesh import MERGE, Lab, until
+from testkit import namespaces, objects
 
 LABEL = "meshgate.dev/mesh"
 WEB_IMAGE = "meshgate-lab.test/web:1"
 WEB_PORT = 8080
-CLONE_NEWNET = 0x40000000
 
 Json = dict[str, Any]
 
@@ -34,28 +32,17 @@ def machine_pid(lab: Lab, machine: str) -> int:
     return processes(f"/{lab.prefix}/{machine}/init", lambda words: words[0] == "sleep")[0]
 
 
-@contextlib.contextmanager
-def network_of(pid: int) -> Iterator[None]:
+def network_of(pid: int) -> contextlib.AbstractContextManager[None]:
     """Moves this thread, and the threads that it starts meanwhile, into the network namespace of a process."""
-
-    def enter(descriptor: int) -> None:
-        if ctypes.CDLL(None, use_errno=True).setns(descriptor, CLONE_NEWNET):
-            raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-
-    with open("/proc/thread-self/ns/net", "rb") as own, open(f"/proc/{pid}/ns/net", "rb") as other:
-        enter(other.fileno())
-        try:
-            yield
-        finally:
-            enter(own.fileno())
+    return namespaces.entered(pathlib.Path(f"/proc/{pid}/ns/net"))
 
 
 def pod_object(name: str, node: str, container: Json, **spec: object) -> Json:
     """Builds a pod of one container, by default of the web image. It is labeled `app: NAME`."""
     container = {"name": "main", "image": WEB_IMAGE, "imagePullPolicy": "Never", "resources": {"requests": {"cpu": "50m"}}, **container}
-    return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "labels": {"app": name}}, "spec": {
+    return objects.make("v1", "Pod", name, {"labels": {"app": name}}, spec={
         "nodeName": node, "terminationGracePeriodSeconds": 1, "automountServiceAccountToken": False, "enableServiceLinks": False,
-        "tolerations": [{"operator": "Exists"}], "containers": [container], **spec}}
+        "tolerations": [{"operator": "Exists"}], "containers": [container], **spec})
 
 
 def web_container() -> Json:

@@ -7,7 +7,6 @@ import argparse
 import contextlib
 import json
 import math
-import os
 import re
 import shutil
 import signal
@@ -22,11 +21,13 @@ from typing import Any
 import transcript
 import yaml
 from generate import ALERTS, MANIFESTS, alert_rules
-from inpod import client, netns, objects, server
+from inpod import client, server
 from inpod.cluster import Broken, Cluster
-from inpod.main import outside, print_logs
+from inpod.main import print_logs
 from inpod.node import USER
+from inpod.objects import network_policy
 from prometheus import MINUTE, TARGETS, Prometheus
+from testkit import namespaces, objects, polling, tls
 
 CASES = ALERTS.with_suffix(".test.yaml")
 DASHBOARDS = MANIFESTS / "components/dashboards"
@@ -65,23 +66,14 @@ def check_files(results: Results) -> None:
     results.must("every alert links to its section of the guide", [link for name, link in links.items() if not has_section(name, link)])
 
 
-def route(name: str, backend: str, **spec: object) -> objects.Object:
-    rules = [{"backendRefs": [{"name": backend, "port": 80}]}]
-    spec = {"parentRefs": [{"name": "edge"}], "hostnames": [f"{name}.test"], "rules": rules, **spec}
-    return objects.make(objects.GATEWAY_API, "HTTPRoute", f"vault/{name}", spec=spec)
+def route(name: str, backend: str, host: str | None = None) -> objects.Object:
+    return objects.route(f"vault/{name}", "edge", [objects.forward(backend)], hostnames=[host or f"{name}.test"])
 
 
-def gateway(name: str, **listener: object) -> objects.Object:
-    spec = {"gatewayClassName": "meshgate", "listeners": [{"name": "main", **listener}]}
-    return objects.make(objects.GATEWAY_API, "Gateway", f"vault/{name}", spec=spec)
-
-
-def https_gateway(name: str, port: int, days: int) -> list[objects.Object]:
+def https_gateway(folder: Path, name: str, port: int, days: int) -> list[objects.Object]:
     """A Gateway whose certificate expires in so many days."""
-    command = f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout - -subj /CN={name}.test -days {days}"
-    key, marker, certificate = subprocess.run(command.split(), capture_output=True, text=True, check=True).stdout.partition("-----BEGIN CERT")
-    secret = objects.make("v1", "Secret", f"vault/{name}", type="kubernetes.io/tls", stringData={"tls.crt": marker + certificate, "tls.key": key})
-    return [secret, gateway(name, port=port, protocol="HTTPS", tls={"certificateRefs": [{"name": name}]})]
+    secret = objects.tls_secret(f"vault/{name}", tls.self_signed(folder, f"{name}.test", name, days))
+    return [secret, objects.gateway(f"vault/{name}", [objects.listener("main", port, "HTTPS", secret=name)])]
 
 
 @contextlib.contextmanager
@@ -135,13 +127,13 @@ class Scenario:
     def expect(self, *alerts: str, mentioning: str = "") -> None:
         """Waits until exactly these alerts fire and no other is pending. No other may have fired since the last time."""
         expected = {f"Meshgate{alert}" for alert in alerts}
-        deadline = time.monotonic() + TIMEOUT
-        while True:
-            missing = expected - self.prometheus.fired(self.checked)
-            others = self.prometheus.active() - expected
-            if not (missing or others) or time.monotonic() > deadline:
-                break
-            time.sleep(0.5)
+
+        def differing() -> set[str]:
+            return (expected - self.prometheus.fired(self.checked)) | (self.prometheus.active() - expected)
+
+        wrong = polling.remaining(differing, TIMEOUT, 0.5)
+        missing = wrong & expected
+        others = wrong - expected
         now, descriptions = time.time(), self.prometheus.descriptions()
         others |= self.prometheus.fired(self.checked) - expected - self.firing
         problems = [f"{alert} did not fire" for alert in missing] + [f"unexpected {alert}: {descriptions.get(alert)}" for alert in others]
@@ -168,11 +160,11 @@ class Scenario:
         nobody = {"policyTypes": ["Ingress"], "ingress": []}
         cluster.policies = [
             route("spread-web", "spread"), route("cart-web", "cart"), route("new", "empty"),
-            gateway("streams", port=STREAM_PORT, protocol="TCP"),
+            objects.gateway("vault/streams", [objects.listener("main", STREAM_PORT, "TCP")]),
             objects.make("gateway.networking.k8s.io/v1alpha2", "TCPRoute", "vault/streams", spec=streams),
-            *https_gateway("lasting", 8443, days=90),
-            objects.network_policy("open/deny", {"podSelector": {"matchLabels": {"app": "near"}}, **nobody}),
-            objects.network_policy("open/audit", {"podSelector": {"matchLabels": {"app": "far"}}, **nobody}, audit=True),
+            *https_gateway(cluster.folder, "lasting", 8443, days=90),
+            network_policy("open/deny", {"podSelector": {"matchLabels": {"app": "near"}}, **nobody}),
+            network_policy("open/audit", {"podSelector": {"matchLabels": {"app": "far"}}, **nobody}, audit=True),
         ]
         cluster.apply()
         cluster.wait("Prometheus is ready", lambda: not self.prometheus.ready())
@@ -215,7 +207,7 @@ class Scenario:
         ballast.write_bytes(bytes(shutil.disk_usage(self.disk).free))
         # The peer's last page has room for a few small edits.
         cluster.wait("node-2 runs out of space", lambda: cluster.apply() or not self.two.metric("meshgate_config_persist_failed"))
-        cluster.policies = [*before, *https_gateway("expiring", 8444, days=3), route("invalid", "near", hostnames=["not a host"])]
+        cluster.policies = [*before, *https_gateway(cluster.folder, "expiring", 8444, days=3), route("invalid", "near", host="not a host")]
         cluster.apply()
         transcript.line("broke", "stopped the server of vault/cart, added a certificate with 3 days left and an invalid route, "
                         "and filled the disk of node-2")
@@ -329,10 +321,8 @@ def main() -> int:
     parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
     options = parser.parse_args()
     if not options.inside:
-        return int(outside(options))
-    netns.call("mount", b"proc", b"/proc", b"proc", 0, None)
-    os.umask(0o022)
-    netns.bind_mount(options.binary, options.inside / "meshgate")
+        return namespaces.rerun_isolated(options.keep)
+    namespaces.prepare_isolated(options.inside, options.binary)
     results = Results()
     check_files(results)
     scenario = Scenario(options.inside, results)

@@ -13,6 +13,7 @@ from inpod import client
 from inpod.cluster import Broken
 from inpod.netns import Netns
 from inpod.node import Process
+from testkit.peers import METRICS_PORT, own_address
 
 # A minute of the rules lasts this many seconds.
 MINUTE = 3
@@ -23,9 +24,9 @@ SUBJECTS = ("node", "route", "code", "name")
 # The peers of chaos/inpod. Node 1 and the reconciler have the labels that the ServiceMonitor gives, and node 1 has two
 # pods, as during a rollout. Node 2 is a plain static target.
 TARGETS = [
-    {"targets": [f"127.{number}.0.1:15020"], "labels": {"namespace": "meshgate-system", "service": "meshgate-metrics", "pod": pod}}
+    {"targets": [f"{own_address(number)}:{METRICS_PORT}"], "labels": {"namespace": "meshgate-system", "service": "meshgate-metrics", "pod": pod}}
     for number, pod in ((1, "gateway-old"), (1, "gateway-new"), (3, "reconciler"))
-] + [{"targets": ["127.2.0.1:15020"]}]
+] + [{"targets": [f"{own_address(2)}:{METRICS_PORT}"]}]
 
 
 def scaled_rules() -> Any:

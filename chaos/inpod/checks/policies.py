@@ -8,8 +8,8 @@ from collections.abc import Callable
 from inpod import client, objects, server
 from inpod.check import TRANSPORTS, Call, Run, check, direct, in_parallel
 from inpod.client import Target
-from inpod.objects import Object
 from inpod.pod import FAMILIES, Pod
+from testkit.objects import Object
 
 SERVERS = {"matchExpressions": [{"key": "app", "operator": "In", "values": ["near", "far"]}]}
 CLIENTS = {"matchLabels": {"app": "client"}}
