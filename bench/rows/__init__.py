@@ -1,1 +1,1 @@
-"""The end-to-end comparisons of `bench/run --row`. See bench/README.md."""
+"""The comparisons of `bench/run`. See bench/README.md."""

@@ -1,7 +1,6 @@
 """Runs the chosen rows in a private network, and prints their results."""
 
 import dataclasses
-import json
 import os
 import shutil
 import signal
@@ -9,61 +8,97 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
-from rows import client, report, system
-from rows.options import PEERS, Options, parse, version
+from rows import client, export, instructions, report, system
+from rows.options import Options, parse
 from rows.profile import Profile
 from rows.proxies import Lab
-from rows.system import Failure
-from rows.table import ROWS
+from rows.scenarios import SCENARIOS
+from rows.table import ROWS, Row
+from testkit import Failure, namespaces
+from testkit.process import raise_open_files
 
 FAILURES = (Failure, subprocess.TimeoutExpired, *client.ERRORS)
+MTU = 1500
 
 
-def heading(options: Options) -> str:
+def enter_network(options: Options) -> bool:
+    """Returns whether the network is private. Scenarios can do with the machine's loopback."""
+    try:
+        namespaces.enter_private_network(MTU)
+    except Failure:
+        if any(name in ROWS for name in options.rows):
+            raise
+        return False
+    return True
+
+
+def heading(options: Options, is_private: bool) -> str:
     """The machine and the programs."""
-    programs = [f"{name} {'.'.join(map(str, version(path))) if name in PEERS else path}"
-                for name, path in options.programs.items()]
-    return (f"{system.machine()}\n{', '.join(programs)}\n"
-            f"MTU {system.MTU}, proxies on core {options.proxy_core}, load and backend on core {options.load_core}")
+    network = f"MTU {MTU}" if is_private else "the machine's loopback"
+    return "\n".join([system.machine(), ", ".join(options.versions), *options.absent,
+                      f"{network}, proxies on core {options.proxy_core}, load and backend on core {options.load_core}"])
 
 
-def measure(lab: Lab, name: str) -> list[report.Round]:
-    """Runs and prints one row. Every second round reverses the order of the contenders."""
-    row, begun = ROWS[name], time.monotonic()
-    print(f"\n{name}: {row.title} ({row.unit})", flush=True)
-    names = [each for each in lab.options.programs if each in ("meshgate", "baseline", row.peer)]
+def select(options: Options, name: str) -> Row:
+    """A row or scenario. With `--count` it has no targets, because those are for time."""
+    row = (ROWS | SCENARIOS)[name]
+    if not options.count:
+        return row
+    compared = [dataclasses.replace(pair, target=None) for pair in row.compared]
+    return dataclasses.replace(row, measure=instructions.measure, unit=instructions.UNIT, target=None, compared=compared)
+
+
+def measure(lab: Lab, row: Row) -> Iterator[list[report.Round]]:
+    """Runs and prints one row, and yields the rounds so far after each. Every second round reverses the order of the contenders."""
+    begun = time.monotonic()
+    names = [each for each in lab.options.programs if row.compared or each in ("meshgate", "baseline", row.peer)]
     profile = Profile(lab.folder, lab.options.load_core)
-    rounds = [row.measure(lab, names[::-1] if index % 2 else names, row.workload, profile)
-              for index in range(1 if row.once else lab.options.rounds)]
-    for line in [*report.figures(rounds), *report.ratios(row, rounds)]:
+    rounds = []
+    for index in range(1 if row.once else lab.options.rounds):
+        rounds.append(row.measure(lab, names[::-1] if index % 2 else names, row.workload, profile))
+        yield rounds
+    for line in filter(None, [*report.figures(rounds), *report.ratios(row, rounds), row.note]):
         print(f"  {line}")
     if profile.files:
         print(profile.text())
     print(f"  took {time.monotonic() - begun:.0f} s", flush=True)
-    return rounds
 
 
 def run(options: Options, folder: Path) -> bool:
-    """Runs all rows, also after one has failed. Returns whether all were measured."""
-    described = heading(options)
+    """Runs all rows, also after one has failed. Returns whether all were measured, and every scenario met its target."""
+    is_private = enter_network(options)
+    described = heading(options, is_private)
     print(described)
-    lab = Lab(options, folder)
+    lab = Lab(options, folder, is_private)
     results: dict[str, list[report.Round]] = {}
-    with lab.backend():
+    summaries = dict.fromkeys(options.rows, "FAILED")
+    passed = 0
+
+    def save() -> None:
+        if options.json:
+            options.json.write_text(export.document(options, described, results))
+
+    with lab.running_backend():
         for name in options.rows:
+            row = select(options, name)
+            print(f"\n{name}: {row.title} ({row.unit})", flush=True)
             try:
-                results[name] = measure(lab, name)
+                for rounds in measure(lab, row):
+                    results[name] = rounds
+                    save()
             except FAILURES as error:
                 print(f"  FAILED: {error}", flush=True)
-            if options.json:
-                options.json.write_text(json.dumps({"setup": described, "rows": results}, default=dataclasses.asdict))
-    if len(options.rows) > 1:
-        print()
-        for name in options.rows:
-            print(f"{name:14} {report.summary(ROWS[name], results[name]) if name in results else 'FAILED'}")
-    return all(name in results for name in options.rows)
+                results.pop(name, None)
+                save()
+                continue
+            summaries[name] = report.summary(row, results[name])
+            passed += name in ROWS or report.meets_targets(row, results[name])
+    if len(summaries) > 1:
+        print("", *(f"{name:14} {summary}" for name, summary in summaries.items()), sep="\n")
+    return passed == len(options.rows)
 
 
 def stop(number: int, _: object) -> None:
@@ -73,12 +108,11 @@ def stop(number: int, _: object) -> None:
 
 def main() -> int:
     """Returns the exit code."""
-    options = parse(list(ROWS))
+    options = parse(list(ROWS), list(SCENARIOS), instructions.ROWS)
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGALRM):
         signal.signal(number, stop)
     signal.alarm(options.limit)
-    system.enter_private_network()
-    system.raise_open_files()
+    raise_open_files()
     os.sched_setaffinity(0, {options.load_core})
     folder = Path(tempfile.mkdtemp(prefix="meshgate-rows-", dir="/dev/shm"))
     try:

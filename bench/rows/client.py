@@ -1,19 +1,17 @@
-"""Single requests: for probes, metrics and connections that then stay idle."""
+"""Requests without a load tool: for probes, idle connections and slow proxies."""
 
+import contextlib
 import http.client
 import socket
-import ssl
+import time
 
 from rows.workload import HOST, Address, Workload
+from testkit import Failure
+from testkit.tls import unverified_client
 
 IP_BIND_ADDRESS_NO_PORT = 24
 ERRORS = (OSError, http.client.HTTPException)
-
-# The only servers in the private network are the benchmark's own, with a self-signed certificate.
-TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-TLS.check_hostname = False
-TLS.verify_mode = ssl.CERT_NONE
-TLS.set_alpn_protocols(["http/1.1"])
+TLS = unverified_client()
 
 
 def get(address: Address, path: str, tls: bool = False, host: str = HOST,
@@ -39,24 +37,43 @@ def get(address: Address, path: str, tls: bool = False, host: str = HOST,
         raise
 
 
-def serves(address: Address, workload: Workload, host: str = HOST) -> bool:
-    """Whether a request gets the backend's response."""
+def serves(address: Address, workload: Workload, host: str | None = None) -> bool:
+    """Whether a request for the last route, or for a host, gets the backend's response."""
+    target = workload.targets()[-1]
     try:
-        connection, body = get(address, workload.path, workload.listener == "HTTPS", host)
+        connection, body = get(address, target.path, workload.listener == "HTTPS", host or target.host)
     except ERRORS:
         return False
     connection.close()
     return len(body) == workload.body
 
 
-def metrics(address: Address) -> dict[str, float]:
-    """A peer's metrics, by name with labels."""
-    connection, body = get(address, "/metrics")
-    connection.close()
-    lines = (line.rpartition(" ") for line in body.decode().splitlines() if line and not line.startswith("#"))
-    return {name: float(value) for name, _, value in lines}
+def check_response(connection: http.client.HTTPConnection, workload: Workload) -> None:
+    """Reads a response, and fails unless it is the backend's."""
+    response = connection.getresponse()
+    body = response.read()
+    if len(body) != workload.body or response.status != 200:
+        raise Failure(f"{connection.host} responded with status {response.status}: {body[:100]!r}")
 
 
-def total(values: dict[str, float], start: str) -> float:
-    """The sum of the metrics whose name and labels start so."""
-    return sum(value for name, value in values.items() if name.startswith(start))
+def request_every_rule(address: Address, workload: Workload) -> None:
+    """Sends one request to each rule."""
+    with contextlib.closing(http.client.HTTPConnection(*address, timeout=30)) as connection:
+        for target in workload.targets():
+            connection.request("GET", target.path, headers={"Host": target.host})
+            check_response(connection, workload)
+
+
+def send_waves(address: Address, workload: Workload, requests: int) -> None:
+    """Sends a request on every connection at once, again and again. After each wave, the proxy rests for as long as that took."""
+    with contextlib.ExitStack() as stack:
+        connections = [stack.enter_context(contextlib.closing(http.client.HTTPConnection(*address, timeout=60)))
+                       for _ in range(workload.connections)]
+        for sent in range(0, requests, len(connections)):
+            begun = time.monotonic()
+            wave = connections[:requests - sent]
+            for connection in wave:
+                connection.request("GET", workload.path, headers={"Host": HOST})
+            for connection in wave:
+                check_response(connection, workload)
+            time.sleep(time.monotonic() - begun)

@@ -1,29 +1,31 @@
-"""Configures nginx and HAProxy: one thread, keep-alive to the next hop, X-Forwarded-For and no access log."""
+"""Configures nginx and HAProxy: keep-alive to the next hop, X-Forwarded-For and no access log."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from rows.workload import BACKEND_PORT, HOST, LARGE, SMALL, Workload
+from rows.workload import BACKEND_PORT, HOST, HUGE, KIB, LARGE, MEDIUM, PREFIXES, SMALL, Address, Workload, host_name
 
 CIPHER = "TLS_AES_128_GCM_SHA256"
+# The backend responds here with the serial number of the connection.
+CONNECTIONS_PATH = "/connections"
 
 
 @dataclass(frozen=True)
 class Hop:
-    """One proxy's ports on 127.0.0.1, and which of its sides have TLS."""
+    """One proxy's addresses, as `ip:port`, and which of its sides have TLS."""
 
-    port: int
-    target: int
+    listen: str
+    target: str
     tls_in: bool
     tls_out: bool
 
 
-def hops(workload: Workload, port: int) -> list[Hop]:
-    """One proxy, or two with TLS between them."""
-    tls = workload.listener == "HTTPS"
-    if workload.cross:
-        return [Hop(port, port + 1, tls, True), Hop(port + 1, BACKEND_PORT, True, False)]
-    return [Hop(port, BACKEND_PORT, tls, False)]
+def hops(workload: Workload, proxies: Sequence[Address], backend: Address) -> list[Hop]:
+    """Proxies in a row, with TLS between them."""
+    chain = [f"{ip}:{port}" for ip, port in (*proxies, backend)]
+    return [Hop(chain[index], chain[index + 1], tls_in=index > 0 or workload.listener == "HTTPS", tls_out=index < len(proxies) - 1)
+            for index in range(len(proxies))]
 
 
 def nginx_command(program: Path, config: Path, http: str) -> list[str | Path]:
@@ -41,29 +43,38 @@ http {{
     return [program, "-e", "stderr", "-c", config]
 
 
-def backend(program: Path, folder: Path) -> list[str | Path]:
-    """The backend, which listens on every address of the private network."""
-    (folder / str(LARGE)).write_bytes(b"x" * LARGE)
-    return nginx_command(program, folder / "backend.conf", f"""server {{
-    listen {BACKEND_PORT} backlog=4096; root {folder}; sendfile on; open_file_cache max=8;
-    location = /{SMALL} {{ return 200 {"x" * SMALL}; }}
+def backend(program: Path, config: Path, ip: str = "*") -> list[str | Path]:
+    """The backend. The last segment of a path is the size of its response."""
+    folder = config.parent
+    for size in (MEDIUM, LARGE):
+        (folder / str(size)).write_bytes(b"x" * size)
+    with (folder / str(HUGE)).open("wb") as sparse:
+        sparse.truncate(HUGE)
+    inline = "\n".join(f"location = {prefix}/{size} {{ return 200 {'x' * size}; }}" for prefix in ("", *PREFIXES) for size in (SMALL, KIB))
+    return nginx_command(program, config, f"""server {{
+    listen {ip}:{BACKEND_PORT} backlog=4096; root {folder}; sendfile on; open_file_cache max=8;
+    location = /{MEDIUM} {{ sendfile off; }}
+    location = {CONNECTIONS_PATH} {{ return 200 $connection; }}
+    {inline}
   }}""")
 
 
 def nginx(program: Path, config: Path, workload: Workload, hop: Hop, pem: Path) -> list[str | Path]:
-    """An nginx that speaks HTTP/1.1 on both sides."""
+    """An nginx that has one thread, and speaks HTTP/1.1 to the next hop."""
     # By default, nginx reads a large response in pieces of 4 KiB and spills it to a file.
     buffers = "proxy_buffer_size 64k; proxy_buffers 8 64k; proxy_max_temp_file_size 0;" * (workload.body == LARGE)
+    listen = f"listen {hop.listen} {'ssl' * hop.tls_in} {'http2' * workload.http2};"
+    forward = f"{{ proxy_pass {'https' if hop.tls_out else 'http'}://next; }}"
+    locations = " ".join(f"location {prefix}/ {forward}" for prefix in PREFIXES)
+    servers = "\n".join(f"server {{ {listen} server_name {host_name(index)}; {locations} }}" for index in range(workload.hosts))
     return nginx_command(program, config, f"""\
-upstream next {{ server 127.0.0.1:{hop.target}; keepalive 256; keepalive_requests 1000000000; }}
+upstream next {{ server {hop.target}; keepalive 256; keepalive_requests 1000000000; }}
   ssl_certificate {pem}; ssl_certificate_key {pem}; ssl_protocols TLSv1.3; ssl_ecdh_curve X25519;
   ssl_conf_command Ciphersuites {CIPHER}; ssl_session_tickets off;
   proxy_ssl_protocols TLSv1.3; proxy_ssl_name {HOST}; proxy_http_version 1.1; {buffers}
   proxy_set_header Connection ""; proxy_set_header Host $host; proxy_set_header X-Forwarded-For $remote_addr;
-  server {{
-    listen 127.0.0.1:{hop.port} {"ssl" * hop.tls_in};
-    location / {{ proxy_pass {"https" if hop.tls_out else "http"}://next; }}
-  }}""")
+  server_names_hash_max_size 262144; server_names_hash_bucket_size 128;
+  {servers or f"server {{ {listen} location / {forward} }}"}""")
 
 
 def haproxy(program: Path, config: Path, workload: Workload, hop: Hop, pem: Path) -> list[str | Path]:
@@ -73,9 +84,14 @@ def haproxy(program: Path, config: Path, workload: Workload, hop: Hop, pem: Path
     tls_out = "ssl verify none"
     if http:
         tls_in, tls_out = f"{tls_in} alpn h2,http/1.1", f"{tls_out} alpn h2"
+    choice = "default_backend next"
+    if workload.hosts:
+        routes = config.with_suffix(".map")
+        routes.write_text("".join(f"{host_name(index)}{prefix}/ next\n" for index in range(workload.hosts) for prefix in PREFIXES))
+        choice = f"use_backend %[base,map_beg({routes})]"
     config.write_text(f"""\
 global
-  nbthread 1
+  nbthread {workload.threads}
   maxconn 4096
   tune.ssl.cachesize 0
 defaults
@@ -83,10 +99,12 @@ defaults
   timeout connect 5s
   timeout client 1h
   timeout server 1h
-listen web
-  bind 127.0.0.1:{hop.port} {tls_in * hop.tls_in}
+frontend web
+  bind {hop.listen} {tls_in * hop.tls_in} {"shards by-thread" * workload.socket_per_thread}
   {"option forwardfor" * http}
+  {choice}
+backend next
   {"http-reuse always" * http}
-  server next 127.0.0.1:{hop.target} {tls_out * hop.tls_out}
+  server next {hop.target} {tls_out * hop.tls_out}
 """)
     return [program, "-db", "-f", config]

@@ -9,13 +9,14 @@ import time
 from collections import Counter
 from collections.abc import Sequence
 
-from rows import load, traffic, watchers
+from rows import client, load, traffic, watchers
 from rows.profile import Profile
-from rows.proxies import METRICS_PORT, Contender, Lab
+from rows.proxies import Contender, Lab
 from rows.sample import Sample
-from rows.system import Failure
 from rows.traffic import Tally, Traffic
-from rows.workload import HOST, Workload
+from rows.workload import Workload
+from testkit import Failure, metrics
+from testkit.peers import METRICS_PORT, own_address
 
 # The further turns of the same meshgate process. `again` has no watcher, and so shows the noise.
 WATCHERS: dict[str, watchers.Watcher] = {
@@ -36,31 +37,22 @@ def watched(lab: Lab, names: Sequence[str], workload: Workload, profile: Profile
         tallies = {name: Tally() for name in contenders}
         seen: dict[str, Counter[str]] = {name: Counter() for name in contenders}
         order = random.sample(list(contenders), len(contenders))
-        for turn in range(lab.options.turns):
-            for name in order[::-1] if turn % 2 else order:
-                contender, tally, before = contenders[name], tallies[name], tallies[name].requests
-                with WATCHERS.get(name, watchers.nobody)(lab, contender, workload) as check:
-                    profiled = lab.options.perf and name in ("tap", "dashboard")
-                    with profile.record(contender.processes) if profiled else contextlib.nullcontext():
-                        Traffic(traffic.cpu).turn(lab, contender, workload, tally)
-                    seen[name].update(check(tally.requests - before))
+        for name in traffic.alternating(order, lab.options.turns):
+            contender = contenders[name]
+            tally = tallies[name]
+            before = tally.requests
+            with WATCHERS.get(name, watchers.nobody)(lab, contender, workload) as check:
+                profiled = lab.options.perf and name in ("tap", "dashboard")
+                with profile.record(contender.processes) if profiled else contextlib.nullcontext():
+                    Traffic(traffic.cpu).turn(lab, contender, tally)
+                seen[name].update(check(tally.requests - before))
     samples = {name: traffic.cpu(tally) for name, tally in tallies.items()}
     return {name: Sample(sample.value, sample.details | seen[name]) for name, sample in samples.items()}
 
 
-def request_every_route(contender: Contender, workload: Workload) -> None:
-    """Sends one request to each route."""
-    with contextlib.closing(http.client.HTTPConnection(*contender.address, timeout=TIMEOUT_SECONDS)) as connection:
-        for index in range(workload.routes):
-            connection.request("GET", workload.path, headers={"Host": f"r{index}.{HOST}"})
-            response = connection.getresponse()
-            if len(response.read()) != workload.body or response.status != 200:
-                raise Failure(f"route r{index} of {contender.name} responded with status {response.status}")
-
-
 def scrape_once(contender: Contender, accept: str) -> tuple[float, bytes]:
     """Milliseconds from connecting to the last byte, and the body."""
-    address = f"127.{contender.nodes[0]}.0.1"
+    address = own_address(contender.nodes[0])
     with contextlib.closing(http.client.HTTPConnection(address, METRICS_PORT, timeout=TIMEOUT_SECONDS)) as connection:
         begun = time.perf_counter()
         connection.request("GET", "/metrics", headers={"Accept": accept})
@@ -75,8 +67,8 @@ def scrape_once(contender: Contender, accept: str) -> tuple[float, bytes]:
 
 def coverage(contender: Contender, workload: Workload, body: bytes) -> str:
     """Describes a scrape. Fails unless it counts a request for each route."""
-    series = [line for line in body.decode().splitlines() if line and not line.startswith("#")]
-    counted = sum(float(line.rpartition(" ")[2]) for line in series if line.startswith("meshgate_http_requests_total{"))
+    series = metrics.parse(body.decode())
+    counted = metrics.total(series, "meshgate_http_requests_total")
     if counted < workload.routes:
         raise Failure(f"the metrics of {contender.name} count {counted:,.0f} of {workload.routes:,} requests")
     routes = len(set(re.findall(rb'route="bench/r\d+"', body)))
@@ -85,7 +77,7 @@ def coverage(contender: Contender, workload: Workload, body: bytes) -> str:
 
 def scrape(_: Lab, contender: Contender, workload: Workload) -> Sample:
     """The median time of a scrape in the slower of the two formats, which take turns."""
-    request_every_route(contender, workload)
+    client.request_every_rule(contender.address, workload)
     times: dict[str, list[float]] = {name: [] for name in FORMATS}
     bodies = {}
     for _turn in range(SCRAPES):

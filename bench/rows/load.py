@@ -4,20 +4,34 @@ import re
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from rows import client
 from rows.configs import CIPHER
-from rows.system import Failure, output
-from rows.workload import HOST, SMALL, Address, Workload
+from rows.workload import HOST, LARGE, Address, Workload
+from testkit import Failure
+from testkit.process import output
 
 # h2load paces a connection with a timer of at least 10 ms.
 RATE_PER_CONNECTION = 100
+# h2load does not end a timed run in which it reconnects, so such a turn has a fixed number of requests.
+HANDSHAKES_PER_SECOND = 1000
 # Runs once at the end, so that it adds no cost to a request.
 WRK_SUMMARY = """\
 function done(summary, latency)
   local e = summary.errors
   print("summary", summary.requests, summary.bytes, e.connect + e.read + e.write + e.status + e.timeout,
-        summary.duration, latency:percentile(50))
+        summary.duration, latency:percentile(50), latency:percentile(99))
 end
 """
+# Formats the requests for `targets`, which has a host and a path on each line, before the load begins.
+WRK_RANDOM_TARGET = """\
+local requests = {}
+function init()
+  for host, path in targets:gmatch("(%S+) (%S+)") do requests[#requests + 1] = wrk.format(nil, path, {Host = host}) end
+end
+function request() return requests[math.random(#requests)] end
+"""
+# Requests per second that even a slow proxy serves. It gives the expected length of a fixed number of requests.
+MIN_RATE = 100
 
 
 @dataclass(frozen=True)
@@ -28,6 +42,8 @@ class Turn:
     seconds: float
     # In microseconds: the median from wrk, or every request's from h2load at a fixed rate.
     latencies: list[int] = field(default_factory=list)
+    # In microseconds, from wrk.
+    p99: int = 0
 
 
 def checked(turn: Turn, failed: int, received: int, workload: Workload, said: str) -> Turn:
@@ -37,23 +53,43 @@ def checked(turn: Turn, failed: int, received: int, workload: Workload, said: st
     return turn
 
 
+def wrk_request(workload: Workload) -> str:
+    """The Lua that makes wrk send a workload's requests."""
+    script = ""
+    if workload.upload:
+        script += f'wrk.method = "POST"\nwrk.body = string.rep("x", {workload.upload})\n'
+    if not workload.keep_alive:
+        script += 'wrk.headers["Connection"] = "close"\n'
+    if workload.hosts:
+        targets = "\n".join(f"{target.host} {target.path}" for target in workload.targets())
+        script += f"local targets = [[{targets}]]\n{WRK_RANDOM_TARGET}"
+    return script
+
+
 def wrk(address: Address, workload: Workload, seconds: int, folder: Path, setup: str = "") -> Turn:
     """Sends HTTP/1.1 requests as fast as they are served. `setup` is Lua that changes the request."""
     script = folder / "summary.lua"
-    script.write_text(setup + WRK_SUMMARY)
+    script.write_text(wrk_request(workload) + setup + WRK_SUMMARY)
     said = output(["wrk", "-t1", f"-c{workload.connections}", f"-d{seconds}s", "--timeout=10s", "-s", script,
                    "-H", f"Host: {HOST}", f"http://{address[0]}:{address[1]}{workload.path}"], seconds + 30)
-    requests, received, failed, duration, median = (int(float(word)) for word in said.partition("summary\t")[2].split())
-    return checked(Turn(requests, duration / 1e6, [median]), failed, received, workload, said)
+    requests, received, failed, duration, median, p99 = (int(float(word)) for word in said.partition("summary\t")[2].split())
+    return checked(Turn(requests, duration / 1e6, [median], p99), failed, received, workload, said)
 
 
 def run_h2load(address: Address, workload: Workload, seconds: int, flags: list[str]) -> str:
-    """Runs h2load, with HTTP/2 if the listener has TLS and otherwise with HTTP/1.1."""
+    """Runs h2load against the first route, and returns its output."""
+    command = ["h2load", "-t1", f"--connect-to={address[0]}:{address[1]}", "-m32" if workload.http2 else "--h1", *flags]
+    scheme = "http"
     if workload.listener == "HTTPS":
-        target = ["-m32", "--groups=X25519", f"--tls13-ciphers={CIPHER}", f"https://{HOST}{workload.path}"]
-    else:
-        target = ["--h1", f"http://{HOST}{workload.path}"]
-    return output(["h2load", "-t1", f"--connect-to={address[0]}:{address[1]}", *flags, *target], seconds * 10 + 30)
+        scheme = "https"
+        command += ["--groups=X25519", f"--tls13-ciphers={CIPHER}"]
+    if not workload.keep_alive:
+        command += ["-H", "Connection: close"]
+    target = workload.targets()[0]
+    said = output([*command, f"{scheme}://{target.host}{target.path}"], seconds * 10 + 30)
+    if workload.http2 and "Application protocol: h2" not in said:
+        raise Failure(f"h2load did not negotiate HTTP/2:\n{said}")
+    return said
 
 
 def h2load(address: Address, workload: Workload, seconds: int, flags: list[str]) -> Turn:
@@ -61,7 +97,7 @@ def h2load(address: Address, workload: Workload, seconds: int, flags: list[str])
     said = run_h2load(address, workload, seconds, flags)
     found = re.search(r"([\d.]+) req/s.* (\d+) succeeded, (\d+) failed.* (\d+) 3xx, (\d+) 4xx, (\d+) 5xx.*\((\d+)\) data",
                       said, re.DOTALL)
-    if not found or (workload.listener == "HTTPS" and "Application protocol: h2" not in said):
+    if not found:
         raise Failure(f"unexpected output from h2load:\n{said}")
     requests, *failed, received = map(int, found.groups()[1:])
     return checked(Turn(requests, requests / (float(found[1]) or 1)), sum(failed), received, workload, said)
@@ -69,16 +105,29 @@ def h2load(address: Address, workload: Workload, seconds: int, flags: list[str])
 
 def saturate(address: Address, workload: Workload, seconds: int, folder: Path) -> Turn:
     """Sends requests as fast as they are served."""
+    # wrk resumes TLS sessions, and cannot choose the cipher.
     if workload.listener == "HTTPS":
-        return h2load(address, workload, seconds, [f"-c{workload.connections}", f"-D{seconds}"])
+        length = f"-D{seconds}" if workload.keep_alive else f"-n{seconds * HANDSHAKES_PER_SECOND}"
+        return h2load(address, workload, seconds, [f"-c{workload.connections}", length])
     return wrk(address, workload, seconds, folder)
 
 
 def warm_up(address: Address, workload: Workload) -> None:
     """Fills the pools with a few requests on each connection, all of which end."""
-    requests = max(200, 10 * workload.connections) if workload.body == SMALL else 4 * workload.connections
+    if workload.hosts:
+        client.request_every_rule(address, workload)
+    requests = max(200, 10 * workload.connections) if workload.body < LARGE else 4 * workload.connections
     # Not checked: h2load takes a status line without a reason, as HAProxy writes after an HTTP/2 hop, for a failure.
-    run_h2load(address, workload, 1, [f"-c{workload.connections}", f"-n{requests}"])
+    run_h2load(address, workload, requests // MIN_RATE, [f"-c{workload.connections}", f"-n{requests}"])
+
+
+def exactly(address: Address, workload: Workload, requests: int) -> None:
+    """Sends so many requests to a proxy under valgrind."""
+    if workload.cross:
+        # A worker that is always busy delays the heartbeats, and the other peer then stops using the tunnel.
+        client.send_waves(address, workload, requests)
+    else:
+        h2load(address, workload, requests // MIN_RATE, [f"-c{min(workload.connections, requests)}", f"-n{requests}"])
 
 
 def paced(address: Address, workload: Workload, seconds: int, rate: int, folder: Path) -> Turn:

@@ -11,8 +11,10 @@ from rows import client
 from rows.profile import Profile
 from rows.proxies import Contender, Lab
 from rows.sample import Sample
-from rows.system import Failure, raise_open_files
 from rows.workload import Workload
+from testkit import Failure
+from testkit.metrics import total
+from testkit.process import raise_open_files
 
 # Time for a proxy to release what it no longer needs.
 SETTLE_SECONDS = 2
@@ -79,7 +81,7 @@ def many_connections(lab: Lab, contender: Contender, workload: Workload) -> Samp
                 if name.startswith("meshgate_connections_refused_total{") and count]
     if refusals:
         limit = f"the peer, which refused the next one ({', '.join(refusals)})"
-    allowed = client.total(metrics, 'meshgate_limit{resource="connections"')
+    allowed = total(metrics, "meshgate_limit", 'resource="connections"')
     note = f"limited by {limit}; the peer allows {allowed:,.0f} connections with a hard limit of {files:,} open files"
     if closed:
         note += f"; it closed {closed:,} more while they were idle"

@@ -12,29 +12,31 @@ from collections import Counter
 from collections.abc import Sequence
 
 from rows import client, load, manifests, traffic
-from rows.manifests import Object
 from rows.profile import Profile
 from rows.proxies import Contender, Lab
 from rows.sample import Sample
-from rows.system import Failure, output, wait_until
 from rows.traffic import Tally
-from rows.workload import HOST, Address, Workload
+from rows.workload import HOST, PORT, Address, Workload
+from testkit import Failure, metrics
+from testkit.objects import MESHGATE_API, Object, make
+from testkit.peers import gateway_address
+from testkit.polling import wait_until
+from testkit.process import output
 
 ISSUER, GUARDED = "https://issuer.example", f"guarded.{HOST}"
-PEERS, FIRST_PEER = 10, 40
+PEERS = 10
 # Requests per second: the limit, and the load of all clients together.
 LIMIT, OFFERED = 1000, 2000
 # The seconds in which the load uses up the first burst, and those that are then measured.
 SETTLING, MEASURED = 3, 10
 # Requests per second on one connection.
 CONNECTION_RATE = 20
-CALLS = 'meshgate_peer_calls_total{topic="rate_limit"'
+CALLS = ("meshgate_peer_calls_total", 'topic="rate_limit"')
 
 
 def policy(route: str, **spec: object) -> Object:
     """A RoutePolicy for one HTTPRoute."""
-    return manifests.resource("meshgate.dev/v1alpha1", "RoutePolicy", route,
-                              spec={"targetRefs": [{"kind": "HTTPRoute", "name": route}], **spec})
+    return make(MESHGATE_API, "RoutePolicy", f"bench/{route}", spec={"targetRefs": [{"kind": "HTTPRoute", "name": route}], **spec})
 
 
 def base64url(data: bytes) -> str:
@@ -54,15 +56,15 @@ def guarded_route(lab: Lab) -> tuple[list[Object], str]:
     signed.write_text(".".join(base64url(json.dumps(part).encode()) for part in (header, claims)))
     output(["openssl", "dgst", "-sha256", "-sign", key, "-out", signature, signed])
     provider = {"issuer": ISSUER, "audiences": ["bench"], "jwks": {"inline": json.dumps(keys)}}
-    objects = [manifests.route("HTTPRoute", "guarded", "backend", hostnames=[GUARDED]),
+    objects = [manifests.route("guarded", "backend", GUARDED),
                policy("guarded", jwt={"providers": [provider]})]
     return objects, f"{signed.read_text()}.{base64url(signature.read_bytes())}"
 
 
 def start_guarded(lab: Lab, stack: contextlib.ExitStack, workload: Workload, objects: Sequence[Object]) -> Contender:
     """Starts a peer that has the guarded route too. Fails unless that route refuses a request without a token."""
-    contender = lab.start_mesh(stack, range(FIRST_PEER, FIRST_PEER + 1), workload, objects)
-    wait_until("serve", lambda: client.serves(contender.address, workload), contender.processes)
+    contender = lab.start_mesh(stack, 1, workload, objects)
+    contender.wait_until_serving()
     if client.serves(contender.address, workload, GUARDED):
         raise Failure("the route with a JWT policy serves a request without a token")
     return contender
@@ -74,14 +76,14 @@ def take_turns(lab: Lab, turns: dict[str, tuple[Contender, str]], workload: Work
     order = random.sample(list(turns), len(turns))
     for contender, _ in turns.values():
         load.warm_up(contender.address, workload)
-    for number in range(lab.options.turns):
-        for name in order[::-1] if number % 2 else order:
-            (contender, setup), tally = turns[name], tallies[name]
-            before = contender.cpu()
-            turn = load.wrk(contender.address, workload, lab.options.seconds, lab.folder, setup)
-            tally.cpu += contender.cpu() - before
-            tally.requests += turn.requests
-            tally.seconds += turn.seconds
+    for name in traffic.alternating(order, lab.options.turns):
+        contender, setup = turns[name]
+        tally = tallies[name]
+        before = contender.cpu()
+        turn = load.wrk(contender.address, workload, lab.options.seconds, lab.folder, setup)
+        tally.cpu += contender.cpu() - before
+        tally.requests += turn.requests
+        tally.seconds += turn.seconds
     return {name: traffic.cpu(tally) for name, tally in tallies.items()}
 
 
@@ -101,8 +103,7 @@ def cached_token(lab: Lab, _names: Sequence[str], workload: Workload, _: Profile
         bearer = f'wrk.headers["Authorization"] = "Bearer {token}"\n'
         setups = {"meshgate": "", "unchecked": bearer, "jwt": f'{bearer}wrk.headers["Host"] = "{GUARDED}"\n'}
         samples = take_turns(lab, {name: (peer, setup) for name, setup in setups.items()}, workload)
-        guarded = sum(value for name, value in peer.metrics().items()
-                      if name.startswith("meshgate_http_requests_total{") and 'route="bench/guarded"' in name)
+        guarded = metrics.total(peer.metrics(), "meshgate_http_requests_total", 'route="bench/guarded"')
         if guarded < samples["jwt"].details["req/s"] / 2:
             raise Failure(f"only {guarded:.0f} requests took the route with the JWT policy")
         return samples
@@ -138,14 +139,13 @@ class SharedLimit:
     skewed: bool
 
     def __call__(self, lab: Lab, _names: Sequence[str], workload: Workload, _: Profile) -> dict[str, Sample]:
-        numbers = range(FIRST_PEER, FIRST_PEER + PEERS)
-        addresses = [(f"127.{number}.1.1", manifests.PORT) for number in numbers]
         with contextlib.ExitStack() as stack:
             limited = policy("all", rateLimits=[{"requests": LIMIT, "key": {"type": "Global"}}])
-            mesh = lab.start_mesh(stack, numbers, workload, [limited])
+            mesh = lab.start_mesh(stack, PEERS, workload, [limited])
+            addresses = [(gateway_address(number), PORT) for number in mesh.nodes]
 
-            def total(metric: str) -> list[float]:
-                return [client.total(mesh.metrics(index), metric) for index in range(PEERS)]
+            def total(metric: str, *labels: str) -> list[float]:
+                return [metrics.total(mesh.metrics(index), metric, *labels) for index in range(PEERS)]
 
             borrowers: list[Address] = []
 
@@ -154,17 +154,17 @@ class SharedLimit:
                     return False
                 # Loans expire, so each peer but the owner calls for its next request.
                 time.sleep(1.1)
-                before = total(CALLS)
+                before = total(*CALLS)
                 served = all(client.serves(address, workload) for address in addresses)
-                borrowers[:] = [at for at, old, new in zip(addresses, before, total(CALLS), strict=True) if new > old]
+                borrowers[:] = [at for at, old, new in zip(addresses, before, total(*CALLS), strict=True) if new > old]
                 return served and len(borrowers) == PEERS - 1
 
             wait_until("agree on an owner", have_one_owner, mesh.processes)
             connections = OFFERED // CONNECTION_RATE
             rest = addresses + [borrowers[0]] * (connections - PEERS)
-            fallbacks, calls = sum(total("meshgate_rate_limit_fallbacks_total")), sum(total(CALLS))
+            fallbacks, calls = sum(total("meshgate_rate_limit_fallbacks_total")), sum(total(*CALLS))
             seen = asyncio.run(offer(rest if self.skewed else addresses * (connections // PEERS), workload.path))
-            fallbacks, calls = sum(total("meshgate_rate_limit_fallbacks_total")) - fallbacks, sum(total(CALLS)) - calls
+            fallbacks, calls = sum(total("meshgate_rate_limit_fallbacks_total")) - fallbacks, sum(total(*CALLS)) - calls
         seconds = range(SETTLING, SETTLING + MEASURED)
         admitted = [seen[second, 200] for second in seconds]
         offered = sum(seen[second, 200] + seen[second, 429] for second in seconds) / MEASURED

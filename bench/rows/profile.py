@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from rows.system import Process, output
+from testkit.process import Process, output, pinned
 
 TOP = 40
 
@@ -30,17 +30,17 @@ class Profile:
             for descriptor in (commands, command, reply, replies):
                 stack.callback(os.close, descriptor)
             perf = stack.enter_context(Process(
-                ["perf", "record", "-e", "cpu-clock", "-F", "2999", "--no-buildid", "--no-bpf-event", "-D", "-1",
+                [*pinned(self.core), "perf", "record", "-e", "cpu-clock", "-F", "2999", "--no-buildid", "--no-bpf-event", "-D", "-1",
                  "--control", f"fd:{commands},{replies}", "-o", data,
-                 "-p", ",".join(str(process.child.pid) for process in processes)],
-                self.core, data.with_suffix(".log"), inherit=(commands, replies)))
+                 "-p", ",".join(str(process.pid) for process in processes)],
+                data.with_suffix(".log"), inherit=(commands, replies)))
             # perf replies once it has attached and is sampling.
             os.write(command, b"enable\n")
             if not select.select([reply], [], [], 10)[0]:
                 raise perf.failure("did not start")
             yield
-            perf.child.send_signal(signal.SIGINT)
-            perf.child.wait(30)
+            perf.signal(signal.SIGINT)
+            perf.wait(30)
         self.files.append(data)
 
     def text(self) -> str:

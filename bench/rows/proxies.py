@@ -1,7 +1,7 @@
 """Starts the backend and the contenders."""
 
 import contextlib
-import json
+import resource
 import tempfile
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -9,13 +9,32 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from rows import client, configs, manifests
-from rows.options import Options
-from rows.system import Process, output, wait_until
-from rows.workload import BACKEND_PORT, HOST, Address, Workload
+from rows.options import NODE_NUMBERS, Options
+from rows.workload import BACKEND_PORT, HOST, PORT, Address, Workload
+from testkit import tls
+from testkit.metrics import Metrics, scrape, total
+from testkit.objects import Object
+from testkit.peers import MeshFolder, gateway_address, own_address
+from testkit.polling import wait_until
+from testkit.process import Process, pinned
 
-METRICS_PORT = 15020
-FIRST_NODE = {"meshgate": 10, "baseline": 20}
-OTHERS = {"nginx": (configs.nginx, 8100), "haproxy": (configs.haproxy, 8200)}
+OTHERS = {"nginx": configs.nginx, "haproxy": configs.haproxy}
+OBJECTS_PER_FILE = 500
+# Enough for 10,000 routes, or for a start under valgrind.
+START_SECONDS = 300
+
+
+@dataclass(frozen=True)
+class Entry:
+    """A contender that has not started yet."""
+
+    # In the report.
+    name: str
+    # A key of `Options.programs`.
+    program: str
+    workload: Workload
+    # The valgrind command for a process, by its index.
+    valgrind: dict[int, list[str]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -23,105 +42,153 @@ class Contender:
     """One proxy, or two in a row. The first process takes the client's connections."""
 
     name: str
+    workload: Workload
     address: Address
     processes: list[Process]
     # The node number of each process, if they are meshgate's.
     nodes: list[int] = field(default_factory=list)
+    # The indexes of the processes under valgrind.
+    instrumented: frozenset[int] = frozenset()
 
-    def metrics(self, index: int = 0) -> dict[str, float]:
+    @property
+    def has_tunnel(self) -> bool:
+        return self.workload.cross and bool(self.nodes)
+
+    def metrics(self, index: int = 0) -> Metrics:
         """The metrics of one of meshgate's processes."""
-        return client.metrics((f"127.{self.nodes[index]}.0.1", METRICS_PORT))
+        return scrape(own_address(self.nodes[index]))
 
     def cpu(self) -> Counter[tuple[int, str]]:
         """CPU time so far in nanoseconds, by index of the process and thread name."""
         return Counter({(index, thread): time for index, process in enumerate(self.processes)
                         for thread, time in process.cpu_by_thread().items()})
 
+    def readable_metrics(self) -> dict[int, Metrics]:
+        """The metrics of the peers that do not run under valgrind, by index."""
+        # A scrape can crash the others: for the page size, rustix reads the vDSO, which valgrind has unmapped.
+        return {index: self.metrics(index) for index in range(len(self.nodes)) if index not in self.instrumented}
+
+    def tunnel_streams(self) -> float:
+        """The streams that have crossed the tunnel so far."""
+        names = ("meshgate_tunnel_streams_opened_total", "meshgate_tunnel_hosted_total")
+        return min(total(metrics, names[index]) for index, metrics in self.readable_metrics().items())
+
+    def wait_until_serving(self) -> None:
+        """Waits for the last route and, across nodes, for a request that takes the tunnel over UDP."""
+        def serving() -> bool:
+            if not client.serves(self.address, self.workload):
+                return False
+            if not self.has_tunnel:
+                return True
+            over_tcp = any(total(metrics, "meshgate_tunnel_fallback") for metrics in self.readable_metrics().values())
+            return self.tunnel_streams() > 0 and not over_tcp
+
+        wait_until("serve", serving, self.processes, START_SECONDS)
+
 
 class Lab:
-    """What all rows share: the options, a folder and a certificate."""
+    """What all rows share: the options, a folder, a certificate and the backend."""
 
-    def __init__(self, options: Options, folder: Path) -> None:
-        self.options, self.folder, self.pem = options, folder, folder / "web.pem"
-        chain, key = self.pem.with_suffix(".crt"), self.pem.with_suffix(".key")
-        output(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "2",
-                "-subj", f"/CN={HOST}", "-addext", f"subjectAltName=DNS:{HOST}", "-out", chain, "-keyout", key,
-                "-addext", "basicConstraints=critical,CA:FALSE"])
-        self.pem.write_text(chain.read_text() + key.read_text())
+    def __init__(self, options: Options, folder: Path, is_private: bool) -> None:
+        """Only in a private network does the backend listen on every address."""
+        self.options = options
+        self.folder = folder
+        self.certificate = tls.self_signed(folder, HOST)
+        self.numbers_in_use: set[int] = set()
+        self.backend_address = (f"127.{options.number}.0.10", BACKEND_PORT)
+        command = configs.backend(options.backend, folder / "backend.conf", "*" if is_private else self.backend_address[0])
+        self.backend = Process([*pinned(options.load_core), *command], folder / "backend.log")
 
     @contextlib.contextmanager
-    def backend(self) -> Iterator[None]:
+    def running_backend(self) -> Iterator[None]:
         """Runs the backend on the core of the load."""
-        command = configs.backend(self.options.backend, self.folder)
-        with Process(command, self.options.load_core, self.folder / "backend.log") as process:
-            wait_until("serve", lambda: client.serves(("127.0.0.1", BACKEND_PORT), Workload()), [process])
+        with self.backend:
+            wait_until("serve", lambda: client.serves(self.backend_address, Workload()), [self.backend])
             yield
 
+    def backend_connections(self) -> int:
+        """The connections that the backend has accepted so far, including one for this call."""
+        connection, body = client.get(self.backend_address, configs.CONNECTIONS_PATH)
+        connection.close()
+        return int(body)
+
+    def load_cpu(self) -> float:
+        """Seconds of CPU time so far, of the backend and of the load tools that have exited."""
+        tools = resource.getrusage(resource.RUSAGE_CHILDREN)
+        return tools.ru_utime + tools.ru_stime + self.backend.cpu_by_thread().total() / 1e9
+
+    def contenders(self, names: Sequence[str], workload: Workload) -> contextlib.AbstractContextManager[list[Contender]]:
+        """Starts programs for one workload."""
+        return self.running([Entry(name, name, workload) for name in names])
+
     @contextlib.contextmanager
-    def contenders(self, names: Sequence[str], workload: Workload) -> Iterator[list[Contender]]:
+    def running(self, entries: Sequence[Entry]) -> Iterator[list[Contender]]:
         """Starts the contenders afresh, and waits until each serves the backend's response."""
         with contextlib.ExitStack() as stack:
-            started = []
-            for name in names:
-                folder = Path(tempfile.mkdtemp(prefix=f"{name}-", dir=self.folder))
-                start = self.start_meshgate if name in FIRST_NODE else self.start_other
-                started.append(start(stack, name, workload, folder))
+            started = [(self.start_other if entry.program in OTHERS else self.start_meshgate)(stack, entry) for entry in entries]
             for contender in started:
-                wait_until_serving(contender, workload)
+                contender.wait_until_serving()
             yield started
 
-    def start_other(self, stack: contextlib.ExitStack, name: str, workload: Workload, folder: Path) -> Contender:
+    def reserve_numbers(self, stack: contextlib.ExitStack, count: int) -> list[int]:
+        """The next free node numbers from `--number`. Each gives a process its addresses."""
+        in_order = sorted(NODE_NUMBERS, key=lambda number: number < self.options.number)
+        numbers = [number for number in in_order if number not in self.numbers_in_use][:count]
+        self.numbers_in_use.update(numbers)
+        stack.callback(self.numbers_in_use.difference_update, numbers)
+        return numbers
+
+    def new_folder(self, name: str) -> Path:
+        return Path(tempfile.mkdtemp(prefix=f"{name}-", dir=self.folder))
+
+    def wrapper(self, entry: Entry, index: int) -> list[str]:
+        """The words before the command of one of a contender's processes."""
+        second_core = [self.options.load_core] if entry.workload.both_cores else []
+        return [*pinned(self.options.proxy_core, *second_core), *entry.valgrind.get(index, [])]
+
+    def start_other(self, stack: contextlib.ExitStack, entry: Entry) -> Contender:
         """Starts nginx or HAProxy."""
-        configure, port = OTHERS[name]
+        folder = self.new_folder(entry.program)
+        workload = entry.workload
+        addresses = [(gateway_address(number), PORT) for number in self.reserve_numbers(stack, 1 + workload.cross)]
         processes = []
-        for hop in configs.hops(workload, port):
-            config = folder / f"{name}-{hop.port}.conf"
-            command = configure(self.options.programs[name], config, workload, hop, self.pem)
-            processes.append(stack.enter_context(Process(command, self.options.proxy_core, config.with_suffix(".log"))))
-        return Contender(name, ("127.0.0.1", port), processes)
+        for index, hop in enumerate(configs.hops(workload, addresses, self.backend_address)):
+            config = folder / f"{entry.program}-{index}.conf"
+            command = OTHERS[entry.program](self.options.programs[entry.program], config, workload, hop, self.certificate.combined)
+            processes.append(stack.enter_context(Process([*self.wrapper(entry, index), *command], config.with_suffix(".log"))))
+        return Contender(entry.name, workload, addresses[0], processes)
 
-    def start_meshgate(self, stack: contextlib.ExitStack, name: str, workload: Workload, folder: Path) -> Contender:
-        """Starts one peer with both roles, or a gateway and a second peer that is the reconciler."""
-        first = FIRST_NODE[name]
-        roles = {first: ["gateway", "reconciler"]}
-        if workload.cross or workload.routes:
-            roles = {first: ["gateway"], first + 1: roles[first] if workload.cross else ["reconciler"]}
-        manifests.write(folder / "source", workload, first + workload.cross, self.pem)
-        return self.start_peers(stack, name, roles, workload, folder)
+    def start_meshgate(self, stack: contextlib.ExitStack, entry: Entry) -> Contender:
+        """Starts one peer with both roles, or two peers of which one is the reconciler."""
+        roles = [["gateway", "reconciler"]]
+        if entry.workload.cross:
+            roles = [["gateway"], ["gateway", "reconciler"]]
+        elif entry.workload.routes or entry.valgrind:
+            roles = [["gateway"], ["reconciler"]]
+        # Under valgrind, a leader would keep losing its lease.
+        if 1 in entry.valgrind:
+            roles.reverse()
+        return self.start_peers(stack, entry, roles, [])
 
-    def start_mesh(self, stack: contextlib.ExitStack, numbers: range, workload: Workload,
-                   more: Sequence[manifests.Object]) -> Contender:
+    def start_mesh(self, stack: contextlib.ExitStack, size: int, workload: Workload, more: Sequence[Object]) -> Contender:
         """Starts gateways that serve `more` objects too. The first is the reconciler, and its node has the backend."""
-        folder = Path(tempfile.mkdtemp(prefix="mesh-", dir=self.folder))
-        manifests.write(folder / "source", workload, numbers[0], self.pem, more)
-        roles = {number: ["gateway"] for number in numbers} | {numbers[0]: ["gateway", "reconciler"]}
-        return self.start_peers(stack, "meshgate", roles, workload, folder)
+        roles = [["gateway", "reconciler"]] + [["gateway"]] * (size - 1)
+        return self.start_peers(stack, Entry("meshgate", "meshgate", workload), roles, more)
 
-    def start_peers(self, stack: contextlib.ExitStack, name: str, roles: dict[int, list[str]], workload: Workload,
-                    folder: Path) -> Contender:
-        """Starts a peer for each node number, on the source in `folder`."""
+    def start_peers(self, stack: contextlib.ExitStack, entry: Entry, roles: list[list[str]], more: Sequence[Object]) -> Contender:
+        """Starts a peer for each list of roles."""
+        mesh = MeshFolder(self.new_folder(entry.program), self.options.programs[entry.program])
+        workload = entry.workload
+        numbers = self.reserve_numbers(stack, len(roles))
+        backend_node = numbers[1 if workload.cross else 0]
+        items = [*manifests.generate(workload, backend_node, self.backend_address[0], self.certificate), *more]
+        for start in range(0, len(items), OBJECTS_PER_FILE):
+            mesh.put(f"{start:05}.yaml", items[start:start + OBJECTS_PER_FILE])
         processes = []
-        for number in roles:
-            config = folder / f"{name}-{number}.yaml"
-            config.write_text(json.dumps({
-                "node": manifests.node_name(number), "number": number, "roles": roles[number],
-                "seeds": [other for other in roles if other != number], "threads": workload.threads,
-                **{key: str(folder / key) for key in ("source", "run", "state")}}))
-            command: list[str | Path] = [self.options.programs[name], "run", "--config", config]
-            processes.append(stack.enter_context(Process(command, self.options.proxy_core, config.with_suffix(".log"))))
-        return Contender(name, (f"127.{min(roles)}.1.1", manifests.PORT), processes, list(roles))
-
-
-def wait_until_serving(contender: Contender, workload: Workload) -> None:
-    """Waits for the last route and, across nodes, for a request that takes the tunnel over UDP."""
-    host = f"r{workload.routes - 1}.{HOST}" if workload.routes else HOST
-
-    def serving() -> bool:
-        if not client.serves(contender.address, workload, host):
-            return False
-        if not (workload.cross and contender.nodes):
-            return True
-        hosted = client.total(contender.metrics(1), "meshgate_tunnel_hosted_total")
-        return hosted > 0 and not client.total(contender.metrics(), "meshgate_tunnel_fallback")
-
-    wait_until("serve", serving, contender.processes)
+        for index, number in enumerate(numbers):
+            seeds = [other for other in numbers if other != number]
+            # Reading its memory crashes a peer under valgrind, as a scrape does.
+            unlimited = {"memoryLimitBytes": 0} if index in entry.valgrind else {}
+            peer = mesh.peer(number, self.wrapper(entry, index), roles=roles[index], seeds=seeds, threads=workload.threads, **unlimited)
+            processes.append(stack.enter_context(peer))
+        return Contender(entry.name, workload, (gateway_address(numbers[0]), PORT), processes, numbers, frozenset(entry.valgrind))

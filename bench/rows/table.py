@@ -3,13 +3,23 @@
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
-from rows import inspection, memory, policies, traffic
+from rows import inspection, memory, policies, stalled, traffic
 from rows.memory import AtRest
 from rows.profile import Profile
 from rows.proxies import Lab
 from rows.sample import Sample
 from rows.traffic import Traffic
-from rows.workload import LARGE, Workload
+from rows.workload import KIB, LARGE, Workload
+
+
+@dataclass(frozen=True)
+class Comparison:
+    """Two contenders whose figures are divided within each round."""
+
+    name: str
+    base: str
+    # The highest median ratio that meshgate aims for.
+    target: float | None = None
 
 
 @dataclass(frozen=True)
@@ -32,6 +42,10 @@ class Row:
     variants: dict[str, float | None] = field(default_factory=dict)
     # The lowest and the highest figure that meshgate aims for.
     band: tuple[float, float] | None = None
+    # If there are any, all programs take part, and these replace the ratios that `peer` and `variants` give.
+    compared: Sequence[Comparison] = ()
+    # A caveat, printed below the figures.
+    note: str = ""
 
 
 CPU, P99 = Traffic(traffic.cpu), Traffic(traffic.tail_latency, paced=True)
@@ -46,11 +60,17 @@ ROWS = {
     "cross-p99": Row("two nodes, 128 B at a fixed rate", "µs at p99", P99, Workload(cross=True), "nginx"),
     "cross-tcp": Row("two nodes, bulk TCP, 8 connections", PER_MIB, CPU,
                      Workload(cross=True, listener="TCP", body=LARGE, connections=8), "haproxy"),
+    "cross-post": Row("two nodes, 1 KiB each way, 64 connections", PER_REQUEST, CPU,
+                      Workload(cross=True, body=KIB, upload=KIB), "haproxy"),
+    "cross-single": Row("two nodes, 1 MiB, one request at a time", PER_MIB, CPU,
+                        Workload(cross=True, body=LARGE, connections=1), "haproxy"),
+    "cross-stalled": Row("two nodes, 999 connections, alone and beside a response that nobody reads", "ms at p99", stalled.measure,
+                         Workload(cross=True, body=KIB, upload=KIB, connections=999), variants={"stalled": None}),
     "cross-threads": Row("two nodes with two worker threads each, 128 B", "% of a node's CPU time on its busiest thread",
                          Traffic(traffic.spread), Workload(cross=True, threads=2)),
     "local-128": Row("one node, HTTP/1.1, 128 B, 64 connections", PER_REQUEST, CPU, Workload(), "nginx", 0.9),
     "local-h2": Row("one node, HTTP/2 over TLS, 128 B, 8 connections of 32 streams", PER_REQUEST, CPU,
-                    Workload(listener="HTTPS", connections=8), "haproxy", 1.0),
+                    Workload(listener="HTTPS", http2=True, connections=8), "haproxy", 1.0),
     "local-1m": Row("one node, 1 MiB without TLS, 8 connections", PER_REQUEST, CPU,
                     Workload(body=LARGE, connections=8), "nginx", 0.9),
     "local-p99": Row("one node, 128 B at a fixed rate", "µs at p99", P99, Workload(), "nginx"),

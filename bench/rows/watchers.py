@@ -10,10 +10,12 @@ from typing import Any
 
 from rows import client
 from rows.proxies import Contender, Lab
-from rows.system import Failure, Process, wait_until
 from rows.workload import Workload
+from testkit import Failure
+from testkit.peers import ADMIN_PORT, own_address
+from testkit.polling import wait_until
+from testkit.process import Process, pinned
 
-ADMIN_PORT = 15000
 # The path of single requests that show that a tap is open. The load never asks for it.
 MARKER = "/marker"
 # Every grouping that a page of the dashboard asks for.
@@ -35,11 +37,10 @@ def meshctl(lab: Lab, contender: Contender, *words: str) -> Iterator[Process]:
     program = lab.options.programs["meshgate"].with_name("meshctl")
     if not program.is_file():
         raise Failure(f"this row needs {program}: build meshctl with the same profile")
-    server = f"127.{contender.nodes[0]}.0.1:{ADMIN_PORT}"
-    with Process([program, "--server", server, *words], lab.options.load_core, lab.folder / "meshctl.log") as process:
+    server = f"{own_address(contender.nodes[0])}:{ADMIN_PORT}"
+    with Process([*pinned(lab.options.load_core), program, "--server", server, *words], lab.folder / "meshctl.log") as process:
         yield process
-        if process.child.poll() is not None:
-            raise process.failure("has exited")
+        process.check_running()
     time.sleep(CLOSE_SECONDS)
 
 
