@@ -1,6 +1,8 @@
 # shellcheck shell=bash
 # Shared by the tests that drive headless Chromium from Node.js.
 
+private_network="$(dirname "$(realpath "${BASH_SOURCE[0]}")")/private-network"
+
 # enter_node_project DIR: installs the packages of DIR/package.json in ~/.cache/meshgate. Node.js looks for packages beside
 # the sources, so this then changes to a temporary copy of DIR, which is removed on exit.
 enter_node_project() {
@@ -25,5 +27,5 @@ run_with_chromium() {
     apt-get update -qq
     apt-get install -y -qq --no-install-recommends chromium fonts-dejavu-core iproute2 >/dev/null
   fi
-  CHROMIUM="$(command -v chromium)" unshare --net sh -c 'ip link set lo up && exec node "$@"' sh "$@"
+  CHROMIUM="$(command -v chromium)" "$private_network" node "$@"
 }
