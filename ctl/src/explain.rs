@@ -3,9 +3,8 @@
 
 use std::net::IpAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
 
-use meshgate_core::snapshot::{Key, Resource, SnapshotId};
+use meshgate_core::snapshot::SnapshotId;
 use meshgate_core::table::Table as Routing;
 use meshgate_proto::admin::{ExplainRequest, Header};
 use meshgate_wire::admin_messages;
@@ -94,13 +93,9 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
 
 /// Builds the routing table that peers would build from the manifests.
 fn offline(manifests: &Manifests) -> Routing {
-    let resources: Vec<(Key, Arc<Resource>)> = manifests
-        .compiler
-        .resources()
-        .iter()
-        .map(|(key, resource)| (key.clone(), Arc::new(resource.clone())))
-        .collect();
-    Routing::build(SnapshotId::default(), resources.iter().map(|(key, resource)| (key, resource))).0
+    let compiler = &manifests.compiler;
+    let resources = compiler.resources().iter().map(|(key, resource)| (key.clone(), Some(resource.clone())));
+    Routing::default().update_extended(SnapshotId::default(), &compiler.with_extensions(resources)).0
 }
 
 fn print(screen: &Screen, request: &ExplainRequest, explanation: &Explanation) -> Result<(), Failure> {

@@ -177,7 +177,7 @@ impl ElectionState {
         ElectionState { rules, deadline, needs_route_policies: Arc::default(), epochs }
     }
 
-    /// Whether the stored epoch must have the marker that excludes [older versions](crate::rollback).
+    /// Whether the stored epoch must have the marker that excludes [older versions](crate::compat::rollback).
     pub(super) fn needs_marker(&self) -> bool {
         self.needs_route_policies.load(Ordering::Relaxed)
     }

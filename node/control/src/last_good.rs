@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use meshgate_api::Batch;
 use meshgate_core::compile::{ObjectChange, is_for_older_peers, restore_certificates};
 use meshgate_core::intent::{Object, ObjectKind, ObjectRef, Spec};
-use meshgate_core::snapshot::{Key, Kind, Resource};
-use meshgate_wire::{Snapshot, decode};
+use meshgate_core::snapshot::{ExtendedChange, ExtendedResource, Key, Kind, Resource};
+use meshgate_wire::{Snapshot, decode_extended};
 
 use crate::status_store::resource_key;
 use default_policies::DefaultPolicies;
@@ -35,7 +35,12 @@ pub(super) struct LastGood {
 }
 
 fn resource(published: &Snapshot, key: &Key) -> Option<Resource> {
-    decode(key.kind, &published.get(key)?.value).ok()
+    extended(published, key).map(ExtendedResource::without_extensions)
+}
+
+/// A published resource in the form in which it can be published again.
+fn extended(published: &Snapshot, key: &Key) -> Option<ExtendedResource> {
+    decode_extended(key.kind, &published.get(key)?.value).ok()
 }
 
 /// The rejected GatewayParameters that a Gateway references directly, if any. The Gateway cannot be served without
@@ -128,24 +133,30 @@ impl LastGood {
 
     /// Restores the attachments of compiled routes to retained Gateways, and cancels the deletion of resources that
     /// only those Gateways need.
-    pub(super) fn restore_attachments(&self, resources: &mut Vec<(Key, Option<Resource>)>, published: &Snapshot) {
+    pub(super) fn restore_attachments(&self, resources: &mut Vec<ExtendedChange>, published: &Snapshot) {
         resources.retain_mut(|(key, now)| {
             if !self.has(key) || key.kind == Kind::Gateway {
                 return true;
             }
-            let Some(Resource::Route(mut before)) = resource(published, key) else { return now.is_some() };
-            let elsewhere: Vec<Key> = match now {
+            let Some(mut retained) = extended(published, key) else { return now.is_some() };
+            let Resource::Route(before) = retained.resource_mut() else { return now.is_some() };
+            let elsewhere: Vec<Key> = match now.as_mut().map(ExtendedResource::resource_mut) {
                 Some(Resource::Route(route)) => route.attachments.iter().map(|one| one.gateway.clone()).collect(),
                 _ => Vec::new(),
             };
             before.attachments.retain(|one| self.has(&one.gateway) && !elsewhere.contains(&one.gateway));
-            match now {
+            match now.as_mut().map(ExtendedResource::resource_mut) {
                 Some(Resource::Route(route)) => route.attachments.append(&mut before.attachments),
                 _ if before.attachments.is_empty() => {}
-                _ => *now = Some(Resource::Route(before)),
+                _ => *now = Some(retained),
             }
             true
         });
+    }
+
+    /// The resource that tells the next leader the default policies of the classes, if it has changed.
+    pub(super) fn take_class_defaults(&mut self) -> Option<ExtendedChange> {
+        self.default_policies.take_record()
     }
 
     /// Whether the resource is retained in its published version.

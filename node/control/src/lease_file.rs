@@ -14,7 +14,7 @@ use meshgate_core::replica::LeaseRecord;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
-use crate::rollback::{format_epoch, parse_epoch};
+use crate::compat::rollback::{format_epoch, parse_epoch};
 
 const LEASE: &str = "lease.json";
 const EPOCH: &str = "epoch";

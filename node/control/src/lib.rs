@@ -4,6 +4,7 @@
 //! configuration. Its [`session`] reads the whole source, compiles it, signs and commits the result, and then repeats
 //! that for every change.
 
+mod compat;
 pub mod elect;
 mod fault_log;
 pub mod key_sets;
@@ -15,7 +16,6 @@ mod publish;
 mod quota;
 mod ready_since;
 mod references;
-mod rollback;
 mod secrets;
 mod session;
 pub mod source;

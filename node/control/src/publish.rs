@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use meshgate_core::intent::{Finding, Severity};
-use meshgate_core::snapshot::{Key, Resource, SnapshotHeader, SnapshotId};
-use meshgate_wire::{Commit, HeaderSigner, LeafChange, LeafError, Snapshot, encode, generation, sign};
+use meshgate_core::snapshot::{ExtendedResource, Key, Resource, SnapshotHeader, SnapshotId};
+use meshgate_wire::{Commit, HeaderSigner, LeafChange, LeafError, Snapshot, encode_extended, generation, sign};
 
 use crate::quota::{MESH, OverQuotaChanges, admit};
 use crate::status_store::object;
@@ -17,7 +17,7 @@ const TOO_LARGE: &str = "MG0501";
 const OVER_QUOTA: &str = "MG0505";
 
 /// The new state of resources; `None` for deleted ones.
-pub type Resources = BTreeMap<Key, Option<Resource>>;
+pub type Resources = BTreeMap<Key, Option<ExtendedResource>>;
 
 /// The leader's view of what it has published in its term.
 pub struct Publisher<'a> {
@@ -104,7 +104,7 @@ impl<'a> Publisher<'a> {
     }
 
     /// The change for one resource; `None` if it is unchanged or cannot be published.
-    fn change(&mut self, key: Key, resource: Option<&mut Resource>) -> Option<LeafChange> {
+    fn change(&mut self, key: Key, resource: Option<&mut ExtendedResource>) -> Option<LeafChange> {
         self.refused.remove(&key);
         self.waiting.remove(&key);
         let old = self.snapshot.get(&key);
@@ -128,13 +128,13 @@ impl<'a> Publisher<'a> {
 
 /// Encodes a resource. If the source has no generations (directory mode), the generation is a counter in the snapshot
 /// that increases whenever the rest of the resource changes.
-fn stamped(new: &mut Resource, old: Option<&Bytes>) -> Bytes {
+fn stamped(new: &mut ExtendedResource, old: Option<&Bytes>) -> Bytes {
     if generation_of(new).is_none_or(|given| *given != 0) {
-        return encode(new);
+        return encode_extended(new);
     }
     let mut with = |generation| {
         generation_of(new).into_iter().for_each(|slot| *slot = generation);
-        let value = encode(new);
+        let value = encode_extended(new);
         generation_of(new).into_iter().for_each(|slot| *slot = 0);
         value
     };
@@ -145,8 +145,8 @@ fn stamped(new: &mut Resource, old: Option<&Bytes>) -> Bytes {
     }
 }
 
-fn generation_of(resource: &mut Resource) -> Option<&mut u64> {
-    match resource {
+fn generation_of(resource: &mut ExtendedResource) -> Option<&mut u64> {
+    match resource.resource_mut() {
         Resource::Gateway(gateway) => Some(&mut gateway.generation),
         Resource::Route(route) => Some(&mut route.generation),
         Resource::RoutePolicy(policy) => Some(&mut Arc::make_mut(policy).generation),
@@ -157,7 +157,7 @@ fn generation_of(resource: &mut Resource) -> Option<&mut u64> {
 #[cfg(test)]
 mod tests {
     use meshgate_core::snapshot::{Kind, Route};
-    use meshgate_wire::{Ed25519Signer, decode};
+    use meshgate_wire::{Ed25519Signer, decode_extended};
 
     use super::*;
 
@@ -166,7 +166,7 @@ mod tests {
         Ed25519Signer::from_pkcs8(key.serialized_der(), Bytes::from_static(b"certificate")).unwrap()
     }
 
-    fn route(needs: Vec<u32>) -> Resource {
+    fn route(needs: Vec<u32>) -> ExtendedResource {
         Resource::Route(Route {
             generation: 0,
             created: None,
@@ -175,10 +175,11 @@ mod tests {
             needs,
             policies: Vec::new(),
         })
+        .into()
     }
 
     fn generation(publisher: &Publisher<'_>, key: &Key) -> u64 {
-        let mut resource = decode(key.kind, &publisher.snapshot().get(key).unwrap().value).unwrap();
+        let mut resource = decode_extended(key.kind, &publisher.snapshot().get(key).unwrap().value).unwrap();
         *generation_of(&mut resource).unwrap()
     }
 

@@ -122,6 +122,7 @@ impl QuotaClass {
             Kind::NetworkPolicy
             | Kind::AuthorizationPolicy
             | Kind::RoutePolicy
+            | Kind::CLASS_DEFAULTS
             | Kind::Namespace
             | Kind::NamespaceMesh => QuotaClass::Policy,
             Kind::Workload | Kind::Endpoints | Kind::KeySet => QuotaClass::Existing,

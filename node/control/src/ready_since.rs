@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use meshgate_core::snapshot::{Key, Kind, Resource};
+use meshgate_core::snapshot::{ExtendedChange, ExtendedResource, Key, Kind, Resource};
 use meshgate_wire::{Snapshot, decode};
 
 /// An address and its pod, because a new pod may get the address of an old one.
@@ -17,7 +17,7 @@ pub(super) fn now() -> u64 {
 
 /// Sets `ready_since` of the ready endpoints in `resources`. One that is already ready in `published` keeps its time,
 /// even if it moves between slices. In the first snapshot of a mesh, no endpoint counts as new.
-pub(super) fn stamp(resources: &mut [(Key, Option<Resource>)], published: &Snapshot, now: u64) {
+pub(super) fn stamp(resources: &mut [ExtendedChange], published: &Snapshot, now: u64) {
     if published.is_empty() {
         return;
     }
@@ -30,7 +30,7 @@ pub(super) fn stamp(resources: &mut [(Key, Option<Resource>)], published: &Snaps
         }
     }
     for (_, resource) in resources {
-        let Some(Resource::Endpoints(slice)) = resource else { continue };
+        let Some(Resource::Endpoints(slice)) = resource.as_mut().map(ExtendedResource::resource_mut) else { continue };
         let known = known.get(&slice.service);
         for endpoint in slice.endpoints.iter_mut().filter(|endpoint| endpoint.ready) {
             let before = known.and_then(|known| known.get(&(endpoint.address, endpoint.pod.clone())));
@@ -63,12 +63,13 @@ mod tests {
         let slice = |(name, pods): &(&str, &[(u8, bool)])| {
             let (service, endpoints) = (Key::new(Kind::Service, "shop", "cart"), pods.iter().map(endpoint).collect());
             let slice = EndpointSlice { service, ports: Vec::new(), udp: Vec::new(), endpoints };
-            (Key::new(Kind::Endpoints, "shop", name), Some(Resource::Endpoints(slice)))
+            (Key::new(Kind::Endpoints, "shop", name), Some(Resource::Endpoints(slice).into()))
         };
         let mut resources: Vec<_> = slices.iter().map(slice).collect();
         stamp(&mut resources, published, now);
         let mut times = Vec::new();
         for (key, resource) in resources {
+            let resource = resource.map(ExtendedResource::without_extensions);
             *published = published.apply(&[LeafChange { key, value: resource.as_ref().map(encode) }]);
             if let Some(Resource::Endpoints(slice)) = resource {
                 times.extend(slice.endpoints.iter().map(|endpoint| endpoint.ready_since));

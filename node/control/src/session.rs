@@ -9,7 +9,7 @@ use meshgate_api::Batch;
 use meshgate_core::compile::{Allocations, Compiled, Compiler};
 use meshgate_core::intent::{Finding, ObjectKind, ObjectRef};
 use meshgate_core::replica::first_rev;
-use meshgate_core::snapshot::{Gateway, GatewayAddress, Key, Kind, Resource, SnapshotId};
+use meshgate_core::snapshot::{ExtendedChange, Gateway, GatewayAddress, Key, Kind, Resource, SnapshotId};
 use meshgate_identity::{PASSWORDS, Seal};
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::throttle::LogThrottle;
@@ -22,10 +22,10 @@ use super::private_keys::PrivateKeys;
 use super::publish::{Publisher, Resources};
 use super::source::Source;
 use super::{LeaderState, ReadNow, Reading, ReconcileConfig, ready_since, secrets};
+use crate::compat::rollback::NewRestrictions;
 use crate::fault_log::log_findings;
 use crate::key_sets::{KeySetChanges, KeySetPublisher};
 use crate::last_good::LastGood;
-use crate::rollback::NewRestrictions;
 use crate::status_store::{PassRecord, StatusStore};
 
 /// Pause after an error.
@@ -270,19 +270,22 @@ impl LeaderSession<'_> {
         let name = |pairs: Vec<&(ObjectRef, _)>| pairs.into_iter().map(|(object, _)| object.clone()).collect();
         let (gone, appeared) = (name(gone), name(appeared));
         let retained_targets = self.last_good.policy_targets(&changes);
-        let Compiled { mut resources, findings, statuses } = self.compiler.apply_all(changes, refusals);
+        let Compiled { resources, findings, statuses } = self.compiler.apply_all(changes, refusals);
         if self.first || resources.iter().any(|(key, _)| key.kind == Kind::NamespaceMesh) {
             source.record_enrolled(self.compiler.enrolled_namespaces());
         }
         // A peer that applies a certificate requests its key, so the key must be stored first.
         self.private_keys.update_store(&self.config.keys, keys, &resources);
+        let mut resources = self.compiler.with_extensions(resources);
         self.last_good.restore_attachments(&mut resources, self.publisher.snapshot());
         retained_targets.into_iter().for_each(|target| target.bind(&mut resources, self.publisher.snapshot()));
         let compiled = self.compiler.resources();
-        resources.extend(freed.into_iter().map(|key| (compiled.get(&key).cloned(), key)).map(|(now, key)| (key, now)));
+        let freed = freed.iter().map(|key| (key.clone(), compiled.get(key).cloned()));
+        resources.extend(self.compiler.with_extensions(freed));
         secrets::seal(&mut resources, self.seal().as_ref());
         ready_since::stamp(&mut resources, self.publisher.snapshot(), ready_since::now());
-        resources.extend(key_sets);
+        resources.extend(key_sets.into_iter().map(|(key, keys)| (key, keys.map(Into::into))));
+        resources.extend(self.last_good.take_class_defaults());
         if self.first {
             resources.extend(self.left_over());
         }
@@ -404,10 +407,14 @@ impl LeaderSession<'_> {
     }
 
     /// Deletions for resources that an earlier leader published and that are no longer in the source. Key sets never
-    /// are, and go with the last policy that uses them.
-    fn left_over(&self) -> Vec<(Key, Option<Resource>)> {
+    /// are, and go with the last policy that uses them. The record of class defaults always stays.
+    fn left_over(&self) -> Vec<ExtendedChange> {
         let compiled = self.compiler.resources();
-        let held = |key: &Key| compiled.contains_key(key) || self.last_good.has(key) || key.kind == Kind::KeySet;
+        let held = |key: &Key| {
+            compiled.contains_key(key)
+                || self.last_good.has(key)
+                || matches!(key.kind, Kind::KeySet | Kind::CLASS_DEFAULTS)
+        };
         let published = self.publisher.snapshot().iter();
         published.filter(|(key, _)| !held(key)).map(|(key, _)| (key.clone(), None)).collect()
     }

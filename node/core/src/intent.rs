@@ -15,6 +15,7 @@ use crate::snapshot::{
 mod access;
 mod config_map;
 mod experimental;
+mod extensions;
 mod finding;
 mod gateway;
 mod grant;
@@ -35,6 +36,7 @@ pub use crate::compat::intent::*;
 pub use access::{AccessOptions, AuthHost, BasicAuthOptions, ExternalAuthOptions, GlobalAuth};
 pub use config_map::{ConfigMap, ControllerSettings, StreamTarget};
 pub use experimental::{BackendTrafficPolicy, TelemetryPolicy, XBackend, XBackendDestination};
+pub use extensions::ObjectExtensions;
 pub use finding::{Finding, ObjectRejection, Severity};
 pub use gateway::{ClientValidation, Frontend, Infrastructure, ListenerSet, RequestedAddress};
 pub use grant::{GrantFrom, GrantTo, ReferenceGrant};
@@ -94,7 +96,7 @@ pub struct Meta {
     pub generation: u64,
     /// `metadata.creationTimestamp` in seconds since the epoch; `None` means "equal age".
     pub created: Option<i64>,
-    /// `metadata.labels`, where the kind needs them (Namespace, Gateway, Pod).
+    /// `metadata.labels`, where the kind needs them (Namespace, Gateway, Pod), and the [`Meta::extensions`].
     pub labels: BTreeMap<String, String>,
 }
 

@@ -18,7 +18,9 @@ mod blocklist;
 mod client_certificate;
 mod compression;
 mod enrollment;
+mod extensions;
 mod external;
+pub mod feature;
 mod filter;
 mod host;
 mod key;
@@ -52,6 +54,7 @@ pub use client_certificate::{
 };
 pub use compression::{Coding, CodingSettings, Compression, MAX_COMPRESSION_LEVEL};
 pub use enrollment::{MeshMode, NamespaceMesh, PodMesh};
+pub use extensions::{ClassDefault, ExtendedChange, ExtendedResource, ExtendedSettings, Extensions};
 pub use external::{AddressScope, ExternalAccess, ExternalTarget};
 pub use filter::*;
 pub use host::{HostPattern, Specificity};
@@ -84,23 +87,6 @@ pub use tls::{
 pub use tls_host::TlsHost;
 pub use traffic::{Forwarding, PortSettings, ResponseDefaults, TrafficSettings};
 pub use upstream::{Balancing, ErrorBackend, ErrorPages, Failover, FailoverConditions, MirrorRequest, ResponseRewrite};
-
-/// Numbers of the features that an older peer must not silently ignore (see [`Route::needs`]). Numbers are never
-/// reused.
-pub mod feature {
-    /// TLS to the pods behind a Service's port.
-    pub const BACKEND_TLS: u32 = 16;
-    /// Session persistence of a route's rule.
-    pub const SESSION_PERSISTENCE: u32 = 17;
-    /// PROXY protocol headers to the pods behind a Service's port.
-    pub const PROXY_PROTOCOL: u32 = 18;
-    /// The `Client-Cert` headers of a Gateway. A peer that ignored the setting would let clients forge them.
-    pub const CLIENT_CERT: u32 = 40;
-    /// The traffic settings of the route's Gateway.
-    pub const TRAFFIC_SETTINGS: u32 = 50;
-    /// The restrictions of RoutePolicies, and listener filters.
-    pub const ROUTE_POLICIES: u32 = 60;
-}
 
 /// A BLAKE3 digest.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]

@@ -4,14 +4,17 @@
 //! whole call.
 
 use std::fmt;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
+use meshgate_core::snapshot::feature;
 use meshgate_identity::NodeName;
 use meshgate_proto::admin as pb;
+use meshgate_replica::gossip::Members;
 use meshgate_replica::replicate::{ForwardError, ForwardHandler};
 use prost::Message;
 use tokio::sync::watch;
@@ -31,15 +34,6 @@ const TOTAL_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Timeout for calls forwarded to the leader. A `Wait` gets this on top of its own timeout.
 pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// An older peer takes every unknown call for one to the leader, and rejects it with one of these texts unless it
-/// leads. Gossip cannot identify such a peer, because builds share a version number.
-const OLDER_REJECTIONS: [&str; 4] = [
-    "this peer does not lead",
-    "this peer is no reconciler",
-    "this peer is not the leader",
-    "this peer is not a reconciler",
-];
 
 /// Why a node's data is missing. It is displayed as a clause that follows the node's name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,9 +73,6 @@ impl From<ForwardError> for NodeError {
         match error {
             ForwardError::UnknownMethod(_) => NodeError::Older,
             ForwardError::Timeout => NodeError::Timeout,
-            ForwardError::Unavailable(why) if OLDER_REJECTIONS.iter().any(|text| why.ends_with(text)) => {
-                NodeError::Older
-            }
             ForwardError::Unavailable(why) => NodeError::Failed(format!("is unreachable ({why})")),
             ForwardError::Invalid(why) => NodeError::Failed(format!("could not report ({why})")),
         }
@@ -130,17 +121,25 @@ impl FanOut {
             let report = tokio::time::timeout(within, self.local.forward(node, method, body)).await;
             report.map_err(|_| NodeError::Timeout)??
         } else {
-            let member = self.context.members.borrow().node(node).map(|member| (member.alive, member.facts.sync));
             let is_remembered = self.peers_up.as_ref().is_some_and(|peers| peers.borrow().contains_key(node));
-            match member {
-                None if is_remembered => return Err(NodeError::Dead),
-                None => return Err(NodeError::Unknown),
-                Some((false, _)) => return Err(NodeError::Dead),
-                Some(_) if within.is_zero() => return Err(NodeError::NotAsked),
-                Some((true, address)) => self.context.caller.forward(node, address, method, body, within).await?,
+            let address = address_to_ask(&self.context.members.borrow(), node, is_remembered)?;
+            if within.is_zero() {
+                return Err(NodeError::NotAsked);
             }
+            self.context.caller.forward(node, address, method, body, within).await?
         };
         T::decode(report).map_err(|error| NodeError::Failed(format!("sent a malformed report ({error})")))
+    }
+}
+
+/// The address of a node's replication service, if gossip says that it can report.
+fn address_to_ask(members: &Members, node: &NodeName, is_remembered: bool) -> Result<SocketAddr, NodeError> {
+    match members.node(node) {
+        None if is_remembered => Err(NodeError::Dead),
+        None => Err(NodeError::Unknown),
+        Some(member) if !member.alive => Err(NodeError::Dead),
+        Some(member) if !members.supports(member, feature::NODE_REPORTS) => Err(NodeError::Older),
+        Some(member) => Ok(member.facts.sync),
     }
 }
 
@@ -169,13 +168,17 @@ pub(super) async fn ask_leader<T: Message + Default>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admin::testing::member;
 
     #[test]
     fn an_older_peer_is_told_from_an_unreachable_one() {
         let unavailable = |why: &str| NodeError::from(ForwardError::Unavailable(why.to_owned()));
         assert_eq!(NodeError::from(ForwardError::UnknownMethod("node_pods".to_owned())), NodeError::Older);
-        assert_eq!(unavailable("Unavailable: this peer does not lead"), NodeError::Older);
-        assert_eq!(unavailable("Unavailable: this peer is no reconciler"), NodeError::Older);
+        let mut older = member("older", true);
+        older.facts.peer_calls = false;
+        let members = Members::of(vec![older, member("dead", false), member("current", true)]);
+        let errors = ["older", "dead", "current"].map(|node| address_to_ask(&members, &node.into(), false).err());
+        assert_eq!(errors, [Some(NodeError::Older), Some(NodeError::Dead), None]);
         assert!(unavailable("b can't be reached: Connection refused").to_string().starts_with("is unreachable"));
     }
 }

@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use meshgate_control::ReplicaView;
 use meshgate_control::kubernetes::status::{PeerAck, PeerAcks, Peers};
 use meshgate_control::source::Nodes;
-use meshgate_core::snapshot::{Key, SnapshotId};
+use meshgate_core::snapshot::{Key, SnapshotId, feature};
 use meshgate_dataplane::proxy::{ProxyContext, Totals};
 use meshgate_dataplane::{capture, edge};
 use meshgate_identity::{KeyStore, MeshTls, NodeName};
@@ -189,7 +189,7 @@ impl ReplicaView for LocalReplicaView {
     fn has_older_peers(&self) -> bool {
         let members = self.members.borrow();
         let gateways = members.nodes().filter(|member| member.facts.roles.gateway);
-        members.alive().chain(gateways).any(|member| !member.facts.tls_hosts)
+        members.alive().chain(gateways).any(|member| !members.supports(member, feature::TLS_HOSTS))
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meshgate_control::kubernetes::addresses::{PublishedGateway, PublishedState, ServingPeer};
-use meshgate_core::snapshot::{Key, Kind, Protocol, SnapshotId, Transport};
+use meshgate_core::snapshot::{Key, Kind, Protocol, SnapshotId, Transport, feature};
 use meshgate_core::table::{ListenerRequirements, Table};
 use meshgate_replica::gossip::Members;
 use meshgate_replica::replicate::{Applied, FollowerMap, Followers};
@@ -88,7 +88,8 @@ fn peers(followers: &FollowerMap, members: &Members, head: SnapshotId) -> Vec<Se
             .map(|error| (error.gateway.clone(), error.address.parse().ok()));
         // An older peer that has just joined binds nothing for a class until the leader publishes TLS hosts as
         // listeners.
-        let held = ack.filter(|_| !facts.tls_hosts).into_iter().flat_map(|ack| &ack.held).map(|held| &held.key);
+        let has_tls_hosts = members.supports(member, feature::TLS_HOSTS);
+        let held = ack.filter(|_| !has_tls_hosts).into_iter().flat_map(|ack| &ack.held).map(|held| &held.key);
         let classes = held.filter(|key| key.kind == Kind::Gateway && key.namespace.is_empty());
         let more = facts.more_addresses.iter().copied();
         ServingPeer {

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::net::SocketAddr;
 
-use meshgate_core::snapshot::SnapshotId;
+use meshgate_core::snapshot::{SnapshotId, feature};
 use meshgate_dataplane::proxy::Owners;
 use meshgate_identity::NodeName;
 use meshgate_replica::gossip::{Member, Members};
@@ -37,7 +37,7 @@ pub(super) fn tunnels(own: &NodeName, members: &Members) -> HashMap<NodeName, So
 pub(super) fn owners(members: &Members) -> Owners {
     let can_own = |member: &&Member| {
         let facts = &member.facts;
-        facts.roles.gateway && facts.peer_calls && facts.ready && !facts.draining
+        facts.roles.gateway && members.supports(member, feature::PEER_CALLS) && facts.ready && !facts.draining
     };
     let (live, lost): (Vec<_>, Vec<_>) = members.nodes().filter(can_own).partition(|member| member.alive);
     Owners::new(live.into_iter().map(|member| member.facts.node.clone()), lost.len())

@@ -20,7 +20,7 @@ pub use commit::{Commit, CommitError, head_id_from_proto, head_id_to_proto, key_
 #[doc(hidden)]
 pub use compat::*;
 pub use leaf::{Leaf, LeafChange, LeafError, leaf_hash};
-pub use resource::{DecodeError, decode, encode, generation};
+pub use resource::{DecodeError, decode, decode_extended, encode, encode_extended, generation};
 pub use signed_header::{
     Ed25519Signer, HeaderSigner, LeaderKey, LeaderVerifier, SignError, SignedHeader, VerifyError, decode_head,
     encode_head, sign, verify,

@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use meshgate_core::intent::{Finding, ObjectKind, ObjectRef, Severity};
+use meshgate_core::intent::{Finding, ObjectExtensions, ObjectKind, ObjectRef, Severity};
 
 use super::{code, pattern};
 
@@ -16,6 +16,8 @@ pub(super) struct Checker {
     pub(super) from_file: bool,
     /// An unknown field looks like `metadata.namespace`.
     pub(super) misspelt_namespace: bool,
+    /// What the object declares beyond the released intent types. That of a trial is not adopted.
+    pub(super) extensions: ObjectExtensions,
     origin: String,
     findings: Vec<Finding>,
 }
@@ -27,6 +29,7 @@ impl Checker {
             refused: false,
             from_file: false,
             misspelt_namespace: false,
+            extensions: ObjectExtensions::default(),
             origin: origin.to_owned(),
             findings: Vec::new(),
         }

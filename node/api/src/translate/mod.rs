@@ -196,6 +196,7 @@ fn translate_kind(kind: ObjectKind, mut value: Value, mut check: Checker) -> Tra
     let is_astray = kind.is_namespaced() && check.misspelt_namespace && value["metadata"].get("namespace").is_none();
     let mut key = None;
     let spec = if is_astray { None } else { spec(kind, value, &mut check, is_certificate.then_some(&mut key)) };
+    head.set_extensions(&check.extensions);
     let refused = check.refused || spec.is_none();
     let findings = check.into_findings();
     let generation = head.generation;

@@ -1,18 +1,19 @@
 //! Keeps the `defaultPolicy` of a class in force while its GatewayParameters are deleted or invalid.
 //!
 //! Such a class is still served, so losing the policy would open every route that it protects. The compiler gets
-//! placeholder parameters that carry only the policy's name, until they exist again or no class names them.
+//! placeholder parameters that carry only the policy's name, until they exist again or no class names them. The
+//! names are published, so that the next leader can do the same.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshgate_api::Batch;
 use meshgate_core::compile::ObjectChange;
 use meshgate_core::intent::{GatewayParameters, Meta, Object, ObjectKind, ObjectRef, Spec};
-use meshgate_core::snapshot::{Key, Kind, PolicyScope, Resource};
+use meshgate_core::snapshot::{ClassDefault, ExtendedChange, ExtendedResource, Extensions, Key, Kind, Resource};
 use meshgate_wire::Snapshot;
 
-use super::resource;
-use crate::status_store::resource_key;
+use super::extended;
+use crate::compat::class_defaults;
 
 /// The default policies of GatewayParameters, and the placeholders that the compiler has for them.
 #[derive(Debug, Default)]
@@ -25,6 +26,8 @@ pub(super) struct DefaultPolicies {
     lost: BTreeMap<ObjectRef, String>,
     /// Those of `lost` that the compiler has as placeholders.
     substituted: BTreeSet<ObjectRef>,
+    /// The content of the published record, if there is one.
+    record: Option<Vec<ClassDefault>>,
 }
 
 fn parameters_of_class(object: &Object) -> Option<ObjectRef> {
@@ -35,49 +38,60 @@ fn parameters_of_class(object: &Object) -> Option<ObjectRef> {
     }
 }
 
-/// The keys of the Gateways that a class has among `objects`.
-fn gateways_of<'a>(class: &ObjectRef, objects: impl Iterator<Item = &'a Object>) -> Vec<Key> {
-    if class.kind == ObjectKind::IngressClass {
-        return vec![Key::new(Kind::Gateway, "", &class.name)];
-    }
-    let of_class = objects.filter(|it| matches!(&it.spec, Spec::Gateway(gateway) if *gateway.class == *class.name));
-    of_class.filter_map(|gateway| resource_key(&gateway.meta.object)).collect()
+/// The key of the resource that records the default policies of all classes.
+fn record_key() -> Key {
+    Key::new(Kind::CLASS_DEFAULTS, "", "")
 }
 
-/// The default policy of the class of `gateways`, as published. It is the first binding of every listener, unless a
-/// more specific binding of the same policy replaced it. A Gateway's own default policy is not on the other Gateways.
-fn published_policy(gateways: &[Key], published: &Snapshot) -> Option<Key> {
-    let listeners = gateways.iter().flat_map(|key| match resource(published, key) {
-        Some(Resource::Gateway(gateway)) => gateway.listeners,
-        _ => Vec::new(),
-    });
-    let all: Vec<_> = listeners.map(|listener| listener.policies.bindings).collect();
-    let firsts = all.iter().filter_map(|bindings| bindings.first());
-    let mut defaults = firsts.filter(|it| it.scope == PolicyScope::Default).map(|it| &it.policy);
-    defaults.find(|policy| all.iter().all(|bindings| bindings.iter().any(|it| it.policy == **policy))).cloned()
+fn name_in_record(class: &ObjectRef) -> String {
+    format!("{}/{}", class.kind.name(), class.name)
+}
+
+/// The recorded policy of these parameters or, if the class has named others since, that of the class.
+fn recorded_policy(record: &[ClassDefault], class: &ObjectRef, parameters: &ObjectRef) -> Option<Key> {
+    let entries = || record.iter().filter(|entry| entry.policy.namespace == parameters.namespace);
+    let entry = entries().find(|entry| *entry.parameters == *parameters.name);
+    entry.or_else(|| entries().find(|entry| entry.class == name_in_record(class))).map(|entry| entry.policy.clone())
 }
 
 impl DefaultPolicies {
     /// Recovers from `published` the policies of the classes whose parameters are not in the first read of a term.
     pub(super) fn published(first_read: &Batch, published: &Snapshot) -> DefaultPolicies {
         let objects = || first_read.changes.iter().filter_map(|(_, now)| now.as_ref());
-        let rejected =
-            || first_read.refused.iter().filter(|it| it.kind == ObjectKind::Gateway).filter_map(resource_key);
+        let record = extended(published, &record_key())
+            .map(|resource| resource.extensions().map(|it| it.class_defaults.clone()).unwrap_or_default());
         let lost = objects().filter_map(|class| {
             let parameters = parameters_of_class(class).filter(|name| objects().all(|it| it.meta.object != *name))?;
-            let gateways = gateways_of(&class.meta.object, objects());
-            let policy_of =
-                |keys: &[Key]| published_policy(keys, published).filter(|it| it.namespace == parameters.namespace);
-            let has_published = gateways.iter().any(|key| published.get(key).is_some());
-            let policy = if has_published || class.meta.object.kind == ObjectKind::IngressClass {
-                policy_of(&gateways)
-            } else {
-                // The class of a rejected Gateway is unknown, so any of them may be this one's.
-                rejected().find_map(|key| policy_of(&[key]))
+            let policy = match &record {
+                Some(record) => recorded_policy(record, &class.meta.object, &parameters),
+                None => class_defaults::infer(&class.meta.object, &parameters.namespace, first_read, published),
             }?;
             Some((parameters, policy.name.to_string()))
         });
-        DefaultPolicies { lost: lost.collect(), ..DefaultPolicies::default() }
+        DefaultPolicies { lost: lost.collect(), record, ..DefaultPolicies::default() }
+    }
+
+    /// The record to publish, if it has changed. A mesh has one from its first default policy on, even if that is a
+    /// Gateway's own: an empty record says that no class has one.
+    pub(super) fn take_record(&mut self) -> Option<ExtendedChange> {
+        if self.record.is_none() && self.current.is_empty() && self.lost.is_empty() {
+            return None;
+        }
+        let mut extensions = Extensions::default();
+        for (class, parameters) in &self.classes {
+            let Some(policy) = self.current.get(parameters).or_else(|| self.lost.get(parameters)) else { continue };
+            let policy = Key::new(Kind::RoutePolicy, &parameters.namespace, policy);
+            extensions.class_defaults.push(ClassDefault::new(
+                name_in_record(class),
+                parameters.name.to_string(),
+                policy,
+            ));
+        }
+        if self.record.as_ref() == Some(&extensions.class_defaults) {
+            return None;
+        }
+        self.record = Some(extensions.class_defaults.clone());
+        Some((record_key(), Some(ExtendedResource::new(Resource::Unknown, extensions))))
     }
 
     /// Takes in the changes of one pass, and adds the placeholders that appear or disappear.

@@ -4,11 +4,13 @@
 
 use meshgate_core::compile::ObjectChange;
 use meshgate_core::intent::{ObjectKind, ObjectRef, Spec};
-use meshgate_core::snapshot::{Key, Kind, PolicyBinding, PolicyScope, Resource, feature};
+use meshgate_core::snapshot::{
+    ExtendedChange, ExtendedResource, Key, Kind, PolicyBinding, PolicyScope, Resource, feature,
+};
 use meshgate_wire::Snapshot;
 
-use super::{LastGood, resource};
-use crate::rollback::restricts;
+use super::{LastGood, extended};
+use crate::compat::rollback::restricts;
 use crate::status_store::resource_key;
 
 /// A policy's claim on a retained resource.
@@ -24,7 +26,7 @@ impl LastGood {
         let mut found = Vec::new();
         for (object, now) in changes.iter().filter(|_| !self.resources.is_empty()) {
             let Some(Spec::RoutePolicy(policy)) = now.as_ref().map(|now| &now.spec) else { continue };
-            for target in policy.targets.iter().filter(|_| restricts(policy)) {
+            for target in policy.targets.iter().filter(|_| now.as_ref().is_some_and(restricts)) {
                 let kind =
                     ObjectKind::ALL.iter().find(|kind| kind.name() == target.kind && kind.group() == target.group);
                 let key = kind.and_then(|kind| resource_key(&ObjectRef::new(*kind, &object.namespace, &target.name)));
@@ -42,9 +44,9 @@ impl LastGood {
 impl RetainedTarget {
     /// Adds the binding to the target's version in `resources`, or else to its published one. It is never removed, so
     /// if the policy is deleted, the target responds with 500 until its own object is valid again.
-    pub(crate) fn bind(self, resources: &mut Vec<(Key, Option<Resource>)>, published: &Snapshot) {
+    pub(crate) fn bind(self, resources: &mut Vec<ExtendedChange>, published: &Snapshot) {
         if !resources.iter().any(|(key, _)| *key == self.target) {
-            resources.extend(resource(published, &self.target).map(|before| (self.target.clone(), Some(before))));
+            resources.extend(extended(published, &self.target).map(|before| (self.target.clone(), Some(before))));
         }
         let section = self.section.as_deref().filter(|_| self.target.kind != Kind::Ingress);
         let add = |bindings: &mut Vec<PolicyBinding>, scope| {
@@ -53,7 +55,8 @@ impl RetainedTarget {
                 bindings.insert(bindings.partition_point(|other| other.scope < scope), binding);
             }
         };
-        match resources.iter_mut().find(|(key, _)| *key == self.target).and_then(|(_, now)| now.as_mut()) {
+        let target = resources.iter_mut().find(|(key, _)| *key == self.target).and_then(|(_, now)| now.as_mut());
+        match target.map(ExtendedResource::resource_mut) {
             Some(Resource::Gateway(gateway)) => {
                 let scope = if section.is_some() { PolicyScope::Listener } else { PolicyScope::Gateway };
                 let listeners = gateway.listeners.iter_mut().filter(|it| section.is_none_or(|name| it.name == name));

@@ -49,7 +49,7 @@ pub enum Kind {
     NamespaceMesh,
     /// A [`Workload`](super::Workload) (code 0x8001), named after its pod.
     Workload,
-    /// A kind from a newer version. It is stored and relayed, but never interpreted.
+    /// A kind without a variant. Unless it [is known](Kind::is_known), it is stored and relayed, but never interpreted.
     Other(u16),
 }
 

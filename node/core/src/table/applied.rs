@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use http::HeaderName;
-
+use super::settings::{MergedSettings, SettingsLayer};
 use crate::snapshot::{
-    BackendSettings, Coding, CodingSettings, Compression, CompressionSettings, ErrorPage, Filter, Key, PolicyScope,
-    PolicySettings, ResponseDefaults, Retry, RetrySettings, RoutePolicy, Timeouts,
+    BackendSettings, Coding, CodingSettings, Compression, ErrorPage, Extensions, Filter, Key, PolicyScope,
+    ResponseDefaults, Retry, RoutePolicy, Timeouts,
 };
 use crate::template::Template;
 
@@ -23,9 +22,6 @@ const DEFAULT_TYPES: &str = "text/html text/plain text/css text/csv text/javascr
                              application/xhtml+xml application/atom+xml application/rss+xml application/yaml \
                              application/wasm image/svg+xml image/x-icon font/otf font/ttf";
 
-/// The default of `retry.attempts`, as for an HTTPRoute.
-const DEFAULT_ATTEMPTS: u32 = 1;
-
 /// A RoutePolicy that covers a rule.
 #[derive(Clone, Debug)]
 pub struct AppliedPolicy {
@@ -41,6 +37,7 @@ pub struct AppliedPolicy {
 #[derive(Clone, Debug)]
 pub(super) struct Source {
     pub(super) applied: AppliedPolicy,
+    pub(super) extensions: Arc<Extensions>,
     /// Whether its filters run with the rule. Those of a listener filter have run before routing.
     pub(super) runs: bool,
 }
@@ -61,24 +58,26 @@ impl Sources {
     pub(super) fn is_same(&self, other: &Sources) -> bool {
         let is_same = |(ours, theirs): (&Source, &Source)| {
             let (a, b) = (&ours.applied, &theirs.applied);
-            Arc::ptr_eq(&a.policy, &b.policy) && (&a.key, a.scope, ours.runs) == (&b.key, b.scope, theirs.runs)
+            Arc::ptr_eq(&a.policy, &b.policy)
+                && Arc::ptr_eq(&ours.extensions, &theirs.extensions)
+                && (&a.key, a.scope, ours.runs) == (&b.key, b.scope, theirs.runs)
         };
         (self.broken, self.opaque, self.policies.len()) == (other.broken, other.opaque, other.policies.len())
             && self.policies.iter().zip(&other.policies).all(is_same)
     }
 
     /// The policies whose settings apply, from the lowest to the highest precedence.
-    pub(super) fn with_settings(&self) -> impl DoubleEndedIterator<Item = &AppliedPolicy> + Clone {
-        self.policies.iter().filter(|_| !self.opaque).map(|source| &source.applied)
+    fn settings(&self) -> impl DoubleEndedIterator<Item = SettingsLayer<'_>> {
+        self.policies.iter().filter(|_| !self.opaque).map(|source| SettingsLayer {
+            policy: &source.applied.key,
+            released: &source.applied.policy.settings,
+            extended: &source.extensions.settings,
+        })
     }
 
-    fn settings(&self) -> impl DoubleEndedIterator<Item = &PolicySettings> + Clone {
-        self.with_settings().map(|applied| &applied.policy.settings)
-    }
-
-    /// The value from the most specific policy that has one.
-    fn pick<T>(&self, field: impl Fn(&PolicySettings) -> Option<T>) -> Option<T> {
-        self.settings().rev().find_map(field)
+    /// The error pages with their policies, in the order in which they are tried.
+    pub(super) fn error_pages(&self) -> impl Iterator<Item = (&Key, &ErrorPage)> {
+        self.settings().rev().flat_map(|layer| layer.released.error_pages.iter().map(move |page| (layer.policy, page)))
     }
 }
 
@@ -98,6 +97,7 @@ pub struct AppliedPolicies {
     /// A restriction cannot be enforced.
     pub(super) broken: bool,
     pub(super) sources: Sources,
+    merged: MergedSettings,
 }
 
 impl AppliedPolicies {
@@ -109,25 +109,34 @@ impl AppliedPolicies {
                 layers.push(applied.clone());
             }
         }
-        let is_broken = |Source { applied: AppliedPolicy { policy, .. }, .. }: &Source| {
-            policy.broken || sources.opaque && policy.filters.iter().any(Filter::needs_termination)
+        let is_broken = |Source { applied: AppliedPolicy { policy, .. }, extensions, .. }: &Source| {
+            let needs_http = !extensions.needs.is_empty() || policy.filters.iter().any(Filter::needs_termination);
+            policy.broken || sources.opaque && needs_http
         };
-        let backend = backend(&sources);
+        let merged = MergedSettings::of(sources.settings());
+        let backend = backend(&merged);
         let settings = [
-            compression(&sources).map(Filter::Compress),
-            response_headers(&sources).map(|headers| Filter::ResponseDefaults(Box::new(headers))),
+            compression(&merged).map(Filter::Compress),
+            response_headers(&merged).map(|headers| Filter::ResponseDefaults(Box::new(headers))),
             backend.balancing.clone().map(Filter::Balancing),
         ];
         AppliedPolicies {
             layers,
             settings: settings.into_iter().flatten().collect(),
-            error_pages: sources.settings().rev().flat_map(|it| &it.error_pages).cloned().collect(),
+            error_pages: sources.error_pages().map(|(_, page)| page.clone()).collect(),
             backend,
-            timeouts: sources.settings().fold(Timeouts::default(), |outer, it| merge_timeouts(it.timeouts, outer)),
-            retry: retry(&sources),
+            timeouts: merged.timeouts(),
+            retry: merged.retry(),
             broken: sources.broken || sources.policies.iter().any(is_broken),
             sources,
+            merged,
         }
+    }
+
+    /// Every setting of the policies, whichever version added it. [`Action`](super::Action) has the timeouts and retries
+    /// that include the rule's own.
+    pub fn merged(&self) -> &MergedSettings {
+        &self.merged
     }
 
     /// The filters of all layers.
@@ -146,25 +155,17 @@ pub(super) fn merge_timeouts(inner: Timeouts, outer: Timeouts) -> Timeouts {
     }
 }
 
-fn retry(sources: &Sources) -> Option<Retry> {
-    sources.settings().any(|it| it.retry != RetrySettings::default()).then(|| Retry {
-        attempts: sources.pick(|it| it.retry.attempts).unwrap_or(DEFAULT_ATTEMPTS),
-        codes: sources.pick(|it| it.retry.codes.clone()).unwrap_or_default(),
-        backoff: sources.pick(|it| it.retry.backoff),
-    })
-}
-
 /// Compression that is disabled has no codings, so that it overrides that of an IngressClass.
-fn compression(sources: &Sources) -> Option<Compression> {
-    if sources.settings().all(|it| it.compression == CompressionSettings::default()) {
-        return None;
+fn compression(merged: &MergedSettings) -> Option<Compression> {
+    let codings = merged.compression_codings.clone();
+    let types = merged.compression_types.clone();
+    match merged.compression_enabled {
+        Some(false) => return Some(Compression::default()),
+        None if codings.is_none() && types.is_none() && merged.compression_min_size.is_none() => return None,
+        _ => {}
     }
-    if sources.pick(|it| it.compression.enabled) == Some(false) {
-        return Some(Compression::default());
-    }
-    let codings = sources.pick(|it| it.compression.codings.clone()).unwrap_or_else(|| DEFAULT_CODINGS.to_vec());
-    let min_length = sources.pick(|it| it.compression.min_size).unwrap_or(DEFAULT_MIN_SIZE);
-    let types = sources.pick(|it| it.compression.types.clone());
+    let codings = codings.unwrap_or_else(|| DEFAULT_CODINGS.to_vec());
+    let min_length = merged.compression_min_size.unwrap_or(DEFAULT_MIN_SIZE);
     let types = types.unwrap_or_else(|| DEFAULT_TYPES.split_whitespace().map(str::to_owned).collect());
     let settings = |coding| {
         // Low levels, because compression runs on the threads that serve requests.
@@ -177,24 +178,23 @@ fn compression(sources: &Sources) -> Option<Compression> {
     Some(Compression { codings: codings.into_iter().map(settings).collect() })
 }
 
-fn response_headers(sources: &Sources) -> Option<ResponseDefaults> {
-    let mut set: Vec<(HeaderName, Template)> = Vec::new();
-    for (name, value) in sources.settings().flat_map(|it| &it.response_headers) {
+fn response_headers(merged: &MergedSettings) -> Option<ResponseDefaults> {
+    let mut set = Vec::new();
+    for (name, value) in &merged.response_headers {
         let text = value.as_ref().map(|value| String::from_utf8_lossy(value.as_bytes())).unwrap_or_default();
-        set.retain(|(known, _)| known != name);
         set.push((name.clone(), Template::literal(&text)));
     }
     (!set.is_empty()).then(|| ResponseDefaults { set, ..ResponseDefaults::default() })
 }
 
-fn backend(sources: &Sources) -> BackendSettings {
+fn backend(merged: &MergedSettings) -> BackendSettings {
     BackendSettings {
-        balancing: sources.pick(|it| it.backend.balancing.clone()),
-        slow_start: sources.pick(|it| it.backend.slow_start),
-        health_check: sources.pick(|it| it.backend.health_check.clone()),
-        eject_after: sources.pick(|it| it.backend.eject_after),
-        eject_for: sources.pick(|it| it.backend.eject_for),
-        max_ejected_percent: sources.pick(|it| it.backend.max_ejected_percent),
-        max_requests_per_endpoint: sources.pick(|it| it.backend.max_requests_per_endpoint),
+        balancing: merged.balancing.clone(),
+        slow_start: merged.slow_start,
+        health_check: merged.health_check.clone(),
+        eject_after: merged.eject_after,
+        eject_for: merged.eject_for,
+        max_ejected_percent: merged.max_ejected_percent,
+        max_requests_per_endpoint: merged.max_requests_per_endpoint,
     }
 }

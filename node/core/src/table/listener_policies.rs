@@ -6,7 +6,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use super::applied::{Source, Sources};
+use super::applied::Sources;
 use super::ingress_hosts::is_class;
 use super::path::Candidate;
 use super::route::CompiledRule;
@@ -107,11 +107,11 @@ impl RoutePolicies {
 
     fn sources_of_listener(&self, declared: &ListenerPolicies) -> Sources {
         let filters = || declared.policies().skip(declared.bindings.len());
-        let bindings = declared.bindings.iter().map(|binding| Source {
-            applied: self.applied(&binding.policy, binding.scope),
-            runs: filters().all(|key| *key != binding.policy),
+        let bindings = declared.bindings.iter().map(|binding| {
+            let runs = filters().all(|key| *key != binding.policy);
+            self.source(&binding.policy, binding.scope, runs)
         });
-        let of_filters = filters().map(|key| Source { applied: self.applied(key, PolicyScope::Listener), runs: false });
+        let of_filters = filters().map(|key| self.source(key, PolicyScope::Listener, false));
         Sources { policies: bindings.chain(of_filters).collect(), broken: declared.broken, opaque: false }
     }
 

@@ -32,6 +32,8 @@ mod route_policies;
 mod rpc;
 mod service;
 mod service_gateways;
+mod setting_text;
+mod settings;
 mod shared;
 mod spare;
 mod steer;
@@ -75,10 +77,11 @@ use mesh::Mesh;
 pub use mesh::{CapturedAddresses, PodSet};
 pub use mismatch::Mismatch;
 pub use policy::{Flow, Origin};
-pub use policy_report::{PolicyLine, PolicyReport, SettingLine};
+pub use policy_report::{PolicyLine, PolicyReport};
 use route::CompiledRoute;
 use service::Services;
 use service_gateways::GatewaysByService;
+pub use settings::{MergedSettings, SettingLine};
 use shared::SharedMap;
 pub use spare::DEFAULT_BACKEND_HOST;
 pub use topology::Locality;
@@ -87,8 +90,7 @@ pub use verdict::{Denial, PolicyVerdict};
 pub use tls::{covers_name, server_name};
 
 /// The features that this version supports (`Route::needs`).
-pub const FEATURES: &[u32] =
-    &[feature::SESSION_PERSISTENCE, feature::CLIENT_CERT, feature::TRAFFIC_SETTINGS, feature::ROUTE_POLICIES];
+pub const FEATURES: &[u32] = feature::SUPPORTED;
 
 /// A change of one resource.
 pub type ResourceChange = (Key, Option<Arc<Resource>>);
@@ -320,9 +322,8 @@ impl Table {
     /// applied keeps its previous version. All resources now held back are returned, including those from earlier
     /// updates. Tests check the result against [`Table::build`].
     pub fn update(&self, head: SnapshotId, changes: &[ResourceChange]) -> (Self, Vec<HeldResource>) {
-        let next = update::update(self, head, changes);
-        let held = next.held.values().cloned().collect();
-        (next, held)
+        let changes = changes.iter().cloned().map(|(key, resource)| (key, resource.map(Into::into)));
+        self.update_extended(head, &changes.collect::<Vec<_>>())
     }
 
     /// The ID of the snapshot that this table was built from.

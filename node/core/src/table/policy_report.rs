@@ -2,20 +2,15 @@
 //!
 //! The text names no secret, and nothing that is derived from one.
 
-use std::fmt::Display;
 use std::ops::RangeInclusive;
-use std::time::Duration;
 
 use super::applied::AppliedPolicy;
-use super::{Action, RouteLine, Table};
+use super::setting_text::{duration, list, size};
+use super::{Action, RouteLine, SettingLine, Table};
 use crate::snapshot::{
-    BackendSettings, BackendTarget, Balancing, ClaimRules, CredentialSource, ErrorPage, ExternalAuth, Filter,
-    HealthCheck, Jwt, Key, PageContent, PolicyScope, PolicySettings, RateLimit, RateLimitKey, RetrySettings,
+    BackendTarget, ClaimRules, CredentialSource, ErrorPage, ExternalAuth, Filter, Jwt, Key, PageContent, PolicyScope,
+    RateLimit, RateLimitKey,
 };
-use crate::template::Variable;
-
-/// The most items of a list that a summary names.
-const MAX_LISTED: usize = 6;
 
 /// The policies that cover a rule, and the settings that result.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -37,19 +32,6 @@ pub struct PolicyLine {
     pub restrictions: Vec<String>,
     /// Why it closes the rule.
     pub problem: Option<&'static str>,
-}
-
-/// The value that a setting has for a rule.
-#[derive(Clone, Debug, PartialEq)]
-pub struct SettingLine {
-    /// Its field in a RoutePolicy, such as `timeouts.request`.
-    pub name: String,
-    /// Its value.
-    pub value: String,
-    /// The policy or route that it comes from.
-    pub source: Key,
-    /// The policies whose value it overrides, the most specific first.
-    pub overrides: Vec<Key>,
 }
 
 impl Table {
@@ -76,20 +58,13 @@ impl Table {
             report.policies.extend(layers.map(|layer| PolicyLine { scope: FILTER, ..policy_line(layer, false) }));
         }
         report.policies.extend(applied.layers.iter().map(|layer| policy_line(layer, sources.opaque)));
-        for layer in sources.with_settings() {
-            settings(&layer.policy.settings).into_iter().for_each(|setting| report.set(setting, &layer.key));
-        }
         if !sources.opaque {
-            report.add_own_settings(route, action);
+            let own = action.declared();
+            report.settings = applied.merged().with_rule(own.timeouts, own.retry, &action.filters).lines(route);
         }
-        if report.settings.iter().any(|it| it.name == "compression.enabled" && it.value == "false") {
-            report.settings.retain(|it| !it.name.starts_with("compression.") || it.name == "compression.enabled");
-        }
-        report.settings.sort_by(|a, b| a.name.cmp(&b.name));
-        let pages = sources.with_settings().rev().flat_map(|layer| {
-            layer.policy.settings.error_pages.iter().map(|page| (error_page(page), layer.key.clone()))
-        });
-        for ((name, value), source) in pages {
+        for (policy, page) in sources.error_pages() {
+            let (name, value) = error_page(page);
+            let source = policy.clone();
             match report.settings.iter_mut().find(|known| known.name == name && known.value == value) {
                 Some(known) if known.source != source => known.overrides.push(source),
                 Some(_) => {}
@@ -102,40 +77,6 @@ impl Table {
 
 /// The scope of what runs before routing.
 const FILTER: &str = "listener filter";
-
-/// The name and the value of a setting.
-type Setting = (String, String);
-
-impl PolicyReport {
-    fn set(&mut self, (name, value): Setting, source: &Key) {
-        match self.settings.iter_mut().find(|known| known.name == name) {
-            Some(known) => {
-                let before = std::mem::replace(&mut known.source, source.clone());
-                known.overrides.insert(0, before);
-                known.overrides.retain(|other| other != source);
-                known.value = value;
-            }
-            None => self.settings.push(SettingLine { name, value, source: source.clone(), overrides: Vec::new() }),
-        }
-    }
-
-    /// Adds what the rule sets itself, which takes precedence.
-    fn add_own_settings(&mut self, route: &Key, action: &Action) {
-        let declared = action.declared();
-        let mut own = PolicySettings { timeouts: declared.timeouts, ..PolicySettings::default() };
-        if let Some(retry) = declared.retry {
-            // A rule's `retry` replaces that of the policies as a whole.
-            self.settings.retain(|it| it.name != "retry.backoff" || retry.backoff.is_some());
-            own.retry =
-                RetrySettings { attempts: Some(retry.attempts), codes: Some(retry.codes), backoff: retry.backoff };
-        }
-        own.backend.balancing = action.filters.iter().find_map(|filter| match filter {
-            Filter::Balancing(how) => Some(how.clone()),
-            _ => None,
-        });
-        settings(&own).into_iter().for_each(|setting| self.set(setting, route));
-    }
-}
 
 fn policy_line(layer: &AppliedPolicy, opaque: bool) -> PolicyLine {
     let mut filters: Vec<&Filter> = layer.policy.filters.iter().collect();
@@ -229,62 +170,8 @@ fn rate_limit(limit: &RateLimit) -> String {
     format!("rateLimits[{name}]: {} per {} {key}{notes}", limit.requests, duration(limit.period))
 }
 
-/// The settings that a policy has, except its error pages.
-fn settings(settings: &PolicySettings) -> Vec<Setting> {
-    let PolicySettings { timeouts, retry, compression, response_headers, error_pages: _, backend } = settings;
-    let fields = [
-        ("timeouts.request", timeouts.request.map(duration)),
-        ("timeouts.backendRequest", timeouts.backend_request.map(duration)),
-        ("timeouts.idle", timeouts.idle.map(duration)),
-        ("timeouts.send", timeouts.send.map(duration)),
-        ("retry.attempts", text(retry.attempts)),
-        ("retry.codes", retry.codes.as_ref().map(list)),
-        ("retry.backoff", retry.backoff.map(duration)),
-        ("compression.enabled", text(compression.enabled)),
-        ("compression.codings", compression.codings.as_ref().map(|all| list(all.iter().map(|it| it.name())))),
-        ("compression.minSize", compression.min_size.map(size)),
-        ("compression.types", compression.types.as_ref().map(list)),
-    ];
-    let fields = fields.into_iter().chain(backend_settings(backend));
-    let headers = response_headers.iter().map(|(name, value)| {
-        let value = value.as_ref().map_or("(removed)".into(), |value| String::from_utf8_lossy(value.as_bytes()));
-        (format!("responseHeaders[{name}]"), value.into_owned())
-    });
-    fields.filter_map(|(name, value)| Some((name.to_owned(), value?))).chain(headers).collect()
-}
-
-fn backend_settings(backend: &BackendSettings) -> [(&'static str, Option<String>); 7] {
-    let check = |check: &Option<HealthCheck>| check.as_ref().map_or_else(|| "none".to_owned(), health_check);
-    [
-        ("backend.loadBalancing", backend.balancing.as_ref().map(balancing)),
-        ("backend.slowStart", backend.slow_start.map(duration)),
-        ("backend.healthCheck", backend.health_check.as_ref().map(check)),
-        ("backend.ejection.consecutiveFailures", text(backend.eject_after)),
-        ("backend.ejection.duration", backend.eject_for.map(duration)),
-        ("backend.ejection.maxPercent", text(backend.max_ejected_percent)),
-        ("backend.maxRequestsPerEndpoint", text(backend.max_requests_per_endpoint)),
-    ]
-}
-
-fn balancing(how: &Balancing) -> String {
-    let Balancing::Hash { key, .. } = how else {
-        return if *how == Balancing::RoundRobin { "RoundRobin" } else { "LeastLoaded" }.to_owned();
-    };
-    let by = match key.variables().collect::<Vec<_>>().as_slice() {
-        [Variable::Header(name)] => format!("header {name}"),
-        [Variable::Cookie(name)] => format!("cookie {name}"),
-        [Variable::Argument(name)] => format!("query {name}"),
-        _ => key.to_string(),
-    };
-    format!("ConsistentHash by {by}")
-}
-
-fn health_check(check: &HealthCheck) -> String {
-    let probe = check.path.as_ref().map_or_else(|| "connect".to_owned(), |path| format!("GET {path}"));
-    format!("{probe} every {}", duration(check.interval))
-}
-
-fn error_page(page: &ErrorPage) -> Setting {
+/// The name and the value of an error page as a setting.
+fn error_page(page: &ErrorPage) -> (String, String) {
     let content = match &page.content {
         PageContent::Inline(bodies) => list(bodies.iter().map(|(of, _)| String::from_utf8_lossy(of.as_bytes()))),
         PageContent::Backend(target) => target.reference(),
@@ -295,34 +182,4 @@ fn error_page(page: &ErrorPage) -> Setting {
     };
     let intercept = if page.intercept { ", also for the backend's errors" } else { "" };
     (format!("errorPages[{}]", list(page.codes.iter().map(range))), format!("{content}{intercept}"))
-}
-
-fn text(value: Option<impl Display>) -> Option<String> {
-    value.map(|value| value.to_string())
-}
-
-fn list(items: impl IntoIterator<Item = impl Display>) -> String {
-    let mut items = items.into_iter();
-    let shown: Vec<String> = items.by_ref().take(MAX_LISTED).map(|item| item.to_string()).collect();
-    match items.count() {
-        _ if shown.is_empty() => "none".to_owned(),
-        0 => shown.join(", "),
-        more => format!("{} and {more} more", shown.join(", ")),
-    }
-}
-
-/// In the largest unit that is exact. Zero turns a setting off.
-fn duration(duration: Duration) -> String {
-    match duration.as_secs() {
-        _ if duration.is_zero() => "none".to_owned(),
-        _ if duration.subsec_nanos() > 0 => format!("{}ms", duration.as_millis()),
-        seconds if seconds % 3600 == 0 => format!("{}h", seconds / 3600),
-        seconds if seconds % 60 == 0 => format!("{}m", seconds / 60),
-        seconds => format!("{seconds}s"),
-    }
-}
-
-fn size(bytes: u64) -> String {
-    let exact = [(30, "Gi"), (20, "Mi"), (10, "Ki")].into_iter().find(|(bits, _)| bytes.trailing_zeros() >= *bits);
-    exact.filter(|_| bytes > 0).map_or_else(|| bytes.to_string(), |(bits, unit)| format!("{}{unit}", bytes >> bits))
 }

@@ -13,7 +13,8 @@ use super::route::{CompiledRoute, CompiledRule};
 use super::shared::SharedMap;
 use super::{Matched, Table};
 use crate::snapshot::{
-    Attachment, BackendTarget, Filter, HealthCheck, Key, KeySet, Kind, Oidc, PolicyScope, RoutePolicy, TlsHost,
+    Attachment, BackendTarget, ExtendedResource, Extensions, Filter, HealthCheck, Key, KeySet, Kind, Oidc, PolicyScope,
+    Resource, RoutePolicy, TlsHost,
 };
 
 /// Stands for a policy that is bound but that this peer does not have.
@@ -27,6 +28,8 @@ type Logins = HashMap<Key, HashMap<String, Vec<Arc<Oidc>>>>;
 #[derive(Clone, Debug, Default)]
 pub(super) struct RoutePolicies {
     policies: SharedMap<Key, Arc<RoutePolicy>>,
+    /// Those of the policies that have any.
+    extensions: SharedMap<Key, Arc<Extensions>>,
     pub(super) key_sets: SharedMap<Key, Arc<KeySet>>,
     /// The Gateways that have a policy, a listener filter or a trace collector.
     pub(super) gateways: SharedMap<Key, Arc<BoundGateway>>,
@@ -52,7 +55,12 @@ impl AppliedPolicy {
 
 impl RoutePolicies {
     /// Adds, replaces or removes a policy. Its users must then be bound again.
-    pub(super) fn put(&mut self, key: &Key, policy: Option<&Arc<RoutePolicy>>) {
+    pub(super) fn put(&mut self, key: &Key, resource: Option<&ExtendedResource>) {
+        let policy = resource.and_then(|resource| match &**resource.resource() {
+            Resource::RoutePolicy(policy) => Some(policy),
+            _ => None,
+        });
+        self.extensions.set(key.clone(), resource.and_then(ExtendedResource::extensions).cloned());
         self.policies.set(key.clone(), policy.cloned());
         self.combinations.remove(key);
         let login = policy.into_iter().flat_map(|policy| &policy.filters).find_map(|filter| match filter {
@@ -92,9 +100,11 @@ impl RoutePolicies {
     }
 
     /// The current version of a policy.
-    pub(super) fn applied(&self, key: &Key, scope: PolicyScope) -> AppliedPolicy {
+    pub(super) fn source(&self, key: &Key, scope: PolicyScope, runs: bool) -> Source {
         let scope = if let PolicyScope::Rule(_) = scope { PolicyScope::Rule(0) } else { scope };
-        AppliedPolicy { key: key.clone(), scope, policy: Arc::clone(self.policies.get(key).unwrap_or(&MISSING)) }
+        let policy = Arc::clone(self.policies.get(key).unwrap_or(&MISSING));
+        let extensions = Arc::clone(self.extensions.get(key).unwrap_or(Extensions::none()));
+        Source { applied: AppliedPolicy { key: key.clone(), scope, policy }, extensions, runs }
     }
 
     /// Combines policies, or returns the combination that another rule already has. `None` if there is nothing to apply.
@@ -150,7 +160,7 @@ impl RoutePolicies {
             if !matches!(binding.scope, PolicyScope::Rule(index) if usize::try_from(index) != Ok(number)) {
                 // A policy that is also a listener filter has run before routing.
                 let runs = outer.policies.iter().all(|it| it.runs || it.applied.key != binding.policy);
-                sources.policies.push(Source { applied: self.applied(&binding.policy, binding.scope), runs });
+                sources.policies.push(self.source(&binding.policy, binding.scope, runs));
             }
         }
         sources

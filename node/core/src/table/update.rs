@@ -6,8 +6,8 @@ use std::sync::Arc;
 use super::gateway::{ChangedRoute, GatewayEntry};
 use super::listening::ListenerRequirements;
 use super::route::{CompileContext, CompiledRoute};
-use super::{Bind, HeldResource, ResourceChange, Table};
-use crate::snapshot::{Gateway, Key, Kind, Resource, Route, RoutePolicy, SnapshotId, TlsHost};
+use super::{Bind, HeldResource, Table};
+use crate::snapshot::{ExtendedChange, ExtendedResource, Gateway, Key, Kind, Resource, Route, SnapshotId, TlsHost};
 
 /// The kinds whose resource is a route.
 macro_rules! route {
@@ -20,14 +20,15 @@ macro_rules! route {
 type ChangedRoutes = HashMap<Key, ChangedRoute>;
 
 /// The table after `changes`; of several changes to one key the last counts.
-pub(super) fn update(old: &Table, head: SnapshotId, changes: &[ResourceChange]) -> Table {
+fn update(old: &Table, head: SnapshotId, changes: &[ExtendedChange]) -> Table {
     let mut next = Table { head, touched: changes.len(), ..old.clone() };
-    let last: BTreeMap<&Key, Option<&Arc<Resource>>> =
-        changes.iter().map(|(key, resource)| (key, resource.as_ref())).collect();
+    let last: BTreeMap<&Key, Option<ExtendedResource>> =
+        changes.iter().map(|(key, resource)| (key, resource.as_ref().map(ExtendedResource::enforceable))).collect();
     let mut gateways: BTreeMap<&Key, Option<&Gateway>> = BTreeMap::new();
     let mut routes = ChangedRoutes::new();
     let (mut declared, mut services, mut policies) = (Vec::new(), Vec::new(), Vec::new());
-    for (key, resource) in last {
+    for (&key, extended) in &last {
+        let resource = extended.as_ref().map(ExtendedResource::resource);
         next.unhold(key);
         if matches!(key.kind, Kind::Service | Kind::Gateway | Kind::RoutePolicy | route!()) {
             ListenerRequirements::put_backends(&mut next.listening, key, resource.map(|it| &**it), &next.certificates);
@@ -59,8 +60,7 @@ pub(super) fn update(old: &Table, head: SnapshotId, changes: &[ResourceChange]) 
                 Arc::make_mut(&mut next.listening).put_host(key, Some(host), &next.certificates);
             }
             (Kind::TlsHost, None) => Arc::make_mut(&mut next.listening).put_host(key, None, &next.certificates),
-            (Kind::RoutePolicy, Some(Resource::RoutePolicy(policy))) => policies.push((key, Some(policy))),
-            (Kind::RoutePolicy, None) => policies.push((key, None)),
+            (Kind::RoutePolicy, Some(Resource::RoutePolicy(_)) | None) => policies.push((key, extended.as_ref())),
             (Kind::KeySet, Some(Resource::KeySet(keys))) => {
                 next.route_policies.key_sets.insert(key.clone(), Arc::clone(keys));
             }
@@ -86,6 +86,13 @@ pub(super) fn update(old: &Table, head: SnapshotId, changes: &[ResourceChange]) 
 }
 
 impl Table {
+    /// Like [`Table::update`], for resources with their extensions.
+    pub fn update_extended(&self, head: SnapshotId, changes: &[ExtendedChange]) -> (Self, Vec<HeldResource>) {
+        let next = update(self, head, changes);
+        let held = next.held.values().cloned().collect();
+        (next, held)
+    }
+
     fn hold(&mut self, key: &Key, reason: String) {
         Arc::make_mut(&mut self.held).insert(key.clone(), HeldResource { key: key.clone(), reason });
     }
@@ -118,7 +125,7 @@ impl Table {
     fn update_policies(
         &mut self,
         old: &Table,
-        policies: &[(&Key, Option<&Arc<RoutePolicy>>)],
+        policies: &[(&Key, Option<&ExtendedResource>)],
         gateways: &BTreeMap<&Key, Option<&Gateway>>,
     ) -> BTreeSet<Key> {
         policies.iter().for_each(|(key, policy)| self.route_policies.put(key, *policy));

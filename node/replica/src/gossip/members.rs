@@ -2,11 +2,14 @@
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use chitchat::{Chitchat, ChitchatId, Heartbeat};
+use meshgate_core::snapshot::feature;
 use meshgate_identity::{NodeName, Trust};
 
+use super::compat;
 use super::metadata::{self, Incarnation, LeaderClaim, NodeMetadata, Signed};
 use super::metrics::GossipMetrics;
 
@@ -49,31 +52,47 @@ pub struct Member {
     pub generation: u64,
 }
 
+impl Member {
+    fn id(&self) -> (NodeName, u64) {
+        (self.facts.node.clone(), self.generation)
+    }
+}
+
 /// All members, ordered by node, with each node's newest instance first.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Members(Vec<Member>);
+pub struct Members {
+    members: Vec<Member>,
+    /// The features that each instance lists, by its node and generation.
+    features: HashMap<(NodeName, u64), Arc<[u32]>>,
+}
 
 impl Members {
     /// Sorts the members into a list.
     #[doc(hidden)]
     pub fn of(mut members: Vec<Member>) -> Self {
         members.sort_by(|a, b| (&a.facts.node, b.generation).cmp(&(&b.facts.node, a.generation)));
-        Members(members)
+        Members { members, features: HashMap::new() }
+    }
+
+    /// Whether a member supports a [`feature`].
+    pub fn supports(&self, member: &Member, feature: u32) -> bool {
+        compat::supports(&member.facts, feature)
+            .unwrap_or_else(|| self.features.get(&member.id()).is_some_and(|listed| listed.contains(&feature)))
     }
 
     /// All instances, alive or recently dead.
     pub fn all(&self) -> &[Member] {
-        &self.0
+        &self.members
     }
 
     /// The live instances.
     pub fn alive(&self) -> impl Iterator<Item = &Member> {
-        self.0.iter().filter(|member| member.alive)
+        self.members.iter().filter(|member| member.alive)
     }
 
     /// One instance of each node, chosen as by [`Members::node`].
     pub fn nodes(&self) -> impl Iterator<Item = &Member> {
-        self.0.chunk_by(|a, b| a.facts.node == b.facts.node).filter_map(preferred)
+        self.members.chunk_by(|a, b| a.facts.node == b.facts.node).filter_map(preferred)
     }
 
     /// The live reconciler that claims leadership with the highest epoch. Only a node's claim about itself counts,
@@ -92,13 +111,13 @@ impl Members {
         let draining = |members: &Members| members.alive().filter(|member| member.facts.draining).count();
         self.leader().is_none_or(|leader| before.leader() != Some(leader))
             || draining(self) > draining(before)
-            || self.alive().any(|member| !member.facts.tls_hosts)
+            || self.alive().any(|member| !self.supports(member, feature::TLS_HOSTS))
     }
 
     /// A node's newest live instance, a ready one first; else its newest.
     pub fn node(&self, node: &NodeName) -> Option<&Member> {
-        let first = self.0.partition_point(|member| member.facts.node < *node);
-        let others = &self.0[first..];
+        let first = self.members.partition_point(|member| member.facts.node < *node);
+        let others = &self.members[first..];
         preferred(&others[..others.partition_point(|member| member.facts.node == *node)])
     }
 }
@@ -129,6 +148,7 @@ struct MemberEntry {
     /// The values last seen, whether or not they verified.
     raw: Option<Signed>,
     verified: Option<Member>,
+    features: Arc<[u32]>,
     serial: u64,
     /// The newest heartbeat, and when it was first seen.
     heard: Option<(Heartbeat, Instant)>,
@@ -175,7 +195,8 @@ impl Reader {
         truncate(&mut members, MAX_MEMBERS);
         let alive = members.iter().filter(|member| member.alive).count();
         metrics.peers(alive, members.len() - alive);
-        Members::of(members)
+        let listed = |known: &MemberEntry| Some((known.verified.as_ref()?.id(), Arc::clone(&known.features)));
+        Members { features: self.entries.values().filter_map(listed).collect(), ..Members::of(members) }
     }
 }
 
@@ -204,6 +225,7 @@ impl MemberEntry {
         match metadata::verify(trust, &id.node_id, life, &value) {
             Ok(verified) if verified.serial >= self.serial => {
                 self.serial = verified.serial;
+                self.features = verified.features.into();
                 let alive = self.verified.as_ref().is_some_and(|member| member.alive);
                 let generation = id.generation_id;
                 self.verified =
@@ -218,5 +240,43 @@ impl MemberEntry {
         }
         self.raw = Some(value);
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meshgate_identity::{InstanceId, NodeIdentity, RunDir};
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    const LATER_FEATURE: u32 = 999;
+
+    /// Which of three features a peer has whose signed metadata has these fields.
+    fn features_of(mut fields: Value) -> [bool; 3] {
+        let folder = tempfile::tempdir().unwrap();
+        let run = RunDir::open(folder.path().join("run")).unwrap();
+        let identity = NodeIdentity::issue(&run, "a".into(), InstanceId(1)).unwrap();
+        let address = "127.1.0.1:1";
+        let mut payload = json!({
+            "generation": 7, "gossip": address, "serial": 1, "node": "a", "instance": 1, "tunnel": address,
+            "sync": address, "admin": "", "roles": {"gateway": true, "reconciler": false}, "head": [1, 1], "roots": "",
+            "ready": true, "draining": false, "version": "", "cert_not_after": 1, "tls_hosts": true,
+        });
+        payload.as_object_mut().unwrap().append(fields.as_object_mut().unwrap());
+        let signed = metadata::sign_payload(&identity, payload.to_string().as_bytes()).unwrap();
+        let id = ChitchatId::new(metadata::gossip_id(identity.node()), 7, address.parse().unwrap());
+        let metrics = GossipMetrics::default();
+        let mut entry = MemberEntry::default();
+        entry.update(&id, &signed.metadata, &signed.certificate, run.trust(), &metrics);
+        let members = Reader { entries: [(id, entry)].into() }.members(&metrics);
+        [feature::TLS_HOSTS, feature::NODE_REPORTS, LATER_FEATURE].map(|it| members.supports(&members.all()[0], it))
+    }
+
+    #[test]
+    fn a_member_has_the_features_that_it_lists_or_that_its_release_had() {
+        assert_eq!(features_of(json!({})), [true, false, false], "0.1.0");
+        assert_eq!(features_of(json!({"peer_calls": true})), [true, true, false], "0.2.0");
+        assert_eq!(features_of(json!({"peer_calls": true, "features": [21, 62, LATER_FEATURE]})), [true; 3]);
     }
 }

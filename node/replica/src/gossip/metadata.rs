@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD as BASE64;
-use meshgate_core::snapshot::SnapshotId;
+use meshgate_core::snapshot::{SnapshotId, feature};
 use meshgate_identity::{IdentityError, InstanceId, NodeIdentity, NodeName, Trust};
 use serde::{Deserialize, Serialize};
 
@@ -46,9 +46,9 @@ pub struct NodeMetadata {
     pub authorities: Vec<String>,
     /// Whether the signing CA issued every certificate that it holds.
     pub settled: bool,
-    /// Whether it supports TLS hosts as resources of their own. Older peers do not.
+    /// Whether it supports TLS hosts as resources of their own. Read it with [`Members::supports`](super::Members::supports).
     pub tls_hosts: bool,
-    /// Whether it serves calls from the proxies of other peers. Older peers do not.
+    /// Whether it serves calls from the proxies of other peers. Read it in the same way.
     pub peer_calls: bool,
 }
 
@@ -123,6 +123,8 @@ struct MetadataJson {
     tls_hosts: bool,
     #[serde(default)]
     peer_calls: bool,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    features: Vec<u32>,
 }
 
 /// A signed announcement: the two values that gossip carries for a node.
@@ -138,6 +140,8 @@ pub(super) struct Signed {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Verified {
     pub metadata: NodeMetadata,
+    /// Empty from 0.2.0 and earlier.
+    pub features: Vec<u32>,
     pub serial: u64,
 }
 
@@ -178,8 +182,15 @@ pub(super) fn sign(
     life: Incarnation,
     serial: u64,
 ) -> Result<Signed, IdentityError> {
-    let payload = serde_json::to_vec(&MetadataJson::of(facts, life, serial))
-        .map_err(|error| IdentityError::Issue(error.to_string()))?;
+    let encode =
+        |json: &MetadataJson| serde_json::to_vec(json).map_err(|error| IdentityError::Issue(error.to_string()));
+    let mut json = MetadataJson::of(facts, life, serial);
+    let mut payload = encode(&json)?;
+    if payload.len() > MAX_METADATA_BYTES {
+        // Released peers enforce the limit. A node with very long names then counts as 0.2.0, but stays a member.
+        json.features.clear();
+        payload = encode(&json)?;
+    }
     if payload.len() > MAX_METADATA_BYTES {
         return Err(IdentityError::Issue(format!(
             "node metadata has {} bytes; the limit is {MAX_METADATA_BYTES}",
@@ -216,7 +227,7 @@ pub(super) fn verify(trust: &Trust, id: &str, life: Incarnation, value: &Signed)
     if (wire.generation, wire.gossip) != (life.generation, life.address) {
         return Err(Unverified::Generation);
     }
-    Ok(Verified { serial: wire.serial, metadata: wire.into_metadata() })
+    Ok(Verified { serial: wire.serial, features: wire.features.clone(), metadata: wire.into_metadata() })
 }
 
 fn message(trust: &Trust, payload: &[u8]) -> Vec<u8> {
@@ -247,6 +258,7 @@ impl MetadataJson {
             settled: facts.settled,
             tls_hosts: facts.tls_hosts,
             peer_calls: facts.peer_calls,
+            features: feature::SUPPORTED.to_vec(),
         }
     }
 
@@ -315,7 +327,10 @@ mod tests {
         let life = |generation| Incarnation { generation, address: "127.1.0.1:1".parse().unwrap() };
         let good = sign(&a, &facts("a"), life(7), 1).unwrap();
         assert!(good.metadata.len() < MAX_METADATA_BYTES, "{}", good.metadata.len());
-        assert_eq!(verify(trust, &id, life(7), &good).unwrap(), Verified { metadata: facts("a"), serial: 1 });
+        assert_eq!(
+            verify(trust, &id, life(7), &good).unwrap(),
+            Verified { metadata: facts("a"), features: feature::SUPPORTED.to_vec(), serial: 1 }
+        );
 
         let reason =
             |value: &Signed, id: &str, generation| verify(trust, id, life(generation), value).unwrap_err().reason();
@@ -352,6 +367,20 @@ mod tests {
             ..facts("a")
         };
         assert_eq!(read.into_metadata(), without, "which it did not have");
+    }
+
+    #[test]
+    fn features_are_left_out_of_metadata_that_fits_only_without_them() {
+        let folder = tempfile::tempdir().unwrap();
+        let run = RunDir::open(folder.path().join("run")).unwrap();
+        let identity = NodeIdentity::issue(&run, "a".into(), InstanceId(1)).unwrap();
+        let mut long = facts("a");
+        let life = Incarnation { generation: 1, address: long.tunnel };
+        let length = serde_json::to_vec(&MetadataJson::of(&long, life, 1)).unwrap().len();
+        long.admin += &"x".repeat(MAX_METADATA_BYTES + 1 - length);
+        let signed = sign(&identity, &long, life, 1).unwrap();
+        let verified = verify(run.trust(), &gossip_id(identity.node()), life, &signed).unwrap();
+        assert_eq!(verified, Verified { metadata: long, features: Vec::new(), serial: 1 });
     }
 
     #[test]

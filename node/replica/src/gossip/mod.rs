@@ -4,6 +4,7 @@
 //! its metadata, because values are relayed and any member could rewrite another's.
 
 mod admission;
+mod compat;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;

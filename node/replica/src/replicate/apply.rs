@@ -3,14 +3,13 @@
 
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::Arc;
 #[cfg(debug_assertions)]
 use std::sync::LazyLock;
 
 use http::{HeaderMap, Method};
-use meshgate_core::snapshot::{HostPattern, Key, Kind, PathMatch, Protocol, Resource, SnapshotId};
-use meshgate_core::table::{HeldResource, RequestHead, ResourceChange, Table};
-use meshgate_wire::{LeafChange, decode, leaf_hash};
+use meshgate_core::snapshot::{ExtendedChange, HostPattern, Key, Kind, PathMatch, Protocol, Resource, SnapshotId};
+use meshgate_core::table::{HeldResource, RequestHead, Table};
+use meshgate_wire::{LeafChange, decode, decode_extended, leaf_hash};
 
 use super::store::ResourceFingerprint;
 
@@ -82,7 +81,7 @@ pub(super) fn make(
 fn decode_changes(
     changes: &[&LeafChange],
     quarantine: &BTreeSet<ResourceFingerprint>,
-) -> (Vec<ResourceChange>, Vec<HeldResource>) {
+) -> (Vec<ExtendedChange>, Vec<HeldResource>) {
     let mut decoded = Vec::with_capacity(changes.len());
     let mut held = Vec::new();
     for LeafChange { key, value } in changes {
@@ -96,8 +95,8 @@ fn decode_changes(
         }
         #[cfg(debug_assertions)]
         abort_if_marked(value);
-        match decode(key.kind, value) {
-            Ok(resource) => decoded.push((key.clone(), Some(Arc::new(resource)))),
+        match decode_extended(key.kind, value) {
+            Ok(resource) => decoded.push((key.clone(), Some(resource))),
             Err(error) => held.push(hold(key, &error.to_string())),
         }
     }
@@ -122,7 +121,7 @@ fn abort_if_marked(value: &[u8]) {
 
 /// Builds and self-tests the next table. A resource that causes a panic is found by bisection and held back. Returns
 /// `None` if even an empty change panics.
-fn build(table: &Table, head: SnapshotId, changes: &[ResourceChange]) -> Option<PreparedTable> {
+fn build(table: &Table, head: SnapshotId, changes: &[ExtendedChange]) -> Option<PreparedTable> {
     if let Some(built) = attempt(table, head, changes) {
         return Some(built);
     }
@@ -143,9 +142,9 @@ fn build(table: &Table, head: SnapshotId, changes: &[ResourceChange]) -> Option<
     }
 }
 
-fn attempt(table: &Table, head: SnapshotId, changes: &[ResourceChange]) -> Option<PreparedTable> {
+fn attempt(table: &Table, head: SnapshotId, changes: &[ExtendedChange]) -> Option<PreparedTable> {
     let guarded = AssertUnwindSafe(|| {
-        let (table, mut held) = table.update(head, changes);
+        let (table, mut held) = table.update_extended(head, changes);
         // The table also reports resources that were held back earlier.
         held.retain(|held| changes.iter().any(|(key, _)| *key == held.key));
         probe(&table, changes);
@@ -155,14 +154,14 @@ fn attempt(table: &Table, head: SnapshotId, changes: &[ResourceChange]) -> Optio
 }
 
 /// The self-test: makes the lookups that the edge will make. It passes unless it panics.
-fn probe(table: &Table, changes: &[ResourceChange]) {
+fn probe(table: &Table, changes: &[ExtendedChange]) {
     let of_listeners = changes.iter().any(|(key, _)| matches!(key.kind, Kind::Gateway | Kind::Certificate));
     for bind in if of_listeners { table.binds() } else { Vec::new() } {
         let _ = table.gateway_address(&bind.gateway);
         let _ = table.certificate(&bind.gateway, bind.port, None);
     }
-    let routes = changes.iter().filter_map(|(_, resource)| match resource.as_deref() {
-        Some(Resource::Route(route)) => Some(route),
+    let routes = changes.iter().filter_map(|(_, resource)| match &**resource.as_ref()?.resource() {
+        Resource::Route(route) => Some(route),
         _ => None,
     });
     let headers = HeaderMap::new();

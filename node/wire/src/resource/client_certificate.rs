@@ -1,14 +1,11 @@
 //! Client certificate settings to messages and back.
 
 use meshgate_core::snapshot::{
-    CertificateForwarding, ClientCertificateCheck, ClientCertificateMode, ClientCertificateRules,
+    CertificateForwarding, ClientCertificateCheck, ClientCertificateMode, ClientCertificateRules, feature,
 };
 use meshgate_proto::snapshot as pb;
 
 use crate::commit::key_to_proto;
-
-/// The feature number of `Client-Cert`. A peer that ignored the setting would let clients forge the header.
-pub(super) const FORWARDING: u32 = meshgate_core::snapshot::feature::CLIENT_CERT;
 
 pub(super) fn check_to_proto(check: &ClientCertificateCheck) -> pb::ClientCertificateCheck {
     let ClientCertificateRules { mode, depth, subject, error_page, forward } = check.rules.clone();
@@ -53,5 +50,5 @@ pub(super) fn forwarding_from_proto(number: i32) -> CertificateForwarding {
 
 /// The feature that a Gateway with this setting needs, if any.
 pub(super) fn needs(forwarding: Option<CertificateForwarding>) -> Option<u32> {
-    forwarding.filter(|forwarding| *forwarding != CertificateForwarding::Disabled).map(|_| FORWARDING)
+    forwarding.filter(|forwarding| *forwarding != CertificateForwarding::Disabled).map(|_| feature::CLIENT_CERT)
 }

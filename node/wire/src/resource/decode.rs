@@ -8,10 +8,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::{
-    AppProtocol, Certificate, ClientValidation, ClientValidationMode, Endpoint, EndpointSlice, Gateway, GatewayAddress,
-    HostPattern, KeySet, Kind, Listener, Parameters, Protocol, ProxyProtocol, Resource, RoutePolicy, Service,
-    ServicePort, SessionAffinity, TargetPort, TlsHost, TlsVersion, TlsVersions, TrafficDistribution, Transport,
-    TrustBundle, Workload, feature,
+    AppProtocol, Certificate, ClientValidation, ClientValidationMode, Endpoint, EndpointSlice, ExtendedResource,
+    Gateway, GatewayAddress, HostPattern, KeySet, Kind, Listener, Parameters, Protocol, ProxyProtocol, Resource,
+    RoutePolicy, Service, ServicePort, SessionAffinity, TargetPort, TlsHost, TlsVersion, TlsVersions,
+    TrafficDistribution, Transport, TrustBundle, Workload, feature,
 };
 use meshgate_proto::snapshot as pb;
 use prost::Message;
@@ -20,25 +20,8 @@ use super::client_certificate;
 use super::decode_route::route;
 use super::enrollment;
 use super::value::{DecodeError, Decoded, all, backend_tls, key, malformed, port, status};
-use super::{authentication, policy, policy_settings, route_policy};
+use super::{authentication, extensions, policy, policy_settings, route_policy};
 use crate::MAX_VALUE_BYTES;
-
-/// The feature number of TLS, TCP and UDP listeners.
-pub(super) const LAYER4: u32 = 20;
-/// The feature number of TLS hosts as separate resources.
-pub(super) const TLS_HOSTS: u32 = 21;
-/// The feature number of a Gateway's own PROXY protocol setting.
-pub(super) const CLIENT_PROXY_PROTOCOL: u32 = 22;
-
-/// The features that this version supports for all kinds except routes, whose `needs` the table checks.
-const FEATURES: &[u32] = &[
-    feature::BACKEND_TLS,
-    feature::PROXY_PROTOCOL,
-    LAYER4,
-    TLS_HOSTS,
-    CLIENT_PROXY_PROTOCOL,
-    client_certificate::FORWARDING,
-];
 
 /// Decodes only the generation of a Gateway or route. Returns `None` if the value is malformed.
 pub fn generation(value: &Bytes) -> Option<u64> {
@@ -51,6 +34,14 @@ pub fn generation(value: &Bytes) -> Option<u64> {
     message::<Counted>(value).ok().map(|counted| counted.generation)
 }
 
+/// Like [`decode_extended`], but [without the extensions](ExtendedResource::without_extensions).
+///
+/// # Errors
+/// This version cannot decode the value.
+pub fn decode(kind: Kind, value: &Bytes) -> Result<Resource, DecodeError> {
+    decode_extended(kind, value).map(ExtendedResource::without_extensions)
+}
+
 /// Decodes the value of a resource of `kind`.
 ///
 /// A route that needs unsupported features still decodes, with its `needs`, and the table responds with 500 for it. An
@@ -59,7 +50,24 @@ pub fn generation(value: &Bytes) -> Option<u64> {
 ///
 /// # Errors
 /// This version cannot decode the value.
-pub fn decode(kind: Kind, value: &Bytes) -> Result<Resource, DecodeError> {
+pub fn decode_extended(kind: Kind, value: &Bytes) -> Result<ExtendedResource, DecodeError> {
+    let mut resource = released_part(kind, value)?;
+    if !kind.is_known() {
+        return Ok(resource.into());
+    }
+    let extensions = match extensions::read(value) {
+        Ok(extensions) => extensions,
+        // An error would keep the previous version, which may admit more.
+        Err(_) if resource.close() => return Ok(resource.into()),
+        Err(error) => return Err(error),
+    };
+    if let Resource::Route(route) = &mut resource {
+        route.needs.retain(|need| !extensions.needs.contains(need));
+    }
+    Ok(ExtendedResource::new(resource, extensions))
+}
+
+fn released_part(kind: Kind, value: &Bytes) -> Decoded<Resource> {
     if value.len() > MAX_VALUE_BYTES {
         return Err(DecodeError::TooLarge(value.len()));
     }
@@ -90,7 +98,7 @@ fn message<M: Message + Default>(value: &Bytes) -> Decoded<M> {
 }
 
 pub(super) fn check_needs(needs: &[u32]) -> Decoded<()> {
-    let lacking: Vec<u32> = needs.iter().copied().filter(|feature| !FEATURES.contains(feature)).collect();
+    let lacking: Vec<u32> = needs.iter().copied().filter(|feature| !feature::SUPPORTED.contains(feature)).collect();
     if lacking.is_empty() { Ok(()) } else { Err(DecodeError::Needs(lacking)) }
 }
 

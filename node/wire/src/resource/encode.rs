@@ -6,20 +6,28 @@ use std::sync::Arc;
 use bytes::Bytes;
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::{
-    AppProtocol, Certificate, ClientValidation, ClientValidationMode, Endpoint, EndpointSlice, Gateway, GatewayAddress,
-    HostPattern, Listener, Parameters, Protocol, Resource, Service, SessionAffinity, TargetPort, TlsVersion,
-    TrafficDistribution, Transport, TrustBundle, Workload, feature,
+    AppProtocol, Certificate, ClientValidation, ClientValidationMode, Endpoint, EndpointSlice, ExtendedResource,
+    Gateway, GatewayAddress, HostPattern, Listener, Parameters, Protocol, Resource, Service, SessionAffinity,
+    TargetPort, TlsVersion, TrafficDistribution, Transport, TrustBundle, Workload, feature,
 };
 use meshgate_proto::snapshot as pb;
 use prost::Message;
 
 use super::client_certificate;
-use super::decode::{CLIENT_PROXY_PROTOCOL, LAYER4, TLS_HOSTS};
 use super::encode_route::route_message;
 use super::enrollment;
 use super::value::{backend_tls_to_proto, nanos};
-use super::{authentication, policy, policy_settings, route_policy};
+use super::{authentication, extensions, policy, policy_settings, route_policy};
 use crate::commit::key_to_proto;
+
+/// Encodes a resource with its extensions. Without any, the bytes are those of [`encode`].
+pub fn encode_extended(resource: &ExtendedResource) -> Bytes {
+    let released = encode(resource.resource());
+    match resource.extensions() {
+        Some(extensions) => extensions::append(&released, extensions),
+        None => released,
+    }
+}
 
 /// Encodes a resource. [`Resource::Unknown`] yields an empty value; such resources are relayed as the bytes that were
 /// received.
@@ -112,11 +120,11 @@ fn needs(gateway: &Gateway) -> Vec<u32> {
         .listeners
         .iter()
         .any(layer4)
-        .then_some(LAYER4)
+        .then_some(feature::LAYER4)
         .into_iter()
-        .chain(gateway.tls_hosts.then_some(TLS_HOSTS))
+        .chain(gateway.tls_hosts.then_some(feature::TLS_HOSTS))
         .chain(client_certificate::needs(gateway.parameters.forward_client_certificate))
-        .chain(gateway.parameters.proxy_protocol.is_some().then_some(CLIENT_PROXY_PROTOCOL))
+        .chain(gateway.parameters.proxy_protocol.is_some().then_some(feature::CLIENT_PROXY_PROTOCOL))
         .collect()
 }
 

@@ -10,7 +10,7 @@ use meshgate_proto::snapshot as pb;
 
 use super::auth as auth_options;
 use super::client_certificate;
-use super::{authentication, external, route_policy, upstream};
+use super::{authentication, compat, external, route_policy, upstream};
 
 pub(super) mod encode {
     use super::*;
@@ -42,16 +42,7 @@ pub(super) mod encode {
             Filter::Clients(clients) => Kind::Clients(client_ranges(clients)),
             Filter::BasicAuth(auth) => Kind::BasicAuth(basic_auth(auth)),
             Filter::Limits(limits) => Kind::Limits(client_limits(limits)),
-            Filter::ExternalAuth(auth) if auth.options.standard.is_some() => {
-                Kind::StandardExternalAuth(external_auth(auth))
-            }
-            Filter::ExternalAuth(auth) if !auth.options.rules.is_empty() => {
-                Kind::ExternalAuthWithRules(external_auth(auth))
-            }
-            Filter::ExternalAuth(auth) if auth.options.are_binding() => {
-                Kind::ExternalAuthWithOptions(external_auth(auth))
-            }
-            Filter::ExternalAuth(auth) => Kind::ExternalAuth(external_auth(auth)),
+            Filter::ExternalAuth(auth) => compat::tag_external_auth(&auth.options, external_auth(auth)),
             Filter::BodySize(most) => Kind::BodySize(*most),
             Filter::Jwt(jwt) => Kind::Jwt(authentication::encode::jwt(jwt)),
             Filter::Oidc(login) => Kind::Oidc(authentication::encode::oidc(login)),

@@ -3,11 +3,13 @@
 mod auth;
 mod authentication;
 mod client_certificate;
+mod compat;
 mod decode;
 mod decode_route;
 mod encode;
 mod encode_route;
 mod enrollment;
+mod extensions;
 mod external;
 mod filter;
 mod policy;
@@ -19,8 +21,8 @@ mod traffic;
 mod upstream;
 mod value;
 
-pub use decode::{decode, generation};
-pub use encode::encode;
+pub use decode::{decode, decode_extended, generation};
+pub use encode::{encode, encode_extended};
 pub use value::DecodeError;
 
 #[cfg(test)]

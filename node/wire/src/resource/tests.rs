@@ -1,7 +1,7 @@
 //! Tests that resources round-trip, and that invalid bytes yield an error instead of a panic.
 
 use meshgate_core::snapshot::{
-    Authorities, BackendTls, Key, Kind, PathMatch, Resource, Route, Rule, Service, ServicePort,
+    Authorities, BackendTls, Key, Kind, PathMatch, Resource, Route, Rule, Service, ServicePort, feature,
 };
 use meshgate_proto::snapshot as pb;
 use proptest::prelude::*;
@@ -46,7 +46,7 @@ fn round_trip() {
 #[test]
 fn a_peer_without_tls_hosts_holds_their_gateway_back() {
     let [gateway, _] = examples::tls_hosts().map(|(_, resource)| encode(&resource));
-    assert_eq!(pb::Gateway::decode(gateway).unwrap().needs, [decode::TLS_HOSTS]);
+    assert_eq!(pb::Gateway::decode(gateway).unwrap().needs, [feature::TLS_HOSTS]);
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn a_gateway_s_proxy_protocol_arrives_and_an_older_peer_holds_it_back() {
     use meshgate_core::snapshot::ProxyProtocol;
 
     let Resource::Gateway(mut gateway) = examples::tuned() else { panic!("a Gateway") };
-    let needs = |value| pb::Gateway::decode(value).unwrap().needs.contains(&decode::CLIENT_PROXY_PROTOCOL);
+    let needs = |value| pb::Gateway::decode(value).unwrap().needs.contains(&feature::CLIENT_PROXY_PROTOCOL);
     gateway.parameters.http3 = Some(false);
     gateway.parameters.allow_hidden_dot_segments = Some(true);
     gateway.parameters.preserve_header_case = Some(false);
@@ -248,7 +248,7 @@ fn client_certificate_settings_survive_and_older_peers_cannot_ignore_them() {
         let resource = Resource::Gateway(gateway.clone());
         assert_eq!(decode(Kind::Gateway, &encode(&resource)).unwrap(), resource);
         let needs = pb::Gateway::decode(encode(&resource)).unwrap().needs;
-        assert_eq!(needs.contains(&super::client_certificate::FORWARDING), needed);
+        assert_eq!(needs.contains(&feature::CLIENT_CERT), needed);
     }
     let filter = examples::client_certificate_check();
     let message = super::filter::encode::filter(&filter);

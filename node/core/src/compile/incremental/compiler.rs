@@ -1,5 +1,6 @@
 //! The [`Compiler`]: stores all objects and their compiled resources, and recompiles only what a change affects.
 
+mod extended;
 mod full;
 mod ingress_classes;
 mod ingresses;
@@ -34,7 +35,7 @@ use crate::compile::route::shadowing::ShadowIndex;
 use crate::compile::world::World;
 use crate::compile::{Allocations, Compiled, ObjectChange, ObjectStatus, RejectionChange, Settings};
 use crate::intent::{Finding, Object, ObjectKind, ObjectRef, ServicePort, Spec};
-use crate::snapshot::{Key, Kind, Resource, Route};
+use crate::snapshot::{ExtendedResource, Key, Kind, Resource, Route};
 
 /// Compiles objects into resources, findings and statuses, incrementally.
 #[derive(Debug)]
@@ -48,6 +49,8 @@ pub struct Compiler {
     world: World,
     children: Children,
     resources: HashMap<Key, Resource>,
+    /// The complete form of the resources that have extensions.
+    extended: HashMap<Key, ExtendedResource>,
     /// Reference counts of the certificates and CA bundles that Gateways, TLS hosts, routes and policies use.
     referred: Counts<Key>,
     /// Those of them that each RoutePolicy and XBackend uses.
@@ -83,6 +86,8 @@ struct Delta {
     resources: BTreeMap<Key, Option<Resource>>,
     /// The original value of each touched resource, so that a change that is undone again is not reported.
     before: BTreeMap<Key, Option<Resource>>,
+    /// The resources whose complete form changed, which `resources` may not show.
+    extended: BTreeSet<Key>,
     /// Routes whose findings may have changed.
     affected: BTreeSet<Key>,
 }
@@ -104,6 +109,7 @@ impl Compiler {
             world,
             children: Children::default(),
             resources: HashMap::default(),
+            extended: HashMap::default(),
             referred: Counts::default(),
             extension_certificates: HashMap::default(),
             key_problems: BTreeMap::new(),
@@ -195,6 +201,9 @@ impl Compiler {
             self.count_routes();
         }
         self.compile_mesh(last, &mut delta);
+        for key in delta.extended {
+            delta.resources.entry(key).or_insert_with_key(|key| self.resources.get(key).cloned());
+        }
         let news = self.reports.take_changes();
         Compiled {
             resources: delta.resources.into_iter().collect(),
@@ -351,7 +360,10 @@ impl Compiler {
         }
         let old = match &resource {
             Some(resource) => self.resources.insert(key.clone(), resource.clone()),
-            None => self.resources.remove(&key),
+            None => {
+                self.extended.remove(&key);
+                self.resources.remove(&key)
+            }
         };
         self.referred.add(resource.iter().flat_map(certificates::referred_by));
         self.referred.remove(old.iter().flat_map(certificates::referred_by));

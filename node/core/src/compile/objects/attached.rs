@@ -56,8 +56,8 @@ pub(crate) fn binding(policy: &ObjectRef, scope: PolicyScope) -> PolicyBinding {
 
 /// Returns whether a RoutePolicy can keep requests from a backend. One that is missing does.
 pub(crate) fn restricts(objects: &Objects, policy: &ObjectRef) -> bool {
-    match objects.named(policy).map(|object| &object.spec) {
-        Some(Spec::RoutePolicy(policy)) => {
+    match objects.named(policy) {
+        Some(Object { meta, spec: Spec::RoutePolicy(policy) }) if !meta.has_extended_restriction() => {
             policy.broken.is_some() || authenticates(policy) || policy.filters.iter().any(Filter::restricts)
         }
         _ => true,

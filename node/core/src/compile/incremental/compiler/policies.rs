@@ -60,13 +60,20 @@ impl Compiler {
     fn compile_extension(&mut self, name: &ObjectRef, delta: &mut Delta) -> bool {
         self.effort += 1;
         let inputs = Inputs { world: &self.world, settings: &self.settings, key_problems: &self.key_problems };
-        let output = self.world.objects.named(name).map(|object| policies::compile(inputs, object)).unwrap_or_default();
+        let mut output =
+            self.world.objects.named(name).map(|object| policies::compile(inputs, object)).unwrap_or_default();
         let keys = match name.kind {
             ObjectKind::RoutePolicy => vec![attached::policy_key(name)],
             ObjectKind::XBackend => vec![xbackend::service_key(name), xbackend::endpoints_key(name)],
             _ => Vec::new(),
         };
-        self.replace_resources(keys, output.resources, delta);
+        let mut resources = Vec::new();
+        for (key, resource) in output.resources {
+            let extensions = output.extensions.remove(&key).unwrap_or_default();
+            let resource = self.put_extensions(delta, &key, resource, extensions);
+            resources.push((key, resource));
+        }
+        self.replace_resources(keys, resources, delta);
 
         let before = self.extension_certificates.remove(name).unwrap_or_default();
         self.referred.add(&output.certificates);

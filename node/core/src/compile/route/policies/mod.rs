@@ -20,7 +20,7 @@ use crate::compile::route::routes::RouteProblem;
 use crate::compile::world::World;
 use crate::compile::{Finding, ObjectStatus, ParentStatus, Settings};
 use crate::intent::{Meta, Object, ObjectKind, ObjectRef, ParentRef, PolicyTarget, Spec};
-use crate::snapshot::{Key, Resource};
+use crate::snapshot::{Extensions, Key, Resource};
 
 /// The kinds that this module compiles.
 pub(crate) const KINDS: [ObjectKind; 4] =
@@ -42,6 +42,8 @@ pub(crate) struct Inputs<'a> {
 #[derive(Debug, Default)]
 pub(crate) struct PolicyOutput {
     pub(crate) resources: Vec<(Key, Resource)>,
+    /// The extensions of those resources.
+    pub(crate) extensions: BTreeMap<Key, Extensions>,
     /// The certificates and CA bundles that the resources refer to.
     pub(crate) certificates: Vec<Key>,
     pub(crate) findings: Vec<Finding>,

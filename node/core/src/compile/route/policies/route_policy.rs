@@ -7,8 +7,8 @@ use crate::compile::codes::{self, Code};
 use crate::compile::objects::attached::{self, PolicyEffect};
 use crate::compile::route::backends::{self, ReferenceStyle};
 use crate::compile::route::routes::RouteProblem;
-use crate::intent::{self, Meta, ObjectKind, ObjectRef, PolicyTarget, Spec};
-use crate::snapshot::{self, ErrorPage, ExternalAccess, Filter, PageContent, Resource};
+use crate::intent::{self, Meta, ObjectExtensions, ObjectKind, ObjectRef, PolicyTarget, Spec};
+use crate::snapshot::{self, ErrorPage, Extensions, ExternalAccess, Filter, PageContent, Resource};
 
 /// The reason in the status of a route whose policy cannot be enforced.
 pub(super) const NOT_ENFORCEABLE: &str = "PolicyNotEnforceable";
@@ -96,15 +96,18 @@ pub(super) fn compile(inputs: Inputs<'_>, meta: &Meta, policy: &intent::RoutePol
         }
         (None, None) => None,
     };
-    let needs_http = attached::authenticates(policy) || policy.filters.iter().any(Filter::needs_termination);
+    let ObjectExtensions { needs, settings } = meta.extensions();
+    let needs_http =
+        !needs.is_empty() || attached::authenticates(policy) || policy.filters.iter().any(Filter::needs_termination);
     let Resolver { mut output, unresolved, broken, .. } = resolver;
     output.effect = Some(PolicyEffect {
-        restricts: compiled.restricts(),
+        restricts: compiled.restricts() || !needs.is_empty(),
         responds: policy.filters.iter().any(|filter| matches!(filter, Filter::DirectResponse(_))),
         needs_http: needs_http.then(|| name.clone()),
         problem,
     });
     output.resources.push((attached::policy_key(name), Resource::RoutePolicy(Arc::new(compiled))));
+    output.extensions.insert(attached::policy_key(name), Extensions { needs, settings, ..Extensions::default() });
     let invalid = broken.map(|why| ("Invalid", format!("{why}; requests get 500 until this is fixed")));
     let ancestors = ancestors.into_iter().map(|ancestor| {
         let is_layer4 = ["TCPRoute", "TLSRoute", "UDPRoute"].contains(&ancestor.reference.kind.as_str());

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshgate_core::compile::ObjectChange;
-use meshgate_core::intent::{Listener, ObjectKind, ObjectRef, RoutePolicy, Spec};
+use meshgate_core::intent::{Listener, Object, ObjectKind, ObjectRef, RoutePolicy, Spec};
 
 /// The word that follows a marked epoch.
 const MARKER: &str = "needs-route-policies";
@@ -33,7 +33,7 @@ pub(crate) fn parse_epoch(text: &str) -> Option<(u64, bool)> {
 /// Tracks the restrictions that an older leader would ignore. An `ExtensionRef` in a rule is not one of them, because
 /// older versions respond with 500 for that rule.
 #[derive(Default)]
-pub(super) struct NewRestrictions {
+pub(crate) struct NewRestrictions {
     /// Restricting policies with `targetRefs`, and the owners of listeners with filters.
     attached: BTreeSet<ObjectRef>,
     /// The default policy of each GatewayParameters.
@@ -44,7 +44,7 @@ pub(super) struct NewRestrictions {
 
 impl NewRestrictions {
     /// Takes in the changes of one pass. Returns whether there are such restrictions now.
-    pub(super) fn update(&mut self, changes: &[ObjectChange], refused: &BTreeSet<ObjectRef>) -> bool {
+    pub(crate) fn update(&mut self, changes: &[ObjectChange], refused: &BTreeSet<ObjectRef>) -> bool {
         let has_filters = |listeners: &[Listener]| listeners.iter().any(|listener| !listener.filters.is_empty());
         for (object, now) in changes {
             self.attached.remove(object);
@@ -53,7 +53,7 @@ impl NewRestrictions {
             let is_attached = match now.as_ref().map(|now| &now.spec) {
                 Some(Spec::Gateway(gateway)) => has_filters(&gateway.listeners),
                 Some(Spec::ListenerSet(set)) => has_filters(&set.listeners),
-                Some(Spec::RoutePolicy(policy)) if restricts(policy) => !policy.targets.is_empty(),
+                Some(Spec::RoutePolicy(policy)) if now.as_ref().is_some_and(restricts) => !policy.targets.is_empty(),
                 Some(Spec::RoutePolicy(_)) => {
                     self.settings_only.insert(object.clone());
                     false
@@ -76,15 +76,17 @@ impl NewRestrictions {
     }
 }
 
-/// Whether a policy has more than settings.
-pub(crate) fn restricts(policy: &RoutePolicy) -> bool {
-    let RoutePolicy { filters, basic_auth, api_keys, jwt, oidc, broken, .. } = policy;
+/// Whether an object is a RoutePolicy with more than settings.
+pub(crate) fn restricts(object: &Object) -> bool {
+    let Spec::RoutePolicy(policy) = &object.spec else { return false };
+    let RoutePolicy { filters, basic_auth, api_keys, jwt, oidc, broken, .. } = &**policy;
     !filters.is_empty()
         || basic_auth.is_some()
         || api_keys.is_some()
         || jwt.is_some()
         || oidc.is_some()
         || broken.is_some()
+        || object.meta.has_extended_restriction()
 }
 
 #[cfg(test)]

@@ -1,0 +1,140 @@
+//! The data that the released resource types, which are frozen, have no field for. See `docs/design/compatibility.md`.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, LazyLock};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Key, Kind, Resource, feature};
+
+/// The extensions of one resource.
+#[derive(Clone, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct Extensions {
+    /// The [`feature`] of each restriction in here. A reader that lacks one closes what the resource covers.
+    pub needs: BTreeSet<u32>,
+    /// For [`Kind::RoutePolicy`].
+    pub settings: ExtendedSettings,
+    /// For [`Kind::CLASS_DEFAULTS`]: one entry for each class that has a default policy.
+    pub class_defaults: Vec<ClassDefault>,
+}
+
+/// The settings of a RoutePolicy that [`PolicySettings`](super::PolicySettings) lacks. Each is an `Option`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ExtendedSettings {}
+
+/// The default policy of a GatewayClass or IngressClass.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ClassDefault {
+    /// The class, as `Kind/name`.
+    pub class: String,
+    /// The name of its GatewayParameters, which are in the policy's namespace.
+    pub parameters: String,
+    /// The policy.
+    pub policy: Key,
+}
+
+impl ClassDefault {
+    /// An entry from its parts.
+    pub fn new(class: String, parameters: String, policy: Key) -> Self {
+        ClassDefault { class, parameters, policy }
+    }
+}
+
+impl Kind {
+    /// The one resource that has [`Extensions::class_defaults`]. Its namespace and name are empty.
+    pub const CLASS_DEFAULTS: Kind = Kind::Other(37);
+
+    /// Whether this version can read resources of this kind.
+    pub fn is_known(self) -> bool {
+        !matches!(self, Kind::Other(_)) || self == Kind::CLASS_DEFAULTS
+    }
+}
+
+impl Resource {
+    /// Makes a route, RoutePolicy or AuthorizationPolicy admit nothing. Returns false for other resources.
+    pub fn close(&mut self) -> bool {
+        match self {
+            Resource::Route(route) => route.rules.iter_mut().for_each(|rule| rule.broken = true),
+            Resource::RoutePolicy(policy) => Arc::make_mut(policy).broken = true,
+            Resource::AuthorizationPolicy(policy) => policy.rules.clear(),
+            _ => return false,
+        }
+        true
+    }
+}
+
+/// A resource with its extensions. Cheap to clone.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ExtendedResource {
+    resource: Arc<Resource>,
+    /// `None` if they are empty.
+    extensions: Option<Arc<Extensions>>,
+}
+
+impl ExtendedResource {
+    /// Joins the two parts. A kind that has no variant in [`Resource`] uses [`Resource::Unknown`].
+    pub fn new(resource: Resource, extensions: Extensions) -> Self {
+        let extensions = (extensions != Extensions::default()).then(|| Arc::new(extensions));
+        ExtendedResource { resource: Arc::new(resource), extensions }
+    }
+
+    /// The part that the released types hold.
+    pub fn resource(&self) -> &Arc<Resource> {
+        &self.resource
+    }
+
+    /// That part, to change it.
+    pub fn resource_mut(&mut self) -> &mut Resource {
+        Arc::make_mut(&mut self.resource)
+    }
+
+    /// The extensions, unless they are empty.
+    pub fn extensions(&self) -> Option<&Arc<Extensions>> {
+        self.extensions.as_ref()
+    }
+
+    /// The resource for a reader that gets no extensions. If they have a restriction, a route or policy is closed.
+    pub fn without_extensions(self) -> Resource {
+        let mut resource = Arc::unwrap_or_clone(self.resource);
+        if self.extensions.is_some_and(|extensions| !extensions.needs.is_empty()) {
+            resource.close();
+        }
+        resource
+    }
+
+    /// The resource as this version can enforce it: closed, if it needs an unknown feature.
+    pub(crate) fn enforceable(&self) -> ExtendedResource {
+        let mut needs = self.extensions.iter().flat_map(|extensions| &extensions.needs);
+        if needs.all(|need| feature::SUPPORTED.contains(need)) {
+            self.clone()
+        } else {
+            self.clone().without_extensions().into()
+        }
+    }
+}
+
+impl Extensions {
+    /// Empty extensions.
+    pub(crate) fn none() -> &'static Arc<Extensions> {
+        static NONE: LazyLock<Arc<Extensions>> = LazyLock::new(Arc::default);
+        &NONE
+    }
+}
+
+impl From<Arc<Resource>> for ExtendedResource {
+    fn from(resource: Arc<Resource>) -> Self {
+        ExtendedResource { resource, extensions: None }
+    }
+}
+
+impl From<Resource> for ExtendedResource {
+    fn from(resource: Resource) -> Self {
+        Arc::new(resource).into()
+    }
+}
+
+/// A resource that is new or changed (`Some`), or gone (`None`).
+pub type ExtendedChange = (Key, Option<ExtendedResource>);

@@ -1,0 +1,49 @@
+//! The table of features: what one version of a peer can do and another cannot. Numbers are never reused.
+//!
+//! A resource lists the features that its reader must not ignore (see [`Route::needs`](super::Route::needs)), and each
+//! peer announces those that it supports in gossip.
+
+macro_rules! features {
+    ($($(#[$doc:meta])* $name:ident = $number:literal;)*) => {
+        $($(#[$doc])* pub const $name: u32 = $number;)*
+
+        /// The features of this version.
+        pub const SUPPORTED: &[u32] = &[$($name),*];
+    };
+}
+
+features! {
+    /// TLS to the pods behind a Service's port.
+    BACKEND_TLS = 16;
+    /// Session persistence of a route's rule.
+    SESSION_PERSISTENCE = 17;
+    /// PROXY protocol headers to the pods behind a Service's port.
+    PROXY_PROTOCOL = 18;
+    /// TLS, TCP and UDP listeners.
+    LAYER4 = 20;
+    /// TLS hosts as resources of their own.
+    TLS_HOSTS = 21;
+    /// A Gateway's own PROXY protocol setting.
+    CLIENT_PROXY_PROTOCOL = 22;
+    /// The `Client-Cert` headers of a Gateway. A peer that ignored the setting would let clients forge them.
+    CLIENT_CERT = 40;
+    /// The traffic settings of the route's Gateway.
+    TRAFFIC_SETTINGS = 50;
+    /// The restrictions of RoutePolicies, and listener filters.
+    ROUTE_POLICIES = 60;
+    /// Calls from the proxies of other peers.
+    PEER_CALLS = 61;
+    /// Admin calls from other peers about the peer's own node.
+    NODE_REPORTS = 62;
+}
+
+/// A number that no version supports.
+pub(crate) const UNSUPPORTED: u32 = u32::MAX;
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn no_number_is_used_twice() {
+        assert!(super::SUPPORTED.is_sorted_by(|a, b| a < b));
+    }
+}

@@ -1,0 +1,177 @@
+//! The list of RoutePolicy settings, and their merge, which records where each value comes from.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use http::{HeaderName, HeaderValue};
+
+use super::setting_text::{balancing, duration, header_value, health_check, list, size};
+use crate::snapshot::{
+    Balancing, Coding, ExtendedSettings, Filter, HealthCheck, Key, PolicySettings, Retry, RetrySettings, Timeouts,
+};
+
+/// The default of `retry.attempts`, as for an HTTPRoute.
+const DEFAULT_ATTEMPTS: u32 = 1;
+
+/// Declares [`MergedSettings`]. A row is `"name" => field: Type = a policy's value, a function that displays it;`.
+macro_rules! settings {
+    (|$released:ident, $extended:ident| $($name:literal => $field:ident: $type:ty = $value:expr, $show:expr;)*) => {
+        /// The settings that the policies of a rule add up to. `None` leaves a setting to its default.
+        #[derive(Clone, Debug, Default)]
+        pub struct MergedSettings {
+            $(#[doc = concat!("`", $name, "`.")] pub $field: Option<$type>,)*
+            /// `responseHeaders`: the headers that are set, or removed (`None`).
+            pub response_headers: Vec<(HeaderName, Option<HeaderValue>)>,
+            /// Who set which setting, from the lowest to the highest precedence. `None` is the rule itself.
+            origins: Vec<(Cow<'static, str>, Option<Key>)>,
+        }
+
+        impl MergedSettings {
+            fn override_fields(&mut self, policy: Option<&Key>, $released: &PolicySettings, $extended: &ExtendedSettings) {
+                let _ = $extended;
+                $(if $value.is_some() {
+                    self.$field.clone_from(&$value);
+                    self.record($name.into(), policy);
+                })*
+            }
+
+            /// The name and the text of each field that is set.
+            fn shown_fields(&self) -> impl Iterator<Item = (String, String)> {
+                [$(self.$field.clone().map($show).map(|text| ($name.to_owned(), text))),*].into_iter().flatten()
+            }
+        }
+    };
+}
+
+settings! {
+    |released, extended|
+    "timeouts.request" => request_timeout: Duration = released.timeouts.request, duration;
+    "timeouts.backendRequest" => backend_request_timeout: Duration = released.timeouts.backend_request, duration;
+    "timeouts.idle" => idle_timeout: Duration = released.timeouts.idle, duration;
+    "timeouts.send" => send_timeout: Duration = released.timeouts.send, duration;
+    "retry.attempts" => retry_attempts: u32 = released.retry.attempts, plain;
+    "retry.codes" => retry_codes: Vec<u16> = released.retry.codes, list;
+    "retry.backoff" => retry_backoff: Duration = released.retry.backoff, duration;
+    "compression.enabled" => compression_enabled: bool = released.compression.enabled, plain;
+    "compression.codings" => compression_codings: Vec<Coding> = released.compression.codings, codings;
+    "compression.minSize" => compression_min_size: u64 = released.compression.min_size, size;
+    "compression.types" => compression_types: Vec<String> = released.compression.types, list;
+    "backend.loadBalancing" => balancing: Balancing = released.backend.balancing, balancing;
+    "backend.slowStart" => slow_start: Duration = released.backend.slow_start, duration;
+    "backend.healthCheck" => health_check: Option<HealthCheck> = released.backend.health_check, health_check;
+    "backend.ejection.consecutiveFailures" => eject_after: u32 = released.backend.eject_after, plain;
+    "backend.ejection.duration" => eject_for: Duration = released.backend.eject_for, duration;
+    "backend.ejection.maxPercent" => max_ejected_percent: u32 = released.backend.max_ejected_percent, plain;
+    "backend.maxRequestsPerEndpoint" => max_requests_per_endpoint: u32 = released.backend.max_requests_per_endpoint, plain;
+}
+
+/// The value that a setting has for a rule.
+#[derive(Clone, Debug, PartialEq)]
+pub struct SettingLine {
+    /// Its field in a RoutePolicy, such as `timeouts.request`.
+    pub name: String,
+    /// Its value.
+    pub value: String,
+    /// The policy or route that it comes from.
+    pub source: Key,
+    /// The policies whose value it overrides, the most specific first.
+    pub overrides: Vec<Key>,
+}
+
+/// The settings of one policy.
+pub(super) struct SettingsLayer<'a> {
+    pub(super) policy: &'a Key,
+    pub(super) released: &'a PolicySettings,
+    pub(super) extended: &'a ExtendedSettings,
+}
+
+impl MergedSettings {
+    /// Merges policies, given from the lowest to the highest precedence.
+    pub(super) fn of<'a>(layers: impl Iterator<Item = SettingsLayer<'a>>) -> Self {
+        let mut merged = MergedSettings::default();
+        for SettingsLayer { policy, released, extended } in layers {
+            merged.override_fields(Some(policy), released, extended);
+            for (name, value) in &released.response_headers {
+                merged.response_headers.retain(|(known, _)| known != name);
+                merged.response_headers.push((name.clone(), value.clone()));
+                merged.record(header_setting(name).into(), Some(policy));
+            }
+        }
+        if merged.compression_enabled == Some(false) {
+            merged.compression_codings = None;
+            merged.compression_min_size = None;
+            merged.compression_types = None;
+        }
+        merged
+    }
+
+    /// Adds what a rule sets itself, which takes precedence. Its `retry` replaces that of the policies as a whole.
+    pub(super) fn with_rule(&self, timeouts: Timeouts, retry: Option<Retry>, filters: &[Filter]) -> Cow<'_, Self> {
+        let mut merged = Cow::Borrowed(self);
+        let mut own = PolicySettings { timeouts, ..PolicySettings::default() };
+        own.backend.balancing = filters.iter().find_map(|filter| match filter {
+            Filter::Balancing(how) => Some(how.clone()),
+            _ => None,
+        });
+        if let Some(Retry { attempts, codes, backoff }) = retry {
+            merged.to_mut().retry_backoff = None;
+            own.retry = RetrySettings { attempts: Some(attempts), codes: Some(codes), backoff };
+        }
+        if own != PolicySettings::default() {
+            merged.to_mut().override_fields(None, &own, &ExtendedSettings::default());
+        }
+        merged
+    }
+
+    fn record(&mut self, name: Cow<'static, str>, policy: Option<&Key>) {
+        let origin = (name, policy.cloned());
+        self.origins.retain(|known| *known != origin);
+        self.origins.push(origin);
+    }
+
+    /// The settings that have a value, sorted by name, for a rule of `route`.
+    pub(super) fn lines(&self, route: &Key) -> Vec<SettingLine> {
+        let headers = self.response_headers.iter();
+        let headers = headers.map(|(name, value)| (header_setting(name), header_value(value.as_ref())));
+        let mut lines = Vec::new();
+        for (name, value) in self.shown_fields().chain(headers) {
+            let origins = self.origins.iter().rev().filter(|(setting, _)| *setting == name);
+            let mut origins = origins.map(|(_, policy)| policy.as_ref().unwrap_or(route).clone());
+            let Some(source) = origins.next() else { continue };
+            let overrides = origins.collect();
+            lines.push(SettingLine { name, value, source, overrides });
+        }
+        lines.sort_by(|a, b| a.name.cmp(&b.name));
+        lines
+    }
+
+    pub(super) fn timeouts(&self) -> Timeouts {
+        Timeouts {
+            request: self.request_timeout,
+            backend_request: self.backend_request_timeout,
+            idle: self.idle_timeout,
+            send: self.send_timeout,
+        }
+    }
+
+    pub(super) fn retry(&self) -> Option<Retry> {
+        let is_set = self.retry_attempts.is_some() || self.retry_codes.is_some() || self.retry_backoff.is_some();
+        is_set.then(|| Retry {
+            attempts: self.retry_attempts.unwrap_or(DEFAULT_ATTEMPTS),
+            codes: self.retry_codes.clone().unwrap_or_default(),
+            backoff: self.retry_backoff,
+        })
+    }
+}
+
+fn header_setting(name: &HeaderName) -> String {
+    format!("responseHeaders[{name}]")
+}
+
+fn plain(value: impl ToString) -> String {
+    value.to_string()
+}
+
+fn codings(all: Vec<Coding>) -> String {
+    list(all.iter().map(|coding| coding.name()))
+}

@@ -1,0 +1,94 @@
+//! The extensions of resources to bytes and back.
+//!
+//! They follow the resource's own message, and protobuf reads the two as one. The messages are declared here, because
+//! generated types are public and could get no further field after a release.
+
+use bytes::Bytes;
+use meshgate_core::snapshot::{ClassDefault, ExtendedSettings, Extensions};
+use meshgate_proto::snapshot as pb;
+use prost::Message;
+
+use super::value::{DecodeError, Decoded, all, key};
+use crate::commit::key_to_proto;
+
+/// The field that every resource message has for the features that its reader needs.
+#[derive(Message)]
+struct Needs {
+    #[prost(uint32, repeated, tag = "1")]
+    needs: Vec<u32>,
+}
+
+/// The field that every resource message leaves free.
+#[derive(Message)]
+struct Envelope {
+    #[prost(message, optional, tag = "2000")]
+    extensions: Option<ExtensionsMessage>,
+}
+
+#[derive(Message)]
+struct ExtensionsMessage {
+    #[prost(uint32, repeated, tag = "1")]
+    needs: Vec<u32>,
+    #[prost(message, optional, tag = "2")]
+    settings: Option<SettingsMessage>,
+    #[prost(message, repeated, tag = "3")]
+    class_defaults: Vec<ClassDefaultMessage>,
+}
+
+#[derive(Message)]
+struct SettingsMessage {}
+
+#[derive(Message)]
+struct ClassDefaultMessage {
+    #[prost(string, tag = "1")]
+    class: String,
+    #[prost(string, tag = "2")]
+    parameters: String,
+    #[prost(message, optional, tag = "3")]
+    policy: Option<pb::Key>,
+}
+
+/// Appends extensions to an encoded resource. Their needs also join the resource's own, which released peers check.
+pub(super) fn append(resource: &[u8], extensions: &Extensions) -> Bytes {
+    let needs: Vec<u32> = extensions.needs.iter().copied().collect();
+    let message = ExtensionsMessage {
+        needs: needs.clone(),
+        settings: Some(encode_settings(&extensions.settings)).filter(|message| message.encoded_len() > 0),
+        class_defaults: extensions.class_defaults.iter().map(encode_class_default).collect(),
+    };
+    let envelope = Envelope { extensions: Some(message) };
+    [resource, &Needs { needs }.encode_to_vec(), &envelope.encode_to_vec()].concat().into()
+}
+
+/// Reads the extensions of an encoded resource.
+pub(super) fn read(value: &[u8]) -> Decoded<Extensions> {
+    let envelope = Envelope::decode(value).map_err(|error| DecodeError::Malformed(error.to_string()))?;
+    let message = envelope.extensions.unwrap_or_default();
+    let mut extensions = Extensions::default();
+    extensions.needs.extend(message.needs);
+    extensions.settings = decode_settings(message.settings.unwrap_or_default())?;
+    extensions.class_defaults = all(message.class_defaults, decode_class_default)?;
+    Ok(extensions)
+}
+
+fn encode_settings(settings: &ExtendedSettings) -> SettingsMessage {
+    let ExtendedSettings { .. } = settings;
+    SettingsMessage {}
+}
+
+fn decode_settings(message: SettingsMessage) -> Decoded<ExtendedSettings> {
+    let SettingsMessage {} = message;
+    Ok(ExtendedSettings::default())
+}
+
+fn encode_class_default(default: &ClassDefault) -> ClassDefaultMessage {
+    ClassDefaultMessage {
+        class: default.class.clone(),
+        parameters: default.parameters.clone(),
+        policy: Some(key_to_proto(&default.policy)),
+    }
+}
+
+fn decode_class_default(message: ClassDefaultMessage) -> Decoded<ClassDefault> {
+    Ok(ClassDefault::new(message.class, message.parameters, key(message.policy)?))
+}
