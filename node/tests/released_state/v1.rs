@@ -1,12 +1,6 @@
-//! A peer opens the state and run folders as commit 478815a wrote them, and serves from them. There is no source and no
+//! A peer opens the state and run folders as 0.1.0 wrote them, and serves from them. There is no source and no
 //! other peer, so all that it serves comes from those folders. `testdata/v1/folders/README.md` says how they were made.
 
-#![allow(clippy::unwrap_used, clippy::panic, reason = "an integration test")]
-
-mod support;
-
-use std::fs::{self, DirBuilder, Permissions};
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -14,7 +8,8 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 
-use support::{Process, connect, eventually, exchange, get, pod};
+use crate::{copy_private, testdata};
+use crate::support::{Process, connect, eventually, exchange, get, pod};
 
 /// The node, the pod and the listeners that the stored state names.
 const NODE: u8 = 187;
@@ -25,21 +20,7 @@ const HTTPS: &str = "127.187.1.1:18443";
 const INGRESS: [&str; 2] = ["127.187.2.1:80", "127.187.2.1:18180"];
 
 fn fixture() -> PathBuf {
-    Path::new(&std::env::var("CARGO_MANIFEST_DIR").unwrap()).join("testdata/v1/folders")
-}
-
-/// Copies a folder with the private permissions that a peer gives it, which git does not keep.
-fn copy_private(from: &Path, to: &Path) {
-    DirBuilder::new().mode(0o700).create(to).unwrap();
-    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
-        let target = to.join(entry.file_name());
-        if entry.path().is_dir() {
-            copy_private(&entry.path(), &target);
-        } else {
-            fs::copy(entry.path(), &target).unwrap();
-            fs::set_permissions(&target, Permissions::from_mode(0o600)).unwrap();
-        }
-    }
+    testdata("v1/folders")
 }
 
 fn get_over_tls(path: &str) -> Option<String> {
