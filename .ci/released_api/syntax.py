@@ -48,7 +48,7 @@ class Printer:
             case "primitive":
                 return it
             case "generic":
-                return self.bindings.get(it, it)
+                return self.bindings.get(it, str(it))
             case "tuple":
                 return f"({', '.join(map(self.type, it))}{',' * (len(it) == 1)})"
             case "slice":

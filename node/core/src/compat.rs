@@ -3,10 +3,20 @@
 
 #![allow(missing_docs)]
 
+use std::panic::{RefUnwindSafe, UnwindSafe};
+
 use http::request;
 
+use crate::balance::{EndpointState, RetryBudget};
+use crate::route_regex::RegexCache;
 use crate::snapshot::Key;
 use crate::table::{RuleExtension, Table};
+
+// These types were unwind safe in 0.1.0. Their locks no longer poison, so the compiler does not infer it.
+impl RefUnwindSafe for EndpointState {}
+impl RefUnwindSafe for RegexCache {}
+impl UnwindSafe for RegexCache {}
+impl RefUnwindSafe for RetryBudget {}
 
 /// Memory prefetch hints. They have no effect.
 pub mod prefetch {

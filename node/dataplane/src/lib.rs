@@ -2,5 +2,6 @@
 //! the firewall rules that redirect pods' connections to this peer ([`capture`]).
 
 pub mod capture;
+mod compat;
 pub mod edge;
 pub mod proxy;

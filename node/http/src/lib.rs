@@ -2,6 +2,7 @@
 //! streams ([`http2`]), upgraded connections and interim responses ([`relay`]), and request bodies that can be sent
 //! again ([`replay`]).
 
+mod compat;
 pub mod h1;
 pub mod http2;
 pub mod relay;

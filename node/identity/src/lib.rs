@@ -17,6 +17,7 @@ mod account;
 mod authority;
 mod ca;
 mod client_certificate;
+mod compat;
 mod error;
 mod files;
 pub mod join;

@@ -8,8 +8,8 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
 
-use crate::{copy_private, testdata};
 use crate::support::{Process, connect, eventually, exchange, get, pod};
+use crate::{copy_private, testdata};
 
 /// The node, the pod and the listeners that the stored state names.
 const NODE: u8 = 187;

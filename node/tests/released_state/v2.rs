@@ -41,7 +41,8 @@ fn echo_backend(address: &'static str) -> Receiver<String> {
             let lines = BufReader::new(&stream).lines().map_while(Result::ok).take_while(|line| !line.is_empty());
             let head = lines.collect::<Vec<_>>().join("\n");
             let body = format!("pod {address}\n{head}");
-            let _ = write!(stream, "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+            let _ =
+                write!(stream, "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len());
             if head.starts_with("POST") {
                 let _ = posts.try_send(head);
             }

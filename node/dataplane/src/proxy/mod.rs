@@ -20,6 +20,7 @@
 //! | [`telemetry`] | access log, metrics, traces, tap and top |
 
 mod client_chain;
+mod compat;
 mod exchange;
 mod filter;
 mod inbound;
