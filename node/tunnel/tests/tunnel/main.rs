@@ -3,8 +3,10 @@
 
 mod calls;
 mod probe;
-#[path = "../tunnel_nodes/mod.rs"]
-mod tunnel_nodes;
+mod gossip;
+mod nodes;
+mod relay;
+mod tcp;
 mod windows;
 mod workers;
 
@@ -25,7 +27,7 @@ use meshgate_tunnel::{StreamHeader, StreamPrincipal, StreamRefusal, Tunnel, Tunn
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use tunnel_nodes::{Mesh, eventually};
+use crate::nodes::{Mesh, eventually};
 
 const LONG: Duration = Duration::from_secs(60);
 const MEGABYTE: usize = 1024 * 1024;

@@ -10,7 +10,7 @@ use prometheus_client::registry::Registry;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
 use crate::header;
-use crate::tunnel_nodes::{Mesh, eventually};
+use crate::nodes::{Mesh, eventually};
 
 /// The largest packet of the tunnel, which loopback allows.
 const FULL: u16 = 6500;

@@ -10,8 +10,8 @@ use http_body::Frame;
 use http_body_util::StreamBody;
 use tokio::time::timeout;
 
-use crate::tunnel_nodes::delay::delayed;
-use crate::tunnel_nodes::{Mesh, eventually};
+use crate::relay::delayed;
+use crate::nodes::{Mesh, eventually};
 use crate::{LONG, MEGABYTE, Talk, get, head, header, replay};
 
 const LARGE_WINDOW: usize = 2 * MEGABYTE;

@@ -1,0 +1,123 @@
+//! The checks that ask the peers, and how results are printed.
+
+use meshgate_proto::admin::HeadId;
+
+use crate::fake;
+use super::site::{DAY, Site, certificate};
+
+#[test]
+fn a_healthy_installation_has_one_line_for_each_check() {
+    let run = Site::new().run("doctor");
+    assert_eq!(run.code, 0, "{}", run.stdout);
+    assert!(run.stdout.starts_with("Cluster\n  ok       the API server responds\n"), "{}", run.stdout);
+    assert!(run.stdout.ends_with("\n19 ok, 0 warnings, 0 failed, 0 skipped\n"), "{}", run.stdout);
+    assert_eq!(run.stdout.lines().count(), 19 + 4 * 2 + 1, "{}", run.stdout);
+}
+
+#[test]
+fn no_leader_a_lost_peer_and_disagreement() {
+    let mut site = Site::new();
+    site.admin.status.leader.clear();
+    site.admin.peers.peers[1].version = "0.0.1".into();
+    (site.admin.peers.peers[2].state, site.admin.peers.peers[2].ready) = ("unreachable".into(), false);
+    site.admin.verify.peers = vec![fake::mesh::digest("node-a", "divergent"), fake::mesh::digest("node-b", "behind")];
+    site.admin.verify.peers[1].head = Some(HeadId { epoch: 2, rev: 7 });
+    let report = site.doctor();
+    let failed = ["nodes failed", "peers failed", "leader failed", "agreement failed"];
+    assert_eq!(report.problems(), [&failed[..], &["versions warning", "clocks warning", "tunnels warning"]].concat());
+    assert_eq!(report.details("agreement")[1], "node-b is at 2/7, not at 2/18233");
+    assert_eq!(report.details("tunnels"), ["node-c is unreachable"]);
+}
+
+#[test]
+fn certificates_are_judged_by_their_lifetime() {
+    let mut site = Site::new();
+    site.inspected().certificates = vec![
+        certificate("workload", "shop/fine", -DAY / 2, DAY / 2),
+        certificate("listener", "shop/short-lived", -3 * DAY, 3 * DAY),
+        certificate("leader", "node-c", -400 * DAY, -DAY),
+        certificate("node", "node-b", -DAY, 3 * 3600 + 1800),
+        certificate("listener", "shop/soon", -80 * DAY, 5 * DAY + 3600),
+        certificate("listener", "shop/old", -90 * DAY, -3 * DAY - 3600),
+        certificate("listener", "shop/early", 2 * DAY + 3600, 90 * DAY),
+        certificate("client_ca", "shop/bundle", -90 * DAY, -3 * DAY - 3600),
+        certificate("client_ca", "shop/bundle", -DAY, 90 * DAY),
+    ];
+    let report = site.doctor();
+    assert_eq!(report.problems(), ["certificates failed"]);
+    assert_eq!(
+        report.details("certificates"),
+        [
+            "listener secret/shop/old expired 3d ago (on node-a)",
+            "listener secret/shop/early is not valid for another 2d (on node-a)",
+            "client_ca shop/bundle expired 3d ago (on node-a)",
+            "listener secret/shop/soon expires in 5d (on node-a)",
+            "node peer/node-b expires in 3h (on node-a)",
+        ]
+    );
+}
+
+#[test]
+fn a_clock_is_compared_with_the_other_nodes() {
+    let mut site = Site::new();
+    site.inspected().skew.insert("node-b", -(3 * 3600 + 1800));
+    let report = site.doctor();
+    assert_eq!(report.problems(), ["clocks failed"]);
+    assert_eq!(report.details("clocks"), ["node-b is 3h behind the other nodes"]);
+
+    site.inspected().skew = super::site::NODES.map(|node| (node, 3 * 3600 + 1800)).into();
+    let report = site.doctor();
+    assert_eq!(report.problems(), [""; 0]);
+    assert_eq!(report.details("clocks"), ["this machine is 3h behind the nodes"]);
+}
+
+#[test]
+fn errors_and_unbound_listeners_stay_text() {
+    let mut site = Site::new();
+    site.admin.findings = fake::mesh::findings();
+    site.admin.findings.findings[1].message = "no \x1b[2J\u{202e}class\n  ok       forged".into();
+    site.inspected().gateways.gateways[0].listeners[0].sockets[1].error = "address in use".into();
+    let report = site.doctor();
+    assert_eq!(report.problems(), ["findings failed", "listeners failed"]);
+    assert_eq!(report.details("listeners"), ["gateway/infra/edge, listener http (port 80) on node-b: address in use"]);
+    let text = site.run("doctor").stdout;
+    assert!(text.contains("MG0201 gatewayclass/meshgate: no ") && text.contains("To fix: "), "{text}");
+    assert!(!text.contains(['\x1b', '\u{202e}']) && !text.contains("\n  ok       forged"), "{text}");
+}
+
+#[test]
+fn the_paths_of_a_hundred_nodes_take_a_few_lines() {
+    let others = (3..100).map(|number| format!("node-{number}"));
+    let mut site = Site::with_nodes(super::site::NODES.map(str::to_owned).into_iter().chain(others).collect());
+    site.inspected().path = |probe| match (probe.from.as_str(), probe.to.as_str()) {
+        (_, "node-7") => (probe.problem, probe.transport) = ("timed out".into(), "none".into()),
+        ("node-a", "node-b") => probe.packet_bytes = 1372,
+        ("node-9", _) | (_, "node-9") => (probe.transport, probe.packet_bytes) = ("tcp".into(), 0),
+        _ => {}
+    };
+    let report = site.doctor();
+    assert_eq!(report.problems(), ["tunnels failed"]);
+    assert_eq!(
+        report.details("tunnels"),
+        [
+            "node-7: 0 paths from it and 99 to it, such as node-10 to node-7: timed out",
+            "node-a to node-b: 1372 of 1472 bytes fit in a packet",
+            "node-9: 98 paths from it and 99 to it, such as node-10 to node-9: uses TCP",
+        ]
+    );
+}
+
+#[test]
+fn older_peers_give_a_partial_result() {
+    let mut site = Site::new();
+    site.inspected().older = vec!["node-c"];
+    let report = site.doctor();
+    assert_eq!(report.problems(), ["clocks warning", "certificates warning", "tunnels warning"]);
+    assert_eq!(report.details("tunnels"), ["node-c runs an older version"]);
+
+    site.inspected = None;
+    let report = site.doctor();
+    assert_eq!(report.problems(), ["clocks skipped", "certificates skipped", "listeners failed", "tunnels skipped"]);
+    assert!(report.details("tunnels")[0].starts_with("node-a runs an older version"));
+    assert_eq!(report.details("listeners")[0], "infra/edge, port 80 on node-a: address in use");
+}

@@ -1,0 +1,15 @@
+//! Runs the `meshctl` binary against files, a fake peer and a fake kubectl.
+
+#![allow(clippy::unwrap_used, clippy::panic, reason = "an integration test")]
+
+mod bad_input;
+mod cluster;
+mod conventions;
+mod doctor;
+mod explain;
+mod fake;
+mod files;
+mod inspect;
+mod migrate;
+mod verbs;
+mod waiting;

@@ -1,0 +1,20 @@
+//! Tests of reading manifests, validating them and translating them to intent.
+
+#![allow(clippy::unwrap_used, clippy::panic, reason = "an integration test")]
+
+mod authorization;
+mod backend_tls;
+mod directory;
+mod experimental;
+mod ingress_nginx;
+mod ingress_requests;
+mod mesh;
+mod parameters;
+mod policies;
+mod route_policy;
+mod secrets;
+mod sessions;
+mod stream;
+mod support_page;
+mod translate;
+mod watch;

@@ -1,0 +1,264 @@
+//! Tests of the TCP fallback. A relay between two nodes always passes TCP, and passes UDP only when enabled.
+
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use http::{Request, Response, request};
+use http_body_util::{BodyExt as _, Full};
+use meshgate_core::snapshot::SnapshotId;
+use meshgate_http::Body;
+use meshgate_http::replay::{AttemptBody, Replay};
+use meshgate_tunnel::{
+    StreamHeader, StreamIdCell, StreamPrincipal, StreamRefusal, Transport, TunnelFailure, TunnelFailureKind,
+};
+use prometheus_client::registry::Registry;
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::task::JoinSet;
+
+use crate::nodes::{Mesh, eventually};
+
+const LONG: Duration = Duration::from_secs(20);
+/// How soon TCP must carry what UDP does not: 2 s, and what a machine under load adds to it. Before 15 s, when the
+/// connection over UDP is given up.
+const SOON: Duration = Duration::from_secs(6);
+
+/// Stands for a node, and passes what it gets on to it.
+struct Relay {
+    address: SocketAddr,
+    udp: Arc<[AtomicBool; 2]>,
+    _tasks: JoinSet<()>,
+}
+
+impl Relay {
+    async fn before(node: SocketAddr, udp: bool) -> Relay {
+        let (tcp, packets) = loop {
+            let tcp = TcpListener::bind((node.ip(), 0)).await.unwrap();
+            // The port may be taken for UDP.
+            if let Ok(packets) = UdpSocket::bind(tcp.local_addr().unwrap()).await {
+                break (tcp, packets);
+            }
+        };
+        let (address, udp, mut tasks) =
+            (tcp.local_addr().unwrap(), Arc::new([0, 1].map(|_| AtomicBool::new(udp))), JoinSet::new());
+        tasks.spawn(async move {
+            let mut streams = JoinSet::new();
+            while let Ok((mut client, _)) = tcp.accept().await {
+                streams.spawn(async move {
+                    let mut server = TcpStream::connect(node).await.unwrap();
+                    let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;
+                });
+            }
+        });
+        let passes = udp.clone();
+        tasks.spawn(async move {
+            let behind = UdpSocket::bind((node.ip(), 0)).await.unwrap();
+            behind.connect(node).await.unwrap();
+            let (mut out, mut back, mut client) = (vec![0; 65_536], vec![0; 65_536], None);
+            loop {
+                tokio::select! {
+                    Ok((length, from)) = packets.recv_from(&mut out) => {
+                        client = Some(from);
+                        if passes[0].load(Ordering::Relaxed) {
+                            let _ = behind.send(&out[..length]).await;
+                        }
+                    }
+                    Ok(length) = behind.recv(&mut back) => if let Some(client) = client && passes[1].load(Ordering::Relaxed) {
+                        let _ = packets.send_to(&back[..length], client).await;
+                    },
+                }
+            }
+        });
+        Relay { address, udp, _tasks: tasks }
+    }
+
+    /// To the node, and from it.
+    fn pass_udp(&self, there: bool, back: bool) {
+        self.udp[0].store(there, Ordering::Relaxed);
+        self.udp[1].store(back, Ordering::Relaxed);
+    }
+}
+
+fn header() -> StreamHeader {
+    let address = SocketAddr::from(([127, 0, 0, 1], 80));
+    StreamHeader {
+        endpoint: address,
+        client: address,
+        chosen_by: SnapshotId::default(),
+        app: None,
+        secure: None,
+        proxied: None,
+        speaker: StreamPrincipal::default(),
+        connection: None,
+        carriage: None,
+    }
+}
+
+fn head(method: &str, path: &str) -> request::Parts {
+    Request::builder().method(method).uri(path).header("x-asked", "1").body(()).unwrap().into_parts().0
+}
+
+async fn get(mesh: &Mesh, path: &str) -> Result<Response<Body>, TunnelFailure> {
+    mesh.tunnel("a").http(&"b".into(), header(), &head("GET", path), AttemptBody::empty()).await
+}
+
+async fn echo(mesh: &Mesh, bytes: usize) -> usize {
+    let body = Full::new(Bytes::from(vec![7; bytes])).map_err(|never| match never {});
+    let body = Replay::new(body.boxed_unsync(), &Arc::default());
+    let (node, head) = ("b".into(), head("POST", "/echo"));
+    let sent = mesh.tunnel("a").http(&node, header(), &head, body.attempt().unwrap());
+    let response = tokio::time::timeout(LONG, sent).await.expect("an answer").unwrap();
+    let read = tokio::time::timeout(LONG, response.into_body().collect()).await.expect("not stopped").unwrap();
+    read.to_bytes().len()
+}
+
+fn transport(mesh: &Mesh) -> Option<Transport> {
+    mesh.tunnel("a").alive(&"b".into()).then(|| mesh.tunnel("a").stats(&"b".into()).unwrap().transport)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn where_udp_goes_nowhere_everything_goes_over_tcp() {
+    let mut mesh = Mesh::of(&["a", "b"]).await;
+    let relay = Relay::before(mesh.node("b").listen, false).await;
+    let started = Instant::now();
+    mesh.introduce(&[("b", relay.address)]);
+    eventually("it is dialled", || transport(&mesh) == Some(Transport::Tcp)).await;
+    assert!(started.elapsed() < SOON, "{:?}", started.elapsed());
+    assert!(get(&mesh, "/x").await.is_ok());
+    assert_eq!(echo(&mesh, 10_000_000).await, 10_000_000);
+    let gossip = mesh.gossip("a");
+    let mut received = mesh.gossip("b");
+    gossip.outgoing.try_send((relay.address, Bytes::from_static(b"hint"))).unwrap();
+    let (from, _, message) = tokio::time::timeout(LONG, received.incoming.recv()).await.unwrap().unwrap();
+    assert_eq!((from.port(), &*message), (mesh.node("a").listen.port(), &b"hint"[..]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn http_tcp_and_udp_have_connections_of_their_own() {
+    for passes_udp in [true, false] {
+        let mesh = Mesh::of(&["a"]).await;
+        let far = mesh.join("b").await;
+        let relay = Relay::before(far.listen, passes_udp).await;
+        mesh.introduce(&[("b", relay.address)]);
+        let way = Some(if passes_udp { Transport::Quic } else { Transport::Tcp });
+        eventually("it is dialled", || transport(&mesh) == way).await;
+        let (tunnel, node, head) = (mesh.tunnel("a"), "b".into(), head("GET", "/none"));
+        let carriages: [StreamIdCell; 3] = Default::default();
+        let [http, tcp, udp] = carriages.clone().map(|carriage| StreamHeader { carriage: Some(carriage), ..header() });
+        let (http, tcp, udp) = tokio::join!(
+            tunnel.http(&node, http, &head, AttemptBody::empty()),
+            tunnel.connect(&node, tcp),
+            tunnel.flow(&node, udp)
+        );
+        assert_eq!(http.unwrap().status(), 204);
+        for failure in [tcp.err().unwrap(), udp.err().unwrap()] {
+            assert!(
+                matches!(failure.kind, TunnelFailureKind::Refused(StreamRefusal::NotHere)),
+                "not the host's: {failure:?}"
+            );
+        }
+        let [http, tcp, udp] = carriages.map(|carriage| carriage.stream().unwrap().connection);
+        assert!(http != tcp && tcp != udp && udp != http, "{http} {tcp} {udp}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stalled_readers_do_not_stop_other_streams_over_tcp() {
+    let mesh = Mesh::of(&["a", "b"]).await;
+    let relay = Relay::before(mesh.node("b").listen, false).await;
+    mesh.introduce(&[("b", relay.address)]);
+    eventually("it is dialled", || transport(&mesh) == Some(Transport::Tcp)).await;
+    let mut stalled = Vec::new();
+    for _ in 0..50 {
+        stalled.push(get(&mesh, "/endless").await.unwrap());
+    }
+    for _ in 0..10 {
+        assert_eq!(echo(&mesh, 1_000_000).await, 1_000_000);
+    }
+    assert_eq!(transport(&mesh), Some(Transport::Tcp));
+    drop(stalled);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_open_tunnel_moves_to_tcp_and_back() {
+    let mesh = Mesh::of(&["a", "b"]).await;
+    let relay = Relay::before(mesh.node("b").listen, true).await;
+    mesh.introduce(&[("b", relay.address)]);
+    eventually("it is dialled", || transport(&mesh) == Some(Transport::Quic)).await;
+    for (there, back) in [(false, false), (false, true), (true, false)] {
+        relay.pass_udp(there, back);
+        let blocked = Instant::now();
+        eventually("TCP takes over", || transport(&mesh) == Some(Transport::Tcp)).await;
+        assert!(blocked.elapsed() < SOON, "{:?}", blocked.elapsed());
+        for _ in 0..20 {
+            get(&mesh, "/x").await.expect("TCP carries it");
+        }
+        relay.pass_udp(true, true);
+        eventually("UDP comes back", || transport(&mesh) == Some(Transport::Quic)).await;
+        assert!(get(&mesh, "/x").await.is_ok());
+    }
+}
+
+/// What a node's tunnel says in a metric without labels, or of the peer b.
+fn gauge(mesh: &Mesh, name: &str) -> Option<f64> {
+    let mut registry = Registry::default();
+    mesh.tunnel("a").metrics().register(&mut registry);
+    let mut text = String::new();
+    prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
+    let mut values = text.lines().filter_map(|line| line.strip_prefix("meshgate_tunnel_")?.strip_prefix(name));
+    values.find_map(|rest| rest.strip_prefix("{peer=\"b\"}").unwrap_or(rest).strip_prefix(' ')?.parse().ok())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn metrics_show_the_path_and_what_it_loses() {
+    let mesh = Mesh::of(&["a", "b"]).await;
+    let relay = Relay::before(mesh.node("b").listen, true).await;
+    mesh.introduce(&[("b", relay.address)]);
+    eventually("it is dialled", || transport(&mesh) == Some(Transport::Quic)).await;
+    assert_eq!(echo(&mesh, 1_000_000).await, 1_000_000);
+    let shown = |name| gauge(&mesh, name).unwrap_or_default();
+    // Of a path on one machine: no time at all would be a gauge that nobody sets.
+    eventually("the round trip", || (0.000_001..1.0).contains(&shown("rtt_seconds"))).await;
+    eventually("the packets' size", || (1200.0..=65_527.0).contains(&shown("path_mtu_bytes"))).await;
+    let stats = mesh.tunnel("a").stats(&"b".into()).unwrap();
+    assert_eq!(gauge(&mesh, "gso_enabled"), Some(f64::from(u8::from(stats.gso))));
+    assert_eq!((gauge(&mesh, "fallback"), shown("connections")), (Some(0.0), 1.0));
+
+    // Shorter than what makes a path doubtful.
+    let before = shown("lost_packets_total");
+    relay.pass_udp(false, true);
+    let asked = async { get(&mesh, "/x").await.map(drop) };
+    let passes = async {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        relay.pass_udp(true, true);
+    };
+    let (answered, ()) = tokio::join!(asked, passes);
+    answered.unwrap();
+    eventually("what was lost", || shown("lost_packets_total") > before).await;
+
+    relay.pass_udp(false, false);
+    eventually("TCP takes over", || shown("fallback") == 1.0).await;
+    relay.pass_udp(true, true);
+    eventually("UDP comes back", || gauge(&mesh, "fallback") == Some(0.0)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn strangers_get_nothing_over_tcp() {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    let mesh = Mesh::of(&["a", "b"]).await;
+    let mut stranger = TcpStream::connect(mesh.node("b").listen).await.unwrap();
+    stranger.write_all(&[0, 3, 1, 2, 3]).await.unwrap();
+    let mut answer = Vec::new();
+    // A TLS alert at most, and the end.
+    let _ = tokio::time::timeout(LONG, stranger.read_to_end(&mut answer)).await.expect("closed in time");
+    assert!(answer.len() <= 16, "{answer:?}");
+    // A member of another mesh speaks TLS, and is refused.
+    let other = Mesh::of(&["b"]).await;
+    other.introduce(&[("a", mesh.node("a").listen)]);
+    let failed = other.tunnel("b").http(&"a".into(), header(), &head("GET", "/x"), AttemptBody::empty()).await.err();
+    assert!(failed.expect("refused").certainly_unsent());
+    assert_eq!(mesh.node("a").host.connects.load(Ordering::SeqCst), 0);
+}
