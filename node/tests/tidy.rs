@@ -114,8 +114,8 @@ const SPAWNS: &[(&str, &str)] = &[
     ("node/http/src/http2/duplex.rs", "delays a reset: bounded in time"),
     ("node/replica/src/replicate/store/mod.rs", "the disk writer's thread: joined by the replica's future"),
     ("node/runtime/src/watchdog.rs", "logs the last message before the process exits"),
-    ("node/tunnel/src/client.rs", "uploads one request's body: aborted with its response"),
-    ("node/tunnel/src/udp.rs", "sends the packets that a socket holds back: one at a time, and ends with that"),
+    ("node/tunnel/src/outbound/client.rs", "uploads one request's body: aborted with its response"),
+    ("node/tunnel/src/socket/udp.rs", "sends the packets that a socket holds back: one at a time, and ends with that"),
 ];
 
 const MAX_FILE: usize = 500;

@@ -9,11 +9,11 @@ use bytes::{BufMut as _, Bytes};
 use meshgate_identity::NodeName;
 use meshgate_runtime::timer::within;
 
-use super::class::Class;
-use super::codec::{self, Malformed};
-use super::frame::{ABANDONED, FrameReader, FrameWriter, Incoming, Kind, MALFORMED, StreamError, TIMED_OUT};
-use super::open::Opened;
-use super::{InboundConnector, StreamRefusal, Tunnel, TunnelFailureKind};
+use crate::pool::class::Class;
+use crate::protocol::codec::{self, Malformed};
+use crate::protocol::frame::{ABANDONED, FrameReader, FrameWriter, Incoming, Kind, MALFORMED, StreamError, TIMED_OUT};
+use crate::outbound::open::Opened;
+use crate::{InboundConnector, StreamRefusal, Tunnel, TunnelFailureKind};
 
 /// Maximum length of the body of a call, and of its reply.
 pub const MAX_CALL_BODY: usize = 64 * 1024;

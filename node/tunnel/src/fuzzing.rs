@@ -8,8 +8,8 @@ use http::HeaderMap;
 use http::uri::PathAndQuery;
 use quinn::ReadError;
 
-use crate::codec;
-use crate::frame::{ChunkSource, FrameReader, Incoming, Kind};
+use crate::protocol::codec;
+use crate::protocol::frame::{ChunkSource, FrameReader, Incoming, Kind};
 
 /// A stream whose packets have all arrived.
 struct Packets(std::vec::IntoIter<Bytes>);

@@ -15,11 +15,11 @@ use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
-use super::dialler::Dialler;
-use super::endpoint::{CONTROL_ALPN, Underlay};
-use super::metrics::TunnelMetrics;
-use super::tcp::Carrier;
-use super::window::Window;
+use crate::pool::dialler::Dialler;
+use crate::socket::endpoint::{CONTROL_ALPN, Underlay};
+use crate::metrics::TunnelMetrics;
+use crate::socket::tcp::Carrier;
+use crate::socket::window::Window;
 use crate::liveness::{LivenessMonitor, SILENT_TICKS, TICK};
 
 /// Maximum length of a gossip message, in bytes.

@@ -6,9 +6,9 @@ use std::sync::atomic::Ordering;
 
 use meshgate_identity::NodeName;
 
-use super::class::Class;
-use super::shared::Shared;
-use super::{TunnelMetrics, TunnelStats};
+use crate::pool::class::Class;
+use crate::shared::Shared;
+use crate::{TunnelMetrics, TunnelStats};
 
 /// A handle for opening streams to other nodes. Cheap to clone, and usable from any thread.
 #[derive(Clone)]

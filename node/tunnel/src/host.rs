@@ -11,7 +11,7 @@ use meshgate_identity::NodeName;
 use tokio::net::UdpSocket;
 use tokio_util::sync::CancellationToken;
 
-use super::{StreamHeader, StreamRefusal};
+use crate::{StreamHeader, StreamRefusal};
 
 /// The upstream connection of an admitted stream.
 pub struct Admitted<T> {

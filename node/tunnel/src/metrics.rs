@@ -14,7 +14,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
 
-use super::{StreamRefusal, Transport, TunnelFailureKind, TunnelStats};
+use crate::{StreamRefusal, Transport, TunnelFailureKind, TunnelStats};
 
 /// How long the counters of a peer outlive its entry in the directory. A dead peer is removed within seconds, often
 /// before its failures have been scraped.

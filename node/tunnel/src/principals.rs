@@ -15,9 +15,9 @@ use quinn::Connection;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
-use super::StreamPrincipal;
-use super::codec::{self, Proof};
-use super::frame::StreamError;
+use crate::StreamPrincipal;
+use crate::protocol::codec::{self, Proof};
+use crate::protocol::frame::StreamError;
 
 /// Principal number of a stream that states none, as from an older peer.
 pub(super) const UNSPECIFIED: u32 = 0;

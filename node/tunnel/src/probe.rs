@@ -14,10 +14,10 @@ use quinn::Connection;
 use rustix::net::sockopt;
 use tokio::time::{Instant, timeout_at};
 
-use super::dialler::Dialler;
-use super::endpoint::{self, CLOSE_NORMAL, CLOSE_TIMEOUT, HTTP_ALPN, INITIAL_MTU, MAX_MTU, Underlay};
-use super::window::Window;
-use super::{Transport, Tunnel};
+use crate::pool::dialler::Dialler;
+use crate::socket::endpoint::{self, CLOSE_NORMAL, CLOSE_TIMEOUT, HTTP_ALPN, INITIAL_MTU, MAX_MTU, Underlay};
+use crate::socket::window::Window;
+use crate::{Transport, Tunnel};
 
 /// The longest that [`Tunnel::probe`] takes.
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(8);
@@ -137,7 +137,7 @@ impl Path<'_> {
     /// Sends data over the TCP fallback. The peer acknowledges the unidirectional stream, and never reads it.
     async fn over_tcp(&self, found: &mut TunnelProbe) -> Result<(), String> {
         let Dialler { config, tls, .. } = &self.dialler;
-        let (connection, mut carrier) = super::tcp::dial(config, tls, Some(self.node), self.address, HTTP_ALPN).await?;
+        let (connection, mut carrier) = crate::socket::tcp::dial(config, tls, Some(self.node), self.address, HTTP_ALPN).await?;
         found.transport = Some(Transport::Tcp);
         let sent = async {
             let mut stream = connection.open_uni().await.map_err(|error| error.to_string())?;

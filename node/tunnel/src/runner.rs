@@ -14,18 +14,19 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
-use super::dialler::Dialler;
-use super::endpoint::CLOSE_TIMEOUT;
-use super::gossip::{self, GossipChannel, GossipEnds};
-use super::inbound::StreamServer;
-use super::liveness::TICK;
-use super::peers::MAX_SHARDS;
-use super::server::{self, ConnectionServer, MAX_CONNECTIONS};
-use super::shard::{DialRequest, Shard};
-use super::shared::Shared;
-use super::steering::Group;
-use super::worker::{TunnelWorker, WorkerContext};
-use super::{InboundConnector, Tunnel, TunnelConfig, TunnelError, endpoint, tcp};
+use crate::pool::dialler::Dialler;
+use crate::socket::endpoint::CLOSE_TIMEOUT;
+use crate::gossip::{self, GossipChannel, GossipEnds};
+use crate::inbound::StreamServer;
+use crate::liveness::TICK;
+use crate::pool::peers::MAX_SHARDS;
+use crate::inbound::server::{self, ConnectionServer, MAX_CONNECTIONS};
+use crate::pool::shard::{DialRequest, Shard};
+use crate::shared::Shared;
+use crate::socket::steering::Group;
+use crate::worker::{TunnelWorker, WorkerContext};
+use crate::{InboundConnector, Tunnel, TunnelConfig, TunnelError};
+use crate::socket::{endpoint, tcp};
 
 /// Attempts to find an ephemeral port that is free for both UDP and TCP.
 const PORT_ATTEMPTS: usize = 8;

@@ -6,10 +6,10 @@ use std::time::Instant;
 
 use tokio::sync::Semaphore;
 
-use super::peers::Peers;
-use super::probe::MAX_PROBES;
-use super::shard::Shard;
-use super::{TunnelConfig, TunnelMetrics};
+use crate::pool::peers::Peers;
+use crate::probe::MAX_PROBES;
+use crate::pool::shard::Shard;
+use crate::{TunnelConfig, TunnelMetrics};
 
 /// State shared by the handles, the runner and the workers.
 pub(super) struct Shared {

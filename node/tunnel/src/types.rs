@@ -8,7 +8,7 @@ use std::time::Duration;
 use meshgate_identity::{NodeIdentity, NodeName, Workloads};
 use tokio::sync::watch;
 
-use super::StreamRefusal;
+use crate::StreamRefusal;
 
 /// The tunnel address of each peer.
 pub type PeerDirectory = watch::Receiver<Arc<HashMap<NodeName, SocketAddr>>>;

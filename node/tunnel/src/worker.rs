@@ -11,15 +11,16 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use super::dialler::Dialler;
-use super::gossip::Received;
-use super::inbound::StreamServer;
-use super::liveness::TICK;
-use super::peers::{Peer, spread};
-use super::server::{ConnectionServer, MAX_CONNECTIONS};
-use super::shard::{self, DialRequest, Shard};
-use super::shared::Shared;
-use super::{InboundConnector, TunnelConfig, TunnelError, TunnelMetrics, endpoint};
+use crate::pool::dialler::Dialler;
+use crate::gossip::Received;
+use crate::inbound::StreamServer;
+use crate::liveness::TICK;
+use crate::pool::peers::{Peer, spread};
+use crate::inbound::server::{ConnectionServer, MAX_CONNECTIONS};
+use crate::pool::shard::{self, DialRequest, Shard};
+use crate::shared::Shared;
+use crate::{InboundConnector, TunnelConfig, TunnelError, TunnelMetrics};
+use crate::socket::{endpoint};
 
 /// What all workers have in common.
 #[derive(Clone)]

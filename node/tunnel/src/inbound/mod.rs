@@ -1,0 +1,424 @@
+//! The receiving side: accepts streams from peers and connects them to this node's pods through [`InboundConnector`].
+
+pub(crate) mod server;
+mod upgrade_body;
+
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use http::{Request, Response};
+use http_body::Body as _;
+use http_body_util::BodyExt as _;
+use meshgate_http::relay::{Interim, Upgraded};
+use meshgate_http::{Body, BodyError};
+use meshgate_identity::NodeName;
+use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_runtime::handover::Handover;
+use meshgate_runtime::timer::{CoarseTimer, Deadline, within};
+use quinn::{Connection, RecvStream, SendStream};
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+use crate::protocol::flow::{FlowEnd, Flows};
+use crate::protocol::frame::{
+    ABANDONED, ACCESS_REVOKED, FrameReader, FrameWriter, FramedBody, INVALID_RESPONSE, Incoming, Kind, MALFORMED,
+    REVOKED, StreamError, TIMED_OUT, TLS_FAILED, TLS_UNSENT, UNSENT, UPSTREAM_FAILED,
+};
+use crate::metrics::{TunnelMetrics, refusal_reason};
+use crate::{Admitted, ClientConnection, Connected, ConnectionName, InboundConnector, InvalidResponse, PodConnection, Revoked, StreamHeader, StreamRefusal, TlsFailure, Unsent, call};
+use crate::protocol::{codec, raw};
+use crate::principals::VerifiedPrincipals;
+use crate::shared::Shared;
+use crate::inbound::upgrade_body::UpgradeBody;
+
+/// Timeout for reading the opening frames of a stream.
+const OPENING_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for connecting to a pod, including any wait for a newer snapshot. It is below the sender's accept timeout.
+const POD_CONNECT_TIMEOUT: Duration = Duration::from_millis(4500);
+/// How long the timer sleeps while no stream needs it.
+const IDLE_SLEEP: Duration = Duration::from_secs(3600);
+
+/// The connection on which an inbound stream arrived.
+pub(super) struct InboundConnection {
+    pub peer: NodeName,
+    pub connection: Connection,
+    pub name: ConnectionName,
+    pub flows: Flows,
+    pub principals: VerifiedPrincipals,
+}
+
+/// Serves inbound streams.
+pub(super) struct StreamServer {
+    pub host: Arc<dyn InboundConnector>,
+    pub drain: Drain,
+    pub handover: Handover,
+    pub metrics: TunnelMetrics,
+    permits: Arc<Semaphore>,
+    timer: CoarseTimer,
+}
+
+impl StreamServer {
+    pub(super) fn new(host: Arc<dyn InboundConnector>, drain: Drain, handover: Handover, shared: &Shared) -> Self {
+        let (metrics, permits) = (shared.metrics.clone(), Arc::clone(&shared.inbound_permits));
+        StreamServer { host, drain, handover, metrics, permits, timer: CoarseTimer::default() }
+    }
+
+    /// Drives the timer of the streams. Never returns.
+    pub(super) async fn keep_time(&self) {
+        loop {
+            self.timer.due(IDLE_SLEEP).await;
+            self.timer.tick();
+        }
+    }
+
+    /// Serves one stream to its end.
+    pub(super) async fn serve(self: Arc<Self>, origin: Arc<InboundConnection>, send: SendStream, receive: RecvStream) {
+        let (stream, stopped) = (send.id().index(), send.stopped());
+        let mut writer = FrameWriter::new(send, ABANDONED);
+        let reader = FrameReader::new(receive);
+        let gone = async {
+            // `Ok(None)` means that the sender received everything. The other direction may still be in use.
+            if let Ok(None) = stopped.await {
+                std::future::pending::<()>().await;
+            }
+        };
+        let mut gone = pin!(gone);
+        let result = tokio::select! {
+            biased;
+            result = self.exchange(&origin, &mut writer, reader) => result,
+            // The sender cancelled. Drop everything, including the upstream connection.
+            () = &mut gone => return self.metrics.hosted("client_gone"),
+        };
+        let InboundConnection { peer, name: connection, .. } = &*origin;
+        match result {
+            Ok(word) => self.metrics.hosted(word),
+            Err(StreamError::Malformed(error)) => {
+                tracing::debug!(%peer, %connection, stream, %error, "stream refused");
+                writer.reset(MALFORMED);
+                self.metrics.hosted("malformed");
+            }
+            Err(error) => {
+                tracing::debug!(%peer, %connection, stream, %error, "inbound stream failed");
+                self.metrics.hosted("broken");
+            }
+        }
+    }
+
+    async fn exchange(
+        &self,
+        origin: &InboundConnection,
+        writer: &mut FrameWriter,
+        mut reader: FrameReader,
+    ) -> Result<&'static str, StreamError> {
+        let Some(opening) = within(OPENING_TIMEOUT, opening(&mut reader)).await else {
+            writer.reset(TIMED_OUT);
+            return Ok("too_late");
+        };
+        let (header, speaker, opened) = match opening? {
+            Opening::Stream(header, speaker, opened) => (header, speaker, opened),
+            Opening::Proof(content) => return self.verify_proof(origin, content, writer).await,
+            // A call takes no permit, so that rate limits keep working on a peer that is full of requests.
+            Opening::Call(content) => return Box::pin(call::serve(&*self.host, &origin.peer, content, writer)).await,
+        };
+        let Some(_room) = self.permits.try_acquire().ok().filter(|_| !meshgate_runtime::memory::is_shedding()) else {
+            return refuse(writer, StreamRefusal::Overloaded).await;
+        };
+        let Some((speaker, ended)) = origin.principals.principal(speaker) else {
+            self.metrics.heard("not_shown", 1);
+            return refuse(writer, StreamRefusal::Denied).await;
+        };
+        let header = StreamHeader { speaker, ..header };
+        let stream = self.stream(origin, header, opened, (&mut *writer, reader));
+        let served = until(ended.as_ref(), pin!(stream)).await;
+        served.unwrap_or_else(|| Ok(reset_revoked(writer)))
+    }
+
+    /// Verifies a workload identity proof, and accepts or refuses it.
+    async fn verify_proof(
+        &self,
+        origin: &InboundConnection,
+        content: Bytes,
+        writer: &mut FrameWriter,
+    ) -> Result<&'static str, StreamError> {
+        if let Some(reason) = origin.principals.verify(&origin.connection, content)? {
+            self.metrics.heard(reason, 1);
+            return refuse(writer, StreamRefusal::Denied).await;
+        }
+        self.metrics.heard("ok", 1);
+        writer.queue(Kind::Accepted, |_| {});
+        writer.finish().await?;
+        Ok("identity")
+    }
+
+    async fn stream(
+        &self,
+        origin: &InboundConnection,
+        header: StreamHeader,
+        opened: Opened,
+        (writer, reader): (&mut FrameWriter, FrameReader),
+    ) -> Result<&'static str, StreamError> {
+        let peer = &origin.peer;
+        let (request, end) = match opened {
+            Opened::Request(request, end) => (*request, end),
+            // Boxed, so that these large futures do not enlarge the future of every request.
+            Opened::Connection => return Box::pin(self.connection(peer, header, writer, reader)).await,
+            Opened::Flow => return Box::pin(self.flow(origin, header, (writer, reader))).await,
+        };
+        let Admitted { pod, ended, held: _held } = match self.connect(self.host.connect(peer, header)).await {
+            Ok(admitted) => admitted,
+            Err(refusal) => return refuse(writer, refusal).await,
+        };
+        let answer = self.serve_request(peer, pod, (request, end), (&mut *writer, reader));
+        let served = until(ended.as_ref(), pin!(answer)).await;
+        served.unwrap_or_else(|| Ok(reset_revoked(writer)))
+    }
+
+    /// Forwards a request to the pod and relays the response.
+    async fn serve_request(
+        &self,
+        peer: &NodeName,
+        hosted: Box<dyn PodConnection>,
+        (request, end): (Request<()>, bool),
+        (writer, reader): (&mut FrameWriter, FrameReader),
+    ) -> Result<&'static str, StreamError> {
+        writer.set_drop_code(UPSTREAM_FAILED);
+        writer.queue(Kind::Accepted, |_| {});
+        let upgrades = request.headers().contains_key(http::header::UPGRADE);
+        // A sender with nothing more to send needs no separate packet for that, if the response follows soon.
+        let is_complete = end && !upgrades;
+        if !is_complete {
+            writer.flush().await?;
+        }
+        let (body, upgrade, _open) = if upgrades {
+            let body = UpgradeBody::new(reader, end);
+            (body.clone().boxed_unsync(), Some(body), None)
+        } else if end {
+            (meshgate_http::replay::empty(), None, Some(reader))
+        } else {
+            // The body owns the reader, so that the upstream connection can poll it from any task.
+            (FramedBody::new(reader, ()).boxed_unsync(), None, None)
+        };
+        let interim = request.extensions().get::<Interim>().cloned();
+        let sent = hosted.send(request.map(|()| body));
+        let flush_at = is_complete.then(|| self.timer.after(Duration::ZERO));
+        let mut response = match await_response(sent, writer, interim.as_ref(), flush_at).await? {
+            Ok(response) => response,
+            Err(error) => {
+                tracing::debug!(%peer, %error, "upstream failed");
+                return failed(writer, &error).await;
+            }
+        };
+        if let (Some(upgraded), Some(body)) = (response.extensions_mut().remove::<Upgraded>(), upgrade.clone()) {
+            let reader = body.into_reader().await?;
+            writer.queue(Kind::Head, |buffer| codec::encode_response(&response, false, buffer));
+            writer.flush().await?;
+            Box::pin(raw::copy(writer, reader, &upgraded)).await;
+            return Ok("upgraded");
+        }
+        let end = response.is_end_stream();
+        writer.queue(Kind::Head, |buffer| codec::encode_response(&response, end, buffer));
+        respond(writer, response.into_body()).await
+    }
+
+    /// Relays a TCP connection until it ends.
+    async fn connection(
+        &self,
+        peer: &NodeName,
+        header: StreamHeader,
+        writer: &mut FrameWriter,
+        reader: FrameReader,
+    ) -> Result<&'static str, StreamError> {
+        let Admitted { pod, ended, held: _held } = match self.connect(self.host.connect_tcp(peer, header)).await {
+            Ok(admitted) => admitted,
+            Err(refusal) => return refuse(writer, refusal).await,
+        };
+        writer.set_drop_code(UPSTREAM_FAILED);
+        writer.queue(Kind::Accepted, |_| {});
+        writer.flush().await?;
+        let served = until(ended.as_ref(), pin!(raw::join(writer, reader, pod))).await;
+        Ok(served.unwrap_or_else(|| reset_revoked(writer)))
+    }
+
+    /// Relays a UDP flow until it ends.
+    async fn flow(
+        &self,
+        origin: &InboundConnection,
+        header: StreamHeader,
+        (writer, reader): (&mut FrameWriter, FrameReader),
+    ) -> Result<&'static str, StreamError> {
+        let connected = self.connect(self.host.connect_udp(&origin.peer, header)).await;
+        let Admitted { pod, ended, held } = match connected {
+            Ok(admitted) => admitted,
+            Err(refusal) => return refuse(writer, refusal).await,
+        };
+        writer.set_drop_code(UPSTREAM_FAILED);
+        // Register the flow before accepting it, so that its first datagrams are not dropped.
+        let flows = (origin.connection.clone(), origin.flows.clone());
+        let mut end = FlowEnd::new(flows, (&mut *writer, reader), held);
+        end.accept().await?;
+        let served = until(ended.as_ref(), pin!(end.serve(pod))).await;
+        Ok(served.unwrap_or_else(|| reset_revoked(writer)))
+    }
+
+    async fn connect<T>(&self, connected: Connected<T>) -> Result<Admitted<T>, StreamRefusal> {
+        // A replaced process still reaches the pods, and a sender may have no connection to its successor yet.
+        if self.drain.phase() >= Phase::Draining && self.handover.is_active() {
+            return Err(StreamRefusal::Draining);
+        }
+        within(POD_CONNECT_TIMEOUT, connected).await.unwrap_or(Err(StreamRefusal::NotHere))
+    }
+}
+
+/// Runs `serving` to completion, or returns `None` if `ended` is cancelled first. The future is passed by reference
+/// because it is large, and passing it by value would store it three times.
+async fn until<T>(ended: Option<&CancellationToken>, serving: Pin<&mut impl Future<Output = T>>) -> Option<T> {
+    match ended {
+        Some(ended) => ended.run_until_cancelled(serving).await,
+        None => Some(serving.await),
+    }
+}
+
+/// Resets a stream whose identity expired or whose access was revoked.
+fn reset_revoked(writer: &mut FrameWriter) -> &'static str {
+    writer.reset(ACCESS_REVOKED);
+    "cut"
+}
+
+/// The kind of traffic that a stream carries.
+enum Opened {
+    /// A request, and whether it has no body.
+    Request(Box<Request<()>>, bool),
+    /// A TCP connection.
+    Connection,
+    /// A UDP flow.
+    Flow,
+}
+
+/// The opening frames of a stream, decoded.
+enum Opening {
+    /// A data stream, with its header and principal number.
+    Stream(StreamHeader, u32, Opened),
+    /// A workload identity proof.
+    Proof(Bytes),
+    /// A call from the peer itself.
+    Call(Bytes),
+}
+
+async fn opening(reader: &mut FrameReader) -> Result<Opening, StreamError> {
+    let (mut proxied, mut first) = (None, reader.next().await?);
+    let login = matches!(first, Incoming::Frame(Kind::Login, _));
+    if login {
+        first = reader.next().await?;
+    }
+    if let Incoming::Frame(Kind::Proxied, content) = first {
+        proxied = Some(codec::decode_proxied(content)?);
+        first = reader.next().await?;
+    }
+    let Incoming::Frame(kind, content) = first else {
+        return Err(codec::Malformed("a stream must open with a header").into());
+    };
+    if kind == Kind::Prove && proxied.is_none() {
+        return Ok(Opening::Proof(content));
+    }
+    // A stream that says anything about a client is not the peer's own.
+    if kind == Kind::Call && proxied.is_none() && !login {
+        return Ok(Opening::Call(content));
+    }
+    let secure = matches!(kind, Kind::OpenSecure | Kind::ConnectSecure);
+    if !secure && !matches!(kind, Kind::Open | Kind::Connect | Kind::Flow) {
+        return Err(codec::Malformed("a stream must open with a header").into());
+    }
+    let (header, speaker) = codec::decode_header(content)?;
+    let connection = header.connection.map(|connection| ClientConnection { login, ..connection });
+    let header = StreamHeader { proxied, connection, ..header };
+    if header.secure.is_some() != secure {
+        return Err(codec::Malformed("the frame kind and the stream header disagree about TLS").into());
+    }
+    match kind {
+        Kind::Connect | Kind::ConnectSecure => return Ok(Opening::Stream(header, speaker, Opened::Connection)),
+        Kind::Flow => return Ok(Opening::Stream(header, speaker, Opened::Flow)),
+        _ => {}
+    }
+    let Incoming::Frame(Kind::Head, content) = reader.next().await? else {
+        return Err(codec::Malformed("expected a request head after the stream header").into());
+    };
+    let (request, end) = codec::decode_request(content)?;
+    Ok(Opening::Stream(header, speaker, Opened::Request(Box::new(request), end)))
+}
+
+/// Waits for the final response, and forwards 1xx responses as they arrive. Flushes the writer at `flush_at`.
+async fn await_response<T>(
+    mut sent: BoxFuture<'_, T>,
+    writer: &mut FrameWriter,
+    interim: Option<&Interim>,
+    mut flush_at: Option<Deadline>,
+) -> Result<T, StreamError> {
+    loop {
+        let mut came = false;
+        let answer = poll_fn(|cx| {
+            let answer = sent.as_mut().poll(cx);
+            while let Some((status, headers)) = interim.and_then(Interim::take) {
+                let mut response = Response::new(());
+                (*response.status_mut(), *response.headers_mut()) = (status, headers);
+                writer.queue(Kind::Interim, |buffer| codec::encode_response(&response, false, buffer));
+                came = true;
+            }
+            match answer {
+                Poll::Ready(answer) => Poll::Ready(Some(answer)),
+                Poll::Pending if came => Poll::Ready(None),
+                Poll::Pending => flush_at.as_mut().map_or(Poll::Pending, |at| Pin::new(at).poll(cx).map(|()| None)),
+            }
+        })
+        .await;
+        if let Some(answer) = answer {
+            return Ok(answer);
+        }
+        flush_at = None;
+        writer.flush().await?;
+    }
+}
+
+async fn refuse(writer: &mut FrameWriter, refusal: StreamRefusal) -> Result<&'static str, StreamError> {
+    let content = codec::encode_refusal(refusal);
+    writer.queue(Kind::Refused, |buffer| buffer.extend_from_slice(&content));
+    writer.finish().await?;
+    Ok(refusal_reason(refusal))
+}
+
+/// Reports an upstream failure with a frame, because a reset would overtake and discard earlier data.
+async fn failed(writer: &mut FrameWriter, error: &BodyError) -> Result<&'static str, StreamError> {
+    let (content, word): (&[u8], _) = match error {
+        error if error.downcast_ref().is_some_and(|Unsent(cause)| cause.is::<TlsFailure>()) => {
+            (TLS_UNSENT, refusal_reason(StreamRefusal::TlsFailed))
+        }
+        error if error.is::<TlsFailure>() => (TLS_FAILED, refusal_reason(StreamRefusal::TlsFailed)),
+        error if error.is::<Unsent>() => (UNSENT, "upstream_failed"),
+        error if error.is::<InvalidResponse>() => (INVALID_RESPONSE, "upstream_failed"),
+        error if error.is::<Revoked>() => (REVOKED, "revoked"),
+        _ => (&[], "upstream_failed"),
+    };
+    writer.queue(Kind::Failed, |buffer| buffer.extend_from_slice(content));
+    writer.finish().await?;
+    Ok(word)
+}
+
+async fn respond(writer: &mut FrameWriter, mut body: Body) -> Result<&'static str, StreamError> {
+    while !body.is_end_stream() {
+        match writer.next_of(&mut body).await? {
+            Some(Ok(frame)) => writer.queue_body(frame),
+            Some(Err(error)) => {
+                tracing::debug!(%error, "upstream response body failed");
+                return failed(writer, &error).await;
+            }
+            None => break,
+        }
+    }
+    writer.queue_end();
+    writer.finish().await?;
+    Ok("ok")
+}

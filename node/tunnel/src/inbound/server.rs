@@ -1,0 +1,223 @@
+//! Accepts connections from peers over UDP and TCP, authenticates them, and hands their streams on.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use meshgate_identity::{NodeIdentity, NodeName, Trust};
+use meshgate_runtime::timer;
+use quinn::crypto::rustls::HandshakeData;
+use quinn::{Connection, Endpoint, Incoming, ServerConfig, VarInt};
+use rustls_pki_types::CertificateDer;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Semaphore, mpsc};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::socket::cid_filter::requested_window;
+use crate::pool::dialler::Dialler;
+use crate::socket::endpoint::{CLOSE_NORMAL, CLOSE_TIMEOUT, CONNECT_TIMEOUT, Underlay};
+use crate::protocol::flow::Flows;
+use crate::inbound::{InboundConnection, StreamServer};
+use crate::principals::VerifiedPrincipals;
+use crate::socket::tcp::Carrier;
+use crate::socket::window::{MAX_STREAMS, Window};
+use crate::{ConnectionName, TunnelError, gossip};
+use crate::socket::{endpoint};
+use crate::pool::{retire};
+
+/// Maximum concurrent tasks of one inbound connection: QUIC's stream limit, plus as many for gossip.
+const MAX_CONNECTION_TASKS: usize = 2 * MAX_STREAMS as usize;
+/// Maximum inbound connections: over UDP and over TCP on the tunnel's thread, and on all worker threads together.
+pub(crate) const MAX_CONNECTIONS: usize = 4096;
+/// Maximum TCP connections that have not finished their handshake.
+const MAX_HANDSHAKES: usize = 64;
+/// Pause after a failed accept, which means a lack of file descriptors or memory.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// Interval of the check for expired workload certificates of peers.
+const EXPIRY_CHECK: Duration = Duration::from_secs(5);
+const CLOSE_REFUSED: VarInt = VarInt::from_u32(1);
+
+/// The context of an inbound connection's task.
+#[derive(Clone)]
+pub(crate) struct ConnectionServer {
+    pub streams: Arc<StreamServer>,
+    gossip: mpsc::Sender<gossip::Received>,
+    trust: Trust,
+    /// The configuration for a connection that asks for large windows.
+    large: Arc<ServerConfig>,
+}
+
+impl ConnectionServer {
+    pub(crate) fn new(
+        streams: StreamServer,
+        gossip: mpsc::Sender<gossip::Received>,
+        identity: &NodeIdentity,
+    ) -> Result<Self, TunnelError> {
+        let large = Arc::new(endpoint::server_config(identity, Underlay::Udp, Window::Large)?);
+        Ok(ConnectionServer { streams: Arc::new(streams), gossip, trust: identity.trust().clone(), large })
+    }
+
+    /// Accepts and serves connections over UDP, at most `limit` at once, until the endpoint is closed.
+    pub(crate) async fn accept_udp(self, endpoint: Endpoint, limit: usize) {
+        let mut tasks: JoinSet<()> = JoinSet::new();
+        loop {
+            tokio::select! {
+                incoming = endpoint.accept() => match incoming {
+                    Some(incoming) if tasks.len() >= limit => incoming.ignore(),
+                    Some(incoming) => drop(tasks.spawn(self.clone().accept(incoming))),
+                    None => return,
+                },
+                Some(_) = tasks.join_next(), if !tasks.is_empty() => {}
+            }
+        }
+    }
+
+    async fn accept(self, incoming: Incoming) {
+        let accepted = match requested_window(&incoming.orig_dst_cid()) {
+            Window::Small => incoming.accept(),
+            Window::Large => incoming.accept_with(Arc::clone(&self.large)),
+        };
+        let Ok(connecting) = accepted else { return };
+        match timeout(CONNECT_TIMEOUT, connecting).await {
+            Ok(Ok(connection)) => self.serve(connection).await,
+            Ok(Err(error)) => tracing::debug!(target: "meshgate_tunnel::server", %error, "incoming tunnel refused"),
+            Err(_) => tracing::debug!(target: "meshgate_tunnel::server", "incoming tunnel: handshake timed out"),
+        }
+    }
+
+    async fn serve(self, connection: Connection) {
+        let Some((node, control)) = self.authenticate(&connection) else {
+            connection.close(CLOSE_REFUSED, b"identity");
+            return;
+        };
+        if control {
+            let handover = self.streams.handover.clone();
+            // Gossip is for the active process. The sender dials again, and reaches that one.
+            tokio::select! {
+                () = self.serve_gossip(connection.clone(), node) => {}
+                () = handover.passive() => connection.close(CLOSE_NORMAL, b"replaced"),
+            }
+        } else {
+            self.serve_streams(connection, node).await;
+        }
+    }
+
+    /// Receives gossip until the connection ends.
+    async fn serve_gossip(self, connection: Connection, node: NodeName) {
+        let mut tasks: JoinSet<()> = JoinSet::new();
+        while let Ok(stream) = connection.accept_uni().await {
+            let metrics = self.streams.metrics.clone();
+            tasks.spawn(gossip::receive(stream, node.clone(), self.gossip.clone(), metrics));
+            reap_tasks(&mut tasks).await;
+        }
+    }
+
+    /// Serves streams and datagrams until the connection ends.
+    async fn serve_streams(self, connection: Connection, peer: NodeName) {
+        let mut tasks: JoinSet<()> = JoinSet::new();
+        let (flows, heard) = (Flows::default(), VerifiedPrincipals::new(self.trust));
+        let origin = Arc::new(InboundConnection {
+            peer,
+            name: ConnectionName::of(&connection),
+            connection: connection.clone(),
+            flows: flows.clone(),
+            principals: heard,
+        });
+        // A separate task, so that accepting a stream does not also poll for datagrams.
+        tasks.spawn({
+            let connection = connection.clone();
+            async move { flows.receive(&connection).await }
+        });
+        if self.streams.handover.is_enabled() {
+            tasks.spawn(retire::announce(connection.clone(), self.streams.handover.clone()));
+        }
+        let mut expiry = timer::every(EXPIRY_CHECK);
+        loop {
+            tokio::select! {
+                biased;
+                stream = connection.accept_bi() => match stream {
+                    Ok((send, receive)) => {
+                        // Boxed, because tokio copies a task's future several times.
+                        tasks.spawn(Box::pin(Arc::clone(&self.streams).serve(Arc::clone(&origin), send, receive)));
+                    }
+                    Err(_) => return,
+                },
+                _ = expiry.tick() => {
+                    let ended = origin.principals.expire();
+                    if ended > 0 {
+                        self.streams.metrics.heard("ended", ended);
+                    }
+                }
+            }
+            reap_tasks(&mut tasks).await;
+        }
+    }
+
+    /// Returns the peer's authenticated node name, and whether the connection is for gossip.
+    fn authenticate(&self, connection: &Connection) -> Option<(NodeName, bool)> {
+        let chain = connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
+        let node = self.trust.peer_node(&chain).ok()?;
+        let data = connection.handshake_data()?.downcast::<HandshakeData>().ok()?;
+        Some((node, data.protocol.as_deref() == Some(endpoint::CONTROL_ALPN)))
+    }
+}
+
+/// Reaps finished tasks, and waits for one only at the limit. Always waiting would wake the connection's task each time
+/// a stream ends.
+async fn reap_tasks(tasks: &mut JoinSet<()>) {
+    while tasks.try_join_next().is_some() {}
+    if tasks.len() >= MAX_CONNECTION_TASKS {
+        let _ = tasks.join_next().await;
+    }
+}
+
+/// Accepts TCP connections forever, and serves the QUIC connection that each one carries.
+pub(crate) async fn accept_tcp(listener: TcpListener, dialler: &Dialler, serving: &ConnectionServer) {
+    let room = Arc::new(Semaphore::new(MAX_HANDSHAKES));
+    let mut tasks: JoinSet<()> = JoinSet::new();
+    loop {
+        while tasks.try_join_next().is_some() {}
+        let Ok(permit) = room.clone().acquire_owned().await else { return };
+        let Ok((stream, from)) = serving.streams.handover.accept(&listener).await else {
+            tokio::time::sleep(ACCEPT_PAUSE).await;
+            continue;
+        };
+        if tasks.len() >= MAX_CONNECTIONS {
+            continue;
+        }
+        let (dialler, serving) = (dialler.clone(), serving.clone());
+        tasks.spawn(async move {
+            match timeout(CONNECT_TIMEOUT, accept_over_tcp(&dialler, stream, from)).await {
+                Ok(Ok((connection, mut carrier))) => {
+                    drop(permit);
+                    carrier.drive(serving.serve(connection)).await;
+                    // Let the last packets drain.
+                    let _ = timeout(CLOSE_TIMEOUT, carrier.carry()).await;
+                }
+                Ok(Err(error)) => tracing::debug!(target: "meshgate_tunnel::server", %from, %error, "incoming tunnel over TCP refused"),
+                Err(_) => tracing::debug!(target: "meshgate_tunnel::server", %from, "incoming tunnel over TCP: handshake timed out"),
+            }
+        });
+    }
+}
+
+/// Performs the TLS handshake, then accepts the one QUIC connection that the TCP connection carries.
+async fn accept_over_tcp(
+    dialler: &Dialler,
+    stream: TcpStream,
+    from: SocketAddr,
+) -> Result<(Connection, Carrier), TunnelError> {
+    let refused = |error: String| TunnelError::Config(error);
+    let (stream, _) = dialler.tls.accept(stream).await.map_err(|error| refused(error.to_string()))?;
+    let server = endpoint::server_config(&dialler.config.identity, Underlay::Tcp, Window::Small)?;
+    let mut carrier = Carrier::over(stream, from, &dialler.config, Some(server))?;
+    let endpoint = carrier.endpoint();
+    let accepted = async {
+        let incoming = endpoint.accept().await.ok_or_else(|| refused("no QUIC connection arrived".to_owned()))?;
+        incoming.await.map_err(|error| refused(error.to_string()))
+    };
+    let connection =
+        carrier.drive(accepted).await.unwrap_or_else(|| Err(refused("the connection was closed".to_owned())))?;
+    Ok((connection, carrier))
+}

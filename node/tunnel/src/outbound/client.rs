@@ -1,0 +1,310 @@
+//! The sender's side of HTTP: one stream for each request, which stays replayable until the peer accepts it.
+
+use std::pin::pin;
+
+use bytes::Bytes;
+use http::{Response, StatusCode, header, request};
+use http_body::{Body as _, Frame};
+use http_body_util::BodyExt as _;
+use meshgate_http::relay::{Interim, MAX_INTERIM, Upgraded};
+use meshgate_http::replay::AttemptBody;
+use meshgate_http::{Body, BodyError};
+use meshgate_identity::NodeName;
+use meshgate_runtime::coop;
+use tokio::task::AbortHandle;
+
+use crate::pool::class::Class;
+use crate::protocol::frame::{
+    ABANDONED, CLIENT_GONE, FrameReader, FrameWriter, FramedBody, Incoming, Kind, MALFORMED, StreamError, TIMED_OUT,
+};
+use crate::outbound::open::Opened;
+use crate::pool::peers::Slot;
+use crate::protocol::raw::Raw;
+use crate::{StreamHeader, StreamRefusal, Tunnel, TunnelFailure, TunnelFailureKind};
+use crate::protocol::{codec};
+
+impl Tunnel {
+    /// Sends a request to the endpoint on `node`.
+    ///
+    /// The head and as much of `body` as can be buffered for replay are sent at once. The rest follows when the
+    /// receiver has accepted, and a failure before then may be retried. Dropping the future or the response body resets
+    /// the stream, and the receiver drops its upstream connection.
+    pub async fn http(
+        &self,
+        node: &NodeName,
+        header: StreamHeader,
+        head: &request::Parts,
+        body: AttemptBody,
+    ) -> Result<Response<Body>, TunnelFailure> {
+        let result = self.exchange(node, header, head, body).await;
+        if let Err(failure) = &result {
+            self.shared.metrics.failed(node, &failure.kind);
+        }
+        result
+    }
+
+    async fn exchange(
+        &self,
+        node: &NodeName,
+        header: StreamHeader,
+        head: &request::Parts,
+        mut body: AttemptBody,
+    ) -> Result<Response<Body>, TunnelFailure> {
+        let opened = self.open(node, Class::Http, Some(&header)).await;
+        let Opened { shard, slot, speaker, send, receive } =
+            opened.map_err(|kind| TunnelFailure { kind, accepted: false })?;
+        let mut writer = FrameWriter::new(send, CLIENT_GONE);
+        let mut reader = FrameReader::new(receive);
+        let ended = body.is_end_stream();
+        let interim = body.take_interim();
+        // An upgraded request continues after its head, so the stream must stay open.
+        let upgrades = head.headers.contains_key(header::UPGRADE);
+        writer.queue_opening(Kind::Open, &header, speaker);
+        writer.queue(Kind::Head, |buffer| codec::encode_request(head, ended, interim.is_some(), buffer));
+        let mut upload = Upload { writer, ended, upgrades, has_body: !ended };
+        if ended && !upgrades {
+            upload.writer.queue_end();
+        }
+        let login = header.connection.is_some_and(|connection| connection.login);
+        accepted(shard.accept_failure(slot.link()), &mut upload, &mut reader, &mut body, login).await?;
+        let responded = if upgrades {
+            Box::pin(upgrade_response(reader, slot, (upload, body), interim.as_ref())).await
+        } else {
+            let upload = upload.spawn(body);
+            if upload.is_some() {
+                // Let the upload task poll the body first: after the response head it is too late for a 100.
+                coop::yield_once().await;
+            }
+            respond(reader, slot, upload, interim.as_ref()).await
+        };
+        responded.map_err(|error| match error {
+            // The receiver withdraws its acceptance.
+            StreamError::UpstreamUnsent(refusal) => {
+                TunnelFailure { kind: TunnelFailureKind::Refused(refusal), accepted: false }
+            }
+            StreamError::UpstreamTls => TunnelFailure { kind: TunnelFailureKind::PodTls, accepted: true },
+            StreamError::UpstreamBroke { heard } => {
+                TunnelFailure { kind: TunnelFailureKind::Pod { heard }, accepted: true }
+            }
+            StreamError::Revoked(_) => TunnelFailure { kind: TunnelFailureKind::Revoked, accepted: true },
+            error => TunnelFailure { kind: TunnelFailureKind::Broken(error.to_string()), accepted: true },
+        })
+    }
+}
+
+/// The sending half of a request.
+struct Upload {
+    writer: FrameWriter,
+    ended: bool,
+    /// The request asks for an upgrade, so the stream stays open after the request.
+    upgrades: bool,
+    has_body: bool,
+}
+
+enum PumpError {
+    Stream(StreamError),
+    Client(BodyError),
+}
+
+impl Upload {
+    /// Sends the queued frames and as much of `body` as its replay buffer holds. Cancel-safe: a frame taken from the
+    /// body is queued before the next await.
+    async fn pump(&mut self, body: &mut AttemptBody) -> Result<(), PumpError> {
+        loop {
+            if self.ended && self.upgrades {
+                return self.writer.flush().await.map_err(PumpError::Stream);
+            }
+            if self.ended {
+                return self.writer.finish().await.map_err(PumpError::Stream);
+            }
+            if !body.has_room() {
+                return self.writer.flush().await.map_err(PumpError::Stream);
+            }
+            let next = self.writer.next_of(body).await.map_err(PumpError::Stream)?;
+            self.take(next).map_err(PumpError::Client)?;
+        }
+    }
+
+    /// Sends the rest of `body` and leaves the stream open. Cancel-safe.
+    async fn send_rest(&mut self, body: &mut AttemptBody) -> Result<(), PumpError> {
+        while !self.ended {
+            let next = self.writer.next_of(body).await.map_err(PumpError::Stream)?;
+            self.take(next).map_err(PumpError::Client)?;
+        }
+        self.writer.flush().await.map_err(PumpError::Stream)
+    }
+
+    fn take(&mut self, frame: Option<Result<Frame<Bytes>, BodyError>>) -> Result<(), BodyError> {
+        match frame {
+            Some(Ok(frame)) => self.writer.queue_body(frame),
+            Some(Err(error)) => return Err(error),
+            None => {
+                self.ended = true;
+                self.writer.queue_end();
+            }
+        }
+        Ok(())
+    }
+
+    /// Spawns a task that sends the rest of the body while the response is read. Dropping the handle aborts it.
+    fn spawn<B>(mut self, mut rest: B) -> Option<AbortOnDrop>
+    where
+        B: http_body::Body<Data = Bytes, Error = BodyError> + Send + Unpin + 'static,
+    {
+        if self.writer.is_done() {
+            return None;
+        }
+        let task = async move {
+            while !self.ended {
+                let next = self.writer.next_of(&mut rest).await;
+                if next.is_err() || next.is_ok_and(|next| self.take(next).is_err()) {
+                    // The receiver stopped reading, or the client is gone. Dropping the writer resets the stream.
+                    return;
+                }
+            }
+            let _ = self.writer.finish().await;
+        };
+        Some(AbortOnDrop(tokio::spawn(task).abort_handle()))
+    }
+}
+
+struct AbortOnDrop(AbortHandle);
+
+impl Drop for AbortOnDrop {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// Uploads until the receiver accepts or refuses the stream. Anything but acceptance is an error.
+async fn accepted(
+    gives_up: impl Future<Output = TunnelFailureKind>,
+    upload: &mut Upload,
+    reader: &mut FrameReader,
+    body: &mut AttemptBody,
+    login: bool,
+) -> Result<(), TunnelFailure> {
+    let fail = |kind| TunnelFailure { kind, accepted: false };
+    let mut pump = pin!(upload.pump(body));
+    let mut answer = pin!(reader.next());
+    let mut gives_up = pin!(gives_up);
+    let mut pumping = true;
+    let answer = loop {
+        tokio::select! {
+            biased;
+            answer = &mut answer => match answer {
+                Err(StreamError::Reset(MALFORMED)) if login => {
+                    return Err(fail(TunnelFailureKind::Unreachable("its version cannot keep a login private".into())));
+                }
+                answer => break answer.map_err(failure_before_reply)?,
+            },
+            pumped = &mut pump, if pumping => match pumped {
+                Ok(()) => pumping = false,
+                Err(PumpError::Client(error)) => return Err(fail(TunnelFailureKind::Client(error.to_string()))),
+                // A receiver that refuses or fails stops reading. Its reply says which it was.
+                Err(PumpError::Stream(StreamError::Reset(_))) => pumping = false,
+                Err(PumpError::Stream(error)) => return Err(failure_before_reply(error)),
+            },
+            kind = &mut gives_up => return Err(fail(kind)),
+        }
+    };
+    match answer {
+        Incoming::Frame(Kind::Accepted, _) => Ok(()),
+        Incoming::Frame(Kind::Refused, content) => match codec::decode_refusal(content) {
+            Ok(refusal) => Err(fail(TunnelFailureKind::Refused(refusal))),
+            Err(error) => Err(fail(TunnelFailureKind::Broken(error.to_string()))),
+        },
+        _ => Err(fail(TunnelFailureKind::Broken("unexpected reply to the stream header".into()))),
+    }
+}
+
+/// Maps a stream error before the receiver's reply to a failure. A reset overtakes earlier data, so the reset code has
+/// to say whether the receiver had accepted.
+pub(crate) fn failure_before_reply(error: StreamError) -> TunnelFailure {
+    let accepted = matches!(error, StreamError::UpstreamFailed);
+    let kind = match error {
+        StreamError::Reset(ABANDONED | TIMED_OUT) => TunnelFailureKind::Refused(StreamRefusal::Overloaded),
+        error => TunnelFailureKind::Broken(error.to_string()),
+    };
+    TunnelFailure { kind, accepted }
+}
+
+/// Waits for the response head. The returned body reads the rest of the stream.
+async fn respond(
+    mut reader: FrameReader,
+    slot: Slot,
+    upload: Option<AbortOnDrop>,
+    interim: Option<&Interim>,
+) -> Result<Response<Body>, StreamError> {
+    let (response, end) = head(&mut reader, interim).await?;
+    rest(reader, response, end, (slot, upload)).await
+}
+
+/// Waits for the response to an upgrade request. After a 101 the stream carries unframed bytes.
+async fn upgrade_response(
+    mut reader: FrameReader,
+    slot: Slot,
+    (mut upload, mut body): (Upload, AttemptBody),
+    interim: Option<&Interim>,
+) -> Result<Response<Body>, StreamError> {
+    let (mut response, end) = {
+        let mut head = pin!(head(&mut reader, interim));
+        tokio::select! {
+            biased;
+            sent = upload.send_rest(&mut body) => match sent {
+                Err(PumpError::Client(_)) => return Err(StreamError::ClientGone),
+                // A receiver that stopped reading may still have responded.
+                Ok(()) | Err(PumpError::Stream(_)) => head.await?,
+            },
+            head = &mut head => head?,
+        }
+    };
+    if response.status() == StatusCode::SWITCHING_PROTOCOLS && !end {
+        upload.send_rest(&mut body).await.map_err(|error| match error {
+            PumpError::Stream(error) => error,
+            PumpError::Client(_) => StreamError::ClientGone,
+        })?;
+        response.extensions_mut().insert(Upgraded::new(Raw::new(upload.writer, reader, slot)));
+        return Ok(response.map(|()| meshgate_http::replay::empty()));
+    }
+    if !upload.has_body {
+        upload.writer.queue_end();
+    }
+    if upload.ended {
+        // The receiver has already responded, so it does not matter if it stopped reading.
+        let _ = upload.writer.finish().await;
+    }
+    rest(reader, response, end, (slot, upload.spawn(body))).await
+}
+
+/// Reads the final response head, and passes 1xx responses to `interim`.
+async fn head(reader: &mut FrameReader, interim: Option<&Interim>) -> Result<(Response<()>, bool), StreamError> {
+    for _ in 0..=MAX_INTERIM {
+        match reader.next().await? {
+            Incoming::Frame(Kind::Head, content) => return Ok(codec::decode_response(content)?),
+            Incoming::Frame(Kind::Interim, content) => {
+                let (parts, ()) = codec::decode_response(content)?.0.into_parts();
+                if let Some(interim) = interim {
+                    interim.put(parts.status, parts.headers);
+                }
+            }
+            _ => return Err(codec::Malformed("no response head").into()),
+        }
+    }
+    Err(codec::Malformed("too many interim responses").into())
+}
+
+async fn rest<T: Send + Unpin + 'static>(
+    mut reader: FrameReader,
+    response: Response<()>,
+    end: bool,
+    held: T,
+) -> Result<Response<Body>, StreamError> {
+    if end {
+        // The `End` frame follows at once. Reading it lets the stream close without a reset.
+        reader.next_body().await?;
+        drop(held);
+        return Ok(response.map(|()| meshgate_http::replay::empty()));
+    }
+    Ok(response.map(|()| FramedBody::new(reader, held).boxed_unsync()))
+}

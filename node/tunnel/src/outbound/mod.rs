@@ -1,0 +1,6 @@
+//! The sending side: opens streams for HTTP requests, TCP connections and UDP flows.
+
+mod client;
+pub(crate) mod open;
+mod prove;
+mod stream;

@@ -1,0 +1,96 @@
+//! The sender's side of TCP connections and UDP flows. Each opens a stream and waits for the receiver to accept it. A
+//! TCP stream then carries unframed bytes, and each direction closes separately.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meshgate_http::relay::{Flow, Stream};
+use meshgate_identity::NodeName;
+use tokio::time::timeout;
+
+use crate::pool::class::Class;
+use crate::outbound::client::failure_before_reply;
+use crate::protocol::flow::FlowEnd;
+use crate::protocol::frame::{CLIENT_GONE, FrameReader, FrameWriter, Incoming, Kind};
+use crate::outbound::open::Opened;
+use crate::protocol::raw::Raw;
+use crate::{StreamHeader, StreamRefusal, Tunnel, TunnelFailure, TunnelFailureKind};
+use crate::protocol::{codec};
+
+/// Timeout for writing the opening frames.
+const OPENING: Duration = Duration::from_secs(1);
+
+impl Tunnel {
+    /// Opens a TCP connection to the endpoint on `node`, and returns once the receiver has connected to the pod.
+    /// Dropping the stream before shutdown resets it and the pod's connection.
+    ///
+    /// # Errors
+    /// On any error, nothing was sent to the pod.
+    pub async fn connect(&self, node: &NodeName, header: StreamHeader) -> Result<Stream, TunnelFailure> {
+        let result = self.connected_stream(node, header).await;
+        result.map_err(|kind| {
+            self.shared.metrics.failed(node, &kind);
+            TunnelFailure { kind, accepted: false }
+        })
+    }
+
+    async fn connected_stream(&self, node: &NodeName, header: StreamHeader) -> Result<Stream, TunnelFailureKind> {
+        let Opened { shard, slot, speaker, send, receive } = self.open(node, Class::Tcp, Some(&header)).await?;
+        let mut writer = FrameWriter::new(send, CLIENT_GONE);
+        let mut reader = FrameReader::new(receive);
+        let gives_up = shard.accept_failure(slot.link());
+        await_acceptance(Kind::Connect, (&header, speaker), gives_up, &mut writer, &mut reader).await?;
+        Ok(Box::pin(Raw::new(writer, reader, slot)))
+    }
+
+    /// Opens a UDP flow to the endpoint on `node`.
+    ///
+    /// # Errors
+    /// On any error, nothing was sent to the pod.
+    pub async fn flow(&self, node: &NodeName, header: StreamHeader) -> Result<Box<dyn Flow>, TunnelFailure> {
+        let result = self.opened_flow(node, header).await;
+        result.map_err(|kind| {
+            self.shared.metrics.failed(node, &kind);
+            TunnelFailure { kind, accepted: false }
+        })
+    }
+
+    async fn opened_flow(&self, node: &NodeName, header: StreamHeader) -> Result<Box<dyn Flow>, TunnelFailureKind> {
+        let Opened { shard, slot, speaker, send, receive } = self.open(node, Class::Udp, Some(&header)).await?;
+        let (mut writer, mut reader) = (FrameWriter::new(send, CLIENT_GONE), FrameReader::new(receive));
+        let gives_up = shard.accept_failure(slot.link());
+        await_acceptance(Kind::Flow, (&header, speaker), gives_up, &mut writer, &mut reader).await?;
+        let link = Arc::clone(slot.link());
+        Ok(Box::new(FlowEnd::new((link.connection.clone(), link.flows.clone()), (writer, reader), slot)))
+    }
+}
+
+/// Sends the header and waits until the receiver accepts.
+async fn await_acceptance(
+    kind: Kind,
+    (header, speaker): (&StreamHeader, u32),
+    gives_up: impl Future<Output = TunnelFailureKind>,
+    writer: &mut FrameWriter,
+    reader: &mut FrameReader,
+) -> Result<(), TunnelFailureKind> {
+    let broken = |why: &str| TunnelFailureKind::Broken(why.to_owned());
+    writer.queue_opening(kind, header, speaker);
+    timeout(OPENING, writer.flush())
+        .await
+        .map_err(|_| TunnelFailureKind::Refused(StreamRefusal::Overloaded))?
+        .map_err(|error| failure_before_reply(error).kind)?;
+    let answer = tokio::select! {
+        biased;
+        answer = reader.next() => answer,
+        kind = gives_up => return Err(kind),
+    };
+    match answer {
+        Ok(Incoming::Frame(Kind::Accepted, _)) => Ok(()),
+        Ok(Incoming::Frame(Kind::Refused, content)) => match codec::decode_refusal(content) {
+            Ok(refusal) => Err(TunnelFailureKind::Refused(refusal)),
+            Err(error) => Err(broken(&error.to_string())),
+        },
+        Ok(_) => Err(broken("unexpected reply to the stream header")),
+        Err(error) => Err(failure_before_reply(error).kind),
+    }
+}

@@ -1,0 +1,186 @@
+//! One outgoing connection: its streams, its liveness and its rank for new streams.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use meshgate_identity::NodeName;
+use parking_lot::Mutex;
+use quinn::Connection;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use crate::pool::class::{Class, IDLE_TICKS};
+use crate::socket::endpoint::{CLOSE_NORMAL, Underlay};
+use crate::protocol::flow::Flows;
+use crate::liveness::{LivenessMonitor, SILENT_TICKS, SUSPECT_TICKS, probe};
+use crate::metrics::TunnelMetrics;
+use crate::principals::ProvenAccounts;
+use crate::socket::window::Window;
+use crate::{ConnectionName};
+use crate::pool::{retire};
+
+/// How long the connection to a removed peer outlives its last stream, so that the last data still arrives.
+const LINGER: Duration = Duration::from_secs(60);
+
+/// One connection that this node dialled.
+pub(crate) struct Link {
+    pub connection: Connection,
+    pub name: ConnectionName,
+    /// UDP flows on it.
+    pub flows: Flows,
+    /// The service accounts that this node has proven on it.
+    pub proven: ProvenAccounts,
+    pub(super) class: Class,
+    pub(super) window: Window,
+    pub(super) underlay: Underlay,
+    pub(super) streams: AtomicUsize,
+    liveness: Mutex<LivenessMonitor>,
+    /// The sent and lost packets that the metrics already count.
+    sent: AtomicU64,
+    lost: AtomicU64,
+    pub(super) silent_ticks: AtomicU32,
+    idle_ticks: AtomicU32,
+    closed: AtomicBool,
+    /// Whether the process at the other end has been replaced. The connection is then used only if there is no other.
+    retired: Arc<AtomicBool>,
+    _dropped: DropGuard,
+}
+
+/// What a link shares with the task that reads its connection.
+#[derive(Clone, Default)]
+pub(crate) struct Reader {
+    flows: Flows,
+    retired: Arc<AtomicBool>,
+    dropped: CancellationToken,
+}
+
+impl Reader {
+    /// Reads datagrams and signals until the connection ends. Closes it some time after its link was dropped.
+    pub(crate) async fn run(self, connection: Connection) {
+        let abandoned = async {
+            self.dropped.cancelled().await;
+            tokio::time::sleep(LINGER).await;
+        };
+        tokio::select! {
+            _ = async { tokio::join!(self.flows.receive(&connection), retire::listen(&connection, &self.retired)) } => {}
+            () = abandoned => connection.close(CLOSE_NORMAL, b"unused"),
+        }
+    }
+}
+
+/// Counts one stream against a connection until it is dropped.
+pub(crate) struct Slot(Arc<Link>);
+
+impl Slot {
+    pub(super) fn on(link: &Arc<Link>) -> Slot {
+        link.streams.fetch_add(1, Ordering::Relaxed);
+        // A short stream may start and end between two ticks.
+        link.idle_ticks.store(0, Ordering::Relaxed);
+        Slot(Arc::clone(link))
+    }
+
+    pub(crate) fn link(&self) -> &Arc<Link> {
+        &self.0
+    }
+}
+
+impl Drop for Slot {
+    fn drop(&mut self) {
+        self.0.streams.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Link {
+    pub(super) const TCP_RANK: u8 = 1;
+
+    pub(super) fn new(
+        (connection, Reader { flows, retired, dropped }): (Connection, Reader),
+        (class, window): (Class, Window),
+        below: Underlay,
+    ) -> Self {
+        Link {
+            name: ConnectionName::of(&connection),
+            connection,
+            flows,
+            proven: ProvenAccounts::default(),
+            class,
+            window,
+            underlay: below,
+            streams: AtomicUsize::new(0),
+            liveness: Mutex::default(),
+            sent: AtomicU64::new(0),
+            lost: AtomicU64::new(0),
+            silent_ticks: AtomicU32::new(0),
+            idle_ticks: AtomicU32::new(0),
+            closed: AtomicBool::new(false),
+            retired,
+            _dropped: dropped.drop_guard(),
+        }
+    }
+
+    /// Preference for new streams. Lower is better.
+    pub(super) fn rank(&self) -> u8 {
+        match self.underlay {
+            _ if self.is_retired() => 3,
+            Underlay::Udp if !self.is_suspect() => 0,
+            Underlay::Tcp => Link::TCP_RANK,
+            Underlay::Udp => 2,
+        }
+    }
+
+    pub(super) fn is_retired(&self) -> bool {
+        self.retired.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn retire(&self) {
+        self.retired.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_suspect(&self) -> bool {
+        self.silent_ticks.load(Ordering::Relaxed) >= SUSPECT_TICKS
+    }
+
+    pub(super) fn takes(&self, class: Class) -> bool {
+        self.class == class && self.usable() && self.has_room()
+    }
+
+    pub(super) fn usable(&self) -> bool {
+        !self.closed.load(Ordering::Relaxed) && !self.silent()
+    }
+
+    /// Whether the connection has been silent for too long to be used.
+    pub(crate) fn silent(&self) -> bool {
+        self.silent_ticks.load(Ordering::Relaxed) >= SILENT_TICKS
+    }
+
+    /// Takes the connection out of use, after a stream failed to open on it.
+    pub(crate) fn close(&self) {
+        self.closed.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.idle_ticks.load(Ordering::Relaxed) >= IDLE_TICKS
+    }
+
+    /// Updates liveness and metrics. Returns whether the connection is still open. It is probed while it has streams, or
+    /// if `watched` is set.
+    pub(super) fn tick(&self, node: &NodeName, metrics: &TunnelMetrics, watched: bool) -> bool {
+        let stats = self.connection.stats();
+        let more = |counted: &AtomicU64, now: u64| now.saturating_sub(counted.swap(now, Ordering::Relaxed));
+        metrics.packets(node, more(&self.sent, stats.path.sent_packets), more(&self.lost, stats.path.lost_packets));
+        if self.closed.load(Ordering::Relaxed) || self.connection.close_reason().is_some() {
+            self.closed.store(true, Ordering::Relaxed);
+            return false;
+        }
+        let has_streams = self.streams.load(Ordering::Relaxed) > 0;
+        let ticks = self.liveness.lock().tick(&stats, watched || has_streams);
+        self.silent_ticks.store(ticks, Ordering::Relaxed);
+        probe(&self.connection, ticks);
+        if !has_streams {
+            self.idle_ticks.fetch_add(1, Ordering::Relaxed);
+        } else {
+            self.idle_ticks.store(0, Ordering::Relaxed);
+        }
+        true
+    }
+}

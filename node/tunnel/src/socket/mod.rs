@@ -1,0 +1,9 @@
+//! UDP sockets, QUIC endpoints and the TCP fallback.
+
+pub(crate) mod cid_filter;
+pub(crate) mod endpoint;
+pub(crate) mod shared_socket;
+pub(crate) mod steering;
+pub(crate) mod tcp;
+mod udp;
+pub(crate) mod window;
