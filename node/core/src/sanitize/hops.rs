@@ -4,40 +4,30 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
+use ipnet::IpNet;
 use http::HeaderMap;
 
 /// A range of addresses (RFC 4632): `10.0.0.0/8`, `fd00::/8`, or one address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Cidr {
-    base: IpAddr,
-    bits: u32,
-}
+pub struct Cidr(IpNet);
 
 impl Cidr {
     /// Whether the address is in the range. An IPv4-mapped IPv6 address counts as IPv4.
     pub fn contains(&self, address: IpAddr) -> bool {
-        match (self.base, address.to_canonical()) {
-            (IpAddr::V4(base), IpAddr::V4(address)) => {
-                (base.to_bits() ^ address.to_bits()).leading_zeros() >= self.bits
-            }
-            (IpAddr::V6(base), IpAddr::V6(address)) => {
-                (base.to_bits() ^ address.to_bits()).leading_zeros() >= self.bits
-            }
-            (IpAddr::V4(_), IpAddr::V6(_)) | (IpAddr::V6(_), IpAddr::V4(_)) => false,
-        }
+        self.0.contains(&address.to_canonical())
     }
 
     /// Whether this is an IPv4 range.
     pub fn is_ipv4(&self) -> bool {
-        self.base.is_ipv4()
+        self.0.addr().is_ipv4()
     }
 
     /// The number of usable host addresses. The network address and the IPv4 broadcast address are excluded, except in
     /// ranges of one or two addresses (RFC 3021, RFC 6164).
     pub fn hosts(&self) -> u128 {
-        let free = if self.base.is_ipv4() { 32 } else { 128 } - self.bits;
+        let free = self.host_bits();
         let all = 1u128.checked_shl(free).unwrap_or(u128::MAX);
-        match (free, self.base) {
+        match (free, self.0.addr()) {
             (0 | 1, _) => all,
             (_, IpAddr::V4(_)) => all - 2,
             (_, IpAddr::V6(_)) => all - 1,
@@ -46,21 +36,21 @@ impl Cidr {
 
     /// The network address and the prefix length.
     pub fn prefix(&self) -> (IpAddr, u8) {
-        let network = match self.base {
-            IpAddr::V4(base) => IpAddr::V4((base.to_bits() & !u32::MAX.unbounded_shr(self.bits)).into()),
-            IpAddr::V6(base) => IpAddr::V6((base.to_bits() & !u128::MAX.unbounded_shr(self.bits)).into()),
-        };
-        (network, self.bits as u8)
+        (self.0.network(), self.0.prefix_len())
     }
 
     /// The n-th of [`Cidr::hosts`], counted from 0 and wrapping around.
     pub fn host(&self, n: u128) -> IpAddr {
-        let free = if self.base.is_ipv4() { 32 } else { 128 } - self.bits;
+        let free = self.host_bits();
         let offset = n % self.hosts() + u128::from(free > 1);
-        match self.prefix().0 {
+        match self.0.network() {
             IpAddr::V4(network) => IpAddr::V4((network.to_bits() | u32::try_from(offset).unwrap_or(0)).into()),
             IpAddr::V6(network) => IpAddr::V6((network.to_bits() | offset).into()),
         }
+    }
+
+    fn host_bits(&self) -> u32 {
+        (self.0.max_prefix_len() - self.0.prefix_len()).into()
     }
 }
 
@@ -73,16 +63,16 @@ impl FromStr for Cidr {
             Some((base, bits)) => (base, Some(bits)),
             None => (text, None),
         };
+        // Not ipnet's parser, which accepts ambiguous octets such as `010`.
         let base: IpAddr = base.parse().map_err(|_| bad())?;
-        let most = if base.is_ipv4() { 32 } else { 128 };
-        let bits = bits.map_or(Ok(most), str::parse).map_err(|_| bad())?;
-        if bits > most { Err(bad()) } else { Ok(Cidr { base, bits }) }
+        let Some(bits) = bits else { return Ok(Cidr(base.into())) };
+        IpNet::new(base, bits.parse().map_err(|_| bad())?).map(Cidr).map_err(|_| bad())
     }
 }
 
 impl fmt::Display for Cidr {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.base, self.bits)
+        write!(f, "{}", self.0)
     }
 }
 

@@ -135,7 +135,7 @@ fn escape(path: &[u8], at: usize) -> Option<u8> {
 }
 
 fn push_escape(text: &mut String, byte: u8) {
-    text.extend(percent::triplet(byte).map(char::from));
+    text.push_str(percent_encoding::percent_encode_byte(byte));
 }
 
 /// RFC 3986 5.2.4 on a path that starts with `/`; leaving the root is an error.
