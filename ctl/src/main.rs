@@ -19,6 +19,7 @@ mod gateways;
 mod human;
 mod interrupt;
 mod kinds;
+mod kubectl;
 mod leader;
 mod listing;
 mod manifests;

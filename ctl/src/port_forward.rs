@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader, Lines, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::process::{Child, ChildStderr, ChildStdout, Command};
+use tokio::process::{Child, ChildStderr, ChildStdout};
 use tokio::time::timeout;
 
-use crate::flags::Global;
+use crate::kubectl::{Kubectl, Limits, error_line};
 
 /// Timeout for a kubectl command, and for a port forward to start.
 pub const KUBECTL: Duration = Duration::from_secs(10);
@@ -30,14 +30,9 @@ const HELPER: &str = "meshgate-helper";
 const CONTAINER: &str = "meshgate";
 /// Maximum number of pods to try.
 const TRIES: usize = 5;
+/// Maximum size of the list of pods, which has one short line for each.
+const MAX_POD_LIST: usize = 16 << 20;
 
-/// The settings with which kubectl is run.
-#[derive(Clone, Debug)]
-pub struct Kubectl {
-    context: Option<String>,
-    kubeconfig: Option<String>,
-    namespace: String,
-}
 
 /// A running port forward. Dropping it stops kubectl.
 pub struct Forward {
@@ -72,27 +67,10 @@ impl<R: AsyncRead + Unpin, T: Unpin> AsyncRead for Owning<R, T> {
 }
 
 impl Kubectl {
-    /// Takes the settings from the global flags.
-    pub fn new(global: &Global) -> Self {
-        let (context, kubeconfig) = (global.context.clone(), global.kubeconfig.clone());
-        Kubectl { context, kubeconfig, namespace: global.system_namespace.clone() }
-    }
-
-    /// A kubectl command for meshgate's namespace. A later `--namespace` overrides that.
-    pub fn kubectl(&self) -> Command {
-        let mut command = Command::new("kubectl");
-        let flags = [("--context", &self.context), ("--kubeconfig", &self.kubeconfig)];
-        for (flag, value) in flags.into_iter().filter_map(|(flag, value)| Some((flag, value.as_ref()?))) {
-            command.arg(flag).arg(value);
-        }
-        command.args(["--namespace", &self.namespace, "--request-timeout=10s"]);
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
-        command
-    }
 
     /// Runs `meshctl relay` in a pod. Returns its input and output, which stop kubectl when dropped, and its errors.
     pub fn relay(&self, pod: &str) -> io::Result<(impl AsyncRead + AsyncWrite + Send + Unpin + use<>, ChildStderr)> {
-        let mut command = self.kubectl();
+        let mut command = self.command();
         command.args(["exec", "--request-timeout=0", "-i", pod, "-c", CONTAINER, "--", "meshctl", "relay"]);
         let mut kubectl = command.stdin(Stdio::piped()).spawn()?;
         match (kubectl.stdin.take(), kubectl.stdout.take(), kubectl.stderr.take()) {
@@ -112,16 +90,11 @@ impl Kubectl {
             r#"{range .items[*]}{.metadata.name}{" "}{.status.conditions[?(@.type=="Ready")].status}{" "}"#,
             r#"{.metadata.labels.app\.kubernetes\.io/name}{"\n"}{end}"#
         );
-        let mut command = self.kubectl();
-        command.args(["get", "pods", "-l", PODS, "--field-selector=status.phase=Running", "-o"]);
-        command.arg(format!("jsonpath={ready}"));
-        let output = timeout(KUBECTL, command.output()).await;
-        let output = output.map_err(|_| format!("kubectl did not respond within {KUBECTL:?}"))?;
-        let output = output.map_err(|error| format!("cannot run kubectl: {error}"))?;
-        if !output.status.success() {
-            return Err(format!("kubectl get pods: {}", first_line(&output.stderr)));
-        }
-        let pods = best_pods(&String::from_utf8_lossy(&output.stdout));
+        let format = format!("jsonpath={ready}");
+        let arguments = ["get", "pods", "-l", PODS, "--field-selector=status.phase=Running", "-o", &format];
+        let limits = Limits { timeout: KUBECTL, max_bytes: MAX_POD_LIST };
+        let output = self.run(&arguments, None, limits).await.map_err(|error| error.in_command("get pods"))?;
+        let pods = best_pods(&String::from_utf8_lossy(&output));
         if pods.is_empty() {
             return Err(format!("no running pod with label {PODS} in namespace {}", self.namespace));
         }
@@ -130,7 +103,7 @@ impl Kubectl {
 
     /// Forwards a local port to the admin port of a pod.
     pub async fn forward_to(&self, pod: &str) -> Result<Forward, String> {
-        let mut command = self.kubectl();
+        let mut command = self.command();
         // Let kubectl pick a free local port, because several meshctl processes may run at once.
         command.args(["port-forward", "--address=127.0.0.1", &format!("pod/{pod}"), &format!(":{PORT}")]);
         let mut kubectl = command.spawn().map_err(|error| format!("cannot run kubectl: {error}"))?;
@@ -144,7 +117,7 @@ impl Kubectl {
             Ok(_) => {
                 let output = timeout(KUBECTL, kubectl.wait_with_output()).await;
                 let stderr = output.ok().and_then(Result::ok).map(|output| output.stderr).unwrap_or_default();
-                Err(format!("kubectl port-forward: {}", first_line(&stderr)))
+                Err(format!("kubectl port-forward: {}", error_line(&stderr)))
             }
             Err(_) => Err(format!("kubectl port-forward did not start within {KUBECTL:?}")),
         }
@@ -168,11 +141,6 @@ fn forwarded(line: &str) -> Option<SocketAddr> {
     line.strip_prefix("Forwarding from ")?.split(' ').next()?.parse().ok()
 }
 
-/// The line of kubectl's error output that states the error.
-pub fn first_line(bytes: &[u8]) -> String {
-    let text = String::from_utf8_lossy(bytes);
-    crate::table::clean(text.lines().next_back().unwrap_or("exited without an error message"))
-}
 
 #[cfg(test)]
 mod tests {

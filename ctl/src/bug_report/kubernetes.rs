@@ -5,7 +5,8 @@ use meshgate_core::intent::ObjectKind;
 use serde_json::Value;
 
 use super::archive::Archive;
-use crate::doctor::cluster::{self, Cluster, Error, MANAGED, items, text};
+use crate::doctor::cluster::{self, Cluster, MANAGED, items, text};
+use crate::kubectl::Error;
 
 /// kubectl commands that run at a time.
 const CONCURRENCY: usize = 4;

@@ -7,7 +7,8 @@ use meshgate_core::intent::ObjectKind;
 use meshgate_proto::admin::ListGatewaysRequest;
 use serde_json::Value;
 
-use super::cluster::{self, Cluster, Error, MANAGED, explanation, is_true, items, name, reference, text};
+use super::cluster::{self, Cluster, MANAGED, explanation, is_true, items, name, reference, text};
+use crate::kubectl::Error;
 use super::peer::Peer;
 use super::report::{self, Check, Status};
 use crate::{human, kinds};

@@ -1,52 +1,24 @@
 //! Decides whether kubectl's cluster is the one that the mesh runs on, and reads from it within bounds.
 
-use std::fmt;
-use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
-use std::process::Stdio;
 use std::time::Duration;
 
 use meshgate_core::intent::ObjectKind;
 use serde_json::Value;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
-use tokio::time::timeout;
 
 use super::peer::Peer;
 use super::report::{self, Check, Status};
 use crate::flags::Global;
 use crate::kinds;
-use crate::port_forward::{Kubectl, first_line};
+use crate::kubectl::{Error, Kubectl, Limits};
 
-/// Timeout for one kubectl command, which may need many requests.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(45);
-/// Maximum output of one kubectl command.
-const MAX_OUTPUT: usize = 128 << 20;
+/// The bounds of one kubectl command.
+const LIMITS: Limits = Limits { timeout: Duration::from_secs(45), max_bytes: 128 << 20 };
 /// Selects the objects of an installation, whether it came from the chart or the kustomization.
 pub const PART_OF: &str = "--selector=app.kubernetes.io/part-of=meshgate";
 /// Selects the Services that meshgate creates for Gateways.
 pub const MANAGED: &str = "--selector=app.kubernetes.io/managed-by=meshgate";
 
-/// Why kubectl gave no result.
-pub enum Error {
-    /// The program is not installed.
-    NoKubectl,
-    /// The user lacks a permission.
-    Forbidden(String),
-    /// The API server does not have the kind.
-    UnknownKind,
-    /// Anything else, such as an API server that is down.
-    Other(String),
-}
-
-impl fmt::Display for Error {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Error::NoKubectl => f.write_str("kubectl is not installed"),
-            Error::UnknownKind => f.write_str("the cluster does not have this kind"),
-            Error::Forbidden(message) | Error::Other(message) => write!(f, "kubectl: {message}"),
-        }
-    }
-}
 
 /// Whether there is a cluster to check.
 pub enum Access {
@@ -129,7 +101,7 @@ pub struct Cluster {
 impl Cluster {
     /// Runs `kubectl get`, in meshgate's namespace unless the arguments choose another.
     pub async fn get(&self, resource: &str, arguments: &[&str]) -> Result<Vec<Value>, Error> {
-        objects(&self.run(&[&["get", resource, "--output=json"][..], arguments].concat(), None).await?)
+        self.kubectl.get(resource, arguments, LIMITS).await
     }
 
     /// The objects of a kind in all namespaces; none if its CRD is not installed.
@@ -140,59 +112,11 @@ impl Cluster {
         }
     }
 
+
     /// Runs kubectl and returns its output.
     pub async fn run(&self, arguments: &[&str], input: Option<&[u8]>) -> Result<Vec<u8>, Error> {
-        let mut command = self.kubectl.kubectl();
-        command.args(arguments).stdin(if input.is_some() { Stdio::piped() } else { Stdio::null() });
-        let mut child = command.spawn().map_err(|error| match error.kind() {
-            ErrorKind::NotFound => Error::NoKubectl,
-            _ => Error::Other(error.to_string()),
-        })?;
-        let (stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
-        let write = async move {
-            if let (Some(mut stdin), Some(input)) = (stdin, input) {
-                // If kubectl exits without reading, its own message says why.
-                let _ = stdin.write_all(input).await;
-            }
-            Ok::<(), io::Error>(())
-        };
-        let all = async { tokio::try_join!(write, read_bounded(stdout), read_bounded(stderr), child.wait()) };
-        let ((), stdout, stderr, status) = timeout(COMMAND_TIMEOUT, all)
-            .await
-            .map_err(|_| Error::Other(format!("no response within {COMMAND_TIMEOUT:?}")))?
-            .map_err(|error| Error::Other(error.to_string()))?;
-        match first_line(stderr.trim_ascii()) {
-            _ if status.success() => Ok(stdout),
-            message if message.contains("(Forbidden)") => Err(Error::Forbidden(message)),
-            message if message.contains("doesn't have a resource type") => Err(Error::UnknownKind),
-            message => Err(Error::Other(message)),
-        }
+        self.kubectl.run(arguments, input, LIMITS).await
     }
-}
-
-async fn read_bounded(pipe: Option<impl AsyncRead + Unpin>) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    if let Some(pipe) = pipe {
-        pipe.take(MAX_OUTPUT as u64 + 1).read_to_end(&mut bytes).await?;
-    }
-    if bytes.len() > MAX_OUTPUT {
-        return Err(io::Error::other(format!("more than {} MiB of output", MAX_OUTPUT >> 20)));
-    }
-    Ok(bytes)
-}
-
-/// Parses kubectl's JSON output, which can be nothing, a list, or a sequence of objects.
-pub(super) fn objects(output: &[u8]) -> Result<Vec<Value>, Error> {
-    let mut objects = Vec::new();
-    for document in serde_json::Deserializer::from_slice(output).into_iter::<Value>() {
-        let mut document = document.map_err(|error| Error::Other(format!("unexpected output: {error}")))?;
-        match document.get_mut("items").map(Value::take) {
-            Some(Value::Array(items)) => objects.extend(items),
-            Some(_) => {}
-            None => objects.push(document),
-        }
-    }
-    Ok(objects)
 }
 
 /// `httproutes.gateway.networking.k8s.io`, which is also the name of the CRD.

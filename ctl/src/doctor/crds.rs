@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use meshgate_core::intent::ObjectKind;
 use serde_json::Value;
 
-use super::cluster::{self, Cluster, Error, items, text};
+use super::cluster::{self, Cluster, items, text};
+use crate::kubectl::Error;
 use super::report::{self, Check, Status};
 
 const OWN_GROUP: &str = "meshgate.dev";

@@ -7,6 +7,7 @@ use meshgate_core::intent::ObjectKind;
 use serde_json::{Value, json};
 
 use super::cluster::{self, Cluster, items, text};
+use crate::kubectl;
 use super::crds::{self, Definitions};
 use super::report::{self, Check, Status};
 use super::workloads::{self, HELPER, RECONCILER, Workloads};
@@ -157,12 +158,12 @@ pub(super) async fn check(cluster: &Cluster, workloads: &Workloads, definitions:
     let list = json!({"apiVersion": "v1", "kind": "List", "items": reviews}).to_string();
     let arguments = ["create", "--filename=-", "--validate=false", "--output=json"];
     let output = cluster.run(&arguments, Some(list.as_bytes())).await;
-    let answers = match output.and_then(|output| cluster::objects(&output)) {
+    let answers = match output.and_then(|output| kubectl::objects(&output)) {
         Ok(answers) if answers.len() == needs.len() => answers,
         Ok(answers) => {
             return check.unreadable(format!("kubectl returned {} of {} reviews", answers.len(), needs.len()));
         }
-        Err(cluster::Error::Forbidden(_)) => return check.skipped("you may not create SubjectAccessReviews"),
+        Err(kubectl::Error::Forbidden(_)) => return check.skipped("you may not create SubjectAccessReviews"),
         Err(error) => return check.unreadable(error),
     };
     // kubectl creates the reviews one after the other, so the answers are in the order of the questions.

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
-use super::cluster::{self, Cluster, Error, PART_OF, items, name, reference, text};
+use super::cluster::{self, Cluster, PART_OF, items, name, reference, text};
+use crate::kubectl::Error;
 use super::peer::{self, Peer};
 use super::report::{self, Check, Status};
 use crate::human;

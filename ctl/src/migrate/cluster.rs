@@ -6,16 +6,17 @@ use std::time::Duration;
 
 use meshgate_core::intent::{ObjectKind, ObjectRef};
 use serde_json::Value;
-use tokio::time::timeout;
 
 use super::inventory::{self, Inventory};
 use crate::failure::Failure;
 use crate::flags::Global;
 use crate::output::migrate::{Severity, Step};
-use crate::port_forward::{Kubectl, first_line};
+use crate::kubectl::{Error, Kubectl, Limits};
 
 /// Timeout for one `kubectl get`, which may need many requests.
 const READ_TIMEOUT: Duration = Duration::from_secs(300);
+/// Maximum output of one `kubectl get`, which lists a kind in the whole cluster.
+const MAX_OUTPUT: usize = 2 << 30;
 
 /// The kinds that are listed, each with its resource.
 const KINDS: [(&str, &str); 7] = [
@@ -95,29 +96,12 @@ impl Cluster {
 
     /// Runs `kubectl get`. Returns `None` if the user lacks the permission.
     async fn get(&self, resource: &str, arguments: &[&str]) -> Result<Option<Vec<Value>>, Failure> {
-        let failed = |problem: String| Failure::Cluster(format!("kubectl get {resource}: {problem}"));
-        let mut command = self.kubectl.kubectl();
-        command.args(["get", resource, "--output=json"]).args(arguments);
-        let output = timeout(READ_TIMEOUT, command.output()).await;
-        let output = output.map_err(|_| failed(format!("no response within {READ_TIMEOUT:?}")))?;
-        let output = output.map_err(|error| Failure::Cluster(format!("cannot run kubectl: {error}")))?;
-        if !output.status.success() {
-            let error = String::from_utf8_lossy(&output.stderr);
+        match self.kubectl.get(resource, arguments, Limits { timeout: READ_TIMEOUT, max_bytes: MAX_OUTPUT }).await {
+            Ok(objects) => Ok(Some(objects)),
+            Err(Error::Forbidden(_)) => Ok(None),
             // The Gateway API is optional.
-            let is_unknown = resource.contains(".gateway.") && error.contains("doesn't have a resource type");
-            return match error.contains("(Forbidden)") {
-                true => Ok(None),
-                false if is_unknown => Ok(Some(Vec::new())),
-                false => Err(failed(first_line(&output.stderr))),
-            };
+            Err(Error::UnknownKind) if resource.contains(".gateway.") => Ok(Some(Vec::new())),
+            Err(error) => Err(Failure::Cluster(error.in_command(&format!("get {resource}")))),
         }
-        if output.stdout.trim_ascii().is_empty() {
-            return Ok(Some(Vec::new()));
-        }
-        let mut found: Value = serde_json::from_slice(&output.stdout).map_err(|error| failed(error.to_string()))?;
-        Ok(Some(match found.get_mut("items").map(Value::take) {
-            Some(Value::Array(items)) => items,
-            _ => vec![found],
-        }))
     }
 }
