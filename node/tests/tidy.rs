@@ -12,7 +12,7 @@ use std::process::Command;
 
 /// The crates by folder, from the top layer down. A crate depends only on crates of lower layers.
 const CRATE_LAYERS: &[&[&str]] = &[
-    &["node", "node/fuzz", "ctl", "bench"],
+    &["node", "node/fuzz", "node/testkit", "ctl", "bench"],
     &["node/demo", "node/dataplane", "node/control"],
     &["node/tunnel", "node/replica", "ctl/dashboard"],
     &["node/identity", "node/http", "node/ambient"],
@@ -138,7 +138,7 @@ impl Source {
     }
 
     fn is_test(&self) -> bool {
-        self.shown.ends_with("tests.rs") || self.shown.contains("/tests/") || self.shown.ends_with("/testing.rs")
+        self.shown.ends_with("tests.rs") || self.shown.contains("/tests/") || self.shown.ends_with("/testing.rs") || self.shown.starts_with("node/testkit/")
     }
 }
 

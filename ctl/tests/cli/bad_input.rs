@@ -6,36 +6,17 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use meshgate_testkit::manifests::{self, Service};
 use meshgate_api::Directory;
 use meshgate_core::compile::{Allocations, Compiler, Settings};
 use meshgate_core::snapshot::{Key, Kind};
 use serde_json::Value;
 
-const GOOD: &str = "\
-apiVersion: gateway.networking.k8s.io/v1
-kind: GatewayClass
-metadata: {name: meshgate}
-spec: {controllerName: meshgate.dev/gateway-controller}
----
-apiVersion: gateway.networking.k8s.io/v1
-kind: Gateway
-metadata: {name: web, namespace: shop}
-spec:
-  gatewayClassName: meshgate
-  listeners: [{name: http, port: 8080, protocol: HTTP}]
----
-apiVersion: v1
-kind: Service
-metadata: {name: cart, namespace: shop}
-spec: {ports: [{port: 80}]}
----
-apiVersion: discovery.k8s.io/v1
-kind: EndpointSlice
-metadata: {name: cart, namespace: shop, labels: {kubernetes.io/service-name: cart}}
-addressType: IPv4
-ports: [{port: 3000}]
-endpoints: [{addresses: [127.0.0.2]}]
-";
+fn valid_objects() -> String {
+let cart = Service::new("shop", "cart", "HTTPRoute");
+let slice = cart.slice(([127, 0, 0, 2], 3000).into(), None);
+manifests::join(&[manifests::gateway("shop", 8080, ""), cart.manifest(), slice])
+}
 
 /// An HTTPRoute in `shop` on host `<name>.example`, with one rule.
 fn route(name: &str, host: &str, rule: &str) -> String {
@@ -71,7 +52,7 @@ fn directory() -> tempfile::TempDir {
     let write = |name: &str, text: &str| fs::write(folder.path().join(name), text).unwrap();
     let pair = |name: &str| rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
     let (one, other) = (pair("a.example"), pair("b.example"));
-    write("00-good.yaml", GOOD);
+    write("00-good.yaml", &valid_objects());
     write("10-route.yaml", &route("good", "good", TO_CART));
     write("20-broken.yaml", "kind: HTTPRoute\nspec: [");
     write("21-unknown.yaml", "apiVersion: meshgate.dev/v1\nkind: Teapot\nmetadata: {name: brown}\n");

@@ -9,6 +9,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use meshgate_testkit::poll::eventually;
+use meshgate_testkit::manifests::gateway;
 use bytes::Bytes;
 use meshgate_api::Batch;
 use meshgate_control::elect::{self, FileCandidate, KnownEpochs};
@@ -29,19 +31,6 @@ metadata: {name: cart, namespace: shop}
 spec: {ports: [{port: 80}]}
 ";
 
-const GATEWAY: &str = "\
-apiVersion: gateway.networking.k8s.io/v1
-kind: GatewayClass
-metadata: {name: meshgate}
-spec: {controllerName: meshgate.dev/gateway-controller}
----
-apiVersion: gateway.networking.k8s.io/v1
-kind: Gateway
-metadata: {name: web, namespace: shop}
-spec:
-  gatewayClassName: meshgate
-  listeners: [{name: http, port: 8080, protocol: HTTP}]
-";
 
 fn route(path: &str) -> String {
     format!(
@@ -175,7 +164,7 @@ fn folders() -> tempfile::TempDir {
     for name in ["run", "source"] {
         fs::create_dir(folder.path().join(name)).unwrap();
     }
-    for (name, text) in [("service", SERVICE), ("gateway", GATEWAY), ("route", &route("/cart"))] {
+    for (name, text) in [("service", SERVICE), ("gateway", &gateway("shop", 8080, "")), ("route", &route("/cart"))] {
         write(folder.path(), name, text);
     }
     folder
@@ -286,11 +275,7 @@ async fn a_takeover_over_an_unmounted_source_publishes_nothing() {
     fs::create_dir(folder.path().join("source")).unwrap();
     let second = reconciler(folder.path(), 2, &applied);
     let before = applied.held();
-    let mut waited = 0;
-    while second.leader.term().is_none() && waited < 500 {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-        waited += 1;
-    }
+eventually("the second reconciler leads", || second.leader.term().is_some()).await;
     assert!(second.leader.read_now(None).await.is_err());
     assert!(before == applied.held() && second.commits.is_empty(), "the mesh goes on with what it has");
     second.end().await;
@@ -322,7 +307,7 @@ spec:
     let folder = folders();
     write(folder.path(), "secret", &secret("vault").1);
     let https = "{name: https, port: 8443, protocol: HTTPS, tls: {certificateRefs: [{name: pair, namespace: vault}]}}";
-    write(folder.path(), "gateway", &GATEWAY.replace("protocol: HTTP}", &format!("protocol: HTTP}}, {https}")));
+    write(folder.path(), "gateway", &gateway("shop", 8080, https));
     let (path, last_good) = (folder.path().join("source"), folder.path().join("run/last-good"));
     let config = SourceConfig::Directory { path: path.clone(), last_good };
     let held = |batch: Batch| batch.keys.iter().map(|change| change.key.is_some()).collect::<Vec<_>>();
@@ -348,7 +333,7 @@ async fn a_private_key_stays_out_of_what_is_published() {
     let (pair, secret) = secret("shop");
     write(folder.path(), "secret", &secret);
     let https = "{name: https, port: 8443, protocol: HTTPS, tls: {certificateRefs: [{name: pair}]}}";
-    write(folder.path(), "gateway", &GATEWAY.replace("protocol: HTTP}", &format!("protocol: HTTP}}, {https}")));
+    write(folder.path(), "gateway", &gateway("shop", 8080, https));
 
     let applied = Applied::default();
     let mut running = reconciler(folder.path(), 1, &applied);
@@ -474,12 +459,7 @@ async fn older_versions_cannot_read_the_epoch_while_a_policy_restricts() {
     write(folder.path(), "policy", policy);
     let stored = || fs::read_to_string(folder.path().join("run/epoch")).unwrap();
     let until = async |start: &str| {
-        let is_stored = async {
-            while !stored().starts_with(start) {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        };
-        assert!(tokio::time::timeout(Duration::from_secs(20), is_stored).await.is_ok(), "{}", stored());
+eventually(&format!("the stored epoch starts with {start:?}"), || stored().starts_with(start)).await;
     };
     let mut first = reconciler(folder.path(), 1, &applied);
     first.next(&applied).await;

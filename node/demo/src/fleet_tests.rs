@@ -2,6 +2,8 @@
 
 use std::os::unix::fs::PermissionsExt;
 
+use meshgate_testkit::poll::eventually;
+
 use super::*;
 
 /// A fake peer that exits with code 0 on SIGTERM, and with code 7 when its standard input closes.
@@ -90,10 +92,7 @@ async fn terminating_is_graceful_and_arguments_are_the_agreed_ones() {
     let fleet = start(&layout, PATIENT).await;
     // The trap is set once the script has written its first line.
     let log = layout.log(NODES[1]);
-    let deadline = Instant::now() + LIMIT;
-    while tail(&log).is_ok_and(|text| text.is_empty()) && Instant::now() < deadline {
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+    eventually("the script logs", || tail(&log).is_ok_and(|text| !text.is_empty())).await;
     assert!(tail(&log).unwrap().contains("started run --config"), "{}", tail(&log).unwrap());
     assert!(tail(&log).unwrap().contains("node-b.yaml --with-parent"));
     let process = fleet.command(NODES[1], PeerCommand::Terminate, LIMIT).await.unwrap();

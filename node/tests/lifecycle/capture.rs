@@ -10,15 +10,18 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsFd;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use meshgate_testkit::poll::{Poller, TIMEOUT};
+use meshgate_testkit::manifests;
+use meshgate_testkit::peer::{self, Running};
+use rustix::process::Signal;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-/// Timeout for conditions that must eventually hold. Generous, for busy machines.
-const TIMEOUT: Duration = Duration::from_secs(60);
+use crate::support::MESHGATE;
+
 /// After this long, no connection is redirected to a peer that has stopped serving.
 const FALLS_THROUGH: Duration = Duration::from_millis(2_500);
 /// The node's and the pod's end of their veth pair.
@@ -38,7 +41,7 @@ struct Nodes {
     name: String,
     folder: tempfile::TempDir,
     number: u8,
-    peer: Option<Child>,
+    peer: Option<Running>,
 }
 
 impl Nodes {
@@ -121,9 +124,7 @@ impl Nodes {
 
     /// Puts an object into the source, in place of the one of that name.
     fn declare(&self, name: &str, manifest: &str) {
-        let new = self.folder.path().join(name);
-        fs::write(&new, manifest).unwrap();
-        fs::rename(new, self.folder.path().join(format!("source/{name}.yaml"))).unwrap();
+manifests::write(self.folder.path(), name, manifest);
     }
 
     fn retract(&self, name: &str) {
@@ -135,31 +136,24 @@ impl Nodes {
     }
 
     /// A peer in the node's network.
-    fn run(&self, config: &str) -> Child {
+    fn run(&self, config: &str) -> Running {
         self.run_with(config, &[])
     }
 
-    fn run_with(&self, config: &str, flags: &[&str]) -> Child {
-        let log = File::options().create(true).append(true).open(self.folder.path().join("log")).unwrap();
-        let peer = Command::new("ip")
-            // The image has no other programs.
-            .args(["netns", "exec", &self.node(), "env", "PATH=/nonexistent", env!("CARGO_BIN_EXE_meshgate")])
-            .args(["run", "--with-parent", "--config"])
-            .arg(self.folder.path().join(config))
-            .args(flags)
-            .stdin(Stdio::piped())
-            .stderr(log)
-            .spawn();
-        peer.unwrap()
+    fn run_with(&self, config: &str, flags: &[&str]) -> Running {
+let folder = self.folder.path();
+// The image has no other programs.
+let wrapper = ["ip", "netns", "exec", &self.node(), "env", "PATH=/nonexistent"];
+let mut command = peer::command(&wrapper, MESHGATE, &folder.join(config));
+Running::start(command.args(flags), peer::shared_log(&folder.join("log")))
     }
 
     fn signal(&self, signal: Signal) {
-        let pid = i32::try_from(self.peer.as_ref().unwrap().id()).unwrap();
-        kill_process(Pid::from_raw(pid).unwrap(), signal).unwrap();
+self.peer.as_ref().unwrap().signal(signal);
     }
 
     fn wait(&mut self) {
-        self.peer.take().unwrap().wait().unwrap();
+        self.peer.take().unwrap().wait();
     }
 
     /// Starts a backend on the node that responds with `name` and the request's `X-Forwarded-For`.
@@ -187,13 +181,10 @@ impl Nodes {
     }
 
     fn eventually(&self, what: &str, mut holds: impl FnMut() -> bool) {
-        let started = Instant::now();
-        while !holds() {
-            if started.elapsed() > TIMEOUT {
-                let log = fs::read_to_string(self.folder.path().join("log")).unwrap_or_default();
-                panic!("not within {TIMEOUT:?}: {what}\n{}\n{log}", self.rules());
-            }
-            thread::sleep(Duration::from_millis(20));
+let log = || fs::read_to_string(self.folder.path().join("log")).unwrap_or_default();
+let poller = Poller::new(TIMEOUT);
+while !holds() {
+poller.pause_blocking(|| format!("{what}\n{}\n{}", self.rules(), log()));
         }
     }
 
@@ -234,10 +225,7 @@ impl Nodes {
 
 impl Drop for Nodes {
     fn drop(&mut self) {
-        if let Some(mut peer) = self.peer.take() {
-            let _ = peer.kill();
-            let _ = peer.wait();
-        }
+        self.peer = None;
         for namespace in [self.node(), self.pod()] {
             let _ = Command::new("ip").args(["netns", "del", &namespace]).status();
         }
@@ -454,7 +442,7 @@ fn local_route_makes_the_node_accept_whole_ranges() {
     let nodes = Nodes::make(233, "{}");
     let local_route = |wrapper: &[&str], ranges: &[&str]| {
         let mut command = Command::new("ip");
-        command.args(["netns", "exec", &nodes.node()]).args(wrapper).arg(env!("CARGO_BIN_EXE_meshgate"));
+        command.args(["netns", "exec", &nodes.node()]).args(wrapper).arg(MESHGATE);
         let output = command.arg("local-route").args(ranges).output().unwrap();
         if output.status.success() { Ok(()) } else { Err(String::from_utf8(output.stderr).unwrap()) }
     };
@@ -693,15 +681,6 @@ fn policies_hold_for_captured_connections_as_they_are_now() {
     assert!(log.contains(r#""reason":"denied_ingress""#) && log.contains(r#""reason":"denied_egress""#), "{log}");
 }
 
-/// A second peer, killed on drop.
-struct Other(Child);
-
-impl Drop for Other {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 #[test]
 #[ignore = "needs root, nft and ip"]
@@ -720,7 +699,7 @@ fn a_pod_speaks_for_itself_on_another_node() {
     edit("source/services.yaml", "source/services.yaml", &[("nodeName: n}", "nodeName: m}")]);
     let other = [("node: n\nnumber: 229", "node: m\nnumber: 230\nseeds: [229]"), ("capture: {}", "")];
     edit("config.yaml", "m.yaml", &other);
-    let _other = Other(nodes.run("m.yaml"));
+    let _other = nodes.run("m.yaml");
     nodes.start();
     nodes.gets(SHOP, SERVED);
     let heard = r#"meshgate_tunnel_identities_heard_total{reason="ok"}"#;
@@ -741,7 +720,7 @@ fn capture_continues_through_a_handover() {
     let reconciler =
         config.replace("node: n\nnumber: 238", "node: r\nnumber: 239").replace("capture: {}", "roles: [reconciler]");
     fs::write(folder.join("reconciler.yaml"), reconciler).unwrap();
-    let mut reconciler = nodes.run("reconciler.yaml");
+    let _reconciler = nodes.run("reconciler.yaml");
     nodes.peer = Some(nodes.run_with("gateway.yaml", &["--handover"]));
     nodes.gets(SHOP, SERVED);
 
@@ -755,9 +734,7 @@ fn capture_continues_through_a_handover() {
     let mut exited = None;
     nodes.eventually("the old process's rules would have expired", || {
         assert_eq!(nodes.get(SHOP), SERVED);
-        exited = exited.or_else(|| old.try_wait().unwrap().map(|_| Instant::now()));
+        exited = exited.or_else(|| old.exit_status().map(|_| Instant::now()));
         exited.is_some_and(|at| at.elapsed() > FALLS_THROUGH)
     });
-    reconciler.kill().unwrap();
-    reconciler.wait().unwrap();
 }

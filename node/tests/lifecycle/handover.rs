@@ -12,11 +12,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use meshgate_testkit::manifests::{self, Service};
 use base64::Engine as _;
 use quinn::crypto::rustls::QuicClientConfig;
 use rustix::process::Signal;
 
-use crate::support::{Process, TIMEOUT, connect, eventually, get, pod};
+use crate::support::{MESHGATE, Process, TIMEOUT, connect, eventually, get, pod};
 
 const HTTP: u16 = 18_080;
 const HTTPS: u16 = 18_443;
@@ -42,8 +43,7 @@ impl Mesh {
         let folder = tempfile::tempdir().unwrap();
         let certificate = rcgen::generate_simple_self_signed(["a.test".to_owned()]).unwrap();
         let (edge, host) = (first + 1, first + 2);
-        fs::create_dir(folder.path().join("source")).unwrap();
-        fs::write(folder.path().join("source/all.yaml"), manifests(host, &certificate)).unwrap();
+manifests::write(folder.path(), "all", &objects(host, &certificate));
         let reconciler =
             Process::start(folder.path(), first, &format!("roles: [reconciler]\nseeds: [{edge}, {host}]\n"));
         Mesh { folder, edge, host, certificate, started: 0.into(), _reconciler: reconciler }
@@ -102,13 +102,13 @@ impl Mesh {
              spec:\n  parentRefs: [{{name: web}}]\n  rules:\n  - matches: [{{path: {{value: /{path}}}}}]\n    \
              filters: [{{type: RequestRedirect, requestRedirect: {{hostname: b.test}}}}]\n"
         );
-        fs::write(self.path().join(format!("source/{path}.yaml")), route).unwrap();
+        manifests::write(self.path(), path, &route);
     }
 }
 
 impl Gateway {
     fn has_started(&self) -> bool {
-        let mut probe = Command::new(env!("CARGO_BIN_EXE_meshgate"));
+        let mut probe = Command::new(MESHGATE);
         probe.arg("started").env("MESHGATE_STARTUP_FILE", &self.1).output().unwrap().status.success()
     }
 }
@@ -117,61 +117,24 @@ fn at(node: u8, port: u16) -> String {
     format!("127.{node}.1.1:{port}")
 }
 
-fn manifests(host: u8, certificate: &rcgen::CertifiedKey<rcgen::KeyPair>) -> String {
+fn objects(host: u8, certificate: &rcgen::CertifiedKey<rcgen::KeyPair>) -> String {
     let base64 = |text: String| base64::engine::general_purpose::STANDARD.encode(text);
-    let mut text = format!(
-        "\
-apiVersion: gateway.networking.k8s.io/v1
-kind: GatewayClass
-metadata: {{name: meshgate}}
-spec: {{controllerName: meshgate.dev/gateway-controller}}
----
-apiVersion: v1
-kind: Secret
-type: kubernetes.io/tls
-metadata: {{name: tls, namespace: shop}}
-data: {{tls.crt: {}, tls.key: {}}}
----
-apiVersion: gateway.networking.k8s.io/v1
-kind: Gateway
-metadata: {{name: web, namespace: shop}}
-spec:
-  gatewayClassName: meshgate
-  listeners:
-  - {{name: http, port: {HTTP}, protocol: HTTP}}
-  - {{name: https, port: {HTTPS}, protocol: HTTPS, tls: {{certificateRefs: [{{name: tls}}]}}}}
-  - {{name: tcp, port: {ECHO}, protocol: TCP}}
-  - {{name: udp, port: {ECHO}, protocol: UDP}}
-",
+    let secret = format!(
+        "apiVersion: v1\nkind: Secret\ntype: kubernetes.io/tls\nmetadata: {{name: tls, namespace: shop}}\n\
+         data: {{tls.crt: {}, tls.key: {}}}\n",
         base64(certificate.cert.pem()),
         base64(certificate.signing_key.serialize_pem())
     );
-    let pods = [("HTTP", "TCP", pod("127.0.0.1:0", "pod")), ("TCP", "TCP", tcp_echo()), ("UDP", "UDP", udp_pod())];
-    for (kind, protocol, address) in pods {
-        let (name, port) = (kind.to_lowercase(), address.port());
-        text += &format!(
-            "\
----
-apiVersion: gateway.networking.k8s.io/v1
-kind: {kind}Route
-metadata: {{name: {name}, namespace: shop}}
-spec: {{parentRefs: [{{name: web}}], rules: [{{backendRefs: [{{name: {name}, port: 80}}]}}]}}
----
-apiVersion: v1
-kind: Service
-metadata: {{name: {name}, namespace: shop}}
-spec: {{ports: [{{port: 80, protocol: {protocol}}}]}}
----
-apiVersion: discovery.k8s.io/v1
-kind: EndpointSlice
-addressType: IPv4
-metadata: {{name: {name}, namespace: shop, labels: {{kubernetes.io/service-name: {name}}}}}
-ports: [{{port: {port}, protocol: {protocol}}}]
-endpoints: [{{addresses: [127.0.0.1], nodeName: n{host}}}]
-"
-        );
+    let listeners = format!(
+        "{{name: https, port: {HTTPS}, protocol: HTTPS, tls: {{certificateRefs: [{{name: tls}}]}}}}, \
+         {{name: tcp, port: {ECHO}, protocol: TCP}}, {{name: udp, port: {ECHO}, protocol: UDP}}"
+    );
+    let mut objects = vec![manifests::gateway("shop", HTTP, &listeners), secret];
+    for (name, kind, pod) in [("http", "HTTPRoute", pod("127.0.0.1:0", "pod")), ("tcp", "TCPRoute", tcp_echo()), ("udp", "UDPRoute", udp_pod())] {
+        let service = Service::new("shop", name, kind);
+        objects.extend([service.route(None), service.manifest(), service.slice(pod, Some(host))]);
     }
-    text
+    manifests::join(&objects)
 }
 
 fn tcp_echo() -> SocketAddr {

@@ -6,8 +6,8 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 use std::process::{Child, Command};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
+use meshgate_testkit::poll::eventually_blocking;
 use aws_lc_rs::digest::{SHA256, digest};
 use meshgate_identity::{
     Account, IdentityError, InstanceId, KeyStore, LeaderKey, MeshCa, MeshTls, NodeIdentity, NodeKey, NodeName,
@@ -18,6 +18,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
+
+use crate::support::MESHGATE;
 
 fn run() -> (tempfile::TempDir, RunDir) {
     let folder = tempfile::tempdir().unwrap();
@@ -232,11 +234,10 @@ async fn peers_know_each_other_and_no_one_else() {
 fn dumps_core(folder: &Path, program: &[&str], up: impl Fn(&mut Child) -> bool) -> bool {
     let script = ["-c", "ulimit -c unlimited; exec \"$@\"", "sh"];
     let mut child = Command::new("sh").args(script).args(program).current_dir(folder).spawn().unwrap();
-    let begun = Instant::now();
-    while !up(&mut child) {
-        assert!(begun.elapsed() < Duration::from_secs(30) && child.try_wait().unwrap().is_none(), "{program:?}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+eventually_blocking("the program is up", || {
+assert!(child.try_wait().unwrap().is_none(), "{program:?} has exited");
+up(&mut child)
+});
     kill_process(Pid::from_child(&child), Signal::ABORT).unwrap();
     child.wait().unwrap().core_dumped()
 }
@@ -252,7 +253,7 @@ fn a_crash_leaves_no_core_dump() {
     // It reads its configuration until somebody writes it.
     let config = folder.path().join("config");
     mknodat(CWD, &config, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0).unwrap();
-    let program = [env!("CARGO_BIN_EXE_meshgate"), "run", "--config", config.to_str().unwrap()];
+    let program = [MESHGATE, "run", "--config", config.to_str().unwrap()];
     let flags = i32::try_from(OFlags::NONBLOCK.bits()).unwrap();
     let writer = std::cell::OnceCell::new();
     let reads = |_: &mut Child| {

@@ -5,10 +5,10 @@ use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
+use meshgate_testkit::poll::{Poller, TIMEOUT, eventually};
+use meshgate_testkit::peer::{self, Running};
 use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -21,6 +21,8 @@ use meshgate_runtime::drain::{self, DrainControl, Phase};
 use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
+
+use crate::support::MESHGATE;
 
 /// Knows tokens `token-<node>`, also behind what [`by_account`] writes.
 struct ByName;
@@ -153,44 +155,23 @@ async fn a_token_is_shown_only_to_a_reconciler_of_the_mesh() {
 }
 
 /// A gateway's process on a cluster of which only the mounted folders and the join port are there.
-struct Gateway(Child);
-
-impl Gateway {
-    fn start(folder: &Path, join: SocketAddr) -> Gateway {
+fn start_gateway(folder: &Path, join: SocketAddr) -> Running {
         let root = folder.display();
         let text = format!(
             "roles: [gateway]\nrun: {root}/run\nstate: {root}/state\nthreads: 1\n\
-             kubernetes: {{trust: {root}/trust, token: {root}/token, join: '{join}'}}\n"
+         kubernetes: {{trust: {root}/trust, token: {root}/token, join: '{join}'}}\n"
         );
         fs::write(folder.join("gateway.yaml"), text).unwrap();
         let log = fs::File::create(folder.join("log")).unwrap();
-        let child = Command::new(env!("CARGO_BIN_EXE_meshgate"))
-            .args(["run", "--with-parent", "--node=n1", "--address=127.184.0.1", "--config"])
-            .arg(folder.join("gateway.yaml"))
-            .stdin(Stdio::piped())
-            .stderr(log)
-            .spawn()
-            .unwrap();
-        Gateway(child)
-    }
-}
-
-impl Drop for Gateway {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+let mut command = peer::command(&[], MESHGATE, &folder.join("gateway.yaml"));
+Running::start(command.args(["--node=n1", "--address=127.184.0.1"]), log)
 }
 
 async fn logged(folder: &Path, words: &str) {
-    let started = Instant::now();
-    loop {
-        let log = fs::read_to_string(folder.join("log")).unwrap_or_default();
-        if log.contains(words) {
-            return;
-        }
-        assert!(started.elapsed() < Duration::from_secs(20), "not logged: {words}\n{log}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
+    let log = || fs::read_to_string(folder.join("log")).unwrap_or_default();
+    let poller = Poller::new(TIMEOUT);
+    while !log().contains(words) {
+        poller.pause(|| format!("the log says {words:?}\n{}", log())).await;
     }
 }
 
@@ -213,7 +194,7 @@ async fn a_gateway_waits_joins_and_restarts_without_anybody() {
     let Reconciler { ca, address, control: _control, serving } = reconciler(ca).await;
     let temporary = tempfile::tempdir().unwrap();
     let folder = temporary.path();
-    let gateway = Gateway::start(folder, address);
+    let gateway = start_gateway(folder, address);
     logged(folder, "waiting for the ConfigMap meshgate-trust").await;
     fs::create_dir(folder.join("trust")).unwrap();
     fs::write(folder.join("trust/mesh_id"), ca.mesh_id()).unwrap();
@@ -247,24 +228,20 @@ async fn a_gateway_waits_joins_and_restarts_without_anybody() {
     }
     mount_roots(folder, &ca);
     let renewed = || NodeCredentials::read(&folder.join("run")).unwrap().unwrap().is_known_to(&trust_of(&ca));
-    let started = Instant::now();
-    while !renewed() {
-        assert!(started.elapsed() < Duration::from_secs(20), "it keeps a certificate that nobody believes");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+eventually("the untrusted certificate is replaced", renewed).await;
     drop(gateway);
 
     serving.abort();
     fs::remove_dir_all(folder.join("trust")).unwrap();
     fs::remove_file(folder.join("token")).unwrap();
-    let gateway = Gateway::start(folder, address);
+    let gateway = start_gateway(folder, address);
     logged(folder, "started in").await;
     drop(gateway);
 
     // meshgate was removed and is installed anew: what is on the disk may be long out of date.
     let Reconciler { ca: new, address, control: _new, .. } = reconciler(new_ca()).await;
     fs::write(folder.join("token"), by_account("2", "n1")).unwrap();
-    let _gateway = Gateway::start(folder, address);
+    let _gateway = start_gateway(folder, address);
     logged(folder, "waiting for the ConfigMap meshgate-trust").await;
     fs::create_dir(folder.join("trust")).unwrap();
     fs::write(folder.join("trust/mesh_id"), new.mesh_id()).unwrap();

@@ -7,6 +7,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
 
+use meshgate_testkit::manifests::{self, Service};
 use meshgate_identity::{InstanceId, MeshTls, NodeIdentity, RunDir};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -24,47 +25,6 @@ fn start(folder: &Path, number: u8, role: &str) -> Process {
     Process::start(folder, number, &format!("roles: [{role}]\nseeds: {seeds:?}\n"))
 }
 
-fn manifests(pods: [(u8, SocketAddr); 2]) -> String {
-    let slice = |(number, address): (u8, SocketAddr)| {
-        format!(
-            "---\napiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\naddressType: IPv4\n\
-             metadata: {{name: cart-{number}, namespace: shop, labels: {{kubernetes.io/service-name: cart}}}}\n\
-             ports: [{{port: {}}}]\n\
-             endpoints: [{{addresses: [{}], nodeName: n{number}}}]\n",
-            address.port(),
-            address.ip()
-        )
-    };
-    format!(
-        "\
-apiVersion: gateway.networking.k8s.io/v1
-kind: GatewayClass
-metadata: {{name: meshgate}}
-spec: {{controllerName: meshgate.dev/gateway-controller}}
----
-apiVersion: gateway.networking.k8s.io/v1
-kind: Gateway
-metadata: {{name: web, namespace: shop}}
-spec:
-  gatewayClassName: meshgate
-  listeners: [{{name: http, port: {PORT}, protocol: HTTP}}]
----
-apiVersion: gateway.networking.k8s.io/v1
-kind: HTTPRoute
-metadata: {{name: cart, namespace: shop}}
-spec:
-  parentRefs: [{{name: web}}]
-  rules: [{{backendRefs: [{{name: cart, port: 80}}]}}]
----
-apiVersion: v1
-kind: Service
-metadata: {{name: cart, namespace: shop}}
-spec: {{ports: [{{port: 80}}]}}
-{}{}",
-        slice(pods[0]),
-        slice(pods[1])
-    )
-}
 
 /// The mesh gets another CA. Meanwhile every peer takes every connection of one that has just started.
 fn changes_its_ca(folder: &Path) {
@@ -98,13 +58,10 @@ fn changes_its_ca(folder: &Path) {
 fn a_reconciler_alone_leads_and_gateways_alone_serve_even_without_it() {
     let temporary = tempfile::tempdir().unwrap();
     let folder = temporary.path();
-    fs::create_dir(folder.join("source")).unwrap();
-    let [one, two] = GATEWAYS;
-    fs::write(
-        folder.join("source/all.yaml"),
-        manifests([(one, pod("127.0.0.1:0", "first")), (two, pod("127.0.0.1:0", "second"))]),
-    )
-    .unwrap();
+let [one, two] = GATEWAYS;
+let cart = Service::new("shop", "cart", "HTTPRoute");
+let objects = [manifests::gateway("shop", PORT, ""), cart.route(None), cart.manifest(), cart.slice(pod("127.0.0.1:0", "first"), Some(one)), cart.slice(pod("127.0.0.1:0", "second"), Some(two))];
+manifests::write(folder, "all", &manifests::join(&objects));
 
     let gateway = |number| start(folder, number, "gateway");
     let first = gateway(one);

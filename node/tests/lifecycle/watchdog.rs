@@ -3,35 +3,27 @@
 
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Stdio;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use meshgate_testkit::peer::{self, Running};
 use meshgate_runtime::watchdog::EXIT_STALLED;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
+
+use crate::support::MESHGATE;
 
 /// From the standstill to the end.
 const BOUND: Duration = Duration::from_secs(6);
 /// No node of this number is anywhere else in the tests.
 const FIRST_NUMBER: u8 = 210;
 
-fn start(folder: &Path, number: u8, stall: &str) -> Child {
-    let path = |name: &str| folder.join(name).display().to_string();
+fn start(folder: &Path, number: u8, stall: &str) -> Running {
     std::fs::create_dir_all(folder.join("source")).unwrap();
-    let config = serde_json::json!({
-        "node": "n", "number": number, "threads": 1,
-        "source": path("source"), "run": path("run"), "state": path("state"),
-    });
-    std::fs::write(folder.join("config.yaml"), config.to_string()).unwrap();
-    Command::new(env!("CARGO_BIN_EXE_meshgate"))
-        .args(["run", "--with-parent", "--config"])
-        .arg(folder.join("config.yaml"))
-        .env("MESHGATE_STALL", stall)
-        .env("RUST_LOG", "info")
-        .stdin(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap()
+    let config = folder.join("config.yaml");
+    std::fs::write(&config, peer::directory_config(folder, number, "state")).unwrap();
+    let mut command = peer::command(&[], MESHGATE, &config);
+    Running::start(command.env("MESHGATE_STALL", stall).env("RUST_LOG", "info"), Stdio::piped())
 }
 
 /// Starts a process that is to stall; its exit code, what it said then, and how long it took.
@@ -39,7 +31,7 @@ fn stalled(number: u8, runtime: &str) -> (Option<i32>, String, Duration) {
     let folder = tempfile::tempdir().unwrap();
     let mut child = start(folder.path(), number, runtime);
     let (mut last, mut since) = (String::new(), None);
-    for line in BufReader::new(child.stderr.take().unwrap()).lines() {
+    for line in BufReader::new(child.take_log()).lines() {
         last = line.unwrap();
         if last.contains("on purpose") {
             since = Some(Instant::now());
@@ -47,7 +39,7 @@ fn stalled(number: u8, runtime: &str) -> (Option<i32>, String, Duration) {
     }
     // Its log ends when it does.
     let took = since.expect("it stalls").elapsed();
-    (child.wait().unwrap().code(), last, took)
+    (child.wait().code(), last, took)
 }
 
 #[test]
@@ -68,18 +60,17 @@ fn a_runtime_that_stands_still_ends_the_process() {
 fn a_process_that_was_stopped_goes_on() {
     let folder = tempfile::tempdir().unwrap();
     let mut child = start(folder.path(), FIRST_NUMBER, "");
-    let mut log = BufReader::new(child.stderr.take().unwrap()).lines();
+    let mut log = BufReader::new(child.take_log()).lines();
     while !log.next().unwrap().unwrap().contains("started in") {}
-    let pid = Pid::from_raw(i32::try_from(child.id()).unwrap()).unwrap();
-    kill_process(pid, Signal::STOP).unwrap();
+    child.signal(Signal::STOP);
     // What is tested is that this time does not count.
     thread::sleep(BOUND);
-    kill_process(pid, Signal::CONT).unwrap();
+    child.signal(Signal::CONT);
     thread::sleep(Duration::from_secs(1));
-    assert_eq!(child.try_wait().unwrap(), None);
-    kill_process(pid, Signal::TERM).unwrap();
+    assert_eq!(child.exit_status(), None);
+    child.signal(Signal::TERM);
     for line in log {
         assert!(!line.as_ref().unwrap().contains("has stalled"), "{line:?}");
     }
-    assert_eq!(child.wait().unwrap().code(), Some(0));
+    assert_eq!(child.wait().code(), Some(0));
 }

@@ -6,6 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::time::Duration;
 
+use meshgate_testkit::manifests::gateway_class;
 use serde_json::json;
 use tokio::runtime::Runtime;
 
@@ -39,11 +40,7 @@ impl Cluster {
         let objects = runtime.block_on(async {
             let objects = server.namespace("conditions").await;
             objects.put("/api/v1/nodes", json!({"metadata": {"name": "n2"}})).await;
-            let class = json!({
-                "apiVersion": "gateway.networking.k8s.io/v1", "kind": "GatewayClass", "metadata": {"name": "meshgate"},
-                "spec": {"controllerName": "meshgate.dev/gateway-controller"},
-            });
-            objects.put("/apis/gateway.networking.k8s.io/v1/gatewayclasses", class).await;
+                        objects.put("/apis/gateway.networking.k8s.io/v1/gatewayclasses", gateway_class()).await;
             for (name, port) in [("healthy", 8080), ("taken", 8081), ("privileged", 80)] {
                 let listeners = json!([{"name": "http", "port": port, "protocol": "HTTP"}]);
                 let gateway = json!({"spec": {"gatewayClassName": "meshgate", "listeners": listeners}});

@@ -5,6 +5,8 @@ use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 
+use meshgate_testkit::manifests::Service;
+
 use crate::peer::{HTTP, declare};
 use crate::support::{Process, eventually, get};
 
@@ -40,12 +42,7 @@ impl Pod {
     }
 
     fn slice(&self, node: u8) -> String {
-        let (ip, port) = (self.address.ip(), self.address.port());
-        format!(
-            "apiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\naddressType: IPv4\n\
-             metadata: {{name: cart-{node}, labels: {{kubernetes.io/service-name: cart}}}}\n\
-             ports: [{{port: {port}}}]\nendpoints: [{{addresses: [{ip}], nodeName: n{node}}}]\n"
-        )
+Service::new("default", "cart", "HTTPRoute").slice(self.address, Some(node))
     }
 }
 

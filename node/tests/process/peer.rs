@@ -3,16 +3,18 @@
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
 
-use crate::support::{eventually, get};
+use meshgate_testkit::peer::{self, Running};
+use meshgate_testkit::manifests::{self, Service};
+
+use crate::support::{MESHGATE, eventually, get};
 
 /// The port of the Gateway's HTTP listener.
 pub const HTTP: u16 = 18_080;
 
 /// A running peer, killed on drop.
 pub struct Peer {
-    child: Child,
+    process: Running,
     folder: PathBuf,
     number: u8,
 }
@@ -20,23 +22,17 @@ pub struct Peer {
 impl Peer {
     /// Starts node `n<number>` through `wrapper`, with `config` as further lines of its configuration.
     pub fn start(folder: &Path, number: u8, wrapper: &[&str], config: &str) -> Peer {
-        let root = folder.display();
-        let text = format!(
-            "node: n{number}\nnumber: {number}\nsource: {root}/source\nrun: {root}/run\n\
-             state: {root}/state-{number}\nthreads: 1\naccessLog: 'off'\n{config}"
-        );
-        Peer::with_config(folder, number, wrapper, &text)
+let base = peer::directory_config(folder, number, &format!("state-{number}"));
+Peer::with_config(folder, number, wrapper, &format!("{base}accessLog: 'off'\n{config}"))
     }
 
     /// Like `start`, but `config` is the whole configuration.
     pub fn with_config(folder: &Path, number: u8, wrapper: &[&str], config: &str) -> Peer {
         let path = folder.join(format!("{number}.yaml"));
         fs::write(&path, config).unwrap();
-        let mut command = Command::new(wrapper[0]);
-        command.args(&wrapper[1..]).args([env!("CARGO_BIN_EXE_meshgate"), "run", "--with-parent", "--config"]);
         let log = File::create(folder.join(format!("{number}.log"))).unwrap();
-        let child = command.arg(path).stdin(Stdio::piped()).stderr(log).spawn().unwrap();
-        Peer { child, folder: folder.to_owned(), number }
+        let process = Running::start(&mut peer::command(wrapper, MESHGATE, &path), log);
+        Peer { process, folder: folder.to_owned(), number }
     }
 
     /// The address of a listener of the Gateway.
@@ -72,7 +68,7 @@ impl Peer {
     }
 
     pub fn exit_code(&mut self) -> Option<i32> {
-        self.child.try_wait().unwrap().and_then(|status| status.code())
+        self.process.exit_status().and_then(|status| status.code())
     }
 
     fn probe(&self, path: &str) -> Option<(u16, String)> {
@@ -80,27 +76,11 @@ impl Peer {
     }
 }
 
-impl Drop for Peer {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
 
 /// Writes a Gateway with an HTTP listener and further `listeners`, a route that redirects `/redirect`, and `objects`.
 pub fn declare(folder: &Path, listeners: &str, objects: &[String]) {
-    let text = format!(
-        "apiVersion: gateway.networking.k8s.io/v1\nkind: GatewayClass\nmetadata: {{name: meshgate}}\n\
-         spec: {{controllerName: meshgate.dev/gateway-controller}}\n---\n\
-         apiVersion: gateway.networking.k8s.io/v1\nkind: Gateway\nmetadata: {{name: web}}\n\
-         spec: {{gatewayClassName: meshgate, listeners: [{{name: http, port: {HTTP}, protocol: HTTP}}, {listeners}]}}\n\
-         ---\n{}{}",
-        redirect("redirect"),
-        objects.iter().map(|object| format!("---\n{object}")).collect::<String>()
-    );
-    fs::create_dir_all(folder.join("source")).unwrap();
-    fs::write(folder.join("new"), text).unwrap();
-    fs::rename(folder.join("new"), folder.join("source/all.yaml")).unwrap();
+let base = [manifests::gateway("default", HTTP, listeners), redirect("redirect")];
+manifests::write(folder, "all", &manifests::join(&[&base, objects].concat()));
 }
 
 /// A route that redirects `/<name>`.
@@ -114,17 +94,6 @@ pub fn redirect(name: &str) -> String {
 
 /// A route of `kind` from `listener` to a Service with one pod.
 pub fn route(kind: &str, listener: &str, pod: SocketAddr) -> String {
-    let protocol = if kind == "UDPRoute" { "UDP" } else { "TCP" };
-    format!(
-        "apiVersion: gateway.networking.k8s.io/v1\nkind: {kind}\nmetadata: {{name: {listener}}}\n\
-         spec:\n  parentRefs: [{{name: web, sectionName: {listener}}}]\n\
-         \x20 rules: [{{backendRefs: [{{name: {listener}, port: 80}}]}}]\n---\n\
-         apiVersion: v1\nkind: Service\nmetadata: {{name: {listener}}}\n\
-         spec: {{ports: [{{port: 80, protocol: {protocol}}}]}}\n---\n\
-         apiVersion: discovery.k8s.io/v1\nkind: EndpointSlice\naddressType: IPv4\n\
-         metadata: {{name: {listener}, labels: {{kubernetes.io/service-name: {listener}}}}}\n\
-         ports: [{{port: {}, protocol: {protocol}}}]\nendpoints: [{{addresses: [{}]}}]\n",
-        pod.port(),
-        pod.ip()
-    )
+let service = Service::new("default", listener, kind);
+manifests::join(&[service.route(Some(listener)), service.manifest(), service.slice(pod, None)])
 }

@@ -205,6 +205,8 @@ fn is_list(path: &Path) -> bool {
 mod tests {
     use std::time::Instant;
 
+    use meshgate_testkit::poll::eventually_blocking;
+
     use super::*;
     use crate::cni::program::tests::{broken, unless_busy, working};
 
@@ -227,13 +229,6 @@ mod tests {
         fs::read_to_string(path).unwrap().contains(NAME)
     }
 
-    fn eventually(condition: impl Fn() -> bool) {
-        let started = Instant::now();
-        while !condition() {
-            assert!(started.elapsed() < Duration::from_secs(120));
-            thread::sleep(Duration::from_millis(10));
-        }
-    }
 
     #[test]
     fn only_the_first_configuration_changes_and_an_uninstall_restores_all() {
@@ -295,14 +290,14 @@ mod tests {
         let (path, bin_dir) = (installer.conf_dir.join("10-a.conflist"), installer.bin_dir.clone());
         let (stop, stopped) = mpsc::sync_channel(1);
         let installation = Installation { stop, thread: Some(thread::spawn(move || installer.run(&stopped))) };
-        eventually(|| program::is_installed(&bin_dir));
+        eventually_blocking("the plugin is installed", || program::is_installed(&bin_dir));
         for network in ["flannel", "calico"] {
             fs::write(&path, FLANNEL.replace("flannel", network)).unwrap();
-            eventually(|| has_plugin(&path));
+            eventually_blocking("the plugin is installed", || has_plugin(&path));
             assert!(fs::read_to_string(&path).unwrap().contains(network));
         }
         fs::remove_file(bin_dir.join(NAME)).unwrap();
-        eventually(|| program::is_installed(&bin_dir) && has_plugin(&path));
+        eventually_blocking("the plugin is installed", || program::is_installed(&bin_dir) && has_plugin(&path));
         drop(installation);
         assert!(program::is_installed(&bin_dir) && has_plugin(&path));
     }

@@ -1,8 +1,9 @@
 //! Services, EndpointSlices and the addresses in statuses, on a real API server that starts without the Gateway API.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use meshgate_testkit::poll::Poller;
 use futures_util::future::BoxFuture;
 use meshgate_config::{GatewayAddresses, NodeAddresses, Publish};
 use meshgate_control::ReplicaView as _;
@@ -86,15 +87,14 @@ async fn condition(objects: &Objects, kind: &str, parts: &[&str]) {
 
 async fn wait(objects: &Objects, object: &str, what: &str, good: impl Fn(&Value) -> bool) {
     let (plural, name) = object.split_once('/').unwrap();
-    let give_up = Instant::now() + Duration::from_secs(40);
+    let poller = Poller::new(Duration::from_secs(40));
     loop {
         let text = objects.send("GET", &format!("{}/{name}", objects.folder(plural)), Value::Null).await;
         let now = text.map(|text| serde_json::from_str(&text).unwrap()).unwrap_or_default();
         if good(&now) {
             return;
         }
-        assert!(Instant::now() < give_up, "{object}: not within 40 s: {what}\n{now:#}");
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        poller.pause(|| format!("{object}: {what}\n{now:#}")).await;
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use meshgate_testkit::poll::{Poller, TIMEOUT};
 use meshgate_config::Kubernetes;
 use meshgate_control::ReplicaView as _;
 use meshgate_control::kubernetes::{events, lease};
@@ -72,15 +73,15 @@ async fn policies_of_the_pod_network_stop_new_enrollment_until_they_are_accepted
     let (_control, drain) = drain::channel();
     let writer = tokio::spawn(events::run(new.client.clone(), leading.leader.clone(), drain));
     let path = format!("/api/v1/namespaces/{}/events", new.namespace);
-    let mut event = Value::Null;
-    for _ in 0..300 {
+    let poller = Poller::new(TIMEOUT);
+let event = loop {
         let list: Value = serde_json::from_str(&new.send("GET", &path, Value::Null).await.unwrap()).unwrap();
-        event = list["items"][0].clone();
+        let event = list["items"][0].clone();
         if !event.is_null() {
-            break;
+            break event;
         }
-        tokio::time::sleep(Duration::from_millis(100)).await;
-    }
+        poller.pause(|| "an event is written".to_owned()).await;
+};
     assert_eq!(event["reason"], "NotEnrolled");
     assert_eq!(event["involvedObject"]["uid"], new.read("pods", "cart").await["metadata"]["uid"]);
     writer.abort();
@@ -111,12 +112,10 @@ async fn the_next_leader_gets_the_enrolled_namespaces_from_the_api_server() {
     let first = one.leads(0, Duration::from_secs(10)).await;
     let enrolled: Enrolled = ["bank", "shop"].into_iter().map(Into::into).collect();
     one.source.open().record_enrolled(&enrolled);
-    let written = async {
-        while stored().await.is_null() {
-            tokio::time::sleep(Duration::from_millis(50)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(20), written).await.expect("recorded in time");
+    let poller = Poller::new(TIMEOUT);
+while stored().await.is_null() {
+poller.pause(|| "the namespaces are recorded".to_owned()).await;
+}
 
     one.control.advance(drain::Phase::Draining);
     let mut two = candidate(server, server.port, &objects, "b", 0).await;

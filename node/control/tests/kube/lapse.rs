@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use meshgate_testkit::poll::eventually;
 use meshgate_control::ReplicaView as _;
 use meshgate_core::compile::Settings;
 use meshgate_core::snapshot::{Key, Kind, SnapshotId};
@@ -70,9 +71,7 @@ async fn a_term_that_lapses_costs_no_list() {
 
     proxy.delay(Duration::from_secs(3600));
     proxy.cut();
-    while term.holds() {
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    eventually("the term ends", || !term.holds()).await;
     meanwhile(&objects).await;
     proxy.delay(Duration::ZERO);
     proxy.cut();

@@ -1,8 +1,10 @@
 //! From the API server to commits, over two terms.
 
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use meshgate_testkit::manifests::gateway_class;
+use meshgate_testkit::poll::Poller;
 use bytes::Bytes;
 use meshgate_control::elect::Term;
 use meshgate_control::kubernetes::KubeSource;
@@ -101,10 +103,9 @@ async fn apply(mut commits: mpsc::Receiver<Commit>, applied: Applied) {
 impl Leading {
     /// Waits until the snapshot is so.
     pub async fn until(&self, applied: &Applied, what: &str, good: impl Fn(&Snapshot) -> bool) {
-        let give_up = Instant::now() + Duration::from_secs(20);
+        let poller = Poller::new(Duration::from_secs(20));
         while !good(&applied.held().1) {
-            assert!(Instant::now() < give_up, "not within 20 s: {what}; {:?}", self.leader.book().findings());
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            poller.pause(|| format!("{what}; {:?}", self.leader.book().findings())).await;
         }
     }
 
@@ -120,10 +121,7 @@ pub async fn class(objects: &Objects) {
     objects
         .put(
             "/apis/gateway.networking.k8s.io/v1/gatewayclasses",
-            json!({
-                "apiVersion": "gateway.networking.k8s.io/v1", "kind": "GatewayClass", "metadata": {"name": "meshgate"},
-                "spec": {"controllerName": "meshgate.dev/gateway-controller"},
-            }),
+            gateway_class()
         )
         .await;
 }

@@ -1,8 +1,9 @@
 //! Statuses written to a real API server.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use meshgate_testkit::poll::Poller;
 use futures_util::future::BoxFuture;
 use meshgate_control::ReplicaView as _;
 use meshgate_control::kubernetes::addresses::Addresses;
@@ -41,14 +42,13 @@ impl Peers for One {
 
 /// Reads an object until it is so.
 pub async fn until(objects: &Objects, plural: &str, name: &str, what: &str, good: impl Fn(&Value) -> bool) -> Value {
-    let give_up = Instant::now() + Duration::from_secs(20);
+    let poller = Poller::new(Duration::from_secs(20));
     loop {
         let object = objects.read(plural, name).await;
         if good(&object) {
             return object;
         }
-        assert!(Instant::now() < give_up, "not within 20 s: {what}\n{object:#}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        poller.pause(|| format!("{what}\n{object:#}")).await;
     }
 }
 
@@ -99,13 +99,6 @@ impl Running {
     }
 }
 
-async fn class(objects: &Objects) {
-    let class = json!({
-        "apiVersion": "gateway.networking.k8s.io/v1", "kind": "GatewayClass", "metadata": {"name": "meshgate"},
-        "spec": {"controllerName": OURS},
-    });
-    objects.put("/apis/gateway.networking.k8s.io/v1/gatewayclasses", class).await;
-}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 #[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]

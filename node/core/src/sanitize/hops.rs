@@ -63,7 +63,6 @@ impl FromStr for Cidr {
             Some((base, bits)) => (base, Some(bits)),
             None => (text, None),
         };
-        // Not ipnet's parser, which accepts ambiguous octets such as `010`.
         let base: IpAddr = base.parse().map_err(|_| bad())?;
         let Some(bits) = bits else { return Ok(Cidr(base.into())) };
         IpNet::new(base, bits.parse().map_err(|_| bad())?).map(Cidr).map_err(|_| bad())

@@ -119,13 +119,8 @@ pub async fn read_to_end(stream: &mut TcpStream) -> String {
 }
 
 /// Waits until something is so.
-pub async fn until(what: &str, mut so: impl FnMut() -> bool) {
-    let waiting = async {
-        while !so() {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
-    };
-    tokio::time::timeout(PATIENCE, waiting).await.unwrap_or_else(|_| panic!("never: {what}"));
+pub async fn until(what: &str, condition: impl FnMut() -> bool) {
+meshgate_testkit::poll::within(what, PATIENCE, condition).await;
 }
 
 /// Waits until nothing listens there. A SYN that meets the listener's end is dropped without an

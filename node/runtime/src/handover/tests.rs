@@ -5,6 +5,7 @@ use std::net::{SocketAddr, TcpListener, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 
+use meshgate_testkit::poll::eventually;
 use tokio::task::JoinHandle;
 
 use super::Handover;
@@ -78,12 +79,7 @@ async fn datagrams_reach_the_process_that_claims_their_flow_until_it_ends() {
         assert_eq!((forwarded.client, &forwarded.payload[..]), (client, expected));
     }
     drop(claim);
-    soon(async {
-        while reader.forward_claimed(client, b"") {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    })
-    .await;
+    eventually("the claim ends", || !reader.forward_claimed(client, b"")).await;
 }
 
 #[tokio::test]
@@ -114,10 +110,5 @@ async fn a_socket_that_only_a_passive_process_has_is_inherited_on_a_later_attemp
     soon(new.active()).await;
     new.close_unused();
     assert!(new.socket(address, UdpSocket::bind).is_err());
-    soon(async {
-        while new.socket(address, UdpSocket::bind).is_err() {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    })
-    .await;
+    eventually("the port is free", || new.socket(address, UdpSocket::bind).is_ok()).await;
 }

@@ -2,12 +2,13 @@
 
 use std::sync::atomic::Ordering;
 
+use meshgate_testkit::poll::eventually;
 use bytes::Bytes;
 use meshgate_tunnel::{MAX_CALL_BODY, TunnelFailureKind};
 use tokio::time::timeout;
 
 use crate::LONG;
-use crate::nodes::{Mesh, eventually};
+use crate::nodes::Mesh;
 
 async fn call(mesh: &Mesh, to: &str, topic: u8, length: usize) -> Result<Bytes, TunnelFailureKind> {
     timeout(LONG, mesh.tunnel("a").call(&to.into(), topic, vec![7; length].into())).await.unwrap()

@@ -4,12 +4,13 @@
 use std::net::SocketAddr;
 use std::time::Instant;
 
+use meshgate_testkit::poll::eventually;
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::{InstanceId, NodeIdentity, NodeName};
 use meshgate_replica::gossip::{GossipConfig, GossipHandle, INTERVAL, NodeMetadata, Roles};
 use meshgate_runtime::drain;
 
-use crate::nodes::{Mesh, eventually};
+use crate::nodes::Mesh;
 
 fn facts(identity: &NodeIdentity, tunnel: SocketAddr) -> NodeMetadata {
     NodeMetadata {

@@ -14,6 +14,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use meshgate_testkit::poll::eventually;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::{HeaderMap, Request, Response, request};
@@ -27,7 +28,7 @@ use meshgate_tunnel::{StreamHeader, StreamPrincipal, StreamRefusal, Tunnel, Tunn
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use crate::nodes::{Mesh, eventually};
+use crate::nodes::Mesh;
 
 const LONG: Duration = Duration::from_secs(60);
 const MEGABYTE: usize = 1024 * 1024;

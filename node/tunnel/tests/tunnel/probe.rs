@@ -4,13 +4,14 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use meshgate_testkit::poll::eventually;
 use meshgate_http::replay::AttemptBody;
 use meshgate_tunnel::{Transport, TunnelProbe};
 use prometheus_client::registry::Registry;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
 use crate::header;
-use crate::nodes::{Mesh, eventually};
+use crate::nodes::Mesh;
 
 /// The largest packet of the tunnel, which loopback allows.
 const FULL: u16 = 6500;

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use meshgate_testkit::poll::eventually;
 use bytes::Bytes;
 use http::{Request, Response, request};
 use http_body_util::{BodyExt as _, Full};
@@ -19,7 +20,7 @@ use prometheus_client::registry::Registry;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::task::JoinSet;
 
-use crate::nodes::{Mesh, eventually};
+use crate::nodes::Mesh;
 
 const LONG: Duration = Duration::from_secs(20);
 /// How soon TCP must carry what UDP does not: 2 s, and what a machine under load adds to it. Before 15 s, when the

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use meshgate_testkit::poll::eventually;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http_body::Frame;
@@ -11,7 +12,7 @@ use http_body_util::StreamBody;
 use tokio::time::timeout;
 
 use crate::relay::delayed;
-use crate::nodes::{Mesh, eventually};
+use crate::nodes::Mesh;
 use crate::{LONG, MEGABYTE, Talk, get, head, header, replay};
 
 const LARGE_WINDOW: usize = 2 * MEGABYTE;

@@ -5,8 +5,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use meshgate_testkit::poll::within;
 use async_trait::async_trait;
 use aws_lc_rs::signature::Ed25519KeyPair;
 use bytes::Bytes;
@@ -280,15 +281,7 @@ impl Peer {
 
     /// Waits for a line of metrics.
     pub async fn shows(&self, line: &str) {
-        eventually(|| self.metrics().lines().any(|one| one == line)).await;
+        within(line, WAIT, || self.metrics().lines().any(|one| one == line)).await;
     }
 }
 
-/// Polls for what nothing announces.
-pub async fn eventually(mut done: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !done() {
-        assert!(begun.elapsed() < WAIT, "it does not come about");
-        tokio::time::sleep(Duration::from_millis(2)).await;
-    }
-}

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use meshgate_testkit::poll::within;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
@@ -18,7 +19,7 @@ use tokio::task::JoinSet;
 use tokio_stream::wrappers::IntervalStream;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::harness::{Leader, Peer, eventually, listen, put, signer};
+use super::harness::{Leader, Peer, WAIT, listen, put, signer};
 
 /// Says the same to everyone, and notes what it is asked.
 #[derive(Clone)]
@@ -223,7 +224,7 @@ async fn damaged_snapshots_are_refused() {
         let peer = Peer::start(&format!("peer{index}"), dir.path()).await;
         let liar = serve("liar", frames).await;
         peer.see(None, vec![liar.info.clone()]);
-        eventually(|| peer.metrics().lines().any(rejected_once)).await;
+        within("the rejection is counted", WAIT, || peer.metrics().lines().any(rejected_once)).await;
         assert_eq!(peer.head(), SnapshotId::default(), "{what}");
         peer.stop().await;
     }
@@ -288,7 +289,7 @@ async fn a_source_that_only_says_it_is_ahead_is_left() {
         let peer = Peer::start(if leader.is_some() { "a" } else { "b" }, dir.path()).await;
         let before = idle.liar.hellos.lock().unwrap().len();
         peer.see(leader, vec![idle.info.clone()]);
-        eventually(|| idle.liar.hellos.lock().unwrap().len() == before + 1).await;
+        within("the peer connects again", WAIT, || idle.liar.hellos.lock().unwrap().len() == before + 1).await;
         peer.see(leader, vec![idle.info.clone(), truth.info.clone()]);
         peer.reaches(history.id).await;
         assert_eq!(idle.liar.hellos.lock().unwrap().len(), before + 1, "it is avoided");

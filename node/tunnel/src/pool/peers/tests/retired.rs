@@ -1,20 +1,10 @@
 //! Tests of connections to a process that hands its sockets to a successor.
 
+use meshgate_testkit::poll::eventually_some;
 use meshgate_runtime::handover::Handover;
 
 use super::*;
 
-async fn eventually<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
-    let polling = async {
-        loop {
-            match found() {
-                Some(value) => return value,
-                None => tokio::time::sleep(Duration::from_millis(10)).await,
-            }
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(30), polling).await.expect(what)
-}
 
 #[tokio::test]
 async fn a_retired_connection_with_only_an_old_tcp_stream_is_replaced_before_the_next_stream() {
@@ -41,16 +31,16 @@ async fn a_retired_connection_with_only_an_old_tcp_stream_is_replaced_before_the
     let (tunnel, _) = start("a", any_port, Handover::default());
     let (node, address) = (NodeName::from("b"), start_process_of_b(any_port).await);
     directory.send_replace(Arc::new(HashMap::from([(node.clone(), address)])));
-    let peer = eventually("the peer is known", || tunnel.shared.peers.get(&node)).await;
-    let stream = eventually("a connection for TCP streams is dialled", || peer.slot(Class::Tcp)).await;
+    let peer = eventually_some("the peer is known", || tunnel.shared.peers.get(&node)).await;
+    let stream = eventually_some("a connection for TCP streams is dialled", || peer.slot(Class::Tcp)).await;
     (0..IDLE_TICKS).for_each(|_| peer.demand.tick());
     assert_eq!(peer.demand.classes().collect::<Vec<_>>(), [Class::Http], "the stream has outlived its demand");
 
     start_process_of_b(address).await;
-    eventually("the connection is retired", || stream.link().is_retired().then_some(())).await;
+    eventually_some("the connection is retired", || stream.link().is_retired().then_some(())).await;
     // Taking a slot would cause a dial by itself.
     let current = || peer.links().into_iter().find(|link| link.takes(Class::Tcp) && !link.is_retired());
-    eventually("the successor is dialled", current).await;
+    eventually_some("the successor is dialled", current).await;
     assert!(!peer.slot(Class::Tcp).unwrap().link().is_retired(), "the next stream goes to the successor");
     assert_eq!(stream.link().connection.close_reason(), None, "the old stream goes on");
 }
