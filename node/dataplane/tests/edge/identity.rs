@@ -258,9 +258,10 @@ async fn an_older_peer_is_told_nothing_that_it_does_not_know() {
         peers: watch::channel(Arc::new(peers)).1,
         reset_secret: run.reset_secret(&"n1".into()),
     };
-    let (tunnel, _gossip, runner) = Tunnel::bind(config).unwrap();
+    let (tunnel, _gossip, mut runner) = Tunnel::bind(config).unwrap();
     let (_control, drain) = drain::channel();
     let (_, host) = Far::hosting(&Echo::start("none").await);
+    let _worker = tokio::spawn(runner.workers(2).remove(0).run(Arc::new(host.clone()), drain.clone()));
     let _running = tokio::spawn(runner.run(Arc::new(host), drain));
     until("the tunnel is up", || tunnel.alive(&"n2".into())).await;
     for _ in 0..2 {

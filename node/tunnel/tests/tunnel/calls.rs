@@ -14,7 +14,7 @@ async fn call(mesh: &Mesh, to: &str, topic: u8, length: usize) -> Result<Bytes, 
     timeout(LONG, mesh.tunnel("a").call(&to.into(), topic, vec![7; length].into())).await.unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_call_carries_a_body_each_way_and_the_authenticated_caller() {
     for workers in [0, 2] {
         let mesh = Mesh::with_workers(&["a", "b"], workers).await;
@@ -25,7 +25,7 @@ async fn a_call_carries_a_body_each_way_and_the_authenticated_caller() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_call_fails_for_an_unknown_node_or_topic_and_for_a_long_body() {
     let mesh = Mesh::of(&["a", "b"]).await;
     assert!(matches!(call(&mesh, "c", 1, 0).await, Err(TunnelFailureKind::Unreachable(_))));
@@ -34,7 +34,7 @@ async fn a_call_fails_for_an_unknown_node_or_topic_and_for_a_long_body() {
     assert!(matches!(call(&mesh, "b", 3, MAX_CALL_BODY).await, Err(TunnelFailureKind::Refused(_))));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_dropped_call_is_cancelled_on_the_receiver() {
     let mesh = Mesh::of(&["a", "b"]).await;
     let host = &mesh.node("b").host;

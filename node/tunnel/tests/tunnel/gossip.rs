@@ -35,7 +35,7 @@ fn facts(identity: &NodeIdentity, tunnel: SocketAddr) -> NodeMetadata {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn five_nodes_find_each_other_from_one_address() {
     let names = ["a", "b", "c", "d", "e"];
     let mut mesh = Mesh::of(&names).await;

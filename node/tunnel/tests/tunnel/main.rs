@@ -82,7 +82,7 @@ async fn text(response: Response<Body>) -> String {
     String::from_utf8(response.into_body().collect().await.unwrap().to_bytes().to_vec()).unwrap()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_request_and_its_response_pass() {
     let mesh = Mesh::of(&["a", "b"]).await;
     let response = get(mesh.tunnel("a"), "b", "/hello?x=1").await.unwrap();
@@ -96,7 +96,7 @@ async fn a_request_and_its_response_pass() {
         .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn ten_megabytes_stream_both_ways_at_once_with_trailers() {
     let mesh = Mesh::of(&["a", "b"]).await;
     let body = replay(pieces(160, 64 * 1024));
@@ -109,7 +109,7 @@ async fn ten_megabytes_stream_both_ways_at_once_with_trailers() {
     assert!(bytes.chunks(64 * 1024).enumerate().all(|(index, part)| part.iter().all(|byte| *byte == index as u8)));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_refused_request_goes_elsewhere_with_its_body_whole() {
     let mesh = Mesh::of(&["a", "b", "c"]).await;
     for (port, refusal) in [
@@ -131,7 +131,7 @@ async fn a_refused_request_goes_elsewhere_with_its_body_whole() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn no_more_is_read_from_the_client_than_can_be_kept_until_accepted() {
     let mesh = Mesh::of(&["a", "b"]).await;
     let read = std::sync::Arc::new(std::sync::atomic::AtomicUsize::new(0));
@@ -160,7 +160,7 @@ async fn no_more_is_read_from_the_client_than_can_be_kept_until_accepted() {
     assert_eq!(response.into_body().collect().await.unwrap().to_bytes().len(), 1_000_000);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_killed_peer_breaks_the_body_and_is_not_alive() {
     let mut mesh = Mesh::of(&["a", "b"]).await;
     let response = get(mesh.tunnel("a"), "b", "/endless").await.unwrap();
@@ -188,7 +188,7 @@ async fn a_killed_peer_breaks_the_body_and_is_not_alive() {
     assert_eq!(get(mesh.tunnel("a"), "b", "/x").await.unwrap().status(), 200);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_request_that_waits_when_its_peer_dies_can_be_sent_again() {
     let mut mesh = Mesh::of(&["a", "b", "c"]).await;
     let _held = mesh.node("b").host.hold_connects();
@@ -205,7 +205,7 @@ async fn a_request_that_waits_when_its_peer_dies_can_be_sent_again() {
     assert_eq!(tokio::time::timeout(Duration::from_secs(4), request).await.unwrap().unwrap(), "precious");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn failures_after_acceptance_say_so() {
     let mesh = Mesh::of(&["a", "b"]).await;
     let failure = get(mesh.tunnel("a"), "b", "/fail").await.unwrap_err();
@@ -219,7 +219,7 @@ async fn failures_after_acceptance_say_so() {
     assert!(response.into_body().collect().await.is_err(), "a broken body must not look like a whole one");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn the_host_drops_its_upstream_when_the_client_goes() {
     let mesh = Mesh::of(&["a", "b"]).await;
     let dropped = || mesh.node("b").host.dropped.load(Ordering::SeqCst);
@@ -238,7 +238,7 @@ async fn the_host_drops_its_upstream_when_the_client_goes() {
     assert!(result.is_err(), "{:?}", result.map(|response| response.status()));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn strangers_and_wrong_names_are_refused() {
     let mesh = Mesh::of(&["a"]).await;
     let other = Mesh::of(&["b"]).await;
@@ -256,7 +256,7 @@ async fn strangers_and_wrong_names_are_refused() {
     assert!(get(mesh.tunnel("a"), "nobody", "/x").await.unwrap_err().certainly_unsent());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn stalled_readers_do_not_stop_other_streams() {
     let mesh = Mesh::of(&["a", "b"]).await;
     let mut stalled = Vec::new();
@@ -283,7 +283,7 @@ async fn stalled_readers_do_not_stop_other_streams() {
     drop(stalled);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_thousand_requests_at_once() {
     let mesh = Mesh::of(&["a", "b"]).await;
     let requests: Vec<_> = (0..1000)
@@ -337,7 +337,7 @@ impl Talk {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn one_stalled_reader_stops_none_of_1500_streams() {
     /// What a stream may have sent that nobody has read.
     const WINDOW: usize = 256 * 1024;
@@ -359,7 +359,7 @@ async fn one_stalled_reader_stops_none_of_1500_streams() {
     assert!(stats.mtu > 1200, "packets grow to what the path takes: {stats:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn gossip_messages_pass_by_address_alone() {
     let mut mesh = Mesh::of(&["a", "b"]).await;
     let (a, b) = (mesh.node("a").listen, mesh.node("b").listen);
@@ -390,7 +390,7 @@ fn names(packet: &[u8]) -> (&[u8], &[u8]) {
     (to, &rest[1..][..usize::from(rest[0])])
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn strangers_hear_nothing_by_udp() {
     let mesh = Mesh::of(&["a"]).await;
     let listen = mesh.node("a").listen;

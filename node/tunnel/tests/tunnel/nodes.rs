@@ -1,4 +1,7 @@
 //! Test support: nodes with real tunnels, whose inbound streams reach an echo pod.
+//!
+//! A stream uses a worker's connections only if a worker thread opens it. So the test's own thread is worker 0 of a
+//! mesh's first node, and the test must run on a current-thread runtime.
 
 
 use std::collections::HashMap;
@@ -6,6 +9,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 
+use tokio::task::JoinSet;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use meshgate_testkit::poll::eventually;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -42,14 +47,17 @@ pub struct TestNode {
     pub host: Arc<EchoHost>,
     kill: Option<oneshot::Sender<()>>,
     thread: Option<std::thread::JoinHandle<()>>,
-    /// The runtimes of its worker threads, which are named NODE-INDEX.
-    pub workers: Vec<tokio::runtime::Handle>,
+    /// The runtimes of its worker threads, which are named NODE-INDEX, apart from the test's own.
+    pub workers: Vec<Handle>,
     worker_threads: Vec<(oneshot::Sender<()>, std::thread::JoinHandle<()>)>,
+    /// The worker on the test's thread, if this node has it.
+    local_worker: JoinSet<()>,
 }
 
 impl Mesh {
+    /// Nodes with two worker threads each.
     pub async fn of(names: &[&str]) -> Self {
-        Mesh::with_workers(names, 0).await
+        Mesh::with_workers(names, 2).await
     }
 
     /// Nodes with this many worker threads each.
@@ -139,7 +147,20 @@ impl Mesh {
             });
             (handle, (kill, thread.unwrap()))
         };
-        let (workers, worker_threads) = runner.workers(self.workers).into_iter().enumerate().map(start).unzip();
+let mut parts = runner.workers(self.workers).into_iter().enumerate();
+let mut workers = Vec::new();
+let mut local_worker = JoinSet::new();
+if self.nodes.is_empty() && let Some((_, worker)) = parts.next() {
+    assert_eq!(Handle::current().runtime_flavor(), RuntimeFlavor::CurrentThread);
+    let host = host.clone();
+    local_worker.spawn(async move {
+        let (_control, drain) = drain::channel();
+        worker.run(host, drain).await.unwrap();
+    });
+    workers.push(Handle::current());
+}
+let (handles, worker_threads): (Vec<_>, _) = parts.map(start).unzip();
+workers.extend(handles);
         let (kill, killed) = oneshot::channel();
         let hosting = host.clone();
         let thread = std::thread::spawn(move || {
@@ -161,13 +182,14 @@ impl Mesh {
             kill: Some(kill),
             thread: Some(thread),
             workers,
-            worker_threads,
+worker_threads,local_worker,
         }
     }
 }
 
 impl TestNode {
     fn kill(&mut self) {
+assert!(self.local_worker.is_empty(), "the first node shares the test's thread and cannot vanish");
         drop(self.kill.take());
         if let Some(thread) = self.thread.take() {
             thread.join().unwrap();

@@ -1,68 +1,24 @@
 //! Probes of the path to a peer, and the metrics of a peer that fails.
 
-use std::collections::HashMap;
-use std::net::SocketAddr;
-use std::sync::Arc;
 
 use meshgate_testkit::poll::eventually;
 use meshgate_http::replay::AttemptBody;
 use meshgate_tunnel::{Transport, TunnelProbe};
 use prometheus_client::registry::Registry;
-use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
 use crate::header;
 use crate::nodes::Mesh;
+use crate::relay::Relay;
 
 /// The largest packet of the tunnel, which loopback allows.
 const FULL: u16 = 6500;
 
-/// Returns an address that leads to `server`. It passes TCP, and UDP packets of at most `largest` bytes. The relay ends
-/// with the runtime.
-async fn narrow(server: SocketAddr, largest: u16) -> SocketAddr {
-    let (tcp, front) = loop {
-        let tcp = TcpListener::bind((server.ip(), 0)).await.unwrap();
-        // The port may be taken for UDP.
-        if let Ok(udp) = UdpSocket::bind(tcp.local_addr().unwrap()).await {
-            break (tcp, Arc::new(udp));
-        }
-    };
-    let address = tcp.local_addr().unwrap();
-    tokio::spawn(async move {
-        while let Ok((mut client, _)) = tcp.accept().await {
-            let mut server = TcpStream::connect(server).await.unwrap();
-            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await });
-        }
-    });
-    tokio::spawn(async move {
-        let (mut clients, mut packet) = (HashMap::<SocketAddr, Arc<UdpSocket>>::new(), vec![0; 65_536]);
-        while let Ok((length, client)) = front.recv_from(&mut packet).await {
-            let back = clients.entry(client).or_insert_with(|| pass_replies(&front, client));
-            if length <= usize::from(largest) {
-                let _ = back.send_to(&packet[..length], server).await;
-            }
-        }
-    });
-    address
-}
-
-/// Opens a socket whose incoming packets `front` sends on to `client`.
-fn pass_replies(front: &Arc<UdpSocket>, client: SocketAddr) -> Arc<UdpSocket> {
-    let socket = std::net::UdpSocket::bind((client.ip(), 0)).unwrap();
-    socket.set_nonblocking(true).unwrap();
-    let socket = Arc::new(UdpSocket::from_std(socket).unwrap());
-    let (front, back) = (Arc::clone(front), Arc::clone(&socket));
-    tokio::spawn(async move {
-        let mut packet = vec![0; 65_536];
-        while let Ok(length) = back.recv(&mut packet).await {
-            let _ = front.send_to(&packet[..length], client).await;
-        }
-    });
-    socket
-}
 
 async fn probe_through(largest: u16) -> TunnelProbe {
     let mesh = Mesh::of(&["a", "b"]).await;
-    mesh.introduce(&[("b", narrow(mesh.node("b").listen, largest).await)]);
+    let relay = Relay::before(mesh.node("b").listen, true).await;
+relay.limit_packets(largest.into());
+mesh.introduce(&[("b", relay.address)]);
     mesh.tunnel("a").probe(&"b".into()).await
 }
 

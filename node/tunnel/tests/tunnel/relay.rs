@@ -1,36 +1,125 @@
-//! A UDP relay that makes a server seem distant to one client.
+//! A relay in front of a node, which passes TCP and can drop or delay UDP packets.
 
+use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use tokio::net::UdpSocket;
+use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::mpsc;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 
-/// Returns an address that leads to `server`, with `delay` in each direction. The relay ends with the runtime.
-pub async fn delayed(server: SocketAddr, delay: Duration) -> SocketAddr {
-    let socket = Arc::new(UdpSocket::bind((server.ip(), 0)).await.unwrap());
-    socket2::SockRef::from(&*socket).set_recv_buffer_size(4 << 20).unwrap();
-    let (address, sending) = (socket.local_addr().unwrap(), Arc::clone(&socket));
-    let (queue, mut queued) = mpsc::channel::<(Instant, Vec<u8>, SocketAddr)>(16_384);
-    tokio::spawn(async move {
-        let (mut buffer, mut client) = (vec![0; 65_536], server);
-        while let Ok((length, from)) = socket.recv_from(&mut buffer).await {
-            let to = if from == server { client } else { server };
-            if from != server {
-                client = from;
+const MAX_PACKET: usize = 65_536;
+
+/// Runs until the test's runtime ends.
+pub struct Relay {
+    /// The address that leads to the node.
+    pub address: SocketAddr,
+    to_node: Arc<Direction>,
+    from_node: Arc<Direction>,
+}
+
+impl Relay {
+    pub async fn before(node: SocketAddr, passes_udp: bool) -> Relay {
+        let relay = Relay::delayed(node, Duration::ZERO).await;
+        relay.pass_udp(passes_udp, passes_udp);
+        relay
+    }
+
+    /// Delays packets by `delay` in each direction.
+    pub async fn delayed(node: SocketAddr, delay: Duration) -> Relay {
+        let (tcp, front) = loop {
+            let udp = bind(node);
+            // The port may be taken for TCP.
+            if let Ok(tcp) = TcpListener::bind(udp.local_addr().unwrap()).await {
+                break (tcp, udp);
             }
-            let _ = queue.try_send((Instant::now() + delay, buffer[..length].to_vec(), to));
-        }
-    });
-    tokio::spawn(async move {
-        while let Some((due, packet, to)) = queued.recv().await {
-            if due > Instant::now() {
-                tokio::time::sleep_until(due).await;
+        };
+        let address = tcp.local_addr().unwrap();
+        let relay = Relay { address, to_node: Direction::start(delay), from_node: Direction::start(delay) };
+        tokio::spawn(relay_tcp(tcp, node));
+        tokio::spawn(relay_udp(front, node, relay.to_node.clone(), relay.from_node.clone()));
+        relay
+    }
+
+    pub fn pass_udp(&self, to_node: bool, from_node: bool) {
+        self.limit_packets(if to_node { MAX_PACKET } else { 0 });
+        self.from_node.max_bytes.store(if from_node { MAX_PACKET } else { 0 }, Ordering::Relaxed);
+    }
+
+    /// Drops larger packets on their way to the node.
+    pub fn limit_packets(&self, max_bytes: usize) {
+        self.to_node.max_bytes.store(max_bytes, Ordering::Relaxed);
+    }
+}
+
+struct Direction {
+    max_bytes: AtomicUsize,
+    queue: mpsc::Sender<Packet>,
+}
+
+struct Packet {
+    received: Instant,
+    bytes: Vec<u8>,
+    socket: Arc<UdpSocket>,
+    to: SocketAddr,
+}
+
+impl Direction {
+    fn start(delay: Duration) -> Arc<Direction> {
+        let (queue, mut queued) = mpsc::channel::<Packet>(16_384);
+        tokio::spawn(async move {
+            while let Some(packet) = queued.recv().await {
+                if packet.received.elapsed() < delay {
+                    sleep_until(packet.received + delay).await;
+                }
+                let _ = packet.socket.send_to(&packet.bytes, packet.to).await;
             }
-            let _ = sending.send_to(&packet, to).await;
+        });
+        Arc::new(Direction { max_bytes: MAX_PACKET.into(), queue })
+    }
+
+    fn send(&self, bytes: &[u8], socket: &Arc<UdpSocket>, to: SocketAddr) {
+        if bytes.len() <= self.max_bytes.load(Ordering::Relaxed) {
+            let packet = Packet { received: Instant::now(), bytes: bytes.to_vec(), socket: socket.clone(), to };
+            let _ = self.queue.try_send(packet);
         }
-    });
-    address
+    }
+}
+
+/// Binds a free port of the node's IP address.
+fn bind(node: SocketAddr) -> Arc<UdpSocket> {
+    let socket = std::net::UdpSocket::bind((node.ip(), 0)).unwrap();
+    socket.set_nonblocking(true).unwrap();
+    socket2::SockRef::from(&socket).set_recv_buffer_size(4 << 20).unwrap();
+    Arc::new(UdpSocket::from_std(socket).unwrap())
+}
+
+async fn relay_tcp(listener: TcpListener, node: SocketAddr) {
+    while let Ok((mut client, _)) = listener.accept().await {
+        let mut server = TcpStream::connect(node).await.unwrap();
+        tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await });
+    }
+}
+
+/// Each thread of a sender dials from its own port, so each gets its own socket towards the node.
+async fn relay_udp(front: Arc<UdpSocket>, node: SocketAddr, to_node: Arc<Direction>, from_node: Arc<Direction>) {
+    let mut sockets = HashMap::new();
+    let mut buffer = vec![0; MAX_PACKET];
+    while let Ok((length, client)) = front.recv_from(&mut buffer).await {
+        let back = sockets.entry(client).or_insert_with(|| {
+            let back = bind(node);
+            tokio::spawn(relay_replies(back.clone(), front.clone(), client, from_node.clone()));
+            back
+        });
+        to_node.send(&buffer[..length], back, node);
+    }
+}
+
+async fn relay_replies(back: Arc<UdpSocket>, front: Arc<UdpSocket>, client: SocketAddr, direction: Arc<Direction>) {
+    let mut buffer = vec![0; MAX_PACKET];
+    while let Ok(length) = back.recv(&mut buffer).await {
+        direction.send(&buffer[..length], &front, client);
+    }
 }

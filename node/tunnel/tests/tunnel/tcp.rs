@@ -1,106 +1,31 @@
 //! Tests of the TCP fallback. A relay between two nodes always passes TCP, and passes UDP only when enabled.
 
 
-use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use meshgate_testkit::poll::eventually;
 use bytes::Bytes;
-use http::{Request, Response, request};
+use http::Response;
 use http_body_util::{BodyExt as _, Full};
-use meshgate_core::snapshot::SnapshotId;
 use meshgate_http::Body;
 use meshgate_http::replay::{AttemptBody, Replay};
 use meshgate_tunnel::{
-    StreamHeader, StreamIdCell, StreamPrincipal, StreamRefusal, Transport, TunnelFailure, TunnelFailureKind,
+    StreamHeader, StreamIdCell, StreamRefusal, Transport, TunnelFailure, TunnelFailureKind,
 };
 use prometheus_client::registry::Registry;
-use tokio::net::{TcpListener, TcpStream, UdpSocket};
-use tokio::task::JoinSet;
+use tokio::net::TcpStream;
 
 use crate::nodes::Mesh;
+use crate::relay::Relay;
+use crate::{head, header};
 
 const LONG: Duration = Duration::from_secs(20);
 /// How soon TCP must carry what UDP does not: 2 s, and what a machine under load adds to it. Before 15 s, when the
 /// connection over UDP is given up.
 const SOON: Duration = Duration::from_secs(6);
 
-/// Stands for a node, and passes what it gets on to it.
-struct Relay {
-    address: SocketAddr,
-    udp: Arc<[AtomicBool; 2]>,
-    _tasks: JoinSet<()>,
-}
-
-impl Relay {
-    async fn before(node: SocketAddr, udp: bool) -> Relay {
-        let (tcp, packets) = loop {
-            let tcp = TcpListener::bind((node.ip(), 0)).await.unwrap();
-            // The port may be taken for UDP.
-            if let Ok(packets) = UdpSocket::bind(tcp.local_addr().unwrap()).await {
-                break (tcp, packets);
-            }
-        };
-        let (address, udp, mut tasks) =
-            (tcp.local_addr().unwrap(), Arc::new([0, 1].map(|_| AtomicBool::new(udp))), JoinSet::new());
-        tasks.spawn(async move {
-            let mut streams = JoinSet::new();
-            while let Ok((mut client, _)) = tcp.accept().await {
-                streams.spawn(async move {
-                    let mut server = TcpStream::connect(node).await.unwrap();
-                    let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;
-                });
-            }
-        });
-        let passes = udp.clone();
-        tasks.spawn(async move {
-            let behind = UdpSocket::bind((node.ip(), 0)).await.unwrap();
-            behind.connect(node).await.unwrap();
-            let (mut out, mut back, mut client) = (vec![0; 65_536], vec![0; 65_536], None);
-            loop {
-                tokio::select! {
-                    Ok((length, from)) = packets.recv_from(&mut out) => {
-                        client = Some(from);
-                        if passes[0].load(Ordering::Relaxed) {
-                            let _ = behind.send(&out[..length]).await;
-                        }
-                    }
-                    Ok(length) = behind.recv(&mut back) => if let Some(client) = client && passes[1].load(Ordering::Relaxed) {
-                        let _ = packets.send_to(&back[..length], client).await;
-                    },
-                }
-            }
-        });
-        Relay { address, udp, _tasks: tasks }
-    }
-
-    /// To the node, and from it.
-    fn pass_udp(&self, there: bool, back: bool) {
-        self.udp[0].store(there, Ordering::Relaxed);
-        self.udp[1].store(back, Ordering::Relaxed);
-    }
-}
-
-fn header() -> StreamHeader {
-    let address = SocketAddr::from(([127, 0, 0, 1], 80));
-    StreamHeader {
-        endpoint: address,
-        client: address,
-        chosen_by: SnapshotId::default(),
-        app: None,
-        secure: None,
-        proxied: None,
-        speaker: StreamPrincipal::default(),
-        connection: None,
-        carriage: None,
-    }
-}
-
-fn head(method: &str, path: &str) -> request::Parts {
-    Request::builder().method(method).uri(path).header("x-asked", "1").body(()).unwrap().into_parts().0
-}
 
 async fn get(mesh: &Mesh, path: &str) -> Result<Response<Body>, TunnelFailure> {
     mesh.tunnel("a").http(&"b".into(), header(), &head("GET", path), AttemptBody::empty()).await
@@ -120,7 +45,7 @@ fn transport(mesh: &Mesh) -> Option<Transport> {
     mesh.tunnel("a").alive(&"b".into()).then(|| mesh.tunnel("a").stats(&"b".into()).unwrap().transport)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn where_udp_goes_nowhere_everything_goes_over_tcp() {
     let mut mesh = Mesh::of(&["a", "b"]).await;
     let relay = Relay::before(mesh.node("b").listen, false).await;
@@ -137,7 +62,7 @@ async fn where_udp_goes_nowhere_everything_goes_over_tcp() {
     assert_eq!((from.port(), &*message), (mesh.node("a").listen.port(), &b"hint"[..]));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn http_tcp_and_udp_have_connections_of_their_own() {
     for passes_udp in [true, false] {
         let mesh = Mesh::of(&["a"]).await;
@@ -166,7 +91,7 @@ async fn http_tcp_and_udp_have_connections_of_their_own() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn stalled_readers_do_not_stop_other_streams_over_tcp() {
     let mesh = Mesh::of(&["a", "b"]).await;
     let relay = Relay::before(mesh.node("b").listen, false).await;
@@ -183,7 +108,7 @@ async fn stalled_readers_do_not_stop_other_streams_over_tcp() {
     drop(stalled);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn an_open_tunnel_moves_to_tcp_and_back() {
     let mesh = Mesh::of(&["a", "b"]).await;
     let relay = Relay::before(mesh.node("b").listen, true).await;
@@ -213,7 +138,7 @@ fn gauge(mesh: &Mesh, name: &str) -> Option<f64> {
     values.find_map(|rest| rest.strip_prefix("{peer=\"b\"}").unwrap_or(rest).strip_prefix(' ')?.parse().ok())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn metrics_show_the_path_and_what_it_loses() {
     let mesh = Mesh::of(&["a", "b"]).await;
     let relay = Relay::before(mesh.node("b").listen, true).await;
@@ -226,7 +151,9 @@ async fn metrics_show_the_path_and_what_it_loses() {
     eventually("the packets' size", || (1200.0..=65_527.0).contains(&shown("path_mtu_bytes"))).await;
     let stats = mesh.tunnel("a").stats(&"b".into()).unwrap();
     assert_eq!(gauge(&mesh, "gso_enabled"), Some(f64::from(u8::from(stats.gso))));
-    assert_eq!((gauge(&mesh, "fallback"), shown("connections")), (Some(0.0), 1.0));
+    assert_eq!(gauge(&mesh, "fallback"), Some(0.0));
+let connections = || mesh.tunnel("a").stats(&"b".into()).unwrap().connections as f64;
+eventually("the connections of all threads", || shown("connections") == connections()).await;
 
     // Shorter than what makes a path doubtful.
     let before = shown("lost_packets_total");
@@ -246,7 +173,7 @@ async fn metrics_show_the_path_and_what_it_loses() {
     eventually("UDP comes back", || gauge(&mesh, "fallback") == Some(0.0)).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn strangers_get_nothing_over_tcp() {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let mesh = Mesh::of(&["a", "b"]).await;

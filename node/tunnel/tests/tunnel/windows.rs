@@ -11,7 +11,7 @@ use http_body::Frame;
 use http_body_util::StreamBody;
 use tokio::time::timeout;
 
-use crate::relay::delayed;
+use crate::relay::Relay;
 use crate::nodes::Mesh;
 use crate::{LONG, MEGABYTE, Talk, get, head, header, replay};
 
@@ -23,7 +23,7 @@ const BUFFERED: usize = 256 * 1024;
 async fn far_apart() -> Mesh {
     let mesh = Mesh::of(&["a", "b"]).await;
     let delay = Duration::from_millis(10);
-    mesh.introduce(&[("b", delayed(mesh.node("b").listen, delay).await)]);
+    mesh.introduce(&[("b", Relay::delayed(mesh.node("b").listen, delay).await.address)]);
     let stats = || mesh.tunnel("a").stats(&"b".into());
     eventually("a second connection is dialled", || stats().is_some_and(|it| it.connections == 2 && it.rtt > delay))
         .await;
@@ -44,7 +44,7 @@ async fn settled(counter: &AtomicUsize, least: usize) -> usize {
     timeout(LONG, waiting).await.unwrap_or_else(|_| panic!("{counter:?} bytes were sent, not {least}"))
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn a_stream_to_a_distant_node_has_a_large_window_in_both_directions() {
     let mesh = far_apart().await;
     let _download = get(mesh.tunnel("a"), "b", "/endless").await.unwrap();
@@ -65,7 +65,7 @@ async fn a_stream_to_a_distant_node_has_a_large_window_in_both_directions() {
     assert!(sent < LARGE_WINDOW + BUFFERED, "{sent} bytes of an upload that nobody reads");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test]
 async fn stalled_streams_with_large_windows_do_not_block_their_connection() {
     let mesh = far_apart().await;
     let mut talk = Talk::begin(mesh.tunnel("a")).await;

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::num::NonZeroU64;
 
+use meshgate_testkit::poll::Poller;
 use meshgate_tunnel::ClientConnection;
 
 use super::*;
@@ -18,15 +19,13 @@ async fn served_by(mesh: &Mesh, worker: usize, header: StreamHeader) -> Result<S
 
 /// Repeats the request until a worker serves it, because a slow handshake sends it through the main shard.
 async fn worker_for(mesh: &Mesh, worker: usize) -> String {
-    let polling = async {
-        loop {
-            match served_by(mesh, worker, header()).await {
-                Ok(thread) if thread.starts_with("b-") => return thread,
-                _ => tokio::time::sleep(Duration::from_millis(20)).await,
-            }
-        }
-    };
-    timeout(LONG, polling).await.expect("no worker serves the request")
+let poller = Poller::new(LONG);
+loop {
+match served_by(mesh, worker, header()).await {
+Ok(thread) if thread.starts_with("b-") => return thread,
+last => poller.pause(|| format!("a worker serves the request: {last:?}")).await,
+}
+}
 }
 
 fn connections(mesh: &Mesh) -> usize {
@@ -74,4 +73,19 @@ async fn workers_beyond_the_cap_use_the_connections_of_others() {
     let mesh = Mesh::with_workers(&["a", "b"], 34).await;
     assert_eq!(worker_for(&mesh, 33).await, worker_for(&mesh, 1).await);
     assert_ne!(worker_for(&mesh, 33).await, worker_for(&mesh, 32).await);
+}
+
+#[tokio::test]
+async fn the_requests_of_a_test_reach_a_worker_by_default() {
+    let mesh = Mesh::of(&["a", "b"]).await;
+    let poller = Poller::new(LONG);
+    while !text(get(mesh.tunnel("a"), "b", "/thread").await.unwrap()).await.starts_with("b-") {
+        poller.pause(|| "a worker serves the request".to_owned()).await;
+    }
+}
+
+#[tokio::test]
+async fn without_workers_the_tunnel_thread_serves_requests() {
+    let mesh = Mesh::with_workers(&["a", "b"], 0).await;
+    assert_eq!(text(get(mesh.tunnel("a"), "b", "/thread").await.unwrap()).await, "main");
 }
