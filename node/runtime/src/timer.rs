@@ -331,7 +331,7 @@ mod tests {
         assert!(!deadline.is_over());
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn what_takes_longer_than_its_limit_has_no_output() {
         let limit = Duration::from_millis(1);
         assert_eq!(within(limit, std::future::ready(1)).await, Some(1));

@@ -427,7 +427,7 @@ mod tests {
         Some(format!("{error:#}"))
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_thread_that_ends_early_breaks_the_process() {
         let failing = async { anyhow::bail!("it failed") };
         assert_eq!(broken(Phase::Serving, failing).await.as_deref(), Some("part: it failed"));

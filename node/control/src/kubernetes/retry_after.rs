@@ -58,7 +58,7 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_refused_path_waits_as_asked_and_others_do_not() {
         // Refuses every request, with the last segment of its path as `Retry-After`.
         let server = tower::service_fn(|request: Request<Body>| async move {
@@ -73,7 +73,8 @@ mod tests {
             began.elapsed().as_secs()
         };
         assert_eq!([took("/2").await, took("/9999").await, took("/soon").await, took("/soon").await], [0; 4]);
-        assert!((1..=2).contains(&took("/2?page=2").await));
+        assert_eq!(took("/2?page=2").await, 2);
+        assert_eq!(took("/9999").await, MAX_WAIT.as_secs() - 2);
         let excessive = Response::builder().status(503).header(RETRY_AFTER, 9999).body(Body::empty()).unwrap();
         assert_eq!(asked_wait(&excessive), Some(MAX_WAIT));
     }

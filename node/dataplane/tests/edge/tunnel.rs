@@ -3,8 +3,9 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use tokio::time::Instant;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::{Method, Response, request};
@@ -19,7 +20,7 @@ use prometheus_client::registry::Registry;
 use tokio::sync::watch;
 
 use crate::backend::Backend;
-use crate::client::{Client, until};
+use crate::client::{Client, PATIENCE, until};
 use crate::http::one_with;
 use crate::mesh::{Direct, NoTunnel, Options, context};
 use crate::resources::{Resources, prefix};
@@ -221,7 +222,16 @@ async fn the_real_tunnel_carries_bodies_both_ways_and_refusals() {
     mesh.stop().await;
 }
 
-#[tokio::test]
+/// Runs `future` without letting the paused clock skip ahead while a socket is busy. If it waits for a timer, the clock
+/// moves on after [`PATIENCE`].
+async fn with_clock_held<T>(future: impl Future<Output = T>) -> T {
+    let (_hold, released) = std::sync::mpsc::sync_channel::<()>(0);
+    // Tokio does not advance the clock while a blocking task runs.
+    tokio::task::spawn_blocking(move || released.recv_timeout(PATIENCE));
+    future.await
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_host_waits_for_the_head_that_chose_only_where_it_does_not_know_the_endpoint() {
     let (known, new) = (Backend::start("known").await, Backend::start("new").await);
     let mut resources = Resources::default();
@@ -242,14 +252,14 @@ async fn a_host_waits_for_the_head_that_chose_only_where_it_does_not_know_the_en
     };
     let sender = NodeName::from("n1");
     let started = Instant::now();
-    assert!(host.connect(&sender, header(known.address)).await.is_ok());
-    assert!(started.elapsed() < Duration::from_secs(1), "what is known need not wait: {:?}", started.elapsed());
+    assert!(with_clock_held(host.connect(&sender, header(known.address))).await.is_ok());
+    assert_eq!(started.elapsed(), Duration::ZERO, "a known endpoint needs no wait");
     let waiting = tokio::spawn(host.connect(&sender, header(new.address)));
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert!(!waiting.is_finished(), "what is not known waits for the sender's head");
     resources.service("a", AppProtocol::Http1, &[(new.address, Some("n2"))]);
     context.table.store(Arc::new(resources.table(10)));
     newer.send_replace(SnapshotId { epoch: 1, rev: 10 });
-    assert!(waiting.await.unwrap().is_ok());
+    assert!(with_clock_held(waiting).await.unwrap().is_ok());
     assert_eq!(host.connect(&sender, header(known.address)).await.err(), Some(StreamRefusal::NotHere));
 }

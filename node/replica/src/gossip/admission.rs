@@ -8,8 +8,9 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use tokio::time::Instant;
 use chitchat::{Chitchat, ChitchatId, Deserializable as _, Serializable as _};
 use meshgate_identity::NodeName;
 use parking_lot::{Mutex, MutexGuard};

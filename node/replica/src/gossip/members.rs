@@ -164,7 +164,9 @@ impl Reader {
         min_silence: Duration,
         metrics: &GossipMetrics,
     ) -> Option<Members> {
-        let (now, before) = (Instant::now(), self.entries.len());
+        // Tokio's clock, which the failure detector also reads.
+        let now = tokio::time::Instant::now().into_std();
+        let before = self.entries.len();
         let live: std::collections::HashSet<&ChitchatId> = chitchat.live_nodes().collect();
         self.entries.retain(|id, _| chitchat.node_states().contains_key(id));
         let mut changed = self.entries.len() != before;

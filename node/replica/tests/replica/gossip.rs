@@ -1,4 +1,6 @@
 //! Tests of gossip over in-memory channels, including a malicious member.
+//!
+//! They run on a paused clock, except for the floods, where the time that the work takes is what is tested.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -127,7 +129,7 @@ impl Nodes {
 }
 
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn five_nodes_converge_and_see_a_change_and_a_death() {
     let nodes = Nodes::start(5);
     let joined = Instant::now();
@@ -149,7 +151,7 @@ async fn five_nodes_converge_and_see_a_change_and_a_death() {
     assert!(!members.node(&"n5".into()).unwrap().alive, "a dead node is remembered");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_comes_back_is_one_member_more_and_the_newest_counts() {
     let mut nodes = Nodes::start(3);
     nodes.converge().await;
@@ -255,7 +257,7 @@ async fn liar_as(nodes: &Nodes, id: ChitchatId, versions: usize) -> chitchat::Ch
     liar.impersonate(nodes.run.mesh_id(), id, values).await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn what_another_node_writes_in_a_nodes_name_is_ignored() {
     let nodes = Nodes::start(3);
     nodes.converge().await;
@@ -329,7 +331,7 @@ async fn thousands_of_made_up_nodes_keep_no_news_away() {
     assert!(nodes.nodes[0].cluster.metrics().surplus() > 30_000, "they are counted");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn rubbish_and_foreign_meshes_change_nothing() {
     let nodes = Nodes::start(2);
     nodes.converge().await;
@@ -358,7 +360,7 @@ async fn rubbish_and_foreign_meshes_change_nothing() {
     within("changes still pass", Duration::from_secs(10), || nodes.head(1, "n2") == Some(9)).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn an_absurd_version_makes_the_victim_start_anew() {
     let nodes = Nodes::start(3);
     nodes.converge().await;
