@@ -4,8 +4,8 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
-use ipnet::IpNet;
 use http::HeaderMap;
+use ipnet::IpNet;
 
 /// A range of addresses (RFC 4632): `10.0.0.0/8`, `fd00::/8`, or one address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -14,7 +14,16 @@ pub struct Cidr(IpNet);
 impl Cidr {
     /// Whether the address is in the range. An IPv4-mapped IPv6 address counts as IPv4.
     pub fn contains(&self, address: IpAddr) -> bool {
-        self.0.contains(&address.to_canonical())
+        // Requests check whole lists of ranges, and `IpNet::contains` takes several times as long.
+        match (self.0, address.to_canonical()) {
+            (IpNet::V4(range), IpAddr::V4(address)) => {
+                (range.addr().to_bits() ^ address.to_bits()).leading_zeros() >= range.prefix_len().into()
+            }
+            (IpNet::V6(range), IpAddr::V6(address)) => {
+                (range.addr().to_bits() ^ address.to_bits()).leading_zeros() >= range.prefix_len().into()
+            }
+            (IpNet::V4(_), IpAddr::V6(_)) | (IpNet::V6(_), IpAddr::V4(_)) => false,
+        }
     }
 
     /// Whether this is an IPv4 range.

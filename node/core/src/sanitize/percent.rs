@@ -11,7 +11,11 @@ pub fn escape(bytes: &[u8], is_escaped: impl Fn(u8) -> bool) -> Cow<'_, [u8]> {
     }
     let mut escaped = Vec::with_capacity(bytes.len() + 2);
     for &byte in bytes {
-        if is_escaped(byte) { escaped.extend_from_slice(percent_encode_byte(byte).as_bytes()) } else { escaped.push(byte) }
+        if is_escaped(byte) {
+            escaped.extend_from_slice(percent_encode_byte(byte).as_bytes())
+        } else {
+            escaped.push(byte)
+        }
     }
     Cow::Owned(escaped)
 }
