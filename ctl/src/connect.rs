@@ -24,8 +24,8 @@ use tonic::{Code, Response, Status};
 
 use crate::failure::{Attempt, Failure};
 use crate::flags::Global;
-use crate::port_forward::Forward;
 use crate::kubectl::Kubectl;
+use crate::port_forward::Forward;
 
 /// Default path of a peer's admin socket.
 const SOCKET: &str = "/run/meshgate/admin.sock";

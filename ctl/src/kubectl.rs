@@ -79,7 +79,11 @@ pub struct Kubectl {
 impl Kubectl {
     /// Takes the settings from the global flags.
     pub fn new(global: &Global) -> Self {
-Kubectl { context: global.context.clone(), kubeconfig: global.kubeconfig.clone(), namespace: global.system_namespace.clone() }
+        Kubectl {
+            context: global.context.clone(),
+            kubeconfig: global.kubeconfig.clone(),
+            namespace: global.system_namespace.clone(),
+        }
     }
 
     /// A kubectl command for meshgate's namespace. A later `--namespace` overrides that.
@@ -107,9 +111,9 @@ Kubectl { context: global.context.clone(), kubeconfig: global.kubeconfig.clone()
             ErrorKind::NotFound => Error::NoKubectl,
             _ => Error::Other(error.to_string()),
         })?;
-let stdin = child.stdin.take();
-let stdout = read_bounded(child.stdout.take(), limits.max_bytes);
-let stderr = read_bounded(child.stderr.take(), limits.max_bytes);
+        let stdin = child.stdin.take();
+        let stdout = read_bounded(child.stdout.take(), limits.max_bytes);
+        let stderr = read_bounded(child.stderr.take(), limits.max_bytes);
         let write = async move {
             if let (Some(mut stdin), Some(input)) = (stdin, input) {
                 // If kubectl exits without reading, its own message says why.

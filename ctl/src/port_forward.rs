@@ -33,7 +33,6 @@ const TRIES: usize = 5;
 /// Maximum size of the list of pods, which has one short line for each.
 const MAX_POD_LIST: usize = 16 << 20;
 
-
 /// A running port forward. Dropping it stops kubectl.
 pub struct Forward {
     /// The name of the pod.
@@ -67,7 +66,6 @@ impl<R: AsyncRead + Unpin, T: Unpin> AsyncRead for Owning<R, T> {
 }
 
 impl Kubectl {
-
     /// Runs `meshctl relay` in a pod. Returns its input and output, which stop kubectl when dropped, and its errors.
     pub fn relay(&self, pod: &str) -> io::Result<(impl AsyncRead + AsyncWrite + Send + Unpin + use<>, ChildStderr)> {
         let mut command = self.command();
@@ -140,7 +138,6 @@ fn best_pods(lines: &str) -> Vec<String> {
 fn forwarded(line: &str) -> Option<SocketAddr> {
     line.strip_prefix("Forwarding from ")?.split(' ').next()?.parse().ok()
 }
-
 
 #[cfg(test)]
 mod tests {

@@ -138,7 +138,10 @@ impl Source {
     }
 
     fn is_test(&self) -> bool {
-        self.shown.ends_with("tests.rs") || self.shown.contains("/tests/") || self.shown.ends_with("/testing.rs") || self.shown.starts_with("node/testkit/")
+        self.shown.ends_with("tests.rs")
+            || self.shown.contains("/tests/")
+            || self.shown.ends_with("/testing.rs")
+            || self.shown.starts_with("node/testkit/")
     }
 }
 

@@ -17,8 +17,8 @@ use tonic::{Response, Status};
 
 use super::{Mesh, Misses, RESPONSE_TIMEOUT, Server, connect_with};
 use crate::failure::Failure;
-use crate::port_forward::KUBECTL;
 use crate::kubectl::Kubectl;
+use crate::port_forward::KUBECTL;
 
 /// The most bytes that are read from the error output of `kubectl exec`.
 const MAX_ERROR_OUTPUT: u64 = 4096;

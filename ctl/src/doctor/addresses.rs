@@ -8,9 +8,9 @@ use meshgate_proto::admin::ListGatewaysRequest;
 use serde_json::Value;
 
 use super::cluster::{self, Cluster, MANAGED, explanation, is_true, items, name, reference, text};
-use crate::kubectl::Error;
 use super::peer::Peer;
 use super::report::{self, Check, Status};
+use crate::kubectl::Error;
 use crate::{human, kinds};
 
 /// Nodes that are named in one detail.

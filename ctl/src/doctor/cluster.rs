@@ -19,7 +19,6 @@ pub const PART_OF: &str = "--selector=app.kubernetes.io/part-of=meshgate";
 /// Selects the Services that meshgate creates for Gateways.
 pub const MANAGED: &str = "--selector=app.kubernetes.io/managed-by=meshgate";
 
-
 /// Whether there is a cluster to check.
 pub enum Access {
     /// There is one.
@@ -111,7 +110,6 @@ impl Cluster {
             result => result,
         }
     }
-
 
     /// Runs kubectl and returns its output.
     pub async fn run(&self, arguments: &[&str], input: Option<&[u8]>) -> Result<Vec<u8>, Error> {

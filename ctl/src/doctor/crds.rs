@@ -6,8 +6,8 @@ use meshgate_core::intent::ObjectKind;
 use serde_json::Value;
 
 use super::cluster::{self, Cluster, items, text};
-use crate::kubectl::Error;
 use super::report::{self, Check, Status};
+use crate::kubectl::Error;
 
 const OWN_GROUP: &str = "meshgate.dev";
 /// The kinds that every release of the Gateway API has. The others are optional.

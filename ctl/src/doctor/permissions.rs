@@ -7,11 +7,11 @@ use meshgate_core::intent::ObjectKind;
 use serde_json::{Value, json};
 
 use super::cluster::{self, Cluster, items, text};
-use crate::kubectl;
 use super::crds::{self, Definitions};
 use super::report::{self, Check, Status};
 use super::workloads::{self, HELPER, RECONCILER, Workloads};
 use crate::human;
+use crate::kubectl;
 
 /// Verbs, an API group, a resource with its subresource, and an object's name, which is empty for all objects.
 type Rule = (&'static [&'static str], &'static str, &'static str, &'static str);

@@ -6,10 +6,10 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::Value;
 
 use super::cluster::{self, Cluster, PART_OF, items, name, reference, text};
-use crate::kubectl::Error;
 use super::peer::{self, Peer};
 use super::report::{self, Check, Status};
 use crate::human;
+use crate::kubectl::Error;
 
 pub(super) const GATEWAY: &str = "meshgate-gateway";
 pub(super) const RECONCILER: &str = "meshgate-reconciler";

@@ -10,8 +10,8 @@ use serde_json::Value;
 use super::inventory::{self, Inventory};
 use crate::failure::Failure;
 use crate::flags::Global;
-use crate::output::migrate::{Severity, Step};
 use crate::kubectl::{Error, Kubectl, Limits};
+use crate::output::migrate::{Severity, Step};
 
 /// Timeout for one `kubectl get`, which may need many requests.
 const READ_TIMEOUT: Duration = Duration::from_secs(300);

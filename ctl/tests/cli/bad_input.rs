@@ -1,21 +1,20 @@
 //! `meshctl analyze -f DIR`: every kind of bad input is reported by file, object and field, and
 //! everything else compiles.
 
-
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use meshgate_testkit::manifests::{self, Service};
 use meshgate_api::Directory;
 use meshgate_core::compile::{Allocations, Compiler, Settings};
 use meshgate_core::snapshot::{Key, Kind};
+use meshgate_testkit::manifests::{self, Service};
 use serde_json::Value;
 
 fn valid_objects() -> String {
-let cart = Service::new("shop", "cart", "HTTPRoute");
-let slice = cart.slice(([127, 0, 0, 2], 3000).into(), None);
-manifests::join(&[manifests::gateway("shop", 8080, ""), cart.manifest(), slice])
+    let cart = Service::new("shop", "cart", "HTTPRoute");
+    let slice = cart.slice(([127, 0, 0, 2], 3000).into(), None);
+    manifests::join(&[manifests::gateway("shop", 8080, ""), cart.manifest(), slice])
 }
 
 /// An HTTPRoute in `shop` on host `<name>.example`, with one rule.

@@ -1,6 +1,5 @@
 //! Behaviour shared by all subcommands: server selection, exit codes, colors and the output schema.
 
-
 use std::io::Read;
 use std::net::TcpListener;
 use std::path::Path;

@@ -1,6 +1,5 @@
 //! `explain -f`: the status that a client would get, for Gateways and for Services with routes.
 
-
 use crate::fake;
 
 const MANIFESTS: &str = "

@@ -1,7 +1,5 @@
 //! `-f`: what is read, and which mistakes in files are reported.
 
-
-
 use std::fs;
 use std::io::Write as _;
 use std::os::unix::fs::symlink;

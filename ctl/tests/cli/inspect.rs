@@ -1,7 +1,6 @@
 //! `gateways`, `endpoints`, `certs`, `routes --stats`, `tap` and `top`: their output, and what they do when peers are
 //! missing or older.
 
-
 use meshgate_core::printable::needs_escape;
 use meshgate_proto::admin::*;
 use serde_json::{Value, json};

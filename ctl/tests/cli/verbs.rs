@@ -1,6 +1,5 @@
 //! The output and exit code of each subcommand.
 
-
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 

@@ -1,6 +1,5 @@
 //! `meshctl wait`: its requests, results and recovery from failures.
 
-
 use std::sync::{Arc, Mutex};
 
 use meshgate_proto::admin::WaitResponse;

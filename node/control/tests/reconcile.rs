@@ -9,8 +9,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use meshgate_testkit::poll::eventually;
-use meshgate_testkit::manifests::gateway;
 use bytes::Bytes;
 use meshgate_api::Batch;
 use meshgate_control::elect::{self, FileCandidate, KnownEpochs};
@@ -21,6 +19,8 @@ use meshgate_core::intent::{ObjectKind, ObjectRef};
 use meshgate_core::snapshot::{Key, Kind, Resource, SnapshotId};
 use meshgate_identity::{InstanceId, KeyStore};
 use meshgate_runtime::drain::{self, DrainControl, Phase};
+use meshgate_testkit::manifests::gateway;
+use meshgate_testkit::poll::eventually;
 use meshgate_wire::{Commit, Ed25519Signer, HeaderSigner, Snapshot, decode};
 use tokio::sync::{mpsc, watch};
 
@@ -30,7 +30,6 @@ kind: Service
 metadata: {name: cart, namespace: shop}
 spec: {ports: [{port: 80}]}
 ";
-
 
 fn route(path: &str) -> String {
     format!(
@@ -275,7 +274,7 @@ async fn a_takeover_over_an_unmounted_source_publishes_nothing() {
     fs::create_dir(folder.path().join("source")).unwrap();
     let second = reconciler(folder.path(), 2, &applied);
     let before = applied.held();
-eventually("the second reconciler leads", || second.leader.term().is_some()).await;
+    eventually("the second reconciler leads", || second.leader.term().is_some()).await;
     assert!(second.leader.read_now(None).await.is_err());
     assert!(before == applied.held() && second.commits.is_empty(), "the mesh goes on with what it has");
     second.end().await;
@@ -459,7 +458,7 @@ async fn older_versions_cannot_read_the_epoch_while_a_policy_restricts() {
     write(folder.path(), "policy", policy);
     let stored = || fs::read_to_string(folder.path().join("run/epoch")).unwrap();
     let until = async |start: &str| {
-eventually(&format!("the stored epoch starts with {start:?}"), || stored().starts_with(start)).await;
+        eventually(&format!("the stored epoch starts with {start:?}"), || stored().starts_with(start)).await;
     };
     let mut first = reconciler(folder.path(), 1, &applied);
     first.next(&applied).await;

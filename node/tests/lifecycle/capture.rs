@@ -4,7 +4,6 @@
 //! The tests need root and are ignored by default. Run them with
 //! `cargo test --workspace --test lifecycle capture -- --ignored`.
 
-
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -14,9 +13,9 @@ use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use meshgate_testkit::poll::{Poller, TIMEOUT};
 use meshgate_testkit::manifests;
 use meshgate_testkit::peer::{self, Running};
+use meshgate_testkit::poll::{Poller, TIMEOUT};
 use rustix::process::Signal;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
@@ -124,7 +123,7 @@ impl Nodes {
 
     /// Puts an object into the source, in place of the one of that name.
     fn declare(&self, name: &str, manifest: &str) {
-manifests::write(self.folder.path(), name, manifest);
+        manifests::write(self.folder.path(), name, manifest);
     }
 
     fn retract(&self, name: &str) {
@@ -141,15 +140,15 @@ manifests::write(self.folder.path(), name, manifest);
     }
 
     fn run_with(&self, config: &str, flags: &[&str]) -> Running {
-let folder = self.folder.path();
-// The image has no other programs.
-let wrapper = ["ip", "netns", "exec", &self.node(), "env", "PATH=/nonexistent"];
-let mut command = peer::command(&wrapper, MESHGATE, &folder.join(config));
-Running::start(command.args(flags), peer::shared_log(&folder.join("log")))
+        let folder = self.folder.path();
+        // The image has no other programs.
+        let wrapper = ["ip", "netns", "exec", &self.node(), "env", "PATH=/nonexistent"];
+        let mut command = peer::command(&wrapper, MESHGATE, &folder.join(config));
+        Running::start(command.args(flags), peer::shared_log(&folder.join("log")))
     }
 
     fn signal(&self, signal: Signal) {
-self.peer.as_ref().unwrap().signal(signal);
+        self.peer.as_ref().unwrap().signal(signal);
     }
 
     fn wait(&mut self) {
@@ -181,10 +180,10 @@ self.peer.as_ref().unwrap().signal(signal);
     }
 
     fn eventually(&self, what: &str, mut holds: impl FnMut() -> bool) {
-let log = || fs::read_to_string(self.folder.path().join("log")).unwrap_or_default();
-let poller = Poller::new(TIMEOUT);
-while !holds() {
-poller.pause_blocking(|| format!("{what}\n{}\n{}", self.rules(), log()));
+        let log = || fs::read_to_string(self.folder.path().join("log")).unwrap_or_default();
+        let poller = Poller::new(TIMEOUT);
+        while !holds() {
+            poller.pause_blocking(|| format!("{what}\n{}\n{}", self.rules(), log()));
         }
     }
 
@@ -680,7 +679,6 @@ fn policies_hold_for_captured_connections_as_they_are_now() {
     let log = fs::read_to_string(nodes.folder.path().join("access.log")).unwrap_or_default();
     assert!(log.contains(r#""reason":"denied_ingress""#) && log.contains(r#""reason":"denied_egress""#), "{log}");
 }
-
 
 #[test]
 #[ignore = "needs root, nft and ip"]

@@ -1,7 +1,5 @@
 //! Gateways that are replaced under traffic, as real processes in directory mode.
 
-
-
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -12,8 +10,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use meshgate_testkit::manifests::{self, Service};
 use base64::Engine as _;
+use meshgate_testkit::manifests::{self, Service};
 use quinn::crypto::rustls::QuicClientConfig;
 use rustix::process::Signal;
 
@@ -43,7 +41,7 @@ impl Mesh {
         let folder = tempfile::tempdir().unwrap();
         let certificate = rcgen::generate_simple_self_signed(["a.test".to_owned()]).unwrap();
         let (edge, host) = (first + 1, first + 2);
-manifests::write(folder.path(), "all", &objects(host, &certificate));
+        manifests::write(folder.path(), "all", &objects(host, &certificate));
         let reconciler =
             Process::start(folder.path(), first, &format!("roles: [reconciler]\nseeds: [{edge}, {host}]\n"));
         Mesh { folder, edge, host, certificate, started: 0.into(), _reconciler: reconciler }
@@ -130,7 +128,11 @@ fn objects(host: u8, certificate: &rcgen::CertifiedKey<rcgen::KeyPair>) -> Strin
          {{name: tcp, port: {ECHO}, protocol: TCP}}, {{name: udp, port: {ECHO}, protocol: UDP}}"
     );
     let mut objects = vec![manifests::gateway("shop", HTTP, &listeners), secret];
-    for (name, kind, pod) in [("http", "HTTPRoute", pod("127.0.0.1:0", "pod")), ("tcp", "TCPRoute", tcp_echo()), ("udp", "UDPRoute", udp_pod())] {
+    for (name, kind, pod) in [
+        ("http", "HTTPRoute", pod("127.0.0.1:0", "pod")),
+        ("tcp", "TCPRoute", tcp_echo()),
+        ("udp", "UDPRoute", udp_pod()),
+    ] {
         let service = Service::new("shop", name, kind);
         objects.extend([service.route(None), service.manifest(), service.slice(pod, Some(host))]);
     }
@@ -200,7 +202,7 @@ impl Load {
             let request = |node: &u8| {
                 let stream = TcpStream::connect(at(*node, HTTP)).unwrap();
                 stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-                let response = support::exchange(stream, "/", "").unwrap();
+                let response = crate::support::exchange(stream, "/", "").unwrap();
                 assert!(response.starts_with("HTTP/1.1 200"), "node {node}: {response}");
                 std::thread::sleep(Duration::from_millis(5));
             };

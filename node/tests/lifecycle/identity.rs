@@ -7,12 +7,12 @@ use std::path::Path;
 use std::process::{Child, Command};
 use std::sync::Arc;
 
-use meshgate_testkit::poll::eventually_blocking;
 use aws_lc_rs::digest::{SHA256, digest};
 use meshgate_identity::{
     Account, IdentityError, InstanceId, KeyStore, LeaderKey, MeshCa, MeshTls, NodeIdentity, NodeKey, NodeName,
     ProofError, RunDir, WORKLOAD_LIFE, WorkloadCertificate, Workloads,
 };
+use meshgate_testkit::poll::eventually_blocking;
 use rustix::fs::{CWD, FileType, Mode, OFlags, mknodat};
 use rustix::process::{Pid, Signal, kill_process};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
@@ -234,10 +234,10 @@ async fn peers_know_each_other_and_no_one_else() {
 fn dumps_core(folder: &Path, program: &[&str], up: impl Fn(&mut Child) -> bool) -> bool {
     let script = ["-c", "ulimit -c unlimited; exec \"$@\"", "sh"];
     let mut child = Command::new("sh").args(script).args(program).current_dir(folder).spawn().unwrap();
-eventually_blocking("the program is up", || {
-assert!(child.try_wait().unwrap().is_none(), "{program:?} has exited");
-up(&mut child)
-});
+    eventually_blocking("the program is up", || {
+        assert!(child.try_wait().unwrap().is_none(), "{program:?} has exited");
+        up(&mut child)
+    });
     kill_process(Pid::from_child(&child), Signal::ABORT).unwrap();
     child.wait().unwrap().core_dumped()
 }

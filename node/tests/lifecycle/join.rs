@@ -1,14 +1,11 @@
 //! Nodes join a mesh over real sockets, with a fake token reviewer that the test controls.
 
-
 use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 
-use meshgate_testkit::poll::{Poller, TIMEOUT, eventually};
-use meshgate_testkit::peer::{self, Running};
 use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -18,6 +15,8 @@ use meshgate_identity::{
     Trust, TrustFile, pem,
 };
 use meshgate_runtime::drain::{self, DrainControl, Phase};
+use meshgate_testkit::peer::{self, Running};
+use meshgate_testkit::poll::{Poller, TIMEOUT, eventually};
 use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -156,15 +155,15 @@ async fn a_token_is_shown_only_to_a_reconciler_of_the_mesh() {
 
 /// A gateway's process on a cluster of which only the mounted folders and the join port are there.
 fn start_gateway(folder: &Path, join: SocketAddr) -> Running {
-        let root = folder.display();
-        let text = format!(
-            "roles: [gateway]\nrun: {root}/run\nstate: {root}/state\nthreads: 1\n\
+    let root = folder.display();
+    let text = format!(
+        "roles: [gateway]\nrun: {root}/run\nstate: {root}/state\nthreads: 1\n\
          kubernetes: {{trust: {root}/trust, token: {root}/token, join: '{join}'}}\n"
-        );
-        fs::write(folder.join("gateway.yaml"), text).unwrap();
-        let log = fs::File::create(folder.join("log")).unwrap();
-let mut command = peer::command(&[], MESHGATE, &folder.join("gateway.yaml"));
-Running::start(command.args(["--node=n1", "--address=127.184.0.1"]), log)
+    );
+    fs::write(folder.join("gateway.yaml"), text).unwrap();
+    let log = fs::File::create(folder.join("log")).unwrap();
+    let mut command = peer::command(&[], MESHGATE, &folder.join("gateway.yaml"));
+    Running::start(command.args(["--node=n1", "--address=127.184.0.1"]), log)
 }
 
 async fn logged(folder: &Path, words: &str) {
@@ -228,7 +227,7 @@ async fn a_gateway_waits_joins_and_restarts_without_anybody() {
     }
     mount_roots(folder, &ca);
     let renewed = || NodeCredentials::read(&folder.join("run")).unwrap().unwrap().is_known_to(&trust_of(&ca));
-eventually("the untrusted certificate is replaced", renewed).await;
+    eventually("the untrusted certificate is replaced", renewed).await;
     drop(gateway);
 
     serving.abort();

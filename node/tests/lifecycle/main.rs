@@ -9,6 +9,6 @@ mod handover;
 mod identity;
 mod join;
 mod roles;
-mod watchdog;
 #[path = "../support/mod.rs"]
 mod support;
+mod watchdog;

@@ -1,14 +1,12 @@
 //! Processes with one role each, in directory mode: a reconciler carries no traffic, and a gateway never leads. A
 //! gateway that has its routing state needs no reconciler.
 
-
-
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
 
-use meshgate_testkit::manifests::{self, Service};
 use meshgate_identity::{InstanceId, MeshTls, NodeIdentity, RunDir};
+use meshgate_testkit::manifests::{self, Service};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::support::{Process, TIMEOUT, eventually, get, pod};
@@ -24,7 +22,6 @@ fn start(folder: &Path, number: u8, role: &str) -> Process {
     let seeds: Vec<u8> = [RECONCILER].into_iter().chain(GATEWAYS).filter(|other| *other != number).collect();
     Process::start(folder, number, &format!("roles: [{role}]\nseeds: {seeds:?}\n"))
 }
-
 
 /// The mesh gets another CA. Meanwhile every peer takes every connection of one that has just started.
 fn changes_its_ca(folder: &Path) {
@@ -58,10 +55,16 @@ fn changes_its_ca(folder: &Path) {
 fn a_reconciler_alone_leads_and_gateways_alone_serve_even_without_it() {
     let temporary = tempfile::tempdir().unwrap();
     let folder = temporary.path();
-let [one, two] = GATEWAYS;
-let cart = Service::new("shop", "cart", "HTTPRoute");
-let objects = [manifests::gateway("shop", PORT, ""), cart.route(None), cart.manifest(), cart.slice(pod("127.0.0.1:0", "first"), Some(one)), cart.slice(pod("127.0.0.1:0", "second"), Some(two))];
-manifests::write(folder, "all", &manifests::join(&objects));
+    let [one, two] = GATEWAYS;
+    let cart = Service::new("shop", "cart", "HTTPRoute");
+    let objects = [
+        manifests::gateway("shop", PORT, ""),
+        cart.route(None),
+        cart.manifest(),
+        cart.slice(pod("127.0.0.1:0", "first"), Some(one)),
+        cart.slice(pod("127.0.0.1:0", "second"), Some(two)),
+    ];
+    manifests::write(folder, "all", &manifests::join(&objects));
 
     let gateway = |number| start(folder, number, "gateway");
     let first = gateway(one);

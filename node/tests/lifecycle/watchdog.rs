@@ -7,8 +7,8 @@ use std::process::Stdio;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use meshgate_testkit::peer::{self, Running};
 use meshgate_runtime::watchdog::EXIT_STALLED;
+use meshgate_testkit::peer::{self, Running};
 use rustix::process::Signal;
 
 use crate::support::MESHGATE;

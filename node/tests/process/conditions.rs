@@ -40,7 +40,7 @@ impl Cluster {
         let objects = runtime.block_on(async {
             let objects = server.namespace("conditions").await;
             objects.put("/api/v1/nodes", json!({"metadata": {"name": "n2"}})).await;
-                        objects.put("/apis/gateway.networking.k8s.io/v1/gatewayclasses", gateway_class()).await;
+            objects.put("/apis/gateway.networking.k8s.io/v1/gatewayclasses", gateway_class()).await;
             for (name, port) in [("healthy", 8080), ("taken", 8081), ("privileged", 80)] {
                 let listeners = json!([{"name": "http", "port": port, "protocol": "HTTP"}]);
                 let gateway = json!({"spec": {"gatewayClassName": "meshgate", "listeners": listeners}});

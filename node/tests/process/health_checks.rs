@@ -42,7 +42,7 @@ impl Pod {
     }
 
     fn slice(&self, node: u8) -> String {
-Service::new("default", "cart", "HTTPRoute").slice(self.address, Some(node))
+        Service::new("default", "cart", "HTTPRoute").slice(self.address, Some(node))
     }
 }
 

@@ -4,8 +4,8 @@ use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use meshgate_testkit::peer::{self, Running};
 use meshgate_testkit::manifests::{self, Service};
+use meshgate_testkit::peer::{self, Running};
 
 use crate::support::{MESHGATE, eventually, get};
 
@@ -22,8 +22,8 @@ pub struct Peer {
 impl Peer {
     /// Starts node `n<number>` through `wrapper`, with `config` as further lines of its configuration.
     pub fn start(folder: &Path, number: u8, wrapper: &[&str], config: &str) -> Peer {
-let base = peer::directory_config(folder, number, &format!("state-{number}"));
-Peer::with_config(folder, number, wrapper, &format!("{base}accessLog: 'off'\n{config}"))
+        let base = peer::directory_config(folder, number, &format!("state-{number}"));
+        Peer::with_config(folder, number, wrapper, &format!("{base}accessLog: 'off'\n{config}"))
     }
 
     /// Like `start`, but `config` is the whole configuration.
@@ -76,11 +76,10 @@ Peer::with_config(folder, number, wrapper, &format!("{base}accessLog: 'off'\n{co
     }
 }
 
-
 /// Writes a Gateway with an HTTP listener and further `listeners`, a route that redirects `/redirect`, and `objects`.
 pub fn declare(folder: &Path, listeners: &str, objects: &[String]) {
-let base = [manifests::gateway("default", HTTP, listeners), redirect("redirect")];
-manifests::write(folder, "all", &manifests::join(&[&base, objects].concat()));
+    let base = [manifests::gateway("default", HTTP, listeners), redirect("redirect")];
+    manifests::write(folder, "all", &manifests::join(&[&base, objects].concat()));
 }
 
 /// A route that redirects `/<name>`.
@@ -94,6 +93,6 @@ pub fn redirect(name: &str) -> String {
 
 /// A route of `kind` from `listener` to a Service with one pod.
 pub fn route(kind: &str, listener: &str, pod: SocketAddr) -> String {
-let service = Service::new("default", listener, kind);
-manifests::join(&[service.route(Some(listener)), service.manifest(), service.slice(pod, None)])
+    let service = Service::new("default", listener, kind);
+    manifests::join(&[service.route(Some(listener)), service.manifest(), service.slice(pod, None)])
 }

@@ -9,10 +9,10 @@ use bytes::{BufMut as _, Bytes};
 use meshgate_identity::NodeName;
 use meshgate_runtime::timer::within;
 
+use crate::outbound::open::Opened;
 use crate::pool::class::Class;
 use crate::protocol::codec::{self, Malformed};
 use crate::protocol::frame::{ABANDONED, FrameReader, FrameWriter, Incoming, Kind, MALFORMED, StreamError, TIMED_OUT};
-use crate::outbound::open::Opened;
 use crate::{InboundConnector, StreamRefusal, Tunnel, TunnelFailureKind};
 
 /// Maximum length of the body of a call, and of its reply.

@@ -15,12 +15,12 @@ use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
+use crate::liveness::{LivenessMonitor, SILENT_TICKS, TICK};
+use crate::metrics::TunnelMetrics;
 use crate::pool::dialler::Dialler;
 use crate::socket::endpoint::{CONTROL_ALPN, Underlay};
-use crate::metrics::TunnelMetrics;
 use crate::socket::tcp::Carrier;
 use crate::socket::window::Window;
-use crate::liveness::{LivenessMonitor, SILENT_TICKS, TICK};
 
 /// Maximum length of a gossip message, in bytes.
 pub const MAX_GOSSIP_MESSAGE: usize = 65_507;

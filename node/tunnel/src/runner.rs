@@ -14,19 +14,19 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
-use crate::pool::dialler::Dialler;
-use crate::socket::endpoint::CLOSE_TIMEOUT;
 use crate::gossip::{self, GossipChannel, GossipEnds};
 use crate::inbound::StreamServer;
-use crate::liveness::TICK;
-use crate::pool::peers::MAX_SHARDS;
 use crate::inbound::server::{self, ConnectionServer, MAX_CONNECTIONS};
+use crate::liveness::TICK;
+use crate::pool::dialler::Dialler;
+use crate::pool::peers::MAX_SHARDS;
 use crate::pool::shard::{DialRequest, Shard};
 use crate::shared::Shared;
+use crate::socket::endpoint::CLOSE_TIMEOUT;
 use crate::socket::steering::Group;
+use crate::socket::{endpoint, tcp};
 use crate::worker::{TunnelWorker, WorkerContext};
 use crate::{InboundConnector, Tunnel, TunnelConfig, TunnelError};
-use crate::socket::{endpoint, tcp};
 
 /// Attempts to find an ephemeral port that is free for both UDP and TCP.
 const PORT_ATTEMPTS: usize = 8;

@@ -7,8 +7,8 @@ use std::time::Instant;
 use tokio::sync::Semaphore;
 
 use crate::pool::peers::Peers;
-use crate::probe::MAX_PROBES;
 use crate::pool::shard::Shard;
+use crate::probe::MAX_PROBES;
 use crate::{TunnelConfig, TunnelMetrics};
 
 /// State shared by the handles, the runner and the workers.

@@ -11,16 +11,16 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-use crate::pool::dialler::Dialler;
 use crate::gossip::Received;
 use crate::inbound::StreamServer;
-use crate::liveness::TICK;
-use crate::pool::peers::{Peer, spread};
 use crate::inbound::server::{ConnectionServer, MAX_CONNECTIONS};
+use crate::liveness::TICK;
+use crate::pool::dialler::Dialler;
+use crate::pool::peers::{Peer, spread};
 use crate::pool::shard::{self, DialRequest, Shard};
 use crate::shared::Shared;
+use crate::socket::endpoint;
 use crate::{InboundConnector, TunnelConfig, TunnelError, TunnelMetrics};
-use crate::socket::{endpoint};
 
 /// What all workers have in common.
 #[derive(Clone)]

@@ -1,7 +1,5 @@
 //! Reaching a mesh through kubectl, for which a script stands in, and running as its plugin.
 
-
-
 use std::fs;
 use std::process::Command;
 

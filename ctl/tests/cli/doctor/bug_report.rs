@@ -7,8 +7,8 @@ use std::os::unix::fs::PermissionsExt;
 
 use serde_json::{Value, json};
 
-use crate::fake;
 use super::site::{NODES, Site};
+use crate::fake;
 
 /// Writes a report and returns its files, by their paths below its one folder.
 fn collect(site: &Site) -> BTreeMap<String, String> {

@@ -2,8 +2,8 @@
 
 use meshgate_proto::admin::HeadId;
 
-use crate::fake;
 use super::site::{DAY, Site, certificate};
+use crate::fake;
 
 #[test]
 fn a_healthy_installation_has_one_line_for_each_check() {

@@ -1,7 +1,6 @@
 //! A fake peer with canned responses, on loopback or a Unix socket, and helpers to run the real binary against it.
 //! These tests cover the requests and output of meshctl, not the behaviour of a mesh.
 
-
 pub mod inspect;
 pub mod mesh;
 

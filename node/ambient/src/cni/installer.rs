@@ -203,7 +203,6 @@ fn is_list(path: &Path) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Instant;
 
     use meshgate_testkit::poll::eventually_blocking;
 
@@ -228,7 +227,6 @@ mod tests {
     fn has_plugin(path: &Path) -> bool {
         fs::read_to_string(path).unwrap().contains(NAME)
     }
-
 
     #[test]
     fn only_the_first_configuration_changes_and_an_uninstall_restores_all() {

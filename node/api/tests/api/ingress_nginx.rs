@@ -1,6 +1,5 @@
 //! Checks that each annotation behaves as the table in the documentation says.
 
-
 mod config_map;
 
 use std::path::Path;

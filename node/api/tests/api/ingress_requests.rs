@@ -1,6 +1,5 @@
 //! Routing decisions for Ingresses written for ingress-nginx, from the objects to the routing table.
 
-
 mod access;
 
 mod hosts;

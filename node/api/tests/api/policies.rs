@@ -1,6 +1,5 @@
 //! Translation of filters, retries, TLS settings and ingress-nginx annotations.
 
-
 use std::time::Duration;
 
 use meshgate_api::translate::{Translated, translate};

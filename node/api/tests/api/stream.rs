@@ -1,6 +1,5 @@
 //! TLSRoutes, TCPRoutes and UDPRoutes in all served versions, and listeners for them.
 
-
 use meshgate_api::translate::{Translated, translate};
 use meshgate_core::intent::{HttpRoute, ObjectKind, PortRef, Spec};
 use serde_json::{Value, json};

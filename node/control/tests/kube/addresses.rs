@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meshgate_testkit::poll::Poller;
 use futures_util::future::BoxFuture;
 use meshgate_config::{GatewayAddresses, NodeAddresses, Publish};
 use meshgate_control::ReplicaView as _;
@@ -15,6 +14,7 @@ use meshgate_control::kubernetes::status::{PeerAck, PeerAcks, Peers, StatusWrite
 use meshgate_core::compile::{AddressMode, GATEWAY_CONTROLLER, INGRESS_CONTROLLER, Settings, TARGET_PORTS};
 use meshgate_core::snapshot::{Gateway, Key, Kind, Resource, SnapshotId};
 use meshgate_runtime::drain;
+use meshgate_testkit::poll::Poller;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use meshgate_testkit::poll::{Poller, TIMEOUT};
 use meshgate_config::Kubernetes;
 use meshgate_control::ReplicaView as _;
 use meshgate_control::kubernetes::{events, lease};
@@ -10,6 +9,7 @@ use meshgate_control::source::{Enrolled, Source as _};
 use meshgate_core::compile::{AmbientMode, Settings};
 use meshgate_core::snapshot::{Key, Kind, MeshMode, PodMesh, Resource};
 use meshgate_runtime::drain;
+use meshgate_testkit::poll::{Poller, TIMEOUT};
 use meshgate_wire::{Snapshot, decode};
 use serde_json::{Value, json};
 
@@ -74,14 +74,14 @@ async fn policies_of_the_pod_network_stop_new_enrollment_until_they_are_accepted
     let writer = tokio::spawn(events::run(new.client.clone(), leading.leader.clone(), drain));
     let path = format!("/api/v1/namespaces/{}/events", new.namespace);
     let poller = Poller::new(TIMEOUT);
-let event = loop {
+    let event = loop {
         let list: Value = serde_json::from_str(&new.send("GET", &path, Value::Null).await.unwrap()).unwrap();
         let event = list["items"][0].clone();
         if !event.is_null() {
             break event;
         }
         poller.pause(|| "an event is written".to_owned()).await;
-};
+    };
     assert_eq!(event["reason"], "NotEnrolled");
     assert_eq!(event["involvedObject"]["uid"], new.read("pods", "cart").await["metadata"]["uid"]);
     writer.abort();
@@ -113,9 +113,9 @@ async fn the_next_leader_gets_the_enrolled_namespaces_from_the_api_server() {
     let enrolled: Enrolled = ["bank", "shop"].into_iter().map(Into::into).collect();
     one.source.open().record_enrolled(&enrolled);
     let poller = Poller::new(TIMEOUT);
-while stored().await.is_null() {
-poller.pause(|| "the namespaces are recorded".to_owned()).await;
-}
+    while stored().await.is_null() {
+        poller.pause(|| "the namespaces are recorded".to_owned()).await;
+    }
 
     one.control.advance(drain::Phase::Draining);
     let mut two = candidate(server, server.port, &objects, "b", 0).await;

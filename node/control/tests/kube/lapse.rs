@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use meshgate_testkit::poll::eventually;
 use meshgate_control::ReplicaView as _;
 use meshgate_core::compile::Settings;
 use meshgate_core::snapshot::{Key, Kind, SnapshotId};
 use meshgate_runtime::drain::Phase;
+use meshgate_testkit::poll::eventually;
 use serde_json::json;
 
 use super::election::candidate;

@@ -3,8 +3,6 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use meshgate_testkit::manifests::gateway_class;
-use meshgate_testkit::poll::Poller;
 use bytes::Bytes;
 use meshgate_control::elect::Term;
 use meshgate_control::kubernetes::KubeSource;
@@ -14,6 +12,8 @@ use meshgate_core::compile::{AddressMode, Settings, TARGET_PORTS};
 use meshgate_core::snapshot::{Key, Kind, Resource, SnapshotId, Transport};
 use meshgate_identity::KeyStore;
 use meshgate_runtime::drain::{self, DrainControl, Phase};
+use meshgate_testkit::manifests::gateway_class;
+use meshgate_testkit::poll::Poller;
 use meshgate_wire::{Commit, Ed25519Signer, Snapshot, decode};
 use serde_json::json;
 use tokio::sync::{mpsc, watch};
@@ -118,12 +118,7 @@ impl Leading {
 
 /// Makes the class of meshgate's Gateways.
 pub async fn class(objects: &Objects) {
-    objects
-        .put(
-            "/apis/gateway.networking.k8s.io/v1/gatewayclasses",
-            gateway_class()
-        )
-        .await;
+    objects.put("/apis/gateway.networking.k8s.io/v1/gatewayclasses", gateway_class()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meshgate_testkit::poll::Poller;
 use futures_util::future::BoxFuture;
 use meshgate_control::ReplicaView as _;
 use meshgate_control::kubernetes::addresses::Addresses;
@@ -11,6 +10,7 @@ use meshgate_control::kubernetes::client;
 use meshgate_control::kubernetes::status::{PeerAck, PeerAcks, Peers, StatusWriter};
 use meshgate_core::snapshot::{Key, Kind, SnapshotId};
 use meshgate_runtime::drain::{self, DrainControl};
+use meshgate_testkit::poll::Poller;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -18,6 +18,7 @@ use tokio::task::JoinHandle;
 use super::reads::{certificate, route};
 use super::seen::{Watching, watching};
 use super::server::{Objects, Server, UP};
+use super::session::class;
 use super::session::{Applied, Leading, lead};
 
 const OURS: &str = "meshgate.dev/gateway-controller";
@@ -98,7 +99,6 @@ impl Running {
         self.leading.end().await;
     }
 }
-
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 #[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]

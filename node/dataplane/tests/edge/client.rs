@@ -120,7 +120,7 @@ pub async fn read_to_end(stream: &mut TcpStream) -> String {
 
 /// Waits until something is so.
 pub async fn until(what: &str, condition: impl FnMut() -> bool) {
-meshgate_testkit::poll::within(what, PATIENCE, condition).await;
+    meshgate_testkit::poll::within(what, PATIENCE, condition).await;
 }
 
 /// Waits until nothing listens there. A SYN that meets the listener's end is dropped without an

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::time::Instant;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::{Method, Response, request};
@@ -18,6 +17,7 @@ use meshgate_runtime::drain::Phase;
 use meshgate_tunnel::{InboundConnector, StreamHeader, StreamPrincipal, StreamRefusal};
 use prometheus_client::registry::Registry;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::backend::Backend;
 use crate::client::{Client, PATIENCE, until};

@@ -2,20 +2,20 @@
 #![allow(dead_code)] // Each test binary uses its part.
 
 use std::collections::{HashMap, HashSet};
-use std::ops::Deref;
-use std::thread::ThreadId;
 use std::net::SocketAddr;
+use std::ops::Deref;
 use std::sync::{Arc, Mutex};
+use std::thread::ThreadId;
 
-use meshgate_dataplane::edge::{Edge, EdgeConfig, EdgeDeps};
-use meshgate_http::replay::AttemptBody;
-use meshgate_http::relay::{Flow, Stream};
-use meshgate_http::Body;
-use http::{Response, request};
-use futures_util::future::BoxFuture;
-use futures_util::FutureExt as _;
 use bytes::Bytes;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use http::{Response, request};
+use meshgate_dataplane::edge::{Edge, EdgeConfig, EdgeDeps};
 use meshgate_dataplane::proxy::{PodHost, Remote, RemoteError};
+use meshgate_http::Body;
+use meshgate_http::relay::{Flow, Stream};
+use meshgate_http::replay::AttemptBody;
 use meshgate_identity::{InstanceId, KeyStore, NodeIdentity, NodeName, RunDir, WorkloadCertificate, Workloads};
 use meshgate_runtime::drain::{self, Drain, DrainControl, Phase};
 use meshgate_tunnel::{StreamHeader, Tunnel, TunnelConfig, TunnelFailureKind, TunnelWorker};
@@ -64,8 +64,8 @@ impl Wire {
             directory.send_modify(|all| {
                 Arc::make_mut(all).insert(node.clone(), runner.listen());
             });
-let workers = runner.workers(threads);
-let drain = drain.clone();
+            let workers = runner.workers(threads);
+            let drain = drain.clone();
             runners.push(std::thread::spawn(move || {
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
                 let maintenance = host.maintain();
@@ -76,14 +76,14 @@ let drain = drain.clone();
                     }
                 });
             }));
-(tunnel, workers)
-};
-let (tunnel, unused) = start("n1", near.clone(), MAX_SENDERS);
-let workers = Workers { unused, threads: HashSet::new(), host: near, drain: drain.clone() };
-let near = Sender { tunnel, workers: Arc::new(Mutex::new(workers)) };
-near.on_worker();
-let (tunnel, workers) = start("n2", far.clone(), 2);
-start_receiving_edge(workers, &far, KeyStore::in_folder(folder.path().join("keys")).unwrap(), drain);
+            (tunnel, workers)
+        };
+        let (tunnel, unused) = start("n1", near.clone(), MAX_SENDERS);
+        let workers = Workers { unused, threads: HashSet::new(), host: near, drain: drain.clone() };
+        let near = Sender { tunnel, workers: Arc::new(Mutex::new(workers)) };
+        near.on_worker();
+        let (tunnel, workers) = start("n2", far.clone(), 2);
+        start_receiving_edge(workers, &far, KeyStore::in_folder(folder.path().join("keys")).unwrap(), drain);
         until("the tunnel is up", || near.alive(&NodeName::from("n2"))).await;
         Wire { near, end, run, workloads, far: tunnel, runners, _folder: folder }
     }
@@ -106,8 +106,8 @@ start_receiving_edge(workers, &far, KeyStore::in_folder(folder.path().join("keys
     /// Ends both nodes' tunnels.
     pub async fn cut(self) {
         self.end.advance(Phase::Cut);
-// The runner would wait for them.
-self.near.workers.lock().unwrap().unused.clear();
+        // The runner would wait for them.
+        self.near.workers.lock().unwrap().unused.clear();
         let join = tokio::task::spawn_blocking(|| self.runners.into_iter().for_each(|runner| runner.join().unwrap()));
         tokio::time::timeout(PATIENCE, join).await.expect("a tunnel does not end").unwrap();
     }
@@ -171,7 +171,13 @@ impl Deref for Sender {
 }
 
 impl Remote for Sender {
-    fn send<'a>(&'a self, node: &'a NodeName, header: StreamHeader, head: &'a request::Parts, body: AttemptBody) -> BoxFuture<'a, Result<Response<Body>, RemoteError>> {
+    fn send<'a>(
+        &'a self,
+        node: &'a NodeName,
+        header: StreamHeader,
+        head: &'a request::Parts,
+        body: AttemptBody,
+    ) -> BoxFuture<'a, Result<Response<Body>, RemoteError>> {
         Remote::send(self.on_worker(), node, header, head, body)
     }
 
@@ -179,11 +185,20 @@ impl Remote for Sender {
         Remote::connect(self.on_worker(), node, header)
     }
 
-    fn flow<'a>(&'a self, node: &'a NodeName, header: StreamHeader) -> BoxFuture<'a, Result<Box<dyn Flow>, RemoteError>> {
+    fn flow<'a>(
+        &'a self,
+        node: &'a NodeName,
+        header: StreamHeader,
+    ) -> BoxFuture<'a, Result<Box<dyn Flow>, RemoteError>> {
         Remote::flow(self.on_worker(), node, header)
     }
 
-    fn call<'a>(&'a self, node: &'a NodeName, topic: u8, body: Bytes) -> BoxFuture<'a, Result<Bytes, TunnelFailureKind>> {
+    fn call<'a>(
+        &'a self,
+        node: &'a NodeName,
+        topic: u8,
+        body: Bytes,
+    ) -> BoxFuture<'a, Result<Bytes, TunnelFailureKind>> {
         Remote::call(self.on_worker(), node, topic, body)
     }
 }

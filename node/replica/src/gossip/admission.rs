@@ -10,10 +10,10 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
 use chitchat::{Chitchat, ChitchatId, Deserializable as _, Serializable as _};
 use meshgate_identity::NodeName;
 use parking_lot::{Mutex, MutexGuard};
+use tokio::time::Instant;
 
 /// Maximum unsigned IDs that one member may introduce. A new node learns of this many members in each round.
 const MAX_UNSIGNED: usize = 128;

@@ -13,9 +13,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
 use chitchat::ChitchatMessage;
 use parking_lot::{Mutex, MutexGuard};
+use tokio::time::Instant;
 
 use super::pace::Pace;
 

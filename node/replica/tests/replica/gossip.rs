@@ -7,8 +7,6 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tokio::time::Instant;
-use meshgate_testkit::poll::within;
 use bytes::Bytes;
 use chitchat::transport::{Socket, Transport};
 use chitchat::{ChitchatConfig, ChitchatId, ChitchatMessage, Deserializable as _, Serializable as _};
@@ -16,8 +14,10 @@ use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::{InstanceId, NodeIdentity, NodeName, RunDir};
 use meshgate_replica::gossip::{GossipConfig, GossipHandle, INTERVAL, NodeMetadata, Roles};
 use meshgate_runtime::drain;
+use meshgate_testkit::poll::within;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 type Message = (SocketAddr, Bytes);
 type Received = (SocketAddr, NodeName, Bytes);
@@ -127,7 +127,6 @@ impl Nodes {
         within("all see all", Duration::from_secs(10), || (1..=count).all(|index| self.alive(index) == count)).await;
     }
 }
-
 
 #[tokio::test(start_paused = true)]
 async fn five_nodes_converge_and_see_a_change_and_a_death() {

@@ -24,17 +24,20 @@ use quinn::{Connection, RecvStream, SendStream};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+use crate::inbound::upgrade_body::UpgradeBody;
+use crate::metrics::{TunnelMetrics, refusal_reason};
+use crate::principals::VerifiedPrincipals;
 use crate::protocol::flow::{FlowEnd, Flows};
 use crate::protocol::frame::{
     ABANDONED, ACCESS_REVOKED, FrameReader, FrameWriter, FramedBody, INVALID_RESPONSE, Incoming, Kind, MALFORMED,
     REVOKED, StreamError, TIMED_OUT, TLS_FAILED, TLS_UNSENT, UNSENT, UPSTREAM_FAILED,
 };
-use crate::metrics::{TunnelMetrics, refusal_reason};
-use crate::{Admitted, ClientConnection, Connected, ConnectionName, InboundConnector, InvalidResponse, PodConnection, Revoked, StreamHeader, StreamRefusal, TlsFailure, Unsent, call};
 use crate::protocol::{codec, raw};
-use crate::principals::VerifiedPrincipals;
 use crate::shared::Shared;
-use crate::inbound::upgrade_body::UpgradeBody;
+use crate::{
+    Admitted, ClientConnection, Connected, ConnectionName, InboundConnector, InvalidResponse, PodConnection, Revoked,
+    StreamHeader, StreamRefusal, TlsFailure, Unsent, call,
+};
 
 /// Timeout for reading the opening frames of a stream.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(5);

@@ -14,17 +14,19 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::socket::cid_filter::requested_window;
-use crate::pool::dialler::Dialler;
-use crate::socket::endpoint::{CLOSE_NORMAL, CLOSE_TIMEOUT, CONNECT_TIMEOUT, Underlay};
-use crate::protocol::flow::Flows;
 use crate::inbound::{InboundConnection, StreamServer};
+use crate::pool::dialler::Dialler;
+use crate::pool::retire;
 use crate::principals::VerifiedPrincipals;
+use crate::protocol::flow::Flows;
+use crate::socket::cid_filter::requested_window;
+use crate::socket::endpoint;
+use crate::socket::endpoint::{CLOSE_NORMAL, CLOSE_TIMEOUT, CONNECT_TIMEOUT, Underlay};
 use crate::socket::tcp::Carrier;
 use crate::socket::window::{MAX_STREAMS, Window};
 use crate::{ConnectionName, TunnelError, gossip};
-use crate::socket::{endpoint};
-use crate::pool::{retire};
+
+const LOG: &str = "meshgate_tunnel::server";
 
 /// Maximum concurrent tasks of one inbound connection: QUIC's stream limit, plus as many for gossip.
 const MAX_CONNECTION_TASKS: usize = 2 * MAX_STREAMS as usize;
@@ -81,8 +83,8 @@ impl ConnectionServer {
         let Ok(connecting) = accepted else { return };
         match timeout(CONNECT_TIMEOUT, connecting).await {
             Ok(Ok(connection)) => self.serve(connection).await,
-            Ok(Err(error)) => tracing::debug!(target: "meshgate_tunnel::server", %error, "incoming tunnel refused"),
-            Err(_) => tracing::debug!(target: "meshgate_tunnel::server", "incoming tunnel: handshake timed out"),
+            Ok(Err(error)) => tracing::debug!(target: LOG, %error, "incoming tunnel refused"),
+            Err(_) => tracing::debug!(target: LOG, "incoming tunnel: handshake timed out"),
         }
     }
 
@@ -195,8 +197,8 @@ pub(crate) async fn accept_tcp(listener: TcpListener, dialler: &Dialler, serving
                     // Let the last packets drain.
                     let _ = timeout(CLOSE_TIMEOUT, carrier.carry()).await;
                 }
-                Ok(Err(error)) => tracing::debug!(target: "meshgate_tunnel::server", %from, %error, "incoming tunnel over TCP refused"),
-                Err(_) => tracing::debug!(target: "meshgate_tunnel::server", %from, "incoming tunnel over TCP: handshake timed out"),
+                Ok(Err(error)) => tracing::debug!(target: LOG, %from, %error, "incoming tunnel over TCP refused"),
+                Err(_) => tracing::debug!(target: LOG, %from, "incoming tunnel over TCP: handshake timed out"),
             }
         });
     }

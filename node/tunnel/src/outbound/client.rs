@@ -13,15 +13,15 @@ use meshgate_identity::NodeName;
 use meshgate_runtime::coop;
 use tokio::task::AbortHandle;
 
+use crate::outbound::open::Opened;
 use crate::pool::class::Class;
+use crate::pool::peers::Slot;
+use crate::protocol::codec;
 use crate::protocol::frame::{
     ABANDONED, CLIENT_GONE, FrameReader, FrameWriter, FramedBody, Incoming, Kind, MALFORMED, StreamError, TIMED_OUT,
 };
-use crate::outbound::open::Opened;
-use crate::pool::peers::Slot;
 use crate::protocol::raw::Raw;
 use crate::{StreamHeader, StreamRefusal, Tunnel, TunnelFailure, TunnelFailureKind};
-use crate::protocol::{codec};
 
 impl Tunnel {
     /// Sends a request to the endpoint on `node`.

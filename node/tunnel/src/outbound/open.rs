@@ -12,9 +12,9 @@ use tokio::sync::mpsc::error::TrySendError;
 use tokio::time::timeout;
 
 use crate::pool::class::Class;
-use crate::socket::endpoint::CONNECT_TIMEOUT;
 use crate::pool::peers::{Peer, Slot};
 use crate::pool::shard::{self, DialRequest, Shard};
+use crate::socket::endpoint::CONNECT_TIMEOUT;
 use crate::{StreamHeader, StreamName, StreamPrincipal, StreamRefusal, Tunnel, TunnelFailureKind};
 
 /// How long a request waits for a free stream when all connections are full.

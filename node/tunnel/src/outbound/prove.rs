@@ -11,13 +11,15 @@ use meshgate_identity::WorkloadCertificate;
 use quinn::Connection;
 use tokio::time::timeout;
 
-use crate::protocol::codec::{self, Proof};
-use crate::protocol::frame::{ABANDONED, FrameReader, FrameWriter, Incoming, Kind, MALFORMED, StreamError};
 use crate::metrics::TunnelMetrics;
 use crate::pool::peers::Link;
 use crate::principals::{AcceptedProof, FIRST_ACCOUNT, NODE, UNSPECIFIED, exported};
+use crate::protocol::codec::{self, Proof};
+use crate::protocol::frame::{ABANDONED, FrameReader, FrameWriter, Incoming, Kind, MALFORMED, StreamError};
 use crate::shared::Shared;
 use crate::{StreamPrincipal, StreamRefusal, TunnelFailureKind};
+
+const LOG: &str = "meshgate_tunnel::prove";
 
 /// How long to wait for this node's first certificate of a service account.
 const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -66,7 +68,7 @@ impl Shared {
             if let Some(certificate) = renewed
                 && let Err(error) = prove(link, certificate, &self.metrics).await
             {
-                tracing::warn!(target: "meshgate_tunnel::prove", %account, %error, "peer did not accept the renewed workload certificate");
+                tracing::warn!(target: LOG, %account, %error, "peer did not accept the renewed workload certificate");
             }
         }
     }

@@ -8,14 +8,14 @@ use meshgate_http::relay::{Flow, Stream};
 use meshgate_identity::NodeName;
 use tokio::time::timeout;
 
-use crate::pool::class::Class;
 use crate::outbound::client::failure_before_reply;
+use crate::outbound::open::Opened;
+use crate::pool::class::Class;
+use crate::protocol::codec;
 use crate::protocol::flow::FlowEnd;
 use crate::protocol::frame::{CLIENT_GONE, FrameReader, FrameWriter, Incoming, Kind};
-use crate::outbound::open::Opened;
 use crate::protocol::raw::Raw;
 use crate::{StreamHeader, StreamRefusal, Tunnel, TunnelFailure, TunnelFailureKind};
-use crate::protocol::{codec};
 
 /// Timeout for writing the opening frames.
 const OPENING: Duration = Duration::from_secs(1);

@@ -8,13 +8,15 @@ use quinn::{ClientConfig, Connection, Endpoint};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::pool::class::Class;
-use crate::socket::endpoint::{self, CONNECT_TIMEOUT, SERVER_NAME, Underlay};
 use crate::metrics::PeerFailure;
+use crate::pool::class::Class;
 use crate::pool::peers::{Peer, Reader};
+use crate::socket::endpoint::{self, CONNECT_TIMEOUT, SERVER_NAME, Underlay};
 use crate::socket::tcp::{self, Carrier};
 use crate::socket::window::Window;
 use crate::{TunnelConfig, TunnelError, TunnelMetrics};
+
+const LOG: &str = "meshgate_tunnel::dialler";
 
 /// Dials peers over either transport.
 #[derive(Clone)]
@@ -60,7 +62,7 @@ impl Dialler {
             (Err(_), Underlay::Tcp) => "tcp_failed",
         });
         if let Err(error) = &connection {
-            tracing::debug!(target: "meshgate_tunnel::dialler", peer = %peer.node, address = %peer.address, %error, "tunnel dial failed");
+            tracing::debug!(target: LOG, peer = %peer.node, address = %peer.address, %error, "tunnel dial failed");
         }
         let (reader, dialled) = (Reader::default(), connection.as_ref().ok().cloned());
         peer.end_dial((class, window), below, connection.map(|connection| (connection, reader.clone())));

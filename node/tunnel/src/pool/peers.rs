@@ -18,15 +18,17 @@ use meshgate_identity::NodeName;
 use quinn::Connection;
 use tokio::sync::watch;
 
+use crate::liveness::{SILENT_TICKS, TICK};
+use crate::metrics::TunnelMetrics;
 use crate::pool::class::{Class, Demand};
 use crate::socket::endpoint::{CLOSE_NORMAL, Underlay};
-use crate::metrics::TunnelMetrics;
 use crate::socket::window::{MAX_STREAMS, Window};
 use crate::{Transport, TunnelStats};
-use crate::liveness::{SILENT_TICKS, TICK};
 pub(crate) use link::{Link, Reader, Slot};
 pub(crate) use workers::{MAX_SHARDS, spread};
 use workers::{Path, Role};
+
+const LOG: &str = "meshgate_tunnel::peers";
 
 /// Checks on TCP after which the fallback is logged. When a peer stalls, its TCP connection can seem alive for a moment
 /// longer than its UDP connection, and that is not blocked UDP.
@@ -283,9 +285,9 @@ impl Peer {
         let checks = if tcp { self.tcp_checks.load(Ordering::Relaxed).saturating_add(1) } else { 0 };
         let before = self.tcp_checks.swap(checks, Ordering::Relaxed);
         if checks == FALLBACK_LOG_CHECKS {
-            tracing::warn!(target: "meshgate_tunnel::peers", %node, "UDP to the peer is blocked; the tunnel falls back to TCP");
+            tracing::warn!(target: LOG, %node, "UDP to the peer is blocked; the tunnel falls back to TCP");
         } else if !tcp && before >= FALLBACK_LOG_CHECKS {
-            tracing::info!(target: "meshgate_tunnel::peers", %node, "UDP to the peer works again; the tunnel is back on QUIC");
+            tracing::info!(target: LOG, %node, "UDP to the peer works again; the tunnel is back on QUIC");
         }
     }
 

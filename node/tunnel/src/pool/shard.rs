@@ -17,8 +17,8 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
 
 use crate::TunnelFailureKind;
-use crate::pool::class::Class;
 use crate::liveness::accept_timeout;
+use crate::pool::class::Class;
 use crate::pool::peers::{Link, Peer, Slot, spread};
 
 /// The most pairs of a worker thread and a peer that have connections of their own. It doubles for busy peers.

@@ -10,6 +10,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf, copy_bidirectional};
 
 use crate::protocol::frame::{FrameReader, FrameWriter};
 
+const LOG: &str = "meshgate_tunnel::raw";
+
 /// A tunnel stream as a byte stream. Dropping it before shutdown resets it, so the other side sees an error.
 pub(crate) struct Raw<W, T> {
     writer: W,
@@ -60,7 +62,7 @@ pub(crate) async fn join(
             "connection"
         }
         Err(error) => {
-            tracing::debug!(target: "meshgate_tunnel::raw", ?error, "tunnelled TCP connection failed");
+            tracing::debug!(target: LOG, ?error, "tunnelled TCP connection failed");
             "connection_broken"
         }
     }
@@ -72,6 +74,6 @@ pub(crate) async fn copy(writer: &mut FrameWriter, reader: FrameReader, upgraded
     let Some(mut pod) = upgraded.take() else { return };
     let mut stream = Raw::new(writer, reader, ());
     if let Err(error) = copy_bidirectional(&mut stream, &mut pod).await {
-        tracing::debug!(target: "meshgate_tunnel::raw", %error, "upgraded stream failed");
+        tracing::debug!(target: LOG, %error, "upgraded stream failed");
     }
 }

@@ -19,10 +19,12 @@ use quinn::{
 };
 use socket2::{Domain, Protocol, Socket, Type};
 
-use crate::{TunnelConfig, TunnelError};
 use crate::socket::cid_filter::{ConnectionIds, FilteredSocket};
 use crate::socket::shared_socket::shared_group_socket;
 use crate::socket::window::{CONNECTION_WINDOW, MAX_STREAMS, Window};
+use crate::{TunnelConfig, TunnelError};
+
+const LOG: &str = "meshgate_tunnel::endpoint";
 
 /// ALPN protocol of gossip connections.
 pub(crate) const CONTROL_ALPN: &[u8] = b"meshgate-control/1";
@@ -84,7 +86,8 @@ pub(crate) fn bind_with(address: SocketAddr, prepare: impl FnOnce(&Socket) -> io
     let granted = socket.recv_buffer_size()? / 2;
     if granted < SOCKET_BUFFER {
         LOGGED.call_once(|| {
-            tracing::info!(target: "meshgate_tunnel::endpoint", 
+            tracing::info!(
+                target: LOG,
                 granted,
                 wanted = SOCKET_BUFFER,
                 "small UDP socket buffer; raise net.core.rmem_max and wmem_max"

@@ -19,6 +19,8 @@ use socket2::{Domain, SockRef, Socket, Type};
 use crate::socket::cid_filter::{LOCAL_CID_LEN, POSITION_MASK, WORKER_MARK};
 use crate::socket::endpoint;
 
+const LOG: &str = "meshgate_tunnel::steering";
+
 /// With `BPF_RET`: returns the accumulator instead of a constant.
 const ACCUMULATOR: u32 = 0x10;
 
@@ -58,7 +60,7 @@ impl Group {
         loop {
             handover.active().await;
             if let Err(error) = steer(&self.first, self.workers) {
-                tracing::warn!(target: "meshgate_tunnel::steering", %error, "cannot update how the tunnel's packets are spread over threads");
+                tracing::warn!(target: LOG, %error, "cannot update how the tunnel's packets are spread over threads");
             }
             handover.passive().await;
         }

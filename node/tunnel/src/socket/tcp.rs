@@ -29,6 +29,8 @@ use crate::socket::endpoint::{self, CONNECT_TIMEOUT, MAX_PACKET, SERVER_NAME, Un
 use crate::socket::window::Window;
 use crate::{TunnelConfig, TunnelError};
 
+const LOG: &str = "meshgate_tunnel::tcp";
+
 /// ALPN protocol of the outer TLS connection.
 pub(crate) const TCP_ALPN: &[u8] = b"meshgate-tunnel-tcp/1";
 /// Capacity of the packet queue in each direction.
@@ -99,7 +101,7 @@ impl Carrier {
                 ended = write(writing, outgoing) => ended,
             };
             if let Err(error) = why {
-                tracing::debug!(target: "meshgate_tunnel::tcp", %remote, %error, "tunnel connection over TCP failed");
+                tracing::debug!(target: LOG, %remote, %error, "tunnel connection over TCP failed");
             }
         };
         Ok(Carrier { endpoint, pump: Some(Box::pin(pump)) })

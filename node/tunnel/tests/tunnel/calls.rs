@@ -2,8 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use meshgate_testkit::poll::eventually;
 use bytes::Bytes;
+use meshgate_testkit::poll::eventually;
 use meshgate_tunnel::{MAX_CALL_BODY, TunnelFailureKind};
 use tokio::time::timeout;
 

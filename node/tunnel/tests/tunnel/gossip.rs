@@ -1,14 +1,13 @@
 //! Tests of gossip over real tunnels, wired together as the binary does it.
 
-
 use std::net::SocketAddr;
 use std::time::Instant;
 
-use meshgate_testkit::poll::eventually;
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::{InstanceId, NodeIdentity, NodeName};
 use meshgate_replica::gossip::{GossipConfig, GossipHandle, INTERVAL, NodeMetadata, Roles};
 use meshgate_runtime::drain;
+use meshgate_testkit::poll::eventually;
 
 use crate::nodes::Mesh;
 

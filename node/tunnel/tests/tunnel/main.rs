@@ -2,9 +2,9 @@
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 mod calls;
-mod probe;
 mod gossip;
 mod nodes;
+mod probe;
 mod relay;
 mod tcp;
 mod windows;
@@ -14,7 +14,6 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use meshgate_testkit::poll::eventually;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::{HeaderMap, Request, Response, request};
@@ -24,6 +23,7 @@ use meshgate_core::snapshot::SnapshotId;
 use meshgate_http::replay::{AttemptBody, RETAIN_BODY, Replay};
 use meshgate_http::{Body, BodyError};
 use meshgate_identity::{InstanceId, NodeIdentity, RunDir};
+use meshgate_testkit::poll::eventually;
 use meshgate_tunnel::{StreamHeader, StreamPrincipal, StreamRefusal, Tunnel, TunnelFailure, TunnelFailureKind};
 use tokio::sync::mpsc;
 use tokio::time::timeout;

@@ -3,15 +3,11 @@
 //! A stream uses a worker's connections only if a worker thread opens it. So the test's own thread is worker 0 of a
 //! mesh's first node, and the test must run on a current-thread runtime.
 
-
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 
-use tokio::task::JoinSet;
-use tokio::runtime::{Handle, RuntimeFlavor};
-use meshgate_testkit::poll::eventually;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
@@ -21,11 +17,13 @@ use http_body_util::{BodyExt as _, Full, StreamBody};
 use meshgate_http::{Body, BodyError};
 use meshgate_identity::{InstanceId, NodeIdentity, NodeName, RunDir, Workloads};
 use meshgate_runtime::drain;
+use meshgate_testkit::poll::eventually;
 use meshgate_tunnel::{
     Connected, GossipChannel, InboundConnector, PodConnection, StreamHeader, StreamRefusal, Tunnel, TunnelConfig,
 };
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{oneshot, watch};
-
+use tokio::task::JoinSet;
 
 type Directory = Arc<HashMap<NodeName, SocketAddr>>;
 
@@ -147,20 +145,22 @@ impl Mesh {
             });
             (handle, (kill, thread.unwrap()))
         };
-let mut parts = runner.workers(self.workers).into_iter().enumerate();
-let mut workers = Vec::new();
-let mut local_worker = JoinSet::new();
-if self.nodes.is_empty() && let Some((_, worker)) = parts.next() {
-    assert_eq!(Handle::current().runtime_flavor(), RuntimeFlavor::CurrentThread);
-    let host = host.clone();
-    local_worker.spawn(async move {
-        let (_control, drain) = drain::channel();
-        worker.run(host, drain).await.unwrap();
-    });
-    workers.push(Handle::current());
-}
-let (handles, worker_threads): (Vec<_>, _) = parts.map(start).unzip();
-workers.extend(handles);
+        let mut parts = runner.workers(self.workers).into_iter().enumerate();
+        let mut workers = Vec::new();
+        let mut local_worker = JoinSet::new();
+        if self.nodes.is_empty()
+            && let Some((_, worker)) = parts.next()
+        {
+            assert_eq!(Handle::current().runtime_flavor(), RuntimeFlavor::CurrentThread);
+            let host = host.clone();
+            local_worker.spawn(async move {
+                let (_control, drain) = drain::channel();
+                worker.run(host, drain).await.unwrap();
+            });
+            workers.push(Handle::current());
+        }
+        let (handles, worker_threads): (Vec<_>, _) = parts.map(start).unzip();
+        workers.extend(handles);
         let (kill, killed) = oneshot::channel();
         let hosting = host.clone();
         let thread = std::thread::spawn(move || {
@@ -182,14 +182,15 @@ workers.extend(handles);
             kill: Some(kill),
             thread: Some(thread),
             workers,
-worker_threads,local_worker,
+            worker_threads,
+            local_worker,
         }
     }
 }
 
 impl TestNode {
     fn kill(&mut self) {
-assert!(self.local_worker.is_empty(), "the first node shares the test's thread and cannot vanish");
+        assert!(self.local_worker.is_empty(), "the first node shares the test's thread and cannot vanish");
         drop(self.kill.take());
         if let Some(thread) = self.thread.take() {
             thread.join().unwrap();

@@ -1,8 +1,7 @@
 //! Probes of the path to a peer, and the metrics of a peer that fails.
 
-
-use meshgate_testkit::poll::eventually;
 use meshgate_http::replay::AttemptBody;
+use meshgate_testkit::poll::eventually;
 use meshgate_tunnel::{Transport, TunnelProbe};
 use prometheus_client::registry::Registry;
 
@@ -13,12 +12,11 @@ use crate::relay::Relay;
 /// The largest packet of the tunnel, which loopback allows.
 const FULL: u16 = 6500;
 
-
 async fn probe_through(largest: u16) -> TunnelProbe {
     let mesh = Mesh::of(&["a", "b"]).await;
     let relay = Relay::before(mesh.node("b").listen, true).await;
-relay.limit_packets(largest.into());
-mesh.introduce(&[("b", relay.address)]);
+    relay.limit_packets(largest.into());
+    mesh.introduce(&[("b", relay.address)]);
     mesh.tunnel("a").probe(&"b".into()).await
 }
 

@@ -1,19 +1,16 @@
 //! Tests of the TCP fallback. A relay between two nodes always passes TCP, and passes UDP only when enabled.
 
-
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use meshgate_testkit::poll::eventually;
 use bytes::Bytes;
 use http::Response;
 use http_body_util::{BodyExt as _, Full};
 use meshgate_http::Body;
 use meshgate_http::replay::{AttemptBody, Replay};
-use meshgate_tunnel::{
-    StreamHeader, StreamIdCell, StreamRefusal, Transport, TunnelFailure, TunnelFailureKind,
-};
+use meshgate_testkit::poll::eventually;
+use meshgate_tunnel::{StreamHeader, StreamIdCell, StreamRefusal, Transport, TunnelFailure, TunnelFailureKind};
 use prometheus_client::registry::Registry;
 use tokio::net::TcpStream;
 
@@ -25,7 +22,6 @@ const LONG: Duration = Duration::from_secs(20);
 /// How soon TCP must carry what UDP does not: 2 s, and what a machine under load adds to it. Before 15 s, when the
 /// connection over UDP is given up.
 const SOON: Duration = Duration::from_secs(6);
-
 
 async fn get(mesh: &Mesh, path: &str) -> Result<Response<Body>, TunnelFailure> {
     mesh.tunnel("a").http(&"b".into(), header(), &head("GET", path), AttemptBody::empty()).await
@@ -152,8 +148,8 @@ async fn metrics_show_the_path_and_what_it_loses() {
     let stats = mesh.tunnel("a").stats(&"b".into()).unwrap();
     assert_eq!(gauge(&mesh, "gso_enabled"), Some(f64::from(u8::from(stats.gso))));
     assert_eq!(gauge(&mesh, "fallback"), Some(0.0));
-let connections = || mesh.tunnel("a").stats(&"b".into()).unwrap().connections as f64;
-eventually("the connections of all threads", || shown("connections") == connections()).await;
+    let connections = || mesh.tunnel("a").stats(&"b".into()).unwrap().connections as f64;
+    eventually("the connections of all threads", || shown("connections") == connections()).await;
 
     // Shorter than what makes a path doubtful.
     let before = shown("lost_packets_total");

@@ -4,15 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use meshgate_testkit::poll::eventually;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http_body::Frame;
 use http_body_util::StreamBody;
+use meshgate_testkit::poll::eventually;
 use tokio::time::timeout;
 
-use crate::relay::Relay;
 use crate::nodes::Mesh;
+use crate::relay::Relay;
 use crate::{LONG, MEGABYTE, Talk, get, head, header, replay};
 
 const LARGE_WINDOW: usize = 2 * MEGABYTE;

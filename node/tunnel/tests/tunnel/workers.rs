@@ -19,13 +19,13 @@ async fn served_by(mesh: &Mesh, worker: usize, header: StreamHeader) -> Result<S
 
 /// Repeats the request until a worker serves it, because a slow handshake sends it through the main shard.
 async fn worker_for(mesh: &Mesh, worker: usize) -> String {
-let poller = Poller::new(LONG);
-loop {
-match served_by(mesh, worker, header()).await {
-Ok(thread) if thread.starts_with("b-") => return thread,
-last => poller.pause(|| format!("a worker serves the request: {last:?}")).await,
-}
-}
+    let poller = Poller::new(LONG);
+    loop {
+        match served_by(mesh, worker, header()).await {
+            Ok(thread) if thread.starts_with("b-") => return thread,
+            last => poller.pause(|| format!("a worker serves the request: {last:?}")).await,
+        }
+    }
 }
 
 fn connections(mesh: &Mesh) -> usize {

@@ -7,7 +7,6 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use meshgate_testkit::poll::within;
 use async_trait::async_trait;
 use aws_lc_rs::signature::Ed25519KeyPair;
 use bytes::Bytes;
@@ -19,6 +18,7 @@ use meshgate_replica::replicate::{
     ReplicaConfig, start,
 };
 use meshgate_runtime::drain::{self, DrainControl, Phase};
+use meshgate_testkit::poll::within;
 use meshgate_wire::{Commit, Ed25519Signer, LeaderKey, LeaderVerifier, LeafChange, Snapshot, encode, sign};
 use prometheus_client::registry::Registry;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -284,4 +284,3 @@ impl Peer {
         within(line, WAIT, || self.metrics().lines().any(|one| one == line)).await;
     }
 }
-

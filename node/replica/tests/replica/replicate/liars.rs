@@ -3,7 +3,6 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use meshgate_testkit::poll::within;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
@@ -11,6 +10,7 @@ use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::NodeName;
 use meshgate_proto::replication as pb;
 use meshgate_replica::replicate::{BoxedIo, PeerInfo};
+use meshgate_testkit::poll::within;
 use meshgate_wire::{Commit, SignedHeader};
 use pb::mesh_server::{Mesh, MeshServer};
 use pb::sync_response::Message;

@@ -1,5 +1,5 @@
-//! Gives a distant peer extra connections with [large windows](crate::socket::window). Streams use them while they have room,
-//! and the ordinary connections after that.
+//! Gives a distant peer extra connections with [large windows](crate::socket::window). Streams use them while they
+//! have room, and the ordinary connections after that.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -9,15 +9,15 @@ use parking_lot::Mutex;
 use quinn::Connection;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::pool::class::{Class, IDLE_TICKS};
-use crate::socket::endpoint::{CLOSE_NORMAL, Underlay};
-use crate::protocol::flow::Flows;
+use crate::ConnectionName;
 use crate::liveness::{LivenessMonitor, SILENT_TICKS, SUSPECT_TICKS, probe};
 use crate::metrics::TunnelMetrics;
+use crate::pool::class::{Class, IDLE_TICKS};
+use crate::pool::retire;
 use crate::principals::ProvenAccounts;
+use crate::protocol::flow::Flows;
+use crate::socket::endpoint::{CLOSE_NORMAL, Underlay};
 use crate::socket::window::Window;
-use crate::{ConnectionName};
-use crate::pool::{retire};
 
 /// How long the connection to a removed peer outlives its last stream, so that the last data still arrives.
 const LINGER: Duration = Duration::from_secs(60);

@@ -1,10 +1,9 @@
 //! Tests of connections to a process that hands its sockets to a successor.
 
-use meshgate_testkit::poll::eventually_some;
 use meshgate_runtime::handover::Handover;
+use meshgate_testkit::poll::eventually_some;
 
 use super::*;
-
 
 #[tokio::test]
 async fn a_retired_connection_with_only_an_old_tcp_stream_is_replaced_before_the_next_stream() {
