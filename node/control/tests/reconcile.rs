@@ -493,3 +493,8 @@ async fn tls_hosts_are_resources_while_every_peer_knows_them() {
     let changed = book.changed(&ObjectRef::new(ObjectKind::Ingress, "shop", "cart"));
     assert_eq!(changed.unwrap().head, edit.head.id(), "who waits for the Ingress waits for its new host");
 }
+
+#[path = "reconcile/class_defaults.rs"]
+mod class_defaults;
+#[path = "reconcile/extensions.rs"]
+mod extensions;
