@@ -1,5 +1,6 @@
 # Login, limits, responses and backend settings for Gateways, routes and Ingresses.
 # The schema has no defaults, because only the settings that a policy names override those of another.
+# The schema of spec is generated from the types in node/api: see docs/contributing.md.
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
@@ -41,624 +42,980 @@ spec:
           kind: {type: string}
           metadata: {type: object}
           spec:
-            type: object
             properties:
-              targetRefs:
-                description: >-
-                  The objects that the policy applies to. A policy that only an ExtensionRef filter or a defaultPolicy
-                  names needs none.
-                type: array
-                maxItems: 16
-                items:
-                  type: object
-                  required: [kind, name]
-                  properties:
-                    group:
-                      description: The default is the group of the kind.
-                      type: string
-                      enum: [gateway.networking.k8s.io, networking.k8s.io]
-                    kind:
-                      type: string
-                      enum: [Gateway, ListenerSet, HTTPRoute, GRPCRoute, TCPRoute, TLSRoute, UDPRoute, Ingress]
-                    name: &name {type: string, minLength: 1, maxLength: 253}
-                    sectionName:
-                      description: The name of one listener or rule.
-                      type: string
-                      minLength: 1
-                      maxLength: 253
-                  x-kubernetes-validations:
-                  - rule: "!has(self.group) || (self.kind == 'Ingress') == (self.group == 'networking.k8s.io')"
-                    message: group must be the group of the kind
-                  - rule: "self.kind != 'Ingress' || !has(self.sectionName)"
-                    message: an Ingress has no sectionName
               addresses:
                 description: The client addresses that are admitted. Other clients get 403.
-                type: object
                 properties:
                   allow:
-                    description: Addresses and CIDR ranges. If there are none, all that are not denied are admitted.
-                    type: array
+                    description: >-
+                      Addresses and CIDR ranges. If there are none, all that are not denied are
+                      admitted.
+                    items:
+                      maxLength: 49
+                      pattern: ^[0-9a-fA-F.:]+(/[0-9]{1,3})?$
+                      type: string
                     maxItems: 1024
-                    items: &range {type: string, maxLength: 49, pattern: "^[0-9a-fA-F.:]+(/[0-9]{1,3})?$"}
+                    type: array
                   deny:
                     description: Addresses and CIDR ranges. They take precedence over allow.
-                    type: array
+                    items:
+                      maxLength: 49
+                      pattern: ^[0-9a-fA-F.:]+(/[0-9]{1,3})?$
+                      type: string
                     maxItems: 1024
-                    items: *range
-                x-kubernetes-validations:
-                - rule: "has(self.allow) && size(self.allow) > 0 || has(self.deny) && size(self.deny) > 0"
-                  message: allow or deny needs at least one entry
-              maxBodySize:
-                description: The largest request body, as a size. Larger requests get 413.
-                x-kubernetes-int-or-string: true
-                minimum: 1
-                pattern: "^[1-9][0-9]{0,9}([KMG]i)?$"
-              basicAuth:
-                description: Requires a user name and a password.
+                    type: array
                 type: object
-                required: [secretRef]
-                properties:
-                  secretRef:
-                    description: A Secret with an htpasswd file in the key auth, or with a password hash for each user.
-                    type: object
-                    required: [name]
-                    properties: &secretFields
-                      name: *name
-                      namespace: &namespace
-                        description: The default is the policy's. Another one needs a ReferenceGrant.
-                        type: string
-                        minLength: 1
-                        maxLength: 63
-                  realm:
-                    description: The realm of the challenge. The default is Authentication Required.
-                    type: string
-                    maxLength: 256
-                    pattern: '^[^"\\]+$'
+                x-kubernetes-validations:
+                - message: allow or deny needs at least one entry
+                  rule: has(self.allow) && size(self.allow) > 0 || has(self.deny) && size(self.deny) > 0
               apiKeys:
                 description: Requires an API key. The backend gets the client's name, and not the key.
-                type: object
-                required: [secretRefs]
                 properties:
-                  secretRefs:
-                    description: Opaque Secrets in which each entry is a client's name and its key.
-                    type: array
-                    minItems: 1
-                    maxItems: 16
-                    items:
-                      type: object
-                      required: [name]
-                      properties: *secretFields
+                  clientHeader:
+                    description: >-
+                      The header in which the backend gets the client's name. The default is
+                      X-API-Client.
+                    maxLength: 256
+                    minLength: 1
+                    type: string
                   from:
                     description: Where to look for the key, in order. The default is the header X-API-Key.
-                    type: array
-                    minItems: 1
-                    maxItems: 8
-                    items: &source
-                      type: object
+                    items:
                       properties:
-                        header: &header {type: string, minLength: 1, maxLength: 256}
+                        cookie:
+                          maxLength: 256
+                          minLength: 1
+                          type: string
+                        header:
+                          maxLength: 256
+                          minLength: 1
+                          type: string
                         prefix:
                           description: The text before the credential in the header. Its case is ignored.
-                          type: string
                           maxLength: 64
-                        cookie: {type: string, minLength: 1, maxLength: 256}
-                        query: *name
-                      x-kubernetes-validations:
-                      - rule: "(has(self.header) ? 1 : 0) + (has(self.cookie) ? 1 : 0) + (has(self.query) ? 1 : 0) == 1"
-                        message: exactly one of header, cookie and query must be set
-                      - rule: "!has(self.prefix) || has(self.header)"
-                        message: prefix needs header
-                  clientHeader:
-                    description: The header in which the backend gets the client's name. The default is X-API-Client.
-                    type: string
-                    minLength: 1
-                    maxLength: 256
-              jwt:
-                description: Requires a JSON Web Token. Beside oidc, it decides only about requests that carry a token.
-                type: object
-                required: [providers]
-                properties:
-                  providers:
-                    description: The accepted issuers, each at most once.
-                    type: array
-                    minItems: 1
-                    maxItems: 8
-                    x-kubernetes-list-type: map
-                    x-kubernetes-list-map-keys: [issuer]
-                    items:
-                      type: object
-                      required: [issuer]
-                      properties:
-                        issuer:
-                          description: The exact iss of its tokens.
                           type: string
+                        query:
+                          maxLength: 253
                           minLength: 1
-                          maxLength: 2048
-                        audiences:
-                          description: A token's aud must contain one of these. If there are none, aud is not checked.
-                          type: array
-                          maxItems: 16
-                          items: &text {type: string, minLength: 1, maxLength: 2048}
-                        jwks:
-                          description: The issuer's public keys. By default, they are found by OpenID discovery.
-                          type: object
-                          properties:
-                            url:
-                              description: The URL of a JSON Web Key Set.
-                              type: string
-                              maxLength: 2048
-                              pattern: '^https?://[^\s#@/?]+([/?][^\s#]*)?$'
-                            inline:
-                              description: A JSON Web Key Set without private or symmetric keys.
-                              type: string
-                              minLength: 1
-                              maxLength: 65536
-                          x-kubernetes-validations:
-                          - rule: "has(self.url) != has(self.inline)"
-                            message: exactly one of url and inline must be set
-                        backendRef: &providerBackend
-                          description: >-
-                            The backend that serves the host of the provider's URL. A host of the form
-                            NAME.NAMESPACE.svc needs none.
-                          type: object
-                          required: [name]
-                          properties: &backendFields
-                            group:
-                              description: The default is the group of the kind.
-                              type: string
-                              maxLength: 253
-                            kind:
-                              description: The default is Service.
-                              type: string
-                              enum: [Service, XBackend]
-                            name: *name
-                            namespace: *namespace
-                            port: {type: integer, minimum: 1, maximum: 65535}
-                          x-kubernetes-validations: &backendRules
-                          - rule: "has(self.port) != (has(self.kind) && self.kind == 'XBackend')"
-                            message: a Service needs a port, and an XBackend must not have one
-                        caCertificateRefs: &authorities
-                          description: >-
-                            Objects in the policy's namespace whose key ca.crt has the CAs that are trusted for the
-                            provider. The default is the system's CAs.
-                          type: array
-                          maxItems: 8
-                          items:
-                            type: object
-                            required: [name]
-                            properties:
-                              group: {type: string, maxLength: 0}
-                              kind:
-                                description: The default is ConfigMap.
-                                type: string
-                                enum: [ConfigMap, Secret]
-                              name: *name
+                          type: string
+                      type: object
                       x-kubernetes-validations:
-                      - rule: "has(self.jwks) || self.issuer.startsWith('https://') || self.issuer.startsWith('http://')"
-                        message: without jwks, issuer must be a URL
-                      - rule: "!has(self.jwks) || !has(self.jwks.inline) || !has(self.backendRef) && !has(self.caCertificateRefs)"
-                        message: backendRef and caCertificateRefs are not allowed with jwks.inline
-                  from:
-                    description: >-
-                      Where to look for the token, in order. The default is the header Authorization with the prefix
-                      "Bearer ".
-                    type: array
-                    minItems: 1
+                      - message: exactly one of header, cookie and query must be set
+                        rule: "(has(self.header) ? 1 : 0) + (has(self.cookie) ? 1 : 0) + (has(self.query) ? 1 : 0) == 1"
+                      - message: prefix needs header
+                        rule: "!has(self.prefix) || has(self.header)"
                     maxItems: 8
-                    items: *source
-                  optional:
-                    description: Whether a request without a token is admitted. One with an invalid token never is.
-                    type: boolean
-                  forwardToken:
-                    description: Whether the backend gets the token. The default is true.
-                    type: boolean
-                  require: &require
-                    description: Rules on claims. All must hold, or the client gets 403.
+                    minItems: 1
                     type: array
-                    maxItems: 16
+                  secretRefs:
+                    description: Opaque Secrets in which each entry is a client's name and its key.
                     items:
-                      type: object
-                      required: [claim]
                       properties:
-                        claim: &claim
-                          description: The name of a claim, or a path such as realm_access.roles.
-                          type: string
+                        name:
+                          maxLength: 253
                           minLength: 1
-                          maxLength: 256
-                        values:
-                          description: >-
-                            The claim, one of its items, or one word of scope or scp must be among these. Without them,
-                            the claim only has to exist.
-                          type: array
-                          minItems: 1
-                          maxItems: 64
-                          items: *text
-                  claimsToHeaders: &claimsToHeaders
-                    description: Claims that the backend gets as headers. Clients cannot set these headers.
-                    type: array
-                    maxItems: 16
-                    items:
-                      type: object
-                      required: [claim, header]
-                      properties:
-                        claim: *claim
-                        header: *header
-              oidc:
-                description: Requires a login with OpenID Connect.
-                type: object
-                required: [issuer, clientID]
-                properties:
-                  issuer:
-                    description: The provider's issuer URL, exactly as its discovery document has it.
-                    type: string
-                    maxLength: 2048
-                    pattern: '^https?://[^\s#@/?]+(/[^\s#?]*)?$'
-                  backendRef: *providerBackend
-                  caCertificateRefs: *authorities
-                  clientID: *text
-                  clientSecretRef:
-                    description: An Opaque Secret with the client's secret. A public client has none.
-                    type: object
-                    required: [name]
-                    properties:
-                      name: *name
-                      namespace: *namespace
-                      key:
-                        description: The default is client-secret.
-                        type: string
-                        minLength: 1
-                        maxLength: 253
-                  scopes:
-                    description: The default is openid, email and profile. openid is always requested.
-                    type: array
-                    maxItems: 32
-                    items: {type: string, maxLength: 256, pattern: '^\S+$'}
-                  callbackPath:
-                    description: The path of the redirect URI. The default is /oauth2/callback.
-                    type: string
-                    maxLength: 1024
-                    pattern: '^/[^/\\?#\s][^\\?#\s]*$'
-                  logoutPath:
-                    description: The path that ends the session. The default is /oauth2/logout.
-                    type: string
-                    maxLength: 1024
-                    pattern: '^/[^/\\?#\s][^\\?#\s]*$'
-                  afterLogoutPath:
-                    description: The path on the same host to which the browser goes after a logout. The default is /.
-                    type: string
-                    maxLength: 1024
-                    pattern: '^/([^/\\#\s][^\\#\s]*)?$'
-                  cookieDomain:
-                    description: The domain whose subdomains share a session. By default, each host has its own.
-                    type: string
-                    maxLength: 253
-                    pattern: "^[-a-z0-9.]+$"
-                  sessionLifetime:
-                    description: The longest life of a session, from 1s to 8760h. The default is 24h.
-                    type: string
-                    pattern: &duration "^([0-9]{1,5}(h|m|s|ms)){1,4}$"
-                  forwardAccessToken:
-                    description: Whether the backend gets the access token in the header Authorization.
-                    type: boolean
-                  require: *require
-                  claimsToHeaders: *claimsToHeaders
-                x-kubernetes-validations:
-                - rule: >-
-                    (has(self.callbackPath) ? self.callbackPath : '/oauth2/callback') !=
-                    (has(self.logoutPath) ? self.logoutPath : '/oauth2/logout')
-                  message: callbackPath and logoutPath must differ
-              rateLimits:
-                description: Limits on the rate of requests. A request that exceeds one gets 429.
-                type: array
-                maxItems: 16
-                items:
-                  type: object
-                  required: [requests]
-                  properties:
-                    name:
-                      description: A unique name. The default is the position in the list, from 0.
-                      type: string
-                      maxLength: 63
-                      pattern: "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$"
-                    requests:
-                      description: The requests that are admitted in each period.
-                      type: integer
-                      minimum: 1
-                      maximum: 1000000000
-                    per:
-                      description: The period. The default is 1s.
-                      type: string
-                      maxLength: 28
-                      pattern: *duration
-                      x-kubernetes-validations:
-                      - rule: "duration(self) >= duration('1s') && duration(self) <= duration('24h')"
-                        message: must be 1s to 24h
-                    burst:
-                      description: The most requests that are admitted at once after a pause. The default is requests.
-                      type: integer
-                      minimum: 1
-                      maximum: 1000000000
-                    key:
-                      description: >-
-                        Requests with the same key share a budget. One that lacks the header, claim or API key is
-                        counted by its address.
-                      type: object
-                      properties:
-                        type:
-                          description: The default is Address.
                           type: string
-                          enum: [Address, Global, Header, Claim, APIKey]
-                        name: *header
-                      x-kubernetes-validations:
-                      - rule: "has(self.name) == (has(self.type) && self.type in ['Header', 'Claim'])"
-                        message: name must be set for the types Header and Claim, and for no other
-                    perRoute:
-                      description: Whether each route has its own budget.
-                      type: boolean
-                    scope:
-                      description: With Cluster, the default, all peers share a budget. With Peer, each has its own.
-                      type: string
-                      enum: [Cluster, Peer]
-                    mode:
-                      description: With Count, excess requests are counted and still admitted. The default is Enforce.
-                      type: string
-                      enum: [Enforce, Count]
-              directResponse:
-                description: Responds in place of a backend, after all restrictions have admitted the request.
-                type: object
-                properties:
-                  status:
-                    description: The default is 200.
-                    type: integer
-                    minimum: 200
-                    maximum: 599
-                  contentType: &contentType
-                    description: The default is text/plain; charset=utf-8.
-                    type: string
-                    minLength: 1
-                    maxLength: 256
-                  body: &body
-                    description: At most 64 KiB.
-                    type: string
-                    maxLength: 65536
-                  headers: &headers
-                    type: array
-                    maxItems: 32
-                    items:
+                        namespace:
+                          description: The default is the policy's. Another one needs a ReferenceGrant.
+                          maxLength: 63
+                          minLength: 1
+                          type: string
+                      required:
+                      - name
                       type: object
-                      required: [name, value]
-                      properties:
-                        name: *header
-                        value: {type: string, minLength: 1, maxLength: 4096}
-                x-kubernetes-validations:
-                - rule: "!has(self.status) || !(self.status in [204, 205, 304]) || !has(self.body) || self.body == ''"
-                  message: the statuses 204, 205 and 304 must not have a body
-              compression:
-                description: Compresses responses for clients that accept it.
-                type: object
-                properties:
-                  enabled:
-                    description: The default is true. Set it to false to disable the compression of a less specific policy.
-                    type: boolean
-                  codings:
-                    description: The codings, the preferred one first. The default is zstd, br and gzip.
-                    type: array
+                    maxItems: 16
                     minItems: 1
-                    maxItems: 3
-                    x-kubernetes-list-type: set
-                    items: {type: string, enum: [zstd, br, gzip]}
-                  minSize:
-                    description: Bodies that are known to be shorter than this size are not compressed. The default is 1024.
-                    x-kubernetes-int-or-string: true
-                    minimum: 0
-                    pattern: "^[0-9]{1,10}([KMG]i)?$"
-                  types:
-                    description: The media types to compress, or * for all. The default is the common text types.
                     type: array
-                    minItems: 1
-                    maxItems: 64
-                    items: {type: string, minLength: 1, maxLength: 256}
-              errorPages:
-                description: Replaces the bodies of error responses. The first page that covers a response is used.
-                type: array
-                maxItems: 16
-                items:
-                  type: object
-                  required: [codes]
-                  properties:
-                    codes:
-                      description: Statuses from 400 to 599, and ranges such as 500-599.
-                      type: array
-                      minItems: 1
-                      maxItems: 32
-                      items:
-                        x-kubernetes-int-or-string: true
-                        minimum: 400
-                        maximum: 599
-                        pattern: "^[45][0-9]{2}(-[45][0-9]{2})?$"
-                    interceptBackend:
-                      description: Whether the responses of backends are replaced too, and not only meshgate's own.
-                      type: boolean
-                    bodies:
-                      description: The header Accept chooses one. The first is the default.
-                      type: array
-                      minItems: 1
-                      maxItems: 4
-                      items:
-                        type: object
-                        properties:
-                          contentType: *contentType
-                          body: *body
-                    backendRef:
-                      description: The backend that serves the page.
-                      type: object
-                      required: [name]
-                      properties: *backendFields
-                      x-kubernetes-validations: *backendRules
-                  x-kubernetes-validations:
-                  - rule: "has(self.bodies) != has(self.backendRef)"
-                    message: exactly one of bodies and backendRef must be set
-              timeouts:
-                description: Timeouts for rules that do not set them. 0s disables one.
+                required:
+                - secretRefs
                 type: object
-                properties:
-                  request:
-                    description: From the first byte of the request to the last byte of the response.
-                    type: string
-                    maxLength: 28
-                    pattern: *duration
-                  backendRequest:
-                    description: One attempt at a backend.
-                    type: string
-                    maxLength: 28
-                    pattern: *duration
-                  idle:
-                    description: The longest time between two reads from a backend.
-                    type: string
-                    pattern: *duration
-                x-kubernetes-validations:
-                - rule: >-
-                    !has(self.request) || !has(self.backendRequest) || duration(self.request) == duration('0s') ||
-                    duration(self.backendRequest) <= duration(self.request)
-                  message: backendRequest must not be longer than request
-              retry:
-                description: Retries for rules that have no retry of their own.
-                type: object
-                properties:
-                  attempts:
-                    description: The most retries after the first attempt.
-                    type: integer
-                    minimum: 0
-                  codes:
-                    description: The statuses that lead to a retry.
-                    type: array
-                    x-kubernetes-list-type: set
-                    items: {type: integer, minimum: 400, maximum: 599}
-                  backoff:
-                    description: The delay before the first retry.
-                    type: string
-                    pattern: *duration
-              responseHeaders:
-                description: Headers that are set on all responses, or removed from them. A name may occur once.
-                type: object
-                properties:
-                  set: *headers
-                  remove:
-                    type: array
-                    maxItems: 32
-                    items: *header
               backend:
                 description: How the endpoints of backends are chosen and protected.
-                type: object
                 properties:
-                  loadBalancing:
-                    type: object
-                    required: [type]
+                  ejection:
+                    description: Takes an endpoint out of rotation after requests to it have failed.
                     properties:
-                      type: {type: string, enum: [LeastLoaded, RoundRobin, ConsistentHash]}
-                      hashKey:
-                        description: Requests with the same key go to the same endpoint.
-                        type: object
-                        required: [type]
-                        properties:
-                          type: {type: string, enum: [Header, Cookie, Query, Address]}
-                          name: {type: string, maxLength: 256, pattern: "^[-A-Za-z0-9_.]+$"}
+                      consecutiveFailures:
+                        description: The failures after which an endpoint is ejected. 0 disables ejection.
+                        maximum: 1000
+                        minimum: 0
+                        type: integer
+                      duration:
+                        description: The length of a first ejection.
+                        maxLength: 28
+                        pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
+                        type: string
                         x-kubernetes-validations:
-                        - rule: "has(self.name) == (self.type != 'Address')"
-                          message: name must be set for every type but Address
-                    x-kubernetes-validations:
-                    - rule: "has(self.hashKey) == (self.type == 'ConsistentHash')"
-                      message: hashKey must be set for the type ConsistentHash, and for no other
-                  slowStart:
-                    description: The time in which an endpoint that became ready reaches its full share. 0s disables it.
-                    type: string
-                    maxLength: 28
-                    pattern: *duration
-                    x-kubernetes-validations:
-                    - rule: "duration(self) <= duration('1h')"
-                      message: must be at most 1h
-                  healthCheck:
-                    description: A probe that the peer on each pod's node sends. It replaces that of a less specific policy.
+                        - message: must be 1s to 1h
+                          rule: duration(self) >= duration('1s') && duration(self) <= duration('1h')
+                      maxPercent:
+                        description: The largest share of the endpoints that is ejected at once.
+                        maximum: 100
+                        minimum: 0
+                        type: integer
                     type: object
+                  healthCheck:
+                    description: >-
+                      A probe that the peer on each pod's node sends. It replaces that of a less
+                      specific policy.
                     properties:
                       enabled:
                         description: The default is true.
                         type: boolean
-                      path:
-                        description: The path of a GET request. Without it, the probe only opens a connection.
-                        type: string
-                        maxLength: 1024
-                        pattern: '^/([^/\\#\s][^\\#\s]*)?$'
-                      host:
-                        description: The Host of that request. The default is the endpoint's address.
-                        type: string
-                        minLength: 1
-                        maxLength: 259
-                      statuses:
-                        description: The statuses and ranges that count as healthy. The default is 200-399.
-                        type: array
-                        minItems: 1
-                        maxItems: 32
-                        items:
-                          x-kubernetes-int-or-string: true
-                          minimum: 200
-                          maximum: 599
-                          pattern: "^[2-5][0-9]{2}(-[2-5][0-9]{2})?$"
-                      interval:
-                        description: The time between two probes. The default is 5s.
-                        type: string
-                        maxLength: 28
-                        pattern: *duration
-                        x-kubernetes-validations: &secondToHour
-                        - rule: "duration(self) >= duration('1s') && duration(self) <= duration('1h')"
-                          message: must be 1s to 1h
-                      timeout:
-                        description: The time allowed for a probe. The default is 2s, or interval if that is shorter.
-                        type: string
-                        maxLength: 28
-                        pattern: *duration
-                      unhealthyThreshold:
-                        description: The consecutive failures that make an endpoint unhealthy. The default is 2.
-                        type: integer
-                        minimum: 1
-                        maximum: 100
                       healthyThreshold:
                         description: The consecutive successes that make it healthy again. The default is 1.
-                        type: integer
+                        maximum: 100
                         minimum: 1
-                        maximum: 100
-                    x-kubernetes-validations:
-                    - rule: "has(self.path) || !has(self.host) && !has(self.statuses)"
-                      message: host and statuses need path
-                    - rule: >-
-                        !has(self.timeout) || duration(self.timeout) > duration('0s') &&
-                        duration(self.timeout) <= (has(self.interval) ? duration(self.interval) : duration('5s'))
-                      message: timeout must be more than 0s, and not longer than interval
-                  ejection:
-                    description: Takes an endpoint out of rotation after requests to it have failed.
-                    type: object
-                    properties:
-                      consecutiveFailures:
-                        description: The failures after which an endpoint is ejected. 0 disables ejection.
                         type: integer
-                        minimum: 0
-                        maximum: 1000
-                      duration:
-                        description: The length of a first ejection.
+                      host:
+                        description: The Host of that request. The default is the endpoint's address.
+                        maxLength: 259
+                        minLength: 1
                         type: string
+                      interval:
+                        description: The time between two probes. The default is 5s.
                         maxLength: 28
-                        pattern: *duration
-                        x-kubernetes-validations: *secondToHour
-                      maxPercent:
-                        description: The largest share of the endpoints that is ejected at once.
-                        type: integer
-                        minimum: 0
+                        pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
+                        type: string
+                        x-kubernetes-validations:
+                        - message: must be 1s to 1h
+                          rule: duration(self) >= duration('1s') && duration(self) <= duration('1h')
+                      path:
+                        description: The path of a GET request. Without it, the probe only opens a connection.
+                        maxLength: 1024
+                        pattern: ^/([^/\\#\s][^\\#\s]*)?$
+                        type: string
+                      statuses:
+                        description: The statuses and ranges that count as healthy. The default is 200-399.
+                        items:
+                          maximum: 599
+                          minimum: 200
+                          pattern: ^[2-5][0-9]{2}(-[2-5][0-9]{2})?$
+                          x-kubernetes-int-or-string: true
+                        maxItems: 32
+                        minItems: 1
+                        type: array
+                      timeout:
+                        description: The time allowed for a probe. The default is 2s, or interval if that is shorter.
+                        maxLength: 28
+                        pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
+                        type: string
+                      unhealthyThreshold:
+                        description: The consecutive failures that make an endpoint unhealthy. The default is 2.
                         maximum: 100
+                        minimum: 1
+                        type: integer
+                    type: object
+                    x-kubernetes-validations:
+                    - message: host and statuses need path
+                      rule: has(self.path) || !has(self.host) && !has(self.statuses)
+                    - message: timeout must be more than 0s, and not longer than interval
+                      rule: "!has(self.timeout) || duration(self.timeout) > duration('0s') && duration(self.timeout) <= (has(self.interval) ? duration(self.interval) : duration('5s'))"
+                  loadBalancing:
+                    properties:
+                      hashKey:
+                        description: Requests with the same key go to the same endpoint.
+                        properties:
+                          name:
+                            maxLength: 256
+                            pattern: ^[-A-Za-z0-9_.]+$
+                            type: string
+                          type:
+                            enum:
+                            - Header
+                            - Cookie
+                            - Query
+                            - Address
+                            type: string
+                        required:
+                        - type
+                        type: object
+                        x-kubernetes-validations:
+                        - message: name must be set for every type but Address
+                          rule: has(self.name) == (self.type != 'Address')
+                      type:
+                        enum:
+                        - LeastLoaded
+                        - RoundRobin
+                        - ConsistentHash
+                        type: string
+                    required:
+                    - type
+                    type: object
+                    x-kubernetes-validations:
+                    - message: hashKey must be set for the type ConsistentHash, and for no other
+                      rule: has(self.hashKey) == (self.type == 'ConsistentHash')
                   maxRequestsPerEndpoint:
-                    description: The most concurrent requests from one peer to one endpoint. 0 disables the limit.
-                    type: integer
-                    minimum: 0
+                    description: >-
+                      The most concurrent requests from one peer to one endpoint. 0 disables the
+                      limit.
                     maximum: 1000000
+                    minimum: 0
+                    type: integer
+                  slowStart:
+                    description: >-
+                      The time in which an endpoint that became ready reaches its full share. 0s
+                      disables it.
+                    maxLength: 28
+                    pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
+                    type: string
+                    x-kubernetes-validations:
+                    - message: must be at most 1h
+                      rule: duration(self) <= duration('1h')
+                type: object
+              basicAuth:
+                description: Requires a user name and a password.
+                properties:
+                  realm:
+                    description: The realm of the challenge. The default is Authentication Required.
+                    maxLength: 256
+                    pattern: ^[^"\\]+$
+                    type: string
+                  secretRef:
+                    description: >-
+                      A Secret with an htpasswd file in the key auth, or with a password hash for
+                      each user.
+                    properties:
+                      name:
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      namespace:
+                        description: The default is the policy's. Another one needs a ReferenceGrant.
+                        maxLength: 63
+                        minLength: 1
+                        type: string
+                    required:
+                    - name
+                    type: object
+                required:
+                - secretRef
+                type: object
+              compression:
+                description: Compresses responses for clients that accept it.
+                properties:
+                  codings:
+                    description: The codings, the preferred one first. The default is zstd, br and gzip.
+                    items:
+                      enum:
+                      - zstd
+                      - br
+                      - gzip
+                      type: string
+                    maxItems: 3
+                    minItems: 1
+                    type: array
+                    x-kubernetes-list-type: set
+                  enabled:
+                    description: >-
+                      The default is true. Set it to false to disable the compression of a less
+                      specific policy.
+                    type: boolean
+                  minSize:
+                    description: >-
+                      Bodies that are known to be shorter than this size are not compressed. The
+                      default is 1024.
+                    minimum: 0
+                    pattern: ^[0-9]{1,10}([KMG]i)?$
+                    x-kubernetes-int-or-string: true
+                  types:
+                    description: The media types to compress, or * for all. The default is the common text types.
+                    items:
+                      maxLength: 256
+                      minLength: 1
+                      type: string
+                    maxItems: 64
+                    minItems: 1
+                    type: array
+                type: object
+              directResponse:
+                description: >-
+                  Responds in place of a backend, after all restrictions have admitted the
+                  request.
+                properties:
+                  body:
+                    description: At most 64 KiB.
+                    maxLength: 65536
+                    type: string
+                  contentType:
+                    description: The default is text/plain; charset=utf-8.
+                    maxLength: 256
+                    minLength: 1
+                    type: string
+                  headers:
+                    items:
+                      properties:
+                        name:
+                          maxLength: 256
+                          minLength: 1
+                          type: string
+                        value:
+                          maxLength: 4096
+                          minLength: 1
+                          type: string
+                      required:
+                      - name
+                      - value
+                      type: object
+                    maxItems: 32
+                    type: array
+                  status:
+                    description: The default is 200.
+                    maximum: 599
+                    minimum: 200
+                    type: integer
+                type: object
+                x-kubernetes-validations:
+                - message: the statuses 204, 205 and 304 must not have a body
+                  rule: "!has(self.status) || !(self.status in [204, 205, 304]) || !has(self.body) || self.body == ''"
+              errorPages:
+                description: >-
+                  Replaces the bodies of error responses. The first page that covers a response
+                  is used.
+                items:
+                  properties:
+                    backendRef:
+                      description: The backend that serves the page.
+                      properties:
+                        group:
+                          description: The default is the group of the kind.
+                          maxLength: 253
+                          type: string
+                        kind:
+                          description: The default is Service.
+                          enum:
+                          - Service
+                          - XBackend
+                          type: string
+                        name:
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                        namespace:
+                          description: The default is the policy's. Another one needs a ReferenceGrant.
+                          maxLength: 63
+                          minLength: 1
+                          type: string
+                        port:
+                          maximum: 65535
+                          minimum: 1
+                          type: integer
+                      required:
+                      - name
+                      type: object
+                      x-kubernetes-validations:
+                      - message: a Service needs a port, and an XBackend must not have one
+                        rule: has(self.port) != (has(self.kind) && self.kind == 'XBackend')
+                    bodies:
+                      description: The header Accept chooses one. The first is the default.
+                      items:
+                        properties:
+                          body:
+                            description: At most 64 KiB.
+                            maxLength: 65536
+                            type: string
+                          contentType:
+                            description: The default is text/plain; charset=utf-8.
+                            maxLength: 256
+                            minLength: 1
+                            type: string
+                        type: object
+                      maxItems: 4
+                      minItems: 1
+                      type: array
+                    codes:
+                      description: Statuses from 400 to 599, and ranges such as 500-599.
+                      items:
+                        maximum: 599
+                        minimum: 400
+                        pattern: ^[45][0-9]{2}(-[45][0-9]{2})?$
+                        x-kubernetes-int-or-string: true
+                      maxItems: 32
+                      minItems: 1
+                      type: array
+                    interceptBackend:
+                      description: Whether the responses of backends are replaced too, and not only meshgate's own.
+                      type: boolean
+                  required:
+                  - codes
+                  type: object
+                  x-kubernetes-validations:
+                  - message: exactly one of bodies and backendRef must be set
+                    rule: has(self.bodies) != has(self.backendRef)
+                maxItems: 16
+                type: array
+              jwt:
+                description: >-
+                  Requires a JSON Web Token. Beside oidc, it decides only about requests that
+                  carry a token.
+                properties:
+                  claimsToHeaders:
+                    description: Claims that the backend gets as headers. Clients cannot set these headers.
+                    items:
+                      properties:
+                        claim:
+                          description: The name of a claim, or a path such as realm_access.roles.
+                          maxLength: 256
+                          minLength: 1
+                          type: string
+                        header:
+                          maxLength: 256
+                          minLength: 1
+                          type: string
+                      required:
+                      - claim
+                      - header
+                      type: object
+                    maxItems: 16
+                    type: array
+                  forwardToken:
+                    description: Whether the backend gets the token. The default is true.
+                    type: boolean
+                  from:
+                    description: >-
+                      Where to look for the token, in order. The default is the header Authorization
+                      with the prefix "Bearer ".
+                    items:
+                      properties:
+                        cookie:
+                          maxLength: 256
+                          minLength: 1
+                          type: string
+                        header:
+                          maxLength: 256
+                          minLength: 1
+                          type: string
+                        prefix:
+                          description: The text before the credential in the header. Its case is ignored.
+                          maxLength: 64
+                          type: string
+                        query:
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                      type: object
+                      x-kubernetes-validations:
+                      - message: exactly one of header, cookie and query must be set
+                        rule: "(has(self.header) ? 1 : 0) + (has(self.cookie) ? 1 : 0) + (has(self.query) ? 1 : 0) == 1"
+                      - message: prefix needs header
+                        rule: "!has(self.prefix) || has(self.header)"
+                    maxItems: 8
+                    minItems: 1
+                    type: array
+                  optional:
+                    description: >-
+                      Whether a request without a token is admitted. One with an invalid token never
+                      is.
+                    type: boolean
+                  providers:
+                    description: The accepted issuers, each at most once.
+                    items:
+                      properties:
+                        audiences:
+                          description: A token's aud must contain one of these. If there are none, aud is not checked.
+                          items:
+                            maxLength: 2048
+                            minLength: 1
+                            type: string
+                          maxItems: 16
+                          type: array
+                        backendRef:
+                          description: >-
+                            The backend that serves the host of the provider's URL. A host of the form
+                            NAME.NAMESPACE.svc needs none.
+                          properties:
+                            group:
+                              description: The default is the group of the kind.
+                              maxLength: 253
+                              type: string
+                            kind:
+                              description: The default is Service.
+                              enum:
+                              - Service
+                              - XBackend
+                              type: string
+                            name:
+                              maxLength: 253
+                              minLength: 1
+                              type: string
+                            namespace:
+                              description: The default is the policy's. Another one needs a ReferenceGrant.
+                              maxLength: 63
+                              minLength: 1
+                              type: string
+                            port:
+                              maximum: 65535
+                              minimum: 1
+                              type: integer
+                          required:
+                          - name
+                          type: object
+                          x-kubernetes-validations:
+                          - message: a Service needs a port, and an XBackend must not have one
+                            rule: has(self.port) != (has(self.kind) && self.kind == 'XBackend')
+                        caCertificateRefs:
+                          description: >-
+                            Objects in the policy's namespace whose key ca.crt has the CAs that are trusted
+                            for the provider. The default is the system's CAs.
+                          items:
+                            properties:
+                              group:
+                                maxLength: 0
+                                type: string
+                              kind:
+                                description: The default is ConfigMap.
+                                enum:
+                                - ConfigMap
+                                - Secret
+                                type: string
+                              name:
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                            required:
+                            - name
+                            type: object
+                          maxItems: 8
+                          type: array
+                        issuer:
+                          description: The exact iss of its tokens.
+                          maxLength: 2048
+                          minLength: 1
+                          type: string
+                        jwks:
+                          description: The issuer's public keys. By default, they are found by OpenID discovery.
+                          properties:
+                            inline:
+                              description: A JSON Web Key Set without private or symmetric keys.
+                              maxLength: 65536
+                              minLength: 1
+                              type: string
+                            url:
+                              description: The URL of a JSON Web Key Set.
+                              maxLength: 2048
+                              pattern: ^https?://[^\s#@/?]+([/?][^\s#]*)?$
+                              type: string
+                          type: object
+                          x-kubernetes-validations:
+                          - message: exactly one of url and inline must be set
+                            rule: has(self.url) != has(self.inline)
+                      required:
+                      - issuer
+                      type: object
+                      x-kubernetes-validations:
+                      - message: without jwks, issuer must be a URL
+                        rule: >-
+                          has(self.jwks) || self.issuer.startsWith('https://') ||
+                          self.issuer.startsWith('http://')
+                      - message: backendRef and caCertificateRefs are not allowed with jwks.inline
+                        rule: "!has(self.jwks) || !has(self.jwks.inline) || !has(self.backendRef) && !has(self.caCertificateRefs)"
+                    maxItems: 8
+                    minItems: 1
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - issuer
+                    x-kubernetes-list-type: map
+                  require:
+                    description: Rules on claims. All must hold, or the client gets 403.
+                    items:
+                      properties:
+                        claim:
+                          description: The name of a claim, or a path such as realm_access.roles.
+                          maxLength: 256
+                          minLength: 1
+                          type: string
+                        values:
+                          description: >-
+                            The claim, one of its items, or one word of scope or scp must be among these.
+                            Without them, the claim only has to exist.
+                          items:
+                            maxLength: 2048
+                            minLength: 1
+                            type: string
+                          maxItems: 64
+                          minItems: 1
+                          type: array
+                      required:
+                      - claim
+                      type: object
+                    maxItems: 16
+                    type: array
+                required:
+                - providers
+                type: object
+              maxBodySize:
+                description: The largest request body, as a size. Larger requests get 413.
+                minimum: 1
+                pattern: ^[1-9][0-9]{0,9}([KMG]i)?$
+                x-kubernetes-int-or-string: true
+              oidc:
+                description: Requires a login with OpenID Connect.
+                properties:
+                  afterLogoutPath:
+                    description: >-
+                      The path on the same host to which the browser goes after a logout. The default
+                      is /.
+                    maxLength: 1024
+                    pattern: ^/([^/\\#\s][^\\#\s]*)?$
+                    type: string
+                  backendRef:
+                    description: >-
+                      The backend that serves the host of the provider's URL. A host of the form
+                      NAME.NAMESPACE.svc needs none.
+                    properties:
+                      group:
+                        description: The default is the group of the kind.
+                        maxLength: 253
+                        type: string
+                      kind:
+                        description: The default is Service.
+                        enum:
+                        - Service
+                        - XBackend
+                        type: string
+                      name:
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      namespace:
+                        description: The default is the policy's. Another one needs a ReferenceGrant.
+                        maxLength: 63
+                        minLength: 1
+                        type: string
+                      port:
+                        maximum: 65535
+                        minimum: 1
+                        type: integer
+                    required:
+                    - name
+                    type: object
+                    x-kubernetes-validations:
+                    - message: a Service needs a port, and an XBackend must not have one
+                      rule: has(self.port) != (has(self.kind) && self.kind == 'XBackend')
+                  caCertificateRefs:
+                    description: >-
+                      Objects in the policy's namespace whose key ca.crt has the CAs that are trusted
+                      for the provider. The default is the system's CAs.
+                    items:
+                      properties:
+                        group:
+                          maxLength: 0
+                          type: string
+                        kind:
+                          description: The default is ConfigMap.
+                          enum:
+                          - ConfigMap
+                          - Secret
+                          type: string
+                        name:
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                      required:
+                      - name
+                      type: object
+                    maxItems: 8
+                    type: array
+                  callbackPath:
+                    description: The path of the redirect URI. The default is /oauth2/callback.
+                    maxLength: 1024
+                    pattern: ^/[^/\\?#\s][^\\?#\s]*$
+                    type: string
+                  claimsToHeaders:
+                    description: Claims that the backend gets as headers. Clients cannot set these headers.
+                    items:
+                      properties:
+                        claim:
+                          description: The name of a claim, or a path such as realm_access.roles.
+                          maxLength: 256
+                          minLength: 1
+                          type: string
+                        header:
+                          maxLength: 256
+                          minLength: 1
+                          type: string
+                      required:
+                      - claim
+                      - header
+                      type: object
+                    maxItems: 16
+                    type: array
+                  clientID:
+                    maxLength: 2048
+                    minLength: 1
+                    type: string
+                  clientSecretRef:
+                    description: An Opaque Secret with the client's secret. A public client has none.
+                    properties:
+                      key:
+                        description: The default is client-secret.
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      name:
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      namespace:
+                        description: The default is the policy's. Another one needs a ReferenceGrant.
+                        maxLength: 63
+                        minLength: 1
+                        type: string
+                    required:
+                    - name
+                    type: object
+                  cookieDomain:
+                    description: The domain whose subdomains share a session. By default, each host has its own.
+                    maxLength: 253
+                    pattern: ^[-a-z0-9.]+$
+                    type: string
+                  forwardAccessToken:
+                    description: Whether the backend gets the access token in the header Authorization.
+                    type: boolean
+                  issuer:
+                    description: The provider's issuer URL, exactly as its discovery document has it.
+                    maxLength: 2048
+                    pattern: ^https?://[^\s#@/?]+(/[^\s#?]*)?$
+                    type: string
+                  logoutPath:
+                    description: The path that ends the session. The default is /oauth2/logout.
+                    maxLength: 1024
+                    pattern: ^/[^/\\?#\s][^\\?#\s]*$
+                    type: string
+                  require:
+                    description: Rules on claims. All must hold, or the client gets 403.
+                    items:
+                      properties:
+                        claim:
+                          description: The name of a claim, or a path such as realm_access.roles.
+                          maxLength: 256
+                          minLength: 1
+                          type: string
+                        values:
+                          description: >-
+                            The claim, one of its items, or one word of scope or scp must be among these.
+                            Without them, the claim only has to exist.
+                          items:
+                            maxLength: 2048
+                            minLength: 1
+                            type: string
+                          maxItems: 64
+                          minItems: 1
+                          type: array
+                      required:
+                      - claim
+                      type: object
+                    maxItems: 16
+                    type: array
+                  scopes:
+                    description: The default is openid, email and profile. openid is always requested.
+                    items:
+                      maxLength: 256
+                      pattern: ^\S+$
+                      type: string
+                    maxItems: 32
+                    type: array
+                  sessionLifetime:
+                    description: The longest life of a session, from 1s to 8760h. The default is 24h.
+                    pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
+                    type: string
+                required:
+                - issuer
+                - clientID
+                type: object
+                x-kubernetes-validations:
+                - message: callbackPath and logoutPath must differ
+                  rule: "(has(self.callbackPath) ? self.callbackPath : '/oauth2/callback') != (has(self.logoutPath) ? self.logoutPath : '/oauth2/logout')"
+              rateLimits:
+                description: Limits on the rate of requests. A request that exceeds one gets 429.
+                items:
+                  properties:
+                    burst:
+                      description: >-
+                        The most requests that are admitted at once after a pause. The default is
+                        requests.
+                      maximum: 1000000000
+                      minimum: 1
+                      type: integer
+                    key:
+                      description: >-
+                        Requests with the same key share a budget. One that lacks the header, claim or
+                        API key is counted by its address.
+                      properties:
+                        name:
+                          maxLength: 256
+                          minLength: 1
+                          type: string
+                        type:
+                          description: The default is Address.
+                          enum:
+                          - Address
+                          - Global
+                          - Header
+                          - Claim
+                          - APIKey
+                          type: string
+                      type: object
+                      x-kubernetes-validations:
+                      - message: name must be set for the types Header and Claim, and for no other
+                        rule: has(self.name) == (has(self.type) && self.type in ['Header', 'Claim'])
+                    mode:
+                      description: >-
+                        With Count, excess requests are counted and still admitted. The default is
+                        Enforce.
+                      enum:
+                      - Enforce
+                      - Count
+                      type: string
+                    name:
+                      description: A unique name. The default is the position in the list, from 0.
+                      maxLength: 63
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                      type: string
+                    per:
+                      description: The period. The default is 1s.
+                      maxLength: 28
+                      pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
+                      type: string
+                      x-kubernetes-validations:
+                      - message: must be 1s to 24h
+                        rule: duration(self) >= duration('1s') && duration(self) <= duration('24h')
+                    perRoute:
+                      description: Whether each route has its own budget.
+                      type: boolean
+                    requests:
+                      description: The requests that are admitted in each period.
+                      maximum: 1000000000
+                      minimum: 1
+                      type: integer
+                    scope:
+                      description: >-
+                        With Cluster, the default, all peers share a budget. With Peer, each has its
+                        own.
+                      enum:
+                      - Cluster
+                      - Peer
+                      type: string
+                  required:
+                  - requests
+                  type: object
+                maxItems: 16
+                type: array
+              responseHeaders:
+                description: >-
+                  Headers that are set on all responses, or removed from them. A name may occur
+                  once.
+                properties:
+                  remove:
+                    items:
+                      maxLength: 256
+                      minLength: 1
+                      type: string
+                    maxItems: 32
+                    type: array
+                  set:
+                    items:
+                      properties:
+                        name:
+                          maxLength: 256
+                          minLength: 1
+                          type: string
+                        value:
+                          maxLength: 4096
+                          minLength: 1
+                          type: string
+                      required:
+                      - name
+                      - value
+                      type: object
+                    maxItems: 32
+                    type: array
+                type: object
+              retry:
+                description: Retries for rules that have no retry of their own.
+                properties:
+                  attempts:
+                    description: The most retries after the first attempt.
+                    minimum: 0
+                    type: integer
+                  backoff:
+                    description: The delay before the first retry.
+                    pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
+                    type: string
+                  codes:
+                    description: The statuses that lead to a retry.
+                    items:
+                      maximum: 599
+                      minimum: 400
+                      type: integer
+                    type: array
+                    x-kubernetes-list-type: set
+                type: object
+              targetRefs:
+                description: >-
+                  The objects that the policy applies to. A policy that only an ExtensionRef
+                  filter or a defaultPolicy names needs none.
+                items:
+                  properties:
+                    group:
+                      description: The default is the group of the kind.
+                      enum:
+                      - gateway.networking.k8s.io
+                      - networking.k8s.io
+                      type: string
+                    kind:
+                      enum:
+                      - Gateway
+                      - ListenerSet
+                      - HTTPRoute
+                      - GRPCRoute
+                      - TCPRoute
+                      - TLSRoute
+                      - UDPRoute
+                      - Ingress
+                      type: string
+                    name:
+                      maxLength: 253
+                      minLength: 1
+                      type: string
+                    sectionName:
+                      description: The name of one listener or rule.
+                      maxLength: 253
+                      minLength: 1
+                      type: string
+                  required:
+                  - kind
+                  - name
+                  type: object
+                  x-kubernetes-validations:
+                  - message: group must be the group of the kind
+                    rule: "!has(self.group) || (self.kind == 'Ingress') == (self.group == 'networking.k8s.io')"
+                  - message: an Ingress has no sectionName
+                    rule: self.kind != 'Ingress' || !has(self.sectionName)
+                maxItems: 16
+                type: array
+              timeouts:
+                description: Timeouts for rules that do not set them. 0s disables one.
+                properties:
+                  backendRequest:
+                    description: One attempt at a backend.
+                    maxLength: 28
+                    pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
+                    type: string
+                  idle:
+                    description: The longest time between two reads from a backend.
+                    pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
+                    type: string
+                  request:
+                    description: From the first byte of the request to the last byte of the response.
+                    maxLength: 28
+                    pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
+                    type: string
+                type: object
+                x-kubernetes-validations:
+                - message: backendRequest must not be longer than request
+                  rule: "!has(self.request) || !has(self.backendRequest) || duration(self.request) == duration('0s') || duration(self.backendRequest) <= duration(self.request)"
+            type: object
           status:
             type: object
             properties:
@@ -678,10 +1035,10 @@ spec:
                         group: {type: string, maxLength: 253}
                         kind: {type: string, maxLength: 63}
                         namespace: {type: string, maxLength: 63}
-                        name: *name
-                        sectionName: *name
+                        name: {type: string, minLength: 1, maxLength: 253}
+                        sectionName: {type: string, minLength: 1, maxLength: 253}
                         port: {type: integer, minimum: 1, maximum: 65535}
-                    controllerName: *name
+                    controllerName: {type: string, minLength: 1, maxLength: 253}
                     conditions:
                       type: array
                       maxItems: 8

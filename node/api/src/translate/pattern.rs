@@ -1,5 +1,7 @@
 //! The validation patterns of the CRDs, written as functions to avoid depending on a regex engine.
 
+use crate::types::{MAX_HEADER_NAME, MAX_HEADER_VALUE, MAX_LABEL, MAX_NAME};
+
 /// The constraints on a string field.
 pub(super) struct StringConstraints {
     /// Tests a non-empty value.
@@ -12,11 +14,14 @@ pub(super) struct StringConstraints {
 
 /// A DNS label.
 pub(super) const LABEL: StringConstraints =
-    StringConstraints { test: label, max: 63, allowed: "lower-case letters, digits and '-' are allowed" };
+    StringConstraints { test: label, max: MAX_LABEL, allowed: "lower-case letters, digits and '-' are allowed" };
 
 /// A DNS subdomain.
-pub(super) const SUBDOMAIN: StringConstraints =
-    StringConstraints { test: subdomain, max: 253, allowed: "lower-case letters, digits, '-' and '.' are allowed" };
+pub(super) const SUBDOMAIN: StringConstraints = StringConstraints {
+    test: subdomain,
+    max: MAX_NAME,
+    allowed: "lower-case letters, digits, '-' and '.' are allowed",
+};
 
 /// A host, which may start with `*.`.
 pub(super) const HOSTNAME: StringConstraints = StringConstraints {
@@ -27,11 +32,11 @@ pub(super) const HOSTNAME: StringConstraints = StringConstraints {
 
 /// A host without a wildcard.
 pub(super) const PRECISE_HOSTNAME: StringConstraints =
-    StringConstraints { test: subdomain, max: 253, allowed: "a lower-case DNS name without wildcard is allowed" };
+    StringConstraints { test: subdomain, max: MAX_NAME, allowed: "a lower-case DNS name without wildcard is allowed" };
 
 /// The name of another object.
 pub(super) const OBJECT_NAME: StringConstraints =
-    StringConstraints { test: |_| true, max: 253, allowed: "1 to 253 characters" };
+    StringConstraints { test: |_| true, max: MAX_NAME, allowed: "1 to 253 characters" };
 
 /// A kind.
 pub(super) const KIND: StringConstraints =
@@ -100,8 +105,11 @@ pub(super) const ORIGIN: StringConstraints = StringConstraints {
 };
 
 /// A header's (or query parameter's) name.
-pub(super) const HEADER_NAME: StringConstraints =
-    StringConstraints { test: header_name, max: 256, allowed: "letters, digits and !#$%&'*+-.^_`|~ are allowed" };
+pub(super) const HEADER_NAME: StringConstraints = StringConstraints {
+    test: header_name,
+    max: MAX_HEADER_NAME,
+    allowed: "letters, digits and !#$%&'*+-.^_`|~ are allowed",
+};
 
 /// A gRPC service name, including its package.
 pub(super) const RPC_SERVICE: StringConstraints = StringConstraints {
@@ -125,7 +133,7 @@ fn identifier(text: &str) -> bool {
 
 /// A header's value.
 pub(super) const HEADER_VALUE: StringConstraints =
-    StringConstraints { test: header_value, max: 4096, allowed: "control characters are not allowed" };
+    StringConstraints { test: header_value, max: MAX_HEADER_VALUE, allowed: "control characters are not allowed" };
 
 /// A query parameter's value.
 pub(super) const QUERY_VALUE: StringConstraints =

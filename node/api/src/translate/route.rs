@@ -12,6 +12,7 @@ use super::filters::{FilterOwner, filters};
 use super::matches::matches;
 use super::session::session;
 use super::{code, pattern};
+use crate::types::route_policy::{MAX_STATUS, MIN_ERROR_STATUS};
 use crate::types::{self, GATEWAY_GROUP, HttpRouteRule, HttpTimeouts, ParentReference, RetryPolicy};
 
 pub(super) fn route(route: types::HttpRoute, check: &mut Checker) -> HttpRoute {
@@ -170,11 +171,16 @@ pub(super) fn retry(at: &str, policy: RetryPolicy, check: &mut Checker) -> Retry
     for (i, code) in policy.codes.iter().enumerate() {
         let field = format!("{at}.codes[{i}]");
         match u16::try_from(*code) {
-            Ok(status) if (400..=599).contains(&status) && !codes.contains(&status) => codes.push(status),
+            Ok(status) if (MIN_ERROR_STATUS..=MAX_STATUS).contains(&status) && !codes.contains(&status) => {
+                codes.push(status)
+            }
             Ok(status) if codes.contains(&status) => {
                 check.refuse(super::code::CONFLICT, &field, format!("{status} occurs twice"));
             }
-            _ => check.refuse(super::code::VALUE, &field, format!("{code} is not allowed: must be 400 to 599")),
+            _ => {
+                let message = format!("{code} is not allowed: must be {MIN_ERROR_STATUS} to {MAX_STATUS}");
+                check.refuse(super::code::VALUE, &field, message);
+            }
         }
     }
     let attempts = policy.attempts.unwrap_or(1);

@@ -53,6 +53,13 @@ pub use stream::{StreamRouteSpec, StreamRule, TcpRoute, TlsRoute, UdpRoute};
 /// The API group of the Gateway API.
 pub const GATEWAY_GROUP: &str = "gateway.networking.k8s.io";
 
+/// The longest name of an object.
+pub(crate) const MAX_NAME: usize = 253;
+/// The longest DNS label, such as a namespace.
+pub(crate) const MAX_LABEL: usize = 63;
+pub(crate) const MAX_HEADER_NAME: usize = 256;
+pub(crate) const MAX_HEADER_VALUE: usize = 4096;
+
 /// Implements [`kube::Resource`] for a type that has a `metadata` field and is named like its `ObjectKind` variant.
 macro_rules! resource {
     ($type:ident, $version:literal, $scope:ty) => {
@@ -156,7 +163,25 @@ macro_rules! internal_structs {
     )*};
 }
 
-pub(crate) use {internal_structs, open_enum, resource};
+/// Like `internal_structs`, for the types that a CRD is generated from. A field or struct may be followed by
+/// `=> [constraints]`, which only tests compile.
+macro_rules! crd_structs {
+    ($(struct $name:ident {
+        $($(#[$attribute:meta])* $field:ident: $type:ty $(=> [$($of_field:expr),* $(,)?])?,)*
+    } $(=> [$($of_struct:expr),* $(,)?])?)*) => {
+        $crate::types::internal_structs! {$(
+            #[cfg_attr(test, derive(schemars::JsonSchema))]
+            $($(#[cfg_attr(test, schemars(transform = $of_struct))])*)?
+            struct $name {$(
+                $(#[$attribute])*
+                $($(#[cfg_attr(test, schemars(transform = $of_field))])*)?
+                $field: $type,
+            )*}
+        )*}
+    };
+}
+
+pub(crate) use {crd_structs, internal_structs, open_enum, resource};
 
 #[cfg(test)]
 mod tests {

@@ -1,212 +1,333 @@
-//! meshgate's RoutePolicy. A field of the type [`Value`] is a number or a string.
+//! meshgate's RoutePolicy, from which a test generates its CRD. A field of the type [`Value`] is a number or a string.
+//!
+//! A field's doc comment is its description, and the list after `=>` has its constraints. The translation checks the
+//! same constants, because files pass no API server.
 
+mod authentication;
+#[cfg(test)]
+mod schema;
+#[cfg(test)]
+mod tests;
+
+use std::ops::RangeInclusive;
+
+use meshgate_core::intent::ObjectKind;
+use meshgate_core::snapshot::Coding;
 use serde_json::Value;
 
-use super::{BackendObjectReference, HttpHeader, LocalReference, internal_structs};
+pub(crate) use self::authentication::*;
+#[cfg(test)]
+use self::schema::*;
+use super::crd_structs;
+#[cfg(test)]
+use super::{MAX_HEADER_NAME, MAX_HEADER_VALUE, MAX_LABEL, MAX_NAME};
 
-internal_structs! {
+/// Also the most entries of the status.
+pub(crate) const MAX_TARGETS: usize = 16;
+pub(crate) const MAX_RATE_LIMITS: usize = 16;
+pub(crate) const MAX_ERROR_PAGES: usize = 16;
+pub(crate) const MAX_ADDRESS_RANGES: usize = 1024;
+pub(crate) const MAX_HEADERS: usize = 32;
+pub(crate) const MAX_MEDIA_TYPES: usize = 64;
+pub(crate) const MAX_STATUSES: usize = 32;
+pub(crate) const MAX_PAGE_BODIES: usize = 4;
+pub(crate) const MAX_PATH: usize = 1024;
+/// The longest realm, scope, media type, or name of a claim or hash key.
+pub(crate) const MAX_TEXT: usize = 256;
+pub(crate) const MAX_HOST: usize = 259;
+/// The largest body or key set, in bytes.
+pub(crate) const MAX_INLINE: usize = 64 * 1024;
+pub(crate) const MIN_STATUS: u16 = 200;
+pub(crate) const MIN_ERROR_STATUS: u16 = 400;
+pub(crate) const MAX_STATUS: u16 = 599;
+/// For `requests` and `burst`.
+pub(crate) const REQUESTS: RangeInclusive<u32> = 1..=1_000_000_000;
+pub(crate) const DIRECT_STATUS: RangeInclusive<u32> = 200..=599;
+pub(crate) const HEALTH_THRESHOLD: RangeInclusive<u32> = 1..=100;
+pub(crate) const EJECTION_FAILURES: RangeInclusive<u32> = 0..=1000;
+pub(crate) const PERCENT: RangeInclusive<u32> = 0..=100;
+pub(crate) const REQUESTS_PER_ENDPOINT: RangeInclusive<u32> = 0..=1_000_000;
+pub(crate) const RATE_PERIOD: [&str; 2] = ["1s", "24h"];
+pub(crate) const SLOW_START: [&str; 2] = ["0s", "1h"];
+pub(crate) const HEALTH_INTERVAL: [&str; 2] = ["1s", "1h"];
+pub(crate) const EJECTION_TIME: [&str; 2] = ["1s", "1h"];
+pub(crate) const TARGET_KINDS: [ObjectKind; 8] = [
+    ObjectKind::Gateway,
+    ObjectKind::ListenerSet,
+    ObjectKind::HttpRoute,
+    ObjectKind::GrpcRoute,
+    ObjectKind::TcpRoute,
+    ObjectKind::TlsRoute,
+    ObjectKind::UdpRoute,
+    ObjectKind::Ingress,
+];
+pub(crate) const BACKEND_KINDS: [ObjectKind; 2] = [ObjectKind::Service, ObjectKind::XBackend];
+pub(crate) const RATE_KEYS: [&str; 5] = ["Address", "Global", "Header", "Claim", "APIKey"];
+/// Each with whether a peer has a budget of its own.
+pub(crate) const RATE_SCOPES: [(&str, bool); 2] = [("Cluster", false), ("Peer", true)];
+/// Each with whether excess requests are admitted.
+pub(crate) const RATE_MODES: [(&str, bool); 2] = [("Enforce", false), ("Count", true)];
+pub(crate) const CODINGS: [Coding; 3] = [Coding::Zstd, Coding::Brotli, Coding::Gzip];
+pub(crate) const BALANCING_TYPES: [&str; 3] = ["LeastLoaded", "RoundRobin", "ConsistentHash"];
+/// Each with its variable in a template, or the prefix of that.
+pub(crate) const HASH_KEYS: [(&str, &str); 4] =
+    [("Header", "http_"), ("Cookie", "cookie_"), ("Query", "arg_"), ("Address", "remote_addr")];
+
+crd_structs! {
     struct RoutePolicy {
         spec: RoutePolicySpec,
     }
 
     struct RoutePolicySpec {
-        target_refs: Vec<Target>,
+        /// The objects that the policy applies to. A policy that only an ExtensionRef filter or a defaultPolicy names
+        /// needs none.
+        target_refs: Vec<Target> => [max_items(MAX_TARGETS)],
+        /// The client addresses that are admitted. Other clients get 403.
         addresses: Option<Addresses>,
-        max_body_size: Option<Value>,
+        /// The largest request body, as a size. Larger requests get 413.
+        max_body_size: Option<Value> => [minimum(1), number_or("^[1-9][0-9]{0,9}([KMG]i)?$")],
+        /// Requires a user name and a password.
         basic_auth: Option<BasicAuth>,
+        /// Requires an API key. The backend gets the client's name, and not the key.
         api_keys: Option<ApiKeys>,
+        /// Requires a JSON Web Token. Beside oidc, it decides only about requests that carry a token.
         jwt: Option<Jwt>,
+        /// Requires a login with OpenID Connect.
         oidc: Option<Oidc>,
-        rate_limits: Vec<RateLimit>,
+        /// Limits on the rate of requests. A request that exceeds one gets 429.
+        rate_limits: Vec<RateLimit> => [max_items(MAX_RATE_LIMITS)],
+        /// Responds in place of a backend, after all restrictions have admitted the request.
         direct_response: Option<DirectResponse>,
+        /// Compresses responses for clients that accept it.
         compression: Option<Compression>,
-        error_pages: Vec<ErrorPage>,
+        /// Replaces the bodies of error responses. The first page that covers a response is used.
+        error_pages: Vec<ErrorPage> => [max_items(MAX_ERROR_PAGES)],
+        /// Timeouts for rules that do not set them. 0s disables one.
         timeouts: Timeouts,
+        /// Retries for rules that have no retry of their own.
         retry: Retry,
+        /// Headers that are set on all responses, or removed from them. A name may occur once.
         response_headers: ResponseHeaders,
+        /// How the endpoints of backends are chosen and protected.
         backend: Backend,
     }
 
     struct Target {
-        group: Option<String>,
-        kind: Option<String>,
-        name: String,
-        section_name: Option<String>,
-    }
+        /// The default is the group of the kind.
+        group: Option<String> => [one_of(&[ObjectKind::Gateway.group(), ObjectKind::Ingress.group()])],
+        kind: Option<String> => [one_of(&TARGET_KINDS.map(ObjectKind::name))],
+        name: String => [text(MAX_NAME)],
+        /// The name of one listener or rule.
+        section_name: Option<String> => [text(MAX_NAME)],
+    } => [
+        required(&["kind", "name"]),
+        rule("!has(self.group) || (self.kind == 'Ingress') == (self.group == 'networking.k8s.io')",
+             "group must be the group of the kind"),
+        rule("self.kind != 'Ingress' || !has(self.sectionName)", "an Ingress has no sectionName"),
+    ]
 
     struct Addresses {
-        allow: Vec<String>,
-        deny: Vec<String>,
-    }
+        /// Addresses and CIDR ranges. If there are none, all that are not denied are admitted.
+        allow: Vec<String> => [max_items(MAX_ADDRESS_RANGES), each(matching(49, "^[0-9a-fA-F.:]+(/[0-9]{1,3})?$"))],
+        /// Addresses and CIDR ranges. They take precedence over allow.
+        deny: Vec<String> => [max_items(MAX_ADDRESS_RANGES), each(matching(49, "^[0-9a-fA-F.:]+(/[0-9]{1,3})?$"))],
+    } => [
+        rule("has(self.allow) && size(self.allow) > 0 || has(self.deny) && size(self.deny) > 0",
+             "allow or deny needs at least one entry"),
+    ]
 
-    struct SecretRef {
-        name: String,
-        namespace: Option<String>,
-    }
+    struct BackendRef {
+        /// The default is the group of the kind.
+        group: String => [max_length(MAX_NAME)],
+        /// The default is Service.
+        kind: Option<String> => [one_of(&BACKEND_KINDS.map(ObjectKind::name))],
+        /// The default is the policy's. Another one needs a ReferenceGrant.
+        namespace: Option<String> => [text(MAX_LABEL)],
+        name: String => [text(MAX_NAME)],
+        port: Option<i64> => [within(1..=u16::MAX.into())],
+    } => [
+        required(&["name"]),
+        rule("has(self.port) != (has(self.kind) && self.kind == 'XBackend')",
+             "a Service needs a port, and an XBackend must not have one"),
+    ]
 
-    struct SecretKeyRef {
-        name: String,
-        namespace: Option<String>,
-        key: Option<String>,
-    }
-
-    struct BasicAuth {
-        secret_ref: SecretRef,
-        realm: Option<String>,
-    }
-
-    struct ApiKeys {
-        secret_refs: Vec<SecretRef>,
-        from: Option<Vec<CredentialSource>>,
-        client_header: Option<String>,
-    }
-
-    struct CredentialSource {
-        header: Option<String>,
-        prefix: Option<String>,
-        cookie: Option<String>,
-        query: Option<String>,
-    }
-
-    struct Jwt {
-        providers: Vec<JwtProvider>,
-        from: Option<Vec<CredentialSource>>,
-        optional: bool,
-        forward_token: Option<bool>,
-        require: Vec<ClaimRequirement>,
-        claims_to_headers: Vec<ClaimHeader>,
-    }
-
-    struct JwtProvider {
-        issuer: String,
-        audiences: Vec<String>,
-        jwks: Option<Jwks>,
-        backend_ref: Option<BackendObjectReference>,
-        ca_certificate_refs: Vec<LocalReference>,
-    }
-
-    struct Jwks {
-        url: Option<String>,
-        inline: Option<String>,
-    }
-
-    struct ClaimRequirement {
-        claim: String,
-        values: Option<Vec<String>>,
-    }
-
-    struct ClaimHeader {
-        claim: String,
-        header: String,
-    }
-
-    struct Oidc {
-        issuer: String,
-        backend_ref: Option<BackendObjectReference>,
-        ca_certificate_refs: Vec<LocalReference>,
-        #[serde(rename = "clientID")]
-        client_id: String,
-        client_secret_ref: Option<SecretKeyRef>,
-        scopes: Option<Vec<String>>,
-        callback_path: Option<String>,
-        logout_path: Option<String>,
-        after_logout_path: Option<String>,
-        cookie_domain: Option<String>,
-        session_lifetime: Option<String>,
-        forward_access_token: bool,
-        require: Vec<ClaimRequirement>,
-        claims_to_headers: Vec<ClaimHeader>,
-    }
+    struct Header {
+        name: String => [text(MAX_HEADER_NAME)],
+        value: String => [text(MAX_HEADER_VALUE)],
+    } => [required(&["name", "value"])]
 
     struct RateLimit {
-        name: Option<String>,
-        requests: Option<i64>,
-        per: Option<String>,
-        burst: Option<i64>,
+        /// A unique name. The default is the position in the list, from 0.
+        name: Option<String> => [matching(MAX_LABEL, "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$")],
+        /// The requests that are admitted in each period.
+        requests: Option<i64> => [within(REQUESTS)],
+        /// The period. The default is 1s.
+        per: Option<String> => [duration_within(RATE_PERIOD)],
+        /// The most requests that are admitted at once after a pause. The default is requests.
+        burst: Option<i64> => [within(REQUESTS)],
+        /// Requests with the same key share a budget. One that lacks the header, claim or API key is counted by its
+        /// address.
         key: Option<RequestKey>,
+        /// Whether each route has its own budget.
         per_route: bool,
-        scope: Option<String>,
-        mode: Option<String>,
-    }
+        /// With Cluster, the default, all peers share a budget. With Peer, each has its own.
+        scope: Option<String> => [one_of(&RATE_SCOPES.map(|(name, _)| name))],
+        /// With Count, excess requests are counted and still admitted. The default is Enforce.
+        mode: Option<String> => [one_of(&RATE_MODES.map(|(name, _)| name))],
+    } => [required(&["requests"])]
 
-    /// The key of a rate limit or of consistent hashing.
     struct RequestKey {
+        /// The default is Address.
         #[serde(rename = "type")]
-        kind: Option<String>,
-        name: Option<String>,
-    }
+        kind: Option<String> => [one_of(&RATE_KEYS)],
+        name: Option<String> => [text(MAX_HEADER_NAME)],
+    } => [
+        rule("has(self.name) == (has(self.type) && self.type in ['Header', 'Claim'])",
+             "name must be set for the types Header and Claim, and for no other"),
+    ]
 
     struct DirectResponse {
-        status: Option<i64>,
-        content_type: Option<String>,
-        body: String,
-        headers: Vec<HttpHeader>,
-    }
+        /// The default is 200.
+        status: Option<i64> => [within(DIRECT_STATUS)],
+        /// The default is text/plain; charset=utf-8.
+        content_type: Option<String> => [text(MAX_TEXT)],
+        /// At most 64 KiB.
+        body: String => [max_length(MAX_INLINE)],
+        headers: Vec<Header> => [max_items(MAX_HEADERS)],
+    } => [
+        rule("!has(self.status) || !(self.status in [204, 205, 304]) || !has(self.body) || self.body == ''",
+             "the statuses 204, 205 and 304 must not have a body"),
+    ]
 
     struct Compression {
+        /// The default is true. Set it to false to disable the compression of a less specific policy.
         enabled: Option<bool>,
-        codings: Option<Vec<String>>,
-        min_size: Option<Value>,
-        types: Option<Vec<String>>,
+        /// The codings, the preferred one first. The default is zstd, br and gzip.
+        codings: Option<Vec<String>> => [some_items(CODINGS.len()), unique(), each(one_of(&CODINGS.map(Coding::name)))],
+        /// Bodies that are known to be shorter than this size are not compressed. The default is 1024.
+        min_size: Option<Value> => [minimum(0), number_or("^[0-9]{1,10}([KMG]i)?$")],
+        /// The media types to compress, or * for all. The default is the common text types.
+        types: Option<Vec<String>> => [some_items(MAX_MEDIA_TYPES), each(text(MAX_TEXT))],
     }
 
     struct ErrorPage {
-        codes: Vec<Value>,
+        /// Statuses from 400 to 599, and ranges such as 500-599.
+        codes: Vec<Value> => [
+            some_items(MAX_STATUSES),
+            each(status_from(MIN_ERROR_STATUS)),
+            each(number_or("^[45][0-9]{2}(-[45][0-9]{2})?$")),
+        ],
+        /// Whether the responses of backends are replaced too, and not only meshgate's own.
         intercept_backend: bool,
-        bodies: Vec<PageBody>,
-        backend_ref: Option<BackendObjectReference>,
-    }
+        /// The header Accept chooses one. The first is the default.
+        bodies: Vec<PageBody> => [some_items(MAX_PAGE_BODIES)],
+        /// The backend that serves the page.
+        backend_ref: Option<BackendRef>,
+    } => [
+        required(&["codes"]),
+        rule("has(self.bodies) != has(self.backendRef)", "exactly one of bodies and backendRef must be set"),
+    ]
 
     struct PageBody {
-        content_type: Option<String>,
-        body: String,
+        /// The default is text/plain; charset=utf-8.
+        content_type: Option<String> => [text(MAX_TEXT)],
+        /// At most 64 KiB.
+        body: String => [max_length(MAX_INLINE)],
     }
 
     struct Timeouts {
-        request: Option<String>,
-        backend_request: Option<String>,
-        idle: Option<String>,
-    }
+        /// From the first byte of the request to the last byte of the response.
+        request: Option<String> => [duration_in_rule()],
+        /// One attempt at a backend.
+        backend_request: Option<String> => [duration_in_rule()],
+        /// The longest time between two reads from a backend.
+        idle: Option<String> => [duration()],
+    } => [
+        rule("!has(self.request) || !has(self.backendRequest) || duration(self.request) == duration('0s') || \
+              duration(self.backendRequest) <= duration(self.request)",
+             "backendRequest must not be longer than request"),
+    ]
 
     struct Retry {
-        attempts: Option<i64>,
-        codes: Option<Vec<i64>>,
-        backoff: Option<String>,
+        /// The most retries after the first attempt.
+        attempts: Option<i64> => [minimum(0)],
+        /// The statuses that lead to a retry.
+        codes: Option<Vec<i64>> => [unique(), each(status_from(MIN_ERROR_STATUS))],
+        /// The delay before the first retry.
+        backoff: Option<String> => [duration()],
     }
 
     struct ResponseHeaders {
-        set: Vec<HttpHeader>,
-        remove: Vec<String>,
+        set: Vec<Header> => [max_items(MAX_HEADERS)],
+        remove: Vec<String> => [max_items(MAX_HEADERS), each(text(MAX_HEADER_NAME))],
     }
 
     struct Backend {
         load_balancing: Option<LoadBalancing>,
-        slow_start: Option<String>,
+        /// The time in which an endpoint that became ready reaches its full share. 0s disables it.
+        slow_start: Option<String> => [duration_within(SLOW_START)],
+        /// A probe that the peer on each pod's node sends. It replaces that of a less specific policy.
         health_check: Option<HealthCheck>,
+        /// Takes an endpoint out of rotation after requests to it have failed.
         ejection: Ejection,
-        max_requests_per_endpoint: Option<i64>,
+        /// The most concurrent requests from one peer to one endpoint. 0 disables the limit.
+        max_requests_per_endpoint: Option<i64> => [within(REQUESTS_PER_ENDPOINT)],
     }
 
     struct LoadBalancing {
         #[serde(rename = "type")]
-        kind: Option<String>,
-        hash_key: Option<RequestKey>,
-    }
+        kind: Option<String> => [one_of(&BALANCING_TYPES)],
+        /// Requests with the same key go to the same endpoint.
+        hash_key: Option<HashKey>,
+    } => [
+        required(&["type"]),
+        rule("has(self.hashKey) == (self.type == 'ConsistentHash')",
+             "hashKey must be set for the type ConsistentHash, and for no other"),
+    ]
+
+    struct HashKey {
+        #[serde(rename = "type")]
+        kind: Option<String> => [one_of(&HASH_KEYS.map(|(name, _)| name))],
+        name: Option<String> => [matching(MAX_TEXT, "^[-A-Za-z0-9_.]+$")],
+    } => [
+        required(&["type"]),
+        rule("has(self.name) == (self.type != 'Address')", "name must be set for every type but Address"),
+    ]
 
     struct HealthCheck {
+        /// The default is true.
         enabled: Option<bool>,
-        path: Option<String>,
-        host: Option<String>,
-        statuses: Option<Vec<Value>>,
-        interval: Option<String>,
-        timeout: Option<String>,
-        unhealthy_threshold: Option<i64>,
-        healthy_threshold: Option<i64>,
-    }
+        /// The path of a GET request. Without it, the probe only opens a connection.
+        path: Option<String> => [matching(MAX_PATH, r"^/([^/\\#\s][^\\#\s]*)?$")],
+        /// The Host of that request. The default is the endpoint's address.
+        host: Option<String> => [text(MAX_HOST)],
+        /// The statuses and ranges that count as healthy. The default is 200-399.
+        statuses: Option<Vec<Value>> => [
+            some_items(MAX_STATUSES),
+            each(status_from(MIN_STATUS)),
+            each(number_or("^[2-5][0-9]{2}(-[2-5][0-9]{2})?$")),
+        ],
+        /// The time between two probes. The default is 5s.
+        interval: Option<String> => [duration_within(HEALTH_INTERVAL)],
+        /// The time allowed for a probe. The default is 2s, or interval if that is shorter.
+        timeout: Option<String> => [duration_in_rule()],
+        /// The consecutive failures that make an endpoint unhealthy. The default is 2.
+        unhealthy_threshold: Option<i64> => [within(HEALTH_THRESHOLD)],
+        /// The consecutive successes that make it healthy again. The default is 1.
+        healthy_threshold: Option<i64> => [within(HEALTH_THRESHOLD)],
+    } => [
+        rule("has(self.path) || !has(self.host) && !has(self.statuses)", "host and statuses need path"),
+        rule("!has(self.timeout) || duration(self.timeout) > duration('0s') && duration(self.timeout) <= \
+              (has(self.interval) ? duration(self.interval) : duration('5s'))",
+             "timeout must be more than 0s, and not longer than interval"),
+    ]
 
     struct Ejection {
-        consecutive_failures: Option<i64>,
-        duration: Option<String>,
-        max_percent: Option<i64>,
+        /// The failures after which an endpoint is ejected. 0 disables ejection.
+        consecutive_failures: Option<i64> => [within(EJECTION_FAILURES)],
+        /// The length of a first ejection.
+        duration: Option<String> => [duration_within(EJECTION_TIME)],
+        /// The largest share of the endpoints that is ejected at once.
+        max_percent: Option<i64> => [within(PERCENT)],
     }
 }

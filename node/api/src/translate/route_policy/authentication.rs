@@ -18,41 +18,37 @@ use crate::translate::check::{Checker, quote};
 use crate::translate::code;
 use crate::translate::duration::bounded;
 use crate::translate::pattern::{self, StringConstraints};
-use crate::types::route_policy::{self as types, ClaimHeader, Jwks, SecretRef};
-use crate::types::{BackendObjectReference, LocalReference};
-
-/// The most providers of a policy's `jwt`.
-const MAX_JWT_PROVIDERS: usize = 8;
-
-/// The longest URL or issuer, in bytes.
-const MAX_URL: usize = 2048;
+use crate::types::MAX_NAME;
+use crate::types::route_policy::{
+    self as types, AuthorityRef, ClaimHeader, Jwks, MAX_JWT_PROVIDERS, MAX_URL, SecretRef,
+};
 
 const TEXT: StringConstraints =
     StringConstraints { test: is_plain_text, max: MAX_URL, allowed: "text without control characters is allowed" };
 
 const REALM: StringConstraints = StringConstraints {
     test: |text| is_plain_text(text) && !text.contains(['"', '\\']),
-    max: 256,
+    max: types::MAX_TEXT,
     allowed: "text without quotes, backslashes and control characters is allowed",
 };
 
 const PREFIX: StringConstraints = StringConstraints {
     test: |text| !text.starts_with(' ') && text.bytes().all(|byte| (b' '..=b'~').contains(&byte)),
-    max: 64,
+    max: types::MAX_PREFIX,
     allowed: "printable ASCII that does not start with a space is allowed",
 };
 
 /// RFC 6749, section 3.3.
 const SCOPE: StringConstraints = StringConstraints {
     test: |text| text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'"' && byte != b'\\'),
-    max: 256,
+    max: types::MAX_TEXT,
     allowed: "one scope without spaces, quotes and backslashes is allowed",
 };
 
 /// The name of a query parameter that needs no escapes, or the key of a Secret's entry.
 const PLAIN_NAME: StringConstraints = StringConstraints {
     test: |text| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)),
-    max: 253,
+    max: MAX_NAME,
     allowed: "letters, digits, '-', '_' and '.' are allowed",
 };
 
@@ -66,7 +62,7 @@ pub(super) fn basic_auth(item: types::BasicAuth, check: &mut Checker) -> BasicAu
 
 pub(super) fn api_keys(item: types::ApiKeys, check: &mut Checker) -> Option<ApiKeysPolicy> {
     const AT: &str = "spec.apiKeys";
-    check.count(&format!("{AT}.secretRefs"), item.secret_refs.len(), 1, 16);
+    check.count(&format!("{AT}.secretRefs"), item.secret_refs.len(), 1, types::MAX_KEY_SECRETS);
     let secrets = item.secret_refs.into_iter().enumerate();
     let secrets = secrets.map(|(i, item)| secret(&format!("{AT}.secretRefs[{i}]"), item, check)).collect();
     let from = sources(AT, item.from, (HeaderName::from_static("x-api-key"), ""), check);
@@ -96,7 +92,7 @@ pub(super) fn jwt(item: types::Jwt, check: &mut Checker) -> JwtPolicy {
 }
 
 fn provider(at: &str, item: types::JwtProvider, check: &mut Checker) -> JwtProviderPolicy {
-    texts(&format!("{at}.audiences"), &item.audiences, 16, &TEXT, check);
+    texts(&format!("{at}.audiences"), &item.audiences, types::MAX_AUDIENCES, &TEXT, check);
     let issuer = format!("{at}.issuer");
     if item.jwks.is_some() {
         check.text(&issuer, &item.issuer, &TEXT);
@@ -132,7 +128,7 @@ pub(super) fn oidc(item: types::Oidc, check: &mut Checker) -> OidcPolicy {
         (secret, key.unwrap_or_else(|| "client-secret".to_owned()))
     });
     let mut scopes = item.scopes.unwrap_or_else(|| ["openid", "email", "profile"].map(str::to_owned).into());
-    texts(&field("scopes"), &scopes, 32, &SCOPE, check);
+    texts(&field("scopes"), &scopes, types::MAX_SCOPES, &SCOPE, check);
     if !scopes.iter().any(|scope| scope == "openid") {
         scopes.insert(0, "openid".to_owned());
     }
@@ -178,8 +174,8 @@ fn endpoint(field: &str, declared: Option<&str>, default: &str, check: &mut Chec
 /// The fields beside a provider's URL that say how to reach it.
 struct Connection<'a> {
     at: &'a str,
-    backend: Option<BackendObjectReference>,
-    authorities: Vec<LocalReference>,
+    backend: Option<types::BackendRef>,
+    authorities: Vec<AuthorityRef>,
 }
 
 impl Connection<'_> {
@@ -204,7 +200,7 @@ impl Connection<'_> {
         if backend.is_none() && parsed.as_ref().is_some_and(is_exposed) {
             check.warn(code::VALUE, &field, "uses http://, so anyone on the way can replace the keys; use https://");
         }
-        check.count(&format!("{at}.caCertificateRefs"), self.authorities.len(), 0, 8);
+        check.count(&format!("{at}.caCertificateRefs"), self.authorities.len(), 0, types::MAX_AUTHORITIES);
         let authority = |(i, item)| authority(&format!("{at}.caCertificateRefs[{i}]"), item, check);
         ProviderUrl { url, backend, authorities: self.authorities.into_iter().enumerate().map(authority).collect() }
     }
@@ -223,12 +219,12 @@ fn parse_url(url: &str) -> Option<Uri> {
 }
 
 /// The Service whose cluster DNS name is the host of a URL.
-fn service_of(url: &Uri) -> Option<BackendObjectReference> {
+fn service_of(url: &Uri) -> Option<types::BackendRef> {
     let host = url.host()?.to_ascii_lowercase();
     let (namespace, name) = cluster_service(&host)?;
     let port = url.port_u16().unwrap_or(if url.scheme_str() == Some("https") { 443 } else { 80 });
     let (namespace, name) = (Some(namespace.to_owned()), name.to_owned());
-    Some(BackendObjectReference { namespace, name, port: Some(port.into()), ..BackendObjectReference::default() })
+    Some(types::BackendRef { namespace, name, port: Some(port.into()), ..types::BackendRef::default() })
 }
 
 /// Whether requests for a URL leave the machine unencrypted.
@@ -240,8 +236,8 @@ fn is_exposed(url: &Uri) -> bool {
 }
 
 /// A ConfigMap or Secret with CA certificates.
-fn authority(at: &str, item: LocalReference, check: &mut Checker) -> ObjectReference {
-    let kinds = [ObjectKind::ConfigMap, ObjectKind::Secret].map(|kind| (kind.name(), kind));
+fn authority(at: &str, item: AuthorityRef, check: &mut Checker) -> ObjectReference {
+    let kinds = types::AUTHORITY_KINDS.map(|kind| (kind.name(), kind));
     let kind = check.choice(&format!("{at}.kind"), Some(item.kind.as_str()).filter(|kind| !kind.is_empty()), &kinds);
     if !item.group.is_empty() {
         check.refuse(code::VALUE, &format!("{at}.group"), format!("{} is not allowed: remove it", quote(&item.group)));
@@ -270,7 +266,7 @@ fn sources(
     check: &mut Checker,
 ) -> Vec<CredentialSource> {
     let Some(items) = items else { return vec![CredentialSource::Header { name, prefix: prefix.to_owned() }] };
-    check.count(&format!("{at}.from"), items.len(), 1, 8);
+    check.count(&format!("{at}.from"), items.len(), 1, types::MAX_CREDENTIAL_SOURCES);
     items.into_iter().enumerate().filter_map(|(i, item)| source(&format!("{at}.from[{i}]"), item, check)).collect()
 }
 
@@ -304,19 +300,19 @@ fn claims(
     check: &mut Checker,
 ) -> ClaimRules {
     let mut rules = ClaimRules::default();
-    check.count(&format!("{at}.require"), require.len(), 0, 16);
+    check.count(&format!("{at}.require"), require.len(), 0, types::MAX_CLAIM_RULES);
     for (i, types::ClaimRequirement { claim, values }) in require.into_iter().enumerate() {
         check.text(&format!("{at}.require[{i}].claim"), &claim, &CLAIM);
         let field = format!("{at}.require[{i}].values");
         // An empty list, as a template may leave it, would admit every value.
         if let Some(values) = &values {
-            check.count(&field, values.len(), 1, 64);
+            check.count(&field, values.len(), 1, types::MAX_CLAIM_VALUES);
             values.iter().enumerate().for_each(|(i, value)| check.text(&format!("{field}[{i}]"), value, &TEXT));
         }
         rules.require.push(ClaimRequirement { claim, values: values.unwrap_or_default() });
     }
-    check.count(&format!("{at}.claimsToHeaders"), to_headers.len(), 0, 16);
-    for (i, ClaimHeader { claim, header }) in to_headers.iter().enumerate().take(16) {
+    check.count(&format!("{at}.claimsToHeaders"), to_headers.len(), 0, types::MAX_CLAIM_RULES);
+    for (i, ClaimHeader { claim, header }) in to_headers.iter().enumerate().take(types::MAX_CLAIM_RULES) {
         check.text(&format!("{at}.claimsToHeaders[{i}].claim"), claim, &CLAIM);
         let field = format!("{at}.claimsToHeaders[{i}].header");
         let Some(header) = identity_header(&field, header, from, check) else { continue };

@@ -11,25 +11,25 @@ use crate::translate::check::Checker;
 use crate::translate::code;
 use crate::translate::duration::bounded;
 use crate::translate::pattern::StringConstraints;
-use crate::types::route_policy::{self as types, LoadBalancing, RequestKey};
+use crate::types::route_policy::{self as types, HashKey, LoadBalancing};
 
 const HOST: StringConstraints = StringConstraints {
     test: |text| !text.contains('@') && text.parse::<Authority>().is_ok(),
-    max: 259,
+    max: types::MAX_HOST,
     allowed: "a host with an optional port is allowed",
 };
 
 /// The name of a cookie or query parameter to hash.
 const PARAMETER: StringConstraints = StringConstraints {
     test: |text| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)),
-    max: 256,
+    max: types::MAX_TEXT,
     allowed: "letters, digits, '-', '_' and '.' are allowed",
 };
 
 /// The name of a header to hash. A template would read '_' in it as '-'.
 const HEADER: StringConstraints = StringConstraints {
     test: |text| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-'),
-    max: 256,
+    max: types::MAX_TEXT,
     allowed: "letters, digits and '-' are allowed",
 };
 
@@ -39,17 +39,25 @@ pub(super) fn settings(item: types::Backend, check: &mut Checker) -> BackendSett
     let max_requests = item.max_requests_per_endpoint;
     BackendSettings {
         balancing: item.load_balancing.and_then(|item| balancing(&field("loadBalancing"), item, check)),
-        slow_start: bounded(&field("slowStart"), item.slow_start.as_deref(), ["0s", "1h"], check),
+        slow_start: bounded(&field("slowStart"), item.slow_start.as_deref(), types::SLOW_START, check),
         health_check: item.health_check.map(|item| health_check(&field("healthCheck"), item, check)),
-        eject_after: check.number(&field("ejection.consecutiveFailures"), ejection.consecutive_failures, 0..=1000),
-        eject_for: bounded(&field("ejection.duration"), ejection.duration.as_deref(), ["1s", "1h"], check),
-        max_ejected_percent: check.number(&field("ejection.maxPercent"), ejection.max_percent, 0..=100),
-        max_requests_per_endpoint: check.number(&field("maxRequestsPerEndpoint"), max_requests, 0..=1_000_000),
+        eject_after: check.number(
+            &field("ejection.consecutiveFailures"),
+            ejection.consecutive_failures,
+            types::EJECTION_FAILURES,
+        ),
+        eject_for: bounded(&field("ejection.duration"), ejection.duration.as_deref(), types::EJECTION_TIME, check),
+        max_ejected_percent: check.number(&field("ejection.maxPercent"), ejection.max_percent, types::PERCENT),
+        max_requests_per_endpoint: check.number(
+            &field("maxRequestsPerEndpoint"),
+            max_requests,
+            types::REQUESTS_PER_ENDPOINT,
+        ),
     }
 }
 
 fn balancing(at: &str, item: LoadBalancing, check: &mut Checker) -> Option<Balancing> {
-    let types = ["LeastLoaded", "RoundRobin", "ConsistentHash"].map(|name| (name, name));
+    let types = types::BALANCING_TYPES.map(|name| (name, name));
     let kind = check.required_choice(&format!("{at}.type"), item.kind.as_deref(), &types)?;
     let field = format!("{at}.hashKey");
     check.set_only_with(&field, item.hash_key.is_some(), "type: ConsistentHash", kind == "ConsistentHash");
@@ -60,9 +68,8 @@ fn balancing(at: &str, item: LoadBalancing, check: &mut Checker) -> Option<Balan
     })
 }
 
-fn hash_key(at: &str, key: RequestKey, check: &mut Checker) -> Option<Template> {
-    let types = [("Header", "http_"), ("Cookie", "cookie_"), ("Query", "arg_"), ("Address", "remote_addr")];
-    let variable = check.required_choice(&format!("{at}.type"), key.kind.as_deref(), &types)?;
+fn hash_key(at: &str, key: HashKey, check: &mut Checker) -> Option<Template> {
+    let variable = check.required_choice(&format!("{at}.type"), key.kind.as_deref(), &types::HASH_KEYS)?;
     let field = format!("{at}.name");
     check.set_only_with(&field, key.name.is_some(), "the types Header, Cookie and Query", variable.ends_with('_'));
     let is_header = variable == "http_";
@@ -82,21 +89,25 @@ fn health_check(at: &str, item: types::HealthCheck, check: &mut Checker) -> Opti
             check.refuse(code::CONFLICT, &field(name), "needs path: without one, the check only opens a connection");
         }
     }
-    let interval = bounded(&field("interval"), item.interval.as_deref(), ["1s", "1h"], check);
+    let interval = bounded(&field("interval"), item.interval.as_deref(), types::HEALTH_INTERVAL, check);
     let interval = interval.unwrap_or(Duration::from_secs(5));
     let timeout = bounded(&field("timeout"), item.timeout.as_deref(), ["1ms", "1h"], check);
     if timeout.is_some_and(|timeout| timeout > interval) {
         check.refuse(code::CONFLICT, &field("timeout"), format!("must not be longer than interval, {interval:?}"));
     }
-    let statuses = item.statuses.map(|items| fields::statuses(&field("statuses"), &items, 200, check));
+    let statuses = item.statuses.map(|items| fields::statuses(&field("statuses"), &items, types::MIN_STATUS, check));
     let health_check = HealthCheck {
         path: item.path,
         host: item.host,
         statuses: statuses.unwrap_or_else(|| Vec::from([200..=399])),
         interval,
         timeout: timeout.unwrap_or(interval.min(Duration::from_secs(2))),
-        unhealthy_after: check.number(&field("unhealthyThreshold"), item.unhealthy_threshold, 1..=100).unwrap_or(2),
-        healthy_after: check.number(&field("healthyThreshold"), item.healthy_threshold, 1..=100).unwrap_or(1),
+        unhealthy_after: check
+            .number(&field("unhealthyThreshold"), item.unhealthy_threshold, types::HEALTH_THRESHOLD)
+            .unwrap_or(2),
+        healthy_after: check
+            .number(&field("healthyThreshold"), item.healthy_threshold, types::HEALTH_THRESHOLD)
+            .unwrap_or(1),
     };
     item.enabled.unwrap_or(true).then_some(health_check)
 }

@@ -12,18 +12,19 @@ use crate::translate::check::{Checker, quote};
 use crate::translate::code;
 use crate::translate::pattern::{self, StringConstraints};
 use crate::types::BackendObjectReference;
+use crate::types::route_policy::{self as types, MAX_STATUS};
 
 /// The name of a claim.
 pub(super) const CLAIM: StringConstraints = StringConstraints {
     test: is_plain_text,
-    max: 256,
+    max: types::MAX_TEXT,
     allowed: "a claim's name without control characters is allowed",
 };
 
 /// A path of the same host.
 pub(super) const LOCAL_PATH: StringConstraints = StringConstraints {
     test: is_local_path,
-    max: 1024,
+    max: types::MAX_PATH,
     allowed: "a path that starts with one '/' is allowed, without a host, query, '.' or '..'",
 };
 
@@ -33,7 +34,7 @@ pub(super) const LOCAL_TARGET: StringConstraints = StringConstraints {
         let (path, query) = text.split_once('?').unwrap_or((text, ""));
         is_local_path(path) && query.split('?').all(pattern::path_characters)
     },
-    max: 1024,
+    max: types::MAX_PATH,
     allowed: "a path that starts with one '/' is allowed, with an optional query and without a host, '.' or '..'",
 };
 
@@ -69,16 +70,16 @@ pub(super) fn size(field: &str, value: &Value, check: &mut Checker) -> Option<u6
 
 /// A list of statuses (`404`) and ranges (`"500-599"`), from `lowest` to 599.
 pub(super) fn statuses(field: &str, items: &[Value], lowest: u16, check: &mut Checker) -> Vec<RangeInclusive<u16>> {
-    check.count(field, items.len(), 1, 32);
+    check.count(field, items.len(), 1, types::MAX_STATUSES);
     let mut out = Vec::with_capacity(items.len());
     for (i, item) in items.iter().enumerate() {
         let text = text_of(item);
         let (first, last) = text.split_once('-').unwrap_or((text.as_str(), text.as_str()));
-        let status = |text: &str| text.parse::<u16>().ok().filter(|status| (lowest..=599).contains(status));
+        let status = |text: &str| text.parse::<u16>().ok().filter(|status| (lowest..=MAX_STATUS).contains(status));
         match status(first).zip(status(last)).filter(|(first, last)| first <= last) {
             Some((first, last)) => out.push(first..=last),
             None => {
-                let allowed = format!("must be a status from {lowest} to 599, or a range such as \"500-599\"");
+                let allowed = format!("must be a status from {lowest} to {MAX_STATUS}, or a range such as \"500-599\"");
                 check.refuse(
                     code::VALUE,
                     &format!("{field}[{i}]"),
@@ -127,13 +128,17 @@ pub(super) fn check_unique<'a>(
 }
 
 /// A Service or an XBackend. The group follows from the kind.
-pub(super) fn backend(at: &str, mut item: BackendObjectReference, check: &mut Checker) -> BackendRef {
-    let kinds = [ObjectKind::Service, ObjectKind::XBackend].map(|kind| (kind.name(), kind));
+pub(super) fn backend(at: &str, mut item: types::BackendRef, check: &mut Checker) -> BackendRef {
+    // As in the references of routes, an empty value is a missing one.
+    item.kind.take_if(|kind| kind.is_empty());
+    item.namespace.take_if(|namespace| namespace.is_empty());
+    let kinds = types::BACKEND_KINDS.map(|kind| (kind.name(), kind));
     let kind = check.choice(&format!("{at}.kind"), item.kind.as_deref(), &kinds).unwrap_or(ObjectKind::Service);
     if !item.group.is_empty() && item.group != kind.group() {
         let message = format!("{} is not the group of the kind {}: remove it", quote(&item.group), kind.name());
         check.refuse(code::VALUE, &format!("{at}.group"), message);
     }
-    kind.group().clone_into(&mut item.group);
-    object_reference(at, item, check)
+    let group = kind.group().to_owned();
+    let types::BackendRef { kind, namespace, name, port, .. } = item;
+    object_reference(at, BackendObjectReference { group, kind, namespace, name, port }, check)
 }

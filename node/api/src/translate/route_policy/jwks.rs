@@ -4,9 +4,7 @@ use serde_json::Value;
 
 use crate::translate::check::Checker;
 use crate::translate::code;
-
-/// The largest inline key set, in bytes.
-const MAX_INLINE_KEYS: usize = 64 * 1024;
+use crate::types::route_policy::MAX_INLINE;
 
 /// The members of private and symmetric keys (RFC 7518, section 6).
 const SECRET_MEMBERS: [&str; 8] = ["d", "p", "q", "dp", "dq", "qi", "oth", "k"];
@@ -21,8 +19,8 @@ pub(super) fn check_inline(field: &str, text: &str, check: &mut Checker) {
 }
 
 fn validate(text: &str) -> Result<(), String> {
-    if text.len() > MAX_INLINE_KEYS {
-        return Err(format!("is {} bytes; at most {MAX_INLINE_KEYS} are allowed", text.len()));
+    if text.len() > MAX_INLINE {
+        return Err(format!("is {} bytes; at most {MAX_INLINE} are allowed", text.len()));
     }
     let set: Value = serde_json::from_str(text)
         .map_err(|error| format!("is not JSON (line {}, column {})", error.line(), error.column()))?;

@@ -11,16 +11,7 @@ use crate::translate::check::Checker;
 use crate::translate::duration::bounded;
 use crate::translate::parameters::parse_ranges;
 use crate::translate::{code, pattern};
-use crate::types::route_policy::{self as types, Addresses, RequestKey};
-
-/// The most entries of `addresses.allow`, and of `addresses.deny`.
-const MAX_ADDRESS_RANGES: usize = 1024;
-
-/// The most rate limits of a policy.
-const MAX_RATE_LIMITS: usize = 16;
-
-/// The largest `requests` and `burst`.
-const MAX_REQUESTS: u32 = 1_000_000_000;
+use crate::types::route_policy::{self as types, Addresses, MAX_ADDRESS_RANGES, MAX_RATE_LIMITS, REQUESTS, RequestKey};
 
 /// The filters, in the order in which they run. Authentication comes before the limits that need an identity.
 pub(super) fn filters(
@@ -65,16 +56,21 @@ fn limits(items: Vec<types::RateLimit>, check: &mut Checker) -> Vec<RateLimit> {
         check.text(&field("name"), &name, &pattern::LABEL);
         fields::check_unique(&field("name"), &name, names.iter().map(String::as_str), check);
         if item.requests.is_none() {
-            check.refuse(code::REQUIRED, &field("requests"), format!("is required: 1 to {MAX_REQUESTS}"));
+            check.refuse(
+                code::REQUIRED,
+                &field("requests"),
+                format!("is required: {} to {}", REQUESTS.start(), REQUESTS.end()),
+            );
         }
-        let requests = check.number(&field("requests"), item.requests, 1..=MAX_REQUESTS).unwrap_or(1);
-        let scope = check.choice(&field("scope"), item.scope.as_deref(), &[("Cluster", false), ("Peer", true)]);
-        let mode = check.choice(&field("mode"), item.mode.as_deref(), &[("Enforce", false), ("Count", true)]);
+        let requests = check.number(&field("requests"), item.requests, REQUESTS).unwrap_or(1);
+        let scope = check.choice(&field("scope"), item.scope.as_deref(), &types::RATE_SCOPES);
+        let mode = check.choice(&field("mode"), item.mode.as_deref(), &types::RATE_MODES);
         out.push(RateLimit {
             id: format!("{policy}/{name}"),
             requests,
-            period: bounded(&field("per"), item.per.as_deref(), ["1s", "24h"], check).unwrap_or(Duration::from_secs(1)),
-            burst: check.number(&field("burst"), item.burst, 1..=MAX_REQUESTS).unwrap_or(requests),
+            period: bounded(&field("per"), item.per.as_deref(), types::RATE_PERIOD, check)
+                .unwrap_or(Duration::from_secs(1)),
+            burst: check.number(&field("burst"), item.burst, REQUESTS).unwrap_or(requests),
             key: item.key.and_then(|item| key(&field("key"), item, check)).unwrap_or(RateLimitKey::Address),
             per_route: item.per_route,
             per_peer: scope.unwrap_or(false),
@@ -86,7 +82,7 @@ fn limits(items: Vec<types::RateLimit>, check: &mut Checker) -> Vec<RateLimit> {
 }
 
 fn key(at: &str, key: RequestKey, check: &mut Checker) -> Option<RateLimitKey> {
-    let types = ["Address", "Global", "Header", "Claim", "APIKey"].map(|name| (name, name));
+    let types = types::RATE_KEYS.map(|name| (name, name));
     let kind = check.choice(&format!("{at}.type"), Some(key.kind.as_deref().unwrap_or("Address")), &types)?;
     let field = format!("{at}.name");
     check.set_only_with(&field, key.name.is_some(), "the types Header and Claim", matches!(kind, "Header" | "Claim"));

@@ -5,33 +5,23 @@ use std::sync::Arc;
 use http::header::CONTENT_TYPE;
 use http::{HeaderName, HeaderValue};
 use meshgate_core::intent::BackendRef;
-use meshgate_core::snapshot::{Coding, CompressionSettings, DirectResponse, ErrorPage, Filter, PageContent};
+use meshgate_core::snapshot::{CompressionSettings, DirectResponse, ErrorPage, Filter, PageContent};
 
 use super::fields;
 use crate::translate::check::Checker;
 use crate::translate::code;
 use crate::translate::pattern::{self, StringConstraints};
-use crate::types::HttpHeader;
-use crate::types::route_policy as types;
-
-/// The largest body of a direct response or an error page, in bytes.
-const MAX_INLINE_BODY: usize = 64 * 1024;
-
-/// The most error pages of a policy.
-const MAX_ERROR_PAGES: usize = 16;
-
-/// The most entries of a list of headers.
-const MAX_HEADERS: usize = 32;
+use crate::types::route_policy::{self as types, Header, MAX_ERROR_PAGES, MAX_HEADERS, MAX_INLINE};
 
 const CONTENT_TYPE_VALUE: StringConstraints = StringConstraints {
     test: |text| is_media_type(text.split(';').next().unwrap_or_default().trim()) && (pattern::HEADER_VALUE.test)(text),
-    max: 256,
+    max: types::MAX_TEXT,
     allowed: "a media type with optional parameters is allowed, such as text/html; charset=utf-8",
 };
 
 const COMPRESSED_TYPE: StringConstraints = StringConstraints {
     test: |text| text == "*" || is_media_type(text),
-    max: 256,
+    max: types::MAX_TEXT,
     allowed: "a media type without parameters or wildcards, such as text/html, or * for all",
 };
 
@@ -42,7 +32,7 @@ fn is_media_type(text: &str) -> bool {
 
 pub(super) fn direct_response(item: types::DirectResponse, check: &mut Checker) -> Filter {
     const AT: &str = "spec.directResponse";
-    let status = check.number(&format!("{AT}.status"), item.status, 200..=599);
+    let status = check.number(&format!("{AT}.status"), item.status, types::DIRECT_STATUS);
     let status = status.and_then(|status| u16::try_from(status).ok()).unwrap_or(200);
     if matches!(status, 204 | 205 | 304) && !item.body.is_empty() {
         check.refuse(code::CONFLICT, &format!("{AT}.body"), format!("is not allowed with the status {status}"));
@@ -58,17 +48,17 @@ pub(super) fn direct_response(item: types::DirectResponse, check: &mut Checker) 
 
 /// Validates a body, and returns its content type.
 fn content(at: &str, content_type: Option<&str>, body: &str, check: &mut Checker) -> Option<HeaderValue> {
-    if body.len() > MAX_INLINE_BODY {
-        let message = format!("is {} bytes; at most {MAX_INLINE_BODY} are allowed", body.len());
+    if body.len() > MAX_INLINE {
+        let message = format!("is {} bytes; at most {MAX_INLINE} are allowed", body.len());
         check.refuse(code::VALUE, &format!("{at}.body"), message);
     }
     check.optional(&format!("{at}.contentType"), content_type, &CONTENT_TYPE_VALUE);
     HeaderValue::from_bytes(content_type.unwrap_or("text/plain; charset=utf-8").trim().as_bytes()).ok()
 }
 
-fn headers(at: &str, items: &[HttpHeader], check: &mut Checker) -> Vec<(HeaderName, HeaderValue)> {
+fn headers(at: &str, items: &[Header], check: &mut Checker) -> Vec<(HeaderName, HeaderValue)> {
     check.count(at, items.len(), 0, MAX_HEADERS);
-    let header = |(i, item): (usize, &HttpHeader)| {
+    let header = |(i, item): (usize, &Header)| {
         let name = fields::writable_header(&format!("{at}[{i}].name"), &item.name, check);
         name.zip(fields::header_value(&format!("{at}[{i}].value"), &item.value, check))
     };
@@ -98,11 +88,11 @@ pub(super) fn error_pages(items: Vec<types::ErrorPage>, check: &mut Checker) -> 
 }
 
 fn error_page(at: &str, item: types::ErrorPage, check: &mut Checker) -> (ErrorPage, Option<BackendRef>) {
-    let codes = fields::statuses(&format!("{at}.codes"), &item.codes, 400, check);
+    let codes = fields::statuses(&format!("{at}.codes"), &item.codes, types::MIN_ERROR_STATUS, check);
     if item.bodies.is_empty() == item.backend_ref.is_none() {
         check.refuse(code::CONFLICT, at, "needs either bodies or backendRef, and not both");
     }
-    check.count(&format!("{at}.bodies"), item.bodies.len(), 0, 4);
+    check.count(&format!("{at}.bodies"), item.bodies.len(), 0, types::MAX_PAGE_BODIES);
     let body = |(i, page): (usize, types::PageBody)| {
         Some((content(&format!("{at}.bodies[{i}]"), page.content_type.as_deref(), &page.body, check)?, page.body))
     };
@@ -113,7 +103,7 @@ fn error_page(at: &str, item: types::ErrorPage, check: &mut Checker) -> (ErrorPa
 
 pub(super) fn compression(item: types::Compression, check: &mut Checker) -> CompressionSettings {
     const AT: &str = "spec.compression";
-    let known = [Coding::Zstd, Coding::Brotli, Coding::Gzip].map(|coding| (coding.name(), coding));
+    let known = types::CODINGS.map(|coding| (coding.name(), coding));
     let codings = item.codings.map(|names| {
         check.count(&format!("{AT}.codings"), names.len(), 1, known.len());
         let coding = |(i, name): (usize, &String)| {
@@ -124,7 +114,7 @@ pub(super) fn compression(item: types::Compression, check: &mut Checker) -> Comp
         names.iter().enumerate().take(known.len()).filter_map(coding).collect()
     });
     if let Some(types) = &item.types {
-        check.count(&format!("{AT}.types"), types.len(), 1, 64);
+        check.count(&format!("{AT}.types"), types.len(), 1, types::MAX_MEDIA_TYPES);
         for (i, name) in types.iter().enumerate() {
             check.text(&format!("{AT}.types[{i}]"), name, &COMPRESSED_TYPE);
         }

@@ -5,25 +5,11 @@ use serde_json::{Map, Value};
 
 use crate::translate::check::Checker;
 use crate::translate::{code, pattern, spelling};
-use crate::types::route_policy::Target;
-
-/// The most targets of a policy, which is also the most entries of its status.
-const MAX_POLICY_TARGETS: usize = 16;
-
-const KINDS: [ObjectKind; 8] = [
-    ObjectKind::Gateway,
-    ObjectKind::ListenerSet,
-    ObjectKind::HttpRoute,
-    ObjectKind::GrpcRoute,
-    ObjectKind::TcpRoute,
-    ObjectKind::TlsRoute,
-    ObjectKind::UdpRoute,
-    ObjectKind::Ingress,
-];
+use crate::types::route_policy::{MAX_TARGETS, TARGET_KINDS, Target};
 
 pub(super) fn targets(refs: Vec<Target>, check: &mut Checker) -> Vec<PolicyTarget> {
-    check.count("spec.targetRefs", refs.len(), 0, MAX_POLICY_TARGETS);
-    let kinds = KINDS.map(|kind| (kind.name(), kind));
+    check.count("spec.targetRefs", refs.len(), 0, MAX_TARGETS);
+    let kinds = TARGET_KINDS.map(|kind| (kind.name(), kind));
     let mut out = Vec::with_capacity(refs.len());
     for (i, item) in refs.into_iter().enumerate() {
         let at = format!("spec.targetRefs[{i}]");
@@ -84,8 +70,8 @@ fn recognize(fields: &Map<String, Value>, own: &str) -> Option<PolicyTarget> {
             _ => None,
         }
     };
-    let kind = spelling::nearest(&text("kind")?, KINDS.map(ObjectKind::name))?;
-    let kind = KINDS.into_iter().find(|known| known.name() == kind)?;
+    let kind = spelling::nearest(&text("kind")?, TARGET_KINDS.map(ObjectKind::name))?;
+    let kind = TARGET_KINDS.into_iter().find(|known| known.name() == kind)?;
     let name = text("name").filter(|name| name.len() <= pattern::SUBDOMAIN.max && pattern::subdomain(name))?;
     // A section that cannot exist would leave the whole object open.
     let section = text("sectionName").filter(|name| kind != ObjectKind::Ingress && pattern::subdomain(name));
