@@ -53,8 +53,19 @@ pub fn run<'t>(
     request: RequestVariables<'_>,
     route: &mut dyn FnMut(&str) -> Result<Site<'t>, RuleReply>,
 ) -> Plan<'t> {
+    replay(host, site, request, route, &[])
+}
+
+/// Like [`run`], but conditions have the results that they had in an `earlier` run.
+pub(crate) fn replay<'t>(
+    host: &'t [Statement],
+    site: Site<'t>,
+    request: RequestVariables<'_>,
+    route: &mut dyn FnMut(&str) -> Result<Site<'t>, RuleReply>,
+    earlier: &[(&Condition, bool)],
+) -> Plan<'t> {
     let uri = uri::decode(&request.canonical.path);
-    let mut state = Evaluation { request, site, uri, plan: Plan::default(), is_moved: false, work: 0 };
+    let mut state = Evaluation { request, site, uri, plan: Plan::default(), is_moved: false, work: 0, earlier };
     state.plan.blocks.push(host);
     state.set(Variable::Path, uri::encode(&state.uri).into_bytes());
     state.plan.reply = state.all(host, route).err();
@@ -71,7 +82,7 @@ pub fn run_subrequest<'t>(statements: &'t [Statement], request: RequestVariables
     let is_shared = |(variable, _): &&(Variable, Vec<u8>)| matches!(variable, Variable::Custom(_));
     let plan = Plan { variables: request.set.iter().filter(is_shared).cloned().collect(), ..Plan::default() };
     let (request, uri) = (RequestVariables { canonical: &canonical, ..request }, SUBREQUEST_PATH.to_owned());
-    let mut state = Evaluation { request, site: Site::NONE, uri, plan, is_moved: false, work: 0 };
+    let mut state = Evaluation { request, site: Site::NONE, uri, plan, is_moved: false, work: 0, earlier: &[] };
     state.plan.reply = state.block(statements).err();
     state.plan
 }
@@ -86,6 +97,8 @@ struct Evaluation<'t, 'r> {
     /// The path has changed since the location was chosen.
     is_moved: bool,
     work: usize,
+    /// The results of the conditions in an earlier run.
+    earlier: &'r [(&'r Condition, bool)],
 }
 
 /// Whether the remaining statements run.
@@ -144,7 +157,7 @@ impl<'t> Evaluation<'t, '_> {
                 }
                 Statement::Rewrite(pattern, to) => self.rewrite(pattern.as_ref(), to)?,
                 Statement::Break => Flow::Break,
-                Statement::If(condition, inner) => match self.holds(condition)? {
+                Statement::If(condition, inner) => match self.decide(condition)? {
                     true => {
                         self.plan.branch = Some(inner);
                         self.block(inner)?
@@ -162,6 +175,15 @@ impl<'t> Evaluation<'t, '_> {
             }
         }
         Ok(Flow::Next)
+    }
+
+    fn decide(&mut self, condition: &'t Condition) -> Step<bool> {
+        // Also in a replay, because a regex sets its groups.
+        let own = self.holds(condition)?;
+        let earlier = self.earlier.get(self.plan.conditions.len()).filter(|(it, _)| std::ptr::eq(*it, condition));
+        let result = earlier.map_or(own, |(_, result)| *result);
+        self.plan.conditions.push((condition, result));
+        Ok(result)
     }
 
     fn holds(&mut self, Condition { subject, test, is_negated }: &Condition) -> Step<bool> {

@@ -6,21 +6,25 @@
 //! 1. [`intent`] holds the objects that users declared.
 //! 2. [`compile`] turns them into [`snapshot`] resources, which are replicated to every peer.
 //! 3. Each peer builds its routing [`table`] from those resources.
-//! 4. [`sanitize`], [`filter`], [`session`] and [`balance`] process each request.
+//! 4. [`sanitize`], [`admission`], [`filter`], [`session`] and [`balance`] process each request.
 //!
 //! [`replica`] holds the state machines for leader election and replication.
 
+pub mod admission;
 pub mod balance;
 pub mod client_hello;
 pub mod collections;
 #[doc(hidden)]
 mod compat;
 pub mod compile;
+mod cookie;
+pub mod credential;
 pub mod evaluate;
 pub mod filter;
 pub mod htpasswd;
 pub mod intent;
 pub mod limit;
+pub mod local_reply;
 pub mod printable;
 pub mod replica;
 pub mod route_regex;

@@ -77,10 +77,12 @@ impl SessionPersistence {
     /// The tokens in a request. A cookie may occur more than once (RFC 6265 5.4).
     pub fn tokens<'h>(&'h self, headers: &'h HeaderMap) -> impl Iterator<Item = &'h [u8]> {
         let field = if self.cookie.is_some() { "cookie" } else { &self.name };
-        let parts = headers.get_all(field).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b';'));
+        let parts = headers.get_all(field).iter().flat_map(|value| crate::cookie::pairs(value.as_bytes()));
         parts.filter_map(move |part| match &self.cookie {
-            Some(_) => part.trim_ascii().strip_prefix(self.name.as_bytes())?.strip_prefix(b"="),
-            None => Some(part.trim_ascii()),
+            Some(_) => crate::cookie::name_and_value(part)
+                .filter(|(name, _)| *name == self.name.as_bytes())
+                .map(|(_, value)| value),
+            None => Some(part),
         })
     }
 

@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "an integration test")]
 
 mod admin;
+mod admission;
 #[allow(dead_code, reason = "this binary uses a part")]
 #[path = "../../control/tests/kube/server.rs"]
 mod api_server;

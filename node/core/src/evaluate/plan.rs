@@ -8,7 +8,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 
 use super::reply::RuleReply;
 use crate::filter::modifiable;
-use crate::snapshot::rules::{Expires, HeaderAction, HeaderRule, SUCCESSES, Statement};
+use crate::snapshot::rules::{Condition, Expires, HeaderAction, HeaderRule, SUCCESSES, Statement};
 use crate::template::{Template, Variable, Variables};
 
 /// The result of evaluating request rules.
@@ -26,6 +26,10 @@ pub struct Plan<'t> {
     pub variables: Vec<(Variable, Vec<u8>)>,
     /// Neither a location nor a route rule has the path.
     pub(crate) is_unmatched: bool,
+    /// The conditions that were tested, with their results.
+    pub(crate) conditions: Vec<(&'t Condition, bool)>,
+    /// `variables` as they are with the request's credentials, if those were hidden.
+    pub(crate) unredacted: Option<Vec<(Variable, Vec<u8>)>>,
     /// The blocks around the request, from the host's inwards.
     pub(super) blocks: Vec<&'t [Statement]>,
     /// The last `if` whose condition held. As in nginx, the settings of earlier ones are lost.
@@ -36,6 +40,11 @@ pub struct Plan<'t> {
 type Expanded<'t> = Vec<(&'t HeaderRule, Option<HeaderValue>)>;
 
 impl<'t> Plan<'t> {
+    /// A plan that has only a reply.
+    pub(crate) fn replying(reply: RuleReply) -> Self {
+        Plan { reply: Some(reply), ..Plan::default() }
+    }
+
     pub(super) fn levels(&self) -> impl DoubleEndedIterator<Item = &'t [Statement]> {
         self.blocks.iter().copied().chain(self.branch)
     }
@@ -61,6 +70,12 @@ impl<'t> Plan<'t> {
     /// Whether another client's address could get another result.
     pub(crate) fn depends_on_client(&self) -> bool {
         self.access().iter().any(|statement| matches!(statement, Statement::Access(_, Some(_))))
+    }
+
+    /// Takes the variables as they are with the request's credentials, if those were hidden. Only access filters may
+    /// see them.
+    pub fn take_unredacted(&mut self) -> Option<Vec<(Variable, Vec<u8>)>> {
+        self.unredacted.take()
     }
 
     /// Whether the reply has a text of its own, which no error page replaces.

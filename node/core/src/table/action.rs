@@ -7,7 +7,9 @@ use std::sync::{Arc, OnceLock};
 use smallvec::SmallVec;
 
 use super::applied::{AppliedPolicies, merge_timeouts};
-use crate::snapshot::{Backend, Filter, Retry, SessionPersistence, Timeouts};
+use crate::admission::{Options, Plan};
+use crate::credential::Reserved;
+use crate::snapshot::{Backend, Filter, Kind, Retry, SessionPersistence, Timeouts};
 
 /// The action of a rule, ready to execute.
 #[derive(Debug)]
@@ -31,6 +33,8 @@ pub struct Action {
     pub policies: Option<Arc<AppliedPolicies>>,
     /// With `policies`, the rule's own settings, unless they are the defaults.
     pub(super) declared: Option<Box<DeclaredSettings>>,
+    /// The order of its steps; `None` if it has none of its own.
+    pub(crate) plan: Option<Arc<Plan>>,
 }
 
 /// The settings of a rule that policies can change, as the rule itself has them.
@@ -45,6 +49,24 @@ impl Action {
     /// Timeouts.
     pub fn timeouts(&self) -> Timeouts {
         self.timeouts.as_deref().copied().unwrap_or_default()
+    }
+
+    /// Whether the rule has admission steps of its own.
+    #[inline]
+    pub fn has_steps(&self) -> bool {
+        self.plan.is_some()
+    }
+
+    /// What the authentication filters of the rule, its policies and its listener reserve for the gateway.
+    pub fn reserved(&self) -> impl Iterator<Item = Reserved<'_>> {
+        let sources = self.policies.iter().flat_map(|policies| &policies.sources.policies);
+        sources.flat_map(|source| &source.applied.policy.filters).chain(&self.filters).filter_map(Reserved::by)
+    }
+
+    /// Builds the plan, for a route of this kind. The filters, backends and policies must not change afterwards.
+    pub(super) fn planned(mut self, route: Kind) -> Action {
+        self.plan = Plan::of(&self, route, &Options::default());
+        self
     }
 
     /// Whether the rule is that of an Ingress's host without paths.
@@ -88,7 +110,7 @@ impl Action {
     }
 
     /// A copy that has `policies` in place of those that it had.
-    pub(super) fn with_policies(&self, policies: Option<Arc<AppliedPolicies>>) -> Action {
+    pub(crate) fn with_policies(&self, policies: Option<Arc<AppliedPolicies>>, route: Kind) -> Action {
         let (own, outer) = (self.declared(), policies.as_deref());
         let timeouts = merge_timeouts(own.timeouts, outer.map(|outer| outer.timeouts).unwrap_or_default());
         let guarded = outer.into_iter().flat_map(AppliedPolicies::filters).chain(&self.filters).any(Filter::is_guard);
@@ -103,7 +125,9 @@ impl Action {
             backends: self.backends.clone(),
             declared: (policies.is_some() && own != DeclaredSettings::default()).then(|| Box::new(own)),
             policies,
+            plan: None,
         }
+        .planned(route)
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use http::HeaderMap;
 
 use super::Table;
+use crate::admission::GatewayPlan;
 use crate::sanitize::Cidr;
 use crate::snapshot::{Key, Kind, Resource, TrafficSettings, Workload};
 
@@ -35,6 +36,15 @@ impl Table {
     /// The traffic settings of a Gateway, which also apply to the requests that match no route.
     pub fn gateway_traffic(&self, gateway: &Key) -> Option<&TrafficSettings> {
         self.parameters(gateway)?.traffic.as_deref()
+    }
+
+    /// The Gateway's steps for a route's requests. The rules of a listener have the Gateway as their route.
+    pub fn gateway_plan(&self, gateway: &Key, route: &Key) -> Option<&GatewayPlan> {
+        if matches!(route.kind, Kind::Ingress | Kind::Gateway) {
+            self.gateways.get(gateway)?.plan.as_deref()
+        } else {
+            None
+        }
     }
 
     /// The first pod by name that runs as a service account and has an address of its own, with that address.

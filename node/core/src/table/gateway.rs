@@ -7,6 +7,7 @@ use super::host::HostMap;
 use super::ingress_hosts::{IngressHosts, is_class};
 use super::path::{Candidate, PathIndex};
 use super::route::CompiledRoute;
+use crate::admission::GatewayPlan;
 use crate::snapshot::{
     Gateway, GatewayAddress, HostPattern, Key, Listener, Parameters, Protocol, Specificity, TlsHost, Transport,
 };
@@ -26,6 +27,7 @@ pub(super) struct GatewayEntry {
     pub(super) tls_hosts: bool,
     pub(super) client_certificate: Option<Key>,
     pub(super) parameters: Arc<Parameters>,
+    pub(super) plan: Option<Arc<GatewayPlan>>,
     index: Arc<ListenerIndex>,
 }
 
@@ -141,6 +143,7 @@ impl GatewayEntry {
             tls_hosts: gateway.tls_hosts,
             client_certificate: gateway.client_certificate.clone(),
             parameters: Arc::new(gateway.parameters.clone()),
+            plan: gateway.parameters.traffic.as_deref().map(|traffic| Arc::new(GatewayPlan::new(traffic))),
             listeners: listeners.chunks(CHUNK_SIZE).map(Arc::from).collect(),
         }
     }

@@ -276,7 +276,9 @@ impl CompiledRule {
                 beside: RuleExtension::default(),
                 policies: None,
                 declared: None,
-            },
+                plan: None,
+            }
+            .planned(key.kind),
         })
     }
 
@@ -297,7 +299,9 @@ impl CompiledRule {
             backends: SmallVec::new(),
             policies: None,
             declared: None,
-        };
+            plan: None,
+        }
+        .planned(gateway.kind);
         let matches = SmallVec::from_buf([all]);
         CompiledRule { action, route: gateway.clone(), number, generation: 0, name: None, host: None, matches }
     }
@@ -305,7 +309,7 @@ impl CompiledRule {
     /// A copy that has `policies` in place of those that it had.
     pub(super) fn with_policies(&self, policies: Option<Arc<AppliedPolicies>>) -> Self {
         CompiledRule {
-            action: self.action.with_policies(policies),
+            action: self.action.with_policies(policies, self.route.kind),
             route: self.route.clone(),
             number: self.number,
             generation: self.generation,
@@ -423,8 +427,8 @@ mod tests {
 
     /// With many routes, rules account for most of a table's memory.
     #[test]
-    fn a_rule_takes_464_bytes() {
+    fn a_rule_takes_472_bytes() {
         let size = size_of::<CompiledRule>();
-        assert!(size <= 464, "{size}; a match takes {}", size_of::<CompiledMatch>());
+        assert!(size <= 472, "{size}; a match takes {}", size_of::<CompiledMatch>());
     }
 }

@@ -6,6 +6,7 @@ use http::header::CONTENT_TYPE;
 use super::gateway::ListenerEntry;
 use super::path::Candidate;
 use super::{Action, RequestHead, ServicePort, Table};
+use crate::local_reply::{self, LocalReply};
 use crate::snapshot::{AppProtocol, Backend, BackendTarget, ErrorBackend, ErrorPages, Filter, Key};
 
 /// The host of the route that holds a class's default backend. No Ingress can have it, because it is no DNS name.
@@ -22,8 +23,40 @@ impl Action {
 }
 
 impl Table {
+    /// The Service of a backend, its port number and that port. `None` if the backend does not resolve.
+    pub fn resolve<'t>(&'t self, backend: &'t Backend) -> Option<(&'t Key, u16, &'t ServicePort)> {
+        let BackendTarget::Service { service, port } = &backend.target else { return None };
+        Some((service, *port, self.service(service, *port)?))
+    }
+
+    /// Where the requests for a backend go, which may be the rule's fallback. A host outside the cluster has no port.
+    ///
+    /// # Errors
+    /// The backend does not resolve.
+    #[inline]
+    pub fn resolve_or_fallback<'t>(
+        &'t self,
+        action: &'t Action,
+        backend: &'t Backend,
+    ) -> Result<(&'t BackendTarget, Option<&'t ServicePort>), LocalReply> {
+        let own = self.resolve(backend).map(|(.., port)| port);
+        if own.is_none_or(|port| port.endpoints.is_empty())
+            && let Some((fallback, port)) = self.fallback(action, &backend.target)
+        {
+            return Ok((&fallback.target, Some(port)));
+        }
+        if own.is_none() && !matches!(backend.target, BackendTarget::External(_)) {
+            return Err(if backend.target.is_no_paths() {
+                local_reply::no_route()
+            } else {
+                local_reply::BACKEND_INVALID
+            });
+        }
+        Ok((&backend.target, own))
+    }
+
     /// The port of a Service, if it has an endpoint.
-    fn available(&self, target: &BackendTarget) -> Option<&ServicePort> {
+    pub(super) fn available(&self, target: &BackendTarget) -> Option<&ServicePort> {
         let BackendTarget::Service { service, port } = target else { return None };
         self.service(service, *port).filter(|port| !port.endpoints.is_empty())
     }

@@ -4,8 +4,9 @@ use http::StatusCode;
 
 use super::path::Candidate;
 use super::{Decision, Matched, RequestHead, Table};
+use crate::credential::RedactedRequest;
 use crate::evaluate::{self, Plan, RuleReply, Site};
-use crate::snapshot::rules::{RequestRules, UNMATCHED};
+use crate::snapshot::rules::{Condition, RequestRules, UNMATCHED};
 use crate::snapshot::{Filter, HostPattern, Key, Kind, PathMatch, Rule};
 use crate::template::RequestVariables;
 
@@ -75,12 +76,38 @@ impl Table {
     ///
     /// A new path is routed like a client's, so it meets the Gateway's policies and the access filters of its rule. It
     /// never leads to a route of another namespace.
+    ///
+    /// The credentials that the serving rule removes decide conditions, but are in none of the resulting values.
     pub fn steer<'t>(
         &'t self,
         (gateway, port): (&Key, u16),
         head: &RequestHead<'_>,
         holder: Matched<'t>,
         request: RequestVariables<'_>,
+    ) -> Option<(Matched<'t>, Plan<'t>)> {
+        let (serving, first) = self.run_rules(gateway, port, head, holder, request, &[])?;
+        let Some(redacted) = RedactedRequest::new(serving.action.reserved(), &request) else {
+            return Some((serving, first));
+        };
+        match self.run_rules(gateway, port, head, holder, redacted.apply(request), &first.conditions) {
+            Some((again, mut plan)) if std::ptr::eq(again.action, serving.action) => {
+                plan.is_denied |= first.is_denied;
+                plan.unredacted = Some(first.variables);
+                Some((serving, plan))
+            }
+            // The credential is part of the new path, and another rule serves the path without it.
+            _ => Some((serving, Plan::replying(RuleReply::BROKEN))),
+        }
+    }
+
+    fn run_rules<'t>(
+        &'t self,
+        gateway: &Key,
+        port: u16,
+        head: &RequestHead<'_>,
+        holder: Matched<'t>,
+        request: RequestVariables<'_>,
+        earlier: &[(&Condition, bool)],
     ) -> Option<(Matched<'t>, Plan<'t>)> {
         let mut serving = holder;
         let mut route = |path: &str| {
@@ -97,7 +124,7 @@ impl Table {
                 Decision::Reject(status, reason) => Err(RuleReply::new(status.as_u16(), reason)),
             }
         };
-        let plan = evaluate::run(&holder.request_rules()?.host, holder.site(), request, &mut route);
+        let plan = evaluate::replay(&holder.request_rules()?.host, holder.site(), request, &mut route, earlier);
         (!plan.is_unmatched || plan.path.is_some()).then_some((serving, plan))
     }
 }

@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 use std::net::IpAddr;
 
-use http::header::COOKIE;
 use http::{HeaderMap, Method};
 
 use super::Variables;
+use crate::cookie;
 use crate::sanitize::Canonical;
 use crate::sanitize::percent::{escape, is_escaped_in_component};
 use crate::snapshot::Key;
@@ -144,9 +144,8 @@ impl Variables for RequestVariables<'_> {
             Variable::Header(name) => return joined(self.headers, name),
             Variable::ResponseHeader(name) => return self.response.map(|all| joined(all, name)).unwrap_or_default(),
             Variable::Cookie(name) => {
-                let cookies =
-                    self.headers.get_all(COOKIE).iter().flat_map(|line| line.as_bytes().split(|b| *b == b';'));
-                return Cow::Borrowed(named(cookies, name));
+                let found = cookie::all(self.headers).find(|(found, _)| found.eq_ignore_ascii_case(name.as_bytes()));
+                return Cow::Borrowed(found.map(|(_, value)| value).unwrap_or_default());
             }
             Variable::Argument(name) => return Cow::Borrowed(named(query.split('&').map(str::as_bytes), name)),
             Variable::Https | Variable::QueryMark | Variable::Group(_) | Variable::Custom(_) => "",

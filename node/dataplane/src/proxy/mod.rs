@@ -10,7 +10,7 @@
 //! | [`request`] | sanitizes and routes a client's request, and runs it through the filters to a backend |
 //! | [`inbound`] | the receiving side of the tunnel |
 //! | [`layer4`] | connections and flows that are not HTTP |
-//! | [`filter`] | the ordered filter pipeline, one file a filter |
+//! | [`filter`] | runs a rule's admission plan, and fulfils its needs |
 //! | [`upstream`] | picks endpoints; attempts, retries and timeouts |
 //! | [`exchange`] | the record of one request, and its bodies |
 //! | [`policy`] | authorization, and revocation of long-lived streams |

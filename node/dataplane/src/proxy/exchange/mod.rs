@@ -18,7 +18,7 @@ use std::time::Duration;
 use http::{Method, StatusCode, Version, header, request};
 use meshgate_core::balance::EndpointState;
 use meshgate_core::snapshot::Backend;
-use meshgate_core::table::{Endpoint, Matched, OwnedMatch, Table};
+use meshgate_core::table::{Action, Endpoint, Matched, OwnedMatch, Table};
 use meshgate_tunnel::StreamIdCell;
 
 use super::state::context::{ConnectionInfo, LocalState, ProxyContext};
@@ -181,6 +181,7 @@ impl Exchange {
     /// Records the rule that matched.
     pub fn record_match(&mut self, matched: &Matched<'_>) {
         self.rule = Some(matched.owned());
+        self.redact(matched.action);
         if let Some(span) = &mut self.span {
             span.set_attribute("meshgate.route", format!("{}/{}", matched.route.namespace, matched.route.name));
         }
@@ -188,6 +189,18 @@ impl Exchange {
             record.listener = matched.listener.to_owned();
             record.route = format!("{}/{}", matched.route.namespace, matched.route.name);
             record.rule = Some(matched.rule());
+        }
+    }
+
+    /// Removes a rule's credentials from the headers that were recorded when the request arrived.
+    pub(crate) fn redact(&mut self, action: &Action) {
+        if let Some(headers) = self.span.as_mut().and_then(|span| span.copied_headers()) {
+            action.reserved().for_each(|reserved| reserved.redact(headers));
+        }
+        if let Some(record) = &mut self.record
+            && action.reserved().any(|reserved| reserved.has_header(&header::USER_AGENT))
+        {
+            record.user_agent = None;
         }
     }
 

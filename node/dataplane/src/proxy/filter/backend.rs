@@ -31,16 +31,8 @@ pub(super) fn choose<'t>(
         return Err(local_reply::RULE_BROKEN);
     }
     let Some((index, backend)) = pick(table, action, client) else { return Err(local_reply::NO_BACKEND) };
-    let own = table.resolve(backend).map(|(.., port)| port);
-    if own.is_none_or(|port| port.endpoints.is_empty())
-        && let Some((fallback, port)) = table.fallback(action, &backend.target)
-    {
-        return Ok(Choice { backend, index, target: &fallback.target, port: Some(port) });
-    }
-    if own.is_none() && !matches!(backend.target, BackendTarget::External(_)) {
-        return Err(if backend.target.is_no_paths() { local_reply::no_route() } else { local_reply::BACKEND_INVALID });
-    }
-    Ok(Choice { backend, index, target: &backend.target, port: own })
+    let (target, port) = table.resolve_or_fallback(action, backend)?;
+    Ok(Choice { backend, index, target, port })
 }
 
 /// The backend of the client's login or sticky session, or else one by weight.

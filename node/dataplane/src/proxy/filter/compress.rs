@@ -11,19 +11,17 @@ use meshgate_core::snapshot::Compression;
 use super::request::FilteredRequest;
 use crate::proxy::exchange::compressor::Compressor;
 use crate::proxy::exchange::response_body::{Coder, ResponseBody};
-use crate::proxy::local_reply::LocalReply;
 use crate::proxy::reason::DIRECT_RESPONSE;
 
 /// Checksums of the uncompressed bytes.
 const DIGESTS: [&str; 4] = ["content-digest", "repr-digest", "digest", "content-md5"];
 
-pub(super) async fn apply<'a>(config: &'a Compression, request: &mut FilteredRequest<'a>) -> Result<(), LocalReply> {
+pub(super) fn apply<'a>(config: &'a Compression, request: &mut FilteredRequest<'a>) {
     // Read now: a later filter may remove `Accept-Encoding`, so that the pod's response can be edited.
     let has_body = request.parts.method != Method::HEAD;
     let quality = config.codings.iter().map(|settings| settings.coding.quality(&request.parts.headers));
     let qualities: Vec<u16> = if has_body { quality.collect() } else { Vec::new() };
     request.hooks.on_encoding(move |response| compress(config, &qualities, response));
-    Ok(())
 }
 
 /// `qualities` says how much the client wants each coding.

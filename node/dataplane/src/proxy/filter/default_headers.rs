@@ -6,20 +6,11 @@ use meshgate_core::snapshot::ResponseDefaults;
 use meshgate_core::template::{RequestVariables, Template};
 
 use super::request::FilteredRequest;
-use crate::proxy::local_reply::LocalReply;
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
 /// Headers to set. One without a value is to be removed.
 type Changes = Vec<(HeaderName, Option<HeaderValue>)>;
-
-/// Gives the requests of an Ingress an ID, unless its class turns that off.
-pub(super) async fn request_id(request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
-    if request.routed.is_ingress() && !request.routed.traffic.is_some_and(|traffic| traffic.omit_request_id) {
-        add_request_id(&mut request.parts.headers);
-    }
-    Ok(())
-}
 
 /// Gives a request an `X-Request-ID` of 32 hexadecimal digits, unless it has one.
 pub(super) fn add_request_id(headers: &mut HeaderMap) {
@@ -35,20 +26,18 @@ pub(super) fn add_request_id(headers: &mut HeaderMap) {
     }
 }
 
-pub(super) async fn on_request(
-    headers: &[(HeaderName, Template)],
-    request: &mut FilteredRequest<'_>,
-) -> Result<(), LocalReply> {
+pub(super) fn on_request(headers: &[(HeaderName, Template)], request: &mut FilteredRequest<'_>) {
     let headers = expand(headers, || request.variables());
     set(&headers, &mut request.parts.headers);
-    Ok(())
 }
 
-pub(super) async fn on_response<'a>(
-    defaults: &'a ResponseDefaults,
-    request: &mut FilteredRequest<'a>,
-) -> Result<(), LocalReply> {
-    let headers = of_response(defaults, request.routed.connection.tls, || request.variables());
+pub(super) fn on_response<'a>(defaults: &'a ResponseDefaults, request: &mut FilteredRequest<'a>) {
+    let tls = request.routed.connection.tls;
+    let headers = if defaults.set.iter().any(|(_, value)| value.variables().next().is_some()) {
+        request.expand_redacted(|variables| of_response(defaults, tls, || variables))
+    } else {
+        of_response(defaults, tls, || request.variables())
+    };
     if !headers.is_empty() {
         let headers = headers.clone();
         // The hook below sees neither local replies nor error pages.
@@ -64,7 +53,6 @@ pub(super) async fn on_response<'a>(
         }
         set(&headers, response);
     });
-    Ok(())
 }
 
 /// The `responseHeaders` of the rule's policies. The rule's own filters run later, and so take precedence.

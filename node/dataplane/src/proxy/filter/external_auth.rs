@@ -19,7 +19,6 @@ use meshgate_http::replay::{self, Replay};
 
 use self::destination::Destination;
 use self::variables::AuthVariables;
-use super::basic_auth::is_among;
 use super::request::{FilteredRequest, Routed};
 use crate::proxy::local_reply::{self, LocalReply};
 use crate::proxy::state::auth_cache::{AUTH_CACHE, AuthResponse, CacheKey};
@@ -32,14 +31,14 @@ const DISCARD_TIMEOUT: Duration = Duration::from_millis(100);
 /// The statuses of the responses to which nginx adds the service's cookies by default.
 const WITH_COOKIES: [u16; 10] = [200, 201, 204, 206, 301, 302, 303, 304, 307, 308];
 
+/// Removes the headers that only the service may set, for a client that is admitted without it.
+pub(super) fn skip(auth: &ExternalAuth, request: &mut FilteredRequest<'_>) {
+    copy_headers(auth, &HeaderMap::new(), &mut request.parts.headers);
+}
+
 pub(super) async fn apply(auth: &ExternalAuth, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
     if let Some(standard) = &auth.options.standard {
         return Box::pin(standard::check(auth, standard, request)).await;
-    }
-    let is_admitted = |ranges| request.password_accepted == Some(true) || is_among(ranges, request);
-    if auth.options.any_of.as_deref().is_some_and(is_admitted) {
-        copy_headers(auth, &HeaderMap::new(), &mut request.parts.headers);
-        return Ok(());
     }
     // Boxed, to keep the future of every other request small.
     Box::pin(check(auth, request)).await

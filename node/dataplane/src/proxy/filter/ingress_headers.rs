@@ -4,7 +4,6 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use meshgate_core::filter::remove_lookalikes;
 
 use super::request::FilteredRequest;
-use crate::proxy::local_reply::LocalReply;
 use crate::proxy::state::context::ConnectionInfo;
 
 const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
@@ -14,12 +13,9 @@ const ORIGINAL_FOR: HeaderName = HeaderName::from_static("x-original-forwarded-f
 const ORIGINAL_HOST: HeaderName = HeaderName::from_static("x-original-forwarded-host");
 
 /// Sets them in the sanitized headers of a request to an Ingress.
-pub(super) async fn set(request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
-    if request.routed.is_ingress() {
-        overwrite(request.routed.connection, &mut request.parts.headers);
-        request.routed.connection.hide_chain(&mut request.parts.headers);
-    }
-    Ok(())
+pub(super) fn set(request: &mut FilteredRequest<'_>) {
+    overwrite(request.routed.connection, &mut request.parts.headers);
+    request.routed.connection.hide_chain(&mut request.parts.headers);
 }
 
 fn overwrite(connection: &ConnectionInfo, headers: &mut HeaderMap) {

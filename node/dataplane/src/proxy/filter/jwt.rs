@@ -3,70 +3,19 @@
 //! A token that this thread has seen costs one hash and one lookup. A token with an unknown key waits while the leader
 //! fetches the issuer's keys again.
 
-pub(super) mod credential;
-
 use std::sync::Arc;
 
-use http::{HeaderValue, StatusCode, header};
-use meshgate_core::snapshot::{ClaimRules, Jwt, JwtKeys, Key};
+use meshgate_core::snapshot::{Jwt, JwtKeys, Key};
 use meshgate_identity::jwt::{Claims, MAX_TOKEN_BYTES, Token, TokenError};
 
-use self::credential::Repeated;
 use super::request::{FilteredRequest, Routed};
-use crate::proxy::local_reply::LocalReply;
+use crate::proxy::local_reply::{self, LocalReply};
 use crate::proxy::state::authentication::{Event, VerifiedToken, Verifier, unix_time};
-
-const CLAIMS_DENIED: LocalReply = LocalReply::error(
-    StatusCode::FORBIDDEN,
-    "claims_denied",
-    "the client is authenticated, but lacks a claim that this route requires; check `require` in the RoutePolicy",
-);
-
-pub(super) const KEYS_UNAVAILABLE: LocalReply = LocalReply::error(
-    StatusCode::INTERNAL_SERVER_ERROR,
-    "keys_unavailable",
-    "the gateway has not been able to fetch the identity provider's keys and endpoints; check the RoutePolicy's status; \
-     nothing was sent to the backend",
-);
-
-pub(super) const KEYS_BUSY: LocalReply = LocalReply::error(
-    StatusCode::SERVICE_UNAVAILABLE,
-    "keys_busy",
-    "too many requests are waiting for the identity provider's keys; nothing was sent to the backend, so it is safe to \
-     retry shortly",
-);
-
-pub(super) async fn apply(jwt: &Arc<Jwt>, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
-    remove_forged(&jwt.claims, request);
-    let verified = authenticate(jwt, request).await;
-    // Also after a refusal, because a backend may serve the error page.
-    if !jwt.forward_token {
-        credential::remove(&jwt.from, request);
-    }
-    match verified? {
-        Some(token) => admit(&token, request),
-        None if jwt.optional => Ok(()),
-        None => Err(challenge("jwt_missing", "this route requires a token; send one", "Bearer")),
-    }
-}
-
-/// Removes the client's claim headers, and a token that is not forwarded, from a request that was not checked.
-pub(super) fn remove_unverified(jwt: &Jwt, request: &mut FilteredRequest<'_>) {
-    remove_forged(&jwt.claims, request);
-    if !jwt.forward_token {
-        credential::remove(&jwt.from, request);
-    }
-}
-
-/// Removes the client's versions of the headers that carry claims.
-pub(super) fn remove_forged(rules: &ClaimRules, request: &mut FilteredRequest<'_>) {
-    rules.to_headers.iter().for_each(|(_, name)| credential::remove_forged(name, request));
-}
 
 /// Enforces the rules on verified claims, and makes the claims known to the backend and to later filters.
 pub(super) fn admit(token: &VerifiedToken, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
     if !token.is_permitted {
-        return Err(CLAIMS_DENIED);
+        return Err(local_reply::CLAIMS_DENIED);
     }
     for (name, value) in &token.headers {
         request.parts.headers.insert(name.clone(), value.clone());
@@ -75,23 +24,23 @@ pub(super) fn admit(token: &VerifiedToken, request: &mut FilteredRequest<'_>) ->
     Ok(())
 }
 
-/// The request's token, if it has one.
-async fn authenticate(
+/// Admits the request if its token is valid and has the required claims.
+pub(super) async fn authenticate(
     jwt: &Arc<Jwt>,
+    token: &[u8],
     request: &mut FilteredRequest<'_>,
-) -> Result<Option<Arc<VerifiedToken>>, LocalReply> {
-    let routed = request.routed;
-    let found = credential::find(&jwt.from, request).map_err(|Repeated| refusal(TokenError::Malformed))?;
-    let Some(token) = found else { return Ok(None) };
+) -> Result<(), LocalReply> {
     if token.len() > MAX_TOKEN_BYTES {
         return Err(refusal(TokenError::TooLarge));
     }
+    let routed = request.routed;
     let verifier = routed.view.authentication.verifier(&routed.view.table, jwt);
-    match routed.local.tokens.get(&verifier.digest(&token), unix_time()) {
-        Some(cached) => Ok(Some(cached)),
+    let verified = match routed.local.tokens.get(&verifier.digest(token), unix_time()) {
+        Some(cached) => cached,
         // Boxed, to keep the future of every other request small.
-        None => Box::pin(verify(jwt, &token, verifier, routed)).await.map(Some),
-    }
+        None => Box::pin(verify(jwt, token, verifier, routed)).await?,
+    };
+    admit(&verified, request)
 }
 
 /// Verifies a token and caches it. If a newer key set might have its key, waits for that.
@@ -107,7 +56,7 @@ async fn verify(
     if let Err(failure) = &checked
         && !failure.outdated.is_empty()
     {
-        let mut wait = state.wait_for_keys(&view.table, failure.outdated.clone()).ok_or(KEYS_BUSY)?;
+        let mut wait = state.wait_for_keys(&view.table, failure.outdated.clone()).ok_or(local_reply::KEYS_BUSY)?;
         while checked.as_ref().is_err_and(|failure| !failure.outdated.is_empty()) && wait.changed(&context.table).await
         {
             let view = local.view();
@@ -143,33 +92,24 @@ fn check(jwt: &Jwt, verifier: &Verifier, token: &Token<'_>) -> Result<Claims, Fa
         // A provider that accepts the audience knows better what is wrong.
         if reply.is_none() || error != TokenError::Audience {
             let lacks_keys = error == TokenError::UnknownKey && keys.is_none();
-            reply = Some(if lacks_keys { KEYS_UNAVAILABLE } else { refusal(error) });
+            reply = Some(if lacks_keys { local_reply::KEYS_UNAVAILABLE } else { refusal(error) });
         }
     }
     Err(Failure { reply: reply.unwrap_or_else(|| refusal(TokenError::Issuer)), outdated })
 }
 
 fn refusal(error: TokenError) -> LocalReply {
-    let (reason, text) = match error {
-        TokenError::TooLarge => ("jwt_too_large", "the token is larger than 16 KiB; request one with fewer claims"),
-        TokenError::Malformed => ("jwt_malformed", "send exactly one signed JSON Web Token in compact form"),
-        TokenError::Unsigned => ("jwt_unsigned", "the token is not signed; send a signed one"),
-        TokenError::Algorithm => {
-            ("jwt_wrong_algorithm", "the token's algorithm is not supported, or is not that of the issuer's key")
-        }
-        TokenError::Issuer => ("jwt_wrong_issuer", "this route does not accept the token's issuer; check its `iss`"),
-        TokenError::Audience => ("jwt_wrong_audience", "the token is for another audience; check its `aud`"),
-        TokenError::Expired => ("jwt_expired", "the token has expired; request a new one"),
-        TokenError::NotYetValid => ("jwt_not_yet_valid", "the token is not valid yet; check its `nbf`"),
-        TokenError::UnknownKey => ("jwt_unknown_key", "none of the issuer's keys signed the token; request a new one"),
-        TokenError::Signature => ("jwt_bad_signature", "the token's signature is wrong; request a new one"),
+    let reply = match error {
+        TokenError::TooLarge => local_reply::JWT_TOO_LARGE,
+        TokenError::Malformed => local_reply::JWT_MALFORMED,
+        TokenError::Unsigned => local_reply::JWT_UNSIGNED,
+        TokenError::Algorithm => local_reply::JWT_WRONG_ALGORITHM,
+        TokenError::Issuer => local_reply::JWT_WRONG_ISSUER,
+        TokenError::Audience => local_reply::JWT_WRONG_AUDIENCE,
+        TokenError::Expired => local_reply::JWT_EXPIRED,
+        TokenError::NotYetValid => local_reply::JWT_NOT_YET_VALID,
+        TokenError::UnknownKey => local_reply::JWT_UNKNOWN_KEY,
+        TokenError::Signature => local_reply::JWT_BAD_SIGNATURE,
     };
-    challenge(reason, text, "Bearer error=\"invalid_token\"")
-}
-
-/// A 401 with a `WWW-Authenticate` header (RFC 6750 3).
-fn challenge(reason: &'static str, text: &'static str, challenge: &'static str) -> LocalReply {
-    let mut reply = LocalReply::error(StatusCode::UNAUTHORIZED, reason, text);
-    reply.headers.get_or_insert_default().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
-    reply
+    reply.for_invalid_token()
 }

@@ -14,21 +14,19 @@ use meshgate_http::replay::{self, Replay};
 
 use super::hooks::OutgoingBody;
 use super::request::{FilteredRequest, Routed};
-use crate::proxy::local_reply::LocalReply;
 use crate::proxy::upstream::forward::{DEFAULT_HEAD_TIMEOUT, positive};
 use crate::proxy::upstream::subrequest::{Subrequest, discard};
 
-pub(super) async fn apply<'a>(mirror: &'a Mirror, request: &mut FilteredRequest<'a>) -> Result<(), LocalReply> {
+pub(super) fn apply<'a>(mirror: &'a Mirror, request: &mut FilteredRequest<'a>) {
     if mirror.samples(rand::random()) {
         let routed = request.routed;
         let changes = mirror.request.as_deref().and_then(|wanted| Changes::of(wanted, &request.variables()));
         if changes.is_none() && mirror.request.is_some() {
             routed.local.context().metrics.mirrored("skipped");
-            return Ok(());
+            return;
         }
         request.hooks.on_request_body(move |parts, body| send_copy(routed, (&mirror.target, changes), parts, body));
     }
-    Ok(())
 }
 
 /// How one copy differs from its request.

@@ -1,6 +1,6 @@
 //! The OIDC filter: requires a login with the authorization code flow, and keeps the session in encrypted cookies.
 //!
-//! [`apply`] admits a session or starts a login. [`intercept`] handles the callback and the logout before routing.
+//! [`resume`] admits a session, and [`log_in`] starts one. [`intercept`] handles the callback and the logout before routing.
 
 mod cookies;
 mod flow;
@@ -12,52 +12,44 @@ mod site;
 
 use std::sync::Arc;
 
-use http::{HeaderValue, Method, header, request};
+use http::{HeaderValue, header, request};
 use meshgate_core::sanitize::Canonical;
 use meshgate_core::snapshot::Oidc;
 
 pub(crate) use self::owner::serve_call;
 use self::site::{Session, Site};
-use super::jwt::{self, credential};
+use super::jwt;
 use super::request::{FilteredRequest, Routed};
-use crate::proxy::local_reply::LocalReply;
+use crate::proxy::local_reply::{self, LocalReply};
 use crate::proxy::state::authentication::{VerifiedToken, unix_time};
 use crate::proxy::state::context::{ConnectionInfo, LocalState};
 use crate::proxy::state::view::View;
 
-pub(super) async fn apply(oidc: &Arc<Oidc>, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
-    // Boxed, to keep the future of every other request small.
-    Box::pin(require_login(oidc, request)).await
-}
-
-/// Removes the client's claim headers and the login cookies from a request that was not checked.
-pub(super) fn remove_unverified(oidc: &Oidc, request: &mut FilteredRequest<'_>) {
-    jwt::remove_forged(&oidc.claims, request);
-    credential::remove_cookies(request.parts, cookies::is_ours);
-    if let Some(bearer) = &oidc.bearer {
-        jwt::remove_unverified(bearer, request);
-    }
-}
-
-async fn require_login(oidc: &Arc<Oidc>, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
-    jwt::remove_forged(&oidc.claims, request);
-    credential::remove_cookies(request.parts, cookies::is_ours);
-    if let Some(bearer) = &oidc.bearer {
-        if !matches!(credential::find(&bearer.from, request), Ok(None)) {
-            return jwt::apply(bearer, request).await;
-        }
-        jwt::remove_forged(&bearer.claims, request);
-    }
+fn site_of(oidc: &Arc<Oidc>, request: &FilteredRequest<'_>) -> Result<Site, LocalReply> {
     let Routed { local, connection, view, canonical, .. } = request.routed;
-    let site = Site::new(oidc, (local, connection, view), canonical, request.parts)?;
-    if canonical.path == oidc.callback_path {
-        // `intercept` has taken every callback whose state is this policy's.
-        return Err(replies::STATE_INVALID);
-    }
+    Site::new(oidc, (local, connection, view), canonical, request.parts)
+}
+
+/// Ends the request with the redirect to the identity provider.
+pub(super) async fn log_in(oidc: &Arc<Oidc>, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
+    let site = site_of(oidc, request)?;
+    Err(flow::start(&site, request).await)
+}
+
+/// Ends the request with the redirect that deletes its session.
+pub(super) fn log_out(oidc: &Arc<Oidc>, request: &FilteredRequest<'_>) -> Result<(), LocalReply> {
+    let site = site_of(oidc, request)?;
+    Err(flow::log_out(&site, cookies::read_session(&site, request.parts).as_ref(), request.parts))
+}
+
+/// Admits the request if its session is valid or can be refreshed.
+pub(super) async fn resume(
+    oidc: &Arc<Oidc>,
+    starts_login: bool,
+    request: &mut FilteredRequest<'_>,
+) -> Result<(), LocalReply> {
+    let site = site_of(oidc, request)?;
     let session = cookies::read_session(&site, request.parts);
-    if canonical.path == oidc.logout_path {
-        return Err(flow::log_out(&site, session.as_ref(), request.parts));
-    }
     let session = match session.filter(|session| site.accepts(session)) {
         Some(session) if unix_time() < session.expires => Some(session),
         Some(session) => renew(&site, session, request).await?,
@@ -65,8 +57,8 @@ async fn require_login(oidc: &Arc<Oidc>, request: &mut FilteredRequest<'_>) -> R
     };
     match session {
         Some(session) => admit(oidc, session, request),
-        None if is_navigation(canonical, request.parts) => Err(flow::start(&site, request).await),
-        None => Err(replies::REQUIRED),
+        None if starts_login => Err(flow::start(&site, request).await),
+        None => Err(local_reply::LOGIN_REQUIRED),
     }
 }
 
@@ -92,24 +84,12 @@ async fn renew(
 fn admit(oidc: &Oidc, session: Session, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
     jwt::admit(&VerifiedToken::new(session.claims, &oidc.claims), request)?;
     if let Some(token) = session.access_token.filter(|_| oidc.forward_access_token) {
-        let mut value = HeaderValue::try_from(format!("Bearer {token}")).map_err(|_| replies::TOKEN_INVALID)?;
+        let mut value =
+            HeaderValue::try_from(format!("Bearer {token}")).map_err(|_| local_reply::LOGIN_TOKEN_INVALID)?;
         value.set_sensitive(true);
         request.parts.headers.insert(header::AUTHORIZATION, value);
     }
     Ok(())
-}
-
-/// Whether a browser is loading a page. Scripts, images and API clients cannot follow a redirect to a login form.
-fn is_navigation(canonical: &Canonical, parts: &request::Parts) -> bool {
-    let headers = &parts.headers;
-    let is_html = |accept: &HeaderValue| accept.to_str().is_ok_and(|accept| accept.contains("text/html"));
-    // Browsers send `Sec-Fetch-Mode` only to secure origins.
-    let is_page = match headers.get("sec-fetch-mode") {
-        Some(mode) => mode == "navigate",
-        None => headers.get_all(header::ACCEPT).iter().any(is_html),
-    };
-    let is_script = headers.get("x-requested-with").is_some_and(|with| with == "XMLHttpRequest");
-    is_page && !is_script && matches!(parts.method, Method::GET | Method::HEAD) && canonical.upgrade.is_none()
 }
 
 /// Handles a callback or a logout, so that these paths need no route.

@@ -3,11 +3,11 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, header};
 use meshgate_core::snapshot::{RateLimit, RateLimitKey};
 
 use super::request::{FilteredRequest, Routed};
-use crate::proxy::local_reply::LocalReply;
+use crate::proxy::local_reply::{self, LocalReply};
 use crate::proxy::state::limits::client_key;
 use crate::proxy::state::peer_calls::stable_hash;
 use crate::proxy::state::rate_limits::{self, MAX_WAIT, Verdict};
@@ -16,35 +16,11 @@ const LIMIT: HeaderName = HeaderName::from_static("x-ratelimit-limit");
 const REMAINING: HeaderName = HeaderName::from_static("x-ratelimit-remaining");
 const RESET: HeaderName = HeaderName::from_static("x-ratelimit-reset");
 
-/// The request exceeds a rate limit of a RoutePolicy.
-const RATE_LIMITED: LocalReply = LocalReply::error(
-    StatusCode::TOO_MANY_REQUESTS,
-    "rate_limited",
-    "this request exceeds a rate limit of the route; nothing was sent to the backend, so it is safe to retry after the \
-     time in Retry-After",
-);
-
 /// The time for which a request may still wait for other peers. It is set once the request has waited.
 #[derive(Clone, Copy)]
 struct WaitLeft(Duration);
 
-/// Enforces a limit whose key needs no identity, so that it also protects the authentication.
-pub(super) async fn before_authentication(
-    limit: &RateLimit,
-    request: &mut FilteredRequest<'_>,
-) -> Result<(), LocalReply> {
-    if limit.key.needs_identity() { Ok(()) } else { Box::pin(enforce(limit, request)).await }
-}
-
-/// Enforces a limit whose key is a claim or the client of an API key.
-pub(super) async fn after_authentication(
-    limit: &RateLimit,
-    request: &mut FilteredRequest<'_>,
-) -> Result<(), LocalReply> {
-    if limit.key.needs_identity() { Box::pin(enforce(limit, request)).await } else { Ok(()) }
-}
-
-async fn enforce(limit: &RateLimit, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
+pub(super) async fn charge(limit: &RateLimit, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
     let (local, key) = (request.routed.local, key_of(limit, request));
     let mut wait = request.parts.extensions.get::<WaitLeft>().map_or(MAX_WAIT, |left| left.0);
     let verdict = rate_limits::charge(local.context(), limit, key, &mut wait).await;
@@ -60,7 +36,7 @@ async fn enforce(limit: &RateLimit, request: &mut FilteredRequest<'_>) -> Result
     } else {
         let mut headers = HeaderMap::from_iter([(header::RETRY_AFTER, seconds(verdict.retry_in.max(1)))]);
         describe(&mut headers, requests, verdict);
-        let mut reply = RATE_LIMITED;
+        let mut reply = local_reply::RATE_LIMITED;
         reply.headers = Some(Box::new(headers));
         Err(reply)
     }

@@ -1,13 +1,17 @@
 //! A request as filters see it.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use http::uri::PathAndQuery;
-use http::{HeaderName, HeaderValue, Uri, Version, request};
+use http::{HeaderName, Uri, Version, request};
+use meshgate_core::admission::{GatewayPlan, Progress, Request};
+use meshgate_core::credential::{RedactedRequest, RedactedTarget, Withheld};
+use meshgate_core::evaluate::Plan;
 use meshgate_core::sanitize::path::{escaped, is_spelling_of};
 use meshgate_core::sanitize::{Canonical, TARGET_TOO_LONG};
-use meshgate_core::snapshot::{DirectResponse, Filter, Key, Kind};
+use meshgate_core::snapshot::{Filter, Key, Kind};
 use meshgate_core::table::{AppliedPolicy, Matched};
 use meshgate_core::template::{RequestVariables, Variable, Variables};
 use meshgate_http::{RawTarget, h1};
@@ -36,8 +40,8 @@ pub(crate) struct Routed<'a> {
     pub matched: &'a Matched<'a>,
     /// The normalized host, path and query, before any rewrite.
     pub canonical: &'a Canonical,
-    /// The settings for all traffic of the Gateway.
-    pub traffic: Option<&'a meshgate_core::snapshot::TrafficSettings>,
+    /// The steps for all traffic of the Gateway.
+    pub gateway_plan: Option<&'a GatewayPlan>,
     /// The pods speak HTTP/2, whatever their Service's port says.
     pub rpc: bool,
     /// The length that the client declared for its body, or 0.
@@ -61,18 +65,18 @@ pub(crate) struct FilteredRequest<'a> {
     pub hooks: Hooks<'a>,
     /// Counts the request against its client's concurrency limit until the response ends.
     pub permit: Option<ConcurrencyPermit>,
-    /// The settings for error pages, balancing and failover.
+    /// The settings for balancing and failover.
     pub upstream: UpstreamSettings<'a>,
     /// What authentication filters have found out about the client.
     pub identity: Identity,
     /// The local reply has the body of an authorization service, which error pages treat like a backend's.
     pub relays_denial: bool,
-    /// The response that is sent once all restrictions have admitted the request.
-    pub(super) direct_response: Option<&'a DirectResponse>,
+    /// An AuthorizationPolicy of the Gateway has denied the request.
+    pub is_denied_by_gateway: bool,
+    /// What the steps so far have decided.
+    pub progress: Progress<'a>,
     /// For a subrequest, the policies that have admitted the client's request already.
     pub(super) passed_policies: &'a [AppliedPolicy],
-    /// The filters of the chosen backend.
-    pub(super) of_backend: &'a [Filter],
     /// The request goes to the rule's fallback instead of the chosen backend.
     pub(super) uses_fallback: bool,
     /// The path, if a filter has rewritten it.
@@ -85,8 +89,10 @@ pub(crate) struct FilteredRequest<'a> {
     pub(super) set_variables: Vec<(Variable, Vec<u8>)>,
     /// Whether the password was right, if it is only one of several ways in.
     pub(super) password_accepted: Option<bool>,
-    consumed: Vec<(HeaderName, HeaderValue)>,
-    removed_parameters: Vec<String>,
+    /// The credentials that only access filters may see.
+    pub(super) withheld: Withheld,
+    /// The target without them, once they are removed.
+    pub(super) redacted_target: Option<Box<RedactedTarget>>,
     /// Never locked: the mutex only makes the request `Sync`.
     body: Mutex<ClientBody>,
 }
@@ -94,27 +100,25 @@ pub(crate) struct FilteredRequest<'a> {
 impl<'a> FilteredRequest<'a> {
     /// A request without a body that no filter has seen yet.
     pub(crate) fn new(routed: Routed<'a>, parts: &'a mut request::Parts) -> Self {
-        let (upstream, uses_fallback) = Default::default();
-        let (hooks, set_variables, consumed) = Default::default();
         FilteredRequest {
             routed,
             parts,
-            hooks,
+            hooks: Hooks::default(),
             permit: None,
-            upstream,
+            upstream: UpstreamSettings::default(),
             identity: Identity::default(),
             relays_denial: false,
-            direct_response: None,
+            is_denied_by_gateway: false,
+            progress: Progress::default(),
             passed_policies: &[],
-            of_backend: &[],
-            uses_fallback,
+            uses_fallback: false,
             rewritten_path: None,
             rewritten_query: None,
             planned: None,
-            set_variables,
+            set_variables: Vec::new(),
             password_accepted: None,
-            consumed,
-            removed_parameters: Vec::new(),
+            withheld: Withheld::default(),
+            redacted_target: None,
             body: Mutex::new(ClientBody::H1(h1::Body::empty())),
         }
     }
@@ -129,14 +133,12 @@ impl<'a> FilteredRequest<'a> {
         std::mem::replace(self.body.get_mut(), ClientBody::H1(h1::Body::empty()))
     }
 
-    /// The merged settings of the rule's policies.
-    pub(super) fn settings(&self) -> &'a [Filter] {
-        self.routed.matched.action.policies.as_deref().map(|policies| policies.settings.as_slice()).unwrap_or_default()
-    }
-
-    /// The filters of the Gateway.
-    pub(super) fn gateway(&self) -> &'a [Filter] {
-        self.routed.traffic.map(|traffic| traffic.filters.as_slice()).unwrap_or_default()
+    /// Whether the plan has to run. Listener filters and request rules can leave work for a rule without steps.
+    pub(super) fn has_steps(&self) -> bool {
+        self.routed.matched.action.has_steps()
+            || self.planned.is_some()
+            || self.progress.is_pending()
+            || !self.withheld.is_empty()
     }
 
     /// The filters of the rule.
@@ -144,65 +146,40 @@ impl<'a> FilteredRequest<'a> {
         &self.routed.matched.action.filters
     }
 
-    /// The filters of the backend, once one is chosen.
-    pub(super) fn backend(&self) -> &'a [Filter] {
-        self.of_backend
+    /// The values for a filter's templates. They have the request's credentials until it is admitted or refused.
+    pub(crate) fn variables(&self) -> RequestVariables<'_> {
+        let variables = self.variables_with_whole_query();
+        self.redacted_target.as_ref().map_or(variables, |target| target.apply(variables))
     }
 
-    /// The values for a filter's templates.
-    pub(super) fn variables(&self) -> RequestVariables<'_> {
+    /// The same with the credentials in the query, for values that do not leave the proxy.
+    pub(super) fn variables_with_whole_query(&self) -> RequestVariables<'_> {
         let Routed { connection, canonical, matched, .. } = self.routed;
         RequestVariables { set: &self.set_variables, ..variables_of(connection, canonical, self.parts, matched.route) }
     }
 
-    /// Marks a header as a credential for the gateway. Later access filters still see it, but the pod does not.
-    pub(super) fn consume_header(&mut self, name: HeaderName) {
-        if let Some(value) = self.parts.headers.get(&name) {
-            self.consumed.push((name, value.clone()));
-        }
+    /// Expands templates without the credentials that access filters have yet to check.
+    pub(super) fn expand_redacted<T>(&self, expand: impl FnOnce(RequestVariables<'_>) -> T) -> T {
+        let mut variables = self.variables();
+        variables.set = self.planned.as_ref().and_then(|planned| planned.redacted_variables()).unwrap_or(variables.set);
+        let redacted = RedactedRequest::new(self.routed.matched.action.reserved(), &variables);
+        expand(redacted.as_ref().map_or(variables, |redacted| redacted.apply(variables)))
     }
 
-    /// Lets the pod have a header that an earlier filter has consumed.
+    /// Lets the pod have a header that an earlier filter has withheld.
     pub(super) fn keep_header(&mut self, name: &HeaderName) {
-        self.consumed.retain(|(consumed, _)| consumed != name);
+        self.withheld.keep_header(name);
     }
 
     /// Marks a query parameter as a credential for the gateway. Later access filters still see it, but the pod does not.
     pub(super) fn remove_query_parameter(&mut self, name: &str) {
-        self.removed_parameters.push(name.to_owned());
-    }
-
-    /// Whether the query has a parameter that no backend may get.
-    pub(crate) fn has_secret_query(&self) -> bool {
-        !self.removed_parameters.is_empty()
+        self.withheld.add_parameter(name);
     }
 
     /// The path and query as they were matched.
     pub(super) fn normalized_target(&self) -> String {
-        let Canonical { path, query, .. } = self.routed.canonical;
+        let Canonical { path, query, .. } = self.variables().canonical;
         query.as_ref().map_or_else(|| path.clone(), |query| format!("{path}?{query}"))
-    }
-
-    /// Rewrites the query without the removed parameters, however their names are escaped.
-    fn strip_query(&mut self) {
-        let Some(query) = self.rewritten_query.as_ref().or(self.routed.canonical.query.as_ref()) else { return };
-        let is_removed = |pair: &&str| {
-            form_urlencoded::parse(pair.as_bytes())
-                .any(|(name, _)| self.removed_parameters.iter().any(|it| *it == name))
-        };
-        let rest = query.split('&').filter(|pair| !is_removed(pair)).collect::<Vec<_>>().join("&");
-        if rest != *query {
-            self.rewritten_query = Some(rest);
-        }
-    }
-
-    /// Removes the consumed headers, except those that a later filter has replaced with a value for the pod.
-    pub(crate) fn remove_consumed_headers(&mut self) {
-        while let Some((name, value)) = self.consumed.pop() {
-            if self.parts.headers.get(&name) == Some(&value) {
-                self.parts.headers.remove(name);
-            }
-        }
     }
 
     /// The path and query as the client sent them. After [`Self::finish_head`], only a rule with error pages has them.
@@ -213,9 +190,6 @@ impl<'a> FilteredRequest<'a> {
     /// Puts the final target into the head: normalized in the URI, which policies inspect, and as the client spelled it
     /// in a [`RawTarget`].
     pub(super) fn finish_head(&mut self) -> Result<(), LocalReply> {
-        if !self.removed_parameters.is_empty() {
-            self.strip_query();
-        }
         let (canonical, rewritten) = (self.routed.canonical, self.rewritten_path.take());
         let path = rewritten.as_deref().unwrap_or(&canonical.path);
         // An absolute form without a path (`http://a?x`) has the path `/`, which was not written.
@@ -225,7 +199,7 @@ impl<'a> FilteredRequest<'a> {
         let is_final = self.rewritten_query.is_none()
             && self.parts.extensions.get::<RawTarget>().is_none()
             && self.parts.uri.path_and_query().is_some_and(is_normal);
-        if !is_final && self.upstream.errors.is_some() {
+        if !is_final && self.progress.error_pages().is_some() {
             self.set_variables.push((Variable::RequestUri, self.sent_target()));
         }
         let target = match std::mem::take(&mut self.parts.uri).into_parts().path_and_query {
@@ -251,6 +225,44 @@ impl<'a> FilteredRequest<'a> {
             self.parts.extensions.insert(raw);
         }
         self.routed.canonical.query.as_ref().map_or_else(|| path.into(), |query| format!("{path}?{query}"))
+    }
+}
+
+impl Request for FilteredRequest<'_> {
+    fn parts(&self) -> &request::Parts {
+        self.parts
+    }
+
+    fn canonical(&self) -> &Canonical {
+        self.routed.canonical
+    }
+
+    fn client(&self) -> Option<IpAddr> {
+        Some(self.routed.connection.client_address(&self.parts.headers))
+    }
+
+    fn has_tls(&self) -> bool {
+        self.routed.connection.tls
+    }
+
+    fn is_secure(&self) -> bool {
+        self.routed.connection.is_secure(&self.parts.headers)
+    }
+
+    fn public_port(&self) -> u16 {
+        self.routed.connection.public_port(&self.parts.headers)
+    }
+
+    fn declared_length(&self) -> u64 {
+        self.routed.declared_length
+    }
+
+    fn evaluated_rules(&self) -> Option<&Plan<'_>> {
+        self.planned.as_ref().map(|planned| &planned.plan)
+    }
+
+    fn has_valid_password(&self) -> bool {
+        self.password_accepted == Some(true)
     }
 }
 

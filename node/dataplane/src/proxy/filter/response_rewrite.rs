@@ -5,12 +5,8 @@ use meshgate_core::snapshot::ResponseRewrite;
 use meshgate_core::template::{Variable, Variables};
 
 use super::request::FilteredRequest;
-use crate::proxy::local_reply::LocalReply;
 
-pub(super) async fn apply<'a>(
-    rewrite: &'a ResponseRewrite,
-    request: &mut FilteredRequest<'a>,
-) -> Result<(), LocalReply> {
+pub(super) fn apply<'a>(rewrite: &'a ResponseRewrite, request: &mut FilteredRequest<'a>) {
     let redirect = rewrite.redirect.as_ref().and_then(|(from, to)| {
         let variables = request.variables();
         let (scheme, authority) = (variables.value(&Variable::Scheme), variables.value(&Variable::Authority));
@@ -25,5 +21,4 @@ pub(super) async fn apply<'a>(
             rewrite_cookies(headers, rewrite);
         }
     });
-    Ok(())
 }

@@ -6,7 +6,7 @@ use meshgate_core::snapshot::Rewrite;
 use super::request::FilteredRequest;
 use crate::proxy::local_reply::{self, LocalReply};
 
-pub(super) async fn apply(rewrite: &Rewrite, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
+pub(super) fn apply(rewrite: &Rewrite, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
     // A backend's rewrite starts from the result of the rule's.
     let path = request.rewritten_path.as_deref().unwrap_or(&request.routed.canonical.path);
     let rewritten = apply_rewrite(rewrite, path, request.routed.matched.path(), &mut request.parts.headers);

@@ -1,12 +1,13 @@
 //! Request rules (an Ingress's snippets). They may choose another route rule, so they are evaluated before the
 //! pipeline, by [`steer`]. The other functions carry out the resulting plan, each at its step.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use http::header::CONTENT_TYPE;
-use http::{HeaderMap, HeaderValue, Response, StatusCode, request};
+use http::{HeaderMap, Response, request};
 use http_body::Body as _;
+use meshgate_core::admission::rule_reply;
 use meshgate_core::evaluate::{self, Plan, RuleReply};
 use meshgate_core::sanitize::Canonical;
 use meshgate_core::snapshot::rules::{ABORT, HeaderAction, RequestRules};
@@ -18,14 +19,27 @@ use parking_lot::Mutex;
 use super::request::{FilteredRequest, variables_of};
 use crate::proxy::exchange::editor::Editor;
 use crate::proxy::exchange::response_body::{Coder, ResponseBody};
-use crate::proxy::local_reply::{self, LocalReply};
+use crate::proxy::local_reply::LocalReply;
 use crate::proxy::state::context::ConnectionInfo;
 
 /// The evaluated rules of a request.
 pub(crate) struct Planned<'a> {
-    plan: Plan<'a>,
+    pub(super) plan: Plan<'a>,
+    /// Which of the request's variables are the rules' and may still hold credentials.
+    unredacted: Option<Range<usize>>,
     /// The headers of the backend's response before any was hidden, if a variable reads them.
     upstream: Option<Arc<Mutex<HeaderMap>>>,
+}
+
+impl<'a> Planned<'a> {
+    fn new(plan: Plan<'a>) -> Box<Self> {
+        Box::new(Planned { plan, unredacted: None, upstream: None })
+    }
+
+    /// The rules' variables without credentials, while the request has those with them.
+    pub(super) fn redacted_variables(&self) -> Option<&[(Variable, Vec<u8>)]> {
+        self.unredacted.as_ref().map(|_| self.plan.variables.as_slice())
+    }
 }
 
 /// Evaluates the request rules that apply after a routing decision, if any, and corrects the decision.
@@ -41,55 +55,55 @@ pub(crate) fn steer<'t>(
     let (matched, plan) =
         table.steer(entrance, &head, holder, variables_of(connection, canonical, parts, holder.route))?;
     *decision = Decision::Rule(matched);
-    Some(Box::new(Planned { plan, upstream: None }))
+    Some(Planned::new(plan))
 }
 
-/// Replies as the rules say, or applies their rewrite and their changes to the client's headers.
-pub(super) async fn apply<'a>(rules: &'a RequestRules, request: &mut FilteredRequest<'a>) -> Result<(), LocalReply> {
-    if request.routed.matched.action.broken {
-        return Err(local_reply::RULE_BROKEN);
-    }
+/// Applies the rules' changes to the client's headers.
+pub(super) fn apply<'a>(rules: &'a RequestRules, request: &mut FilteredRequest<'a>) -> Result<(), LocalReply> {
     if request.planned.is_none() {
         // A subrequest was not steered, and stays with its rule.
         let site = request.routed.matched.site();
         let plan = evaluate::run(&rules.host, site, request.variables(), &mut |_| Err(RuleReply::NO_ROUTE));
-        request.follow(Some(Box::new(Planned { plan, upstream: None })));
+        if let Some(reply) = &plan.reply {
+            return Err(rule_reply(reply));
+        }
+        request.follow(Some(Planned::new(plan)));
     }
-    let Some(planned) = &request.planned else { return Ok(()) };
-    if let Some(reply) = &planned.plan.reply {
-        return Err(local(reply));
-    }
-    let changes = planned.plan.expand(HeaderAction::SetRequest, &request.variables());
-    Plan::change_request(changes, &mut request.parts.headers).map_err(|reply| local(&reply))
+    let plan = request.planned.as_ref().map(|planned| &planned.plan);
+    let Some(plan) = plan.filter(|plan| !plan.rules(HeaderAction::SetRequest).is_empty()) else { return Ok(()) };
+    let changes = request.expand_redacted(|variables| plan.expand(HeaderAction::SetRequest, &variables));
+    Plan::change_request(changes, &mut request.parts.headers).map_err(|reply| rule_reply(&reply))
 }
 
 impl<'a> FilteredRequest<'a> {
     /// Takes over the path, query and variables of evaluated rules.
     pub(crate) fn follow(&mut self, planned: Option<Box<Planned<'a>>>) {
         let Some(mut planned) = planned else { return };
-        (self.rewritten_path, self.rewritten_query) = (planned.plan.path.take(), planned.plan.query.take());
-        self.set_variables.append(&mut planned.plan.variables);
+        self.rewritten_path.clone_from(&planned.plan.path);
+        self.rewritten_query = planned.plan.query.take();
+        // An authorization service's cache key may be such a variable, and must differ between clients.
+        if let Some(unredacted) = planned.plan.take_unredacted() {
+            let start = self.set_variables.len();
+            self.set_variables.extend(unredacted);
+            planned.unredacted = Some(start..self.set_variables.len());
+        } else {
+            self.set_variables.append(&mut planned.plan.variables);
+        }
         self.planned = Some(planned);
     }
 
-    /// Whether the rules reply with a text of their own, which no error page replaces.
-    pub(crate) fn has_own_text(&self) -> bool {
-        self.planned.as_ref().is_some_and(|planned| planned.plan.has_own_text())
-    }
-}
-
-/// `allow` and `deny`.
-pub(super) async fn check_client(request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
-    match request.planned.as_ref().map(|planned| &planned.plan) {
-        // The route rule that a new path led to may have no request rules of its own.
-        Some(Plan { reply: Some(reply), .. }) => Err(local(reply)),
-        Some(plan) if plan.is_denied => Err(local_reply::CLIENT_DENIED),
-        _ => Ok(()),
+    /// Replaces the variables that the rules have set with those that hold no credential.
+    pub(super) fn redact_rule_variables(&mut self) {
+        if let Some(planned) = &mut self.planned
+            && let Some(range) = planned.unredacted.take()
+        {
+            self.set_variables.splice(range, planned.plan.variables.drain(..));
+        }
     }
 }
 
 /// Sets the headers for the backend, and prepares for its response.
-pub(super) async fn transform(request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
+pub(super) fn transform(request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
     let Some(mut planned) = request.planned.take() else { return Ok(()) };
     let variables = request.variables();
     let changes = planned.plan.expand(HeaderAction::SetUpstream, &variables);
@@ -111,7 +125,7 @@ pub(super) async fn transform(request: &mut FilteredRequest<'_>) -> Result<(), L
         }
     });
     request.planned = Some(planned);
-    Plan::change_request(changes, &mut request.parts.headers).map_err(|reply| local(&reply))
+    Plan::change_request(changes, &mut request.parts.headers).map_err(|reply| rule_reply(&reply))
 }
 
 /// Changes the response to the client, after all other filters.
@@ -130,31 +144,5 @@ pub(super) fn finish(request: &FilteredRequest<'_>, response: &mut Response<Resp
         && !response.body().is_end_stream()
     {
         response.body_mut().recode(Coder::Edit(Box::new(Editor::new(substituter))));
-    }
-}
-
-fn local(reply: &RuleReply) -> LocalReply {
-    let status = StatusCode::from_u16(reply.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    let error = |text| LocalReply::error(status, reply.reason, text);
-    match (&reply.location, &reply.body) {
-        (Some(location), _) => LocalReply::redirect(reply.status, location),
-        (_, Some((media_type, body))) => {
-            let mut local = error("");
-            let headers = HeaderValue::try_from(media_type).ok().map(|value| (CONTENT_TYPE, value));
-            (local.headers, local.body) =
-                (Some(Box::new(headers.into_iter().collect())), Some(Box::new(body.clone().into())));
-            local
-        }
-        _ if *reply == RuleReply::DENIED => local_reply::CLIENT_DENIED,
-        _ if *reply == RuleReply::ESCAPES => {
-            error("a part of this request would lead out of the route's rewrite or redirect; do not retry it unchanged")
-        }
-        _ if *reply == RuleReply::TOO_COSTLY => error(
-            "the route's rules rewrite this request in a cycle, or make values that are too long; check its snippets",
-        ),
-        _ if matches!(reply.status, 204 | 304) => error(""),
-        _ if reply.reason == "rule_reply" => error("a rule of the route gives this response; check its snippets"),
-        _ if reply.status == 403 => local_reply::denied(reply.reason),
-        _ => LocalReply::rejected(status, reply.reason),
     }
 }

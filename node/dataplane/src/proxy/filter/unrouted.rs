@@ -1,12 +1,13 @@
 //! Applies a Gateway's filters to a request that matches no route, as the default server of ingress-nginx does.
 
 use http::{HeaderMap, StatusCode, request};
+use meshgate_core::admission::check_unrouted;
 use meshgate_core::sanitize::Canonical;
 use meshgate_core::snapshot::Filter;
 use meshgate_core::table::Table;
 
+use super::default_headers;
 use super::request::variables_of;
-use super::{block, default_headers};
 use crate::proxy::local_reply::LocalReply;
 use crate::proxy::state::context::ConnectionInfo;
 
@@ -27,17 +28,13 @@ pub(crate) fn reject(
         default_headers::add_request_id(&mut parts.headers);
     }
     let (variables, mut headers) = (variables_of(connection, canonical, parts, &connection.gateway), HeaderMap::new());
+    if let Err(blocked) = check_unrouted(traffic, Some(variables.client), &parts.headers) {
+        reply = blocked;
+    }
     for filter in &traffic.filters {
-        match filter {
-            Filter::Block(list) if list.blocks_client(variables.client) || list.blocks_headers(&parts.headers) => {
-                reply = block::BLOCKED;
-            }
-            Filter::ResponseDefaults(defaults) => {
-                let changes = default_headers::of_response(defaults, connection.tls, || variables);
-                default_headers::set(&changes, &mut headers);
-            }
-            // The others concern a backend, or a body that is compressed.
-            _ => {}
+        if let Filter::ResponseDefaults(defaults) = filter {
+            let changes = default_headers::of_response(defaults, connection.tls, || variables);
+            default_headers::set(&changes, &mut headers);
         }
     }
     // The reply's own headers describe its text.

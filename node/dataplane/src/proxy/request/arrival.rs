@@ -59,7 +59,7 @@ impl<'a> Arrival<'a> {
             view,
             matched,
             canonical,
-            traffic: view.table.traffic(&connection.gateway, matched.route),
+            gateway_plan: view.table.gateway_plan(&connection.gateway, matched.route),
             // Without a route, a pod is assumed to speak HTTP/2 if its client does.
             rpc: matched.route.kind == Kind::GrpcRoute || passing.is_some() && version == Version::HTTP_2,
             declared_length,

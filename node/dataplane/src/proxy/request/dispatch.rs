@@ -43,7 +43,7 @@ pub(super) async fn to_backend(
         Err(reply) => return send_local_reply(context, exchange, &reply),
     };
     let port = &*destination;
-    let errors = request.upstream.errors.filter(|errors| errors.intercept);
+    let errors = request.progress.error_pages().filter(|errors| errors.intercept);
     let parts = &mut *request.parts;
     let app = port.spoken(rpc);
     // A pod that speaks HTTP/1.1 gets gRPC-Web untranslated: it may understand that, but cannot speak gRPC.

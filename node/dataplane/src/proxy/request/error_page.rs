@@ -4,7 +4,7 @@
 //! exchange, so the access log and the metrics show the response that the client gets.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, Uri, header, request};
-use meshgate_core::snapshot::{ErrorBackend, ErrorPages, Timeouts};
+use meshgate_core::snapshot::{ErrorBackend, Timeouts};
 use meshgate_http::replay::{self, Replay};
 
 use crate::proxy::exchange::Exchange;
@@ -12,7 +12,6 @@ use crate::proxy::exchange::reply::send_local_reply;
 use crate::proxy::exchange::response_body::ResponseBody;
 use crate::proxy::filter::{FilteredRequest, Routed, describe_error};
 use crate::proxy::local_reply;
-use crate::proxy::reason::DIRECT_RESPONSE;
 use crate::proxy::upstream::attempt::Sender;
 use crate::proxy::upstream::destination::upstream_tls;
 use crate::proxy::upstream::forward::{self, Forward};
@@ -25,29 +24,15 @@ const OMITTED: [HeaderName; 3] = [header::CONNECTION, header::TE, header::UPGRAD
 /// Headers of the error that the client needs with the page too.
 const KEPT: [HeaderName; 3] = [header::CONNECTION, header::SET_COOKIE, header::WWW_AUTHENTICATE];
 
-/// The code under which the rule's error backend replaces this response, if it does.
-pub(super) fn code(request: &FilteredRequest<'_>, response: &Response<ResponseBody>) -> Option<u16> {
-    let errors = request.upstream.errors?;
-    let reason = response.body().local_reason().filter(|reason| *reason != DIRECT_RESPONSE)?;
-    Some(ErrorPages::code(response.status().as_u16(), reason)).filter(|code| errors.codes.contains(code))
-}
-
 /// Returns the page for `response`.
 pub(super) async fn replace(
-    request: &mut FilteredRequest<'_>,
+    request: &FilteredRequest<'_>,
     mut response: Response<ResponseBody>,
     code: u16,
 ) -> Response<ResponseBody> {
     let Some(exchange) = response.body_mut().take_exchange() else { return response };
-    let Routed { matched, canonical, .. } = request.routed;
-    // The credentials for a policy may be another team's, and a request that was refused still has them.
-    if matched.action.policies.is_some() {
-        request.remove_consumed_headers();
-    }
-    let (target, query) = match request.has_secret_query() {
-        true => (canonical.path.clone().into_bytes(), None),
-        false => (request.sent_target(), canonical.query.as_deref()),
-    };
+    let target = request.sent_target();
+    let query = request.variables().canonical.query.as_deref();
     let mut page = fetch(request.routed, request.parts, (code, &target, query), exchange).await;
     for name in KEPT {
         for value in response.headers().get_all(&name) {

@@ -1,6 +1,7 @@
 //! What a listener adds to a request: its filters before routing, and its policies when no route serves the request.
 
 use http::{Response, StatusCode, request};
+use meshgate_core::admission::Phase;
 use meshgate_core::table::{Decision, Matched};
 use meshgate_http::relay::Interim;
 
@@ -39,7 +40,7 @@ pub(super) async fn serve(
     filters: &[Matched<'_>],
     (parts, body): (&mut request::Parts, ClientBody),
     interim: &Interim,
-    exchange: Box<Exchange>,
+    mut exchange: Box<Exchange>,
 ) -> Response<ResponseBody> {
     let Arrival { local, connection, view, canonical, .. } = arrival;
     // The listener of the host must not serve a connection that another listener's TLS settings have accepted.
@@ -51,13 +52,14 @@ pub(super) async fn serve(
     let (Some(first), Some(of_listener)) = (filters.first(), arrival.unrouted_rule()) else {
         return send_local_reply(local.context(), exchange, &local_reply::RULE_BROKEN);
     };
+    exchange.redact(of_listener.action);
     let (version, mut matched) = (parts.version, None);
     let mut request = FilteredRequest::new(arrival.routed(first, version), parts);
     request.put_body(body);
     let unrouted = 'routing: {
         for rule in filters {
             request.routed.matched = rule;
-            if let Err(reply) = filter::run_listener_filter(&mut request).await {
+            if let Err(reply) = filter::run(Phase::ListenerFilter, &mut request).await {
                 break 'routing Unrouted::Refused(reply);
             }
         }
@@ -79,11 +81,12 @@ pub(super) async fn reject(
     arrival: Arrival<'_>,
     parts: &mut request::Parts,
     unrouted: Unrouted,
-    exchange: Box<Exchange>,
+    mut exchange: Box<Exchange>,
 ) -> Response<ResponseBody> {
     let Some(rule) = arrival.unrouted_rule() else {
         return send_local_reply(arrival.local.context(), exchange, unrouted.reply());
     };
+    exchange.redact(rule.action);
     // Boxed, to keep the future of every other request small.
     Box::pin(async move {
         let mut request = FilteredRequest::new(arrival.routed(&rule, parts.version), parts);
@@ -100,20 +103,12 @@ async fn respond(
 ) -> Response<ResponseBody> {
     let routed = request.routed;
     let reply = match unrouted {
-        Unrouted::NotFound(_) if routed.matched.action.broken => {
-            filter::apply_settings(request).await.err().unwrap_or(local_reply::RULE_BROKEN)
+        Unrouted::NotFound(reply) => filter::admit(request).await.err().unwrap_or(reply),
+        Unrouted::Refused(reply) => {
+            let reply = filter::run(Phase::Settings, request).await.err().unwrap_or(reply);
+            filter::remove_all_credentials(request);
+            reply
         }
-        Unrouted::NotFound(reply) => {
-            request.routed.traffic = routed.view.table.gateway_traffic(&routed.connection.gateway);
-            admit(request).await.err().unwrap_or(reply)
-        }
-        Unrouted::Refused(reply) => filter::apply_settings(request).await.err().unwrap_or(reply),
     };
     routed::complete(request, send_local_reply(routed.local.context(), exchange, &reply)).await
-}
-
-async fn admit(request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
-    filter::before_authorization(request).await?;
-    routed::authorize(request)?;
-    filter::after_authorization(request).await
 }

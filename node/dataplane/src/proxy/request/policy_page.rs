@@ -15,7 +15,6 @@ use super::error_page;
 use crate::proxy::exchange::grpc::GrpcProtocol;
 use crate::proxy::exchange::response_body::ResponseBody;
 use crate::proxy::filter::{FilteredRequest, Routed};
-use crate::proxy::reason::DIRECT_RESPONSE;
 use crate::proxy::upstream::subrequest::Subrequest;
 
 /// The longest wait for a page from a backend.
@@ -41,21 +40,12 @@ const OF_OLD_BODY: [&str; 9] = [
     "trailer",
 ];
 
-/// The page for a response, if a policy has one.
-pub(super) fn find<'a>(request: &FilteredRequest<'a>, response: &Response<ResponseBody>) -> Option<&'a ErrorPage> {
-    let policies = request.routed.matched.action.policies.as_deref()?;
-    let reason = response.body().local_reason();
-    // A gRPC client cannot read a page.
-    if reason == Some(DIRECT_RESPONSE) || request.has_own_text() || GrpcProtocol::of(&request.parts.headers).is_some() {
-        return None;
-    }
-    let (status, is_local) = (response.status().as_u16(), reason.is_some() && !request.relays_denial);
-    let covers = |page: &&ErrorPage| (is_local || page.intercept) && page.codes.iter().any(|it| it.contains(&status));
-    policies.error_pages.iter().find(covers)
-}
-
 /// Puts the page into the response. If its backend fails, the response stays as it is.
 pub(super) async fn replace(request: &FilteredRequest<'_>, page: &ErrorPage, response: &mut Response<ResponseBody>) {
+    // A gRPC client cannot read a page.
+    if GrpcProtocol::of(&request.parts.headers).is_some() {
+        return;
+    }
     let (found, varies) = match &page.content {
         PageContent::Inline(bodies) => {
             let chosen = choose(bodies, &request.parts.headers);

@@ -1,6 +1,7 @@
 //! Serves a request that has a rule: its filters, its backend, and the changes to its response.
 
 use http::{HeaderValue, Response};
+use meshgate_core::admission::{ErrorResponse, Page};
 use meshgate_http::relay::Interim;
 use meshgate_runtime::{coop, memory};
 
@@ -9,7 +10,7 @@ use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::reply::{VIA, send_local_reply};
 use crate::proxy::exchange::response_body::ResponseBody;
 use crate::proxy::filter::{self, FilteredRequest, Routed};
-use crate::proxy::local_reply::{self, LocalReply};
+use crate::proxy::local_reply;
 
 /// Runs the pipeline, and returns the response of a backend or a local reply.
 pub(super) async fn serve(
@@ -24,15 +25,11 @@ pub(super) async fn serve(
     }
     // Requests that arrived together are then also written together.
     coop::yield_once().await;
-    if let Err(reply) = filter::before_authorization(request).await {
-        return complete(request, send_local_reply(context, exchange, &reply)).await;
-    }
-    if let Err(reply) = authorize(request) {
-        let response = send_local_reply(context, exchange, &reply);
-        return if matched.action.policies.is_some() { complete(request, response).await } else { response };
-    }
-    let response = match filter::after_authorization(request).await {
+    let response = match filter::admit(request).await {
         Ok(()) => dispatch::to_backend(request, interim, exchange).await,
+        Err(reply) if request.is_denied_by_gateway && matched.action.policies.is_none() => {
+            return send_local_reply(context, exchange, &reply);
+        }
         Err(reply) => send_local_reply(context, exchange, &reply),
     };
     let mut response = complete(request, response).await;
@@ -42,24 +39,23 @@ pub(super) async fn serve(
     response
 }
 
-/// Checks the Gateway's AuthorizationPolicies.
-pub(super) fn authorize(request: &FilteredRequest<'_>) -> Result<(), LocalReply> {
-    let Routed { connection, view, canonical, .. } = request.routed;
-    let verdict = connection.authorize_gateway(&view.table, &request.parts.method, &canonical.path);
-    verdict.map(drop).map_err(|denial| local_reply::denied(denial.name()))
-}
-
 /// Gives an error its page, and runs the response phases of the filters.
 pub(super) async fn complete(
     request: &mut FilteredRequest<'_>,
     mut response: Response<ResponseBody>,
 ) -> Response<ResponseBody> {
-    if response.status().as_u16() >= 400 {
-        // An Ingress's own error backend is more specific than any policy.
-        if let Some(code) = error_page::code(request, &response) {
-            response = Box::pin(error_page::replace(request, response, code)).await;
-        } else if let Some(page) = policy_page::find(request, &response) {
-            Box::pin(policy_page::replace(request, page, &mut response)).await;
+    let status = response.status().as_u16();
+    if status >= 400 {
+        let source = match response.body().local_reason() {
+            Some(reason) if request.relays_denial => ErrorResponse::Relayed(reason),
+            Some(reason) => ErrorResponse::Local(reason),
+            None => ErrorResponse::Backend,
+        };
+        let page = request.progress.page(request.routed.matched.action, request, status, source);
+        match page {
+            Some(Page::Response(code)) => response = Box::pin(error_page::replace(request, response, code)).await,
+            Some(Page::Body(page)) => Box::pin(policy_page::replace(request, page, &mut response)).await,
+            _ => {}
         }
     }
     filter::finish(request, response)

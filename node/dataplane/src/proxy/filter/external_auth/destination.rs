@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use http::{StatusCode, request};
+use meshgate_core::admission::Phase;
 use meshgate_core::sanitize::Canonical;
 use meshgate_core::snapshot::{BackendTarget, ExternalAuth, Filter, LocalHost};
 use meshgate_core::table::{AppliedPolicy, Decision, Matched};
 
-use crate::proxy::filter::{self, FilteredRequest, Routed, basic_auth};
+use crate::proxy::filter::{self, FilteredRequest, Routed};
 use crate::proxy::local_reply::LocalReply;
 use crate::proxy::reason::DIRECT_RESPONSE;
 use crate::proxy::state::context::ConnectionInfo;
@@ -121,24 +122,9 @@ async fn follow(
     (!subrequest.uses_fallback).then_some(Destination::Routed(target))
 }
 
-/// The checks on the client's own host. The rule's own address lists and limits are left out: such a path is often open only to the
-/// proxy itself.
-async fn admit_known(request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
-    filter::policies::restrict(request).await?;
-    let filters = request.rule();
-    filter::run_redirect(filters, request).await?;
-    for filter in filters {
-        if let Filter::BasicAuth(auth) = filter {
-            basic_auth::apply(auth, request).await?;
-        }
-    }
-    request.remove_consumed_headers();
-    filter::direct_response::send(request).await
-}
-
 /// Boxed, because the pipeline contains this filter.
 fn admit<'r>(request: &'r mut FilteredRequest<'_>, is_other_host: bool) -> BoxFuture<'r, Result<(), LocalReply>> {
-    if is_other_host { Box::pin(filter::admit(request)) } else { Box::pin(admit_known(request)) }
+    Box::pin(filter::run(if is_other_host { Phase::Subrequest } else { Phase::OwnHostSubrequest }, request))
 }
 
 /// Boxed for the same reason.

@@ -30,25 +30,6 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The largest response body that is read from the service.
 const MAX_RESPONSE_BODY: usize = 128 * 1024;
 
-const FAILED: LocalReply = LocalReply::error(
-    StatusCode::INTERNAL_SERVER_ERROR,
-    "auth_failed",
-    "the authorization service is unreachable or failed; check the backendRef and protocol of the ExternalAuth filter; \
-     nothing was sent to the backend",
-);
-
-const TIMED_OUT: LocalReply = LocalReply::error(
-    StatusCode::INTERNAL_SERVER_ERROR,
-    "auth_timeout",
-    "the authorization service of the ExternalAuth filter did not respond in time; nothing was sent to the backend",
-);
-
-const BODY_TOO_LARGE: LocalReply = LocalReply::error(
-    StatusCode::PAYLOAD_TOO_LARGE,
-    "body_too_large",
-    "the request body is larger than forwardBody.maxSize of the ExternalAuth filter",
-);
-
 /// Asks the service, and carries out its decision.
 pub(super) async fn check(
     auth: &ExternalAuth,
@@ -62,13 +43,16 @@ pub(super) async fn check(
         AuthProtocol::Http => plain_http::question(auth, standard, request, body),
         AuthProtocol::Grpc => grpc::question(auth, standard, request, body),
     };
-    let asking = ask(auth, standard.protocol, request.routed, question.ok_or(FAILED)?);
-    let answer = tokio::time::timeout(timeout(request.routed), asking).await.map_err(|_| TIMED_OUT)?.ok_or(FAILED)?;
+    let asking = ask(auth, standard.protocol, request.routed, question.ok_or(local_reply::AUTH_SERVICE_FAILED)?);
+    let answer = tokio::time::timeout(timeout(request.routed), asking)
+        .await
+        .map_err(|_| local_reply::AUTH_TIMEOUT)?
+        .ok_or(local_reply::AUTH_SERVICE_FAILED)?;
     let verdict = match standard.protocol {
         AuthProtocol::Http => plain_http::verdict(auth, answer),
         AuthProtocol::Grpc => grpc::verdict(answer),
     };
-    match verdict.ok_or(FAILED)? {
+    match verdict.ok_or(local_reply::AUTH_SERVICE_FAILED)? {
         Verdict::Admit(admission) => {
             admit(*admission, request);
             Ok(())
@@ -85,18 +69,14 @@ fn timeout(routed: Routed<'_>) -> Duration {
 
 /// Reads the whole request body, and puts a copy back for the backend.
 async fn buffer_body(request: &mut FilteredRequest<'_>, max_size: u32) -> Result<Bytes, LocalReply> {
-    if request.routed.declared_length > u64::from(max_size) {
-        return Err(BODY_TOO_LARGE);
-    }
     let body = request.take_body();
     if body.is_end_stream() {
         return Ok(Bytes::new());
     }
     let reading = tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, max_size as usize).collect());
-    let collected = reading
-        .await
-        .map_err(|_| local_reply::CLIENT_SLOW)?
-        .map_err(|error| if error.is::<LengthLimitError>() { BODY_TOO_LARGE } else { local_reply::CLIENT_BROKEN })?;
+    let collected = reading.await.map_err(|_| local_reply::CLIENT_SLOW)?.map_err(|error| {
+        if error.is::<LengthLimitError>() { local_reply::AUTH_BODY_TOO_LARGE } else { local_reply::CLIENT_BROKEN }
+    })?;
     let (trailers, bytes) = (collected.trailers().cloned(), collected.to_bytes());
     let copy = Full::new(bytes.clone()).map_err(|never| match never {});
     request.parts.headers.remove(EXPECT);

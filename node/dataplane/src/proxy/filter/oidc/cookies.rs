@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use http::{HeaderValue, request};
+use meshgate_core::credential::{SESSION_COOKIE, STATE_COOKIE, cookies};
 
 use super::site::{Session, Site, random_text, tag};
-use crate::proxy::filter::jwt::credential::{cookie, cookies};
 
 /// How long a user may take to log in.
 pub(super) const LOGIN_TIMEOUT: Duration = Duration::from_secs(15 * 60);
@@ -23,13 +23,9 @@ const MAX_STATE_COOKIES: usize = 32;
 /// The length of [`random_text`].
 const RANDOM_LENGTH: usize = 43;
 
-const SESSION: &str = "meshgate-session-";
-const STATE: &str = "meshgate-login-";
-
-/// Whether a cookie belongs to the login of any policy.
-pub(super) fn is_ours(name: &[u8]) -> bool {
-    let name = name.strip_prefix(b"__Host-").or_else(|| name.strip_prefix(b"__Secure-")).unwrap_or(name);
-    name.starts_with(SESSION.as_bytes()) || name.starts_with(STATE.as_bytes())
+/// The value of the first cookie with this name.
+fn cookie<'p>(parts: &'p request::Parts, name: &str) -> Option<&'p [u8]> {
+    cookies(parts).find(|(found, _)| *found == name.as_bytes()).map(|(_, value)| value)
 }
 
 /// A policy's cookies of one kind. Their names differ only in a suffix.
@@ -51,11 +47,11 @@ impl<'s> CookieGroup<'s> {
     }
 
     fn of_session(site: &'s Site) -> Self {
-        CookieGroup::new(site, SESSION, site.cookie_domain())
+        CookieGroup::new(site, SESSION_COOKIE, site.cookie_domain())
     }
 
     fn of_state(site: &Site) -> Self {
-        CookieGroup::new(site, STATE, None)
+        CookieGroup::new(site, STATE_COOKIE, None)
     }
 
     /// The suffixes and values of those that the browser sent.

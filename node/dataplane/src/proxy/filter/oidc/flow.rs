@@ -45,7 +45,7 @@ pub(super) async fn start(site: &Site, request: &mut FilteredRequest<'_>) -> Loc
         ("code_challenge_method", "S256"),
     ];
     let location = with_query(&endpoints.authorization, &parameters);
-    replies::with_cookies(replies::redirect("login_started", &location), cookies)
+    replies::with_cookies(replies::redirect(local_reply::LOGIN_STARTED, &location), cookies)
 }
 
 /// The client's path and query. If that is too long, it is only the path, or else the root.
@@ -109,26 +109,26 @@ impl Callback {
 
 /// Exchanges the code of a callback for a session, and sends the browser back to its page.
 pub(super) async fn finish(site: &Site, callback: &Callback, parts: &request::Parts) -> Result<LocalReply, LocalReply> {
-    let state = site.open_state(&callback.sealed_state).ok_or(replies::STATE_INVALID)?;
+    let state = site.open_state(&callback.sealed_state).ok_or(local_reply::LOGIN_STATE_INVALID)?;
     // RFC 9207: the code of one provider must not be sent to another.
     if callback.issuer.as_deref().is_some_and(|issuer| issuer != site.oidc.provider.url) {
-        return Err(replies::STATE_INVALID);
+        return Err(local_reply::LOGIN_STATE_INVALID);
     }
     if unix_time().saturating_sub(state.began) >= LOGIN_TIMEOUT.as_secs() {
         // The page starts a new login.
-        return Err(replies::redirect("login_expired", &site.url(&state.target)));
+        return Err(replies::redirect(local_reply::LOGIN_EXPIRED, &site.url(&state.target)));
     }
     if !cookies::is_same_browser(site, &state.browser, parts) {
-        return Err(replies::COOKIE_MISSING);
+        return Err(local_reply::LOGIN_COOKIE_MISSING);
     }
-    let code = callback.code.as_deref().ok_or(replies::DENIED)?;
-    let _slot = site.state().provider_calls.try_acquire(site.oidc.policy.clone()).ok_or(replies::BUSY)?;
+    let code = callback.code.as_deref().ok_or(local_reply::LOGIN_DENIED)?;
+    let _slot = site.state().provider_calls.try_acquire(site.oidc.policy.clone()).ok_or(local_reply::LOGIN_BUSY)?;
     if !owner::use_state(site, &state).await {
-        return Err(replies::REPLAYED);
+        return Err(local_reply::LOGIN_REPLAYED);
     }
     let (session, sealed) = provider::redeem(site, code, &state).await?;
     let cookies = cookies::write_session(site, &session, &sealed, parts);
-    Ok(replies::with_cookies(replies::redirect("login_completed", &site.url(&state.target)), cookies))
+    Ok(replies::with_cookies(replies::redirect(local_reply::LOGIN_COMPLETED, &site.url(&state.target)), cookies))
 }
 
 /// Deletes the session's cookies, and ends the provider's session too if it has an endpoint for that.
@@ -144,7 +144,7 @@ pub(super) fn log_out(site: &Site, session: Option<&Session>, parts: &request::P
         }
         None => after,
     };
-    replies::with_cookies(replies::redirect("logout", &location), cookies::clear_session(site, parts))
+    replies::with_cookies(replies::redirect(local_reply::LOGOUT, &location), cookies::clear_session(site, parts))
 }
 
 #[cfg(test)]

@@ -16,10 +16,9 @@ use meshgate_identity::jwt::{Claims, Token, TokenError};
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::cookies;
 use super::site::{LoginState, Session, Site};
-use super::{cookies, replies};
-use crate::proxy::filter::jwt::{KEYS_BUSY, KEYS_UNAVAILABLE};
-use crate::proxy::local_reply::{self, LocalReply};
+use crate::proxy::local_reply::{self, KEYS_BUSY, KEYS_UNAVAILABLE, LocalReply};
 use crate::proxy::state::authentication::{RefreshOutcome, unix_time};
 use crate::proxy::upstream::subrequest::Subrequest;
 
@@ -104,7 +103,7 @@ pub(super) async fn renew(site: &Site, session: &Session) -> RefreshOutcome {
     let grant = [("grant_type", "refresh_token"), ("refresh_token", refresh_token.as_str())];
     let tokens = match request_tokens(site, &endpoints, &grant).await {
         Ok(tokens) => tokens,
-        Err(reply) if reply == replies::PROVIDER_FAILED => return RefreshOutcome::Failed,
+        Err(reply) if reply == local_reply::LOGIN_PROVIDER_FAILED => return RefreshOutcome::Failed,
         Err(_) => return RefreshOutcome::Rejected,
     };
     let claims = match &tokens.id_token {
@@ -144,7 +143,7 @@ fn seal(site: &Site, endpoints: &LoginEndpoints, mut session: Session) -> Result
     session.id_token.take_if(|token| endpoints.end_session.is_none() || token.len() > MAX_HINT_BYTES);
     let sealed = site.seal_session(&session).ok_or(local_reply::RULE_BROKEN)?;
     if sealed.len() > cookies::max_session_bytes(site) {
-        return Err(replies::TOO_LARGE);
+        return Err(local_reply::LOGIN_TOO_LARGE);
     }
     Ok((session, sealed))
 }
@@ -173,7 +172,7 @@ async fn verify(site: &Site, id_token: &str) -> Result<Claims, LocalReply> {
 
 fn invalid(site: &Site, problem: &str) -> LocalReply {
     report(site, &format!("the ID token is refused: {problem}"));
-    replies::TOKEN_INVALID
+    local_reply::LOGIN_TOKEN_INVALID
 }
 
 fn report(site: &Site, problem: &str) {
@@ -185,7 +184,7 @@ fn report(site: &Site, problem: &str) {
 async fn request_tokens(site: &Site, endpoints: &LoginEndpoints, grant: &[(&str, &str)]) -> Result<Tokens, LocalReply> {
     let failed = |problem: &str| {
         report(site, &format!("the call to the token endpoint failed: {problem}"));
-        replies::PROVIDER_FAILED
+        local_reply::LOGIN_PROVIDER_FAILED
     };
     let response = tokio::time::timeout(PROVIDER_TIMEOUT, post(site, endpoints, grant)).await;
     let (status, body) = response.unwrap_or(Err("timeout")).map_err(failed)?;
@@ -195,9 +194,9 @@ async fn request_tokens(site: &Site, endpoints: &LoginEndpoints, grant: &[(&str,
         (StatusCode::OK, None) => Tokens::deserialize(json).map_err(|_| failed("its response is malformed")),
         _ if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS => Err(failed(status.as_str())),
         (_, Some("invalid_client" | "unauthorized_client")) | (StatusCode::UNAUTHORIZED, None) => {
-            Err(replies::CLIENT_REJECTED)
+            Err(local_reply::LOGIN_CLIENT_REJECTED)
         }
-        (_, Some(_)) | (StatusCode::BAD_REQUEST, None) => Err(replies::DENIED),
+        (_, Some(_)) | (StatusCode::BAD_REQUEST, None) => Err(local_reply::LOGIN_DENIED),
         (_, None) => Err(failed(status.as_str())),
     }
 }

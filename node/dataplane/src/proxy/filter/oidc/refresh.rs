@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use super::owner::Owner;
+use super::provider;
 use super::site::{Session, Site};
-use super::{provider, replies};
-use crate::proxy::local_reply::LocalReply;
+use crate::proxy::local_reply::{self, LocalReply};
 use crate::proxy::state::authentication::{Event, LedgerCall, LedgerReply, Polling, RefreshOutcome, unix_time};
 
 /// How long a request waits for another request's refresh.
@@ -22,14 +22,14 @@ pub(super) async fn refresh(site: &Site, session: Session) -> Result<Option<(Ses
     if session.refresh_token.is_none() {
         return Ok(None);
     }
-    let slot = site.state().refresh_waiters.try_acquire(site.oidc.policy.clone()).ok_or(replies::BUSY)?;
+    let slot = site.state().refresh_waiters.try_acquire(site.oidc.policy.clone()).ok_or(local_reply::LOGIN_BUSY)?;
     let site = site.clone();
     // A task of its own, because the new refresh token would be lost if the client went away.
     let task = tokio::spawn(async move {
         let _slot = slot;
         newest_version(&site, session).await
     });
-    task.await.unwrap_or(Err(replies::PROVIDER_FAILED))
+    task.await.unwrap_or(Err(local_reply::LOGIN_PROVIDER_FAILED))
 }
 
 async fn newest_version(site: &Site, mut session: Session) -> Result<Option<(Session, String)>, LocalReply> {
@@ -38,7 +38,7 @@ async fn newest_version(site: &Site, mut session: Session) -> Result<Option<(Ses
         let sealed = match next_version(site, &session, &mut polling).await? {
             RefreshOutcome::Renewed(sealed) => sealed,
             RefreshOutcome::Rejected => return Ok(None),
-            RefreshOutcome::Failed => return Err(replies::PROVIDER_FAILED),
+            RefreshOutcome::Failed => return Err(local_reply::LOGIN_PROVIDER_FAILED),
         };
         match site.open_session(sealed.as_bytes()).filter(|renewed| site.accepts(renewed)) {
             Some(renewed) if began < renewed.expires => return Ok(Some((renewed, sealed))),
@@ -58,7 +58,7 @@ async fn next_version(site: &Site, session: &Session, polling: &mut Polling) -> 
             LedgerReply::Taken => {}
         }
         if !polling.pause().await {
-            return Err(replies::PROVIDER_FAILED);
+            return Err(local_reply::LOGIN_PROVIDER_FAILED);
         }
     }
     let slot = site.state().provider_calls.try_acquire(site.oidc.policy.clone());
@@ -71,5 +71,5 @@ async fn next_version(site: &Site, session: &Session, polling: &mut Polling) -> 
         owner.call_here(LedgerCall::EndRefresh(outcome.clone()));
     }
     owner.call(LedgerCall::EndRefresh(outcome.clone())).await;
-    slot.map(|_| outcome).ok_or(replies::BUSY)
+    slot.map(|_| outcome).ok_or(local_reply::LOGIN_BUSY)
 }

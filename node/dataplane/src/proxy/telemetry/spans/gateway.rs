@@ -59,6 +59,8 @@ pub(super) struct Destination {
     gateway: Key,
     policy: Arc<Tracing>,
     queue: Arc<Queue>,
+    /// The request headers that become attributes when the span ends.
+    headers: http::HeaderMap,
 }
 
 impl Default for GatewaySpans {
@@ -92,7 +94,10 @@ impl GatewaySpans {
         let tracer = if is_sampled { &self.sampled } else { &self.unsampled };
         let recorded = start(tracer, policy.span_name.as_deref(), &parent, parts)?;
         let (gateway, policy, queue) = (gateway.clone(), Arc::clone(policy), Arc::clone(&self.queue));
-        Some(Span { recorded, destination: Some(Box::new(Destination { gateway, policy, queue })) })
+        Some(Span {
+            recorded,
+            destination: Some(Box::new(Destination { gateway, policy, queue, headers: http::HeaderMap::new() })),
+        })
     }
 
     /// Removes and returns the waiting spans of the Gateways that `is_wanted` selects.
@@ -119,16 +124,19 @@ fn sample_ratio(policy: &Tracing, parent: &SpanContext, default: f64) -> f64 {
 impl Span {
     /// Sets the policy's attributes that are known when the request arrives.
     pub(crate) fn copy_request_attributes(&mut self, parts: &request::Parts, client: IpAddr, port: u16) {
-        let Some(destination) = &self.destination else { return };
-        let header = |name| parts.headers.get(name).map(|value| Value::from(text(value.as_bytes())));
+        let Some(destination) = &mut self.destination else { return };
         for (name, source) in &destination.policy.attributes {
-            let value = match source {
+            if let Some(header) = header_of(source)
+                && let Some(value) = parts.headers.get(&header)
+            {
+                destination.headers.insert(header, value.clone());
+            }
+            let value: Option<Value> = match source {
                 AttributeSource::Literal(value) => Some(value.clone().into()),
-                AttributeSource::Header(name) => header(name.clone()),
+                AttributeSource::Header(_) => None,
                 AttributeSource::Attribute(key) => match key.as_str() {
                     "client.address" => Some(client.to_canonical().to_string().into()),
                     "server.port" => Some(i64::from(port).into()),
-                    "user_agent.original" => header(header::USER_AGENT),
                     "network.protocol.version" => Some(protocol_version(parts.version).into()),
                     _ => None,
                 },
@@ -137,6 +145,21 @@ impl Span {
                 self.recorded.set_attribute(KeyValue::new(name.clone(), value));
             }
         }
+        meshgate_core::credential::remove_login_cookies(&mut destination.headers);
+    }
+
+    /// The request headers that will become attributes. The route says which of them hold credentials.
+    pub(crate) fn copied_headers(&mut self) -> Option<&mut http::HeaderMap> {
+        self.destination.as_mut().map(|destination| &mut destination.headers)
+    }
+}
+
+/// The request header that an attribute copies.
+fn header_of(source: &AttributeSource) -> Option<header::HeaderName> {
+    match source {
+        AttributeSource::Header(name) => Some(name.clone()),
+        AttributeSource::Attribute(key) if key == "user_agent.original" => Some(header::USER_AGENT),
+        _ => None,
     }
 }
 
@@ -153,6 +176,11 @@ impl Destination {
     /// Ends a span: adds the attributes that copy others, and queues it.
     pub(super) fn finish(self, mut span: SpanData) {
         span.end_time = SystemTime::now();
+        for (name, source) in &self.policy.attributes {
+            if let Some(value) = header_of(source).and_then(|header| self.headers.get(header)) {
+                span.attributes.push(KeyValue::new(name.clone(), text(value.as_bytes())));
+            }
+        }
         for (name, source) in &self.policy.attributes {
             if let AttributeSource::Attribute(key) = source
                 && let Some(original) = span.attributes.iter().rfind(|known| known.key.as_str() == key)

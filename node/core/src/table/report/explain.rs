@@ -8,15 +8,16 @@ use http::header::HOST;
 use http::uri::Scheme;
 use http::{HeaderValue, StatusCode, Uri, Version, request};
 
-use super::client::{forwarded_tls, trusted_ranges};
-use super::forecast::{Forecast, Reply, RoutedRequest};
-use super::gateway::ListenerEntry;
-use super::ingress_hosts::is_default;
+use super::forecast::{Forecast, Reply, RoutedRequest, summary};
 use super::lines::line;
-use super::mismatch::Mismatch;
-use super::{Decision, Endpoint, Matched, PolicyReport, RequestHead, RouteLine, Table};
+use crate::local_reply::{CLIENT_DENIED, LocalReply};
 use crate::sanitize::{self, Canonical, Cidr, Connection, Refused};
 use crate::snapshot::{HostPattern, Key, Kind, Protocol};
+use crate::table::client::{forwarded_tls, trusted_ranges};
+use crate::table::gateway::ListenerEntry;
+use crate::table::ingress_hosts::is_default;
+use crate::table::mismatch::Mismatch;
+use crate::table::{Decision, Endpoint, Matched, PolicyReport, RequestHead, RouteLine, Table};
 use crate::template::RequestVariables;
 
 /// The client of an explained request, and the settings of the peer that it connects to.
@@ -239,7 +240,7 @@ impl Table {
         let (matched, unrouted) = match (decision, self.unrouted_rule(gateway, port, head.host)) {
             (Decision::Rule(matched), _) => (matched, None),
             (Decision::Reject(status, why), Some(rule)) if status != StatusCode::MISDIRECTED_REQUEST => {
-                (rule, Some((status.as_u16(), why)))
+                (rule, Some(LocalReply::rejected(status, why)))
             }
             (Decision::Reject(StatusCode::NOT_FOUND, why), _) => {
                 let forecast = Forecast::unrouted(self, gateway, client, head.headers);
@@ -257,7 +258,7 @@ impl Table {
             port,
             matched,
             parts,
-            path: head.path,
+            canonical,
             client,
             secure,
             tls: sent.tls,
@@ -265,7 +266,7 @@ impl Table {
             unrouted,
         };
         let served = self.served((gateway, port), &matched, tried, routed.forecast());
-        Some(RouteExplanation { rejected: unrouted.and(served.forecast.reply), ..served })
+        Some(RouteExplanation { rejected: routed.unrouted.and(served.forecast.reply), ..served })
     }
 
     /// Explains a request whose TLS a class passes through. A client that is not admitted sees a closed connection,
@@ -281,7 +282,7 @@ impl Table {
         let is_closed = matched.action.policies.as_ref().is_some_and(|policies| policies.broken);
         let is_denied =
             is_closed || sent.sender.address.is_some_and(|client| !matched.action.admits_connection(client));
-        let forecast = Forecast { reply: is_denied.then_some((403, "client_denied")), possible: Vec::new() };
+        let forecast = Forecast { reply: is_denied.then(|| summary(CLIENT_DENIED)), possible: Vec::new() };
         Some(self.served((gateway, port), &matched, tried, forecast))
     }
 

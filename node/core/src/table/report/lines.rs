@@ -3,11 +3,11 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use super::gateway::ListenerEntry;
-use super::path::Candidate;
-use super::route::{CompiledMatch, CompiledRule, Value};
-use super::{RouteLine, Table};
 use crate::snapshot::{Backend, BackendTarget, Filter, HostPattern, Key, PathMatch, StringMatch, Timeouts};
+use crate::table::gateway::ListenerEntry;
+use crate::table::path::Candidate;
+use crate::table::route::{CompiledMatch, CompiledRule, Value};
+use crate::table::{RouteLine, Table};
 
 impl Table {
     /// One line for each (listener, host, match), in order of precedence within a host. Sorted by

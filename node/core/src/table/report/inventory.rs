@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::route::CompiledRoute;
-use super::{Endpoint, ListenerRequirements, Table};
 use crate::snapshot::{Authorities, BackendTarget, BackendTls, Filter, Key, Kind, Listener, Resource, TlsHost};
+use crate::table::route::CompiledRoute;
+use crate::table::{Endpoint, ListenerRequirements, Table};
 
 /// The purpose for which the table refers to a certificate or a trust bundle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

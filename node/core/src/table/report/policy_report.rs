@@ -4,13 +4,13 @@
 
 use std::ops::RangeInclusive;
 
-use super::applied::AppliedPolicy;
-use super::setting_text::{duration, list, size};
-use super::{Action, RouteLine, SettingLine, Table};
 use crate::snapshot::{
     BackendTarget, ClaimRules, CredentialSource, ErrorPage, ExternalAuth, Filter, Jwt, Key, PageContent, PolicyScope,
     RateLimit, RateLimitKey,
 };
+use crate::table::applied::AppliedPolicy;
+use crate::table::setting_text::{duration, list, size};
+use crate::table::{Action, RouteLine, SettingLine, Table};
 
 /// The policies that cover a rule, and the settings that result.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -81,7 +81,7 @@ const FILTER: &str = "listener filter";
 fn policy_line(layer: &AppliedPolicy, opaque: bool) -> PolicyLine {
     let mut filters: Vec<&Filter> = layer.policy.filters.iter().collect();
     filters.retain(|filter| !opaque || filter.needs_termination() || matches!(filter, Filter::Clients(_)));
-    filters.sort_by_key(|filter| super::forecast::access_order(filter));
+    filters.sort_by_key(|filter| crate::admission::position(filter));
     let problem = if layer.is_missing() {
         Some("this peer does not have the policy")
     } else if layer.policy.broken {

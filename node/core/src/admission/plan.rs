@@ -1,0 +1,298 @@
+//! Builds the ordered steps of a rule.
+//!
+//! A step names a filter by its owner and index. A plan therefore copies no filter, and all rules that have the same
+//! kinds of filters in the same places share one.
+
+use std::collections::HashSet;
+use std::sync::{Arc, LazyLock};
+
+use parking_lot::Mutex;
+
+use super::exemption::Exemption;
+use super::order::{Group, position, select};
+use crate::credential::Reserved;
+use crate::snapshot::{Backend, Filter, Key, Kind, TrafficSettings};
+use crate::table::{Action, AppliedPolicies};
+
+/// The plan of the rules that have none of their own. Their requests may still come from another rule's rewrite.
+pub(super) static PLAIN: LazyLock<Plan> = LazyLock::new(|| Inputs::default().plan(&Options::default()));
+
+/// The distinct plans. Only the building of a table locks it.
+static INTERNED: LazyLock<Mutex<HashSet<Arc<Plan>>>> = LazyLock::new(Mutex::default);
+
+/// The steps of a rule, or those of a Gateway.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Plan {
+    /// Before a backend is chosen.
+    pub(super) admission: Vec<Step>,
+    /// After that.
+    pub(super) forwarding: Vec<Step>,
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(super) struct Step {
+    pub(super) stage: Stage,
+    pub(super) owner: Owner,
+    pub(super) check: Check,
+}
+
+/// The parts of a plan, from which a [`Phase`](super::Phase) selects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Stage {
+    Entry,
+    Policies,
+    Redirect,
+    Access,
+    /// The basic authentication among the access filters.
+    Password,
+    Admitted,
+    Forwarding,
+}
+
+/// Whose step it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Owner {
+    Gateway,
+    /// The merged settings of the policies.
+    Settings,
+    /// The policy with this index among the rule's layers.
+    Policy(usize),
+    Rule,
+    /// The backend with this index. The step runs only if that one is chosen.
+    Backend(usize),
+}
+
+/// What a step does. A number is an index among the owner's filters. Other steps carry their own settings.
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(super) enum Check {
+    Filter(usize),
+    /// Reserves the filter's credentials and identity headers. It runs even if the filter does not.
+    Reserve(usize),
+    /// A redirect, only on a connection without TLS.
+    RedirectWithoutTls(usize),
+    /// A redirect, only if no trusted proxy has terminated TLS either.
+    RedirectIfInsecure(usize),
+    /// Skips the owner's remaining steps for these requests.
+    Exempt(Vec<Exemption>),
+    /// Runs the steps of the [`GatewayPlan`], which changes without the rule.
+    GatewaySteps,
+    /// A restriction cannot be enforced.
+    Closed,
+    RequestId,
+    Authorization,
+    IngressHeaders,
+    /// The reply and the address lists of request rules, which may be those of another rule.
+    RuleResult,
+    RuleHeaders,
+    RemoveCredentials,
+    DirectResponse,
+}
+
+/// What shapes a plan besides the rule's filters and policies.
+#[derive(Default)]
+pub(crate) struct Options {
+    /// The filters of the rule and of its backends keep their declared order. Policies still come first.
+    pub(crate) declared_order: bool,
+    /// Exemptions, each with the policy that lists it.
+    pub(crate) exemptions: Vec<(Key, Exemption)>,
+}
+
+impl Plan {
+    /// The plan of a rule in a route of this kind. Returns `None` if the rule has no steps of its own.
+    pub(crate) fn of(action: &Action, route: Kind, options: &Options) -> Option<Arc<Plan>> {
+        let inputs = Inputs {
+            filters: &action.filters,
+            backends: &action.backends,
+            policies: action.policies.as_deref(),
+            is_broken: action.broken,
+            is_ingress: route == Kind::Ingress,
+            has_gateway_steps: matches!(route, Kind::Ingress | Kind::Gateway),
+        };
+        let plan = inputs.plan(options);
+        (plan != *PLAIN).then(|| intern(plan))
+    }
+}
+
+fn intern(plan: Plan) -> Arc<Plan> {
+    let mut known = INTERNED.lock();
+    if let Some(shared) = known.get(&plan) {
+        return Arc::clone(shared);
+    }
+    if known.len() == known.capacity() {
+        known.retain(|plan| Arc::strong_count(plan) > 1);
+        // As many slots again, so that the cost of this sweep is amortized.
+        let in_use = known.len();
+        known.reserve(in_use);
+    }
+    let plan = Arc::new(plan);
+    known.insert(Arc::clone(&plan));
+    plan
+}
+
+/// The settings for all traffic of a Gateway, and the steps of their filters.
+#[derive(Debug)]
+pub struct GatewayPlan {
+    pub(super) settings: TrafficSettings,
+    pub(super) plan: Plan,
+}
+
+impl GatewayPlan {
+    pub(crate) fn new(settings: &TrafficSettings) -> Self {
+        let filters = &settings.filters;
+        let mut admission = Steps::new(Stage::Entry, false);
+        admission.group(Owner::Gateway, filters, Group::Entry);
+        if filters.iter().any(|filter| filter.restricts() && position(filter).0 != Group::Entry) {
+            admission.push(Owner::Gateway, Check::Closed);
+        }
+        let mut forwarding = Steps::new(Stage::Forwarding, false);
+        forwarding.group(Owner::Gateway, filters, Group::Transform);
+        GatewayPlan { settings: settings.clone(), plan: Plan { admission: admission.all, forwarding: forwarding.all } }
+    }
+}
+
+#[derive(Default)]
+struct Inputs<'a> {
+    filters: &'a [Filter],
+    backends: &'a [Backend],
+    policies: Option<&'a AppliedPolicies>,
+    is_broken: bool,
+    is_ingress: bool,
+    has_gateway_steps: bool,
+}
+
+impl Inputs<'_> {
+    fn plan(&self, options: &Options) -> Plan {
+        let mut steps = Steps::new(Stage::Entry, options.declared_order);
+        self.entry(&mut steps);
+        steps.stage = Stage::Policies;
+        self.restrictions(&mut steps, options);
+        steps.stage = Stage::Redirect;
+        steps.group(Owner::Rule, self.filters, Group::Redirect);
+        steps.stage = Stage::Access;
+        steps.push(Owner::Rule, Check::RuleResult);
+        steps.group(Owner::Rule, self.filters, Group::Access);
+        steps.stage = Stage::Admitted;
+        steps.push(Owner::Rule, Check::RemoveCredentials);
+        // A listener filter may have a direct response for a rule without any other step.
+        steps.push(Owner::Rule, Check::DirectResponse);
+        Plan { admission: steps.all, forwarding: self.forwarding(options) }
+    }
+
+    fn entry(&self, steps: &mut Steps) {
+        if self.is_ingress {
+            steps.push(Owner::Rule, Check::RequestId);
+        }
+        self.all_levels(steps, Group::Entry);
+        // No later filter replies to a client whose certificate is rejected. But it can present none without TLS.
+        if let Some(certificate) = self.filters.iter().position(|filter| filter.client_certificate().is_some()) {
+            for (index, filter) in self.filters.iter().enumerate() {
+                if matches!(filter, Filter::Redirect(redirect) if redirect.unless_tls) {
+                    steps.push(Owner::Rule, Check::RedirectWithoutTls(index));
+                }
+            }
+            steps.push(Owner::Rule, Check::Filter(certificate));
+        }
+        steps.group(Owner::Rule, self.filters, Group::Preflight);
+        steps.push(Owner::Gateway, Check::Authorization);
+        if self.is_ingress {
+            steps.push(Owner::Rule, Check::IngressHeaders);
+        }
+    }
+
+    /// A group of the Gateway, of the policies' settings and of the rule.
+    fn all_levels(&self, steps: &mut Steps, group: Group) {
+        if self.has_gateway_steps {
+            steps.push(Owner::Gateway, Check::GatewaySteps);
+        }
+        if let Some(policies) = self.policies {
+            steps.group(Owner::Settings, &policies.settings, group);
+        }
+        steps.group(Owner::Rule, self.filters, group);
+    }
+
+    /// The restrictions of each policy, from the least to the most specific.
+    fn restrictions(&self, steps: &mut Steps, options: &Options) {
+        let Some(policies) = self.policies else { return };
+        if self.is_broken {
+            steps.push(Owner::Rule, Check::Closed);
+        }
+        // No credentials are requested in plain text if the rule leads to HTTPS. Its other replies are protected.
+        for (index, filter) in self.filters.iter().enumerate() {
+            if matches!(filter, Filter::Redirect(to) if to.unless_tls || to.scheme.as_deref() == Some("https")) {
+                steps.push(Owner::Rule, Check::RedirectIfInsecure(index));
+            }
+        }
+        for (index, layer) in policies.layers.iter().enumerate() {
+            let owner = Owner::Policy(index);
+            if layer.policy.filters.iter().any(|filter| position(filter).0 != Group::Access) {
+                steps.push(owner, Check::Closed);
+            }
+            let listed = options.exemptions.iter().filter(|(policy, _)| *policy == layer.key);
+            let exemptions: Vec<Exemption> = listed.map(|(_, exemption)| exemption.clone()).collect();
+            if !exemptions.is_empty() {
+                steps.push(owner, Check::Exempt(exemptions));
+            }
+            steps.group(owner, &layer.policy.filters, Group::Access);
+        }
+    }
+
+    fn forwarding(&self, options: &Options) -> Vec<Step> {
+        // A backend's only access filter is the standard `ExternalAuth`.
+        let is_enforced = |filter: &Filter| match filter {
+            Filter::ExternalAuth(auth) => auth.options.standard.is_some(),
+            other => !other.is_guard() && position(other).0 != Group::Access,
+        };
+        let mut steps = Steps::new(Stage::Forwarding, options.declared_order);
+        for (index, backend) in self.backends.iter().enumerate() {
+            let owner = Owner::Backend(index);
+            if !backend.filters.iter().all(is_enforced) {
+                steps.push(owner, Check::Closed);
+            }
+            for group in [Group::Redirect, Group::Preflight, Group::Access] {
+                steps.group(owner, &backend.filters, group);
+            }
+            if backend.filters.iter().any(Filter::is_guard) {
+                steps.push(owner, Check::RemoveCredentials);
+            }
+        }
+        self.all_levels(&mut steps, Group::Transform);
+        steps.push(Owner::Rule, Check::RuleHeaders);
+        for (index, backend) in self.backends.iter().enumerate() {
+            steps.group(Owner::Backend(index), &backend.filters, Group::Transform);
+        }
+        steps.all
+    }
+}
+
+/// A list of steps while it is built.
+struct Steps {
+    all: Vec<Step>,
+    /// The stage of the next step.
+    stage: Stage,
+    declared_order: bool,
+}
+
+impl Steps {
+    fn new(stage: Stage, declared_order: bool) -> Self {
+        Steps { all: Vec::new(), stage, declared_order }
+    }
+
+    fn push(&mut self, owner: Owner, check: Check) {
+        self.all.push(Step { stage: self.stage, owner, check });
+    }
+
+    fn group(&mut self, owner: Owner, filters: &[Filter], group: Group) {
+        let declared_order = self.declared_order && matches!(owner, Owner::Rule | Owner::Backend(_));
+        for index in select(filters, group, declared_order) {
+            let stage = match (self.stage, &filters[index]) {
+                (Stage::Access, Filter::BasicAuth(_)) => Stage::Password,
+                (Stage::Access, Filter::Redirect(_) | Filter::Rules(_)) => Stage::Redirect,
+                (stage, _) => stage,
+            };
+            if Reserved::by(&filters[index]).is_some() {
+                self.all.push(Step { stage, owner, check: Check::Reserve(index) });
+            }
+            self.all.push(Step { stage, owner, check: Check::Filter(index) });
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! Takes one request through the steps of a plan.
+
+use super::check::{self, Context};
+use super::need::{Need, Outcome, Request};
+use super::plan::{Check, GatewayPlan, Owner, PLAIN, Stage, Step};
+use super::replies::direct_response;
+use crate::credential::Reserved;
+use crate::local_reply::RULE_BROKEN;
+use crate::snapshot::{DirectResponse, ErrorPages, Filter, PolicyScope};
+use crate::table::{AppliedPolicy, Matched, Table};
+
+/// Which steps of a plan run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Phase {
+    /// The restrictions of the rule that the table has made for a listener filter.
+    ListenerFilter,
+    /// Everything before the choice of a backend.
+    Admission,
+    /// Only the policies' changes to the response, for a request that is already refused.
+    Settings,
+    /// The admission of an authentication subrequest to another host.
+    Subrequest,
+    /// The same on the client's own host. Of the rule's own access filters only the password is checked: such a path is
+    /// often open only to the proxy itself.
+    OwnHostSubrequest,
+    /// Everything after the choice of the backend with this index.
+    Forwarding(usize),
+}
+
+impl Phase {
+    fn includes(self, step: &Step) -> bool {
+        match self {
+            Phase::ListenerFilter => matches!(step.stage, Stage::Policies | Stage::Access | Stage::Password),
+            Phase::Admission => true,
+            Phase::Settings => step.owner == Owner::Settings,
+            Phase::Subrequest => step.stage != Stage::Entry,
+            Phase::OwnHostSubrequest => !matches!(step.stage, Stage::Entry | Stage::Access),
+            Phase::Forwarding(chosen) => !matches!(step.owner, Owner::Backend(index) if index != chosen),
+        }
+    }
+}
+
+/// What earlier steps have decided for later ones. It passes from each [`Run`] of a request to the next.
+#[derive(Clone, Copy, Default)]
+pub struct Progress<'t> {
+    /// That of the outermost policy. It is sent once all restrictions have admitted the request.
+    direct_response: Option<&'t DirectResponse>,
+    error_pages: Option<&'t ErrorPages>,
+    /// The current step belongs to the Gateway's operator, and not to the route's owner.
+    is_at_operator_step: bool,
+}
+
+impl<'t> Progress<'t> {
+    /// The rule's own error pages, if they apply. They must not serve what the Gateway's operator refuses.
+    #[inline]
+    pub fn error_pages(&self) -> Option<&'t ErrorPages> {
+        self.error_pages.filter(|_| !self.is_at_operator_step)
+    }
+
+    /// Whether an earlier run has left work for the next, even if its rule has no steps.
+    #[inline]
+    pub fn is_pending(&self) -> bool {
+        self.direct_response.is_some()
+    }
+}
+
+/// The position of a request in the plan of its rule.
+pub struct Run<'t> {
+    context: Context<'t>,
+    phase: Phase,
+    steps: &'t [Step],
+    /// The Gateway's steps, which come before the remaining `steps`.
+    inserted: &'t [Step],
+    passed: &'t [AppliedPolicy],
+    exempt: Option<Owner>,
+    progress: Progress<'t>,
+}
+
+impl<'t> Run<'t> {
+    /// Starts a phase.
+    pub fn new(
+        table: &'t Table,
+        gateway: Option<&'t GatewayPlan>,
+        matched: &'t Matched<'t>,
+        phase: Phase,
+        progress: Progress<'t>,
+    ) -> Self {
+        let plan = matched.action.plan.as_deref().unwrap_or_else(|| &PLAIN);
+        let steps = if let Phase::Forwarding(_) = phase { &plan.forwarding } else { &plan.admission };
+        let context = Context { table, gateway, matched };
+        Run { context, phase, steps, inserted: &[], passed: &[], exempt: None, progress }
+    }
+
+    /// For a subrequest, skips the policies that have admitted the client's request already.
+    pub fn skipping(self, passed: &'t [AppliedPolicy]) -> Self {
+        Run { passed, ..self }
+    }
+
+    /// What the steps so far have decided.
+    pub fn progress(&self) -> Progress<'t> {
+        self.progress
+    }
+
+    /// Runs checks up to the next need. Returns `None` once the request has passed all steps.
+    ///
+    /// # Errors
+    /// The reply that ends the request.
+    pub fn next_need(&mut self, request: &dyn Request) -> Outcome<'t> {
+        while let Some(step) = self.inserted.split_off_first().or_else(|| self.steps.split_off_first()) {
+            let policy = self.policy(step.owner);
+            let is_passed = policy.is_some_and(|policy| self.passed.iter().any(|passed| passed.key == policy.key));
+            let is_exempt = self.exempt == Some(step.owner) && !matches!(step.check, Check::Reserve(_));
+            if is_passed || is_exempt || !self.phase.includes(step) {
+                continue;
+            }
+            self.progress.is_at_operator_step =
+                step.owner == Owner::Gateway || policy.is_some_and(|policy| policy.scope < PolicyScope::Route);
+            if let Some(need) = self.check(step, request)? {
+                return Ok(Some(need));
+            }
+        }
+        self.progress.is_at_operator_step = false;
+        Ok(None)
+    }
+
+    /// What the steps that have not run would reserve. A refused request may still go to an error backend.
+    pub fn unreached(&self) -> impl Iterator<Item = Reserved<'t>> {
+        self.steps.iter().filter_map(|step| match step.check {
+            Check::Reserve(index) => Reserved::by(self.filter(step.owner, index)?),
+            _ => None,
+        })
+    }
+
+    fn policy(&self, owner: Owner) -> Option<&'t AppliedPolicy> {
+        let Owner::Policy(index) = owner else { return None };
+        self.context.matched.action.policies.as_ref()?.layers.get(index)
+    }
+
+    fn filter(&self, owner: Owner, index: usize) -> Option<&'t Filter> {
+        let action = self.context.matched.action;
+        match owner {
+            Owner::Gateway => self.context.gateway?.settings.filters.get(index),
+            Owner::Settings => action.policies.as_ref()?.settings.get(index),
+            Owner::Policy(_) => self.policy(owner)?.policy.filters.get(index),
+            Owner::Rule => action.filters.get(index),
+            Owner::Backend(backend) => action.backends.get(backend)?.filters.get(index),
+        }
+    }
+
+    fn check(&mut self, step: &'t Step, request: &dyn Request) -> Outcome<'t> {
+        let Context { gateway, matched, .. } = self.context;
+        match &step.check {
+            Check::RedirectWithoutTls(_) if request.has_tls() => Ok(None),
+            Check::RedirectIfInsecure(_) if request.is_secure() => Ok(None),
+            Check::Filter(index) | Check::RedirectWithoutTls(index) | Check::RedirectIfInsecure(index) => {
+                self.check_filter(step.owner, *index, request)
+            }
+            Check::Reserve(index) => Ok(self.filter(step.owner, *index).and_then(Reserved::by).map(Need::Reserve)),
+            Check::Exempt(exemptions) => {
+                self.exempt = exemptions.iter().any(|exemption| exemption.covers(request)).then_some(step.owner);
+                Ok(None)
+            }
+            Check::GatewaySteps => {
+                if let Some(GatewayPlan { plan, .. }) = gateway {
+                    self.inserted = if step.stage == Stage::Forwarding { &plan.forwarding } else { &plan.admission };
+                }
+                Ok(None)
+            }
+            Check::Closed => Err(RULE_BROKEN),
+            Check::RequestId if gateway.is_some_and(|gateway| gateway.settings.omit_request_id) => Ok(None),
+            Check::RequestId => Ok(Some(Need::RequestId)),
+            Check::Authorization => Ok(Some(Need::Authorization)),
+            Check::IngressHeaders => Ok(Some(Need::IngressHeaders)),
+            Check::RuleResult => check::rule_result(request),
+            Check::RuleHeaders => Ok(request.evaluated_rules().map(|_| Need::RuleHeaders)),
+            Check::RemoveCredentials => Ok(Some(Need::RemoveCredentials)),
+            Check::DirectResponse => match self.progress.direct_response {
+                Some(_) if matched.action.broken => Err(RULE_BROKEN),
+                Some(response) => Err(direct_response(response)),
+                None => Ok(None),
+            },
+        }
+    }
+
+    fn check_filter(&mut self, owner: Owner, index: usize, request: &dyn Request) -> Outcome<'t> {
+        let Context { table, matched, .. } = self.context;
+        let Some(filter) = self.filter(owner, index) else { return Err(RULE_BROKEN) };
+        match filter {
+            Filter::ResponseDefaults(headers) if owner == Owner::Settings => {
+                return Ok(Some(Need::PolicyHeaders(headers)));
+            }
+            Filter::DirectResponse(response) => _ = self.progress.direct_response.get_or_insert(response),
+            // A gRPC client cannot read a page, and a broken rule must say so.
+            Filter::ErrorPages(pages)
+                if !matched.action.broken && !table.is_rpc(matched.action, &request.parts().headers) =>
+            {
+                self.progress.error_pages.get_or_insert(pages);
+            }
+            _ => {}
+        }
+        self.context.check(filter, request)
+    }
+}

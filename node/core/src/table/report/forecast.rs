@@ -1,0 +1,297 @@
+//! Predicts the response to a routed request without sending it, for `meshctl explain`.
+//!
+//! It runs the admission plan that the proxy runs, and lists what may come of each need instead of fulfilling it.
+
+use std::net::IpAddr;
+
+use http::header::CONTENT_LENGTH;
+use http::{HeaderMap, StatusCode, request};
+
+use crate::admission::{ErrorResponse, Need, Page, Phase, Progress, Request, Run, check_unrouted, denied};
+use crate::evaluate::Plan;
+use crate::local_reply::{self, LocalReply};
+use crate::sanitize::Canonical;
+use crate::snapshot::{Authorities, Backend, BackendTarget, ExternalTarget, Key, Kind, Transport};
+use crate::table::{Denial, Endpoint, Flow, Matched, Origin, ServicePort, Table};
+
+/// The status and reason of a local reply.
+pub type Reply = (u16, &'static str);
+
+pub(super) fn summary(reply: LocalReply) -> Reply {
+    (reply.status.as_u16(), reply.reason)
+}
+
+/// The response that a request would get.
+#[derive(Debug, Default, PartialEq)]
+pub struct Forecast {
+    /// The local reply; `None` if the request can reach a pod. If the backends of a rule lead to different local
+    /// replies, it is the one of the backend with the highest weight.
+    pub reply: Option<Reply>,
+    /// Other local replies that the request can get.
+    pub possible: Vec<PossibleReply>,
+}
+
+/// A local reply that depends on chance, or on something that the table and the request do not show.
+#[derive(Debug, PartialEq)]
+pub struct PossibleReply {
+    /// The reply.
+    pub reply: Reply,
+    /// When the client gets it, such as `if the credentials are wrong`.
+    pub condition: String,
+    /// The percentage of requests that get it, if backend weights decide that.
+    pub percent: Option<f64>,
+}
+
+/// A sanitized request and the rule that it matched.
+pub(super) struct RoutedRequest<'a> {
+    pub(super) table: &'a Table,
+    pub(super) gateway: &'a Key,
+    pub(super) port: u16,
+    pub(super) matched: Matched<'a>,
+    pub(super) parts: &'a request::Parts,
+    pub(super) canonical: &'a Canonical,
+    /// The client's address, as reported by trusted proxies if there are any.
+    pub(super) client: Option<IpAddr>,
+    /// Whether the client uses TLS, which a trusted proxy may have terminated.
+    pub(super) secure: bool,
+    /// Whether this peer terminates the client's TLS.
+    pub(super) tls: bool,
+    /// The result of its request rules.
+    pub(super) plan: Option<Plan<'a>>,
+    /// The rules of the listener's filters.
+    pub(super) before_routing: Vec<Matched<'a>>,
+    /// The reply of the table, if `matched` is the listener's rule for requests without a route.
+    pub(super) unrouted: Option<LocalReply>,
+}
+
+impl Forecast {
+    /// The response to a request that has no rule at all.
+    pub(super) fn unrouted(table: &Table, gateway: &Key, client: Option<IpAddr>, headers: &HeaderMap) -> Self {
+        let mut forecast = Forecast { reply: Some(summary(local_reply::no_route())), possible: Vec::new() };
+        match table.gateway_traffic(gateway).map(|traffic| check_unrouted(traffic, client, headers)) {
+            Some(Err(reply)) => forecast.reply = Some(summary(reply)),
+            Some(Ok(Some(Need::Address { refusal, condition }))) => {
+                let condition = condition.to_owned();
+                forecast.possible.push(PossibleReply { reply: summary(*refusal), condition, percent: None });
+            }
+            _ => {}
+        }
+        forecast
+    }
+}
+
+impl RoutedRequest<'_> {
+    pub(super) fn forecast(&self) -> Forecast {
+        let rewritten = self.plan.as_ref().and_then(|plan| plan.path.as_ref());
+        let mut prediction = Prediction {
+            request: self,
+            parts: self.parts.clone(),
+            path: rewritten.unwrap_or(&self.canonical.path).clone(),
+            may_have_password: false,
+            rules: None,
+            progress: Progress::default(),
+            possible: Vec::new(),
+        };
+        let reply = prediction.serve().err().and_then(|reply| {
+            prediction.consider_browser(&reply);
+            prediction.after_error_pages(reply)
+        });
+        if let Some(pages) = prediction.progress.error_pages().filter(|pages| pages.intercept && reply.is_none())
+            && self.table.error_backend(self.matched.action).is_none()
+        {
+            let condition = format!("if the backend responds with one of {:?}", pages.codes);
+            prediction.may_get(local_reply::NO_ERROR_PAGE, condition);
+        }
+        Forecast { reply, possible: prediction.possible }
+    }
+
+    fn authorize(&self, endpoint: &Endpoint, path: &str) -> Result<(), Denial> {
+        if !self.table.has_policies(self.is_captured()) {
+            return Ok(());
+        }
+        let origin = match self.client.filter(|_| self.is_captured()) {
+            Some(client) => Origin::Client(client),
+            None => Origin::Gateways(std::slice::from_ref(self.gateway)),
+        };
+        let (to, node) = (endpoint.address, endpoint.node.as_deref());
+        let flow = Flow { origin, to, transport: Transport::Tcp, node, to_own_node: false };
+        self.table.judge(&flow).of_request(self.parts.method.as_str(), path)
+    }
+
+    pub(super) fn is_captured(&self) -> bool {
+        self.gateway.kind == Kind::Frontend
+    }
+}
+
+/// An explained request on its way through the plan.
+pub(super) struct Prediction<'a> {
+    pub(super) request: &'a RoutedRequest<'a>,
+    /// The head, with the changes of the steps so far.
+    pub(super) parts: request::Parts,
+    /// The path, likewise.
+    pub(super) path: String,
+    /// A password may have admitted the client in place of an authorization service.
+    pub(super) may_have_password: bool,
+    /// The result of the request rules, once the request is routed.
+    rules: Option<&'a Plan<'a>>,
+    progress: Progress<'a>,
+    possible: Vec<PossibleReply>,
+}
+
+impl Request for Prediction<'_> {
+    fn parts(&self) -> &request::Parts {
+        &self.parts
+    }
+
+    fn canonical(&self) -> &Canonical {
+        self.request.canonical
+    }
+
+    fn client(&self) -> Option<IpAddr> {
+        self.request.client
+    }
+
+    fn has_tls(&self) -> bool {
+        self.request.tls
+    }
+
+    fn is_secure(&self) -> bool {
+        self.request.secure
+    }
+
+    fn public_port(&self) -> u16 {
+        self.request.port
+    }
+
+    fn declared_length(&self) -> u64 {
+        self.parts.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok()).unwrap_or(0)
+    }
+
+    fn evaluated_rules(&self) -> Option<&Plan<'_>> {
+        self.rules
+    }
+
+    fn has_valid_password(&self) -> bool {
+        false
+    }
+}
+
+impl<'a> Prediction<'a> {
+    pub(super) fn may_get(&mut self, reply: LocalReply, condition: impl Into<String>) {
+        let Some(reply) = self.after_error_pages(reply) else { return };
+        let possible = PossibleReply { reply, condition: condition.into(), percent: None };
+        if !self.possible.contains(&possible) {
+            self.possible.push(possible);
+        }
+    }
+
+    /// What the client gets for a reply of the current step. Returns `None` for a page, which comes from a pod.
+    fn after_error_pages(&self, reply: LocalReply) -> Option<Reply> {
+        let RoutedRequest { table, matched, .. } = self.request;
+        match self.progress.page(matched.action, self, reply.status.as_u16(), ErrorResponse::Local(reply.reason)) {
+            Some(Page::Response(_)) if table.error_backend(matched.action).is_some() => None,
+            Some(Page::Response(_)) => Some(summary(local_reply::NO_ERROR_PAGE)),
+            Some(Page::Body(_)) | None => Some(summary(reply)),
+        }
+    }
+
+    fn run(&mut self, rule: &'a Matched<'a>, phase: Phase) -> Result<(), LocalReply> {
+        let RoutedRequest { table, gateway, .. } = self.request;
+        let mut run = Run::new(table, table.gateway_plan(gateway, rule.route), rule, phase, self.progress);
+        loop {
+            let outcome = run.next_need(self);
+            self.progress = run.progress();
+            let Some(need) = outcome? else { return Ok(()) };
+            self.consider(need)?;
+        }
+    }
+
+    fn serve(&mut self) -> Result<(), LocalReply> {
+        let request = self.request;
+        for rule in &request.before_routing {
+            self.run(rule, Phase::ListenerFilter)?;
+        }
+        self.rules = request.plan.as_ref();
+        if request.unrouted.as_ref().is_none_or(|reply| reply.status == StatusCode::NOT_FOUND) {
+            self.run(&request.matched, Phase::Admission)?;
+        }
+        request.unrouted.clone().map_or_else(|| self.dispatch(), Err)
+    }
+
+    /// Follows the request to every backend that can be chosen.
+    fn dispatch(&mut self) -> Result<(), LocalReply> {
+        let action = self.request.matched.action;
+        if action.broken {
+            return Err(local_reply::RULE_BROKEN);
+        }
+        let parts = self.parts.clone();
+        let path = self.path.clone();
+        let mut results = Vec::new();
+        for (index, backend) in action.backends.iter().enumerate().filter(|(_, backend)| backend.weight > 0) {
+            results.push((backend, self.send(index, backend)));
+            self.parts.clone_from(&parts);
+            self.path.clone_from(&path);
+        }
+        let (_, heaviest) = results.iter().max_by_key(|(backend, _)| backend.weight).ok_or(local_reply::NO_BACKEND)?;
+        let result = if results.iter().any(|(_, result)| result.is_ok()) { Ok(()) } else { heaviest.clone() };
+        let shown = result.clone().err().and_then(|reply| self.after_error_pages(reply));
+        let total: f64 = results.iter().map(|(backend, _)| f64::from(backend.weight)).sum();
+        for (backend, other) in results {
+            let other = other.err().and_then(|reply| self.after_error_pages(reply));
+            let Some(reply) = other.filter(|_| other != shown) else { continue };
+            let condition = format!("if the backend {} is chosen", backend.target.reference());
+            let percent = Some(100.0 * f64::from(backend.weight) / total);
+            self.possible.push(PossibleReply { reply, condition, percent });
+        }
+        result
+    }
+
+    fn send(&mut self, index: usize, backend: &Backend) -> Result<(), LocalReply> {
+        let RoutedRequest { table, matched, .. } = self.request;
+        let destination = table.resolve_or_fallback(matched.action, backend)?;
+        self.run(matched, Phase::Forwarding(index))?;
+        match destination {
+            (_, Some(port)) => self.send_to_service(backend, port),
+            (BackendTarget::External(target), None) => self.send_outside(target),
+            (_, None) => Err(local_reply::BACKEND_INVALID),
+        }
+    }
+
+    fn send_to_service(&mut self, backend: &Backend, port: &ServicePort) -> Result<(), LocalReply> {
+        let request = self.request;
+        if let Some(Authorities::Bundles(keys)) = port.tls.as_ref().map(|tls| &tls.authorities)
+            && keys.iter().all(|key| request.table.trust_bundle(key).is_none())
+        {
+            return Err(local_reply::BACKEND_UNTRUSTED);
+        }
+        if port.endpoints.is_empty() {
+            return Err(local_reply::NO_ENDPOINTS);
+        }
+        let denials: Vec<_> = port.endpoints.iter().filter_map(|to| request.authorize(to, &self.path).err()).collect();
+        // The proxy waits for an unknown pod, so that denial outlasts the others.
+        let Some(denial) = denials.iter().find(|denial| **denial == Denial::UnknownPod).or(denials.first()) else {
+            return Ok(());
+        };
+        let denying = denials.len();
+        let all = port.endpoints.len();
+        if denying == all {
+            return Err(denied(denial.name()));
+        }
+        let name = backend.target.reference();
+        let condition = format!("if every attempt goes to a pod of {name} that denies it ({denying} of {all} do)");
+        self.may_get(denied(denial.name()), condition);
+        Ok(())
+    }
+
+    /// Only the peer that serves a request knows the addresses of a host outside the cluster.
+    fn send_outside(&mut self, target: &ExternalTarget) -> Result<(), LocalReply> {
+        if target.refusal().is_some() {
+            return Err(local_reply::ADDRESS_REFUSED);
+        }
+        if target.address().is_none() {
+            self.may_get(local_reply::UNRESOLVED, format!("if DNS has no address for {}", target.host));
+        }
+        self.may_get(local_reply::ADDRESS_REFUSED, format!("if {} has no address that the class allows", target.host));
+        Ok(())
+    }
+}
