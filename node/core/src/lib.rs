@@ -25,6 +25,7 @@ pub mod htpasswd;
 pub mod intent;
 pub mod limit;
 pub mod local_reply;
+mod precedence;
 pub mod printable;
 pub mod replica;
 pub mod route_regex;

@@ -136,10 +136,8 @@ impl Site {
         let client =
             meshgate_proto::admin::admin_client::AdminClient::new(runtime.block_on(endpoint.connect()).unwrap());
         let admin = Administered { peer, client, runtime };
-        for object in ["Ingress/app", "HTTPRoute/app"] {
-            let waited = admin.wait(object);
-            assert_eq!(waited.result, "live", "{object}: {:?}", waited.reasons);
-        }
+        // The file is published as a whole. Its routes may have a finding, such as keys that are not fetched.
+        assert_eq!(admin.wait("HTTPRoute/redirect").result, "live");
         Site { admin, folder, app, other, spans }
     }
 

@@ -62,7 +62,7 @@ fn gateway_key() -> Key {
 }
 
 fn policy_key(index: usize) -> Key {
-    Key::new(Kind::RoutePolicy, "shop", &*format!("policy-{index}"))
+    Key::new(Kind::RoutePolicy, "shop", &format!("policy-{index}"))
 }
 
 fn target() -> BackendTarget {

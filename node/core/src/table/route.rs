@@ -9,8 +9,8 @@ use super::applied::AppliedPolicies;
 use super::mismatch::Mismatch;
 use super::rpc::RpcNames;
 use super::{Action, FEATURES, RequestHead, RuleExtension, query};
-use crate::compile::precedence::{Precedence, precedence};
 use crate::filter::MatchedPath;
+use crate::precedence::{Precedence, precedence};
 use crate::route_regex::{RegexCache, RegexContext, RouteRegex};
 use crate::sanitize::path;
 use crate::snapshot::{

@@ -143,7 +143,13 @@ async fn clients_say_who_they_are() {
     let users = Passwords::Sealed(seal.seal("", file.into()).unwrap());
     let auth = Filter::BasicAuth(BasicAuth { realm: "shop".into(), users, any_of: None });
     let (mut mesh, address) = one(&[("a", &backend)], vec![filtered("/", "a", auth.clone())]).await;
-    assert_eq!(get(address, "http://s/x").await.status, 500, "nobody is let in without the key");
+    let password = [("authorization", "Basic Ym9iOnBhc3N3b3Jk")];
+    assert_eq!(
+        crate::route_policies::send(address, "/x", &password).await.status,
+        500,
+        "nobody is let in without the key"
+    );
+    assert_eq!(get(address, "http://s/x").await.status, 401);
     let key_hash = mesh.keys.keep(&key).unwrap();
     let names = Certificate { chain: Vec::new(), key_hash, dns_names: Vec::new(), not_after: i64::MAX };
     mesh.resources.put(session::sealing_key(), Resource::Certificate(names));
