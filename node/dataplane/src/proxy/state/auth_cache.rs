@@ -1,13 +1,14 @@
 //! Keeps the responses of authorization services, for filters that ask for it.
 
-use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use http::header::{CACHE_CONTROL, EXPIRES, SET_COOKIE, VARY};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use parking_lot::Mutex;
+use quick_cache::Weighter;
+use quick_cache::unsync::Cache;
 
 /// The most memory that the cache takes.
 const MAX_BYTES: usize = 32 * 1024 * 1024;
@@ -19,7 +20,7 @@ const MAX_ENTRY: usize = 32 * 1024;
 const OVERHEAD: usize = 160;
 
 /// The cache that all threads share, so that a client's next request finds the response on any of them.
-pub(crate) static AUTH_CACHE: AuthCache = AuthCache::new(MAX_BYTES);
+pub(crate) static AUTH_CACHE: LazyLock<AuthCache> = LazyLock::new(|| AuthCache::new(MAX_BYTES));
 
 /// The head of an authorization service's response.
 pub(crate) struct AuthResponse {
@@ -28,7 +29,7 @@ pub(crate) struct AuthResponse {
 }
 
 /// A cryptographic digest, so that no credentials are kept and no client can produce another's key.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) struct CacheKey([u8; 32]);
 
 impl CacheKey {
@@ -49,32 +50,31 @@ impl CacheKey {
     }
 }
 
-type Entries = BTreeMap<CacheKey, (Instant, Arc<AuthResponse>)>;
-
-/// Two generations of entries. When the new one has half of the memory, the old one is dropped.
-pub(crate) struct AuthCache {
-    budget: usize,
-    generations: Mutex<Generations>,
+struct Entry {
+    response: Arc<AuthResponse>,
+    expires: Instant,
+    /// An estimate of its memory.
+    bytes: usize,
 }
 
-struct Generations {
-    new: Entries,
-    new_bytes: usize,
-    old: Entries,
+struct ByMemory;
+
+impl Weighter<CacheKey, Entry> for ByMemory {
+    fn weight(&self, _: &CacheKey, entry: &Entry) -> u64 {
+        entry.bytes as u64
+    }
 }
+
+/// When it is full, responses that are not in use make room.
+pub(crate) struct AuthCache(Mutex<Cache<CacheKey, Entry, ByMemory>>);
 
 impl AuthCache {
-    const fn new(budget: usize) -> Self {
-        AuthCache {
-            budget,
-            generations: Mutex::new(Generations { new: Entries::new(), new_bytes: 0, old: Entries::new() }),
-        }
+    fn new(max_bytes: usize) -> Self {
+        AuthCache(Mutex::new(Cache::with_weighter(max_bytes as u64, ByMemory)))
     }
 
     pub(crate) fn get(&self, key: CacheKey, now: Instant) -> Option<Arc<AuthResponse>> {
-        let all = self.generations.lock();
-        let (expires, response) = all.new.get(&key).or_else(|| all.old.get(&key))?;
-        (now < *expires).then(|| Arc::clone(response))
+        self.0.lock().get(&key).filter(|entry| now < entry.expires).map(|entry| Arc::clone(&entry.response))
     }
 
     /// Keeps a response for the lifetime of its status, unless its headers forbid that.
@@ -90,17 +90,7 @@ impl AuthCache {
             .iter()
             .filter_map(|(name, value)| Some((name.clone(), HeaderValue::from_bytes(value.as_bytes()).ok()?)));
         let response = Arc::new(AuthResponse { status: *status, headers: copies.collect() });
-        let mut all = self.generations.lock();
-        let mut dropped = Entries::new();
-        if all.new_bytes + bytes > self.budget / 2 {
-            let full = std::mem::take(&mut all.new);
-            (dropped, all.new_bytes) = (std::mem::replace(&mut all.old, full), 0);
-        }
-        all.new_bytes += bytes;
-        all.new.insert(key, (expires, response));
-        // Other threads do not wait while a generation is freed.
-        drop(all);
-        drop(dropped);
+        self.0.lock().insert(key, Entry { response, expires, bytes });
     }
 }
 
@@ -162,10 +152,15 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_responses_give_way() {
-        let (cache, now) = (AuthCache::new(20 * OVERHEAD), Instant::now());
-        (0..100).for_each(|client| cache.put(CacheKey::of(client), &response(200, ""), &MINUTE, now));
-        let kept: Vec<i32> = (0..100).filter(|client| cache.get(CacheKey::of(client), now).is_some()).collect();
-        assert_eq!(kept, Vec::from_iter(80..100));
+    fn a_flood_of_responses_is_bounded_and_keeps_those_in_use() {
+        let cache = AuthCache::new(20 * OVERHEAD);
+        let now = Instant::now();
+        let has = |client: &i32| cache.get(CacheKey::of(client), now).is_some();
+        for client in 0..100 {
+            cache.put(CacheKey::of(client), &response(200, ""), &MINUTE, now);
+            assert!(has(&0));
+        }
+        assert!(has(&99));
+        assert_eq!((0..100).filter(has).count(), 20);
     }
 }

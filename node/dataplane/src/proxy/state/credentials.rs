@@ -3,7 +3,7 @@
 //! Password hashes are slow by design, so they are computed on blocking threads, a few at a time. Valid credentials are
 //! cached as digests under a random key.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
@@ -15,6 +15,7 @@ use md5::{Digest as _, Md5};
 use meshgate_core::htpasswd::{self, Scheme};
 use meshgate_identity::{PASSWORDS, Seal};
 use parking_lot::Mutex;
+use quick_cache::unsync::Cache;
 use tokio::sync::Semaphore;
 
 /// The most hashes that are computed concurrently.
@@ -61,13 +62,13 @@ impl Users {
 /// One thread's cache of valid credentials.
 pub struct CredentialCache {
     key: [u8; 32],
-    valid: Mutex<HashSet<[u8; 32]>>,
+    valid: Mutex<Cache<[u8; 32], ()>>,
     queue: &'static HashQueue,
 }
 
 impl Default for CredentialCache {
     fn default() -> Self {
-        CredentialCache { key: rand::random(), valid: Mutex::default(), queue: &HASH_QUEUE }
+        CredentialCache { key: rand::random(), valid: Mutex::new(Cache::new(MAX_CACHED)), queue: &HASH_QUEUE }
     }
 }
 
@@ -78,7 +79,7 @@ impl CredentialCache {
         let Some(value) = headers.get(header::AUTHORIZATION) else { return Some(false) };
         let mut hasher = blake3::Hasher::new_keyed(&self.key);
         let digest = *hasher.update(&users.digest).update(value.as_bytes()).finalize().as_bytes();
-        if self.valid.lock().contains(&digest) {
+        if self.valid.lock().get(&digest).is_some() {
             return Some(true);
         }
         let Some((name, password)) = credentials(value) else { return Some(false) };
@@ -88,11 +89,7 @@ impl CredentialCache {
         let fits = self.queue.verify(users.digest, to_check.clone(), password).await?;
         let right = fits && hash.is_some();
         if right {
-            let mut cache = self.valid.lock();
-            if cache.len() >= MAX_CACHED {
-                cache.clear();
-            }
-            cache.insert(digest);
+            self.valid.lock().insert(digest, ());
         }
         Some(right)
     }

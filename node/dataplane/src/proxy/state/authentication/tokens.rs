@@ -1,12 +1,13 @@
 //! One thread's cache of verified tokens. It outlives routing tables, so that a change of endpoints does not empty it.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use http::{HeaderName, HeaderValue};
 use meshgate_core::snapshot::ClaimRules;
 use meshgate_identity::jwt::Claims;
 use parking_lot::Mutex;
+use quick_cache::Weighter;
+use quick_cache::unsync::Cache;
 
 /// The most memory that one thread's cache uses, in bytes.
 const MAX_CACHE_BYTES: usize = 16 * 1024 * 1024;
@@ -22,66 +23,53 @@ pub(crate) struct VerifiedToken {
     /// The headers for the backend.
     pub headers: Vec<(HeaderName, HeaderValue)>,
     expires: Option<u64>,
+    /// An estimate of its memory, in bytes.
+    memory: usize,
 }
 
 impl VerifiedToken {
     pub(crate) fn new(claims: Claims, rules: &ClaimRules) -> Self {
         let header = |(claim, name): &(String, HeaderName)| Some((name.clone(), claims.header_value(claim)?));
+        let headers: Vec<_> = rules.to_headers.iter().filter_map(header).collect();
+        let header_bytes: usize = headers.iter().map(|header| size_of_val(header) + header.1.len()).sum();
         VerifiedToken {
             is_permitted: rules.require.iter().all(|requirement| claims.satisfies(requirement)),
-            headers: rules.to_headers.iter().filter_map(header).collect(),
+            headers,
+            memory: ENTRY_BYTES + claims.memory() + header_bytes,
             expires: claims.expires(),
             claims: Arc::new(claims),
         }
-    }
-
-    fn memory(&self) -> usize {
-        let headers = self.headers.iter().map(|header| size_of_val(header) + header.1.len());
-        ENTRY_BYTES + self.claims.memory() + headers.sum::<usize>()
     }
 }
 
 /// A digest of a token, its filter's settings and their keys. A change to any of them misses the cache.
 pub(crate) type TokenDigest = [u8; 32];
 
-type Generation = HashMap<TokenDigest, Arc<VerifiedToken>, foldhash::fast::RandomState>;
+/// When it is full, tokens that are not in use make room.
+pub(crate) struct TokenCache(Mutex<Cache<TokenDigest, Arc<VerifiedToken>, ByMemory>>);
 
-/// Keeps two generations. When the newer one is full, the tokens that were not used during it are dropped.
-#[derive(Default)]
-pub(crate) struct TokenCache(Mutex<Generations>);
+struct ByMemory;
 
-#[derive(Default)]
-struct Generations {
-    newer: Generation,
-    newer_bytes: usize,
-    older: Generation,
+impl Weighter<TokenDigest, Arc<VerifiedToken>> for ByMemory {
+    fn weight(&self, _: &TokenDigest, token: &Arc<VerifiedToken>) -> u64 {
+        token.memory as u64
+    }
+}
+
+impl Default for TokenCache {
+    fn default() -> Self {
+        TokenCache(Mutex::new(Cache::with_weighter(MAX_CACHE_BYTES as u64, ByMemory)))
+    }
 }
 
 impl TokenCache {
     /// The token, unless it has expired at the Unix time `now`.
     pub(crate) fn get(&self, digest: &TokenDigest, now: u64) -> Option<Arc<VerifiedToken>> {
-        let mut generations = self.0.lock();
-        let token = generations.newer.get(digest).cloned().or_else(|| {
-            let token = generations.older.remove(digest)?;
-            generations.insert(*digest, Arc::clone(&token));
-            Some(token)
-        });
-        token.filter(|token| token.expires.is_none_or(|expires| now < expires))
+        self.0.lock().get(digest).filter(|token| token.expires.is_none_or(|expires| now < expires)).cloned()
     }
 
     pub(crate) fn insert(&self, digest: TokenDigest, token: Arc<VerifiedToken>) {
         self.0.lock().insert(digest, token);
-    }
-}
-
-impl Generations {
-    fn insert(&mut self, digest: TokenDigest, token: Arc<VerifiedToken>) {
-        let bytes = token.memory();
-        if self.newer_bytes + bytes > MAX_CACHE_BYTES / 2 {
-            (self.older, self.newer_bytes) = (std::mem::take(&mut self.newer), 0);
-        }
-        self.newer_bytes += bytes;
-        self.newer.insert(digest, token);
     }
 }
 
@@ -108,8 +96,7 @@ mod tests {
             cache.insert(blake3::hash(&index.to_be_bytes()).into(), Arc::clone(&large));
             assert!(cache.get(&[1; 32], 0).is_some());
         }
-        let generations = cache.0.lock();
-        let bytes: usize = generations.newer.values().chain(generations.older.values()).map(|t| t.memory()).sum();
+        let bytes: usize = cache.0.lock().iter().map(|(_, token)| token.claims.memory()).sum();
         assert!(bytes <= MAX_CACHE_BYTES, "{bytes}");
     }
 }
