@@ -35,6 +35,16 @@ impl TraceService for Collector {
     }
 }
 
+/// Returns the collector's URL, and the spans that it receives.
+async fn start_collector() -> (String, mpsc::Receiver<Span>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    let (sender, spans) = mpsc::channel(2_000);
+    let server = tonic::transport::Server::builder().add_service(TraceServiceServer::new(Collector(sender)));
+    tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
+    (endpoint, spans)
+}
+
 fn attributes(span: &Span) -> HashMap<&str, String> {
     let text = |value: &Value| match value {
         Value::StringValue(text) => text.clone(),
@@ -53,12 +63,7 @@ fn parent(answer: &Bytes) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_sampled_request_is_a_span_between_its_client_and_its_backend() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let endpoint = format!("http://{}", listener.local_addr().unwrap());
-    let (sender, mut spans) = mpsc::channel(16);
-    let server = tonic::transport::Server::builder().add_service(TraceServiceServer::new(Collector(sender)));
-    tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
-
+    let (endpoint, mut spans) = start_collector().await;
     let a = Backend::start("a").await;
     let options = Options { spans: Some(Spans::open(&endpoint, 0.0, "n1").unwrap()).into(), ..Options::default() };
     let (mesh, address) = one_with(options, &[("a", &a)], vec![prefix("/", "a")]).await;
@@ -108,4 +113,15 @@ async fn a_new_trace_drops_the_clients_tracestate() {
         spans.begin(&mut parts);
         assert_eq!(parts.headers.get_all("tracestate").iter().count(), if kept { 2 } else { 0 }, "{parent:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn waiting_spans_are_exported_at_shutdown() {
+    let (endpoint, received) = start_collector().await;
+    let spans = Spans::open(&endpoint, 1.0, "n1").unwrap();
+    for _ in 0..1_200 {
+        spans.begin(&mut http::Request::new(()).into_parts().0);
+    }
+    drop(spans);
+    assert_eq!(received.len(), 1_200);
 }

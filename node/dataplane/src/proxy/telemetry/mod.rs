@@ -7,6 +7,7 @@ pub(crate) mod mesh_metrics;
 pub mod metrics;
 pub(crate) mod shortage;
 mod span_export;
+mod span_queue;
 pub(crate) mod spans;
 pub(crate) mod stream_metrics;
 pub mod watch;

@@ -3,26 +3,24 @@
 
 mod gateway;
 
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::SystemTime;
 
 use anyhow::Context as _;
 use http::{HeaderMap, HeaderValue, request};
 use opentelemetry::propagation::{Extractor, TextMapPropagator as _};
 use opentelemetry::trace::{Span as _, SpanKind, Status, TraceContextExt as _, Tracer as _, TracerProvider as _};
 use opentelemetry::{Context, KeyValue, Value};
-use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::propagation::TraceContextPropagator;
-use opentelemetry_sdk::resource::EnvResourceDetector;
-use opentelemetry_sdk::trace::{
-    BatchConfigBuilder, BatchSpanProcessor, Sampler, SdkTracer, SdkTracerProvider, Span as Recorded,
-};
+use opentelemetry_sdk::trace::{Sampler, SdkTracer, SdkTracerProvider, Span as Recorded};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 
 use super::access_log::text;
 pub(crate) use super::span_export::EXPORT_TIMEOUT;
-use super::span_export::Exporter;
-pub(crate) use gateway::Batch;
+use super::span_export::ExportThread;
+pub(crate) use super::span_queue::Batch;
+use super::span_queue::{QueueLimits, SpanQueue};
 pub use gateway::GatewaySpans;
 
 /// The name of the instrumentation scope.
@@ -37,20 +35,19 @@ const TRACESTATE: &str = "tracestate";
 /// The most spans that may wait for export. Further ones are dropped.
 const QUEUE: usize = 8_192;
 
-/// How often spans are exported.
-const EXPORT_INTERVAL: Duration = Duration::from_secs(1);
-
 /// Creates spans. Queued spans are flushed on drop.
 pub struct Spans {
     tracer: SdkTracer,
     sample_ratio: f64,
     export_failures: Counter,
-    _provider: SdkTracerProvider,
+    queue: Arc<SpanQueue>,
+    _export: ExportThread,
 }
 
 /// The span of one request, sent when it is dropped.
 pub struct Span {
     recorded: Recorded,
+    queue: Arc<SpanQueue>,
     /// Set if the span goes to a Gateway's own collector.
     destination: Option<Box<gateway::Destination>>,
 }
@@ -69,24 +66,17 @@ impl Extractor for HeaderExtractor<'_> {
 }
 
 impl Spans {
-    /// Starts exporting the spans of `node`. The collector need not be reachable yet. Must be called inside the Tokio
-    /// runtime that will run the exporter.
+    /// Starts exporting the spans of `node`. The collector need not be reachable yet.
     ///
     /// # Errors
     /// `endpoint` is not a valid URL, or it is an `https` URL and no CA can be loaded.
     pub fn open(endpoint: &str, sample_ratio: f64, node: &str) -> anyhow::Result<Spans> {
         let export_failures = Counter::default();
-        let exporter = Exporter::new(endpoint, export_failures.clone());
-        let exporter = exporter.with_context(|| format!("traces.endpoint: {endpoint}"))?;
-        let config =
-            BatchConfigBuilder::default().with_max_queue_size(QUEUE).with_scheduled_delay(EXPORT_INTERVAL).build();
-        let processor = BatchSpanProcessor::builder(exporter).with_batch_config(config).build();
-        let provider = SdkTracerProvider::builder()
-            .with_span_processor(processor)
-            .with_sampler(Sampler::ParentBased(Box::new(Sampler::TraceIdRatioBased(sample_ratio))))
-            .with_resource(resource(node, None))
-            .build();
-        Ok(Spans { tracer: provider.tracer(SCOPE), sample_ratio, export_failures, _provider: provider })
+        let queue = Arc::new(SpanQueue::new(QueueLimits { collectors: 1, spans: QUEUE, bytes: usize::MAX }));
+        let export = ExportThread::start(endpoint, node, Arc::clone(&queue), export_failures.clone());
+        let export = export.with_context(|| format!("traces.endpoint: {endpoint}"))?;
+        let tracer = tracer(Sampler::ParentBased(Box::new(Sampler::TraceIdRatioBased(sample_ratio))));
+        Ok(Spans { tracer, sample_ratio, export_failures, queue, _export: export })
     }
 
     /// Registers the exporter's metrics.
@@ -99,8 +89,13 @@ impl Spans {
     /// context, the header is also set for an unsampled request, to pass the sampling decision on.
     pub fn begin(&self, parts: &mut request::Parts) -> Option<Span> {
         let recorded = start(&self.tracer, None, &parent_of(parts), parts)?;
-        Some(Span { recorded, destination: None })
+        Some(Span { recorded, queue: Arc::clone(&self.queue), destination: None })
     }
+}
+
+/// A tracer that exports nothing itself. A [`Span`] queues its data when it ends.
+fn tracer(sampler: Sampler) -> SdkTracer {
+    SdkTracerProvider::builder().with_sampler(sampler).build().tracer(SCOPE)
 }
 
 /// The trace context that the client sent.
@@ -130,21 +125,6 @@ fn start(tracer: &SdkTracer, name: Option<&str>, parent: &Context, parts: &mut r
     Some(span)
 }
 
-/// Describes this process. `OTEL_RESOURCE_ATTRIBUTES` overrides the defaults, and `OTEL_SERVICE_NAME` overrides both.
-/// A policy's `service_name` overrides all of them.
-fn resource(node: &str, service_name: Option<&str>) -> Resource {
-    let name = service_name
-        .map(str::to_owned)
-        .or_else(|| std::env::var("OTEL_SERVICE_NAME").ok())
-        .filter(|name| !name.is_empty());
-    Resource::builder_empty()
-        .with_service_name("meshgate")
-        .with_attribute(KeyValue::new("k8s.node.name", node.to_owned()))
-        .with_detector(Box::new(EnvResourceDetector::new()))
-        .with_attributes(name.map(|name| KeyValue::new("service.name", name)))
-        .build()
-}
-
 impl Span {
     /// Sets an attribute. Use the OpenTelemetry semantic conventions where they define a name.
     pub fn set_attribute(&mut self, name: &'static str, value: impl Into<Value>) {
@@ -160,10 +140,9 @@ impl Span {
 
 impl Drop for Span {
     fn drop(&mut self) {
-        if let Some(destination) = self.destination.take()
-            && let Some(data) = self.recorded.exported_data()
-        {
-            destination.finish(data);
-        }
+        let Some(mut data) = self.recorded.exported_data() else { return };
+        data.end_time = SystemTime::now();
+        let gateway = self.destination.take().map(|destination| destination.finish(&mut data));
+        self.queue.push(gateway, data);
     }
 }

@@ -1,28 +1,18 @@
-//! The spans of Gateways that have an XTelemetryPolicy: sampling, custom attributes, and a queue for each Gateway.
+//! The spans of Gateways that have an XTelemetryPolicy: their sampling and custom attributes.
 
-use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 use http::{Version, header, request};
 use meshgate_core::snapshot::{AttributeSource, Key, Tracing};
-use opentelemetry::trace::{Span as _, SpanContext, TraceContextExt as _, TracerProvider as _};
+use opentelemetry::trace::{Span as _, SpanContext, TraceContextExt as _};
 use opentelemetry::{KeyValue, Value};
-use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
-use opentelemetry_proto::tonic::common::v1::InstrumentationScope;
-use opentelemetry_proto::tonic::resource::v1::Resource;
-use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span as ProtoSpan};
-use opentelemetry_proto::transform::common::tonic::ResourceAttributesWithSchema;
-use opentelemetry_sdk::trace::{Sampler, SdkTracer, SdkTracerProvider, SpanData};
-use parking_lot::Mutex;
-use prometheus_client::metrics::counter::Counter;
-use prometheus_client::metrics::family::Family;
+use opentelemetry_sdk::trace::{Sampler, SdkTracer, SpanData};
 use prometheus_client::registry::Registry;
-use prost::Message as _;
 
-use super::{SCOPE, Span, Spans, parent_of, resource, start};
+use super::{Span, Spans, parent_of, start, tracer};
 use crate::proxy::telemetry::access_log::text;
+use crate::proxy::telemetry::span_queue::{Batch, QueueLimits, SpanQueue};
 
 /// The most bytes of encoded spans that wait for export for one Gateway. Further spans are dropped.
 const MAX_BATCH_BYTES: usize = 1024 * 1024;
@@ -35,41 +25,27 @@ const DEFAULT_SAMPLE_RATIO: f64 = 0.01;
 
 /// Creates and queues the spans of Gateways that have their own collector.
 pub struct GatewaySpans {
-    /// The tracers for requests that are sampled, and for those that are not. Neither exports anything itself.
+    /// The tracers for requests that are sampled, and for those that are not.
     sampled: SdkTracer,
     unsampled: SdkTracer,
-    queue: Arc<Queue>,
-}
-
-#[derive(Default)]
-struct Queue {
-    batches: Mutex<HashMap<Key, Batch>>,
-    lost: Family<[(&'static str, &'static str); 1], Counter>,
-}
-
-/// The finished spans of one Gateway.
-#[derive(Default)]
-pub(crate) struct Batch {
-    spans: Vec<ProtoSpan>,
-    bytes: usize,
+    queue: Arc<SpanQueue>,
 }
 
 /// Where a span goes when it ends.
 pub(super) struct Destination {
     gateway: Key,
     policy: Arc<Tracing>,
-    queue: Arc<Queue>,
     /// The request headers that become attributes when the span ends.
     headers: http::HeaderMap,
 }
 
 impl Default for GatewaySpans {
     fn default() -> Self {
-        let tracer = |sampler: Sampler| SdkTracerProvider::builder().with_sampler(sampler).build().tracer(SCOPE);
+        let limits = QueueLimits { collectors: MAX_BATCHES, spans: usize::MAX, bytes: MAX_BATCH_BYTES };
         GatewaySpans {
             sampled: tracer(Sampler::AlwaysOn),
             unsampled: tracer(Sampler::AlwaysOff),
-            queue: Arc::default(),
+            queue: Arc::new(SpanQueue::new(limits)),
         }
     }
 }
@@ -93,16 +69,18 @@ impl GatewaySpans {
         let is_sampled = rand::random::<f64>() < sample_ratio(policy, parent.span().span_context(), default);
         let tracer = if is_sampled { &self.sampled } else { &self.unsampled };
         let recorded = start(tracer, policy.span_name.as_deref(), &parent, parts)?;
-        let (gateway, policy, queue) = (gateway.clone(), Arc::clone(policy), Arc::clone(&self.queue));
-        Some(Span {
-            recorded,
-            destination: Some(Box::new(Destination { gateway, policy, queue, headers: http::HeaderMap::new() })),
-        })
+        let destination = Box::new(Destination {
+            gateway: gateway.clone(),
+            policy: Arc::clone(policy),
+            headers: http::HeaderMap::new(),
+        });
+        Some(Span { recorded, queue: Arc::clone(&self.queue), destination: Some(destination) })
     }
 
     /// Removes and returns the waiting spans of the Gateways that `is_wanted` selects.
     pub(crate) fn take_batches(&self, is_wanted: impl Fn(&Key) -> bool) -> Vec<(Key, Batch)> {
-        self.queue.batches.lock().extract_if(|gateway, _| is_wanted(gateway)).collect()
+        let batches = self.queue.take(|gateway| gateway.is_some_and(&is_wanted));
+        batches.into_iter().filter_map(|(gateway, batch)| Some((gateway?, batch))).collect()
     }
 
     /// Counts spans that were not exported.
@@ -173,9 +151,8 @@ fn protocol_version(version: Version) -> &'static str {
 }
 
 impl Destination {
-    /// Ends a span: adds the attributes that copy others, and queues it.
-    pub(super) fn finish(self, mut span: SpanData) {
-        span.end_time = SystemTime::now();
+    /// Adds the attributes that copy others to a span that has ended, and returns its Gateway.
+    pub(super) fn finish(self, span: &mut SpanData) -> Key {
         for (name, source) in &self.policy.attributes {
             if let Some(value) = header_of(source).and_then(|header| self.headers.get(header)) {
                 span.attributes.push(KeyValue::new(name.clone(), text(value.as_bytes())));
@@ -192,55 +169,12 @@ impl Destination {
         span.attributes.reverse();
         span.attributes.sort_by(|a, b| a.key.cmp(&b.key));
         span.attributes.dedup_by(|a, b| a.key == b.key);
-        if !self.queue.push(self.gateway, span.into()) {
-            self.queue.count_lost("queue_full", 1);
-        }
-    }
-}
-
-impl Queue {
-    /// Returns false if there is no room.
-    fn push(&self, gateway: Key, span: ProtoSpan) -> bool {
-        let (bytes, mut batches) = (span.encoded_len(), self.batches.lock());
-        if batches.len() >= MAX_BATCHES && !batches.contains_key(&gateway) {
-            return false;
-        }
-        let batch = batches.entry(gateway).or_default();
-        let fits = batch.bytes + bytes <= MAX_BATCH_BYTES;
-        if fits {
-            batch.bytes += bytes;
-            batch.spans.push(span);
-        }
-        fits
-    }
-
-    fn count_lost(&self, reason: &'static str, spans: usize) {
-        self.lost.get_or_create(&[("reason", reason)]).inc_by(spans as u64);
-    }
-}
-
-impl Batch {
-    /// The number of spans.
-    pub fn count(&self) -> usize {
-        self.spans.len()
-    }
-
-    /// The OTLP request that exports the spans of `node`.
-    pub fn encode(self, node: &str, service_name: Option<&str>) -> Vec<u8> {
-        let attributes = ResourceAttributesWithSchema::from(&resource(node, service_name)).attributes.0;
-        let scope = Some(InstrumentationScope { name: SCOPE.to_owned(), ..Default::default() });
-        let spans = ResourceSpans {
-            resource: Some(Resource { attributes, ..Default::default() }),
-            scope_spans: vec![ScopeSpans { scope, spans: self.spans, ..Default::default() }],
-            ..Default::default()
-        };
-        ExportTraceServiceRequest { resource_spans: vec![spans] }.encode_to_vec()
+        self.gateway
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use meshgate_core::snapshot::Kind;
     use opentelemetry::trace::{SpanId, TraceFlags, TraceId, TraceState};
 
     use super::*;
@@ -254,13 +188,5 @@ mod tests {
         assert_eq!(ratios(Tracing::default()), [0.125, 1.0, 0.0]);
         assert_eq!(ratios(Tracing { parent_sampling: Some((50, 100)), ..quarter.clone() }), [0.25, 0.5, 0.0]);
         assert_eq!(ratios(Tracing { parent_based: Some(false), ..quarter }), [0.25; 3]);
-    }
-
-    #[test]
-    fn a_full_queue_leaves_room_for_other_gateways() {
-        let (queue, gateway) = (Queue::default(), |name| Key::new(Kind::Gateway, "edge", name));
-        let span = || ProtoSpan { name: "x".repeat(MAX_BATCH_BYTES / 10), ..Default::default() };
-        assert_eq!((0..20).filter(|_| queue.push(gateway("busy"), span())).count(), 9);
-        assert!(queue.push(gateway("quiet"), span()));
     }
 }
