@@ -85,7 +85,7 @@ const CONSTANTS: &[(&str, Unit, &str, &str)] = &[
     ("Attempts for one request", count, "dataplane/src/proxy/upstream/retry.rs", "DEFAULT_ATTEMPTS"),
     ("Search for another endpoint", time, "dataplane/src/proxy/upstream/retry.rs", "ROLLOUT_GRACE"),
     ("Endpoints that may refuse within that time", count, "dataplane/src/proxy/upstream/retry.rs", "DEFAULT_REFUSALS"),
-    ("Endpoints tried for a TCP or TLS stream", count, "dataplane/src/proxy/layer4/connect.rs", "MAX_ENDPOINTS_TRIED"),
+    ("Endpoints tried for a TCP or TLS stream", count, "dataplane/src/proxy/upstream/retry.rs", "MAX_ENDPOINTS_TRIED"),
     ("Retries of one request", count, "dataplane/src/proxy/upstream/retry.rs", "MAX_RETRIES"),
     ("First retry backoff", time, "dataplane/src/proxy/upstream/retry.rs", "BACKOFF"),
     ("Longest retry backoff", time, "dataplane/src/proxy/upstream/retry.rs", "MAX_BACKOFF"),

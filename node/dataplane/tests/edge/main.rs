@@ -4,6 +4,7 @@
 
 mod access_filters;
 mod api_keys;
+mod attempts;
 mod backend;
 mod backend_log;
 mod backend_settings;

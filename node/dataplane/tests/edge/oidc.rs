@@ -24,6 +24,7 @@ use self::provider::{CLIENT_SECRET, Provider, query};
 use crate::backend::Backend;
 use crate::backend_tls::{Authority, acceptor};
 use crate::client::{Answer, Client, PATIENCE, until};
+use crate::flaky_backend::{Act, Shaky};
 use crate::http::one_with;
 use crate::jwt::{self, Signer, events, jwks, now, received, refusal, requirement, sleep_until, to_headers};
 use crate::mesh::{Mesh, Options, context};
@@ -490,5 +491,16 @@ async fn the_token_endpoint_must_have_a_trusted_certificate_and_an_allowed_addre
     shop.apply().await;
     assert_eq!(refusal(&shop.try_login().await.1), "503 login_provider_failed");
     assert_eq!(shop.backend.connections(), 0, "loopback addresses are refused");
+    shop.mesh.stop().await;
+}
+
+#[tokio::test]
+async fn a_code_that_the_provider_may_have_redeemed_is_not_sent_again() {
+    let mut shop = Shop::start().await;
+    let pods = [Shaky::start(&[Act::Close]).await, Shaky::start(&[Act::Close]).await];
+    shop.mesh.resources.endpoints("provider", &pods.each_ref().map(|pod| (pod.address, None)));
+    shop.apply().await;
+    assert_eq!(refusal(&shop.try_login().await.1), "503 login_provider_failed");
+    assert_eq!(pods.iter().map(Shaky::requests).sum::<usize>(), 1);
     shop.mesh.stop().await;
 }

@@ -24,7 +24,7 @@ const ALIASES: &[(&str, &str)] = &[
     ("join", "meshgate_identity::join"),
     ("proxy", "meshgate_dataplane::proxy"),
     ("proxy::attempt", "meshgate_dataplane::proxy::upstream::attempt"),
-    ("proxy::forward", "meshgate_dataplane::proxy::upstream::forward"),
+    ("proxy::forward", "meshgate_dataplane::proxy::upstream::attempts"),
     ("proxy::host", "meshgate_dataplane::proxy::inbound::pod_host"),
     ("proxy::judge", "meshgate_dataplane::proxy::policy::authorization"),
     ("proxy::pool", "meshgate_dataplane::proxy::transport::pool"),

@@ -13,7 +13,6 @@ mod watched;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
 use http::{Method, StatusCode, Version, header, request};
 use meshgate_core::balance::EndpointState;
@@ -148,11 +147,6 @@ impl Exchange {
         self.started
     }
 
-    /// Whether the request head arrived less than `age` ago.
-    pub fn is_younger_than(&self, age: Duration) -> bool {
-        u128::from(self.local.context().clock.now().saturating_sub(self.started)) < age.as_nanos()
-    }
-
     /// The time of the last recorded step. It is cached because reading the clock at every use costs too much.
     pub fn now(&self) -> u64 {
         self.now
@@ -228,12 +222,6 @@ impl Exchange {
     /// When the last attempt was sent.
     pub fn sent(&self) -> u64 {
         self.sent
-    }
-
-    /// Counts the ejection of one of the chosen backend's endpoints.
-    pub fn record_ejection(&self) {
-        let backend = self.rule.as_ref().and_then(|rule| rule.matched().action.backends.get(self.backend?));
-        self.local.context().metrics.ejected(&backend.map(backend_name).unwrap_or_default());
     }
 
     /// Records the start of an attempt.

@@ -11,19 +11,20 @@ mod verdict;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header, request};
-use meshgate_core::filter::remove_lookalikes;
+use http::{HeaderMap, HeaderValue, StatusCode, header, request};
 use meshgate_core::snapshot::{BackendTarget, ExternalAuth, Filter};
 use meshgate_core::template::{Template, Variable};
 use meshgate_http::replay::{self, Replay};
 
 use self::destination::Destination;
 use self::variables::AuthVariables;
+use self::verdict::{Admission, Verdict};
 use super::request::{FilteredRequest, Routed};
 use crate::proxy::local_reply::{self, LocalReply};
 use crate::proxy::state::auth_cache::{AUTH_CACHE, AuthResponse, CacheKey};
 use crate::proxy::upstream::forward::DEFAULT_HEAD_TIMEOUT;
-use crate::proxy::upstream::subrequest::{Subrequest, discard};
+use crate::proxy::upstream::retry::Purpose;
+use crate::proxy::upstream::subrequest::{SendOptions, Subrequest, UNVERIFIED, discard, send};
 
 /// How long a request waits for the body of the service's response, which is read only to reuse the connection.
 const DISCARD_TIMEOUT: Duration = Duration::from_millis(100);
@@ -33,21 +34,22 @@ const WITH_COOKIES: [u16; 10] = [200, 201, 204, 206, 301, 302, 303, 304, 307, 30
 
 /// Removes the headers that only the service may set, for a client that is admitted without it.
 pub(super) fn skip(auth: &ExternalAuth, request: &mut FilteredRequest<'_>) {
-    copy_headers(auth, &HeaderMap::new(), &mut request.parts.headers);
+    verdict::remove_headers(&mut request.parts.headers, auth.headers.iter().map(String::as_str));
 }
 
 pub(super) async fn apply(auth: &ExternalAuth, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
-    if let Some(standard) = &auth.options.standard {
-        return Box::pin(standard::check(auth, standard, request)).await;
-    }
     // Boxed, to keep the future of every other request small.
-    Box::pin(check(auth, request)).await
+    let verdict = match &auth.options.standard {
+        Some(standard) => Box::pin(standard::check(auth, standard, request)).await?,
+        None => Box::pin(check(auth, request)).await?,
+    };
+    verdict.enforce(request)
 }
 
 /// The response of the filter's rules, or else that of the service.
 async fn decide(auth: &ExternalAuth, request: &mut FilteredRequest<'_>) -> Result<Arc<AuthResponse>, LocalReply> {
     if auth.options.rules.is_empty() {
-        return cached_or_asked(auth, request).await;
+        return cached_or_fetched(auth, request).await;
     }
     let plan = AuthVariables::new(request, None).evaluate(&auth.options.rules);
     let before = request.set_variables.len();
@@ -57,7 +59,7 @@ async fn decide(auth: &ExternalAuth, request: &mut FilteredRequest<'_>) -> Resul
             let status = StatusCode::from_u16(reply.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
             Ok(Arc::new(AuthResponse { status, headers: HeaderMap::new() }))
         }
-        None => cached_or_asked(auth, request).await,
+        None => cached_or_fetched(auth, request).await,
     };
     // As in nginx, the client's request shares the subrequest's named variables, but not its regex groups.
     let set = request.set_variables.split_off(before);
@@ -65,7 +67,7 @@ async fn decide(auth: &ExternalAuth, request: &mut FilteredRequest<'_>) -> Resul
     response
 }
 
-async fn cached_or_asked(
+async fn cached_or_fetched(
     auth: &ExternalAuth,
     request: &mut FilteredRequest<'_>,
 ) -> Result<Arc<AuthResponse>, LocalReply> {
@@ -74,7 +76,7 @@ async fn cached_or_asked(
         Some(response) => response,
         None => {
             let head = head::build(auth, request).ok_or(local_reply::RULE_BROKEN)?;
-            let response = ask(auth, request.routed, head).await.ok_or(local_reply::AUTH_FAILED)?;
+            let response = fetch(auth, request.routed, head).await.ok_or(local_reply::AUTH_FAILED)?;
             if let Some((key, cache)) = cache {
                 AUTH_CACHE.put(key, &response, &cache.lifetimes, Instant::now());
             }
@@ -83,7 +85,8 @@ async fn cached_or_asked(
     })
 }
 
-async fn check(auth: &ExternalAuth, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
+/// Gets the verdict for an Ingress's `auth-url`.
+async fn check(auth: &ExternalAuth, request: &mut FilteredRequest<'_>) -> Result<Verdict, LocalReply> {
     let response = decide(auth, request).await?;
     pass_cookies(auth, &response, request);
     for (name, value) in &auth.options.variables {
@@ -91,12 +94,11 @@ async fn check(auth: &ExternalAuth, request: &mut FilteredRequest<'_>) -> Result
         request.set_variables.push((Variable::Custom(name.clone()), value));
     }
     match response.status {
-        status if status.is_success() => {
-            copy_headers(auth, &response.headers, &mut request.parts.headers);
-            Ok(())
+        status if status.is_success() => Ok(admission(auth, &response.headers)),
+        StatusCode::FORBIDDEN if request.password_accepted.is_none() => Ok(Verdict::Reply(local_reply::AUTH_DENIED)),
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
+            Ok(Verdict::Reply(unauthenticated(auth, &response, request)))
         }
-        StatusCode::FORBIDDEN if request.password_accepted.is_none() => Err(local_reply::AUTH_DENIED),
-        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => Err(unauthenticated(auth, &response, request)),
         _ => Err(local_reply::AUTH_FAILED),
     }
 }
@@ -109,7 +111,7 @@ fn cache_key(auth: &ExternalAuth, key: &Template, request: &FilteredRequest<'_>)
 }
 
 /// Sends the subrequest. Returns `None` if there is no response.
-async fn ask(auth: &ExternalAuth, routed: Routed<'_>, mut head: request::Parts) -> Option<AuthResponse> {
+async fn fetch(auth: &ExternalAuth, routed: Routed<'_>, mut head: request::Parts) -> Option<AuthResponse> {
     let (target, needs_tls) = match destination::find(auth, routed, &mut head).await? {
         Destination::Named(target) => (target, auth.options.tls),
         Destination::Routed(target) => (target, false),
@@ -119,10 +121,13 @@ async fn ask(auth: &ExternalAuth, routed: Routed<'_>, mut head: request::Parts) 
         }
     };
     let subrequest = subrequest(routed, target, head, Replay::new(replay::empty(), &routed.local.context().retained));
-    let (response, body, _in_flight) =
-        tokio::time::timeout(DEFAULT_HEAD_TIMEOUT, subrequest.run_with(needs_tls)).await.ok()?.ok()?;
-    let _ = tokio::time::timeout(DISCARD_TIMEOUT, discard(body)).await;
-    Some(AuthResponse { status: response.status, headers: response.headers })
+    // As in nginx, a POST is not repeated once a pod may have received it.
+    let purpose = if subrequest.parts.method.is_idempotent() { Purpose::Check } else { Purpose::Request };
+    let default_tls = needs_tls.then(|| &*UNVERIFIED);
+    let options = SendOptions { default_tls, ..SendOptions::new(purpose, DEFAULT_HEAD_TIMEOUT) };
+    let response = send(&subrequest, options).await.ok()?;
+    let _ = tokio::time::timeout(DISCARD_TIMEOUT, discard(response.body)).await;
+    Some(AuthResponse { status: response.head.status, headers: response.head.headers })
 }
 
 fn subrequest(routed: Routed<'_>, target: BackendTarget, parts: request::Parts, body: Replay) -> Subrequest {
@@ -131,14 +136,14 @@ fn subrequest(routed: Routed<'_>, target: BackendTarget, parts: request::Parts, 
 }
 
 /// Replaces the configured headers of the request with those of the response, so that the client cannot forge them.
-fn copy_headers(auth: &ExternalAuth, response: &HeaderMap, request: &mut HeaderMap) {
-    remove_lookalikes(request, |name| auth.headers.iter().any(|ours| head::is_read_as(ours, name)));
-    for name in auth.headers.iter().filter_map(|name| HeaderName::try_from(name).ok()) {
-        request.remove(&name);
-        for value in response.get_all(&name) {
-            request.append(&name, value.clone());
+fn admission(auth: &ExternalAuth, response: &HeaderMap) -> Verdict {
+    let mut admission = Admission { remove: auth.headers.clone(), drops_consumed: true, ..Admission::default() };
+    for (name, value) in response {
+        if auth.headers.iter().any(|listed| listed.eq_ignore_ascii_case(name.as_str())) {
+            admission.set.append(name, value.clone());
         }
     }
+    Verdict::Admit(Box::new(admission))
 }
 
 /// Adds the service's cookies to the response to the client, which may be the redirect to the sign-in page.

@@ -15,7 +15,8 @@ use meshgate_http::replay::{self, Replay};
 use super::hooks::OutgoingBody;
 use super::request::{FilteredRequest, Routed};
 use crate::proxy::upstream::forward::{DEFAULT_HEAD_TIMEOUT, positive};
-use crate::proxy::upstream::subrequest::{Subrequest, discard};
+use crate::proxy::upstream::retry::Purpose;
+use crate::proxy::upstream::subrequest::{SendOptions, Subrequest, discard, send};
 
 pub(super) fn apply<'a>(mirror: &'a Mirror, request: &mut FilteredRequest<'a>) {
     if mirror.samples(rand::random()) {
@@ -91,12 +92,12 @@ fn send_copy(
     let timeout = timeout(routed.matched.action.timeouts());
     tokio::spawn(async move {
         let sent = async {
-            match subrequest.run().await {
-                Ok((_, inner, _in_flight)) => {
-                    discard(inner).await;
+            match send(&subrequest, SendOptions::new(Purpose::Mirror, timeout)).await {
+                Ok(response) => {
+                    discard(response.body).await;
                     "sent"
                 }
-                Err(outcome) => outcome,
+                Err(error) => error.mirror_outcome(),
             }
         };
         let outcome = tokio::time::timeout(timeout, sent).await.unwrap_or("timeout");

@@ -17,8 +17,8 @@ use crate::proxy::state::unknown_addresses::UNKNOWN_ADDRESS_WAIT;
 use crate::proxy::telemetry::metrics::Via;
 use crate::proxy::telemetry::workload_metrics::TrafficPath;
 use crate::proxy::transport::inside::Inside;
-use crate::proxy::upstream::attempt::choose_via;
-use crate::proxy::upstream::forward::TABLE_POLL_INTERVAL;
+use crate::proxy::upstream::attempt::Peers;
+use crate::proxy::upstream::destination::TABLE_POLL_INTERVAL;
 
 /// How an endpoint is reached.
 pub(super) struct Way {
@@ -51,11 +51,6 @@ impl Layer4Session {
         session
     }
 
-    /// Whether an enrolled pod dialled an address that is not a Service's.
-    pub(super) fn is_for_address(&self) -> bool {
-        self.pod.is_some() && self.chosen.resolved.is_some()
-    }
-
     /// Whether the endpoint's pod is not published yet, so that it may turn out to be enrolled.
     pub(super) fn awaits_pod_of(&self, endpoint: &Endpoint, table: &Table) -> bool {
         self.pod.is_some() && endpoint.pod.is_some() && may_be_new(self.local.context(), table, endpoint.address.ip())
@@ -86,7 +81,7 @@ impl Layer4Session {
         let via = match enrolled {
             _ if fallback => Via::Fallback,
             None if self.pod.is_some() => Via::Direct,
-            _ => choose_via(context, endpoint),
+            _ => Peers::of(context).via(endpoint),
         };
         let (leg, inside) = match (via, &self.pod) {
             (Via::Tunnel, _) => (Leg::Any, None),

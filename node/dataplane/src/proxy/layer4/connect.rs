@@ -1,39 +1,38 @@
-//! Connects a layer 4 session to a pod: picks an endpoint, and tries another one if the connection fails.
+//! Connects a layer 4 session to a pod: makes the attempts that [`Attempts`] asks for.
 
 use std::io;
-use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Instant;
 
-use meshgate_core::balance::{self, PickRequest, Picked, pick};
 use meshgate_core::snapshot::{AppProtocol, Protocol, SnapshotId};
-use meshgate_core::table::{Denial, Endpoint, ServicePort, Table};
+use meshgate_core::table::{Endpoint, ServicePort, Table};
 use meshgate_http::relay::{PodStream, ResetOnDrop, Stream};
 use meshgate_identity::NodeName;
-use meshgate_tunnel::{StreamHeader, StreamRefusal, UpstreamTlsTarget};
+use meshgate_tunnel::{StreamHeader, UpstreamTlsTarget};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio_util::sync::CancellationToken;
 
 use super::ambient::Way;
 use super::session::{Layer4Session, SessionInfo};
 use crate::proxy::exchange::InFlight;
-use crate::proxy::policy::authorization::{ActiveStream, Leg, Permit, UNKNOWN_POD_GRACE};
-use crate::proxy::reason::{DENIED_BY_PEER, LOW_MEMORY, STRICT_NO_TUNNEL, UPSTREAM_TLS_FAILED};
+use crate::proxy::local_reply::LocalReply;
+use crate::proxy::policy::authorization::{ActiveStream, Leg, Permit};
+use crate::proxy::reason::{DENIED_BY_PEER, LOW_MEMORY, STRICT_NO_TUNNEL};
+use crate::proxy::state::view::View;
+use crate::proxy::telemetry::backend_log::BackendId;
 use crate::proxy::telemetry::metrics::Via;
 use crate::proxy::transport::fault::Fault;
 use crate::proxy::transport::inside::Inside;
 use crate::proxy::transport::pool::{Target, connect};
 use crate::proxy::transport::proxy_protocol::ProxiedAddresses;
-use crate::proxy::transport::socket::is_overload;
 use crate::proxy::transport::tls::UpstreamTlsConfig;
 use crate::proxy::transport::tunnel::RemoteError;
-use crate::proxy::upstream::forward::TABLE_POLL_INTERVAL;
-use crate::proxy::upstream::retry::ROLLOUT_GRACE;
-
-/// The most endpoints that are tried for one connection.
-const MAX_ENDPOINTS_TRIED: usize = 8;
+use crate::proxy::upstream::attempt::{Attempt, AttemptError, Broken, NodeFailure};
+use crate::proxy::upstream::attempts::{Attempts, Next, Outcome, Plan, Recorded, Timing};
+use crate::proxy::upstream::destination::TABLE_POLL_INTERVAL;
+use crate::proxy::upstream::failure::Failure;
+use crate::proxy::upstream::retry::{Purpose, RetryPolicy};
 
 /// An established connection to a pod.
 pub(super) struct Established {
@@ -73,121 +72,124 @@ pub(super) struct Candidate {
     pub(super) proxied: Option<ProxiedAddresses>,
     /// The addresses for a header of version 1. This peer sends it as the first data, also through the tunnel.
     preface: Option<ProxiedAddresses>,
-    /// Its pod is not published yet, and should be waited for.
-    is_new: bool,
+    in_flight: InFlight,
     /// The revision of the table that chose the endpoint.
     head: SnapshotId,
 }
 
-/// Why connecting to an endpoint failed.
-pub(super) enum ConnectFailure {
-    /// The endpoint itself refused the connection.
-    Refused,
-    /// The TLS handshake with the endpoint failed.
-    Tls,
-    /// The endpoint's peer is unavailable. The endpoint may still be dialled directly.
-    Node,
-    /// The endpoint's peer or this one is overloaded.
-    Full,
-    /// The endpoint's peer denied the connection by policy.
-    Denied,
+/// Why a session reaches no pod.
+pub(super) enum ConnectError {
+    /// The peer is near its memory limit.
+    LowMemory,
+    /// A host outside the cluster has no usable address.
+    Lookup(LocalReply),
+    /// The backend requires TLS, but its settings are unusable.
+    UnusableTls,
+    /// Its endpoints failed.
+    Failed(Failure),
 }
 
-/// The endpoints that have failed so far.
-#[derive(Default)]
-pub(super) struct FailedEndpoints {
-    addresses: Vec<SocketAddr>,
-    /// An endpoint whose peer is unavailable. It is dialled directly as a last resort.
-    fallback: Option<Endpoint>,
-    /// The reason, if policies denied any of them.
-    denied: Option<&'static str>,
-    /// The TLS handshake with one of them failed.
-    tls_failed: bool,
-    /// Endpoints whose pods are not known yet, so policies cannot be evaluated.
-    unknown_pods: Vec<SocketAddr>,
-}
-
-impl FailedEndpoints {
-    /// Makes the endpoints of unknown pods eligible again. Returns false if there are none.
-    fn retry_unknown_pods(&mut self) -> bool {
-        let new = std::mem::take(&mut self.unknown_pods);
-        self.addresses.retain(|address| !new.contains(address));
-        !new.is_empty()
+impl ConnectError {
+    /// The `reason` in the access log and in metrics.
+    pub(super) fn reason(&self) -> &'static str {
+        match self {
+            ConnectError::LowMemory => LOW_MEMORY,
+            ConnectError::Lookup(reply) => reply.reason,
+            ConnectError::UnusableTls => "backend_tls",
+            ConnectError::Failed(failure) => failure.connection_reason(),
+        }
     }
+}
+
+/// A session's search for an endpoint.
+pub(super) struct Search {
+    attempts: Attempts,
+    started: u64,
 }
 
 impl Layer4Session {
     /// Connects to a pod, before any byte is sent.
-    ///
-    /// # Errors
-    /// Returns the `reason` value if no endpoint accepts the connection.
-    pub(super) async fn connect(&mut self) -> Result<Established, &'static str> {
+    pub(super) async fn connect(&mut self) -> Result<Established, ConnectError> {
         if meshgate_runtime::memory::is_shedding() {
-            return Err(LOW_MEMORY);
+            return Err(ConnectError::LowMemory);
         }
         if let Some(target) = self.chosen.external.clone() {
-            let (local, table) = (Arc::clone(&self.local), self.local.table());
-            let found = Box::pin(local.context().external.port(&target, &table)).await;
-            self.chosen.resolved = Some(found.map_err(|reply| reply.reason)?);
+            let table = self.local.table();
+            let found = Box::pin(self.local.context().external.port(&target, &table)).await;
+            self.chosen.resolved = Some(found.map_err(ConnectError::Lookup)?);
         }
-        let (mut tried, begun) = (FailedEndpoints::default(), Instant::now());
+        let mut search = self.begin_search();
         loop {
-            let next = match self.await_candidate(&mut tried, begun).await {
-                // During a rollout, a table with new endpoints may be about to arrive.
-                Err("all_refused") if begun.elapsed() < ROLLOUT_GRACE && !self.is_for_address() => {
-                    tokio::time::sleep(TABLE_POLL_INTERVAL).await;
-                    continue;
-                }
-                Err("all_refused") if tried.tls_failed => return Err(UPSTREAM_TLS_FAILED),
-                next => next?,
-            };
-            let in_flight = InFlight::new(&next.endpoint.state);
+            let next = self.next_candidate(&mut search).await?;
             match self.dial(&next).await {
                 Ok(pod) => {
-                    self.record_success(&next.endpoint);
-                    return Ok(Established { pod, in_flight, permit: self.permit(&next) });
+                    self.record_success(&mut search, &next);
+                    return Ok(Established { pod, permit: self.permit(&next), in_flight: next.in_flight });
                 }
-                Err(failure) => self.record_failure(next.endpoint, next.via, &failure, &mut tried),
+                Err(error) => self.record_failure(&mut search, next, error),
             }
         }
     }
 
-    /// Like [`Self::next_candidate`], but waits for pods that are not known yet.
-    pub(super) async fn await_candidate(
-        &mut self,
-        tried: &mut FailedEndpoints,
-        begun: Instant,
-    ) -> Result<Candidate, &'static str> {
+    pub(super) fn begin_search(&self) -> Search {
+        Search { attempts: Attempts::default(), started: self.local.context().clock.now() }
+    }
+
+    /// Finds the next endpoint that policies let the client reach. Each pick uses the current table.
+    pub(super) async fn next_candidate(&mut self, search: &mut Search) -> Result<Candidate, ConnectError> {
         loop {
-            match self.next_candidate(tried) {
-                Err(_) if begun.elapsed() < UNKNOWN_POD_GRACE && tried.retry_unknown_pods() => {}
-                next => return next,
-            }
-            tokio::time::sleep(TABLE_POLL_INTERVAL).await;
+            // In a block, so that the plan takes no room in the future of a long-lived connection.
+            let pause = {
+                let view = self.local.view();
+                let port = self.port(&view.table).ok_or(ConnectError::Failed(Failure::NoEndpoints))?;
+                let tls = self.tls(&view, port)?;
+                let unreachable = self.out_of_reach(port, &view.table);
+                let plan = Plan { unreachable: &unreachable, ..self.plan(&view.table, port, search) };
+                match search.attempts.next(&plan, self.local.context().clock.now()) {
+                    Next::Send(attempt, in_flight) => {
+                        let next = self.candidate(attempt, in_flight, tls, &view.table, port);
+                        self.record_attempt(&next.endpoint, next.via);
+                        let Err(error) = self.authorize(&next, &view.table) else { return Ok(next) };
+                        self.record(search, &next, Outcome::Error(error));
+                        continue;
+                    }
+                    Next::Backoff(pause) => pause,
+                    Next::AwaitTable => TABLE_POLL_INTERVAL,
+                    Next::Fail(failure) => return Err(ConnectError::Failed(failure)),
+                }
+            };
+            tokio::time::sleep(pause).await;
         }
     }
 
-    /// Picks the next endpoint in the current table that policies let the client reach.
-    pub(super) fn next_candidate(&mut self, tried: &mut FailedEndpoints) -> Result<Candidate, &'static str> {
-        loop {
-            let next = self.pick(tried).map_err(|why| tried.denied.unwrap_or(why))?;
-            let (context, stream) = (self.local.context(), self.describe(&next));
-            let table = context.table.load();
-            match stream.authorize(context, &table) {
-                _ if next.is_new => tried.unknown_pods.push(next.endpoint.address),
-                Ok(()) if !stream.suits_modes(&table) => tried.denied = Some(STRICT_NO_TUNNEL),
-                Ok(()) => {
-                    stream.audit(context, &table);
-                    context.metrics.picked(next.via);
-                    return Ok(next);
-                }
-                Err(denial) => {
-                    tried.denied = Some(denial.name());
-                    tried.unknown_pods.extend((denial == Denial::UnknownPod).then_some(next.endpoint.address));
-                }
-            }
-            tried.addresses.push(next.endpoint.address);
+    fn plan<'a>(&'a self, table: &Table, port: &'a ServicePort, search: &Search) -> Plan<'a> {
+        let is_stream = self.info.protocol != Protocol::Udp;
+        Plan {
+            backend: BackendId::parse(self.backend()),
+            policy: RetryPolicy::for_purpose(Purpose::Connection),
+            // Connections are limited for the whole process. The per-endpoint request limit does not fit them, as they
+            // may last for hours.
+            peer_limit: u32::MAX,
+            awaits_rollout: is_stream && self.chosen.resolved.is_none(),
+            awaits_unknown_pods: is_stream || self.pod.is_some(),
+            ..Plan::new(self.local.context(), table, port, self.info.client.ip(), search.started)
         }
+    }
+
+    /// Checks that policies and mesh modes let the client reach a candidate, and if so, counts the pick.
+    fn authorize(&self, next: &Candidate, table: &Table) -> Result<(), AttemptError> {
+        if self.awaits_pod_of(&next.endpoint, table) {
+            return Err(AttemptError::UnknownPod);
+        }
+        let context = self.local.context();
+        let stream = self.describe(next);
+        stream.authorize(context, table)?;
+        if !stream.suits_modes(table) {
+            return Err(AttemptError::Denied(STRICT_NO_TUNNEL));
+        }
+        stream.audit(context, table);
+        context.metrics.picked(next.via);
+        Ok(())
     }
 
     /// Describes a connection to a candidate for policy checks.
@@ -211,106 +213,74 @@ impl Layer4Session {
         self.local.permits.grant(self.describe(next), self.local.context(), CancellationToken::new())
     }
 
-    fn pick(&mut self, tried: &mut FailedEndpoints) -> Result<Candidate, &'static str> {
-        let view = self.local.view();
-        let resolved = self.chosen.resolved.clone();
-        let port = resolved.as_deref().or_else(|| self.port(&view.table)).ok_or("no_endpoints")?;
-        let context = self.local.context();
-        // Without a route, the client's bytes pass unchanged: no TLS and no PROXY header are added.
-        let routed = self.info.gateway != self.chosen.service;
-        let tls = match &port.tls {
-            // With TLS passthrough, the client's own TLS ends at the pod.
-            Some(tls) if routed && self.info.protocol != Protocol::TlsPassthrough => {
-                // Fail if TLS is unusable. Never fall back to plain text.
-                Some(view.tls_config(&context.upstream_tls, &self.info.gateway, tls).ok_or("backend_tls")?)
-            }
-            _ => None,
-        };
-        let mut exclude = self.out_of_reach(port, &view.table);
-        exclude.extend(&tried.addresses);
-        let pick_request = PickRequest {
-            now: context.clock.now(),
-            entropy: rand::random(),
-            exclude: &exclude,
-            wanted: None,
-            client: self.info.client.ip(),
-            // Connections are limited for the whole process. The per-endpoint request limit does not fit them, as they
-            // may last for hours.
-            limit: u32::MAX,
-            may_try: true,
-        };
-        let picked =
-            if tried.addresses.len() < MAX_ENDPOINTS_TRIED { pick(port, &pick_request) } else { Picked::Nothing };
-        let (mut endpoint, fallback) = match (picked, tried.fallback.take()) {
-            (Picked::Endpoint(endpoint), unreached) => {
-                tried.fallback = unreached;
-                (endpoint.clone(), false)
-            }
-            (_, Some(endpoint)) => (endpoint, true),
-            (Picked::Full, None) => return Err("overloaded"),
-            (Picked::Nothing, None) if tried.addresses.is_empty() => return Err("no_endpoints"),
-            (Picked::Nothing, None) => return Err("all_refused"),
-        };
-        let is_new = self.awaits_pod_of(&endpoint, &view.table);
-        let Way { via, leg, inside } = self.way(&mut endpoint, fallback, &view.table);
-        self.record_attempt(&endpoint, via);
-        let SessionInfo { client, dialled, .. } = self.info;
-        let traffic = view.table.parameters(&self.info.gateway).and_then(|parameters| parameters.traffic.as_deref());
-        let of_port = traffic.filter(|_| self.info.protocol == Protocol::Tcp).and_then(|it| it.port(self.info.port));
-        let sends_header = port.proxy_protocol || of_port.is_some_and(|it| it.sends_proxy_header);
-        let proxied = (routed && sends_header).then_some(ProxiedAddresses { client, dialled });
-        // A TCP map means version 1, as in ingress-nginx. With TLS, only the pod's peer can send a header first.
-        let is_version_1 = !port.proxy_protocol && tls.is_none();
-        let (preface, proxied) = if is_version_1 { (proxied, None) } else { (None, proxied) };
-        Ok(Candidate { endpoint, via, leg, inside, tls, proxied, preface, is_new, head: view.table.head() })
+    /// Without a route, the client's bytes pass unchanged: no TLS and no PROXY header are added.
+    fn is_routed(&self) -> bool {
+        self.info.gateway != self.chosen.service
     }
 
-    fn port<'t>(&self, table: &'t Table) -> Option<&'t ServicePort> {
-        let (service, port) = (&self.chosen.service, self.chosen.port);
-        match self.info.protocol {
-            Protocol::Udp => table.udp_service(service, port),
-            _ => table.service(service, port),
+    /// The TLS configuration for the port's pods. Unusable settings never fall back to plain text.
+    fn tls(&self, view: &View, port: &ServicePort) -> Result<Option<Arc<UpstreamTlsConfig>>, ConnectError> {
+        match &port.tls {
+            // With TLS passthrough, the client's own TLS ends at the pod.
+            Some(tls) if self.is_routed() && self.info.protocol != Protocol::TlsPassthrough => {
+                let config = view.tls_config(&self.local.context().upstream_tls, &self.info.gateway, tls);
+                config.map(Some).ok_or(ConnectError::UnusableTls)
+            }
+            _ => Ok(None),
         }
     }
 
-    /// Records that an endpoint accepted the connection.
-    pub(super) fn record_success(&mut self, endpoint: &Endpoint) {
+    fn candidate(
+        &self,
+        attempt: Attempt<'_>,
+        in_flight: InFlight,
+        tls: Option<Arc<UpstreamTlsConfig>>,
+        table: &Table,
+        port: &ServicePort,
+    ) -> Candidate {
+        let mut endpoint = attempt.endpoint.clone();
+        let Way { via, leg, inside } = self.way(&mut endpoint, attempt.via == Via::Fallback, table);
+        let SessionInfo { client, dialled, .. } = self.info;
+        let traffic = table.parameters(&self.info.gateway).and_then(|parameters| parameters.traffic.as_deref());
+        let of_port = traffic.filter(|_| self.info.protocol == Protocol::Tcp).and_then(|it| it.port(self.info.port));
+        let sends_header = port.proxy_protocol || of_port.is_some_and(|it| it.sends_proxy_header);
+        let proxied = (self.is_routed() && sends_header).then_some(ProxiedAddresses { client, dialled });
+        // A TCP map means version 1, as in ingress-nginx. With TLS, only the pod's peer can send a header first.
+        let is_version_1 = !port.proxy_protocol && tls.is_none();
+        let (preface, proxied) = if is_version_1 { (proxied, None) } else { (None, proxied) };
+        Candidate { endpoint, via, leg, inside, tls, proxied, preface, in_flight, head: table.head() }
+    }
+
+    fn port<'a>(&'a self, table: &'a Table) -> Option<&'a ServicePort> {
+        let chosen = &self.chosen;
+        chosen.resolved.as_deref().or_else(|| match self.info.protocol {
+            Protocol::Udp => table.udp_service(&chosen.service, chosen.port),
+            _ => table.service(&chosen.service, chosen.port),
+        })
+    }
+
+    fn record(&self, search: &mut Search, next: &Candidate, outcome: Outcome) -> Recorded {
+        let view = self.local.view();
+        let Some(port) = self.port(&view.table) else { return Recorded::Discarded };
+        let plan = self.plan(&view.table, port, search);
+        let attempt = Attempt { endpoint: &next.endpoint, via: next.via, new_connection: true };
         let now = self.local.context().clock.now();
-        endpoint.state.succeeded(now, now);
+        search.attempts.record(&plan, attempt, outcome, Timing { sent: now, now })
+    }
+
+    /// Records that an endpoint accepted the connection.
+    pub(super) fn record_success(&mut self, search: &mut Search, next: &Candidate) {
+        self.record(search, next, Outcome::Success);
         self.record_connected();
     }
 
     /// Records that connecting to an endpoint failed.
-    pub(super) fn record_failure(
-        &mut self,
-        endpoint: Endpoint,
-        via: Via,
-        failure: &ConnectFailure,
-        tried: &mut FailedEndpoints,
-    ) {
-        let why = match failure {
-            ConnectFailure::Refused | ConnectFailure::Tls => {
-                let view = self.local.view();
-                let context = self.local.context();
-                // A dial from inside the client can fail for that pod alone, such as by its own egress policy.
-                let is_from_client = self.pod.is_some() && matches!(via, Via::Direct | Via::Fallback);
-                if let Some(port) = self.port(&view.table).filter(|_| !is_from_client)
-                    && balance::failed(port, &endpoint, context.clock.now())
-                {
-                    context.metrics.ejected(self.backend());
-                }
-                let tls = matches!(failure, ConnectFailure::Tls);
-                tried.tls_failed |= tls;
-                if tls { "tls" } else { "connect" }
-            }
-            ConnectFailure::Node => "peer_dead",
-            ConnectFailure::Full => "peer_full",
-            ConnectFailure::Denied => *tried.denied.insert(DENIED_BY_PEER),
-        };
-        self.record_retry(why);
-        tried.addresses.push(endpoint.address);
-        if matches!(failure, ConnectFailure::Node) && via == Via::Tunnel {
-            tried.fallback.get_or_insert(endpoint);
+    pub(super) fn record_failure(&mut self, search: &mut Search, next: Candidate, error: AttemptError) {
+        // A dial from inside the client can fail for that pod alone, such as by its own egress policy.
+        let is_from_client = self.pod.is_some() && matches!(next.via, Via::Direct | Via::Fallback);
+        let outcome = if is_from_client { Outcome::ClientSideError(error) } else { Outcome::Error(error) };
+        if let Recorded::Retry(reason) = self.record(search, &next, outcome) {
+            self.record_retry(reason);
         }
     }
 
@@ -338,55 +308,47 @@ impl Layer4Session {
         }
     }
 
-    async fn dial(&self, next: &Candidate) -> Result<PodConnection, ConnectFailure> {
+    async fn dial(&self, next: &Candidate) -> Result<PodConnection, AttemptError> {
         let mut connection = self.open_connection(next).await?;
         if let Some(ends) = next.preface {
             let send = async {
                 connection.write_all(&ends.in_version_1()?).await?;
                 connection.flush().await
             };
-            send.await.map_err(|error| dial_failure(&error))?;
+            send.await.map_err(|error| AttemptError::of_dial(&error))?;
         }
         Ok(connection)
     }
 
-    async fn open_connection(&self, next: &Candidate) -> Result<PodConnection, ConnectFailure> {
+    async fn open_connection(&self, next: &Candidate) -> Result<PodConnection, AttemptError> {
         let context = self.local.context();
         match (next.via, &next.endpoint.node) {
             (Via::Tunnel, Some(node)) => {
                 let node = NodeName(Arc::clone(node));
                 let connected = context.remote.connect(&node, self.header(next)).await;
-                connected.map(PodConnection::Tunnel).map_err(|error| failure(&error))
+                connected.map(PodConnection::Tunnel).map_err(|error| tunnel_error(&error))
             }
             _ => {
                 let (address, tls, proxied) = (next.endpoint.address, next.tls.clone(), next.proxied);
                 let (app, inside) = (AppProtocol::default(), next.inside.clone());
                 let target = Target { address, app, tls, proxied, owner: None, max_head: 0, inside };
-                connect(&target, context.source).await.map(PodConnection::Direct).map_err(|error| dial_failure(&error))
+                connect(&target, context.source)
+                    .await
+                    .map(PodConnection::Direct)
+                    .map_err(|error| AttemptError::of_dial(&error))
             }
         }
     }
 }
 
-/// Classifies the error of a direct connection.
-pub(super) fn dial_failure(error: &io::Error) -> ConnectFailure {
-    match Fault::of_io(error) {
-        _ if is_overload(error) => ConnectFailure::Full,
-        Fault::Tls => ConnectFailure::Tls,
-        _ => ConnectFailure::Refused,
-    }
-}
-
-/// Classifies a tunnel error. In every case, nothing has been sent to a pod.
-pub(super) fn failure(error: &RemoteError) -> ConnectFailure {
-    match error {
-        RemoteError::Refused(StreamRefusal::Overloaded) => ConnectFailure::Full,
-        RemoteError::Refused(StreamRefusal::Denied) | RemoteError::Revoked => ConnectFailure::Denied,
-        RemoteError::Refused(StreamRefusal::Draining) | RemoteError::Unreachable(_) | RemoteError::Broken(_) => {
-            ConnectFailure::Node
-        }
-        RemoteError::Refused(StreamRefusal::TlsFailed) | RemoteError::PodTls => ConnectFailure::Tls,
-        RemoteError::Refused(_) | RemoteError::Pod { .. } => ConnectFailure::Refused,
+/// Classifies a tunnel error. Unlike with a request, nothing has been sent to a pod in any case.
+pub(super) fn tunnel_error(error: &RemoteError) -> AttemptError {
+    match AttemptError::of_tunnel(error) {
+        AttemptError::Broken(Broken { peer_lost: true, .. }) => AttemptError::Node(NodeFailure::Dead),
+        AttemptError::Broken(Broken { fault: Fault::Tls, .. }) => AttemptError::Handshake,
+        AttemptError::Broken(_) | AttemptError::Refused(_) => AttemptError::Refused("connect"),
+        AttemptError::Revoked => AttemptError::Denied(DENIED_BY_PEER),
+        error => error,
     }
 }
 

@@ -3,7 +3,6 @@
 use std::cell::RefCell;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
-use std::time::Instant;
 
 use bytes::Bytes;
 use meshgate_http::relay::{Flow, RelayedBytes, datagrams};
@@ -11,13 +10,13 @@ use meshgate_identity::NodeName;
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 
-use super::connect::{Candidate, ConnectFailure, FailedEndpoints, dial_failure, failure};
+use super::connect::{Candidate, ConnectError, Search, tunnel_error};
 use super::session::Layer4Session;
-use crate::proxy::exchange::InFlight;
 use crate::proxy::reason::REVOKED;
 use crate::proxy::telemetry::metrics::{OK, Via};
 use crate::proxy::transport::inside::dial_udp_from;
 use crate::proxy::transport::socket::UdpPermit;
+use crate::proxy::upstream::attempt::AttemptError;
 
 /// The largest UDP datagram.
 const MAX_DATAGRAM: usize = 65_535;
@@ -57,12 +56,12 @@ impl Layer4Session {
         back: &impl Fn(&[u8]),
         moved: &mut RelayedBytes,
     ) -> &'static str {
-        let mut tried = FailedEndpoints::default();
-        let (mut path, mut next, mut _in_flight) = match self.find(&mut tried).await {
+        let mut search = self.begin_search();
+        let (mut path, mut next) = match self.find(&mut search).await {
             Ok(found) => found,
-            Err(reason) => return reason,
+            Err(error) => return error.reason(),
         };
-        self.record_success(&next.endpoint);
+        self.record_success(&mut search, &next);
         let mut permit = self.permit(&next);
         // Until the pod replies, the last datagram is kept so that it can be sent to another endpoint.
         let mut last: Option<Bytes> = None;
@@ -90,10 +89,10 @@ impl Layer4Session {
                 // The client's next datagram starts a new flow, which picks an endpoint again.
                 return "upstream_broken";
             }
-            self.record_failure(next.endpoint, next.via, &ConnectFailure::Refused, &mut tried);
-            (path, next, _in_flight) = match self.find(&mut tried).await {
+            self.record_failure(&mut search, next, AttemptError::Refused("connect"));
+            (path, next) = match self.find(&mut search).await {
                 Ok(found) => found,
-                Err(reason) => return reason,
+                Err(error) => return error.reason(),
             };
             permit = self.permit(&next);
             if let Some(datagram) = last.clone()
@@ -105,30 +104,27 @@ impl Layer4Session {
     }
 
     /// Picks an endpoint and opens a path to it.
-    async fn find(&mut self, tried: &mut FailedEndpoints) -> Result<(FlowPath, Candidate, InFlight), &'static str> {
-        let begun = Instant::now();
+    async fn find(&mut self, search: &mut Search) -> Result<(FlowPath, Candidate), ConnectError> {
         loop {
-            let next =
-                if self.pod.is_some() { self.await_candidate(tried, begun).await } else { self.next_candidate(tried) }?;
-            let in_flight = InFlight::new(&next.endpoint.state);
+            let next = self.next_candidate(search).await?;
             match self.path(&next).await {
-                Ok(way) => return Ok((FlowPath { way, proxy_header: proxy_header(&next) }, next, in_flight)),
-                Err(failure) => self.record_failure(next.endpoint, next.via, &failure, tried),
+                Ok(way) => return Ok((FlowPath { way, proxy_header: proxy_header(&next) }, next)),
+                Err(error) => self.record_failure(search, next, error),
             }
         }
     }
 
-    async fn path(&self, next: &Candidate) -> Result<PathKind, ConnectFailure> {
+    async fn path(&self, next: &Candidate) -> Result<PathKind, AttemptError> {
         let context = self.local.context();
         match (next.via, &next.endpoint.node) {
             (Via::Tunnel, Some(node)) => {
                 let node = NodeName(Arc::clone(node));
                 let flow = context.remote.flow(&node, self.header(next)).await;
-                flow.map(PathKind::Tunnel).map_err(|error| failure(&error))
+                flow.map(PathKind::Tunnel).map_err(|error| tunnel_error(&error))
             }
             _ => {
                 let dialled = dial_udp_from(next.inside.as_deref(), next.endpoint.address, context.source).await;
-                let (socket, _permit) = dialled.map_err(|error| dial_failure(&error))?;
+                let (socket, _permit) = dialled.map_err(|error| AttemptError::of_dial(&error))?;
                 Ok(PathKind::Direct { socket, _permit })
             }
         }

@@ -171,8 +171,8 @@ impl Layer4Session {
     {
         let Established { mut pod, in_flight, permit } = match self.connect().await {
             Ok(reached) => reached,
-            Err(reason) => {
-                self.stats.reason = reason;
+            Err(error) => {
+                self.stats.reason = error.reason();
                 return false;
             }
         };

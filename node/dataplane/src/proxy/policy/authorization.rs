@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::proxy::origin::is_captured;
 use crate::proxy::state::context::{ConnectionInfo, ProxyContext};
+use crate::proxy::state::request_origin::RequestOrigin;
 use crate::proxy::transport::inside::allows_plain_text;
 use crate::proxy::transport::socket::is_local_address;
 
@@ -119,7 +120,9 @@ impl ConnectionInfo {
         let evaluate = || table.judge_entering(&self.gateway, self.port);
         self.verdicts.with_verdict(table, (None, false), evaluate, |verdict| verdict.of_request(method.as_str(), path))
     }
+}
 
+impl RequestOrigin<'_> {
     /// Checks that policies let a request reach a pod. `parts` is the head that the pod will get.
     ///
     /// # Errors
@@ -132,16 +135,16 @@ impl ConnectionInfo {
         (parts, original_path): (&request::Parts, &str),
     ) -> Result<(), Denial> {
         let flow = || {
-            let origin = origin(context, table, &self.gateway, self.client.ip());
+            let origin = origin(context, table, self.gateway, self.client.ip());
             flow(context, table, origin, (endpoint.address, Transport::Tcp), endpoint.node.as_deref())
         };
         let of_request = |verdict: &PolicyVerdict| verdict.of_request(parts.method.as_str(), parts.uri.path());
-        if table.has_policies(is_captured(&self.gateway)) {
+        if table.has_policies(is_captured(self.gateway)) {
             self.verdicts.with_verdict(table, (Some(endpoint.address), false), || table.judge(&flow()), of_request)?;
         }
         if table.has_audit_policies() {
             let enters =
-                audit_entering(table, &self.gateway, self.port).of_request(parts.method.as_str(), original_path);
+                audit_entering(table, self.gateway, self.port()).of_request(parts.method.as_str(), original_path);
             let key = (Some(endpoint.address), true);
             let would =
                 enters.and_then(|()| self.verdicts.with_verdict(table, key, || table.audit(&flow()), of_request));

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, header};
-use http_body_util::{BodyExt, Limited};
 use meshgate_core::snapshot::{BackendTarget, ErrorBackend, ErrorPage, PageContent};
 use meshgate_http::replay::{self, Replay};
 
@@ -15,7 +14,8 @@ use super::error_page;
 use crate::proxy::exchange::grpc::GrpcProtocol;
 use crate::proxy::exchange::response_body::ResponseBody;
 use crate::proxy::filter::{FilteredRequest, Routed};
-use crate::proxy::upstream::subrequest::Subrequest;
+use crate::proxy::upstream::retry::Purpose;
+use crate::proxy::upstream::subrequest::{FullResponse, SendOptions, Subrequest, send};
 
 /// The longest wait for a page from a backend.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -51,10 +51,7 @@ pub(super) async fn replace(request: &FilteredRequest<'_>, page: &ErrorPage, res
             let chosen = choose(bodies, &request.parts.headers);
             (chosen.map(|(content_type, body)| (content_type.clone(), Bytes::from(body.clone()))), bodies.len() > 1)
         }
-        PageContent::Backend(target) => {
-            let fetching = tokio::time::timeout(PAGE_TIMEOUT, fetch(request, target, response.status()));
-            (fetching.await.ok().flatten(), true)
-        }
+        PageContent::Backend(target) => (fetch(request, target, response.status()).await, true),
     };
     let Some((content_type, body)) = found else { return };
     let headers = response.headers_mut();
@@ -101,13 +98,15 @@ async fn fetch(
         parts,
         body: Replay::new(replay::empty(), &local.context().retained),
     };
-    let (head, body, _in_flight) = subrequest.run().await.ok()?;
+    let options = SendOptions { expected_status: Some(status), ..SendOptions::new(Purpose::Request, PAGE_TIMEOUT) };
+    let response = send(&subrequest, options).await.ok()?;
+    let head = &response.head;
     if ![StatusCode::OK, status].contains(&head.status) || head.headers.contains_key(header::CONTENT_ENCODING) {
         return None;
     }
-    let body = Limited::new(body, MAX_PAGE).collect().await.ok()?.to_bytes();
+    let FullResponse { head, body, .. } = response.collect(MAX_PAGE).await.ok()?;
     let content_type = head.headers.get(header::CONTENT_TYPE).cloned();
-    Some((content_type.unwrap_or(HeaderValue::from_static("text/plain; charset=utf-8")), body))
+    Some((content_type.unwrap_or(HeaderValue::from_static("text/plain; charset=utf-8")), body?))
 }
 
 /// The body that the client likes best (RFC 9110 12.5.1). If it likes several equally, or none, the first.

@@ -15,6 +15,7 @@ pub(crate) mod mirrors;
 pub(crate) mod peer_calls;
 pub(crate) mod policies;
 pub(crate) mod rate_limits;
+pub(crate) mod request_origin;
 pub(crate) mod session;
 pub(crate) mod unknown_addresses;
 pub(crate) mod view;

@@ -1,6 +1,7 @@
 //! One attempt: sends a request to one endpoint, directly or through the tunnel, and waits for the response head.
 
 use std::future::Future;
+use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
@@ -14,7 +15,9 @@ use meshgate_http::relay::Upgraded;
 use meshgate_http::replay::{AttemptBody, Replay};
 use meshgate_identity::NodeName;
 use meshgate_runtime::timer::CoarseTimer;
-use meshgate_tunnel::{ClientConnection, StreamHeader, StreamIdCell, StreamRefusal, UpstreamTlsTarget};
+use meshgate_tunnel::{
+    ClientConnection, StreamHeader, StreamIdCell, StreamPrincipal, StreamRefusal, UpstreamTlsTarget,
+};
 use tokio_util::sync::CancellationToken;
 
 use crate::proxy::exchange::response_body::BodySource;
@@ -22,7 +25,8 @@ use crate::proxy::origin::is_captured;
 use crate::proxy::policy::authorization::{ActiveStream, Leg, Permit, PolicyRequest};
 use crate::proxy::policy::revocation::{REGISTRATION_DELAY, before_deadline};
 use crate::proxy::reason::{DENIED_BY_PEER, STRICT_NO_TUNNEL};
-use crate::proxy::state::context::{ConnectionInfo, LocalState, ProxyContext};
+use crate::proxy::state::context::{ExpectedPeers, LocalState, ProxyContext};
+use crate::proxy::state::request_origin::{AsOrigin, RequestOrigin};
 use crate::proxy::telemetry::metrics::Via;
 use crate::proxy::transport::fault::Fault;
 use crate::proxy::transport::inside::{Inside, allows_plain_text};
@@ -39,6 +43,15 @@ const CLIENT_BODY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often an upload with a send timeout is checked for progress.
 const UPLOAD_CHECK: Duration = Duration::from_secs(1);
 
+/// An endpoint to try, and the path to it.
+#[derive(Clone, Copy)]
+pub(crate) struct Attempt<'a> {
+    pub endpoint: &'a Endpoint,
+    pub via: Via,
+    /// No pooled connection may be used.
+    pub new_connection: bool,
+}
+
 /// The result of an attempt.
 pub type AttemptResult = Result<(response::Parts, BodySource), AttemptError>;
 
@@ -54,12 +67,7 @@ pub enum AttemptError {
     /// The pooled connection was stale, and nothing was sent: the endpoint itself may be fine.
     Stale,
     /// The attempt failed after bytes were sent.
-    ///
-    /// - `silent`: no byte of a response arrived.
-    /// - `reused`: the connection had been used before, so the endpoint itself may be healthy.
-    /// - `lost`: the endpoint's peer failed, not the pod.
-    /// - `fault`: the cause.
-    Broken { silent: bool, reused: bool, lost: bool, fault: Fault },
+    Broken(Broken),
     /// Policies deny the request at this endpoint. Nothing was sent.
     Denied(&'static str),
     /// The pod is not known yet, so policies cannot be evaluated. Nothing was sent.
@@ -68,6 +76,59 @@ pub enum AttemptError {
     TimedOut,
     /// A policy change revoked the request while it was waiting for the response.
     Revoked,
+}
+
+/// How an attempt failed after bytes were sent.
+#[derive(Clone, Copy)]
+pub struct Broken {
+    /// No byte of a response arrived.
+    pub silent: bool,
+    /// The connection had been used before, so the endpoint itself may be healthy.
+    pub reused: bool,
+    /// The endpoint's peer failed, not the pod.
+    pub peer_lost: bool,
+    /// The cause.
+    pub fault: Fault,
+}
+
+impl AttemptError {
+    /// Classifies the error of opening a direct connection.
+    pub(crate) fn of_dial(error: &io::Error) -> Self {
+        match Fault::of_io(error) {
+            _ if is_overload(error) => AttemptError::Node(NodeFailure::Full),
+            Fault::Tls => AttemptError::Handshake,
+            Fault::Connection | Fault::InvalidResponse => AttemptError::Refused("connect"),
+        }
+    }
+
+    /// Classifies the error of a request through the tunnel.
+    pub(crate) fn of_tunnel(error: &RemoteError) -> Self {
+        let broken = Broken { silent: true, reused: false, peer_lost: false, fault: Fault::Connection };
+        match error {
+            RemoteError::Refused(StreamRefusal::Draining) => AttemptError::Node(NodeFailure::Draining),
+            RemoteError::Refused(StreamRefusal::Overloaded) => AttemptError::Node(NodeFailure::Full),
+            RemoteError::Refused(StreamRefusal::Denied) => AttemptError::Denied(DENIED_BY_PEER),
+            RemoteError::Refused(StreamRefusal::TlsFailed) => AttemptError::Handshake,
+            RemoteError::Refused(_) => AttemptError::Refused("refused"),
+            RemoteError::Unreachable(_) => AttemptError::Node(NodeFailure::Dead),
+            RemoteError::Broken(_) => AttemptError::Broken(Broken { peer_lost: true, ..broken }),
+            RemoteError::Revoked => AttemptError::Revoked,
+            RemoteError::Pod { heard: true } => {
+                AttemptError::Broken(Broken { silent: false, fault: Fault::InvalidResponse, ..broken })
+            }
+            RemoteError::Pod { heard: false } => AttemptError::Broken(broken),
+            RemoteError::PodTls => AttemptError::Broken(Broken { fault: Fault::Tls, ..broken }),
+        }
+    }
+}
+
+impl From<Denial> for AttemptError {
+    fn from(denial: Denial) -> Self {
+        match denial {
+            Denial::UnknownPod => AttemptError::UnknownPod,
+            denial => AttemptError::Denied(denial.name()),
+        }
+    }
 }
 
 /// Why a peer is unavailable.
@@ -94,11 +155,11 @@ impl NodeFailure {
 
 /// Sends requests of one client to the endpoints of one port.
 #[derive(Clone)]
-pub struct Sender<'a> {
+pub(crate) struct Sender<'a> {
     /// The state of this thread.
     pub local: &'a LocalState,
-    /// The client's connection.
-    pub connection: &'a ConnectionInfo,
+    /// The client's connection, or the Gateway for a request of its own.
+    pub connection: &'a dyn AsOrigin,
     /// The receiver of interim (1xx) responses, if any.
     pub interim: Option<&'a Interim>,
     /// The table that routed the request.
@@ -127,33 +188,40 @@ pub struct ServiceTls<'a> {
 impl Sender<'_> {
     /// How the endpoint is reached.
     pub fn via(&self, endpoint: &Endpoint) -> Via {
-        choose_via(self.local.context(), endpoint)
+        Peers::of(self.local.context()).via(endpoint)
     }
 
-    /// Sends a request. `dial` forces a new connection. `carriage` receives the ID of the tunnel stream.
+    /// Sends a request. `stream_id` receives the ID of the tunnel stream.
     pub async fn send(
         &self,
-        (endpoint, via): (&Endpoint, Via),
-        (dial, carriage): (bool, Option<StreamIdCell>),
+        attempt: Attempt<'_>,
+        stream_id: Option<StreamIdCell>,
         parts: &request::Parts,
         body: AttemptBody,
     ) -> AttemptResult {
-        let authorized =
-            self.connection.authorize_endpoint(self.local.context(), self.table, endpoint, (parts, self.original_path));
-        authorized.map_err(|denial| match denial {
-            Denial::UnknownPod => AttemptError::UnknownPod,
-            denial => AttemptError::Denied(denial.name()),
-        })?;
-        let (logins, has_credentials) = (&self.connection.logins, logs_in(&parts.headers));
-        let attempted = match (via, &endpoint.node) {
+        let endpoint = attempt.endpoint;
+        let origin = self.connection.origin();
+        origin.authorize_endpoint(self.local.context(), self.table, endpoint, (parts, self.original_path))?;
+        let has_credentials = logs_in(&parts.headers);
+        let attempted = match (attempt.via, &endpoint.node) {
             (Via::Tunnel, Some(node)) => {
-                let login = has_credentials || logins.has_started(endpoint.address);
-                self.remote((NodeName(Arc::clone(node)), carriage), (endpoint, login), parts, body).await
+                let node = NodeName(Arc::clone(node));
+                let header = self.stream_header(origin, endpoint, has_credentials, stream_id);
+                match self.local.context().remote.send(&node, header, parts, body.interim(self.interim)).await {
+                    Ok(response) => Ok(response.map(BodySource::Remote).into_parts()),
+                    Err(error) => {
+                        if let RemoteError::Broken(error) = &error {
+                            tracing::debug!(%node, endpoint = %endpoint.address, %error, "tunnel stream failed");
+                        }
+                        Err(AttemptError::of_tunnel(&error))
+                    }
+                }
             }
-            _ => self.direct(endpoint, dial, parts, body).await,
+            _ => self.direct(&origin, attempt, parts, body).await,
         };
         if let Ok((head, _)) = &attempted
             && (has_credentials || asks_for_login(head.status, &head.headers))
+            && let Some(logins) = origin.logins()
         {
             logins.record(&self.local.pool, endpoint.address, has_credentials);
         }
@@ -174,11 +242,11 @@ impl Sender<'_> {
 
     /// Describes the request for later policy checks.
     pub fn describe(&self, (endpoint, via): (&Endpoint, Via), parts: &request::Parts) -> ActiveStream {
-        let ConnectionInfo { gateway, port, client, .. } = self.connection;
+        let origin = self.connection.origin();
         ActiveStream {
-            gateway: gateway.clone(),
-            port: *port,
-            client: client.ip(),
+            gateway: origin.gateway.clone(),
+            port: origin.port(),
+            client: origin.client.ip(),
             initiator: None,
             transport: Transport::Tcp,
             to: endpoint.address,
@@ -202,11 +270,13 @@ impl Sender<'_> {
 
     /// The pod in which a direct connection starts, if any. Fails if the connection would break a strict pod's rule.
     fn inside(&self, endpoint: &Endpoint) -> Result<Option<Box<Inside>>, AttemptError> {
-        let (context, client, to) = (self.local.context(), self.connection.client, endpoint.address.ip());
+        let context = self.local.context();
         if !context.pods.is_enabled() {
             return Ok(None);
         }
-        let pod = is_captured(&self.connection.gateway).then_some(client);
+        let RequestOrigin { gateway, client, .. } = self.connection.origin();
+        let to = endpoint.address.ip();
+        let pod = is_captured(gateway).then_some(*client);
         match Inside::destination((&context.pods, self.table, &context.node.0), pod, to) {
             None if self.via(endpoint) != Via::Local && !allows_plain_text(self.table, client.ip(), to) => {
                 Err(AttemptError::Refused(STRICT_NO_TUNNEL))
@@ -217,25 +287,26 @@ impl Sender<'_> {
 
     async fn direct(
         &self,
-        endpoint: &Endpoint,
-        dial: bool,
+        origin: &RequestOrigin<'_>,
+        attempt: Attempt<'_>,
         parts: &request::Parts,
         body: AttemptBody,
     ) -> AttemptResult {
-        let tls = self.tls.as_ref().map(|secured| Arc::clone(&secured.tls));
-        let ConnectionInfo { client, dialled, .. } = *self.connection;
-        let proxied = self.proxy_protocol.then_some(ProxiedAddresses { client, dialled });
-        let (max_head, inside) = (self.local.context().max_header_bytes, self.inside(endpoint)?);
-        let owner = Some(Owner::local(self.connection.logins.id()));
-        let target = Target { address: endpoint.address, app: self.app, tls, proxied, owner, max_head, inside };
+        let target = Target {
+            address: attempt.endpoint.address,
+            app: self.app,
+            tls: self.tls.as_ref().map(|secured| Arc::clone(&secured.tls)),
+            proxied: self
+                .proxy_protocol
+                .then(|| ProxiedAddresses { client: *origin.client, dialled: origin.dialled() }),
+            owner: origin.logins().map(|logins| Owner::local(logins.id())),
+            max_head: self.local.context().max_header_bytes,
+            inside: self.inside(attempt.endpoint)?,
+        };
         let pool = &self.local.pool;
-        let lease = if dial { Box::pin(pool.fresh(&target)).await } else { pool.checkout(&target).await };
-        let lease = lease.map_err(|error| match is_overload(&error) {
-            true => AttemptError::Node(NodeFailure::Full),
-            false if Fault::of_io(&error) == Fault::Tls => AttemptError::Handshake,
-            false => AttemptError::Refused("connect"),
-        })?;
-        let lease = lease.interim(self.interim);
+        let lease =
+            if attempt.new_connection { Box::pin(pool.fresh(&target)).await } else { pool.checkout(&target).await };
+        let lease = lease.map_err(|error| AttemptError::of_dial(&error))?.interim(self.interim);
         match lease.send(parts, RequestBody::from(body)).await {
             Ok(response) => {
                 let (parts, body) = response.into_parts();
@@ -248,56 +319,60 @@ impl Sender<'_> {
             Err(SendError { unsent: true, .. }) => Err(AttemptError::Refused("unsent")),
             Err(SendError { silent, reused, error, .. }) => {
                 let fault = Fault::of(&error);
-                fault.log(endpoint.address, &error);
-                Err(AttemptError::Broken { silent, reused, lost: false, fault })
+                fault.log(target.address, &error);
+                Err(AttemptError::Broken(Broken { silent, reused, peer_lost: false, fault }))
             }
         }
     }
 
-    async fn remote(
+    /// Describes the request to the peer of the pod's node.
+    fn stream_header(
         &self,
-        (node, carriage): (NodeName, Option<StreamIdCell>),
-        (endpoint, login): (&Endpoint, bool),
-        parts: &request::Parts,
-        body: AttemptBody,
-    ) -> AttemptResult {
-        let header = StreamHeader {
+        origin: RequestOrigin<'_>,
+        endpoint: &Endpoint,
+        has_credentials: bool,
+        stream_id: Option<StreamIdCell>,
+    ) -> StreamHeader {
+        StreamHeader {
             endpoint: endpoint.address,
-            client: self.connection.client,
+            client: *origin.client,
             chosen_by: self.table.head(),
             app: Some(self.app),
             secure: self.tls.as_ref().and_then(|secured| {
                 // Only the endpoints of a Service are on a node.
                 let BackendTarget::Service { service, port } = secured.target else { return None };
-                let (service, gateway) =
-                    (service.clone(), secured.stand_in.unwrap_or(&self.connection.gateway).clone());
-                Some(Box::new(UpstreamTlsTarget { service, port: *port, gateway }))
+                let gateway = secured.stand_in.unwrap_or(origin.gateway).clone();
+                Some(Box::new(UpstreamTlsTarget { service: service.clone(), port: *port, gateway }))
             }),
-            proxied: self.proxy_protocol.then_some(self.connection.dialled),
-            speaker: self.connection.principal(),
-            connection: Some(ClientConnection { id: self.connection.logins.id(), login }),
-            carriage,
-        };
-        let at_pod = |silent, fault| Err(AttemptError::Broken { silent, reused: false, lost: false, fault });
-        match self.local.context().remote.send(&node, header, parts, body.interim(self.interim)).await {
-            Ok(response) => {
-                let (parts, body) = response.into_parts();
-                Ok((parts, BodySource::Remote(body)))
-            }
-            Err(RemoteError::Refused(StreamRefusal::Draining)) => Err(AttemptError::Node(NodeFailure::Draining)),
-            Err(RemoteError::Refused(StreamRefusal::Overloaded)) => Err(AttemptError::Node(NodeFailure::Full)),
-            Err(RemoteError::Refused(StreamRefusal::Denied)) => Err(AttemptError::Denied(DENIED_BY_PEER)),
-            Err(RemoteError::Refused(StreamRefusal::TlsFailed)) => Err(AttemptError::Handshake),
-            Err(RemoteError::Refused(_)) => Err(AttemptError::Refused("refused")),
-            Err(RemoteError::Unreachable(_)) => Err(AttemptError::Node(NodeFailure::Dead)),
-            Err(RemoteError::Broken(error)) => {
-                tracing::debug!(%node, endpoint = %endpoint.address, %error, "tunnel stream failed");
-                Err(AttemptError::Broken { silent: true, reused: false, lost: true, fault: Fault::Connection })
-            }
-            Err(RemoteError::Revoked) => Err(AttemptError::Revoked),
-            Err(RemoteError::Pod { heard: true }) => at_pod(false, Fault::InvalidResponse),
-            Err(RemoteError::Pod { heard: false }) => at_pod(true, Fault::Connection),
-            Err(RemoteError::PodTls) => at_pod(true, Fault::Tls),
+            proxied: self.proxy_protocol.then(|| origin.dialled()),
+            speaker: origin.connection.map_or(StreamPrincipal::Node, |connection| connection.principal()),
+            connection: origin.logins().map(|logins| ClientConnection {
+                id: logins.id(),
+                login: has_credentials || logins.has_started(endpoint.address),
+            }),
+            carriage: stream_id,
+        }
+    }
+}
+
+/// The nodes that run a peer.
+#[derive(Clone, Copy)]
+pub(crate) struct Peers<'a> {
+    pub own: &'a NodeName,
+    pub expected: &'a ExpectedPeers,
+}
+
+impl<'a> Peers<'a> {
+    pub(crate) fn of(context: &'a ProxyContext) -> Self {
+        Peers { own: &context.node, expected: &context.expected }
+    }
+
+    /// Decides how an endpoint is reached.
+    pub(crate) fn via(self, endpoint: &Endpoint) -> Via {
+        match &endpoint.node {
+            Some(node) if **node == *self.own.0 => Via::Local,
+            Some(node) if self.expected.load().contains(&**node) => Via::Tunnel,
+            _ => Via::Direct,
         }
     }
 }
@@ -320,15 +395,6 @@ pub struct AttemptTimeouts<'a> {
     pub client_only: bool,
     /// The request body. Reading more of it counts as progress.
     pub body: &'a Replay,
-}
-
-/// Decides how an endpoint is reached.
-pub fn choose_via(context: &ProxyContext, endpoint: &Endpoint) -> Via {
-    match &endpoint.node {
-        Some(node) if **node == *context.node.0 => Via::Local,
-        Some(node) if context.expected.load().contains(&**node) => Via::Tunnel,
-        _ => Via::Direct,
-    }
 }
 
 impl AttemptTimeouts<'_> {

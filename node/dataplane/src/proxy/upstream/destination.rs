@@ -2,17 +2,30 @@
 
 use std::ops::Deref;
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
 use meshgate_core::snapshot::{BackendTarget, BackendTls, Key, Kind};
 use meshgate_core::table::{ServicePort, Table};
 
 use super::attempt::ServiceTls;
 use crate::proxy::local_reply::{self, LocalReply};
-use crate::proxy::state::context::ProxyContext;
+use crate::proxy::state::context::{LocalState, ProxyContext};
 use crate::proxy::state::view::View;
 
 /// A Gateway that presents no client certificate, neither here nor on the peer of the pod's node.
 pub(super) static ANONYMOUS: LazyLock<Key> = LazyLock::new(|| Key::new(Kind::Gateway, "", ""));
+
+/// How often traffic that waits for a newer table checks for one.
+pub(crate) const TABLE_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Returns a table that is newer than `known`, if there is one within [`TABLE_POLL_INTERVAL`].
+pub(crate) async fn poll_newer_table(local: &LocalState, known: &Table) -> Option<Arc<View>> {
+    let newer = || Some(local.view()).filter(|view| view.table.head() > known.head());
+    if newer().is_none() {
+        tokio::time::sleep(TABLE_POLL_INTERVAL).await;
+    }
+    newer()
+}
 
 /// The port of a backend, with its endpoints.
 pub(crate) enum Destination<'t> {

@@ -2,8 +2,10 @@
 //! Health checks and the export of a Gateway's spans are here too, because they also call backends.
 
 pub(crate) mod attempt;
+pub(crate) mod attempts;
 pub(crate) mod backend_policy;
 pub(crate) mod destination;
+pub(crate) mod failure;
 pub(crate) mod forward;
 pub(crate) mod health_checks;
 pub(crate) mod retry;

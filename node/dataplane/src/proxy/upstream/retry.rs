@@ -9,31 +9,29 @@
 //!
 //! With a failover filter, the rule lists the failures that are retried, as nginx's `proxy_next_upstream` does.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
-use http::{Method, StatusCode};
+use http::Method;
 use meshgate_core::snapshot::{Failover, Retry};
-use meshgate_core::table::{Denial, Endpoint, ServicePort};
 
-use super::attempt::NodeFailure;
-use crate::proxy::local_reply::LocalReply;
-use crate::proxy::policy::authorization::UNKNOWN_POD_GRACE;
-use crate::proxy::telemetry::metrics::Via;
+use super::attempt::Broken;
 use crate::proxy::transport::fault::Fault;
 
 /// The most attempts for one request if the rule has no `retry`.
-const DEFAULT_ATTEMPTS: u32 = 3;
+pub(super) const DEFAULT_ATTEMPTS: u32 = 3;
 
 /// The most endpoints that may refuse one request within [`ROLLOUT_GRACE`] if the rule has no `retry`. During a rollout,
 /// several pods may be gone before the table shows it.
-const DEFAULT_REFUSALS: usize = 8;
+pub(super) const DEFAULT_REFUSALS: usize = 8;
+
+/// The most endpoints that are tried for one layer 4 connection.
+const MAX_ENDPOINTS_TRIED: u32 = 8;
 
 /// The most retries, whatever a rule says.
 const MAX_RETRIES: u32 = 32;
 
 /// How long after its start a request or connection keeps looking for other endpoints when all have refused.
-pub(crate) const ROLLOUT_GRACE: Duration = Duration::from_millis(500);
+pub(super) const ROLLOUT_GRACE: Duration = Duration::from_millis(500);
 
 /// The first pause if the rule sets no backoff.
 const BACKOFF: Duration = Duration::from_millis(25);
@@ -41,17 +39,26 @@ const BACKOFF: Duration = Duration::from_millis(25);
 /// The longest pause, unless the rule's backoff is longer.
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 
-/// The latency that is recorded for a refusal, in nanoseconds. Refusals are fast, so without a penalty the load
-/// balancer would prefer their endpoint.
-const PENALTY: u64 = 1_000_000_000;
+/// What is sent to an endpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// A request whose method and body tell whether it may be repeated.
+    Request,
+    /// An authorization check. It changes nothing, so it may be repeated whatever its method.
+    Check,
+    /// A mirrored copy, whose result matters to no client.
+    Mirror,
+    /// A layer 4 connection or flow.
+    Connection,
+}
 
-/// The reply when the budget of an XBackendTrafficPolicy denies a retry. GEP-3388 requires the status.
-pub(super) const BUDGET_SPENT: LocalReply = LocalReply::error(
-    StatusCode::SERVICE_UNAVAILABLE,
-    "retry_budget_spent",
-    "the backend failed, and the retryConstraint of its XBackendTrafficPolicy allows no more retries; the backend may \
-     have received the request",
-);
+impl Purpose {
+    /// Whether results count towards ejection, recovery and the backend log. Those of a mirror do not, because copies
+    /// that a Service was never meant to handle must not take its pods away from its own clients.
+    pub(super) fn reports_health(self) -> bool {
+        self != Purpose::Mirror
+    }
+}
 
 /// The retry policy of a rule.
 #[derive(Clone, Copy)]
@@ -59,12 +66,22 @@ pub struct RetryPolicy<'a> {
     retry: Option<&'a Retry>,
     /// Set only without `retry`.
     failover: Option<&'a Failover>,
+    purpose: Purpose,
 }
 
 impl<'a> RetryPolicy<'a> {
     /// The rule's policy, or the default one for `None`.
     pub fn new(rule: Option<&'a Retry>) -> Self {
-        RetryPolicy { retry: rule, failover: None }
+        RetryPolicy { retry: rule, failover: None, purpose: Purpose::Request }
+    }
+
+    /// The default policy for a purpose.
+    pub(crate) fn for_purpose(purpose: Purpose) -> Self {
+        RetryPolicy { retry: None, failover: None, purpose }
+    }
+
+    pub(super) fn purpose(self) -> Purpose {
+        self.purpose
     }
 
     /// Uses the failover filter, unless the rule has a `retry`.
@@ -87,6 +104,7 @@ impl<'a> RetryPolicy<'a> {
         let retries = match (self.retry, self.failover) {
             (Some(retry), _) => retry.attempts,
             (None, Some(failover)) => failover.tries.checked_sub(1).unwrap_or(MAX_RETRIES),
+            (None, None) if self.purpose == Purpose::Connection => return MAX_ENDPOINTS_TRIED,
             (None, None) => return DEFAULT_ATTEMPTS,
         };
         retries.min(MAX_RETRIES) + 1
@@ -113,12 +131,17 @@ impl<'a> RetryPolicy<'a> {
         self.has_retries() && self.failover.is_none_or(|failover| failover.on.timeout)
     }
 
-    /// Whether an attempt that failed after it was sent is retried. `silent` means that no byte of a response arrived.
-    pub fn retries_abort(self, silent: bool, fault: Fault) -> bool {
+    /// Whether an attempt that failed after it was sent is retried.
+    pub fn retries_abort(self, broken: Broken) -> bool {
         match self.failover {
-            Some(failover) if fault == Fault::InvalidResponse => failover.on.invalid_response,
+            Some(failover) if broken.fault == Fault::InvalidResponse => failover.on.invalid_response,
             Some(failover) => failover.on.error,
-            None => silent,
+            None => match self.purpose {
+                Purpose::Check => true,
+                // Only if the pod seems to have closed an idle connection.
+                Purpose::Mirror => broken.silent && broken.reused,
+                Purpose::Request | Purpose::Connection => broken.silent,
+            },
         }
     }
 
@@ -127,7 +150,7 @@ impl<'a> RetryPolicy<'a> {
         match (self.retry, self.failover) {
             (Some(_), _) => self.has_retries() && method.is_idempotent(),
             (None, Some(_)) => self.may_resend_after_status(method),
-            (None, None) => method.is_safe() && !has_body,
+            (None, None) => self.purpose == Purpose::Check || method.is_safe() && !has_body,
         }
     }
 
@@ -155,140 +178,9 @@ impl<'a> RetryPolicy<'a> {
     }
 }
 
-/// The retry state of one request: the endpoints tried so far, and what the next attempt may do.
-#[derive(Default)]
-pub struct RetryState<'a> {
-    /// The attempts that count against the policy's limit.
-    pub attempts: u32,
-    /// Endpoints to exclude from the next pick.
-    pub refused: Vec<SocketAddr>,
-    /// An endpoint whose peer is unavailable, but which may be dialled directly.
-    pub fallback: Option<&'a Endpoint>,
-    /// The reply to send if no further attempt succeeds.
-    pub last_reply: Option<LocalReply>,
-    /// A pooled connection was stale, so the next attempt dials.
-    pub dial: bool,
-    /// The number of unavailable peers.
-    nodes: u32,
-    /// The number of endpoints that refused.
-    refusals: usize,
-    /// The TLS handshake with an endpoint failed.
-    pub tls_failed: bool,
-    /// A pod may have received the request.
-    pub maybe_received: bool,
-    /// The budget of an XBackendTrafficPolicy denied a retry.
-    pub over_budget: bool,
-    /// Policies denied the request at an endpoint. Unlike a refusal, that is no sign of a rollout.
-    denied: bool,
-    /// Endpoints whose pods are not known yet, so policies cannot be evaluated.
-    unknown_pods: Vec<SocketAddr>,
-}
-
-impl<'a> RetryState<'a> {
-    /// Whether the attempts are used up, except for a direct dial past an unavailable peer. `soon` means that the
-    /// request is younger than [`ROLLOUT_GRACE`].
-    pub fn is_exhausted(&self, policy: RetryPolicy<'_>, soon: bool) -> bool {
-        let refused = soon && policy.is_default() && self.only_refused() && self.refusals < DEFAULT_REFUSALS;
-        self.attempts >= policy.attempts() && !refused
-            || self.nodes >= DEFAULT_ATTEMPTS
-            || self.unknown_pods.len() >= DEFAULT_REFUSALS
-    }
-
-    /// Whether endpoints were tried and all of them refused.
-    pub fn only_refused(&self) -> bool {
-        !self.maybe_received && !self.denied && !self.refused.is_empty()
-    }
-
-    /// How long after its start the request may wait for a newer table, which may have a usable endpoint.
-    pub fn table_wait(&self, policy: RetryPolicy<'_>) -> Option<Duration> {
-        let refused = policy.is_default() && self.only_refused();
-        let goes_on = policy.is_default() || self.attempts < policy.attempts();
-        match self.unknown_pods.is_empty() {
-            false if !self.maybe_received && goes_on => Some(UNKNOWN_POD_GRACE),
-            _ => refused.then_some(ROLLOUT_GRACE),
-        }
-    }
-
-    /// The state to carry over to a newer table. The endpoints that refused stay excluded. The attempt count is reset,
-    /// unless the rule sets its own limit.
-    pub fn for_newer_table(mut self, policy: RetryPolicy<'_>) -> RetryState<'static> {
-        self.refused.retain(|address| !self.unknown_pods.contains(address));
-        let attempts = if policy.is_default() { 0 } else { self.attempts };
-        let last = (!self.denied && !self.refused.is_empty()).then(|| self.refusal());
-        let tls_failed = self.tls_failed;
-        RetryState { refused: self.refused, attempts, last_reply: last, tls_failed, ..RetryState::default() }
-    }
-
-    /// The reply if every endpoint refuses.
-    pub fn refusal(&self) -> LocalReply {
-        if self.tls_failed { crate::proxy::local_reply::TLS_FAILED } else { crate::proxy::local_reply::ALL_REFUSED }
-    }
-
-    /// Records a stale pooled connection to the endpoint.
-    pub fn redial(&mut self, endpoint: &'a Endpoint, via: Via) {
-        self.dial = true;
-        if via == Via::Fallback {
-            self.fallback = Some(endpoint);
-        }
-    }
-
-    /// Records an attempt that was sent but got no response. `lost` means that the peer failed, so the pod may be
-    /// healthy.
-    pub fn record_abort(&mut self, endpoint: &'a Endpoint, lost: bool) {
-        if lost {
-            self.fallback = self.fallback.or(Some(endpoint));
-        }
-        self.refused.push(endpoint.address);
-    }
-
-    /// Excludes the endpoint from this request, and makes the load balancer prefer others for a while.
-    pub fn record_refusal(&mut self, endpoint: &Endpoint, now: u64) {
-        endpoint.state.observe(now, PENALTY);
-        self.refusals += 1;
-        self.refused.push(endpoint.address);
-    }
-
-    /// Records a policy denial, which does not count against the endpoint's health.
-    pub fn record_denial(&mut self, endpoint: &Endpoint) {
-        self.denied = true;
-        self.attempts += 1;
-        self.refused.push(endpoint.address);
-    }
-
-    /// Records an endpoint whose pod is not known yet. Others are tried first, and this one again with a newer table.
-    pub fn record_unknown_pod(&mut self, endpoint: &Endpoint) {
-        self.unknown_pods.push(endpoint.address);
-        self.refused.push(endpoint.address);
-        // If a pod may have received the request, the reply must not suggest a retry.
-        if !self.maybe_received {
-            self.last_reply = Some(crate::proxy::local_reply::denied(Denial::UnknownPod.name()));
-        }
-    }
-
-    /// Records an unavailable peer, and excludes all endpoints on its node. No pod was tried, so this does not count as
-    /// an attempt.
-    pub fn record_peer_failure(&mut self, why: NodeFailure, endpoint: &'a Endpoint, port: &ServicePort, now: u64) {
-        self.nodes += 1;
-        for other in port.endpoints.iter().filter(|other| other.node == endpoint.node) {
-            self.record_refusal(other, now);
-        }
-        match why {
-            NodeFailure::Draining => self.fallback = Some(endpoint),
-            // Prefer a node that is known to be up over one that may be down.
-            NodeFailure::Dead => self.fallback = self.fallback.or(Some(endpoint)),
-            // If a pod may have received the request, the reply must not suggest a retry.
-            NodeFailure::Full if self.maybe_received => {}
-            NodeFailure::Full => self.last_reply = Some(crate::proxy::local_reply::PEER_OVERLOADED),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
-    use crate::proxy::local_reply;
 
     fn retry(attempts: u32, backoff: Option<Duration>) -> Retry {
         Retry { codes: vec![500, 503], attempts, backoff }
@@ -309,39 +201,6 @@ mod tests {
         assert!(own.may_resend(&Method::GET, false) && !own.may_resend(&Method::GET, true));
         assert!(!own.may_resend(&Method::PUT, false) && !own.covers(503));
         assert_eq!(RetryPolicy::new(Some(&retry(u32::MAX, None))).attempts(), MAX_RETRIES + 1);
-    }
-
-    #[test]
-    fn a_newer_table_brings_no_more_attempts_than_the_rule_has() {
-        let (one, own) = (retry(1, None), RetryPolicy::new(None));
-        let policy = RetryPolicy::new(Some(&one));
-        let [new, old] = [1, 2].map(|last| SocketAddr::from(([10, 0, 0, last], 80)));
-        let tried = |attempts| RetryState {
-            attempts,
-            unknown_pods: vec![new],
-            refused: vec![old, new],
-            ..RetryState::default()
-        };
-        assert_eq!(tried(1).table_wait(policy), Some(UNKNOWN_POD_GRACE));
-        let renewed = tried(1).for_newer_table(policy);
-        assert_eq!((renewed.attempts, &renewed.refused[..]), (1, &[old][..]));
-        assert_eq!((tried(2).table_wait(policy), tried(3).table_wait(own)), (None, Some(UNKNOWN_POD_GRACE)));
-        assert_eq!(tried(3).for_newer_table(own).attempts, 0);
-    }
-
-    #[test]
-    fn what_a_pod_may_have_seen_stays_the_answer() {
-        let address = SocketAddr::from(([10, 0, 0, 1], 80));
-        let endpoint = Endpoint { address, node: None, pod: None, id: 0, state: Arc::default(), ready_since: None };
-        for seen in [false, true] {
-            let mut tried = RetryState {
-                maybe_received: seen,
-                last_reply: Some(local_reply::UPSTREAM_BROKEN),
-                ..RetryState::default()
-            };
-            tried.record_unknown_pod(&endpoint);
-            assert_eq!(tried.last_reply.unwrap().reason == local_reply::UPSTREAM_BROKEN.reason, seen);
-        }
     }
 
     #[test]

@@ -2,27 +2,30 @@
 //! reaches a backend: through the tunnel, with its TLS settings, and within network policies and address checks.
 
 use std::collections::HashSet;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, header, request};
-use http_body_util::{BodyExt, Full};
-use meshgate_core::sanitize;
+use http_body_util::Full;
 use meshgate_core::snapshot::{BackendTarget, Key, SecretValue};
 use meshgate_core::table::Table;
 use meshgate_http::replay::Replay;
 use meshgate_identity::{PASSWORDS, Seal};
 
-use super::subrequest::Subrequest;
+use super::retry::Purpose;
+use super::subrequest::{self, SendOptions, Subrequest, SubrequestError};
 use crate::proxy::state::context::{ConnectionInfo, LocalState, ProxyContext};
+use crate::proxy::state::request_origin::GatewayOrigin;
 use crate::proxy::telemetry::mesh_metrics::gateway_name;
 use crate::proxy::telemetry::spans::{Batch, EXPORT_TIMEOUT, Span};
 
 /// How often the spans of each Gateway are exported.
 const EXPORT_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The largest response of a collector.
+const MAX_RESPONSE_BYTES: usize = 128 * 1024;
 
 /// The method that receives spans by OTLP over gRPC.
 const EXPORT_METHOD: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
@@ -75,8 +78,7 @@ pub async fn run_span_export(context: Arc<ProxyContext>) {
 /// Sends one batch, which is lost if that fails. Returns the Gateway.
 async fn export(local: Arc<LocalState>, gateway: Key, batch: Batch) -> Key {
     let spans = batch.count();
-    let sent = tokio::time::timeout(EXPORT_TIMEOUT, send(&local, &gateway, batch)).await;
-    if let Err(cause) = sent.unwrap_or_else(|_| Err("the export timed out".to_owned())) {
+    if let Err(cause) = send(&local, &gateway, batch).await {
         local.context().policies.gateway_spans.count_lost("export_failed", spans);
         let gateway = gateway_name(&gateway);
         meshgate_runtime::warn_throttled!(gateway, spans, "cannot export traces of an XTelemetryPolicy: {cause}");
@@ -105,14 +107,15 @@ async fn send(local: &Arc<LocalState>, gateway: &Key, batch: Batch) -> Result<()
     let message = batch.encode(&context.node.0, policy.service_name.as_deref());
     let length = u32::try_from(message.len()).map_err(|error| error.to_string())?;
     let body = Full::new(Bytes::from([&[0][..], &length.to_be_bytes(), &message].concat()));
-    let (connection, body) = (Arc::new(connection_of(context, gateway)), Replay::new(body, &context.retained));
+    let connection = GatewayOrigin::new(context, gateway.clone());
+    let body = Replay::new(body, &context.retained);
     let request = Subrequest { local: Arc::clone(local), connection, view, target, rpc: true, parts, body };
-    let (head, mut body, _in_flight) = request.run().await.map_err(|why| format!("no response ({why})"))?;
-    let mut status = head.headers.get("grpc-status").cloned();
-    while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| error.to_string())?;
-        status = frame.trailers_ref().and_then(|trailers| trailers.get("grpc-status").cloned()).or(status);
-    }
+    let describe = |error: SubrequestError| format!("no response ({})", error.reason());
+    let response =
+        subrequest::send(&request, SendOptions::new(Purpose::Request, EXPORT_TIMEOUT)).await.map_err(describe)?;
+    let response = response.collect(MAX_RESPONSE_BYTES).await.map_err(describe)?;
+    let head = response.head;
+    let status = response.trailers.iter().chain([&head.headers]).find_map(|fields| fields.get("grpc-status"));
     match status.and_then(|status| status.to_str().ok()?.parse::<u32>().ok()) {
         Some(0) if head.status == StatusCode::OK => Ok(()),
         Some(code) => Err(format!("the collector responded with gRPC status {code}")),
@@ -132,32 +135,4 @@ fn open_headers(context: &ProxyContext, table: &Table, sealed: &SecretValue) -> 
         Some((HeaderName::try_from(name).ok()?, value))
     };
     Some(std::str::from_utf8(lines).ok()?.lines().filter_map(parse).collect())
-}
-
-/// Stands for the Gateway itself as the client of a request.
-fn connection_of(context: &ProxyContext, gateway: &Key) -> ConnectionInfo {
-    let address = SocketAddr::new(context.source.unwrap_or(Ipv4Addr::UNSPECIFIED.into()), 0);
-    ConnectionInfo {
-        gateway: gateway.clone(),
-        port: 0,
-        tls: false,
-        client: address,
-        dialled: address,
-        caller: None,
-        sni: None,
-        certificate: None,
-        presented: None,
-        forwarded_certificate: None,
-        tls_version: None,
-        canonical: sanitize::Connection::new(address.ip(), 0),
-        trusted: None,
-        forwarding: None,
-        header_timeout: Duration::ZERO,
-        idle_timeout: Duration::ZERO,
-        logged: false,
-        keep_case: false,
-        alternative: None,
-        verdicts: Arc::default(),
-        logins: Arc::default(),
-    }
 }

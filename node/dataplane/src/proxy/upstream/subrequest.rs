@@ -1,29 +1,38 @@
-//! Requests that a filter sends on its own account: a mirrored copy, or a check with an authentication service.
+//! Requests that the proxy sends on its own account: authorization checks, OIDC token requests, mirrored copies, error
+//! pages and spans.
 
 use std::sync::{Arc, LazyLock};
+use std::time::Duration;
 
-use http::{HeaderMap, HeaderName, header, request, response};
-use http_body_util::BodyExt;
-use meshgate_core::balance::{PickRequest, Picked, pick};
+use bytes::Bytes;
+use http::{HeaderMap, HeaderName, StatusCode, header, request, response};
+use http_body_util::{BodyExt, LengthLimitError, Limited};
 use meshgate_core::snapshot::{Authorities, BackendTarget, BackendTls};
-use meshgate_core::table::{Endpoint, ServicePort};
+use meshgate_core::table::ServicePort;
 use meshgate_http::replay::Replay;
+use tokio::time::{Instant, timeout_at};
 
-use super::attempt::{AttemptError, Sender, choose_via};
-use super::destination::{Destination, upstream_tls};
-use super::retry::{RetryPolicy, RetryState};
+use super::attempt::{AttemptError, Sender};
+use super::attempts::{Attempts, Next, Outcome, Plan, Recorded, Timing, after};
+use super::destination::{Destination, poll_newer_table, upstream_tls};
+use super::failure::Failure;
+use super::retry::{Purpose, RetryPolicy};
 use crate::proxy::exchange::InFlight;
 use crate::proxy::exchange::response_body::BodySource;
-use crate::proxy::local_reply::BACKEND_INVALID;
+use crate::proxy::local_reply::{BACKEND_INVALID, BACKEND_UNTRUSTED, LocalReply};
+use crate::proxy::reason::OK;
 use crate::proxy::state::context::{ConnectionInfo, LocalState};
+use crate::proxy::state::request_origin::AsOrigin;
 use crate::proxy::state::view::View;
+use crate::proxy::telemetry::backend_log::{BackendId, status_reason};
 use crate::proxy::telemetry::metrics::Via;
+use crate::proxy::transport::fault::Fault;
 
 /// The most response bytes that are read and discarded in order to reuse the connection.
 const MAX_DISCARD: usize = 1024 * 1024;
 
 /// TLS without a server name or verification, as nginx uses by default.
-static UNVERIFIED: LazyLock<Arc<BackendTls>> = LazyLock::new(|| {
+pub(crate) static UNVERIFIED: LazyLock<Arc<BackendTls>> = LazyLock::new(|| {
     Arc::new(BackendTls {
         hostname: String::new(),
         names: Vec::new(),
@@ -33,12 +42,10 @@ static UNVERIFIED: LazyLock<Arc<BackendTls>> = LazyLock::new(|| {
     })
 });
 
-/// A request that a filter sends in addition to the client's.
-pub(crate) struct Subrequest {
+/// A request that is not a client's own.
+pub(crate) struct Subrequest<O: ?Sized = Arc<ConnectionInfo>> {
     /// The state of this thread.
     pub local: Arc<LocalState>,
-    /// The client's connection.
-    pub connection: Arc<ConnectionInfo>,
     /// The table that routed the client's request.
     pub view: Arc<View>,
     /// The destination.
@@ -49,116 +56,200 @@ pub(crate) struct Subrequest {
     pub parts: request::Parts,
     /// The body.
     pub body: Replay,
+    /// The client's connection, or the Gateway for a request of its own.
+    pub connection: O,
 }
 
-impl Subrequest {
-    /// Sends the request, and retries where the default retry policy allows. Returns the response and its in-flight
-    /// guard, or the `outcome` label of the failure.
-    pub async fn run(&self) -> Result<(response::Parts, BodySource, InFlight), &'static str> {
-        self.run_with(false).await
+/// How a subrequest is sent.
+#[derive(Clone, Copy)]
+pub(crate) struct SendOptions<'a> {
+    pub purpose: Purpose,
+    /// The time for all attempts and for [`SubResponse::collect`]. A pod that sends no head within it has failed.
+    pub timeout: Duration,
+    /// The TLS settings for a Service that has none.
+    pub default_tls: Option<&'a Arc<BackendTls>>,
+    /// An error status that is no fault, because the pod is asked for it.
+    pub expected_status: Option<StatusCode>,
+}
+
+impl SendOptions<'_> {
+    pub(crate) fn new(purpose: Purpose, timeout: Duration) -> Self {
+        SendOptions { purpose, timeout, default_tls: None, expected_status: None }
+    }
+}
+
+/// Why a subrequest has no response.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum SubrequestError {
+    /// The backend does not resolve, or its TLS settings are unusable.
+    Backend(LocalReply),
+    /// Its endpoints failed.
+    Failed(Failure),
+}
+
+impl SubrequestError {
+    pub(crate) const TIMEOUT: Self = SubrequestError::Failed(Failure::Timeout);
+
+    /// The `reason` that a client's request would have.
+    pub(crate) fn reason(&self) -> &'static str {
+        match self {
+            SubrequestError::Backend(reply) => reply.reason,
+            SubrequestError::Failed(failure) => failure.reply().reason,
+        }
     }
 
-    /// The same. With `needs_tls`, a Service that has no TLS settings is asked over TLS without verification.
-    pub async fn run_with(&self, needs_tls: bool) -> Result<(response::Parts, BodySource, InFlight), &'static str> {
-        self.run_with_tls(needs_tls.then(|| &*UNVERIFIED)).await
-    }
-
-    /// The same. A Service that has no TLS settings is asked with `default_tls`.
-    pub async fn run_with_tls(
-        &self,
-        default_tls: Option<&Arc<BackendTls>>,
-    ) -> Result<(response::Parts, BodySource, InFlight), &'static str> {
-        let (local, connection) = (&self.local, &self.connection);
-        let found = Destination::find(local.context(), &self.view.table, &self.target).await;
-        let found = found.map_err(|reply| if reply == BACKEND_INVALID { "invalid" } else { reply.reason })?;
-        let port = &*found;
-        let own_tls = default_tls.filter(|_| port.tls.is_none());
-        let tls = port.tls.as_ref().or(own_tls);
-        let secure = upstream_tls(local.context(), (&self.view, &connection.gateway, None), (&self.target, tls));
-        let secure = secure.map_err(|_| "invalid")?;
-        // Interim responses are dropped.
-        let (app, proxied) = (port.spoken(self.rpc), port.proxy_protocol);
-        let (table, original_path) = (&self.view.table, self.parts.uri.path());
-        let sender = Sender {
-            local,
-            connection,
-            interim: None,
-            table,
-            original_path,
-            app,
-            tls: secure,
-            proxy_protocol: proxied,
-        };
-        let clock = &self.local.context().clock;
-        let mut tried = RetryState::default();
-        while let Some((endpoint, via)) = self.next_endpoint(port, &mut tried) {
-            // The pod's own peer would follow the Service's settings, and use no TLS.
-            let via = if own_tls.is_some() && via == Via::Tunnel { Via::Direct } else { via };
-            let body = self.body.attempt().ok_or("failed")?;
-            let in_flight = InFlight::new(&endpoint.state);
-            let sent = clock.now();
-            match sender.send((endpoint, via), (tried.dial, None), &self.parts, body).await {
-                Ok((parts, inner)) => {
-                    let now = clock.now();
-                    endpoint.state.observe(now, now.saturating_sub(sent));
-                    self.body.forget();
-                    return Ok((parts, inner, in_flight));
-                }
-                Err(AttemptError::Stale) => tried.redial(endpoint, via),
-                Err(AttemptError::Node(why)) => tried.record_peer_failure(why, endpoint, port, clock.now()),
-                Err(AttemptError::Refused(_) | AttemptError::Handshake) => {
-                    tried.attempts += 1;
-                    tried.record_refusal(endpoint, clock.now());
-                }
-                Err(AttemptError::Denied(_)) => tried.record_denial(endpoint),
-                Err(AttemptError::UnknownPod) => tried.record_unknown_pod(endpoint),
-                // The pod probably closed the idle connection. Retry on a new one, where this cannot happen again.
-                Err(AttemptError::Broken { silent: true, reused: true, .. }) if self.may_resend() => {
-                    tried.redial(endpoint, via)
-                }
-                Err(AttemptError::Broken { .. } | AttemptError::TimedOut | AttemptError::Revoked) => {
-                    return Err("failed");
-                }
+    /// The `outcome` label of a mirrored copy.
+    pub(crate) fn mirror_outcome(&self) -> &'static str {
+        match self {
+            Self::Backend(reply) if [BACKEND_INVALID, BACKEND_UNTRUSTED].contains(reply) => "invalid",
+            Self::Backend(reply) => reply.reason,
+            Self::Failed(Failure::Timeout | Failure::ClientSlow) => "timeout",
+            Self::Failed(Failure::Broken(_) | Failure::Revoked | Failure::ClientBroken | Failure::BodyTooLarge) => {
+                "failed"
             }
+            Self::Failed(_) => "refused",
         }
-        Err("refused")
     }
+}
 
-    /// Whether the request may be retried even though a pod may have received it.
-    fn may_resend(&self) -> bool {
-        RetryPolicy::new(None).may_resend(&self.parts.method, !self.body.is_empty())
-    }
+/// The response to a subrequest, before its body is read.
+pub(crate) struct SubResponse {
+    pub head: response::Parts,
+    pub body: BodySource,
+    deadline: Instant,
+    _in_flight: InFlight,
+}
 
-    /// Picks the next endpoint. One whose peer is unavailable is dialled directly: at once if it has the client's
-    /// login, and otherwise as a last resort.
-    fn next_endpoint<'p>(&self, port: &'p ServicePort, tried: &mut RetryState<'p>) -> Option<(&'p Endpoint, Via)> {
-        let of_login = self.connection.logins.endpoint(port).map(|endpoint| endpoint.id);
-        let is_pinned = tried.fallback.is_some_and(|endpoint| Some(endpoint.id) == of_login);
-        if !is_pinned
-            && !tried.is_exhausted(RetryPolicy::new(None), false)
-            && let Some(endpoint) = self.pick(port, tried, of_login)
-        {
-            return Some((endpoint, choose_via(self.local.context(), endpoint)));
+/// A response that was read to its end.
+pub(crate) struct FullResponse {
+    pub head: response::Parts,
+    /// `None` if it was too long.
+    pub body: Option<Bytes>,
+    pub trailers: Option<HeaderMap>,
+}
+
+impl SubResponse {
+    /// Reads a body of up to `max_bytes`.
+    pub(crate) async fn collect(self, max_bytes: usize) -> Result<FullResponse, SubrequestError> {
+        let head = self.head;
+        match timeout_at(self.deadline, Limited::new(self.body, max_bytes).collect()).await {
+            Ok(Ok(all)) => Ok(FullResponse { head, trailers: all.trailers().cloned(), body: Some(all.to_bytes()) }),
+            Ok(Err(error)) if error.is::<LengthLimitError>() => Ok(FullResponse { head, body: None, trailers: None }),
+            Ok(Err(error)) => Err(SubrequestError::Failed(Failure::Broken(Fault::of(&error)))),
+            Err(_) => Err(SubrequestError::TIMEOUT),
         }
-        Some((tried.fallback.take()?, Via::Fallback))
     }
+}
 
-    fn pick<'p>(&self, port: &'p ServicePort, tried: &RetryState<'_>, wanted: Option<u64>) -> Option<&'p Endpoint> {
+/// Sends a subrequest, and returns as soon as a response head has arrived.
+pub(crate) async fn send(
+    request: &Subrequest<dyn AsOrigin>,
+    options: SendOptions<'_>,
+) -> Result<SubResponse, SubrequestError> {
+    let result = request.attempt_loop(options).await;
+    if options.purpose.reports_health() {
+        let log = &request.local.context().metrics.backends;
+        let backend = BackendId::of(&request.target);
+        match result.as_ref().map(|response| response.head.status) {
+            Ok(status) if status.is_server_error() && Some(status) != options.expected_status => {
+                log.failed(backend, status_reason(status))
+            }
+            Ok(_) => log.finished(OK, || backend),
+            Err(error) => log.finished(error.reason(), || backend),
+        }
+    }
+    result
+}
+
+impl Subrequest<dyn AsOrigin> {
+    async fn attempt_loop(&self, options: SendOptions<'_>) -> Result<SubResponse, SubrequestError> {
         let context = self.local.context();
-        let pick_request = PickRequest {
-            now: context.clock.now(),
-            entropy: rand::random(),
-            exclude: &tried.refused,
-            wanted,
-            client: self.connection.client_address(&self.parts.headers),
-            limit: context.max_requests_per_endpoint,
-            // A subrequest does not report endpoint health, so it must not be the probe of an ejected endpoint.
-            may_try: false,
-        };
-        match pick(port, &pick_request) {
-            Picked::Endpoint(endpoint) => Some(endpoint),
-            Picked::Full | Picked::Nothing => None,
+        let started = context.clock.now();
+        let deadline = Instant::from_std(context.clock.instant(after(started, options.timeout)));
+        let mut attempts = Attempts::default();
+        let mut latest = Arc::clone(&self.view);
+        loop {
+            let view = latest;
+            let found = timeout_at(deadline, Destination::find(context, &view.table, &self.target)).await;
+            let port = found.map_err(|_| SubrequestError::TIMEOUT)?.map_err(SubrequestError::Backend)?;
+            let sender = self.sender(&view, &port, options).map_err(SubrequestError::Backend)?;
+            let plan = self.plan(&sender, &port, options, started);
+            latest = loop {
+                let sent = context.clock.now();
+                let (mut attempt, in_flight) = match attempts.next(&plan, sent) {
+                    Next::Send(attempt, in_flight) => (attempt, in_flight),
+                    Next::Backoff(pause) => {
+                        tokio::time::sleep(pause).await;
+                        continue;
+                    }
+                    Next::AwaitTable => match poll_newer_table(&self.local, &view.table).await {
+                        Some(newer) => break newer,
+                        None => continue,
+                    },
+                    Next::Fail(failure) => return Err(SubrequestError::Failed(failure)),
+                };
+                // The pod's own peer would follow the Service's settings, and use no TLS.
+                if attempt.via == Via::Tunnel && port.tls.is_none() && sender.tls.is_some() {
+                    attempt.via = Via::Direct;
+                }
+                let body = self.body.attempt().ok_or_else(|| SubrequestError::Failed(attempts.give_up(&plan)))?;
+                let sending = timeout_at(deadline, sender.send(attempt, None, &self.parts, body));
+                let result = sending.await.unwrap_or(Err(AttemptError::TimedOut));
+                let outcome = match &result {
+                    Ok((head, _)) if Some(head.status) == options.expected_status => Outcome::Success,
+                    Ok((head, _)) => Outcome::Response(head.status),
+                    Err(error) => Outcome::Error(*error),
+                };
+                match (attempts.record(&plan, attempt, outcome, Timing { sent, now: context.clock.now() }), result) {
+                    (Recorded::Accepted, Ok((head, body))) => {
+                        self.body.forget();
+                        return Ok(SubResponse { head, body, deadline, _in_flight: in_flight });
+                    }
+                    (Recorded::Retry(reason), _) if options.purpose.reports_health() => {
+                        context.metrics.retried(reason, "again")
+                    }
+                    _ => {}
+                }
+            };
         }
+    }
+
+    fn sender<'a>(
+        &'a self,
+        view: &'a View,
+        port: &ServicePort,
+        options: SendOptions<'_>,
+    ) -> Result<Sender<'a>, LocalReply> {
+        let gateway = self.connection.origin().gateway;
+        let tls = port.tls.as_ref().or(options.default_tls);
+        Ok(Sender {
+            local: &self.local,
+            connection: &self.connection,
+            interim: None,
+            table: &view.table,
+            original_path: self.parts.uri.path(),
+            app: port.spoken(self.rpc),
+            tls: upstream_tls(self.local.context(), (view, gateway, None), (&self.target, tls))?,
+            proxy_protocol: port.proxy_protocol,
+        })
+    }
+
+    fn plan<'a>(
+        &'a self,
+        sender: &Sender<'a>,
+        port: &'a ServicePort,
+        options: SendOptions<'_>,
+        started: u64,
+    ) -> Plan<'a> {
+        let mut plan = Plan::for_request(sender, &self.target, port, &self.parts, &self.body, started);
+        plan.policy = RetryPolicy::for_purpose(options.purpose);
+        plan.deadline = Some(after(started, options.timeout));
+        if options.purpose == Purpose::Mirror {
+            // Copies that wait for a dead backend would take the slots of all other mirrors.
+            plan.awaits_rollout = false;
+            plan.awaits_unknown_pods = false;
+        }
+        plan
     }
 }
 
@@ -179,7 +270,7 @@ pub(crate) fn remove_body_headers(headers: &mut HeaderMap) {
 pub(crate) async fn discard(mut inner: BodySource) {
     let mut read = 0;
     while let Some(Ok(frame)) = inner.frame().await {
-        read += frame.data_ref().map_or(0, bytes::Bytes::len);
+        read += frame.data_ref().map_or(0, Bytes::len);
         if read > MAX_DISCARD {
             return;
         }

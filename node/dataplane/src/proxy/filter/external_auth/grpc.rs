@@ -13,9 +13,10 @@ use meshgate_core::snapshot::{BackendTarget, ExternalAuth, StandardAuth};
 use meshgate_proto::ext_authz as pb;
 use prost::Message;
 
-use super::verdict::{Admission, Answer, Verdict};
+use super::verdict::{Admission, Verdict};
 use crate::proxy::exchange::grpc::GrpcProtocol;
 use crate::proxy::filter::{FilteredRequest, Routed};
+use crate::proxy::upstream::subrequest::FullResponse;
 
 const CHECK: &str = "/envoy.service.auth.v3.Authorization/Check";
 
@@ -26,7 +27,7 @@ const PREFIX: usize = 5;
 const MAX_HEADERS: usize = meshgate_core::sanitize::HEADER_LINES;
 
 /// The call to the service. Returns `None` if the filter has no valid backend.
-pub(super) fn question(
+pub(super) fn check_request(
     auth: &ExternalAuth,
     standard: &StandardAuth,
     request: &FilteredRequest<'_>,
@@ -102,11 +103,11 @@ fn http_request(standard: &StandardAuth, request: &FilteredRequest<'_>, body: Op
 }
 
 /// The meaning of the service's response. Returns `None` if the call failed, or if the response decides nothing.
-pub(super) fn verdict(Answer { head, body, trailers }: Answer) -> Option<Verdict> {
+pub(super) fn verdict(FullResponse { head, body, trailers }: FullResponse) -> Option<Verdict> {
     if head.status != StatusCode::OK || trailers?.get("grpc-status")? != "0" {
         return None;
     }
-    let ([0, length @ ..], message) = body.split_first_chunk::<PREFIX>()? else { return None };
+    let ([0, length @ ..], message) = body.as_ref()?.split_first_chunk::<PREFIX>()? else { return None };
     if u32::from_be_bytes(*length) as usize != message.len() {
         return None;
     }
@@ -129,6 +130,7 @@ fn admission(changes: pb::OkResponse) -> Option<Admission> {
     let (append, set): (Vec<_>, Vec<_>) = changes.headers.into_iter().partition(is_appended);
     Some(Admission {
         set: header_map(&set)?,
+        drops_consumed: false,
         append: header_map(&append)?,
         remove: changes.headers_to_remove,
         remove_parameters: changes.query_parameters_to_remove,
@@ -157,7 +159,11 @@ mod tests {
     fn decide(body: &'static [u8], grpc_status: &'static str) -> Option<Verdict> {
         let trailers = [(HeaderName::from_static("grpc-status"), HeaderValue::from_static(grpc_status))];
         let (head, ()) = http::Response::new(()).into_parts();
-        verdict(Answer { head, body: Bytes::from_static(body), trailers: Some(trailers.into_iter().collect()) })
+        verdict(FullResponse {
+            head,
+            body: Some(Bytes::from_static(body)),
+            trailers: Some(trailers.into_iter().collect()),
+        })
     }
 
     #[test]

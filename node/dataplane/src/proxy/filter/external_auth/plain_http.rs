@@ -5,12 +5,12 @@ use http::header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE
 use http::{HeaderMap, HeaderValue, Request, StatusCode, request};
 use meshgate_core::snapshot::{ExternalAuth, StandardAuth};
 
-use super::verdict::{Admission, Answer, Verdict};
+use super::verdict::{Admission, Verdict};
 use crate::proxy::filter::{FilteredRequest, Routed};
-use crate::proxy::upstream::subrequest::remove_body_headers;
+use crate::proxy::upstream::subrequest::{FullResponse, remove_body_headers};
 
 /// The request to the service. Returns `None` if the path prefix makes it invalid.
-pub(super) fn question(
+pub(super) fn check_request(
     auth: &ExternalAuth,
     standard: &StandardAuth,
     request: &FilteredRequest<'_>,
@@ -57,7 +57,7 @@ pub(super) fn question(
 }
 
 /// The meaning of the service's response. Returns `None` if the service failed.
-pub(super) fn verdict(auth: &ExternalAuth, Answer { head, body, .. }: Answer) -> Option<Verdict> {
+pub(super) fn verdict(auth: &ExternalAuth, FullResponse { head, body, .. }: FullResponse) -> Option<Verdict> {
     match head.status {
         StatusCode::OK => Some(Verdict::Admit(Box::new(admission(auth, head.headers)))),
         // The client must not take a denial for a success.
@@ -65,7 +65,7 @@ pub(super) fn verdict(auth: &ExternalAuth, Answer { head, body, .. }: Answer) ->
             Some(Verdict::Deny { status: StatusCode::FORBIDDEN, headers: HeaderMap::new(), body: Bytes::new() })
         }
         status if status.is_redirection() || status.is_client_error() => {
-            Some(Verdict::Deny { status, headers: head.headers, body })
+            Some(Verdict::Deny { status, headers: head.headers, body: body.unwrap_or_default() })
         }
         _ => None,
     }

@@ -1,22 +1,24 @@
-//! The response of an authorization service, and what it means in either protocol.
+//! The decision of an authorization service in any of the three protocols, and its effect on the request.
 
 use bytes::Bytes;
-use http::{HeaderMap, StatusCode, response};
+use http::{HeaderMap, HeaderName, StatusCode};
+use meshgate_core::filter::remove_lookalikes;
+use meshgate_core::sanitize;
 
-/// A response, read to its end.
-pub(super) struct Answer {
-    pub head: response::Parts,
-    /// Empty if it was too long.
-    pub body: Bytes,
-    pub trailers: Option<HeaderMap>,
-}
+use super::head::is_read_as;
+use crate::proxy::exchange::grpc::GrpcProtocol;
+use crate::proxy::filter::FilteredRequest;
+use crate::proxy::local_reply::{self, LocalReply};
+use crate::proxy::upstream::subrequest::remove_body_headers;
 
 /// The service's decision.
 pub(super) enum Verdict {
     /// The request goes on.
     Admit(Box<Admission>),
-    /// The client gets this response.
+    /// The client gets this response of the service.
     Deny { status: StatusCode, headers: HeaderMap, body: Bytes },
+    /// The client gets a reply of the gateway's own, such as a redirect to the sign-in page.
+    Reply(LocalReply),
 }
 
 /// The changes to a request that is admitted.
@@ -24,6 +26,8 @@ pub(super) enum Verdict {
 pub(super) struct Admission {
     /// Headers that replace those of the client.
     pub set: HeaderMap,
+    /// A credential that another filter has consumed is removed even if `set` repeats it.
+    pub drops_consumed: bool,
     /// Headers that are added to those of the client.
     pub append: HeaderMap,
     /// The names of headers that the backend must not get.
@@ -32,4 +36,65 @@ pub(super) struct Admission {
     pub remove_parameters: Vec<String>,
     /// Headers that are added to the response, such as a refreshed session cookie.
     pub for_client: HeaderMap,
+}
+
+impl Verdict {
+    /// Changes the request, or returns the reply that ends it.
+    pub(super) fn enforce(self, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
+        match self {
+            Verdict::Admit(admission) => {
+                admit(*admission, request);
+                Ok(())
+            }
+            Verdict::Deny { status, headers, body } => Err(deny(status, headers, body, request)),
+            Verdict::Reply(reply) => Err(reply),
+        }
+    }
+}
+
+/// Removes headers under all names that a backend could read as theirs.
+pub(super) fn remove_headers<'n>(headers: &mut HeaderMap, names: impl Iterator<Item = &'n str>) {
+    let names: Vec<_> = names.collect();
+    remove_lookalikes(headers, |found| names.iter().any(|name| is_read_as(name, found)));
+    for name in names {
+        headers.remove(name);
+    }
+}
+
+fn admit(admission: Admission, request: &mut FilteredRequest<'_>) {
+    let Admission { set, drops_consumed, append, remove, remove_parameters, for_client } = admission;
+    let headers = &mut request.parts.headers;
+    remove_headers(headers, set.keys().map(HeaderName::as_str).chain(remove.iter().map(String::as_str)));
+    for (name, value) in set.iter().chain(&append) {
+        headers.append(name, value.clone());
+    }
+    if !drops_consumed {
+        set.keys().for_each(|name| request.keep_header(name));
+    }
+    remove_parameters.iter().for_each(|name| request.remove_query_parameter(name));
+    if !for_client.is_empty() {
+        request.hooks.on_response(move |response| {
+            for (name, value) in &for_client {
+                response.headers_mut().append(name, value.clone());
+            }
+        });
+    }
+}
+
+/// The service's denial, as the reply to the client.
+fn deny(status: StatusCode, mut headers: HeaderMap, body: Bytes, request: &mut FilteredRequest<'_>) -> LocalReply {
+    sanitize::interim(&mut headers);
+    // A gRPC client gets the body as its status message, for which a page is of no use.
+    let body = if GrpcProtocol::of(&request.parts.headers).is_some() { Bytes::new() } else { body };
+    if body.is_empty() {
+        remove_body_headers(&mut headers);
+    }
+    if body.is_empty() && status.as_u16() >= 400 {
+        let mut reply = local_reply::AUTH_DENIED;
+        reply.status = status;
+        reply.headers = Some(Box::new(headers));
+        return reply;
+    }
+    request.relays_denial = true;
+    LocalReply::with_body(status, local_reply::AUTH_DENIED.reason, headers, body)
 }

@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{Request, StatusCode, Uri, header};
-use http_body_util::{BodyExt as _, Full, Limited};
+use http_body_util::Full;
 use meshgate_core::snapshot::{BackendTls, LoginEndpoints};
 use meshgate_core::table::Table;
 use meshgate_http::replay::Replay;
@@ -20,7 +20,8 @@ use super::cookies;
 use super::site::{LoginState, Session, Site};
 use crate::proxy::local_reply::{self, KEYS_BUSY, KEYS_UNAVAILABLE, LocalReply};
 use crate::proxy::state::authentication::{RefreshOutcome, unix_time};
-use crate::proxy::upstream::subrequest::Subrequest;
+use crate::proxy::upstream::retry::Purpose;
+use crate::proxy::upstream::subrequest::{SendOptions, Subrequest, send};
 
 /// How long a call to the token endpoint may take.
 const PROVIDER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -186,8 +187,7 @@ async fn request_tokens(site: &Site, endpoints: &LoginEndpoints, grant: &[(&str,
         report(site, &format!("the call to the token endpoint failed: {problem}"));
         local_reply::LOGIN_PROVIDER_FAILED
     };
-    let response = tokio::time::timeout(PROVIDER_TIMEOUT, post(site, endpoints, grant)).await;
-    let (status, body) = response.unwrap_or(Err("timeout")).map_err(failed)?;
+    let (status, body) = post(site, endpoints, grant).await.map_err(failed)?;
     // Errors never quote the body, which may contain tokens.
     let json: Value = serde_json::from_slice(&body).unwrap_or_default();
     match (status, json.get("error").and_then(Value::as_str)) {
@@ -234,9 +234,11 @@ async fn post(
         parts,
         body: Replay::new(Full::new(Bytes::from(body)), &site.local.context().retained),
     };
-    let (response, body, _in_flight) = subrequest.run_with_tls(tls).await?;
-    let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
-    Ok((response.status, body.map_err(|_| "its response is incomplete or too large")?.to_bytes()))
+    // A code or refresh token is valid once. As a POST, it is not sent again if a pod may have received it.
+    let options = SendOptions { default_tls: tls, ..SendOptions::new(Purpose::Request, PROVIDER_TIMEOUT) };
+    let response = send(&subrequest, options).await.map_err(|error| error.reason())?;
+    let response = response.collect(MAX_RESPONSE_BYTES).await.map_err(|error| error.reason())?;
+    Ok((response.head.status, response.body.ok_or("its response is too large")?))
 }
 
 /// The request with the client's credentials (RFC 6749 2.3.1).

@@ -13,18 +13,6 @@ use crate::proxy::upstream::attempt::AttemptTimeouts;
 pub(crate) const DEFAULT_HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Forward<'_> {
-    /// Whether the request's deadline is still ahead after `pause`.
-    pub(super) fn has_time_for(&self, pause: Duration, exchange: &Exchange) -> bool {
-        let then = self.context.clock.instant(exchange.now()) + pause;
-        self.request_deadline(exchange).is_none_or(|end| then < end)
-    }
-
-    /// Whether the rule's failover still allows another attempt to begin.
-    pub(super) fn is_in_failover_time(&self, exchange: &Exchange) -> bool {
-        let within = self.policy.failover().and_then(|failover| positive(failover.within));
-        within.is_none_or(|within| exchange.is_younger_than(within))
-    }
-
     /// The timeouts of the current attempt. If the rule sets none, the default is an idle timeout, so that a long
     /// upload is not cut off.
     pub(super) fn attempt_timeouts(&self, exchange: &Exchange) -> AttemptTimeouts<'_> {
@@ -53,7 +41,7 @@ impl Forward<'_> {
     }
 
     fn client_body_timeout(&self) -> Option<Duration> {
-        self.sender.table.gateway_traffic(&self.sender.connection.gateway)?.client_body_timeout
+        self.sender.table.gateway_traffic(self.sender.connection.origin().gateway)?.client_body_timeout
     }
 
     /// Whether the attempt's deadline is the client's own `grpc-timeout`.
@@ -73,7 +61,7 @@ impl Forward<'_> {
     }
 
     /// When the response must be complete, over all attempts (`request`).
-    pub(super) fn request_deadline(&self, exchange: &Exchange) -> Option<Instant> {
+    fn request_deadline(&self, exchange: &Exchange) -> Option<Instant> {
         let timeout = self.timeouts.request.and_then(positive)?;
         Some(self.context.clock.instant(exchange.started()) + timeout)
     }

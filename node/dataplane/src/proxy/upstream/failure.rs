@@ -1,0 +1,82 @@
+//! Why no endpoint served a request or connection, and how clients and metrics are told.
+
+use http::StatusCode;
+use meshgate_http::replay::Replay;
+
+use super::backend_policy::endpoint_limit_reply;
+use crate::proxy::local_reply::{self, LocalReply};
+use crate::proxy::reason::REVOKED;
+use crate::proxy::transport::fault::Fault;
+
+/// GEP-3388 requires the status.
+const BUDGET_SPENT: LocalReply = LocalReply::error(
+    StatusCode::SERVICE_UNAVAILABLE,
+    "retry_budget_spent",
+    "the backend failed, and the retryConstraint of its XBackendTrafficPolicy allows no more retries; the backend may \
+     have received the request",
+);
+
+/// The final result of attempts that all failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Failure {
+    /// The backend has no ready endpoint.
+    NoEndpoints,
+    /// Every endpoint is at this peer's limit of requests.
+    Overloaded,
+    /// Every endpoint is at a RoutePolicy's limit of requests.
+    EndpointLimit,
+    /// This peer or the endpoint's is overloaded.
+    PeerOverloaded,
+    /// Every endpoint that was tried refused.
+    Refused,
+    /// The same, and with at least one of them the TLS handshake failed.
+    Handshake,
+    /// Policies deny it, with this `reason`.
+    Denied(&'static str),
+    /// A policy change ended it.
+    Revoked,
+    /// A pod may have received the request, but sent no usable response.
+    Broken(Fault),
+    /// No response came in time.
+    Timeout,
+    /// The budget of an XBackendTrafficPolicy denied a retry.
+    BudgetSpent,
+    /// The client's body failed.
+    ClientBroken,
+    /// The client's body stalled.
+    ClientSlow,
+    /// The client's body exceeded its limit.
+    BodyTooLarge,
+}
+
+impl Failure {
+    /// The failure of the request's own body, if it has failed.
+    pub(super) fn of_body(body: &Replay) -> Option<Self> {
+        body.broke().then(|| if body.is_too_large() { Failure::BodyTooLarge } else { Failure::ClientBroken })
+    }
+
+    /// The reply to an HTTP client.
+    pub(crate) fn reply(self) -> LocalReply {
+        match self {
+            Failure::NoEndpoints => local_reply::NO_ENDPOINTS,
+            Failure::Overloaded => local_reply::OVERLOADED,
+            Failure::EndpointLimit => endpoint_limit_reply(),
+            Failure::PeerOverloaded => local_reply::PEER_OVERLOADED,
+            Failure::Refused => local_reply::ALL_REFUSED,
+            Failure::Handshake => local_reply::TLS_FAILED,
+            Failure::Denied(reason) => local_reply::denied(reason),
+            Failure::Revoked => local_reply::denied(REVOKED),
+            Failure::Broken(fault) => fault.reply(),
+            Failure::Timeout => local_reply::TIMEOUT,
+            Failure::BudgetSpent => BUDGET_SPENT,
+            Failure::ClientBroken => local_reply::CLIENT_BROKEN,
+            Failure::ClientSlow => local_reply::CLIENT_SLOW,
+            Failure::BodyTooLarge => local_reply::BODY_TOO_LARGE,
+        }
+    }
+
+    /// The `reason` of a layer 4 connection or flow.
+    pub(crate) fn connection_reason(self) -> &'static str {
+        if self == Failure::Refused { "all_refused" } else { self.reply().reason }
+    }
+}
