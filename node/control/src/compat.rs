@@ -2,3 +2,4 @@
 
 pub(crate) mod class_defaults;
 pub(crate) mod rollback;
+mod unwind_safe;

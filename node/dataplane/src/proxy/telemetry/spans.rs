@@ -131,6 +131,12 @@ impl Span {
         self.recorded.set_attribute(KeyValue::new(name, value));
     }
 
+    /// The name of [`Span::set_attribute`] in 0.1.0.
+    #[doc(hidden)]
+    pub fn note(&mut self, name: &'static str, value: impl Into<Value>) {
+        self.set_attribute(name, value);
+    }
+
     /// Marks the span as failed.
     pub fn failed(&mut self, reason: &'static str) {
         self.set_attribute("error.type", reason);
