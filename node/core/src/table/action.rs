@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 
 use smallvec::SmallVec;
 
-use super::applied::{AppliedPolicies, merge_timeouts};
+use super::applied::AppliedPolicies;
 use crate::admission::{Options, Plan};
 use crate::credential::Reserved;
 use crate::snapshot::{Backend, Filter, Kind, Retry, SessionPersistence, Timeouts};
@@ -112,13 +112,15 @@ impl Action {
     /// A copy that has `policies` in place of those that it had.
     pub(crate) fn with_policies(&self, policies: Option<Arc<AppliedPolicies>>, route: Kind) -> Action {
         let (own, outer) = (self.declared(), policies.as_deref());
-        let timeouts = merge_timeouts(own.timeouts, outer.map(|outer| outer.timeouts).unwrap_or_default());
+        let merged = outer.map(|outer| outer.merged().with_rule(own.timeouts, own.retry.clone(), &self.filters));
+        let timeouts = merged.as_ref().map_or(own.timeouts, |merged| merged.timeouts());
+        let retry = merged.map_or_else(|| own.retry.clone(), |merged| merged.retry());
         let guarded = outer.into_iter().flat_map(AppliedPolicies::filters).chain(&self.filters).any(Filter::is_guard);
         Action {
             filters: self.filters.clone(),
             beside: RuleExtension::default(),
             timeouts: (timeouts != Timeouts::default()).then(|| Box::new(timeouts)),
-            retry: own.retry.clone().or_else(|| outer?.retry.clone()).map(Box::new),
+            retry: retry.map(Box::new),
             broken: own.broken || outer.is_some_and(|outer| outer.broken),
             guarded,
             session: self.session.clone(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::settings::{MergedSettings, SettingsLayer};
 use crate::snapshot::{
     BackendSettings, Coding, CodingSettings, Compression, ErrorPage, Extensions, Filter, Key, PolicyScope,
-    ResponseDefaults, Retry, RoutePolicy, Timeouts,
+    ResponseDefaults, RoutePolicy,
 };
 use crate::template::Template;
 
@@ -92,8 +92,6 @@ pub struct AppliedPolicies {
     pub error_pages: Vec<ErrorPage>,
     /// The merged backend settings.
     pub backend: BackendSettings,
-    pub(super) timeouts: Timeouts,
-    pub(super) retry: Option<Retry>,
     /// A restriction cannot be enforced.
     pub(super) broken: bool,
     pub(super) sources: Sources,
@@ -125,8 +123,6 @@ impl AppliedPolicies {
             settings: settings.into_iter().flatten().collect(),
             error_pages: sources.error_pages().map(|(_, page)| page.clone()).collect(),
             backend,
-            timeouts: merged.timeouts(),
-            retry: merged.retry(),
             broken: sources.broken || sources.policies.iter().any(is_broken),
             sources,
             merged,
@@ -142,16 +138,6 @@ impl AppliedPolicies {
     /// The filters of all layers.
     pub(super) fn filters(&self) -> impl Iterator<Item = &Filter> {
         self.layers.iter().flat_map(|layer| &layer.policy.filters)
-    }
-}
-
-/// The timeouts of `inner`, and those of `outer` where it has none.
-pub(super) fn merge_timeouts(inner: Timeouts, outer: Timeouts) -> Timeouts {
-    Timeouts {
-        request: inner.request.or(outer.request),
-        backend_request: inner.backend_request.or(outer.backend_request),
-        idle: inner.idle.or(outer.idle),
-        send: inner.send.or(outer.send),
     }
 }
 
