@@ -34,7 +34,7 @@ def binary(options):
         return os.path.abspath(options.bin) if os.access(options.bin, os.X_OK) else None
     root = os.path.dirname(os.path.dirname(os.path.dirname(os.path.realpath(__file__))))
     target = os.environ.get("CARGO_TARGET_DIR") or os.path.join(root, "target")
-    builds = [os.path.join(target, profile, "meshgate") for profile in ("release", "debug")]
+    builds = [os.path.join(target, profile, "meshgate") for profile in ("release", "quick", "debug")]
     return next((os.path.abspath(build) for build in builds if os.access(build, os.X_OK)), None)
 
 

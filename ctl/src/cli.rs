@@ -22,7 +22,7 @@ If the API server is down, run meshctl on a node with --server 127.0.0.1:15000."
 
 /// Inspect a running meshgate mesh.
 #[derive(Parser)]
-#[command(name = "meshctl", version, after_help = AFTER_HELP)]
+#[command(name = "meshctl", version = meshgate_version::description(), after_help = AFTER_HELP)]
 pub struct Cli {
     /// The global flags.
     #[command(flatten)]

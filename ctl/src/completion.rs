@@ -43,7 +43,7 @@ pub fn run(cli: &Command, screen: &Screen, args: &Args) -> Result<Outcome, Failu
 /// The command line without hidden subcommands, which the generated scripts would offer.
 fn visible(cli: &Command) -> Command {
     Command::new("meshctl")
-        .version(env!("CARGO_PKG_VERSION"))
+        .version(meshgate_version::description())
         .args(cli.get_arguments().cloned())
         .subcommands(cli.get_subcommands().filter(|verb| !verb.is_hide_set()).cloned())
 }

@@ -41,7 +41,7 @@ pub use check::{Finding, Findings, Leader, ObjectRef, PeerDigest, Verification, 
 pub use explain::{Explained, Explanation, PossibleReply, Tried};
 pub use inventory::{Certificate, Certificates, Endpoint, Endpoints, Gateway, Gateways, Listener, Load};
 pub use mesh::{MeshPod, MeshPods};
-pub use status::{Bound, PeerVersion, Status, Version};
+pub use status::{Bound, Build, PeerVersion, Status, Version};
 pub use traffic::{Stats, TapEvent, Top, TopRow};
 
 /// Identifies a configuration snapshot. Snapshots are ordered by epoch, then by revision.
@@ -224,8 +224,9 @@ pub struct Peer {
     pub ready: bool,
     /// `serving`, `draining`, `unreachable`, `starting`
     pub state: String,
-    /// Its version.
-    pub version: String,
+    /// Its version, commit and profile.
+    #[serde(flatten)]
+    pub build: Build,
     /// The snapshot that it serves.
     pub head: Option<Head>,
     /// The digest of that snapshot, in hex.
@@ -284,7 +285,7 @@ impl From<proto::Peer> for Peer {
             instance: peer.instance,
             ready: peer.ready,
             state: peer.state,
-            version: peer.version,
+            build: Build::parse(&peer.version),
             head: peer.head.map(Head::from),
             root: some(peer.root),
             lag: peer.lag,

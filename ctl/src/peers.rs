@@ -60,7 +60,7 @@ fn cells(peer: &Peer, now: Timestamp) -> Vec<Cell> {
         plain(&peer.node),
         Cell::new(yes(peer.ready), ready),
         Cell::new(&peer.state, state),
-        plain(&peer.version),
+        plain(&peer.build.version),
         plain(output::head_text(peer.head)),
         plain(human::short_root(peer.root.as_deref().unwrap_or_default())),
         Cell::new(peer.lag.to_string(), lag),

@@ -47,7 +47,7 @@ fn summary(status: &Status) -> Table {
     let leads = status.leader.as_deref().map_or_else(|| Cell::new("<none>", Tint::Warn), plain);
     let mut table = Table::new(&[]);
     for (fact, value) in [
-        ("node", plain(format!("{}{leader}, version {}, up {up}", status.node, status.version))),
+        ("node", plain(format!("{}{leader}, version {}, up {up}", status.node, status.build.version))),
         ("ready", ready),
         ("head", plain(output::head_text(status.head) + &root.unwrap_or_default())),
         ("leader", leads),

@@ -1,10 +1,11 @@
-//! `meshctl version`: prints the versions of meshctl and of every peer.
+//! `meshctl version`: prints the version, commit and profile of meshctl and of every peer.
 
 use meshgate_proto::admin::ListPeersRequest;
+use meshgate_version::{COMMIT, PROFILE};
 
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
-use crate::output::{PeerVersion, Version};
+use crate::output::{Build, PeerVersion, Version};
 use crate::screen::Screen;
 use crate::table::{Cell, Table, Tint, plain};
 
@@ -31,7 +32,7 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
         Err(failure) => (None, Some(failure)),
     };
     let named = |peers: Vec<_>| peers.into_iter().map(peer_version).collect();
-    let version = Version { client: OWN, peers: peers.map(named) };
+    let version = Version { client: OWN, client_commit: COMMIT, client_profile: PROFILE, peers: peers.map(named) };
     if screen.is_document() {
         screen.document(&version)?;
     } else {
@@ -41,15 +42,17 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
 }
 
 fn peer_version(peer: meshgate_proto::admin::Peer) -> PeerVersion {
-    PeerVersion { node: peer.node, version: peer.version }
+    PeerVersion { node: peer.node, build: Build::parse(&peer.version) }
 }
 
 fn table(version: &Version) -> Table {
     let mut table = Table::new(&[]);
-    table.push(vec![plain("meshctl"), plain(version.client)]);
-    for peer in version.peers.iter().flatten() {
-        let tint = if peer.version == version.client { Tint::Plain } else { Tint::Warn };
-        table.push(vec![plain(&peer.node), Cell::new(&peer.version, tint)]);
+    table.push(["meshctl", version.client, version.client_commit, version.client_profile].map(plain).into());
+    for PeerVersion { node, build } in version.peers.iter().flatten() {
+        let tint = if build.version == version.client { Tint::Plain } else { Tint::Warn };
+        let commit = plain(build.commit.as_deref().unwrap_or_default());
+        let profile = plain(build.profile.as_deref().unwrap_or_default());
+        table.push(vec![plain(node), Cell::new(&build.version, tint), commit, profile]);
     }
     table
 }

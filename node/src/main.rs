@@ -8,6 +8,7 @@ use clap::{Parser, Subcommand};
 use meshgate_config::{Config, Overrides};
 use meshgate_control::kubernetes::daemonset;
 use meshgate_node::app;
+use meshgate_version::{Build, OPTIMIZE_ADVICE};
 use rustix::process::DumpableBehavior;
 
 #[global_allocator]
@@ -22,7 +23,7 @@ unsafe extern "C" {
 
 /// A distributed sidecarless mesh gateway for Kubernetes.
 #[derive(Parser)]
-#[command(version, about)]
+#[command(name = "meshgate", version = meshgate_version::description(), about)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -102,6 +103,16 @@ enum Command {
     Demo(meshgate_demo::Options),
 }
 
+/// Starts the log with a line that identifies this build.
+fn start_log() {
+    meshgate_runtime::telemetry::init_logs();
+    let build = Build::current();
+    tracing::info!(version = build.version, commit = build.commit, profile = build.profile, "meshgate is starting");
+    if build.is_unoptimized() {
+        tracing::warn!("this program is not optimized, and needs several times the CPU. {OPTIMIZE_ADVICE}");
+    }
+}
+
 fn main() -> ExitCode {
     // With transparent huge pages an idle peer takes 60 MB instead of 26. A failure here only costs memory.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
@@ -137,11 +148,13 @@ fn main() -> ExitCode {
             (options.with_parent, options.handover, options.startup_file) = (with_parent, handover, startup_file);
             options.release_memory = Some(|| mi_collect(true));
             Config::load(&config, overrides)
+                .inspect(|_| start_log())
                 .and_then(|config| app::run_with(config, options))
                 .map(|()| ExitCode::SUCCESS)
         }
         Command::Started { startup_file } => app::check_started(&startup_file).map(|()| ExitCode::SUCCESS),
         Command::Helper(options) => {
+            start_log();
             // An error means that a provider is installed already.
             let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
             meshgate_ambient::helper::run(&options, daemonset::is_deleted).map(|()| ExitCode::SUCCESS)

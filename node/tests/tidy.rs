@@ -17,7 +17,7 @@ const CRATE_LAYERS: &[&[&str]] = &[
     &["node/tunnel", "node/replica", "ctl/dashboard"],
     &["node/identity", "node/http", "node/ambient"],
     &["node/config", "node/runtime", "node/wire", "node/api"],
-    &["node/core", "proto"],
+    &["node/core", "node/version", "proto"],
 ];
 
 /// Folders whose modules are layered, from the top layer down. A module imports from its own layer and lower ones.

@@ -18,7 +18,7 @@ const CONCURRENCY: usize = 4;
 
 pub(super) fn versions(peer: Option<&Peer>, archive: &Archive) {
     let mut table = Table::new(&[]);
-    table.push(vec![plain("meshctl"), plain(env!("CARGO_PKG_VERSION"))]);
+    table.push(vec![plain("meshctl"), plain(meshgate_version::FULL_VERSION)]);
     for member in peer.iter().flat_map(|peer| &peer.members) {
         table.push(vec![plain(&member.node), plain(&member.version)]);
     }

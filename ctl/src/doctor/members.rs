@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use meshgate_proto::admin::{self as proto, HeadId, ListFindingsRequest, VerifyRequest, VerifyResponse};
+use meshgate_version::{Build, OPTIMIZE_ADVICE};
 
 use super::addresses::few;
 use super::peer::{self, Peer};
@@ -53,17 +54,34 @@ pub(super) fn versions(peer: &Peer) -> Check {
     for member in peer.members.iter().filter(|member| !peer::is_unreachable(member)) {
         nodes.entry(&member.version).or_default().push(&member.node);
     }
-    let mut details: Vec<_> = nodes.iter().map(|(version, nodes)| format!("{version} on {}", few(nodes))).collect();
-    let check = Check::new(report::VERSIONS).passes(format!("meshctl and all peers are version {OWN_VERSION}"));
-    if nodes.len() > 1 {
-        let advice = "Different versions work together. Finish the upgrade, so that all peers have the same features.";
-        return check.problem(Status::Warning, "the peers run different versions", details, advice);
-    }
-    if nodes.contains_key(OWN_VERSION) {
-        details.clear();
-    }
-    let summary = format!("meshctl is version {OWN_VERSION}, unlike the peers");
-    check.problem(Status::Warning, summary, details, "Use the meshctl of the peers' version. Their image contains it.")
+    let builds_where = |is_listed: &dyn Fn(Build<'_>) -> bool| -> Vec<String> {
+        let builds = nodes.iter().map(|(version, nodes)| (Build::parse(version), nodes));
+        builds
+            .filter(|(build, _)| is_listed(*build))
+            .map(|(build, nodes)| format!("{build} on {}", few(nodes)))
+            .collect()
+    };
+    let peers_differ = nodes.len() > 1;
+    Check::new(report::VERSIONS)
+        .passes(format!("meshctl and all peers are version {OWN_VERSION}"))
+        .problem(
+            Status::Warning,
+            "the peers run different builds",
+            builds_where(&|_| peers_differ),
+            "Different versions work together. Finish the upgrade, so that all peers have the same features.",
+        )
+        .problem(
+            Status::Warning,
+            "peers run a program that is not optimized",
+            builds_where(&|build| build.is_unoptimized()),
+            format!("It needs several times the CPU. {OPTIMIZE_ADVICE}"),
+        )
+        .problem(
+            Status::Warning,
+            format!("meshctl is version {OWN_VERSION}, unlike the peers"),
+            builds_where(&|build| !peers_differ && build.version != OWN_VERSION),
+            "Use the meshctl of the peers' version. Their image contains it.",
+        )
 }
 
 fn order(head: Option<HeadId>) -> (u64, u64) {

@@ -10,8 +10,9 @@ use super::{Head, some};
 pub struct Status {
     /// The node's name.
     pub node: String,
-    /// Its version.
-    pub version: String,
+    /// Its version, commit and profile.
+    #[serde(flatten)]
+    pub build: Build,
     /// Time since the process started.
     pub uptime_ms: u64,
     /// Whether it accepts traffic.
@@ -70,7 +71,7 @@ impl From<proto::GetStatusResponse> for Status {
     fn from(answer: proto::GetStatusResponse) -> Self {
         Self {
             node: answer.node,
-            version: answer.version,
+            build: Build::parse(&answer.version),
             uptime_ms: answer.uptime_ms,
             ready: answer.ready,
             not_ready_reason: some(answer.not_ready_reason),
@@ -109,6 +110,10 @@ impl From<proto::Bound> for Bound {
 pub struct Version {
     /// The version of meshctl.
     pub client: &'static str,
+    /// The commit of meshctl.
+    pub client_commit: &'static str,
+    /// The Cargo profile of meshctl.
+    pub client_profile: &'static str,
     /// The peers' versions; `null` with `--client` or if no peer responded.
     pub peers: Option<Vec<PeerVersion>>,
 }
@@ -118,6 +123,30 @@ pub struct Version {
 pub struct PeerVersion {
     /// The node's name.
     pub node: String,
-    /// Its version.
+    /// Its version, commit and profile.
+    #[serde(flatten)]
+    pub build: Build,
+}
+
+/// The build of a peer. Versions before 0.3.0 report neither a commit nor a profile.
+#[derive(Debug, PartialEq, Serialize)]
+pub struct Build {
+    /// The version.
     pub version: String,
+    /// The start of the commit's hash, or `unknown`.
+    pub commit: Option<String>,
+    /// The Cargo profile.
+    pub profile: Option<String>,
+}
+
+impl Build {
+    /// Reads the `version` field of the admin API.
+    pub fn parse(full_version: &str) -> Self {
+        let build = meshgate_version::Build::parse(full_version);
+        Self {
+            version: build.version.to_owned(),
+            commit: build.commit.map(str::to_owned),
+            profile: build.profile.map(str::to_owned),
+        }
+    }
 }

@@ -69,7 +69,7 @@ impl Overview {
         lines.push(format!("  dashboard  {dashboard_url}"));
         lines.push("  meshctl routes     (or: peers, endpoints, certs, verify, leader, analyze)".to_owned());
         lines.push("  meshctl tap        (requests as they happen; `meshctl top` sums them up by route)".to_owned());
-        lines.push("  in a checkout, meshctl is: cargo run --release -p meshctl --".to_owned());
+        lines.push("  in a checkout, meshctl is: cargo run --profile quick -p meshctl --".to_owned());
         let copied = if self.own_source { " (a copy; edit it and watch the revision)" } else { "" };
         lines.push(format!("  manifests  {}{copied}", self.source.display()));
         lines.push(format!("  logs       {}", self.logs.display()));

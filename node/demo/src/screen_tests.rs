@@ -79,7 +79,7 @@ INSPECT AND EDIT
   dashboard  http://127.0.0.1:40000/#token=00112233445566778899aabbccddeeff
   meshctl routes     (or: peers, endpoints, certs, verify, leader, analyze)
   meshctl tap        (requests as they happen; `meshctl top` sums them up by route)
-  in a checkout, meshctl is: cargo run --release -p meshctl --
+  in a checkout, meshctl is: cargo run --profile quick -p meshctl --
   manifests  /tmp/demo/source (a copy; edit it and watch the revision)
   logs       /tmp/demo/logs
   kill -9 the leader's PID to see a failover; the demo restarts a peer that exits

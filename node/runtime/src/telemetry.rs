@@ -41,8 +41,8 @@ pub fn init_logs() {
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| OneLine(std::io::stderr()));
     let json = std::env::var("MESHGATE_LOG_FORMAT").is_ok_and(|format| format.eq_ignore_ascii_case("json"));
     // An error means that a subscriber is already installed.
-    let _ = if json { builder.json().try_init() } else { builder.with_ansi(false).try_init() };
-    if let Some(invalid) = invalid {
+    let installed = if json { builder.json().try_init() } else { builder.with_ansi(false).try_init() };
+    if let Some(invalid) = invalid.filter(|_| installed.is_ok()) {
         tracing::warn!(
             "MESHGATE_LOG: {invalid:?} is not a log filter; use error, warn, info, debug or trace. Using info"
         );
@@ -74,9 +74,15 @@ pub struct Telemetry {
 impl Telemetry {
     /// A registry with what every process exports.
     pub fn new(node: &str) -> Self {
+        Self::for_build(node, "", "")
+    }
+
+    /// Like [`Self::new`], with the commit and the Cargo profile of the program.
+    pub fn for_build(node: &str, commit: &str, profile: &str) -> Self {
         let mut registry = Registry::default();
-        let info = Info::new(vec![("version", env!("CARGO_PKG_VERSION").to_owned()), ("node", node.to_owned())]);
-        registry.register("meshgate_build", "Version and node of this process", info);
+        let labels = [("version", env!("CARGO_PKG_VERSION")), ("commit", commit), ("profile", profile), ("node", node)];
+        let info = Info::new(Vec::from(labels.map(|(name, value)| (name, value.to_owned()))));
+        registry.register("meshgate_build", "Version, node, commit and Cargo profile of this process", info);
         registry.register_collector(Box::new(Process { started: unix_seconds() }));
         crate::limits::get().register(&mut registry);
         crate::memory::register(&mut registry);

@@ -200,7 +200,7 @@ impl Admin for Service {
         let findings = self.0.leader_service().map_or(0, |side| side.leader.book().findings_count());
         Ok(Response::new(pb::GetStatusResponse {
             node: context.node.to_string(),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
+            version: meshgate_version::FULL_VERSION.to_owned(),
             ready: not_ready.is_none(),
             not_ready_reason: not_ready.unwrap_or_default(),
             head: applied.as_ref().map(|applied| head_to_proto(applied.id())),

@@ -166,7 +166,7 @@ impl<'a> Base<'a> {
         let keys = Arc::new(KeyStore::in_folder(config.run.join("keys").join(&config.node))?);
         let listener_keys = keys.load()?;
         info!(mesh = member.mesh_id(), instance = %member.identity.instance(), listener_keys, "identity loaded");
-        let telemetry = Telemetry::new(&config.node);
+        let telemetry = Telemetry::for_build(&config.node, meshgate_version::COMMIT, meshgate_version::PROFILE);
         let workloads = workloads::load_saved(config, &member);
         let traffic = LocalTraffic::new(node.clone(), drain.clone(), handover.clone());
         Ok(Base { config, node, member, workloads, keys, telemetry, traffic, drain, handover })

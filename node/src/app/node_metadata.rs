@@ -38,7 +38,7 @@ pub(super) fn initial(config: &Config, identity: &NodeIdentity) -> NodeMetadata 
         leader: None,
         ready: false,
         draining: false,
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        version: meshgate_version::FULL_VERSION.to_owned(),
         cert_not_after: not_after(identity),
         authorities: identity.trust().roots(),
         settled: false,
