@@ -12,6 +12,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::{BoxFuture, TryFutureExt as _};
 use hyper_util::rt::TokioIo;
 use meshgate_proto::admin::admin_client::AdminClient;
 use meshgate_proto::admin::inspect_client::InspectClient;
@@ -19,7 +20,7 @@ use meshgate_proto::admin::{GetSocketRequest, GetStatusRequest};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 use tokio::time::timeout;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::{Channel, Endpoint, Uri};
 use tonic::{Code, Response, Status};
 
 use crate::failure::{Attempt, Failure};
@@ -84,12 +85,11 @@ where
     F: Future<Output = io::Result<S>> + Send + 'static,
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
-    let connector = tower::service_fn(move |_| {
-        let opening = open();
-        async move { opening.await.map(TokioIo::new) }
-    });
+    // Boxed, or the HTTP/2 client would be compiled again for each closure, and so for each call of the admin API.
+    let connector: Box<dyn Fn(Uri) -> BoxFuture<'static, io::Result<TokioIo<S>>> + Send> =
+        Box::new(move |_| Box::pin(open().map_ok(TokioIo::new)));
     // HTTP/2 requires an authority, although it means nothing here.
-    endpoint("http://localhost".to_owned())?.connect_with_connector(connector).await
+    endpoint("http://localhost".to_owned())?.connect_with_connector(tower::service_fn(connector)).await
 }
 
 impl fmt::Display for Server {

@@ -222,7 +222,7 @@ fn spec(kind: ObjectKind, value: Value, check: &mut Checker, key: Option<&mut Op
     Some(match kind {
         ObjectKind::GatewayClass => Spec::GatewayClass(gateway::class(decode(value, check)?, check)),
         ObjectKind::Gateway => Spec::Gateway(gateway::gateway(decode(value, check)?, check)),
-        ObjectKind::HttpRoute => Spec::HttpRoute(route::route(decode_often(value, check)?, check)),
+        ObjectKind::HttpRoute => Spec::HttpRoute(route::route(decode(value, check)?, check)),
         ObjectKind::GrpcRoute => Spec::GrpcRoute(grpc::route(decode(value, check)?, check)),
         ObjectKind::BackendTlsPolicy => Spec::BackendTlsPolicy(backend_tls::policy(decode(value, check)?, check)),
         ObjectKind::ListenerSet => Spec::ListenerSet(listener_set::listener_set(decode(value, check)?, check)),
@@ -237,9 +237,9 @@ fn spec(kind: ObjectKind, value: Value, check: &mut Checker, key: Option<&mut Op
         }
         ObjectKind::ReferenceGrant => Spec::ReferenceGrant(gateway::grant(decode(value, check)?, check)),
         ObjectKind::IngressClass => Spec::IngressClass(ingress::class(decode(value, check)?, check)),
-        ObjectKind::Ingress => Spec::Ingress(ingress::ingress(decode_often(value, check)?, check)),
+        ObjectKind::Ingress => Spec::Ingress(ingress::ingress(decode(value, check)?, check)),
         ObjectKind::Service => Spec::Service(network::service(decode(value, check)?, check)),
-        ObjectKind::EndpointSlice => Spec::EndpointSlice(network::endpoint_slice(decode_often(value, check)?, check)),
+        ObjectKind::EndpointSlice => Spec::EndpointSlice(network::endpoint_slice(decode(value, check)?, check)),
         ObjectKind::Secret if key.is_none() => match secret::has_bundle(&value) {
             true => Spec::TrustBundle(secret::trust_bundle(decode(value, check)?, check)?),
             false => Spec::Passwords(secret::passwords(decode(value, check)?)),
@@ -278,29 +278,21 @@ fn decode<T: DeserializeOwned>(value: Value, check: &mut Checker) -> Option<T> {
         unknown_fields::report(&unknown, check);
         decoded
     } else {
-        serde_path_to_error::deserialize(value)
+        probe::decode_known(&value)
     };
     match decoded {
         Ok(object) => Some(object),
         Err(error) => {
-            let path = error.path().to_string();
             let secret = check.object.as_ref().is_some_and(|object| object.kind == ObjectKind::Secret);
             let message = match secret {
                 // The decoder's message might quote secret data.
                 true => "has the wrong type, or is not base64".to_owned(),
-                false => error.into_inner().to_string(),
+                false => error.inner().to_string(),
             };
-            check.refuse(code::TYPE, if path == "." { "" } else { &path }, message);
+            check.refuse(code::TYPE, error.path(), message);
             None
         }
     }
-}
-
-/// Like [`decode`], for kinds that change often. Tracking the field path doubles the cost of decoding, so it is done
-/// only in a second attempt after a failure.
-fn decode_often<T: DeserializeOwned>(value: Value, check: &mut Checker) -> Option<T> {
-    let quick = if check.from_file { None } else { T::deserialize(&value).ok() };
-    quick.or_else(|| decode(value, check))
 }
 
 /// Creates a finding that belongs to no named object.

@@ -1,14 +1,32 @@
-//! Decodes a value and records the fields that its type does not have, each with the fields that it does have.
+//! Decodes a value, and records the path of an error and the fields that its type does not have.
+//!
+//! Every Kubernetes type is compiled once for each deserializer and each way in which that visits it. To keep the
+//! program small, translation has only this deserializer, and each of its methods makes only the visit that can succeed.
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::fmt;
 
-use serde::de::value::{MapDeserializer, SeqDeserializer};
-use serde::de::{DeserializeOwned, Deserializer, IntoDeserializer, Visitor};
+use serde::de::value::BorrowedStrDeserializer;
+use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Expected, Unexpected, Visitor};
 use serde_json::{Error, Map, Value};
 
-/// A value of the wrong type, and its path.
-pub(super) type Failure = serde_path_to_error::Error<Error>;
+/// A value of the wrong type.
+pub(super) struct Failure {
+    path: String,
+    error: Error,
+}
+
+impl Failure {
+    /// The path of the value; empty at the top.
+    pub(super) fn path(&self) -> &str {
+        &self.path
+    }
+
+    /// What is wrong. It may quote the value.
+    pub(super) fn inner(&self) -> &Error {
+        &self.error
+    }
+}
 
 /// A field that a type does not have.
 pub(super) struct UnknownField<'a> {
@@ -26,9 +44,27 @@ pub(super) fn decode<'a, T: DeserializeOwned>(
     value: &'a Value,
     at: &str,
 ) -> (Result<T, Failure>, Vec<UnknownField<'a>>) {
-    let unknown = RefCell::default();
-    let decoded = serde_path_to_error::deserialize(Probe { value, path: Path::Root(at), unknown: &unknown });
-    (decoded, unknown.into_inner())
+    let record = Record { unknown: Some(RefCell::default()), error_path: OnceCell::new() };
+    let decoded = record.decode(value, at);
+    (decoded, record.unknown.unwrap_or_default().into_inner())
+}
+
+/// Decodes a whole object without looking for unknown fields.
+pub(super) fn decode_known<T: DeserializeOwned>(value: &Value) -> Result<T, Failure> {
+    Record { unknown: None, error_path: OnceCell::new() }.decode(value, "")
+}
+
+/// What decoding finds beside the value.
+struct Record<'de> {
+    unknown: Option<RefCell<Vec<UnknownField<'de>>>>,
+    error_path: OnceCell<String>,
+}
+
+impl<'de> Record<'de> {
+    fn decode<T: DeserializeOwned>(&self, value: &'de Value, at: &str) -> Result<T, Failure> {
+        T::deserialize(Probe { value, path: Path::Root(at), record: self })
+            .map_err(|error| Failure { path: self.error_path.get().map_or(at, String::as_str).to_owned(), error })
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -48,17 +84,89 @@ impl fmt::Display for Path<'_> {
     }
 }
 
+#[derive(Clone, Copy)]
 struct Probe<'de, 'a> {
     value: &'de Value,
     path: Path<'a>,
-    unknown: &'a RefCell<Vec<UnknownField<'de>>>,
+    record: &'a Record<'de>,
 }
 
-impl<'de> IntoDeserializer<'de, Error> for Probe<'de, '_> {
-    type Deserializer = Self;
+impl<'de> Probe<'de, '_> {
+    fn decode<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Error> {
+        match seed.deserialize(self) {
+            Err(error) => Err(self.record_error(error)),
+            decoded => decoded,
+        }
+    }
 
-    fn into_deserializer(self) -> Self {
-        self
+    /// An error passes through all enclosing values. The innermost one comes first, and its path is kept.
+    fn record_error(&self, error: Error) -> Error {
+        self.record.error_path.get_or_init(|| self.path.to_string());
+        error
+    }
+
+    fn record_unknown_fields(&self, known: &'static [&'static str]) {
+        let Some((unknown, siblings)) = self.record.unknown.as_ref().zip(self.value.as_object()) else { return };
+        for name in siblings.keys().filter(|name| !known.contains(&name.as_str())) {
+            unknown.borrow_mut().push(UnknownField { parent: self.path.to_string(), name, siblings, known });
+        }
+    }
+
+    fn wrong_type(&self, expected: &dyn Expected) -> Error {
+        let found = match self.value {
+            Value::Null => Unexpected::Unit,
+            Value::Bool(value) => Unexpected::Bool(*value),
+            Value::Number(number) => match number.as_i64() {
+                Some(integer) => Unexpected::Signed(integer),
+                None => number.as_f64().map_or(Unexpected::Other("number"), Unexpected::Float),
+            },
+            Value::String(text) => Unexpected::Str(text),
+            Value::Array(_) => Unexpected::Seq,
+            Value::Object(_) => Unexpected::Map,
+        };
+        de::Error::invalid_type(found, expected)
+    }
+}
+
+struct Fields<'de, 'a> {
+    parent: &'a Probe<'de, 'a>,
+    remaining: serde_json::map::Iter<'de>,
+    /// The value of the key that was read last.
+    current: Probe<'de, 'a>,
+}
+
+impl<'de> de::MapAccess<'de> for Fields<'de, '_> {
+    type Error = Error;
+
+    fn next_key_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
+        let Some((name, value)) = self.remaining.next() else { return Ok(None) };
+        self.current = Probe { value, path: Path::Field(&self.parent.path, name), record: self.parent.record };
+        match seed.deserialize(BorrowedStrDeserializer::new(name)) {
+            Ok(key) => Ok(Some(key)),
+            Err(error) => Err(self.current.record_error(error)),
+        }
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Error> {
+        self.current.decode(seed)
+    }
+}
+
+struct Items<'de, 'a> {
+    parent: &'a Probe<'de, 'a>,
+    remaining: std::iter::Enumerate<std::slice::Iter<'de, Value>>,
+}
+
+impl<'de> de::SeqAccess<'de> for Items<'de, '_> {
+    type Error = Error;
+
+    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, Error> {
+        let Some((index, value)) = self.remaining.next() else { return Ok(None) };
+        Probe { value, path: Path::Item(&self.parent.path, index), record: self.parent.record }.decode(seed).map(Some)
+    }
+
+    fn size_hint(&self) -> Option<usize> {
+        Some(self.remaining.len())
     }
 }
 
@@ -66,35 +174,35 @@ impl<'de> Deserializer<'de> for Probe<'de, '_> {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let Probe { value, path, unknown } = self;
-        match value {
-            Value::Object(fields) => {
-                let fields = fields.iter().map(|(name, value)| (name.as_str(), value));
-                let fields =
-                    fields.map(|(name, value)| (name, Probe { value, path: Path::Field(&path, name), unknown }));
-                visitor.visit_map(MapDeserializer::new(fields))
-            }
-            Value::Array(items) => {
-                let items = items.iter().enumerate();
-                let items = items.map(|(i, value)| Probe { value, path: Path::Item(&path, i), unknown });
-                visitor.visit_seq(SeqDeserializer::new(items))
-            }
-            scalar => scalar.deserialize_any(visitor),
+        match self.value {
+            Value::Null => visitor.visit_unit(),
+            Value::Bool(value) => visitor.visit_bool(*value),
+            Value::Number(number) => number.deserialize_any(visitor),
+            Value::String(text) => visitor.visit_borrowed_str(text),
+            Value::Array(_) => self.deserialize_seq(visitor),
+            Value::Object(_) => self.deserialize_map(visitor),
         }
     }
 
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        let Value::Array(items) = self.value else { return Err(self.wrong_type(&visitor)) };
+        visitor.visit_seq(Items { parent: &self, remaining: items.iter().enumerate() })
+    }
+
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        let Value::Object(fields) = self.value else { return Err(self.wrong_type(&visitor)) };
+        visitor.visit_map(Fields { parent: &self, remaining: fields.iter(), current: self })
+    }
+
+    /// Takes only a mapping. serde would fill a struct from a list by position, and from an empty list with defaults.
     fn deserialize_struct<V: Visitor<'de>>(
         self,
         _: &'static str,
         known: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        // serde would fill a struct from a list by position, and from an empty list with its defaults.
-        let Value::Object(siblings) = self.value else { return self.value.deserialize_map(visitor) };
-        for name in siblings.keys().filter(|name| !known.contains(&name.as_str())) {
-            self.unknown.borrow_mut().push(UnknownField { parent: self.path.to_string(), name, siblings, known });
-        }
-        self.deserialize_any(visitor)
+        self.record_unknown_fields(known);
+        self.deserialize_map(visitor)
     }
 
     /// kubectl reads YAML 1.1, which has more spellings of a boolean.
@@ -128,7 +236,7 @@ impl<'de> Deserializer<'de> for Probe<'de, '_> {
     }
 
     serde::forward_to_deserialize_any! {
-        i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf unit unit_struct seq tuple
-        tuple_struct map identifier
+        i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf unit unit_struct tuple
+        tuple_struct identifier
     }
 }

@@ -114,7 +114,7 @@ fn reject_type(failure: &Failure, check: &mut Checker) {
         "i64" => "a whole number without quotes",
         _ => "a mapping",
     };
-    check.refuse(code::TYPE, &failure.path().to_string(), format!("must be {expected}"));
+    check.refuse(code::TYPE, failure.path(), format!("must be {expected}"));
 }
 
 fn declared(spec: RoutePolicySpec, check: &mut Checker) -> RoutePolicy {

@@ -26,9 +26,10 @@ pub(super) async fn follow<K, T>(
     value: impl Fn(&K) -> T,
     changed: impl Fn(&BTreeMap<String, T>),
 ) where
-    K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + 'static,
+    K: Resource + Clone + Debug + DeserializeOwned + Send + 'static,
     T: PartialEq,
 {
+    let plural = api.resource_url().rsplit('/').next().unwrap_or_default().to_owned();
     let mut events = pin!(watcher(api, config.timeout(WATCH_SECONDS)));
     let mut backoff = READ_BACKOFF.build();
     let (mut values, mut complete, mut failures) = (BTreeMap::new(), false, 0_u32);
@@ -53,8 +54,8 @@ pub(super) async fn follow<K, T>(
             Err(error) => {
                 failures = failures.saturating_add(1);
                 match (failures >= WARN_AFTER).then(|| log.allow()).flatten() {
-                    Some(suppressed) => warn!(suppressed, "cannot watch {}; will keep trying: {error}", K::plural(&())),
-                    None => debug!("cannot watch {}: {error}", K::plural(&())),
+                    Some(suppressed) => warn!(suppressed, "cannot watch {plural}; will keep trying: {error}"),
+                    None => debug!("cannot watch {plural}: {error}"),
                 }
                 sleep(backoff.next().unwrap_or(MAX_READ_DELAY)).await;
                 false

@@ -8,6 +8,7 @@ use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::jiff::Timestamp;
+use kube::core::ApiResource;
 use kube::runtime::watcher::Config;
 use kube::{Api, Client, ResourceExt as _};
 use meshgate_config::NodeAddresses;
@@ -16,6 +17,7 @@ use tokio::sync::watch;
 
 use super::AddressOptions;
 use crate::kubernetes::index;
+use crate::kubernetes::raw::Raw;
 
 /// The label selector of the gateway pods.
 const GATEWAY_PODS: &str = "app.kubernetes.io/name=meshgate-gateway";
@@ -51,11 +53,12 @@ struct GatewayPod {
 
 /// Keeps `facts` up to date while it is polled. Never returns.
 pub(super) async fn follow(client: &Client, options: &AddressOptions, facts: &watch::Sender<NodeFacts>) {
-    let pods = Api::namespaced(client.clone(), &options.namespace);
+    let pods = Api::namespaced_with(client.clone(), &options.namespace, &ApiResource::erase::<Pod>(&()));
     let pods = index::follow(pods, Config::default().labels(GATEWAY_PODS), gateway_pod, |pods| {
         facts.send_modify(|facts| facts.pods = Some(choose(pods.values())));
     });
-    let external = index::follow(Api::all(client.clone()), Config::default(), external_addresses, |nodes| {
+    let nodes = Api::all_with(client.clone(), &ApiResource::erase::<Node>(&()));
+    let external = index::follow(nodes, Config::default(), external_addresses, |nodes| {
         facts.send_modify(|facts| facts.external = Some(nodes.clone()));
     });
     tokio::select! {
@@ -64,19 +67,20 @@ pub(super) async fn follow(client: &Client, options: &AddressOptions, facts: &wa
     }
 }
 
-fn gateway_pod(pod: &Pod) -> GatewayPod {
-    let status = pod.status.as_ref();
-    let mut conditions = status.and_then(|status| status.conditions.as_ref()).into_iter().flatten();
+fn gateway_pod(pod: &Raw) -> GatewayPod {
+    let metadata = &pod.value["metadata"];
+    let status = &pod.value["status"];
+    let mut conditions = status["conditions"].as_array().into_iter().flatten();
     GatewayPod {
-        node: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
-        ready: conditions.any(|condition| condition.type_ == "Ready" && condition.status == "True"),
-        unfinished: !matches!(status.and_then(|status| status.phase.as_deref()), Some("Succeeded" | "Failed")),
-        staying: pod.metadata.deletion_timestamp.is_none(),
-        created: pod.creation_timestamp().map(|time| time.0),
+        node: pod.value["spec"]["nodeName"].as_str().map(str::to_owned),
+        ready: conditions.any(|condition| condition["type"] == "Ready" && condition["status"] == "True"),
+        unfinished: !matches!(status["phase"].as_str(), Some("Succeeded" | "Failed")),
+        staying: metadata["deletionTimestamp"].is_null(),
+        created: metadata["creationTimestamp"].as_str().and_then(|time| time.parse().ok()),
         reference: PodRef {
             namespace: pod.namespace().unwrap_or_default(),
             name: pod.name_any(),
-            uid: pod.uid().unwrap_or_default(),
+            uid: metadata["uid"].as_str().unwrap_or_default().to_owned(),
         },
     }
 }
@@ -92,9 +96,12 @@ fn choose<'a>(pods: impl Iterator<Item = &'a GatewayPod>) -> BTreeMap<String, Po
     best
 }
 
-fn external_addresses(node: &Node) -> Vec<IpAddr> {
-    let addresses = node.status.as_ref().and_then(|status| status.addresses.as_ref()).into_iter().flatten();
-    addresses.filter(|one| one.type_ == "ExternalIP").filter_map(|one| one.address.parse().ok()).collect()
+fn external_addresses(node: &Raw) -> Vec<IpAddr> {
+    let addresses = node.value["status"]["addresses"].as_array().into_iter().flatten();
+    addresses
+        .filter(|one| one["type"] == "ExternalIP")
+        .filter_map(|one| one["address"].as_str()?.parse().ok())
+        .collect()
 }
 
 #[cfg(test)]
