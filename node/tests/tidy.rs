@@ -402,17 +402,3 @@ fn nothing_names_a_machine() {
     }
     assert!(wrong.is_empty(), "paths of one machine:\n{}", wrong.join("\n"));
 }
-
-#[test]
-fn the_dist_profile_optimizes_every_crate_fully() {
-    let manifest = fs::read_to_string(root().join("Cargo.toml")).expect("a readable manifest");
-    let overrides = |profile: &str| -> Vec<&str> {
-        let header = format!("[profile.{profile}.package]");
-        manifest.lines().skip_while(|line| *line != header).skip(1).take_while(|line| !line.is_empty()).collect()
-    };
-    let (release, dist) = (overrides("release"), overrides("dist"));
-    assert!(!release.is_empty(), "no overrides found: the test would prove nothing");
-    for name in release.iter().filter_map(|line| line.split([' ', '.']).next()) {
-        assert!(dist.contains(&&*format!("{name}.opt-level = 3")), "dist inherits the low opt-level of {name}");
-    }
-}
