@@ -30,9 +30,12 @@ RUN set -eu; \
 
 COPY . .
 
-# `release` builds much faster and runs much slower. Without debug information, backtraces still name functions.
-ARG PROFILE=dist
+# `quick` builds faster and runs much slower. Without debug information, backtraces still name functions.
+ARG PROFILE=release
+# The commit that the programs report, if the context is not a Git clone. Git needs an objects folder to read HEAD.
+ARG MESHGATE_COMMIT
 RUN set -eu; \
+    [ ! -d .git ] || mkdir -p .git/objects .git/refs; \
     CARGO_PROFILE_DIST_DEBUG=false cargo build --locked --profile "$PROFILE" -p meshgate-node -p meshctl; \
     if [ -e /.cargo/config.toml ]; then cd target/*-linux-gnu/"$PROFILE"; else cd "target/$PROFILE"; fi; \
     install -D --target-directory /out meshgate meshctl
