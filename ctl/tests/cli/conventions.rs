@@ -135,9 +135,12 @@ fn the_schema_of_documents() {
             .join("tests/golden")
             .join(verb.split(' ').next().unwrap())
             .with_extension("json");
-        // The version number is not part of the schema.
-        let own = format!("\"client\": \"{}\"", env!("CARGO_PKG_VERSION"));
-        let text = json.stdout.replace(&own, "\"client\": \"VERSION\"");
+        // The build of meshctl is not part of the schema.
+        let text = json
+            .stdout
+            .replace(&format!("\"client\": {:?}", env!("CARGO_PKG_VERSION")), "\"client\": \"VERSION\"")
+            .replace(&format!("commit\": {:?}", meshgate_version::COMMIT), "commit\": \"COMMIT\"")
+            .replace(&format!("profile\": {:?}", meshgate_version::PROFILE), "profile\": \"PROFILE\"");
         if std::env::var_os("UPDATE_GOLDEN").is_some() {
             std::fs::write(&file, &text).unwrap();
         }

@@ -3,6 +3,7 @@
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
+use meshgate_version::{COMMIT, PROFILE};
 use meshgate_proto::admin::*;
 
 use crate::fake::{self, Fake, mesh, meshctl};
@@ -289,11 +290,14 @@ fn status() {
 
 #[test]
 fn version() {
-    let own = env!("CARGO_PKG_VERSION");
-    let run = mesh::fake().serve().run("version");
+    let own = format!("meshctl   {}   {COMMIT}   {PROFILE}\n", env!("CARGO_PKG_VERSION"));
+    let mut fake = mesh::fake();
+    fake.peers.peers[1].version = "0.3.0+1a2b3c4d.release".into();
+    let run = fake.serve().run("version");
     assert_eq!(run.code, 0);
-    assert!(run.stdout.starts_with(&format!("meshctl   {own}\nnode-a    0.1.0\n")), "{}", run.stdout);
-    assert_eq!(fake::run("version --client").stdout, format!("meshctl   {own}\n"));
+    let rows: Vec<Vec<&str>> = run.stdout.lines().map(|line| line.split_whitespace().collect()).collect();
+    assert_eq!(rows[1..3], [["node-a", "0.1.0", "-", "-"], ["node-b", "0.3.0", "1a2b3c4d", "release"]]);
+    assert_eq!(fake::run("version --client").stdout, own);
     let run = fake::run(&format!("version --server {}", fake::nobody()));
-    assert_eq!((run.code, run.stdout), (3, format!("meshctl   {own}\n")));
+    assert_eq!((run.code, run.stdout), (3, own));
 }

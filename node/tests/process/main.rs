@@ -8,6 +8,7 @@ mod admission;
 #[allow(dead_code, reason = "this binary uses a part")]
 #[path = "../../control/tests/kube/server.rs"]
 mod api_server;
+mod build;
 mod conditions;
 mod demo;
 mod explain;

@@ -30,6 +30,23 @@ fn no_leader_a_lost_peer_and_disagreement() {
 }
 
 #[test]
+fn peers_that_are_not_optimized_or_of_different_commits_get_a_warning() {
+    let version = env!("CARGO_PKG_VERSION");
+    let doctor = |builds: [&str; 3]| {
+        let mut site = Site::new();
+        for (peer, build) in site.admin.peers.peers.iter_mut().zip(builds) {
+            peer.version = format!("{version}+{build}");
+        }
+        site.doctor()
+    };
+    assert!(doctor(["aaaa.release"; 3]).problems().is_empty());
+    assert_eq!(doctor(["aaaa.release", "aaaa.release", "bbbb.release"]).problems(), ["versions warning"]);
+    let report = doctor(["aaaa.quick"; 3]);
+    assert_eq!(report.problems(), ["versions warning"]);
+    assert!(report.details("versions")[0].contains("(commit aaaa, profile quick, not optimized) on node-a"));
+}
+
+#[test]
 fn certificates_are_judged_by_their_lifetime() {
     let mut site = Site::new();
     site.inspected().certificates = vec![
