@@ -96,6 +96,7 @@ const SPAWNS: &[(&str, &str)] = &[
     ("node/ambient/src/cni/installer.rs", "keeps the CNI plugin installed: joined when the helper stops"),
     ("node/ambient/src/helper/mod.rs", "the helper's threads: joined by `run`, or end with the process"),
     ("node/ambient/src/helper/server.rs", "the threads of the helper's clients: end with their connections"),
+    ("node/dataplane/src/proxy/telemetry/span_export.rs", "exports spans: joined when Spans is dropped"),
     ("node/dataplane/src/edge/listen.rs", "a listener's acceptor: stopped and awaited by the acceptor thread"),
     ("node/dataplane/src/edge/mod.rs", "the acceptor thread: joined by the edge's future"),
     (
