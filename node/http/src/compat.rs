@@ -2,7 +2,7 @@
 
 use std::panic::{RefUnwindSafe, UnwindSafe};
 
-use crate::h1::{Interim, Settings, Upgraded};
+use crate::h1::{Interim, Upgraded};
 use crate::replay::{AttemptBody, Replay};
 
 // These types were unwind safe in 0.1.0. Their locks no longer poison, so the compiler does not infer it.
@@ -12,7 +12,5 @@ impl RefUnwindSafe for Interim {}
 impl UnwindSafe for Interim {}
 impl RefUnwindSafe for Replay {}
 impl UnwindSafe for Replay {}
-impl RefUnwindSafe for Settings<'_> {}
-impl UnwindSafe for Settings<'_> {}
 impl RefUnwindSafe for Upgraded {}
 impl UnwindSafe for Upgraded {}

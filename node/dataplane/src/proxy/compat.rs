@@ -18,4 +18,3 @@ impl UnwindSafe for ConnectionInfo {}
 impl RefUnwindSafe for Pool {}
 impl UnwindSafe for Pool {}
 impl<K> RefUnwindSafe for VerdictCache<K> {}
-impl<K> UnwindSafe for VerdictCache<K> {}
