@@ -3,10 +3,10 @@
 
 #![allow(missing_docs)]
 
-pub mod admin {
+pub(crate) mod admin {
     pub use crate::admin::DataPlaneInfo as Surroundings;
 
-    pub mod leader {
+    pub(crate) mod leader {
         pub use crate::admin::leader::LeaderService as LeaderSide;
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! ARCHITECTURE.md maps the crates that they are built from, and `tests/tidy.rs` enforces the layering.
 
+#![deny(unreachable_pub)]
+
 pub mod admin;
 pub mod app;
 mod compat;

@@ -6,7 +6,7 @@ use http::{Method, Request, StatusCode, header};
 use crate::response::Problem;
 
 /// The checks for one server.
-pub struct Access {
+pub(crate) struct Access {
     token: String,
     /// The accepted values of `Host`.
     hosts: [String; 2],
@@ -14,7 +14,7 @@ pub struct Access {
 
 impl Access {
     /// Generates a token for the server on `port`.
-    pub fn new(port: u16) -> Self {
+    pub(crate) fn new(port: u16) -> Self {
         // Browsers omit the default port.
         let port = if port == 80 { String::new() } else { format!(":{port}") };
         let hosts = [format!("127.0.0.1{port}"), format!("localhost{port}")];
@@ -22,12 +22,12 @@ impl Access {
     }
 
     /// The token.
-    pub fn token(&self) -> &str {
+    pub(crate) fn token(&self) -> &str {
         &self.token
     }
 
     /// Refuses other methods than GET, a foreign `Host` (DNS rebinding), and requests made by other sites.
-    pub fn check(&self, request: &Request<()>) -> Result<(), Problem> {
+    pub(crate) fn check(&self, request: &Request<()>) -> Result<(), Problem> {
         let forbidden = |message: &str| Err(Problem::new(StatusCode::FORBIDDEN, message));
         let values = |name: &'static str| request.headers().get_all(name).iter();
         let host = match values("host").collect::<Vec<_>>()[..] {
@@ -51,7 +51,7 @@ impl Access {
     }
 
     /// Requires `Authorization: Bearer TOKEN`.
-    pub fn check_token(&self, request: &Request<()>) -> Result<(), Problem> {
+    pub(crate) fn check_token(&self, request: &Request<()>) -> Result<(), Problem> {
         let given = request.headers().get(header::AUTHORIZATION);
         match given.and_then(|value| value.as_bytes().strip_prefix(b"Bearer ")) {
             Some(token) if constant_time_eq(token, self.token.as_bytes()) => Ok(()),

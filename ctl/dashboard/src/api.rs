@@ -28,19 +28,19 @@ const MAX_STREAMS: usize = 8;
 const MAX_MESSAGE_SIZE: usize = 64 << 20;
 
 /// The API of one server.
-pub struct Api<C> {
+pub(crate) struct Api<C> {
     upstream: Upstream<C>,
     streams: Arc<Semaphore>,
 }
 
 impl<C: Connector> Api<C> {
     /// An API that reaches peers through `connector`.
-    pub fn new(connector: C) -> Self {
+    pub(crate) fn new(connector: C) -> Self {
         Self { upstream: Upstream::new(connector), streams: Arc::new(Semaphore::new(MAX_STREAMS)) }
     }
 
     /// Responds to `/api/NAME?QUERY`.
-    pub async fn respond(&self, name: &str, query: &str) -> Result<Response<Body>, Problem> {
+    pub(crate) async fn respond(&self, name: &str, query: &str) -> Result<Response<Body>, Problem> {
         let query = Query::parse(query);
         match name {
             "status" => self.call(async |peer| admin(peer).get_status(pb::GetStatusRequest {}).await).await,

@@ -38,7 +38,7 @@ const FILES: &[(&str, &str)] = embed![
 ];
 
 /// The file at `path`.
-pub fn respond(path: &str) -> Result<Response<Body>, Problem> {
+pub(crate) fn respond(path: &str) -> Result<Response<Body>, Problem> {
     let wanted = if path == "/" { Some("index.html") } else { path.strip_prefix('/') };
     let Some((name, content)) = FILES.iter().find(|(name, _)| Some(*name) == wanted) else {
         return Err(Problem::new(StatusCode::NOT_FOUND, "not found"));

@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::ser::{CharEscape, CompactFormatter, Formatter, Serializer};
 
 /// Serializes a value as one line.
-pub fn line(value: &impl Serialize) -> Bytes {
+pub(crate) fn line(value: &impl Serialize) -> Bytes {
     let mut text = Vec::new();
     if value.serialize(&mut Serializer::with_formatter(&mut text, VisibleEscapes)).is_err() {
         return Bytes::from_static(b"{\"error\":\"the response cannot be encoded as JSON\"}\n");

@@ -4,6 +4,8 @@
 //! The server listens on loopback and is read-only. It spawns no tasks: dropping the future of [`Dashboard::serve`]
 //! closes every connection and stream.
 
+#![deny(unreachable_pub)]
+
 mod access;
 mod api;
 mod assets;

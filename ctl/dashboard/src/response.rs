@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::json;
 
 /// The body of a response.
-pub type Body = UnsyncBoxBody<Bytes, Infallible>;
+pub(crate) type Body = UnsyncBoxBody<Bytes, Infallible>;
 
 /// Trusted Types without a policy make the browser reject `innerHTML` and its relatives.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
@@ -19,7 +19,7 @@ const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; st
     require-trusted-types-for 'script'; trusted-types 'none'";
 
 /// A 200 response.
-pub fn ok(content_type: &'static str, body: Body) -> Response<Body> {
+pub(crate) fn ok(content_type: &'static str, body: Body) -> Response<Body> {
     let mut response = Response::new(body);
     for (name, value) in [
         ("content-type", content_type),
@@ -36,13 +36,13 @@ pub fn ok(content_type: &'static str, body: Body) -> Response<Body> {
 }
 
 /// A 200 response with a JSON document.
-pub fn document(value: &impl Serialize) -> Response<Body> {
+pub(crate) fn document(value: &impl Serialize) -> Response<Body> {
     ok("application/json", Full::new(json::line(value)).boxed_unsync())
 }
 
 /// An error, as the page receives it in a response or as the last line of a stream.
 #[derive(Debug, Serialize)]
-pub struct Problem {
+pub(crate) struct Problem {
     /// The page tells the causes apart by it.
     #[serde(skip)]
     pub status: StatusCode,
@@ -51,12 +51,12 @@ pub struct Problem {
 
 impl Problem {
     /// An error with a message for the user.
-    pub fn new(status: StatusCode, message: impl Into<String>) -> Self {
+    pub(crate) fn new(status: StatusCode, message: impl Into<String>) -> Self {
         Self { status, error: message.into() }
     }
 
     /// The error as a response.
-    pub fn into_response(self) -> Response<Body> {
+    pub(crate) fn into_response(self) -> Response<Body> {
         let mut response = document(&self);
         *response.status_mut() = self.status;
         let required = match self.status {

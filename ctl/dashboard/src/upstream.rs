@@ -13,7 +13,7 @@ use tonic::{Code, Response, Status};
 use crate::response::Problem;
 
 /// The timeout for a response, and for the next message of a stream, which a peer sends every second.
-pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for finding a peer, which may involve kubectl.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -27,19 +27,22 @@ pub trait Connector {
 }
 
 /// The connection to a peer that all calls share.
-pub struct Upstream<C> {
+pub(crate) struct Upstream<C> {
     connector: C,
     current: Mutex<Option<Arc<Channel>>>,
 }
 
 impl<C: Connector> Upstream<C> {
     /// Connects at the first call.
-    pub fn new(connector: C) -> Self {
+    pub(crate) fn new(connector: C) -> Self {
         Self { connector, current: Mutex::new(None) }
     }
 
     /// Makes a call. If the connection fails, repeats it once on a new one, which is safe because calls only read.
-    pub async fn call<T>(&self, call: impl AsyncFn(Channel) -> Result<Response<T>, Status>) -> Result<T, Problem> {
+    pub(crate) async fn call<T>(
+        &self,
+        call: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
+    ) -> Result<T, Problem> {
         let mut failed = None;
         loop {
             let channel = self.channel(failed.as_ref()).await?;
@@ -51,7 +54,7 @@ impl<C: Connector> Upstream<C> {
     }
 
     /// A new connection to an admin socket. Streams do not share one, so a slow page cannot hold up another.
-    pub async fn socket(&self) -> Result<Channel, Problem> {
+    pub(crate) async fn socket(&self) -> Result<Channel, Problem> {
         connect(self.connector.socket_channel(), StatusCode::SERVICE_UNAVAILABLE).await
     }
 
@@ -78,7 +81,7 @@ async fn connect<T>(connecting: impl Future<Output = Result<T, String>>, status:
 }
 
 /// Waits for one response.
-pub async fn attempt<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Problem> {
+pub(crate) async fn attempt<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Problem> {
     match timeout(RESPONSE_TIMEOUT, call).await {
         Ok(result) => result.map(Response::into_inner).map_err(|status| problem(&status)),
         Err(_) => Err(timed_out()),
@@ -86,12 +89,12 @@ pub async fn attempt<T>(call: impl Future<Output = Result<Response<T>, Status>>)
 }
 
 /// The error for a peer that has stopped responding.
-pub fn timed_out() -> Problem {
+pub(crate) fn timed_out() -> Problem {
     Problem::new(StatusCode::BAD_GATEWAY, format!("the peer did not respond within {RESPONSE_TIMEOUT:?}"))
 }
 
 /// Converts a failed call. 502 means that the connection failed; other statuses come from the peer.
-pub fn problem(status: &Status) -> Problem {
+pub(crate) fn problem(status: &Status) -> Problem {
     if status.source().is_some() || status.code() == Code::Cancelled {
         return Problem::new(StatusCode::BAD_GATEWAY, "the connection to the peer was lost");
     }

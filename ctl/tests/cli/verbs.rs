@@ -3,8 +3,8 @@
 use std::io::{BufRead, BufReader};
 use std::process::Stdio;
 
-use meshgate_version::{COMMIT, PROFILE};
 use meshgate_proto::admin::*;
+use meshgate_version::{COMMIT, PROFILE};
 
 use crate::fake::{self, Fake, mesh, meshctl};
 

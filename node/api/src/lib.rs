@@ -3,6 +3,8 @@
 //! [`types`] defines the Gateway API and meshgate resources, [`source`] reads and watches a directory of manifests, and
 //! [`mod@translate`] applies defaults and validates every field. Translation keeps Kubernetes types out of the core.
 
+#![deny(unreachable_pub)]
+
 pub mod source;
 pub mod translate;
 pub mod types;

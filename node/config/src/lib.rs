@@ -3,6 +3,8 @@
 //! The doc comments of the keys are written for users, because `docs/reference/configuration.md` is generated from
 //! them.
 
+#![deny(unreachable_pub)]
+
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 

@@ -4,6 +4,8 @@
 //! configuration. Its [`session`] reads the whole source, compiles it, signs and commits the result, and then repeats
 //! that for every change.
 
+#![deny(unreachable_pub)]
+
 mod compat;
 pub mod elect;
 mod fault_log;

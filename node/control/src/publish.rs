@@ -17,10 +17,10 @@ const TOO_LARGE: &str = "MG0501";
 const OVER_QUOTA: &str = "MG0505";
 
 /// The new state of resources; `None` for deleted ones.
-pub type Resources = BTreeMap<Key, Option<ExtendedResource>>;
+pub(crate) type Resources = BTreeMap<Key, Option<ExtendedResource>>;
 
 /// The leader's view of what it has published in its term.
-pub struct Publisher<'a> {
+pub(crate) struct Publisher<'a> {
     mesh_id: String,
     signer: &'a dyn HeaderSigner,
     head: SnapshotId,
@@ -32,14 +32,19 @@ pub struct Publisher<'a> {
 
 impl<'a> Publisher<'a> {
     /// Continues from `held`. `next` is the first head of the term.
-    pub fn new(mesh_id: &str, signer: &'a dyn HeaderSigner, next: SnapshotId, held: (SnapshotId, Snapshot)) -> Self {
+    pub(crate) fn new(
+        mesh_id: &str,
+        signer: &'a dyn HeaderSigner,
+        next: SnapshotId,
+        held: (SnapshotId, Snapshot),
+    ) -> Self {
         let (head, snapshot) = held;
         let (refused, waiting) = Default::default();
         Publisher { mesh_id: mesh_id.to_owned(), signer, head, next, snapshot, refused, waiting }
     }
 
     /// Findings about resources that are too large to replicate or exceed a quota. Their previous versions stay in use.
-    pub fn refused(&self) -> impl Iterator<Item = Finding> {
+    pub(crate) fn refused(&self) -> impl Iterator<Item = Finding> {
         let finding = |code, key, message| Finding {
             code,
             severity: Severity::Error,
@@ -62,17 +67,17 @@ impl<'a> Publisher<'a> {
     }
 
     /// See [`HeaderSigner::outdated`].
-    pub fn outdated(&self) -> bool {
+    pub(crate) fn outdated(&self) -> bool {
         self.signer.outdated()
     }
 
     /// The snapshot last published, or the initial one.
-    pub fn snapshot(&self) -> &Snapshot {
+    pub(crate) fn snapshot(&self) -> &Snapshot {
         &self.snapshot
     }
 
     /// The head last published, or the initial one.
-    pub fn head(&self) -> SnapshotId {
+    pub(crate) fn head(&self) -> SnapshotId {
         self.head
     }
 
@@ -81,7 +86,7 @@ impl<'a> Publisher<'a> {
     ///
     /// # Errors
     /// Signing failed, or the snapshot exceeds its limits. Nothing was published.
-    pub fn commit(&mut self, resources: &mut Resources, force: bool) -> Result<Option<Commit>, String> {
+    pub(crate) fn commit(&mut self, resources: &mut Resources, force: bool) -> Result<Option<Commit>, String> {
         let mut changes: Vec<LeafChange> = Vec::new();
         for (key, resource) in resources {
             changes.extend(self.change(key.clone(), resource.as_mut()));

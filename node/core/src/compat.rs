@@ -30,7 +30,7 @@ pub mod prefetch {
 }
 
 /// Functions over lists of filters. The proxy runs its filter pipeline instead.
-pub mod filter {
+pub(crate) mod filter {
     use http::HeaderMap;
 
     use crate::filter::{MatchedPath, apply_rewrite, modify_headers};
@@ -113,15 +113,15 @@ impl RuleExtension {
     pub fn prefetch(&self) {}
 }
 
-pub mod balance {
+pub(crate) mod balance {
     pub use crate::balance::PickRequest as Asked;
 }
 
-pub mod client_hello {
+pub(crate) mod client_hello {
     pub use crate::client_hello::HelloScan as Hello;
 }
 
-pub mod compile {
+pub(crate) mod compile {
     pub use crate::compile::ObjectChange as Change;
     pub use crate::compile::{
         RejectionChange as Refused, Routability as Reach, ServiceRequirements as Asks, restore_certificates as recall,
@@ -132,14 +132,14 @@ pub mod expression {
     pub use crate::route_regex::{Groups, RegexCache as Expressions, RegexContext as Place, RouteRegex as Expression};
 }
 
-pub mod intent {
+pub(crate) mod intent {
     pub use crate::intent::{
         BasicAuthOptions as PasswordsFrom, ExternalAuthOptions as AuthFrom, ObjectRejection as Refusal,
         RestoredEffects as Recalled, UpstreamTlsOptions as PodTls,
     };
 }
 
-pub mod replica {
+pub(crate) mod replica {
     pub use crate::replica::FollowerState as Serving;
     pub use crate::replica::{
         AppliedState as Held, CrashOutcome as Death, LeaseAction as Attempt, LeaseRecord as Record,
@@ -150,15 +150,15 @@ pub mod replica {
     };
 }
 
-pub mod session {
+pub(crate) mod session {
     pub use crate::session::SessionToken as Session;
 }
 
-pub mod snapshot {
+pub(crate) mod snapshot {
     pub use crate::snapshot::{SnapshotHeader as Head, SnapshotId as HeadId};
 }
 
-pub mod table {
+pub(crate) mod table {
     pub use crate::table::CapturedAddresses as Captured;
     pub use crate::table::ListenerRequirements as Listening;
     pub use crate::table::LocalEndpointState as Hosted;

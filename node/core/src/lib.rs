@@ -10,6 +10,8 @@
 //!
 //! [`replica`] holds the state machines for leader election and replication.
 
+#![deny(unreachable_pub)]
+
 pub mod admission;
 pub mod balance;
 pub mod client_hello;

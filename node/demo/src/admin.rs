@@ -22,7 +22,7 @@ const WAIT_SLACK: Duration = Duration::from_secs(2);
 
 /// The admin API of one node.
 #[derive(Clone, Debug)]
-pub struct Admin {
+pub(crate) struct Admin {
     node: Node,
     ports: Ports,
     channel: Channel,
@@ -33,7 +33,7 @@ impl Admin {
     ///
     /// # Errors
     /// The node's address is not a valid URL.
-    pub fn new(node: Node, ports: Ports) -> anyhow::Result<Self> {
+    pub(crate) fn new(node: Node, ports: Ports) -> anyhow::Result<Self> {
         let address = node.at(ports.admin);
         let channel = Endpoint::from_shared(format!("http://{address}"))
             .with_context(|| format!("{address} is not a valid address"))?
@@ -43,12 +43,12 @@ impl Admin {
     }
 
     /// The node.
-    pub fn node(&self) -> Node {
+    pub(crate) fn node(&self) -> Node {
         self.node
     }
 
     /// Whether the peer reports that it is ready.
-    pub async fn ready(&self) -> bool {
+    pub(crate) async fn ready(&self) -> bool {
         let ask = ProbeRequest::get(self.node.at(self.ports.metrics), self.node.name, "/readyz");
         matches!(tokio::time::timeout(TIMEOUT, ask.send()).await, Ok(Ok(answer)) if answer.status.is_success())
     }
@@ -71,7 +71,7 @@ impl Admin {
     ///
     /// # Errors
     /// The call fails or times out.
-    pub async fn status(&self) -> anyhow::Result<GetStatusResponse> {
+    pub(crate) async fn status(&self) -> anyhow::Result<GetStatusResponse> {
         let mut client = AdminClient::new(self.channel.clone());
         self.bounded(TIMEOUT, client.get_status(GetStatusRequest {})).await
     }
@@ -80,7 +80,7 @@ impl Admin {
     ///
     /// # Errors
     /// The peer does not respond.
-    pub async fn channel(&self) -> anyhow::Result<Channel> {
+    pub(crate) async fn channel(&self) -> anyhow::Result<Channel> {
         self.status().await?;
         Ok(self.channel.clone())
     }
@@ -89,7 +89,7 @@ impl Admin {
     ///
     /// # Errors
     /// The peer does not respond, or has no socket.
-    pub async fn socket_channel(&self) -> anyhow::Result<Channel> {
+    pub(crate) async fn socket_channel(&self) -> anyhow::Result<Channel> {
         let mut client = InspectClient::new(self.channel.clone());
         let socket = self.bounded(TIMEOUT, client.get_socket(GetSocketRequest {})).await?;
         ensure!(!socket.path.is_empty(), "{} has no admin socket: {}", self.node.name, socket.problem);
@@ -101,7 +101,7 @@ impl Admin {
     ///
     /// # Errors
     /// The call fails or times out.
-    pub async fn leader(&self) -> anyhow::Result<GetLeaderResponse> {
+    pub(crate) async fn leader(&self) -> anyhow::Result<GetLeaderResponse> {
         let mut client = AdminClient::new(self.channel.clone());
         self.bounded(TIMEOUT, client.get_leader(GetLeaderRequest {})).await
     }
@@ -110,7 +110,7 @@ impl Admin {
     ///
     /// # Errors
     /// The call fails or times out.
-    pub async fn routes(&self) -> anyhow::Result<Vec<Route>> {
+    pub(crate) async fn routes(&self) -> anyhow::Result<Vec<Route>> {
         let mut client = AdminClient::new(self.channel.clone());
         Ok(self.bounded(TIMEOUT, client.list_routes(ListRoutesRequest::default())).await?.routes)
     }
@@ -119,7 +119,7 @@ impl Admin {
     ///
     /// # Errors
     /// The call fails or times out.
-    pub async fn findings(&self) -> anyhow::Result<Vec<Finding>> {
+    pub(crate) async fn findings(&self) -> anyhow::Result<Vec<Finding>> {
         let mut client = AdminClient::new(self.channel.clone());
         Ok(self.bounded(TIMEOUT, client.list_findings(ListFindingsRequest::default())).await?.findings)
     }
@@ -128,7 +128,7 @@ impl Admin {
     ///
     /// # Errors
     /// The call fails. A wait that times out is reported in the response instead.
-    pub async fn wait(&self, request: WaitRequest) -> anyhow::Result<WaitResponse> {
+    pub(crate) async fn wait(&self, request: WaitRequest) -> anyhow::Result<WaitResponse> {
         let limit = Duration::from_millis(request.timeout_ms) + WAIT_SLACK;
         let mut client = AdminClient::new(self.channel.clone());
         self.bounded(limit, client.wait(request)).await

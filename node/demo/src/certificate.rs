@@ -14,7 +14,7 @@ const CLOCK_SKEW: Duration = Duration::from_secs(3600);
 const LIFETIME: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// A self-signed certificate (EC P-256) with its key.
-pub struct SelfSigned {
+pub(crate) struct SelfSigned {
     /// The certificate.
     pub der: CertificateDer<'static>,
     /// The certificate, as curl's `--cacert` takes it.
@@ -28,7 +28,7 @@ impl SelfSigned {
     ///
     /// # Errors
     /// A name is invalid, or the clock is before 1970.
-    pub fn new(names: &[&str]) -> anyhow::Result<Self> {
+    pub(crate) fn new(names: &[&str]) -> anyhow::Result<Self> {
         let key = KeyPair::generate()?;
         let all: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
         let mut params = CertificateParams::new(all)?;
@@ -46,7 +46,7 @@ impl SelfSigned {
     }
 
     /// A Secret of type `kubernetes.io/tls` that holds both, as YAML.
-    pub fn secret(&self, namespace: &str, name: &str) -> String {
+    pub(crate) fn secret(&self, namespace: &str, name: &str) -> String {
         format!(
             "apiVersion: v1\nkind: Secret\nmetadata:\n  namespace: {namespace}\n  name: {name}\n\
              type: kubernetes.io/tls\ndata:\n  tls.crt: {}\n  tls.key: {}\n",

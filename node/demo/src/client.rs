@@ -24,7 +24,7 @@ const MAX_BODY: usize = 1 << 20;
 
 /// How a request reaches its address.
 #[derive(Clone, Debug, Default)]
-pub enum Transport {
+pub(crate) enum Transport {
     /// HTTP/1.1 without TLS.
     #[default]
     Plain,
@@ -34,7 +34,7 @@ pub enum Transport {
 
 /// A request to send.
 #[derive(Clone, Debug)]
-pub struct ProbeRequest {
+pub(crate) struct ProbeRequest {
     /// Where to connect.
     pub address: SocketAddr,
     /// `Host`, and the server name in TLS.
@@ -49,7 +49,7 @@ pub struct ProbeRequest {
 
 impl ProbeRequest {
     /// A plain GET.
-    pub fn get(address: SocketAddr, host: &str, path: &str) -> Self {
+    pub(crate) fn get(address: SocketAddr, host: &str, path: &str) -> Self {
         ProbeRequest {
             address,
             host: host.to_owned(),
@@ -61,20 +61,20 @@ impl ProbeRequest {
 
     /// With one more header.
     #[must_use]
-    pub fn header(mut self, name: &str, value: &str) -> Self {
+    pub(crate) fn header(mut self, name: &str, value: &str) -> Self {
         self.headers.push((name.to_owned(), value.to_owned()));
         self
     }
 
     /// Over TLS.
     #[must_use]
-    pub fn tls(mut self, config: Arc<ClientConfig>) -> Self {
+    pub(crate) fn tls(mut self, config: Arc<ClientConfig>) -> Self {
         self.transport = Transport::Tls(config);
         self
     }
 
     /// The URL for display: `shop.example/cart` or `https://shop.example/cart`.
-    pub fn url(&self) -> String {
+    pub(crate) fn url(&self) -> String {
         let scheme = if matches!(self.transport, Transport::Tls(_)) { "https://" } else { "" };
         format!("{scheme}{}{}", self.host, self.path)
     }
@@ -83,7 +83,7 @@ impl ProbeRequest {
     ///
     /// # Errors
     /// The connection fails, the certificate is invalid, or the request times out.
-    pub async fn send(&self) -> anyhow::Result<ProbeResponse> {
+    pub(crate) async fn send(&self) -> anyhow::Result<ProbeResponse> {
         let start = Instant::now();
         let work = self.exchange();
         let mut answer = tokio::time::timeout(TIMEOUT, work)
@@ -179,7 +179,7 @@ async fn read(response: http::Response<hyper::body::Incoming>) -> anyhow::Result
 
 /// A complete response.
 #[derive(Clone, Debug)]
-pub struct ProbeResponse {
+pub(crate) struct ProbeResponse {
     /// Status.
     pub status: StatusCode,
     /// The HTTP version.
@@ -194,12 +194,12 @@ pub struct ProbeResponse {
 
 impl ProbeResponse {
     /// A header as text; empty when absent.
-    pub fn header(&self, name: &str) -> &str {
+    pub(crate) fn header(&self, name: &str) -> &str {
         self.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
     }
 
     /// The parsed `x-meshgate-via` header, or `None` if it is missing or invalid.
-    pub fn via(&self) -> Option<Via> {
+    pub(crate) fn via(&self) -> Option<Via> {
         self.header("x-meshgate-via").parse().ok()
     }
 
@@ -207,14 +207,14 @@ impl ProbeResponse {
     ///
     /// # Errors
     /// The status is not 200, or the body is not from an echo backend.
-    pub fn echo(&self) -> anyhow::Result<Echo> {
+    pub(crate) fn echo(&self) -> anyhow::Result<Echo> {
         ensure!(self.status == StatusCode::OK, "got status {}: {}", self.status, self.excerpt());
         serde_json::from_slice(&self.body)
             .with_context(|| format!("not a response of an echo backend: {}", self.excerpt()))
     }
 
     /// The body's first line, shortened.
-    pub fn excerpt(&self) -> String {
+    pub(crate) fn excerpt(&self) -> String {
         let text = String::from_utf8_lossy(&self.body);
         text.lines().next().unwrap_or_default().chars().take(120).collect()
     }
@@ -224,7 +224,7 @@ impl ProbeResponse {
 ///
 /// # Errors
 /// The certificate cannot be used as a trust anchor.
-pub fn trusting(certificate: &CertificateDer<'static>, alpn: &[&[u8]]) -> anyhow::Result<Arc<ClientConfig>> {
+pub(crate) fn trusting(certificate: &CertificateDer<'static>, alpn: &[&[u8]]) -> anyhow::Result<Arc<ClientConfig>> {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(certificate.clone())?;
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());

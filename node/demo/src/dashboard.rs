@@ -6,7 +6,7 @@ use tonic::transport::Channel;
 use crate::admin::Admin;
 
 /// The peers, in the order in which they are tried.
-pub struct Peers<'a>(pub &'a [Admin]);
+pub(crate) struct Peers<'a>(pub &'a [Admin]);
 
 impl Peers<'_> {
     async fn first(&self, connect: impl AsyncFn(&Admin) -> anyhow::Result<Channel>) -> Result<Channel, String> {

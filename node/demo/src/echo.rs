@@ -36,7 +36,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
 
 /// One backend: a pod's port.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Backend {
+pub(crate) struct Backend {
     /// Where it listens.
     pub address: SocketAddr,
     /// The pod that it simulates.
@@ -51,7 +51,7 @@ pub struct Backend {
 
 /// The response body of an echo backend.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Echo {
+pub(crate) struct Echo {
     /// The pod that responded.
     pub pod: String,
     /// Its node.
@@ -74,7 +74,7 @@ pub struct Echo {
 
 /// Counters over all backends.
 #[derive(Debug, Default)]
-pub struct Counters {
+pub(crate) struct Counters {
     /// Connections that were accepted.
     pub accepted: AtomicU64,
     /// Connections from other nodes, which were closed unread.
@@ -87,7 +87,7 @@ pub struct Counters {
 
 /// The running backends. They stop when this is dropped.
 #[derive(Debug)]
-pub struct EchoBackends {
+pub(crate) struct EchoBackends {
     counters: Arc<Counters>,
     tasks: JoinSet<()>,
     backends: Vec<Backend>,
@@ -98,7 +98,7 @@ impl EchoBackends {
     ///
     /// # Errors
     /// An address cannot be bound. The error names it.
-    pub async fn start(backends: Vec<Backend>) -> anyhow::Result<Self> {
+    pub(crate) async fn start(backends: Vec<Backend>) -> anyhow::Result<Self> {
         let counters = Arc::new(Counters::default());
         let mut tasks = JoinSet::new();
         for backend in &backends {
@@ -113,17 +113,17 @@ impl EchoBackends {
     }
 
     /// The counters so far.
-    pub fn counters(&self) -> &Counters {
+    pub(crate) fn counters(&self) -> &Counters {
         &self.counters
     }
 
     /// The backends, in the order of the manifests.
-    pub fn backends(&self) -> &[Backend] {
+    pub(crate) fn backends(&self) -> &[Backend] {
         &self.backends
     }
 
     /// Stops all backends and frees their addresses.
-    pub async fn stop(mut self) {
+    pub(crate) async fn stop(mut self) {
         self.tasks.shutdown().await;
     }
 }

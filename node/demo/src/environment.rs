@@ -20,11 +20,11 @@ const READY_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the peers may then take to agree on one revision.
 const AGREE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which conditions are polled.
-pub const POLL: Duration = Duration::from_millis(20);
+pub(crate) const POLL: Duration = Duration::from_millis(20);
 
 /// The running backends and peers.
 #[derive(Default)]
-pub struct Environment {
+pub(crate) struct Environment {
     /// The echo backends; none with the user's own directory.
     pub echoes: Option<EchoBackends>,
     /// The peers.
@@ -32,7 +32,7 @@ pub struct Environment {
 }
 
 /// The clients and addresses for talking to the running demo.
-pub struct Access {
+pub(crate) struct Access {
     /// Admin APIs, in the order of the nodes.
     pub admins: Vec<Admin>,
     /// Where Gateways listen.
@@ -46,7 +46,7 @@ impl Environment {
     ///
     /// # Errors
     /// An address is in use, or a peer exits or is not ready in time. The error includes the last lines of its log.
-    pub async fn start(&mut self, layout: &Layout) -> anyhow::Result<Access> {
+    pub(crate) async fn start(&mut self, layout: &Layout) -> anyhow::Result<Access> {
         let fresh = if layout.own_source() { Some(examples::unpack(layout)?) } else { None };
         let documents = manifest::of_folder(layout.source())?;
         let ports = Ports::default();
@@ -63,7 +63,7 @@ impl Environment {
     }
 
     /// Stops everything and waits until it has exited.
-    pub async fn stop(self) {
+    pub(crate) async fn stop(self) {
         if let Some(fleet) = self.fleet {
             fleet.stop().await;
         }
@@ -103,7 +103,7 @@ async fn all_ready(admins: &[Admin], fleet: &Fleet, layout: &Layout) -> anyhow::
 }
 
 /// The last lines of a log, or the reason why it cannot be read.
-pub fn log_end(path: &Path) -> String {
+pub(crate) fn log_end(path: &Path) -> String {
     tail(path).unwrap_or_else(|error| format!("(cannot read {}: {error:#})", path.display()))
 }
 

@@ -9,9 +9,9 @@ use super::layout::Layout;
 use super::manifest;
 
 /// The host that is served over TLS.
-pub const TLS_HOST: &str = "shop.example";
+pub(crate) const TLS_HOST: &str = "shop.example";
 /// The Gateway and port with the login and the rate limit.
-pub const PORTAL: (&str, u16) = ("team-b/portal", 8090);
+pub(crate) const PORTAL: (&str, u16) = ("team-b/portal", 8090);
 
 /// A file of the examples, by name and text.
 macro_rules! example {
@@ -36,7 +36,7 @@ const FILES: [(&str, &str); 8] = [
 ///
 /// # Errors
 /// A file cannot be written.
-pub fn unpack(layout: &Layout) -> anyhow::Result<SelfSigned> {
+pub(crate) fn unpack(layout: &Layout) -> anyhow::Result<SelfSigned> {
     let fresh = SelfSigned::new(&[TLS_HOST])?;
     for (name, text) in FILES {
         let text = manifest::with_certificate(text, &fresh).with_context(|| format!("example {name}"))?;

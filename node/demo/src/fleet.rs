@@ -19,7 +19,7 @@ use super::layout::Layout;
 
 /// A node of the demo.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Node {
+pub(crate) struct Node {
     /// Name, as EndpointSlices write it.
     pub name: &'static str,
     /// Number n: its base address is 127.n.0.1.
@@ -28,18 +28,18 @@ pub struct Node {
 
 impl Node {
     /// 127.n.0.1
-    pub fn base(self) -> IpAddr {
+    pub(crate) fn base(self) -> IpAddr {
         base_address(self.number)
     }
 
     /// A port on the base address.
-    pub fn at(self, port: u16) -> SocketAddr {
+    pub(crate) fn at(self, port: u16) -> SocketAddr {
         SocketAddr::new(self.base(), port)
     }
 }
 
 /// The nodes of the demo.
-pub const NODES: [Node; 3] =
+pub(crate) const NODES: [Node; 3] =
     [Node { name: "node-a", number: 1 }, Node { name: "node-b", number: 2 }, Node { name: "node-c", number: 3 }];
 
 /// How long requests in flight may continue when the demo stops.
@@ -57,7 +57,7 @@ const TAIL_LINES: usize = 12;
 
 /// A command for a supervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PeerCommand {
+pub(crate) enum PeerCommand {
     /// Send SIGKILL. The peer stays down until [`PeerCommand::Start`].
     Kill,
     /// Send SIGTERM. The peer stays down until [`PeerCommand::Start`].
@@ -68,7 +68,7 @@ pub enum PeerCommand {
 
 /// A peer's process as its supervisor sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Process {
+pub(crate) struct Process {
     /// `None` while the peer is down.
     pub pid: Option<u32>,
     /// When this process, or the last one, was started.
@@ -89,7 +89,7 @@ struct Peer {
 
 /// All peers. Their processes stop when this is dropped, and when the demo's process dies.
 #[derive(Debug)]
-pub struct Fleet {
+pub(crate) struct Fleet {
     peers: Vec<Peer>,
     stop: CancellationToken,
     supervisors: JoinSet<()>,
@@ -100,7 +100,7 @@ impl Fleet {
     ///
     /// # Errors
     /// The program cannot be started, or a log cannot be opened.
-    pub fn start(binary: &Path, layout: &Layout) -> anyhow::Result<Self> {
+    pub(crate) fn start(binary: &Path, layout: &Layout) -> anyhow::Result<Self> {
         let stop = CancellationToken::new();
         let (mut peers, mut supervisors) = (Vec::new(), JoinSet::new());
         for node in NODES {
@@ -120,7 +120,7 @@ impl Fleet {
     }
 
     /// The current state of a node's process.
-    pub fn process(&self, node: Node) -> Option<Process> {
+    pub(crate) fn process(&self, node: Node) -> Option<Process> {
         self.peer(node).ok().map(|peer| peer.process.borrow().clone())
     }
 
@@ -128,7 +128,7 @@ impl Fleet {
     ///
     /// # Errors
     /// That takes longer than `limit`.
-    pub async fn command(&self, node: Node, order: PeerCommand, limit: Duration) -> anyhow::Result<Process> {
+    pub(crate) async fn command(&self, node: Node, order: PeerCommand, limit: Duration) -> anyhow::Result<Process> {
         let peer = self.peer(node)?;
         let mut process = peer.process.clone();
         peer.orders.send(order).await.context("the supervisor has stopped")?;
@@ -141,7 +141,7 @@ impl Fleet {
     }
 
     /// Stops all peers with SIGTERM, and with SIGKILL after [`STOP_TIMEOUT`].
-    pub async fn stop(mut self) {
+    pub(crate) async fn stop(mut self) {
         self.stop.cancel();
         while self.supervisors.join_next().await.is_some() {}
     }
@@ -306,7 +306,7 @@ fn describe_exit(status: ExitStatus) -> String {
 ///
 /// # Errors
 /// The log cannot be read.
-pub fn tail(path: &Path) -> anyhow::Result<String> {
+pub(crate) fn tail(path: &Path) -> anyhow::Result<String> {
     let mut file = File::open(path)?;
     let length = file.metadata()?.len();
     file.seek(SeekFrom::Start(length.saturating_sub(TAIL_BYTES)))?;
@@ -322,7 +322,7 @@ impl Fleet {
     ///
     /// # Errors
     /// A peer has exited. The error includes the last lines of its log.
-    pub fn all_alive(&self, layout: &Layout) -> anyhow::Result<()> {
+    pub(crate) fn all_alive(&self, layout: &Layout) -> anyhow::Result<()> {
         for peer in &self.peers {
             let process = peer.process.borrow().clone();
             if let Some(ended) = process.ended {

@@ -20,13 +20,13 @@ const LEFT_OVER_AGE: Duration = Duration::from_secs(60);
 /// Edge threads for each peer. Few, because three peers share the machine.
 const THREADS: usize = 2;
 /// Without `CAP_NET_BIND_SERVICE`, listener ports below 1024 are bound this much higher.
-pub const LOW_PORT_OFFSET: u16 = 10_000;
+pub(crate) const LOW_PORT_OFFSET: u16 = 10_000;
 /// Seconds that requests in flight may take when a peer shuts down.
 const DRAIN_SECONDS: u32 = 5;
 
 /// The demo's directory and the paths in it.
 #[derive(Debug)]
-pub struct Layout {
+pub(crate) struct Layout {
     root: TempDir,
     source: PathBuf,
     own_source: bool,
@@ -38,7 +38,7 @@ impl Layout {
     ///
     /// # Errors
     /// The directory cannot be created, or `source` is not a directory.
-    pub fn create(source: Option<&Path>) -> anyhow::Result<Self> {
+    pub(crate) fn create(source: Option<&Path>) -> anyhow::Result<Self> {
         let base = base();
         sweep(&base, LEFT_OVER_AGE);
         let root = tempfile::Builder::new()
@@ -66,37 +66,37 @@ impl Layout {
     }
 
     /// The directory itself.
-    pub fn root(&self) -> &Path {
+    pub(crate) fn root(&self) -> &Path {
         self.root.path()
     }
 
     /// The manifests that are served.
-    pub fn source(&self) -> &Path {
+    pub(crate) fn source(&self) -> &Path {
         &self.source
     }
 
     /// Whether the source is the demo's own copy of the examples.
-    pub fn own_source(&self) -> bool {
+    pub(crate) fn own_source(&self) -> bool {
         self.own_source
     }
 
     /// The certificate that curl's `--cacert` takes.
-    pub fn certificate(&self) -> PathBuf {
+    pub(crate) fn certificate(&self) -> PathBuf {
         self.root.path().join("shop.pem")
     }
 
     /// A peer's log.
-    pub fn log(&self, node: Node) -> PathBuf {
+    pub(crate) fn log(&self, node: Node) -> PathBuf {
         self.root.path().join("logs").join(format!("{}.log", node.name))
     }
 
     /// A peer's configuration file.
-    pub fn config_path(&self, node: Node) -> PathBuf {
+    pub(crate) fn config_path(&self, node: Node) -> PathBuf {
         self.root.path().join(format!("{}.yaml", node.name))
     }
 
     /// A peer's configuration.
-    pub fn config(&self, node: Node) -> Config {
+    pub(crate) fn config(&self, node: Node) -> Config {
         Config {
             node: node.name.to_owned(),
             roles: vec![Role::Gateway, Role::Reconciler],
@@ -137,7 +137,7 @@ impl Layout {
     ///
     /// # Errors
     /// A file cannot be written.
-    pub fn write_configs(&self) -> anyhow::Result<()> {
+    pub(crate) fn write_configs(&self) -> anyhow::Result<()> {
         for node in NODES {
             let text = serde_saphyr::to_string(&self.config(node)).context("cannot write a configuration")?;
             let path = self.config_path(node);
@@ -150,7 +150,7 @@ impl Layout {
     ///
     /// # Errors
     /// The source is the user's directory, or the file cannot be written.
-    pub fn put(&self, name: &str, text: &str) -> anyhow::Result<()> {
+    pub(crate) fn put(&self, name: &str, text: &str) -> anyhow::Result<()> {
         ensure!(self.own_source, "the demo does not write to a directory that is not its own");
         let (aside, path) = (self.root.path().join(format!("{name}.new")), self.source.join(name));
         fs::write(&aside, text).and_then(|()| fs::rename(&aside, &path)).with_context(|| format!("cannot write {name}"))
@@ -160,7 +160,7 @@ impl Layout {
     ///
     /// # Errors
     /// The source is the user's directory, or the file does not exist.
-    pub fn remove(&self, name: &str) -> anyhow::Result<()> {
+    pub(crate) fn remove(&self, name: &str) -> anyhow::Result<()> {
         ensure!(self.own_source, "the demo does not write to a directory that is not its own");
         fs::remove_file(self.source.join(name)).with_context(|| format!("cannot remove {name}"))
     }
@@ -169,7 +169,7 @@ impl Layout {
     ///
     /// # Errors
     /// Something in it cannot be removed.
-    pub fn close(self) -> anyhow::Result<()> {
+    pub(crate) fn close(self) -> anyhow::Result<()> {
         let path = self.root.path().to_owned();
         self.root.close().with_context(|| format!("cannot remove {}", path.display()))
     }

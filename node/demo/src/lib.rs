@@ -3,6 +3,8 @@
 //! `meshgate demo` shows what is running and which requests to try, then a live status. With `--check` it sends the
 //! requests itself and reports each result. With `--dir` it serves the user's own manifests.
 
+#![deny(unreachable_pub)]
+
 mod admin;
 mod certificate;
 mod check;

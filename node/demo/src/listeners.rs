@@ -10,11 +10,11 @@ use super::fleet::Node;
 
 /// Listening addresses by node.
 #[derive(Clone, Debug, Default)]
-pub struct Listeners(Vec<(Node, Vec<Bound>)>);
+pub(crate) struct Listeners(Vec<(Node, Vec<Bound>)>);
 
 /// One Gateway's listeners, for the screen.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Summary {
+pub(crate) struct Summary {
     /// `namespace/name`.
     pub gateway: String,
     /// `127.n.1.1:8080 http`, with n for the node's number.
@@ -23,7 +23,7 @@ pub struct Summary {
 
 impl Listeners {
     /// Takes the listeners from each node's status. A kind before the name, as in `Gateway edge/web`, is removed.
-    pub fn new(mut nodes: Vec<(Node, Vec<Bound>)>) -> Self {
+    pub(crate) fn new(mut nodes: Vec<(Node, Vec<Bound>)>) -> Self {
         for bound in nodes.iter_mut().flat_map(|(_, bounds)| bounds) {
             if let Some((_, name)) = bound.gateway.rsplit_once(' ') {
                 bound.gateway = name.to_owned();
@@ -36,7 +36,7 @@ impl Listeners {
     ///
     /// # Errors
     /// The node has not bound that port.
-    pub fn entry(&self, node: Node, gateway: &str, port: u16) -> anyhow::Result<SocketAddr> {
+    pub(crate) fn entry(&self, node: Node, gateway: &str, port: u16) -> anyhow::Result<SocketAddr> {
         self.find(node, port, |bound| bound.gateway == gateway)
             .with_context(|| format!("{} does not listen on port {port} of Gateway {gateway}", node.name))?
     }
@@ -45,7 +45,7 @@ impl Listeners {
     ///
     /// # Errors
     /// The node has not bound that port.
-    pub fn entry_of_port(&self, node: Node, port: u16) -> anyhow::Result<SocketAddr> {
+    pub(crate) fn entry_of_port(&self, node: Node, port: u16) -> anyhow::Result<SocketAddr> {
         self.find(node, port, |_| true).with_context(|| format!("{} does not listen on port {port}", node.name))?
     }
 
@@ -59,7 +59,7 @@ impl Listeners {
     }
 
     /// Listeners that a node could not bind: `node-a edge/web:8080: address in use`.
-    pub fn problems(&self) -> Vec<String> {
+    pub(crate) fn problems(&self) -> Vec<String> {
         let mut all = Vec::new();
         for (node, bounds) in &self.0 {
             for bound in bounds.iter().filter(|bound| !bound.error.is_empty()) {
@@ -70,7 +70,7 @@ impl Listeners {
     }
 
     /// All Gateways, sorted by name. A listener on several nodes appears once, with `n` for the node in its address.
-    pub fn summaries(&self) -> Vec<Summary> {
+    pub(crate) fn summaries(&self) -> Vec<Summary> {
         let mut gateways: BTreeMap<String, Vec<(u32, String)>> = BTreeMap::new();
         for (node, bounds) in &self.0 {
             for bound in bounds.iter().filter(|bound| bound.error.is_empty()) {

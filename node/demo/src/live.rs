@@ -20,7 +20,7 @@ const REFRESH: Duration = Duration::from_millis(500);
 ///
 /// # Errors
 /// Writing to the screen fails.
-pub async fn run<W: Write>(
+pub(crate) async fn run<W: Write>(
     layout: &Layout,
     stage: &Environment,
     access: &Access,

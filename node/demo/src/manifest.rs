@@ -16,7 +16,7 @@ use super::fleet::NODES;
 /// The fields of a YAML document that the demo uses.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub struct Document {
+pub(crate) struct Document {
     kind: String,
     metadata: Metadata,
     r#type: String,
@@ -63,7 +63,7 @@ struct Port {
 ///
 /// # Errors
 /// The text is not valid YAML.
-pub fn documents(text: &str) -> anyhow::Result<Vec<Document>> {
+pub(crate) fn documents(text: &str) -> anyhow::Result<Vec<Document>> {
     split(text)
         .into_iter()
         .filter(|part| part.lines().any(|line| !line.trim().is_empty() && !line.trim_start().starts_with('#')))
@@ -89,7 +89,7 @@ fn split(text: &str) -> Vec<&str> {
 ///
 /// # Errors
 /// An endpoint is on a node that the demo does not run.
-pub fn backends(documents: &[Document]) -> anyhow::Result<Vec<Backend>> {
+pub(crate) fn backends(documents: &[Document]) -> anyhow::Result<Vec<Backend>> {
     let mut all: Vec<Backend> = Vec::new();
     for slice in documents.iter().filter(|document| document.kind == "EndpointSlice") {
         let service = slice.metadata.labels.get("kubernetes.io/service-name").unwrap_or(&slice.metadata.name);
@@ -118,7 +118,7 @@ pub fn backends(documents: &[Document]) -> anyhow::Result<Vec<Backend>> {
 }
 
 /// The sorted listener ports of all Gateways, plus 80 and 443 if there is an Ingress.
-pub fn ports(documents: &[Document]) -> Vec<u16> {
+pub(crate) fn ports(documents: &[Document]) -> Vec<u16> {
     let mut ports: Vec<u16> = documents
         .iter()
         .filter(|document| document.kind == "Gateway")
@@ -138,7 +138,7 @@ pub fn ports(documents: &[Document]) -> Vec<u16> {
 ///
 /// # Errors
 /// The text is not valid YAML.
-pub fn with_certificate(text: &str, fresh: &SelfSigned) -> anyhow::Result<String> {
+pub(crate) fn with_certificate(text: &str, fresh: &SelfSigned) -> anyhow::Result<String> {
     let mut parts = Vec::new();
     for part in split(text) {
         let secret = documents(part)?
@@ -157,7 +157,7 @@ pub fn with_certificate(text: &str, fresh: &SelfSigned) -> anyhow::Result<String
 ///
 /// # Errors
 /// The directory cannot be read.
-pub fn of_folder(folder: &Path) -> anyhow::Result<Vec<Document>> {
+pub(crate) fn of_folder(folder: &Path) -> anyhow::Result<Vec<Document>> {
     let mut paths: Vec<_> = std::fs::read_dir(folder)
         .with_context(|| format!("cannot read the directory {}", folder.display()))?
         .map(|entry| entry.map(|entry| entry.path()))

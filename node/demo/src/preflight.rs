@@ -11,7 +11,7 @@ use super::layout::LOW_PORT_OFFSET;
 
 /// An address that the demo is going to listen on.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RequiredAddress {
+pub(crate) struct RequiredAddress {
     /// The address.
     pub address: SocketAddr,
     /// UDP instead of TCP.
@@ -22,7 +22,7 @@ pub struct RequiredAddress {
 
 /// The peers' own addresses, and the listener ports on the first Gateway's address. One Gateway is enough, because
 /// another program's wildcard socket blocks its port on every address.
-pub fn needs(ports: Ports, listeners: &[u16]) -> Vec<RequiredAddress> {
+pub(crate) fn needs(ports: Ports, listeners: &[u16]) -> Vec<RequiredAddress> {
     let mut all = Vec::new();
     for node in NODES {
         for (port, udp, what) in [
@@ -46,7 +46,7 @@ pub fn needs(ports: Ports, listeners: &[u16]) -> Vec<RequiredAddress> {
 ///
 /// # Errors
 /// Names the first address that cannot be bound, its purpose, and what to do.
-pub fn check(needs: &[RequiredAddress]) -> anyhow::Result<()> {
+pub(crate) fn check(needs: &[RequiredAddress]) -> anyhow::Result<()> {
     for need in needs {
         let (mut tried, mut bound) = (need.address, bind(need.address, need.udp));
         // Without the capability to bind low ports, the peer uses port + 10000.

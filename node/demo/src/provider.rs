@@ -15,9 +15,9 @@ use http::{Response, StatusCode, Uri, header};
 use serde_json::{Value, json};
 
 /// The Service of the examples whose endpoint is this provider.
-pub const SERVICE: &str = "team-b/identity-provider";
+pub(crate) const SERVICE: &str = "team-b/identity-provider";
 /// The only user.
-pub const USER: &str = "alice@shop.example";
+pub(crate) const USER: &str = "alice@shop.example";
 /// The most authorization codes that are kept. The oldest is dropped first.
 const MAX_CODES: usize = 64;
 /// The lifetime of a token in seconds.
@@ -28,7 +28,7 @@ type Parameters = BTreeMap<String, String>;
 
 /// The signing key, and the authorization codes that have not been redeemed.
 #[derive(Debug)]
-pub struct Provider {
+pub(crate) struct Provider {
     issuer: String,
     key: Ed25519KeyPair,
     codes: Mutex<VecDeque<(String, Parameters)>>,
@@ -39,13 +39,13 @@ impl Provider {
     ///
     /// # Errors
     /// No key can be generated.
-    pub fn new(address: SocketAddr) -> anyhow::Result<Self> {
+    pub(crate) fn new(address: SocketAddr) -> anyhow::Result<Self> {
         let key = Ed25519KeyPair::generate().map_err(|_| anyhow!("cannot generate a signing key"))?;
         Ok(Provider { issuer: format!("http://{address}"), key, codes: Mutex::default() })
     }
 
     /// The response to a request. An invalid request gets 400 with the reason.
-    pub fn respond(&self, uri: &Uri, body: &[u8]) -> Response<Bytes> {
+    pub(crate) fn respond(&self, uri: &Uri, body: &[u8]) -> Response<Bytes> {
         self.route(uri, body).unwrap_or_else(|error| {
             let mut response = Response::new(format!("{error:#}\n").into());
             *response.status_mut() = StatusCode::BAD_REQUEST;

@@ -14,13 +14,13 @@ use crate::listeners::Listeners;
 use crate::suggestions::Suggestion;
 
 /// The maximum line width.
-pub const WIDTH: usize = 100;
+pub(crate) const WIDTH: usize = 100;
 /// The most routes of a user's directory that are listed. `meshctl routes` shows all of them.
 const MAX_ROUTES: usize = 20;
 
 /// The overview: the nodes, the Gateways and what to try.
 #[derive(Clone, Debug)]
-pub struct Overview {
+pub(crate) struct Overview {
     /// Where the manifests are.
     pub source: PathBuf,
     /// Whether the manifests are the demo's own copy.
@@ -39,7 +39,7 @@ pub struct Overview {
 
 impl Overview {
     /// Collects the contents of the overview.
-    pub fn new(
+    pub(crate) fn new(
         layout: &Layout,
         places: Listeners,
         backends: Vec<Backend>,
@@ -58,7 +58,7 @@ impl Overview {
     }
 
     /// The whole overview.
-    pub fn lines(&self, dashboard_url: &str) -> Vec<String> {
+    pub(crate) fn lines(&self, dashboard_url: &str) -> Vec<String> {
         let mut lines = vec![
             "meshgate demo: three peers on this machine, each a gateway and a reconciler. Ctrl-C to stop.".to_owned(),
         ];
@@ -79,7 +79,7 @@ impl Overview {
     }
 
     /// The part that depends on the manifests.
-    pub fn served_lines(&self) -> Vec<String> {
+    pub(crate) fn served_lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         lines.extend([String::new(), "GATEWAYS (n is 1, 2 or 3 for node-a, node-b or node-c)".to_owned()]);
         let summaries = self.listeners.summaries();
@@ -176,7 +176,7 @@ fn wrap(lines: &mut Vec<String>, first: String, indent: usize, words: &[String])
 }
 
 /// Standard output.
-pub struct Screen<W: Write> {
+pub(crate) struct Screen<W: Write> {
     out: W,
     terminal: bool,
     /// The number of status lines that are currently drawn above the cursor.
@@ -187,7 +187,7 @@ pub struct Screen<W: Write> {
 
 impl Screen<io::Stdout> {
     /// The process's standard output.
-    pub fn stdout() -> Self {
+    pub(crate) fn stdout() -> Self {
         let out = io::stdout();
         let terminal = out.is_terminal();
         Screen::new(out, terminal)
@@ -203,7 +203,7 @@ impl<W: Write> Screen<W> {
     ///
     /// # Errors
     /// The output cannot be written.
-    pub fn print(&mut self, lines: &[String]) -> io::Result<()> {
+    pub(crate) fn print(&mut self, lines: &[String]) -> io::Result<()> {
         self.erase()?;
         for line in lines {
             writeln!(self.out, "{line}")?;
@@ -215,7 +215,7 @@ impl<W: Write> Screen<W> {
     ///
     /// # Errors
     /// The output cannot be written.
-    pub fn draw(&mut self, view: &View) -> io::Result<()> {
+    pub(crate) fn draw(&mut self, view: &View) -> io::Result<()> {
         if !self.terminal {
             let brief = view.brief();
             if brief != self.last {
@@ -269,4 +269,4 @@ fn cut(line: &str, width: usize) -> String {
 
 #[cfg(test)]
 #[path = "screen_tests.rs"]
-pub mod tests;
+pub(crate) mod tests;

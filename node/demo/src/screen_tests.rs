@@ -8,7 +8,7 @@ use super::*;
 const URL: &str = "http://127.0.0.1:40000/#token=00112233445566778899aabbccddeeff";
 
 /// Captures the output as it is written to a pipe.
-pub fn captured(print: impl FnOnce(&mut Screen<Vec<u8>>)) -> String {
+pub(crate) fn captured(print: impl FnOnce(&mut Screen<Vec<u8>>)) -> String {
     let mut screen = Screen::new(Vec::new(), false);
     print(&mut screen);
     String::from_utf8(screen.out).unwrap()

@@ -8,7 +8,7 @@ use crate::listeners::Listeners;
 
 /// One request to try.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Suggestion {
+pub(crate) struct Suggestion {
     /// What the request demonstrates.
     pub what: String,
     /// The command. Every line except the last ends in a backslash.
@@ -16,7 +16,7 @@ pub struct Suggestion {
 }
 
 /// All suggested requests. Those for an unbound listener are left out; the screen reports that listener.
-pub fn all(places: &Listeners, certificate: &Path) -> Vec<Suggestion> {
+pub(crate) fn all(places: &Listeners, certificate: &Path) -> Vec<Suggestion> {
     let [a, b, _] = NODES;
     let web = |node| places.entry(node, "edge/web", 8080).ok();
     let portal = places.entry(a, PORTAL.0, PORTAL.1).ok();

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 /// How a request reached its pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Hop {
+pub(crate) enum Hop {
     /// The pod is on the node that received the request.
     Local,
     /// Through the tunnel to the peer of the pod's node.
@@ -29,7 +29,7 @@ impl fmt::Display for Hop {
 
 /// `<way> node=<node> route=<namespace/name>#<rule> rev=<epoch>/<rev>`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Via {
+pub(crate) struct Via {
     /// How the pod was reached.
     pub way: Hop,
     /// The node whose peer received the request.
@@ -43,7 +43,7 @@ pub struct Via {
 /// The header does not have the expected format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("malformed x-meshgate-via header")]
-pub struct Malformed;
+pub(crate) struct Malformed;
 
 impl FromStr for Via {
     type Err = Malformed;

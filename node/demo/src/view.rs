@@ -12,7 +12,7 @@ use super::fleet::{Fleet, NODES, Node, Process};
 
 /// The status of one node.
 #[derive(Clone, Debug)]
-pub struct Row {
+pub(crate) struct Row {
     /// The node.
     pub node: Node,
     /// Its process.
@@ -23,7 +23,7 @@ pub struct Row {
 
 /// The status of the whole demo at one moment.
 #[derive(Clone, Debug, Default)]
-pub struct View {
+pub(crate) struct View {
     /// One row for each node.
     pub rows: Vec<Row>,
     /// The leader with the highest epoch that any peer knows.
@@ -35,7 +35,7 @@ pub struct View {
 }
 
 /// Queries all peers concurrently.
-pub async fn poll_status(admins: &[Admin], fleet: &Fleet, echoes: Option<&EchoBackends>) -> View {
+pub(crate) async fn poll_status(admins: &[Admin], fleet: &Fleet, echoes: Option<&EchoBackends>) -> View {
     let asked = join_all(admins.iter().map(|admin| async {
         let (status, leader) = tokio::join!(admin.status(), admin.leader());
         (Row { node: admin.node(), process: fleet.process(admin.node()), status: status.ok() }, leader.ok())
@@ -57,7 +57,7 @@ pub async fn poll_status(admins: &[Admin], fleet: &Fleet, echoes: Option<&EchoBa
 
 impl Row {
     /// The peer's state, such as `ready` or `down (signal 9), restarting`.
-    pub fn state(&self) -> String {
+    pub(crate) fn state(&self) -> String {
         match (&self.status, &self.process) {
             (_, Some(Process { pid: None, ended, .. })) => {
                 format!("down ({}), restarting", ended.as_deref().unwrap_or("not started"))
@@ -97,7 +97,7 @@ impl Row {
 
 impl View {
     /// The live part of the screen.
-    pub fn lines(&self) -> Vec<String> {
+    pub(crate) fn lines(&self) -> Vec<String> {
         let mut lines = vec![self.headline()];
         lines.push(format!(
             "  {:<8}{:>8}  {:<6}{:>10}{:>7}{:>8}{:>11}{:>9}{:>9}{:>9}",
@@ -129,7 +129,7 @@ impl View {
     }
 
     /// A one-line summary. It has no counters, so it changes rarely.
-    pub fn brief(&self) -> String {
+    pub(crate) fn brief(&self) -> String {
         let leader = self.leader.as_ref().map_or_else(
             || "leader none".to_owned(),
             |leader| format!("leader {} epoch {} rev {}", leader.node, leader.epoch, leader.rev),
@@ -157,7 +157,7 @@ pub(super) mod tests {
     use super::*;
 
     /// Two ready peers, and one that was killed.
-    pub fn view() -> View {
+    pub(crate) fn view() -> View {
         let row = |index: usize, pid: Option<u32>| Row {
             node: NODES[index],
             process: Some(Process {

@@ -2,6 +2,8 @@
 //! streams ([`http2`]), upgraded connections and interim responses ([`relay`]), and request bodies that can be sent
 //! again ([`replay`]).
 
+#![deny(unreachable_pub)]
+
 mod compat;
 pub mod h1;
 pub mod http2;

@@ -13,6 +13,8 @@
 //! - The tokens of clients: [`jwks`] and [`jwt`].
 //! - Inspection: `summary`.
 
+#![deny(unreachable_pub)]
+
 mod account;
 mod authority;
 mod ca;

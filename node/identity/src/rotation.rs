@@ -12,7 +12,7 @@ use super::x509::{certificates, fingerprint, pem};
 
 /// A CA's key and certificate, as stored.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StoredAuthority {
+pub(crate) struct StoredAuthority {
     /// Its private key (PEM).
     pub(super) key: String,
     /// Its certificate (PEM).

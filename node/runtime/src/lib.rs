@@ -1,6 +1,8 @@
 //! Process-level building blocks that every part of a peer uses: shutdown phases, socket handover, timers, the watchdog, cooperative
 //! yielding, connection and memory limits, logs and the metrics registry.
 
+#![deny(unreachable_pub)]
+
 mod compat;
 pub mod conn_limit;
 pub mod coop;

@@ -21,6 +21,8 @@
 //!
 //! Operators' log filters name a module without its folder, so the modules in folders set their log target explicitly.
 
+#![deny(unreachable_pub)]
+
 mod call;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]

@@ -2,6 +2,8 @@
 //!
 //! This crate changes with every commit, so only the crates of the two programs depend on it.
 
+#![deny(unreachable_pub)]
+
 use std::fmt;
 use std::sync::LazyLock;
 

@@ -10,16 +10,16 @@ use std::time::Duration;
 
 use meshgate_core::snapshot::*;
 
-pub use route_policies::{route_policies, standard_auth};
-pub use upstream::upstream;
-pub use verified::{client_certificate_check, verified};
+pub(crate) use route_policies::{route_policies, standard_auth};
+pub(crate) use upstream::upstream;
+pub(crate) use verified::{client_certificate_check, verified};
 
 fn pair(name: &str, value: &str) -> (String, String) {
     (name.to_owned(), value.to_owned())
 }
 
 /// The examples by key.
-pub fn resources() -> Vec<(Key, Resource)> {
+pub(crate) fn resources() -> Vec<(Key, Resource)> {
     vec![
         (Key::new(Kind::Gateway, "shop", "fixed"), gateway(GatewayAddress::Fixed(addresses()))),
         (Key::new(Kind::Gateway, "shop", "node"), gateway(GatewayAddress::Node(targets()))),
@@ -80,7 +80,7 @@ fn gateway(address: GatewayAddress) -> Resource {
 }
 
 /// An IngressClass with TLS: its Gateway, and a host.
-pub fn tls_hosts() -> [(Key, Resource); 2] {
+pub(crate) fn tls_hosts() -> [(Key, Resource); 2] {
     let class = Key::new(Kind::Gateway, "", "class");
     let Resource::Gateway(gateway) = streams() else { unreachable!("it makes a Gateway") };
     let gateway = Gateway { listeners: vec![TlsHost::listener()], tls_hosts: true, ..gateway };
@@ -92,7 +92,7 @@ pub fn tls_hosts() -> [(Key, Resource); 2] {
 }
 
 /// A Gateway with parameters. It is not in [`resources`], so that the golden root digests do not change.
-pub fn tuned() -> Resource {
+pub(crate) fn tuned() -> Resource {
     let Resource::Gateway(gateway) = streams() else { return Resource::Unknown };
     let parameters = Parameters {
         trusted_proxies: Some(vec!["10.0.0.0/8".parse().unwrap(), "fd00::/8".parse().unwrap()].into()),
@@ -105,7 +105,7 @@ pub fn tuned() -> Resource {
 }
 
 /// A Gateway with traffic settings. Like [`tuned`], it is not in [`resources`].
-pub fn configured() -> Resource {
+pub(crate) fn configured() -> Resource {
     use meshgate_core::snapshot as it;
     let Resource::Gateway(mut gateway) = streams() else { return Resource::Unknown };
     let user_agents = it::ValuePatterns::new(vec!["Crawler".into()], vec!["(?i)bot".into()]).unwrap();
@@ -202,7 +202,7 @@ fn route() -> Route {
 }
 
 /// A route with session persistence. It is not in [`resources`], so that the golden root digests do not change.
-pub fn sticky() -> Resource {
+pub(crate) fn sticky() -> Resource {
     let cookie = SessionCookie { path: "/a".to_owned(), permanent: true, ..SessionCookie::default() };
     let session = |name: &str, cookie| SessionPersistence {
         name: name.to_owned(),
@@ -216,7 +216,7 @@ pub fn sticky() -> Resource {
 }
 
 /// A route with request rules of every kind. It is not in [`resources`], so that the golden root digests do not change.
-pub fn with_rules() -> Resource {
+pub(crate) fn with_rules() -> Resource {
     use meshgate_core::snippet::{Scope, Variables, read};
     let text = "set $a 1; if ($a) { break; } if ($a != b) { return 200 'a\\nb'; } if ($a ~* c) { return 301 /$1; } \
         location = /a { expires off; } location /b { expires max; } location ^~ /c { expires epoch; } location ~ d { expires -1; } \
@@ -233,7 +233,7 @@ pub fn with_rules() -> Resource {
 }
 
 /// A route with access filters. It is not in [`resources`], so that the golden root digests do not change.
-pub fn guarded() -> Resource {
+pub(crate) fn guarded() -> Resource {
     let range = |text: &str| text.parse().unwrap();
     let clients =
         ClientRanges { allow: vec![range("10.0.0.0/8"), range("fd00::/8")], deny: vec![range("10.1.0.0/16")] };
@@ -391,7 +391,7 @@ fn workload() -> Resource {
 
 /// Policies and the labels that they select. They are not in [`resources`], so that the golden root digests do not
 /// change.
-pub fn policies() -> Vec<(Key, Resource)> {
+pub(crate) fn policies() -> Vec<(Key, Resource)> {
     let text = str::to_owned;
     let labels = Labels::from_iter([("app", "cart"), ("team", "red")]);
     let selector = LabelSelector {

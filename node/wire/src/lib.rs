@@ -7,6 +7,8 @@
 //! Values are hashed, stored and relayed as the bytes that were received and never re-encoded,
 //! because an older peer would drop fields that it does not know.
 
+#![deny(unreachable_pub)]
+
 pub mod admin_messages;
 mod commit;
 mod compat;

@@ -22,7 +22,7 @@ const IPV4: u8 = libc::AF_INET as u8;
 const IPV6: u8 = libc::AF_INET6 as u8;
 
 /// Adds the route and its rule for each family that the namespace has. Succeeds if they are there.
-pub fn add() -> io::Result<()> {
+pub(super) fn add() -> io::Result<()> {
     raise_loopback()?;
     for family in [IPV4, IPV6] {
         let mut route = rt_route::Request::new().set_change().op_newroute_do(&local_route(family));
@@ -35,7 +35,7 @@ pub fn add() -> io::Result<()> {
 }
 
 /// Removes what [`add`] added, if it is there.
-pub fn remove() -> io::Result<()> {
+pub(super) fn remove() -> io::Result<()> {
     for family in [IPV4, IPV6] {
         let mut rule = rt_rule::Request::new().op_delrule_do(&lookup_rule(family));
         rule.encode().push_priority(PRIORITY).push_fwmark(DIVERT).push_table(TABLE);

@@ -12,10 +12,10 @@ use crate::netlink::expression::Rule;
 use crate::netlink::nftables::{Batch, Hook, Set, transaction};
 
 /// The table in a pod. Its name differs from those on the node.
-pub const TABLE: &CStr = c"meshgate_pod";
+pub(super) const TABLE: &CStr = c"meshgate_pod";
 
 /// The chains that other chains jump to.
-pub const CAPTURE: &CStr = c"capture";
+pub(super) const CAPTURE: &CStr = c"capture";
 const OUTGOING: &CStr = c"outgoing";
 const EXEMPT: &CStr = c"exempt";
 const FROM_NODE: &CStr = c"from_node";
@@ -61,7 +61,7 @@ pub struct NodeRules {
 ///
 /// Both modes have the same chains, and an update keeps them. The kernel switches rules atomically but not hooks: if
 /// the chains were replaced, a packet could pass the new one before the commit and the old one after it, both empty.
-pub fn replace(pod: &PodRules, node: &NodeRules, alive: bool) -> Vec<u8> {
+pub(super) fn replace(pod: &PodRules, node: &NodeRules, alive: bool) -> Vec<u8> {
     let strict = |rules: Vec<Rule>| if pod.strict { rules } else { Vec::new() };
     let accept_each = |addresses: &[IpAddr], end: fn(Rule, (IpAddr, u8)) -> Rule| {
         Vec::from_iter(addresses.iter().map(|&address| end(Rule::new(), (address, HOST)).accept()))
@@ -102,12 +102,12 @@ pub fn replace(pod: &PodRules, node: &NodeRules, alive: bool) -> Vec<u8> {
 }
 
 /// Encodes a transaction that renews or ends a permissive pod's capture.
-pub fn set_alive(alive: bool) -> Vec<u8> {
+pub(super) fn set_alive(alive: bool) -> Vec<u8> {
     transaction(TABLE, |batch| fill_alive(batch, alive))
 }
 
 /// Encodes a transaction that deletes the table, if there is one.
-pub fn remove() -> Vec<u8> {
+pub(super) fn remove() -> Vec<u8> {
     transaction(TABLE, Batch::delete_table)
 }
 

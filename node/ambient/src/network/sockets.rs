@@ -13,7 +13,7 @@ use super::marks::{CAPTURED, INBOUND, PLAIN};
 pub const PORT: u16 = 15001;
 
 /// The listeners' address in each family.
-pub const LISTENERS: [SocketAddr; 2] =
+pub(super) const LISTENERS: [SocketAddr; 2] =
     [SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), PORT), SocketAddr::new(IpAddr::V6(Ipv6Addr::LOCALHOST), PORT)];
 
 /// Length of the accept queue, in which connections wait while no peer accepts them.

@@ -45,10 +45,10 @@ pub(super) struct Ejection {
 }
 
 impl Ejection {
-    pub const DEFAULT: Ejection = Ejection { after: FAILURES, duration: EJECTION, max_percent: 50 };
+    pub(super) const DEFAULT: Ejection = Ejection { after: FAILURES, duration: EJECTION, max_percent: 50 };
 
     /// The settings of a policy, or `None` if they are the default ones.
-    pub fn of(settings: &BackendSettings) -> Option<Self> {
+    pub(super) fn of(settings: &BackendSettings) -> Option<Self> {
         let ejection = Ejection {
             after: settings.eject_after.unwrap_or(Self::DEFAULT.after),
             duration: settings.eject_for.map_or(Self::DEFAULT.duration, super::nanos),
@@ -72,17 +72,17 @@ pub(super) struct FailureRecord {
 }
 
 impl FailureRecord {
-    pub fn failures(&self) -> u32 {
+    pub(super) fn failures(&self) -> u32 {
         self.failures.load(Relaxed)
     }
 
     /// Whether the endpoint is ejected, or was and has not succeeded since.
-    pub fn is_ejected(&self) -> bool {
+    pub(super) fn is_ejected(&self) -> bool {
         self.ejected.load(Relaxed) != 0
     }
 
     /// Records a successful response to a request sent at `sent`.
-    pub fn succeeded(&self, now: u64, sent: u64) {
+    pub(super) fn succeeded(&self, now: u64, sent: u64) {
         if self.failures() == 0 {
             return;
         }
@@ -97,7 +97,7 @@ impl FailureRecord {
         self.failures.store(0, Relaxed);
     }
 
-    pub fn availability(&self, now: u64) -> Availability {
+    pub(super) fn availability(&self, now: u64) -> Availability {
         match self.ejected.load(Relaxed) {
             0 => Availability::Good,
             until if now < until => Availability::Ejected,
@@ -106,7 +106,7 @@ impl FailureRecord {
     }
 
     /// Claims the single probe of a half-open endpoint. Returns false if another request has it.
-    pub fn claim(&self, now: u64) -> bool {
+    pub(super) fn claim(&self, now: u64) -> bool {
         let until = self.ejected.load(Relaxed);
         let trial = now.saturating_add(PROBE_TIMEOUT) | PROBING;
         until != 0 && now >= until && self.ejected.compare_exchange(until, trial, Relaxed, Relaxed).is_ok()
@@ -114,7 +114,7 @@ impl FailureRecord {
 
     /// Records a failure and returns whether the endpoint was ejected. `may_eject` tells whether one more endpoint may
     /// be ejected; it is not called if this one already is.
-    pub fn record_failure(&self, settings: &Ejection, now: u64, may_eject: impl FnOnce() -> bool) -> bool {
+    pub(super) fn record_failure(&self, settings: &Ejection, now: u64, may_eject: impl FnOnce() -> bool) -> bool {
         let failures = self.failures().saturating_add(1);
         self.failures.store(failures, Relaxed);
         let until = self.ejected.load(Relaxed);
@@ -151,7 +151,7 @@ type RecordList = Vec<(Ejection, FailureRecord)>;
 
 impl CustomRecords {
     /// Uses the record for `settings`. Without a failure so far, that is an empty one.
-    pub fn with<T>(&self, settings: &Ejection, read: impl FnOnce(&FailureRecord) -> T) -> T {
+    pub(super) fn with<T>(&self, settings: &Ejection, read: impl FnOnce(&FailureRecord) -> T) -> T {
         let records = self.0.get().map(|records| records.lock());
         match records.as_ref().and_then(|records| records.iter().find(|(known, _)| known == settings)) {
             Some((_, record)) => read(record),
@@ -160,7 +160,7 @@ impl CustomRecords {
     }
 
     /// Records a failure, as [`FailureRecord::record_failure`] does. The record with the oldest failure makes room.
-    pub fn record_failure(&self, settings: &Ejection, now: u64, may_eject: bool) -> bool {
+    pub(super) fn record_failure(&self, settings: &Ejection, now: u64, may_eject: bool) -> bool {
         let mut records = self.0.get_or_init(Box::default).lock();
         let record = match records.iter().position(|(known, _)| known == settings) {
             Some(index) => records.remove(index).1,
@@ -175,7 +175,7 @@ impl CustomRecords {
     }
 
     /// The highest value among the records.
-    pub fn highest<T: Ord + Default>(&self, value: impl Fn(&FailureRecord) -> T) -> T {
+    pub(super) fn highest<T: Ord + Default>(&self, value: impl Fn(&FailureRecord) -> T) -> T {
         self.0
             .get()
             .and_then(|records| records.lock().iter().map(|(_, record)| value(record)).max())

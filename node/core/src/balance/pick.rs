@@ -131,7 +131,7 @@ impl Selection<'_> {
     }
 
     /// Whether slow start keeps this request away from the endpoint.
-    pub fn is_warming(&self, endpoint: &Endpoint) -> bool {
+    pub(super) fn is_warming(&self, endpoint: &Endpoint) -> bool {
         self.warmup.as_ref().is_some_and(|warmup| warmup.skips(endpoint))
     }
 
@@ -152,7 +152,7 @@ impl Selection<'_> {
     }
 
     /// Whether the endpoint is healthy or due for a probe, has room, and has not failed this request.
-    pub fn may_use(&self, endpoint: &Endpoint) -> bool {
+    pub(super) fn may_use(&self, endpoint: &Endpoint) -> bool {
         !self.excludes(endpoint) && matches!(self.health(endpoint), Availability::Good | Availability::HalfOpen)
     }
 

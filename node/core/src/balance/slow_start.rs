@@ -35,7 +35,7 @@ impl SlowStart {
     }
 
     /// The decisions for one request. For a fixed `seed`, an endpoint is skipped until its weight is high enough.
-    pub fn for_request(self, port: &ServicePort, seed: u64) -> Warmup {
+    pub(super) fn for_request(self, port: &ServicePort, seed: u64) -> Warmup {
         let mut highest = MIN_WEIGHT;
         for endpoint in &port.endpoints {
             highest = highest.max(self.weight(endpoint));
@@ -48,7 +48,7 @@ impl SlowStart {
 }
 
 impl Warmup {
-    pub fn skips(&self, endpoint: &Endpoint) -> bool {
+    pub(super) fn skips(&self, endpoint: &Endpoint) -> bool {
         let share = self.slow_start.weight(endpoint) / self.highest;
         // The rotation makes the draw independent of the endpoint's rank in consistent hashing.
         let draw = || mix(self.seed.rotate_left(17) ^ mix(endpoint.id)) as f64 / u64::MAX as f64;

@@ -7,18 +7,18 @@ use crate::snapshot::{AppProtocol, SessionAffinity};
 use crate::table::{Endpoint, ServicePort};
 
 /// Nanoseconds per millisecond.
-pub const MS: u64 = 1_000_000;
+pub(super) const MS: u64 = 1_000_000;
 
 /// Nanoseconds per second.
-pub const S: u64 = 1_000 * MS;
+pub(super) const S: u64 = 1_000 * MS;
 
 /// A deterministic, evenly spread sequence.
-pub fn spread(count: u64) -> impl Iterator<Item = u64> {
+pub(super) fn spread(count: u64) -> impl Iterator<Item = u64> {
     (1..=count).map(|n| super::pick::mix(n.wrapping_mul(0x9e37_79b9_7f4a_7c15)))
 }
 
 /// A port with `count` endpoints and no topology preference.
-pub fn port(count: u8) -> ServicePort {
+pub(super) fn port(count: u8) -> ServicePort {
     let endpoint = |n| Endpoint {
         address: SocketAddr::from(([10, 0, 0, n], 80)),
         node: None,

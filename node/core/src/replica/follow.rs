@@ -13,7 +13,7 @@ pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The shorter stall timeout for the leader, which normally delivers an update before gossip announces it. If gossip
 /// was first and the leader delivers nothing for this long, it may be unreachable, so a peer that is ahead is used.
-pub const LEADER_STALL_TIMEOUT: Duration = Duration::from_millis(150);
+pub(super) const LEADER_STALL_TIMEOUT: Duration = Duration::from_millis(150);
 /// The interval at which the source is reconsidered, in addition to when gossip changes.
 const RECONSIDER_EVERY: Duration = Duration::from_secs(1);
 /// The maximum number of full snapshots requested on one stream.

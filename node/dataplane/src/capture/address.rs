@@ -24,7 +24,7 @@ const BOOT: u8 = 3;
 ///
 /// # Errors
 /// The process lacks `NET_ADMIN`, or the kernel returned another error.
-pub fn add_to_loopback(address: IpAddr) -> Result<(), String> {
+pub(super) fn add_to_loopback(address: IpAddr) -> Result<(), String> {
     let mut request = rt_addr::Request::new().set_change().op_newaddr_do(&on_loopback(address));
     request.encode().push_local(address).push_address(address);
     route_request(&request).map_err(|error| match error.kind() {
@@ -37,7 +37,7 @@ pub fn add_to_loopback(address: IpAddr) -> Result<(), String> {
 ///
 /// # Errors
 /// The kernel returned an error, for example because the address is not there.
-pub fn remove_from_loopback(address: IpAddr) -> io::Result<()> {
+pub(super) fn remove_from_loopback(address: IpAddr) -> io::Result<()> {
     let mut request = rt_addr::Request::new().op_deladdr_do(&on_loopback(address));
     request.encode().push_local(address).push_address(address);
     route_request(&request)

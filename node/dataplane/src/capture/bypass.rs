@@ -13,7 +13,7 @@ const NETWORKS: [(&str, &str); 4] = [
 ];
 
 /// Returns a message for the operator if this node has such a network.
-pub fn detect() -> Option<String> {
+pub(super) fn detect() -> Option<String> {
     let socket = socket_with(AddressFamily::INET, SocketType::DGRAM, SocketFlags::CLOEXEC, None).ok()?;
     let (interface, network) = NETWORKS.iter().find(|(interface, _)| name_to_index(&socket, interface).is_ok())?;
     Some(format!(

@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// # Errors
 /// A capability is missing or the kernel rejected the transaction, and the rules are unchanged. Or it timed out, and
 /// may still take effect.
-pub async fn run(transaction: &[u8]) -> Result<(), String> {
+pub(super) async fn run(transaction: &[u8]) -> Result<(), String> {
     let transaction = transaction.to_vec();
     let committed = tokio::task::spawn_blocking(move || commit(&transaction));
     let Ok(joined) = tokio::time::timeout(TIMEOUT, committed).await else {

@@ -35,7 +35,7 @@ fn services_of(entrance: SocketAddr) -> &'static Set {
 
 /// The settings that the rules are built from.
 #[derive(Clone, Debug)]
-pub struct Rules {
+pub(super) struct Rules {
     /// The redirect targets, one per address family.
     pub entrances: Vec<SocketAddr>,
     /// Also capture clients in the node's own network namespace.
@@ -46,7 +46,7 @@ pub struct Rules {
 
 impl Rules {
     /// Encodes a transaction that replaces the whole table and sends a heartbeat.
-    pub fn replace_table(&self, services: &[SocketAddr]) -> Vec<u8> {
+    pub(super) fn replace_table(&self, services: &[SocketAddr]) -> Vec<u8> {
         transaction(TABLE, |batch| {
             batch.delete_table();
             batch.add_table();
@@ -65,7 +65,7 @@ impl Rules {
     }
 
     /// Encodes a heartbeat, which keeps the rules active for another [`LIFETIME_MS`].
-    pub fn heartbeat(&self) -> Vec<u8> {
+    pub(super) fn heartbeat(&self) -> Vec<u8> {
         transaction(TABLE, |batch| {
             batch.flush_set(&ALIVE);
             self.add_alive(batch);
@@ -73,7 +73,7 @@ impl Rules {
     }
 
     /// Encodes a transaction that ends redirection at once.
-    pub fn stop() -> Vec<u8> {
+    pub(super) fn stop() -> Vec<u8> {
         transaction(TABLE, |batch| batch.flush_set(&ALIVE))
     }
 
@@ -95,6 +95,6 @@ impl Rules {
 }
 
 /// Encodes a transaction that deletes the table. It also succeeds if there is none.
-pub fn remove() -> Vec<u8> {
+pub(super) fn remove() -> Vec<u8> {
     transaction(TABLE, Batch::delete_table)
 }

@@ -38,7 +38,7 @@ const KEEPALIVE: TcpKeepalive =
     TcpKeepalive::new().with_time(KEEPALIVE_AFTER).with_interval(Duration::from_secs(15)).with_retries(4);
 
 /// Hands connections to workers.
-pub struct Dispatcher {
+pub(super) struct Dispatcher {
     shared: Shared,
     workers: Vec<WorkerHandle>,
     /// The limit of connections while new work is shed, and otherwise the maximum.
@@ -49,18 +49,18 @@ pub struct Dispatcher {
 
 impl Dispatcher {
     /// Creates a dispatcher. Once it is dropped, each worker exits when its last connection ends.
-    pub fn new(shared: Shared, workers: Vec<WorkerHandle>) -> Self {
+    pub(super) fn new(shared: Shared, workers: Vec<WorkerHandle>) -> Self {
         Dispatcher { shared, workers, ceiling: AtomicUsize::new(usize::MAX), pods: AtomicUsize::new(0) }
     }
 
     /// The most connections that the edge holds.
-    pub fn max_connections(&self) -> usize {
+    pub(super) fn max_connections(&self) -> usize {
         self.shared.config.max_connections
     }
 
     /// Accepts until the socket is told to close. It then empties the accept queue, because closing a socket resets the
     /// connections that are queued on it. A passive process leaves the queue to the active one.
-    pub async fn accept(self: Arc<Self>, listener: TcpListener, bound: Arc<BoundSocket>) -> io::Result<()> {
+    pub(super) async fn accept(self: Arc<Self>, listener: TcpListener, bound: Arc<BoundSocket>) -> io::Result<()> {
         // Accepted connections inherit it, which saves system calls for each.
         SockRef::from(&listener).set_tcp_keepalive(&KEEPALIVE)?;
         let listener = watched(listener)?;
@@ -99,7 +99,7 @@ impl Dispatcher {
     }
 
     /// Hands a UDP socket to the least loaded worker, and waits until the worker has closed it.
-    pub async fn serve_datagrams(
+    pub(super) async fn serve_datagrams(
         self: Arc<Self>,
         socket: (UdpSocket, Offer),
         bound: Arc<BoundSocket>,
@@ -115,7 +115,7 @@ impl Dispatcher {
     }
 
     /// Hands a pod's UDP listeners to the next worker in turn. Load is no guide, because most pods arrive at the start.
-    pub async fn serve_pod_datagrams(&self, listeners: &Arc<PodListeners>) {
+    pub(super) async fn serve_pod_datagrams(&self, listeners: &Arc<PodListeners>) {
         let turn = self.pods.fetch_add(1, Ordering::Relaxed).checked_rem(self.workers.len());
         if let Some(worker) = turn.and_then(|turn| self.workers.get(turn)) {
             // The queue is closed only at shutdown.
@@ -124,7 +124,11 @@ impl Dispatcher {
     }
 
     /// Hands an HTTP/3 socket to the least loaded worker, and waits until the worker stops accepting on it.
-    pub async fn serve_http3(self: Arc<Self>, socket: (UdpSocket, Offer), bound: Arc<BoundSocket>) -> io::Result<()> {
+    pub(super) async fn serve_http3(
+        self: Arc<Self>,
+        socket: (UdpSocket, Offer),
+        bound: Arc<BoundSocket>,
+    ) -> io::Result<()> {
         let Some(worker) = self.least_loaded() else { return Ok(()) };
         let (ended, end) = oneshot::channel();
         let quic = Http3Socket { socket, bound, load: Arc::clone(&worker.load), ended };

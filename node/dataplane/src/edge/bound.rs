@@ -15,7 +15,7 @@ use super::stats::OpenConnection;
 
 /// The properties of a listening socket that its connections need.
 #[derive(Debug)]
-pub struct BoundSocket {
+pub(super) struct BoundSocket {
     /// The Gateway that owns the socket.
     pub gateway: Key,
     /// The port as the Gateway declares it.
@@ -34,7 +34,7 @@ pub struct BoundSocket {
 
 /// An enrolled pod, as the source of connections.
 #[derive(Debug)]
-pub struct PodEntrance {
+pub(super) struct PodEntrance {
     /// The pod.
     pub pod: Arc<CapturedPod>,
     /// One permit for each further connection that it may open.
@@ -43,7 +43,7 @@ pub struct PodEntrance {
 
 impl BoundSocket {
     /// Returns the address that clients dial, with the declared port.
-    pub fn dialled(&self) -> SocketAddr {
+    pub(super) fn dialled(&self) -> SocketAddr {
         SocketAddr::new(self.address.ip(), self.port)
     }
 }
@@ -59,7 +59,7 @@ pub(super) fn original_destination(stream: &impl AsFd, entrance: SocketAddr) -> 
 }
 
 /// An accepted connection.
-pub struct Accepted {
+pub(super) struct Accepted {
     /// The socket.
     pub stream: TcpStream,
     /// The client's address.

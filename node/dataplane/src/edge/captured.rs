@@ -26,7 +26,7 @@ pub struct CaptureSockets {
 }
 
 /// Serves a captured connection until it ends.
-pub async fn serve_captured(worker: Arc<Worker>, accepted: Accepted) {
+pub(super) async fn serve_captured(worker: Arc<Worker>, accepted: Accepted) {
     let Some(to) = original_destination(&accepted.stream, accepted.bound.address) else {
         // The client dialled the capture socket directly, and no Service is behind that address.
         return refuse(&worker, accepted);
@@ -67,7 +67,7 @@ pub(super) fn refuse(worker: &Worker, accepted: Accepted) {
 }
 
 /// Describes a capture socket. It stands in until a connection's frontend has been looked up.
-pub fn capture_socket(address: SocketAddr) -> BoundSocket {
+pub(super) fn capture_socket(address: SocketAddr) -> BoundSocket {
     BoundSocket {
         gateway: Frontend::all(),
         port: address.port(),

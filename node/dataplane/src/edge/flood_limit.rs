@@ -28,7 +28,7 @@ const PREFACE: usize = 24;
 const HEADER: usize = 9;
 
 /// Wraps a client's stream, and fails reads once the client floods it with control frames.
-pub struct FloodLimit<S> {
+pub(super) struct FloodLimit<S> {
     inner: S,
     frames: Frames,
     stats: Arc<EdgeStats>,
@@ -48,7 +48,7 @@ struct Frames {
 
 impl<S> FloodLimit<S> {
     /// Wraps a stream that begins with the HTTP/2 preface. A flood is counted in `stats`.
-    pub fn new(inner: S, stats: Arc<EdgeStats>) -> Self {
+    pub(super) fn new(inner: S, stats: Arc<EdgeStats>) -> Self {
         let frames = Frames {
             skip: PREFACE,
             header: [0; HEADER],

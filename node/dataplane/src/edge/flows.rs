@@ -41,7 +41,7 @@ const EVICTION_BACKOFF: Duration = Duration::from_millis(100);
 
 /// When a flow began and when each side last sent, in nanoseconds of the proxy's clock.
 #[derive(Debug)]
-pub struct FlowActivity {
+pub(super) struct FlowActivity {
     began: u64,
     last_request: AtomicU64,
     answered: AtomicU64,
@@ -50,7 +50,7 @@ pub struct FlowActivity {
 }
 
 /// The flows of a socket or a pod. Those of a socket are keyed by client address.
-pub struct Flows<K = SocketAddr> {
+pub(super) struct Flows<K = SocketAddr> {
     open: HashMap<K, Flow>,
     stats: Arc<EdgeStats>,
     /// The flow limit, shared by all listeners.
@@ -69,12 +69,12 @@ struct Flow {
 
 impl FlowActivity {
     /// Records the client's first datagram.
-    pub fn begin(now: u64) -> Arc<FlowActivity> {
+    pub(super) fn begin(now: u64) -> Arc<FlowActivity> {
         Self::new(now, None)
     }
 
     /// Like [`FlowActivity::begin`], for a flow in which each datagram of the client gets one reply.
-    pub fn begin_dns(now: u64) -> Arc<FlowActivity> {
+    pub(super) fn begin_dns(now: u64) -> Arc<FlowActivity> {
         Self::new(now, Some(AtomicI64::new(1)))
     }
 
@@ -83,13 +83,13 @@ impl FlowActivity {
     }
 
     /// Records a further datagram from the client.
-    pub fn asked(&self, now: u64) {
+    pub(super) fn asked(&self, now: u64) {
         self.last_request.store(now, Ordering::Relaxed);
         self.count_queries(1);
     }
 
     /// Records a reply from the pod.
-    pub fn answered(&self, now: u64) {
+    pub(super) fn answered(&self, now: u64) {
         self.answered.store(now, Ordering::Relaxed);
         self.count_queries(-1);
     }
@@ -121,35 +121,40 @@ impl FlowActivity {
 
 impl<K: Copy + Ord + Hash> Flows<K> {
     /// Creates an empty set. `max` limits the flows of all listeners together.
-    pub fn new(stats: Arc<EdgeStats>, max: usize) -> Self {
+    pub(super) fn new(stats: Arc<EdgeStats>, max: usize) -> Self {
         Flows { open: HashMap::new(), stats, max, own_max: usize::MAX, full: None }
     }
 
     /// Limits this set to one in `divisor` of all flows, but to no fewer than its reserved ones.
-    pub fn with_share(self, divisor: usize) -> Self {
+    pub(super) fn with_share(self, divisor: usize) -> Self {
         Flows { own_max: (self.max / divisor).max(RESERVED_FLOWS), ..self }
     }
 
     /// The limit of this set alone.
-    pub fn own_max(&self) -> usize {
+    pub(super) fn own_max(&self) -> usize {
         self.own_max
     }
 
     /// Returns the queue of a client's flow, if it has one, and records the client's activity.
-    pub fn of(&self, client: K, now: u64) -> Option<&mpsc::Sender<Bytes>> {
+    pub(super) fn of(&self, client: K, now: u64) -> Option<&mpsc::Sender<Bytes>> {
         let flow = self.open.get(&client).filter(|flow| !flow.queue.is_closed())?;
         flow.activity.asked(now);
         Some(&flow.queue)
     }
 
     /// Adds a flow. The flow's task ends when its queue is dropped.
-    pub fn add(&mut self, client: K, queue: mpsc::Sender<Bytes>, talk: Arc<FlowActivity>) -> &mpsc::Sender<Bytes> {
+    pub(super) fn add(
+        &mut self,
+        client: K,
+        queue: mpsc::Sender<Bytes>,
+        talk: Arc<FlowActivity>,
+    ) -> &mpsc::Sender<Bytes> {
         let flow = Flow { queue, activity: talk, _counted: FlowCountGuard::new(Arc::clone(&self.stats)) };
         &self.open.entry(client).insert_entry(flow).into_mut().queue
     }
 
     /// Returns whether another flow fits, after evicting flows if necessary.
-    pub fn ensure_capacity(&mut self, now: u64) -> bool {
+    pub(super) fn ensure_capacity(&mut self, now: u64) -> bool {
         if !self.is_full() {
             return true;
         }
@@ -161,7 +166,7 @@ impl<K: Copy + Ord + Hash> Flows<K> {
     }
 
     /// Removes flows that have ended or reached their idle timeout.
-    pub fn sweep(&mut self, now: u64) {
+    pub(super) fn sweep(&mut self, now: u64) {
         self.open.retain(|_, flow| !flow.queue.is_closed() && !flow.activity.is_over(now));
         if self.open.is_empty() {
             self.open.shrink_to_fit();
@@ -169,7 +174,7 @@ impl<K: Copy + Ord + Hash> Flows<K> {
     }
 
     /// Returns whether there is no flow.
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.open.is_empty()
     }
 

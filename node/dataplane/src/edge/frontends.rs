@@ -19,7 +19,7 @@ const MAX_UNKNOWN_CLIENTS: usize = 1024;
 
 /// The frontends that have connections. A connection is closed when a different frontend applies to its client.
 #[derive(Debug, Default)]
-pub struct Frontends(Mutex<FrontendState>);
+pub(super) struct Frontends(Mutex<FrontendState>);
 
 #[derive(Debug, Default)]
 struct FrontendState {
@@ -35,7 +35,7 @@ type FrontendKey = (SocketAddr, Option<Arc<str>>);
 
 impl Frontends {
     /// Returns the frontend for a connection according to the current table, or `None` if no routes apply to it.
-    pub fn find(&self, table: &ArcSwap<Table>, to: SocketAddr, client: IpAddr) -> Option<Arc<BoundSocket>> {
+    pub(super) fn find(&self, table: &ArcSwap<Table>, to: SocketAddr, client: IpAddr) -> Option<Arc<BoundSocket>> {
         let mut open = self.lock();
         // Load the table under the lock, so that it is at least as new as the last one that `follow` saw.
         let table = table.load();
@@ -65,7 +65,7 @@ impl Frontends {
     }
 
     /// Gracefully closes connections whose clients now get a different frontend, or none.
-    pub fn follow(&self, table: &Table) {
+    pub(super) fn follow(&self, table: &Table) {
         self.lock().by_key.retain(|(to, clients), bound| {
             let bind = table.frontend_of(*to, clients.as_deref());
             let same = bind.is_some_and(|bind| bind.gateway == bound.gateway);
@@ -78,14 +78,19 @@ impl Frontends {
     }
 
     /// Gracefully closes all connections. Those that arrive later are closed after their first request.
-    pub fn close(&self) {
+    pub(super) fn close(&self) {
         let mut open = self.lock();
         open.closed = true;
         open.by_key.drain().for_each(|(_, bound)| bound.closing.close());
     }
 
     /// Waits briefly for the client's pod to appear in the table. Routes, policies and other peers need its identity.
-    pub async fn wait_for_pod(&self, table: &ArcSwap<Table>, changed: &watch::Receiver<SnapshotId>, client: IpAddr) {
+    pub(super) async fn wait_for_pod(
+        &self,
+        table: &ArcSwap<Table>,
+        changed: &watch::Receiver<SnapshotId>,
+        client: IpAddr,
+    ) {
         if table.load().workload(client).is_some() {
             // The address may later be reused by a new pod, which must be waited for again.
             self.lock().unknown_clients.remove(&client);

@@ -66,7 +66,7 @@ impl From<io::Error> for HandshakeFailure {
 ///
 /// # Errors
 /// The handshake failed. The failure has been counted.
-pub async fn accept_tls(
+pub(super) async fn accept_tls(
     worker: &Arc<Worker>,
     info: &mut ConnectionInfo,
     stream: TcpStream,
@@ -85,7 +85,7 @@ pub async fn accept_tls(
 ///
 /// # Errors
 /// The handshake failed. The failure has been counted.
-pub async fn accept_tls_prefixed<S>(
+pub(super) async fn accept_tls_prefixed<S>(
     worker: &Arc<Worker>,
     info: &mut ConnectionInfo,
     stream: S,
@@ -109,7 +109,7 @@ async fn with_timeout<T>(
 }
 
 /// Counts a failed handshake and returns its error.
-pub fn count_failure(worker: &Worker, reason: &'static str, error: io::Error) -> io::Error {
+pub(super) fn count_failure(worker: &Worker, reason: &'static str, error: io::Error) -> io::Error {
     count(&worker.stats.handshakes_failed);
     worker.local.context().metrics.handshake_failed(reason);
     error

@@ -41,7 +41,12 @@ const MAX_PENDING_RESETS: usize = 20;
 const PING: Duration = Duration::from_secs(30);
 
 /// Serves a connection from its preface until it ends.
-pub async fn serve<S>(worker: &Arc<Worker>, closing: &Closing, info: Arc<ConnectionInfo>, stream: S) -> io::Result<()>
+pub(super) async fn serve<S>(
+    worker: &Arc<Worker>,
+    closing: &Closing,
+    info: Arc<ConnectionInfo>,
+    stream: S,
+) -> io::Result<()>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {

@@ -53,7 +53,7 @@ const IDLE_AND_KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(30), Dura
 type Http3Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// An HTTP/3 socket that is handed to a worker.
-pub struct Http3Socket {
+pub(super) struct Http3Socket {
     /// Bound, but not yet registered with a runtime.
     pub socket: (std::net::UdpSocket, Offer),
     /// The listener that the socket belongs to.
@@ -65,7 +65,7 @@ pub struct Http3Socket {
 }
 
 /// Serves a socket until its listener has closed and the last connection has ended.
-pub async fn serve(worker: Arc<Worker>, quic: Http3Socket, running: TaskTracker) {
+pub(super) async fn serve(worker: Arc<Worker>, quic: Http3Socket, running: TaskTracker) {
     let Http3Socket { socket: (socket, _offer), bound, load, ended } = quic;
     let endpoint = match config(&worker, &bound) {
         Ok(config) => endpoint(socket, config, &worker.handover),

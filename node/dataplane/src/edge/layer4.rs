@@ -21,7 +21,7 @@ use super::worker::Worker;
 use crate::proxy::{ConnectionInfo, Layer4Session, SessionInfo};
 
 /// Relays a connection to a backend of its listener's route.
-pub async fn tcp(
+pub(super) async fn tcp(
     worker: &Arc<Worker>,
     bound: &BoundSocket,
     ends: (SocketAddr, SocketAddr),
@@ -38,7 +38,7 @@ pub async fn tcp(
 }
 
 /// Relays a captured connection that has no route to the Service that the client dialled.
-pub async fn unrouted(
+pub(super) async fn unrouted(
     worker: &Arc<Worker>,
     (service, port): (Key, u16),
     (client, dialled): (SocketAddr, SocketAddr),
@@ -54,7 +54,7 @@ pub async fn unrouted(
 }
 
 /// Serves a connection on a port where the SNI selects the listener, and with it the protocol.
-pub async fn tls(
+pub(super) async fn tls(
     worker: &Arc<Worker>,
     bound: &BoundSocket,
     mut info: ConnectionInfo,

@@ -29,7 +29,7 @@ const UNPRIVILEGED: u16 = 1024;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Owns the listening sockets.
-pub struct Listeners {
+pub(super) struct Listeners {
     shared: Shared,
     sockets: SocketStore,
     entrance: CaptureSockets,
@@ -51,7 +51,7 @@ struct OpenSocket {
 
 impl Listeners {
     /// Creates the owner with no sockets open.
-    pub fn new(
+    pub(super) fn new(
         shared: Shared,
         sockets: SocketStore,
         entrance: CaptureSockets,
@@ -63,7 +63,7 @@ impl Listeners {
     }
 
     /// Applies each new table until the drain, then closes all sockets. No connection is accepted after it returns.
-    pub async fn run(mut self, mut changed: watch::Receiver<SnapshotId>) {
+    pub(super) async fn run(mut self, mut changed: watch::Receiver<SnapshotId>) {
         let (drain, abandoned) = (self.shared.drain.clone(), self.shared.abandoned.clone());
         let (entrances, handover) = (self.open_entrances(), self.shared.handover.clone());
         let (stop, pods) = (CancellationToken::new(), self.shared.proxy.pods.clone());

@@ -26,7 +26,7 @@ use crate::proxy::Layer4Session;
 const POD_SHARE: usize = 2;
 
 /// Accepts in every enrolled pod of this node, until `stop` is cancelled.
-pub async fn accept_in_pods(dispatcher: Arc<Dispatcher>, pods: CapturedPods, stop: CancellationToken) {
+pub(super) async fn accept_in_pods(dispatcher: Arc<Dispatcher>, pods: CapturedPods, stop: CancellationToken) {
     let mut listeners = pods.listeners();
     listeners.mark_changed();
     // Holding the listeners keeps their address, which is the key, from being reused.
@@ -90,7 +90,7 @@ async fn accept_tcp(
 }
 
 /// Serves a connection that was captured in a pod, until it ends or the pod leaves the mesh.
-pub async fn serve_from_pod(worker: Arc<Worker>, entrance: Arc<PodEntrance>, accepted: Accepted) {
+pub(super) async fn serve_from_pod(worker: Arc<Worker>, entrance: Arc<PodEntrance>, accepted: Accepted) {
     let pod = &entrance.pod;
     let Ok(_permit) = entrance.room.try_acquire() else { return count(&worker.stats.over_limit) };
     // The address is the client's identity from here on, and a pod with NET_RAW can forge it.

@@ -24,7 +24,7 @@ const INCOMPLETE: Duration = Duration::from_millis(20);
 ///
 /// # Errors
 /// The connection failed or ended.
-pub async fn is_next(stream: &TcpStream) -> io::Result<bool> {
+pub(super) async fn is_next(stream: &TcpStream) -> io::Result<bool> {
     let mut buffer = [0; 12];
     loop {
         let length = stream.peek(&mut buffer).await?;
@@ -48,7 +48,7 @@ pub async fn is_next(stream: &TcpStream) -> io::Result<bool> {
 ///
 /// # Errors
 /// The header is missing or malformed.
-pub async fn read(stream: &mut TcpStream) -> io::Result<Option<(SocketAddr, SocketAddr)>> {
+pub(super) async fn read(stream: &mut TcpStream) -> io::Result<Option<(SocketAddr, SocketAddr)>> {
     let config = ParseConfig { include_tlvs: false, ..ParseConfig::default() };
     let mut header = Vec::new();
     loop {

@@ -20,7 +20,7 @@ use super::worker::Worker;
 use crate::proxy::{ClientBody, ConnectionInfo, ResponseBody, handle};
 
 /// The next response to send.
-pub enum NextResponse {
+pub(super) enum NextResponse {
     /// An interim response; more will follow.
     Interim(Response<()>),
     /// The final response, with a `Date` and without HTTP/1 connection headers.
@@ -28,7 +28,7 @@ pub enum NextResponse {
 }
 
 /// A request in progress. Dropping it cancels the request to the backend.
-pub struct Responses<'a, F: Future> {
+pub(super) struct Responses<'a, F: Future> {
     response: MaybeDone<F>,
     interim: &'a Interim,
     /// For a client that expects `100 Continue`: fires when the proxy starts waiting for the body.
@@ -36,7 +36,7 @@ pub struct Responses<'a, F: Future> {
 }
 
 /// Hands a request to the proxy.
-pub fn to<'a>(
+pub(super) fn to<'a>(
     worker: &Worker,
     info: Arc<ConnectionInfo>,
     head: Box<request::Parts>,
@@ -56,7 +56,7 @@ pub fn to<'a>(
 
 impl<F: Future<Output = Response<ResponseBody>> + Unpin> Responses<'_, F> {
     /// Returns the next response. Must not be called after the final one.
-    pub fn next(&mut self) -> impl Future<Output = NextResponse> {
+    pub(super) fn next(&mut self) -> impl Future<Output = NextResponse> {
         poll_fn(|cx| {
             // `MaybeDone` holds the final response until all interim ones have been returned.
             let _ = self.response.poll_unpin(cx);

@@ -23,7 +23,7 @@ use super::{http2, layer4, proxy_protocol};
 use crate::proxy::{Caller, ClientBody, ConnectionInfo, ResponseBody, handle, refuse};
 
 /// Serves a connection until it ends.
-pub async fn serve(worker: Arc<Worker>, accepted: Accepted) {
+pub(super) async fn serve(worker: Arc<Worker>, accepted: Accepted) {
     let Accepted { stream, client, bound, open } = accepted;
     let Ok(mut stream) = prepare(stream) else { return };
     let (client, dialled) = match addresses(&worker, &bound, client, &mut stream).await {

@@ -16,7 +16,7 @@ const READ: usize = 4096;
 ///
 /// # Errors
 /// The connection failed, or ended before the protocol was known.
-pub async fn sniff<T: AsyncRead + Unpin>(mut inner: T) -> io::Result<(bool, Prefixed<T>)> {
+pub(super) async fn sniff<T: AsyncRead + Unpin>(mut inner: T) -> io::Result<(bool, Prefixed<T>)> {
     let mut prefix = BytesMut::with_capacity(READ);
     loop {
         if inner.read_buf(&mut prefix).await? == 0 {

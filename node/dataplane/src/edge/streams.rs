@@ -23,7 +23,7 @@ pub(super) const MAX_STREAMS: u32 = 100;
 const MAX_ABORTED: i64 = 256;
 
 /// A connection's streams.
-pub struct Streams {
+pub(super) struct Streams {
     /// Streams whose request is being handled or whose response body is being sent.
     pub open: AtomicUsize,
     /// When a stream last ended, in nanoseconds of the context's clock.
@@ -38,7 +38,7 @@ pub struct Streams {
 
 impl Streams {
     /// Creates the state for a new connection.
-    pub fn new(now: u64) -> Arc<Self> {
+    pub(super) fn new(now: u64) -> Arc<Self> {
         Arc::new(Streams {
             open: AtomicUsize::new(0),
             last: AtomicU64::new(now),
@@ -60,7 +60,7 @@ impl Streams {
 }
 
 /// Counts a stream as open until dropped.
-pub struct OpenStream {
+pub(super) struct OpenStream {
     streams: Arc<Streams>,
     pub(super) worker: Arc<Worker>,
     answered: bool,
@@ -68,18 +68,18 @@ pub struct OpenStream {
 
 impl OpenStream {
     /// Counts a new stream.
-    pub fn new(streams: &Arc<Streams>, worker: &Arc<Worker>) -> Self {
+    pub(super) fn new(streams: &Arc<Streams>, worker: &Arc<Worker>) -> Self {
         streams.open.fetch_add(1, Ordering::Relaxed);
         OpenStream { streams: Arc::clone(streams), worker: Arc::clone(worker), answered: false }
     }
 
     /// A meter for the request's body.
-    pub fn meter(&self) -> UploadMeter {
+    pub(super) fn meter(&self) -> UploadMeter {
         UploadMeter::new(&self.streams.uploading)
     }
 
     /// Records that the request has its response, so it does not count as aborted.
-    pub fn answered(mut self) -> Self {
+    pub(super) fn answered(mut self) -> Self {
         self.answered = true;
         self
     }

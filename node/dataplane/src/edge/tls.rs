@@ -19,11 +19,11 @@ use rustls::sign::CertifiedKey;
 use rustls_pki_types::CertificateDer;
 
 use chain_collector::ChainCollector;
-pub use listener::HandshakeConfig;
+pub(super) use listener::HandshakeConfig;
 use listener::{CertifiedPair, Fingerprint, ListenerTlsState};
 
 /// The TLS configurations of all listeners.
-pub struct Certificates {
+pub(super) struct Certificates {
     keys: Arc<KeyStore>,
     provider: Arc<CryptoProvider>,
     /// Read-locked once per handshake, and write-locked only while changed listeners are rebuilt.
@@ -32,7 +32,7 @@ pub struct Certificates {
 
 /// The reason for rejecting a ClientHello.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum HelloRejection {
+pub(super) enum HelloRejection {
     /// No listener of the port serves the name.
     UnknownName,
     /// The listener has no certificate with a private key, or no CA to verify clients with.
@@ -79,14 +79,14 @@ impl TlsState {
 
 impl Certificates {
     /// Creates an empty set.
-    pub fn new(keys: Arc<KeyStore>) -> Self {
+    pub(super) fn new(keys: Arc<KeyStore>) -> Self {
         Certificates { keys, provider: Arc::new(aws_lc_rs::default_provider()), served: RwLock::default() }
     }
 
     /// Applies a table, in time proportional to its difference from the last one. Returns the certificates whose
     /// private key has not arrived; for those, the previous key pair stays in use. Certificates that the table no
     /// longer names are dropped, with their private keys.
-    pub fn refresh(&self, table: &Table) -> Vec<Key> {
+    pub(super) fn refresh(&self, table: &Table) -> Vec<Key> {
         let served = &mut *self.served.write().unwrap_or_else(PoisonError::into_inner);
         if self.served.is_poisoned() {
             // A panic left an update half applied, so start from scratch.
@@ -144,7 +144,7 @@ impl Certificates {
     ///
     /// # Errors
     /// No listener terminates TLS for the name, or the listener has no usable configuration.
-    pub fn select(
+    pub(super) fn select(
         &self,
         table: &Table,
         gateway: &Key,

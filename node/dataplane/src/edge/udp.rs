@@ -53,7 +53,7 @@ pub(super) fn keep(stats: &EdgeStats, datagram: &[u8]) -> Option<Bytes> {
 }
 
 /// A UDP listener's socket that is handed to a worker.
-pub struct UdpListenerSocket {
+pub(super) struct UdpListenerSocket {
     /// Bound, but not yet registered with a runtime.
     pub socket: (std::net::UdpSocket, Offer),
     /// The listener that the socket belongs to.
@@ -77,7 +77,7 @@ struct Listener {
 
 /// Serves a socket until its listener closes. During a drain, flows get a short grace period for their replies, or, if
 /// another process has taken over, run until they end.
-pub async fn serve(worker: Arc<Worker>, datagrams: UdpListenerSocket, running: TaskTracker) {
+pub(super) async fn serve(worker: Arc<Worker>, datagrams: UdpListenerSocket, running: TaskTracker) {
     let UdpListenerSocket { socket: (socket, offer), bound, drain, ended } = datagrams;
     let socket = match socket.set_nonblocking(true).and_then(|()| UdpSocket::from_std(socket)) {
         Ok(socket) => Arc::new(socket),

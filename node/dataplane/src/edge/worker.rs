@@ -18,7 +18,7 @@ use crate::proxy::{LocalState, ProxyContext};
 
 /// The state shared by all threads of the edge.
 #[derive(Clone)]
-pub struct Shared {
+pub(super) struct Shared {
     /// Limits and timeouts.
     pub config: Arc<EdgeConfig>,
     /// The proxy, which handles requests.
@@ -42,7 +42,7 @@ pub struct Shared {
 }
 
 /// The state shared by the connections of one worker thread.
-pub struct Worker {
+pub(super) struct Worker {
     /// Limits and timeouts.
     pub config: Arc<EdgeConfig>,
     /// This thread's proxy state.

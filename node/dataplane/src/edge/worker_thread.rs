@@ -31,7 +31,7 @@ const QUEUE: usize = 1024;
 const HANDSHAKES: usize = 256;
 
 /// An item in a worker's queue.
-pub enum Work {
+pub(super) enum Work {
     /// A connection.
     Connection(Accepted),
     /// The socket of a UDP listener.
@@ -43,7 +43,7 @@ pub enum Work {
 }
 
 /// The acceptor's handle to a worker.
-pub struct WorkerHandle {
+pub(super) struct WorkerHandle {
     /// The worker's queue. Dropping it tells the worker that no more work will come.
     pub queue: mpsc::Sender<Work>,
     /// The worker's count of open connections.
@@ -51,7 +51,7 @@ pub struct WorkerHandle {
 }
 
 /// A worker's part of the tunnel.
-pub struct TunnelPart {
+pub(super) struct TunnelPart {
     /// Its connections to other nodes.
     pub worker: TunnelWorker,
     /// Serves the streams that arrive on this thread.
@@ -64,7 +64,7 @@ pub struct TunnelPart {
 ///
 /// # Errors
 /// The thread or its runtime cannot be created.
-pub fn start(
+pub(super) fn start(
     index: usize,
     shared: Shared,
     tunnel: Option<TunnelPart>,

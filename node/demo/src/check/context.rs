@@ -15,7 +15,7 @@ use super::super::layout::Layout;
 use crate::environment::{Access, Environment, POLL};
 
 /// The running demo, as the checks see it.
-pub struct CheckContext<'a> {
+pub(super) struct CheckContext<'a> {
     /// The demo's directory.
     pub layout: &'a Layout,
     /// The peer processes.
@@ -33,7 +33,7 @@ impl<'a> CheckContext<'a> {
     ///
     /// # Errors
     /// A part that `--check` needs is not running.
-    pub fn new(layout: &'a Layout, stage: &'a Environment, access: &'a Access) -> anyhow::Result<Self> {
+    pub(super) fn new(layout: &'a Layout, stage: &'a Environment, access: &'a Access) -> anyhow::Result<Self> {
         let fresh = access.certificate.as_ref().context("no certificate was generated")?;
         Ok(CheckContext {
             layout,
@@ -49,7 +49,7 @@ impl<'a> CheckContext<'a> {
     ///
     /// # Errors
     /// The listener is not bound.
-    pub fn shop(&self, node: Node, path: &str) -> anyhow::Result<ProbeRequest> {
+    pub(super) fn shop(&self, node: Node, path: &str) -> anyhow::Result<ProbeRequest> {
         Ok(ProbeRequest::get(self.access.listeners.entry(node, "edge/web", 8080)?, "shop.example", path))
     }
 
@@ -57,7 +57,7 @@ impl<'a> CheckContext<'a> {
     ///
     /// # Errors
     /// The listener is not bound.
-    pub fn shop_tls(&self, node: Node, path: &str, http2: bool) -> anyhow::Result<ProbeRequest> {
+    pub(super) fn shop_tls(&self, node: Node, path: &str, http2: bool) -> anyhow::Result<ProbeRequest> {
         let config = if http2 { &self.http2 } else { &self.http1 };
         let address = self.access.listeners.entry(node, "edge/web", 8443)?;
         Ok(ProbeRequest::get(address, TLS_HOST, path).tls(Arc::clone(config)))
@@ -67,7 +67,7 @@ impl<'a> CheckContext<'a> {
     ///
     /// # Errors
     /// The listener is not bound.
-    pub fn team_b(&self, node: Node, host: &str, path: &str) -> anyhow::Result<ProbeRequest> {
+    pub(super) fn team_b(&self, node: Node, host: &str, path: &str) -> anyhow::Result<ProbeRequest> {
         Ok(ProbeRequest::get(self.access.listeners.entry(node, "team-b/api", 8080)?, host, path))
     }
 
@@ -75,7 +75,7 @@ impl<'a> CheckContext<'a> {
     ///
     /// # Errors
     /// The listener is not bound.
-    pub fn ingress(&self, node: Node, host: &str, path: &str) -> anyhow::Result<ProbeRequest> {
+    pub(super) fn ingress(&self, node: Node, host: &str, path: &str) -> anyhow::Result<ProbeRequest> {
         Ok(ProbeRequest::get(self.access.listeners.entry_of_port(node, 80)?, host, path))
     }
 
@@ -83,7 +83,7 @@ impl<'a> CheckContext<'a> {
     ///
     /// # Errors
     /// No such node.
-    pub fn admin(&self, node: Node) -> anyhow::Result<&Admin> {
+    pub(super) fn admin(&self, node: Node) -> anyhow::Result<&Admin> {
         self.access.admins.iter().find(|admin| admin.node() == node).with_context(|| format!("no node {}", node.name))
     }
 
@@ -91,7 +91,7 @@ impl<'a> CheckContext<'a> {
     ///
     /// # Errors
     /// No such node.
-    pub fn node(name: &str) -> anyhow::Result<Node> {
+    pub(super) fn node(name: &str) -> anyhow::Result<Node> {
         NODES.into_iter().find(|node| node.name == name).with_context(|| format!("no node {name:?}"))
     }
 }
@@ -100,7 +100,7 @@ impl<'a> CheckContext<'a> {
 ///
 /// # Errors
 /// Returns the last error if `limit` passes first.
-pub async fn poll_until<T, F>(limit: Duration, mut look: impl FnMut() -> F) -> anyhow::Result<(T, Duration)>
+pub(super) async fn poll_until<T, F>(limit: Duration, mut look: impl FnMut() -> F) -> anyhow::Result<(T, Duration)>
 where
     F: Future<Output = anyhow::Result<T>>,
 {
@@ -117,7 +117,7 @@ where
 }
 
 /// Formats a duration as `1.2 ms` or `1.23 s`.
-pub fn format_duration(time: Duration) -> String {
+pub(super) fn format_duration(time: Duration) -> String {
     if time < Duration::from_secs(1) {
         format!("{:.1} ms", time.as_secs_f64() * 1000.0)
     } else {

@@ -13,7 +13,7 @@ use crate::client::ProbeRequest;
 ///
 /// # Errors
 /// The report cannot be written.
-pub async fn check<W: Write>(url: &str, report: &mut Report<'_, W>) -> anyhow::Result<()> {
+pub(super) async fn check<W: Write>(url: &str, report: &mut Report<'_, W>) -> anyhow::Result<()> {
     let parts = url.trim_start_matches("http://").split_once("/#token=");
     let (host, token) = parts.context("the dashboard's address has no token")?;
     let address: SocketAddr = host.parse().context("the dashboard's address is invalid")?;

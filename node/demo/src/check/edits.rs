@@ -32,7 +32,7 @@ const MISTAKEN: (&str, &str) = (
 ///
 /// # Errors
 /// The report cannot be written.
-pub async fn check<W: Write>(bench: &CheckContext<'_>, report: &mut Report<'_, W>) -> anyhow::Result<()> {
+pub(super) async fn check<W: Write>(bench: &CheckContext<'_>, report: &mut Report<'_, W>) -> anyhow::Result<()> {
     report.group("EDITS  changes to the copied manifests go live on every node")?;
     report.record("add a route", edit(bench, 100, 0).await)?;
     report.record("change a weight", edit(bench, 0, 100).await)?;

@@ -23,7 +23,7 @@ const RESTART: Duration = Duration::from_secs(2);
 /// The time allowed for a process to start or exit.
 const PROCESS_TIMEOUT: Duration = Duration::from_secs(10);
 /// The host that has a pod on each node.
-pub const HOST: &str = "v1.api.example";
+pub(super) const HOST: &str = "v1.api.example";
 /// The duration of the requests that are in flight while a peer shuts down.
 const SLOW: Duration = Duration::from_millis(1500);
 /// The time allowed for a peer to exit after its last request.
@@ -37,7 +37,7 @@ const DRAIN_FILE: &str = "94-drain.yaml";
 ///
 /// # Errors
 /// The report cannot be written.
-pub async fn check<W: Write>(bench: &CheckContext<'_>, report: &mut Report<'_, W>) -> anyhow::Result<()> {
+pub(super) async fn check<W: Write>(bench: &CheckContext<'_>, report: &mut Report<'_, W>) -> anyhow::Result<()> {
     report.group("FAILOVER  kill -9 of the leader, then graceful shutdown of another peer")?;
     let killed = match leader(bench, &NODES).await {
         Ok(first) => {

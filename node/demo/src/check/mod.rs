@@ -27,7 +27,7 @@ const LIMIT: Duration = Duration::from_secs(8);
 ///
 /// # Errors
 /// The report cannot be written.
-pub async fn run<W: Write>(
+pub(crate) async fn run<W: Write>(
     layout: &Layout,
     stage: &Environment,
     access: &Access,

@@ -21,7 +21,7 @@ const ALLOWED: usize = 5;
 ///
 /// # Errors
 /// The report cannot be written.
-pub async fn check<W: Write>(demo: &CheckContext<'_>, report: &mut Report<'_, W>) -> anyhow::Result<()> {
+pub(super) async fn check<W: Write>(demo: &CheckContext<'_>, report: &mut Report<'_, W>) -> anyhow::Result<()> {
     let nodes = NODES.map(|node| demo.access.listeners.entry(node, PORTAL.0, PORTAL.1));
     let nodes = nodes.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
     report.group("POLICIES")?;

@@ -31,7 +31,7 @@ struct Count {
 }
 
 /// Background traffic that runs until it is stopped.
-pub struct Probe {
+pub(super) struct Probe {
     stop: CancellationToken,
     count: Arc<watch::Sender<Count>>,
     tasks: JoinSet<()>,
@@ -43,7 +43,7 @@ impl Probe {
     ///
     /// # Errors
     /// A listener is not bound.
-    pub fn start(bench: &CheckContext<'_>, nodes: &[Node]) -> anyhow::Result<Self> {
+    pub(super) fn start(bench: &CheckContext<'_>, nodes: &[Node]) -> anyhow::Result<Self> {
         let asks = nodes.iter().map(|node| bench.team_b(*node, HOST, "/probe")).collect::<anyhow::Result<Vec<_>>>()?;
         Ok(Self::with(asks))
     }
@@ -62,7 +62,7 @@ impl Probe {
     ///
     /// # Errors
     /// They do not finish in time.
-    pub async fn running(&self) -> anyhow::Result<()> {
+    pub(super) async fn running(&self) -> anyhow::Result<()> {
         let mut seen = self.count.subscribe();
         let enough = u64::try_from(self.nodes)?.saturating_mul(20);
         let reached = seen.wait_for(|count| count.requests >= enough);
@@ -77,7 +77,7 @@ impl Probe {
     ///
     /// # Errors
     /// Some requests failed.
-    pub async fn stop(mut self) -> anyhow::Result<String> {
+    pub(super) async fn stop(mut self) -> anyhow::Result<String> {
         self.stop.cancel();
         while self.tasks.join_next().await.is_some() {}
         let count = self.count.borrow();

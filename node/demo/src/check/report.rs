@@ -9,7 +9,7 @@ use super::super::via::Via;
 
 /// The details of a check that passed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Detail {
+pub(super) enum Detail {
     /// A request and the path that it took.
     Request {
         /// The URL, such as `shop.example/cart`.
@@ -34,7 +34,7 @@ impl From<String> for Detail {
 }
 
 /// Prints the results of checks and counts them.
-pub struct Report<'a, W: Write> {
+pub(super) struct Report<'a, W: Write> {
     screen: &'a mut Screen<W>,
     passed: u32,
     failed: u32,
@@ -42,7 +42,7 @@ pub struct Report<'a, W: Write> {
 
 impl<'a, W: Write> Report<'a, W> {
     /// An empty report.
-    pub fn new(screen: &'a mut Screen<W>) -> Self {
+    pub(super) fn new(screen: &'a mut Screen<W>) -> Self {
         Report { screen, passed: 0, failed: 0 }
     }
 
@@ -50,7 +50,7 @@ impl<'a, W: Write> Report<'a, W> {
     ///
     /// # Errors
     /// The output cannot be written.
-    pub fn group(&mut self, title: &str) -> anyhow::Result<()> {
+    pub(super) fn group(&mut self, title: &str) -> anyhow::Result<()> {
         Ok(self.screen.print(&[String::new(), title.to_owned()])?)
     }
 
@@ -58,7 +58,7 @@ impl<'a, W: Write> Report<'a, W> {
     ///
     /// # Errors
     /// The output cannot be written.
-    pub fn record(&mut self, what: &str, outcome: anyhow::Result<Detail>) -> anyhow::Result<bool> {
+    pub(super) fn record(&mut self, what: &str, outcome: anyhow::Result<Detail>) -> anyhow::Result<bool> {
         let passed = outcome.is_ok();
         if passed {
             self.passed += 1;
@@ -73,7 +73,7 @@ impl<'a, W: Write> Report<'a, W> {
     ///
     /// # Errors
     /// The output cannot be written.
-    pub fn finish(self, took: &str) -> anyhow::Result<bool> {
+    pub(super) fn finish(self, took: &str) -> anyhow::Result<bool> {
         self.screen.print(&[String::new(), format!("{} passed, {} failed in {took}", self.passed, self.failed)])?;
         Ok(self.failed == 0 && self.passed > 0)
     }

@@ -50,7 +50,7 @@ const TUNNEL: Option<Hop> = Some(Hop::Tunnel);
 ///
 /// # Errors
 /// The report cannot be written.
-pub async fn check<W: Write>(bench: &CheckContext<'_>, report: &mut Report<'_, W>) -> anyhow::Result<()> {
+pub(super) async fn check<W: Write>(bench: &CheckContext<'_>, report: &mut Report<'_, W>) -> anyhow::Result<()> {
     report.group("ROUTES  request, matching rule, node -> pod, path, time")?;
     let refused = bench.echoes.counters().refused.load(Ordering::Relaxed);
     for (what, node, ask, want) in served(bench) {

@@ -8,7 +8,7 @@ use meshgate_core::snapshot::*;
 use meshgate_core::template::Template;
 
 /// The examples by key. `secret` is used for each of their five secrets.
-pub fn route_policies(secret: &SecretValue) -> Vec<(Key, Resource)> {
+pub(crate) fn route_policies(secret: &SecretValue) -> Vec<(Key, Resource)> {
     let policy = |policy| Resource::RoutePolicy(Arc::new(policy));
     let mut off = PolicySettings::default();
     (off.backend.health_check, off.retry.codes, off.compression.enabled) = (Some(None), Some(Vec::new()), Some(false));
@@ -152,7 +152,7 @@ fn settings() -> PolicySettings {
 }
 
 /// The Gateway API's `ExternalAuth` filter.
-pub fn standard_auth(protocol: AuthProtocol) -> ExternalAuth {
+pub(crate) fn standard_auth(protocol: AuthProtocol) -> ExternalAuth {
     let standard = StandardAuth { protocol, request_headers: vec!["cookie".into()], max_body: 512 };
     ExternalAuth {
         target: Some(target()),

@@ -3,7 +3,7 @@
 use super::*;
 
 /// An Ingress with a backend outside the cluster, and the filters that an older peer skips.
-pub fn upstream() -> Resource {
+pub(crate) fn upstream() -> Resource {
     let access = ExternalAccess { enabled: true, allowed_ranges: "127.0.0.0/8".parse().into_iter().collect() };
     let outside = BackendTarget::external("api.example", 443, true, &access);
     let errors = BackendTarget::Service { service: Key::new(Kind::Service, "shop", "errors"), port: 80 };

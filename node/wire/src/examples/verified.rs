@@ -6,7 +6,7 @@ use meshgate_core::template::Template;
 use super::*;
 
 /// A client certificate filter with every field set.
-pub fn client_certificate_check() -> Filter {
+pub(crate) fn client_certificate_check() -> Filter {
     let rules = ClientCertificateRules {
         mode: ClientCertificateMode::OptionalAnyIssuer,
         depth: 2,
@@ -19,7 +19,7 @@ pub fn client_certificate_check() -> Filter {
 }
 
 /// An Ingress that checks client certificates and passwords, and asks an auth service outside the cluster.
-pub fn verified() -> Resource {
+pub(crate) fn verified() -> Resource {
     let text = Template::literal;
     let any_of = || Some("10.0.0.0/8".parse().into_iter().collect());
     let options = AuthOptions {

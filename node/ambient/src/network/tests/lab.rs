@@ -21,14 +21,14 @@ const SILENCE: Duration = Duration::from_millis(200);
 
 /// Waits until no other test of this module runs. A child process holds a copy of every socket until it calls `exec`,
 /// so one test's shell would keep a socket open that another test has closed.
-pub fn exclusive() -> MutexGuard<'static, ()> {
+pub(super) fn exclusive() -> MutexGuard<'static, ()> {
     static RUNNING: Mutex<()> = Mutex::new(());
     RUNNING.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The addresses of one family.
 #[derive(Clone, Copy)]
-pub struct Family {
+pub(super) struct Family {
     pub pod: IpAddr,
     pub node: IpAddr,
     /// Another pod.
@@ -38,7 +38,7 @@ pub struct Family {
     pub internet: IpAddr,
 }
 
-pub fn families() -> [Family; 2] {
+pub(super) fn families() -> [Family; 2] {
     let v4 = ["10.7.0.2", "10.7.0.1", "10.7.0.3", "10.7.0.10", "192.0.2.1"];
     let v6 = ["fd07::2", "fd07::1", "fd07::3", "fd07::10", "2001:db8::1"];
     [v4, v6].map(|texts| {
@@ -47,7 +47,7 @@ pub fn families() -> [Family; 2] {
     })
 }
 
-pub fn node_rules() -> NodeRules {
+pub(super) fn node_rules() -> NodeRules {
     NodeRules {
         ranges: vec![("10.0.0.0".parse().unwrap(), 8), ("fc00::".parse().unwrap(), 7)],
         bypass: families().map(|family| family.dns).into(),
@@ -55,16 +55,16 @@ pub fn node_rules() -> NodeRules {
     }
 }
 
-pub fn strict() -> PodRules {
+pub(super) fn strict() -> PodRules {
     PodRules { strict: true, plain_tcp: vec![9090], plain_udp: vec![8125], probe_ports: vec![8081] }
 }
 
 /// A network namespace without a name. It ends with its last socket.
-pub struct Namespace(File);
+pub(super) struct Namespace(File);
 
 impl Namespace {
     #[expect(unsafe_code, reason = "unshare(2) has no safe wrapper")]
-    pub fn new() -> Namespace {
+    pub(super) fn new() -> Namespace {
         let create = || {
             // SAFETY: the flag changes only this thread's network namespace, and no descriptor table.
             assert_eq!(unsafe { libc::unshare(libc::CLONE_NEWNET) }, 0, "{}", io::Error::last_os_error());
@@ -73,7 +73,7 @@ impl Namespace {
         std::thread::spawn(create).join().unwrap()
     }
 
-    pub fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
+    pub(super) fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> T {
         let inside = || {
             rustix::thread::move_into_link_name_space(self.0.as_fd(), None).unwrap();
             work()
@@ -81,7 +81,7 @@ impl Namespace {
         std::thread::scope(|scope| scope.spawn(inside).join().unwrap())
     }
 
-    pub fn shell(&self, script: &str) -> String {
+    pub(super) fn shell(&self, script: &str) -> String {
         let output = self.run(|| Command::new("sh").args(["-ec", script]).output().unwrap());
         assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).unwrap()
@@ -89,7 +89,7 @@ impl Namespace {
 
     /// Runs a script that adds addresses, and waits until they can be used. Even without duplicate address detection,
     /// the kernel completes an IPv6 address in the background, and `bind` fails until then.
-    pub fn add_addresses(&self, script: &str) {
+    pub(super) fn add_addresses(&self, script: &str) {
         let wait = r#"for _ in $(seq 500); do
                           [ -z "$(ip -6 addr show tentative)" ] && exit 0
                           sleep 0.02
@@ -99,7 +99,7 @@ impl Namespace {
     }
 
     /// Adds a veth pair whose other end is `eth0` in `to`.
-    pub fn link(&self, name: &str, to: &Namespace) {
+    pub(super) fn link(&self, name: &str, to: &Namespace) {
         let path = format!("/proc/{}/fd/{}", std::process::id(), to.0.as_raw_fd());
         let no_dad = "echo 0 > /proc/sys/net/ipv6/conf/default/accept_dad";
         to.shell(no_dad);
@@ -107,33 +107,33 @@ impl Namespace {
         to.shell("ip link set lo up; ip link set eth0 up");
     }
 
-    pub fn listen(&self, at: (IpAddr, u16)) -> TcpListener {
+    pub(super) fn listen(&self, at: (IpAddr, u16)) -> TcpListener {
         patient(self.run(|| TcpListener::bind(at).unwrap()))
     }
 
-    pub fn connect(&self, from: IpAddr, to: (IpAddr, u16)) -> io::Result<TcpStream> {
+    pub(super) fn connect(&self, from: IpAddr, to: (IpAddr, u16)) -> io::Result<TcpStream> {
         let socket = self.run(|| Socket::new(Domain::for_address(to.into()), Type::STREAM, None).unwrap());
         join(socket, (from, 0), to).map(TcpStream::from)
     }
 
-    pub fn udp(&self, at: (IpAddr, u16)) -> UdpSocket {
+    pub(super) fn udp(&self, at: (IpAddr, u16)) -> UdpSocket {
         patient(self.run(|| UdpSocket::bind(at).unwrap()))
     }
 
     /// Opens one of the peer's sockets.
-    pub fn peer<S: From<Socket>>(&self, kind: SocketKind, from: (IpAddr, u16), to: (IpAddr, u16)) -> S {
+    pub(super) fn peer<S: From<Socket>>(&self, kind: SocketKind, from: (IpAddr, u16), to: (IpAddr, u16)) -> S {
         join(self.run(|| network::socket(kind, to.0.is_ipv6()).unwrap()), from, to).unwrap().into()
     }
 }
 
-pub struct Lab {
+pub(super) struct Lab {
     pub pod: Namespace,
     pub outside: Namespace,
     _exclusive: MutexGuard<'static, ()>,
 }
 
 impl Lab {
-    pub fn new() -> Lab {
+    pub(super) fn new() -> Lab {
         let lab = Lab { _exclusive: exclusive(), pod: Namespace::new(), outside: Namespace::new() };
         lab.outside.link("pod", &lab.pod);
         lab.outside.add_addresses(
@@ -152,12 +152,12 @@ impl Lab {
         lab
     }
 
-    pub fn apply(&self, pod: &PodRules) {
+    pub(super) fn apply(&self, pod: &PodRules) {
         self.pod.run(|| network::apply(pod, &node_rules(), true).unwrap());
     }
 
     /// Applies the rules, and returns the listeners of one family.
-    pub fn enroll(&self, pod: &PodRules, family: Family) -> (TcpListener, UdpSocket) {
+    pub(super) fn enroll(&self, pod: &PodRules, family: Family) -> (TcpListener, UdpSocket) {
         self.apply(pod);
         let Listeners { mut tcp, mut udp } = self.pod.run(|| network::listen(&[family.pod]).unwrap());
         assert_eq!((tcp.len(), udp.len()), (1, 1));
@@ -165,7 +165,7 @@ impl Lab {
     }
 
     /// The packets that have left the pod, without neighbor discovery.
-    pub fn packets_on_the_wire(&self) -> u64 {
+    pub(super) fn packets_on_the_wire(&self) -> u64 {
         self.outside.run(|| counted_packets(c"wire", c"seen").unwrap())
     }
 }
@@ -184,7 +184,7 @@ fn join(socket: Socket, from: (IpAddr, u16), to: (IpAddr, u16)) -> io::Result<So
 
 /// Sends a byte from `first` to `second`, and one back.
 #[track_caller]
-pub fn talk(first: &TcpStream, second: &TcpStream) {
+pub(super) fn talk(first: &TcpStream, second: &TcpStream) {
     for (mut from, mut to) in [(first, second), (second, first)] {
         from.write_all(b"x").unwrap();
         to.read_exact(&mut [0]).unwrap();
@@ -193,7 +193,7 @@ pub fn talk(first: &TcpStream, second: &TcpStream) {
 
 /// Sends a datagram, asserts that `to` gets it, and returns the source that `to` saw.
 #[track_caller]
-pub fn deliver(from: &UdpSocket, address: impl Into<SocketAddr>, to: &UdpSocket) -> SocketAddr {
+pub(super) fn deliver(from: &UdpSocket, address: impl Into<SocketAddr>, to: &UdpSocket) -> SocketAddr {
     // More than the MTU.
     let (sent, mut received) = ([7; 3000], [0; 4000]);
     from.send_to(&sent, address.into()).unwrap();
@@ -204,27 +204,27 @@ pub fn deliver(from: &UdpSocket, address: impl Into<SocketAddr>, to: &UdpSocket)
 
 /// Sends a datagram and one back.
 #[track_caller]
-pub fn ask(client: &UdpSocket, server: &UdpSocket) {
+pub(super) fn ask(client: &UdpSocket, server: &UdpSocket) {
     let source = deliver(client, server.local_addr().unwrap(), server);
     assert_eq!(source, client.local_addr().unwrap());
     deliver(server, source, client);
 }
 
 #[track_caller]
-pub fn assert_silent(socket: &UdpSocket) {
+pub(super) fn assert_silent(socket: &UdpSocket) {
     socket.set_read_timeout(Some(SILENCE)).unwrap();
     assert_eq!(socket.recv(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
     patient(socket);
 }
 
 #[track_caller]
-pub fn assert_refused(connected: io::Result<TcpStream>) {
+pub(super) fn assert_refused(connected: io::Result<TcpStream>) {
     assert_eq!(connected.unwrap_err().kind(), ErrorKind::ConnectionRefused);
 }
 
 /// Asserts that the next byte that `stream` sends gets a reset.
 #[track_caller]
-pub fn assert_reset(mut stream: &TcpStream) {
+pub(super) fn assert_reset(mut stream: &TcpStream) {
     let result = stream.write_all(b"x").and_then(|()| stream.read_exact(&mut [0]));
     assert_eq!(result.unwrap_err().kind(), ErrorKind::ConnectionReset);
 }

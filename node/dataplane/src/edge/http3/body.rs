@@ -20,7 +20,7 @@ use super::Http3Error;
 use crate::proxy::ResponseBody;
 
 /// A request's body.
-pub struct Http3Body {
+pub(super) struct Http3Body {
     stream: RequestStream<h3_quinn::RecvStream, Bytes>,
     /// Data that was read ahead to find out whether there is a body.
     first: Option<Bytes>,
@@ -43,7 +43,7 @@ impl Http3Body {
     ///
     /// # Errors
     /// The client aborted the stream.
-    pub async fn of(
+    pub(super) async fn of(
         request: &Request<()>,
         stream: RequestStream<h3_quinn::RecvStream, Bytes>,
         meter: UploadMeter,
@@ -113,7 +113,7 @@ impl Body for Http3Body {
 }
 
 /// Writes a response. Dropping it early resets the stream, because QUIC would otherwise end the stream normally.
-pub struct ResponseWriter {
+pub(super) struct ResponseWriter {
     stream: RequestStream<h3_quinn::SendStream<Bytes>, Bytes>,
     /// The request's method is `HEAD`, so no body is sent.
     is_head: bool,
@@ -124,7 +124,7 @@ pub struct ResponseWriter {
 
 impl ResponseWriter {
     /// Wraps a stream on which nothing has been written yet.
-    pub fn new(
+    pub(super) fn new(
         stream: RequestStream<h3_quinn::SendStream<Bytes>, Bytes>,
         method: &Method,
         patience: Duration,
@@ -136,7 +136,7 @@ impl ResponseWriter {
     ///
     /// # Errors
     /// The client reset the stream or stopped reading.
-    pub async fn head(&mut self, head: Response<()>) -> Result<(), Http3Error> {
+    pub(super) async fn head(&mut self, head: Response<()>) -> Result<(), Http3Error> {
         Ok(timeout(self.write_timeout, self.stream.send_response(head)).await??)
     }
 
@@ -144,7 +144,7 @@ impl ResponseWriter {
     ///
     /// # Errors
     /// The client reset the stream or stopped reading, or the backend's body failed.
-    pub async fn write(&mut self, response: Response<ResponseBody>) -> Result<(), Http3Error> {
+    pub(super) async fn write(&mut self, response: Response<ResponseBody>) -> Result<(), Http3Error> {
         let (parts, mut body) = response.into_parts();
         let bare = self.is_head || matches!(parts.status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);
         self.head(Response::from_parts(parts, ())).await?;

@@ -17,7 +17,7 @@ const ADDRESS: usize = size_of::<libc::sockaddr_in6>();
 const HEADER: usize = size_of::<libc::cmsghdr>();
 
 /// Registers a copy of a nonblocking listener with this thread's runtime.
-pub fn watch(listener: &std::net::UdpSocket) -> io::Result<UdpSocket> {
+pub(super) fn watch(listener: &std::net::UdpSocket) -> io::Result<UdpSocket> {
     // This is only a limit, and takes no memory. The kernel caps it at `net.core.rmem_max`.
     let _ = SockRef::from(listener).set_recv_buffer_size(UDP_RECEIVE_BUFFER);
     UdpSocket::from_std(listener.try_clone()?)
@@ -27,7 +27,7 @@ pub fn watch(listener: &std::net::UdpSocket) -> io::Result<UdpSocket> {
 type Received<'a> = (&'a [u8], Option<(SocketAddr, SocketAddr)>);
 
 /// Reads one datagram into `buffer` without waiting.
-pub fn receive<'a>(listener: &UdpSocket, buffer: &'a mut [u8]) -> io::Result<Received<'a>> {
+pub(super) fn receive<'a>(listener: &UdpSocket, buffer: &'a mut [u8]) -> io::Result<Received<'a>> {
     let (mut sender, mut control) = ([0; ADDRESS], [0; HEADER + ADDRESS]);
     let length = listener.try_io(Interest::READABLE, || recvmsg(listener, buffer, &mut sender, &mut control))?;
     Ok((buffer.get(..length).unwrap_or_default(), address(&sender).zip(original_destination(&control))))

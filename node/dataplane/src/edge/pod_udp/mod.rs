@@ -68,7 +68,7 @@ struct PodFlows {
 
 /// Serves a pod's UDP listeners until they close, and then its flows until they end. All flows end when the pod leaves
 /// the mesh. During a drain they get a short grace period, unless another process has taken over.
-pub async fn serve(worker: Arc<Worker>, listeners: Arc<PodListeners>, drain: Drain, running: TaskTracker) {
+pub(super) async fn serve(worker: Arc<Worker>, listeners: Arc<PodListeners>, drain: Drain, running: TaskTracker) {
     let (pod, closed) = (Arc::clone(&listeners.pod), listeners.closed.clone());
     let sockets = match listeners.sockets.udp.iter().map(listener::watch).collect::<io::Result<Vec<_>>>() {
         Ok(sockets) => sockets,

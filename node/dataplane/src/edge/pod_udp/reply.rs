@@ -21,7 +21,7 @@ const HEADER: usize = 8;
 const UDP: u64 = 17;
 
 /// A flow's socket inside the client's pod.
-pub struct ReplySocket {
+pub(super) struct ReplySocket {
     kind: Kind,
     client: SocketAddr,
     destination: SocketAddr,
@@ -34,7 +34,7 @@ enum Kind {
 
 impl ReplySocket {
     /// Asks the helper for a socket, and sets it up for one flow.
-    pub async fn open(pod: &CapturedPod, (client, destination): (SocketAddr, SocketAddr)) -> io::Result<Self> {
+    pub(super) async fn open(pod: &CapturedPod, (client, destination): (SocketAddr, SocketAddr)) -> io::Result<Self> {
         let socket = request(pod, SocketKind::UdpReply, client.is_ipv6()).await?;
         match Self::udp(socket, client, destination) {
             Err(error) if matches!(error.kind(), ErrorKind::AddrInUse | ErrorKind::PermissionDenied) => {}
@@ -55,7 +55,7 @@ impl ReplySocket {
     }
 
     /// Sends a reply to the client without waiting.
-    pub fn send(&self, payload: &[u8]) -> io::Result<usize> {
+    pub(super) fn send(&self, payload: &[u8]) -> io::Result<usize> {
         match &self.kind {
             // tokio's `try_send` would refuse until the runtime has polled the new socket.
             Kind::Udp(socket) => SockRef::from(socket).send(payload),
@@ -68,7 +68,7 @@ impl ReplySocket {
     }
 
     /// Waits until a datagram may have arrived.
-    pub async fn readable(&self) {
+    pub(super) async fn readable(&self) {
         match &self.kind {
             // An error only says that a reply found the client's port closed. It is taken, or it would fail a `send`.
             Kind::Udp(socket) => drop(datagrams(socket).await),
@@ -80,7 +80,7 @@ impl ReplySocket {
     ///
     /// Between `bind` and `connect` the socket accepts any sender. TPROXY passes over it then, so the captured datagrams
     /// of other clients go to the listener, but whatever else reached it must not enter this flow.
-    pub fn receive<'a>(&self, buffer: &'a mut [u8]) -> Option<&'a [u8]> {
+    pub(super) fn receive<'a>(&self, buffer: &'a mut [u8]) -> Option<&'a [u8]> {
         let Kind::Udp(socket) = &self.kind else { return None };
         let (length, sender) = socket.try_recv_from(buffer).ok()?;
         buffer.get(..length).filter(|_| (sender.ip(), sender.port()) == (self.client.ip(), self.client.port()))

@@ -16,14 +16,17 @@ const MAX_HINT_BYTES: usize = 16 * 1024;
 
 /// Admits a client with any certificate or none, but makes it prove that it holds the certificate's key.
 #[derive(Debug)]
-pub struct ChainCollector {
+pub(crate) struct ChainCollector {
     hints: Vec<DistinguishedName>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl ChainCollector {
     /// Creates a collector that names the CAs of these bundles to the client.
-    pub fn new<'t>(bundles: impl Iterator<Item = &'t TrustBundle>, algorithms: WebPkiSupportedAlgorithms) -> Self {
+    pub(crate) fn new<'t>(
+        bundles: impl Iterator<Item = &'t TrustBundle>,
+        algorithms: WebPkiSupportedAlgorithms,
+    ) -> Self {
         let all: Vec<&Vec<u8>> = bundles.flat_map(|bundle| &bundle.certificates).take(MAX_HINTS + 1).collect();
         let named = all.iter().filter(|_| all.len() <= MAX_HINTS).filter_map(|der| X509Certificate::from_der(der).ok());
         let mut hints: Vec<DistinguishedName> =

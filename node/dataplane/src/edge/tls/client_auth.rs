@@ -17,7 +17,7 @@ use rustls_pki_types::{CertificateDer, UnixTime};
 pub(super) const MAX_HINTS: usize = 64;
 
 /// How a listener checks its clients' certificates.
-pub struct ClientVerifier {
+pub(crate) struct ClientVerifier {
     checks: Arc<dyn ClientCertVerifier>,
     mode: ClientValidationMode,
     trust: Arc<[Key]>,
@@ -27,7 +27,7 @@ pub struct ClientVerifier {
 
 impl ClientVerifier {
     /// Builds the verifier from the table's CA bundles. Returns `None` if they contain no usable CA.
-    pub fn new(provider: &Arc<CryptoProvider>, table: &Table, validation: &ClientValidation) -> Option<Self> {
+    pub(crate) fn new(provider: &Arc<CryptoProvider>, table: &Table, validation: &ClientValidation) -> Option<Self> {
         let mut roots = RootCertStore::empty();
         for key in &validation.trust {
             let Some(bundle) = table.trust_bundle(key) else {
@@ -52,7 +52,7 @@ impl ClientVerifier {
     }
 
     /// Returns the certificates among `others` that link a verified `leaf` to a trusted CA, its issuer first.
-    pub fn intermediates(&self, leaf: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> Vec<Vec<u8>> {
+    pub(crate) fn intermediates(&self, leaf: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> Vec<Vec<u8>> {
         let Ok(leaf) = webpki::EndEntityCert::try_from(leaf) else { return Vec::new() };
         let (now, usage) = (UnixTime::now(), webpki::KeyUsage::client_auth());
         match leaf.verify_for_usage(self.algorithms.all, &self.roots.roots, others, now, usage, None, None) {
@@ -62,7 +62,7 @@ impl ClientVerifier {
     }
 
     /// Returns the verifier for the handshake.
-    pub fn verifier(&self) -> Arc<dyn ClientCertVerifier> {
+    pub(crate) fn verifier(&self) -> Arc<dyn ClientCertVerifier> {
         match self.mode {
             ClientValidationMode::AllowValidOnly => Arc::clone(&self.checks),
             ClientValidationMode::AllowInsecureFallback => Arc::new(OptionalClientVerifier(Arc::clone(&self.checks))),
@@ -71,7 +71,7 @@ impl ClientVerifier {
 
     /// Returns the client's certificate after the handshake. Returns `None` if the client sent none, or was admitted
     /// with an invalid one.
-    pub fn verified(&self, chain: Option<&[CertificateDer<'_>]>) -> Option<ClientCertificate> {
+    pub(crate) fn verified(&self, chain: Option<&[CertificateDer<'_>]>) -> Option<ClientCertificate> {
         let (leaf, others) = chain?.split_first()?;
         if self.mode == ClientValidationMode::AllowInsecureFallback {
             self.checks.verify_client_cert(leaf, others, UnixTime::now()).ok()?;

@@ -18,11 +18,11 @@ use super::client_auth::ClientVerifier;
 
 /// A content hash, used to detect changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Fingerprint([u8; 32]);
+pub(super) struct Fingerprint([u8; 32]);
 
 impl Fingerprint {
     /// Hashes a certificate's key and chain.
-    pub fn of_certificate(certificate: &Certificate) -> Self {
+    pub(super) fn of_certificate(certificate: &Certificate) -> Self {
         Fingerprint::of(
             std::iter::once(certificate.key_hash.as_slice()).chain(certificate.chain.iter().map(Vec::as_slice)),
         )
@@ -40,7 +40,7 @@ impl Fingerprint {
 
 /// A certificate with its private key.
 #[derive(Clone, Debug)]
-pub struct CertifiedPair {
+pub(super) struct CertifiedPair {
     /// The fingerprint of the certificate that it was built from.
     pub fingerprint: Fingerprint,
     /// Chain and key.
@@ -50,7 +50,7 @@ pub struct CertifiedPair {
 }
 
 /// A listener's TLS configuration, with the inputs that it was built from.
-pub struct ListenerTlsState {
+pub(super) struct ListenerTlsState {
     policy: ResumptionPolicy,
     pairs: Vec<Fingerprint>,
     /// Private keys that the listener needs and that have not arrived.
@@ -60,7 +60,7 @@ pub struct ListenerTlsState {
 }
 
 /// The configuration that a listener's handshakes use.
-pub struct HandshakeConfig {
+pub(crate) struct HandshakeConfig {
     /// The rustls configuration.
     pub config: Arc<ServerConfig>,
     /// The verifier of client certificates, if the listener requests them.
@@ -75,7 +75,7 @@ pub struct HandshakeConfig {
 impl HandshakeConfig {
     /// Returns this configuration with a request for a client certificate. It resumes no session, because a resumed
     /// handshake presents no certificate.
-    pub fn collecting(&self, collector: ChainCollector) -> Option<HandshakeConfig> {
+    pub(crate) fn collecting(&self, collector: ChainCollector) -> Option<HandshakeConfig> {
         let mut config = ServerConfig::builder_with_provider(Arc::clone(self.config.crypto_provider()))
             .with_protocol_versions(&self.versions)
             .ok()?
@@ -89,7 +89,7 @@ impl HandshakeConfig {
     }
 
     /// Returns whether clients may use HTTP/3. It requires TLS 1.3, and is served without client certificates.
-    pub fn http3(&self) -> bool {
+    pub(crate) fn http3(&self) -> bool {
         self.http3
     }
 }
@@ -125,7 +125,7 @@ impl ResumptionPolicy {
 impl ListenerTlsState {
     /// Builds a listener's TLS state. `known` is its previous state, which is reused if nothing changed. The session
     /// ticket keys are reused for as long as the [`ResumptionPolicy`] is the same.
-    pub fn new(
+    pub(super) fn new(
         provider: &Arc<CryptoProvider>,
         table: &Table,
         listener: &Listener,

@@ -12,7 +12,7 @@ use meshgate_core::snapshot::Timeouts;
 
 use super::response_body::ResponseBody;
 
-pub use web::Decoded;
+pub(crate) use web::Decoded;
 pub(crate) use web::{Encoder, GrpcWeb};
 
 const GRPC: &[u8] = b"application/grpc";

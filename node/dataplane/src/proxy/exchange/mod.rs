@@ -32,7 +32,7 @@ use watched::Watched;
 const CLIENT_GONE: &str = "client_gone";
 
 /// The telemetry and timing of one request and its response.
-pub struct Exchange {
+pub(crate) struct Exchange {
     local: Arc<LocalState>,
     connection: Arc<ConnectionInfo>,
     started: u64,
@@ -72,17 +72,17 @@ pub struct Exchange {
 }
 
 /// Counts one request as in flight at an endpoint until it is dropped.
-pub struct InFlight(Arc<EndpointState>);
+pub(crate) struct InFlight(Arc<EndpointState>);
 
 impl InFlight {
     /// Increments the endpoint's in-flight count.
-    pub fn new(state: &Arc<EndpointState>) -> Self {
+    pub(crate) fn new(state: &Arc<EndpointState>) -> Self {
         state.begins();
         InFlight(Arc::clone(state))
     }
 
     /// The same, unless the endpoint already has `limit` requests in flight.
-    pub fn within(state: &Arc<EndpointState>, limit: u32) -> Option<Self> {
+    pub(crate) fn within(state: &Arc<EndpointState>, limit: u32) -> Option<Self> {
         state.begins_within(limit).then(|| InFlight(Arc::clone(state)))
     }
 }
@@ -95,7 +95,7 @@ impl Drop for InFlight {
 
 impl Exchange {
     /// Starts an exchange when a request head arrives. It is boxed because it is moved many times.
-    pub fn begin(
+    pub(crate) fn begin(
         local: &Arc<LocalState>,
         connection: &Arc<ConnectionInfo>,
         parts: &request::Parts,
@@ -133,27 +133,27 @@ impl Exchange {
     }
 
     /// Holds the client's concurrency permit until the exchange ends.
-    pub fn hold_permit(&mut self, permit: Option<ConcurrencyPermit>) {
+    pub(crate) fn hold_permit(&mut self, permit: Option<ConcurrencyPermit>) {
         self.permit = permit;
     }
 
     /// The state of the thread that serves the request.
-    pub fn local(&self) -> &LocalState {
+    pub(crate) fn local(&self) -> &LocalState {
         &self.local
     }
 
     /// When the request head arrived, in nanoseconds of the context's clock.
-    pub fn started(&self) -> u64 {
+    pub(crate) fn started(&self) -> u64 {
         self.started
     }
 
     /// The time of the last recorded step. It is cached because reading the clock at every use costs too much.
-    pub fn now(&self) -> u64 {
+    pub(crate) fn now(&self) -> u64 {
         self.now
     }
 
     /// Records the requested host and path, and the revision of the table that routes them.
-    pub fn record_target(&mut self, host: &str, path: &str, table: &Table) {
+    pub(crate) fn record_target(&mut self, host: &str, path: &str, table: &Table) {
         if let Some(span) = &mut self.span {
             span.set_attribute("server.address", text(host.as_bytes()));
             span.set_attribute("url.path", text(path.as_bytes()));
@@ -173,7 +173,7 @@ impl Exchange {
     }
 
     /// Records the rule that matched.
-    pub fn record_match(&mut self, matched: &Matched<'_>) {
+    pub(crate) fn record_match(&mut self, matched: &Matched<'_>) {
         self.rule = Some(matched.owned());
         self.redact(matched.action);
         if let Some(span) = &mut self.span {
@@ -199,7 +199,7 @@ impl Exchange {
     }
 
     /// Records the chosen backend.
-    pub fn record_backend(&mut self, index: usize, backend: &Backend) {
+    pub(crate) fn record_backend(&mut self, index: usize, backend: &Backend) {
         self.backend = Some(index);
         if let Some(span) = &mut self.span {
             span.set_attribute("meshgate.backend", backend_name(backend));
@@ -210,22 +210,22 @@ impl Exchange {
     }
 
     /// The counter for request body bytes. The first call allocates it, so call this only if there is a body.
-    pub fn count_body(&mut self) -> Arc<AtomicU64> {
+    pub(crate) fn count_body(&mut self) -> Arc<AtomicU64> {
         Arc::clone(&self.read.get_or_insert_default().0)
     }
 
     /// Adds to the count of response body bytes.
-    pub fn add_sent_bytes(&mut self, bytes: u64) {
+    pub(crate) fn add_sent_bytes(&mut self, bytes: u64) {
         self.sent_bytes += bytes;
     }
 
     /// When the last attempt was sent.
-    pub fn sent(&self) -> u64 {
+    pub(crate) fn sent(&self) -> u64 {
         self.sent
     }
 
     /// Records the start of an attempt.
-    pub fn record_attempt(&mut self, endpoint: &Endpoint, via: Via) {
+    pub(crate) fn record_attempt(&mut self, endpoint: &Endpoint, via: Via) {
         self.via = Some(via);
         self.endpoint = Some(endpoint.address.ip());
         self.sent = self.tick();
@@ -243,12 +243,12 @@ impl Exchange {
     }
 
     /// The slot in which the tunnel reports its stream ID, if the access log needs it.
-    pub fn carriage(&self) -> Option<StreamIdCell> {
+    pub(crate) fn carriage(&self) -> Option<StreamIdCell> {
         self.record.as_ref()?.tunnel.clone()
     }
 
     /// Records the end of an attempt, successful or not. Returns the current time and the attempt's duration.
-    pub fn record_attempt_end(&mut self) -> (u64, u64) {
+    pub(crate) fn record_attempt_end(&mut self) -> (u64, u64) {
         let now = self.tick();
         let waited = now.saturating_sub(self.sent);
         self.upstream += waited;
@@ -256,13 +256,13 @@ impl Exchange {
     }
 
     /// Records that another attempt will follow.
-    pub fn record_retry(&mut self, reason: &'static str) {
+    pub(crate) fn record_retry(&mut self, reason: &'static str) {
         self.retries += 1;
         self.local.context().metrics.retried(reason, "again");
     }
 
     /// Records the response head. `reason` is [`OK`] or the cause of the failure.
-    pub fn record_response(&mut self, status: StatusCode, reason: &'static str, failed: bool) {
+    pub(crate) fn record_response(&mut self, status: StatusCode, reason: &'static str, failed: bool) {
         self.status = Some(status);
         self.reason = reason;
         self.failed = failed;
@@ -282,18 +282,18 @@ impl Exchange {
     }
 
     /// The reason of the response that was recorded last.
-    pub fn reason(&self) -> &'static str {
+    pub(crate) fn reason(&self) -> &'static str {
         self.reason
     }
 
     /// Records that the response body was aborted.
-    pub fn record_abort(&mut self, reason: &'static str) {
+    pub(crate) fn record_abort(&mut self, reason: &'static str) {
         self.reason = reason;
         self.failed = true;
     }
 
     /// Records that the client left before the end of the response.
-    pub fn record_client_gone(&mut self) {
+    pub(crate) fn record_client_gone(&mut self) {
         if self.reason == OK {
             self.reason = CLIENT_GONE;
         }

@@ -16,10 +16,10 @@ use meshgate_http::replay::FRAME_OVERHEAD;
 use parking_lot::Mutex;
 
 /// The number of bytes that a copy may fall behind.
-pub const MAX_LAG: usize = 256 * 1024;
+pub(crate) const MAX_LAG: usize = 256 * 1024;
 
 /// A body whose bytes are counted and copied as it is read.
-pub struct TeeBody<B> {
+pub(crate) struct TeeBody<B> {
     inner: B,
     copies: Vec<Writer>,
     count: Option<Arc<AtomicU64>>,
@@ -29,7 +29,7 @@ pub struct TeeBody<B> {
 struct Writer(Arc<Mutex<State>>);
 
 /// A copy of a body.
-pub struct BodyCopy(Arc<Mutex<State>>);
+pub(crate) struct BodyCopy(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
@@ -54,12 +54,12 @@ enum CopyEnd {
 
 impl<B: Body> TeeBody<B> {
     /// Wraps `inner`. Each byte that is read is added to `count`.
-    pub fn new(inner: B, count: Option<Arc<AtomicU64>>) -> Self {
+    pub(crate) fn new(inner: B, count: Option<Arc<AtomicU64>>) -> Self {
         TeeBody { inner, copies: Vec::new(), count }
     }
 
     /// Adds a copy.
-    pub fn copy(&mut self) -> BodyCopy {
+    pub(crate) fn copy(&mut self) -> BodyCopy {
         let left = self.inner.size_hint().exact();
         let state = Arc::new(Mutex::new(State { left, ..State::default() }));
         self.copies.push(Writer(Arc::clone(&state)));
@@ -69,12 +69,12 @@ impl<B: Body> TeeBody<B> {
 
 impl BodyCopy {
     /// A copy of an empty body.
-    pub fn empty() -> Self {
+    pub(crate) fn empty() -> Self {
         BodyCopy(Arc::new(Mutex::new(State { end: Some(CopyEnd::Complete), left: Some(0), ..State::default() })))
     }
 
     /// Returns a function that reports whether the copy failed because it was read too slowly.
-    pub fn lagged(&self) -> impl Fn() -> bool + Send + 'static + use<> {
+    pub(crate) fn lagged(&self) -> impl Fn() -> bool + Send + 'static + use<> {
         let state = Arc::clone(&self.0);
         move || state.lock().end == Some(CopyEnd::Lagged)
     }

@@ -57,7 +57,7 @@ impl InboundStream<'_> {
     /// Describes the stream for later policy checks. `initiator` is as determined when it opened, if there were
     /// policies then. Gateways are kept as they were, because other routes may lead to the pod by now. Any other
     /// initiator is looked up again, because more may be known about a pod.
-    pub fn describe(
+    pub(crate) fn describe(
         &self,
         context: &ProxyContext,
         initiator: Option<Initiator>,
@@ -73,7 +73,11 @@ impl InboundStream<'_> {
 
 impl InboundAuthorizer {
     /// Returns the policy verdict for a stream, and its initiator. The initiator is `None` if there are no policies.
-    pub fn authorize(&self, context: &ProxyContext, stream: &InboundStream<'_>) -> (PolicyVerdict, Option<Initiator>) {
+    pub(crate) fn authorize(
+        &self,
+        context: &ProxyContext,
+        stream: &InboundStream<'_>,
+    ) -> (PolicyVerdict, Option<Initiator>) {
         let table = context.table.load();
         if !table.has_policies(true) {
             return (PolicyVerdict::Allowed, None);

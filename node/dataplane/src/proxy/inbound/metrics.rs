@@ -26,7 +26,7 @@ const MAX_CACHED_PAIRS: usize = 4_096;
 
 /// Caches the counters of each source and destination pair for the current table.
 #[derive(Default)]
-pub struct InboundMetrics(Mutex<PairCache>);
+pub(crate) struct InboundMetrics(Mutex<PairCache>);
 
 #[derive(Default)]
 struct PairCache {
@@ -36,7 +36,7 @@ struct PairCache {
 
 impl InboundMetrics {
     /// Wraps a pod connection so that its request is counted, if both pods are known.
-    pub fn count(
+    pub(crate) fn count(
         &self,
         context: &Arc<ProxyContext>,
         header: &StreamHeader,

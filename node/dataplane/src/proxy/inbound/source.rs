@@ -68,11 +68,11 @@ impl PodSource {
 
 /// Why a peer may not claim a pod's identity. The value is a `reason` label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct InvalidClaim(pub &'static str);
+pub(crate) struct InvalidClaim(pub &'static str);
 
 /// The source pods seen so far, by address. There is at most one entry for each pod of the mesh.
 #[derive(Debug, Default)]
-pub struct Sources {
+pub(crate) struct Sources {
     pods: ArcSwap<HashMap<IpAddr, Arc<PodSource>>>,
     /// Refused identity claims, by reason.
     refused: Family<[(&'static str, &'static str); 1], Counter>,
@@ -80,18 +80,18 @@ pub struct Sources {
 
 impl Sources {
     /// An empty set that counts refused claims together with this one.
-    pub fn with_same_counters(&self) -> Sources {
+    pub(crate) fn with_same_counters(&self) -> Sources {
         Sources { pods: ArcSwap::default(), refused: self.refused.clone() }
     }
 
     /// Registers the counter of refused claims.
-    pub fn register(&self, registry: &mut Registry) {
+    pub(crate) fn register(&self, registry: &mut Registry) {
         let help = "Tunnel streams refused because the sending peer may not claim the source pod's identity, by reason";
         registry.register("meshgate_sources_refused", help, self.refused.clone());
     }
 
     /// Verifies the identity that a peer claims for a stream.
-    pub fn verify(
+    pub(crate) fn verify(
         &self,
         tables: &ArcSwap<Table>,
         peer: &NodeName,
@@ -114,7 +114,7 @@ impl Sources {
     }
 
     /// Logs and counts a refused claim.
-    pub fn refuse(&self, peer: &NodeName, header: &StreamHeader, InvalidClaim(reason): InvalidClaim) {
+    pub(crate) fn refuse(&self, peer: &NodeName, header: &StreamHeader, InvalidClaim(reason): InvalidClaim) {
         let (client, principal) = (header.client, &header.speaker);
         tracing::debug!(%peer, %client, speaker = ?principal, reason, "peer may not claim this pod's identity");
         self.refused.get_or_create(&[("reason", reason)]).inc();
@@ -142,7 +142,7 @@ impl Sources {
     }
 
     /// Removes the pods whose identity differs in `table`, and ends their streams.
-    pub fn apply_table(&self, table: &Table) {
+    pub(crate) fn apply_table(&self, table: &Table) {
         let is_current =
             |address: &IpAddr, source: &PodSource| table.workload(*address).is_some_and(|now| source.is(now));
         if self.pods.load().iter().all(|(address, source)| is_current(address, source)) {

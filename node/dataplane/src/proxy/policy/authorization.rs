@@ -29,7 +29,7 @@ pub const UNKNOWN_POD_GRACE: Duration = Duration::from_secs(2);
 
 /// The verdicts of one connection: for the Gateway itself (`None`), and for each pod that it has reached. The flag
 /// marks those that include the policies in audit mode.
-pub type ConnectionVerdicts = VerdictCache<(Option<SocketAddr>, bool)>;
+pub(crate) type ConnectionVerdicts = VerdictCache<(Option<SocketAddr>, bool)>;
 
 #[derive(Debug)]
 struct CachedVerdicts<K> {
@@ -156,7 +156,7 @@ impl RequestOrigin<'_> {
 
 impl PolicyRequest {
     /// Describes a request from another node. Only that node knows the path before rewrites, so it is left empty.
-    pub fn inbound(method: &Method, uri: &Uri) -> Self {
+    pub(crate) fn inbound(method: &Method, uri: &Uri) -> Self {
         PolicyRequest { method: method.clone(), original_path: String::new(), sent_path: uri.path().to_owned() }
     }
 }
@@ -213,7 +213,7 @@ impl ActiveStream {
     ///
     /// # Errors
     /// Returns the denial.
-    pub fn authorize(&self, context: &ProxyContext, table: &Table) -> Result<(), Denial> {
+    pub(crate) fn authorize(&self, context: &ProxyContext, table: &Table) -> Result<(), Denial> {
         if !table.has_policies(is_captured(&self.gateway)) || self.leaves_the_mesh(table) {
             return Ok(());
         }
@@ -234,7 +234,7 @@ impl ActiveStream {
     }
 
     /// Reports a new connection or flow if policies in audit mode would deny it.
-    pub fn audit(&self, context: &ProxyContext, table: &Table) {
+    pub(crate) fn audit(&self, context: &ProxyContext, table: &Table) {
         if table.has_audit_policies() && !self.leaves_the_mesh(table) {
             let origin = origin(context, table, &self.gateway, self.client);
             let verdict = table.audit(&flow(context, table, origin, (self.to, self.transport), self.node.as_deref()));
@@ -249,7 +249,7 @@ impl ActiveStream {
     }
 
     /// Whether the way to the pod suits the modes of both ends.
-    pub fn suits_modes(&self, table: &Table) -> bool {
+    pub(crate) fn suits_modes(&self, table: &Table) -> bool {
         match self.leg {
             Leg::Any => true,
             Leg::IntoPod => table.mesh_mode(self.to.ip()) != MeshMode::Off,
@@ -269,7 +269,7 @@ impl ActiveStream {
 
 /// The long-lived traffic of one thread, which is revoked when policies deny it. Clones share the same set.
 #[derive(Clone, Default)]
-pub struct Permits(Arc<Mutex<PermitSet>>);
+pub(crate) struct Permits(Arc<Mutex<PermitSet>>);
 
 #[derive(Default)]
 struct PermitSet {
@@ -323,7 +323,7 @@ impl Permits {
 
 impl Permit {
     /// Resolves when policies deny the traffic.
-    pub async fn revoked(&self) {
+    pub(crate) async fn revoked(&self) {
         self.revoked.cancelled().await;
     }
 }
@@ -347,7 +347,7 @@ pub(crate) enum Initiator {
 
 impl Initiator {
     /// The initiator in the form that policies match.
-    pub fn origin(&self) -> Origin<'_> {
+    pub(crate) fn origin(&self) -> Origin<'_> {
         match self {
             Initiator::Pod(address) => Origin::Client(*address),
             Initiator::Node(node, address) => Origin::Node(node, *address),

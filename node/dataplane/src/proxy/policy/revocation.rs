@@ -15,18 +15,18 @@ use super::authorization::{ActiveStream, Permit, Permits};
 use crate::proxy::state::context::ProxyContext;
 
 /// How long a request or response runs before it is registered for revocation.
-pub const REGISTRATION_DELAY: Duration = Duration::from_secs(1);
+pub(crate) const REGISTRATION_DELAY: Duration = Duration::from_secs(1);
 
 /// A response body up to this size finishes too quickly to need watching.
 const SHORT_BODY_BYTES: u64 = 1024 * 1024;
 
 /// Whether a response body of this length may be long-lived. An unknown length may be.
-pub fn may_be_long_lived(length: Option<u64>) -> bool {
+pub(crate) fn may_be_long_lived(length: Option<u64>) -> bool {
     length.is_none_or(|length| length > SHORT_BODY_BYTES)
 }
 
 /// Returns the output of `future`, or `None` if the deadline comes first.
-pub async fn before_deadline<F: Future>(mut deadline: Deadline, mut future: Pin<&mut F>) -> Option<F::Output> {
+pub(crate) async fn before_deadline<F: Future>(mut deadline: Deadline, mut future: Pin<&mut F>) -> Option<F::Output> {
     poll_fn(|cx| match future.as_mut().poll(cx) {
         Poll::Ready(output) => Poll::Ready(Some(output)),
         Poll::Pending => Pin::new(&mut deadline).poll(cx).map(|()| None),
@@ -36,7 +36,7 @@ pub async fn before_deadline<F: Future>(mut deadline: Deadline, mut future: Pin<
 
 /// Returns the output of `future`, or `None` if policies revoke it first. `permit` is called only if the future is
 /// still pending after [`REGISTRATION_DELAY`].
-pub async fn while_allowed<F: Future>(
+pub(crate) async fn while_allowed<F: Future>(
     timer: &CoarseTimer,
     mut future: Pin<&mut F>,
     permit: impl FnOnce() -> Permit,
@@ -57,7 +57,7 @@ pub async fn while_allowed<F: Future>(
 }
 
 /// Aborts a streaming response when a policy change denies it.
-pub enum RevocationWatch {
+pub(crate) enum RevocationWatch {
     /// Not registered until the deadline. The closure then describes the request.
     Deferred(Deadline, Option<Box<DescribeRequest>>),
     /// Registered. The future resolves when access is revoked.
@@ -68,12 +68,15 @@ type DescribeRequest = dyn FnOnce(&ProxyContext) -> ActiveStream + Send;
 
 impl RevocationWatch {
     /// Starts the watch when the response head arrives.
-    pub fn new(timer: &CoarseTimer, request: impl FnOnce(&ProxyContext) -> ActiveStream + Send + 'static) -> Self {
+    pub(crate) fn new(
+        timer: &CoarseTimer,
+        request: impl FnOnce(&ProxyContext) -> ActiveStream + Send + 'static,
+    ) -> Self {
         RevocationWatch::Deferred(timer.after(REGISTRATION_DELAY), Some(Box::new(request)))
     }
 
     /// Whether the watch must be polled even though the body is making progress.
-    pub fn is_due(&self) -> bool {
+    pub(crate) fn is_due(&self) -> bool {
         match self {
             RevocationWatch::Deferred(until, _) => until.is_over(),
             RevocationWatch::Registered(_) => true,
@@ -81,7 +84,7 @@ impl RevocationWatch {
     }
 
     /// Returns whether access is revoked. If it is not, the task is woken when that changes.
-    pub fn poll_revoked(&mut self, permits: &Permits, context: &ProxyContext, cx: &mut Context<'_>) -> bool {
+    pub(crate) fn poll_revoked(&mut self, permits: &Permits, context: &ProxyContext, cx: &mut Context<'_>) -> bool {
         if let RevocationWatch::Deferred(until, request) = self {
             if Pin::new(until).poll(cx).is_pending() {
                 return false;

@@ -11,7 +11,7 @@ use crate::proxy::state::context::ConnectionInfo;
 /// also returns a rule that passes the request straight to the Service.
 ///
 /// Such connections are being closed, but a request may arrive first.
-pub fn refresh(table: &Table, connection: Arc<ConnectionInfo>) -> (Arc<ConnectionInfo>, Option<OwnedMatch>) {
+pub(super) fn refresh(table: &Table, connection: Arc<ConnectionInfo>) -> (Arc<ConnectionInfo>, Option<OwnedMatch>) {
     let is_captured = connection.gateway.kind == Kind::Frontend;
     if !is_captured || table.has_frontend(&connection.gateway, connection.port) {
         return (connection, None);

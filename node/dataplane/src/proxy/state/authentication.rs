@@ -51,19 +51,19 @@ const POLL_PAUSES: (Duration, Duration) = (Duration::from_millis(10), Duration::
 
 /// Who the client of a request is, as far as filters have verified it.
 #[derive(Default)]
-pub struct Identity {
+pub(crate) struct Identity {
     pub(crate) claims: Option<Arc<Claims>>,
     pub(crate) api_client: Option<Arc<str>>,
 }
 
 impl Identity {
     /// A claim of the token or session that was verified last, as text.
-    pub fn claim(&self, name: &str) -> Option<String> {
+    pub(crate) fn claim(&self, name: &str) -> Option<String> {
         self.claims.as_ref()?.text(name)
     }
 
     /// The client that the API key belongs to.
-    pub fn api_client(&self) -> Option<&str> {
+    pub(crate) fn api_client(&self) -> Option<&str> {
         self.api_client.as_deref()
     }
 }

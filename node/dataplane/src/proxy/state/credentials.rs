@@ -37,7 +37,7 @@ static HASH_QUEUE: HashQueue = HashQueue::new(QUEUE_TIMEOUT);
 const MAX_CACHED: usize = 8_192;
 
 /// The users of an htpasswd file.
-pub struct Users {
+pub(crate) struct Users {
     hashes: HashMap<Box<str>, Box<str>>,
     /// The first supported hash in the file. It is computed for unknown users, so that they take as long as known ones.
     decoy: Option<Box<str>>,
@@ -47,7 +47,7 @@ pub struct Users {
 
 impl Users {
     /// Decrypts and parses a file. Returns `None` if the key does not decrypt it.
-    pub fn open(sealed: &[u8], private: &[u8]) -> Option<Self> {
+    pub(crate) fn open(sealed: &[u8], private: &[u8]) -> Option<Self> {
         let mut bytes = sealed.to_vec();
         let file = Seal::new(PASSWORDS, private)?.open("", &mut bytes)?;
         let mut hashes = HashMap::new();
@@ -60,7 +60,7 @@ impl Users {
 }
 
 /// One thread's cache of valid credentials.
-pub struct CredentialCache {
+pub(crate) struct CredentialCache {
     key: [u8; 32],
     valid: Mutex<Cache<[u8; 32], ()>>,
     queue: &'static HashQueue,
@@ -75,7 +75,7 @@ impl Default for CredentialCache {
 impl CredentialCache {
     /// Whether the request has a valid user name and password. Returns `None` if the queue is full or the wait timed
     /// out.
-    pub async fn verify(&self, users: &Users, headers: &HeaderMap) -> Option<bool> {
+    pub(crate) async fn verify(&self, users: &Users, headers: &HeaderMap) -> Option<bool> {
         let Some(value) = headers.get(header::AUTHORIZATION) else { return Some(false) };
         let mut hasher = blake3::Hasher::new_keyed(&self.key);
         let digest = *hasher.update(&users.digest).update(value.as_bytes()).finalize().as_bytes();

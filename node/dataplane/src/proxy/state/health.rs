@@ -82,7 +82,7 @@ pub(crate) struct HealthMetrics {
 
 impl HealthMetrics {
     /// Counts a probe that this peer made.
-    pub fn count_probe(&self, result: &'static str) {
+    pub(crate) fn count_probe(&self, result: &'static str) {
         self.probes.get_or_create(&[("result", result)]).inc();
     }
 }

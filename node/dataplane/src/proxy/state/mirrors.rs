@@ -8,7 +8,7 @@ const MAX_MIRRORS: usize = 256;
 
 /// Counts the mirrored requests in flight on one thread.
 #[derive(Debug, Default)]
-pub struct Mirrors {
+pub(crate) struct Mirrors {
     count: Arc<AtomicUsize>,
     /// Buffered body bytes of mirrored requests. They have their own counter, so that a mirror never prevents the retry
     /// of a client's request. The limit on mirrors also bounds them.

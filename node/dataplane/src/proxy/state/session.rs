@@ -12,11 +12,11 @@ use meshgate_core::snapshot::{BackendTarget, SessionPersistence};
 use meshgate_core::table::Endpoint;
 
 /// Encrypts and decrypts session tokens. A token is valid only for the session name that it was made for.
-pub struct TokenCipher(meshgate_identity::Seal);
+pub(crate) struct TokenCipher(meshgate_identity::Seal);
 
 impl TokenCipher {
     /// Derives the cipher from a private key that all peers have. Returns `None` if the derivation fails.
-    pub fn new(private: &[u8]) -> Option<Self> {
+    pub(crate) fn new(private: &[u8]) -> Option<Self> {
         Some(TokenCipher(meshgate_identity::Seal::new("meshgate 2026-12 session tokens", private)?))
     }
 
@@ -32,7 +32,7 @@ impl TokenCipher {
 
 /// The session state of one request to a rule with session persistence.
 #[derive(Clone)]
-pub struct StickySession<'a> {
+pub(crate) struct StickySession<'a> {
     rule: &'a SessionPersistence,
     seal: Arc<TokenCipher>,
     /// The session from the request's token, if it has a valid one.
@@ -44,7 +44,7 @@ pub struct StickySession<'a> {
 
 impl<'a> StickySession<'a> {
     /// Looks for an unexpired session in the request headers.
-    pub fn new(rule: &'a SessionPersistence, seal: Arc<TokenCipher>, headers: &HeaderMap, tls: bool) -> Self {
+    pub(crate) fn new(rule: &'a SessionPersistence, seal: Arc<TokenCipher>, headers: &HeaderMap, tls: bool) -> Self {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
         let open = |token| seal.open(&rule.name, token).filter(|session| rule.holds(session, now));
         let session = rule.tokens(headers).find_map(open);
@@ -52,7 +52,7 @@ impl<'a> StickySession<'a> {
     }
 
     /// Adds a token for `endpoint` to the response, unless the client's token is still current.
-    pub fn set_token(&self, backend: &BackendTarget, endpoint: &Endpoint, headers: &mut HeaderMap) {
+    pub(crate) fn set_token(&self, backend: &BackendTarget, endpoint: &Endpoint, headers: &mut HeaderMap) {
         let here = SessionToken::at(backend, endpoint, self.now);
         let Some(session) = self.rule.renewal(self.session, here) else { return };
         if let Some(token) = self.seal.seal(&self.rule.name, session) {

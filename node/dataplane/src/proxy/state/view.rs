@@ -15,7 +15,7 @@ use crate::proxy::telemetry::metrics::RuleMetrics;
 use crate::proxy::transport::tls::{UpstreamTls, UpstreamTlsConfig};
 
 /// A table and this thread's caches for it. The whole view is dropped when the table is replaced.
-pub struct View {
+pub(crate) struct View {
     /// The table.
     pub table: Arc<Table>,
     /// Parsed keys of the JWT, OIDC and API key filters.
@@ -42,13 +42,13 @@ const MAX_TLS_PORTS: usize = 65_536;
 
 impl View {
     /// A view with empty caches.
-    pub fn new(table: Arc<Table>) -> Self {
+    pub(crate) fn new(table: Arc<Table>) -> Self {
         let (authentication, unrouted, tls, users, seal) = Default::default();
         View { table, authentication, unrouted, tls, users, seal }
     }
 
     /// The TLS configuration for a Gateway's connections to a port's pods. Returns `None` if none is usable.
-    pub fn tls_config(
+    pub(crate) fn tls_config(
         &self,
         cache: &UpstreamTls,
         gateway: &Key,
@@ -69,7 +69,7 @@ impl View {
     }
 
     /// The users of a Basic authentication filter. Returns `None` while the key for the file is unavailable.
-    pub fn users(&self, keys: Option<&KeyStore>, auth: &BasicAuth) -> Option<Arc<Users>> {
+    pub(crate) fn users(&self, keys: Option<&KeyStore>, auth: &BasicAuth) -> Option<Arc<Users>> {
         let Passwords::Sealed(sealed) = &auth.users else { return None };
         let address = sealed.as_ptr() as usize;
         if let Some(known) = self.users.lock().get(&address) {
@@ -82,7 +82,7 @@ impl View {
     }
 
     /// The cipher for session tokens. Returns `None` while its key is unavailable.
-    pub fn seal(&self, keys: Option<&KeyStore>) -> Option<Arc<TokenCipher>> {
+    pub(crate) fn seal(&self, keys: Option<&KeyStore>) -> Option<Arc<TokenCipher>> {
         if let Some(seal) = self.seal.get() {
             return Some(Arc::clone(seal));
         }
@@ -92,7 +92,7 @@ impl View {
     }
 
     /// The counters for a Gateway's requests that match no rule.
-    pub fn unrouted(&self, gateway: &Key) -> Arc<OnceLock<RuleMetrics>> {
+    pub(crate) fn unrouted(&self, gateway: &Key) -> Arc<OnceLock<RuleMetrics>> {
         Arc::clone(self.unrouted.lock().entry(gateway.clone()).or_default())
     }
 }

@@ -22,7 +22,7 @@ const MAX_DURATIONS: usize = 400;
 
 /// The peer that counts a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Side {
+pub(crate) enum Side {
     /// The peer on the source pod's node.
     Source,
     /// The peer on the destination pod's node.
@@ -83,7 +83,7 @@ pub struct CallerMetrics {
 
 /// The measurements of a finished request.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct MeshRequest {
+pub(crate) struct MeshRequest {
     /// The response status, or `None` if there was no response.
     pub status: Option<StatusCode>,
     /// Nanoseconds from the request head to the end of the response.
@@ -96,7 +96,7 @@ pub struct MeshRequest {
 
 /// The counters of one source and destination, for each [`Side`].
 #[derive(Debug)]
-pub struct Pair {
+pub(crate) struct Pair {
     /// `namespace/service-account`, or `node/NAME` for a client in a node's own network.
     source: String,
     destination: String,
@@ -115,7 +115,7 @@ struct Counters {
 }
 
 /// The Gateway as `namespace/name`. For a captured connection, the Service that the client dialled.
-pub fn gateway_name(gateway: &Key) -> String {
+pub(crate) fn gateway_name(gateway: &Key) -> String {
     match gateway.kind {
         // A frontend's name already is the Service's `namespace/name`.
         Kind::Frontend => gateway.name.to_string(),
@@ -129,7 +129,7 @@ pub(crate) fn account(table: &Table, address: IpAddr) -> Option<(&str, &str)> {
 }
 
 /// The service account of the pod with this address, as `namespace/name`.
-pub fn account_of(table: &Table, address: IpAddr) -> Option<String> {
+pub(crate) fn account_of(table: &Table, address: IpAddr) -> Option<String> {
     account(table, address).map(|(namespace, name)| format!("{namespace}/{name}"))
 }
 

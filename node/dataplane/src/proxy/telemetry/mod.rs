@@ -11,4 +11,4 @@ mod span_queue;
 pub(crate) mod spans;
 pub(crate) mod stream_metrics;
 pub mod watch;
-pub mod workload_metrics;
+pub(super) mod workload_metrics;

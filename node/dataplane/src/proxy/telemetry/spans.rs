@@ -27,7 +27,7 @@ pub use gateway::GatewaySpans;
 const SCOPE: &str = "meshgate";
 
 /// The header that names a request's trace and its parent (W3C Trace Context 3.2).
-pub const TRACEPARENT: &str = "traceparent";
+pub(crate) const TRACEPARENT: &str = "traceparent";
 
 /// The header with the vendor data of a trace (W3C Trace Context 3.3).
 const TRACESTATE: &str = "tracestate";

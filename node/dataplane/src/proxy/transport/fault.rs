@@ -12,7 +12,7 @@ use crate::proxy::telemetry::backend_log::{INVALID_RESPONSE_LOG, TLS_LOG};
 
 /// Why a connection to a pod failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub(crate) enum Fault {
     /// It was refused, closed or reset.
     Connection,
     /// TLS failed.

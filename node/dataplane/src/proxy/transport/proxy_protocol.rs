@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use proxy_header::{ProxiedAddress, ProxyHeader};
 
 /// Bytes of the longest header of version 2.
-pub const MAX_HEADER: usize = 52;
+pub(crate) const MAX_HEADER: usize = 52;
 
 /// The two addresses of a client's connection or flow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

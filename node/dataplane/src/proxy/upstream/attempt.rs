@@ -53,11 +53,11 @@ pub(crate) struct Attempt<'a> {
 }
 
 /// The result of an attempt.
-pub type AttemptResult = Result<(response::Parts, BodySource), AttemptError>;
+pub(crate) type AttemptResult = Result<(response::Parts, BodySource), AttemptError>;
 
 /// Why an attempt got no response.
 #[derive(Clone, Copy)]
-pub enum AttemptError {
+pub(crate) enum AttemptError {
     /// The endpoint refused before anything was sent. Another one may be tried.
     Refused(&'static str),
     /// The TLS handshake with the endpoint failed. Another one may be tried.
@@ -80,7 +80,7 @@ pub enum AttemptError {
 
 /// How an attempt failed after bytes were sent.
 #[derive(Clone, Copy)]
-pub struct Broken {
+pub(crate) struct Broken {
     /// No byte of a response arrived.
     pub silent: bool,
     /// The connection had been used before, so the endpoint itself may be healthy.
@@ -133,7 +133,7 @@ impl From<Denial> for AttemptError {
 
 /// Why a peer is unavailable.
 #[derive(Clone, Copy)]
-pub enum NodeFailure {
+pub(crate) enum NodeFailure {
     /// The peer is unreachable, and its node may be down too.
     Dead,
     /// The peer is shutting down, but its node's pods keep running.
@@ -144,7 +144,7 @@ pub enum NodeFailure {
 
 impl NodeFailure {
     /// The `reason` label of the retry.
-    pub fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             NodeFailure::Dead => "peer_dead",
             NodeFailure::Draining => "peer_draining",
@@ -176,7 +176,7 @@ pub(crate) struct Sender<'a> {
 
 /// The TLS settings for the pods of a Service port.
 #[derive(Clone)]
-pub struct ServiceTls<'a> {
+pub(crate) struct ServiceTls<'a> {
     /// The client configuration.
     pub tls: Arc<UpstreamTlsConfig>,
     /// The backend.
@@ -187,12 +187,12 @@ pub struct ServiceTls<'a> {
 
 impl Sender<'_> {
     /// How the endpoint is reached.
-    pub fn via(&self, endpoint: &Endpoint) -> Via {
+    pub(crate) fn via(&self, endpoint: &Endpoint) -> Via {
         Peers::of(self.local.context()).via(endpoint)
     }
 
     /// Sends a request. `stream_id` receives the ID of the tunnel stream.
-    pub async fn send(
+    pub(crate) async fn send(
         &self,
         attempt: Attempt<'_>,
         stream_id: Option<StreamIdCell>,
@@ -229,19 +229,19 @@ impl Sender<'_> {
     }
 
     /// Makes an upgraded connection end when policies deny the request that opened it.
-    pub fn revocable(&self, to: (&Endpoint, Via), parts: &request::Parts, upgraded: Upgraded) -> Upgraded {
+    pub(crate) fn revocable(&self, to: (&Endpoint, Via), parts: &request::Parts, upgraded: Upgraded) -> Upgraded {
         let permit = self.permit(to, parts);
         upgraded.until(async move { permit.revoked().await })
     }
 
     /// Registers a long-lived request for revocation.
-    pub fn permit(&self, to: (&Endpoint, Via), parts: &request::Parts) -> Permit {
+    pub(crate) fn permit(&self, to: (&Endpoint, Via), parts: &request::Parts) -> Permit {
         let stream = self.describe(to, parts);
         self.local.permits.grant(stream, self.local.context(), CancellationToken::new())
     }
 
     /// Describes the request for later policy checks.
-    pub fn describe(&self, (endpoint, via): (&Endpoint, Via), parts: &request::Parts) -> ActiveStream {
+    pub(crate) fn describe(&self, (endpoint, via): (&Endpoint, Via), parts: &request::Parts) -> ActiveStream {
         let origin = self.connection.origin();
         ActiveStream {
             gateway: origin.gateway.clone(),
@@ -378,7 +378,7 @@ impl<'a> Peers<'a> {
 }
 
 /// The timeouts of one attempt, up to the response head.
-pub struct AttemptTimeouts<'a> {
+pub(crate) struct AttemptTimeouts<'a> {
     /// The thread's timer.
     pub timer: &'a CoarseTimer,
     /// When the attempt was sent.
@@ -422,7 +422,7 @@ impl AttemptTimeouts<'_> {
     }
 
     /// Waits for the attempt within the timeouts. `permit` is called only if the attempt becomes long-lived.
-    pub async fn wait<F>(self, mut attempt: Pin<&mut F>, permit: impl FnOnce() -> Permit) -> AttemptResult
+    pub(crate) async fn wait<F>(self, mut attempt: Pin<&mut F>, permit: impl FnOnce() -> Permit) -> AttemptResult
     where
         F: Future<Output = AttemptResult>,
     {

@@ -14,14 +14,14 @@ use crate::proxy::state::context::ProxyContext;
 
 /// The settings, with the results of their health check.
 #[derive(Clone)]
-pub struct BackendPolicy<'a> {
+pub(crate) struct BackendPolicy<'a> {
     settings: &'a BackendSettings,
     unhealthy: Option<Arc<[SocketAddr]>>,
 }
 
 impl<'a> BackendPolicy<'a> {
     /// Looks up the endpoints of the backend that fail the health check.
-    pub fn new(
+    pub(crate) fn new(
         context: &ProxyContext,
         settings: &'a BackendSettings,
         (target, endpoints): (&BackendTarget, &ServicePort),
@@ -39,13 +39,13 @@ impl<'a> BackendPolicy<'a> {
     }
 
     /// The balancer for these settings.
-    pub fn balancer(&self, context: &ProxyContext) -> Balancer<'_> {
+    pub(crate) fn balancer(&self, context: &ProxyContext) -> Balancer<'_> {
         let unix_time = || context.clock.wall().duration_since(UNIX_EPOCH).unwrap_or_default();
         Balancer::new(self.settings, self.unhealthy.as_deref().unwrap_or_default(), unix_time)
     }
 
     /// The most concurrent requests to one endpoint, if the policy replaces the peer's limit.
-    pub fn limit(&self) -> Option<u32> {
+    pub(crate) fn limit(&self) -> Option<u32> {
         self.settings.max_requests_per_endpoint.map(|limit| if limit == 0 { u32::MAX } else { limit })
     }
 }

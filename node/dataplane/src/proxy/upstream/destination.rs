@@ -37,7 +37,11 @@ pub(crate) enum Destination<'t> {
 
 impl<'t> Destination<'t> {
     /// Finds the port. For a host outside the cluster, that may wait for DNS.
-    pub async fn find(context: &ProxyContext, table: &'t Table, target: &BackendTarget) -> Result<Self, LocalReply> {
+    pub(crate) async fn find(
+        context: &ProxyContext,
+        table: &'t Table,
+        target: &BackendTarget,
+    ) -> Result<Self, LocalReply> {
         match target {
             BackendTarget::Service { service, port } => {
                 table.service(service, *port).map(Destination::Service).ok_or(local_reply::BACKEND_INVALID)

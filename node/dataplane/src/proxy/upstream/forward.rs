@@ -38,7 +38,7 @@ pub(crate) use timeout::{DEFAULT_HEAD_TIMEOUT, positive};
 const ATTEMPTS: HeaderName = HeaderName::from_static("x-meshgate-attempts");
 
 /// Changes the headers of a backend's response.
-pub type ResponseHeadHook<'a> = Box<dyn Fn(&mut HeaderMap) + Send + Sync + 'a>;
+pub(crate) type ResponseHeadHook<'a> = Box<dyn Fn(&mut HeaderMap) + Send + Sync + 'a>;
 
 /// A request on its way to a Service.
 #[derive(Clone)]

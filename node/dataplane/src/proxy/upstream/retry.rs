@@ -62,7 +62,7 @@ impl Purpose {
 
 /// The retry policy of a rule.
 #[derive(Clone, Copy)]
-pub struct RetryPolicy<'a> {
+pub(crate) struct RetryPolicy<'a> {
     retry: Option<&'a Retry>,
     /// Set only without `retry`.
     failover: Option<&'a Failover>,
@@ -71,7 +71,7 @@ pub struct RetryPolicy<'a> {
 
 impl<'a> RetryPolicy<'a> {
     /// The rule's policy, or the default one for `None`.
-    pub fn new(rule: Option<&'a Retry>) -> Self {
+    pub(crate) fn new(rule: Option<&'a Retry>) -> Self {
         RetryPolicy { retry: rule, failover: None, purpose: Purpose::Request }
     }
 
@@ -85,22 +85,22 @@ impl<'a> RetryPolicy<'a> {
     }
 
     /// Uses the failover filter, unless the rule has a `retry`.
-    pub fn or_failover(self, failover: Option<&'a Failover>) -> Self {
+    pub(crate) fn or_failover(self, failover: Option<&'a Failover>) -> Self {
         RetryPolicy { failover: failover.filter(|_| self.retry.is_none()), ..self }
     }
 
     /// The failover filter, if it applies.
-    pub fn failover(self) -> Option<&'a Failover> {
+    pub(crate) fn failover(self) -> Option<&'a Failover> {
         self.failover
     }
 
     /// Whether refusals are handled as by default: beyond the limit of attempts while a rollout may be under way.
-    pub fn is_default(self) -> bool {
+    pub(crate) fn is_default(self) -> bool {
         self.retry.is_none() && self.failover.is_none_or(|failover| failover.on.error && failover.tries != 1)
     }
 
     /// The most attempts, including the first.
-    pub fn attempts(self) -> u32 {
+    pub(crate) fn attempts(self) -> u32 {
         let retries = match (self.retry, self.failover) {
             (Some(retry), _) => retry.attempts,
             (None, Some(failover)) => failover.tries.checked_sub(1).unwrap_or(MAX_RETRIES),
@@ -111,28 +111,28 @@ impl<'a> RetryPolicy<'a> {
     }
 
     /// Whether the rule asks for retries.
-    pub fn has_retries(self) -> bool {
+    pub(crate) fn has_retries(self) -> bool {
         (self.retry.is_some() || self.failover.is_some()) && self.attempts() > 1
     }
 
     /// Whether the rule asks for a retry after this status.
-    pub fn covers(self, status: u16) -> bool {
+    pub(crate) fn covers(self, status: u16) -> bool {
         let codes = self.retry.map(|retry| &retry.codes).or(self.failover.map(|failover| &failover.on.codes));
         codes.is_some_and(|codes| codes.contains(&status)) && self.has_retries()
     }
 
     /// Whether another endpoint is tried after one has refused.
-    pub fn retries_refusal(self) -> bool {
+    pub(crate) fn retries_refusal(self) -> bool {
         self.failover.is_none_or(|failover| failover.on.error)
     }
 
     /// Whether an attempt that timed out is retried.
-    pub fn retries_timeout(self) -> bool {
+    pub(crate) fn retries_timeout(self) -> bool {
         self.has_retries() && self.failover.is_none_or(|failover| failover.on.timeout)
     }
 
     /// Whether an attempt that failed after it was sent is retried.
-    pub fn retries_abort(self, broken: Broken) -> bool {
+    pub(crate) fn retries_abort(self, broken: Broken) -> bool {
         match self.failover {
             Some(failover) if broken.fault == Fault::InvalidResponse => failover.on.invalid_response,
             Some(failover) => failover.on.error,
@@ -146,7 +146,7 @@ impl<'a> RetryPolicy<'a> {
     }
 
     /// Whether a request may be retried even though a pod may have received it.
-    pub fn may_resend(self, method: &Method, has_body: bool) -> bool {
+    pub(crate) fn may_resend(self, method: &Method, has_body: bool) -> bool {
         match (self.retry, self.failover) {
             (Some(_), _) => self.has_retries() && method.is_idempotent(),
             (None, Some(_)) => self.may_resend_after_status(method),
@@ -155,14 +155,14 @@ impl<'a> RetryPolicy<'a> {
     }
 
     /// Whether a request may be retried after a status that the rule [covers](Self::covers).
-    pub fn may_resend_after_status(self, method: &Method) -> bool {
+    pub(crate) fn may_resend_after_status(self, method: &Method) -> bool {
         self.failover
             .is_none_or(|failover| failover.on.non_idempotent || !["POST", "PATCH", "LOCK"].contains(&method.as_str()))
     }
 
     /// The pause after `attempts` attempts: exponential backoff plus up to 50 % jitter. `random` must be uniform over
     /// `u32`.
-    pub fn pause(self, attempts: u32, random: u32) -> Duration {
+    pub(crate) fn pause(self, attempts: u32, random: u32) -> Duration {
         if self.failover.is_some() {
             return Duration::ZERO;
         }
@@ -173,7 +173,7 @@ impl<'a> RetryPolicy<'a> {
     }
 
     /// Whether the rule sets a backoff.
-    pub fn has_backoff(self) -> bool {
+    pub(crate) fn has_backoff(self) -> bool {
         self.retry.is_some_and(|retry| retry.backoff.is_some())
     }
 }

@@ -25,7 +25,7 @@ pub(super) enum Outcome {
 
 impl Outcome {
     /// The `result` label.
-    pub fn label(&self) -> &'static str {
+    pub(super) fn label(&self) -> &'static str {
         match self {
             Outcome::Passed => "passed",
             Outcome::Failed(_) => "failed",
