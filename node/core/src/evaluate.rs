@@ -78,11 +78,21 @@ const SUBREQUEST_PATH: &str = "/_external-auth";
 /// Runs the statements of an authentication subrequest. As in nginx, it has a path of its own and no query, so only
 /// `$request_uri` shows those of the client.
 pub fn run_subrequest<'t>(statements: &'t [Statement], request: RequestVariables<'_>) -> Plan<'t> {
+    replay_subrequest(statements, request, &Plan::default())
+}
+
+/// Like [`run_subrequest`], but conditions have the results that they had in an `earlier` run.
+pub fn replay_subrequest<'t>(
+    statements: &'t [Statement],
+    request: RequestVariables<'_>,
+    earlier: &Plan<'_>,
+) -> Plan<'t> {
+    let earlier = &earlier.conditions;
     let canonical = Canonical { path: SUBREQUEST_PATH.to_owned(), query: None, ..request.canonical.clone() };
     let is_shared = |(variable, _): &&(Variable, Vec<u8>)| matches!(variable, Variable::Custom(_));
     let plan = Plan { variables: request.set.iter().filter(is_shared).cloned().collect(), ..Plan::default() };
     let (request, uri) = (RequestVariables { canonical: &canonical, ..request }, SUBREQUEST_PATH.to_owned());
-    let mut state = Evaluation { request, site: Site::NONE, uri, plan, is_moved: false, work: 0, earlier: &[] };
+    let mut state = Evaluation { request, site: Site::NONE, uri, plan, is_moved: false, work: 0, earlier };
     state.plan.reply = state.block(statements).err();
     state.plan
 }

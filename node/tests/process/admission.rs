@@ -209,6 +209,26 @@ fn a_removed_credential_decides_conditions_but_reaches_no_variable() {
 }
 
 #[test]
+fn a_removed_credential_reaches_no_variable_of_an_authorization_check() {
+    let auth_snippet = format!(
+        "auth-snippet: 'set $own \"{VARIABLES}\"; if ($http_x_key) {{ set $has_key yes; }} proxy_set_header x-own $own;'"
+    );
+    let snippet = format!(
+        "configuration-snippet: 'set $early \"{VARIABLES}\"; auth_request_set $late \"{VARIABLES}\"; \
+         auth_request_set $copy $early; proxy_set_header x-early $early; proxy_set_header x-own $own; \
+         proxy_set_header x-late $late; proxy_set_header x-copy $copy; proxy_set_header x-has-key $has_key;'"
+    );
+    let url = "auth-url: 'http://other.default.svc.cluster.local/check'";
+    let site = Site::start(234, &[url, &auth_snippet, &snippet], API_KEYS);
+    site.send_keys(INGRESS);
+    for name in ["x-early", "x-own", "x-late", "x-copy"] {
+        site.assert_without_key(&format!("{name}: /page?b=1,b=1,,,,c=2"), || site.app.text());
+    }
+    assert_eq!(site.app.text().matches("x-has-key: yes").count(), 1);
+    assert!(site.other.text().contains(&format!("x-own: /page?key={KEY}")), "{}", site.other.text());
+}
+
+#[test]
 fn the_credential_of_a_refused_request_reaches_no_error_backend() {
     let policy = format!("addresses: {{allow: [192.0.2.0/24]}}, {API_KEYS}");
     let site = Site::start(53, &["custom-http-errors: '403'", "default-backend: other"], &policy);

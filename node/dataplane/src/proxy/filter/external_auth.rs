@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http::{HeaderMap, HeaderValue, StatusCode, header, request};
+use meshgate_core::evaluate::Plan;
 use meshgate_core::snapshot::{BackendTarget, ExternalAuth, Filter};
 use meshgate_core::template::{Template, Variable};
 use meshgate_http::replay::{self, Replay};
@@ -51,18 +52,21 @@ async fn decide(auth: &ExternalAuth, request: &mut FilteredRequest<'_>) -> Resul
     if auth.options.rules.is_empty() {
         return cached_or_fetched(auth, request).await;
     }
-    let plan = AuthVariables::new(request, None).evaluate(&auth.options.rules);
+    let mut plan = AuthVariables::new(request, None).evaluate(&auth.options.rules, &Plan::default());
     let before = request.set_variables.len();
-    request.set_variables.extend(plan.variables);
-    let response = match plan.reply {
+    request.set_variables.append(&mut plan.variables);
+    let response = match &plan.reply {
         Some(reply) => {
             let status = StatusCode::from_u16(reply.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
             Ok(Arc::new(AuthResponse { status, headers: HeaderMap::new() }))
         }
         None => cached_or_fetched(auth, request).await,
     };
+    let mut set = request.set_variables.split_off(before);
+    if request.routed.matched.action.reserved().next().is_some() {
+        set = AuthVariables::redacted(request, None, |it| it.evaluate(&auth.options.rules, &plan)).variables;
+    }
     // As in nginx, the client's request shares the subrequest's named variables, but not its regex groups.
-    let set = request.set_variables.split_off(before);
     request.set_variables.extend(set.into_iter().filter(|(variable, _)| matches!(variable, Variable::Custom(_))));
     response
 }
@@ -88,9 +92,10 @@ async fn cached_or_fetched(
 /// Gets the verdict for an Ingress's `auth-url`.
 async fn check(auth: &ExternalAuth, request: &mut FilteredRequest<'_>) -> Result<Verdict, LocalReply> {
     let response = decide(auth, request).await?;
+    request.redact_rule_variables();
     pass_cookies(auth, &response, request);
     for (name, value) in &auth.options.variables {
-        let value = value.expand(&AuthVariables::new(request, Some(&response))).unwrap_or_default();
+        let value = AuthVariables::redacted(request, Some(&response), |it| value.expand(it)).unwrap_or_default();
         request.set_variables.push((Variable::Custom(name.clone()), value));
     }
     match response.status {

@@ -178,8 +178,7 @@ impl<'a> FilteredRequest<'a> {
 
     /// The path and query as they were matched.
     pub(super) fn normalized_target(&self) -> String {
-        let Canonical { path, query, .. } = self.variables().canonical;
-        query.as_ref().map_or_else(|| path.clone(), |query| format!("{path}?{query}"))
+        path_and_query(self.variables().canonical)
     }
 
     /// The path and query as the client sent them. After [`Self::finish_head`], only a rule with error pages has them.
@@ -286,6 +285,11 @@ pub(super) fn variables_of<'r>(
         response: None,
         set: &[],
     }
+}
+
+/// The normalized request target.
+pub(super) fn path_and_query(Canonical { path, query, .. }: &Canonical) -> String {
+    query.as_ref().map_or_else(|| path.clone(), |query| format!("{path}?{query}"))
 }
 
 /// Replaces the client's path if it is not a spelling of `path`, as after a rewrite or the removal of dot segments.

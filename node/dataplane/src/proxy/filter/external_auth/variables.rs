@@ -2,13 +2,13 @@
 
 use std::borrow::Cow;
 
-use http::header::{AUTHORIZATION, SET_COOKIE};
+use http::header::{AUTHORIZATION, HeaderValue, SET_COOKIE};
 use meshgate_core::evaluate::{self, Plan};
 use meshgate_core::snapshot::rules::Statement;
 use meshgate_core::snapshot::{Backend, BackendTarget};
 use meshgate_core::template::{RequestVariables, Variable, Variables};
 
-use crate::proxy::filter::FilteredRequest;
+use crate::proxy::filter::request::{FilteredRequest, path_and_query};
 use crate::proxy::state::auth_cache::AuthResponse;
 use crate::proxy::state::credentials::credentials;
 
@@ -17,32 +17,53 @@ pub(super) struct AuthVariables<'a> {
     request: RequestVariables<'a>,
     /// The path and query as they were matched. In the client's spelling they could miss the service's rules.
     pub(super) target: String,
+    /// For the user's name, which is no secret.
+    authorization: Option<&'a HeaderValue>,
     backend: Option<&'a Backend>,
     response: Option<&'a AuthResponse>,
 }
 
 impl<'a> AuthVariables<'a> {
     pub(super) fn new(request: &'a FilteredRequest<'_>, response: Option<&'a AuthResponse>) -> Self {
+        Self::with(request, request.variables(), response)
+    }
+
+    /// Expands a value that outlives the filter, and must therefore hold no credential that the gateway removes.
+    pub(super) fn redacted<T>(
+        request: &FilteredRequest<'_>,
+        response: Option<&AuthResponse>,
+        expand: impl FnOnce(&AuthVariables<'_>) -> T,
+    ) -> T {
+        request.expand_redacted(|variables| expand(&AuthVariables::with(request, variables, response)))
+    }
+
+    fn with(
+        request: &'a FilteredRequest<'_>,
+        variables: RequestVariables<'a>,
+        response: Option<&'a AuthResponse>,
+    ) -> Self {
         AuthVariables {
-            request: RequestVariables { response: response.map(|response| &response.headers), ..request.variables() },
-            target: request.normalized_target(),
+            request: RequestVariables { response: response.map(|response| &response.headers), ..variables },
+            target: path_and_query(variables.canonical),
+            authorization: request.parts.headers.get(AUTHORIZATION),
             backend: request.routed.matched.action.backends.first(),
             response,
         }
     }
 
-    /// Runs the filter's rules with these variables.
-    pub(super) fn evaluate<'t>(&self, rules: &'t [Statement]) -> Plan<'t> {
+    /// Runs the filter's rules with these variables. Conditions keep the results of an `earlier` run.
+    pub(super) fn evaluate<'t>(&self, rules: &'t [Statement], earlier: &Plan<'_>) -> Plan<'t> {
         let provided = |name: &str| Some((Variable::named(name), self.provided(name)?.into_bytes()));
         let mut set = self.request.set.to_vec();
         set.extend(["service_name", "service_port"].into_iter().filter_map(provided));
-        evaluate::run_subrequest(rules, RequestVariables { target: self.target.as_bytes(), set: &set, ..self.request })
+        let request = RequestVariables { target: self.target.as_bytes(), set: &set, ..self.request };
+        evaluate::replay_subrequest(rules, request, earlier)
     }
 
     /// The variables that only this filter provides.
     fn provided(&self, name: &str) -> Option<String> {
         match (name, self.backend.map(|backend| &backend.target)) {
-            ("remote_user", _) => Some(credentials(self.request.headers.get(AUTHORIZATION)?)?.0),
+            ("remote_user", _) => Some(credentials(self.authorization?)?.0),
             ("service_name", Some(BackendTarget::Service { service, .. })) => Some(service.name.to_string()),
             ("service_port", Some(BackendTarget::Service { port, .. })) => Some(port.to_string()),
             ("upstream_status", _) => Some(self.response?.status.as_str().to_owned()),
