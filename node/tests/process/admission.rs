@@ -33,7 +33,7 @@ impl Received {
         self.0.lock().unwrap().clone()
     }
 
-    /// Starts a pod that responds with 200.
+    /// Starts a pod that responds with 200, or with 503 if it is asked for the page of that error.
     fn pod(&self) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
@@ -43,7 +43,9 @@ impl Received {
                 let head = BufReader::new(&stream).lines().map_while(Result::ok).take_while(|line| !line.is_empty());
                 let head: String = head.map(|line| line.to_lowercase() + "\n").collect();
                 received.0.lock().unwrap().push_str(&head);
-                let _ = stream.write_all(b"HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
+                let status = if head.contains("x-code: 503") { "503 Unavailable" } else { "200 OK" };
+                let response = format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
+                let _ = stream.write_all(response.as_bytes());
             }
         });
         address
@@ -266,6 +268,18 @@ fn a_removed_credential_reaches_no_access_log_tap_or_span() {
     });
     site.assert_without_key("/page", || std::fs::read_to_string(site.folder.path().join("access")).unwrap());
     site.assert_without_key("\"c=2\"", || site.spans.text());
+}
+
+#[test]
+fn an_error_backend_that_repeats_the_status_is_not_failing() {
+    let annotations = ["limit-rpm: '1'", "custom-http-errors: '503'", "default-backend: other"];
+    let site = Site::start(235, &annotations, "addresses: {allow: [127.0.0.0/8]}");
+    for _ in 0..30 {
+        site.send(INGRESS, "/", "");
+    }
+    assert!(site.other.text().matches("x-code: 503").count() > 20);
+    let warnings = site.admin.peer.logged("WARN");
+    assert!(!warnings.iter().any(|line| line.contains("default/other")), "{warnings:#?}");
 }
 
 #[test]

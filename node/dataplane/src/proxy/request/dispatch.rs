@@ -78,6 +78,7 @@ pub(super) async fn to_backend(
         strategy: request.upstream.strategy,
         backend_policy: settings.map(|settings| BackendPolicy::new(context, settings, (choice.target, port))),
         intercepted: errors.map_or(&[][..], |errors| errors.codes.as_slice()),
+        expected_status: None,
         response_hooks: request.hooks.upstream_response(),
         timeouts,
         has_client_deadline: timeouts.request != action.timeouts().request,

@@ -3,7 +3,7 @@
 //! A backend's response that is to be replaced has become a local reply by now. The page is fetched within the same
 //! exchange, so the access log and the metrics show the response that the client gets.
 
-use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, Uri, header, request};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri, header, request};
 use meshgate_core::snapshot::{ErrorBackend, Timeouts};
 use meshgate_http::replay::{self, Replay};
 
@@ -85,6 +85,7 @@ async fn fetch(
         backend_policy: None,
         response_hooks: &[],
         intercepted: &[],
+        expected_status: StatusCode::from_u16(code).ok(),
         timeouts: Timeouts::default(),
         has_client_deadline: false,
         policy: RetryPolicy::new(None),

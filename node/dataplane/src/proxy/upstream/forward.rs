@@ -59,6 +59,8 @@ pub(crate) struct Forward<'a> {
     pub backend_policy: Option<BackendPolicy<'a>>,
     /// The statuses of responses that are dropped, because an error page replaces them.
     pub intercepted: &'a [u16],
+    /// An error status that is no fault, because the pod is asked for it.
+    pub expected_status: Option<StatusCode>,
     /// The filters' changes to the backend's response.
     pub response_hooks: &'a [ResponseHeadHook<'a>],
     /// Timeouts of the rule.
@@ -116,7 +118,7 @@ async fn attempt_loop(
                 let result = timeouts.wait(sending, permit).await;
                 exchange.record_attempt_end();
                 let outcome = match &result {
-                    Ok((parts, _)) => Outcome::Response(parts.status),
+                    Ok((parts, _)) => Outcome::of_status(parts.status, forward.expected_status),
                     // Otherwise any client could eject endpoints with a short deadline.
                     Err(AttemptError::TimedOut) if forward.is_client_deadline(&exchange) => {
                         Outcome::ClientSideError(AttemptError::TimedOut)

@@ -30,6 +30,13 @@ pub(crate) enum Outcome {
     ClientSideError(AttemptError),
 }
 
+impl Outcome {
+    /// That of a response. An error page may have the `expected` status of the error that it describes.
+    pub(crate) fn of_status(status: StatusCode, expected: Option<StatusCode>) -> Self {
+        if Some(status) == expected { Outcome::Success } else { Outcome::Response(status) }
+    }
+}
+
 /// When an attempt began and ended.
 #[derive(Clone, Copy)]
 pub(crate) struct Timing {
