@@ -171,8 +171,15 @@ impl<'t> Reserved<'t> {
 /// The credentials of one request that only access filters may see.
 #[derive(Default)]
 pub struct Withheld {
-    headers: Vec<(HeaderName, HeaderValue)>,
+    headers: Vec<WithheldHeader>,
     parameters: Vec<String>,
+}
+
+struct WithheldHeader {
+    name: HeaderName,
+    value: HeaderValue,
+    /// What remains of the value without the credential.
+    redacted: Option<HeaderValue>,
 }
 
 impl Withheld {
@@ -198,7 +205,7 @@ impl Withheld {
             match source {
                 CredentialSource::Header { name, prefix } => {
                     if headers.get_all(name).iter().any(|value| has_prefix(value, prefix)) {
-                        self.headers.extend(headers.get(name).map(|first| (name.clone(), first.clone())));
+                        self.add_header(name, headers, None);
                     }
                 }
                 CredentialSource::Cookie(_) => has_cookies = true,
@@ -208,6 +215,21 @@ impl Withheld {
         has_cookies.then(|| cookie::remove(headers, &|name| reserved.has_cookie(name))).flatten()
     }
 
+    fn add_header(&mut self, name: &HeaderName, headers: &HeaderMap, redacted: Option<HeaderValue>) {
+        self.headers.extend(headers.get(name).cloned().map(|value| WithheldHeader {
+            name: name.clone(),
+            value,
+            redacted,
+        }));
+    }
+
+    /// Adds the headers into which a credential was copied: those that differ from their `redacted` form.
+    pub fn add_copies(&mut self, headers: &HeaderMap, redacted: &HeaderMap) {
+        for name in headers.keys().filter(|name| headers.get(*name) != redacted.get(*name)) {
+            self.add_header(name, headers, redacted.get(name).cloned());
+        }
+    }
+
     /// Adds a query parameter.
     pub fn add_parameter(&mut self, name: &str) {
         self.parameters.push(name.to_owned());
@@ -215,14 +237,17 @@ impl Withheld {
 
     /// Lets the backend have a header after all.
     pub fn keep_header(&mut self, name: &HeaderName) {
-        self.headers.retain(|(withheld, _)| withheld != name);
+        self.headers.retain(|withheld| withheld.name != name);
     }
 
     /// Removes the headers, except those that a later filter has replaced with a value for the backend.
     pub fn remove_headers(&mut self, headers: &mut HeaderMap) {
-        while let Some((name, value)) = self.headers.pop() {
+        while let Some(WithheldHeader { name, value, redacted }) = self.headers.pop() {
             if headers.get(&name) == Some(&value) {
-                headers.remove(name);
+                match redacted {
+                    Some(rest) => headers.insert(name, rest),
+                    None => headers.remove(name),
+                };
             }
         }
     }

@@ -231,6 +231,16 @@ fn a_removed_credential_reaches_no_variable_of_an_authorization_check() {
 }
 
 #[test]
+fn a_copy_of_a_credential_reaches_the_authorization_service_but_no_backend() {
+    let url = "auth-url: 'http://other.default.svc.cluster.local/check'";
+    let snippet = "configuration-snippet: 'more_set_input_headers \"x-token: $http_x_key$arg_key\";'";
+    let site = Site::start(236, &[url, snippet], API_KEYS);
+    site.send_keys(INGRESS);
+    assert_eq!(site.other.text().matches(&format!("x-token: {KEY}")).count(), 2, "{}", site.other.text());
+    site.assert_without_key("get /page?b=1 ", || site.app.text());
+}
+
+#[test]
 fn the_credential_of_a_refused_request_reaches_no_error_backend() {
     let policy = format!("addresses: {{allow: [192.0.2.0/24]}}, {API_KEYS}");
     let site = Site::start(53, &["custom-http-errors: '403'", "default-backend: other"], &policy);

@@ -71,8 +71,18 @@ pub(super) fn apply<'a>(rules: &'a RequestRules, request: &mut FilteredRequest<'
     }
     let plan = request.planned.as_ref().map(|planned| &planned.plan);
     let Some(plan) = plan.filter(|plan| !plan.rules(HeaderAction::SetRequest).is_empty()) else { return Ok(()) };
-    let changes = request.expand_redacted(|variables| plan.expand(HeaderAction::SetRequest, &variables));
-    Plan::change_request(changes, &mut request.parts.headers).map_err(|reply| rule_reply(&reply))
+    let mut redacted = request.routed.matched.action.reserved().next().map(|_| request.parts.headers.clone());
+    if let Some(redacted) = &mut redacted {
+        let changes = request.expand_redacted(|variables| plan.expand(HeaderAction::SetRequest, &variables));
+        Plan::change_request(changes, redacted).map_err(|reply| rule_reply(&reply))?;
+    }
+    // The access filters that follow may depend on a copy of a credential, for example as their cache key.
+    let changes = plan.expand(HeaderAction::SetRequest, &request.variables());
+    Plan::change_request(changes, &mut request.parts.headers).map_err(|reply| rule_reply(&reply))?;
+    if let Some(redacted) = &redacted {
+        request.withheld.add_copies(&request.parts.headers, redacted);
+    }
+    Ok(())
 }
 
 impl<'a> FilteredRequest<'a> {
