@@ -247,12 +247,10 @@ impl Exchange {
         self.record.as_ref()?.tunnel.clone()
     }
 
-    /// Records the end of an attempt, successful or not. Returns the current time and the attempt's duration.
-    pub(crate) fn record_attempt_end(&mut self) -> (u64, u64) {
+    /// Records the end of an attempt, successful or not.
+    pub(crate) fn record_attempt_end(&mut self) {
         let now = self.tick();
-        let waited = now.saturating_sub(self.sent);
-        self.upstream += waited;
-        (now, waited)
+        self.upstream += now.saturating_sub(self.sent);
     }
 
     /// Records that another attempt will follow.

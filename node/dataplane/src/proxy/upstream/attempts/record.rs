@@ -197,10 +197,16 @@ impl Attempts {
     fn on_broken(&mut self, ended: &Ended<'_>, broken: Broken) -> Result<Recorded, Failure> {
         let failure = Failure::Broken(broken.fault);
         // The pod may only have closed an idle connection.
-        if !(broken.reused && broken.silent) {
+        let was_idle = broken.reused && broken.silent;
+        if !was_idle {
             ended.blame(failure);
         }
-        if !ended.plan.policy.retries_abort(broken) || !self.take_resend(ended, "broken")? {
+        if !ended.plan.policy.retries_abort(broken) || !self.may_resend(ended) {
+            return Err(failure);
+        }
+        // A closed idle connection is no sign of overload, and must not fail an authorization check.
+        let is_free = was_idle && matches!(ended.plan.policy.purpose(), Purpose::Check | Purpose::Mirror);
+        if !is_free && !ended.take_retry_budget("broken")? {
             return Err(failure);
         }
         self.failure = Some(failure);
@@ -223,7 +229,11 @@ impl Attempts {
         }
         ended.blame(Failure::Timeout);
         // Waiting as long again is only worthwhile if the rule asks for retries.
-        let resends = if plan.policy.retries_timeout() { self.take_resend(ended, "timeout") } else { Ok(false) };
+        let resends = if plan.policy.retries_timeout() && self.may_resend(ended) {
+            ended.take_retry_budget("timeout")
+        } else {
+            Ok(false)
+        };
         if resends != Ok(true) {
             plan.metrics.backends.failed(plan.backend, Failure::Timeout.reply().reason);
             return Err(resends.err().unwrap_or(Failure::Timeout));
@@ -258,15 +268,14 @@ impl Attempts {
         Recorded::Retry(reason)
     }
 
-    /// Counts an attempt that may have reached a pod, and returns whether the request is sent again.
-    fn take_resend(&mut self, ended: &Ended<'_>, reason: &'static str) -> Result<bool, Failure> {
+    /// Counts an attempt that may have reached a pod, and returns whether the request may be sent again.
+    fn may_resend(&mut self, ended: &Ended<'_>) -> bool {
         let plan = ended.plan;
         self.count += 1;
         self.maybe_received = true;
-        Ok(plan.request.is_some_and(|request| plan.policy.may_resend(request.method, !request.body.is_empty()))
+        plan.request.is_some_and(|request| plan.policy.may_resend(request.method, !request.body.is_empty()))
             && self.can_replay(ended)
             && plan.has_time_for(Duration::ZERO, ended.now)
-            && (plan.policy.purpose() == Purpose::Mirror || ended.take_retry_budget(reason)?))
     }
 
     /// Whether the policy has an attempt left, and the body is still buffered.

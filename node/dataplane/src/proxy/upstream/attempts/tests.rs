@@ -138,6 +138,14 @@ fn only_what_is_safe_to_repeat_is_sent_again() {
 }
 
 #[test]
+fn a_check_needs_no_retry_budget_to_replace_an_idle_connection() {
+    let fixture = Fixture::new(9, Method::GET);
+    assert!((0..10_000).any(|_| !fixture.port.retries.withdraw(&fixture.port, 0)));
+    assert_eq!(count_attempts(&fixture.plan(Purpose::Check), 0, closed(false)), 1);
+    assert!(count_attempts(&fixture.plan(Purpose::Check), 0, closed(true)) > 1);
+}
+
+#[test]
 fn after_the_rollout_grace_only_a_connection_tries_eight_endpoints() {
     let fixture = Fixture::new(20, Method::GET);
     assert_eq!(count_attempts(&fixture.plan(Purpose::Request), 500 * MS, REFUSED), 3);
