@@ -106,7 +106,7 @@ impl Plan {
             policies: action.policies.as_deref(),
             is_broken: action.broken,
             is_ingress: route == Kind::Ingress,
-            has_gateway_steps: matches!(route, Kind::Ingress | Kind::Gateway),
+            has_gateway_steps: GatewayPlan::applies_to(route),
         };
         let plan = inputs.plan(options);
         (plan != *PLAIN).then(|| intern(plan))
@@ -137,6 +137,11 @@ pub struct GatewayPlan {
 }
 
 impl GatewayPlan {
+    /// Whether routes of this kind run its steps. The rules of a listener have the Gateway as their route.
+    pub(crate) fn applies_to(route: Kind) -> bool {
+        matches!(route, Kind::Ingress | Kind::Gateway)
+    }
+
     pub(crate) fn new(settings: &TrafficSettings) -> Self {
         let filters = &settings.filters;
         let mut admission = Steps::new(Stage::Entry, false);

@@ -38,13 +38,9 @@ impl Table {
         self.parameters(gateway)?.traffic.as_deref()
     }
 
-    /// The Gateway's steps for a route's requests. The rules of a listener have the Gateway as their route.
+    /// The Gateway's steps for a route's requests.
     pub fn gateway_plan(&self, gateway: &Key, route: &Key) -> Option<&GatewayPlan> {
-        if matches!(route.kind, Kind::Ingress | Kind::Gateway) {
-            self.gateways.get(gateway)?.plan.as_deref()
-        } else {
-            None
-        }
+        if GatewayPlan::applies_to(route.kind) { self.gateways.get(gateway)?.plan.as_deref() } else { None }
     }
 
     /// The first pod by name that runs as a service account and has an address of its own, with that address.
