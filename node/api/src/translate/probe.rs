@@ -44,19 +44,22 @@ pub(super) fn decode<'a, T: DeserializeOwned>(
     value: &'a Value,
     at: &str,
 ) -> (Result<T, Failure>, Vec<UnknownField<'a>>) {
-    let record = Record { unknown: Some(RefCell::default()), error_path: OnceCell::new() };
+    let record = Record { is_manifest: true, ..Record::default() };
     let decoded = record.decode(value, at);
-    (decoded, record.unknown.unwrap_or_default().into_inner())
+    (decoded, record.unknown.into_inner())
 }
 
-/// Decodes a whole object without looking for unknown fields.
+/// Decodes an object from an API server, whose version may have more fields.
 pub(super) fn decode_known<T: DeserializeOwned>(value: &Value) -> Result<T, Failure> {
-    Record { unknown: None, error_path: OnceCell::new() }.decode(value, "")
+    Record::default().decode(value, "")
 }
 
 /// What decoding finds beside the value.
+#[derive(Default)]
 struct Record<'de> {
-    unknown: Option<RefCell<Vec<UnknownField<'de>>>>,
+    /// The value is as a user wrote it, so it may have misspelled fields and YAML's booleans.
+    is_manifest: bool,
+    unknown: RefCell<Vec<UnknownField<'de>>>,
     error_path: OnceCell<String>,
 }
 
@@ -106,9 +109,14 @@ impl<'de> Probe<'de, '_> {
     }
 
     fn record_unknown_fields(&self, known: &'static [&'static str]) {
-        let Some((unknown, siblings)) = self.record.unknown.as_ref().zip(self.value.as_object()) else { return };
+        let Some(siblings) = self.value.as_object().filter(|_| self.record.is_manifest) else { return };
         for name in siblings.keys().filter(|name| !known.contains(&name.as_str())) {
-            unknown.borrow_mut().push(UnknownField { parent: self.path.to_string(), name, siblings, known });
+            self.record.unknown.borrow_mut().push(UnknownField {
+                parent: self.path.to_string(),
+                name,
+                siblings,
+                known,
+            });
         }
     }
 
@@ -207,7 +215,7 @@ impl<'de> Deserializer<'de> for Probe<'de, '_> {
 
     /// kubectl reads YAML 1.1, which has more spellings of a boolean.
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        match self.value.as_str().map(str::to_ascii_lowercase).as_deref() {
+        match self.value.as_str().filter(|_| self.record.is_manifest).map(str::to_ascii_lowercase).as_deref() {
             Some("y" | "yes" | "on") => visitor.visit_bool(true),
             Some("n" | "no" | "off") => visitor.visit_bool(false),
             _ => self.value.deserialize_bool(visitor),
