@@ -33,7 +33,7 @@ impl Received {
         self.0.lock().unwrap().clone()
     }
 
-    /// Starts a pod that responds with 200, or with 503 if it is asked for the page of that error.
+    /// Starts a pod that responds with 200, or with 401 or 503 if it is asked for the page of that error.
     fn pod(&self) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
@@ -43,8 +43,9 @@ impl Received {
                 let head = BufReader::new(&stream).lines().map_while(Result::ok).take_while(|line| !line.is_empty());
                 let head: String = head.map(|line| line.to_lowercase() + "\n").collect();
                 received.0.lock().unwrap().push_str(&head);
-                let status = if head.contains("x-code: 503") { "503 Unavailable" } else { "200 OK" };
-                let response = format!("HTTP/1.1 {status}\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
+                let status =
+                    [401, 503].into_iter().find(|code| head.contains(&format!("x-code: {code}"))).unwrap_or(200);
+                let response = format!("HTTP/1.1 {status} Done\r\nconnection: close\r\ncontent-length: 0\r\n\r\n");
                 let _ = stream.write_all(response.as_bytes());
             }
         });
@@ -297,6 +298,11 @@ fn explain_gives_a_direct_response_no_error_page() {
     let site =
         Site::start(56, &["custom-http-errors: '503'", "default-backend: other"], "directResponse: {status: 503}");
     site.assert_both_give(503, &[]);
+}
+
+#[test]
+fn explain_shows_a_refusal_that_gets_an_error_page() {
+    Site::start(237, &["custom-http-errors: '401'", "default-backend: other"], API_KEYS).assert_both_give(401, &[]);
 }
 
 #[test]

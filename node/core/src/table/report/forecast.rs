@@ -92,7 +92,7 @@ impl RoutedRequest<'_> {
             progress: Progress::default(),
             possible: Vec::new(),
         };
-        let reply = prediction.serve().err().and_then(|reply| {
+        let reply = prediction.serve().err().map(|reply| {
             prediction.consider_browser(&reply);
             prediction.after_error_pages(reply)
         });
@@ -178,20 +178,21 @@ impl Request for Prediction<'_> {
 
 impl<'a> Prediction<'a> {
     pub(super) fn may_get(&mut self, reply: LocalReply, condition: impl Into<String>) {
-        let Some(reply) = self.after_error_pages(reply) else { return };
+        let reply = self.after_error_pages(reply);
         let possible = PossibleReply { reply, condition: condition.into(), percent: None };
         if !self.possible.contains(&possible) {
             self.possible.push(possible);
         }
     }
 
-    /// What the client gets for a reply of the current step. Returns `None` for a page, which comes from a pod.
-    fn after_error_pages(&self, reply: LocalReply) -> Option<Reply> {
+    /// What the client gets for a reply of the current step. An error backend is expected to repeat the status.
+    fn after_error_pages(&self, reply: LocalReply) -> Reply {
         let RoutedRequest { table, matched, .. } = self.request;
         match self.progress.page(matched.action, self, reply.status.as_u16(), ErrorResponse::Local(reply.reason)) {
-            Some(Page::Response(_)) if table.error_backend(matched.action).is_some() => None,
-            Some(Page::Response(_)) => Some(summary(local_reply::NO_ERROR_PAGE)),
-            Some(Page::Body(_)) | None => Some(summary(reply)),
+            Some(Page::Response(_)) if table.error_backend(matched.action).is_none() => {
+                summary(local_reply::NO_ERROR_PAGE)
+            }
+            _ => summary(reply),
         }
     }
 
@@ -234,10 +235,10 @@ impl<'a> Prediction<'a> {
         }
         let (_, heaviest) = results.iter().max_by_key(|(backend, _)| backend.weight).ok_or(local_reply::NO_BACKEND)?;
         let result = if results.iter().any(|(_, result)| result.is_ok()) { Ok(()) } else { heaviest.clone() };
-        let shown = result.clone().err().and_then(|reply| self.after_error_pages(reply));
+        let shown = result.clone().err().map(|reply| self.after_error_pages(reply));
         let total: f64 = results.iter().map(|(backend, _)| f64::from(backend.weight)).sum();
         for (backend, other) in results {
-            let other = other.err().and_then(|reply| self.after_error_pages(reply));
+            let other = other.err().map(|reply| self.after_error_pages(reply));
             let Some(reply) = other.filter(|_| other != shown) else { continue };
             let condition = format!("if the backend {} is chosen", backend.target.reference());
             let percent = Some(100.0 * f64::from(backend.weight) / total);
