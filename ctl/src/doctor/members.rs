@@ -54,34 +54,34 @@ pub(super) fn versions(peer: &Peer) -> Check {
     for member in peer.members.iter().filter(|member| !peer::is_unreachable(member)) {
         nodes.entry(&member.version).or_default().push(&member.node);
     }
-    let builds_where = |is_listed: &dyn Fn(Build<'_>) -> bool| -> Vec<String> {
-        let builds = nodes.iter().map(|(version, nodes)| (Build::parse(version), nodes));
-        builds
-            .filter(|(build, _)| is_listed(*build))
-            .map(|(build, nodes)| format!("{build} on {}", few(nodes)))
-            .collect()
-    };
-    let peers_differ = nodes.len() > 1;
-    Check::new(report::VERSIONS)
-        .passes(format!("meshctl and all peers are version {OWN_VERSION}"))
-        .problem(
+    let builds = Vec::from_iter(nodes.iter().map(|(version, nodes)| (Build::parse(version), few(nodes))));
+    let mut details = Vec::from_iter(builds.iter().map(|(build, nodes)| format!("{build} on {nodes}")));
+    let check = Check::new(report::VERSIONS).passes(format!("meshctl and all peers are version {OWN_VERSION}"));
+    let check = if builds.len() > 1 {
+        let advice = "Different versions work together. Finish the upgrade, so that all peers have the same features. \
+                      Release 0.2.0 reports itself as 0.1.0.";
+        check.problem(Status::Warning, "the peers run different builds", details, advice)
+    } else {
+        if builds.iter().all(|(build, _)| build.version == OWN_VERSION) {
+            details.clear();
+        }
+        let summary = format!("meshctl is version {OWN_VERSION}, unlike the peers");
+        check.problem(
             Status::Warning,
-            "the peers run different builds",
-            builds_where(&|_| peers_differ),
-            "Different versions work together. Finish the upgrade, so that all peers have the same features.",
-        )
-        .problem(
-            Status::Warning,
-            "peers run a program that is not optimized",
-            builds_where(&|build| build.is_unoptimized()),
-            format!("It needs several times the CPU. {OPTIMIZE_ADVICE}"),
-        )
-        .problem(
-            Status::Warning,
-            format!("meshctl is version {OWN_VERSION}, unlike the peers"),
-            builds_where(&|build| !peers_differ && build.version != OWN_VERSION),
+            summary,
+            details,
             "Use the meshctl of the peers' version. Their image contains it.",
         )
+    };
+    let unoptimized = builds.iter().filter(|(build, _)| build.is_unoptimized());
+    check.problem(
+        Status::Warning,
+        "peers run a program that is not optimized",
+        unoptimized
+            .map(|(build, nodes)| format!("the profile {} on {nodes}", build.profile.unwrap_or_default()))
+            .collect(),
+        format!("A program that is not optimized needs several times the CPU. {OPTIMIZE_ADVICE}"),
+    )
 }
 
 fn order(head: Option<HeadId>) -> (u64, u64) {

@@ -43,7 +43,7 @@ fn peers_that_are_not_optimized_or_of_different_commits_get_a_warning() {
     assert_eq!(doctor(["aaaa.release", "aaaa.release", "bbbb.release"]).problems(), ["versions warning"]);
     let report = doctor(["aaaa.quick"; 3]);
     assert_eq!(report.problems(), ["versions warning"]);
-    assert!(report.details("versions")[0].contains("(commit aaaa, profile quick, not optimized) on node-a"));
+    assert!(report.details("versions")[0].contains("the profile quick on node-a"));
 }
 
 #[test]

@@ -287,7 +287,7 @@ fn decode<T: DeserializeOwned>(value: Value, check: &mut Checker) -> Option<T> {
             let message = match secret {
                 // The decoder's message might quote secret data.
                 true => "has the wrong type, or is not base64".to_owned(),
-                false => error.inner().to_string(),
+                false => error.message(),
             };
             check.refuse(code::TYPE, error.path(), message);
             None

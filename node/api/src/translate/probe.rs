@@ -10,6 +10,9 @@ use serde::de::value::BorrowedStrDeserializer;
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Expected, Unexpected, Visitor};
 use serde_json::{Error, Map, Value};
 
+/// Separates the two halves of serde's message for a value of the wrong type.
+const EXPECTED: &str = ", expected ";
+
 /// A value of the wrong type.
 pub(super) struct Failure {
     path: String,
@@ -23,8 +26,25 @@ impl Failure {
     }
 
     /// What is wrong. It may quote the value.
-    pub(super) fn inner(&self) -> &Error {
-        &self.error
+    pub(super) fn message(&self) -> String {
+        let message = self.error.to_string();
+        match message.rsplit_once(EXPECTED).zip(self.expected()) {
+            Some(((found, _), expected)) => format!("{found}{EXPECTED}{expected}"),
+            None => message,
+        }
+    }
+
+    /// What the value must be, in the terms of YAML instead of Rust's. serde gives it only as text.
+    pub(super) fn expected(&self) -> Option<&'static str> {
+        let message = self.error.to_string();
+        match message.rsplit_once(EXPECTED)?.1 {
+            "a string" => Some("a string: put it in quotes"),
+            "a sequence" => Some("a list"),
+            "a boolean" => Some("true or false"),
+            "i64" => Some("a whole number without quotes"),
+            "i32" => Some("a whole number of at most 32 bits, without quotes"),
+            other => (other == "a map" || other.starts_with("struct ")).then_some("a mapping"),
+        }
     }
 }
 

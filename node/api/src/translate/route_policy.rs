@@ -106,14 +106,7 @@ fn reject_unknown(field: &UnknownField<'_>, check: &mut Checker) {
 
 /// Reports a value of the wrong type without quoting it, because it may be a secret in the wrong place.
 fn reject_type(failure: &Failure, check: &mut Checker) {
-    let message = failure.inner().to_string();
-    let expected = match message.rsplit_once(", expected ").map_or("", |(_, expected)| expected) {
-        "a string" => "a string: put it in quotes",
-        "a sequence" => "a list",
-        "a boolean" => "true or false",
-        "i64" => "a whole number without quotes",
-        _ => "a mapping",
-    };
+    let expected = failure.expected().unwrap_or("a mapping");
     check.refuse(code::TYPE, failure.path(), format!("must be {expected}"));
 }
 

@@ -229,7 +229,11 @@ fn backends_and_timeouts() {
 fn a_wrong_type_is_named_by_its_path() {
     let translated = route(json!({"backendRefs": [{"name": "s", "port": "http"}]}));
     refused(&translated, &[("MG0010", "spec.rules[0].backendRefs[0].port")]);
-    assert!(translated.findings[0].message.contains("invalid type: string \"http\""), "{:?}", translated.findings);
+    assert!(
+        translated.findings[0].message.contains("invalid type: string \"http\", expected a whole number"),
+        "{:?}",
+        translated.findings
+    );
 }
 
 #[test]
