@@ -2,4 +2,3 @@
 
 pub(crate) mod class_defaults;
 pub(crate) mod rollback;
-mod unwind_safe;

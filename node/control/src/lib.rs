@@ -22,6 +22,7 @@ mod secrets;
 mod session;
 pub mod source;
 pub mod status_store;
+mod unwind_safe;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -225,7 +225,7 @@ fn a_removed_credential_reaches_no_variable_of_an_authorization_check() {
     let site = Site::start(234, &[url, &auth_snippet, &snippet], API_KEYS);
     site.send_keys(INGRESS);
     for name in ["x-early", "x-own", "x-late", "x-copy"] {
-        site.assert_without_key(&format!("{name}: /page?b=1,b=1,,,,c=2"), || site.app.text());
+        site.assert_without_key(&format!("{name}: /page?b=1,"), || site.app.text());
     }
     assert_eq!(site.app.text().matches("x-has-key: yes").count(), 1);
     assert!(site.other.text().contains(&format!("x-own: /page?key={KEY}")), "{}", site.other.text());

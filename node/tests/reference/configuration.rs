@@ -8,8 +8,8 @@ use crate::source;
 
 const ADDRESSES: &str = "/kubernetes/gatewayAddresses";
 
-/// Variables that only debug builds read, to inject faults in tests.
-const TEST_VARIABLES: [&str; 2] = ["MESHGATE_DEADLY", "MESHGATE_STALL"];
+/// Variables that only the build reads, and those with which tests inject faults into debug builds.
+const NOT_SETTINGS: [&str; 3] = ["MESHGATE_COMMIT", "MESHGATE_DEADLY", "MESHGATE_STALL"];
 
 /// A file that has every section, and in them only the required keys.
 fn minimal_file(mode: &str) -> Value {
@@ -122,7 +122,7 @@ fn the_page_matches_the_keys_flags_and_variables() {
     page.assert_current();
 
     let code = source::read_all("node").concat();
-    let variables = source::identifiers(&code, "MESHGATE_").filter(|name| !TEST_VARIABLES.contains(name));
+    let variables = source::identifiers(&code, "MESHGATE_").filter(|name| !NOT_SETTINGS.contains(name));
     let words = page.text.split(|c: char| !c.is_ascii_uppercase() && c != '_');
     assert_same("environment variables", words.filter(|word| word.starts_with("MESHGATE_")), variables);
 }

@@ -12,6 +12,7 @@ use opentelemetry_sdk::trace::SpanData;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
+use prometheus_client::registry::Registry;
 use prost::Message as _;
 use tokio::sync::Notify;
 
@@ -39,7 +40,7 @@ pub(super) struct SpanQueue {
     batches: Mutex<HashMap<Option<Key>, Batch>>,
     /// Notified when a batch reaches [`FULL_BATCH`] spans.
     pub filled: Notify,
-    pub lost: Family<[(&'static str, &'static str); 1], Counter>,
+    lost: Family<[(&'static str, &'static str); 1], Counter>,
 }
 
 /// The spans for one collector.
@@ -52,6 +53,12 @@ pub(crate) struct Batch {
 impl SpanQueue {
     pub(super) fn new(limits: QueueLimits) -> Self {
         SpanQueue { limits, batches: Mutex::default(), filled: Notify::new(), lost: Family::default() }
+    }
+
+    /// Exports the losses, if this is the queue for the collectors of policies.
+    pub(super) fn register_for_policies(&self, registry: &mut Registry) {
+        let help = "Spans that did not reach the collector of an XTelemetryPolicy, by reason";
+        registry.register("meshgate_policy_spans_lost", help, self.lost.clone());
     }
 
     /// Queues a span, or counts it as lost.

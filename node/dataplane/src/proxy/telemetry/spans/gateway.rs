@@ -53,8 +53,7 @@ impl Default for GatewaySpans {
 impl GatewaySpans {
     /// Registers the metrics.
     pub fn register(&self, registry: &mut Registry) {
-        let help = "Spans that did not reach the collector of an XTelemetryPolicy, by reason";
-        registry.register("meshgate_policy_spans_lost", help, self.queue.lost.clone());
+        self.queue.register_for_policies(registry);
     }
 
     /// Starts a span as [`Spans::begin`] does, with the policy's settings. `peer` has the default sampling rate.
