@@ -12,6 +12,7 @@ use std::time::Instant;
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use meshgate_testkit::manifests::gateway_class;
 use parking_lot::Mutex;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use serde_json::json;
@@ -238,9 +239,11 @@ fn loopback_needs_the_operators_permission_even_after_a_redirect() {
     assert_eq!(other.connections.load(Ordering::SeqCst), 0);
 
     let access = "spec: {externalBackends: {enabled: true, allowedRanges: [127.125.0.10/32]}}";
-    let reference = "group: meshgate.dev, kind: GatewayParameters, namespace: default, name: defaults";
+    let mut class = gateway_class();
+    class["spec"]["parametersRef"] =
+        json!({"group": "meshgate.dev", "kind": "GatewayParameters", "namespace": "default", "name": "defaults"});
     let text = fs::read_to_string(folder.join("source/all.yaml")).unwrap();
-    let text = text.replace("gateway-controller}", &format!("gateway-controller, parametersRef: {{{reference}}}}}"));
+    let text = text.replace(&gateway_class().to_string(), &class.to_string());
     fs::write(folder.join("new"), format!("{text}---\n{}", manifest("GatewayParameters", "defaults", access))).unwrap();
     fs::rename(folder.join("new"), folder.join("source/all.yaml")).unwrap();
     wait_until_admitted(&peer, "/direct", &provider.token(1));

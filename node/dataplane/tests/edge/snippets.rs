@@ -218,7 +218,8 @@ async fn a_return_with_a_text_gets_no_error_page() {
     let annotations = [("configuration-snippet", snippet), ("custom-http-errors", "403"), ("default-backend", "a")];
     let (mesh, address) =
         serve(vec![ingress("default/a", "a.test", &["/"], "a", &annotations)], &[("a", a.address)]).await;
-    expect(&mesh, address, &[("/text", 403), ("/plain", 200)]).await;
+    expect(&mesh, address, &[("/text", 403)]).await;
+    assert_eq!(get(address, "http://a.test/plain").await.status, 200, "the error backend sets the status");
     assert_eq!(get(address, "http://a.test/text").await.text(), "go away");
     mesh.stop().await;
 }
