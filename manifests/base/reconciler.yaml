@@ -19,6 +19,8 @@ spec:
       labels:
         app.kubernetes.io/name: meshgate-reconciler
         app.kubernetes.io/part-of: meshgate
+        # Tells rollback-guard.yaml that this reconciler is newer than 0.2.0.
+        meshgate.dev/access-rules: "true"
     spec:
       serviceAccountName: meshgate-reconciler
       priorityClassName: meshgate

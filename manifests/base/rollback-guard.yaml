@@ -1,12 +1,14 @@
 # Under an older CRD, the API server drops the fields that it lacks, and their restrictions with them. This refuses such a
-# CRD while the leader reports that those fields are in use.
+# CRD until the user deletes the binding, as a step of docs/guides/upgrade.md. The next upgrade creates it again.
+#
+# It cannot read the stored epoch instead. Once the last binding with a ConfigMap as its parameter is deleted, the API
+# server stops updating its copy of all ConfigMaps (https://github.com/kubernetes/kubernetes/issues/130887).
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
   name: rollback.meshgate.dev
 spec:
-  failurePolicy: Ignore
-  paramKind: {apiVersion: v1, kind: ConfigMap}
+  failurePolicy: Fail
   matchConstraints:
     resourceRules:
     - apiGroups: [apiextensions.k8s.io]
@@ -15,13 +17,14 @@ spec:
       resources: [customresourcedefinitions]
       resourceNames: [routepolicies.meshgate.dev, gatewayparameters.meshgate.dev]
   variables:
+  - name: oldFields
+    expression: oldObject.spec.versions[0].schema.openAPIV3Schema.properties.spec.properties
   - name: fields
     expression: object.spec.versions[0].schema.openAPIV3Schema.properties.spec.properties
   validations:
-  - expression: >-
-      !params.data.epoch.contains('needs-access-rules') || 'externalAuth' in variables.fields || 'trustedHops' in variables.fields
+  - expression: "['externalAuth', 'trustedHops'].all(field, field in variables.fields || !(field in variables.oldFields))"
     message: >-
-      this CRD lacks fields that restrict access to routes. Remove them from your RoutePolicies and GatewayParameters first; see
+      this CRD lacks fields that restrict access to routes, so it could open them. To roll back, follow "From and to 0.2.0" in
       docs/guides/upgrade.md
 ---
 apiVersion: admissionregistration.k8s.io/v1
@@ -31,28 +34,35 @@ metadata:
 spec:
   policyName: rollback.meshgate.dev
   validationActions: [Deny]
-  paramRef: {name: meshgate-epoch, namespace: meshgate-system, parameterNotFoundAction: Allow}
 ---
-# A leader of 0.2.0 would ignore these fields, and serve routes without their restrictions. This refuses them until a newer
-# one leads.
+# A leader of 0.2.0 would ignore these fields, and serve routes without their restrictions. This refuses them while a
+# reconciler's pod lacks the label that newer manifests give it.
+#
+# Pods are safe from the bug above, because the API server watches them for its own use and never stops.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
   name: upgrade.meshgate.dev
 spec:
-  failurePolicy: Ignore
-  paramKind: {apiVersion: v1, kind: ConfigMap}
+  failurePolicy: Fail
+  paramKind: {apiVersion: v1, kind: Pod}
   matchConstraints:
     resourceRules:
     - apiGroups: [meshgate.dev]
       apiVersions: ["*"]
       operations: [CREATE, UPDATE]
       resources: [routepolicies, gatewayparameters]
+  matchConditions:
+  - name: has-new-fields
+    expression: has(object.spec) && (has(object.spec.targetSelectors) || has(object.spec.trustedHops))
+  # Undoing a failed rollback applies the same objects again while 0.2.0 runs.
+  - name: changes-spec
+    expression: oldObject == null || !has(oldObject.spec) || !has(object.spec) || object.spec != oldObject.spec
   validations:
-  - expression: "'knows' in params.data || !has(object.spec.targetSelectors) && !has(object.spec.trustedHops)"
-    message: >-
-      targetSelectors and trustedHops need a leading reconciler of meshgate 0.3.0 or later. Finish the upgrade, and apply this
-      again
+  - expression: "'meshgate.dev/access-rules' in params.metadata.labels || params.status.phase in ['Succeeded', 'Failed']"
+    messageExpression: >-
+      'targetSelectors and trustedHops need meshgate 0.3.0 or later, but the reconciler ' + params.metadata.name +
+      ' is older. Finish the upgrade, and apply this again'
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
@@ -61,4 +71,10 @@ metadata:
 spec:
   policyName: upgrade.meshgate.dev
   validationActions: [Deny]
-  paramRef: {name: meshgate-epoch, namespace: meshgate-system, parameterNotFoundAction: Allow}
+  paramRef:
+    namespace: meshgate-system
+    selector:
+      matchLabels:
+        app.kubernetes.io/name: meshgate-reconciler
+    # Without a reconciler, there is no leader to ignore the fields.
+    parameterNotFoundAction: Allow

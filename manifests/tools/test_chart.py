@@ -164,6 +164,21 @@ class Upgrades(unittest.TestCase):
         self.assertEqual([one["metadata"]["annotations"]["helm.sh/resource-policy"] for one in crds], ["keep"] * 3)
         self.assertFalse({one["kind"] for one in objects.values()} & {"Secret", "Namespace"})
 
+    def test_the_admission_policies_fail_closed_and_survive_a_reinstall(self) -> None:
+        objects = chart("--namespace=edge")
+        guards = [one for one in objects.values() if one["kind"].startswith("ValidatingAdmissionPolicy")]
+        self.assertEqual([one["metadata"]["annotations"]["helm.sh/resource-policy"] for one in guards], ["keep"] * 4)
+        rollback = objects["ValidatingAdmissionPolicy/rollback.meshgate.dev"]["spec"]
+        upgrade = objects["ValidatingAdmissionPolicy/upgrade.meshgate.dev"]["spec"]
+        self.assertEqual([rollback["failurePolicy"], upgrade["failurePolicy"]], ["Fail", "Fail"])
+        # base/rollback-guard.yaml says why most kinds of parameter are unsafe.
+        self.assertNotIn("paramKind", rollback)
+        self.assertEqual(upgrade["paramKind"]["kind"], "Pod")
+        reference = objects["ValidatingAdmissionPolicyBinding/upgrade.meshgate.dev"]["spec"]["paramRef"]
+        self.assertEqual(reference["namespace"], "edge")
+        self.assertEqual(reference["selector"], objects[RECONCILER]["spec"]["selector"])
+        self.assertIn("meshgate.dev/access-rules", objects[RECONCILER]["spec"]["template"]["metadata"]["labels"])
+
 
 class Values(unittest.TestCase):
     def test_a_wrong_value_names_its_key(self) -> None:

@@ -17,7 +17,8 @@ spec:
   template:
     metadata:
       {{- $unenrolled := ternary (dict "meshgate.dev/mesh" "off") dict .Values.ambient.enabled }}
-      {{- include "meshgate.podMetadata" (dict "name" "meshgate-reconciler" "values" .Values.reconciler "labels" $unenrolled) | nindent 6 }}
+      {{- $labels := merge (dict "meshgate.dev/access-rules" "true") $unenrolled }}
+      {{- include "meshgate.podMetadata" (dict "name" "meshgate-reconciler" "values" .Values.reconciler "labels" $labels) | nindent 6 }}
     spec:
       serviceAccountName: meshgate-reconciler
       terminationGracePeriodSeconds: 20

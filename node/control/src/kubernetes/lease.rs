@@ -38,10 +38,6 @@ pub const EPOCH: &str = "meshgate-epoch";
 /// ConfigMap key for the process that opened the epoch.
 const LEADER: &str = "leader";
 
-/// A ConfigMap entry that 0.2.0 drops when it takes over. Without it, an admission policy refuses the fields that such a
-/// leader would ignore.
-const KNOWS_ACCESS_RULES: (&str, &str) = ("knows", "access-rules");
-
 /// ConfigMap key for the enrolled namespaces, one per line.
 const ENROLLED: &str = "enrolled";
 
@@ -445,7 +441,7 @@ impl LeaseElection {
     async fn put_epoch(&mut self, over: Versioned<StoredEpoch>, epoch: u64) -> anyhow::Result<()> {
         let metadata = meta(EPOCH, over.version.clone(), BTreeMap::new());
         let marked = self.tenure.needs_marker();
-        let data = [("epoch", &*format_epoch(epoch, marked)), (LEADER, &self.own), KNOWS_ACCESS_RULES]
+        let data = [("epoch", &*format_epoch(epoch, marked)), (LEADER, &self.own)]
             .map(|(key, value)| (key.to_owned(), value.to_owned()));
         let enrolled = self.source.enrolled.lock().clone();
         let lines: String = enrolled.iter().flat_map(|name| [&**name, "\n"]).collect();

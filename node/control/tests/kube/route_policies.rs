@@ -17,6 +17,7 @@ use super::server::{Objects, Server, UP};
 use super::session::{Applied, class, lead, lead_in};
 use super::statuses::{Running, says, until};
 
+const ADMISSION: &str = "/apis/admissionregistration.k8s.io/v1";
 const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 
 /// The experimental kinds with their plurals.
@@ -258,7 +259,6 @@ async fn the_default_policy_of_a_class_outlives_its_parameters_and_the_leader() 
 
 /// A namespace for meshgate, with the admission policies of the manifests.
 async fn guarded_namespace(server: &Server) -> Objects {
-    const ADMISSION: &str = "/apis/admissionregistration.k8s.io/v1";
     let objects = server.namespace("guard").await;
     install_route_policy(&objects).await;
     let manifests =
@@ -271,11 +271,13 @@ async fn guarded_namespace(server: &Server) -> Objects {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 #[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
-async fn a_selector_is_refused_until_a_leader_knows_it() {
+async fn a_selector_is_refused_while_an_older_reconciler_exists() {
     let server = Server::separate("upgrade-guard");
     let objects = guarded_namespace(&server).await;
-    // As 0.2.0 writes it.
-    objects.create("configmaps", lease::EPOCH, json!({"data": {"epoch": "1", "leader": "n1/1"}})).await;
+    // As the manifests of 0.2.0 label it.
+    let labels = json!({"app.kubernetes.io/name": "meshgate-reconciler"});
+    let spec = json!({"containers": [{"name": "meshgate", "image": "meshgate"}]});
+    objects.create("pods", "reconciler", json!({"metadata": {"labels": labels}, "spec": spec})).await;
     let path = format!("/apis/meshgate.dev/v1alpha1/namespaces/{}/routepolicies?dryRun=All", objects.namespace);
     let create = async |targets: &str| {
         let mut spec = json!({"addresses": {"allow": ["10.0.0.0/8"]}, targets: [{"kind": "HTTPRoute"}]});
@@ -294,15 +296,14 @@ async fn a_selector_is_refused_until_a_leader_knows_it() {
     };
     until_refused_is(true).await;
     create("targetRefs").await.unwrap();
-    let mut leader = candidate(&server, server.port, &objects, "a", 0).await;
-    leader.leads(1, Duration::from_secs(10)).await;
+    objects.merge("pods", "reconciler", json!({"metadata": {"labels": {"meshgate.dev/access-rules": "true"}}})).await;
     until_refused_is(false).await;
     create("targetSelectors").await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 #[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
-async fn an_older_crd_is_refused_while_it_would_drop_a_restriction() {
+async fn an_older_crd_is_refused_until_the_binding_is_deleted() {
     let server = Server::separate("rollback-guard");
     let objects = guarded_namespace(&server).await;
     let path = format!("{CRDS}/routepolicies.meshgate.dev?dryRun=All");
@@ -311,16 +312,19 @@ async fn an_older_crd_is_refused_while_it_would_drop_a_restriction() {
     let mut older = current.clone();
     let fields = older.pointer_mut("/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties").unwrap();
     fields.as_object_mut().unwrap().remove("externalAuth");
-    objects.create("configmaps", lease::EPOCH, json!({"data": {"epoch": "1"}})).await;
-    for (epoch, is_refused) in [("2 needs-access-rules (text)", true), ("2 needs-route-policies (text)", false)] {
-        objects.merge("configmaps", lease::EPOCH, json!({"data": {"epoch": epoch}})).await;
+    let until_refused_is = async |is_refused: bool| {
         let give_up = std::time::Instant::now() + Duration::from_secs(60);
         while objects.send("PATCH", &path, older.clone()).await.is_err_and(|it| it.to_string().contains("lacks fields"))
             != is_refused
         {
-            assert!(std::time::Instant::now() < give_up, "with the epoch {epoch}");
+            assert!(std::time::Instant::now() < give_up, "it is refused: {}", !is_refused);
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
-        objects.send("PATCH", &path, current.clone()).await.unwrap();
-    }
+    };
+    until_refused_is(true).await;
+    objects.send("PATCH", &path, current).await.unwrap();
+    let binding = format!("{ADMISSION}/validatingadmissionpolicybindings/rollback.meshgate.dev");
+    objects.send("DELETE", &binding, json!({})).await.unwrap();
+    until_refused_is(false).await;
+    objects.send("PATCH", &path, older).await.unwrap();
 }
