@@ -1,5 +1,8 @@
 """A node: its network, and the meshgate processes on it."""
 
+import contextlib
+import signal
+from collections.abc import Iterator
 from pathlib import Path
 
 from inpod import client
@@ -29,6 +32,14 @@ class Process(process.Process):
     def use(self, program: Path) -> None:
         """From its next start on, runs another meshgate binary, whose file must have that name too."""
         self.command = [str(program) if word.endswith("/meshgate") else word for word in self.command]
+
+    @contextlib.contextmanager
+    def stopped(self) -> Iterator[None]:
+        self.signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            self.signal(signal.SIGCONT)
 
     def anonymous_kib(self) -> int:
         return int((self.proc / "smaps_rollup").read_text().split("Anonymous:")[1].split()[0])

@@ -116,6 +116,25 @@ def udp_bursts(run: Run) -> None:
 
 
 @check()
+def udp_stalled_removal(run: Run) -> None:
+    """A removed pod's last datagrams arrive although its peer was stalled."""
+    cluster, far = run.cluster, run.pods["vault/far"]
+    source = cluster.add_pod("vault/job", cluster.nodes[0])
+    cluster.apply()
+    run.becomes("the new pod", direct(source, far), "encrypted")
+    with pair(run, source.netns, far, 4) as opened, pair(run, source.netns, far, 4) as new:
+        echo(*opened)
+        with source.node.peer.stopped():
+            sent = [send_burst(ours, 10) for ours, _ in (opened, new)]
+            cluster.delete_pod(source)
+            cluster.publish()
+            time.sleep(1.5)
+        run.broke("stalled the client's peer for 1.5 s while its pod was removed")
+        must_arrive(run, "the burst of an open flow", sent[0], opened[1])
+        must_arrive(run, "the burst of a new flow", sent[1], new[1])
+
+
+@check()
 def udp_ports(run: Run) -> None:
     """A flow keeps its source port and takes no port in either pod, and a closed port refuses."""
     empty = run.cluster.add_service("vault/empty", [])

@@ -198,14 +198,11 @@ def early_reset(run: Run) -> None:
             near.connect_ex((target.address, target.port))
             near.settimeout(run.timeout)
             run.cluster.wait("the peer connects", lambda: not server.netns.run("ss", "-Htn", "state", "syn-sent", f"dport = :{target.port}"))
-            server.node.peer.signal(signal.SIGSTOP)
-            try:
+            with server.node.peer.stopped():
                 listener.accept()[0].close()
                 transfer = Transfer(str(server), listener.accept()[0], near)
                 transfer.send(100)
                 transfer.reset()
-            finally:
-                server.node.peer.signal(signal.SIGCONT)
             fixture.must_deliver("while the peer is paused", [transfer], "reset")
 
 

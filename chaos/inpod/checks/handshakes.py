@@ -3,7 +3,6 @@
 import contextlib
 import errno
 import platform
-import signal
 import socket
 import struct
 import threading
@@ -161,8 +160,7 @@ def late_verdict(run: Run) -> None:
         stack.callback(node.netns.nft, "add table inet slow\ndelete table inet slow")
         with contextlib.ExitStack() as stalled:
             for process in (node.peer, node.helper):
-                process.signal(signal.SIGSTOP)
-                stalled.callback(process.signal, signal.SIGCONT)
+                stalled.enter_context(process.stopped())
             result = pool.submit(handshakes, source, tcp_ports([far]), 20)
             time.sleep(0.5)
             source.netns.nft("flush set inet meshgate_pod alive")

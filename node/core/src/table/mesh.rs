@@ -48,6 +48,11 @@ impl PodSet {
         self.0.same(&other.0)
     }
 
+    /// The pods that a later set lacks. The cost is proportional to the changes between the two.
+    pub fn missing_from(&self, later: &PodSet) -> impl Iterator<Item = (&Key, &Workload)> {
+        self.0.diff(&later.0, |_, _| true).into_iter().filter_map(|(key, pod)| Some((key, workload_of(pod)?)))
+    }
+
     /// The pods on a node, with their keys.
     pub fn on<'p>(&'p self, node: &'p str) -> impl Iterator<Item = (&'p Key, &'p Workload)> {
         self.iter().filter(move |(_, workload)| workload.node == node)

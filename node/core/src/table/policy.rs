@@ -307,7 +307,12 @@ impl Table {
 
     /// Evaluates egress and ingress policies for a connection to a pod. Policies in audit mode are ignored.
     pub fn judge(&self, flow: &Flow<'_>) -> PolicyVerdict {
-        self.judge_by(&self.mesh.policies, flow)
+        self.judge_by(&self.mesh.policies, flow, self.client_pod(flow))
+    }
+
+    /// Like [`Table::judge`], for a flow from a pod that has left the table.
+    pub fn judge_removed(&self, flow: &Flow<'_>, client: (&Key, &Workload)) -> PolicyVerdict {
+        self.judge_by(&self.mesh.policies, flow, Some(client))
     }
 
     /// Whether any policy is in audit mode.
@@ -318,12 +323,21 @@ impl Table {
 
     /// The verdict that [`Table::judge`] would reach if the policies in audit mode were enforced too.
     pub fn audit(&self, flow: &Flow<'_>) -> PolicyVerdict {
-        self.judge_by(&self.mesh.audited, flow)
+        self.judge_by(&self.mesh.audited, flow, self.client_pod(flow))
     }
 
-    fn judge_by(&self, policies: &Policies, flow: &Flow<'_>) -> PolicyVerdict {
+    fn client_pod(&self, flow: &Flow<'_>) -> Option<KeyedWorkload<'_>> {
+        let Origin::Client(address) = flow.origin else { return None };
+        self.workload(address)
+    }
+
+    fn judge_by(&self, policies: &Policies, flow: &Flow<'_>, client: Option<KeyedWorkload<'_>>) -> PolicyVerdict {
+        let evaluate = |called| match self.evaluate_egress(policies, flow, client, called) {
+            Err(denial) => PolicyVerdict::Denied(denial),
+            Ok(()) => self.evaluate_ingress(policies, flow, client, called),
+        };
         if let Some(pod) = self.workload(flow.to.ip()) {
-            return self.evaluate_policies(policies, flow, Destination::Pod(pod));
+            return evaluate(Destination::Pod(pod));
         }
         // Anyone who can write EndpointSlices can name any pod at this address. So the verdicts for all named pods are
         // combined, and one cannot lift another's restrictions. If a named host-network pod does run on the node, pods
@@ -334,17 +348,7 @@ impl Table {
         let runs_there = |called: &Destination<'_>| matches!(called, Destination::HostNetwork((_, pod)) if flow.node == Some(&pod.node));
         let known = named.iter().any(runs_there);
         let counted = named.into_iter().filter(|called| !known || runs_there(called));
-        let verdicts = counted.map(|called| self.evaluate_policies(policies, flow, called));
-        verdicts
-            .reduce(PolicyVerdict::and)
-            .unwrap_or_else(|| self.evaluate_policies(policies, flow, Destination::Other))
-    }
-
-    fn evaluate_policies(&self, policies: &Policies, flow: &Flow<'_>, called: Destination<'_>) -> PolicyVerdict {
-        match self.evaluate_egress(policies, flow, called) {
-            Err(denial) => PolicyVerdict::Denied(denial),
-            Ok(()) => self.evaluate_ingress(policies, flow, called),
-        }
+        counted.map(evaluate).reduce(PolicyVerdict::and).unwrap_or_else(|| evaluate(Destination::Other))
     }
 
     /// Classifies a pod that an EndpointSlice names at an address that no pod owns.
@@ -359,12 +363,17 @@ impl Table {
     }
 
     /// Evaluates the client's egress policies.
-    fn evaluate_egress(&self, policies: &Policies, flow: &Flow<'_>, called: Destination<'_>) -> Result<(), Denial> {
-        let Origin::Client(address) = flow.origin else { return Ok(()) };
-        if policies.counts.egress == 0 {
+    fn evaluate_egress(
+        &self,
+        policies: &Policies,
+        flow: &Flow<'_>,
+        client: Option<KeyedWorkload<'_>>,
+        called: Destination<'_>,
+    ) -> Result<(), Denial> {
+        if policies.counts.egress == 0 || !matches!(flow.origin, Origin::Client(_)) {
             return Ok(());
         }
-        let Some(client) = self.workload(address) else { return Err(Denial::UnknownClient) };
+        let client = client.ok_or(Denial::UnknownClient)?;
         // If a slice names a pod at an address that the pod does not have (yet), treat the pod as not yet published.
         let has = |(_, pod): &(_, &Workload)| pod.addresses.contains(&flow.to.ip());
         let (pod, is_new) = match called {
@@ -384,13 +393,19 @@ impl Table {
     }
 
     /// Evaluates the destination pod's ingress and authorization policies.
-    fn evaluate_ingress(&self, policies: &Policies, flow: &Flow<'_>, called: Destination<'_>) -> PolicyVerdict {
+    fn evaluate_ingress(
+        &self,
+        policies: &Policies,
+        flow: &Flow<'_>,
+        client_pod: Option<KeyedWorkload<'_>>,
+        called: Destination<'_>,
+    ) -> PolicyVerdict {
         let runs_on = match called {
             Destination::Pod((_, pod)) | Destination::HostNetwork((_, pod)) => Some(pod.node.as_str()),
             Destination::New(_) | Destination::Other => flow.node,
         };
         let client = match flow.origin {
-            Origin::Client(address) => Some(self.party(address)),
+            Origin::Client(address) => Some(ConnectionSide { address, pod: client_pod }),
             // A node may always reach its own pods.
             Origin::Node(node, address) => (runs_on != Some(node)).then_some(ConnectionSide { address, pod: None }),
             Origin::Gateways(_) => None,
@@ -414,7 +429,7 @@ impl Table {
             AuthorizationTarget::Pods(selector) => selector.selects(&pod.1.labels),
             AuthorizationTarget::Gateways(_) => false,
         };
-        let is_source = |source: &AuthorizationSource| self.is_source(source, flow.origin);
+        let is_source = |source: &AuthorizationSource| is_source(source, flow.origin, client_pod);
         let verdict = policies.authorize(&pod.0.namespace, is_target, is_source, flow.to.port());
         if verdict == PolicyVerdict::Allowed
             && self.bypasses_service_routes(flow, pod.0)
@@ -453,23 +468,16 @@ impl Table {
     pub fn audit_entering(&self, gateway: &Key, port: u16) -> PolicyVerdict {
         self.mesh.audited.authorize_entering(gateway, port)
     }
+}
 
-    fn party(&self, address: IpAddr) -> ConnectionSide<'_> {
-        ConnectionSide { address, pod: self.workload(address) }
-    }
-
-    fn is_source(&self, source: &AuthorizationSource, origin: Origin<'_>) -> bool {
-        let named = |known: &Option<String>, name: &str| known.as_deref().is_none_or(|known| known == name);
-        match (source, origin) {
-            (AuthorizationSource::ServiceAccount(namespace, account), Origin::Client(address)) => {
-                self.workload(address).is_some_and(|(pod, workload)| {
-                    *pod.namespace == **namespace && named(account, &workload.service_account)
-                })
-            }
-            (AuthorizationSource::Gateway(namespace, name), Origin::Gateways(any)) => {
-                any.iter().any(|gateway| *gateway.namespace == **namespace && named(name, &gateway.name))
-            }
-            _ => false,
+fn is_source(source: &AuthorizationSource, origin: Origin<'_>, client: Option<KeyedWorkload<'_>>) -> bool {
+    let named = |known: &Option<String>, name: &str| known.as_deref().is_none_or(|known| known == name);
+    match (source, origin) {
+        (AuthorizationSource::ServiceAccount(namespace, account), Origin::Client(_)) => client
+            .is_some_and(|(pod, workload)| *pod.namespace == **namespace && named(account, &workload.service_account)),
+        (AuthorizationSource::Gateway(namespace, name), Origin::Gateways(any)) => {
+            any.iter().any(|gateway| *gateway.namespace == **namespace && named(name, &gateway.name))
         }
+        _ => false,
     }
 }

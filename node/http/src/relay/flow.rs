@@ -9,6 +9,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
@@ -27,8 +28,11 @@ pub const MAX_FLOW_DATAGRAMS: usize = MAX_FLOW_BYTES / OVERHEAD;
 /// The largest UDP datagram.
 const MAX_DATAGRAM: usize = 65_535;
 
-/// How long a flow outlives a pod, so that the datagrams on their way arrive.
-const LAST_DATAGRAMS: Duration = Duration::from_secs(1);
+/// How long a flow outlives its client's pod, whose last datagrams may wait for a busy peer.
+pub const LAST_DATAGRAMS: Duration = Duration::from_secs(5);
+
+/// How long a flow outlives its server's pod, so that the replies on their way arrive.
+const LAST_REPLIES: Duration = Duration::from_secs(1);
 
 thread_local! {
     static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; MAX_DATAGRAM].into_boxed_slice());
@@ -52,11 +56,13 @@ pub async fn datagrams(socket: &UdpSocket) -> io::Result<()> {
 
 /// Resolves when an event ends a flow. It must be one that cannot reach the next pod at the same address.
 pub async fn flow_interrupted(mut events: Interruptions) {
-    while poll_fn(|cx| events.take(cx).map_or(Poll::Pending, Poll::Ready)).await != Interruption::Denied {
-        events.add(async {
-            tokio::time::sleep(LAST_DATAGRAMS).await;
-            Interruption::Denied
-        });
+    loop {
+        let linger = match poll_fn(|cx| events.take(cx).map_or(Poll::Pending, Poll::Ready)).await {
+            Interruption::Denied => return,
+            Interruption::ClientLeft => LAST_DATAGRAMS,
+            Interruption::PodLeft => LAST_REPLIES,
+        };
+        events.add(tokio::time::sleep(linger).map(|()| Interruption::Denied));
     }
 }
 

@@ -3,13 +3,13 @@
 use std::future::Future;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use meshgate_core::snapshot::{AppProtocol, MeshMode, SnapshotId, Transport};
-use meshgate_core::table::{Denial, LocalEndpointState as Known, PolicyVerdict};
+use meshgate_core::table::{self, Denial, LocalEndpointState as Known, PolicyVerdict};
 use meshgate_http::relay::{Flow, PodStream, ResetOnDrop, SocketFlow};
 use meshgate_identity::{Account, NodeName};
 use meshgate_runtime::timer::{CoarseTimer, within};
@@ -24,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 use super::authorization::{InboundAuthorizer, InboundStream};
 use super::metrics::InboundMetrics;
 use super::pod_request::{Checkout, Connected};
+use super::removed_pods::{RemovedPod, RemovedPods};
 use super::source::{Source, Sources};
 use crate::proxy::filter::oidc;
 use crate::proxy::policy::authorization::{ActiveStream, Initiator, Leg};
@@ -44,6 +45,9 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// that, and a TLS handshake may take longer. A TCP connect times out sooner, so a dead pod is still a refusal.
 const ACCEPT_DELAY: Duration = Duration::from_millis(2200);
 
+/// How long a flow lasts that opens after its client's pod was removed.
+const REMOVED_POD_FLOW: Duration = Duration::from_secs(1);
+
 /// How often idle connections are swept.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -56,6 +60,7 @@ pub(super) struct Host {
     applied: watch::Receiver<SnapshotId>,
     pub pool: Pool,
     sources: Sources,
+    removed: RemovedPods,
     metrics: InboundMetrics,
     pub authorizer: Arc<InboundAuthorizer>,
     /// The timer of the host's thread.
@@ -79,7 +84,8 @@ impl PodHost {
         let local = Arc::new(LocalState::new(Arc::clone(&context)));
         let (pool, timer) = (local.pool.clone(), local.timer.clone());
         let (authorizer, metrics) = Default::default();
-        PodHost(Arc::new(Host { context, applied, pool, sources, authorizer, metrics, timer, local }))
+        let removed = RemovedPods::new(&context.table.load());
+        PodHost(Arc::new(Host { context, applied, pool, sources, removed, authorizer, metrics, timer, local }))
     }
 
     /// Runs until dropped, on the host's thread. Closes idle connections, and ends streams whose source pod has
@@ -95,6 +101,7 @@ impl PodHost {
                     () = host.timer.due(SWEEP_INTERVAL) => host.timer.tick(),
                     changed = applied.changed(), if followed => {
                         host.sources.apply_table(&host.context.table.load());
+                        host.removed.apply_table(&host.context.table.load(), Instant::now());
                         host.authorizer.permits.revoke_denied(&host.context);
                         // Releases the replaced table.
                         host.local.view();
@@ -157,6 +164,14 @@ impl Host {
         peer: &NodeName,
         header: &StreamHeader,
     ) -> Result<Admitted<Option<Box<Inside>>>, StreamRefusal> {
+        let removed = || self.removed.source(&self.context.table.load(), peer, header);
+        if removed().is_some() {
+            // The sender may know of a new pod at that address.
+            self.catch_up(header.chosen_by).await;
+        }
+        if let Some(pod) = removed().filter(|_| self.context.table.load().head() >= header.chosen_by) {
+            return self.admit_removed(&pod, header);
+        }
         self.find_endpoint(header, Host::look_up_udp).await?;
         let source = self.source(peer, header).await?;
         let (verdict, opener) = self.authorize(&source, header, Transport::Udp).await?;
@@ -164,6 +179,32 @@ impl Host {
         let inside = self.inside(&source, header);
         let is_inside = inside.is_some();
         Ok(self.admit(inside, &inbound_stream(&source, header, Transport::Udp), opener, is_inside))
+    }
+
+    /// Admits the last datagrams of a removed pod to an enrolled one, if the policies would allow them from that pod.
+    fn admit_removed(
+        &self,
+        pod: &RemovedPod,
+        header: &StreamHeader,
+    ) -> Result<Admitted<Option<Box<Inside>>>, StreamRefusal> {
+        let ProxyContext { pods, table, node, .. } = &*self.context;
+        let table = table.load();
+        let flow = table::Flow {
+            origin: table::Origin::Client(header.client.ip()),
+            to: header.endpoint,
+            transport: Transport::Udp,
+            node: Some(&node.0),
+            to_own_node: false,
+        };
+        let verdict = table.judge_removed(&flow, (&pod.key, &pod.workload));
+        verdict.of_bytes().map_err(|denial| deny_stream(header, denial))?;
+        let inside = Inside::destination((pods, &table, &node.0), Some(header.client), header.endpoint.ip());
+        let inside = inside.ok_or(StreamRefusal::NotHere)?;
+        // The queued datagrams follow at once, so the flow need not outlive a change of policies.
+        let ended = CancellationToken::new();
+        let timeout = ended.clone();
+        tokio::spawn(tokio::time::sleep(REMOVED_POD_FLOW).map(move |()| timeout.cancel()));
+        Ok(Admitted { pod: Some(inside), ended: Some(ended), held: None })
     }
 
     /// Gets a connection for a request, or at least starts to.
