@@ -4,6 +4,7 @@ import contextlib
 import signal
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 from inpod import objects, server
 from inpod.check import TRANSPORTS, Call, Run, check, direct, machine
@@ -191,7 +192,26 @@ def unreported_for_long(run: Run) -> None:
     start_unreported(run, 40, lose_leader=False)
 
 
-@check(short=False)
+@check()
+def lagging_client(run: Run) -> None:
+    """A strict pod does not start at a machine's address while the peer of the machine's client lags."""
+    caller = run.pods["vault/client"]
+    with machine(run, 245) as host:
+        run.expect("to a machine", direct(caller, host), "plain")
+    with scheduled(run, "vault/early", 1, host.addresses) as pod, ThreadPoolExecutor() as pool:
+        with caller.node.peer.stopped():
+            plugin = pool.submit(pod.run_plugin)
+            time.sleep(1)
+            run.broke("stalled the client's peer for 1 s")
+            run.must("the plugin waits", not plugin.done(), "it has returned")
+        plugin.result()
+        run.eventually("with the peer back, the plugin succeeds", pod.run_plugin)
+        run.wire.forget()
+        run.becomes("calls to it", direct(caller, pod), "encrypted")
+        run.equal("the client's plain packets", run.wire.sent_by({*caller.addresses}), [])
+
+
+@check()
 def unreported_strict(run: Run) -> None:
     """A strict pod does not start at a machine's address before the machine's clients can know of it."""
     caller = run.pods["vault/client"]

@@ -161,7 +161,13 @@ fn forward_handler(
     };
     let others = Arc::new(key_sets::RefreshHandler { leader: admin.context.leader.clone(), others });
     let followers = admin.context.followers.clone();
-    let others = Arc::new(new_pods::Handler::new(admin.context.leader.clone(), followers, ambient, others));
+    let others = Arc::new(new_pods::Handler::new(
+        admin.context.leader.clone(),
+        followers,
+        admin.context.members.clone(),
+        ambient,
+        others,
+    ));
     let others = Arc::new(PodReporter { data_plane: Arc::clone(&admin.context.surroundings), others });
     let others: Arc<dyn ForwardHandler> = Arc::new(NodeReporter { inspector: Arc::clone(&admin.inspector), others });
     match ca {

@@ -17,7 +17,7 @@ use super::types::{Applied, BindError, LiveReport};
 const LIVE_WAIT: Duration = Duration::from_secs(1);
 
 /// Maximum tracked nodes. Beyond that, disconnected followers with the oldest streams are evicted first.
-const MAX_FOLLOWERS: usize = 1024;
+const MAX_FOLLOWERS: usize = 4096;
 
 /// A watcher reads all followers after each change, and each follower acknowledges each edit. With more than
 /// `FEW_FOLLOWERS`, a watcher therefore pauses for `BATCH_EACH` for each follower between two changes.
@@ -93,6 +93,11 @@ impl Followers {
     /// Returns a copy of the current entries.
     pub fn snapshot(&self) -> FollowerMap {
         self.map.borrow().clone()
+    }
+
+    /// Whether a node has acknowledged this head or a later one.
+    pub fn has_applied(&self, node: &NodeName, head: SnapshotId) -> bool {
+        self.map.borrow().get(node).is_some_and(|follower| follower.ack.applied >= head)
     }
 
     /// Returns as soon as `done` holds. Bound it with a timeout.

@@ -9,13 +9,13 @@ use prost::Message;
 
 use super::types::ForwardError;
 
-/// Gives the leader the caller's [`SandboxList`]. The response is empty, and comes once the peers know the result.
+/// Gives the leader the caller's [`SandboxList`]. It responds with the [`LaggingNodes`] once the others know the result.
 pub const REPORT_SANDBOXES: &str = "report_sandboxes";
 /// Asks the leader for its [`CurrentHead`].
 pub const CURRENT_HEAD: &str = "current_head";
 /// Asks a gateway for the [`SandboxList`] of its enrolled pods.
 pub const LIST_SANDBOXES: &str = "list_sandboxes";
-/// Gives a gateway the [`SandboxList`] of the enrolled pods that the caller could not report. The response is empty.
+/// Gives a gateway the [`SandboxList`] of the caller's enrolled pods that it may not know. The response is empty.
 pub const ANNOUNCE_SANDBOXES: &str = "announce_sandboxes";
 
 /// The longest name in Kubernetes.
@@ -31,6 +31,18 @@ pub struct CurrentHead {
     /// Whether it has every enrolled pod that may be running.
     #[prost(bool, tag = "3")]
     pub is_complete: bool,
+}
+
+/// The live gateways that have not confirmed the result of a report.
+#[derive(Message)]
+#[non_exhaustive]
+pub struct LaggingNodes {
+    /// Their names.
+    #[prost(string, repeated, tag = "1")]
+    pub nodes: Vec<String>,
+    /// The leader has the report, but no time to wait for the gateways. The caller should repeat it.
+    #[prost(bool, tag = "2")]
+    pub is_busy: bool,
 }
 
 /// The sandboxes of a node.
@@ -60,6 +72,13 @@ struct SandboxMessage {
     mode: String,
 }
 
+impl LaggingNodes {
+    /// Encodes a response.
+    pub fn to_bytes(nodes: Vec<String>, is_busy: bool) -> Bytes {
+        LaggingNodes { nodes, is_busy }.encode_to_vec().into()
+    }
+}
+
 impl CurrentHead {
     /// Encodes a response.
     pub fn to_bytes(head: SnapshotId, is_complete: bool) -> Bytes {
@@ -72,7 +91,7 @@ impl CurrentHead {
     }
 }
 
-/// Decodes a [`CurrentHead`] or a [`SandboxList`].
+/// Decodes a message of this module.
 ///
 /// # Errors
 /// The body is malformed.

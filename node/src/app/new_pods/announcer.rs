@@ -1,4 +1,4 @@
-//! Tells the other gateways about new pods while the leader cannot.
+//! Tells the other gateways about new pods while the leader cannot, or if they lag behind it.
 //!
 //! They may take a new pod's address for that of a machine or an earlier, unenrolled pod, and would send it plain text.
 
@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tracing::debug;
 
 use super::client::{CALL_TIMEOUT, Client};
-use super::reporter::Outcome;
+use super::reporter::{Outcome, Unconfirmed};
 
 /// The most gateways that are called at once.
 const MAX_CALLS: usize = 64;
@@ -37,12 +37,11 @@ struct Acknowledgement {
 /// The gateways that were told of any pod. One without an acknowledgement may or may not have got the call.
 type Told = HashMap<NodeName, Option<Acknowledgement>>;
 
-/// Announces the sandboxes that the leader lacks, and lets them start once all gateways know. `None` means that it
-/// lacks none.
+/// Announces the unconfirmed pods, and lets them start once all gateways know.
 pub(super) async fn run(
     client: &Client,
     handover: &Handover,
-    mut unreported: watch::Receiver<Option<Vec<Sandbox>>>,
+    mut unconfirmed: watch::Receiver<Option<Unconfirmed>>,
     outcome: &watch::Sender<Outcome>,
 ) {
     let mut members = client.members.clone();
@@ -51,18 +50,18 @@ pub(super) async fn run(
     let started = Instant::now();
     loop {
         handover.active().await;
-        let sandboxes = unreported.borrow_and_update().clone();
+        let pods = unconfirmed.borrow_and_update().clone();
         let is_known_to_all = tokio::select! {
             biased;
-            Ok(()) = unreported.changed() => continue,
-            done = announce(client, sandboxes.as_deref().unwrap_or_default(), &mut told, started) => done,
+            Ok(()) = unconfirmed.changed() => continue,
+            done = announce(client, pods.as_ref(), &mut told, started) => done,
         };
-        let is_announcing = sandboxes.is_some();
-        if let Some(sandboxes) = sandboxes.filter(|_| is_known_to_all) {
-            outcome.send_replace(Outcome { sandboxes, was_delivered: false });
+        let is_announcing = pods.is_some();
+        if let Some(pods) = pods.filter(|_| is_known_to_all) {
+            outcome.send_replace(Outcome { sandboxes: pods.all, was_delivered: pods.lagging.is_some() });
         }
         tokio::select! {
-            Ok(()) = unreported.changed() => {}
+            Ok(()) = unconfirmed.changed() => {}
             // A gateway that has just started lacks the announcement.
             Ok(()) = members.changed(), if is_announcing => {}
             () = tokio::time::sleep(RETRY_INTERVAL), if is_announcing => {}
@@ -71,10 +70,11 @@ pub(super) async fn run(
     }
 }
 
-/// Sends the enrolled sandboxes that the table lacks to each gateway that has another list. An empty list withdraws.
+/// Sends the new pods to each gateway that may lack them or has another list. An empty list withdraws.
 /// Returns whether every running gateway knows of them.
-async fn announce(client: &Client, sandboxes: &[Sandbox], told: &mut Told, started: Instant) -> bool {
-    let unpublished: Arc<[Sandbox]> = sandboxes.iter().filter(|it| is_unpublished(client, it)).cloned().collect();
+async fn announce(client: &Client, pods: Option<&Unconfirmed>, told: &mut Told, started: Instant) -> bool {
+    let unpublished = pods.map(|pods| Arc::clone(&pods.new)).unwrap_or_default();
+    let lagging = pods.and_then(|pods| pods.lagging.as_ref());
     if unpublished.is_empty() && told.is_empty() {
         return true;
     }
@@ -89,7 +89,8 @@ async fn announce(client: &Client, sandboxes: &[Sandbox], told: &mut Told, start
     let can_be_told = |member: &Member| {
         member.alive && client.is_other_gateway(member) && members.supports(member, feature::SANDBOXES)
     };
-    let due = Vec::from_iter(members.nodes().filter(|member| can_be_told(member) && is_outdated(member)));
+    let may_lack = |member: &Member| lagging.is_none_or(|nodes| nodes.contains(&member.facts.node));
+    let due = Vec::from_iter(members.nodes().filter(|it| may_lack(it) && can_be_told(it) && is_outdated(it)));
     told.extend(due.iter().map(|member| (member.facts.node.clone(), None)));
     let body = encode_sandboxes(Some(&unpublished));
     let calls = Vec::from_iter(due.into_iter().map(|member| {
@@ -116,7 +117,9 @@ async fn announce(client: &Client, sandboxes: &[Sandbox], told: &mut Told, start
         told.clear();
         return true;
     }
-    has_reached_all && sees_the_mesh(client, &members, started)
+    let is_alive = |node: &NodeName| members.node(node).is_some_and(|member| member.alive);
+    has_reached_all
+        && lagging.map_or_else(|| sees_the_mesh(client, &members, started), |nodes| nodes.iter().all(is_alive))
 }
 
 /// Whether the gateways that seem dead probably are. It does not hold on a node that has just started, or is cut off.
@@ -127,10 +130,4 @@ fn sees_the_mesh(client: &Client, members: &Members, started: Instant) -> bool {
     let known = others.chain(gateways().map(|member| &member.facts.node)).collect::<HashSet<_>>().len();
     let alive = gateways().filter(|member| member.alive).count();
     known > 0 && alive == known || started.elapsed() >= JOIN_WAIT && 2 * alive >= known
-}
-
-fn is_unpublished(client: &Client, sandbox: &Sandbox) -> bool {
-    let table = client.proxy.table.load();
-    let is_published = |address| table.workload(address).is_some_and(|(pod, _)| *pod == sandbox.pod);
-    sandbox.mode.is_enrolled() && !sandbox.addresses.iter().copied().all(is_published)
 }

@@ -6,19 +6,21 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use meshgate_control::{LeaderHandle, Progress};
+use meshgate_core::snapshot::SnapshotId;
 use meshgate_dataplane::proxy::ProxyContext;
 use meshgate_identity::NodeName;
+use meshgate_replica::gossip::Members;
 use meshgate_replica::replicate::new_pods::{
-    ANNOUNCE_SANDBOXES, CURRENT_HEAD, CurrentHead, LIST_SANDBOXES, REPORT_SANDBOXES, SandboxList, decode,
+    ANNOUNCE_SANDBOXES, CURRENT_HEAD, CurrentHead, LIST_SANDBOXES, LaggingNodes, REPORT_SANDBOXES, SandboxList, decode,
     encode_sandboxes,
 };
 use meshgate_replica::replicate::{Followers, ForwardError, ForwardHandler};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
 use super::client::CALL_TIMEOUT;
 
-/// How long a new pod's start waits for the slowest peer to learn of it.
+/// How long a report waits for the slowest peer. The caller then tells the slower ones itself.
 const SPREAD_WAIT: Duration = Duration::from_millis(250);
 /// The most reports that wait for that, so that a stalled peer does not use up the leader's forwarded calls.
 const MAX_SPREADING: usize = 32;
@@ -28,6 +30,7 @@ const MAX_SPREADING: usize = 32;
 pub(in crate::app) struct Handler {
     leader: Option<LeaderHandle>,
     followers: Followers,
+    members: watch::Receiver<Arc<Members>>,
     /// `None` without the ambient mesh.
     proxy: Option<Arc<ProxyContext>>,
     others: Arc<dyn ForwardHandler>,
@@ -54,10 +57,11 @@ impl Handler {
     pub(in crate::app) fn new(
         leader: Option<LeaderHandle>,
         followers: Followers,
+        members: watch::Receiver<Arc<Members>>,
         proxy: Option<Arc<ProxyContext>>,
         others: Arc<dyn ForwardHandler>,
     ) -> Handler {
-        Handler { leader, followers, proxy, others, spreading: Arc::new(Semaphore::new(MAX_SPREADING)) }
+        Handler { leader, followers, members, proxy, others, spreading: Arc::new(Semaphore::new(MAX_SPREADING)) }
     }
 
     /// `node` is from the caller's certificate.
@@ -68,12 +72,20 @@ impl Handler {
             return Err(not_leading());
         }
         let head = self.progress().await?.head;
-        if let Ok(_permit) = self.spreading.try_acquire() {
-            let spread = self.followers.wait_for(|all| all.values().all(|it| !it.connected || it.ack.applied >= head));
-            // A peer that is slower checks its table before it takes a new address to be outside the mesh.
-            let _ = timeout(SPREAD_WAIT, spread).await;
-        }
-        Ok(Bytes::new())
+        let Ok(_permit) = self.spreading.try_acquire() else { return Ok(LaggingNodes::to_bytes(Vec::new(), true)) };
+        let spread = self.followers.wait_for(|all| all.values().all(|it| !it.connected || it.ack.applied >= head));
+        let _ = timeout(SPREAD_WAIT, spread).await;
+        Ok(LaggingNodes::to_bytes(self.lagging(head), false))
+    }
+
+    fn lagging(&self, head: SnapshotId) -> Vec<String> {
+        let members = self.members.borrow().clone();
+        let has_head = |node: &NodeName| match &self.proxy {
+            Some(proxy) if proxy.node == *node => proxy.table.load().head() >= head,
+            _ => self.followers.has_applied(node, head),
+        };
+        let gateways = members.nodes().filter(|it| it.alive && it.facts.roles.gateway).map(|it| &it.facts.node);
+        gateways.filter(|node| !has_head(node)).map(NodeName::to_string).collect()
     }
 
     fn take_announcement(&self, node: &NodeName, body: Bytes) -> Result<Bytes, ForwardError> {

@@ -17,9 +17,9 @@ use tokio::sync::watch;
 /// Runs a gateway's part until [`Phase::Cut`].
 pub(super) async fn run(client: Client, workloads: Workloads, handover: Handover, drain: Drain) {
     let (sender, outcome) = watch::channel(reporter::Outcome::default());
-    let (unreported, to_announce) = watch::channel(None);
+    let (unconfirmed, to_announce) = watch::channel(None);
     tokio::select! {
-        () = reporter::report(&client, &handover, unreported, &sender) => {}
+        () = reporter::report(&client, &handover, unconfirmed, &sender) => {}
         () = announcer::run(&client, &handover, to_announce, &sender) => {}
         () = reporter::release(&client, &workloads, outcome) => {}
         () = checker::run(&client) => {}

@@ -1,13 +1,14 @@
 //! Reports this node's sandboxes to the leader, and lets each pod start once it is served.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use meshgate_core::snapshot::{Sandbox, SnapshotId};
-use meshgate_identity::{Account, Workloads};
+use meshgate_identity::{Account, NodeName, Workloads};
 use meshgate_replica::replicate::ForwardError;
-use meshgate_replica::replicate::new_pods::{REPORT_SANDBOXES, encode_sandboxes};
+use meshgate_replica::replicate::new_pods::{LaggingNodes, REPORT_SANDBOXES, decode, encode_sandboxes};
 use meshgate_runtime::handover::Handover;
 use tokio::sync::watch;
 use tracing::debug;
@@ -28,44 +29,69 @@ pub(super) struct Outcome {
     pub was_delivered: bool,
 }
 
+/// Pods of which other gateways may not know.
+#[derive(Clone, PartialEq)]
+pub(super) struct Unconfirmed {
+    /// The enrolled pods among `all` that no leader has confirmed for all gateways.
+    pub new: Arc<[Sandbox]>,
+    pub all: Vec<Sandbox>,
+    /// The nodes that lack them according to the leader. `None` if that has not responded.
+    pub lagging: Option<HashSet<NodeName>>,
+}
+
 /// Reports after each change and to each new leader, while this is the node's active process. If that fails or is
-/// late, the sandboxes go to `unreported`, whose reader tells the other gateways and sets the outcome.
+/// late, or a gateway lags, the sandboxes go to `unconfirmed`, whose reader tells the others and sets the outcome.
 pub(super) async fn report(
     client: &Client,
     handover: &Handover,
-    unreported: watch::Sender<Option<Vec<Sandbox>>>,
+    unconfirmed: watch::Sender<Option<Unconfirmed>>,
     outcome: &watch::Sender<Outcome>,
 ) {
-    let set_unreported = |now: Option<Vec<Sandbox>>| {
-        unreported.send_if_modified(|before| std::mem::replace(before, now) != *before);
+    let set_unconfirmed = |now: Option<Unconfirmed>| {
+        unconfirmed.send_if_modified(|before| std::mem::replace(before, now) != *before);
     };
     let mut current = client.proxy.pods.sandboxes();
+    let mut new: Arc<[Sandbox]> = Arc::default();
     let mut retry = FIRST_RETRY;
     loop {
         handover.active().await;
         let next_term = SnapshotId { epoch: client.proxy.table.load().head().epoch.saturating_add(1), rev: 0 };
         let sandboxes = current.borrow_and_update().clone();
+        if let Some(all) = &sandboxes {
+            new = all.iter().filter(|it| new.contains(it) || is_unpublished(client, it)).cloned().collect();
+        }
         // While the helper is down, the last list stays.
-        let announce = || sandboxes.iter().for_each(|sandboxes| set_unreported(Some(sandboxes.clone())));
+        let announce = |lagging| {
+            if let Some(all) = sandboxes.clone() {
+                set_unconfirmed(Some(Unconfirmed { new: Arc::clone(&new), all, lagging }));
+            }
+        };
         let mut call = pin!(client.call_leader(REPORT_SANDBOXES, encode_sandboxes(sandboxes.as_deref())));
         let result = match tokio::time::timeout(LEADER_WAIT, &mut call).await {
             Ok(result) => result,
             Err(_) => {
-                announce();
+                announce(None);
                 call.await
             }
         };
-        let pause = match result {
+        let pause = match result.and_then(decode) {
+            Ok(LaggingNodes { is_busy: true, .. }) if !new.is_empty() => retry,
+            Ok(LaggingNodes { nodes, .. }) if !nodes.is_empty() && !new.is_empty() => {
+                announce(Some(nodes.iter().map(|node| NodeName::from(node.as_str())).collect()));
+                // A gateway that cannot be told may catch up by itself.
+                if Some(&outcome.borrow().sandboxes) == sandboxes.as_ref() { REPORT_INTERVAL } else { retry }
+            }
             // A leader of 0.2.0 publishes a pod once the kubelet has.
-            Ok(_) | Err(ForwardError::UnknownMethod(_)) => {
-                set_unreported(None);
+            result @ (Ok(_) | Err(ForwardError::UnknownMethod(_))) => {
+                new = Arc::default();
+                set_unconfirmed(None);
                 outcome
                     .send_replace(Outcome { sandboxes: sandboxes.unwrap_or_default(), was_delivered: result.is_ok() });
                 REPORT_INTERVAL
             }
             Err(error) => {
                 debug!("cannot report this node's sandboxes: {error}");
-                announce();
+                announce(None);
                 retry
             }
         };
@@ -76,6 +102,12 @@ pub(super) async fn report(
             () = tokio::time::sleep(pause) => MAX_RETRY.min(retry * 2),
         };
     }
+}
+
+fn is_unpublished(client: &Client, sandbox: &Sandbox) -> bool {
+    let table = client.proxy.table.load();
+    let is_published = |address| table.workload(address).is_some_and(|(pod, _)| *pod == sandbox.pod);
+    sandbox.mode.is_enrolled() && !sandbox.addresses.iter().copied().all(is_published)
 }
 
 /// Ends the waits of the CNI plugin and of held packets. A pod that could not be reported has nothing to wait for.
