@@ -116,8 +116,10 @@ pub(super) async fn agreement(peer: &Peer) -> Check {
         .peers
         .iter()
         .flat_map(|peer| peer.held.iter().map(move |it| format!("{}: {}", peer.node, kinds::respell(it))));
-    let unreachable = with("unreachable")
-        .map(|it| proto::MissingNode { node: it.node.clone(), problem: "is unreachable".to_owned() });
+    let missing = |verdict, problem: &'static str| {
+        with(verdict).map(move |it| proto::MissingNode { node: it.node.clone(), problem: problem.to_owned() })
+    };
+    let unreachable = missing("unreachable", "is unreachable").chain(missing("unknown", "did not respond in time"));
     check
         .passes(format!("all peers serve the signed configuration {}/{}", newest.0, newest.1))
         .problem(

@@ -43,7 +43,7 @@ pub struct PeerDigest {
     pub head: Option<Head>,
     /// Its digest, in hex.
     pub root: Option<String>,
-    /// `same`, `behind`, `ahead`, `divergent`, `unreachable`
+    /// `same`, `behind`, `ahead`, `divergent`, `unreachable`, or in a large mesh `unknown`: the peer did not respond in time
     pub verdict: String,
     /// Resources that it could not apply. It serves their previous versions.
     pub held: Vec<String>,

@@ -10,6 +10,7 @@ mod backends;
 mod certificates;
 mod edits;
 mod fan_out;
+pub(crate) mod heads;
 pub mod http;
 pub(crate) mod inspect;
 pub mod leader;

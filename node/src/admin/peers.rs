@@ -1,12 +1,15 @@
 //! `ListPeers` and `Verify`: the members of the mesh, and whether they all serve the same configuration.
 
+use std::sync::Arc;
+
 use meshgate_core::snapshot::{Digest, SnapshotId};
 use meshgate_identity::NodeName;
 use meshgate_proto::admin as pb;
-use meshgate_replica::gossip::Member;
+use meshgate_replica::gossip::{Member, Members};
 use meshgate_replica::replicate::FollowerMap;
 use meshgate_wire::{LeafChange, Snapshot};
 
+use super::heads::{Ask, current_members};
 use super::{AdminContext, head_to_proto};
 
 /// Both root digests as one short string, which `meshctl peers` shows under ROOT. Nodes gossip and compare it, so the
@@ -15,8 +18,7 @@ pub fn short_root(roots: (Digest, Digest)) -> String {
     format!("{}-{}", roots.0, roots.1)
 }
 
-pub(super) fn list(context: &AdminContext) -> Vec<pb::Peer> {
-    let members = context.members.borrow().clone();
+pub(super) fn list(context: &AdminContext, members: &Members) -> Vec<pb::Peer> {
     let newest = newest_head(context, members.alive());
     let leader = context.leader_claim().map(|claim| claim.node);
     let mut peers: Vec<pb::Peer> = members
@@ -72,7 +74,7 @@ fn peer(context: &AdminContext, member: &Member, newest: SnapshotId, leader: boo
 }
 
 /// Recomputes the digests of the applied snapshot and compares them with those of the other peers.
-pub(super) fn verify(context: &AdminContext) -> pb::VerifyResponse {
+pub(super) async fn verify(context: &Arc<AdminContext>) -> pb::VerifyResponse {
     let Some(applied) = context.applied.borrow().clone() else {
         return pb::VerifyResponse { problem: "no configuration was applied yet".to_owned(), ..Default::default() };
     };
@@ -90,8 +92,8 @@ pub(super) fn verify(context: &AdminContext) -> pb::VerifyResponse {
         problems.push(error.to_string());
     }
     let own_root = short_root(applied.head.roots());
+    let members = current_members(context, Ask::All).await;
     let followers = context.followers.snapshot();
-    let members = context.members.borrow().clone();
     let mut peers: Vec<pb::PeerDigest> = members
         .nodes()
         .filter(|member| is_shown(member))
@@ -127,6 +129,8 @@ fn digest(member: &Member, head: SnapshotId, root: &str, followers: &FollowerMap
         "ahead"
     } else if their_root == root {
         "same"
+    } else if their_root.is_empty() {
+        "unknown"
     } else {
         "divergent"
     };

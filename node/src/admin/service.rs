@@ -25,6 +25,7 @@ use super::access_findings::AccessFindings;
 use super::ambient::AmbientService;
 use super::backends::BackendsService;
 use super::fan_out::{LEADER_TIMEOUT, ask_leader};
+use super::heads::{Ask, current_members};
 use super::inspect::{InspectService, Inspector};
 use super::leader::{FINDINGS, MAX_WAIT, WAIT, object_ref};
 use super::socket::AdminSocket;
@@ -120,9 +121,9 @@ impl Service {
         addresses
     }
 
-    /// Counts the live peers that serve `head` or newer, and all live peers, according to gossip.
-    fn live(&self, head: SnapshotId) -> (u32, u32) {
-        let members = self.context.members.borrow();
+    /// Counts the live peers that serve `head` or newer, and all live peers.
+    async fn live(&self, head: SnapshotId) -> (u32, u32) {
+        let members = current_members(&self.context, Ask::Others).await;
         let alive = members.nodes().filter(|member| member.alive);
         alive.fold((0, 0), |(live, all), member| {
             let own = member.facts.node == self.context.node;
@@ -146,7 +147,7 @@ impl Admin for Service {
         let routes = lines
             .filter_map(|line| admin_messages::requested_route(&applied.table, &request, line, &addresses))
             .collect();
-        let (live, expected) = self.live(applied.id());
+        let (live, expected) = self.live(applied.id()).await;
         let head = Some(head_to_proto(applied.id()));
         Ok(Response::new(pb::ListRoutesResponse { head, routes, live, expected }))
     }
@@ -159,11 +160,12 @@ impl Admin for Service {
     }
 
     async fn list_peers(&self, _: Request<pb::ListPeersRequest>) -> Result<Response<pb::ListPeersResponse>, Status> {
-        Ok(Response::new(pb::ListPeersResponse { peers: peers::list(&self.context) }))
+        let members = current_members(&self.context, Ask::Others).await;
+        Ok(Response::new(pb::ListPeersResponse { peers: peers::list(&self.context, &members) }))
     }
 
     async fn verify(&self, _: Request<pb::VerifyRequest>) -> Result<Response<pb::VerifyResponse>, Status> {
-        Ok(Response::new(peers::verify(&self.context)))
+        Ok(Response::new(peers::verify(&self.context).await))
     }
 
     async fn get_leader(&self, _: Request<pb::GetLeaderRequest>) -> Result<Response<pb::GetLeaderResponse>, Status> {

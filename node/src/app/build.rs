@@ -40,6 +40,7 @@ use super::{
 };
 use crate::admin::AdminContext;
 use crate::admin::ambient::PodReporter;
+use crate::admin::heads::HeadReporter;
 use crate::admin::http::Health;
 use crate::admin::inspect::{Inspector, NodeReporter, NodeState};
 use crate::admin::leader::NeverLeads;
@@ -168,6 +169,7 @@ fn forward_handler(
         ambient,
         others,
     ));
+    let others = Arc::new(HeadReporter { context: Arc::clone(&admin.context), others });
     let others = Arc::new(PodReporter { data_plane: Arc::clone(&admin.context.surroundings), others });
     let others: Arc<dyn ForwardHandler> = Arc::new(NodeReporter { inspector: Arc::clone(&admin.inspector), others });
     match ca {

@@ -102,6 +102,7 @@ impl MetadataPublisher {
         if let Some(applied) = self.applied.borrow_and_update().as_ref() {
             facts.head = applied.id();
             facts.roots = short_root(applied.head.roots());
+            applied.table.zone().into_iter().for_each(|zone| self.cluster.set_zone(zone));
         }
         let term = self.leader.as_ref().and_then(LeaderHandle::term);
         facts.leader =

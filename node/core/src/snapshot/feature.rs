@@ -41,6 +41,8 @@ features! {
     ACCESS_RULES = 64;
     /// The `trustedHops` of the route's Gateway.
     TRUSTED_HOPS = 65;
+    /// Gossip with neighbors only.
+    NEIGHBORS = 66;
 }
 
 /// A number that no version supports.

@@ -465,6 +465,11 @@ impl Table {
         leading.collect::<BTreeSet<_>>().into_iter().cloned().collect()
     }
 
+    /// This peer's zone, as configured or as the endpoints on its node name it.
+    pub fn zone(&self) -> Option<&str> {
+        self.services.zone()
+    }
+
     fn services_by(&self, transport: Transport) -> &Services {
         match transport {
             Transport::Tcp => &self.services,

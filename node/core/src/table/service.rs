@@ -249,6 +249,10 @@ impl Services {
         (next, unlisted + listed + sorted)
     }
 
+    pub(super) fn zone(&self) -> Option<&str> {
+        self.effective.zone.as_deref()
+    }
+
     /// Infers the zone from the endpoints on this node, unless it is configured. In the rare case that the zone
     /// changes, all Services are rebuilt. Returns the number of endpoints visited.
     fn infer_zone(&mut self) -> usize {

@@ -6,7 +6,7 @@ use chitchat::{ChitchatId, ChitchatMessage, Deserializable as _, Serializable as
 use meshgate_identity::NodeIdentity;
 
 use super::admission::MemberAdmission;
-use super::metadata::{self, Incarnation, NodeMetadata, Signed};
+use super::metadata::{self, Envelope, Incarnation, NodeMetadata, Signed};
 
 /// The generation and address in the golden payload.
 const GOLDEN: Incarnation =
@@ -20,7 +20,9 @@ pub fn verify(identity: &NodeIdentity, value: String, certificate: String) -> Op
 
 /// The two gossip values for this metadata. `None` if it is too large.
 pub fn sign(identity: &NodeIdentity, metadata: &NodeMetadata) -> Option<(String, String)> {
-    metadata::sign(identity, metadata, GOLDEN, 1).ok().map(|signed| (signed.metadata, signed.certificate))
+    metadata::sign(identity, metadata, GOLDEN, Envelope::numbered(1))
+        .ok()
+        .map(|signed| (signed.metadata, signed.certificate))
 }
 
 /// Signs an arbitrary payload and verifies the result.
@@ -31,7 +33,8 @@ pub fn sign_and_verify(identity: &NodeIdentity, payload: &[u8]) -> Option<NodeMe
 
 /// Filters a message as a node that knows no member does. Returns the message and the number of IDs removed.
 pub fn filter_message(message: &[u8]) -> Option<(Vec<u8>, usize)> {
-    MemberAdmission::default().admit(&"sender".into(), message)
+    let admitted = MemberAdmission::default().admit(&"sender".into(), GOLDEN.address, message)?;
+    Some((admitted.message, admitted.surplus))
 }
 
 /// Whether the gossip library can decode a message.

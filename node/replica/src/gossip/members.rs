@@ -1,43 +1,17 @@
-//! The member list, built from the gossip values whose signatures verify.
+//! The member list.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use chitchat::{Chitchat, ChitchatId, Heartbeat};
 use meshgate_core::snapshot::feature;
-use meshgate_identity::{NodeName, Trust};
+use meshgate_identity::NodeName;
 
 use super::compat;
-use super::metadata::{self, Incarnation, LeaderClaim, NodeMetadata, Signed};
-use super::metrics::GossipMetrics;
+use super::metadata::{LeaderClaim, NodeMetadata};
 
-/// Maximum instances in the member list. It is more than a gossip message can list, so only dead ones are left out.
-pub const MAX_MEMBERS: usize = 1200;
-/// The gossip keys of a node's metadata and certificate.
-pub(super) const METADATA_KEY: &str = "facts";
-pub(super) const CERTIFICATE_KEY: &str = "cert";
-
-/// Drops unknown keys from other nodes' states. chitchat sends the node with the most pending updates first, so a
-/// member that invented thousands of keys would starve the others.
-pub(super) fn drop_surplus(chitchat: &mut Chitchat, metrics: &GossipMetrics) {
-    let own = chitchat.self_chitchat_id();
-    let others = chitchat.node_states().iter().filter(|(id, _)| *id != own);
-    let known = |key: &str| key == METADATA_KEY || key == CERTIFICATE_KEY;
-    let bloated = others.filter(|(_, state)| state.key_values_including_deleted().any(|(key, _)| !known(key)));
-    let bloated: Vec<ChitchatId> = bloated.map(|(id, _)| id.clone()).collect();
-    for id in bloated {
-        let Some(state) = chitchat.node_state(&id) else { continue };
-        // chitchat replaces a state only with one that looks newer.
-        let Some(collected) = state.last_gc_version().checked_add(1) else { continue };
-        let (version, all) = (state.max_version(), state.key_values_including_deleted().count());
-        let kept = [METADATA_KEY, CERTIFICATE_KEY].into_iter();
-        let kept: Vec<_> = kept.filter_map(|key| Some((key.to_owned(), state.get_versioned(key)?.clone()))).collect();
-        metrics.surplus.inc_by((all - kept.len()) as u64);
-        chitchat.reset_node_state_if_update(&id, kept.into_iter(), version, collected);
-    }
-}
+/// Maximum instances in the member list.
+pub const MAX_MEMBERS: usize = 4096;
 
 /// One instance of a node.
 #[derive(Clone, Debug, PartialEq)]
@@ -53,8 +27,8 @@ pub struct Member {
 }
 
 impl Member {
-    fn id(&self) -> (NodeName, u64) {
-        (self.facts.node.clone(), self.generation)
+    fn order(&self) -> (&NodeName, Reverse<u64>) {
+        (&self.facts.node, Reverse(self.generation))
     }
 }
 
@@ -62,22 +36,49 @@ impl Member {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Members {
     members: Vec<Member>,
-    /// The features that each instance lists, by its node and generation.
-    features: HashMap<(NodeName, u64), Arc<[u32]>>,
+    /// The features that each member lists, in the same order.
+    features: Vec<Arc<[u32]>>,
+    has_old_heads: bool,
 }
 
 impl Members {
     /// Sorts the members into a list.
     #[doc(hidden)]
     pub fn of(mut members: Vec<Member>) -> Self {
-        members.sort_by(|a, b| (&a.facts.node, b.generation).cmp(&(&b.facts.node, a.generation)));
-        Members { members, features: HashMap::new() }
+        members.sort_by(|a, b| a.order().cmp(&b.order()));
+        Members { members, ..Members::default() }
+    }
+
+    /// A list of at most [`MAX_MEMBERS`] of these members, each with the features that it lists. Dead members are
+    /// dropped first, and older ones before newer ones. Reconcilers are dropped last, because one of them is the leader.
+    pub(super) fn bounded(mut all: Vec<(&Member, &Arc<[u32]>)>, has_old_heads: bool) -> Self {
+        if all.len() > MAX_MEMBERS {
+            all.sort_by_key(|(member, _)| (!member.alive, !member.facts.roles.reconciler, Reverse(member.generation)));
+            all.truncate(MAX_MEMBERS);
+        }
+        all.sort_unstable_by_key(|(member, _)| member.order());
+        let (members, features) = all.into_iter().map(|(member, it)| (member.clone(), Arc::clone(it))).unzip();
+        Members { members, features, has_old_heads }
+    }
+
+    /// Whether only the heads of the leader and of this peer's neighbors are current, as in a large mesh.
+    pub fn has_old_heads(&self) -> bool {
+        self.has_old_heads
+    }
+
+    /// A copy in which `update` has changed each member's metadata. It must keep the node's name.
+    pub fn updated(&self, mut update: impl FnMut(&mut NodeMetadata)) -> Members {
+        let mut copy = self.clone();
+        copy.members.iter_mut().for_each(|member| update(&mut member.facts));
+        copy
     }
 
     /// Whether a member supports a [`feature`].
     pub fn supports(&self, member: &Member, feature: u32) -> bool {
-        compat::supports(&member.facts, feature)
-            .unwrap_or_else(|| self.features.get(&member.id()).is_some_and(|listed| listed.contains(&feature)))
+        compat::supports(&member.facts, feature).unwrap_or_else(|| {
+            let index = self.members.binary_search_by_key(&member.order(), Member::order);
+            index.ok().and_then(|index| self.features.get(index)).is_some_and(|listed| listed.contains(&feature))
+        })
     }
 
     /// All instances, alive or recently dead.
@@ -128,128 +129,12 @@ fn preferred(instances: &[Member]) -> Option<&Member> {
     ready.or_else(|| instances.iter().find(|member| member.alive)).or(instances.first())
 }
 
-/// Truncates the list to `most`. Dead members are dropped first, and older ones before newer ones. Reconcilers are
-/// dropped last, because one of them is the leader.
-fn truncate(members: &mut Vec<Member>, most: usize) {
-    if members.len() > most {
-        members.sort_by_key(|member| (!member.alive, !member.facts.roles.reconciler, Reverse(member.generation)));
-        members.truncate(most);
-    }
-}
-
-/// Builds the member list from gossip's state. It caches results, so that each signature is verified once.
-#[derive(Default)]
-pub(super) struct Reader {
-    entries: HashMap<ChitchatId, MemberEntry>,
-}
-
-#[derive(Default)]
-struct MemberEntry {
-    /// The values last seen, whether or not they verified.
-    raw: Option<Signed>,
-    verified: Option<Member>,
-    features: Arc<[u32]>,
-    serial: u64,
-    /// The newest heartbeat, and when it was first seen.
-    heard: Option<(Heartbeat, Instant)>,
-}
-
-impl Reader {
-    /// Returns the member list, if it may have changed. A live member stays alive for at least `min_silence` after its
-    /// last heartbeat.
-    pub(super) fn read(
-        &mut self,
-        chitchat: &Chitchat,
-        trust: &Trust,
-        min_silence: Duration,
-        metrics: &GossipMetrics,
-    ) -> Option<Members> {
-        // Tokio's clock, which the failure detector also reads.
-        let now = tokio::time::Instant::now().into_std();
-        let before = self.entries.len();
-        let live: std::collections::HashSet<&ChitchatId> = chitchat.live_nodes().collect();
-        self.entries.retain(|id, _| chitchat.node_states().contains_key(id));
-        let mut changed = self.entries.len() != before;
-        for (id, state) in chitchat.node_states() {
-            let known = self.entries.entry(id.clone()).or_default();
-            if let (Some(facts), Some(certificate)) = (state.get(METADATA_KEY), state.get(CERTIFICATE_KEY)) {
-                changed |= known.update(id, facts, certificate, trust, metrics);
-            }
-            let alive = known.stays_alive(state.heartbeat(), now, min_silence) || live.contains(id);
-            if let Some(member) = known.verified.as_mut().filter(|member| member.alive != alive) {
-                member.alive = alive;
-                member.last_change = now;
-                changed = true;
-            }
-        }
-        changed.then(|| self.members(metrics))
-    }
-
-    /// The IDs of instances with verified metadata.
-    pub(super) fn signed(&self) -> impl Iterator<Item = &ChitchatId> {
-        self.entries.iter().filter(|(_, known)| known.verified.is_some()).map(|(id, _)| id)
-    }
-
-    fn members(&self, metrics: &GossipMetrics) -> Members {
-        let mut members: Vec<Member> = self.entries.values().filter_map(|known| known.verified.clone()).collect();
-        let over = members.len().saturating_sub(MAX_MEMBERS);
-        metrics.over_limit.set(i64::try_from(over).unwrap_or(i64::MAX));
-        truncate(&mut members, MAX_MEMBERS);
-        let alive = members.iter().filter(|member| member.alive).count();
-        metrics.peers(alive, members.len() - alive);
-        let listed = |known: &MemberEntry| Some((known.verified.as_ref()?.id(), Arc::clone(&known.features)));
-        Members { features: self.entries.values().filter_map(listed).collect(), ..Members::of(members) }
-    }
-}
-
-impl MemberEntry {
-    /// Records the heartbeat. Returns whether the member was alive, and has been silent for less than `min_silence`.
-    fn stays_alive(&mut self, heartbeat: Heartbeat, now: Instant, min_silence: Duration) -> bool {
-        let since = self.heard.filter(|(last, _)| *last == heartbeat).map_or(now, |(_, at)| at);
-        self.heard = Some((heartbeat, since));
-        self.verified.as_ref().is_some_and(|member| member.alive) && now.duration_since(since) < min_silence
-    }
-
-    /// Returns whether the values are new.
-    fn update(
-        &mut self,
-        id: &ChitchatId,
-        facts: &str,
-        certificate: &str,
-        trust: &Trust,
-        metrics: &GossipMetrics,
-    ) -> bool {
-        if self.raw.as_ref().is_some_and(|raw| raw.metadata == facts && raw.certificate == certificate) {
-            return false;
-        }
-        let value = Signed { metadata: facts.to_owned(), certificate: certificate.to_owned() };
-        let life = Incarnation { generation: id.generation_id, address: id.gossip_advertise_addr };
-        match metadata::verify(trust, &id.node_id, life, &value) {
-            Ok(verified) if verified.serial >= self.serial => {
-                self.serial = verified.serial;
-                self.features = verified.features.into();
-                let alive = self.verified.as_ref().is_some_and(|member| member.alive);
-                let generation = id.generation_id;
-                self.verified =
-                    Some(Member { facts: verified.metadata, alive, last_change: Instant::now(), generation });
-            }
-            // A replayed older value. The newer one stays in effect.
-            Ok(_) => metrics.ignored("stale"),
-            Err(error) => {
-                tracing::debug!(?id, %error, "gossip value ignored");
-                metrics.ignored(error.reason());
-            }
-        }
-        self.raw = Some(value);
-        true
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use meshgate_identity::{InstanceId, NodeIdentity, RunDir};
     use serde_json::{Value, json};
 
+    use super::super::metadata::{self, Incarnation};
     use super::*;
 
     const LATER_FEATURE: u32 = 999;
@@ -267,11 +152,10 @@ mod tests {
         });
         payload.as_object_mut().unwrap().append(fields.as_object_mut().unwrap());
         let signed = metadata::sign_payload(&identity, payload.to_string().as_bytes()).unwrap();
-        let id = ChitchatId::new(metadata::gossip_id(identity.node()), 7, address.parse().unwrap());
-        let metrics = GossipMetrics::default();
-        let mut entry = MemberEntry::default();
-        entry.update(&id, &signed.metadata, &signed.certificate, run.trust(), &metrics);
-        let members = Reader { entries: [(id, entry)].into() }.members(&metrics);
+        let life = Incarnation { generation: 7, address: address.parse().unwrap() };
+        let verified = metadata::verify(run.trust(), &metadata::gossip_id(identity.node()), life, &signed).unwrap();
+        let member = Member { facts: verified.metadata, alive: true, last_change: Instant::now(), generation: 7 };
+        let members = Members::bounded(vec![(&member, &verified.features.into())], false);
         [feature::TLS_HOSTS, feature::NODE_REPORTS, LATER_FEATURE].map(|it| members.supports(&members.all()[0], it))
     }
 

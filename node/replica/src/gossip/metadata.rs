@@ -94,7 +94,26 @@ pub(super) struct Incarnation {
     pub address: SocketAddr,
 }
 
-/// The JSON form of the metadata, with its incarnation. `serial` orders updates within the incarnation.
+/// What gossip itself adds to the metadata.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Envelope {
+    /// Orders the updates of an incarnation.
+    pub serial: u64,
+    /// The serial of the last update that concerns the whole mesh, and not only the neighbors.
+    pub revision: u64,
+    /// A hash of the node's zone, or 0.
+    pub zone: u32,
+}
+
+impl Envelope {
+    /// That of an update for the whole mesh, from a node without a zone.
+    #[cfg(any(test, feature = "fuzzing"))]
+    pub(super) fn numbered(serial: u64) -> Self {
+        Envelope { serial, revision: serial, zone: 0 }
+    }
+}
+
+/// The JSON form of the metadata, with its incarnation and envelope.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct MetadataJson {
     generation: u64,
@@ -125,6 +144,10 @@ struct MetadataJson {
     peer_calls: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     features: Vec<u32>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    revision: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    zone: Option<u32>,
 }
 
 /// A signed announcement: the two values that gossip carries for a node.
@@ -142,7 +165,7 @@ pub(super) struct Verified {
     pub metadata: NodeMetadata,
     /// Empty from 0.2.0 and earlier.
     pub features: Vec<u32>,
-    pub serial: u64,
+    pub envelope: Envelope,
 }
 
 /// The reason why a gossip value was rejected.
@@ -180,15 +203,15 @@ pub(super) fn sign(
     identity: &NodeIdentity,
     facts: &NodeMetadata,
     life: Incarnation,
-    serial: u64,
+    envelope: Envelope,
 ) -> Result<Signed, IdentityError> {
     let encode =
         |json: &MetadataJson| serde_json::to_vec(json).map_err(|error| IdentityError::Issue(error.to_string()));
-    let mut json = MetadataJson::of(facts, life, serial);
+    let mut json = MetadataJson::of(facts, life, envelope);
     let mut payload = encode(&json)?;
     if payload.len() > MAX_METADATA_BYTES {
         // Released peers enforce the limit. A node with very long names then counts as 0.2.0, but stays a member.
-        json.features.clear();
+        json = MetadataJson { features: Vec::new(), revision: None, zone: None, ..json };
         payload = encode(&json)?;
     }
     if payload.len() > MAX_METADATA_BYTES {
@@ -227,7 +250,9 @@ pub(super) fn verify(trust: &Trust, id: &str, life: Incarnation, value: &Signed)
     if (wire.generation, wire.gossip) != (life.generation, life.address) {
         return Err(Unverified::Generation);
     }
-    Ok(Verified { serial: wire.serial, features: wire.features.clone(), metadata: wire.into_metadata() })
+    let (serial, zone) = (wire.serial, wire.zone.unwrap_or_default());
+    let envelope = Envelope { serial, revision: wire.revision.unwrap_or(serial), zone };
+    Ok(Verified { envelope, features: wire.features.clone(), metadata: wire.into_metadata() })
 }
 
 fn message(trust: &Trust, payload: &[u8]) -> Vec<u8> {
@@ -235,11 +260,11 @@ fn message(trust: &Trust, payload: &[u8]) -> Vec<u8> {
 }
 
 impl MetadataJson {
-    fn of(facts: &NodeMetadata, life: Incarnation, serial: u64) -> Self {
+    fn of(facts: &NodeMetadata, life: Incarnation, envelope: Envelope) -> Self {
         MetadataJson {
             generation: life.generation,
             gossip: life.address,
-            serial,
+            serial: envelope.serial,
             node: facts.node.to_string(),
             instance: facts.instance.0,
             tunnel: facts.tunnel,
@@ -259,6 +284,8 @@ impl MetadataJson {
             tls_hosts: facts.tls_hosts,
             peer_calls: facts.peer_calls,
             features: feature::SUPPORTED.to_vec(),
+            revision: Some(envelope.revision),
+            zone: Some(envelope.zone),
         }
     }
 
@@ -325,11 +352,11 @@ mod tests {
         let [a, b] = ["a", "b"].map(|node| NodeIdentity::issue(&run, node.into(), InstanceId(1)).unwrap());
         let (id, trust) = (gossip_id(a.node()), run.trust());
         let life = |generation| Incarnation { generation, address: "127.1.0.1:1".parse().unwrap() };
-        let good = sign(&a, &facts("a"), life(7), 1).unwrap();
+        let good = sign(&a, &facts("a"), life(7), Envelope::numbered(1)).unwrap();
         assert!(good.metadata.len() < MAX_METADATA_BYTES, "{}", good.metadata.len());
         assert_eq!(
             verify(trust, &id, life(7), &good).unwrap(),
-            Verified { metadata: facts("a"), features: feature::SUPPORTED.to_vec(), serial: 1 }
+            Verified { metadata: facts("a"), features: feature::SUPPORTED.to_vec(), envelope: Envelope::numbered(1) }
         );
 
         let reason =
@@ -338,9 +365,9 @@ mod tests {
         let moved = Incarnation { address: "127.1.0.2:1".parse().unwrap(), ..life(7) };
         assert_eq!(verify(trust, &id, moved, &good).unwrap_err().reason(), "generation");
         assert_eq!(reason(&good, &gossip_id(b.node()), 7), "foreign");
-        assert_eq!(reason(&sign(&b, &facts("a"), life(7), 1).unwrap(), &id, 7), "foreign");
-        assert_eq!(reason(&sign(&b, &facts("b"), life(7), 1).unwrap(), &id, 7), "foreign");
-        let other = sign(&a, &facts("a"), life(7), 2).unwrap();
+        assert_eq!(reason(&sign(&b, &facts("a"), life(7), Envelope::numbered(1)).unwrap(), &id, 7), "foreign");
+        assert_eq!(reason(&sign(&b, &facts("b"), life(7), Envelope::numbered(1)).unwrap(), &id, 7), "foreign");
+        let other = sign(&a, &facts("a"), life(7), Envelope::numbered(2)).unwrap();
         let (payload, _) = other.metadata.split_once('.').unwrap();
         let (_, signature) = good.metadata.split_once('.').unwrap();
         let spliced = Signed { metadata: format!("{payload}.{signature}"), ..good.clone() };
@@ -349,13 +376,13 @@ mod tests {
 
         let elsewhere = RunDir::open(folder.path().join("other")).unwrap();
         let stranger = NodeIdentity::issue(&elsewhere, "a".into(), InstanceId(1)).unwrap();
-        assert_eq!(reason(&sign(&stranger, &facts("a"), life(7), 1).unwrap(), &id, 7), "signature");
+        assert_eq!(reason(&sign(&stranger, &facts("a"), life(7), Envelope::numbered(1)).unwrap(), &id, 7), "signature");
     }
 
     #[test]
     fn facts_of_version_1_are_understood() {
         let life = Incarnation { generation: 7, address: "127.1.0.1:1".parse().unwrap() };
-        let now = serde_json::to_vec(&MetadataJson::of(&facts("a"), life, 9)).unwrap();
+        let now = serde_json::to_vec(&MetadataJson::of(&facts("a"), life, Envelope::numbered(9))).unwrap();
         let read: MetadataJson = serde_json::from_slice(&crate::golden::frozen("gossip", "facts", &now)).unwrap();
         assert_eq!((read.generation, read.gossip, read.serial), (7, life.address, 9));
         let without = NodeMetadata {
@@ -376,11 +403,11 @@ mod tests {
         let identity = NodeIdentity::issue(&run, "a".into(), InstanceId(1)).unwrap();
         let mut long = facts("a");
         let life = Incarnation { generation: 1, address: long.tunnel };
-        let length = serde_json::to_vec(&MetadataJson::of(&long, life, 1)).unwrap().len();
+        let length = serde_json::to_vec(&MetadataJson::of(&long, life, Envelope::numbered(1))).unwrap().len();
         long.admin += &"x".repeat(MAX_METADATA_BYTES + 1 - length);
-        let signed = sign(&identity, &long, life, 1).unwrap();
+        let signed = sign(&identity, &long, life, Envelope::numbered(1)).unwrap();
         let verified = verify(run.trust(), &gossip_id(identity.node()), life, &signed).unwrap();
-        assert_eq!(verified, Verified { metadata: long, features: Vec::new(), serial: 1 });
+        assert_eq!(verified, Verified { metadata: long, features: Vec::new(), envelope: Envelope::numbered(1) });
     }
 
     #[test]
@@ -389,6 +416,8 @@ mod tests {
         let run = RunDir::open(folder.path().join("run")).unwrap();
         let identity = NodeIdentity::issue(&run, "a".into(), InstanceId(1)).unwrap();
         let long = NodeMetadata { admin: "x".repeat(MAX_METADATA_BYTES), ..facts("a") };
-        assert!(sign(&identity, &long, Incarnation { generation: 1, address: long.tunnel }, 1).is_err());
+        assert!(
+            sign(&identity, &long, Incarnation { generation: 1, address: long.tunnel }, Envelope::numbered(1)).is_err()
+        );
     }
 }

@@ -4,16 +4,23 @@
 //! its metadata, because values are relayed and any member could rewrite another's.
 
 mod admission;
+mod announcement;
 mod compat;
+mod directory;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
 mod members;
+mod membership;
+mod messages;
 mod metadata;
 mod metrics;
+mod neighbors;
 mod pace;
+mod reader;
 mod rounds;
 mod runner;
+mod sync;
 mod transport;
 
 use std::fmt;
@@ -25,6 +32,7 @@ use bytes::Bytes;
 use meshgate_identity::{NodeIdentity, NodeName};
 use tokio::sync::{mpsc, watch};
 
+use announcement::OwnState;
 pub use members::{MAX_MEMBERS, Member, Members};
 pub use metadata::{LeaderClaim, MAX_METADATA_BYTES, NodeMetadata, Roles};
 pub use metrics::GossipMetrics;
@@ -34,6 +42,8 @@ pub use runner::GossipRunner;
 pub const INTERVAL: Duration = Duration::from_millis(200);
 /// Capacity of the queue of [`GossipHandle::introduce`].
 const INTRODUCTIONS: usize = 64;
+/// Capacity of the queue of messages about the directory.
+const EVENTS: usize = 256;
 
 /// Configuration of gossip.
 #[derive(Clone, Debug)]
@@ -51,7 +61,7 @@ pub struct GossipConfig {
 /// A handle for publishing this node's metadata and reading the member list. Cheap to clone.
 #[derive(Clone)]
 pub struct GossipHandle {
-    metadata: Arc<watch::Sender<NodeMetadata>>,
+    own: Arc<watch::Sender<OwnState>>,
     members: watch::Receiver<Arc<Members>>,
     introduce: mpsc::Sender<SocketAddr>,
     metrics: GossipMetrics,
@@ -67,21 +77,31 @@ impl GossipHandle {
         facts: NodeMetadata,
     ) -> (GossipHandle, GossipRunner) {
         let metrics = GossipMetrics::default();
-        let (facts, published) = watch::channel(facts);
+        let (own, published) = watch::channel(OwnState { metadata: facts, zone: 0 });
         let (seen, members) = watch::channel(Arc::default());
         let (introduce, introduced) = mpsc::channel(INTRODUCTIONS);
         let rounds = rounds::Rounds::new(config.gossip_addr, config.interval);
-        let transport = transport::Channels::new(outgoing, incoming, rounds, metrics.clone());
-        let runner = GossipRunner::new(config, transport, published, seen, introduced, metrics.clone());
-        (GossipHandle { metadata: Arc::new(facts), members, introduce, metrics }, runner)
+        let (to_runner, events) = mpsc::channel(EVENTS);
+        let transport = transport::Channels::new(outgoing, incoming, to_runner, rounds, metrics.clone());
+        let runner = GossipRunner::new(config, transport, events, published, seen, introduced, metrics.clone());
+        (GossipHandle { own: Arc::new(own), members, introduce, metrics }, runner)
     }
 
     /// Updates this node's metadata. A change is pushed to peers at once, except a new head in a large mesh.
     pub fn publish(&self, change: impl FnOnce(&mut NodeMetadata)) {
-        self.metadata.send_if_modified(|facts| {
-            let before = facts.clone();
-            change(facts);
-            *facts != before
+        self.update(|own| change(&mut own.metadata));
+    }
+
+    /// Sets this node's zone, in which it has most of its neighbors.
+    pub fn set_zone(&self, zone: &str) {
+        self.update(|own| own.zone = directory::hash(zone.as_bytes()) as u32);
+    }
+
+    fn update(&self, change: impl FnOnce(&mut OwnState)) {
+        self.own.send_if_modified(|own| {
+            let before = own.clone();
+            change(own);
+            *own != before
         });
     }
 
@@ -90,10 +110,16 @@ impl GossipHandle {
         self.members.clone()
     }
 
-    /// The minimum time between an update and the announcement of a new head. Every member verifies every announcement,
-    /// so the time grows with the mesh, except on a node that is `urgent` because others compare themselves with it.
+    /// The minimum time between an update and the announcement of a new head. Without neighbors, every member verifies
+    /// every announcement, so the time grows with the mesh. It is short on a node that is `urgent` because others
+    /// compare themselves with it.
     pub fn head_pause(&self, urgent: bool) -> Duration {
-        pace::Pace(if urgent { 1 } else { self.members.borrow().alive().count() }).head_pause()
+        let members = self.members.borrow();
+        match urgent {
+            true => pace::Pace(1).head_pause(),
+            false if members.has_old_heads() => pace::NEIGHBORS_HEAD_PAUSE,
+            false => pace::Pace(members.alive().count()).head_pause(),
+        }
     }
 
     /// Starts an exchange with a peer that was discovered some other way. The request is dropped if the queue is full.

@@ -1,10 +1,15 @@
-//! How gossip slows down in a large mesh. Every exchange lists all members, and every member verifies every
-//! announcement, so each costs more as the mesh grows. docs/design/scale.md has the arithmetic.
+//! How gossip slows down in a large mesh. Without neighbors, every exchange lists all members, and every member verifies
+//! every announcement, so each costs more as the mesh grows. docs/design/scale.md has the arithmetic.
 
 use std::time::Duration;
 
 /// Up to this many live members, gossip runs at full speed.
 const SMALL_MESH: usize = 17;
+/// Minimum time between two announcements of a head to the neighbors.
+pub(super) const NEIGHBORS_HEAD_PAUSE: Duration = Duration::from_secs(1);
+/// The time that a suspected member has to refute that.
+const REFUTATION: Duration = Duration::from_secs(3);
+const REFUTATION_EACH: Duration = Duration::from_millis(1);
 /// A calm mesh leaves out a round for this many members, but never more than `MAX_SKIPPED` in a row.
 const MEMBERS_PER_SKIP: usize = 32;
 const MAX_SKIPPED: usize = 2;
@@ -44,6 +49,10 @@ impl Pace {
     /// the slower rounds of a mesh that has just grown for failures.
     pub(super) fn min_silence(self) -> Duration {
         if self.is_large() { MIN_SILENCE + SILENCE_PER_SKIP * self.skipped_rounds() } else { Duration::ZERO }
+    }
+
+    pub(super) fn refutation(self) -> Duration {
+        REFUTATION + self.scaled(Duration::ZERO, REFUTATION_EACH)
     }
 
     fn scaled(self, least: Duration, each: Duration) -> Duration {

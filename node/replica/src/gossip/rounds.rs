@@ -50,6 +50,8 @@ struct Budget {
     pushes: HashSet<SocketAddr>,
     last_exchange: Option<Instant>,
     hurried_at: Option<Instant>,
+    /// Only the pushes are sent, because the runner schedules the exchanges with neighbors.
+    has_neighbors: bool,
 }
 
 impl Rounds {
@@ -92,6 +94,11 @@ impl Rounds {
         }
     }
 
+    /// Leaves out all exchanges that chitchat begins by itself, or stops doing so.
+    pub(super) fn set_has_neighbors(&self, has_neighbors: bool) {
+        self.budget.lock().has_neighbors = has_neighbors;
+    }
+
     /// Leaves out no round for a while, because there is news that others are waiting for.
     pub(super) fn hurry(&self) {
         self.budget.lock().hurried_at = Some(Instant::now());
@@ -117,6 +124,9 @@ impl Rounds {
 
     fn start_exchange(&self, to: SocketAddr) -> Option<SocketAddr> {
         let mut budget = self.budget.lock();
+        if budget.has_neighbors {
+            return budget.pushes.remove(&to).then_some(to);
+        }
         if budget.pushes.remove(&to) || !budget.live.contains(&to) {
             return (!self.is_left_to(to)).then_some(to);
         }

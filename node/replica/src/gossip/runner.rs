@@ -1,10 +1,12 @@
 //! Runs chitchat: publishes this node's metadata, updates the member list, and restarts gossip when it fails.
 
+use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use chitchat::{Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, spawn_chitchat};
+use meshgate_identity::IdentityError;
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::handover::Handover;
 use rand::seq::IteratorRandom as _;
@@ -12,18 +14,20 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::GossipConfig;
-use super::admission::digest_bytes;
-use super::members::{self, CERTIFICATE_KEY, METADATA_KEY, Members, Reader};
-use super::metadata::{self, Incarnation, NodeMetadata, Signed};
+use super::admission::{MAX_DIGEST_BYTES, digest_bytes};
+use super::announcement::{Announcement, OwnState};
+use super::directory::GRACE;
+use super::members::Members;
+use super::membership::Membership;
+use super::metadata::{self, Incarnation, Signed};
 use super::metrics::GossipMetrics;
-use super::transport::Channels;
+use super::pace::Pace;
+use super::reader::{CERTIFICATE_KEY, METADATA_KEY};
+use super::transport::{Channels, Event};
 
-/// How long dead instances and deleted keys are remembered. They stay in every message's digest for half of this time,
-/// so a rollout of all nodes must take longer than that.
-const GRACE: Duration = Duration::from_secs(120);
 /// The failure detector's initial heartbeat interval. `MAX_INTERVAL` is the longest interval that it samples.
 const FIRST_INTERVAL: Duration = Duration::from_millis(400);
-const MAX_INTERVAL: Duration = Duration::from_secs(2);
+const MAX_INTERVAL: Duration = Duration::from_secs(4);
 const PHI_THRESHOLD: f64 = 8.0;
 const PHI_WINDOW: usize = 1000;
 /// The most peers to which a change is pushed at once. The others get it in the next rounds.
@@ -36,22 +40,17 @@ const OVERLAP: Duration = Duration::from_secs(5);
 const ABSURD_VERSION: u64 = 1 << 48;
 /// Maximum keys in this node's own state. It sets only two itself.
 const MAX_OWN_KEYS: usize = 64;
-/// Gossip restarts when the digest exceeds this length, because it would soon not fit in a message.
-const MAX_DIGEST_BYTES: usize = 60 * 1024;
 
 /// Drives gossip for one node. See [`GossipRunner::run`].
 pub struct GossipRunner {
     config: GossipConfig,
     transport: Channels,
-    metadata: watch::Receiver<NodeMetadata>,
+    events: mpsc::Receiver<Event>,
+    own: watch::Receiver<OwnState>,
     members: watch::Sender<Arc<Members>>,
     introduced: mpsc::Receiver<SocketAddr>,
     metrics: GossipMetrics,
     generation: u64,
-    serial: u64,
-    /// The metadata that was signed last, and whether only its head differed from the one before.
-    last_signed: Option<NodeMetadata>,
-    only_head: bool,
     handover: Handover,
 }
 
@@ -62,29 +61,24 @@ enum IncarnationEnd {
     Broken(String),
 }
 
+impl From<IdentityError> for IncarnationEnd {
+    fn from(error: IdentityError) -> Self {
+        IncarnationEnd::Broken(error.to_string())
+    }
+}
+
 impl GossipRunner {
     pub(super) fn new(
         config: GossipConfig,
         transport: Channels,
-        facts: watch::Receiver<NodeMetadata>,
+        events: mpsc::Receiver<Event>,
+        own: watch::Receiver<OwnState>,
         members: watch::Sender<Arc<Members>>,
         introduced: mpsc::Receiver<SocketAddr>,
         metrics: GossipMetrics,
     ) -> Self {
         let handover = Handover::default();
-        GossipRunner {
-            config,
-            transport,
-            metadata: facts,
-            members,
-            introduced,
-            metrics,
-            generation: 0,
-            serial: 0,
-            last_signed: None,
-            only_head: false,
-            handover,
-        }
+        GossipRunner { config, transport, events, own, members, introduced, metrics, generation: 0, handover }
     }
 
     /// Gossips only while this process is the node's active one. The last member list stays published meanwhile.
@@ -101,7 +95,8 @@ impl GossipRunner {
                 () = drain.reached(Phase::Cut) => return,
             }
             self.generation = now_ms().max(self.generation + 1);
-            let reason = match self.run_incarnation(&drain).await {
+            let Err(end) = self.run_incarnation(&drain).await;
+            let reason = match end {
                 IncarnationEnd::Drained => return,
                 IncarnationEnd::Replaced => continue,
                 IncarnationEnd::Broken(reason) => reason,
@@ -115,17 +110,14 @@ impl GossipRunner {
         }
     }
 
-    async fn run_incarnation(&mut self, drain: &Drain) -> IncarnationEnd {
-        let mut published = match self.signed() {
-            Ok(signed) => signed,
-            Err(end) => return end,
-        };
-        let initial = pairs(&published);
+    async fn run_incarnation(&mut self, drain: &Drain) -> Result<Infallible, IncarnationEnd> {
+        let life = Incarnation { generation: self.generation, address: self.config.gossip_addr };
+        let mut own = Announcement::new(self.config.identity.clone(), life, self.own.borrow_and_update().clone())?;
+        let mut membership = Membership::new(self.id(), &self.config, &self.metrics, Instant::now());
         self.transport.admission.begin(self.id());
-        let handle = match spawn_chitchat(self.chitchat_config(), initial, &self.transport).await {
-            Ok(handle) => handle,
-            Err(error) => return IncarnationEnd::Broken(error.to_string()),
-        };
+        self.transport.rounds.set_has_neighbors(false);
+        let handle = spawn_chitchat(self.chitchat_config(), pairs(&own.signed), &self.transport).await;
+        let handle = handle.map_err(|error| IncarnationEnd::Broken(error.to_string()))?;
         let changed = Arc::new(Notify::new());
         let notify = changed.clone();
         let _listener = handle
@@ -134,49 +126,56 @@ impl GossipRunner {
                 chitchat.subscribe_event(METADATA_KEY, move |_| notify.notify_one())
             })
             .await;
-        let mut reader = Reader::default();
         let mut tick = tokio::time::interval(self.config.interval);
         // Stay aligned with chitchat's own rounds, so that both wake the process only once.
         tick.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut terminated = std::pin::pin!(handle.termination_watcher());
-        let mut introduced_open = true;
         let (mut news, mut read_next) = (true, Instant::now());
         loop {
+            let mut is_round = false;
             tokio::select! {
-                end = interruption(&self.handover, drain) => return self.stop(handle, end, drain).await,
-                ended = &mut terminated => return IncarnationEnd::Broken(match ended {
+                end = interruption(&self.handover, drain) => return Err(self.stop(handle, end, drain).await),
+                ended = &mut terminated => return Err(IncarnationEnd::Broken(match ended {
                     Ok(()) => "the gossip task ended".into(),
                     Err(error) => error.to_string(),
-                }),
-                Ok(()) = self.metadata.changed() => {
-                    published = match self.signed() {
-                        Ok(signed) => signed,
-                        Err(end) => return end,
-                    };
-                    if let Err(end) = self.publish(&handle, &published, true).await { return end }
+                })),
+                Ok(()) = self.own.changed() => {
+                    let is_major = own.update(self.own.borrow_and_update().clone())?;
+                    write(&handle, &own.signed).await?;
+                    // All members get a new head at the same moment. In a large mesh, the rounds spread that at far less cost.
+                    if is_major || !self.transport.rounds.pace().is_large() {
+                        self.push(&handle, &membership).await;
+                    }
                 }
-                address = self.introduced.recv(), if introduced_open => match address {
-                    Some(address) => drop(handle.gossip(address)),
-                    None => introduced_open = false,
+                Some(address) = self.introduced.recv() => drop(handle.gossip(address)),
+                Some(event) = self.events.recv() => match event {
+                    Event::Message(from, message) => membership.receive(from, message, Instant::now()),
+                    Event::Stranger(address) => membership.welcome(address),
                 },
                 () = changed.notified() => {}
                 () = tokio::time::sleep_until(read_next), if news => {}
                 _ = tick.tick() => {
-                    // Publish a renewed certificate, and restore values that another member overwrote.
-                    if published.certificate != self.certificate() {
-                        published = match self.signed() {
-                            Ok(signed) => signed,
-                            Err(end) => return end,
-                        };
+                    is_round = true;
+                    own.refresh(membership.is_suspected(own.envelope.revision))?;
+                    // This also restores values that another member has overwritten.
+                    if write(&handle, &own.signed).await? {
+                        self.push(&handle, &membership).await;
                     }
-                    if let Err(end) = self.publish(&handle, &published, false).await { return end }
                 }
             }
-            news = Instant::now() < read_next;
+            news = Instant::now() < read_next && !(is_round && membership.has_neighbors());
             if !news {
-                self.read(&handle, &mut reader).await;
-                read_next = Instant::now() + self.transport.rounds.pace().read_pause();
+                self.read(&handle, &mut membership).await;
+                let pace = if membership.has_neighbors() { Pace(1) } else { self.transport.rounds.pace() };
+                read_next = Instant::now() + pace.read_pause();
             }
+            if is_round {
+                self.exchange(&handle, &membership.round(Instant::now()));
+            }
+            membership
+                .take_messages()
+                .into_iter()
+                .for_each(|(to, message)| self.transport.send(to, message.into_bytes()));
         }
     }
 
@@ -197,78 +196,45 @@ impl GossipRunner {
         ChitchatId::new(node, self.generation, self.config.gossip_addr)
     }
 
-    fn certificate(&self) -> String {
-        metadata::encoded(&self.config.identity.certificate_der())
+    /// Sends this node's new values to some members at once. Neighbors get them through the directory instead.
+    async fn push(&self, handle: &ChitchatHandle, membership: &Membership) {
+        if membership.has_neighbors() {
+            return;
+        }
+        let sample = |chitchat: &mut Chitchat| {
+            let me = chitchat.self_chitchat_id();
+            let others = chitchat.live_nodes().filter(|id| *id != me).map(|id| id.gossip_advertise_addr);
+            others.sample(&mut rand::rng(), PUSH_FANOUT)
+        };
+        let partners = self.transport.rounds.partners();
+        let peers = if partners.is_empty() { handle.with_chitchat(sample).await } else { partners };
+        self.exchange(handle, &peers);
     }
 
-    /// Signs the current metadata for this incarnation.
-    fn signed(&mut self) -> Result<Signed, IncarnationEnd> {
-        self.serial += 1;
-        let facts = self.metadata.borrow_and_update().clone();
-        let last = self.last_signed.replace(facts.clone());
-        self.only_head =
-            last.is_some_and(|last| NodeMetadata { head: facts.head, roots: facts.roots.clone(), ..last } == facts);
-        let life = Incarnation { generation: self.generation, address: self.config.gossip_addr };
-        metadata::sign(&self.config.identity, &facts, life, self.serial)
-            .map_err(|error| IncarnationEnd::Broken(error.to_string()))
-    }
-
-    /// Writes this node's values to gossip's state. Pushes them to peers if `urgent` is set or they differed.
-    async fn publish(&self, handle: &ChitchatHandle, signed: &Signed, urgent: bool) -> Result<(), IncarnationEnd> {
-        // All members get a new head at the same moment. In a large mesh, the rounds spread that at far less cost.
-        let left_to_rounds = urgent && self.only_head && self.transport.rounds.pace().is_large();
-        let peers = handle
-            .with_chitchat(|chitchat| {
-                if digest_bytes(chitchat) > MAX_DIGEST_BYTES {
-                    return Err(format!("{} instances do not fit in a gossip message", chitchat.node_states().len()));
-                }
-                let state = chitchat.self_node_state();
-                if state.max_version() > ABSURD_VERSION {
-                    // Setting a value could overflow the version and panic.
-                    return Err("a member overwrote this node's values with an implausible version".into());
-                }
-                if state.key_values_including_deleted().count() > MAX_OWN_KEYS {
-                    return Err("a member wrote too many keys in this node's name".into());
-                }
-                let wanted = pairs(signed);
-                let rewritten = wanted.iter().any(|(key, value)| state.get(key) != Some(value));
-                for (key, value) in wanted {
-                    state.set(key, value);
-                }
-                if left_to_rounds || (!urgent && !rewritten) {
-                    return Ok(Vec::new());
-                }
-                let partners = self.transport.rounds.partners();
-                if !partners.is_empty() {
-                    return Ok(partners);
-                }
-                let me = chitchat.self_chitchat_id();
-                let others = chitchat.live_nodes().filter(|id| *id != me).map(|id| id.gossip_advertise_addr);
-                Ok(others.sample(&mut rand::rng(), PUSH_FANOUT))
-            })
-            .await
-            .map_err(IncarnationEnd::Broken)?;
+    fn exchange(&self, handle: &ChitchatHandle, peers: &[SocketAddr]) {
         if !peers.is_empty() {
-            self.transport.rounds.push(&peers);
+            self.transport.rounds.push(peers);
         }
         for peer in peers {
             // An error means that chitchat's task has ended, which the main loop detects.
-            let _ = handle.gossip(peer);
+            let _ = handle.gossip(*peer);
         }
-        Ok(())
     }
 
-    async fn read(&self, handle: &ChitchatHandle, reader: &mut Reader) {
-        let trust = self.config.identity.trust();
+    async fn read(&self, handle: &ChitchatHandle, membership: &mut Membership) {
         let read = |chitchat: &mut Chitchat| {
-            members::drop_surplus(chitchat, &self.metrics);
-            let members = reader.read(chitchat, trust, self.transport.rounds.pace().min_silence(), &self.metrics);
-            self.transport.admission.learn(reader.signed(), |id| chitchat.node_states().contains_key(id));
+            let now = Instant::now();
+            membership.read(chitchat, now);
+            let members = membership.members(now);
+            let held = chitchat.node_states();
+            let signed = held.keys().filter(|id| membership.is_signed(id));
+            self.transport.admission.learn(signed, |id| held.contains_key(id), membership.scope(chitchat));
             members
         };
         let members = handle.with_chitchat(read).await;
+        self.transport.rounds.set_has_neighbors(membership.has_neighbors());
         let before = Arc::clone(&self.members.borrow());
-        if members.as_ref().unwrap_or(&before).is_urgent_after(&before) {
+        if !membership.has_neighbors() && members.as_ref().unwrap_or(&before).is_urgent_after(&before) {
             self.transport.rounds.hurry();
         }
         let Some(members) = members else { return };
@@ -301,6 +267,29 @@ impl GossipRunner {
             extra_liveness_predicate: None,
         }
     }
+}
+
+/// Writes this node's values to chitchat's state. Returns whether it had others.
+async fn write(handle: &ChitchatHandle, signed: &Signed) -> Result<bool, IncarnationEnd> {
+    let write = |chitchat: &mut Chitchat| {
+        if digest_bytes(chitchat) > MAX_DIGEST_BYTES {
+            return Err(format!("{} instances do not fit in a gossip message", chitchat.node_states().len()));
+        }
+        let state = chitchat.self_node_state();
+        if state.max_version() > ABSURD_VERSION {
+            // Setting a value could overflow the version and panic.
+            return Err("a member overwrote this node's values with an implausible version".into());
+        }
+        if state.key_values_including_deleted().count() > MAX_OWN_KEYS {
+            return Err("a member wrote too many keys in this node's name".into());
+        }
+        let version = state.max_version();
+        for (key, value) in pairs(signed) {
+            state.set(key, value);
+        }
+        Ok(state.max_version() != version)
+    };
+    handle.with_chitchat(write).await.map_err(IncarnationEnd::Broken)
 }
 
 /// Waits for a reason to end an incarnation that works.

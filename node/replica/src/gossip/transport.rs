@@ -1,4 +1,4 @@
-//! chitchat's transport: bounded channels to the tunnel, which authenticates the senders.
+//! Gossip's transport: bounded channels to the tunnel, which authenticates the senders.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -12,17 +12,26 @@ use tokio::sync::mpsc::{Receiver, Sender};
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::admission::MemberAdmission;
+use super::messages::SyncMessage;
 use super::metrics::GossipMetrics;
 use super::rounds::Rounds;
 
 /// The largest message that chitchat is designed to send.
 const MAX_MESSAGE: usize = 65_507;
 
+/// What the runner gets, rather than chitchat.
+pub(super) enum Event {
+    Message(SocketAddr, SyncMessage),
+    /// A member that is no neighbor has begun an exchange.
+    Stranger(SocketAddr),
+}
+
 /// The channels to and from the tunnel. Each incarnation opens them again.
 #[derive(Clone)]
 pub(super) struct Channels {
     outgoing: Sender<(SocketAddr, Bytes)>,
     incoming: Arc<Mutex<Receiver<(SocketAddr, NodeName, Bytes)>>>,
+    events: Sender<Event>,
     pub(super) admission: MemberAdmission,
     pub(super) rounds: Rounds,
     metrics: GossipMetrics,
@@ -32,81 +41,84 @@ impl Channels {
     pub(super) fn new(
         outgoing: Sender<(SocketAddr, Bytes)>,
         incoming: Receiver<(SocketAddr, NodeName, Bytes)>,
+        events: Sender<Event>,
         rounds: Rounds,
         metrics: GossipMetrics,
     ) -> Self {
-        Channels {
-            outgoing,
-            incoming: Arc::new(Mutex::new(incoming)),
-            admission: MemberAdmission::default(),
-            rounds,
-            metrics,
+        let incoming = Arc::new(Mutex::new(incoming));
+        Channels { outgoing, incoming, events, admission: MemberAdmission::default(), rounds, metrics }
+    }
+
+    /// Never waits, because that would block chitchat's loop. The next round makes up for a dropped message.
+    pub(super) fn send(&self, to: SocketAddr, bytes: Vec<u8>) {
+        if bytes.len() > MAX_MESSAGE {
+            return self.metrics.dropped("too_long");
         }
+        self.metrics.message("out", bytes.len());
+        if self.outgoing.try_send((to, bytes.into())).is_err() {
+            self.metrics.dropped("queue_full");
+        }
+    }
+
+    fn tell_runner(&self, event: Event) {
+        if self.events.try_send(event).is_err() {
+            self.metrics.dropped("queue_full");
+        }
+    }
+
+    /// Returns the message if it is one for chitchat.
+    fn receive(&self, from: SocketAddr, node: &NodeName, bytes: &[u8]) -> Option<ChitchatMessage> {
+        self.metrics.message("in", bytes.len());
+        if bytes.len() > MAX_MESSAGE {
+            self.metrics.dropped("too_long");
+            return None;
+        }
+        if let Some(message) = SyncMessage::from_bytes(bytes) {
+            self.tell_runner(Event::Message(from, message));
+            return None;
+        }
+        let admitted = self.admission.admit(node, from, bytes);
+        let message = admitted.as_ref().and_then(|it| ChitchatMessage::deserialize(&mut &it.message[..]).ok());
+        let Some((admitted, message)) = admitted.zip(message) else {
+            self.metrics.dropped("unreadable");
+            return None;
+        };
+        self.metrics.surplus.inc_by(admitted.surplus as u64);
+        if admitted.is_from_stranger && matches!(message, ChitchatMessage::Syn { .. }) {
+            self.tell_runner(Event::Stranger(from));
+        }
+        self.rounds.received(from, &message);
+        Some(message)
     }
 }
 
 #[async_trait]
 impl Transport for Channels {
     async fn open(&self, _: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
-        let incoming = self.incoming.clone().lock_owned().await;
-        let (outgoing, metrics) = (self.outgoing.clone(), self.metrics.clone());
-        Ok(Box::new(GossipSocket {
-            outgoing,
-            incoming,
-            admission: self.admission.clone(),
-            rounds: self.rounds.clone(),
-            metrics,
-        }))
+        Ok(Box::new(GossipSocket { incoming: self.incoming.clone().lock_owned().await, channels: self.clone() }))
     }
 }
 
 struct GossipSocket {
-    outgoing: Sender<(SocketAddr, Bytes)>,
+    channels: Channels,
     incoming: OwnedMutexGuard<Receiver<(SocketAddr, NodeName, Bytes)>>,
-    admission: MemberAdmission,
-    rounds: Rounds,
-    metrics: GossipMetrics,
 }
 
 #[async_trait]
 impl Socket for GossipSocket {
-    /// Never waits, because that would block chitchat's loop. The next round makes up for a dropped message.
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
-        let Some(to) = self.rounds.destination(to, &message) else { return Ok(()) };
-        let bytes = self.admission.filter_outgoing(message.serialize_to_vec());
-        if bytes.len() > MAX_MESSAGE {
-            self.metrics.dropped("too_long");
-            return Ok(());
-        }
-        self.metrics.message("out", bytes.len());
-        if self.outgoing.try_send((to, bytes.into())).is_err() {
-            self.metrics.dropped("queue_full");
+        if let Some(to) = self.channels.rounds.destination(to, &message) {
+            self.channels.send(to, self.channels.admission.filter_outgoing(to, message.serialize_to_vec()));
         }
         Ok(())
     }
 
     async fn recv(&mut self) -> anyhow::Result<(SocketAddr, ChitchatMessage)> {
-        loop {
-            let Some((from, node, bytes)) = self.incoming.recv().await else {
-                anyhow::bail!("the channel of incoming gossip is closed");
-            };
-            self.metrics.message("in", bytes.len());
-            if bytes.len() > MAX_MESSAGE {
-                self.metrics.dropped("too_long");
-                continue;
-            }
-            let admitted = self.admission.admit(&node, &bytes);
-            let message = admitted.and_then(|(bytes, dropped)| {
-                self.metrics.surplus.inc_by(dropped as u64);
-                ChitchatMessage::deserialize(&mut &bytes[..]).ok()
-            });
-            match message {
-                Some(message) => {
-                    self.rounds.received(from, &message);
-                    return Ok((from, message));
-                }
-                None => self.metrics.dropped("unreadable"),
+        while let Some((from, node, bytes)) = self.incoming.recv().await {
+            if let Some(message) = self.channels.receive(from, &node, &bytes) {
+                return Ok((from, message));
             }
         }
+        anyhow::bail!("the channel of incoming gossip is closed")
     }
 }

@@ -29,7 +29,7 @@ use super::transfer_slots::TransferSlots;
 use super::types::{BoxedIo, ForwardHandler, KeyLookup};
 
 /// Maximum concurrent followers.
-const MAX_SESSIONS: usize = 1024;
+const MAX_SESSIONS: usize = 4096;
 /// Maximum concurrent forwarded calls.
 const MAX_FORWARDS: usize = 64;
 /// Maximum large deltas in flight. Each follower's copy stays in memory until the follower has read it.

@@ -2,163 +2,61 @@
 //!
 //! They run on a paused clock, except for the floods, where the time that the work takes is what is tested.
 
-use std::collections::HashMap;
+mod large;
+mod simulation;
+
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 use std::time::Duration;
 
-use bytes::Bytes;
 use chitchat::transport::{Socket, Transport};
 use chitchat::{ChitchatConfig, ChitchatId, ChitchatMessage, Deserializable as _, Serializable as _};
 use meshgate_core::snapshot::SnapshotId;
-use meshgate_identity::{InstanceId, NodeIdentity, NodeName, RunDir};
-use meshgate_replica::gossip::{GossipConfig, GossipHandle, INTERVAL, NodeMetadata, Roles};
-use meshgate_runtime::drain;
+use meshgate_replica::gossip::GossipMetrics;
 use meshgate_testkit::poll::within;
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
-use tokio::time::Instant;
 
-type Message = (SocketAddr, Bytes);
-type Received = (SocketAddr, NodeName, Bytes);
+use simulation::{Message, Network, Nodes, Received, address};
 
-/// Carries messages between nodes, by address.
-#[derive(Clone, Default)]
-struct Network(Arc<Mutex<HashMap<SocketAddr, mpsc::Sender<Received>>>>);
-
-impl Network {
-    /// The ends of a node's channel.
-    fn join(&self, address: SocketAddr) -> (mpsc::Sender<Message>, mpsc::Receiver<Received>) {
-        let (outgoing, mut to_send) = mpsc::channel::<Message>(256);
-        let (received, incoming) = mpsc::channel(256);
-        self.0.lock().unwrap().insert(address, received);
-        let network = self.clone();
-        tokio::spawn(async move {
-            while let Some((to, bytes)) = to_send.recv().await {
-                network.send(address, to, bytes);
-            }
-        });
-        (outgoing, incoming)
-    }
-
-    fn send(&self, from: SocketAddr, to: SocketAddr, bytes: Bytes) {
-        if let Some(receiver) = self.0.lock().unwrap().get(&to) {
-            let _ = receiver.try_send((from, from.ip().to_string().as_str().into(), bytes));
-        }
-    }
-}
-
-fn address(index: usize) -> SocketAddr {
-    format!("127.{index}.0.1:7946").parse().unwrap()
-}
-
-fn facts(identity: &NodeIdentity, at: SocketAddr) -> NodeMetadata {
-    NodeMetadata {
-        node: identity.node().clone(),
-        instance: identity.instance(),
-        tunnel: at,
-        more_addresses: Vec::new(),
-        sync: at,
-        admin: at.to_string(),
-        roles: Roles { gateway: true, reconciler: true },
-        head: SnapshotId::default(),
-        roots: String::new(),
-        leader: None,
-        ready: true,
-        draining: false,
-        version: "0.1.0".into(),
-        cert_not_after: 1,
-        authorities: Vec::new(),
-        settled: true,
-        tls_hosts: true,
-        peer_calls: true,
-    }
-}
-
-struct Node {
-    cluster: GossipHandle,
-    task: JoinHandle<()>,
-    _control: drain::DrainControl,
-}
-
-struct Nodes {
-    run: RunDir,
-    network: Network,
-    nodes: Vec<Node>,
-    _folder: tempfile::TempDir,
-}
+const CONVERGENCE: Duration = Duration::from_secs(10);
 
 impl Nodes {
-    /// Nodes `n1` and on, each with the first as its seed.
-    fn start(count: usize) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let run = RunDir::open(folder.path().join("run")).unwrap();
-        let mut nodes = Nodes { run, network: Network::default(), nodes: Vec::new(), _folder: folder };
-        for index in 1..=count {
-            let node = nodes.node(index);
-            nodes.nodes.push(node);
-        }
-        nodes
+    fn head(&self, node: usize, of: &str) -> Option<u64> {
+        self.members(node).node(&of.into()).map(|member| member.facts.head.rev)
     }
 
-    fn node(&self, index: usize) -> Node {
-        let name = NodeName::from(format!("n{index}").as_str());
-        let identity = NodeIdentity::issue(&self.run, name, InstanceId::random()).unwrap();
-        let (outgoing, incoming) = self.network.join(address(index));
-        let said = facts(&identity, address(index));
-        let config =
-            GossipConfig { identity, gossip_addr: address(index), seeds: vec![address(1)], interval: INTERVAL };
-        let (cluster, runner) = GossipHandle::start(config, outgoing, incoming, said);
-        let (control, drain) = drain::channel();
-        Node { cluster, task: tokio::spawn(runner.run(drain)), _control: control }
-    }
-
-    /// How many live members a node sees.
-    fn alive(&self, index: usize) -> usize {
-        self.nodes[index - 1].cluster.members().borrow().alive().count()
-    }
-
-    fn head(&self, index: usize, of: &str) -> Option<u64> {
-        self.nodes[index - 1].cluster.members().borrow().node(&of.into()).map(|member| member.facts.head.rev)
-    }
-
-    async fn converge(&self) {
-        let count = self.nodes.len();
-        within("all see all", Duration::from_secs(10), || (1..=count).all(|index| self.alive(index) == count)).await;
+    fn total(&self, counter: fn(&GossipMetrics) -> u64) -> u64 {
+        self.running().into_iter().map(|node| counter(self.get(node).cluster.metrics())).sum()
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn five_nodes_converge_and_see_a_change_and_a_death() {
     let nodes = Nodes::start(5);
-    let joined = Instant::now();
-    nodes.converge().await;
-    assert!(joined.elapsed() < Duration::from_secs(3), "{:?}", joined.elapsed());
+    nodes.converge(Duration::from_secs(3)).await;
 
-    nodes.nodes[2].cluster.publish(|facts| facts.head = SnapshotId { epoch: 1, rev: 77 });
+    nodes.get(3).cluster.publish(|facts| facts.head = SnapshotId { epoch: 1, rev: 77 });
     let all = || (1..=5).all(|index| nodes.head(index, "n3") == Some(77));
     within("a change is seen by all", Duration::from_secs(1), all).await;
 
     // Once the failure detector has heard enough.
     tokio::time::sleep(Duration::from_secs(3)).await;
-    nodes.nodes[4].task.abort();
-    nodes.network.0.lock().unwrap().remove(&address(5));
+    nodes.kill(5);
     let dead = || (1..=4).all(|index| nodes.alive(index) == 4);
     let took = within("a dead node is seen dead", Duration::from_secs(6), dead).await;
     println!("dead after {took:?}");
-    let members = nodes.nodes[0].cluster.members().borrow().clone();
+    let members = nodes.members(1);
     assert!(!members.node(&"n5".into()).unwrap().alive, "a dead node is remembered");
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_comes_back_is_one_member_more_and_the_newest_counts() {
     let mut nodes = Nodes::start(3);
-    nodes.converge().await;
-    let old = nodes.nodes[2].cluster.members().borrow().node(&"n3".into()).unwrap().facts.instance;
-    nodes.nodes[2].task.abort();
-    nodes.nodes[2] = nodes.node(3);
+    nodes.converge(CONVERGENCE).await;
+    let old = nodes.members(3).node(&"n3".into()).unwrap().facts.instance;
+    nodes.restart(3);
     let newest = || {
-        let members = nodes.nodes[0].cluster.members().borrow().clone();
+        let members = nodes.members(1);
         members.node(&"n3".into()).is_some_and(|member| member.alive && member.facts.instance != old)
     };
     within("the new instance counts", Duration::from_secs(5), newest).await;
@@ -240,7 +138,7 @@ fn gossip_id(node: &str) -> String {
 const LIAR: &str = "127.99.0.1:7946";
 
 async fn liar(nodes: &Nodes, victim: &str, versions: usize) -> chitchat::ChitchatHandle {
-    let members = nodes.nodes[0].cluster.members().borrow().clone();
+    let members = nodes.members(1);
     let victims = members.node(&victim.into()).unwrap();
     let id = ChitchatId::new(gossip_id(victim), victims.generation, victims.facts.tunnel);
     liar_as(nodes, id, versions).await
@@ -259,17 +157,17 @@ async fn liar_as(nodes: &Nodes, id: ChitchatId, versions: usize) -> chitchat::Ch
 #[tokio::test(start_paused = true)]
 async fn what_another_node_writes_in_a_nodes_name_is_ignored() {
     let nodes = Nodes::start(3);
-    nodes.converge().await;
+    nodes.converge(CONVERGENCE).await;
     let liar = liar(&nodes, "n2", 100).await;
-    let counted = || nodes.nodes.iter().any(|node| node.cluster.metrics().unverified_values() > 0);
+    let counted = || nodes.total(GossipMetrics::unverified_values) > 0;
     within("the forged value is counted", Duration::from_secs(10), counted).await;
     for index in 1..=3 {
-        let members = nodes.nodes[index - 1].cluster.members().borrow().clone();
+        let members = nodes.members(index);
         let victim = members.node(&"n2".into()).expect("still a member");
         assert_eq!(victim.facts.tunnel, address(2), "its own facts go on being believed");
     }
     // The victim still gets through.
-    nodes.nodes[1].cluster.publish(|facts| facts.head.rev = 5);
+    nodes.get(2).cluster.publish(|facts| facts.head.rev = 5);
     within("the victim's change is seen", Duration::from_secs(10), || nodes.head(1, "n2") == Some(5)).await;
     liar.abort();
 }
@@ -277,7 +175,7 @@ async fn what_another_node_writes_in_a_nodes_name_is_ignored() {
 /// Other members' news while a liar has ever more to say; `own`: in a name of its own.
 async fn news_under_a_flood_of_keys(own: bool) {
     let nodes = Nodes::start(3);
-    nodes.converge().await;
+    nodes.converge(CONVERGENCE).await;
     let liar = match own {
         true => liar_as(&nodes, ChitchatId::new(gossip_id("liar"), 1, LIAR.parse().unwrap()), 1).await,
         false => liar(&nodes, "n2", 1).await,
@@ -289,12 +187,12 @@ async fn news_under_a_flood_of_keys(own: bool) {
             (0..500).for_each(|key| state.set(format!("{round}/{key}"), format!("{:0100}", rand::random::<u128>())));
         };
         liar.with_chitchat(flood).await;
-        nodes.nodes[2].cluster.publish(|facts| facts.head.rev = round);
+        nodes.get(3).cluster.publish(|facts| facts.head.rev = round);
         let seen = || [1, 2].into_iter().all(|index| nodes.head(index, "n3") == Some(round));
         slowest = slowest.max(within("honest news passes", Duration::from_secs(5), seen).await);
     }
     println!("own name: {own}, slowest news {slowest:?}");
-    assert!(nodes.nodes.iter().any(|node| node.cluster.metrics().surplus() > 0), "they are counted");
+    assert!(nodes.total(GossipMetrics::surplus) > 0, "they are counted");
     liar.abort();
 }
 
@@ -311,7 +209,7 @@ async fn thousands_of_keys_in_anothers_name_keep_no_news_away() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn thousands_of_made_up_nodes_keep_no_news_away() {
     let nodes = Nodes::start(3);
-    nodes.converge().await;
+    nodes.converge(CONVERGENCE).await;
     for round in 1..=40 {
         // Who begins an exchange names everyone it knows.
         let mut greeting = [&45_139u16.to_le_bytes()[..], &[0, 0], &1000u16.to_le_bytes()].concat();
@@ -322,18 +220,18 @@ async fn thousands_of_made_up_nodes_keep_no_news_away() {
         }
         nodes.run.mesh_id().to_owned().serialize(&mut greeting);
         (1..=3).for_each(|index| nodes.network.send(LIAR.parse().unwrap(), address(index), greeting.clone().into()));
-        nodes.nodes[2].cluster.publish(|facts| facts.head.rev = round);
+        nodes.get(3).cluster.publish(|facts| facts.head.rev = round);
         let seen = || [1, 2].into_iter().all(|index| nodes.head(index, "n3") == Some(round));
         within("honest news passes", Duration::from_secs(2), seen).await;
     }
-    assert!(nodes.nodes.iter().all(|node| node.cluster.metrics().restarts() == 0), "nobody starts anew");
-    assert!(nodes.nodes[0].cluster.metrics().surplus() > 30_000, "they are counted");
+    assert!(nodes.total(GossipMetrics::restarts) == 0, "nobody starts anew");
+    assert!(nodes.get(1).cluster.metrics().surplus() > 30_000, "they are counted");
 }
 
 #[tokio::test(start_paused = true)]
 async fn rubbish_and_foreign_meshes_change_nothing() {
     let nodes = Nodes::start(2);
-    nodes.converge().await;
+    nodes.converge(CONVERGENCE).await;
     let stranger: SocketAddr = "127.98.0.1:7946".parse().unwrap();
     let seed: u64 = rand::random();
     println!("seed {seed}");
@@ -355,27 +253,27 @@ async fn rubbish_and_foreign_meshes_change_nothing() {
         }
     }
     within("all is as before", Duration::from_secs(10), || nodes.alive(1) == 2 && nodes.alive(2) == 2).await;
-    nodes.nodes[1].cluster.publish(|facts| facts.head.rev = 9);
+    nodes.get(2).cluster.publish(|facts| facts.head.rev = 9);
     within("changes still pass", Duration::from_secs(10), || nodes.head(1, "n2") == Some(9)).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_absurd_version_makes_the_victim_start_anew() {
     let nodes = Nodes::start(3);
-    nodes.converge().await;
-    let before = nodes.nodes[0].cluster.members().borrow().node(&"n2".into()).unwrap().generation;
+    nodes.converge(CONVERGENCE).await;
+    let before = nodes.members(1).node(&"n2".into()).unwrap().generation;
     let liar = liar(&nodes, "n2", 1).await;
     for version in [1 << 50, u64::MAX - 1] {
         liar.with_chitchat(|chitchat| chitchat.self_node_state().set_max_version(version)).await;
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     let anew = || {
-        let members = nodes.nodes[0].cluster.members().borrow().clone();
+        let members = nodes.members(1);
         members.node(&"n2".into()).is_some_and(|member| member.alive && member.generation > before)
     };
     within("the victim is seen in a new life", Duration::from_secs(15), anew).await;
-    assert!(nodes.nodes[1].cluster.metrics().restarts() > 0);
+    assert!(nodes.get(2).cluster.metrics().restarts() > 0);
     liar.abort();
-    nodes.nodes[1].cluster.publish(|facts| facts.head.rev = 6);
+    nodes.get(2).cluster.publish(|facts| facts.head.rev = 6);
     within("its change is seen", Duration::from_secs(10), || nodes.head(1, "n2") == Some(6)).await;
 }

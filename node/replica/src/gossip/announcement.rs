@@ -1,0 +1,76 @@
+//! Signs this node's metadata, and decides which updates the whole mesh must get.
+//!
+//! All peers get a new head at the same moment. If each told every other, the traffic of an edit would grow with the
+//! square of their number. So only the leader's head makes a new revision, and the others reach only the neighbors.
+
+use std::time::Duration;
+
+use meshgate_identity::{IdentityError, NodeIdentity};
+use tokio::time::Instant;
+
+use super::metadata::{self, Envelope, Incarnation, NodeMetadata, Signed};
+
+/// The least time between two revisions that only have the leader's new head, or refute a suspicion.
+const REVISION_PAUSE: Duration = Duration::from_secs(1);
+
+/// What a node says about itself.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct OwnState {
+    pub metadata: NodeMetadata,
+    /// See [`Envelope::zone`].
+    pub zone: u32,
+}
+
+pub(super) struct Announcement {
+    pub signed: Signed,
+    pub envelope: Envelope,
+    identity: NodeIdentity,
+    life: Incarnation,
+    state: OwnState,
+    /// The state of the last revision.
+    revised: OwnState,
+    revised_at: Instant,
+}
+
+impl Announcement {
+    pub(super) fn new(identity: NodeIdentity, life: Incarnation, state: OwnState) -> Result<Self, IdentityError> {
+        let envelope = Envelope { serial: 1, revision: 1, zone: state.zone };
+        let signed = metadata::sign(&identity, &state.metadata, life, envelope)?;
+        Ok(Announcement { signed, envelope, identity, life, revised: state.clone(), state, revised_at: Instant::now() })
+    }
+
+    /// Signs a new state. Returns whether more than its head has changed.
+    pub(super) fn update(&mut self, state: OwnState) -> Result<bool, IdentityError> {
+        let NodeMetadata { head, roots, .. } = state.metadata.clone();
+        let last = std::mem::replace(&mut self.state, state);
+        let is_major = OwnState { metadata: NodeMetadata { head, roots, ..last.metadata }, ..last } != self.state;
+        self.sign(is_major || self.is_head_due()).map(|()| is_major)
+    }
+
+    /// Signs a new revision if the certificate was renewed, the leader's head is due, or others suspect this node.
+    pub(super) fn refresh(&mut self, is_suspected: bool) -> Result<(), IdentityError> {
+        let is_renewed = self.signed.certificate != metadata::encoded(&self.identity.certificate_der());
+        if is_renewed || self.is_head_due() || is_suspected && self.revised_at.elapsed() >= REVISION_PAUSE {
+            self.sign(true)?;
+        }
+        Ok(())
+    }
+
+    fn is_head_due(&self) -> bool {
+        let NodeMetadata { node, leader, head, .. } = &self.state.metadata;
+        let leads = leader.as_ref().is_some_and(|claim| claim.node == *node);
+        let revised = self.revised.metadata.head;
+        leads && *head != revised && (head.epoch != revised.epoch || self.revised_at.elapsed() >= REVISION_PAUSE)
+    }
+
+    fn sign(&mut self, is_revision: bool) -> Result<(), IdentityError> {
+        self.envelope.serial += 1;
+        self.envelope.zone = self.state.zone;
+        if is_revision {
+            self.envelope.revision = self.envelope.serial;
+            (self.revised, self.revised_at) = (self.state.clone(), Instant::now());
+        }
+        self.signed = metadata::sign(&self.identity, &self.state.metadata, self.life, self.envelope)?;
+        Ok(())
+    }
+}

@@ -1,0 +1,258 @@
+//! Decides who is alive, and whether this peer gossips with all members or with its neighbors only.
+//!
+//! With all, chitchat carries everything and its failure detector decides. With neighbors, chitchat carries only their
+//! heartbeats and heads, and the [directory](super::sync) carries the rest. Peers need not switch at the same moment.
+
+use std::collections::HashSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use chitchat::{Chitchat, ChitchatId};
+use rand::seq::IndexedRandom as _;
+use tokio::time::Instant;
+
+use super::GossipConfig;
+use super::admission::{MAX_DIGEST_BYTES, Scope, digest_entry_bytes};
+use super::directory::{Change, Directory, Entry, Status};
+use super::members::Members;
+use super::messages::SyncMessage;
+use super::metrics::GossipMetrics;
+use super::neighbors::Neighbors;
+use super::pace::{NEIGHBORS_HEAD_PAUSE, Pace};
+use super::reader::Reader;
+use super::sync::DirectorySync;
+
+/// With more live members than this, a peer begins to gossip only with its neighbors.
+const NEIGHBORS_ABOVE: usize = 32;
+/// It returns to gossip with all at this many, so that a restart of one member does not switch twice.
+const ALL_UP_TO: usize = 24;
+/// How long all members must have supported neighbors before a peer is the first to use them. By then the others have
+/// seen the last older peer go too, and follow at once.
+const UPGRADED_FOR: Duration = Duration::from_secs(30);
+/// How long a member that was alive in the directory may take to appear in chitchat.
+const HEARTBEAT_WAIT: Duration = Duration::from_secs(30);
+/// The rounds between two comparisons of directories.
+const COMPARE_EVERY: u64 = 10;
+/// The rounds between two attempts to reach a dead member or a seed.
+const PROBE_EVERY: u64 = 5;
+
+pub(super) struct Membership {
+    directory: Directory,
+    reader: Reader,
+    sync: DirectorySync,
+    /// `None` while this peer gossips with all members.
+    neighbors: Option<Neighbors>,
+    /// The members that chitchat has considered alive since this peer began to gossip with all.
+    detected: HashSet<ChitchatId>,
+    seeds: Vec<SocketAddr>,
+    /// The seeds and dead members that may be beyond a partition.
+    unreached: Vec<SocketAddr>,
+    pace: Pace,
+    /// Another peer uses neighbors.
+    is_invited: bool,
+    /// When a member without support for neighbors was last alive.
+    older_seen: Option<Instant>,
+    has_older: bool,
+    rounds: u64,
+    next_comparison: u64,
+    last_round: Instant,
+    listed: Instant,
+}
+
+impl Membership {
+    pub(super) fn new(own: ChitchatId, config: &GossipConfig, metrics: &GossipMetrics, now: Instant) -> Self {
+        Membership {
+            directory: Directory::new(own, config.identity.trust().clone(), metrics.clone()),
+            reader: Reader::new(metrics.clone()),
+            sync: DirectorySync::default(),
+            neighbors: None,
+            detected: HashSet::new(),
+            seeds: config.seeds.clone(),
+            unreached: Vec::new(),
+            pace: Pace::default(),
+            is_invited: false,
+            older_seen: None,
+            has_older: false,
+            rounds: 0,
+            next_comparison: 0,
+            last_round: now,
+            listed: now,
+        }
+    }
+
+    pub(super) fn has_neighbors(&self) -> bool {
+        self.neighbors.is_some()
+    }
+
+    /// The IDs that chitchat's messages may list, if they are limited.
+    pub(super) fn scope(&self, chitchat: &Chitchat) -> Option<Scope> {
+        let neighbors = self.neighbors.as_ref()?;
+        Some(Scope {
+            own: self.directory.own.clone(),
+            neighbors: neighbors.all().cloned().collect(),
+            near: neighbors.near().cloned().collect(),
+            held: chitchat.node_states().keys().cloned().collect(),
+        })
+    }
+
+    /// Whether a member has signed metadata for this ID.
+    pub(super) fn is_signed(&self, id: &ChitchatId) -> bool {
+        self.directory.get(id).is_some()
+    }
+
+    /// Whether others suspect this peer at this revision.
+    pub(super) fn is_suspected(&self, revision: u64) -> bool {
+        self.sync.own_suspected >= Some(revision)
+    }
+
+    pub(super) fn take_messages(&mut self) -> Vec<(SocketAddr, SyncMessage)> {
+        std::mem::take(&mut self.sync.outbox)
+    }
+
+    pub(super) fn receive(&mut self, from: SocketAddr, message: SyncMessage, now: Instant) {
+        self.is_invited = true;
+        self.sync.receive(&mut self.directory, from, message, now);
+    }
+
+    /// Gives the directory to a member that has begun an exchange, but is no neighbor.
+    pub(super) fn welcome(&mut self, address: SocketAddr) {
+        self.sync.compare(&self.directory, address);
+    }
+
+    /// Takes in chitchat's state, and offers all news to the neighbors.
+    pub(super) fn read(&mut self, chitchat: &mut Chitchat, now: Instant) {
+        // With neighbors, a new member is one that has just sent its own values.
+        let unknown = if self.has_neighbors() { Status::Alive(now) } else { Status::Silent(now) };
+        self.reader.read(chitchat, &mut self.directory, unknown, now);
+        if !self.has_neighbors() {
+            self.follow_failure_detector(chitchat, now);
+        }
+        self.directory.expire(now, self.pace.refutation(), |id| chitchat.node_states().contains_key(id));
+        let to = self.neighbors_to_tell();
+        self.sync.offer_news(&mut self.directory, &to, now);
+    }
+
+    /// Counts a round. Returns the neighbors with which chitchat should begin an exchange.
+    pub(super) fn round(&mut self, now: Instant) -> Vec<SocketAddr> {
+        let last_round = std::mem::replace(&mut self.last_round, now);
+        self.rounds += 1;
+        self.sync.repeat_requests(&self.directory, now);
+        // Each peer tries so rarely that the whole mesh tries each address about once a second.
+        if self.rounds.is_multiple_of(PROBE_EVERY) && rand::random_range(0..=self.pace.0) < self.unreached.len() {
+            self.unreached.choose(&mut rand::rng()).into_iter().for_each(|to| self.sync.compare(&self.directory, *to));
+        }
+        let was_heard = |id: &ChitchatId| self.reader.heard(id).is_some_and(|at| at > last_round);
+        let Some(neighbors) = &mut self.neighbors else { return Vec::new() };
+        let round = neighbors.round(&self.directory, was_heard);
+        let is_alive = |entry: &Entry| matches!(entry.status, Status::Alive(_));
+        if round.is_cut_off {
+            let own = self.directory.own.clone();
+            self.directory.set_each(now, |id, entry| (*id != own && is_alive(entry)).then_some(Status::Silent(now)));
+        }
+        for id in &round.suspects {
+            if self.directory.get(id).is_some_and(is_alive) {
+                tracing::debug!(?id, "a neighbor is silent; telling the mesh");
+                self.directory.set_status(id, Status::Suspected(now), now);
+            }
+        }
+        let understands = |id: &&ChitchatId| self.directory.get(id).is_some_and(Entry::supports_neighbors);
+        if let Some(id) = round.contacts.iter().find(understands).filter(|_| self.rounds >= self.next_comparison) {
+            self.next_comparison = self.rounds + COMPARE_EVERY;
+            self.sync.compare(&self.directory, id.gossip_advertise_addr);
+        }
+        round.contacts.iter().map(|id| id.gossip_advertise_addr).collect()
+    }
+
+    /// The member list, if it may have changed and is due. This also chooses the neighbors.
+    pub(super) fn members(&mut self, now: Instant) -> Option<Members> {
+        let change = self.directory.change;
+        let pause = if change == Change::Members { self.pace.read_pause() } else { NEIGHBORS_HEAD_PAUSE };
+        if self.has_neighbors() && now - self.listed < pause {
+            return None;
+        }
+        self.directory.change = Change::None;
+        if change == Change::Members {
+            self.pace = Pace(self.directory.alive().count());
+            self.has_older = self.has_older_members();
+            self.unreached = self.find_unreached();
+        }
+        match (self.has_neighbors(), self.wants_neighbors(now)) {
+            (false, true) => {
+                self.neighbors.insert(Neighbors::default()).choose(&self.directory);
+                self.neighbors_to_tell().into_iter().for_each(|to| self.sync.compare(&self.directory, to));
+            }
+            (true, false) => self.return_to_all(now),
+            _ if change == Change::None => return None,
+            _ if change == Change::Heads => {}
+            _ => self.neighbors.iter_mut().for_each(|neighbors| neighbors.choose(&self.directory)),
+        }
+        self.listed = now;
+        Some(self.directory.members(self.has_neighbors()))
+    }
+
+    fn wants_neighbors(&mut self, now: Instant) -> bool {
+        if self.has_older {
+            self.older_seen = Some(now);
+        }
+        if self.has_older || self.pace.0 <= ALL_UP_TO {
+            self.is_invited = false;
+            return false;
+        }
+        let is_upgraded = self.older_seen.is_none_or(|seen| now - seen >= UPGRADED_FOR);
+        self.has_neighbors() || self.is_invited || self.pace.0 > NEIGHBORS_ABOVE && is_upgraded
+    }
+
+    /// Whether a live member needs gossip with all. That does not count in a mesh that is too large for it.
+    fn has_older_members(&self) -> bool {
+        self.directory.alive().any(|(_, entry)| !entry.supports_neighbors())
+            && self.directory.alive().map(|(id, _)| digest_entry_bytes(id)).sum::<usize>() <= MAX_DIGEST_BYTES
+    }
+
+    fn return_to_all(&mut self, now: Instant) {
+        let to = self.neighbors_to_tell();
+        self.sync.offer_news(&mut self.directory, &to, now);
+        self.neighbors = None;
+        self.detected.clear();
+        self.directory.set_each(now, |_, entry| matches!(entry.status, Status::Alive(_)).then_some(Status::Alive(now)));
+    }
+
+    fn neighbors_to_tell(&self) -> Vec<SocketAddr> {
+        let understands = |id: &&ChitchatId| self.directory.get(id).is_some_and(Entry::supports_neighbors);
+        self.neighbors
+            .iter()
+            .flat_map(Neighbors::to_tell)
+            .filter(understands)
+            .map(|id| id.gossip_advertise_addr)
+            .collect()
+    }
+
+    /// chitchat itself tries these in a mesh that is small or has older members.
+    fn find_unreached(&self) -> Vec<SocketAddr> {
+        if self.directory.len() <= NEIGHBORS_ABOVE || self.has_older {
+            return Vec::new();
+        }
+        let alive = HashSet::<_>::from_iter(self.directory.alive().map(|(id, _)| id.gossip_advertise_addr));
+        let members = self.directory.iter().filter(|(_, entry)| entry.supports_neighbors());
+        let all = members.map(|(id, _)| id.gossip_advertise_addr).chain(self.seeds.iter().copied());
+        all.filter(|address| !alive.contains(address)).collect()
+    }
+
+    fn follow_failure_detector(&mut self, chitchat: &Chitchat, now: Instant) {
+        let live = HashSet::<_>::from_iter(chitchat.live_nodes());
+        for id in &live {
+            if !self.detected.contains(id) {
+                self.detected.insert((*id).clone());
+            }
+        }
+        let stays_alive = |id: &ChitchatId, since: Instant| match self.reader.heard(id) {
+            Some(heard) if self.detected.contains(id) => now - heard < self.pace.min_silence(),
+            _ => now - since < HEARTBEAT_WAIT,
+        };
+        self.directory.set_each(now, |id, entry| match entry.status {
+            Status::Alive(since) => (!live.contains(id) && !stays_alive(id, since)).then_some(Status::Silent(now)),
+            Status::Suspected(_) | Status::Silent(_) => live.contains(id).then_some(Status::Alive(now)),
+        });
+        // Peers with neighbors relay no heartbeats, so one that they say is alive gets time again.
+        self.detected.retain(|id| self.directory.get(id).is_some_and(|entry| entry.member.alive));
+    }
+}

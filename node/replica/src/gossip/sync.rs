@@ -1,0 +1,225 @@
+//! Keeps the directories of neighbors equal.
+//!
+//! A peer offers each new version to its neighbors, and each requests the values from the first that offers them.
+//! Messages can be lost, so neighbors also compare a hash of their directories, and then the buckets that differ.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use chitchat::ChitchatId;
+use prost::Message as _;
+use tokio::time::Instant;
+
+use super::directory::{BUCKETS, Directory, GRACE, Status, Version};
+use super::members::MAX_MEMBERS;
+use super::messages::{Buckets, Item, Listing, SyncMessage};
+use super::metadata::Signed;
+
+/// The most members in one offer, request or comparison. Their values fill about three messages.
+const BATCH: usize = 128;
+/// The most bytes of values in one message.
+const MAX_VALUE_BYTES: usize = 60_000;
+/// After this long, a request is repeated to the last peer that has offered the version.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
+const MAX_REPEATS: u32 = 4;
+
+/// A revision that is on its way.
+struct Requested {
+    version: Version,
+    offered_by: SocketAddr,
+    at: Instant,
+    repeats: u32,
+}
+
+/// What an offered version means to this peer.
+enum Offered {
+    Known,
+    /// It has changed the member's status.
+    Applied,
+    Wanted,
+    /// The sender lacks a suspicion or a newer revision.
+    Outdated(Version),
+}
+
+#[derive(Default)]
+pub(super) struct DirectorySync {
+    requested: HashMap<ChitchatId, Requested>,
+    /// The last revision of this peer's own that others suspect.
+    pub own_suspected: Option<u64>,
+    pub outbox: Vec<(SocketAddr, SyncMessage)>,
+}
+
+impl DirectorySync {
+    /// Begins a comparison.
+    pub(super) fn compare(&mut self, directory: &Directory, with: SocketAddr) {
+        self.outbox.push((with, SyncMessage::Summary(summary(directory))));
+    }
+
+    /// Offers the directory's news.
+    pub(super) fn offer_news(&mut self, directory: &mut Directory, to: &[SocketAddr], now: Instant) {
+        let news = directory.take_news();
+        let item = |id| Some(Item::new(id, directory.get(id)?.version(now)?));
+        for items in Vec::from_iter(news.iter().filter_map(item)).chunks(BATCH) {
+            let offer = SyncMessage::Offer(Listing { items: items.to_vec(), has_more: false });
+            self.outbox.extend(to.iter().map(|to| (*to, offer.clone())));
+        }
+    }
+
+    pub(super) fn repeat_requests(&mut self, directory: &Directory, now: Instant) {
+        let mut due: HashMap<SocketAddr, Vec<Item>> = HashMap::new();
+        self.requested.retain(|id, request| {
+            let has_come = directory.get(id).is_some_and(|entry| entry.envelope.revision >= request.version.revision);
+            if !has_come && now - request.at >= REQUEST_TIMEOUT {
+                (request.at, request.repeats) = (now, request.repeats + 1);
+                due.entry(request.offered_by).or_default().push(Item::new(id, request.version));
+            }
+            !has_come && request.repeats < MAX_REPEATS
+        });
+        for (to, mut items) in due {
+            items.truncate(BATCH);
+            self.outbox.push((to, SyncMessage::Request(Listing { items, has_more: false })));
+        }
+    }
+
+    pub(super) fn receive(&mut self, directory: &mut Directory, from: SocketAddr, message: SyncMessage, now: Instant) {
+        match message {
+            SyncMessage::Summary(theirs) if theirs == summary(directory) => {}
+            SyncMessage::Summary(_) => self.send_buckets(directory, from, true),
+            SyncMessage::Buckets(Buckets { hashes, is_mutual }) => {
+                let offer = differences(directory, &hashes, now);
+                self.outbox.extend((!offer.items.is_empty()).then_some((from, SyncMessage::Offer(offer))));
+                if is_mutual {
+                    self.send_buckets(directory, from, false);
+                }
+            }
+            SyncMessage::Offer(offer) => self.take_offer(directory, from, offer, now),
+            SyncMessage::Request(request) => self.send_values(directory, from, &request, now),
+            SyncMessage::Values(values) => self.take_values(directory, from, values, now),
+        }
+    }
+
+    fn send_buckets(&mut self, directory: &Directory, to: SocketAddr, is_mutual: bool) {
+        self.outbox.push((to, SyncMessage::Buckets(Buckets { hashes: directory.buckets().to_vec(), is_mutual })));
+    }
+
+    fn take_offer(&mut self, directory: &mut Directory, from: SocketAddr, offer: Listing, now: Instant) {
+        let (mut wanted, mut corrections, mut has_applied) = (Vec::new(), Vec::new(), false);
+        for item in offer.items.into_iter().take(2 * BATCH) {
+            let Some(id) = item.id() else { continue };
+            let version = item.version();
+            match self.apply(directory, &id, version, now) {
+                Offered::Known => {}
+                Offered::Applied => has_applied = true,
+                Offered::Outdated(own) => corrections.push(Item::new(&id, own)),
+                Offered::Wanted => wanted.extend(self.request(id, version, from, now).then_some(item)),
+            }
+        }
+        if !corrections.is_empty() {
+            self.outbox.push((from, SyncMessage::Offer(Listing { items: corrections, has_more: false })));
+        }
+        if !wanted.is_empty() {
+            self.outbox.push((from, SyncMessage::Request(Listing { items: wanted, has_more: offer.has_more })));
+        } else if offer.has_more && has_applied {
+            self.send_buckets(directory, from, false);
+        }
+    }
+
+    /// Records a wanted version. Returns whether to request it now.
+    fn request(&mut self, id: ChitchatId, version: Version, offered_by: SocketAddr, now: Instant) -> bool {
+        if let Some(request) = self.requested.get_mut(&id).filter(|it| it.version.revision >= version.revision) {
+            request.offered_by = offered_by;
+            return false;
+        }
+        if self.requested.len() < MAX_MEMBERS {
+            self.requested.insert(id, Requested { version, offered_by, at: now, repeats: 0 });
+        }
+        true
+    }
+
+    fn apply(&mut self, directory: &mut Directory, id: &ChitchatId, offered: Version, now: Instant) -> Offered {
+        let Some(entry) = directory.get(id) else {
+            // Others will soon forget a member that is long dead, and must not learn of it again from this peer.
+            let is_long_dead = offered.suspected_for.is_some_and(|time| time >= GRACE / 2);
+            return if is_long_dead || *id == directory.own { Offered::Known } else { Offered::Wanted };
+        };
+        let outdated = || entry.version(now).map_or(Offered::Known, Offered::Outdated);
+        if offered.revision < entry.envelope.revision {
+            return outdated();
+        }
+        if *id == directory.own {
+            self.own_suspected = self.own_suspected.max(offered.suspected_for.map(|_| entry.envelope.revision));
+            return Offered::Known;
+        }
+        let status = match (entry.status, offered.suspected_for) {
+            _ if offered.revision > entry.envelope.revision => return Offered::Wanted,
+            // The time starts now, whatever the sender says: after a partition, the member has only just heard of it.
+            (Status::Alive(_), Some(_)) => Status::Suspected(now),
+            (Status::Silent(_), None) => Status::Alive(now),
+            (Status::Suspected(_), None) => return outdated(),
+            _ => return Offered::Known,
+        };
+        directory.set_status(id, status, now);
+        Offered::Applied
+    }
+
+    fn send_values(&mut self, directory: &Directory, to: SocketAddr, request: &Listing, now: Instant) {
+        let with_values = |id: ChitchatId| {
+            let entry = directory.get(&id)?;
+            let mut item = Item::new(&id, entry.version(now)?);
+            Signed { metadata: item.metadata, certificate: item.certificate } = entry.signed.clone();
+            Some(item)
+        };
+        let (mut items, mut length) = (Vec::new(), 0);
+        for item in request.items.iter().take(2 * BATCH).filter_map(Item::id).filter_map(with_values) {
+            if length + item.encoded_len() > MAX_VALUE_BYTES {
+                self.outbox
+                    .push((to, SyncMessage::Values(Listing { items: std::mem::take(&mut items), has_more: false })));
+                length = 0;
+            }
+            length += item.encoded_len();
+            items.push(item);
+        }
+        self.outbox.push((to, SyncMessage::Values(Listing { items, has_more: request.has_more })));
+    }
+
+    fn take_values(&mut self, directory: &mut Directory, from: SocketAddr, values: Listing, now: Instant) {
+        let mut has_progressed = false;
+        for item in values.items {
+            let Some(id) = item.id().filter(|id| *id != directory.own) else { continue };
+            let is_alive = directory.get(&id).is_some_and(|entry| entry.member.alive);
+            let status = match item.version().suspected_for {
+                None => Status::Alive(now),
+                Some(_) if is_alive => Status::Suspected(now),
+                Some(time) => Status::Suspected(now.checked_sub(time.min(GRACE)).unwrap_or(now)),
+            };
+            let signed = Signed { metadata: item.metadata, certificate: item.certificate };
+            has_progressed |= directory.put(&id, signed, status, now).is_some() && directory.get(&id).is_some();
+        }
+        if values.has_more && has_progressed {
+            self.send_buckets(directory, from, false);
+        }
+    }
+}
+
+fn summary(directory: &Directory) -> u64 {
+    directory.buckets().iter().fold(0, |all, bucket| all ^ bucket)
+}
+
+/// About a batch of the members in the buckets that differ. They begin at a random bucket, so that neighbors offer
+/// different ones, and a bucket that stays different does not hold up the others.
+fn differences(directory: &Directory, theirs: &[u64], now: Instant) -> Listing {
+    let own = directory.buckets();
+    // A bucket without live members may have dead ones, of which a new peer should know too.
+    let differs = |bucket: &usize| own[*bucket] == 0 || theirs.get(*bucket) != Some(&own[*bucket]);
+    let mut differing = Vec::from_iter((0..BUCKETS).filter(differs));
+    let first = rand::random_range(0..=differing.len());
+    differing.rotate_left(first);
+    let most = (BATCH * BUCKETS / directory.len().max(1)).max(1);
+    let mut is_chosen = [false; BUCKETS];
+    differing.iter().take(most).for_each(|bucket| is_chosen[*bucket] = true);
+    // A new peer must know the leader's head before it judges whether it has caught up.
+    let chosen = directory.iter().filter(|(_, entry)| is_chosen[entry.bucket()] || entry.member.facts.leader.is_some());
+    let items = chosen.filter_map(|(id, entry)| Some(Item::new(id, entry.version(now)?))).take(2 * BATCH).collect();
+    Listing { items, has_more: differing.len() > most }
+}
