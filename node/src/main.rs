@@ -1,5 +1,7 @@
 //! The `meshgate` binary: runs a peer (`run`), the ambient mesh's helper (`helper`) or a local demo (`demo`).
 
+mod allocator;
+
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -12,14 +14,7 @@ use meshgate_version::{Build, OPTIMIZE_ADVICE};
 use rustix::process::DumpableBehavior;
 
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-// SAFETY: this is the signature in mimalloc.h, and any thread may call the function at any time.
-#[expect(unsafe_code, reason = "the mimalloc crate does not wrap this function")]
-unsafe extern "C" {
-    /// With `force`, returns free memory to the kernel without the usual delay.
-    safe fn mi_collect(force: bool);
-}
+static ALLOCATOR: allocator::Allocator = allocator::Allocator;
 
 /// A distributed sidecarless mesh gateway for Kubernetes.
 #[derive(Parser)]
@@ -146,7 +141,7 @@ fn main() -> ExitCode {
             };
             let mut options = app::RunOptions::default();
             (options.with_parent, options.handover, options.startup_file) = (with_parent, handover, startup_file);
-            options.release_memory = Some(|| mi_collect(true));
+            options.release_memory = Some(|| allocator::mi_collect(true));
             ExtendedConfig::load(&config, overrides)
                 .inspect(|_| start_log())
                 .and_then(|loaded| {

@@ -7,6 +7,7 @@ mod compat;
 pub mod conn_limit;
 pub mod coop;
 pub mod drain;
+pub mod future;
 pub mod handover;
 pub mod limits;
 pub mod memory;

@@ -78,10 +78,12 @@ impl<'a> HeaderSummary<'a> {
     /// Returns the `Content-Length`. Repeated lines with the same value count as one (RFC 9110 8.6).
     pub(super) fn length(&self) -> Result<Option<u64>, ()> {
         let Some(length) = self.length else { return Ok(None) };
-        if self.lengths_differ || !length.as_bytes().iter().all(u8::is_ascii_digit) {
+        if self.lengths_differ || length.is_empty() {
             return Err(());
         }
-        length.to_str().ok().and_then(|digits| digits.parse().ok()).map(Some).ok_or(())
+        let append =
+            |number: u64, byte: &u8| number.checked_mul(10)?.checked_add(char::from(*byte).to_digit(10)?.into());
+        length.as_bytes().iter().try_fold(0, append).map(Some).ok_or(())
     }
 
     fn is_chunked(&self, version: Version) -> bool {

@@ -2,12 +2,14 @@
 //! other than CRLF, folded lines, white space before a colon, and control characters.
 
 use std::mem::MaybeUninit;
+use std::sync::LazyLock;
 
 use bytes::{Buf, Bytes, BytesMut};
 use http::{
     Extensions, HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, Version, request,
     response,
 };
+use memchr::memmem::Finder;
 use meshgate_core::sanitize::HEADER_LINES;
 
 use super::refused::{self, Refused};
@@ -17,7 +19,7 @@ use crate::spelling::{HeaderCase, RawTarget, escape_for_uri};
 /// Spare capacity in a parsed header map, so that it does not grow when the proxy adds its own headers.
 const ADDED_FIELDS: usize = 8;
 
-/// Searches for the end of a head. Each byte is examined once, however slowly the bytes arrive.
+/// Searches for the end of a head. The work is linear, however slowly the bytes arrive.
 #[derive(Debug, Default)]
 pub(super) struct Scan {
     seen: usize,
@@ -33,19 +35,23 @@ impl Scan {
     /// # Errors
     /// A line ends with LF alone.
     pub(super) fn end(&mut self, bytes: &[u8]) -> Result<Option<usize>, BareLf> {
-        let from = self.seen;
-        for found in memchr::memchr_iter(b'\n', bytes.get(from..).unwrap_or_default()) {
-            let end = from + found + 1;
-            let line = bytes.get(..end).unwrap_or_default();
-            if !line.ends_with(b"\r\n") {
-                return Err(BareLf);
-            }
-            if line.ends_with(b"\r\n\r\n") || line.len() == 2 {
-                return Ok(Some(end));
-            }
+        static EMPTY_LINE: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\r\n\r\n"));
+        if bytes.starts_with(b"\r\n") {
+            return Ok(Some(2));
         }
-        self.seen = bytes.len();
-        Ok(None)
+        let from = self.seen.saturating_sub(3);
+        let end = EMPTY_LINE.find(bytes.get(from..).unwrap_or_default()).map(|found| from + found + 4);
+        let new = bytes.get(from..end.unwrap_or(bytes.len())).unwrap_or_default();
+        // Without an early exit, the compiler examines many bytes at a time.
+        let pairs = new.iter().zip(new.get(1..).unwrap_or_default());
+        let has_bare = pairs.fold(false, |found, (before, byte)| found | (*byte == b'\n') & (*before != b'\r'));
+        if has_bare || bytes.starts_with(b"\n") {
+            return Err(BareLf);
+        }
+        if end.is_none() {
+            self.seen = bytes.len();
+        }
+        Ok(end)
     }
 }
 

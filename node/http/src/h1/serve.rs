@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use http::header::EXPECT;
 use http::{Response, Version, request};
+use meshgate_runtime::future::boxed;
 use meshgate_runtime::timer::{CoarseTimer, Deadline};
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -136,7 +137,7 @@ where
     ) -> io::Result<Option<Response<V::Body>>> {
         let (body, version) = (self.begin(&parts, framing), parts.version);
         // Boxed, so that an idle connection does not hold the memory of this large future.
-        let mut answer = Box::pin(self.service.call(parts, body));
+        let mut answer = boxed(|| self.service.call(parts, body));
         let Server { shared, settings, deadline, .. } = self;
         if shared.lock().ended {
             deadline.push(settings.half_closed);

@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshgate_identity::{NodeIdentity, NodeName, Trust};
+use meshgate_runtime::future::boxed;
 use meshgate_runtime::timer;
 use quinn::crypto::rustls::HandshakeData;
 use quinn::{Connection, Endpoint, Incoming, ServerConfig, VarInt};
 use rustls_pki_types::CertificateDer;
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -20,7 +21,7 @@ use crate::socket::cid_filter::requested_window;
 use crate::socket::congestion::backlog_of;
 use crate::socket::endpoint;
 use crate::socket::endpoint::{CLOSE_NORMAL, CONNECT_TIMEOUT, Underlay};
-use crate::socket::window::{MAX_STREAMS, Window};
+use crate::socket::window::{MAX_LARGE_INBOUND, MAX_STREAMS, Window};
 use crate::{ConnectionName, TunnelError, gossip};
 
 const LOG: &str = "meshgate_tunnel::server";
@@ -41,6 +42,7 @@ pub(crate) struct ConnectionServer {
     trust: Trust,
     /// The configuration for a connection that asks for large windows.
     large: Arc<ServerConfig>,
+    large_connections: Arc<Semaphore>,
 }
 
 impl ConnectionServer {
@@ -50,7 +52,14 @@ impl ConnectionServer {
         identity: &NodeIdentity,
     ) -> Result<Self, TunnelError> {
         let large = Arc::new(endpoint::server_config(identity, Underlay::Udp, Window::Large)?);
-        Ok(ConnectionServer { streams: Arc::new(streams), gossip, trust: identity.trust().clone(), large })
+        let large_connections = Arc::new(Semaphore::new(MAX_LARGE_INBOUND));
+        Ok(ConnectionServer {
+            streams: Arc::new(streams),
+            gossip,
+            trust: identity.trust().clone(),
+            large,
+            large_connections,
+        })
     }
 
     /// Accepts and serves connections over UDP, at most `limit` at once, until the endpoint is closed.
@@ -69,10 +78,9 @@ impl ConnectionServer {
     }
 
     async fn accept(self, incoming: Incoming) {
-        let accepted = match requested_window(&incoming.orig_dst_cid()) {
-            Window::Small => incoming.accept(),
-            Window::Large => incoming.accept_with(Arc::clone(&self.large)),
-        };
+        let wants_large = requested_window(&incoming.orig_dst_cid()) == Window::Large;
+        let large = wants_large.then(|| Arc::clone(&self.large_connections).try_acquire_owned().ok()).flatten();
+        let accepted = if large.is_some() { incoming.accept_with(Arc::clone(&self.large)) } else { incoming.accept() };
         let Ok(connecting) = accepted else { return };
         match timeout(CONNECT_TIMEOUT, connecting).await {
             Ok(Ok(connection)) => self.serve(connection).await,
@@ -134,8 +142,9 @@ impl ConnectionServer {
                 biased;
                 stream = connection.accept_bi() => match stream {
                     Ok((send, receive)) => {
+                        let (streams, origin) = (Arc::clone(&self.streams), Arc::clone(&origin));
                         // Boxed, because tokio copies a task's future several times.
-                        tasks.spawn(Box::pin(Arc::clone(&self.streams).serve(Arc::clone(&origin), send, receive)));
+                        tasks.spawn(boxed(|| streams.serve(origin, send, receive)));
                     }
                     Err(_) => return,
                 },

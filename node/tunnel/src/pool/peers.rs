@@ -220,7 +220,7 @@ impl Peer {
     fn udp_seems_blocked(&self, class: Class) -> bool {
         let links = self.links.load();
         let by_udp = || links.iter().filter(|link| (link.class, link.underlay) == (class, Underlay::Udp));
-        let well = by_udp().any(|link| link.usable() && !link.is_suspect());
+        let well = by_udp().any(|link| link.is_healthy());
         let doubtful = by_udp().next().is_some() || self.on_tcp.load(Ordering::Relaxed);
         !well && (doubtful || self.dial_is_failing(Underlay::Udp))
     }
@@ -287,8 +287,7 @@ impl Peer {
             return;
         }
         let (node, links) = (&self.node, self.links.load());
-        let is_healthy =
-            |below: &Underlay| links.iter().any(|it| it.underlay == *below && it.usable() && !it.is_suspect());
+        let is_healthy = |below: &Underlay| links.iter().any(|it| it.underlay == *below && it.is_healthy());
         let fallback = (self.tcp_checks.load(Ordering::Relaxed) >= FALLBACK_CHECKS).then_some(Underlay::Tcp);
         self.set_working_underlay([Underlay::Udp].into_iter().chain(fallback).find(is_healthy));
         let Some(best) = links.iter().filter(|link| link.usable() && !link.is_retired()).map(|link| link.rank()).min()

@@ -1,10 +1,10 @@
 //! Encodes and decodes the messages of `tunnel.proto`: stream headers, HTTP heads, trailers, proofs and refusals. HTTP
-//! heads are written field by field, to avoid an allocation for each header.
+//! heads are written and read field by field, to avoid allocations and copies for each header.
 
 use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU64;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, request};
 use meshgate_core::snapshot::{AppProtocol, Key, Kind, SnapshotId};
@@ -12,10 +12,11 @@ use meshgate_http::relay::Interim;
 use meshgate_http::{HeaderCase, RawTarget, ReasonPhrase};
 use meshgate_proto::tunnel as wire;
 use prost::Message as _;
-use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
+use prost::encoding::encoded_len_varint;
 use rustls_pki_types::CertificateDer;
 
 use self::wire::stream_header::App;
+use super::protobuf::{next_field, put_always, put_bytes, put_ip, put_length, put_number};
 use crate::{ClientConnection, StreamHeader, StreamPrincipal, StreamRefusal, UpstreamTlsTarget};
 
 /// A message or frame that violates the protocol.
@@ -174,23 +175,38 @@ pub(crate) fn encode_request(head: &request::Parts, end: bool, interim: bool, bu
 /// Decodes a request head, and whether the request has no body. If the sender wants 1xx responses, the request gets an
 /// [`Interim`] extension.
 pub(crate) fn decode_request(bytes: Bytes) -> Result<(Request<()>, bool), Malformed> {
-    let head = wire::RequestHead::decode(bytes).map_err(|_| Malformed("invalid request head"))?;
     let mut request = Request::new(());
-    *request.method_mut() = Method::from_bytes(&head.method).map_err(|_| Malformed("invalid request method"))?;
-    *request.uri_mut() = uri(head.path, head.authority, &head.scheme)?;
-    *request.headers_mut() = fields(head.headers)?;
-    if head.interim {
+    *request.headers_mut() = header_map_for(&bytes);
+    let [mut method, mut path, mut authority, mut scheme, mut raw_target] = [&[][..]; 5];
+    let (mut rest, mut end, mut interim, mut header_case) = (&bytes[..], false, false, None);
+    while let Some((tag, value)) = next_field(&mut rest)? {
+        match tag {
+            1 => method = value.bytes()?,
+            2 => path = value.bytes()?,
+            3 => authority = value.bytes()?,
+            4 => scheme = value.bytes()?,
+            5 => append_field(request.headers_mut(), &bytes, value.bytes()?)?,
+            6 => end = value.number()? != 0,
+            7 => interim = value.number()? != 0,
+            8 => raw_target = value.bytes()?,
+            9 => header_case = Some(value.bytes()?),
+            _ => {}
+        }
+    }
+    *request.method_mut() = Method::from_bytes(method).map_err(|_| Malformed("invalid request method"))?;
+    *request.uri_mut() = uri(bytes.slice_ref(path), bytes.slice_ref(authority), scheme)?;
+    if interim {
         request.extensions_mut().insert(Interim::default());
     }
-    if !head.raw_target.is_empty() {
+    if !raw_target.is_empty() {
         // Policies inspect the URI, so the pod must not get anything else.
-        let raw = RawTarget::new(head.raw_target).filter(|raw| raw.spells(request.uri()));
+        let raw = RawTarget::new(bytes.slice_ref(raw_target)).filter(|raw| raw.spells(request.uri()));
         request.extensions_mut().insert(raw.ok_or(Malformed("the raw target differs from the request URI"))?);
     }
-    if let Some(names) = head.header_case {
-        request.extensions_mut().insert(HeaderCase::new(names));
+    if let Some(names) = header_case {
+        request.extensions_mut().insert(HeaderCase::new(bytes.slice_ref(names)));
     }
-    Ok((request, head.end))
+    Ok((request, end))
 }
 
 fn uri(path: Bytes, authority: Bytes, scheme: &[u8]) -> Result<Uri, Malformed> {
@@ -220,18 +236,28 @@ pub(crate) fn encode_response<B>(response: &Response<B>, end: bool, buffer: &mut
 
 /// Decodes a response head, and whether the response has no body.
 pub(crate) fn decode_response(bytes: Bytes) -> Result<(Response<()>, bool), Malformed> {
-    let head = wire::ResponseHead::decode(bytes).map_err(|_| Malformed("invalid response head"))?;
-    let status = u16::try_from(head.status).ok().and_then(|status| StatusCode::from_u16(status).ok());
     let mut response = Response::new(());
+    *response.headers_mut() = header_map_for(&bytes);
+    let (mut rest, mut status, mut end, mut phrase, mut header_case) = (&bytes[..], 0, false, &[][..], None);
+    while let Some((tag, value)) = next_field(&mut rest)? {
+        match tag {
+            1 => status = value.number()?,
+            2 => append_field(response.headers_mut(), &bytes, value.bytes()?)?,
+            3 => end = value.number()? != 0,
+            4 => phrase = value.bytes()?,
+            5 => header_case = Some(value.bytes()?),
+            _ => {}
+        }
+    }
+    let status = u16::try_from(status).ok().and_then(|status| StatusCode::from_u16(status).ok());
     *response.status_mut() = status.ok_or(Malformed("invalid response status"))?;
-    *response.headers_mut() = fields(head.headers)?;
-    if let Some(phrase) = ReasonPhrase::new(&head.reason_phrase) {
+    if let Some(phrase) = ReasonPhrase::new(phrase) {
         response.extensions_mut().insert(phrase);
     }
-    if let Some(names) = head.header_case {
-        response.extensions_mut().insert(HeaderCase::new(names));
+    if let Some(names) = header_case {
+        response.extensions_mut().insert(HeaderCase::new(bytes.slice_ref(names)));
     }
-    Ok((response, head.end))
+    Ok((response, end))
 }
 
 pub(crate) fn encode_trailers(trailers: &HeaderMap, buffer: &mut BytesMut) {
@@ -239,7 +265,13 @@ pub(crate) fn encode_trailers(trailers: &HeaderMap, buffer: &mut BytesMut) {
 }
 
 pub(crate) fn decode_trailers(bytes: Bytes) -> Result<HeaderMap, Malformed> {
-    fields(wire::Trailers::decode(bytes).map_err(|_| Malformed("invalid trailers"))?.fields)
+    let (mut rest, mut trailers) = (&bytes[..], HeaderMap::new());
+    while let Some((tag, value)) = next_field(&mut rest)? {
+        if tag == 1 {
+            append_field(&mut trailers, &bytes, value.bytes()?)?;
+        }
+    }
+    Ok(trailers)
 }
 
 pub(crate) fn encode_refusal(refusal: StreamRefusal) -> Vec<u8> {
@@ -269,55 +301,47 @@ pub(crate) fn decode_refusal(bytes: Bytes) -> Result<StreamRefusal, Malformed> {
     })
 }
 
-fn put_bytes(tag: u32, value: &[u8], buffer: &mut BytesMut) {
-    if !value.is_empty() {
-        put_always(tag, value, buffer);
-    }
-}
-
-fn put_always(tag: u32, value: &[u8], buffer: &mut BytesMut) {
-    encode_key(tag, WireType::LengthDelimited, buffer);
-    encode_varint(value.len() as u64, buffer);
-    buffer.put_slice(value);
-}
-
-fn put_ip(tag: u32, ip: IpAddr, buffer: &mut BytesMut) {
-    match ip {
-        IpAddr::V4(ip) => put_bytes(tag, &ip.octets(), buffer),
-        IpAddr::V6(ip) => put_bytes(tag, &ip.octets(), buffer),
-    }
-}
-
-fn put_number(tag: u32, value: impl Into<u64>, buffer: &mut BytesMut) {
-    let value = value.into();
-    if value != 0 {
-        encode_key(tag, WireType::Varint, buffer);
-        encode_varint(value, buffer);
-    }
-}
-
 fn put_fields(tag: u32, headers: &HeaderMap, buffer: &mut BytesMut) {
     for (name, value) in headers {
         let (name, value) = (name.as_str().as_bytes(), value.as_bytes());
         let length = |bytes: &[u8]| 1 + encoded_len_varint(bytes.len() as u64) + bytes.len();
-        encode_key(tag, WireType::LengthDelimited, buffer);
-        encode_varint((length(name) + length(value)) as u64, buffer);
+        put_length(tag, length(name) + length(value), buffer);
         put_always(1, name, buffer);
         put_always(2, value, buffer);
     }
 }
 
-fn fields(fields: Vec<wire::Field>) -> Result<HeaderMap, Malformed> {
-    let mut headers = HeaderMap::with_capacity(fields.len().min(MAX_FIELDS));
-    for field in fields {
-        if headers.len() >= MAX_FIELDS {
-            return Err(Malformed("too many headers"));
-        }
-        let name = HeaderName::from_bytes(&field.name).map_err(|_| Malformed("invalid header name"))?;
-        let value = HeaderValue::from_maybe_shared(field.value).map_err(|_| Malformed("invalid header value"))?;
-        headers.append(name, value);
+/// A map with room for the headers that a head of this length usually has.
+fn header_map_for(head: &[u8]) -> HeaderMap {
+    HeaderMap::with_capacity((head.len() / 24).clamp(4, 48))
+}
+
+/// Adds a `Field` message, which is a part of `head`. The value shares its memory.
+fn append_field(headers: &mut HeaderMap, head: &Bytes, mut field: &[u8]) -> Result<(), Malformed> {
+    if headers.len() >= MAX_FIELDS {
+        return Err(Malformed("too many headers"));
     }
-    Ok(headers)
+    let [mut name, mut value] = [&[][..]; 2];
+    while let Some((tag, part)) = next_field(&mut field)? {
+        match tag {
+            1 => name = part.bytes()?,
+            2 => value = part.bytes()?,
+            _ => {}
+        }
+    }
+    let name = match name {
+        // Nearly every request has these, and parsing them would allocate.
+        b"x-forwarded-for" => const { HeaderName::from_static("x-forwarded-for") },
+        b"x-forwarded-host" => const { HeaderName::from_static("x-forwarded-host") },
+        b"x-forwarded-port" => const { HeaderName::from_static("x-forwarded-port") },
+        b"x-forwarded-proto" => const { HeaderName::from_static("x-forwarded-proto") },
+        name => HeaderName::from_bytes(name).map_err(|_| Malformed("invalid header name"))?,
+    };
+    headers.append(
+        name,
+        HeaderValue::from_maybe_shared(head.slice_ref(value)).map_err(|_| Malformed("invalid header value"))?,
+    );
+    Ok(())
 }
 
 /// Maximum number of headers or trailers in one message.

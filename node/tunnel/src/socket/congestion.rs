@@ -29,6 +29,7 @@ impl ControllerFactory for WindowPerStreamFactory {
 /// The backlog to which the streams of a connection report their writes.
 pub(crate) fn backlog_of(connection: &Connection) -> Arc<Backlog> {
     let controller = connection.congestion_state().into_any().downcast::<WindowPerStream>();
+    debug_assert!(controller.is_ok(), "the connection's configuration lacks this controller");
     controller.map(|controller| controller.backlog).unwrap_or_default()
 }
 

@@ -18,6 +18,8 @@ const LARGE_WINDOW: u32 = 2 * 1024 * 1024;
 pub(crate) const LARGE_STREAMS: usize = 24;
 /// Such streams that a tunnel has open to all peers together. It bounds what slow readers make it buffer.
 pub(crate) const MAX_LARGE_STREAMS: usize = 256;
+/// Inbound connections with large windows, for each thread. On further ones, only the dialling side receives with large windows.
+pub(crate) const MAX_LARGE_INBOUND: usize = 64;
 
 const _: () = assert!(SMALL_WINDOW * MAX_STREAMS < CONNECTION_WINDOW / 8 * 7);
 const _: () = assert!(LARGE_WINDOW as usize * LARGE_STREAMS <= CONNECTION_WINDOW as usize / 4 * 3);

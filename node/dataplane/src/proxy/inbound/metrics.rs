@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use foldhash::fast::RandomState;
 use futures_util::future::BoxFuture;
 use http::{Request, Response, StatusCode};
 use http_body::{Frame, SizeHint};
@@ -31,7 +32,7 @@ pub(crate) struct InboundMetrics(Mutex<PairCache>);
 #[derive(Default)]
 struct PairCache {
     head: SnapshotId,
-    pairs: HashMap<(IpAddr, SocketAddr), Option<Arc<Pair>>>,
+    pairs: HashMap<(IpAddr, SocketAddr), Option<Arc<Pair>>, RandomState>,
 }
 
 impl InboundMetrics {
@@ -53,7 +54,7 @@ impl InboundMetrics {
         let mut cache = self.0.lock();
         if cache.head != table.head() || cache.pairs.len() >= MAX_CACHED_PAIRS {
             // No counts are lost: the counters are found again by their labels.
-            *cache = PairCache { head: table.head(), pairs: HashMap::new() };
+            *cache = PairCache { head: table.head(), pairs: HashMap::default() };
         }
         let find = || Pair::hosted(&table, &context.node.0, caller, called).map(Arc::new);
         cache.pairs.entry((caller, called)).or_insert_with(find).clone()

@@ -12,6 +12,7 @@ use meshgate_core::snapshot::{AppProtocol, MeshMode, SnapshotId, Transport};
 use meshgate_core::table::{self, Denial, LocalEndpointState as Known, PolicyVerdict};
 use meshgate_http::relay::{Flow, PodStream, ResetOnDrop, SocketFlow};
 use meshgate_identity::{Account, NodeName};
+use meshgate_runtime::future::boxed;
 use meshgate_runtime::timer::{CoarseTimer, within};
 use meshgate_tunnel::{
     Admitted, Connected as Answer, InboundConnector, PodConnection, StreamHeader, StreamPrincipal, StreamRefusal,
@@ -346,7 +347,8 @@ impl Host {
 
 impl InboundConnector for PodHost {
     fn connect(&self, peer: &NodeName, header: StreamHeader) -> Answer<Box<dyn PodConnection>> {
-        Arc::clone(&self.0).open_http(peer.clone(), header).boxed()
+        let (host, peer) = (Arc::clone(&self.0), peer.clone());
+        boxed(|| host.open_http(peer, header))
     }
 
     fn connect_tcp(&self, peer: &NodeName, header: StreamHeader) -> Answer<PodStream<ResetOnDrop>> {

@@ -17,6 +17,7 @@ use meshgate_http::h1::Interim;
 use meshgate_http::relay::Upgraded;
 use meshgate_http::replay::Replay;
 use meshgate_http::{Body, BodyError};
+use meshgate_runtime::future::boxed;
 use meshgate_tunnel::{InvalidResponse, PodConnection, Revoked, TlsFailure, Unsent};
 use tokio_util::sync::CancellationToken;
 
@@ -55,7 +56,7 @@ impl PodConnection for Connected {
     fn send(self: Box<Self>, request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, BodyError>> {
         match request.headers().contains_key(UPGRADE) {
             true => self.send_upgrade(request).boxed(),
-            false => self.exchange(request).boxed(),
+            false => boxed(|| self.exchange(request)),
         }
     }
 }

@@ -1,12 +1,14 @@
 //! The proxy's interface to the tunnel.
 
 use bytes::Bytes;
+use futures_util::TryFutureExt as _;
 use futures_util::future::BoxFuture;
 use http::{Response, request};
 use meshgate_http::relay::{BoxedEnd, Flow, Stream, opaque};
 use meshgate_http::replay::AttemptBody;
 use meshgate_http::{Body, BodyError};
 use meshgate_identity::NodeName;
+use meshgate_runtime::future::boxed;
 use meshgate_tunnel::{StreamHeader, StreamRefusal, Tunnel, TunnelFailure, TunnelFailureKind};
 
 /// Reaches pods of other nodes through their peers.
@@ -74,7 +76,7 @@ impl Remote for Tunnel {
         head: &'a request::Parts,
         body: AttemptBody,
     ) -> BoxFuture<'a, Result<Response<Body>, RemoteError>> {
-        Box::pin(async move { self.http(node, header, head, body).await.map_err(RemoteError::from) })
+        boxed(|| self.http(node, header, head, body).err_into())
     }
 
     fn connect<'a>(&'a self, node: &'a NodeName, header: StreamHeader) -> BoxFuture<'a, Result<Stream, RemoteError>> {

@@ -48,8 +48,11 @@ impl Peer {
     }
 
     pub(super) fn large_budget(&self) -> LargeBudget {
-        let limit = if self.round_trip() >= FAR { MAX_LARGE_STREAMS } else { MAX_LARGE_STREAMS / 2 };
-        LargeBudget { streams: Arc::clone(&self.path.large_streams), limit }
+        LargeBudget { streams: Arc::clone(&self.path.large_streams), limit: self.large_limit() }
+    }
+
+    fn large_limit(&self) -> usize {
+        if self.round_trip() >= FAR { MAX_LARGE_STREAMS } else { MAX_LARGE_STREAMS / 2 }
     }
 
     /// The window that new streams of a class should get. UDP flows send datagrams, which have no flow control.
@@ -63,7 +66,7 @@ impl Peer {
         let is_large = |link: &&Arc<Link>| (link.class, link.window) == (class, Window::Large);
         let large = || links.iter().filter(is_large).filter(|link| link.usable() && !link.is_retired());
         let lacks_large = self.best_window(class) == Window::Large
-            && self.large_budget().has_room()
+            && self.path.large_streams.load(Ordering::Relaxed) < self.large_limit()
             && large().count() < MAX_LARGE_LINKS
             && large().all(|link| link.streams.load(Ordering::Relaxed) >= GROW_AT);
         // The first stream of a class takes the first connection. After that, room for many streams is more urgent.

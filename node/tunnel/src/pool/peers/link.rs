@@ -166,6 +166,10 @@ impl Link {
         self.exhausted_ticks.load(Ordering::Relaxed) > 0
     }
 
+    pub(super) fn is_healthy(&self) -> bool {
+        self.usable() && !self.is_suspect()
+    }
+
     pub(super) fn is_suspect(&self) -> bool {
         self.silent_ticks.load(Ordering::Relaxed) >= SUSPECT_TICKS
     }
