@@ -17,6 +17,7 @@ use meshgate_http::BodyError;
 use meshgate_http::h1::Closing;
 use meshgate_http::http2::{Duplex, Outgoing, RawPaths, ReceivedBody, header_list_size, ping_timed_out};
 use meshgate_http::relay::{self, Interim, Upgraded};
+use meshgate_runtime::future::boxed;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -137,11 +138,12 @@ async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         let (mut head, stream) = request.into_parts();
         paths.restore(&mut head);
         let (head, info, busy) = (Box::new(head), Arc::clone(info), OpenStream::new(streams, worker));
-        tokio::spawn(async move {
+        // Boxed, because tokio copies a task's future several times.
+        tokio::spawn(boxed(|| async move {
             if let Err(error) = exchange(head, (respond, stream), info, busy).await {
                 tracing::debug!(%error, "HTTP/2 request aborted");
             }
-        });
+        }));
     }
     Ok(())
 }

@@ -14,6 +14,7 @@ use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use meshgate_http::relay::Interim;
 use meshgate_http::{BodyError, h1, http2};
+use meshgate_runtime::future::boxed;
 use tokio::sync::oneshot;
 
 use super::worker::Worker;
@@ -50,7 +51,8 @@ pub(super) fn to<'a>(
         (body, asked) = (ClientBody::Other(ExpectContinueBody { body, tell: Some(tell) }.boxed_unsync()), Some(told));
     }
     // Boxed, because the future is large and would be copied when its task moves.
-    let answer = Box::pin(handle(Arc::clone(&worker.local), info, head, body, interim));
+    let local = Arc::clone(&worker.local);
+    let answer = boxed(|| handle(local, info, head, body, interim));
     Responses { response: maybe_done(answer), interim, body_wanted: asked }
 }
 

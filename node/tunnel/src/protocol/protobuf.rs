@@ -29,7 +29,7 @@ impl<'a> Value<'a> {
 }
 
 /// Takes the next field from a message. Returns its tag and value, or `None` at the end.
-#[inline]
+#[inline(always)]
 pub(super) fn next_field<'a>(message: &mut &'a [u8]) -> Result<Option<(u32, Value<'a>)>, Malformed> {
     let (tag, wire_type, number) = match **message {
         [] => return Ok(None),
