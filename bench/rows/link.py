@@ -22,6 +22,8 @@ TUN_FLAGS = 0x1001
 SYS_PIDFD_GETFD = 438
 # Linux's default for net.core.rmem_max and wmem_max before 6.18.
 SMALL_BUFFER = 212_992
+# Flows need this long to settle on their shares of a bottleneck.
+MIN_SHARED_SECONDS = 8
 # What the emulator writes back has a local source, which may be a loopback address.
 SYSCTLS = {"all/route_localnet": 1, "all/accept_local": 1, "all/rp_filter": 0, f"{DEVICE}/rp_filter": 0, f"{DEVICE}/forwarding": 1}
 
@@ -68,6 +70,14 @@ class Link:
                 stack.callback(ip, f"rule {'del' if verb == 'add' else 'add'} {rule}")
             yield
             emulator.check_running()
+
+
+LINKS = {
+    "delay": Link(round_trip_ms=8),
+    "reorder": Link(reordering=0.01),
+    "loss": Link(loss=0.005),
+    "bottleneck": Link(round_trip_ms=8, megabits=200, queue_bytes=100_000),
+}
 
 
 def ip(command: str) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
 from rows import load, traffic
-from rows.link import Link, shrink_udp_buffers
+from rows.link import MIN_SHARED_SECONDS, Link, shrink_udp_buffers
 from rows.profile import Profile
 from rows.proxies import Contender, Entry, Lab
 from rows.sample import Sample
@@ -20,8 +20,6 @@ BETWEEN_PROXIES = [f"iif lo {end} {port}" for end in ("sport", "dport") for port
 # A peer learns the round trip from its first connection, and then dials one with larger windows.
 SETTLE_SECONDS = 1
 DOWNLOADS = Workload(cross=True, body=LARGE, connections=8)
-# Flows need this long to settle on their shares.
-MIN_SHARED_SECONDS = 8
 
 Measurement = Callable[[Lab, Contender], tuple[float, int]]
 

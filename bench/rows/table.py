@@ -4,7 +4,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
 from rows import inspection, memory, policies, stalled, traffic
-from rows.link import Link
+from rows.link import LINKS, Link
 from rows.link_rows import OverLink, latency_beside_downloads, share_of_bottleneck
 from rows.memory import AtRest
 from rows.profile import Profile
@@ -57,7 +57,7 @@ PER_REQUEST, PER_MIB = "µs of CPU per request", "µs of CPU per MiB"
 P50 = "ms at p50"
 ONE_DOWNLOAD = Workload(cross=True, body=LARGE, connections=1)
 # Its queue holds half of what a round trip does.
-BOTTLENECK = OverLink(Link(round_trip_ms=8, megabits=200, queue_bytes=100_000), share_of_bottleneck)
+BOTTLENECK = OverLink(LINKS["bottleneck"], share_of_bottleneck)
 SHARE = "times the bytes of as many TCP flows"
 
 ROWS = {
@@ -77,9 +77,9 @@ ROWS = {
                          Workload(cross=True, body=KIB, upload=KIB, connections=999), variants={"stalled": None}),
     "cross-threads": Row("two nodes with two worker threads each, 128 B", "% of a node's CPU time on its busiest thread",
                          Traffic(traffic.spread), Workload(cross=True, threads=2)),
-    "link-delay": Row("1 MiB at a round trip of 8 ms", P50, OverLink(Link(round_trip_ms=8)), ONE_DOWNLOAD, "nginx", 1.2),
-    "link-reorder": Row("1 MiB with 1 % reordering", P50, OverLink(Link(reordering=0.01)), ONE_DOWNLOAD, "nginx", 1.3),
-    "link-loss": Row("32 clients, 64 KiB, 0.5 % loss", P50, OverLink(Link(loss=0.005)),
+    "link-delay": Row("1 MiB at a round trip of 8 ms", P50, OverLink(LINKS["delay"]), ONE_DOWNLOAD, "nginx", 1.2),
+    "link-reorder": Row("1 MiB with 1 % reordering", P50, OverLink(LINKS["reorder"]), ONE_DOWNLOAD, "nginx", 1.3),
+    "link-loss": Row("32 clients, 64 KiB, 0.5 % loss", P50, OverLink(LINKS["loss"]),
                      Workload(cross=True, body=IMAGE, connections=32), "nginx", 1.5),
     "link-mixed": Row("128 B beside 8 downloads, 0.1 % loss", P50, OverLink(Link(loss=0.001), latency_beside_downloads),
                       Workload(cross=True, connections=1, has_downloads=True), "nginx", 1.2),

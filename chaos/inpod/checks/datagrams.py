@@ -13,7 +13,7 @@ from inpod.checks.handshakes import ENROLLED
 from inpod.checks.interfaces import FORWARDED, NAT, guest_of
 from inpod.checks.shares import few_files, replicas
 from inpod.netns import Netns
-from inpod.objects import LABEL
+from inpod.objects import LABEL, network_policy
 from inpod.pod import FAMILIES, Pod
 from inpod.wire import SO_RCVBUFFORCE, new_marker
 
@@ -117,21 +117,27 @@ def udp_bursts(run: Run) -> None:
 
 @check()
 def udp_stalled_removal(run: Run) -> None:
-    """A removed pod's last datagrams arrive although its peer was stalled."""
+    """A removed pod's last datagrams arrive although its peer was stalled, unless a policy denies them."""
     cluster, far = run.cluster, run.pods["vault/far"]
     source = cluster.add_pod("vault/job", cluster.nodes[0])
     cluster.apply()
     run.becomes("the new pod", direct(source, far), "encrypted")
-    with pair(run, source.netns, far, 4) as opened, pair(run, source.netns, far, 4) as new:
+    with contextlib.ExitStack() as stack:
+        opened, new, denied = (stack.enter_context(pair(run, source.netns, far, 4)) for _ in range(3))
         echo(*opened)
+        ports = [{"protocol": "UDP", "port": theirs.getsockname()[1]} for _, theirs in (opened, new)]
+        rule = {"from": [{"podSelector": {"matchLabels": source.labels}}], "ports": ports}
         with source.node.peer.stopped():
-            sent = [send_burst(ours, 10) for ours, _ in (opened, new)]
+            sent = [send_burst(ours, 10) for ours, _ in (opened, new, denied)]
             cluster.delete_pod(source)
+            cluster.policies = [network_policy("vault/test", {"podSelector": {"matchLabels": far.labels}, "ingress": [rule]})]
             cluster.publish()
             time.sleep(1.5)
-        run.broke("stalled the client's peer for 1.5 s while its pod was removed")
+        run.broke("stalled the client's peer for 1.5 s while its pod was removed, and allowed that pod only two ports")
         must_arrive(run, "the burst of an open flow", sent[0], opened[1])
         must_arrive(run, "the burst of a new flow", sent[1], new[1])
+        denied[1].settimeout(0.5)
+        run.equal("datagrams at the third port", read(denied[1], 1), [])
 
 
 @check()
