@@ -30,7 +30,7 @@ const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) enum Ask {
     /// Those that do not follow the leader.
     Others,
-    /// A member that the leader lists has an empty root unless it responds.
+    /// A member has an empty root unless it responds.
     All,
 }
 
@@ -75,14 +75,15 @@ pub(super) async fn current_members(context: &Arc<AdminContext>, ask: Ask) -> Ar
     let asked = others.into_iter().chain(listed.into_iter().filter(|_| ask == Ask::All));
     let responses = fan_out.ask_each::<Head>(asked.map(|it| it.facts.node.clone()).collect(), OWN_HEAD, Bytes::new());
     let responses: Vec<_> = responses.take_until(tokio::time::sleep(MEMBERS_TIMEOUT)).collect().await;
-    if ask == Ask::All {
-        known.values_mut().for_each(|head| head.root.clear());
-    }
-    known.extend(responses.into_iter().filter_map(|(node, head)| Some((node, head.ok()?))));
+    let responded: HashMap<_, _> = responses.into_iter().filter_map(|(node, head)| Some((node, head.ok()?))).collect();
     Arc::new(members.updated(|metadata| {
-        if let Some(head) = known.get(&metadata.node).filter(|head| head.is_of(metadata.instance)) {
+        let own = responded.get(&metadata.node).filter(|head| head.is_of(metadata.instance));
+        if let Some(head) = own.or_else(|| known.get(&metadata.node).filter(|head| head.is_of(metadata.instance))) {
             metadata.head = SnapshotId { epoch: head.epoch, rev: head.rev };
             metadata.roots.clone_from(&head.root);
+        }
+        if own.is_none() && ask == Ask::All {
+            metadata.roots.clear();
         }
     }))
 }

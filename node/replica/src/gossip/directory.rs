@@ -128,6 +128,11 @@ impl Directory {
         &self.buckets
     }
 
+    pub(super) fn last_suspicion(&self) -> Option<Instant> {
+        let since = |entry: &Entry| if let Status::Suspected(since) = entry.status { Some(since) } else { None };
+        self.departed.iter().filter_map(|id| since(self.get(id)?)).max()
+    }
+
     pub(super) fn take_news(&mut self) -> BTreeSet<ChitchatId> {
         std::mem::take(&mut self.news)
     }

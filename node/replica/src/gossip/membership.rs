@@ -3,7 +3,7 @@
 //! With all, chitchat carries everything and its failure detector decides. With neighbors, chitchat carries only their
 //! heartbeats and heads, and the [directory](super::sync) carries the rest. Peers need not switch at the same moment.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -26,11 +26,13 @@ use super::sync::DirectorySync;
 const NEIGHBORS_ABOVE: usize = 32;
 /// It returns to gossip with all at this many, so that a restart of one member does not switch twice.
 const ALL_UP_TO: usize = 24;
+/// It stays for this long after a suspicion, because more members may have died whom nobody has watched yet.
+const SETTLED_AFTER: Duration = Duration::from_secs(15);
 /// How long all members must have supported neighbors before a peer is the first to use them. By then the others have
 /// seen the last older peer go too, and follow at once.
 const UPGRADED_FOR: Duration = Duration::from_secs(30);
-/// How long a member that was alive in the directory may take to appear in chitchat.
-const HEARTBEAT_WAIT: Duration = Duration::from_secs(30);
+/// How long a suspected member's heartbeats must go on to clear it, once all gossip with all.
+const BEATING_FOR: Duration = Duration::from_secs(5);
 /// The rounds between two comparisons of directories.
 const COMPARE_EVERY: u64 = 10;
 /// The rounds between two attempts to reach a dead member or a seed.
@@ -42,8 +44,8 @@ pub(super) struct Membership {
     sync: DirectorySync,
     /// `None` while this peer gossips with all members.
     neighbors: Option<Neighbors>,
-    /// The members that chitchat has considered alive since this peer began to gossip with all.
-    detected: HashSet<ChitchatId>,
+    /// The members that chitchat has considered alive since this peer began to gossip with all, and from when on.
+    detected: HashMap<ChitchatId, Instant>,
     seeds: Vec<SocketAddr>,
     /// The seeds and dead members that may be beyond a partition.
     unreached: Vec<SocketAddr>,
@@ -66,7 +68,7 @@ impl Membership {
             reader: Reader::new(metrics.clone()),
             sync: DirectorySync::default(),
             neighbors: None,
-            detected: HashSet::new(),
+            detected: HashMap::new(),
             seeds: config.seeds.clone(),
             unreached: Vec::new(),
             pace: Pace::default(),
@@ -155,6 +157,7 @@ impl Membership {
                 self.directory.set_status(id, Status::Suspected(now), now);
             }
         }
+        self.neighbors.iter().flat_map(Neighbors::near).for_each(|id| self.sync.warn(&self.directory, id, now));
         let understands = |id: &&ChitchatId| self.directory.get(id).is_some_and(Entry::supports_neighbors);
         if let Some(id) = round.contacts.iter().find(understands).filter(|_| self.rounds >= self.next_comparison) {
             self.next_comparison = self.rounds + COMPARE_EVERY;
@@ -178,6 +181,7 @@ impl Membership {
         }
         match (self.has_neighbors(), self.wants_neighbors(now)) {
             (false, true) => {
+                tracing::info!(members = self.pace.0, "gossiping with neighbors only");
                 self.neighbors.insert(Neighbors::default()).choose(&self.directory);
                 self.neighbors_to_tell().into_iter().for_each(|to| self.sync.compare(&self.directory, to));
             }
@@ -194,7 +198,9 @@ impl Membership {
         if self.has_older {
             self.older_seen = Some(now);
         }
-        if self.has_older || self.pace.0 <= ALL_UP_TO {
+        let is_settled =
+            || self.pace.0 == 1 || self.directory.last_suspicion().is_none_or(|at| now - at >= SETTLED_AFTER);
+        if self.has_older || self.pace.0 <= ALL_UP_TO && is_settled() {
             self.is_invited = false;
             return false;
         }
@@ -209,6 +215,7 @@ impl Membership {
     }
 
     fn return_to_all(&mut self, now: Instant) {
+        tracing::info!(members = self.pace.0, has_older_peers = self.has_older, "gossiping with all members again");
         let to = self.neighbors_to_tell();
         self.sync.offer_news(&mut self.directory, &to, now);
         self.neighbors = None;
@@ -240,19 +247,25 @@ impl Membership {
     fn follow_failure_detector(&mut self, chitchat: &Chitchat, now: Instant) {
         let live = HashSet::<_>::from_iter(chitchat.live_nodes());
         for id in &live {
-            if !self.detected.contains(id) {
-                self.detected.insert((*id).clone());
+            if !self.detected.contains_key(id) {
+                self.detected.insert((*id).clone(), now);
             }
         }
         let stays_alive = |id: &ChitchatId, since: Instant| match self.reader.heard(id) {
-            Some(heard) if self.detected.contains(id) => now - heard < self.pace.min_silence(),
-            _ => now - since < HEARTBEAT_WAIT,
+            Some(heard) if self.detected.contains_key(id) => now - heard < self.pace.min_silence(),
+            _ => now - since < self.pace.heartbeat_wait(),
+        };
+        // Former neighbors hold different last heartbeats of a dead member, which look like new ones for a moment.
+        let keeps_beating = |id: &ChitchatId| {
+            self.detected.get(id).zip(self.reader.heard(id)).is_some_and(|(since, heard)| heard - *since >= BEATING_FOR)
         };
         self.directory.set_each(now, |id, entry| match entry.status {
             Status::Alive(since) => (!live.contains(id) && !stays_alive(id, since)).then_some(Status::Silent(now)),
-            Status::Suspected(_) | Status::Silent(_) => live.contains(id).then_some(Status::Alive(now)),
+            Status::Suspected(_) => (live.contains(id) && keeps_beating(id)).then_some(Status::Alive(now)),
+            Status::Silent(_) => live.contains(id).then_some(Status::Alive(now)),
         });
         // Peers with neighbors relay no heartbeats, so one that they say is alive gets time again.
-        self.detected.retain(|id| self.directory.get(id).is_some_and(|entry| entry.member.alive));
+        self.detected
+            .retain(|id, _| live.contains(id) || self.directory.get(id).is_some_and(|entry| entry.member.alive));
     }
 }

@@ -10,6 +10,9 @@ pub(super) const NEIGHBORS_HEAD_PAUSE: Duration = Duration::from_secs(1);
 /// The time that a suspected member has to refute that.
 const REFUTATION: Duration = Duration::from_secs(3);
 const REFUTATION_EACH: Duration = Duration::from_millis(1);
+/// How long a member that is alive in the directory may take to appear in chitchat, once all gossip with all.
+const HEARTBEAT_WAIT: Duration = Duration::from_secs(10);
+const HEARTBEAT_WAIT_EACH: Duration = Duration::from_millis(50);
 /// A calm mesh leaves out a round for this many members, but never more than `MAX_SKIPPED` in a row.
 const MEMBERS_PER_SKIP: usize = 32;
 const MAX_SKIPPED: usize = 2;
@@ -53,6 +56,10 @@ impl Pace {
 
     pub(super) fn refutation(self) -> Duration {
         REFUTATION + self.scaled(Duration::ZERO, REFUTATION_EACH)
+    }
+
+    pub(super) fn heartbeat_wait(self) -> Duration {
+        HEARTBEAT_WAIT + self.scaled(Duration::ZERO, HEARTBEAT_WAIT_EACH)
     }
 
     fn scaled(self, least: Duration, each: Duration) -> Duration {

@@ -66,6 +66,15 @@ impl DirectorySync {
         }
     }
 
+    /// Tells a member if it is suspected. It may have missed the first offer for the same reason that it was silent.
+    pub(super) fn warn(&mut self, directory: &Directory, id: &ChitchatId, now: Instant) {
+        let version = directory.get(id).filter(|entry| entry.supports_neighbors()).and_then(|entry| entry.version(now));
+        if let Some(version) = version.filter(|version| version.suspected_for.is_some()) {
+            let offer = Listing { items: vec![Item::new(id, version)], has_more: false };
+            self.outbox.push((id.gossip_advertise_addr, SyncMessage::Offer(offer)));
+        }
+    }
+
     pub(super) fn repeat_requests(&mut self, directory: &Directory, now: Instant) {
         let mut due: HashMap<SocketAddr, Vec<Item>> = HashMap::new();
         self.requested.retain(|id, request| {

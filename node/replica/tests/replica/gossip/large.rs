@@ -145,15 +145,22 @@ async fn all_gossip_with_all_while_there_is_an_older_member() {
 
 #[tokio::test(start_paused = true)]
 async fn a_mesh_shrinks_and_grows_past_the_size_for_neighbors() {
-    let mut nodes = settled(33).await;
-    (25..=33).for_each(|node| nodes.kill(node));
-    none_dies(&nodes, seconds(45), |_, _| true).await;
-    nodes.until("gossip with all", seconds(30), |_, it| !it.has_old_heads() && it.alive().count() == 24).await;
+    let mut nodes = settled(40).await;
+    (21..=40).for_each(|node| nodes.kill(node));
+    let mut alive = [40; 20];
+    for _ in 0..250 {
+        sleep(Duration::from_millis(200)).await;
+        for (node, before) in (1..).zip(&mut alive) {
+            let now = nodes.alive(node);
+            assert!((20..=*before).contains(&now), "n{node} saw {before} alive, and now sees {now}");
+            *before = now;
+        }
+    }
+    nodes.until("gossip with all", seconds(30), |_, it| !it.has_old_heads() && it.alive().count() == 20).await;
     // This one misses the switch.
     nodes.network.drop_if(|from, to| from == 5 || to == 5);
-    (25..=33).for_each(|node| nodes.restart(node));
-    nodes.add();
-    none_dies(&nodes, seconds(12), |node, other| node < 25 && other < 25 && node != 5 && other != 5).await;
+    (21..=34).for_each(|node| nodes.restart(node));
+    none_dies(&nodes, seconds(12), |node, other| node < 21 && other < 21 && node != 5 && other != 5).await;
     nodes.network.drop_if(|_, _| false);
     nodes.until("neighbors", seconds(10), |_, it| it.has_old_heads() && it.alive().count() == 34).await;
 }

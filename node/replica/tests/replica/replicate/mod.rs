@@ -126,7 +126,7 @@ async fn a_slow_follower_gets_one_merged_delta() {
     leader.reaches(history.id).await;
     let first = history.id;
 
-    let mut frames = follow_by_hand(&leader, first).await;
+    let mut frames = follow_by_hand("slow", &leader, first).await;
     const COMMITS: u64 = 70;
     for _ in 0..COMMITS {
         leader.handles.commits.send(history.commit(vec![put("x", 100_000)])).await.unwrap();
@@ -147,9 +147,27 @@ async fn a_slow_follower_gets_one_merged_delta() {
     assert!((deltas.len() as u64) < COMMITS && deltas.iter().any(|revs| *revs > 5), "not merged: {deltas:?}");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_thousand_followers_get_an_edit() {
+    // Raises the limit of open files.
+    meshgate_runtime::limits::init(None);
+    let dir = tempdir().unwrap();
+    let leader = Peer::start("a", dir.path()).await;
+    let mut followers = Vec::new();
+    for number in 0..2000 {
+        followers.push(follow_by_hand(&format!("f{number}"), &leader, SnapshotId::default()).await);
+    }
+    leader.handles.commits.send(Leader::new(1).commit(vec![put("s", 10)])).await.unwrap();
+    for follower in &mut followers {
+        assert!(tokio::time::timeout(WAIT, follower.message()).await.unwrap().unwrap().is_some());
+    }
+    let known = leader.handles.followers.snapshot();
+    assert_eq!(known.iter().filter(|(node, it)| node.0.starts_with('f') && it.connected).count(), 2000);
+}
+
 /// A follower that reads only when told to.
-async fn follow_by_hand(leader: &Peer, held: SnapshotId) -> tonic::Streaming<pb::SyncResponse> {
-    let io = harness::dial(&"slow".into(), leader.address).await.unwrap();
+async fn follow_by_hand(name: &str, leader: &Peer, held: SnapshotId) -> tonic::Streaming<pb::SyncResponse> {
+    let io = harness::dial(&name.into(), leader.address).await.unwrap();
     let io = std::sync::Arc::new(std::sync::Mutex::new(Some(hyper_util::rt::TokioIo::new(io))));
     let connector = tower::service_fn(move |_: http::Uri| {
         let io = io.lock().unwrap().take().ok_or(std::io::Error::other("once"));
