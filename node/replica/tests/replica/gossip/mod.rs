@@ -245,8 +245,8 @@ async fn rubbish_and_foreign_meshes_change_nothing() {
                 state as u8
             })
             .collect();
-        // Half of it with a valid beginning.
-        let bytes = if length % 2 == 0 { [&45_139u16.to_le_bytes()[..], &[0], &bytes].concat() } else { bytes };
+        // With the beginning of a message for chitchat, for the directory, or neither.
+        let bytes = [[&[0x53, 0xb0, 0][..], b"mg", b""][length % 3], &bytes].concat();
         nodes.network.send(stranger, address(1), bytes.into());
         if length % 50 == 0 {
             tokio::time::sleep(Duration::from_millis(5)).await;
