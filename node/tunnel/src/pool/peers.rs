@@ -295,6 +295,9 @@ impl Peer {
             return;
         };
         let tcp = best == Link::TCP_RANK;
+        if tcp {
+            self.retire_workers(|link| link.underlay == Underlay::Udp);
+        }
         self.on_tcp.store(tcp, Ordering::Relaxed);
         let checks = if tcp { self.tcp_checks.load(Ordering::Relaxed).saturating_add(1) } else { 0 };
         let before = self.tcp_checks.swap(checks, Ordering::Relaxed);
@@ -323,7 +326,7 @@ impl Peer {
         self.measure_distance(&keep);
         let is_lost = |link: &Arc<Link>| !link.is_retired() && !keep.iter().any(|kept| Arc::ptr_eq(kept, link));
         if silent_now || links.iter().any(is_lost) {
-            self.retire_workers();
+            self.retire_workers(|_| true);
         }
         let best = |kind| keep.iter().filter(|link| (link.class, link.window) == kind).min_by_key(|link| link.rank());
         let kinds = self.demand.classes().flat_map(|class| [(class, Window::Small), (class, self.best_window(class))]);

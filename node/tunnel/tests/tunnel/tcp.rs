@@ -120,7 +120,7 @@ async fn an_open_tunnel_moves_to_tcp_and_back() {
         }
         relay.pass_udp(true, true);
         eventually("UDP comes back", || transport(&mesh) == Some(Transport::Quic)).await;
-        assert!(get(&mesh, "/x").await.is_ok());
+        get(&mesh, "/x").await.expect("UDP carries it again");
     }
 }
 

@@ -1,10 +1,12 @@
 //! Tests of the connection pool, with real connections and manual ticks.
 
+mod large_windows;
 mod retired;
 
 use meshgate_identity::{InstanceId, NodeIdentity, RunDir, Workloads};
 
 use super::*;
+use crate::liveness::SUSPECT_TICKS;
 use crate::pool::class::IDLE_TICKS;
 use crate::{Connected, InboundConnector, PodConnection, StreamHeader, StreamRefusal, Tunnel, TunnelConfig};
 
@@ -83,6 +85,27 @@ async fn a_large_mesh_has_connections_only_to_the_peers_in_use() {
         tunnel.shared.tick(false);
         drop(peer.slot(Class::Http));
         tunnel.connected(&peer, Class::Http).await.unwrap();
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_worker_does_not_return_to_a_connection_from_before_udp_was_blocked() {
+    with_peers(1, async |tunnel, peer| {
+        tunnel.connected(&peer, Class::Http).await.unwrap();
+        let main = Arc::clone(peer.slot(Class::Http).unwrap().link());
+        let add_link = |pool: &Peer, underlay| {
+            pool.end_dial((Class::Http, Window::Small), underlay, Ok((main.connection.clone(), Reader::default())));
+        };
+        let worker = peer.on_worker(0).unwrap();
+        add_link(&worker, Underlay::Udp);
+        assert!(worker.slot(Class::Http).is_some());
+
+        peer.links.load().iter().for_each(|link| link.silent_ticks.store(SUSPECT_TICKS, Ordering::Relaxed));
+        add_link(&peer, Underlay::Tcp);
+        add_link(&peer, Underlay::Udp);
+        assert_eq!(peer.working_underlay(), Some(Underlay::Udp));
+        assert!(worker.slot(Class::Http).is_none(), "the other end may have closed it meanwhile");
     })
     .await;
 }

@@ -133,11 +133,11 @@ impl Peer {
         dialling.failures() > 0 || dialling.ticks.load(Ordering::Relaxed) >= LATE_TICKS
     }
 
-    /// Keeps new streams off the workers' connections, because the process at their other end may be gone. An idle
-    /// connection is not probed, so a request would be the first to find that out.
-    pub(super) fn retire_workers(&self) {
+    /// Keeps new streams off some of the workers' connections, because their other end may be gone or may have given
+    /// them up. An idle connection is not probed, so a request would be the first to find that out.
+    pub(super) fn retire_workers(&self, is_doubtful: impl Fn(&Link) -> bool) {
         for pool in self.workers() {
-            pool.links.load().iter().for_each(|link| link.retire());
+            pool.links.load().iter().filter(|link| is_doubtful(link)).for_each(|link| link.retire());
         }
     }
 }
