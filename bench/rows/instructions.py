@@ -19,7 +19,7 @@ from testkit.process import Process, output
 # The rows and scenarios with small responses and one worker thread.
 ROWS = ("local-128", "local-h2", "cross-128", "cross-latency", "h1-128", "h1-10k", "tls", "h2")
 # meshgate's instructions for a request, with the default number of requests.
-BUDGETS = {"local-128": 35_900, "local-h2": 55_100, "cross-128": 87_100}
+BUDGETS = {"local-128": 35_000, "local-h2": 54_100, "cross-128": 84_700}
 BUDGET_REQUESTS = 3200
 BUDGET_TOLERANCE = 1.03
 UNIT = "instructions per request"

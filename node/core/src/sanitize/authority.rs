@@ -22,9 +22,11 @@ impl Authority {
     /// # Errors
     /// A short reason for a 400 response.
     pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
-        if text.as_bytes().contains(&b'@') {
-            return Err("authority_userinfo");
-        }
+        // No valid host or port has an `@`.
+        Self::parse_host_and_port(text).map_err(|reason| if text.contains('@') { "authority_userinfo" } else { reason })
+    }
+
+    fn parse_host_and_port(text: &str) -> Result<Self, &'static str> {
         let (host, port) = match text.strip_prefix('[') {
             Some(rest) => {
                 let (address, port) = rest.split_once(']').ok_or("authority_bad_host")?;

@@ -1,8 +1,8 @@
 //! Header fields: limits, hop-by-hop fields, forwarded fields, names with `_`, cookies.
 
 use http::header::{
-    AUTHORIZATION, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, EXPECT, HOST, TE, TRAILER, TRANSFER_ENCODING,
-    UPGRADE,
+    AUTHORIZATION, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, DATE, EXPECT, HOST, TE, TRAILER,
+    TRANSFER_ENCODING, UPGRADE,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Version};
 use smallvec::SmallVec;
@@ -13,6 +13,22 @@ const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const X_FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+
+/// Parses a header name. Those that nearly every message has take a shortcut, which for some also saves an allocation.
+#[inline]
+pub fn parse_header_name(name: &[u8]) -> Option<HeaderName> {
+    Some(match name {
+        b"host" | b"Host" => HOST,
+        b"content-length" | b"Content-Length" => CONTENT_LENGTH,
+        b"content-type" | b"Content-Type" => CONTENT_TYPE,
+        b"date" | b"Date" => DATE,
+        b"x-forwarded-for" => X_FORWARDED_FOR,
+        b"x-forwarded-host" => X_FORWARDED_HOST,
+        b"x-forwarded-port" => X_FORWARDED_PORT,
+        b"x-forwarded-proto" => X_FORWARDED_PROTO,
+        name => HeaderName::from_bytes(name).ok()?,
+    })
+}
 
 /// The classification of a header by its name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -28,6 +44,7 @@ pub(super) struct HeaderClass {
 
 impl HeaderClass {
     /// Classifies a lower-case name. It runs for every header of every request, so it dispatches on the first letter.
+    #[inline(always)]
     pub(super) fn of(name: &str) -> Self {
         const X: [&str; 4] = ["x-forwarded-", "x-envoy-", "x-meshgate-", "x-ssl-client-"];
         let (framing, hop, forwarded) = match name.as_bytes().first() {

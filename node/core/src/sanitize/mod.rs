@@ -17,6 +17,7 @@ use std::net::IpAddr;
 use http::{HeaderValue, Method, StatusCode, request};
 
 use headers::HeaderScan;
+pub use headers::parse_header_name;
 pub(crate) use hops::address as forwarded_address;
 pub use hops::{Cidr, client_address};
 pub use response::{interim, response, response_within, trailers};

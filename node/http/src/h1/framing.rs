@@ -49,6 +49,7 @@ impl<'a> HeaderSummary<'a> {
     }
 
     /// Adds one header to the summary.
+    #[inline(always)]
     pub(super) fn note(&mut self, name: &HeaderName, value: &'a HeaderValue) {
         if *name == CONTENT_LENGTH {
             self.lengths_differ |= self.length.is_some_and(|first| first != value);
@@ -66,12 +67,12 @@ impl<'a> HeaderSummary<'a> {
                     self.keep_alive |= names([value], b"keep-alive");
                 }
             }
-        } else {
-            self.upgrade |= *name == UPGRADE;
-            self.date |= *name == DATE;
-            if name.as_str() == "keep-alive" {
-                self.hint = Some(value);
-            }
+        } else if *name == DATE {
+            self.date = true;
+        } else if *name == UPGRADE {
+            self.upgrade = true;
+        } else if *name == const { HeaderName::from_static("keep-alive") } {
+            self.hint = Some(value);
         }
     }
 

@@ -6,7 +6,8 @@ use std::num::NonZeroU64;
 
 use bytes::{Bytes, BytesMut};
 use http::uri::{Authority, PathAndQuery, Scheme};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, request};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, request};
+use meshgate_core::sanitize::parse_header_name;
 use meshgate_core::snapshot::{AppProtocol, Key, Kind, SnapshotId};
 use meshgate_http::relay::Interim;
 use meshgate_http::{HeaderCase, RawTarget, ReasonPhrase};
@@ -73,22 +74,40 @@ pub(crate) fn encode_header(header: &StreamHeader, speaker: u32, buffer: &mut By
 
 /// Decodes a stream header and its principal number.
 pub(crate) fn decode_header(bytes: Bytes) -> Result<(StreamHeader, u32), Malformed> {
-    let header = wire::StreamHeader::decode(bytes).map_err(|_| Malformed("invalid stream header"))?;
-    let app = match header.app() {
-        App::Unsaid => None,
-        App::Http1 => Some(AppProtocol::Http1),
-        App::H2c => Some(AppProtocol::H2c),
-    };
-    let speaker = header.speaker;
+    let [mut endpoint_ip, mut client_ip] = [&[][..]; 2];
+    let [mut endpoint_port, mut client_port, mut app, mut speaker] = [0; 4];
+    let mut chosen_by = SnapshotId::default();
+    let mut secure = None;
+    let mut connection = None;
+    let mut rest = &bytes[..];
+    while let Some((tag, value)) = next_field(&mut rest)? {
+        match tag {
+            1 => endpoint_ip = value.bytes()?,
+            2 => endpoint_port = value.small_number()?,
+            3 => client_ip = value.bytes()?,
+            4 => client_port = value.small_number()?,
+            5 => chosen_by.epoch = value.number()?,
+            6 => chosen_by.rev = value.number()?,
+            7 => app = value.small_number()?,
+            8 => secure = Some(Box::new(secure_target(value.bytes()?)?)),
+            9 => speaker = value.small_number()?,
+            10 => connection = NonZeroU64::new(value.number()?),
+            _ => {}
+        }
+    }
     let header = StreamHeader {
-        app,
-        secure: header.secure.map(secure_target).transpose()?.map(Box::new),
+        app: match App::try_from(app.cast_signed()) {
+            Ok(App::Http1) => Some(AppProtocol::Http1),
+            Ok(App::H2c) => Some(AppProtocol::H2c),
+            Ok(App::Unsaid) | Err(_) => None,
+        },
+        secure,
         proxied: None,
-        endpoint: address(&header.endpoint_ip, header.endpoint_port)?,
-        client: address(&header.client_ip, header.client_port)?,
-        chosen_by: SnapshotId { epoch: header.epoch, rev: header.rev },
+        endpoint: address(endpoint_ip, endpoint_port)?,
+        client: address(client_ip, client_port)?,
+        chosen_by,
         speaker: StreamPrincipal::Unsaid,
-        connection: NonZeroU64::new(header.client_connection).map(|id| ClientConnection { id, login: false }),
+        connection: connection.map(|id| ClientConnection { id, login: false }),
         carriage: None,
     };
     Ok((header, speaker))
@@ -132,7 +151,8 @@ fn secure(target: &UpstreamTlsTarget) -> wire::Secure {
     }
 }
 
-fn secure_target(message: wire::Secure) -> Result<UpstreamTlsTarget, Malformed> {
+fn secure_target(bytes: &[u8]) -> Result<UpstreamTlsTarget, Malformed> {
+    let message = wire::Secure::decode(bytes).map_err(|_| Malformed("invalid stream header"))?;
     Ok(UpstreamTlsTarget {
         service: Key::new(Kind::Service, &message.namespace, &message.service),
         port: u16::try_from(message.port).map_err(|_| Malformed("a port is out of range"))?,
@@ -329,14 +349,7 @@ fn append_field(headers: &mut HeaderMap, head: &Bytes, mut field: &[u8]) -> Resu
             _ => {}
         }
     }
-    let name = match name {
-        // Nearly every request has these, and parsing them would allocate.
-        b"x-forwarded-for" => const { HeaderName::from_static("x-forwarded-for") },
-        b"x-forwarded-host" => const { HeaderName::from_static("x-forwarded-host") },
-        b"x-forwarded-port" => const { HeaderName::from_static("x-forwarded-port") },
-        b"x-forwarded-proto" => const { HeaderName::from_static("x-forwarded-proto") },
-        name => HeaderName::from_bytes(name).map_err(|_| Malformed("invalid header name"))?,
-    };
+    let name = parse_header_name(name).ok_or(Malformed("invalid header name"))?;
     headers.append(
         name,
         HeaderValue::from_maybe_shared(head.slice_ref(value)).map_err(|_| Malformed("invalid header value"))?,

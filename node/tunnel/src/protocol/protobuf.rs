@@ -23,6 +23,11 @@ impl<'a> Value<'a> {
         if let Value::Number(number) = self { Ok(number) } else { Err(INVALID) }
     }
 
+    /// A `uint32` or an enum.
+    pub(super) fn small_number(self) -> Result<u32, Malformed> {
+        u32::try_from(self.number()?).map_err(|_| INVALID)
+    }
+
     pub(super) fn bytes(self) -> Result<&'a [u8], Malformed> {
         if let Value::Bytes(bytes) = self { Ok(bytes) } else { Err(INVALID) }
     }

@@ -79,10 +79,11 @@ impl Connected {
 
     /// Sends the request, and aborts it as soon as policies deny it.
     async fn exchange(self: Box<Self>, request: Request<Body>) -> Result<Response<Body>, BodyError> {
-        let Connected { host, target, lease, verdict, initiator: opener, source, client } = *self;
+        // The target and the verdict are large, and stay in the box.
+        let Connected { ref host, ref target, lease, ref verdict, initiator: opener, source, client } = *self;
         host.context.metrics.hosted();
         let (parts, body) = request.into_parts();
-        if let Err(denial) = authorize_request(&verdict, &parts) {
+        if let Err(denial) = authorize_request(verdict, &parts) {
             return Ok(denied_response(denial.name()));
         }
         let (context, to) = (&host.context, target.address);
@@ -95,7 +96,7 @@ impl Connected {
             host.authorizer.permits.grant(active, context, CancellationToken::new())
         };
         let result = {
-            let sending = pin!(host.send_to_pod(&target, lease, &parts, body));
+            let sending = pin!(host.send_to_pod(target, lease, &parts, body));
             while_allowed(&host.timer, sending, permit).await
         };
         let Some(result) = result else { return Err(Revoked.into()) };

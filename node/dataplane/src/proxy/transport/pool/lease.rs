@@ -20,7 +20,7 @@ pub struct Lease<'a> {
 
 enum LeasedConnection {
     H1(Pool, Keys, H1),
-    H2 { pool: Pool, target: Target, stream: Stream, private: bool },
+    H2 { pool: Pool, target: Box<Target>, stream: Stream, private: bool },
 }
 
 /// A request that got no response.
@@ -59,10 +59,12 @@ impl<'a> Lease<'a> {
     }
 
     pub(super) fn h2(pool: Pool, target: Target, stream: Stream, reused: bool) -> Self {
+        let target = Box::new(target);
         Lease { connection: LeasedConnection::H2 { pool, target, stream, private: false }, reused, interim: None }
     }
 
     pub(super) fn private_h2(pool: Pool, target: Target, stream: Stream, reused: bool) -> Self {
+        let target = Box::new(target);
         Lease { connection: LeasedConnection::H2 { pool, target, stream, private: true }, reused, interim: None }
     }
 
@@ -102,7 +104,7 @@ impl<'a> Lease<'a> {
                 let mut reused = reused;
                 // Other clients may be using this connection, so a login needs another.
                 if !private && logs_in(&head.headers) {
-                    let key = target.keys().private.filter(|key| key.owner.is_some_and(Owner::is_exact));
+                    let key = target.keys().private().filter(|key| key.owner.is_some_and(Owner::is_exact));
                     stream = Box::pin(pool.fresh_h2(&target, key)).await.map_err(SendError::of_dial)?;
                     reused = false;
                 }
@@ -121,9 +123,9 @@ impl Keys {
     fn after<B>(self, request: &request::Parts, response: &Response<B>) -> Option<PoolKey> {
         let (status, headers) = (response.status(), response.headers());
         if self.is_private || logs_in(&request.headers) || asks_for_login(status, headers) {
-            self.private.filter(|key| key.owner.is_some_and(|owner| owner.may_keep(status, headers)))
+            self.private().filter(|key| key.owner.is_some_and(|owner| owner.may_keep(status, headers)))
         } else {
-            self.shared
+            self.shared()
         }
     }
 }

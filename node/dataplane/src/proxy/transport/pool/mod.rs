@@ -94,12 +94,22 @@ struct PoolKey {
 /// The keys under which a connection may be kept.
 #[derive(Clone, Copy)]
 struct Keys {
-    /// `None` if the connection must not serve other clients.
-    shared: Option<PoolKey>,
-    /// The key of the client's private connections.
-    private: Option<PoolKey>,
+    key: PoolKey,
+    /// The connection may serve other clients.
+    is_shareable: bool,
     /// The connection has carried a login.
     is_private: bool,
+}
+
+impl Keys {
+    fn shared(&self) -> Option<PoolKey> {
+        self.is_shareable.then_some(PoolKey { owner: None, ..self.key })
+    }
+
+    /// The key of the client's private connections.
+    fn private(&self) -> Option<PoolKey> {
+        self.key.owner.map(|_| self.key)
+    }
 }
 
 impl Target {
@@ -107,8 +117,7 @@ impl Target {
         let (tls, client) =
             (self.tls.as_ref().map_or(0, |tls| tls.id), self.inside.as_ref().and_then(|it| it.pool_key()));
         let key = PoolKey { address: self.address, tls, client, owner: self.owner };
-        let shared = self.proxied.is_none().then_some(PoolKey { owner: None, ..key });
-        Keys { shared, private: self.owner.map(|_| key), is_private: false }
+        Keys { key, is_shareable: self.proxied.is_none(), is_private: false }
     }
 }
 
@@ -180,7 +189,7 @@ impl Pool {
                 Ok(Lease::h1(self.clone(), target.keys(), connection, false))
             }
             AppProtocol::H2c => {
-                let stream = self.fresh_h2(target, target.keys().shared).await?;
+                let stream = self.fresh_h2(target, target.keys().shared()).await?;
                 Ok(Lease::h2(self.clone(), target.clone(), stream, false))
             }
         }
@@ -239,14 +248,14 @@ impl Pool {
         match target.app {
             AppProtocol::Http1 => {
                 let idle = &mut self.0.state.lock().h1;
-                let private = keys.private.filter(|_| idle.has_private()).and_then(|key| idle.take(key));
+                let private = keys.private().filter(|_| idle.has_private()).and_then(|key| idle.take(key));
                 keys.is_private = private.is_some();
-                let connection = private.or_else(|| idle.take(keys.shared?))?.max_head(target.max_head);
+                let connection = private.or_else(|| idle.take(keys.shared()?))?.max_head(target.max_head);
                 Some(Lease::h1(self.clone(), keys, connection, true))
             }
-            AppProtocol::H2c => match keys.private.and_then(|key| self.shared_h2(key)) {
+            AppProtocol::H2c => match keys.private().and_then(|key| self.shared_h2(key)) {
                 Some(stream) => Some(Lease::private_h2(self.clone(), target.clone(), stream, true)),
-                None => Some(Lease::h2(self.clone(), target.clone(), self.shared_h2(keys.shared?)?, true)),
+                None => Some(Lease::h2(self.clone(), target.clone(), self.shared_h2(keys.shared()?)?, true)),
             },
         }
     }
