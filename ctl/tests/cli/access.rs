@@ -120,6 +120,85 @@ fn a_restriction_that_admits_anyone_does_not_hide_an_open_way() {
     }
 }
 
+fn object(kind: &str, name: &str, spec: &str) -> String {
+    let group = if kind == "AuthorizationPolicy" { "meshgate.dev/v1alpha1" } else { "gateway.networking.k8s.io/v1" };
+    format!("\n---\n{{apiVersion: {group}, kind: {kind}, metadata: {{name: {name}}}, spec: {{{spec}}}}}")
+}
+
+#[test]
+fn another_service_of_the_same_pods_is_an_open_way() {
+    for (address, expected) in [("10.1.0.1", &["MG0375", "MG0376"][..]), ("10.1.0.2", &[])] {
+        let service = BASE.split("---").skip(2).take(2).collect::<Vec<_>>().join("---").replace("10.1.0.1", address);
+        let objects = format!("{}\n---{service}", public_route("b.test", "")).replace("cart", "canary");
+        let report = run("analyze", ANN, &objects).stdout;
+        assert_eq!(codes(&report), expected, "{report}");
+    }
+}
+
+#[test]
+fn a_policy_of_the_gateway_hides_an_open_way_only_if_it_closes_that() {
+    for (allowed, expected) in [("/admin", &["MG0375"][..]), ("/shop", &[])] {
+        let rule = format!("httpAttributes: {{methods: [POST], paths: [{{value: {allowed}}}]}}");
+        let spec = format!(
+            "targetRefs: [{{group: gateway.networking.k8s.io, kind: Gateway, name: web}}], rules: [{{{rule}}}]"
+        );
+        let objects = public_route("b.test", REMOVES_USER) + &object("AuthorizationPolicy", "paths", &spec);
+        let report = run("analyze", ANN, &objects).stdout;
+        assert_eq!(codes(&report), expected, "{report}");
+    }
+}
+
+#[test]
+fn a_protected_grpc_method_is_reported_if_another_host_leads_there() {
+    let route = |name: &str, host: &str, matches: &str| {
+        let rule = format!("matches: [{matches}], backendRefs: [{{name: rpc, port: 80}}]");
+        object("GRPCRoute", name, &format!("parentRefs: [{{name: web}}], hostnames: [{host}], rules: [{{{rule}}}]"))
+    };
+    let service = "{apiVersion: v1, kind: Service, metadata: {name: rpc}, spec: {ports: [{port: 80}]}}".to_owned();
+    let protected = route("delete", "rpc.test", "{method: {service: shop.Cart, method: Delete}}")
+        + &policy("office", "delete", "addresses: {allow: [10.0.0.0/8]}").replace("HTTPRoute", "GRPCRoute");
+    for (host, matches, is_open) in [
+        ("other.test", "{method: {service: shop.Cart}}", true),
+        ("other.test", "{method: {service: shop.Search}}", false),
+        ("rpc.test", "{method: {service: shop.Cart}}", false),
+    ] {
+        let report = run("analyze", ANN, &(service.clone() + &protected + &route("public", host, matches))).stdout;
+        assert_eq!(report.contains("protects /shop.Cart/Delete of"), is_open, "{host} {matches}: {report}");
+    }
+}
+
+#[test]
+fn a_route_behind_client_certificates_is_reported_if_a_plain_listener_has_it_too() {
+    let issued = rcgen::generate_simple_self_signed(["api.test".to_owned()]).unwrap();
+    let (certificate, key) = (issued.cert.pem(), issued.signing_key.serialize_pem());
+    let others = format!(
+        "{{apiVersion: v1, kind: Service, metadata: {{name: api}}, spec: {{ports: [{{port: 80}}]}}}}\n---
+{{apiVersion: v1, kind: ConfigMap, metadata: {{name: ca}}, data: {{ca.crt: {certificate:?}}}}}\n---
+{{apiVersion: v1, kind: Secret, metadata: {{name: tls}}, type: kubernetes.io/tls,
+ stringData: {{tls.crt: {certificate:?}, tls.key: {key:?}}}}}"
+    );
+    for (mode, parents, is_reported) in [
+        ("AllowValidOnly", "{name: partners}, {name: web}", true),
+        ("AllowValidOnly", "{name: partners}", false),
+        ("AllowInsecureFallback", "{name: partners}, {name: web}", false),
+    ] {
+        let gateway = format!(
+            "gatewayClassName: ours, listeners: [{{name: https, port: 443, protocol: HTTPS, tls: {{certificateRefs: [{{name: tls}}]}}}}],
+             tls: {{frontend: {{default: {{validation: {{mode: {mode}, caCertificateRefs: [{{group: '', kind: ConfigMap, name: ca}}]}}}}}}}}"
+        );
+        let route = format!(
+            "parentRefs: [{parents}], hostnames: [api.test], rules: [{{backendRefs: [{{name: api, port: 80}}]}}]"
+        );
+        let objects = others.clone() + &object("Gateway", "partners", &gateway) + &object("HTTPRoute", "api", &route);
+        let report = run("analyze", ANN, &objects).stdout;
+        assert_eq!(
+            report.contains("the listener https of gateway/default/partners protects /"),
+            is_reported,
+            "{mode}: {report}"
+        );
+    }
+}
+
 #[test]
 fn rules_on_claims_wait_for_a_token_policy_of_the_same_target() {
     for name in ["a", "z"] {

@@ -1,6 +1,8 @@
 //! Finds the ways around a restriction that only a look at all routes of a Service shows, for `meshctl analyze`.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 
 use http::{HeaderMap, Method};
 
@@ -8,7 +10,10 @@ use super::backend_paths::Placement;
 use crate::admission::{CHALLENGES, rewritten};
 use crate::intent::{ObjectKind, ObjectRef};
 use crate::route_regex::literal_prefix;
-use crate::snapshot::{Filter, Frontend, HostPattern, Key, Kind, LabelSelector, MeshMode, PathMatch, PathRewrite};
+use crate::snapshot::{
+    ClientValidationMode, Filter, Frontend, HostPattern, Key, Kind, LabelSelector, MeshMode, PathMatch, PathRewrite,
+    RpcMatch, StringMatch,
+};
 use crate::table::applied::Source;
 use crate::table::{Action, Mismatch, PolicyVerdict, RequestHead, Table};
 
@@ -45,30 +50,41 @@ struct Approaches<'p, 't> {
     at_edge: Vec<&'p Placement<'t>>,
 }
 
+/// A Service and one of its ports.
+type Port<'t> = (&'t Key, u16);
+
 impl Table {
     /// At most one of each kind for each rule.
     pub(crate) fn bypasses(&self) -> Vec<Bypass> {
         let mut found = self.pods_that_are_not_strict();
         found.extend(self.policies_without_pods());
         let placements = self.placements();
-        let mut by_port: BTreeMap<(&Key, u16), Approaches<'_, '_>> = BTreeMap::new();
+        let mut by_port: BTreeMap<Port<'_>, Approaches<'_, '_>> = BTreeMap::new();
         for placement in placements.iter().filter(|it| !it.action().broken && !it.candidate.rule.route.kind.is_layer4())
         {
             found.extend(placement.unverified_claims());
             found.extend(placement.literal_wildcard());
             for destination in placement.destinations() {
                 let approaches = by_port.entry(destination).or_default();
-                if placement.action().selects_clients() {
+                if placement.action().selects_clients() || self.is_restricted_by_listener(placement) {
                     approaches.protected.extend(placement.backend_path().map(|path| (path, placement)));
                 }
-                approaches.identities.extend(identity_headers(placement.action()).map(|name| (name, placement)));
+                approaches.identities.extend(self.identity_headers_of(placement).map(|name| (name, placement)));
                 approaches.at_edge.extend((placement.gateway.kind == Kind::Gateway).then_some(placement));
             }
         }
-        for ((service, _), approaches) in &by_port {
-            for placement in &approaches.at_edge {
-                found.extend(self.unprotected_path(service, placement, approaches));
-                found.extend(forgeable_header(service, placement, approaches));
+        let mut guarded: BTreeMap<SocketAddr, Vec<Port<'_>>> = BTreeMap::new();
+        for (port, _) in by_port.iter().filter(|(_, it)| !it.protected.is_empty() || !it.identities.is_empty()) {
+            self.endpoint_addresses(*port).for_each(|address| guarded.entry(address).or_default().push(*port));
+        }
+        for (port, approaches) in &by_port {
+            // Several Services can select the same pods.
+            let others = self.endpoint_addresses(*port).filter_map(|address| guarded.get(&address)).flatten();
+            for compared @ (service, _) in BTreeSet::from_iter(others.chain([port])) {
+                for placement in &approaches.at_edge {
+                    found.extend(self.unprotected_path(service, placement, &by_port[compared]));
+                    found.extend(self.forgeable_header(service, placement, &by_port[compared]));
+                }
             }
         }
         let mut seen = BTreeSet::new();
@@ -76,20 +92,32 @@ impl Table {
         found
     }
 
+    fn endpoint_addresses(&self, (service, port): Port<'_>) -> impl Iterator<Item = SocketAddr> {
+        self.services.addresses(service, port).into_iter().map(|(address, _)| address)
+    }
+
     fn unprotected_path(&self, service: &Key, open: &Placement<'_>, approaches: &Approaches<'_, '_>) -> Option<Bypass> {
-        if approaches.protected.is_empty() || self.is_restricted_before_routing(open) {
+        if approaches.protected.is_empty() || self.is_restricted_by_listener(open) {
             return None;
         }
         let own = open.backend_path();
         let found = approaches.protected.iter().take(MAX_COMPARED).find_map(|(path, protected)| {
             let is_protected = |path: &&String| {
-                !protected.admits_anyone(path) && (protected.leads_to(path) || protected.yields_to(open, path))
+                (!protected.admits_anyone(path) || self.is_restricted_by_listener(protected))
+                    && (protected.leads_to(path) || protected.yields_to(open, path))
             };
-            let is_open = |path: &&String| open.admits_anyone(path) && open.leads_to(path);
+            let is_open = |path: &&String| {
+                open.admits_anyone(path) && open.client_paths(path).iter().any(|sent| self.lets_enter(open, sent))
+            };
             let common = [path].into_iter().chain(&own).filter(is_open).find(is_protected)?;
             Some((common, protected))
         });
         let message = match found {
+            Some((path, protected)) if protected.admits_anyone(path) => format!(
+                "the listener {} of {} protects {path} of {service}, but this rule leads there without a restriction, through \
+                 the listener {} of {}",
+                protected.listener.listener.name, protected.gateway, open.listener.listener.name, open.gateway
+            ),
             Some((path, protected)) => format!(
                 "{} protects {path} of {service}, but this rule leads there without a restriction, on the host {}",
                 protected.candidate.rule.route, open.host
@@ -106,13 +134,51 @@ impl Table {
         open.bypass(BypassKind::Path, message)
     }
 
-    /// Whether its listener or Gateway limits the clients of a match.
-    fn is_restricted_before_routing(&self, placement: &Placement<'_>) -> bool {
-        let listener = &placement.listener.listener;
-        let bound = self.route_policies.listener(placement.gateway, &listener.name);
-        listener.clients.is_some()
-            || self.judge_entering(placement.gateway, listener.port) != PolicyVerdict::Allowed
-            || bound.is_some_and(|bound| bound.filters.iter().any(|it| it.rule.action.selects_clients()))
+    /// The actions that a match's listener applies before routing.
+    fn listener_actions(&self, placement: &Placement<'_>) -> impl Iterator<Item = &Action> {
+        let bound = self.route_policies.listener(placement.gateway, &placement.listener.listener.name);
+        bound.into_iter().flat_map(|bound| &bound.filters).map(|it| &it.rule.action)
+    }
+
+    /// Whether a match's listener keeps out a client from anywhere that has no credentials.
+    fn is_restricted_by_listener(&self, placement: &Placement<'_>) -> bool {
+        let clients = placement.listener.listener.clients.as_ref();
+        clients.is_some_and(|it| it.mode == ClientValidationMode::AllowValidOnly || it.trust.is_empty())
+            || self.listener_actions(placement).any(|action| action.own_filters().any(restricts))
+    }
+
+    /// Whether the AuthorizationPolicies of a match's Gateway allow a path, with any method.
+    fn lets_enter(&self, placement: &Placement<'_>, path: &str) -> bool {
+        match self.judge_entering(placement.gateway, placement.listener.listener.port) {
+            PolicyVerdict::Allowed => true,
+            PolicyVerdict::Requests(any) => {
+                any.iter().any(|http| http.hold_for(http.methods.first().map_or("GET", String::as_str), path))
+            }
+            PolicyVerdict::Denied(_) => false,
+        }
+    }
+
+    fn identity_headers_of<'a>(&'a self, placement: &'a Placement<'_>) -> impl Iterator<Item = String> {
+        self.listener_actions(placement).chain([placement.action()]).flat_map(identity_headers)
+    }
+
+    fn forgeable_header(&self, service: &Key, open: &Placement<'_>, approaches: &Approaches<'_, '_>) -> Option<Bypass> {
+        if approaches.identities.is_empty() {
+            return None;
+        }
+        let mut controlled: BTreeSet<String> = self.identity_headers_of(open).collect();
+        for filter in self.listener_actions(open).chain([open.action()]).flat_map(Action::own_filters) {
+            if let Filter::RequestHeaders(modifier) = filter {
+                let names = modifier.remove.iter().chain(modifier.set.iter().map(|(name, _)| name));
+                controlled.extend(names.map(|name| name.to_ascii_lowercase()));
+            }
+        }
+        let (name, setter) = approaches.identities.iter().find(|(name, _)| !controlled.contains(*name))?;
+        let message = format!(
+            "{} tells {service} who the client is in the header {name}, but this rule passes on a client's own {name}",
+            setter.candidate.rule.route
+        );
+        open.bypass(BypassKind::IdentityHeader, message)
     }
 
     fn policies_without_pods(&self) -> Vec<Bypass> {
@@ -172,11 +238,6 @@ impl Placement<'_> {
 
     /// Whether a client from anywhere gets to a path without credentials.
     fn admits_anyone(&self, path: &str) -> bool {
-        let restricts = |filter: &Filter| match filter {
-            Filter::Jwt(jwt) => !jwt.optional,
-            Filter::Clients(ranges) => !ranges.allow.is_empty(),
-            other => other.selects_clients(),
-        };
         let is_open = |source: &Source| {
             let access = &source.extensions.access;
             let exempts = |path: &str| self.with_request(path, |head| access.exempts(head.host, head.method, path));
@@ -226,17 +287,17 @@ impl Placement<'_> {
     }
 
     /// The shortest path that it matches, or the literal beginning of its regex.
-    fn shortest_path(&self) -> Option<&str> {
+    fn shortest_path(&self) -> Cow<'_, str> {
         match &self.candidate.compiled().path {
-            PathMatch::Exact(path) | PathMatch::Prefix(path) | PathMatch::TextPrefix(path) => Some(path),
-            PathMatch::Regex(regex) | PathMatch::RegexPrefix(regex) => Some(literal_prefix(regex)),
-            PathMatch::Rpc(_) => None,
+            PathMatch::Exact(path) | PathMatch::Prefix(path) | PathMatch::TextPrefix(path) => path.into(),
+            PathMatch::Regex(regex) | PathMatch::RegexPrefix(regex) => literal_prefix(regex).into(),
+            PathMatch::Rpc(rpc) => call_path(rpc).into(),
         }
     }
 
     /// That path as the backend gets it.
     fn backend_path(&self) -> Option<String> {
-        self.rewritten(self.shortest_path()?)
+        self.rewritten(&self.shortest_path())
     }
 
     fn rewritten(&self, path: &str) -> Option<String> {
@@ -250,7 +311,8 @@ impl Placement<'_> {
 
     /// Paths of this match for which the backend gets `wanted`.
     fn client_paths(&self, wanted: &str) -> Vec<String> {
-        let start = self.shortest_path().unwrap_or_default().trim_end_matches('/');
+        let shortest = self.shortest_path();
+        let start = shortest.trim_end_matches('/');
         let replaced = self.action().filters.iter().find_map(|filter| match filter {
             Filter::Rewrite(rewrite) => rewrite.path.as_ref(),
             _ => None,
@@ -321,23 +383,23 @@ fn identity_headers(action: &Action) -> impl Iterator<Item = String> {
     all.filter(|name| name != "authorization" && name != "cookie")
 }
 
-fn forgeable_header(service: &Key, placement: &Placement<'_>, approaches: &Approaches<'_, '_>) -> Option<Bypass> {
-    if approaches.identities.is_empty() {
-        return None;
+/// Whether a filter keeps out a client from anywhere that has no credentials.
+fn restricts(filter: &Filter) -> bool {
+    match filter {
+        Filter::Jwt(jwt) => !jwt.optional,
+        Filter::Clients(ranges) => !ranges.allow.is_empty(),
+        other => other.selects_clients(),
     }
-    let mut controlled: BTreeSet<String> = identity_headers(placement.action()).collect();
-    for filter in placement.action().own_filters() {
-        if let Filter::RequestHeaders(modifier) = filter {
-            let names = modifier.remove.iter().chain(modifier.set.iter().map(|(name, _)| name));
-            controlled.extend(names.map(|name| name.to_ascii_lowercase()));
-        }
-    }
-    let (name, setter) = approaches.identities.iter().find(|(name, _)| !controlled.contains(*name))?;
-    let message = format!(
-        "{} tells {service} who the client is in the header {name}, but this rule passes on a client's own {name}",
-        setter.candidate.rule.route
-    );
-    placement.bypass(BypassKind::IdentityHeader, message)
+}
+
+/// The path of a gRPC call that matches.
+fn call_path(rpc: &RpcMatch) -> String {
+    let name = |name: &Option<StringMatch>, any: &str| match name {
+        Some(StringMatch::Exact(name)) => name.clone(),
+        Some(StringMatch::Regex(regex)) => literal_prefix(regex).to_owned(),
+        None => any.to_owned(),
+    };
+    format!("/{}/{}", name(&rpc.service, "AnyService"), name(&rpc.method, "AnyMethod"))
 }
 
 fn object_of(route: &Key) -> Option<ObjectRef> {
