@@ -109,7 +109,6 @@ const SPAWNS: &[(&str, &str)] = &[
         "node/dataplane/src/edge/worker_thread.rs",
         "a worker thread: joined by the edge's future, or ends with the tunnel",
     ),
-    ("node/dataplane/src/proxy/inbound/pod_host.rs", "ends a removed pod's flow: lasts a second"),
     ("node/dataplane/src/proxy/filter/mirror.rs", "sends one mirrored request: bounded in number and time"),
     ("node/dataplane/src/proxy/state/external_hosts.rs", "looks up one host: bounded in number and time"),
     ("node/dataplane/src/proxy/transport/pool/connect.rs", "drives one upstream connection: ends with it"),

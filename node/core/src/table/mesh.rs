@@ -48,9 +48,13 @@ impl PodSet {
         self.0.same(&other.0)
     }
 
-    /// The pods that a later set lacks. The cost is proportional to the changes between the two.
-    pub fn missing_from(&self, later: &PodSet) -> impl Iterator<Item = (&Key, &Workload)> {
-        self.0.diff(&later.0, |_, _| true).into_iter().filter_map(|(key, pod)| Some((key, workload_of(pod)?)))
+    /// The pods that a later set lacks, or has at other addresses. The cost is proportional to the changes between the two.
+    pub fn missing_from(&self, later: &PodSet) -> Vec<PodRecord> {
+        let is_same = |one: &Arc<Resource>, other: &Arc<Resource>| {
+            workload_of(one).map(|pod| &pod.addresses) == workload_of(other).map(|pod| &pod.addresses)
+        };
+        let missing = self.0.diff(&later.0, is_same).into_iter();
+        missing.map(|(key, resource)| PodRecord { key: key.clone(), resource: Arc::clone(resource) }).collect()
     }
 
     /// The pods on a node, with their keys.
@@ -61,6 +65,25 @@ impl PodSet {
     /// All pods, with their keys.
     pub fn iter(&self) -> impl Iterator<Item = (&Key, &Workload)> {
         self.0.iter().filter_map(|(key, resource)| Some((key, workload_of(resource)?)))
+    }
+}
+
+/// A pod as a table had it. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct PodRecord {
+    key: Key,
+    resource: Arc<Resource>,
+}
+
+impl PodRecord {
+    /// The pod's namespace and name.
+    pub fn key(&self) -> &Key {
+        &self.key
+    }
+
+    /// What the leader published about it.
+    pub fn workload(&self) -> Option<&Workload> {
+        workload_of(&self.resource)
     }
 }
 
@@ -160,6 +183,15 @@ fn workload_of(resource: &Resource) -> Option<&Workload> {
 }
 
 impl Table {
+    /// A copy of this table that has a removed pod again, also in place of a successor with its name.
+    /// Returns `None` if another pod has one of its addresses.
+    pub fn with_pod(&self, pod: &PodRecord) -> Option<Table> {
+        let is_free = pod.workload()?.addresses.iter().all(|address| self.workload(*address).is_none());
+        let mut table = is_free.then(|| self.clone())?;
+        table.mesh.put(&pod.key, Some(&pod.resource));
+        Some(table)
+    }
+
     /// Whether an address is a Service's cluster IP or that of a published pod.
     pub fn is_in_cluster(&self, address: IpAddr) -> bool {
         self.mesh.services.get(address).is_some() || self.workload(address).is_some()

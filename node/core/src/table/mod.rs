@@ -74,7 +74,7 @@ use listening::Certificates;
 pub use listening::ListenerRequirements;
 pub use matched::{Matched, OwnedMatch};
 use mesh::Mesh;
-pub use mesh::{CapturedAddresses, PodSet};
+pub use mesh::{CapturedAddresses, PodRecord, PodSet};
 pub use mismatch::Mismatch;
 pub use policy::{Flow, Origin};
 pub(crate) use report::BypassKind;

@@ -307,12 +307,7 @@ impl Table {
 
     /// Evaluates egress and ingress policies for a connection to a pod. Policies in audit mode are ignored.
     pub fn judge(&self, flow: &Flow<'_>) -> PolicyVerdict {
-        self.judge_by(&self.mesh.policies, flow, self.client_pod(flow))
-    }
-
-    /// Like [`Table::judge`], for a flow from a pod that has left the table.
-    pub fn judge_removed(&self, flow: &Flow<'_>, client: (&Key, &Workload)) -> PolicyVerdict {
-        self.judge_by(&self.mesh.policies, flow, Some(client))
+        self.judge_by(&self.mesh.policies, flow)
     }
 
     /// Whether any policy is in audit mode.
@@ -323,15 +318,14 @@ impl Table {
 
     /// The verdict that [`Table::judge`] would reach if the policies in audit mode were enforced too.
     pub fn audit(&self, flow: &Flow<'_>) -> PolicyVerdict {
-        self.judge_by(&self.mesh.audited, flow, self.client_pod(flow))
+        self.judge_by(&self.mesh.audited, flow)
     }
 
-    fn client_pod(&self, flow: &Flow<'_>) -> Option<KeyedWorkload<'_>> {
-        let Origin::Client(address) = flow.origin else { return None };
-        self.workload(address)
-    }
-
-    fn judge_by(&self, policies: &Policies, flow: &Flow<'_>, client: Option<KeyedWorkload<'_>>) -> PolicyVerdict {
+    fn judge_by(&self, policies: &Policies, flow: &Flow<'_>) -> PolicyVerdict {
+        let client = match flow.origin {
+            Origin::Client(address) => self.workload(address),
+            _ => None,
+        };
         let evaluate = |called| match self.evaluate_egress(policies, flow, client, called) {
             Err(denial) => PolicyVerdict::Denied(denial),
             Ok(()) => self.evaluate_ingress(policies, flow, client, called),

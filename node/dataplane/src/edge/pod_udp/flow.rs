@@ -197,7 +197,7 @@ impl PodFlow {
         let dialled = self.dialled;
         let revision = local.table().head();
         let is_outdated =
-            || local.table().head() != revision && !may_stay_plain(local.context(), dialled, &local.table());
+            || local.table().head() != revision && !may_stay_plain(local.context(), dialled, &dialled.table(local));
         let until = Instant::now() + MAX_PAUSE_WAIT;
         let mut is_counted = false;
         while let Ok(Some(payload)) = timeout(PAUSE, self.next()).await {

@@ -87,16 +87,16 @@ impl InboundAuthorizer {
     pub(crate) fn authorize(
         &self,
         context: &ProxyContext,
+        table: &Table,
         stream: &InboundStream<'_>,
     ) -> (PolicyVerdict, Option<Initiator>) {
-        let table = context.table.load();
         if !table.has_policies(true) {
             return (PolicyVerdict::Allowed, None);
         }
-        let (initiator, to, transport) = (stream.initiator(context, &table), stream.to, stream.transport);
+        let (initiator, to, transport) = (stream.initiator(context, table), stream.to, stream.transport);
         let flow = Flow { origin: initiator.origin(), to, transport, node: Some(&context.node.0), to_own_node: false };
         let key = (initiator.clone(), to, transport);
-        let verdict = self.verdicts.with_verdict(&table, key, || table.judge(&flow), PolicyVerdict::clone);
+        let verdict = self.verdicts.with_verdict(table, key, || table.judge(&flow), PolicyVerdict::clone);
         (verdict, Some(initiator))
     }
 }

@@ -4,5 +4,4 @@ pub(crate) mod authorization;
 pub(crate) mod metrics;
 pub(crate) mod pod_host;
 mod pod_request;
-mod removed_pods;
 pub(crate) mod source;

@@ -3,13 +3,14 @@
 use std::future::Future;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use arc_swap::Guard;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use meshgate_core::snapshot::{AppProtocol, MeshMode, SnapshotId, Transport};
-use meshgate_core::table::{self, Denial, LocalEndpointState as Known, PolicyVerdict};
+use meshgate_core::table::{Denial, LocalEndpointState as Known, PolicyVerdict, Table};
 use meshgate_http::relay::{Flow, PodStream, ResetOnDrop, SocketFlow};
 use meshgate_identity::{Account, NodeName};
 use meshgate_runtime::future::boxed;
@@ -25,7 +26,6 @@ use tokio_util::sync::CancellationToken;
 use super::authorization::{InboundAuthorizer, InboundStream};
 use super::metrics::InboundMetrics;
 use super::pod_request::{Checkout, Connected};
-use super::removed_pods::{RemovedPod, RemovedPods};
 use super::source::{Source, Sources};
 use crate::proxy::filter::oidc;
 use crate::proxy::policy::authorization::{ActiveStream, Initiator, Leg};
@@ -46,9 +46,6 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// that, and a TLS handshake may take longer. A TCP connect times out sooner, so a dead pod is still a refusal.
 const ACCEPT_DELAY: Duration = Duration::from_millis(2200);
 
-/// How long a flow lasts that opens after its client's pod was removed.
-const REMOVED_POD_FLOW: Duration = Duration::from_secs(1);
-
 /// How often idle connections are swept.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -61,7 +58,6 @@ pub(super) struct Host {
     applied: watch::Receiver<SnapshotId>,
     pub pool: Pool,
     sources: Sources,
-    removed: RemovedPods,
     metrics: InboundMetrics,
     pub authorizer: Arc<InboundAuthorizer>,
     /// The timer of the host's thread.
@@ -85,8 +81,7 @@ impl PodHost {
         let local = Arc::new(LocalState::new(Arc::clone(&context)));
         let (pool, timer) = (local.pool.clone(), local.timer.clone());
         let (authorizer, metrics) = Default::default();
-        let removed = RemovedPods::new(&context.table.load());
-        PodHost(Arc::new(Host { context, applied, pool, sources, removed, authorizer, metrics, timer, local }))
+        PodHost(Arc::new(Host { context, applied, pool, sources, authorizer, metrics, timer, local }))
     }
 
     /// Runs until dropped, on the host's thread. Closes idle connections, and ends streams whose source pod has
@@ -102,9 +97,8 @@ impl PodHost {
                     () = host.timer.due(SWEEP_INTERVAL) => host.timer.tick(),
                     changed = applied.changed(), if followed => {
                         host.sources.apply_table(&host.context.table.load());
-                        host.removed.apply_table(&host.context.table.load(), Instant::now());
                         host.authorizer.permits.revoke_denied(&host.context);
-                        // Releases the replaced table.
+                        // Notes removed pods, and releases the replaced table.
                         host.local.view();
                         followed = changed.is_ok();
                     }
@@ -122,10 +116,22 @@ impl PodHost {
 impl Host {
     /// Verifies the source of a stream. The sender may have learned of a new pod first, so a failure is checked again
     /// with the sender's table revision.
-    async fn source(&self, peer: &NodeName, header: &StreamHeader) -> Result<Source, StreamRefusal> {
-        let verified = || self.sources.verify(&self.context.table, peer, header);
+    async fn source(
+        &self,
+        peer: &NodeName,
+        header: &StreamHeader,
+        transport: Transport,
+    ) -> Result<Source, StreamRefusal> {
+        let is_behind = || self.context.table.load().head() < header.chosen_by;
+        let verified = || {
+            // A sender with a newer table may mean a new pod at the removed one's address.
+            let may_be_removed = transport == Transport::Udp && !is_behind();
+            let removed =
+                may_be_removed.then(|| self.local.removed_pod_at(&self.local.table(), header.client.ip())).flatten();
+            self.sources.verify(&self.context.table, peer, header, removed.as_ref())
+        };
         let mut source = verified();
-        if source.is_err() && self.context.table.load().head() < header.chosen_by {
+        if source.is_err() && is_behind() {
             self.catch_up(header.chosen_by).await;
             source = verified();
         }
@@ -135,6 +141,16 @@ impl Host {
         })
     }
 
+    /// The current table. For a flow, it still has a source pod that was removed only just now.
+    fn table_for(&self, stream: &InboundStream<'_>) -> Guard<Arc<Table>> {
+        match (stream.source, stream.transport) {
+            (Source::Pod(_), Transport::Udp) => {
+                Guard::from_inner(Arc::clone(&self.local.view_with_removed_pod(stream.client).table))
+            }
+            _ => self.context.table.load(),
+        }
+    }
+
     async fn open_http(
         self: Arc<Self>,
         peer: NodeName,
@@ -142,8 +158,8 @@ impl Host {
     ) -> Result<Admitted<Box<dyn PodConnection>>, StreamRefusal> {
         let owner = Owner::remote(&peer, header.connection.map(|connection| connection.id), header.client);
         let target = self.target(&header, Self::look_up).await?;
-        let source = self.source(&peer, &header).await?;
-        let target = Target { owner: Some(owner), inside: self.inside(&source, &header), ..target };
+        let source = self.source(&peer, &header, Transport::Tcp).await?;
+        let target = Target { owner: Some(owner), inside: self.inside(&source, &header, Transport::Tcp), ..target };
         let (verdict, opener) = self.authorize(&source, &header, Transport::Tcp).await?;
         let lease = self.checkout(&target).await.map_err(|error| dial_refusal(&header, &error))?;
         let (host, ended) = (Arc::clone(&self), source.ended().cloned());
@@ -153,10 +169,11 @@ impl Host {
     }
 
     /// The pod in which the connection starts, if any. Only a verified pod's address is shown to the destination.
-    fn inside(&self, source: &Source, header: &StreamHeader) -> Option<Box<Inside>> {
-        let ProxyContext { pods, table, node, .. } = &*self.context;
+    fn inside(&self, source: &Source, header: &StreamHeader, transport: Transport) -> Option<Box<Inside>> {
+        let ProxyContext { pods, node, .. } = &*self.context;
         let client = matches!(source, Source::Pod(_)).then_some(header.client);
-        pods.is_enabled().then(|| Inside::destination((pods, &table.load(), &node.0), client, header.endpoint.ip()))?
+        let table = pods.is_enabled().then(|| self.table_for(&inbound_stream(source, header, transport)))?;
+        Inside::destination((pods, &table, &node.0), client, header.endpoint.ip())
     }
 
     /// Admits a UDP flow, and returns the pod in which it starts, if any.
@@ -165,47 +182,13 @@ impl Host {
         peer: &NodeName,
         header: &StreamHeader,
     ) -> Result<Admitted<Option<Box<Inside>>>, StreamRefusal> {
-        let removed = || self.removed.source(&self.context.table.load(), peer, header);
-        if removed().is_some() {
-            // The sender may know of a new pod at that address.
-            self.catch_up(header.chosen_by).await;
-        }
-        if let Some(pod) = removed().filter(|_| self.context.table.load().head() >= header.chosen_by) {
-            return self.admit_removed(&pod, header);
-        }
-        self.find_endpoint(header, Host::look_up_udp).await?;
-        let source = self.source(peer, header).await?;
+        let source = self.source(peer, header, Transport::Udp).await?;
+        self.find_endpoint(header, |host, header| host.look_up_udp(&source, header)).await?;
         let (verdict, opener) = self.authorize(&source, header, Transport::Udp).await?;
         verdict.of_bytes().map_err(|denial| deny_stream(header, denial))?;
-        let inside = self.inside(&source, header);
+        let inside = self.inside(&source, header, Transport::Udp);
         let is_inside = inside.is_some();
         Ok(self.admit(inside, &inbound_stream(&source, header, Transport::Udp), opener, is_inside))
-    }
-
-    /// Admits the last datagrams of a removed pod to an enrolled one, if the policies would allow them from that pod.
-    fn admit_removed(
-        &self,
-        pod: &RemovedPod,
-        header: &StreamHeader,
-    ) -> Result<Admitted<Option<Box<Inside>>>, StreamRefusal> {
-        let ProxyContext { pods, table, node, .. } = &*self.context;
-        let table = table.load();
-        let flow = table::Flow {
-            origin: table::Origin::Client(header.client.ip()),
-            to: header.endpoint,
-            transport: Transport::Udp,
-            node: Some(&node.0),
-            to_own_node: false,
-        };
-        let verdict = table.judge_removed(&flow, (&pod.key, &pod.workload));
-        verdict.of_bytes().map_err(|denial| deny_stream(header, denial))?;
-        let inside = Inside::destination((pods, &table, &node.0), Some(header.client), header.endpoint.ip());
-        let inside = inside.ok_or(StreamRefusal::NotHere)?;
-        // The queued datagrams follow at once, so the flow need not outlive a change of policies.
-        let ended = CancellationToken::new();
-        let timeout = ended.clone();
-        tokio::spawn(tokio::time::sleep(REMOVED_POD_FLOW).map(move |()| timeout.cancel()));
-        Ok(Admitted { pod: Some(inside), ended: Some(ended), held: None })
     }
 
     /// Gets a connection for a request, or at least starts to.
@@ -229,7 +212,8 @@ impl Host {
         header: &StreamHeader,
         transport: Transport,
     ) -> Result<(PolicyVerdict, Option<Initiator>), StreamRefusal> {
-        let authorize = || self.authorizer.authorize(&self.context, &inbound_stream(source, header, transport));
+        let stream = inbound_stream(source, header, transport);
+        let authorize = || self.authorizer.authorize(&self.context, &self.table_for(&stream), &stream);
         let (mut verdict, mut opener) = authorize();
         if matches!(verdict, PolicyVerdict::Denied(_)) && self.context.table.load().head() < header.chosen_by {
             self.catch_up(header.chosen_by).await;
@@ -246,7 +230,8 @@ impl Host {
         let ended = stream.source.ended().map_or_else(CancellationToken::new, CancellationToken::child_token);
         let leg = if inside { Leg::IntoPod } else { Leg::Any };
         let active = ActiveStream { leg, ..stream.describe(&self.context, opener, None) };
-        let permit = self.authorizer.permits.grant(active, &self.context, ended.clone());
+        let table = self.table_for(stream);
+        let permit = self.authorizer.permits.grant_as_of(&table, active, &self.context, ended.clone());
         let held: Box<dyn std::any::Any + Send> = match stream.transport {
             Transport::Udp if !inside => Box::new(permit),
             _ => Box::new(permit.into_interruptions(&self.context)),
@@ -315,8 +300,9 @@ impl Host {
     /// An enrolled client waits for an overloaded server, and must be refused only if the server has refused.
     fn tcp_refusal(&self, header: &StreamHeader, error: &std::io::Error) -> StreamRefusal {
         let refusal = dial_refusal(header, error);
-        let is_silent = lacks_response(error, &self.context.table.load(), header.endpoint.ip());
-        if is_silent && self.look_up_enrolled(header).is_some() { StreamRefusal::Overloaded } else { refusal }
+        let table = self.context.table.load();
+        let is_silent = lacks_response(error, &table, header.endpoint.ip());
+        if is_silent && self.look_up_enrolled(&table, header).is_some() { StreamRefusal::Overloaded } else { refusal }
     }
 
     fn look_up(&self, header: &StreamHeader) -> Known {
@@ -324,18 +310,18 @@ impl Host {
     }
 
     fn look_up_tcp(&self, header: &StreamHeader) -> Known {
-        self.look_up_enrolled(header).unwrap_or_else(|| self.look_up(header))
+        self.look_up_enrolled(&self.context.table.load(), header).unwrap_or_else(|| self.look_up(header))
     }
 
-    fn look_up_udp(&self, header: &StreamHeader) -> Known {
-        let listed = || self.context.table.load().hosted_udp(&self.context.node.0, header.endpoint);
-        self.look_up_enrolled(header).unwrap_or_else(listed)
+    fn look_up_udp(&self, source: &Source, header: &StreamHeader) -> Known {
+        let table = self.table_for(&inbound_stream(source, header, Transport::Udp));
+        let listed = || table.hosted_udp(&self.context.node.0, header.endpoint);
+        self.look_up_enrolled(&table, header).unwrap_or_else(listed)
     }
 
     /// One enrolled pod may dial any port of another, whether or not a Service lists it or it is terminating. Policies
     /// are checked afterwards, against the verified source.
-    fn look_up_enrolled(&self, header: &StreamHeader) -> Option<Known> {
-        let table = self.context.table.load();
+    fn look_up_enrolled(&self, table: &Table, header: &StreamHeader) -> Option<Known> {
         let (_, pod) = table.workload(header.endpoint.ip())?;
         let is_mesh = header.speaker != StreamPrincipal::Node
             && pod.mesh.mode != MeshMode::Off
@@ -355,8 +341,8 @@ impl InboundConnector for PodHost {
         let (host, peer) = (Arc::clone(&self.0), peer.clone());
         let connected = async move {
             let target = host.target(&header, Host::look_up_tcp).await?;
-            let source = host.source(&peer, &header).await?;
-            let target = Target { inside: host.inside(&source, &header), ..target };
+            let source = host.source(&peer, &header, Transport::Tcp).await?;
+            let target = Target { inside: host.inside(&source, &header, Transport::Tcp), ..target };
             let (verdict, opener) = host.authorize(&source, &header, Transport::Tcp).await?;
             verdict.of_bytes().map_err(|denial| deny_stream(&header, denial))?;
             let pod = connect(&target, host.context.source).await.map_err(|error| host.tcp_refusal(&header, &error))?;

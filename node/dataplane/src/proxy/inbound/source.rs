@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use meshgate_core::snapshot::{Key, Workload};
-use meshgate_core::table::Table;
+use meshgate_core::table::{PodRecord, Table};
 use meshgate_identity::{Account, NodeName};
 use meshgate_tunnel::{StreamHeader, StreamPrincipal};
 use prometheus_client::metrics::counter::Counter;
@@ -56,6 +56,13 @@ impl PodSource {
         }
     }
 
+    /// A pod that has left the table, so its streams have ended from the start.
+    fn removed(pod: &PodRecord) -> Option<Arc<Self>> {
+        let source = PodSource::of((pod.key(), pod.workload()?));
+        source.ended.cancel();
+        Some(Arc::new(source))
+    }
+
     fn is(&self, (pod, workload): (&Key, &Workload)) -> bool {
         self.pod == *pod && self.account.name() == workload.service_account && self.node == workload.node
     }
@@ -90,14 +97,15 @@ impl Sources {
         registry.register("meshgate_sources_refused", help, self.refused.clone());
     }
 
-    /// Verifies the identity that a peer claims for a stream.
+    /// Verifies the identity that a peer claims for a stream. `removed` is the client's pod if the table lacks it.
     pub(crate) fn verify(
         &self,
         tables: &ArcSwap<Table>,
         peer: &NodeName,
         header: &StreamHeader,
+        removed: Option<&PodRecord>,
     ) -> Result<Source, InvalidClaim> {
-        let pod = || self.pod(tables, header.client.ip());
+        let pod = || self.pod(tables, header.client.ip()).or_else(|| PodSource::removed(removed?));
         match &header.speaker {
             StreamPrincipal::Node => Ok(Source::Node(peer.clone())),
             // The client may be a pod of another node, whose identity this peer may not claim.

@@ -13,7 +13,9 @@ use super::classify::Dialled;
 use super::session::{Layer4Session, SessionInfo};
 use crate::proxy::origin::is_captured;
 use crate::proxy::policy::authorization::Leg;
+use crate::proxy::state::caller::principal;
 use crate::proxy::state::context::{LocalState, ProxyContext};
+use crate::proxy::state::view::View;
 use crate::proxy::telemetry::metrics::Via;
 use crate::proxy::telemetry::workload_metrics::TrafficPath;
 use crate::proxy::transport::inside::Inside;
@@ -42,15 +44,28 @@ impl Layer4Session {
         let mut session = Layer4Session::unrouted(local, info);
         session.chosen.resolved = is_address.then(|| Arc::new(port_of(dialled)));
         session.pod = Some(Arc::clone(pod));
+        session.principal = principal(&session.view().table, local.context(), &session.info.gateway, client.ip());
         session
+    }
+
+    /// The current table. A removed pod's last datagrams are still sent in its name.
+    pub(super) fn view(&self) -> Arc<View> {
+        if self.pod.is_some() { self.dialled(self.info.dialled).view(&self.local) } else { self.local.view() }
+    }
+
+    fn dialled(&self, to: SocketAddr) -> Dialled {
+        Dialled { client: self.info.client.ip(), to, transport: self.info.protocol.transport() }
+    }
+
+    /// Whether another pod has the client's address by now. Policies would take the traffic for that pod's.
+    pub(super) fn has_lost_address(&self, table: &Table) -> bool {
+        self.pod.as_ref().zip(table.workload(self.info.client.ip())).is_some_and(|(pod, (owner, _))| pod.key != *owner)
     }
 
     /// Whether the client or the endpoint's pod is not published yet. The latter may turn out to be enrolled.
     pub(super) fn awaits_pod_of(&self, endpoint: &Endpoint, table: &Table) -> bool {
-        let dialled =
-            Dialled { client: self.info.client.ip(), to: endpoint.address, transport: self.info.protocol.transport() };
         let is_new = || endpoint.pod.is_some() && may_be_new(self.local.context(), table, endpoint.address.ip());
-        self.pod.is_some() && (dialled.must_wait(&self.local) || is_new())
+        self.pod.is_some() && (self.dialled(endpoint.address).must_wait(&self.local) || is_new())
     }
 
     /// The endpoints that kube-proxy would not offer an enrolled pod: those of the other IP family, and with

@@ -1,6 +1,7 @@
 //! Decides whether an enrolled pod's traffic belongs to the mesh, or stays in the kernel.
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meshgate_core::snapshot::{Key, MeshMode, Transport};
@@ -9,6 +10,7 @@ use meshgate_core::table::{Endpoint, ServicePort, Table};
 use crate::proxy::state::context::{LocalState, ProxyContext};
 use crate::proxy::state::plain_text::{is_contested, may_be_unpublished};
 use crate::proxy::state::unknown_addresses::UNKNOWN_ADDRESS_WAIT;
+use crate::proxy::state::view::View;
 use crate::proxy::telemetry::metrics::OK;
 use crate::proxy::telemetry::workload_metrics::TrafficPath;
 
@@ -39,6 +41,16 @@ pub(crate) struct Dialled {
 }
 
 impl Dialled {
+    /// The current table. For datagrams, it still has a client that was removed only just now.
+    pub(super) fn view(&self, local: &LocalState) -> Arc<View> {
+        if self.transport == Transport::Udp { local.view_with_removed_pod(self.client) } else { local.view() }
+    }
+
+    /// The table of [`Dialled::view`].
+    pub(crate) fn table(&self, local: &LocalState) -> Arc<Table> {
+        Arc::clone(&self.view(local).table)
+    }
+
     /// Classifies the destination. It waits for a while if the table lacks the destination or the client.
     pub(crate) async fn classify(&self, local: &LocalState) -> Destination {
         self.classify_within(local, CLASSIFY_WAIT).await
@@ -74,7 +86,7 @@ impl Dialled {
         let provisional_client = pods.provisional_mode(self.client);
         // Asked before the table is loaded, because the end of the wait says nothing about an earlier table.
         let is_starting = unknown_addresses.is_starting(Instant::now());
-        let mut table = local.table();
+        let mut table = self.table(local);
         let mode = provisional_client.unwrap_or_else(|| table.mesh_mode(self.client));
         let may_fall_back =
             |server| mode == MeshMode::Permissive && server != Some(MeshMode::Strict) && waited >= UNKNOWN_ADDRESS_WAIT;
@@ -84,7 +96,7 @@ impl Dialled {
         let mut destination = self.classify_in(context, &table);
         if destination == Destination::Unknown {
             let is_awaited = unknown_addresses.is_awaited(to, Instant::now());
-            table = local.table();
+            table = self.table(local);
             destination = match self.classify_in(context, &table) {
                 Destination::Unknown if is_contested(context, &table, to) => Destination::Unknown,
                 Destination::Unknown if !is_awaited && !may_be_unpublished(context, &table, to) => Destination::Outside,

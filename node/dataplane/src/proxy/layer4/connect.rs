@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use meshgate_ambient::network::Steering;
 use meshgate_core::balance::Strategy;
 use meshgate_core::snapshot::{AppProtocol, Protocol, SnapshotId};
-use meshgate_core::table::{Endpoint, ServicePort, Table};
+use meshgate_core::table::{Denial, Endpoint, ServicePort, Table};
 use meshgate_http::relay::{BoxedEnd, Carrier, End, PodStream, ResetOnDrop};
 use meshgate_identity::NodeName;
 use meshgate_tunnel::{StreamHeader, StreamRefusal, UpstreamTlsTarget};
@@ -159,7 +159,7 @@ impl Layer4Session {
         loop {
             // In a block, so that the plan takes no room in the future of a long-lived connection.
             let pause = {
-                let view = self.local.view();
+                let view = self.view();
                 let port = self.port(&view.table).ok_or(ConnectError::Failed(Failure::NoEndpoints))?;
                 let tls = self.tls(&view, port)?;
                 let unreachable = self.out_of_reach(port, &view.table);
@@ -208,6 +208,9 @@ impl Layer4Session {
         if self.awaits_pod_of(&next.endpoint, table) {
             return Err(AttemptError::UnknownPod);
         }
+        if self.has_lost_address(table) {
+            return Err(Denial::UnknownClient.into());
+        }
         let context = self.local.context();
         let stream = self.describe(next);
         stream.authorize(context, table)?;
@@ -238,7 +241,8 @@ impl Layer4Session {
 
     /// Registers an established connection, so that it is revoked when policies deny it.
     pub(super) fn permit(&self, next: &Candidate) -> Permit {
-        self.local.permits.grant(self.describe(next), self.local.context(), CancellationToken::new())
+        let context = self.local.context();
+        self.local.permits.grant_as_of(&self.view().table, self.describe(next), context, CancellationToken::new())
     }
 
     /// Without a route, the client's bytes pass unchanged: no TLS and no PROXY header are added.
@@ -288,7 +292,7 @@ impl Layer4Session {
     }
 
     fn record(&self, search: &mut Search, next: &Candidate, outcome: Outcome) -> Recorded {
-        let view = self.local.view();
+        let view = self.view();
         let Some(port) = self.port(&view.table) else { return Recorded::Discarded };
         let plan = self.plan(&view.table, port, search);
         let attempt = Attempt { endpoint: &next.endpoint, via: next.via, new_connection: true };

@@ -136,7 +136,7 @@ impl Layer4Session {
             return None;
         };
         stats.reason = CUT;
-        let principal = principal(local, &info.gateway, info.client.ip());
+        let principal = principal(&view.table, context, &info.gateway, info.client.ip());
         let matched = decision.and_then(|decision| decision.route);
         let admitted = matched.map(|matched| Box::new(view.table.admitted(gateway, port, &matched, info.client.ip())));
         Some(Layer4Session {
@@ -160,7 +160,7 @@ impl Layer4Session {
             stats.backend = format!("{}/{}:{port}", service.namespace, service.name);
         }
         stats.reason = CUT;
-        let principal = principal(local, &service, info.client.ip());
+        let principal = principal(&local.table(), local.context(), &service, info.client.ip());
         let chosen = ChosenBackend { service, port, external: None, resolved: None };
         Layer4Session {
             local: Arc::clone(local),

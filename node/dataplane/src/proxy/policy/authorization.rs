@@ -340,19 +340,29 @@ pub(crate) struct Permit {
 impl Permits {
     /// Registers allowed traffic. `revoked` is cancelled when policies deny it.
     pub(crate) fn grant(&self, stream: ActiveStream, context: &ProxyContext, revoked: CancellationToken) -> Permit {
+        self.grant_as_of(&context.table.load(), stream, context, revoked)
+    }
+
+    /// Like [`Permits::grant`], for traffic between the pods that `table` has at the two addresses.
+    pub(crate) fn grant_as_of(
+        &self,
+        table: &Table,
+        stream: ActiveStream,
+        context: &ProxyContext,
+        revoked: CancellationToken,
+    ) -> Permit {
         let mut open = self.0.lock();
-        let table = context.table.load();
         let is_from_pod = is_captured(&stream.gateway) && matches!(stream.initiator, None | Some(Initiator::Pod(_)));
         let mut granted = Granted {
-            client: pod_at(&table, stream.client).filter(|_| is_from_pod).cloned(),
-            server: pod_at(&table, stream.to.ip()).cloned(),
+            client: pod_at(table, stream.client).filter(|_| is_from_pod).cloned(),
+            server: pod_at(table, stream.to.ip()).cloned(),
             stream,
             revoked: revoked.clone(),
             denied: CancellationToken::new(),
             server_left: false,
         };
         // Policies may have changed since the first check, and `Permits::revoke_denied` would have missed this entry.
-        granted.check(context, &View::new(Arc::clone(&table)));
+        granted.check(context, &View::new(context.table.load_full()));
         open.last_id += 1;
         let id = open.last_id;
         open.all.insert(id, granted);

@@ -9,7 +9,7 @@ use meshgate_identity::Account;
 use meshgate_tunnel::StreamPrincipal;
 use parking_lot::Mutex;
 
-use super::context::LocalState;
+use super::context::{LocalState, ProxyContext};
 use crate::proxy::telemetry::mesh_metrics::{MeshRequest, Pair, Side, account, account_of, gateway_name};
 use crate::proxy::telemetry::metrics::Via;
 use crate::proxy::telemetry::workload_metrics::{PodTraffic, TrafficPath};
@@ -31,18 +31,17 @@ pub struct Caller {
 }
 
 /// The service account of the local pod with the address `client`.
-fn local_account(local: &LocalState, client: IpAddr) -> Option<Account> {
-    let table = local.table();
-    let (pod, workload) = table.workload(client).filter(|(_, pod)| *pod.node == *local.context().node.0)?;
+fn local_account(table: &Table, context: &ProxyContext, client: IpAddr) -> Option<Account> {
+    let (pod, workload) = table.workload(client).filter(|(_, pod)| *pod.node == *context.node.0)?;
     Some(Account::new(&pod.namespace, &workload.service_account))
 }
 
 /// The identity to claim towards other peers for a layer 4 connection. `to` is the Gateway or Service that serves it.
 /// Only a captured connection to a Service has its pod's identity.
-pub(crate) fn principal(local: &LocalState, to: &Key, client: IpAddr) -> StreamPrincipal {
+pub(crate) fn principal(table: &Table, context: &ProxyContext, to: &Key, client: IpAddr) -> StreamPrincipal {
     let captured = matches!(to.kind, Kind::Frontend | Kind::Service);
     match captured {
-        true => local_account(local, client).map_or(StreamPrincipal::Unsaid, StreamPrincipal::Pod),
+        true => local_account(table, context, client).map_or(StreamPrincipal::Unsaid, StreamPrincipal::Pod),
         false => StreamPrincipal::Node,
     }
 }
@@ -56,8 +55,8 @@ impl Caller {
         }
         let of_node = || own.then(|| format!("node/{}", local.context().node));
         let source = account_of(&local.table(), client).or_else(of_node)?;
-        let account = local_account(local, client);
         let table = local.table();
+        let account = local_account(&table, local.context(), client);
         let traffic = match table.mesh_mode(client) {
             MeshMode::Off => None,
             _ => local.context().metrics.workloads.traffic_of(&table, client),

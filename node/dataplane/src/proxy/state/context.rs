@@ -5,14 +5,14 @@ use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use http::{HeaderMap, HeaderValue, request};
 use meshgate_ambient::peer::CapturedPods;
 use meshgate_core::sanitize::{self, Canonical, Cidr};
 use meshgate_core::snapshot::Key;
-use meshgate_core::table::{Decision, RequestHead, Table};
+use meshgate_core::table::{Decision, PodRecord, RequestHead, Table};
 use meshgate_identity::{ClientCertificate, KeyStore, NodeName};
 use meshgate_runtime::timer::CoarseTimer;
 use meshgate_tunnel::StreamPrincipal;
@@ -28,6 +28,7 @@ use super::limits::ClientLimiter;
 use super::logins::Logins;
 use super::mirrors::Mirrors;
 use super::policies::PolicyState;
+use super::removed_pods::RemovedPods;
 use super::unknown_addresses::UnknownAddresses;
 use super::view::View;
 use crate::proxy::origin::is_captured;
@@ -111,6 +112,7 @@ pub struct LocalState {
     /// Passes traffic to tap and top.
     pub(crate) recorder: Recorder,
     view: Mutex<Arc<View>>,
+    removed: Mutex<RemovedPods>,
 }
 
 /// Describes a client's connection.
@@ -172,6 +174,7 @@ impl LocalState {
             permits: Permits::default(),
             recorder: context.watch.recorder(&context.node.0, &context.table),
             view: Mutex::new(Arc::new(View::new(context.table.load_full()))),
+            removed: Mutex::default(),
             context,
         }
     }
@@ -200,9 +203,27 @@ impl LocalState {
         let current = self.context.table.load();
         let mut view = self.view.lock();
         if !Arc::ptr_eq(&view.table, &current) {
+            self.removed.lock().update(&view.table, &current, Instant::now());
             *view = Arc::new(View::new(Arc::clone(&current)));
         }
         Arc::clone(&view)
+    }
+
+    /// The current table, plus the pod that has just been removed from the client's address. For its last datagrams.
+    pub(crate) fn view_with_removed_pod(&self, client: IpAddr) -> Arc<View> {
+        let view = self.view();
+        let restored = self.removed_pod_at(&view.table, client).and_then(|pod| view.table.with_pod(&pod));
+        restored.map_or(view, |table| Arc::new(View::new(Arc::new(table))))
+    }
+
+    /// The enrolled pod that has just been removed from an address, unless another pod has it now. `table` must be
+    /// from this thread's view.
+    pub(crate) fn removed_pod_at(&self, table: &Table, address: IpAddr) -> Option<PodRecord> {
+        if table.workload(address).is_some() {
+            return None;
+        }
+        let had_address = |pod: &&PodRecord| pod.workload().is_some_and(|it| it.addresses.contains(&address));
+        self.removed.lock().recent(Instant::now()).find(had_address).cloned()
     }
 }
 

@@ -17,6 +17,7 @@ pub(crate) mod peer_calls;
 pub(crate) mod plain_text;
 pub(crate) mod policies;
 pub(crate) mod rate_limits;
+mod removed_pods;
 pub(crate) mod request_origin;
 pub(crate) mod session;
 pub(crate) mod unknown_addresses;
