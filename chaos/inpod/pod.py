@@ -56,12 +56,12 @@ class Pod:
                 break
         return error
 
-    def run_plugin(self) -> str:
-        """Calls meshgate's CNI plugin, as the runtime does before the pod's programs start. Returns its error, if any."""
+    def run_plugin(self, command: str = "ADD") -> str:
+        """Calls meshgate's CNI plugin, as the runtime does at the pod's start and end. Returns its error, if any."""
         node = self.node
         config = {"cniVersion": "1.0.0", "prevResult": {}, "socket": node.socket, "stateDir": str(node.folder / "helper")}
         names = f"K8S_POD_NAMESPACE={self.namespace};K8S_POD_NAME={self.name}"
-        variables = {"CNI_COMMAND": "ADD", "CNI_ARGS": names, "CNI_NETNS": str(self.netns.path)}
+        variables = {"CNI_COMMAND": command, "CNI_ARGS": names, "CNI_NETNS": str(self.netns.path)}
         with node.netns.entered():
             done = subprocess.run(
                 [node.program, "cni"], input=json.dumps(config), env=variables, text=True, capture_output=True, timeout=60, check=False

@@ -6,9 +6,10 @@ import socket
 import sys
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 from inpod import client, server
-from inpod.check import Call, Held, Run, check, direct
+from inpod.check import Call, Held, Run, check, direct, machine
 from inpod.checks.handshakes import ENROLLED
 from inpod.checks.interfaces import FORWARDED, NAT, guest_of
 from inpod.checks.shares import few_files, replicas
@@ -115,8 +116,7 @@ def udp_bursts(run: Run) -> None:
         must_arrive(run, "the last burst of a removed pod", sent, theirs)
 
 
-# The new flow still loses datagrams in most runs on an idle machine, so CI leaves this out.
-@check(short=False)
+@check()
 def udp_stalled_removal(run: Run) -> None:
     """A removed pod's last datagrams arrive although its peer was stalled, unless a policy denies them."""
     cluster, far = run.cluster, run.pods["vault/far"]
@@ -139,6 +139,73 @@ def udp_stalled_removal(run: Run) -> None:
         must_arrive(run, "the burst of a new flow", sent[1], new[1])
         denied[1].settimeout(0.5)
         run.equal("datagrams at the third port", read(denied[1], 1), [])
+
+
+@check()
+def udp_stalled_teardown(run: Run) -> None:
+    """The CNI plugin keeps a pod's interface until its stalled peer has sent on its first datagrams, wherever they go."""
+    cluster = run.cluster
+    source = cluster.add_pod("vault/job", cluster.nodes[0])
+    cluster.apply()
+    run.becomes("the new pod", direct(source, run.pods["vault/far"]), "encrypted")
+    with contextlib.ExitStack() as stack:
+        places = [*itertools.product(("legacy/far", "vault/near", "vault/far"), FAMILIES)]
+        pairs = [stack.enter_context(pair(run, source.netns, run.pods[key], family)) for key, family in places]
+
+        def tear_down() -> str:
+            error = source.run_plugin("DEL")
+            source.netns.ip("link delete eth0")
+            cluster.delete_pod(source)
+            cluster.publish()
+            return error
+
+        with ThreadPoolExecutor() as runtime, source.node.peer.stopped():
+            sent = [send_burst(ours, 10) for ours, _ in pairs]
+            teardown = runtime.submit(tear_down)
+            time.sleep(1.5)
+        run.broke("stalled the client's peer for 1.5 s while the runtime tore its pod down")
+        run.equal("the plugin's error", teardown.result(), "")
+        for (key, family), burst, (_, theirs) in zip(places, sent, pairs, strict=True):
+            must_arrive(run, f"the burst to {key} over IPv{family}", burst, theirs)
+
+
+@check()
+def udp_teardown_without_leader(run: Run) -> None:
+    """A pod's last datagrams reach a machine although its peer first waits to hear whether that is a pod."""
+    cluster = run.cluster
+    source = cluster.add_pod("open/job", cluster.nodes[0])
+    cluster.apply()
+    run.becomes("the new pod", direct(source, run.pods["vault/far"]), "encrypted")
+    with machine(run, 231) as host, pair(run, source.netns, host, 4) as (ours, theirs), cluster.reconciler.stopped():
+        sent = send_burst(ours, 10)
+        run.equal("the plugin's error", source.run_plugin("DEL"), "")
+        source.netns.ip("link delete eth0")
+        must_arrive(run, "the burst", sent, theirs)
+
+
+@check()
+def udp_reused_address(run: Run) -> None:
+    """A removed pod's last datagrams keep its own identity, whether another pod gets its address or its name."""
+    cluster, far = run.cluster, run.pods["vault/far"]
+    allowed, denied = (cluster.add_pod(f"vault/{name}", cluster.nodes[0]) for name in ("db-0", "job"))
+    cluster.apply()
+    run.becomes("the new pods", [*direct(allowed, far), *direct(denied, far)], "encrypted")
+    with pair(run, allowed.netns, far, 4) as of_allowed, pair(run, denied.netns, far, 4) as of_denied:
+        rule = {"from": [{"podSelector": {"matchLabels": allowed.labels}}]}
+        cluster.policies = [network_policy("vault/test", {"podSelector": {"matchLabels": far.labels}, "ingress": [rule]})]
+        cluster.apply()
+        with cluster.nodes[0].peer.stopped():
+            sent = send_burst(of_allowed[0], 10)
+            send_burst(of_denied[0], 10)
+            for pod in (allowed, denied):
+                cluster.delete_pod(pod)
+            cluster.add_pod("vault/db-0", cluster.nodes[0], denied.addresses)
+            cluster.publish()
+            time.sleep(1.5)
+        run.broke("stalled the peer while both pods were removed, and the allowed one came back at the other's address")
+        must_arrive(run, "the allowed pod's burst", sent, of_allowed[1])
+        of_denied[1].settimeout(1)
+        run.equal("datagrams of the other pod", read(of_denied[1], 1), [])
 
 
 @check()

@@ -6,6 +6,7 @@ pub(crate) mod files;
 mod installer;
 mod plugin;
 mod program;
+mod teardown;
 
 pub use installer::{Installation, Options};
 pub use plugin::run;

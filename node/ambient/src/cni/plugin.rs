@@ -9,7 +9,7 @@ use meshgate_core::snapshot::MeshMode;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::{NAME, VERSIONS};
+use super::{NAME, VERSIONS, teardown};
 use crate::enrollment::Enrollment;
 use crate::prepare::Prepare;
 use crate::protocol::CniDetails;
@@ -95,8 +95,13 @@ fn respond(
             result.entry("cniVersion").or_insert(json!(version));
             Ok(Some(Value::Object(result)))
         }
-        // The rules vanish with the namespace. A failed STATUS would make the whole node unready.
-        "DEL" | "CHECK" | "GC" | "STATUS" => Ok(None),
+        "DEL" => {
+            // The namespace may be gone already, and the rules vanish with it. A failure would keep the pod from ending.
+            let _ = teardown::wait_for_peer(&call.netns);
+            Ok(None)
+        }
+        // A failed STATUS would make the whole node unready.
+        "CHECK" | "GC" | "STATUS" => Ok(None),
         "VERSION" => Ok(Some(json!({"cniVersion": version, "supportedVersions": VERSIONS}))),
         other => Err(error(
             INVALID_ENVIRONMENT,

@@ -88,7 +88,7 @@ fn parse(line: &str) -> Option<Entry> {
 }
 
 /// The kernel prints an address as 32-bit words in the host's byte order.
-fn address(text: &str) -> Option<SocketAddr> {
+pub(super) fn address(text: &str) -> Option<SocketAddr> {
     let (host, port) = text.split_once(':')?;
     let mut octets = u128::from_str_radix(host, 16).ok()?.to_be_bytes();
     for word in octets.as_chunks_mut().0 {

@@ -21,6 +21,7 @@ mod sockets;
 mod steering;
 #[cfg(test)]
 mod tests;
+mod unread;
 
 use std::io;
 use std::net::IpAddr;
@@ -38,6 +39,7 @@ pub(crate) use settings::{Attachment, Exclusion, Settings};
 pub use settings::{NodeRules, PodRules};
 pub use sockets::{Listeners, PORT, SocketKind, initial_sequence, listen, socket};
 pub use steering::Steering;
+pub(crate) use unread::unread_bytes;
 
 use crate::netlink::nftables::{commit, counted_packets};
 use connections::Connections;

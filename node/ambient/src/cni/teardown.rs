@@ -1,0 +1,34 @@
+//! Delays the teardown of a pod's network until its peer has passed on the pod's last datagrams.
+//!
+//! The first datagrams of every flow go through the peer. Those that leave the mesh then need the pod's interface.
+
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd;
+use std::path::Path;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+
+use crate::network::unread_bytes;
+
+/// The longest wait for a peer that is stalled or down.
+const TEARDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The time that a peer gets to send on what it has read. Without a leader, it holds a flow to an unknown address for 500 ms.
+const FORWARD_TIME: Duration = Duration::from_millis(750);
+
+/// Returns at once if the pod's traffic is not captured. The calling thread stays in the pod's namespace.
+pub(super) fn wait_for_peer(netns: &Path) -> io::Result<()> {
+    move_into_link_name_space(File::open(netns)?.as_fd(), Some(LinkNameSpaceType::Network))?;
+    if unread_bytes().is_none() {
+        return Ok(());
+    }
+    let deadline = Instant::now() + TEARDOWN_TIMEOUT;
+    while unread_bytes() > Some(0) && Instant::now() < deadline {
+        sleep(POLL_INTERVAL);
+    }
+    sleep(FORWARD_TIME);
+    Ok(())
+}
