@@ -19,8 +19,6 @@ spec:
       labels:
         app.kubernetes.io/name: meshgate-reconciler
         app.kubernetes.io/part-of: meshgate
-        # Tells rollback-guard.yaml that this reconciler is newer than 0.2.0.
-        meshgate.dev/access-rules: "true"
     spec:
       serviceAccountName: meshgate-reconciler
       priorityClassName: meshgate
@@ -44,7 +42,8 @@ spec:
       containers:
       - name: meshgate
         image: meshgate
-        args: [run, --config=/etc/meshgate/config/reconciler.yaml]
+        # rollback-guard.yaml relies on --min-version.
+        args: [run, --config=/etc/meshgate/config/reconciler.yaml, --min-version=0.3.0]
         env:
         - name: MESHGATE_NODE
           valueFrom: {fieldRef: {fieldPath: metadata.name}}

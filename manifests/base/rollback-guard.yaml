@@ -36,7 +36,8 @@ spec:
   validationActions: [Deny]
 ---
 # A leader of 0.2.0 would ignore these fields, and serve routes without their restrictions. This refuses them while a
-# reconciler's pod lacks the label that newer manifests give it.
+# reconciler's pod lacks the flag --min-version, with which 0.2.0 cannot start. A pod that exits with the usage error 2
+# counts as old too, because no newer leader may be left to record the fields in the epoch.
 #
 # Pods are safe from the bug above, because the API server watches them for its own use and never stops.
 apiVersion: admissionregistration.k8s.io/v1
@@ -58,11 +59,19 @@ spec:
   # Undoing a failed rollback applies the same objects again while 0.2.0 runs.
   - name: changes-spec
     expression: oldObject == null || !has(oldObject.spec) || !has(object.spec) || object.spec != oldObject.spec
+  variables:
+  - name: hasFlag
+    expression: >-
+      params.spec.containers.exists(it, it.name == 'meshgate' && has(it.args) && it.args.exists(arg, arg.startsWith('--min-version')))
+  - name: refusesFlag
+    expression: >-
+      has(params.status.containerStatuses) && params.status.containerStatuses.exists(it, it.name == 'meshgate' &&
+      [it.state, it.lastState].exists(state, has(state.terminated) && state.terminated.exitCode == 2) && !it.ready)
   validations:
-  - expression: "'meshgate.dev/access-rules' in params.metadata.labels || params.status.phase in ['Succeeded', 'Failed']"
+  - expression: "params.status.phase in ['Succeeded', 'Failed'] || variables.hasFlag && !variables.refusesFlag"
     messageExpression: >-
       'targetSelectors and trustedHops need meshgate 0.3.0 or later, but the reconciler ' + params.metadata.name +
-      ' is older. Finish the upgrade, and apply this again'
+      ' is older or lacks the flag --min-version. Finish the upgrade, and apply this again'
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

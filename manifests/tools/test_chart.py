@@ -177,7 +177,11 @@ class Upgrades(unittest.TestCase):
         reference = objects["ValidatingAdmissionPolicyBinding/upgrade.meshgate.dev"]["spec"]["paramRef"]
         self.assertEqual(reference["namespace"], "edge")
         self.assertEqual(reference["selector"], objects[RECONCILER]["spec"]["selector"])
-        self.assertIn("meshgate.dev/access-rules", objects[RECONCILER]["spec"]["template"]["metadata"]["labels"])
+
+    def test_an_older_reconciler_starts_only_if_that_is_allowed(self) -> None:
+        for values, is_guarded in [([], True), (["--set=reconciler.allowOlderImage=true"], False)]:
+            container = chart(*values)[RECONCILER]["spec"]["template"]["spec"]["containers"][0]
+            self.assertEqual("--min-version=0.3.0" in container["args"], is_guarded, values)
 
 
 class Values(unittest.TestCase):

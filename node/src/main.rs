@@ -12,6 +12,7 @@ use meshgate_control::kubernetes::daemonset;
 use meshgate_node::app;
 use meshgate_version::{Build, OPTIMIZE_ADVICE};
 use rustix::process::DumpableBehavior;
+use semver::{Prerelease, Version};
 
 #[global_allocator]
 static ALLOCATOR: allocator::Allocator = allocator::Allocator;
@@ -66,6 +67,9 @@ enum Command {
         /// A file through which `meshgate started` sees that this process has started.
         #[arg(long, env = "MESHGATE_STARTUP_FILE", value_name = "FILE")]
         startup_file: Option<PathBuf>,
+        /// Refuse to start if this program is older. Releases before 0.3.0 refuse the flag itself.
+        #[arg(long, value_name = "VERSION")]
+        min_version: Option<Version>,
     },
     /// Succeed if the peer with this startup file has started. For a startup probe.
     Started {
@@ -108,6 +112,13 @@ fn start_log() {
     }
 }
 
+/// A release candidate counts as its release.
+fn check_version(min: &Version) -> anyhow::Result<()> {
+    let own = Version { pre: Prerelease::EMPTY, ..Build::current().version.parse()? };
+    anyhow::ensure!(own >= *min, "--min-version: this is meshgate {own}, but {min} or later is required");
+    Ok(())
+}
+
 fn main() -> ExitCode {
     // With transparent huge pages an idle peer takes 60 MB instead of 26. A failure here only costs memory.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
@@ -128,6 +139,7 @@ fn main() -> ExitCode {
             accept_bypassed_policies,
             handover,
             startup_file,
+            min_version,
         } => {
             let overrides = Overrides {
                 node,
@@ -142,7 +154,9 @@ fn main() -> ExitCode {
             let mut options = app::RunOptions::default();
             (options.with_parent, options.handover, options.startup_file) = (with_parent, handover, startup_file);
             options.release_memory = Some(|| allocator::mi_collect(true));
-            ExtendedConfig::load(&config, overrides)
+            min_version
+                .map_or(Ok(()), |min| check_version(&min))
+                .and_then(|()| ExtendedConfig::load(&config, overrides))
                 .inspect(|_| start_log())
                 .and_then(|loaded| {
                     options.exclude_outbound = loaded.exclude_outbound;

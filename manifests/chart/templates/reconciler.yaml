@@ -17,8 +17,7 @@ spec:
   template:
     metadata:
       {{- $unenrolled := ternary (dict "meshgate.dev/mesh" "off") dict .Values.ambient.enabled }}
-      {{- $labels := merge (dict "meshgate.dev/access-rules" "true") $unenrolled }}
-      {{- include "meshgate.podMetadata" (dict "name" "meshgate-reconciler" "values" .Values.reconciler "labels" $labels) | nindent 6 }}
+      {{- include "meshgate.podMetadata" (dict "name" "meshgate-reconciler" "values" .Values.reconciler "labels" $unenrolled) | nindent 6 }}
     spec:
       serviceAccountName: meshgate-reconciler
       terminationGracePeriodSeconds: 20
@@ -34,7 +33,8 @@ spec:
       containers:
       - name: meshgate
         {{- include "meshgate.image" . | nindent 8 }}
-        args: [run, --config=/etc/meshgate/config/reconciler.yaml]
+        {{- /* rollback-guard.yaml relies on --min-version. */}}
+        args: [run, --config=/etc/meshgate/config/reconciler.yaml{{ if not .Values.reconciler.allowOlderImage }}, --min-version=0.3.0{{ end }}]
         env:
         {{- if .Values.ambient.enabled }}
         - {name: MESHGATE_ENROLLMENT, value: "true"}

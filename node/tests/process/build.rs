@@ -30,3 +30,13 @@ fn version_commit_and_profile_are_in_the_flag_the_log_the_metric_and_gossip() {
         assert!(log[1].contains("WARN") && log[1].contains("not optimized"), "{log:#?}");
     }
 }
+
+#[test]
+fn a_program_below_the_minimum_version_does_not_start() {
+    let error = |min: &str| {
+        let arguments = ["run", "--config", "/missing.yaml", "--min-version", min];
+        String::from_utf8(Command::new(MESHGATE).args(arguments).output().unwrap().stderr).unwrap()
+    };
+    assert!(error("99.0.0").contains("but 99.0.0 or later is required"), "{}", error("99.0.0"));
+    assert!(error("0.3.0").contains("/missing.yaml"), "{}", error("0.3.0"));
+}

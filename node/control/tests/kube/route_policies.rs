@@ -274,10 +274,11 @@ async fn guarded_namespace(server: &Server) -> Objects {
 async fn a_selector_is_refused_while_an_older_reconciler_exists() {
     let server = Server::separate("upgrade-guard");
     let objects = guarded_namespace(&server).await;
-    // As the manifests of 0.2.0 label it.
-    let labels = json!({"app.kubernetes.io/name": "meshgate-reconciler"});
-    let spec = json!({"containers": [{"name": "meshgate", "image": "meshgate"}]});
-    objects.create("pods", "reconciler", json!({"metadata": {"labels": labels}, "spec": spec})).await;
+    for (name, args) in [("old", json!(["run"])), ("new", json!(["run", "--min-version=0.3.0"]))] {
+        let labels = json!({"app.kubernetes.io/name": "meshgate-reconciler"});
+        let spec = json!({"containers": [{"name": "meshgate", "image": "meshgate", "args": args}]});
+        objects.create("pods", name, json!({"metadata": {"labels": labels}, "spec": spec})).await;
+    }
     let path = format!("/apis/meshgate.dev/v1alpha1/namespaces/{}/routepolicies?dryRun=All", objects.namespace);
     let create = async |targets: &str| {
         let mut spec = json!({"addresses": {"allow": ["10.0.0.0/8"]}, targets: [{"kind": "HTTPRoute"}]});
@@ -296,7 +297,7 @@ async fn a_selector_is_refused_while_an_older_reconciler_exists() {
     };
     until_refused_is(true).await;
     create("targetRefs").await.unwrap();
-    objects.merge("pods", "reconciler", json!({"metadata": {"labels": {"meshgate.dev/access-rules": "true"}}})).await;
+    objects.send("DELETE", &format!("/api/v1/namespaces/{}/pods/old", objects.namespace), json!({})).await.unwrap();
     until_refused_is(false).await;
     create("targetSelectors").await.unwrap();
 }
