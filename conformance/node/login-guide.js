@@ -35,6 +35,15 @@ export default {
     }
   },
 
+  async "the policy's endpoints replace those of discovery, or discovery itself"(site) {
+    for (const name of ["overridden", "manual"]) {
+      const origin = urlOfSubdomain(name);
+      assert.equal((await seenBy(await signedIn(site, origin)))["x-email"], EMAIL);
+      const { headers } = await site.request(NODES[0], "/", { host: new URL(origin).host, accept: "text/html" });
+      assert.equal(new URL(headers.location).searchParams.get("via"), name);
+    }
+  },
+
   async "without a refresh token, an expired session gets 401, and a page load renews it without a form"(site) {
     const tab = await signedIn(site, CART, SHORT_LIFETIME);
     const cookie = await cookiesOf(tab, CART);

@@ -82,6 +82,17 @@ function sharedLogin(provider) {
 const GUIDE_LOGINS = {
   cart: {},
   offline: { scopes: ["email", "offline_access"], extraParameters: { prompt: "consent" } },
+  overridden: {
+    endpoints: { discovery: `${DEFAULT_ISSUER}/.well-known/openid-configuration`, authorization: `${DEFAULT_ISSUER}/auth?via=overridden` },
+  },
+  manual: {
+    endpoints: {
+      jwks: `${DEFAULT_ISSUER}/jwks`,
+      authorization: `${DEFAULT_ISSUER}/auth?via=manual`,
+      token: `${DEFAULT_ISSUER}/token`,
+      userInfo: `${DEFAULT_ISSUER}/me`,
+    },
+  },
 };
 
 export const urlOfSubdomain = (name) => `https://${name}.${HOST}:${PORT}`;

@@ -510,3 +510,30 @@ async fn a_code_that_the_provider_may_have_redeemed_is_not_sent_again() {
     assert_eq!(pods.iter().map(Shaky::requests).sum::<usize>(), 1);
     shop.mesh.stop().await;
 }
+
+#[tokio::test]
+async fn an_issuer_for_many_tenants_must_agree_with_the_tokens_tenant() {
+    let mut shop = Shop::start().await;
+    let service = BackendTarget::Service { service: service_key("provider"), port: 80 };
+    let authorities = Authorities::Bundles(vec![bundle_key()]);
+    shop.oidc.provider = KeySource::new(
+        "default",
+        "http://pods.test/{tenantid}/v2",
+        true,
+        Some(service),
+        authorities,
+        Default::default(),
+    );
+    shop.apply().await;
+    for (claims, is_admitted) in [
+        (json!({"iss": "http://pods.test/one/v2", "tid": "one"}), true),
+        (json!({"iss": "http://pods.test/two/v2", "tid": "one"}), false),
+        (json!({"iss": "http://pods.test/one/v2"}), false),
+        (json!({"iss": "http://other.test/one/v2", "tid": "one"}), false),
+    ] {
+        shop.provider.state().claims = claims.clone();
+        let (browser, response) = shop.try_login().await;
+        assert_eq!(response.status == 302, is_admitted, "{claims}: {}", response.text());
+        assert_eq!(browser.request(shop.address, PAGE).await.status == 200, is_admitted, "{claims}");
+    }
+}
