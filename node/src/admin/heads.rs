@@ -9,11 +9,11 @@ use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::{InstanceId, NodeName};
-use meshgate_replica::gossip::{Member, Members};
+use meshgate_replica::gossip::{Members, NodeMetadata};
 use meshgate_replica::replicate::{ForwardError, ForwardHandler};
 use prost::Message;
 
-use super::fan_out::FanOut;
+use super::fan_out::{FanOut, NodeError};
 use super::leader::NeverLeads;
 use super::{AdminContext, short_root};
 
@@ -28,9 +28,9 @@ const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
 /// The members that are asked themselves, besides the leader.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Ask {
-    /// Those that do not follow the leader.
+    /// In a large mesh, those that do not follow the leader.
     Others,
-    /// A member has an empty root unless it responds.
+    /// A member has an empty root unless it responds, or is too old to be asked.
     All,
 }
 
@@ -58,32 +58,32 @@ struct Head {
 /// A member that does not respond, and that the leader does not list, keeps the head that it last announced.
 pub(super) async fn current_members(context: &Arc<AdminContext>, ask: Ask) -> Arc<Members> {
     let members = context.members.borrow().clone();
-    if !members.has_old_heads() {
+    if !members.has_old_heads() && ask == Ask::Others {
         return members;
     }
     let local = Arc::new(HeadReporter { context: Arc::clone(context), others: Arc::new(NeverLeads) });
     let fan_out = FanOut { context: Arc::clone(context), local, peers_up: None };
-    let mut known = HashMap::new();
-    if let Some(leader) = context.leader_claim()
+    let mut listed = HashMap::new();
+    if let Some(leader) = context.leader_claim().filter(|_| members.has_old_heads())
         && let Ok(Heads { heads }) = fan_out.ask(&leader.node, FOLLOWER_HEADS, Bytes::new(), LEADER_TIMEOUT).await
     {
-        known.extend(heads.into_iter().map(|head| (NodeName::from(head.node.as_str()), head)));
+        listed.extend(heads.into_iter().map(|head| (NodeName::from(head.node.as_str()), head)));
     }
-    let is_listed = |member: &Member| known.get(&member.facts.node).is_some_and(|it| it.is_of(member.facts.instance));
-    let (listed, others): (Vec<_>, Vec<_>) =
-        members.nodes().filter(|member| member.alive).partition(|it| is_listed(it));
-    let asked = others.into_iter().chain(listed.into_iter().filter(|_| ask == Ask::All));
-    let responses = fan_out.ask_each::<Head>(asked.map(|it| it.facts.node.clone()).collect(), OWN_HEAD, Bytes::new());
-    let responses: Vec<_> = responses.take_until(tokio::time::sleep(MEMBERS_TIMEOUT)).collect().await;
-    let responded: HashMap<_, _> = responses.into_iter().filter_map(|(node, head)| Some((node, head.ok()?))).collect();
-    Arc::new(members.updated(|metadata| {
-        let own = responded.get(&metadata.node).filter(|head| head.is_of(metadata.instance));
-        if let Some(head) = own.or_else(|| known.get(&metadata.node).filter(|head| head.is_of(metadata.instance))) {
-            metadata.head = SnapshotId { epoch: head.epoch, rev: head.rev };
-            metadata.roots.clone_from(&head.root);
+    let listed_head = |member: &NodeMetadata| listed.get(&member.node).filter(|it| it.instance == member.instance.0);
+    let mut asked = Vec::from_iter(members.alive().map(|member| &member.facts));
+    asked.retain(|member| ask == Ask::All || listed_head(member).is_none());
+    // Those that the leader lacks come first, because the time may not suffice for all.
+    asked.sort_by_key(|member| listed_head(member).is_some());
+    let responses = fan_out.ask_each::<Head>(asked.iter().map(|it| it.node.clone()).collect(), OWN_HEAD, Bytes::new());
+    let responses: HashMap<_, _> = responses.take_until(tokio::time::sleep(MEMBERS_TIMEOUT)).collect().await;
+    Arc::new(members.updated(|member| {
+        let response = responses.get(&member.node);
+        if let Some(head) = response.and_then(|it| it.as_ref().ok()).or_else(|| listed_head(member)) {
+            member.head = SnapshotId { epoch: head.epoch, rev: head.rev };
+            member.roots.clone_from(&head.root);
         }
-        if own.is_none() && ask == Ask::All {
-            metadata.roots.clear();
+        if ask == Ask::All && !matches!(response, Some(Ok(_) | Err(NodeError::Older))) {
+            member.roots.clear();
         }
     }))
 }
@@ -91,10 +91,6 @@ pub(super) async fn current_members(context: &Arc<AdminContext>, ask: Ask) -> Ar
 impl Head {
     fn new(node: &NodeName, instance: InstanceId, SnapshotId { epoch, rev }: SnapshotId, root: &str) -> Head {
         Head { node: node.to_string(), instance: instance.0, epoch, rev, root: root.to_owned() }
-    }
-
-    fn is_of(&self, instance: InstanceId) -> bool {
-        self.instance == instance.0
     }
 }
 

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use base64::Engine as _;
 use meshgate_proto::admin as pb;
+use meshgate_proto::admin::admin_client::AdminClient;
 use meshgate_proto::admin::inspect_client::InspectClient;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, date_time_ymd};
 use rustix::process::Signal;
@@ -341,8 +342,18 @@ fn a_killed_peer_gives_partial_results_and_one_warning_but_a_stopped_one_gives_n
     stopped.signal(Signal::TERM);
     mesh.await_metric(94, "meshgate_peer_up{peer=\"n95\"}", None);
 
+    let is_same = |node: &str| {
+        let response = mesh.runtime.block_on(async {
+            let channel = Channel::from_static("http://127.94.0.1:15000").connect().await.unwrap();
+            AdminClient::new(channel).verify(pb::VerifyRequest {}).await
+        });
+        response.is_ok_and(|it| it.get_ref().peers.iter().any(|peer| peer.node == node && peer.verdict == "same"))
+    };
+    eventually(mesh.path(), "n96 serves the leader's configuration", || is_same("n96"));
+
     // Before gossip notices, the node is either slow or unreachable.
     killed.signal(Signal::STOP);
+    assert!(!is_same("n96"));
     let response = mesh.call(94, async |client| client.list_tunnels(pb::ListTunnelsRequest {}).await).unwrap();
     assert_eq!(Vec::from_iter(response.missing.iter().map(|missing| &*missing.node)), ["n96"]);
     killed.kill();
