@@ -5,6 +5,7 @@
 //!   payload, so that the parser behind the signature check is reached.
 //! - Accepted node metadata is unchanged after signing and verifying it again.
 //! - The filter only removes IDs, is idempotent, and keeps a message that the gossip library can read readable.
+//! - A message about the directory neither adds nor removes a member without a signature.
 
 use std::sync::LazyLock;
 
@@ -22,12 +23,19 @@ static IDENTITY: LazyLock<NodeIdentity> = LazyLock::new(|| {
     NodeIdentity::issue(&run, NODE.into(), InstanceId(1)).expect("a node certificate")
 });
 
+/// The metadata of the directory's member, with a revision.
+static MEMBER: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    let (_, payload) = testdata::messages("gossip").swap_remove(0);
+    [&br#"{"revision":1,"#[..], &payload[1..]].concat()
+});
+
 /// Checks one input. Its first byte chooses the parser.
 pub fn check(input: &[u8]) {
     match input {
         [0, payload @ ..] => check_payload(payload),
         [1, values @ ..] => check_unsigned(&String::from_utf8_lossy(values)),
         [2, message @ ..] => check_message(message),
+        [3, message @ ..] => assert_eq!(fuzzing::receive_directory_message(&IDENTITY, &MEMBER, message), 1),
         _ => {}
     }
 }
@@ -67,5 +75,6 @@ pub fn seeds() -> Vec<Vec<u8>> {
     }
     // 70 generations of one node are more than the filter admits.
     seeds.extend([1, 70].map(|generations| [vec![2], fuzzing::syn_message(generations)].concat()));
+    seeds.extend(fuzzing::directory_messages(&IDENTITY).map(|message| [vec![3], message].concat()));
     seeds
 }

@@ -64,7 +64,7 @@ pub(super) struct Admitted {
     /// The number of IDs that the sender may not introduce.
     pub surplus: usize,
     /// This peer has neighbors, and the sender is not among them.
-    pub is_from_stranger: bool,
+    pub is_from_non_neighbor: bool,
 }
 
 impl MemberAdmission {
@@ -101,12 +101,12 @@ impl MemberAdmission {
         let mut known = self.ids();
         let AdmittedIds { signed, unsigned, scope } = &mut *known;
         let mut named = unsigned.values().filter(|(by, _)| by == node).count();
-        let (mut surplus, mut is_from_stranger) = (0, false);
+        let (mut surplus, mut is_from_non_neighbor) = (0, false);
         let keep = |id: &ChitchatId| {
             if let Some(scope) = scope.as_ref().filter(|scope| *id != scope.own && !scope.neighbors.contains(id)) {
                 // An older peer can make itself known only through chitchat.
                 let is_sender = id.gossip_advertise_addr == from;
-                is_from_stranger |= is_sender;
+                is_from_non_neighbor |= is_sender;
                 if !is_sender || scope.held.len() >= MAX_HELD {
                     return false;
                 }
@@ -126,7 +126,7 @@ impl MemberAdmission {
         // Without these, chitchat would send the values of every ID that the sender has left out.
         let complete = scope.iter().flat_map(|scope| scope.held.iter().filter(|id| **id != scope.own));
         let message = filter_digest(message, keep, complete.collect())?;
-        Some(Admitted { message, surplus, is_from_stranger })
+        Some(Admitted { message, surplus, is_from_non_neighbor })
     }
 
     /// Removes the IDs from an outgoing message that are unsigned, or of no concern to its receiver.

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::{IdentityError, NodeIdentity};
 use tokio::time::Instant;
 
@@ -25,18 +26,30 @@ pub(super) struct Announcement {
     pub signed: Signed,
     pub envelope: Envelope,
     identity: NodeIdentity,
-    life: Incarnation,
+    incarnation: Incarnation,
     state: OwnState,
-    /// The state of the last revision.
-    revised: OwnState,
+    /// The head in the last revision.
+    revised_head: SnapshotId,
     revised_at: Instant,
 }
 
 impl Announcement {
-    pub(super) fn new(identity: NodeIdentity, life: Incarnation, state: OwnState) -> Result<Self, IdentityError> {
+    pub(super) fn new(
+        identity: NodeIdentity,
+        incarnation: Incarnation,
+        state: OwnState,
+    ) -> Result<Self, IdentityError> {
         let envelope = Envelope { serial: 1, revision: 1, zone: state.zone };
-        let signed = metadata::sign(&identity, &state.metadata, life, envelope)?;
-        Ok(Announcement { signed, envelope, identity, life, revised: state.clone(), state, revised_at: Instant::now() })
+        let signed = metadata::sign(&identity, &state.metadata, incarnation, envelope)?;
+        Ok(Announcement {
+            signed,
+            envelope,
+            identity,
+            incarnation,
+            revised_head: state.metadata.head,
+            state,
+            revised_at: Instant::now(),
+        })
     }
 
     /// Signs a new state. Returns whether more than its head has changed.
@@ -59,7 +72,7 @@ impl Announcement {
     fn is_head_due(&self) -> bool {
         let NodeMetadata { node, leader, head, .. } = &self.state.metadata;
         let leads = leader.as_ref().is_some_and(|claim| claim.node == *node);
-        let revised = self.revised.metadata.head;
+        let revised = self.revised_head;
         leads && *head != revised && (head.epoch != revised.epoch || self.revised_at.elapsed() >= REVISION_PAUSE)
     }
 
@@ -68,9 +81,10 @@ impl Announcement {
         self.envelope.zone = self.state.zone;
         if is_revision {
             self.envelope.revision = self.envelope.serial;
-            (self.revised, self.revised_at) = (self.state.clone(), Instant::now());
+            self.revised_head = self.state.metadata.head;
+            self.revised_at = Instant::now();
         }
-        self.signed = metadata::sign(&self.identity, &self.state.metadata, self.life, self.envelope)?;
+        self.signed = metadata::sign(&self.identity, &self.state.metadata, self.incarnation, self.envelope)?;
         Ok(())
     }
 }

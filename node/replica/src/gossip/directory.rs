@@ -110,6 +110,10 @@ impl Directory {
         self.entries.get(id)
     }
 
+    pub(super) fn supports_neighbors(&self, id: &ChitchatId) -> bool {
+        self.get(id).is_some_and(Entry::supports_neighbors)
+    }
+
     pub(super) fn iter(&self) -> impl Iterator<Item = (&ChitchatId, &Entry)> {
         self.entries.iter()
     }
@@ -143,8 +147,8 @@ impl Directory {
         if let Some(entry) = self.get(id).filter(|entry| entry.signed == signed) {
             return Some(entry.envelope);
         }
-        let life = Incarnation { generation: id.generation_id, address: id.gossip_advertise_addr };
-        let verified = match metadata::verify(&self.trust, &id.node_id, life, &signed) {
+        let incarnation = Incarnation { generation: id.generation_id, address: id.gossip_advertise_addr };
+        let verified = match metadata::verify(&self.trust, &id.node_id, incarnation, &signed) {
             Ok(verified) => verified,
             Err(error) => {
                 tracing::debug!(?id, %error, "gossip value ignored");
@@ -164,7 +168,7 @@ impl Directory {
         let kept = before.as_ref().filter(|before| before.envelope.revision == envelope.revision);
         let alive = before.as_ref().is_some_and(|before| before.member.alive);
         let member =
-            Member { facts: verified.metadata, alive, last_change: now.into_std(), generation: life.generation };
+            Member { facts: verified.metadata, alive, last_change: now.into_std(), generation: incarnation.generation };
         self.change = self.change.max(Change::Heads);
         if kept.is_none() {
             self.news.insert(id.clone());

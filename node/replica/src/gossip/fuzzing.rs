@@ -1,12 +1,18 @@
 //! Entry points for the `gossip` fuzz target in `node/fuzz`. Not a public API.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::Duration;
 
 use chitchat::{ChitchatId, ChitchatMessage, Deserializable as _, Serializable as _};
 use meshgate_identity::NodeIdentity;
+use tokio::time::Instant;
 
 use super::admission::MemberAdmission;
+use super::directory::{Directory, Status, Version};
+use super::messages::{Buckets, Item, Listing, SyncMessage};
 use super::metadata::{self, Envelope, Incarnation, NodeMetadata, Signed};
+use super::metrics::GossipMetrics;
+use super::sync::DirectorySync;
 
 /// The generation and address in the golden payload.
 const GOLDEN: Incarnation =
@@ -55,4 +61,38 @@ pub fn syn_message(generations: u16) -> Vec<u8> {
     "mesh".to_owned().serialize(&mut message);
     assert!(is_readable(&message), "the library's format has changed");
     message
+}
+
+/// Gives a message to a directory whose only member has this metadata. Returns the number of members afterwards.
+pub fn receive_directory_message(identity: &NodeIdentity, member: &[u8], message: &[u8]) -> usize {
+    let now = Instant::now();
+    let own = ChitchatId::new("receiver", 1, GOLDEN.address);
+    let mut directory = Directory::new(own, identity.trust().clone(), GossipMetrics::default());
+    let signed = metadata::sign_payload(identity, member).expect("the key can sign");
+    directory.put(&golden_id(identity), signed, Status::Alive(now), now);
+    if let Some(message) = SyncMessage::from_bytes(message) {
+        let mut sync = DirectorySync::default();
+        sync.receive(&mut directory, GOLDEN.address, message, now);
+        sync.offer_news(&mut directory, &[GOLDEN.address], now);
+        directory.expire(now, Duration::from_secs(1), |_| true);
+    }
+    directory.len()
+}
+
+/// One message of each kind about the member of [`receive_directory_message`].
+pub fn directory_messages(identity: &NodeIdentity) -> [Vec<u8>; 5] {
+    let item = Item::new(&golden_id(identity), Version { revision: 1, suspected_for: Some(Duration::from_secs(1)) });
+    let listing = || Listing { items: vec![item.clone()], has_more: true };
+    [
+        SyncMessage::Summary(1),
+        SyncMessage::Buckets(Buckets { hashes: vec![1; 64], is_mutual: true }),
+        SyncMessage::Offer(listing()),
+        SyncMessage::Request(listing()),
+        SyncMessage::Values(listing()),
+    ]
+    .map(SyncMessage::into_bytes)
+}
+
+fn golden_id(identity: &NodeIdentity) -> ChitchatId {
+    ChitchatId::new(metadata::gossip_id(identity.node()), GOLDEN.generation, GOLDEN.address)
 }

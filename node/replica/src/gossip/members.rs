@@ -152,8 +152,9 @@ mod tests {
         });
         payload.as_object_mut().unwrap().append(fields.as_object_mut().unwrap());
         let signed = metadata::sign_payload(&identity, payload.to_string().as_bytes()).unwrap();
-        let life = Incarnation { generation: 7, address: address.parse().unwrap() };
-        let verified = metadata::verify(run.trust(), &metadata::gossip_id(identity.node()), life, &signed).unwrap();
+        let incarnation = Incarnation { generation: 7, address: address.parse().unwrap() };
+        let verified =
+            metadata::verify(run.trust(), &metadata::gossip_id(identity.node()), incarnation, &signed).unwrap();
         let member = Member { facts: verified.metadata, alive: true, last_change: Instant::now(), generation: 7 };
         let members = Members::bounded(vec![(&member, &verified.features.into())], false);
         [feature::TLS_HOSTS, feature::NODE_REPORTS, LATER_FEATURE].map(|it| members.supports(&members.all()[0], it))

@@ -3,7 +3,7 @@
 //! With all, chitchat carries everything and its failure detector decides. With neighbors, chitchat carries only their
 //! heartbeats and heads, and the [directory](super::sync) carries the rest. Peers need not switch at the same moment.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::GossipConfig;
 use super::admission::{MAX_DIGEST_BYTES, Scope, digest_entry_bytes};
+use super::detector::Detector;
 use super::directory::{Change, Directory, Entry, Status};
 use super::members::Members;
 use super::messages::SyncMessage;
@@ -31,8 +32,6 @@ const SETTLED_AFTER: Duration = Duration::from_secs(15);
 /// How long all members must have supported neighbors before a peer is the first to use them. By then the others have
 /// seen the last older peer go too, and follow at once.
 const UPGRADED_FOR: Duration = Duration::from_secs(30);
-/// How long a suspected member's heartbeats must go on to clear it, once all gossip with all.
-const BEATING_FOR: Duration = Duration::from_secs(5);
 /// The rounds between two comparisons of directories.
 const COMPARE_EVERY: u64 = 10;
 /// The rounds between two attempts to reach a dead member or a seed.
@@ -44,8 +43,7 @@ pub(super) struct Membership {
     sync: DirectorySync,
     /// `None` while this peer gossips with all members.
     neighbors: Option<Neighbors>,
-    /// The members that chitchat has considered alive since this peer began to gossip with all, and from when on.
-    detected: HashMap<ChitchatId, Instant>,
+    detector: Detector,
     seeds: Vec<SocketAddr>,
     /// The seeds and dead members that may be beyond a partition.
     unreached: Vec<SocketAddr>,
@@ -68,7 +66,7 @@ impl Membership {
             reader: Reader::new(metrics.clone()),
             sync: DirectorySync::default(),
             neighbors: None,
-            detected: HashMap::new(),
+            detector: Detector::default(),
             seeds: config.seeds.clone(),
             unreached: Vec::new(),
             pace: Pace::default(),
@@ -117,7 +115,7 @@ impl Membership {
     }
 
     /// Gives the directory to a member that has begun an exchange, but is no neighbor.
-    pub(super) fn welcome(&mut self, address: SocketAddr) {
+    pub(super) fn offer_directory(&mut self, address: SocketAddr) {
         self.sync.compare(&self.directory, address);
     }
 
@@ -127,7 +125,7 @@ impl Membership {
         let unknown = if self.has_neighbors() { Status::Alive(now) } else { Status::Silent(now) };
         self.reader.read(chitchat, &mut self.directory, unknown, now);
         if !self.has_neighbors() {
-            self.follow_failure_detector(chitchat, now);
+            self.detector.apply(chitchat, &self.reader, self.pace, &mut self.directory, now);
         }
         self.directory.expire(now, self.pace.refutation(), |id| chitchat.node_states().contains_key(id));
         let to = self.neighbors_to_tell();
@@ -158,8 +156,9 @@ impl Membership {
             }
         }
         self.neighbors.iter().flat_map(Neighbors::near).for_each(|id| self.sync.warn(&self.directory, id, now));
-        let understands = |id: &&ChitchatId| self.directory.get(id).is_some_and(Entry::supports_neighbors);
-        if let Some(id) = round.contacts.iter().find(understands).filter(|_| self.rounds >= self.next_comparison) {
+        if self.rounds >= self.next_comparison
+            && let Some(id) = round.contacts.iter().find(|id| self.directory.supports_neighbors(id))
+        {
             self.next_comparison = self.rounds + COMPARE_EVERY;
             self.sync.compare(&self.directory, id.gossip_advertise_addr);
         }
@@ -219,16 +218,15 @@ impl Membership {
         let to = self.neighbors_to_tell();
         self.sync.offer_news(&mut self.directory, &to, now);
         self.neighbors = None;
-        self.detected.clear();
+        self.detector = Detector::default();
         self.directory.set_each(now, |_, entry| matches!(entry.status, Status::Alive(_)).then_some(Status::Alive(now)));
     }
 
     fn neighbors_to_tell(&self) -> Vec<SocketAddr> {
-        let understands = |id: &&ChitchatId| self.directory.get(id).is_some_and(Entry::supports_neighbors);
         self.neighbors
             .iter()
             .flat_map(Neighbors::to_tell)
-            .filter(understands)
+            .filter(|id| self.directory.supports_neighbors(id))
             .map(|id| id.gossip_advertise_addr)
             .collect()
     }
@@ -242,30 +240,5 @@ impl Membership {
         let members = self.directory.iter().filter(|(_, entry)| entry.supports_neighbors());
         let all = members.map(|(id, _)| id.gossip_advertise_addr).chain(self.seeds.iter().copied());
         all.filter(|address| !alive.contains(address)).collect()
-    }
-
-    fn follow_failure_detector(&mut self, chitchat: &Chitchat, now: Instant) {
-        let live = HashSet::<_>::from_iter(chitchat.live_nodes());
-        for id in &live {
-            if !self.detected.contains_key(id) {
-                self.detected.insert((*id).clone(), now);
-            }
-        }
-        let stays_alive = |id: &ChitchatId, since: Instant| match self.reader.heard(id) {
-            Some(heard) if self.detected.contains_key(id) => now - heard < self.pace.min_silence(),
-            _ => now - since < self.pace.heartbeat_wait(),
-        };
-        // Former neighbors hold different last heartbeats of a dead member, which look like new ones for a moment.
-        let keeps_beating = |id: &ChitchatId| {
-            self.detected.get(id).zip(self.reader.heard(id)).is_some_and(|(since, heard)| heard - *since >= BEATING_FOR)
-        };
-        self.directory.set_each(now, |id, entry| match entry.status {
-            Status::Alive(since) => (!live.contains(id) && !stays_alive(id, since)).then_some(Status::Silent(now)),
-            Status::Suspected(_) => (live.contains(id) && keeps_beating(id)).then_some(Status::Alive(now)),
-            Status::Silent(_) => live.contains(id).then_some(Status::Alive(now)),
-        });
-        // Peers with neighbors relay no heartbeats, so one that they say is alive gets time again.
-        self.detected
-            .retain(|id, _| live.contains(id) || self.directory.get(id).is_some_and(|entry| entry.member.alive));
     }
 }

@@ -202,12 +202,12 @@ pub(super) fn encoded(certificate: &[u8]) -> String {
 pub(super) fn sign(
     identity: &NodeIdentity,
     facts: &NodeMetadata,
-    life: Incarnation,
+    incarnation: Incarnation,
     envelope: Envelope,
 ) -> Result<Signed, IdentityError> {
     let encode =
         |json: &MetadataJson| serde_json::to_vec(json).map_err(|error| IdentityError::Issue(error.to_string()));
-    let mut json = MetadataJson::of(facts, life, envelope);
+    let mut json = MetadataJson::of(facts, incarnation, envelope);
     let mut payload = encode(&json)?;
     if payload.len() > MAX_METADATA_BYTES {
         // Released peers enforce the limit. A node with very long names then counts as 0.2.0, but stays a member.
@@ -231,7 +231,12 @@ pub(super) fn sign_payload(identity: &NodeIdentity, payload: &[u8]) -> Result<Si
 }
 
 /// Verifies and decodes the values stored under a gossip ID. That node must have signed them for this incarnation.
-pub(super) fn verify(trust: &Trust, id: &str, life: Incarnation, value: &Signed) -> Result<Verified, Unverified> {
+pub(super) fn verify(
+    trust: &Trust,
+    id: &str,
+    incarnation: Incarnation,
+    value: &Signed,
+) -> Result<Verified, Unverified> {
     if value.metadata.len() > MAX_VALUE || value.certificate.len() > MAX_VALUE {
         return Err(Unverified::Unreadable);
     }
@@ -247,7 +252,7 @@ pub(super) fn verify(trust: &Trust, id: &str, life: Incarnation, value: &Signed)
     if gossip_id(&signer) != id || *signer.0 != *wire.node {
         return Err(Unverified::Foreign(signer));
     }
-    if (wire.generation, wire.gossip) != (life.generation, life.address) {
+    if (wire.generation, wire.gossip) != (incarnation.generation, incarnation.address) {
         return Err(Unverified::Generation);
     }
     let (serial, zone) = (wire.serial, wire.zone.unwrap_or_default());
@@ -260,10 +265,10 @@ fn message(trust: &Trust, payload: &[u8]) -> Vec<u8> {
 }
 
 impl MetadataJson {
-    fn of(facts: &NodeMetadata, life: Incarnation, envelope: Envelope) -> Self {
+    fn of(facts: &NodeMetadata, incarnation: Incarnation, envelope: Envelope) -> Self {
         MetadataJson {
-            generation: life.generation,
-            gossip: life.address,
+            generation: incarnation.generation,
+            gossip: incarnation.address,
             serial: envelope.serial,
             node: facts.node.to_string(),
             instance: facts.instance.0,
@@ -351,23 +356,24 @@ mod tests {
         let run = RunDir::open(folder.path().join("run")).unwrap();
         let [a, b] = ["a", "b"].map(|node| NodeIdentity::issue(&run, node.into(), InstanceId(1)).unwrap());
         let (id, trust) = (gossip_id(a.node()), run.trust());
-        let life = |generation| Incarnation { generation, address: "127.1.0.1:1".parse().unwrap() };
-        let good = sign(&a, &facts("a"), life(7), Envelope::numbered(1)).unwrap();
+        let incarnation = |generation| Incarnation { generation, address: "127.1.0.1:1".parse().unwrap() };
+        let good = sign(&a, &facts("a"), incarnation(7), Envelope::numbered(1)).unwrap();
         assert!(good.metadata.len() < MAX_METADATA_BYTES, "{}", good.metadata.len());
         assert_eq!(
-            verify(trust, &id, life(7), &good).unwrap(),
+            verify(trust, &id, incarnation(7), &good).unwrap(),
             Verified { metadata: facts("a"), features: feature::SUPPORTED.to_vec(), envelope: Envelope::numbered(1) }
         );
 
-        let reason =
-            |value: &Signed, id: &str, generation| verify(trust, id, life(generation), value).unwrap_err().reason();
+        let reason = |value: &Signed, id: &str, generation| {
+            verify(trust, id, incarnation(generation), value).unwrap_err().reason()
+        };
         assert_eq!(reason(&good, &id, 8), "generation");
-        let moved = Incarnation { address: "127.1.0.2:1".parse().unwrap(), ..life(7) };
+        let moved = Incarnation { address: "127.1.0.2:1".parse().unwrap(), ..incarnation(7) };
         assert_eq!(verify(trust, &id, moved, &good).unwrap_err().reason(), "generation");
         assert_eq!(reason(&good, &gossip_id(b.node()), 7), "foreign");
-        assert_eq!(reason(&sign(&b, &facts("a"), life(7), Envelope::numbered(1)).unwrap(), &id, 7), "foreign");
-        assert_eq!(reason(&sign(&b, &facts("b"), life(7), Envelope::numbered(1)).unwrap(), &id, 7), "foreign");
-        let other = sign(&a, &facts("a"), life(7), Envelope::numbered(2)).unwrap();
+        assert_eq!(reason(&sign(&b, &facts("a"), incarnation(7), Envelope::numbered(1)).unwrap(), &id, 7), "foreign");
+        assert_eq!(reason(&sign(&b, &facts("b"), incarnation(7), Envelope::numbered(1)).unwrap(), &id, 7), "foreign");
+        let other = sign(&a, &facts("a"), incarnation(7), Envelope::numbered(2)).unwrap();
         let (payload, _) = other.metadata.split_once('.').unwrap();
         let (_, signature) = good.metadata.split_once('.').unwrap();
         let spliced = Signed { metadata: format!("{payload}.{signature}"), ..good.clone() };
@@ -376,15 +382,18 @@ mod tests {
 
         let elsewhere = RunDir::open(folder.path().join("other")).unwrap();
         let stranger = NodeIdentity::issue(&elsewhere, "a".into(), InstanceId(1)).unwrap();
-        assert_eq!(reason(&sign(&stranger, &facts("a"), life(7), Envelope::numbered(1)).unwrap(), &id, 7), "signature");
+        assert_eq!(
+            reason(&sign(&stranger, &facts("a"), incarnation(7), Envelope::numbered(1)).unwrap(), &id, 7),
+            "signature"
+        );
     }
 
     #[test]
     fn facts_of_version_1_are_understood() {
-        let life = Incarnation { generation: 7, address: "127.1.0.1:1".parse().unwrap() };
-        let now = serde_json::to_vec(&MetadataJson::of(&facts("a"), life, Envelope::numbered(9))).unwrap();
+        let incarnation = Incarnation { generation: 7, address: "127.1.0.1:1".parse().unwrap() };
+        let now = serde_json::to_vec(&MetadataJson::of(&facts("a"), incarnation, Envelope::numbered(9))).unwrap();
         let read: MetadataJson = serde_json::from_slice(&crate::golden::frozen("gossip", "facts", &now)).unwrap();
-        assert_eq!((read.generation, read.gossip, read.serial), (7, life.address, 9));
+        assert_eq!((read.generation, read.gossip, read.serial), (7, incarnation.address, 9));
         let without = NodeMetadata {
             more_addresses: vec![],
             authorities: vec![],
@@ -402,11 +411,11 @@ mod tests {
         let run = RunDir::open(folder.path().join("run")).unwrap();
         let identity = NodeIdentity::issue(&run, "a".into(), InstanceId(1)).unwrap();
         let mut long = facts("a");
-        let life = Incarnation { generation: 1, address: long.tunnel };
-        let length = serde_json::to_vec(&MetadataJson::of(&long, life, Envelope::numbered(1))).unwrap().len();
+        let incarnation = Incarnation { generation: 1, address: long.tunnel };
+        let length = serde_json::to_vec(&MetadataJson::of(&long, incarnation, Envelope::numbered(1))).unwrap().len();
         long.admin += &"x".repeat(MAX_METADATA_BYTES + 1 - length);
-        let signed = sign(&identity, &long, life, Envelope::numbered(1)).unwrap();
-        let verified = verify(run.trust(), &gossip_id(identity.node()), life, &signed).unwrap();
+        let signed = sign(&identity, &long, incarnation, Envelope::numbered(1)).unwrap();
+        let verified = verify(run.trust(), &gossip_id(identity.node()), incarnation, &signed).unwrap();
         assert_eq!(verified, Verified { metadata: long, features: Vec::new(), envelope: Envelope::numbered(1) });
     }
 

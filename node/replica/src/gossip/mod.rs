@@ -6,6 +6,7 @@
 mod admission;
 mod announcement;
 mod compat;
+mod detector;
 mod directory;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]

@@ -25,13 +25,13 @@ const FAR: Ring = Ring { each_side: 1, contact_after: 12, suspect_after: 30 };
 /// The rounds between attempts to reach a silent neighbor.
 const RETRY_AFTER: u32 = 4;
 /// Of two neighbors, the one with the higher ID waits this much longer, so that they do not both begin.
-const DEFERENCE: u32 = 2;
+const TIE_BREAK_DELAY: u32 = 2;
 /// A peer that has heard nobody for this long may be the one that is cut off, and suspects nobody.
-const DOUBT_AFTER: u32 = 5;
+const SUSPECT_NOBODY_AFTER: u32 = 5;
 /// After this long, it is.
 const CUT_OFF_AFTER: u32 = 35;
 /// How many times longer the wait can get for a neighbor that only this peer cannot reach.
-const MAX_PATIENCE: u32 = 64;
+const MAX_BACKOFF: u32 = 64;
 /// When the successor of a dead neighbor is dead too, much of the mesh may be. A peer then watches this many times more
 /// of the far ring, up to `MAX_REACH`, and fewer again after `NARROW_AFTER` rounds without a suspicion.
 const WIDEN_BY: usize = 4;
@@ -46,7 +46,7 @@ struct Neighbor {
     silent_for: u32,
     contact_in: u32,
     /// Doubles with each suspicion, until a heartbeat comes.
-    patience: u32,
+    backoff: u32,
     was_heard: bool,
 }
 
@@ -102,7 +102,7 @@ impl Neighbors {
             self.all.push(match before.iter().position(|neighbor| neighbor.id == *id) {
                 // Its silence is measured against another limit on the other ring.
                 Some(index) if before[index].ring == ring => before.swap_remove(index),
-                _ => Neighbor { id: id.clone(), ring, silent_for: 0, contact_in: 0, patience: 1, was_heard: false },
+                _ => Neighbor { id: id.clone(), ring, silent_for: 0, contact_in: 0, backoff: 1, was_heard: false },
             });
         }
     }
@@ -113,18 +113,21 @@ impl Neighbors {
         for neighbor in &mut self.all {
             if was_heard(&neighbor.id) {
                 neighbor.contact_in =
-                    neighbor.ring.contact_after + if neighbor.id < directory.own { DEFERENCE } else { 0 };
-                (neighbor.silent_for, neighbor.patience, self.silent_for) = (0, 1, 0);
+                    neighbor.ring.contact_after + if neighbor.id < directory.own { TIE_BREAK_DELAY } else { 0 };
+                neighbor.silent_for = 0;
+                neighbor.backoff = 1;
                 neighbor.was_heard = true;
+                self.silent_for = 0;
             }
             neighbor.silent_for += 1;
             neighbor.contact_in = neighbor.contact_in.saturating_sub(1);
         }
         let mut round = Round { is_cut_off: self.silent_for >= CUT_OFF_AFTER, ..Round::default() };
         let mut has_lost_new = false;
-        let is_overdue = |it: &&mut Neighbor| it.silent_for >= it.ring.suspect_after * it.patience;
-        for neighbor in self.all.iter_mut().filter(is_overdue).filter(|_| self.silent_for < DOUBT_AFTER) {
-            (neighbor.silent_for, neighbor.patience) = (0, MAX_PATIENCE.min(2 * neighbor.patience));
+        let is_overdue = |it: &&mut Neighbor| it.silent_for >= it.ring.suspect_after * it.backoff;
+        for neighbor in self.all.iter_mut().filter(is_overdue).filter(|_| self.silent_for < SUSPECT_NOBODY_AFTER) {
+            neighbor.silent_for = 0;
+            neighbor.backoff = MAX_BACKOFF.min(2 * neighbor.backoff);
             round.suspects.push(neighbor.id.clone());
             has_lost_new |= !neighbor.was_heard && *neighbor.ring == FAR;
         }

@@ -111,8 +111,9 @@ impl GossipRunner {
     }
 
     async fn run_incarnation(&mut self, drain: &Drain) -> Result<Infallible, IncarnationEnd> {
-        let life = Incarnation { generation: self.generation, address: self.config.gossip_addr };
-        let mut own = Announcement::new(self.config.identity.clone(), life, self.own.borrow_and_update().clone())?;
+        let incarnation = Incarnation { generation: self.generation, address: self.config.gossip_addr };
+        let mut own =
+            Announcement::new(self.config.identity.clone(), incarnation, self.own.borrow_and_update().clone())?;
         let mut membership = Membership::new(self.id(), &self.config, &self.metrics, Instant::now());
         self.transport.admission.begin(self.id());
         self.transport.rounds.set_has_neighbors(false);
@@ -150,7 +151,7 @@ impl GossipRunner {
                 Some(address) = self.introduced.recv() => drop(handle.gossip(address)),
                 Some(event) = self.events.recv() => match event {
                     Event::Message(from, message) => membership.receive(from, message, Instant::now()),
-                    Event::Stranger(address) => membership.welcome(address),
+                    Event::NonNeighbor(address) => membership.offer_directory(address),
                 },
                 () = changed.notified() => {}
                 () = tokio::time::sleep_until(read_next), if news => {}

@@ -80,7 +80,8 @@ impl DirectorySync {
         self.requested.retain(|id, request| {
             let has_come = directory.get(id).is_some_and(|entry| entry.envelope.revision >= request.version.revision);
             if !has_come && now - request.at >= REQUEST_TIMEOUT {
-                (request.at, request.repeats) = (now, request.repeats + 1);
+                request.at = now;
+                request.repeats += 1;
                 due.entry(request.offered_by).or_default().push(Item::new(id, request.version));
             }
             !has_come && request.repeats < MAX_REPEATS

@@ -23,7 +23,7 @@ const MAX_MESSAGE: usize = 65_507;
 pub(super) enum Event {
     Message(SocketAddr, SyncMessage),
     /// A member that is no neighbor has begun an exchange.
-    Stranger(SocketAddr),
+    NonNeighbor(SocketAddr),
 }
 
 /// The channels to and from the tunnel. Each incarnation opens them again.
@@ -84,8 +84,8 @@ impl Channels {
             return None;
         };
         self.metrics.surplus.inc_by(admitted.surplus as u64);
-        if admitted.is_from_stranger && matches!(message, ChitchatMessage::Syn { .. }) {
-            self.tell_runner(Event::Stranger(from));
+        if admitted.is_from_non_neighbor && matches!(message, ChitchatMessage::Syn { .. }) {
+            self.tell_runner(Event::NonNeighbor(from));
         }
         self.rounds.received(from, &message);
         Some(message)
