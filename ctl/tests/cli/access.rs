@@ -12,7 +12,7 @@ const BASE: &str = "
 {apiVersion: v1, kind: Service, metadata: {name: cart}, spec: {ports: [{port: 80}]}}
 ---
 {apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, metadata: {name: cart, labels: {kubernetes.io/service-name: cart}},
- addressType: IPv4, ports: [{port: 3000}], endpoints: [{addresses: [10.1.0.1]}]}
+ addressType: IPv4, ports: [{port: 3000}], endpoints: [{addresses: [10.1.0.1], targetRef: {kind: Pod, name: pod-1}}]}
 ---
 {apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: admin},
  spec: {parentRefs: [{name: web}], hostnames: [a.test],
@@ -127,8 +127,12 @@ fn object(kind: &str, name: &str, spec: &str) -> String {
 
 #[test]
 fn another_service_of_the_same_pods_is_an_open_way() {
-    for (address, expected) in [("10.1.0.1", &["MG0375", "MG0376"][..]), ("10.1.0.2", &[])] {
-        let service = BASE.split("---").skip(2).take(2).collect::<Vec<_>>().join("---").replace("10.1.0.1", address);
+    let service = BASE.split("---").skip(2).take(2).collect::<Vec<_>>().join("---");
+    for (service, expected) in [
+        (service.clone(), &["MG0375", "MG0376"][..]),
+        (service.replace("10.1.0.1", "10.1.0.2"), &[]),
+        (service.replace(", targetRef: {kind: Pod, name: pod-1}", ""), &[]),
+    ] {
         let objects = format!("{}\n---{service}", public_route("b.test", "")).replace("cart", "canary");
         let report = run("analyze", ANN, &objects).stdout;
         assert_eq!(codes(&report), expected, "{report}");
@@ -149,18 +153,34 @@ fn a_policy_of_the_gateway_hides_an_open_way_only_if_it_closes_that() {
 }
 
 #[test]
+fn a_gateway_that_allows_only_other_methods_is_no_open_way() {
+    let orders = public_route("a.test", "").replace("name: public", "name: orders");
+    let orders = orders.replace("filters: []", "matches: [{method: POST, path: {value: /orders}}]")
+        + &policy("office", "orders", "addresses: {allow: [10.0.0.0/8]}");
+    let public =
+        public_route("b.test", REMOVES_USER).replace("filters:", "matches: [{path: {value: /orders}}], filters:");
+    for (method, is_open) in [("GET", false), ("POST", true)] {
+        let target = "{group: gateway.networking.k8s.io, kind: Gateway, name: web}";
+        let spec = format!("targetRefs: [{target}], rules: [{{httpAttributes: {{methods: [{method}]}}}}]");
+        let objects = format!("{orders}\n---\n{public}{}", object("AuthorizationPolicy", "methods", &spec));
+        let report = run("analyze", ANN, &objects).stdout;
+        assert_eq!(report.contains("MG0375"), is_open, "{method}: {report}");
+    }
+}
+
+#[test]
 fn a_protected_grpc_method_is_reported_if_another_host_leads_there() {
     let route = |name: &str, host: &str, matches: &str| {
         let rule = format!("matches: [{matches}], backendRefs: [{{name: rpc, port: 80}}]");
         object("GRPCRoute", name, &format!("parentRefs: [{{name: web}}], hostnames: [{host}], rules: [{{{rule}}}]"))
     };
     let service = "{apiVersion: v1, kind: Service, metadata: {name: rpc}, spec: {ports: [{port: 80}]}}".to_owned();
-    let protected = route("delete", "rpc.test", "{method: {service: shop.Cart, method: Delete}}")
+    let protected = route("delete", "rpc.test", "{method: {method: Delete}}")
         + &policy("office", "delete", "addresses: {allow: [10.0.0.0/8]}").replace("HTTPRoute", "GRPCRoute");
     for (host, matches, is_open) in [
         ("other.test", "{method: {service: shop.Cart}}", true),
-        ("other.test", "{method: {service: shop.Search}}", false),
-        ("rpc.test", "{method: {service: shop.Cart}}", false),
+        ("other.test", "{method: {service: shop.Cart, method: List}}", false),
+        ("rpc.test", "{method: {method: List}}", false),
     ] {
         let report = run("analyze", ANN, &(service.clone() + &protected + &route("public", host, matches))).stdout;
         assert_eq!(report.contains("protects /shop.Cart/Delete of"), is_open, "{host} {matches}: {report}");

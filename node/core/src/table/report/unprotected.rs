@@ -19,6 +19,8 @@ use crate::table::{Action, Mismatch, PolicyVerdict, RequestHead, Table};
 
 /// The most protected matches of one Service's port that are compared with its open ones.
 const MAX_COMPARED: usize = 256;
+/// The most Services of one pod whose protected matches are compared with those of the others.
+const MAX_SHARING: usize = 32;
 
 /// A restriction that does not work as it seems to, with the object to correct.
 pub(crate) struct Bypass {
@@ -53,6 +55,13 @@ struct Approaches<'p, 't> {
 /// A Service and one of its ports.
 type Port<'t> = (&'t Key, u16);
 
+/// A port of a pod that a Service of this namespace lists.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct PodPort<'t> {
+    namespace: &'t str,
+    address: SocketAddr,
+}
+
 impl Table {
     /// At most one of each kind for each rule.
     pub(crate) fn bypasses(&self) -> Vec<Bypass> {
@@ -73,18 +82,19 @@ impl Table {
                 approaches.at_edge.extend((placement.gateway.kind == Kind::Gateway).then_some(placement));
             }
         }
-        let mut guarded: BTreeMap<SocketAddr, Vec<Port<'_>>> = BTreeMap::new();
+        // Several Services can select the same pods.
+        let mut guarded: BTreeMap<PodPort<'_>, Vec<Port<'_>>> = BTreeMap::new();
         for (port, _) in by_port.iter().filter(|(_, it)| !it.protected.is_empty() || !it.identities.is_empty()) {
-            self.endpoint_addresses(*port).for_each(|address| guarded.entry(address).or_default().push(*port));
+            self.pod_ports(*port).for_each(|pod| guarded.entry(pod).or_default().push(*port));
         }
         for (port, approaches) in &by_port {
-            // Several Services can select the same pods.
-            let others = self.endpoint_addresses(*port).filter_map(|address| guarded.get(&address)).flatten();
-            for compared @ (service, _) in BTreeSet::from_iter(others.chain([port])) {
-                for placement in &approaches.at_edge {
-                    found.extend(self.unprotected_path(service, placement, &by_port[compared]));
-                    found.extend(self.forgeable_header(service, placement, &by_port[compared]));
-                }
+            let sharing = self.pod_ports(*port).filter_map(|pod| guarded.get(&pod));
+            let others =
+                BTreeSet::from_iter(sharing.flat_map(|all| all.iter().take(MAX_SHARING)).filter(|it| *it != port));
+            let compared = || [port].into_iter().chain(others.iter().copied()).map(|it| (it.0, &by_port[it]));
+            for open in &approaches.at_edge {
+                found.extend(compared().find_map(|(service, theirs)| self.unprotected_path(service, open, theirs)));
+                found.extend(compared().find_map(|(service, theirs)| self.forgeable_header(service, open, theirs)));
             }
         }
         let mut seen = BTreeSet::new();
@@ -92,8 +102,10 @@ impl Table {
         found
     }
 
-    fn endpoint_addresses(&self, (service, port): Port<'_>) -> impl Iterator<Item = SocketAddr> {
-        self.services.addresses(service, port).into_iter().map(|(address, _)| address)
+    /// An endpoint that is no pod may be a proxy, which serves unrelated applications.
+    fn pod_ports<'t>(&'t self, (service, port): Port<'t>) -> impl Iterator<Item = PodPort<'t>> {
+        let endpoints = self.service(service, port).into_iter().flat_map(|port| &port.endpoints);
+        endpoints.filter(|it| it.pod.is_some()).map(|it| PodPort { namespace: &service.namespace, address: it.address })
     }
 
     fn unprotected_path(&self, service: &Key, open: &Placement<'_>, approaches: &Approaches<'_, '_>) -> Option<Bypass> {
@@ -106,14 +118,16 @@ impl Table {
                 (!protected.admits_anyone(path) || self.is_restricted_by_listener(protected))
                     && (protected.leads_to(path) || protected.yields_to(open, path))
             };
+            let method = protected.candidate.compiled().conditions.as_ref().and_then(|it| it.method.as_ref());
             let is_open = |path: &&String| {
-                open.admits_anyone(path) && open.client_paths(path).iter().any(|sent| self.lets_enter(open, sent))
+                open.admits_anyone(path) && open.client_paths(path).iter().any(|it| self.lets_enter(open, method, it))
             };
-            let common = [path].into_iter().chain(&own).filter(is_open).find(is_protected)?;
+            let call = protected.common_call(open);
+            let common = [path].into_iter().chain(&own).chain(&call).filter(is_open).find(is_protected)?.clone();
             Some((common, protected))
         });
         let message = match found {
-            Some((path, protected)) if protected.admits_anyone(path) => format!(
+            Some((path, protected)) if protected.admits_anyone(&path) => format!(
                 "the listener {} of {} protects {path} of {service}, but this rule leads there without a restriction, through \
                  the listener {} of {}",
                 protected.listener.listener.name, protected.gateway, open.listener.listener.name, open.gateway
@@ -122,7 +136,10 @@ impl Table {
                 "{} protects {path} of {service}, but this rule leads there without a restriction, on the host {}",
                 protected.candidate.rule.route, open.host
             ),
-            None if approaches.protected.len() > MAX_COMPARED && open.admits_anyone(own.as_deref().unwrap_or("/")) => {
+            None if approaches.protected.len() > MAX_COMPARED
+                && open.admits_anyone(own.as_deref().unwrap_or("/"))
+                && self.lets_enter(open, None, &open.shortest_path()) =>
+            {
                 format!(
                     "this rule leads to {service} without a restriction, and was compared with only {MAX_COMPARED} of its {} \
                  protected paths",
@@ -147,13 +164,14 @@ impl Table {
             || self.listener_actions(placement).any(|action| action.own_filters().any(restricts))
     }
 
-    /// Whether the AuthorizationPolicies of a match's Gateway allow a path, with any method.
-    fn lets_enter(&self, placement: &Placement<'_>, path: &str) -> bool {
+    /// Whether the AuthorizationPolicies of a match's Gateway allow a path. Without a method, any will do.
+    fn lets_enter(&self, placement: &Placement<'_>, method: Option<&Method>, path: &str) -> bool {
         match self.judge_entering(placement.gateway, placement.listener.listener.port) {
             PolicyVerdict::Allowed => true,
-            PolicyVerdict::Requests(any) => {
-                any.iter().any(|http| http.hold_for(http.methods.first().map_or("GET", String::as_str), path))
-            }
+            PolicyVerdict::Requests(any) => any.iter().any(|http| {
+                let allowed = http.methods.first().map_or("GET", String::as_str);
+                http.hold_for(method.map_or(allowed, Method::as_str), path)
+            }),
             PolicyVerdict::Denied(_) => false,
         }
     }
@@ -298,6 +316,18 @@ impl Placement<'_> {
     /// That path as the backend gets it.
     fn backend_path(&self) -> Option<String> {
         self.rewritten(&self.shortest_path())
+    }
+
+    /// The gRPC call with this match's service and another's method, or the reverse.
+    fn common_call(&self, other: &Placement<'_>) -> Option<String> {
+        let (PathMatch::Rpc(own), PathMatch::Rpc(other)) =
+            (&self.candidate.compiled().path, &other.candidate.compiled().path)
+        else {
+            return None;
+        };
+        let service = own.service.as_ref().or(other.service.as_ref()).cloned();
+        let method = own.method.as_ref().or(other.method.as_ref()).cloned();
+        Some(call_path(&RpcMatch { service, method }))
     }
 
     fn rewritten(&self, path: &str) -> Option<String> {
