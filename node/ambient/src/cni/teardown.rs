@@ -16,8 +16,8 @@ use crate::network::unread_bytes;
 /// The longest wait for a peer that is stalled or down.
 const TEARDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The time that a peer gets to send on what it has read. Without a leader, it holds a flow to an unknown address for 500 ms.
-const FORWARD_TIME: Duration = Duration::from_millis(750);
+/// The time that a peer gets to send on what it has read. Without a leader, it holds a flow to an unknown address for up to 600 ms.
+const FORWARD_TIME: Duration = Duration::from_secs(1);
 
 /// Returns at once if the pod's traffic is not captured. The calling thread stays in the pod's namespace.
 pub(super) fn wait_for_peer(netns: &Path) -> io::Result<()> {
