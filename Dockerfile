@@ -28,6 +28,15 @@ RUN set -eu; \
       printf 'build.target = "%s"\ntarget.%s.linker = "%s"\n' "$target" "$target" "$cpu-linux-gnu-gcc" >/.cargo/config.toml; \
     fi
 
+# `true` adds profile-guided optimization, which runs the program during the build.
+ARG PGO=false
+RUN set -eu; \
+    case "$PGO" in false) exit 0 ;; true) ;; *) echo "error: PGO must be true or false, not '$PGO'" >&2; exit 1 ;; esac; \
+    if [ -e /.cargo/config.toml ]; then echo "error: PGO=true needs a builder of the architecture $TARGETARCH" >&2; exit 1; fi; \
+    apt-get update; \
+    apt-get install --yes --no-install-recommends nginx nghttp2-client wrk openssl python3; \
+    rustup component add llvm-tools
+
 COPY . .
 
 # `quick` builds faster and runs much slower. Without debug information, backtraces still name functions.
@@ -36,6 +45,7 @@ ARG PROFILE=release
 ARG MESHGATE_COMMIT
 RUN set -eu; \
     [ ! -d .git ] || mkdir -p .git/objects .git/refs; \
+    if [ "$PGO" = true ]; then exec bench/pgo /out; fi; \
     CARGO_PROFILE_DIST_DEBUG=false cargo build --locked --profile "$PROFILE" -p meshgate-node -p meshctl; \
     if [ -e /.cargo/config.toml ]; then cd target/*-linux-gnu/"$PROFILE"; else cd "target/$PROFILE"; fi; \
     install -D --target-directory /out meshgate meshctl
