@@ -15,7 +15,7 @@ use super::refused::{self, Refused};
 use super::{MAX_FIELDS, MAX_TARGET};
 use crate::spelling::{HeaderCase, RawTarget, escape_for_uri};
 
-/// Spare capacity in a request's header map, so that it does not grow when the proxy adds its own headers.
+/// Spare capacity in a parsed header map, so that it does not grow when the proxy adds its own headers.
 const ADDED_FIELDS: usize = 8;
 
 /// Searches for the end of a head. The work is linear, however slowly the bytes arrive.
@@ -151,7 +151,7 @@ fn request_with<'b>(
     let target = head.slice_ref(path.as_bytes());
     parts.uri = Uri::from_maybe_shared(target.clone()).or_else(|_| escaped_uri(target, &mut parts.extensions))?;
     parts.version = if version == 0 { Version::HTTP_10 } else { Version::HTTP_11 };
-    parts.headers = map(head, parsed.headers, ADDED_FIELDS).ok_or(refused::FIELD_NAME)?;
+    parts.headers = map(head, parsed.headers).ok_or(refused::FIELD_NAME)?;
     Ok(parts)
 }
 
@@ -207,7 +207,7 @@ fn response_with<'b>(head: &'b Bytes, fields: &mut [MaybeUninit<httparse::Header
     let (mut parts, ()) = Response::new(()).into_parts();
     parts.status = StatusCode::from_u16(parsed.code?).ok()?;
     parts.version = if parsed.version? == 0 { Version::HTTP_10 } else { Version::HTTP_11 };
-    parts.headers = map(head, parsed.headers, 0)?;
+    parts.headers = map(head, parsed.headers)?;
     Some(parts)
 }
 
@@ -215,14 +215,14 @@ fn response_with<'b>(head: &'b Bytes, fields: &mut [MaybeUninit<httparse::Header
 pub(super) fn trailers(section: Bytes) -> Option<HeaderMap> {
     let mut fields = [httparse::EMPTY_HEADER; MAX_FIELDS];
     match httparse::parse_headers(&section, &mut fields).ok()? {
-        httparse::Status::Complete((length, fields)) if length == section.len() => map(&section, fields, 0),
+        httparse::Status::Complete((length, fields)) if length == section.len() => map(&section, fields),
         _ => None,
     }
 }
 
 /// Builds a header map whose values share the head's memory.
-fn map(head: &Bytes, fields: &[httparse::Header<'_>], spare: usize) -> Option<HeaderMap> {
-    let mut headers = HeaderMap::with_capacity(fields.len() + spare);
+fn map(head: &Bytes, fields: &[httparse::Header<'_>]) -> Option<HeaderMap> {
+    let mut headers = HeaderMap::with_capacity(fields.len() + ADDED_FIELDS);
     for field in fields {
         let name = parse_header_name(field.name.as_bytes())?;
         // SAFETY: httparse accepts the same bytes in a value as `HeaderValue`. A debug build checks them again.
