@@ -3,7 +3,7 @@
 import time
 
 from mesh import ledger
-from mesh.fault import Fault
+from mesh.fault import Broken, Fault
 
 
 class StopLeader(Fault):
@@ -21,14 +21,18 @@ class StopLeader(Fault):
         self.broke(f"froze {leader.node}, the leader, with SIGSTOP", *ledger.outage(leader, "frozen"))
         version = self.fleet.edit()
         self.timed("an edit made after that is live on the other peers",
-                   lambda: all(peer.probe() == version for peer in others), 2, since=leader.down_since)
+                   lambda: all(peer.probe() == version and self.head(peer)[0] > epoch for peer in others), 2, since=leader.down_since)
         heads = [self.head(peer) for peer in others]
         # An edit at the very moment at which two believe that they lead.
         last = self.fleet.edit()
         leader.go_on()
         self.did(f"made another edit, and resumed {leader.node} with SIGCONT")
-        self.timed("the old leader follows the new one and serves that edit", lambda: leader.probe() == last and self.fleet.leader(leader) in others, 2,
-                   since=leader.up_since)
+        try:
+            self.timed("the old leader follows the new one and serves that edit", lambda: leader.probe() == last and self.fleet.leader(leader) in others, 2,
+                       since=leader.up_since)
+        except Broken as broken:
+            states = [f"{peer.node} serves edit {peer.probe()} of {last}: " + "\n".join(peer.said("leader")[-4:]) for peer in self.fleet.peers]
+            raise Broken("\n".join([str(broken), *states])) from None
         for peer, before in zip(others, heads):
             self.moved_on(f"{peer.node} stays with the new leader's epoch", [peer], before, lambda head: head >= before and head[0] > epoch)
         refused = sum(peer.metric('meshgate_config_rejected_total{reason="stale"') for peer in others)

@@ -89,6 +89,8 @@ class Peer:
         """SIGSTOP."""
         self.down_since, self.up_since = time.monotonic(), None
         self.process.send_signal(signal.SIGSTOP)
+        # The other threads go on until the one that gets the signal has been scheduled.
+        os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
 
     def go_on(self):
         """SIGCONT."""

@@ -249,9 +249,19 @@ impl FileElection {
 
     fn attempt(&mut self, current: Option<Term>) -> anyhow::Result<Option<Term>> {
         let started = Instant::now();
-        let locked = self.file.lock().context("cannot lock the lease")?;
+        // Only a process that has something to write may overtake another.
+        let lease = self.file.lease().context("cannot read the lease")?;
+        if self.tenure.decide(started, lease, self.file.marked_epoch()?.0) != LeaseAction::Leave {
+            self.write(started)?;
+        }
+        Ok(self.tenure.term(started, current))
+    }
+
+    /// Decides again as the only writer, and writes the result.
+    fn write(&mut self, started: Instant) -> anyhow::Result<()> {
+        let locked = self.file.overtake().context("cannot lock the lease")?;
         let lease = locked.lease().context("cannot read the lease")?;
-        let (stored, marked) = locked.marked_epoch()?;
+        let (stored, marked) = self.file.marked_epoch()?;
         match self.tenure.decide(started, lease, stored) {
             LeaseAction::Leave => {}
             LeaseAction::Renew(record) => {
@@ -277,12 +287,12 @@ impl FileElection {
                 self.tenure.open(epoch);
             }
         }
-        Ok(self.tenure.term(started, current))
+        Ok(())
     }
 
     fn release(mut self) {
         self.tenure.end();
-        let released = self.file.lock().and_then(|locked| {
+        let released = self.file.overtake().and_then(|locked| {
             let lease = locked.lease()?;
             self.tenure.rules.release(lease).map_or(Ok(()), |record| locked.put_lease(&record))
         });
@@ -334,6 +344,20 @@ mod tests {
         assert!(started.elapsed() < DIRECTORY_TIMES.lease, "released, not expired");
         second_control.advance(Phase::Draining);
         two.await.unwrap().unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_paused_writer_does_not_stop_the_election() {
+        let folder = tempfile::tempdir().unwrap();
+        let paused = LeaseFile::open(folder.path()).unwrap();
+        let locked = paused.overtake().unwrap();
+        locked.put_epoch(5).unwrap();
+        let (control, drain) = meshgate_runtime::drain::channel();
+        let (sender, mut terms) = watch::channel(None);
+        let election = tokio::spawn(run(candidate(folder.path(), "a", 1, 0), sender, drain));
+        assert_eq!(leads(&mut terms).await.epoch, 6);
+        control.advance(Phase::Draining);
+        election.await.unwrap().unwrap();
     }
 
     #[test]
