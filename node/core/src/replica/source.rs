@@ -54,6 +54,7 @@ pub fn choose_source<'a, N: PartialEq>(
 struct BackoffEntry {
     until: Instant,
     failures: u32,
+    stalls: u32,
 }
 
 /// The backoff state of each failing source.
@@ -69,25 +70,26 @@ impl<N> Default for SourceBackoff<N> {
 impl<N: Ord + Clone> SourceBackoff<N> {
     /// Records that the source is unreachable or its stream failed. `jitter` is random.
     pub fn unreachable(&mut self, node: &N, now: Instant, jitter: u64) {
-        let failures = self.failures(node);
-        let full = BACKOFF_MIN.saturating_mul(1 << failures.min(10)).min(BACKOFF_MAX);
+        let entry = self.entry(node, now);
+        let full = BACKOFF_MIN.saturating_mul(1 << entry.failures.min(10)).min(BACKOFF_MAX);
         // Wait half the backoff, plus a random part of the other half.
         let half = full / 2;
         let random = Duration::from_nanos(jitter % (half.as_nanos() as u64 + 1));
-        self.note(node, BackoffEntry { until: now + half + random, failures: failures.saturating_add(1) });
+        entry.until = now + half + random;
+        entry.failures = entry.failures.saturating_add(1);
     }
 
     /// Records that the source stalled while others claimed to be ahead. The backoff grows until an update from it is
     /// applied, so false claims have less and less effect.
     pub fn useless(&mut self, node: &N, now: Instant) {
-        let failures = self.failures(node);
-        let avoid = INVALID_DATA_BACKOFF.saturating_mul(1 << failures.min(10)).min(STALL_BACKOFF_MAX);
-        self.note(node, BackoffEntry { until: now + avoid, failures: failures.saturating_add(1) });
+        let entry = self.entry(node, now);
+        entry.until = now + INVALID_DATA_BACKOFF.saturating_mul(1 << entry.stalls.min(10)).min(STALL_BACKOFF_MAX);
+        entry.stalls = entry.stalls.saturating_add(1);
     }
 
     /// Avoids a source for a short, fixed time: it sent invalid data, or it is the leader and others claim to be ahead.
     pub fn avoid(&mut self, node: &N, now: Instant) {
-        self.note(node, BackoffEntry { until: now + INVALID_DATA_BACKOFF, failures: 0 });
+        *self.entry(node, now) = BackoffEntry { until: now + INVALID_DATA_BACKOFF, failures: 0, stalls: 0 };
     }
 
     /// Clears the backoff of a source.
@@ -105,15 +107,11 @@ impl<N: Ord + Clone> SourceBackoff<N> {
         self.0.get(node).is_some_and(|trouble| trouble.until > now)
     }
 
-    fn failures(&self, node: &N) -> u32 {
-        self.0.get(node).map_or(0, |trouble| trouble.failures)
-    }
-
-    fn note(&mut self, node: &N, trouble: BackoffEntry) {
+    fn entry(&mut self, node: &N, now: Instant) -> &mut BackoffEntry {
         if self.0.len() >= MAX_REMEMBERED && !self.0.contains_key(node) {
             self.0.pop_first();
         }
-        self.0.insert(node.clone(), trouble);
+        self.0.entry(node.clone()).or_insert(BackoffEntry { until: now, failures: 0, stalls: 0 })
     }
 }
 
@@ -181,6 +179,8 @@ mod tests {
         }
         assert_eq!(wait(&troubles), STALL_BACKOFF_MAX);
         troubles.works(&"a");
+        // Failed connections do not count.
+        (0..3).for_each(|_| troubles.unreachable(&"a", now, 0));
         troubles.useless(&"a", now);
         assert_eq!(wait(&troubles), INVALID_DATA_BACKOFF);
     }

@@ -381,9 +381,9 @@ mod tests {
         assert_eq!(reason(&Signed { metadata: "x".into(), ..good.clone() }, &id, 7), "unreadable");
 
         let elsewhere = RunDir::open(folder.path().join("other")).unwrap();
-        let stranger = NodeIdentity::issue(&elsewhere, "a".into(), InstanceId(1)).unwrap();
+        let untrusted = NodeIdentity::issue(&elsewhere, "a".into(), InstanceId(1)).unwrap();
         assert_eq!(
-            reason(&sign(&stranger, &facts("a"), incarnation(7), Envelope::numbered(1)).unwrap(), &id, 7),
+            reason(&sign(&untrusted, &facts("a"), incarnation(7), Envelope::numbered(1)).unwrap(), &id, 7),
             "signature"
         );
     }

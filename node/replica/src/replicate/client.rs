@@ -109,10 +109,11 @@ impl ClientTask {
     async fn wait_for_change(&self, following: &SharedFollowState) {
         let mut view = self.view.clone();
         view.mark_unchanged();
+        // Asked first, because a backoff that ends in between would otherwise be missed by both.
+        let retry = following.lock().next_retry(Instant::now());
         if self.pick(following).is_some() {
             return;
         }
-        let retry = following.lock().next_retry(Instant::now());
         let timer = async {
             match retry {
                 Some(at) => tokio::time::sleep_until(at.into()).await,
