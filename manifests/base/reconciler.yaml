@@ -19,6 +19,8 @@ spec:
       labels:
         app.kubernetes.io/name: meshgate-reconciler
         app.kubernetes.io/part-of: meshgate
+        # rollback-guard.yaml refuses a pod without this label.
+        meshgate.dev/access-rules: supported
     spec:
       serviceAccountName: meshgate-reconciler
       priorityClassName: meshgate

@@ -41,8 +41,6 @@ gateway:
 # Reconcilers watch the API server and compile the routes. One leads, and the others stand by.
 reconciler:
   replicas: 2
-  # Lets an image of 0.2.0 start, for a rollback (docs/guides/upgrade.md). targetSelectors and trustedHops are refused meanwhile.
-  allowOlderImage: false
   resources:
     requests: {cpu: 100m, memory: 128Mi}
     limits: {memory: 1Gi}

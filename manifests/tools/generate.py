@@ -210,7 +210,7 @@ def values() -> Schema:
     sections = {
         "image": fields(image, "repository", "tag", "architectures"),
         "gateway": fields({"drainLeadSeconds": SECONDS, "drainSeconds": SECONDS, **pod()}, "drainLeadSeconds", "drainSeconds"),
-        "reconciler": fields({"replicas": {"type": "integer", "minimum": 1}, "allowOlderImage": BOOLEAN, **pod()}, "replicas"),
+        "reconciler": fields({"replicas": {"type": "integer", "minimum": 1}, **pod()}, "replicas"),
         "addresses": addresses(),
         "gatewayClass": fields({"create": one_of(True, False, "auto"), "name": NAME, "parameters": parameters}, "create", "name"),
         "ingressClass": fields({"create": BOOLEAN, "name": NAME, "default": BOOLEAN, "parameters": parameters}, "create", "name"),

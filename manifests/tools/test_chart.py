@@ -167,7 +167,7 @@ class Upgrades(unittest.TestCase):
     def test_the_admission_policies_fail_closed_and_survive_a_reinstall(self) -> None:
         objects = chart("--namespace=edge")
         guards = [one for one in objects.values() if one["kind"].startswith("ValidatingAdmissionPolicy")]
-        self.assertEqual([one["metadata"]["annotations"]["helm.sh/resource-policy"] for one in guards], ["keep"] * 4)
+        self.assertEqual([one["metadata"]["annotations"]["helm.sh/resource-policy"] for one in guards], ["keep"] * 6)
         rollback = objects["ValidatingAdmissionPolicy/rollback.meshgate.dev"]["spec"]
         upgrade = objects["ValidatingAdmissionPolicy/upgrade.meshgate.dev"]["spec"]
         self.assertEqual([rollback["failurePolicy"], upgrade["failurePolicy"]], ["Fail", "Fail"])
@@ -177,11 +177,7 @@ class Upgrades(unittest.TestCase):
         reference = objects["ValidatingAdmissionPolicyBinding/upgrade.meshgate.dev"]["spec"]["paramRef"]
         self.assertEqual(reference["namespace"], "edge")
         self.assertEqual(reference["selector"], objects[RECONCILER]["spec"]["selector"])
-
-    def test_an_older_reconciler_starts_only_if_that_is_allowed(self) -> None:
-        for values, is_guarded in [([], True), (["--set=reconciler.allowOlderImage=true"], False)]:
-            container = chart(*values)[RECONCILER]["spec"]["template"]["spec"]["containers"][0]
-            self.assertEqual("--min-version=0.3.0" in container["args"], is_guarded, values)
+        self.assertNotIn("namespace", objects["ValidatingAdmissionPolicyBinding/older-reconciler.meshgate.dev"]["spec"]["paramRef"])
 
 
 class Values(unittest.TestCase):

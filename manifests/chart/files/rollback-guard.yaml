@@ -86,5 +86,42 @@ spec:
     selector:
       matchLabels:
         app.kubernetes.io/name: meshgate-reconciler
-    # Without a reconciler, there is no leader to ignore the fields.
+    # The next policy keeps an older reconciler from starting later.
+    parameterNotFoundAction: Allow
+---
+# Fields that are stored while no reconciler runs are not recorded in the epoch. So this refuses new pods of an older
+# reconciler for as long as the CRDs have those fields. The bug above does not affect a CRD as the parameter.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: older-reconciler.meshgate.dev
+spec:
+  failurePolicy: Fail
+  paramKind: {apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition}
+  matchConstraints:
+    objectSelector:
+      matchExpressions:
+      - {key: app.kubernetes.io/name, operator: In, values: [meshgate-reconciler]}
+      - {key: meshgate.dev/access-rules, operator: DoesNotExist}
+    resourceRules:
+    - apiGroups: [""]
+      apiVersions: [v1]
+      operations: [CREATE]
+      resources: [pods]
+  validations:
+  - expression: "!('trustedHops' in params.spec.versions[0].schema.openAPIV3Schema.properties.spec.properties)"
+    message: >-
+      this reconciler lacks the label meshgate.dev/access-rules, so it is taken for 0.2.0 or earlier, which would ignore
+      restrictions. Finish the upgrade, or follow "From and to 0.2.0" in docs/guides/upgrade.md
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: older-reconciler.meshgate.dev
+spec:
+  policyName: older-reconciler.meshgate.dev
+  validationActions: [Deny]
+  paramRef:
+    # Every release has this CRD, so every rollback replaces it.
+    name: gatewayparameters.meshgate.dev
     parameterNotFoundAction: Allow

@@ -12,12 +12,14 @@ spec:
       app.kubernetes.io/name: meshgate-reconciler
   strategy:
     rollingUpdate:
-      maxUnavailable: 1
+      {{- /* A single pod stays until its successor is ready, because an older one could not be created again. */}}
+      maxUnavailable: {{ if gt (int .Values.reconciler.replicas) 1 }}1{{ else }}0{{ end }}
       maxSurge: 1
   template:
     metadata:
-      {{- $unenrolled := ternary (dict "meshgate.dev/mesh" "off") dict .Values.ambient.enabled }}
-      {{- include "meshgate.podMetadata" (dict "name" "meshgate-reconciler" "values" .Values.reconciler "labels" $unenrolled) | nindent 6 }}
+      {{- $labels := ternary (dict "meshgate.dev/mesh" "off") dict .Values.ambient.enabled }}
+      {{- $_ := set $labels "meshgate.dev/access-rules" "supported" }}
+      {{- include "meshgate.podMetadata" (dict "name" "meshgate-reconciler" "values" .Values.reconciler "labels" $labels) | nindent 6 }}
     spec:
       serviceAccountName: meshgate-reconciler
       terminationGracePeriodSeconds: 20
@@ -33,8 +35,7 @@ spec:
       containers:
       - name: meshgate
         {{- include "meshgate.image" . | nindent 8 }}
-        {{- /* rollback-guard.yaml relies on --min-version. */}}
-        args: [run, --config=/etc/meshgate/config/reconciler.yaml{{ if not .Values.reconciler.allowOlderImage }}, --min-version=0.3.0{{ end }}]
+        args: [run, --config=/etc/meshgate/config/reconciler.yaml, --min-version=0.3.0]
         env:
         {{- if .Values.ambient.enabled }}
         - {name: MESHGATE_ENROLLMENT, value: "true"}

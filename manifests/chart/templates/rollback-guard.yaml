@@ -4,8 +4,8 @@
 {{- $_ := set $object.metadata "labels" (dict "app.kubernetes.io/part-of" "meshgate") }}
 {{- /* They stay as long as the CRDs that they guard, which an install of an older chart would replace. */}}
 {{- $_ = set $object.metadata "annotations" (dict "helm.sh/resource-policy" "keep") }}
-{{- with $object.spec.paramRef }}
-{{- $_ := set . "namespace" $.Release.Namespace }}
+{{- if dig "spec" "paramRef" "namespace" "" $object }}
+{{- $_ = set $object.spec.paramRef "namespace" $.Release.Namespace }}
 {{- end }}
 ---
 {{ toYaml $object }}

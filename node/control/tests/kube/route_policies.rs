@@ -275,7 +275,7 @@ async fn a_selector_is_refused_while_an_older_reconciler_exists() {
     let server = Server::separate("upgrade-guard");
     let objects = guarded_namespace(&server).await;
     for (name, args) in [("old", json!(["run"])), ("new", json!(["run", "--min-version=0.3.0"]))] {
-        let labels = json!({"app.kubernetes.io/name": "meshgate-reconciler"});
+        let labels = json!({"app.kubernetes.io/name": "meshgate-reconciler", "meshgate.dev/access-rules": "supported"});
         let spec = json!({"containers": [{"name": "meshgate", "image": "meshgate", "args": args}]});
         objects.create("pods", name, json!({"metadata": {"labels": labels}, "spec": spec})).await;
     }
