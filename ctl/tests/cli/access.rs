@@ -130,12 +130,29 @@ fn another_service_of_the_same_pods_is_an_open_way() {
     let service = BASE.split("---").skip(2).take(2).collect::<Vec<_>>().join("---");
     for (service, expected) in [
         (service.clone(), &["MG0375", "MG0376"][..]),
+        (service.replace("targetRef:", "conditions: {ready: false}, targetRef:"), &["MG0375", "MG0376", "MG0032"]),
         (service.replace("10.1.0.1", "10.1.0.2"), &[]),
         (service.replace(", targetRef: {kind: Pod, name: pod-1}", ""), &[]),
     ] {
         let objects = format!("{}\n---{service}", public_route("b.test", "")).replace("cart", "canary");
         let report = run("analyze", ANN, &objects).stdout;
         assert_eq!(codes(&report), expected, "{report}");
+    }
+}
+
+#[test]
+fn an_open_way_is_reported_if_its_pods_have_too_many_services_to_compare() {
+    let protected = BASE.split("---").skip(2).collect::<Vec<_>>().join("---");
+    let copy = |n| {
+        ["cart", "admin", "staff", "a.test"]
+            .iter()
+            .fold(protected.clone(), |all, it| all.replace(it, &format!("{it}{n}")))
+    };
+    let open = public_route("b.test", REMOVES_USER).replace("filters:", "matches: [{path: {value: /shop}}], filters:");
+    for (copies, is_reported) in [(31, false), (32, true)] {
+        let objects = String::from_iter((0..copies).map(|n| format!("\n---{}", copy(n))));
+        let report = run("analyze", ANN, &format!("{open}{objects}")).stdout;
+        assert_eq!(report.contains("compared with only 32"), is_reported, "{report}");
     }
 }
 

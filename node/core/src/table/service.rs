@@ -134,6 +134,11 @@ impl Services {
         self.listed(service, port).into_iter().map(|(address, pod)| (address, pod.node.clone())).collect()
     }
 
+    /// The addresses of the pods that a port lists, ready or not.
+    pub(super) fn pod_addresses(&self, service: &Key, port: u16) -> impl Iterator<Item = SocketAddr> {
+        self.listed(service, port).into_iter().filter(|(_, it)| it.pod.is_some()).map(|(address, _)| address)
+    }
+
     fn listed(&self, service: &Key, port: u16) -> Vec<(SocketAddr, &SliceEndpoint)> {
         let listed = self.entries.get(service).and_then(|entry| {
             let declared = self.declared(entry.service.as_deref()?).iter().find(|declared| declared.port == port)?;

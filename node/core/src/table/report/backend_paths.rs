@@ -90,11 +90,9 @@ impl Table {
         if other == service {
             return Some(port);
         }
-        let endpoints = &self.service(other, port)?.endpoints;
-        let is_shared = |own: &u16| {
-            let own = self.service(service, *own).into_iter().flat_map(|own| &own.endpoints);
-            own.into_iter().any(|ours| endpoints.iter().any(|theirs| theirs.address == ours.address))
-        };
+        let theirs = BTreeSet::from_iter(self.services.addresses(other, port).into_iter().map(|(address, _)| address));
+        let is_shared =
+            |own: &u16| self.services.addresses(service, *own).iter().any(|(ours, _)| theirs.contains(ours));
         self.services.port_numbers(service).find(is_shared)
     }
 
@@ -123,6 +121,12 @@ impl Table {
         }
     }
 
+    /// The actions that a match's listener applies before routing.
+    pub(super) fn listener_actions(&self, placement: &Placement<'_>) -> impl Iterator<Item = &Action> {
+        let bound = self.route_policies.listener(placement.gateway, &placement.listener.listener.name);
+        bound.into_iter().flat_map(|bound| &bound.filters).map(|it| &it.rule.action)
+    }
+
     /// What limits the clients of a match.
     fn restrictions_at(&self, placement: &Placement<'_>) -> Vec<String> {
         let action = placement.action();
@@ -148,8 +152,7 @@ impl Table {
                 all.push(format!("{} ({})", own.join("; "), source.applied.key));
             }
         }
-        let bound = self.route_policies.listener(placement.gateway, &listener.name);
-        let before_routing = bound.into_iter().flat_map(|bound| &bound.filters).flat_map(|it| &it.rule.action.filters);
+        let before_routing = self.listener_actions(placement).flat_map(|action| &action.filters);
         all.extend(before_routing.chain(action.own_filters()).filter_map(describe));
         all.dedup();
         all

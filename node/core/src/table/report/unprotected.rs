@@ -84,17 +84,34 @@ impl Table {
         }
         // Several Services can select the same pods.
         let mut guarded: BTreeMap<PodPort<'_>, Vec<Port<'_>>> = BTreeMap::new();
-        for (port, _) in by_port.iter().filter(|(_, it)| !it.protected.is_empty() || !it.identities.is_empty()) {
+        let mut restricted =
+            Vec::from_iter(by_port.iter().filter(|(_, it)| !it.protected.is_empty() || !it.identities.is_empty()));
+        // Those with identity headers come first, because they matter to restricted rules too.
+        restricted.sort_by_key(|(_, it)| it.identities.is_empty());
+        for (port, _) in restricted {
             self.pod_ports(*port).for_each(|pod| guarded.entry(pod).or_default().push(*port));
         }
         for (port, approaches) in &by_port {
-            let sharing = self.pod_ports(*port).filter_map(|pod| guarded.get(&pod));
-            let others =
-                BTreeSet::from_iter(sharing.flat_map(|all| all.iter().take(MAX_SHARING)).filter(|it| *it != port));
+            let sharing = Vec::from_iter(self.pod_ports(*port).filter_map(|pod| guarded.get(&pod)));
+            let others = BTreeSet::from_iter(
+                sharing.iter().flat_map(|all| all.iter().take(MAX_SHARING)).filter(|it| *it != port),
+            );
             let compared = || [port].into_iter().chain(others.iter().copied()).map(|it| (it.0, &by_port[it]));
+            let left_out = || sharing.iter().filter_map(|all| all.get(MAX_SHARING)).map(|it| &by_port[it]);
+            let incomplete = || {
+                format!(
+                    "this rule was compared with only {MAX_SHARING} of the protected Services that share the pods of {}",
+                    port.0
+                )
+            };
             for open in &approaches.at_edge {
                 found.extend(compared().find_map(|(service, theirs)| self.unprotected_path(service, open, theirs)));
                 found.extend(compared().find_map(|(service, theirs)| self.forgeable_header(service, open, theirs)));
+                if left_out().next().is_some() && self.is_open(open) {
+                    found.extend(open.bypass(BypassKind::Path, incomplete()));
+                } else if left_out().any(|it| !it.identities.is_empty()) {
+                    found.extend(open.bypass(BypassKind::IdentityHeader, incomplete()));
+                }
             }
         }
         let mut seen = BTreeSet::new();
@@ -104,8 +121,14 @@ impl Table {
 
     /// An endpoint that is no pod may be a proxy, which serves unrelated applications.
     fn pod_ports<'t>(&'t self, (service, port): Port<'t>) -> impl Iterator<Item = PodPort<'t>> {
-        let endpoints = self.service(service, port).into_iter().flat_map(|port| &port.endpoints);
-        endpoints.filter(|it| it.pod.is_some()).map(|it| PodPort { namespace: &service.namespace, address: it.address })
+        self.services.pod_addresses(service, port).map(|address| PodPort { namespace: &service.namespace, address })
+    }
+
+    /// Whether a client without credentials gets through a match.
+    fn is_open(&self, placement: &Placement<'_>) -> bool {
+        !self.is_restricted_by_listener(placement)
+            && placement.admits_anyone(placement.backend_path().as_deref().unwrap_or("/"))
+            && self.lets_enter(placement, None, &placement.shortest_path())
     }
 
     fn unprotected_path(&self, service: &Key, open: &Placement<'_>, approaches: &Approaches<'_, '_>) -> Option<Bypass> {
@@ -136,25 +159,14 @@ impl Table {
                 "{} protects {path} of {service}, but this rule leads there without a restriction, on the host {}",
                 protected.candidate.rule.route, open.host
             ),
-            None if approaches.protected.len() > MAX_COMPARED
-                && open.admits_anyone(own.as_deref().unwrap_or("/"))
-                && self.lets_enter(open, None, &open.shortest_path()) =>
-            {
-                format!(
-                    "this rule leads to {service} without a restriction, and was compared with only {MAX_COMPARED} of its {} \
+            None if approaches.protected.len() > MAX_COMPARED && self.is_open(open) => format!(
+                "this rule leads to {service} without a restriction, and was compared with only {MAX_COMPARED} of its {} \
                  protected paths",
-                    approaches.protected.len()
-                )
-            }
+                approaches.protected.len()
+            ),
             None => return None,
         };
         open.bypass(BypassKind::Path, message)
-    }
-
-    /// The actions that a match's listener applies before routing.
-    fn listener_actions(&self, placement: &Placement<'_>) -> impl Iterator<Item = &Action> {
-        let bound = self.route_policies.listener(placement.gateway, &placement.listener.listener.name);
-        bound.into_iter().flat_map(|bound| &bound.filters).map(|it| &it.rule.action)
     }
 
     /// Whether a match's listener keeps out a client from anywhere that has no credentials.
