@@ -1,6 +1,6 @@
 //! The members with their current heads. In a large mesh, gossip has only those of this peer's neighbors.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,7 +30,7 @@ const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
 pub(super) enum Ask {
     /// In a large mesh, those that do not follow the leader.
     Others,
-    /// A member has an empty root unless it responds, or is too old to be asked.
+    /// A live member has an empty root unless it responds, or is too old to be asked.
     All,
 }
 
@@ -76,13 +76,14 @@ pub(super) async fn current_members(context: &Arc<AdminContext>, ask: Ask) -> Ar
     asked.sort_by_key(|member| listed_head(member).is_some());
     let responses = fan_out.ask_each::<Head>(asked.iter().map(|it| it.node.clone()).collect(), OWN_HEAD, Bytes::new());
     let responses: HashMap<_, _> = responses.take_until(tokio::time::sleep(MEMBERS_TIMEOUT)).collect().await;
+    let alive = HashSet::<&NodeName>::from_iter(members.alive().map(|member| &member.facts.node));
     Arc::new(members.updated(|member| {
         let response = responses.get(&member.node);
         if let Some(head) = response.and_then(|it| it.as_ref().ok()).or_else(|| listed_head(member)) {
             member.head = SnapshotId { epoch: head.epoch, rev: head.rev };
             member.roots.clone_from(&head.root);
         }
-        if ask == Ask::All && !matches!(response, Some(Ok(_) | Err(NodeError::Older))) {
+        if ask == Ask::All && alive.contains(&member.node) && !matches!(response, Some(Ok(_) | Err(NodeError::Older))) {
             member.roots.clear();
         }
     }))
