@@ -229,6 +229,14 @@ impl Rule {
         self.load_meta(MetaKeys::Iif).equals(&LO.to_ne_bytes())
     }
 
+    /// `fib saddr type != local`.
+    pub(crate) fn source_not_local(self) -> Self {
+        const ADDRESS_TYPE: u32 = 3;
+        const OF_SOURCE: u32 = 1;
+        let loaded = self.push(c"fib", &[Number(1, FIRST), Number(2, ADDRESS_TYPE), Number(3, OF_SOURCE)]);
+        loaded.differs(&u32::from(libc::RTN_LOCAL).to_ne_bytes())
+    }
+
     /// `oif lo`.
     pub fn leaves_by_loopback(self) -> Self {
         self.load_meta(MetaKeys::Oif).equals(&LO.to_ne_bytes())

@@ -45,9 +45,8 @@ pub(super) struct Connections {
 
 /// `outbound` has the connections that an earlier call found to be the pod's own, and is brought up to date.
 pub(super) fn list(outbound: &mut Outbound) -> Connections {
-    // A kernel without IPv6 has only the first file.
-    let read = |name| fs::read_to_string(format!("/proc/thread-self/net/{name}")).unwrap_or_default();
-    let entries = Vec::from_iter(["tcp", "tcp6"].map(read).iter().flat_map(|table| table.lines()).filter_map(parse));
+    let entries =
+        Vec::from_iter(["tcp", "tcp6"].map(socket_table).iter().flat_map(|table| table.lines()).filter_map(parse));
     let in_state = |state| entries.iter().filter(move |it| it.state == state);
     let listening = BTreeSet::from_iter(in_state(State::Listening).map(|it| it.local_port));
     let is_served = |entry: &Entry| listening.contains(&entry.local_port);
@@ -64,6 +63,11 @@ pub(super) fn list(outbound: &mut Outbound) -> Connections {
     let all = remote_ends(in_state(State::Connecting).chain(in_state(State::Connected)));
     let has_sockets = entries.iter().any(|it| it.local_port != PORT);
     Connections { all, dialled: remote_ends(dialled), accepted, has_sockets }
+}
+
+/// A file of `/proc/net` in this thread's namespace. It is empty if it is missing, as those for IPv6 can be.
+pub(super) fn socket_table(name: &str) -> String {
+    fs::read_to_string(format!("/proc/thread-self/net/{name}")).unwrap_or_default()
 }
 
 fn ends(entry: &Entry) -> Ends {

@@ -1,17 +1,13 @@
 //! Tells whether a pod has sent datagrams that its peer has not read yet.
 
-use std::fs;
-
-use super::connections::address;
+use super::connections::{address, socket_table};
 use super::sockets::LISTENERS;
 
 /// The bytes that wait for the peer. `None` if the pod's traffic is not captured.
 pub(crate) fn unread_bytes() -> Option<u64> {
-    // A kernel without IPv6 has no `udp6`.
-    let read = |name| fs::read_to_string(format!("/proc/thread-self/net/{name}")).unwrap_or_default();
-    let sockets = ["udp", "udp6"].map(read).concat();
+    let sockets = ["udp", "udp6"].map(socket_table).concat();
     let in_listeners = sockets.lines().filter_map(queued_in_listener).reduce(u64::saturating_add)?;
-    Some(read("netlink").lines().filter_map(queued_by_netfilter).fold(in_listeners, u64::saturating_add))
+    Some(socket_table("netlink").lines().filter_map(queued_by_netfilter).fold(in_listeners, u64::saturating_add))
 }
 
 /// The bytes in the receive queue, if the line describes a listener.

@@ -299,7 +299,23 @@ fn the_node_refuses_to_forward_to_a_probe_port() {
         assert_refused(client.connect(from, (at.pod, 8081)));
         client.connect(from, (at.pod, 9090)).unwrap();
         node.connect(at.node, (at.pod, 8081)).unwrap();
+
+        // This stands in for IPVS, which also sends a client's packets through the hook `output` in place of `forward`.
+        let family = if at.pod.is_ipv4() { "ip" } else { "ip6" };
+        node.shell(&format!(
+            "nft 'add table {family} ipvs; add chain {family} ipvs in {{ type filter hook prerouting priority 0; }}
+                  add rule {family} ipvs in iif client tcp dport 8081 dup to {} drop
+                  add chain {family} ipvs out {{ type filter hook postrouting priority 0; }}
+                  add rule {family} ipvs out tcp dport 8081 counter'",
+            at.pod
+        ));
+        assert!(client.connect(from, (at.pod, 8081)).is_err());
+        let has_left = || !node.shell(&format!("nft list chain {family} ipvs out")).contains("packets 0 ");
+        assert!(!has_left());
         node.run(|| guard_probe_ports(&[])).unwrap();
+        let _ = client.connect(from, (at.pod, 8081));
+        assert!(has_left());
+        node.shell(&format!("nft delete table {family} ipvs"));
         assert_eq!(node.shell("nft list tables"), "table inet wire\n");
     });
 }
