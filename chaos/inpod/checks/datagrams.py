@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from inpod import client, server
 from inpod.check import Call, Held, Run, check, direct, machine
-from inpod.checks.handshakes import ENROLLED
+from inpod.checks.handshakes import ENROLLED, pod_without_queue
 from inpod.checks.interfaces import FORWARDED, NAT, guest_of
 from inpod.checks.shares import few_files, replicas
 from inpod.netns import Netns
@@ -85,14 +85,20 @@ def udp(calls: list[Call]) -> list[Call]:
     return [call for call in calls if call.target.protocol == "udp"]
 
 
+def new_job(run: Run, key: str = "vault/job", node: int = 0) -> Pod:
+    """A pod that can be removed. It is enrolled when this returns."""
+    pod = run.cluster.add_pod(key, run.cluster.nodes[node])
+    run.cluster.apply()
+    run.becomes("the new pod", direct(pod, run.pods["vault/far"]), "encrypted")
+    return pod
+
+
 @check()
 def udp_bursts(run: Run) -> None:
     """A new socket's burst arrives in order, also if its pod is removed at once."""
     cluster = run.cluster
-    source = cluster.add_pod("vault/job", cluster.nodes[0])
+    source = new_job(run)
     far = run.pods["vault/far"]
-    cluster.apply()
-    run.becomes("the new pod", direct(source, far), "encrypted")
     for key, family in itertools.product(("vault/near", "vault/far"), FAMILIES):
         with pair(run, source.netns, run.pods[key], family) as (ours, theirs):
             must_arrive(run, f"a burst to {key} over IPv{family}", send_burst(ours, 300), theirs)
@@ -120,9 +126,7 @@ def udp_bursts(run: Run) -> None:
 def udp_stalled_removal(run: Run) -> None:
     """A removed pod's last datagrams arrive although its peer was stalled, unless a policy denies them."""
     cluster, far = run.cluster, run.pods["vault/far"]
-    source = cluster.add_pod("vault/job", cluster.nodes[0])
-    cluster.apply()
-    run.becomes("the new pod", direct(source, far), "encrypted")
+    source = new_job(run)
     with contextlib.ExitStack() as stack:
         opened, new, denied = (stack.enter_context(pair(run, source.netns, far, 4)) for _ in range(3))
         echo(*opened)
@@ -145,9 +149,7 @@ def udp_stalled_removal(run: Run) -> None:
 def udp_stalled_teardown(run: Run) -> None:
     """The CNI plugin keeps a pod's interface until its stalled peer has sent on its first datagrams, wherever they go."""
     cluster = run.cluster
-    source = cluster.add_pod("vault/job", cluster.nodes[0])
-    cluster.apply()
-    run.becomes("the new pod", direct(source, run.pods["vault/far"]), "encrypted")
+    source = new_job(run)
     with contextlib.ExitStack() as stack:
         places = [*itertools.product(("legacy/far", "vault/near", "vault/far"), FAMILIES)]
         pairs = [stack.enter_context(pair(run, source.netns, run.pods[key], family)) for key, family in places]
@@ -173,9 +175,7 @@ def udp_stalled_teardown(run: Run) -> None:
 def udp_teardown_without_leader(run: Run) -> None:
     """A pod's last datagrams reach a machine although its peer first waits to hear whether that is a pod."""
     cluster = run.cluster
-    source = cluster.add_pod("open/job", cluster.nodes[0])
-    cluster.apply()
-    run.becomes("the new pod", direct(source, run.pods["vault/far"]), "encrypted")
+    source = new_job(run, "open/job")
     with machine(run, 231) as host, pair(run, source.netns, host, 4) as (ours, theirs), cluster.reconciler.stopped():
         sent = send_burst(ours, 10)
         run.equal("the plugin's error", source.run_plugin("DEL"), "")
@@ -187,9 +187,7 @@ def udp_teardown_without_leader(run: Run) -> None:
 def udp_reused_address(run: Run) -> None:
     """A removed pod's last datagrams keep its own identity, whether another pod gets its address or its name."""
     cluster, far = run.cluster, run.pods["vault/far"]
-    allowed, denied = (cluster.add_pod(f"vault/{name}", cluster.nodes[0]) for name in ("db-0", "job"))
-    cluster.apply()
-    run.becomes("the new pods", [*direct(allowed, far), *direct(denied, far)], "encrypted")
+    allowed, denied = new_job(run, "vault/db-0"), new_job(run)
     with pair(run, allowed.netns, far, 4) as of_allowed, pair(run, denied.netns, far, 4) as of_denied:
         rule = {"from": [{"podSelector": {"matchLabels": allowed.labels}}]}
         cluster.policies = [network_policy("vault/test", {"podSelector": {"matchLabels": far.labels}, "ingress": [rule]})]
@@ -206,6 +204,40 @@ def udp_reused_address(run: Run) -> None:
         must_arrive(run, "the allowed pod's burst", sent, of_allowed[1])
         of_denied[1].settimeout(1)
         run.equal("datagrams of the other pod", read(of_denied[1], 1), [])
+
+
+@check()
+def udp_half_reused_address(run: Run) -> None:
+    """A removed pod keeps its identity at one address, if another pod has taken only the other."""
+    cluster, source = run.cluster, new_job(run)
+    with pair(run, source.netns, run.pods["vault/far"], 6) as (ours, theirs):
+        with source.node.peer.stopped():
+            sent = send_burst(ours, 10)
+            cluster.delete_pod(source)
+            cluster.add_pod("vault/successor", source.node, (source.address(4), "fd00:244:1::ffe"))
+            cluster.publish()
+            time.sleep(1.5)
+        run.broke("stalled the peer while the pod was removed, and another got its IPv4 address")
+        must_arrive(run, "the burst over IPv6", sent, theirs)
+
+
+@check()
+def udp_removal_without_queue(run: Run) -> None:
+    """A removed pod's last datagrams also reach a server whose flows have sockets."""
+    with pod_without_queue(run) as pod, contextlib.ExitStack() as stack:
+        sources = [new_job(run, f"vault/job-{node}", node) for node in (1, 0)]
+        for source in sources:
+            run.becomes("the server", udp(direct(source, pod)), "encrypted")
+            opened, new = (stack.enter_context(pair(run, source.netns, pod, 4)) for _ in range(2))
+            echo(*opened)
+            with source.node.peer.stopped():
+                sent = [send_burst(ours, 100) for ours, _ in (opened, new)]
+                run.cluster.delete_pod(source)
+                run.cluster.publish()
+                time.sleep(1.5)
+            run.broke(f"stalled the peer of {source} while that pod was removed")
+            must_arrive(run, "the burst of an open flow", sent[0], opened[1])
+            must_arrive(run, "the burst of a new flow", sent[1], new[1])
 
 
 @check()
@@ -229,16 +261,44 @@ def udp_ports(run: Run) -> None:
         run.equal("a closed port and a Service without endpoints", errors, {"ConnectionRefusedError"})
 
 
-def first_datagram(run: Run, source: Pod, pod: Pod, family: int) -> list[object]:
-    """The length, TTL and TOS with which a large one arrives, and whether it has kept its port."""
+def send_with_fields(sender: socket.socket, reader: socket.socket, family: int, size: int) -> list[int]:
+    """Sends a datagram with a TTL and TOS of 40. Returns the length, TTL and TOS with which it arrives, and its source port."""
     level, setting, reporting = IP_OPTIONS[family]
+    for sets, reports in zip(setting, reporting, strict=True):
+        sender.setsockopt(level, sets, 40)
+        reader.setsockopt(level, reports, 1)
+    sender.send(bytes(size))
+    datagram, control, _, source = reader.recvmsg(65536, 256)
+    return [len(datagram), *(int.from_bytes(data, sys.byteorder) for *_, data in control), source[1]]
+
+
+def first_datagram(run: Run, source: Pod, pod: Pod, family: int) -> list[int]:
+    """The length, TTL and TOS with which a large one arrives, and whether it has kept its port."""
     with pair(run, source.netns, pod, family) as (ours, theirs):
-        for sets, reports in zip(setting, reporting, strict=True):
-            ours.setsockopt(level, sets, 40)
-            theirs.setsockopt(level, reports, 1)
-        ours.send(bytes(9000))
-        datagram, control, _, sender = theirs.recvmsg(65536, 256)
-        return [len(datagram), *(int.from_bytes(data, sys.byteorder) for *_, data in control), sender[1] == ours.getsockname()[1]]
+        *fields, port = send_with_fields(ours, theirs, family, 9000)
+        return [*fields, port == ours.getsockname()[1]]
+
+
+def closed_client_error(ours: socket.socket, theirs: socket.socket) -> str:
+    ours.close()
+    theirs.send(b"x")
+    try:
+        return repr(theirs.recv(100))
+    except OSError as error:
+        return type(error).__name__
+
+
+@check()
+def udp_ip_fields(run: Run) -> None:
+    """TTL and TOS are carried both ways, and a server learns that its client's port is closed."""
+    source = run.pods["vault/client"]
+    for (key, ttl), family in itertools.product((("vault/near", 40), ("vault/far", 39)), FAMILIES):
+        with pair(run, source.netns, run.pods[key], family) as (ours, theirs):
+            theirs.connect((source.address(family), ours.getsockname()[1]))
+            for size in (100, 9000):
+                arrived = [send_with_fields(*ends, family, size)[:-1] for ends in ((ours, theirs), (theirs, ours))]
+                run.equal(f"{key}, IPv{family}: length, TTL and TOS of a request and its reply", arrived, [[size, ttl, 40]] * 2)
+            run.equal("a reply to a closed port", closed_client_error(ours, theirs), "ConnectionRefusedError")
 
 
 @check()

@@ -7,6 +7,7 @@ import socket
 import struct
 import threading
 import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 from inpod import client, objects, server
@@ -389,16 +390,22 @@ def own_firewall(run: Run) -> None:
         run.equal(f"errors by mark, to {key}", results, {0: errno.ECONNREFUSED, 7: 0})
 
 
-@check()
-def without_queue(run: Run) -> None:
-    """A pod whose SYNs cannot be held is still carried."""
+@contextlib.contextmanager
+def pod_without_queue(run: Run) -> Iterator[Pod]:
     pod = run.cluster.add_pod("vault/unheld", run.cluster.nodes[0])
-    far = run.pods["vault/far"]
     with pod.netns.open(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_NETFILTER) as log:
         for group in NFLOG_GROUPS:
             bind = struct.pack("!2xH", group) + struct.pack("=HHB3x", 5, 1, 1)
             log.send(struct.pack("=IHH8x", 16 + len(bind), NFULNL_MSG_CONFIG, 1) + bind)
         run.did("took all NFLOG groups that the helper could use in a new pod")
+        yield pod
+
+
+@check()
+def without_queue(run: Run) -> None:
+    """A pod whose SYNs cannot be held is still carried."""
+    far = run.pods["vault/far"]
+    with pod_without_queue(run) as pod:
         run.cluster.apply()
         run.becomes("to a strict pod", direct(pod, far), "encrypted")
         run.expect("to a pod outside the mesh", direct(pod, run.pods["legacy/far"]), "plain")

@@ -9,6 +9,7 @@ pub mod coop;
 pub mod drain;
 pub mod future;
 pub mod handover;
+pub mod ip_fields;
 pub mod limits;
 pub mod memory;
 pub mod shares;

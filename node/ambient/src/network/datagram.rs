@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use etherparse::checksum::Sum16BitWords;
 use etherparse::{IpNumber, UdpHeader};
+use meshgate_runtime::ip_fields::IpFields;
 use socket2::{MsgHdr, SockAddr, Socket};
 
 /// The two ends of a UDP flow, as seen in a pod.
@@ -17,22 +18,6 @@ pub struct FlowEnds {
     pub remote: SocketAddr,
 }
 
-/// The fields of an IP header that its sender chooses.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct IpFields {
-    /// The time to live, or hop limit.
-    pub ttl: u8,
-    /// The type of service, or traffic class.
-    pub tos: u8,
-}
-
-impl Default for IpFields {
-    fn default() -> Self {
-        IpFields { ttl: 64, tos: 0 }
-    }
-}
-
 impl FlowEnds {
     /// Pairs two addresses of one family.
     pub fn new(local: SocketAddr, remote: SocketAddr) -> FlowEnds {
@@ -43,8 +28,8 @@ impl FlowEnds {
     ///
     /// # Errors
     /// The payload is too long, or the kernel has dropped it.
-    pub fn send_in(&self, socket: &Socket, payload: &[u8]) -> io::Result<()> {
-        send(socket, self.remote, self.local, IpFields::default(), payload)
+    pub fn send_in(&self, socket: &Socket, ip: IpFields, payload: &[u8]) -> io::Result<()> {
+        send(socket, self.remote, self.local, ip, payload)
     }
 }
 

@@ -26,7 +26,7 @@ mod unread;
 use std::io;
 use std::net::IpAddr;
 
-pub use datagram::{FlowEnds, IpFields};
+pub use datagram::FlowEnds;
 pub(crate) use interface::addresses_of;
 pub(crate) use outbound::Outbound;
 pub use packet::{Direction, HeldPacket};

@@ -7,8 +7,9 @@ use etherparse::{
     Icmpv4Type, Icmpv6Type, IpHeaders, LaxPacketHeaders, NetHeaders, PacketBuilder, PacketBuilderStep, PacketHeaders,
     TcpHeader, TransportHeader, icmpv4, icmpv6,
 };
+use meshgate_runtime::ip_fields::IpFields;
 
-use super::datagram::{FlowEnds, IpFields};
+use super::datagram::FlowEnds;
 use super::steering::Steering;
 
 const TIME_TO_LIVE: u8 = 64;
@@ -88,8 +89,8 @@ impl HeldPacket {
     /// What its sender chose in the IP header.
     pub fn ip_fields(&self) -> IpFields {
         match &self.ip {
-            IpHeaders::Ipv4(ip, _) => IpFields { ttl: ip.time_to_live, tos: (ip.dscp.value() << 2) | ip.ecn.value() },
-            IpHeaders::Ipv6(ip, _) => IpFields { ttl: ip.hop_limit, tos: ip.traffic_class },
+            IpHeaders::Ipv4(ip, _) => IpFields::new(ip.time_to_live, (ip.dscp.value() << 2) | ip.ecn.value()),
+            IpHeaders::Ipv6(ip, _) => IpFields::new(ip.hop_limit, ip.traffic_class),
         }
     }
 

@@ -10,6 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd};
 
+use meshgate_runtime::ip_fields::IpFields;
 use netlink_bindings::builtin::Nlmsghdr;
 use netlink_bindings::consts::NLM_F_ACK;
 use netlink_bindings::nftables::Nfgenmsg;
@@ -19,7 +20,7 @@ use rustix::net::sockopt::set_socket_recv_buffer_size_force;
 use rustix::net::{RecvFlags, recv};
 use socket2::{Domain, Protocol, Socket, Type};
 
-use super::datagram::{self, FlowEnds, IpFields};
+use super::datagram::{self, FlowEnds};
 use super::marks::{CAPTURED, INBOUND, PASS, RELEASE};
 use super::packet::{Direction, HeldPacket, encode_empty, encode_port_unreachable, parse_port_unreachable};
 use super::sockets::{LISTENERS, open_raw, open_raw_udp};
@@ -206,19 +207,19 @@ impl PacketQueue {
 /// UDP. Any of these packets may be lost. The rules drop a verdict once it has had its effect, so its error says nothing.
 impl PacketQueue {
     /// Sends a reply to a client in the pod.
-    pub fn send_reply(&self, ends: FlowEnds, payload: &[u8]) {
-        let _ = self.socket(CAPTURED, ends.local.ip(), true).and_then(|socket| ends.send_in(socket, payload));
+    pub fn send_reply(&self, ends: FlowEnds, ip: IpFields, payload: &[u8]) {
+        let _ = self.socket(CAPTURED, ends.local.ip(), true).and_then(|socket| ends.send_in(socket, ip, payload));
     }
 
     /// Sends a client's datagram to a server in the pod. The replies arrive on the pod's listener.
-    pub fn send_inbound(&self, ends: FlowEnds, payload: &[u8]) {
-        let _ = self.socket(INBOUND, ends.local.ip(), true).and_then(|socket| ends.send_in(socket, payload));
+    pub fn send_inbound(&self, ends: FlowEnds, ip: IpFields, payload: &[u8]) {
+        let _ = self.socket(INBOUND, ends.local.ip(), true).and_then(|socket| ends.send_in(socket, ip, payload));
     }
 
     /// Tells the rules that this process still reads the listeners.
     pub fn send_heartbeat(&self) {
         for listener in LISTENERS {
-            self.send_inbound(FlowEnds::new(listener, listener), &[]);
+            self.send_inbound(FlowEnds::new(listener, listener), IpFields::default(), &[]);
         }
     }
 

@@ -184,12 +184,15 @@ fn workload_of(resource: &Resource) -> Option<&Workload> {
 
 impl Table {
     /// A copy of this table that has a removed pod again, also in place of a successor with its name.
-    /// Returns `None` if another pod has one of its addresses.
-    pub fn with_pod(&self, pod: &PodRecord) -> Option<Table> {
-        let is_free = pod.workload()?.addresses.iter().all(|address| self.workload(*address).is_none());
-        let mut table = is_free.then(|| self.clone())?;
-        table.mesh.put(&pod.key, Some(&pod.resource));
-        Some(table)
+    /// The addresses that other pods have taken stay theirs.
+    pub fn with_pod(&self, pod: &PodRecord) -> Table {
+        let mut restored = Resource::clone(&pod.resource);
+        if let Resource::Workload(workload) = &mut restored {
+            workload.addresses.retain(|address| self.workload(*address).is_none());
+        }
+        let mut table = self.clone();
+        table.mesh.put(&pod.key, Some(&Arc::new(restored)));
+        table
     }
 
     /// Whether an address is a Service's cluster IP or that of a published pod.

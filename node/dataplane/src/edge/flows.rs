@@ -142,9 +142,14 @@ impl<K: Copy + Ord + Hash, T> Flows<K, T> {
         self.own_max
     }
 
-    /// Returns a client's flow, if it has one, and records the client's activity.
+    /// Returns a client's flow, if it has one.
+    pub(super) fn get(&self, client: K) -> Option<&Flow<T>> {
+        self.open.get(&client).filter(|flow| !flow.queue.is_closed())
+    }
+
+    /// Like [`Flows::get`], and records the client's activity.
     pub(super) fn of(&self, client: K, now: u64) -> Option<&Flow<T>> {
-        let flow = self.open.get(&client).filter(|flow| !flow.queue.is_closed())?;
+        let flow = self.get(client)?;
         flow.activity.asked(now);
         Some(flow)
     }

@@ -9,8 +9,9 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, TryFutureExt as _};
+use meshgate_runtime::ip_fields::IpFields;
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
@@ -127,6 +128,37 @@ impl<T, const N: usize> Drop for QueuedDatagram<T, N> {
     }
 }
 
+/// What travels in a flow.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum FlowMessage {
+    /// A datagram.
+    Datagram {
+        /// Its data.
+        payload: Bytes,
+        /// The fields of its IP header.
+        ip: IpFields,
+    },
+    /// A reply has found the client's port closed. The flow goes on.
+    PortClosed,
+}
+
+impl FlowMessage {
+    /// The data of a datagram.
+    pub fn payload(&self) -> Option<&Bytes> {
+        match self {
+            FlowMessage::Datagram { payload, .. } => Some(payload),
+            FlowMessage::PortClosed => None,
+        }
+    }
+}
+
+impl From<Bytes> for FlowMessage {
+    fn from(payload: Bytes) -> Self {
+        FlowMessage::Datagram { payload, ip: IpFields::default() }
+    }
+}
+
 /// One client's UDP flow over any transport, such as the tunnel. Dropping it ends the flow.
 pub trait Flow: Send {
     /// Sends a datagram, or drops it if the queue is full, as UDP does.
@@ -140,6 +172,30 @@ pub trait Flow: Send {
     /// # Errors
     /// The flow has ended. `ConnectionRefused` means that the pod's port is closed.
     fn receive(&mut self) -> BoxFuture<'_, io::Result<Bytes>>;
+
+    /// Like [`Flow::send`]. By default only a payload is carried.
+    fn send_message(&mut self, message: FlowMessage) -> BoxFuture<'_, io::Result<()>> {
+        match message {
+            FlowMessage::Datagram { payload, .. } => self.send(payload),
+            FlowMessage::PortClosed => Box::pin(std::future::ready(Ok(()))),
+        }
+    }
+
+    /// Like [`Flow::receive`], with the IP fields if the flow carries them.
+    fn receive_message(&mut self) -> BoxFuture<'_, io::Result<FlowMessage>> {
+        Box::pin(self.receive().map_ok(FlowMessage::from))
+    }
+}
+
+/// Implements [`Flow::receive`] for a flow that has its own [`Flow::receive_message`].
+pub fn receive_payload(flow: &mut impl Flow) -> BoxFuture<'_, io::Result<Bytes>> {
+    Box::pin(async move {
+        loop {
+            if let FlowMessage::Datagram { payload, .. } = flow.receive_message().await? {
+                return Ok(payload);
+            }
+        }
+    })
 }
 
 /// A connected socket as a flow. It keeps a guard until it is dropped.

@@ -3,9 +3,9 @@
 use std::cell::Cell;
 use std::task::{Context, Poll};
 
-use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
 use tokio_util::sync::CancellationToken;
 
 /// An event that ends a relay.
@@ -37,6 +37,13 @@ impl Interruptions {
                 token.cancelled().await;
                 event
             });
+        }
+    }
+
+    /// For a flow whose socket could reach the next pod at the same address.
+    pub fn deny_when_pod_leaves(&mut self) {
+        for event in std::mem::take(&mut self.0) {
+            self.add(event.map(|event| if event == Interruption::PodLeft { Interruption::Denied } else { event }));
         }
     }
 

@@ -18,8 +18,8 @@ pub use bidirectional::{RelayError, RelayedBytes, between, both_ways, splice_bot
 pub(crate) use end::carried_by;
 pub use end::{BoxedEnd, Carrier, End, Loss, Multiplexed, PlainSocket, opaque};
 pub use flow::{
-    Flow, LAST_DATAGRAMS, MAX_FLOW_BYTES, MAX_FLOW_DATAGRAMS, QueueLimit, QueuedBytes, SocketFlow, datagrams,
-    flow_interrupted,
+    Flow, FlowMessage, LAST_DATAGRAMS, MAX_FLOW_BYTES, MAX_FLOW_DATAGRAMS, QueueLimit, QueuedBytes, SocketFlow,
+    datagrams, flow_interrupted, receive_payload,
 };
 pub use interim::Interim;
 pub use interruption::{Interruption, Interruptions, until_client_leaves};

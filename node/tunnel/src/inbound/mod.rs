@@ -214,7 +214,7 @@ impl StreamServer {
             Opened::Connection(framing) => {
                 return Box::pin(self.connection(peer, header, framing, writer, reader)).await;
             }
-            Opened::Flow => return Box::pin(self.flow(origin, header, (writer, reader))).await,
+            Opened::Flow(framing) => return Box::pin(self.flow(origin, header, framing, (writer, reader))).await,
         };
         let Admitted { pod, ended, held } = match self.connect(self.host.connect(peer, header)).await {
             Ok(admitted) => admitted,
@@ -301,6 +301,7 @@ impl StreamServer {
         &self,
         origin: &InboundConnection,
         header: StreamHeader,
+        framing: Framing,
         (writer, reader): (&mut FrameWriter, FrameReader),
     ) -> Result<Served, StreamError> {
         let connected = self.connect(self.host.connect_flow(&origin.peer, header)).await;
@@ -311,7 +312,7 @@ impl StreamServer {
         let interruptions = relay::interruptions_of(&mut held, ended);
         // Register the flow before accepting it, so that its first datagrams are not dropped.
         let flows = (origin.connection.clone(), origin.flows.clone());
-        let mut end = FlowEnd::new(flows, (&mut *writer, reader), held);
+        let mut end = FlowEnd::new(flows, (&mut *writer, reader), framing, held);
         end.accept().await?;
         let served = tokio::select! {
             biased;
@@ -352,7 +353,7 @@ enum Opened {
     /// A TCP connection.
     Connection(Framing),
     /// A UDP flow.
-    Flow,
+    Flow(Framing),
 }
 
 struct OpenedRequest {
@@ -408,7 +409,7 @@ async fn opening(reader: &mut FrameReader) -> Result<Opening, StreamError> {
         Kind::Connect | Kind::ConnectSecure => {
             return Ok(Opening::Stream(header, speaker, Opened::Connection(offer())));
         }
-        Kind::Flow => return Ok(Opening::Stream(header, speaker, Opened::Flow)),
+        Kind::Flow => return Ok(Opening::Stream(header, speaker, Opened::Flow(offer()))),
         _ => {}
     }
     let Incoming::Frame(Kind::Head, content) = reader.next().await? else {

@@ -84,10 +84,10 @@ impl Tunnel {
         let (mut writer, mut reader) =
             (FrameWriter::new(send, &slot.link().backlog, CLIENT_GONE), FrameReader::new(receive));
         let gives_up = shard.accept_failure(slot.link());
-        writer.queue_opening(Kind::Flow, &header, speaker, Framing::Raw);
-        await_acceptance(gives_up, &mut writer, &mut reader).await?;
+        writer.queue_opening(Kind::Flow, &header, speaker, Framing::Framed);
+        let framing = await_acceptance(gives_up, &mut writer, &mut reader).await?;
         let link = Arc::clone(slot.link());
-        Ok(Box::new(FlowEnd::new((link.connection.clone(), link.flows.clone()), (writer, reader), slot)))
+        Ok(Box::new(FlowEnd::new((link.connection.clone(), link.flows.clone()), (writer, reader), framing, slot)))
     }
 }
 

@@ -25,12 +25,12 @@ use crate::{ClientConnection, StreamHeader, StreamPrincipal, StreamRefusal, Upst
 #[error("{0}")]
 pub(crate) struct Malformed(pub &'static str);
 
-/// How a TCP connection or an upgraded request is carried.
+/// How a TCP connection, an upgraded request or a UDP flow is carried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Framing {
     /// As bare bytes, if either peer knows nothing else.
     Raw,
-    /// In `Data` frames.
+    /// In `Data` frames, or as typed messages for a flow.
     Framed,
 }
 

@@ -2,6 +2,8 @@
 //!
 //! Each flow has a stream that opens and closes it. Its payloads travel in QUIC datagrams prefixed with the stream's
 //! number. A payload that does not fit in a packet is sent as a frame on the stream.
+//!
+//! If both peers agree on [`Framing::Framed`], a payload starts with its type, and that of a datagram with its TTL and TOS.
 
 use std::borrow::BorrowMut;
 use std::collections::{HashMap, VecDeque};
@@ -12,11 +14,13 @@ use std::time::Duration;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use meshgate_http::relay::{Flow, MAX_FLOW_BYTES, MAX_FLOW_DATAGRAMS, QueuedBytes};
+use meshgate_http::relay::{Flow, FlowMessage, MAX_FLOW_BYTES, MAX_FLOW_DATAGRAMS, QueuedBytes, receive_payload};
+use meshgate_runtime::ip_fields::IpFields;
 use parking_lot::{Mutex, MutexGuard};
 use quinn::{Connection, SendDatagramError};
 use tokio::sync::mpsc;
 
+use crate::protocol::codec::{Framing, Malformed};
 use crate::protocol::frame::{ABANDONED, FrameReader, FrameWriter, Incoming, Kind, StreamError};
 
 /// Maximum queued bytes over all flows of a connection.
@@ -25,6 +29,10 @@ const MAX_WAITING: usize = 16 * 1024 * 1024;
 const END_DELAY: Duration = Duration::from_millis(50);
 /// Length of the prefix that holds the flow's stream number.
 const HEADER: usize = 8;
+
+/// The types of a framed payload.
+const DATAGRAM: u8 = 0;
+const PORT_CLOSED: u8 = 1;
 
 /// The queue of a flow's received datagrams.
 struct Inbox {
@@ -73,6 +81,7 @@ impl Flows {
 pub(crate) struct FlowEnd<W, T> {
     connection: Connection,
     number: u64,
+    framing: Framing,
     flows: Flows,
     datagrams: mpsc::Receiver<Bytes>,
     waiting: Arc<QueuedBytes>,
@@ -93,7 +102,12 @@ impl<W, T> Drop for FlowEnd<W, T> {
 
 impl<W: BorrowMut<FrameWriter> + Send, T: Send> FlowEnd<W, T> {
     /// Registers a flow for the stream. Datagrams for it are queued from now on.
-    pub(crate) fn new((connection, flows): (Connection, Flows), (writer, reader): (W, FrameReader), held: T) -> Self {
+    pub(crate) fn new(
+        (connection, flows): (Connection, Flows),
+        (writer, reader): (W, FrameReader),
+        framing: Framing,
+        held: T,
+    ) -> Self {
         let number = reader.number();
         let (sender, datagrams) = mpsc::channel(MAX_FLOW_DATAGRAMS);
         let waiting = Arc::default();
@@ -101,6 +115,7 @@ impl<W: BorrowMut<FrameWriter> + Send, T: Send> FlowEnd<W, T> {
         FlowEnd {
             connection,
             number,
+            framing,
             flows,
             datagrams,
             waiting,
@@ -117,22 +132,49 @@ impl<W: BorrowMut<FrameWriter> + Send, T: Send> FlowEnd<W, T> {
         let writer = self.writer.borrow_mut();
         // The sender would take `UPSTREAM_FAILED` for a closed port.
         writer.set_drop_code(ABANDONED);
-        writer.queue(Kind::Accepted, |_| {});
+        writer.queue(Kind::Accepted, |buffer| self.framing.encode(buffer));
         writer.flush().await
     }
 
-    fn put(&mut self, datagram: Bytes) -> Result<(), StreamError> {
-        let mut whole = BytesMut::with_capacity(HEADER + datagram.len());
+    fn put(&mut self, message: FlowMessage) -> Result<(), StreamError> {
+        let (fields, payload): (&[u8], _) = match (message, self.framing) {
+            (FlowMessage::Datagram { payload, .. }, Framing::Raw) => (&[], payload),
+            // The tunnel counts as a hop, so that a remote sender cannot pass for a neighbor.
+            (FlowMessage::Datagram { payload, ip }, _) => (&[DATAGRAM, ip.ttl.max(2) - 1, ip.tos], payload),
+            (FlowMessage::PortClosed, Framing::Framed) => (&[PORT_CLOSED], Bytes::new()),
+            _ => return Ok(()),
+        };
+        let mut whole = BytesMut::with_capacity(HEADER + fields.len() + payload.len());
         whole.put_u64(self.number);
-        whole.extend_from_slice(&datagram);
-        match self.connection.send_datagram(whole.freeze()) {
+        whole.extend_from_slice(fields);
+        whole.extend_from_slice(&payload);
+        let whole = whole.freeze();
+        match self.connection.send_datagram(whole.clone()) {
             Ok(()) => Ok(()),
             Err(SendDatagramError::ConnectionLost(error)) => Err(StreamError::Connection(error.to_string())),
             Err(_) => {
-                self.unwritten.extend(self.flows.keep(&self.waiting, datagram));
+                self.unwritten.extend(self.flows.keep(&self.waiting, whole.slice(HEADER..)));
                 // `take` writes the rest, and finds out why a stream has failed.
                 let _ = write(self.writer.borrow_mut(), &mut self.unwritten).now_or_never();
                 Ok(())
+            }
+        }
+    }
+
+    /// Receives the next message. Those of an unknown type are skipped. Cancel-safe.
+    async fn take_message(&mut self) -> Result<FlowMessage, StreamError> {
+        loop {
+            let bytes = self.take().await?;
+            match *bytes {
+                _ if self.framing == Framing::Raw => return Ok(bytes.into()),
+                [DATAGRAM, ttl, tos, ref payload @ ..] => {
+                    return Ok(FlowMessage::Datagram {
+                        payload: bytes.slice_ref(payload),
+                        ip: IpFields::new(ttl, tos),
+                    });
+                }
+                [PORT_CLOSED] => return Ok(FlowMessage::PortClosed),
+                _ => {}
             }
         }
     }
@@ -145,7 +187,7 @@ impl<W: BorrowMut<FrameWriter> + Send, T: Send> FlowEnd<W, T> {
                 Some(datagram) = self.datagrams.recv() => return Ok(datagram),
                 frame = self.reader.next() => match frame {
                     Ok(Incoming::Frame(Kind::Datagram, datagram)) => return Ok(datagram),
-                    Ok(_) => crate::protocol::codec::Malformed("unexpected frame").into(),
+                    Ok(_) => Malformed("unexpected frame").into(),
                     Err(error) => error,
                 },
                 never = writing => never,
@@ -163,12 +205,12 @@ impl<W: BorrowMut<FrameWriter> + Send, T: Send> FlowEnd<W, T> {
         let mut has_replied = false;
         let error = loop {
             let went = tokio::select! {
-                taken = self.take() => match taken {
-                    Ok(datagram) => pod.send(datagram).await,
+                taken = self.take_message() => match taken {
+                    Ok(message) => pod.send_message(message).await,
                     // The sender closed the flow.
                     Err(_) => return "flow",
                 },
-                reply = pod.receive() => match reply.map(|reply| self.put(reply)) {
+                reply = pod.receive_message() => match reply.map(|reply| self.put(reply)) {
                     Ok(Err(_)) => return "flow_broken",
                     other => other.map(|_| has_replied = true),
                 },
@@ -204,12 +246,20 @@ async fn write(writer: &mut FrameWriter, payloads: &mut VecDeque<Bytes>) -> Resu
 
 impl<W: BorrowMut<FrameWriter> + Send, T: Send> Flow for FlowEnd<W, T> {
     fn send(&mut self, datagram: Bytes) -> BoxFuture<'_, io::Result<()>> {
-        Box::pin(async move { self.put(datagram).map_err(io::Error::other) })
+        self.send_message(datagram.into())
     }
 
     fn receive(&mut self) -> BoxFuture<'_, io::Result<Bytes>> {
+        receive_payload(self)
+    }
+
+    fn send_message(&mut self, message: FlowMessage) -> BoxFuture<'_, io::Result<()>> {
+        Box::pin(async move { self.put(message).map_err(io::Error::other) })
+    }
+
+    fn receive_message(&mut self) -> BoxFuture<'_, io::Result<FlowMessage>> {
         Box::pin(async move {
-            self.take().await.map_err(|error| match error {
+            self.take_message().await.map_err(|error| match error {
                 // A peer of version 0.2.0 reports a closed port with the reset.
                 StreamError::UpstreamBroke { .. } | StreamError::UpstreamFailed => {
                     io::Error::new(io::ErrorKind::ConnectionRefused, error)

@@ -4,18 +4,19 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use bytes::Bytes;
-use meshgate_ambient::network::{FlowEnds, IpFields, PacketQueue, SocketKind};
+use meshgate_ambient::network::{FlowEnds, PacketQueue, SocketKind};
 use meshgate_ambient::peer::CapturedPod;
 use meshgate_core::snapshot::{Protocol, Transport};
 use meshgate_core::table::Table;
-use meshgate_http::relay::{MAX_FLOW_BYTES, QueuedBytes};
+use meshgate_http::relay::{FlowMessage, MAX_FLOW_BYTES, QueuedBytes};
+use meshgate_runtime::ip_fields::IpFields;
 use meshgate_runtime::shares::{Share, Shares};
 use parking_lot::Mutex;
 use socket2::Socket;
 use tokio::sync::{OnceCell, mpsc};
 use tokio::time::{Instant, timeout};
 
+use super::listener::Received;
 use super::plain::PlainFlows;
 use crate::edge::flows::FlowActivity;
 use crate::edge::pod_share::workload_of;
@@ -51,12 +52,6 @@ pub(super) struct Source {
     reply_sockets: [OnceCell<Socket>; 2],
 }
 
-/// A datagram that waits in its flow.
-pub(super) struct Queued {
-    pub payload: Bytes,
-    pub ip: IpFields,
-}
-
 impl Source {
     pub(super) fn new(worker: Arc<Worker>, pod: Arc<CapturedPod>) -> Source {
         let ports = PodPorts::register(&pod, &worker.handover);
@@ -72,12 +67,13 @@ impl Source {
     }
 
     /// Copies a datagram for a queue. Returns `None` if the flow, the pod or the process has too much queued.
-    pub(super) fn keep(&self, of_flow: &Arc<QueuedBytes>, payload: &[u8]) -> Option<Bytes> {
+    pub(super) fn keep(&self, of_flow: &Arc<QueuedBytes>, datagram: Received<'_>) -> Option<FlowMessage> {
         let of_process = self.worker.stats.datagrams.up_to(MAX_WAITING);
-        QueuedBytes::charge(
-            payload.to_vec(),
-            [of_flow.up_to(MAX_FLOW_BYTES), self.waiting.up_to(MAX_POD_WAITING), of_process],
-        )
+        let limits = [of_flow.up_to(MAX_FLOW_BYTES), self.waiting.up_to(MAX_POD_WAITING), of_process];
+        Some(FlowMessage::Datagram {
+            payload: QueuedBytes::charge(datagram.payload.to_vec(), limits)?,
+            ip: datagram.ip,
+        })
     }
 
     /// Describes a flow as the mesh sees it, where a guest has its pod's address. Returns `None` if it was sent to the
@@ -130,12 +126,12 @@ impl Source {
         }
     }
 
-    fn reply(&self, ends: FlowEnds, payload: &[u8]) {
-        if self.with_queue(|queue| queue.send_reply(ends, payload)).is_none()
+    fn reply(&self, ends: FlowEnds, ip: IpFields, payload: &[u8]) {
+        if self.with_queue(|queue| queue.send_reply(ends, ip, payload)).is_none()
             && let Some(socket) = self.reply_sockets[usize::from(ends.local.is_ipv6())].get()
         {
             // If a buffer is full the reply is dropped, which UDP allows.
-            let _ = ends.send_in(socket, payload);
+            let _ = ends.send_in(socket, ip, payload);
         }
     }
 }
@@ -153,16 +149,19 @@ pub(super) struct PodFlow {
     source: Arc<Source>,
     ends: FlowEnds,
     dialled: Dialled,
-    incoming: mpsc::Receiver<Queued>,
+    incoming: mpsc::Receiver<FlowMessage>,
     /// The datagram that was put back.
-    unsent: Option<Bytes>,
-    /// Those of the datagram that was taken last.
-    ip: IpFields,
+    unsent: Option<FlowMessage>,
 }
 
 impl PodFlow {
-    pub(super) fn new(source: Arc<Source>, ends: FlowEnds, dialled: Dialled, incoming: mpsc::Receiver<Queued>) -> Self {
-        PodFlow { source, ends, dialled, incoming, unsent: None, ip: IpFields::default() }
+    pub(super) fn new(
+        source: Arc<Source>,
+        ends: FlowEnds,
+        dialled: Dialled,
+        incoming: mpsc::Receiver<FlowMessage>,
+    ) -> Self {
+        PodFlow { source, ends, dialled, incoming, unsent: None }
     }
 
     /// Runs until the queue closes, the destination fails, or the kernel has the flow.
@@ -183,7 +182,8 @@ impl PodFlow {
             }
             break;
         }
-        (0..self.queued()).for_each(|_| self.source.dropped());
+        let unsent = self.unsent.take().into_iter().chain(std::iter::from_fn(|| self.incoming.try_recv().ok()));
+        unsent.filter(|it| it.payload().is_some()).for_each(|_| self.source.dropped());
     }
 
     fn queued(&self) -> usize {
@@ -200,9 +200,9 @@ impl PodFlow {
             || local.table().head() != revision && !may_stay_plain(local.context(), dialled, &dialled.table(local));
         let until = Instant::now() + MAX_PAUSE_WAIT;
         let mut is_counted = false;
-        while let Ok(Some(payload)) = timeout(PAUSE, self.next()).await {
-            if is_outdated() || !self.pass(&payload) {
-                self.put_back(payload);
+        while let Ok(Some(message)) = timeout(PAUSE, self.next()).await {
+            if is_outdated() || !self.pass(&message) {
+                self.put_back(message);
                 return is_outdated();
             }
             if !std::mem::replace(&mut is_counted, true) {
@@ -225,30 +225,29 @@ impl PodFlow {
         source.prepare_replies(client.is_ipv6()).await;
         let session =
             Layer4Session::captured(&source.worker.local, &source.pod, Protocol::Udp, (client, ends.remote)).await;
-        let back = |payload: &[u8]| {
+        let back = |payload: &[u8], ip| {
             activity.answered(source.now());
-            source.reply(ends, payload);
+            source.reply(ends, ip, payload);
         };
         session.serve_flow(self, back).await
     }
 }
 
 impl FlowClient for PodFlow {
-    async fn next(&mut self) -> Option<Bytes> {
-        if let Some(payload) = self.unsent.take() {
-            return Some(payload);
+    async fn next(&mut self) -> Option<FlowMessage> {
+        match self.unsent.take() {
+            None => self.incoming.recv().await,
+            unsent => unsent,
         }
-        let Queued { payload, ip } = self.incoming.recv().await?;
-        self.ip = ip;
-        Some(payload)
     }
 
-    fn put_back(&mut self, payload: Bytes) {
-        self.unsent = Some(payload);
+    fn put_back(&mut self, message: FlowMessage) {
+        self.unsent = Some(message);
     }
 
-    fn pass(&self, payload: &[u8]) -> bool {
-        let is_passed = self.source.with_queue(|queue| queue.pass_datagram(self.ends, self.ip, payload)) == Some(true);
+    fn pass(&self, message: &FlowMessage) -> bool {
+        let FlowMessage::Datagram { payload, ip } = message else { return true };
+        let is_passed = self.source.with_queue(|queue| queue.pass_datagram(self.ends, *ip, payload)) == Some(true);
         if is_passed {
             self.source.plain.lock().remember(self.ends);
         }

@@ -3,7 +3,8 @@
 use std::net::{Ipv6Addr, SocketAddr};
 
 use bytes::Buf as _;
-use meshgate_ambient::network::{FlowEnds, IpFields};
+use meshgate_ambient::network::FlowEnds;
+use meshgate_runtime::ip_fields::IpFields;
 
 use super::listener::Received;
 
@@ -50,10 +51,7 @@ impl Message<'_> {
         let ends = FlowEnds::new(end()?, end()?);
         match bytes {
             [DATAGRAM, ttl, tos, payload @ ..] => {
-                let mut ip = IpFields::default();
-                ip.ttl = *ttl;
-                ip.tos = *tos;
-                Some(Message::Datagram(Received { ends, ip, payload }))
+                Some(Message::Datagram(Received { ends, ip: IpFields::new(*ttl, *tos), payload }))
             }
             [PORT_CLOSED] => Some(Message::PortClosed(ends)),
             _ => None,

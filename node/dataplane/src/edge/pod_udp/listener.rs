@@ -4,7 +4,8 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd;
 
-use meshgate_ambient::network::{FlowEnds, IpFields};
+use meshgate_ambient::network::FlowEnds;
+use meshgate_runtime::ip_fields::IpFields;
 use socket2::SockRef;
 use tokio::io::Interest;
 use tokio::net::UdpSocket;

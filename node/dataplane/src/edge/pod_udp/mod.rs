@@ -17,7 +17,7 @@ use std::time::Duration;
 use meshgate_ambient::network::{FlowEnds, Logged, PacketQueue};
 use meshgate_ambient::peer::PodListeners;
 use meshgate_core::snapshot::Transport;
-use meshgate_http::relay::MAX_FLOW_DATAGRAMS;
+use meshgate_http::relay::{FlowMessage, MAX_FLOW_DATAGRAMS};
 use meshgate_runtime::drain::{Drain, Phase};
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
@@ -30,7 +30,7 @@ use super::flows::{Flow, FlowActivity, Flows};
 use super::udp::{BATCH, with_scratch};
 use super::worker::Worker;
 use crate::proxy::{Delivery, Destination, claim_key};
-use flow::{PodFlow, Queued, Source};
+use flow::{PodFlow, Source};
 use forwarded::Message;
 use listener::Received;
 
@@ -63,7 +63,7 @@ struct PodFlows {
     sockets: Arc<[UdpSocket]>,
     /// Cancelled when the sockets must be given up.
     closed: CancellationToken,
-    flows: Flows<FlowEnds, Queued>,
+    flows: Flows<FlowEnds, FlowMessage>,
     tasks: JoinSet<()>,
     /// A guest's flow that is moving from the queue to the listeners, which are not read meanwhile.
     moving: Option<FlowEnds>,
@@ -232,6 +232,10 @@ impl PodFlows {
             Message::Datagram(_) => {}
             Message::PortClosed(ends) => {
                 self.source.ports.refuse(ends);
+                // These are not charged to the flow, so at most one waits.
+                if let Some(flow) = self.flows.get(ends).filter(|it| it.queue.capacity() == it.queue.max_capacity()) {
+                    let _ = flow.queue.try_send(FlowMessage::PortClosed);
+                }
                 self.forward(message);
             }
         }
@@ -239,9 +243,9 @@ impl PodFlows {
 
     /// Queues a datagram on its flow. Returns `None` if the datagram is dropped.
     fn enqueue(&mut self, datagram: Received<'_>) -> Option<()> {
-        let Received { ends, ip, payload } = datagram;
+        let ends = datagram.ends;
         let source = Arc::clone(&self.source);
-        match source.ports.deliver(ends, |waiting| source.keep(waiting, payload)) {
+        match source.ports.deliver(ends, |waiting| source.keep(waiting, datagram)) {
             Delivery::Queued => return Some(()),
             Delivery::Dropped => return None,
             Delivery::NoFlow => {}
@@ -252,7 +256,7 @@ impl PodFlows {
             None if self.forward(Message::Datagram(datagram)) => return Some(()),
             None => self.begin(ends, now)?,
         };
-        flow.queue.try_send(Queued { payload: source.keep(&flow.waiting, payload)?, ip }).ok()
+        flow.queue.try_send(source.keep(&flow.waiting, datagram)?).ok()
     }
 
     /// Returns whether an earlier process of this node still serves the flow.
@@ -262,7 +266,7 @@ impl PodFlows {
     }
 
     /// Starts a flow, if the limits of flows and memory allow it.
-    fn begin(&mut self, ends: FlowEnds, now: u64) -> Option<&Flow<Queued>> {
+    fn begin(&mut self, ends: FlowEnds, now: u64) -> Option<&Flow<FlowMessage>> {
         let dialled = self.source.dialled(ends)?;
         while self.tasks.try_join_next().is_some() {}
         // An evicted flow's task lives on while it waits for a tunnel, so tasks have a limit too.

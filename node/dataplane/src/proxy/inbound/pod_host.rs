@@ -11,7 +11,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use meshgate_core::snapshot::{AppProtocol, MeshMode, SnapshotId, Transport};
 use meshgate_core::table::{Denial, LocalEndpointState as Known, PolicyVerdict, Table};
-use meshgate_http::relay::{Flow, PodStream, ResetOnDrop, SocketFlow};
+use meshgate_http::relay::{Flow, Interruptions, PodStream, ResetOnDrop, SocketFlow};
 use meshgate_identity::{Account, NodeName};
 use meshgate_runtime::future::boxed;
 use meshgate_runtime::timer::{CoarseTimer, within};
@@ -126,9 +126,8 @@ impl Host {
         let verified = || {
             // A sender with a newer table may mean a new pod at the removed one's address.
             let may_be_removed = transport == Transport::Udp && !is_behind();
-            let removed =
-                may_be_removed.then(|| self.local.removed_pod_at(&self.local.table(), header.client.ip())).flatten();
-            self.sources.verify(&self.context.table, peer, header, removed.as_ref())
+            let restored = may_be_removed.then(|| self.local.view_with_removed_pod(header.client.ip()));
+            self.sources.verify(&self.context.table, peer, header, restored.as_ref().map(|view| &*view.table))
         };
         let mut source = verified();
         if source.is_err() && is_behind() {
@@ -355,14 +354,16 @@ impl InboundConnector for PodHost {
         let host = Arc::clone(&self.0);
         let peer = peer.clone();
         let connected = async move {
-            let Admitted { pod: inside, ended, held } = host.admit_udp(&peer, &header).await?;
+            let Admitted { pod: inside, ended, mut held } = host.admit_udp(&peer, &header).await?;
             if let Some(pod) = enter_udp(inside.as_deref(), header.endpoint, host.context.source).await {
                 return Ok(Admitted { pod, ended, held });
             }
             let dialled = dial_udp_from(inside.as_deref(), header.endpoint, host.context.source).await;
             let (socket, port) = dialled.map_err(|error| dial_refusal(&header, &error))?;
-            // Only `ended` applies, because a socket could reach the next pod at this address.
-            Ok(Admitted { pod: Box::new(SocketFlow::new(socket, (held, port))) as Box<dyn Flow>, ended, held: None })
+            if let Some(events) = held.as_mut().and_then(|held| held.downcast_mut::<Interruptions>()) {
+                events.deny_when_pod_leaves();
+            }
+            Ok(Admitted { pod: Box::new(SocketFlow::new(socket, port)) as Box<dyn Flow>, ended, held })
         };
         connected.boxed()
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use meshgate_core::snapshot::{Key, Workload};
-use meshgate_core::table::{PodRecord, Table};
+use meshgate_core::table::Table;
 use meshgate_identity::{Account, NodeName};
 use meshgate_tunnel::{StreamHeader, StreamPrincipal};
 use prometheus_client::metrics::counter::Counter;
@@ -57,10 +57,10 @@ impl PodSource {
     }
 
     /// A pod that has left the table, so its streams have ended from the start.
-    fn removed(pod: &PodRecord) -> Option<Arc<Self>> {
-        let source = PodSource::of((pod.key(), pod.workload()?));
+    fn removed(pod: (&Key, &Workload)) -> Arc<Self> {
+        let source = PodSource::of(pod);
         source.ended.cancel();
-        Some(Arc::new(source))
+        Arc::new(source)
     }
 
     fn is(&self, (pod, workload): (&Key, &Workload)) -> bool {
@@ -97,15 +97,16 @@ impl Sources {
         registry.register("meshgate_sources_refused", help, self.refused.clone());
     }
 
-    /// Verifies the identity that a peer claims for a stream. `removed` is the client's pod if the table lacks it.
+    /// Verifies the identity that a peer claims for a stream. `restored` may still have a client that was removed.
     pub(crate) fn verify(
         &self,
         tables: &ArcSwap<Table>,
         peer: &NodeName,
         header: &StreamHeader,
-        removed: Option<&PodRecord>,
+        restored: Option<&Table>,
     ) -> Result<Source, InvalidClaim> {
-        let pod = || self.pod(tables, header.client.ip()).or_else(|| PodSource::removed(removed?));
+        let client = header.client.ip();
+        let pod = || self.pod(tables, client).or_else(|| restored?.workload(client).map(PodSource::removed));
         match &header.speaker {
             StreamPrincipal::Node => Ok(Source::Node(peer.clone())),
             // The client may be a pod of another node, whose identity this peer may not claim.

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use meshgate_core::snapshot::{MeshMode, SnapshotId};
-use meshgate_http::relay::{Flow, RelayedBytes, datagrams, flow_interrupted};
+use meshgate_http::relay::{Flow, FlowMessage, RelayedBytes, datagrams, flow_interrupted};
 use meshgate_identity::NodeName;
+use meshgate_runtime::ip_fields::IpFields;
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 
@@ -57,21 +58,21 @@ enum PathKind {
 
 /// The client's side of a flow.
 pub(crate) trait FlowClient {
-    /// The next datagram, or `None` at the end of the flow. Cancellation is safe.
-    fn next(&mut self) -> impl Future<Output = Option<Bytes>> + Send;
+    /// The next message, or `None` at the end of the flow. Cancellation is safe.
+    fn next(&mut self) -> impl Future<Output = Option<FlowMessage>> + Send;
 
     /// Takes back the last datagram before [`FlowOutcome::Moved`], which only an enrolled pod's flow has.
-    fn put_back(&mut self, _: Bytes) {}
+    fn put_back(&mut self, _: FlowMessage) {}
 
-    /// Sends the last datagram by the pod network, with the client's own port. Returns false if that is not possible.
-    fn pass(&self, _: &[u8]) -> bool {
+    /// Sends a datagram by the pod network, with the client's own port. Returns false if that is not possible.
+    fn pass(&self, _: &FlowMessage) -> bool {
         false
     }
 }
 
 impl FlowClient for mpsc::Receiver<Bytes> {
-    async fn next(&mut self) -> Option<Bytes> {
-        self.recv().await
+    async fn next(&mut self) -> Option<FlowMessage> {
+        self.recv().await.map(FlowMessage::from)
     }
 }
 
@@ -91,7 +92,7 @@ struct Progress {
     moved: RelayedBytes,
     has_reply: bool,
     /// Until the pod replies, the last datagram is kept so that it can be sent to another endpoint.
-    last: Option<Bytes>,
+    last: Option<FlowMessage>,
     outcome: FlowOutcome,
 }
 
@@ -107,11 +108,15 @@ enum PathEnd {
 impl Layer4Session {
     /// Forwards a client's datagrams until `incoming` closes. `back` is called with each datagram from the pod.
     pub async fn flow(self, mut incoming: mpsc::Receiver<Bytes>, back: impl Fn(&[u8])) {
-        self.serve_flow(&mut incoming, back).await;
+        self.serve_flow(&mut incoming, move |payload, _| back(payload)).await;
     }
 
     /// Like [`Layer4Session::flow`], for any client.
-    pub(crate) async fn serve_flow(mut self, client: &mut impl FlowClient, back: impl Fn(&[u8])) -> FlowOutcome {
+    pub(crate) async fn serve_flow(
+        mut self,
+        client: &mut impl FlowClient,
+        back: impl Fn(&[u8], IpFields),
+    ) -> FlowOutcome {
         let mut progress =
             Progress { moved: RelayedBytes::default(), has_reply: false, last: None, outcome: FlowOutcome::Ended };
         let reason = self.carry(client, &back, &mut progress).await.unwrap_or_else(|error| {
@@ -127,7 +132,7 @@ impl Layer4Session {
     async fn carry(
         &mut self,
         client: &mut impl FlowClient,
-        back: &impl Fn(&[u8]),
+        back: &impl Fn(&[u8], IpFields),
         progress: &mut Progress,
     ) -> Result<&'static str, ConnectError> {
         let mut search = self.begin_search();
@@ -174,38 +179,44 @@ impl Layer4Session {
         path: &mut FlowPath,
         next: &Candidate,
         client: &mut impl FlowClient,
-        back: &impl Fn(&[u8]),
+        back: &impl Fn(&[u8], IpFields),
         progress: &mut Progress,
     ) -> PathEnd {
         let permit = self.permit(next);
-        let may_linger = self.pod.is_some() && matches!(path.way, PathKind::Indirect(_));
+        let has_socket = matches!(path.way, PathKind::Direct { .. });
         let mut revoked = std::pin::pin!(async move {
-            if may_linger {
-                flow_interrupted(permit.into_interruptions(self.local.context())).await;
-            } else {
-                permit.revoked().await;
+            if self.pod.is_none() {
+                return permit.revoked().await;
             }
+            let mut events = permit.into_interruptions(self.local.context());
+            if has_socket {
+                events.deny_when_pod_leaves();
+            }
+            flow_interrupted(events).await;
         });
         let mut checked = next.head;
         let may_pass = next.via == Via::Fallback && next.endpoint.address == self.info.dialled;
         let mut tunnel = std::pin::pin!(self.tunnel_returns(next));
         loop {
             let went = tokio::select! {
-                datagram = client.next() => {
-                    let Some(datagram) = datagram else { break };
-                    if self.is_outdated(next, &mut checked) {
+                message = client.next() => match message {
+                    None => break,
+                    Some(FlowMessage::PortClosed) => path.send(FlowMessage::PortClosed).await,
+                    Some(datagram) if self.is_outdated(next, &mut checked) => {
                         client.put_back(datagram);
                         progress.outcome = FlowOutcome::Moved;
                         return PathEnd::Done(OK);
                     }
-                    progress.moved.sent += datagram.len() as u64;
-                    if may_pass && client.pass(&datagram) {
-                        continue;
+                    Some(datagram) => {
+                        progress.moved.sent += datagram.payload().map_or(0, Bytes::len) as u64;
+                        if may_pass && client.pass(&datagram) {
+                            continue;
+                        }
+                        // An address has no other endpoint.
+                        progress.last = (!progress.has_reply && self.chosen.resolved.is_none()).then(|| datagram.clone());
+                        path.send(datagram).await
                     }
-                    // An address has no other endpoint.
-                    progress.last = (!progress.has_reply && self.chosen.resolved.is_none()).then(|| datagram.clone());
-                    path.send(datagram).await
-                }
+                },
                 came = path.receive(back) => came.map(|bytes| {
                     progress.moved.received += bytes;
                     progress.has_reply |= bytes > 0;
@@ -295,23 +306,25 @@ fn proxy_header(next: &Candidate) -> Vec<u8> {
 }
 
 impl FlowPath {
-    async fn send(&mut self, datagram: Bytes) -> io::Result<()> {
-        let datagram = match self.proxy_header.as_slice() {
-            [] => datagram,
-            before => [before, &datagram].concat().into(),
-        };
-        match &mut self.way {
-            PathKind::Direct { socket, .. } => match socket.send(&datagram).await {
+    async fn send(&mut self, mut message: FlowMessage) -> io::Result<()> {
+        if let FlowMessage::Datagram { payload, .. } = &mut message
+            && !self.proxy_header.is_empty()
+        {
+            *payload = [self.proxy_header.as_slice(), payload].concat().into();
+        }
+        match (&mut self.way, message.payload()) {
+            (PathKind::Indirect(flow), _) => flow.send_message(message).await,
+            (PathKind::Direct { socket, .. }, Some(payload)) => match socket.send(payload).await {
                 // A datagram that is too large for the path is dropped, as UDP allows.
                 Err(error) if is_too_large(&error) => Ok(()),
                 sent => sent.map(drop),
             },
-            PathKind::Indirect(flow) => flow.send(datagram).await,
+            (PathKind::Direct { .. }, None) => Ok(()),
         }
     }
 
     /// Forwards datagrams from the pod and returns their total size. Cancellation is safe.
-    async fn receive(&mut self, back: &impl Fn(&[u8])) -> io::Result<u64> {
+    async fn receive(&mut self, back: &impl Fn(&[u8], IpFields)) -> io::Result<u64> {
         match &mut self.way {
             PathKind::Direct { socket, .. } => {
                 datagrams(socket).await?;
@@ -322,7 +335,7 @@ impl FlowPath {
                         match socket.try_recv(&mut scratch) {
                             Ok(length) => {
                                 bytes += length as u64;
-                                back(scratch.get(..length).unwrap_or_default());
+                                back(scratch.get(..length).unwrap_or_default(), IpFields::default());
                             }
                             Err(error) if error.kind() == ErrorKind::WouldBlock => break,
                             Err(error) => return Err(error),
@@ -332,9 +345,9 @@ impl FlowPath {
                 })
             }
             PathKind::Indirect(flow) => {
-                let datagram = flow.receive().await?;
-                back(&datagram);
-                Ok(datagram.len() as u64)
+                let FlowMessage::Datagram { payload, ip } = flow.receive_message().await? else { return Ok(0) };
+                back(&payload, ip);
+                Ok(payload.len() as u64)
             }
         }
     }

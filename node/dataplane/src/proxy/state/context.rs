@@ -12,7 +12,7 @@ use http::{HeaderMap, HeaderValue, request};
 use meshgate_ambient::peer::CapturedPods;
 use meshgate_core::sanitize::{self, Canonical, Cidr};
 use meshgate_core::snapshot::Key;
-use meshgate_core::table::{Decision, PodRecord, RequestHead, Table};
+use meshgate_core::table::{Decision, RequestHead, Table};
 use meshgate_identity::{ClientCertificate, KeyStore, NodeName};
 use meshgate_runtime::timer::CoarseTimer;
 use meshgate_tunnel::StreamPrincipal;
@@ -203,7 +203,9 @@ impl LocalState {
         let current = self.context.table.load();
         let mut view = self.view.lock();
         if !Arc::ptr_eq(&view.table, &current) {
-            self.removed.lock().update(&view.table, &current, Instant::now());
+            if self.context.pods.is_enabled() {
+                self.removed.lock().update(&view.table, &current, Instant::now());
+            }
             *view = Arc::new(View::new(Arc::clone(&current)));
         }
         Arc::clone(&view)
@@ -212,18 +214,10 @@ impl LocalState {
     /// The current table, plus the pod that has just been removed from the client's address. For its last datagrams.
     pub(crate) fn view_with_removed_pod(&self, client: IpAddr) -> Arc<View> {
         let view = self.view();
-        let restored = self.removed_pod_at(&view.table, client).and_then(|pod| view.table.with_pod(&pod));
-        restored.map_or(view, |table| Arc::new(View::new(Arc::new(table))))
-    }
-
-    /// The enrolled pod that has just been removed from an address, unless another pod has it now. `table` must be
-    /// from this thread's view.
-    pub(crate) fn removed_pod_at(&self, table: &Table, address: IpAddr) -> Option<PodRecord> {
-        if table.workload(address).is_some() {
-            return None;
+        if view.table.workload(client).is_some() {
+            return view;
         }
-        let had_address = |pod: &&PodRecord| pod.workload().is_some_and(|it| it.addresses.contains(&address));
-        self.removed.lock().recent(Instant::now()).find(had_address).cloned()
+        self.removed.lock().restore(&view.table, client, Instant::now()).unwrap_or(view)
     }
 }
 

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use meshgate_ambient::network::{FlowEnds, PORT, PacketQueue, SocketKind};
 use meshgate_ambient::peer::CapturedPod;
-use meshgate_http::relay::{Flow, MAX_FLOW_DATAGRAMS, QueuedBytes, SocketFlow};
+use meshgate_http::relay::{Flow, FlowMessage, MAX_FLOW_DATAGRAMS, QueuedBytes, SocketFlow, receive_payload};
 use meshgate_runtime::handover::{Datagrams, FlowClaim, Handover};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
@@ -35,7 +35,7 @@ pub(crate) struct PodPorts {
 }
 
 struct Replies {
-    queue: mpsc::Sender<io::Result<Bytes>>,
+    queue: mpsc::Sender<io::Result<FlowMessage>>,
     waiting: Arc<QueuedBytes>,
 }
 
@@ -78,7 +78,11 @@ impl PodPorts {
     }
 
     /// Queues a reply. `keep` copies it, and charges it to the flow.
-    pub(crate) fn deliver(&self, ends: FlowEnds, keep: impl FnOnce(&Arc<QueuedBytes>) -> Option<Bytes>) -> Delivery {
+    pub(crate) fn deliver(
+        &self,
+        ends: FlowEnds,
+        keep: impl FnOnce(&Arc<QueuedBytes>) -> Option<FlowMessage>,
+    ) -> Delivery {
         let flows = self.flows.lock();
         let Some(flow) = flows.get(&ends) else { return Delivery::NoFlow };
         let is_queued = keep(&flow.waiting).is_some_and(|reply| flow.queue.try_send(Ok(reply)).is_ok());
@@ -120,7 +124,7 @@ pub(crate) fn claim_key(ends: FlowEnds) -> SocketAddr {
 struct InboundFlow {
     ports: Arc<PodPorts>,
     reserved: UdpEnds,
-    replies: mpsc::Receiver<io::Result<Bytes>>,
+    replies: mpsc::Receiver<io::Result<FlowMessage>>,
     /// Takes the replies after a handover, because a successor of version 0.2.0 forwards none.
     socket: Option<SocketFlow<UdpPermit>>,
     has_tried_socket: bool,
@@ -136,22 +140,36 @@ async fn bind(pod: &CapturedPod, ends: FlowEnds) -> io::Result<SocketFlow<UdpPer
 
 impl Flow for InboundFlow {
     fn send(&mut self, datagram: Bytes) -> BoxFuture<'_, io::Result<()>> {
+        self.send_message(datagram.into())
+    }
+
+    fn receive(&mut self) -> BoxFuture<'_, io::Result<Bytes>> {
+        receive_payload(self)
+    }
+
+    fn send_message(&mut self, message: FlowMessage) -> BoxFuture<'_, io::Result<()>> {
         Box::pin(async move {
             let ends = self.reserved.ends();
             if !self.ports.handover.is_active() && !std::mem::replace(&mut self.has_tried_socket, true) {
                 self.socket = Box::pin(bind(&self.ports.pod, ends)).await.ok();
             }
-            self.ports.queue.load().as_ref().ok_or(ErrorKind::BrokenPipe)?.send_inbound(ends, &datagram);
+            let queue = self.ports.queue.load();
+            let queue = queue.as_ref().ok_or(ErrorKind::BrokenPipe)?;
+            match message {
+                FlowMessage::Datagram { payload, ip } => queue.send_inbound(ends, ip, &payload),
+                FlowMessage::PortClosed => queue.refuse_datagram(ends),
+                _ => {}
+            }
             Ok(())
         })
     }
 
-    fn receive(&mut self) -> BoxFuture<'_, io::Result<Bytes>> {
+    fn receive_message(&mut self) -> BoxFuture<'_, io::Result<FlowMessage>> {
         Box::pin(async move {
             tokio::select! {
                 biased;
                 reply = self.replies.recv() => reply.ok_or(ErrorKind::BrokenPipe)?,
-                Some(reply) = async { Some(self.socket.as_mut()?.receive().await) } => reply,
+                Some(reply) = async { Some(self.socket.as_mut()?.receive_message().await) } => reply,
             }
         })
     }
