@@ -31,6 +31,7 @@ pub mod local_reply;
 mod precedence;
 pub mod printable;
 pub mod replica;
+pub mod resume;
 pub mod route_regex;
 pub mod sanitize;
 pub mod session;

@@ -1,0 +1,151 @@
+//! The receiving half: buffers bytes for its reader, and grants credit as they are read.
+
+use std::collections::VecDeque;
+
+use super::{Ending, Read, Status, Stop, Violation};
+
+/// Credit is granted in steps of this part of the window.
+const CREDIT_STEPS: u64 = 8;
+
+#[derive(Debug)]
+pub(super) struct Receiver {
+    unread: VecDeque<u8>,
+    /// The positions of the urgent ones among them.
+    urgent: VecDeque<u64>,
+    /// The position of the first of them.
+    consumed: u64,
+    window: u64,
+    ending: Option<Ending>,
+    stop: Option<Stop>,
+    /// The highest limit that the other end may have heard.
+    granted: u64,
+    reported: Status,
+    is_status_wanted: bool,
+}
+
+impl Receiver {
+    pub(super) fn new(window: u32) -> Self {
+        let window = u64::from(window);
+        Receiver {
+            unread: VecDeque::new(),
+            urgent: VecDeque::new(),
+            consumed: 0,
+            window,
+            ending: None,
+            stop: None,
+            granted: window,
+            reported: Status::new(0, window, None),
+            is_status_wanted: false,
+        }
+    }
+
+    /// The position after the last byte.
+    fn arrived(&self) -> u64 {
+        self.consumed + self.unread.len() as u64
+    }
+
+    pub(super) fn push(&mut self, bytes: &[u8], is_urgent: bool) -> Result<(), Violation> {
+        if self.stop.is_some() {
+            return Ok(());
+        }
+        if self.ending.is_some() || self.arrived() + bytes.len() as u64 > self.granted {
+            return Err(Violation("bytes exceed the window, or follow the end"));
+        }
+        if is_urgent {
+            self.urgent.push_back(self.arrived());
+        }
+        self.unread.extend(bytes);
+        Ok(())
+    }
+
+    pub(super) fn end(&mut self, ending: Ending) -> Result<(), Violation> {
+        if self.ending.is_some() {
+            return Err(Violation("a direction has ended twice"));
+        }
+        if self.stop.is_none() {
+            self.ending = Some(ending);
+            self.is_status_wanted = true;
+        }
+        Ok(())
+    }
+
+    pub(super) fn read(&mut self, into: &mut [u8]) -> Read {
+        if self.unread.is_empty() {
+            return self.ending.filter(|_| self.stop.is_none()).map_or(Read::Pending, Read::End);
+        }
+        let through_urgent = self.urgent.front().map(|at| (at + 1 - self.consumed) as usize);
+        let length = into.len().min(through_urgent.unwrap_or(self.unread.len()));
+        let (front, back) = self.unread.as_slices();
+        let (first, second) = into[..length].split_at_mut(length.min(front.len()));
+        first.copy_from_slice(&front[..first.len()]);
+        second.copy_from_slice(&back[..second.len()]);
+        self.unread.drain(..length);
+        self.consumed += length as u64;
+        let is_urgent = through_urgent == Some(length);
+        if is_urgent {
+            self.urgent.pop_front();
+        }
+        if self.unread.is_empty() {
+            self.release();
+        }
+        Read::Bytes { length, is_urgent }
+    }
+
+    /// Does nothing if the reader has had everything.
+    pub(super) fn stop(&mut self, stop: Stop) {
+        if self.stop.is_none() && (self.ending.is_none() || !self.unread.is_empty()) {
+            self.stop = Some(stop);
+            self.is_status_wanted = true;
+            self.consumed = self.arrived();
+            self.release();
+        }
+    }
+
+    pub(super) fn discard_incomplete(&mut self) {
+        if self.ending.is_none() {
+            self.release();
+        }
+    }
+
+    /// An idle stream holds no memory.
+    fn release(&mut self) {
+        self.unread = VecDeque::new();
+        self.urgent = VecDeque::new();
+    }
+
+    fn received(&self) -> u64 {
+        self.arrived() + u64::from(self.ending.is_some())
+    }
+
+    /// The status for a message that may be lost.
+    pub(super) fn status(&mut self) -> Status {
+        self.granted = self.granted.max(self.consumed + self.window);
+        Status::new(self.received(), self.granted, self.stop)
+    }
+
+    /// The status for the current connection.
+    pub(super) fn report(&mut self) -> Status {
+        self.is_status_wanted = false;
+        self.reported = self.status();
+        self.reported
+    }
+
+    pub(super) fn is_status_due(&self) -> bool {
+        let credit = (self.consumed + self.window).saturating_sub(self.reported.limit);
+        self.is_status_wanted || credit >= self.window.div_ceil(CREDIT_STEPS).max(1)
+    }
+
+    pub(super) fn owes_acknowledgement(&self) -> bool {
+        self.received() > self.reported.received
+    }
+
+    pub(super) fn acknowledge(&mut self) {
+        self.is_status_wanted |= self.owes_acknowledgement();
+    }
+
+    /// The last status may have been lost with its connection.
+    pub(super) fn restart(&mut self, window: u32) {
+        self.window = window.into();
+        self.is_status_wanted = true;
+    }
+}
