@@ -10,11 +10,13 @@ Each of these namespaces has the pods `client` and `near` on node 1 and `far` on
 `internet/host` is behind node 2, has public addresses, and is in no object.
 """
 
+import contextlib
 import itertools
 import os
 import signal
 import time
 from collections.abc import Callable
+from collections.abc import Iterator
 from pathlib import Path
 
 from inpod import client, objects
@@ -137,6 +139,17 @@ class Cluster:
         node.peer.start()
         self.wait("the successor takes over", lambda: b"took over" not in old.log.read_bytes()[start:])
         old.signal(signal.SIGTERM)
+
+    @contextlib.contextmanager
+    def cut(self, packets: str = "") -> Iterator[None]:
+        """Drops the packets between the nodes that match an nftables expression, or all."""
+        for node in self.nodes:
+            node.netns.nft(f"table inet cut {{ chain in {{ type filter hook prerouting priority -400; iifname {LINK} {packets} drop; }}; }}")
+        try:
+            yield
+        finally:
+            for node in self.nodes:
+                node.netns.nft("delete table inet cut")
 
     def restore(self) -> None:
         """Undoes what a check has changed, and starts every process that does not run."""

@@ -67,6 +67,10 @@ enum Command {
         /// A file through which `meshgate started` sees that this process has started.
         #[arg(long, env = "MESHGATE_STARTUP_FILE", value_name = "FILE")]
         startup_file: Option<PathBuf>,
+        /// How long a relayed TCP connection waits for its tunnel to come back. The default is 120.
+        /// With 0 it ends with its tunnel.
+        #[arg(long, env = "MESHGATE_RESUME_SECONDS", value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(..=3600))]
+        resume_seconds: Option<u64>,
         /// Refuse to start if this program is older. Releases before 0.3.0 refuse the flag itself.
         #[arg(long, value_name = "VERSION")]
         min_version: Option<Version>,
@@ -139,6 +143,7 @@ fn main() -> ExitCode {
             accept_bypassed_policies,
             handover,
             startup_file,
+            resume_seconds,
             min_version,
         } => {
             let overrides = Overrides {
@@ -153,6 +158,7 @@ fn main() -> ExitCode {
             };
             let mut options = app::RunOptions::default();
             (options.with_parent, options.handover, options.startup_file) = (with_parent, handover, startup_file);
+            options.resume_timeout = resume_seconds.map(std::time::Duration::from_secs);
             options.release_memory = Some(|| allocator::mi_collect(true));
             min_version
                 .map_or(Ok(()), |min| check_version(&min))

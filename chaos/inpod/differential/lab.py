@@ -3,13 +3,15 @@
 import concurrent.futures
 import dataclasses
 import itertools
+import random
 import threading
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from inpod import client
 from inpod.check import in_parallel
 from inpod.cluster import Cluster
 from inpod.differential.model import Difference
+from inpod.differential.outage import Outage
 from inpod.differential.script import Script
 from inpod.differential.services import Services
 from inpod.differential.session import Setup
@@ -21,6 +23,8 @@ NAMESPACES = {"unenrolled": "legacy", "permissive": "open", "strict": "vault"}
 SERVERS = {"one-node": "near", "two-nodes": "far"}
 BATCH_RUNS = 1500
 BATCH_PODS = 60
+# The runs that share one outage.
+OUTAGE_RUNS = 100
 # Above the mesh's own ports, and below the node ports.
 SERVER_PORTS = range(16000, 30000)
 # The model expects an ICMP error for each datagram to a closed port, and that a closed socket goes on sending. A host drops
@@ -59,7 +63,8 @@ def batches(trials: Iterable[Trial]) -> Iterator[list[Trial]]:
 
 
 class Lab:
-    def __init__(self, cluster: Cluster, jobs: int) -> None:
+    def __init__(self, cluster: Cluster, jobs: int, outage_seed: int | None) -> None:
+        self.outage_dice = None if outage_seed is None else random.Random(outage_seed)
         self.cluster = cluster
         self.jobs = jobs
         self.ports = itertools.cycle(SERVER_PORTS)
@@ -94,10 +99,14 @@ class Lab:
         self.publish()
         self.cluster.wait_for_rules()
         self.wait_for_network(self.temporary)
-        with concurrent.futures.ThreadPoolExecutor(self.jobs) as pool:
-            # Removals go first, so that many of them share one change of the objects.
-            ordered = sorted(zip(batch, setups, strict=True), key=lambda pair: not pair[0].script.removed_sides)
-            findings = [*filter(None, pool.map(lambda pair: self.run_one(*pair), ordered))]
+        # Removals go first, so that many of them share one change of the objects.
+        ordered = sorted(zip(batch, setups, strict=True), key=lambda pair: not pair[0].script.removed_sides)
+        if self.outage_dice:
+            groups = [ordered[start:start + OUTAGE_RUNS] for start in range(0, len(ordered), OUTAGE_RUNS)]
+            findings = [finding for group in groups for finding in self.run_with_outage(group, self.outage_dice)]
+        else:
+            with concurrent.futures.ThreadPoolExecutor(self.jobs) as pool:
+                findings = [*filter(None, pool.map(lambda pair: self.run_one(*pair), ordered))]
         in_parallel(self.remove_pod, self.temporary)
         self.temporary.clear()
         self.removed.clear()
@@ -105,10 +114,23 @@ class Lab:
             process.check_running()
         return findings
 
-    def run_one(self, trial: Trial, setup: Setup) -> Finding | None:
+    def run_with_outage(self, group: list[tuple[Trial, Setup]], dice: random.Random) -> list[Finding]:
+        outage = Outage(self.cluster, len(group), dice)
+
+        def run(trial: Trial, setup: Setup, step: int) -> Finding | None:
+            with outage.before(step) as before_step:
+                return self.run_one(trial, setup, before_step)
+
+        with concurrent.futures.ThreadPoolExecutor(len(group)) as pool:
+            results = [pool.submit(run, trial, setup, dice.randint(1, len(trial.script.steps) + 1)) for trial, setup in group]
+            outage.run()
+        self.wait_for_network([self.cluster.pods["vault/client"]])
+        return [*filter(None, (result.result() for result in results))]
+
+    def run_one(self, trial: Trial, setup: Setup, before_step: Callable[[int], None] = lambda _: None) -> Finding | None:
         session = TcpSession(trial.script, setup) if trial.script.protocol == "tcp" else UdpSession(trial.script, setup)
         try:
-            session.run()
+            session.run(before_step)
         except Difference as difference:
             return Finding(trial, f"{trial.script.protocol.upper()}: {difference.kind}", f"at {session.position}: {difference}")
         return None

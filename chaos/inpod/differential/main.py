@@ -34,6 +34,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--protocol", choices=language.ACTIONS, help="skip the scripts of the other protocol")
     parser.add_argument("--mode", action="append", choices=NAMESPACES, help="repeatable [default: all]")
     parser.add_argument("--placement", action="append", choices=SERVERS, help="repeatable [default: both]")
+    parser.add_argument("--outages", action="store_true", help="run the TCP scripts, and cut the nodes' link at a random step")
     parser.add_argument("--jobs", type=int, default=32, metavar="N", help="concurrent runs [default: 32]")
     parser.add_argument("--timeout", type=float, default=15, metavar="SECONDS", help="without progress, for a hang [default: 15]")
     parser.add_argument("--shrink", type=float, default=30, metavar="SECONDS", help="to look for smaller scripts [default: 30]")
@@ -42,6 +43,9 @@ def arguments() -> argparse.Namespace:
     options = parser.parse_args()
     if min(options.scripts, options.repeat, options.jobs, options.timeout) <= 0:
         parser.error("--scripts, --repeat, --jobs and --timeout must be positive")
+    if options.outages and options.protocol == "udp":
+        parser.error("--outages loses datagrams, so it needs --protocol tcp")
+    options.protocol = "tcp" if options.outages else options.protocol
     try:
         scripts = [language.parse(text) for text in options.replay or ()]
     except ValueError as error:
@@ -63,7 +67,7 @@ def main() -> int:
     raise_open_files()
     cluster = Cluster(options.inside, slack=4, capture=False)
     try:
-        return compare(Lab(cluster, options.jobs), options.selected, options)
+        return compare(Lab(cluster, options.jobs, options.seed if options.outages else None), options.selected, options)
     except Failure as failure:
         print_logs(cluster)
         print(f"FAILED, because the mesh does not work: {failure}\n0 passed, 1 failed")
@@ -74,7 +78,8 @@ def compare(lab: Lab, scripts: list[Script], options: argparse.Namespace) -> int
     def metric(name: str) -> float:
         return sum(node.metric(name) for node in lab.cluster.nodes)
 
-    modes = options.mode or [*NAMESPACES]
+    # In an outage the plain network loses resets and the bytes before them, which the model does not allow.
+    modes = options.mode or [mode for mode in NAMESPACES if mode != "unenrolled" or not options.outages]
     places = [(mode, placement) for mode in modes for placement in options.placement or SERVERS] * options.repeat
     trials = [Trial(script, *place) for script in scripts for place in places]
     findings: list[Finding] = []
@@ -88,6 +93,8 @@ def compare(lab: Lab, scripts: list[Script], options: argparse.Namespace) -> int
             break
     print(f"The peers counted {metric('meshgate_workload_connections_total'):.0f} connections and flows, "
           f"and {metric('meshgate_ambient_fallbacks_total'):.0f} fallbacks to plain text.")
+    if options.outages:
+        print(f"The ends of streams resumed {metric('meshgate_tunnel_streams_resumed_total'):.0f} times.")
     report(findings, shrink(lab, findings, options.timeout, options.shrink))
     # The mesh counts as one test for each mode and placement, however many scripts ran.
     failed = {(finding.trial.mode, finding.trial.placement) for finding in findings}

@@ -60,12 +60,13 @@ class Session(abc.ABC):
     @abc.abstractmethod
     def take(self, step: Step) -> None: ...
 
-    def run(self) -> None:
+    def run(self, before_step: Callable[[int], None]) -> None:
         """Raises the first difference."""
         try:
             self.connect()
             for number, step in enumerate(self.script.steps + self.LAST_STEPS, 1):
                 self.position = f"step {number}, `{step}`" if number <= len(self.script.steps) else f"the final `{step}`"
+                before_step(number)
                 if step.action == "pause":
                     time.sleep(step.amount / 1000)
                 else:

@@ -30,7 +30,7 @@ pub use ownership::own;
 pub use startup::check_started;
 
 use std::path::PathBuf;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use meshgate_config::{Config, Role};
@@ -43,7 +43,7 @@ use tokio::task::JoinSet;
 use tracing::{error, info};
 
 /// How long tasks may take to stop after [`Phase::Cut`].
-const END_WITHIN: std::time::Duration = std::time::Duration::from_secs(5);
+const END_WITHIN: Duration = Duration::from_secs(5);
 
 /// Threads of the control runtime: replication, gossip, election.
 const CONTROL_THREADS: usize = 2;
@@ -62,6 +62,8 @@ pub struct RunOptions {
     pub release_memory: Option<fn()>,
     /// The destinations that are not captured in enrolled pods.
     pub exclude_outbound: Vec<OutboundExclusion>,
+    /// How long a relayed TCP connection waits for its tunnel to come back. `None` is the default of two minutes.
+    pub resume_timeout: Option<Duration>,
 }
 
 /// Runs a peer until SIGTERM, SIGINT or, if `with_parent` is set, the end of standard input.

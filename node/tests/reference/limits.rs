@@ -55,6 +55,7 @@ const CONSTANTS: &[(&str, Unit, &str, &str)] = &[
     ("Cached responses of authentication services", size, "dataplane/src/proxy/state/auth_cache.rs", "MAX_BYTES"),
     ("One such response", size, "dataplane/src/proxy/state/auth_cache.rs", "MAX_ENTRY"),
     ("Idle WebSocket, TCP or TLS stream", time, "http/src/relay/upgrade.rs", "IDLE"),
+    ("TCP or TLS stream without a tunnel", time, "src/app/build.rs", "RESUME_TIMEOUT"),
     ("Stalled reader whose sender is gone", time, "http/src/relay/bidirectional.rs", "STALL_TIMEOUT"),
     ("Stalled reader on another node", time, "http/src/relay/bidirectional.rs", "RELAYED_STALL_TIMEOUT"),
     ("Writes of a stalled reader", size, "http/src/relay/direction.rs", "MAX_DISCARDED"),

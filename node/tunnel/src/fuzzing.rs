@@ -10,6 +10,7 @@ use quinn::ReadError;
 
 use crate::protocol::codec;
 use crate::protocol::frame::{ChunkSource, FrameReader, Incoming, Kind};
+use crate::protocol::resume::ResumeRequest;
 
 /// A stream whose packets have all arrived.
 struct Packets(std::vec::IntoIter<Bytes>);
@@ -87,6 +88,9 @@ pub fn reencode(content: &Bytes) -> Vec<(String, Bytes)> {
     }
     if let Ok(refusal) = codec::decode_refusal(content.clone()) {
         add(&refusal, &|buffer| buffer.extend_from_slice(&codec::encode_refusal(refusal)));
+    }
+    if let Ok(request) = ResumeRequest::decode(content) {
+        add(&request, &|buffer| request.encode(buffer));
     }
     messages
 }

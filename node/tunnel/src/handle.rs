@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use meshgate_identity::NodeName;
 
@@ -30,6 +31,12 @@ impl Tunnel {
     /// The number of inbound streams being served. A drain waits for it to reach zero.
     pub fn hosted(&self) -> usize {
         self.shared.inbound_permits.used()
+    }
+
+    /// Lets new TCP connections wait this long for another QUIC connection when theirs has failed, if the other peer does
+    /// so too. With zero, the default, they end with it.
+    pub fn set_resume_timeout(&self, timeout: Duration) {
+        self.shared.resume_millis.store(u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
     /// The tunnel's metrics.

@@ -12,7 +12,7 @@
 //!
 //! - Sending: `handle` and `outbound/`.
 //! - Receiving: `inbound/`, which calls the proxy through the traits in `host`.
-//! - On both sides: `call` (from one peer to another), `gossip` and `principals` (workload identity).
+//! - On both sides: `call` (from one peer to another), `gossip`, `principals` (workload identity) and `resume/`.
 //! - Threads: `runner`, `worker` and `shared`.
 //! - Connections: `pool/` and `liveness`.
 //! - Diagnosis: `probe` and `metrics`.
@@ -38,6 +38,7 @@ mod pool;
 mod principals;
 mod probe;
 mod protocol;
+mod resume;
 mod runner;
 mod shared;
 mod socket;

@@ -1,5 +1,7 @@
 //! Prometheus metrics of the tunnel.
 
+mod resume;
+
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,6 +17,7 @@ use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Registry, Unit};
 
 use crate::{StreamRefusal, Transport, TunnelFailureKind, TunnelStats};
+pub(crate) use resume::{Lost, ResumeMetrics};
 
 /// How long the counters of a peer outlive its entry in the directory. A dead peer is removed within seconds, often
 /// before its failures have been scraped.
@@ -105,6 +108,7 @@ pub struct TunnelMetrics {
     shown: Family<ReasonLabel, Counter>,
     heard: Family<ReasonLabel, Counter>,
     pub(super) gossip_dropped: Counter,
+    pub(super) resume: ResumeMetrics,
 }
 
 impl Default for TunnelMetrics {
@@ -130,6 +134,7 @@ impl Default for TunnelMetrics {
             shown: at_zero(FAILED_PROOFS.map(|reason| ReasonLabel { reason })),
             heard: Family::default(),
             gossip_dropped: Counter::default(),
+            resume: ResumeMetrics::default(),
         }
     }
 }
@@ -159,6 +164,12 @@ impl TunnelMetrics {
         let help = "Workload identity proofs from peers: `ok`, or the reason for rejection";
         tunnel.register("identities_heard", help, self.heard.clone());
         tunnel.register("gossip_dropped", "Gossip messages dropped", self.gossip_dropped.clone());
+        let help = "Relayed TCP connections that have lost their tunnel connection, and wait for another";
+        tunnel.register("streams_waiting", help, self.resume.waiting.clone());
+        let help = "Relayed TCP connections that went on with another tunnel connection, by reason";
+        tunnel.register("streams_resumed", help, self.resume.resumed.clone());
+        let help = "Relayed TCP connections that were reset because they could not be resumed, by reason";
+        tunnel.register("streams_lost", help, self.resume.lost.clone());
     }
 
     pub(super) fn failed(&self, peer: &NodeName, kind: &TunnelFailureKind) {

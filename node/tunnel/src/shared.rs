@@ -1,8 +1,8 @@
 //! The state that [`Tunnel`](crate::Tunnel) handles share with the runner and the workers.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use meshgate_runtime::shares::Shares;
 use tokio::sync::Semaphore;
@@ -10,7 +10,8 @@ use tokio::sync::Semaphore;
 use crate::pool::peers::Peers;
 use crate::pool::shard::Shard;
 use crate::probe::MAX_PROBES;
-use crate::{TunnelConfig, TunnelMetrics};
+use crate::protocol::options::Resumable;
+use crate::{TunnelConfig, TunnelMetrics, resume};
 
 /// State shared by the handles, the runner and the workers.
 pub(super) struct Shared {
@@ -26,6 +27,9 @@ pub(super) struct Shared {
     pub inbound_permits: Arc<Shares>,
     /// One permit for each probe that may run.
     pub probe_permits: Semaphore,
+    pub resumable: resume::Streams,
+    /// See [`Tunnel::set_resume_timeout`](crate::Tunnel::set_resume_timeout).
+    pub resume_millis: AtomicU64,
 }
 
 impl Shared {
@@ -33,7 +37,31 @@ impl Shared {
         let (peers, metrics, gso) = (Peers::new(), TunnelMetrics::default(), AtomicBool::new(false));
         let inbound_permits = Shares::new(meshgate_runtime::limits::get().inbound_streams);
         let probe_permits = Semaphore::new(MAX_PROBES);
-        Shared { peers, config, main, workers: OnceLock::new(), metrics, gso, inbound_permits, probe_permits }
+        Shared {
+            peers,
+            config,
+            main,
+            workers: OnceLock::new(),
+            metrics,
+            gso,
+            inbound_permits,
+            probe_permits,
+            resumable: resume::Streams::default(),
+            resume_millis: AtomicU64::new(0),
+        }
+    }
+
+    pub(super) fn resume_timeout(&self) -> Duration {
+        Duration::from_millis(self.resume_millis.load(Ordering::Relaxed))
+    }
+
+    /// What this process says about a resumable stream. `None` if it resumes no streams.
+    pub(super) fn resume_options(&self, id: u64, window: u32) -> Option<Resumable> {
+        (!self.resume_timeout().is_zero()).then(|| Resumable {
+            id,
+            instance: self.config.identity.instance().0,
+            window,
+        })
     }
 
     pub(super) fn started(&self, gso: bool) {

@@ -250,9 +250,11 @@ impl Relay {
     /// Advances both directions, up to the first new error.
     fn advance(&mut self, cx: &mut Context<'_>, ends: &mut Ends<'_>) -> Result<(), (Side, io::Error)> {
         for side in [Side::Client, Side::Pod] {
-            if !self.towards(side).is_receiver_gone()
-                && let Poll::Ready(loss) = ends.get(side).carrier().poll_lost(cx)
-            {
+            if self.towards(side).is_receiver_gone() {
+                if let Carrier::Multiplexed(stream) = ends.get(side).carrier() {
+                    stream.keep_running(cx);
+                }
+            } else if let Poll::Ready(loss) = ends.get(side).carrier().poll_lost(cx) {
                 self.fail(side, io::ErrorKind::ConnectionReset.into(), loss, ends);
             }
         }

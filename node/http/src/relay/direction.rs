@@ -26,7 +26,7 @@ const READS_PER_POLL: usize = 16;
 /// The most bytes that are discarded for a receiver that is gone, while their sender reads nothing.
 const MAX_DISCARDED: usize = 16 * 1024 * 1024;
 
-/// How long the last bytes of a sender that has left may pause on their way. A tunnel survives as long.
+/// How long the last bytes of a sender that has left may pause on their way. A QUIC connection survives as long.
 const LAST_BYTES_PAUSE: Duration = Duration::from_secs(15);
 
 /// How long they may take in all.

@@ -52,6 +52,9 @@ pub trait Multiplexed {
     /// Ends the output with a reset that does not overtake the written bytes.
     fn poll_abort(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>>;
 
+    /// Does a protocol's own work, in place of [`Multiplexed::poll_stopped`] once that no longer matters.
+    fn keep_running(&mut self, _: &mut Context<'_>) {}
+
     /// Ready once the other side takes no more bytes.
     fn poll_stopped(&mut self, _: &mut Context<'_>) -> Poll<Loss> {
         Poll::Pending

@@ -1,6 +1,8 @@
 //! The receiving side: accepts streams from peers and connects them to this node's pods through [`InboundConnector`].
 
+mod opening;
 mod relay;
+mod resume;
 pub(crate) mod server;
 pub(crate) mod tcp_server;
 mod upgrade_body;
@@ -13,7 +15,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use http::{Request, Response};
+use http::Response;
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
 use meshgate_http::relay::{Interim, Interruption, Upgraded, flow_interrupted};
@@ -26,21 +28,25 @@ use meshgate_runtime::timer::{CoarseTimer, Deadline, within};
 use quinn::{Connection, RecvStream, SendStream};
 use tokio_util::sync::CancellationToken;
 
-use crate::inbound::relay::InboundRelay;
+use crate::inbound::opening::{Opened, OpenedRequest, Opening, opening};
+use crate::inbound::relay::{InboundRelay, Protocol};
+use crate::inbound::resume::Resuming;
 use crate::inbound::upgrade_body::UpgradeBody;
 use crate::metrics::{TunnelMetrics, refusal_reason};
 use crate::principals::VerifiedPrincipals;
-use crate::protocol::codec::{self, Framing};
+use crate::protocol::codec;
 use crate::protocol::flow::{FlowEnd, Flows};
 use crate::protocol::frame::{
-    ABANDONED, ACCESS_REVOKED, FrameReader, FrameWriter, FramedBody, INVALID_RESPONSE, Incoming, Kind, MALFORMED,
-    REVOKED, StreamError, TIMED_OUT, TLS_FAILED, TLS_UNSENT, UNSENT, UPSTREAM_FAILED,
+    ABANDONED, ACCESS_REVOKED, FrameReader, FrameWriter, FramedBody, INVALID_RESPONSE, Kind, MALFORMED, REVOKED,
+    StreamError, TIMED_OUT, TLS_FAILED, TLS_UNSENT, UNSENT, UPSTREAM_FAILED,
 };
+use crate::protocol::options::{Framing, StreamOptions};
 use crate::shared::Shared;
 use crate::socket::backlog::Backlog;
+use crate::socket::window::Window;
 use crate::{
-    Admitted, ClientConnection, Connected, ConnectionName, InboundConnector, InvalidResponse, PodConnection, Revoked,
-    StreamHeader, StreamPrincipal, StreamRefusal, TlsFailure, Unsent, call,
+    Admitted, Connected, ConnectionName, InboundConnector, InvalidResponse, PodConnection, Revoked, StreamHeader,
+    StreamPrincipal, StreamRefusal, TlsFailure, Tunnel, Unsent, call,
 };
 
 /// Timeout for reading the opening frames of a stream.
@@ -62,6 +68,8 @@ enum Served {
     Done(&'static str),
     /// It goes on as a relay.
     Relay(Box<InboundRelay>),
+    /// It takes the place of a relay's earlier stream.
+    Resume(Box<Resuming>),
 }
 
 /// The connection on which an inbound stream arrived.
@@ -70,6 +78,7 @@ pub(super) struct InboundConnection {
     pub connection: Connection,
     pub name: ConnectionName,
     pub backlog: Arc<Backlog>,
+    pub window: Window,
     pub flows: Flows,
     pub principals: VerifiedPrincipals,
 }
@@ -80,14 +89,16 @@ pub(super) struct StreamServer {
     pub drain: Drain,
     pub handover: Handover,
     pub metrics: TunnelMetrics,
+    tunnel: Tunnel,
     permits: Arc<Shares>,
     timer: CoarseTimer,
 }
 
 impl StreamServer {
-    pub(super) fn new(host: Arc<dyn InboundConnector>, drain: Drain, handover: Handover, shared: &Shared) -> Self {
+    pub(super) fn new(host: Arc<dyn InboundConnector>, drain: Drain, handover: Handover, shared: &Arc<Shared>) -> Self {
         let (metrics, permits) = (shared.metrics.clone(), Arc::clone(&shared.inbound_permits));
-        StreamServer { host, drain, handover, metrics, permits, timer: CoarseTimer::default() }
+        let tunnel = Tunnel { shared: Arc::clone(shared) };
+        StreamServer { host, drain, handover, metrics, tunnel, permits, timer: CoarseTimer::default() }
     }
 
     /// Drives the timer of the streams. Never returns.
@@ -120,6 +131,7 @@ impl StreamServer {
         match result {
             Ok(Served::Done(word)) => self.metrics.hosted(word),
             Ok(Served::Relay(relay)) => relay.spawn(writer, self.metrics.clone()),
+            Ok(Served::Resume(resuming)) => resuming.hand_on(&origin, writer),
             Err(StreamError::Malformed(error)) => {
                 tracing::debug!(%peer, %connection, stream, %error, "stream refused");
                 writer.reset(MALFORMED);
@@ -149,6 +161,8 @@ impl StreamServer {
             Opening::Call(content) => {
                 return Box::pin(call::serve(&*self.host, &origin.peer, content, writer)).await.map(Served::Done);
             }
+            Opening::Resume(request) => return Box::pin(self.resume(origin, request, writer, reader)).await,
+            Opening::Instance => return Box::pin(self.tell_instance(writer)).await,
         };
         let Some((speaker, ended)) = origin.principals.principal(speaker) else {
             self.metrics.heard("not_shown", 1);
@@ -211,8 +225,8 @@ impl StreamServer {
         let request = match opened {
             Opened::Request(request) => request,
             // Boxed, so that these large futures do not enlarge the future of every request.
-            Opened::Connection(framing) => {
-                return Box::pin(self.connection(peer, header, framing, writer, reader)).await;
+            Opened::Connection(offer) => {
+                return Box::pin(self.connection(origin, header, offer, writer, reader)).await;
             }
             Opened::Flow(framing) => return Box::pin(self.flow(origin, header, framing, (writer, reader))).await,
         };
@@ -280,20 +294,24 @@ impl StreamServer {
     /// Opens a TCP connection to the pod.
     async fn connection(
         &self,
-        peer: &NodeName,
+        origin: &InboundConnection,
         header: StreamHeader,
-        framing: Framing,
+        offer: StreamOptions,
         writer: &mut FrameWriter,
         reader: FrameReader,
     ) -> Result<Served, StreamError> {
-        let admitted = match self.connect(self.host.connect_tcp(peer, header)).await {
+        let principal = header.speaker.clone();
+        let admitted = match self.connect(self.host.connect_tcp(&origin.peer, header)).await {
             Ok(admitted) => admitted,
             Err(refusal) => return refuse(writer, refusal).await,
         };
+        let resumable = offer.resumable.and_then(|offer| self.register(origin, offer, principal));
+        let agreed = StreamOptions::new(offer.framing(), resumable.as_ref().map(|it| it.options));
         writer.set_drop_code(UPSTREAM_FAILED);
-        writer.queue(Kind::Accepted, |buffer| framing.encode(buffer));
+        writer.queue(Kind::Accepted, |buffer| agreed.write(buffer));
         writer.flush().await?;
-        Ok(Served::Relay(InboundRelay::connection(admitted, reader, framing)))
+        let protocol = resumable.map_or(Protocol::Bytes(offer.framing()), Protocol::Resumable);
+        Ok(Served::Relay(InboundRelay::connection(admitted, reader, protocol)))
     }
 
     /// Relays a UDP flow until it ends.
@@ -344,80 +362,6 @@ async fn until<T>(ended: Option<&CancellationToken>, serving: Pin<&mut impl Futu
 fn reset_revoked(writer: &mut FrameWriter) -> Served {
     writer.reset(ACCESS_REVOKED);
     Served::Done("cut")
-}
-
-/// The kind of traffic that a stream carries.
-enum Opened {
-    /// An HTTP request.
-    Request(Box<OpenedRequest>),
-    /// A TCP connection.
-    Connection(Framing),
-    /// A UDP flow.
-    Flow(Framing),
-}
-
-struct OpenedRequest {
-    request: Request<()>,
-    /// It has no body.
-    end: bool,
-    /// Set if it asks for an upgrade.
-    upgrade: Option<Framing>,
-}
-
-/// The opening frames of a stream, decoded.
-enum Opening {
-    /// A data stream, with its header and principal number.
-    Stream(StreamHeader, u32, Opened),
-    /// A workload identity proof.
-    Proof(Bytes),
-    /// A call from the peer itself.
-    Call(Bytes),
-}
-
-async fn opening(reader: &mut FrameReader) -> Result<Opening, StreamError> {
-    let (mut proxied, mut first) = (None, reader.next().await?);
-    let login = matches!(first, Incoming::Frame(Kind::Login, _));
-    if login {
-        first = reader.next().await?;
-    }
-    if let Incoming::Frame(Kind::Proxied, content) = first {
-        proxied = Some(codec::decode_proxied(content)?);
-        first = reader.next().await?;
-    }
-    let Incoming::Frame(kind, content) = first else {
-        return Err(codec::Malformed("a stream must open with a header").into());
-    };
-    if kind == Kind::Prove && proxied.is_none() {
-        return Ok(Opening::Proof(content));
-    }
-    // A stream that says anything about a client is not the peer's own.
-    if kind == Kind::Call && proxied.is_none() && !login {
-        return Ok(Opening::Call(content));
-    }
-    let secure = matches!(kind, Kind::OpenSecure | Kind::ConnectSecure);
-    if !secure && !matches!(kind, Kind::Open | Kind::Connect | Kind::Flow) {
-        return Err(codec::Malformed("a stream must open with a header").into());
-    }
-    let (header, speaker) = codec::decode_header(content.clone())?;
-    let offer = || Framing::decode(&content);
-    let connection = header.connection.map(|connection| ClientConnection { login, ..connection });
-    let header = StreamHeader { proxied, connection, ..header };
-    if header.secure.is_some() != secure {
-        return Err(codec::Malformed("the frame kind and the stream header disagree about TLS").into());
-    }
-    match kind {
-        Kind::Connect | Kind::ConnectSecure => {
-            return Ok(Opening::Stream(header, speaker, Opened::Connection(offer())));
-        }
-        Kind::Flow => return Ok(Opening::Stream(header, speaker, Opened::Flow(offer()))),
-        _ => {}
-    }
-    let Incoming::Frame(Kind::Head, content) = reader.next().await? else {
-        return Err(codec::Malformed("expected a request head after the stream header").into());
-    };
-    let (request, end) = codec::decode_request(content)?;
-    let upgrade = request.headers().contains_key(http::header::UPGRADE).then(offer);
-    Ok(Opening::Stream(header, speaker, Opened::Request(Box::new(OpenedRequest { request, end, upgrade }))))
 }
 
 /// Waits for the final response, and forwards 1xx responses as they arrive. Flushes the writer at `flush_at`.

@@ -2,13 +2,14 @@
 
 use std::any::Any;
 
-use meshgate_http::relay::{self, Interruption, Interruptions, PodStream, ResetOnDrop, Upgraded};
+use meshgate_http::relay::{self, End, Interruption, Interruptions, PodStream, RelayError, ResetOnDrop, Upgraded};
 use meshgate_runtime::shares::Share;
 use tokio_util::sync::CancellationToken;
 
+use super::resume::Registered;
 use crate::protocol::byte_stream::ByteStream;
-use crate::protocol::codec::Framing;
 use crate::protocol::frame::{ACCESS_REVOKED, FrameReader, FrameWriter};
+use crate::protocol::options::Framing;
 use crate::{Admitted, TunnelMetrics};
 
 const LOG: &str = "meshgate_tunnel::raw";
@@ -17,17 +18,33 @@ const LOG: &str = "meshgate_tunnel::raw";
 pub(super) struct InboundRelay {
     pod: Pod,
     reader: FrameReader,
-    framing: Framing,
+    protocol: Protocol,
     pub interruptions: Interruptions,
     /// The host's guard.
     pub held: Option<Box<dyn Any + Send>>,
     pub share: Option<Share>,
 }
 
+/// How the bytes travel.
+pub(super) enum Protocol {
+    Bytes(Framing),
+    Resumable(Box<Registered>),
+}
+
 enum Pod {
     Connection(PodStream<ResetOnDrop>),
     /// The sender enforces its idle timeout.
     Upgraded(Upgraded),
+}
+
+impl Pod {
+    /// Returns `None` if access is revoked.
+    async fn relay(&mut self, stream: &mut impl End, interruptions: Interruptions) -> Option<Result<(), RelayError>> {
+        match self {
+            Pod::Connection(pod) => relay::between(stream, pod, interruptions, None, |_| {}).await,
+            Pod::Upgraded(upgraded) => upgraded.clone().interrupted_by(interruptions).relay(stream, None).await,
+        }
+    }
 }
 
 /// The events that end an [`Admitted`] connection or flow.
@@ -47,16 +64,23 @@ impl InboundRelay {
     pub(super) fn connection(
         admitted: Admitted<PodStream<ResetOnDrop>>,
         reader: FrameReader,
-        framing: Framing,
+        protocol: Protocol,
     ) -> Box<Self> {
         let Admitted { pod, ended, mut held } = admitted;
         let interruptions = interruptions_of(&mut held, ended);
-        Box::new(InboundRelay { pod: Pod::Connection(pod), reader, framing, interruptions, held, share: None })
+        Box::new(InboundRelay { pod: Pod::Connection(pod), reader, protocol, interruptions, held, share: None })
     }
 
     pub(super) fn upgraded(upgraded: Upgraded, reader: FrameReader, framing: Framing) -> Box<Self> {
         let interruptions = Interruptions::default();
-        Box::new(InboundRelay { pod: Pod::Upgraded(upgraded), reader, framing, interruptions, held: None, share: None })
+        Box::new(InboundRelay {
+            pod: Pod::Upgraded(upgraded),
+            reader,
+            protocol: Protocol::Bytes(framing),
+            interruptions,
+            held: None,
+            share: None,
+        })
     }
 
     /// Runs the relay in a task of its own, because the bytes that have arrived must outlive the QUIC connection.
@@ -66,20 +90,28 @@ impl InboundRelay {
 
     /// Returns the metric label.
     async fn run(self: Box<Self>, writer: FrameWriter) -> &'static str {
-        let InboundRelay { mut pod, reader, framing, interruptions, held: _held, share } = *self;
-        let mut stream = ByteStream::new(writer, reader, framing, share);
-        let result = match &mut pod {
-            Pod::Connection(pod) => relay::between(&mut stream, pod, interruptions, None, |_| {}).await,
-            Pod::Upgraded(upgraded) => upgraded.clone().interrupted_by(interruptions).relay(&mut stream, None).await,
+        let InboundRelay { mut pod, reader, protocol, interruptions, held: _held, share: _share } = *self;
+        let result = match protocol {
+            Protocol::Bytes(framing) => {
+                let mut stream = ByteStream::new(writer, reader, framing, ());
+                pod.relay(&mut stream, interruptions).await.or_else(|| {
+                    stream.writer.reset(ACCESS_REVOKED);
+                    None
+                })
+            }
+            Protocol::Resumable(registered) => {
+                let mut stream = registered.start(writer, reader);
+                pod.relay(&mut stream, interruptions).await.or_else(|| {
+                    stream.revoke();
+                    None
+                })
+            }
         };
         if let Some(Err(error)) = &result {
             tracing::debug!(target: LOG, ?error, "tunnelled connection failed");
         }
         match (pod, result) {
-            (_, None) => {
-                stream.writer.reset(ACCESS_REVOKED);
-                "cut"
-            }
+            (_, None) => "cut",
             (Pod::Upgraded(_), Some(_)) => "upgraded",
             (Pod::Connection(_), Some(Err(_))) => "connection_broken",
             (Pod::Connection(mut pod), Some(Ok(()))) => {

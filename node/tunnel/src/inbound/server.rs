@@ -83,13 +83,13 @@ impl ConnectionServer {
         let accepted = if large.is_some() { incoming.accept_with(Arc::clone(&self.large)) } else { incoming.accept() };
         let Ok(connecting) = accepted else { return };
         match timeout(CONNECT_TIMEOUT, connecting).await {
-            Ok(Ok(connection)) => self.serve(connection).await,
+            Ok(Ok(connection)) => self.serve(connection, large.as_ref().map_or(Window::Small, |_| Window::Large)).await,
             Ok(Err(error)) => tracing::debug!(target: LOG, %error, "incoming tunnel refused"),
             Err(_) => tracing::debug!(target: LOG, "incoming tunnel: handshake timed out"),
         }
     }
 
-    pub(super) async fn serve(self, connection: Connection) {
+    pub(super) async fn serve(self, connection: Connection, window: Window) {
         let Some((node, control)) = self.authenticate(&connection) else {
             connection.close(CLOSE_REFUSED, b"identity");
             return;
@@ -102,7 +102,7 @@ impl ConnectionServer {
                 () = handover.passive() => connection.close(CLOSE_NORMAL, b"replaced"),
             }
         } else {
-            self.serve_streams(connection, node).await;
+            self.serve_streams(connection, node, window).await;
         }
     }
 
@@ -117,7 +117,7 @@ impl ConnectionServer {
     }
 
     /// Serves streams and datagrams until the connection ends.
-    async fn serve_streams(self, connection: Connection, peer: NodeName) {
+    async fn serve_streams(self, connection: Connection, peer: NodeName, window: Window) {
         let mut tasks: JoinSet<()> = JoinSet::new();
         let (flows, heard) = (Flows::default(), VerifiedPrincipals::new(self.trust));
         let origin = Arc::new(InboundConnection {
@@ -125,6 +125,7 @@ impl ConnectionServer {
             name: ConnectionName::of(&connection),
             connection: connection.clone(),
             backlog: backlog_of(&connection),
+            window,
             flows: flows.clone(),
             principals: heard,
         });

@@ -13,6 +13,7 @@ use crate::TunnelConfig;
 use crate::pool::dialler::Dialler;
 use crate::socket::endpoint::{CLOSE_TIMEOUT, CONNECT_TIMEOUT};
 use crate::socket::tcp::Incoming;
+use crate::socket::window::Window;
 
 const LOG: &str = "meshgate_tunnel::server";
 
@@ -97,7 +98,7 @@ async fn serve(Handshake { incoming, permit }: Handshake, config: Arc<TunnelConf
     drop(permit);
     match accepted.unwrap_or_else(|late| Err(late.into())) {
         Ok((connection, mut carrier)) => {
-            carrier.drive(serving.serve(connection)).await;
+            carrier.drive(serving.serve(connection, Window::Small)).await;
             // Let the last packets drain.
             let _ = timeout(CLOSE_TIMEOUT, carrier.carry()).await;
         }

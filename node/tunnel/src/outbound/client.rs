@@ -17,10 +17,11 @@ use crate::outbound::open::Opened;
 use crate::pool::class::Class;
 use crate::pool::peers::Slot;
 use crate::protocol::byte_stream::ByteStream;
-use crate::protocol::codec::{self, Framing};
+use crate::protocol::codec;
 use crate::protocol::frame::{
     ABANDONED, CLIENT_GONE, FrameReader, FrameWriter, FramedBody, Incoming, Kind, MALFORMED, StreamError, TIMED_OUT,
 };
+use crate::protocol::options::Framing;
 use crate::{StreamHeader, StreamRefusal, Tunnel, TunnelFailure, TunnelFailureKind};
 
 impl Tunnel {

@@ -3,4 +3,6 @@
 mod client;
 pub(crate) mod open;
 mod prove;
+pub(crate) mod remote;
+mod resume;
 mod stream;

@@ -4,19 +4,24 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use meshgate_core::resume::StreamState;
 use meshgate_http::relay::{BoxedEnd, Flow, Stream};
 use meshgate_identity::NodeName;
 use tokio::time::timeout;
 
 use crate::outbound::client::failure_before_reply;
 use crate::outbound::open::Opened;
+use crate::outbound::remote::RemoteProcess;
+use crate::outbound::resume::Opener;
 use crate::pool::class::Class;
-use crate::pool::peers::Slot;
+use crate::principals::UNSPECIFIED;
 use crate::protocol::byte_stream::ByteStream;
-use crate::protocol::codec::{self, Framing};
+use crate::protocol::codec;
 use crate::protocol::flow::FlowEnd;
 use crate::protocol::frame::{CLIENT_GONE, FrameReader, FrameWriter, Incoming, Kind};
-use crate::{StreamHeader, StreamRefusal, Tunnel, TunnelFailure, TunnelFailureKind};
+use crate::protocol::options::{Framing, StreamOptions};
+use crate::resume::{Attachment, ResumableStream};
+use crate::{StreamHeader, StreamPrincipal, StreamRefusal, Tunnel, TunnelFailure, TunnelFailureKind};
 
 /// Timeout for writing the opening frames.
 const OPENING: Duration = Duration::from_secs(1);
@@ -28,23 +33,24 @@ impl Tunnel {
     /// # Errors
     /// On any error, nothing was sent to the pod.
     pub async fn connect(&self, node: &NodeName, header: StreamHeader) -> Result<Stream, TunnelFailure> {
-        Ok(Box::pin(self.byte_stream(node, header, Framing::Raw).await?))
+        Ok(Box::pin(self.connect_with(node, header, Framing::Raw).await?))
     }
 
-    /// Like [`Tunnel::connect`], for a relay: a reset keeps its place after the bytes, and writes must be flushed.
+    /// Like [`Tunnel::connect`], for a relay: a reset keeps its place after the bytes, and writes must be flushed. If it
+    /// can be [resumed](Tunnel::set_resume_timeout), one task must poll it all the time, as a relay does.
     ///
     /// # Errors
     /// On any error, nothing was sent to the pod.
     pub async fn connect_end(&self, node: &NodeName, header: StreamHeader) -> Result<BoxedEnd, TunnelFailure> {
-        Ok(Box::pin(self.byte_stream(node, header, Framing::Framed).await?))
+        self.connect_with(node, header, Framing::Framed).await
     }
 
-    async fn byte_stream(
+    async fn connect_with(
         &self,
         node: &NodeName,
         header: StreamHeader,
         offer: Framing,
-    ) -> Result<ByteStream<Slot>, TunnelFailure> {
+    ) -> Result<BoxedEnd, TunnelFailure> {
         let result = self.connected_stream(node, header, offer).await;
         result.map_err(|kind| {
             self.shared.metrics.failed(node, &kind);
@@ -56,15 +62,26 @@ impl Tunnel {
         &self,
         node: &NodeName,
         header: StreamHeader,
-        offer: Framing,
-    ) -> Result<ByteStream<Slot>, TunnelFailureKind> {
+        framing: Framing,
+    ) -> Result<BoxedEnd, TunnelFailureKind> {
         let Opened { shard, slot, speaker, send, receive } = self.open(node, Class::Tcp, Some(&header)).await?;
         let mut writer = FrameWriter::new(send, &slot.link().backlog, CLIENT_GONE);
         let mut reader = FrameReader::new(receive);
         let gives_up = shard.accept_failure(slot.link());
-        writer.queue_opening(Kind::Connect, &header, speaker, offer);
-        let framing = await_acceptance(gives_up, &mut writer, &mut reader).await?;
-        Ok(ByteStream::new(writer, reader, framing, slot))
+        let offer = self.shared.resume_options(rand::random(), slot.link().window_bytes());
+        let offer = offer.filter(|_| framing == Framing::Framed);
+        writer.queue_opening(Kind::Connect, &header, speaker, StreamOptions::new(framing, offer));
+        let agreed = await_acceptance(gives_up, &mut writer, &mut reader).await?;
+        let Some((ours, theirs)) = offer.zip(agreed.resumable) else {
+            return Ok(Box::pin(ByteStream::new(writer, reader, agreed.framing(), slot)));
+        };
+        // An identity that was not proven now must not be claimed later.
+        let speaker = if speaker == UNSPECIFIED { StreamPrincipal::Unsaid } else { header.speaker };
+        let header = StreamHeader { speaker, carriage: None, ..header };
+        let opener = Opener::new(self.clone(), node.clone(), header, ours.id, Arc::clone(slot.link()));
+        let remote = RemoteProcess::new(self, node, theirs.instance);
+        let state = StreamState::new(ours.window, theirs.window);
+        Ok(Box::pin(ResumableStream::new(state, opener, Attachment::on_slot(writer, reader, slot), remote)))
     }
 
     /// Opens a UDP flow to the endpoint on `node`.
@@ -85,7 +102,7 @@ impl Tunnel {
             (FrameWriter::new(send, &slot.link().backlog, CLIENT_GONE), FrameReader::new(receive));
         let gives_up = shard.accept_failure(slot.link());
         writer.queue_opening(Kind::Flow, &header, speaker, Framing::Framed);
-        let framing = await_acceptance(gives_up, &mut writer, &mut reader).await?;
+        let framing = await_acceptance(gives_up, &mut writer, &mut reader).await?.framing();
         let link = Arc::clone(slot.link());
         Ok(Box::new(FlowEnd::new((link.connection.clone(), link.flows.clone()), (writer, reader), framing, slot)))
     }
@@ -96,7 +113,7 @@ async fn await_acceptance(
     gives_up: impl Future<Output = TunnelFailureKind>,
     writer: &mut FrameWriter,
     reader: &mut FrameReader,
-) -> Result<Framing, TunnelFailureKind> {
+) -> Result<StreamOptions, TunnelFailureKind> {
     let broken = |why: &str| TunnelFailureKind::Broken(why.to_owned());
     timeout(OPENING, writer.flush())
         .await
@@ -108,7 +125,7 @@ async fn await_acceptance(
         kind = gives_up => return Err(kind),
     };
     match answer {
-        Ok(Incoming::Frame(Kind::Accepted, content)) => Ok(Framing::decode(&content)),
+        Ok(Incoming::Frame(Kind::Accepted, content)) => Ok(StreamOptions::read(&content)),
         Ok(Incoming::Frame(Kind::Refused, content)) => match codec::decode_refusal(content) {
             Ok(refusal) => Err(TunnelFailureKind::Refused(refusal)),
             Err(error) => Err(broken(&error.to_string())),

@@ -5,6 +5,7 @@
 
 mod distant;
 mod link;
+mod presence;
 mod workers;
 
 use std::collections::HashMap;
@@ -25,6 +26,8 @@ use crate::socket::endpoint::{CLOSE_NORMAL, Underlay};
 use crate::socket::window::{MAX_STREAMS, Window};
 use crate::{Transport, TunnelStats};
 pub(crate) use link::{Link, Reader, Slot};
+use presence::LastProbe;
+pub(crate) use presence::{Presence, PresenceProbe};
 pub(crate) use workers::{MAX_SHARDS, spread};
 use workers::{Path, Role};
 
@@ -60,6 +63,7 @@ pub(crate) struct Peer {
     links: ArcSwap<Vec<Arc<Link>>>,
     /// Incremented when a dial succeeds or fails.
     pub dialled: watch::Sender<u64>,
+    pub presence: LastProbe,
     demand: Demand,
     udp: Dialling,
     tcp: Dialling,
@@ -157,6 +161,7 @@ impl Peer {
             address,
             links: ArcSwap::default(),
             dialled: watch::channel(0).0,
+            presence: LastProbe::default(),
             demand: Demand::default(),
             udp: Dialling::default(),
             tcp: Dialling::default(),
@@ -324,6 +329,7 @@ impl Peer {
             links.iter().filter(|link| link.tick(&self.node, metrics, watched)).cloned().collect();
         let silent_now = silent(&keep);
         self.measure_distance(&keep);
+        keep.iter().for_each(|link| link.advise_streams(self.working_underlay()));
         let is_lost = |link: &Arc<Link>| !link.is_retired() && !keep.iter().any(|kept| Arc::ptr_eq(kept, link));
         if silent_now || links.iter().any(is_lost) {
             self.retire_workers(|_| true);

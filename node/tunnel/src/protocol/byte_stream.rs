@@ -14,8 +14,8 @@ use meshgate_http::relay::{Carrier, End, Loss, Multiplexed};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
-use crate::protocol::codec::Framing;
 use crate::protocol::frame::{FrameReader, FrameWriter, Kind, StreamError};
+use crate::protocol::options::Framing;
 
 /// The most bytes in one frame.
 const MAX_DATA: usize = 64 * 1024;

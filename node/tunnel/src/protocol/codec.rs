@@ -25,32 +25,6 @@ use crate::{ClientConnection, StreamHeader, StreamPrincipal, StreamRefusal, Upst
 #[error("{0}")]
 pub(crate) struct Malformed(pub &'static str);
 
-/// How a TCP connection, an upgraded request or a UDP flow is carried.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Framing {
-    /// As bare bytes, if either peer knows nothing else.
-    Raw,
-    /// In `Data` frames, or as typed messages for a flow.
-    Framed,
-}
-
-/// The sender offers these after its stream header, and the receiver's `Accepted` frame has those that apply.
-#[derive(prost::Message)]
-struct StreamOptions {
-    #[prost(bool, tag = "100")]
-    framed: bool,
-}
-
-impl Framing {
-    pub(crate) fn encode(self, buffer: &mut BytesMut) {
-        StreamOptions { framed: self == Framing::Framed }.encode_raw(buffer);
-    }
-
-    pub(crate) fn decode(content: &[u8]) -> Framing {
-        if StreamOptions::decode(content).is_ok_and(|options| options.framed) { Framing::Framed } else { Framing::Raw }
-    }
-}
-
 /// Encodes a stream header. `speaker` is the principal's number on this connection.
 pub(crate) fn encode_header(header: &StreamHeader, speaker: u32, buffer: &mut BytesMut) {
     let app = match header.app {

@@ -20,8 +20,9 @@ use parking_lot::{Mutex, MutexGuard};
 use quinn::{Connection, SendDatagramError};
 use tokio::sync::mpsc;
 
-use crate::protocol::codec::{Framing, Malformed};
+use crate::protocol::codec::Malformed;
 use crate::protocol::frame::{ABANDONED, FrameReader, FrameWriter, Incoming, Kind, StreamError};
+use crate::protocol::options::Framing;
 
 /// Maximum queued bytes over all flows of a connection.
 const MAX_WAITING: usize = 16 * 1024 * 1024;

@@ -16,7 +16,8 @@ use meshgate_http::BodyError;
 use quinn::{ReadError, RecvStream, SendStream, VarInt, WriteError};
 use smallvec::SmallVec;
 
-use crate::protocol::codec::{self, Framing, Malformed};
+use crate::protocol::codec::{self, Malformed};
+use crate::protocol::options::StreamOptions;
 use crate::socket::backlog::{Backlog, Position};
 use crate::{InvalidResponse, Revoked, StreamHeader, StreamRefusal};
 
@@ -43,6 +44,9 @@ pub(crate) const TIMED_OUT: VarInt = VarInt::from_u32(4);
 
 /// Reset code: the client's identity expired or its access was revoked.
 pub(crate) const ACCESS_REVOKED: VarInt = VarInt::from_u32(6);
+
+/// Reset code: the stream goes on with another QUIC stream.
+pub(crate) const MOVED: VarInt = VarInt::from_u32(8);
 
 /// Maximum length of any frame but `Data`. It holds the largest head that a host can allow.
 const MAX_HEAD: usize = 640 * 1024;
@@ -84,13 +88,19 @@ pub(crate) enum Kind {
     Call = 19,
     Reply = 20,
     Urgent = 21,
+    Finish = 22,
+    Status = 23,
+    Resume = 24,
+    Instance = 25,
 }
 
 impl Kind {
     fn of(code: u8) -> Option<Self> {
         use Kind::*;
         let openings = [Open, OpenSecure, Connect, ConnectSecure, Flow, Proxied, Prove, Accepted, Refused, Failed];
-        let others = [Head, Data, End, Trailers, Interim, Datagram, Login, Call, Reply, Urgent];
+        let others = [
+            Head, Data, End, Trailers, Interim, Datagram, Login, Call, Reply, Urgent, Finish, Status, Resume, Instance,
+        ];
         others.into_iter().chain(openings).find(|kind| *kind as u8 == code)
     }
 }
@@ -183,7 +193,13 @@ impl FrameWriter {
     }
 
     /// Queues the frames that open a stream of this kind. `speaker` is the principal's number on the connection.
-    pub(crate) fn queue_opening(&mut self, kind: Kind, header: &StreamHeader, speaker: u32, offer: Framing) {
+    pub(crate) fn queue_opening(
+        &mut self,
+        kind: Kind,
+        header: &StreamHeader,
+        speaker: u32,
+        offer: impl Into<StreamOptions>,
+    ) {
         if header.connection.is_some_and(|connection| connection.login) {
             self.queue(Kind::Login, |_| {});
         }
@@ -197,7 +213,7 @@ impl FrameWriter {
         };
         self.queue(kind, |buffer| {
             codec::encode_header(header, speaker, buffer);
-            offer.encode(buffer);
+            offer.into().write(buffer);
         });
     }
 
@@ -353,7 +369,7 @@ impl<S: ChunkSource> FrameReader<S> {
         poll_fn(|cx| self.poll_next(cx)).await
     }
 
-    fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Incoming, StreamError>> {
+    pub(crate) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Incoming, StreamError>> {
         loop {
             if self.data_left > 0 {
                 ready!(self.poll_need(1, cx))?;

@@ -5,4 +5,6 @@ pub(crate) mod codec;
 pub(crate) mod flow;
 pub(crate) mod frame;
 pub(crate) mod header;
+pub(crate) mod options;
 mod protobuf;
+pub(crate) mod resume;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use meshgate_identity::NodeName;
 use parking_lot::Mutex;
 use quinn::Connection;
+use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::distant::LargeBudget;
@@ -51,6 +52,8 @@ pub(crate) struct Link {
     idle_ticks: AtomicU32,
     exhausted_ticks: AtomicU32,
     closed: AtomicBool,
+    should_be_left: AtomicBool,
+    left: Notify,
     /// Whether the process at the other end has been replaced. The connection is then used only if there is no other.
     retired: Arc<AtomicBool>,
     _dropped: DropGuard,
@@ -133,6 +136,8 @@ impl Link {
             idle_ticks: AtomicU32::new(0),
             exhausted_ticks: AtomicU32::new(0),
             closed: AtomicBool::new(false),
+            should_be_left: AtomicBool::new(false),
+            left: Notify::new(),
             retired,
             _dropped: dropped.drop_guard(),
         }
@@ -185,6 +190,35 @@ impl Link {
     /// Whether the connection has been silent for too long to be used.
     pub(crate) fn silent(&self) -> bool {
         self.silent_ticks.load(Ordering::Relaxed) >= SILENT_TICKS
+    }
+
+    /// The bytes that a stream may have on their way.
+    pub(crate) fn window_bytes(&self) -> u32 {
+        self.window.bytes()
+    }
+
+    /// Whether resumable streams should move to another connection.
+    pub(crate) fn should_be_left(&self) -> bool {
+        self.should_be_left.load(Ordering::Relaxed)
+    }
+
+    /// Resolves when they should.
+    pub(crate) async fn left_by_streams(&self) {
+        loop {
+            let left = self.left.notified();
+            if self.should_be_left() {
+                return;
+            }
+            left.await;
+        }
+    }
+
+    /// Sends them away if the connection is silent, or is a fallback while UDP works.
+    pub(super) fn advise_streams(&self, working: Option<Underlay>) {
+        let should_be_left = self.silent() || self.underlay == Underlay::Tcp && working == Some(Underlay::Udp);
+        if !self.should_be_left.swap(should_be_left, Ordering::Relaxed) && should_be_left {
+            self.left.notify_waiters();
+        }
     }
 
     /// Takes the connection out of use, after a stream failed to open on it.

@@ -1,0 +1,124 @@
+//! The end that accepted a stream. It is given a new attachment by whichever thread receives the request to resume.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use meshgate_core::resume::StreamState;
+use meshgate_identity::NodeName;
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+
+use super::attachment::Attachment;
+use super::stream::{Change, Role};
+use crate::metrics::Lost;
+use crate::protocol::frame::Kind;
+use crate::protocol::resume::{ResumeRequest, encode_status};
+use crate::{StreamPrincipal, StreamRefusal};
+
+/// A request to resume, with the QUIC stream that it came on.
+pub(crate) struct Resumption {
+    pub request: ResumeRequest,
+    pub attachment: Attachment,
+    /// The stream window of its connection.
+    pub window: u32,
+    /// Cancelled when the identity that was proven on that connection expires.
+    pub expired: Option<CancellationToken>,
+}
+
+/// Only the node that opened a stream can name it.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct StreamKey {
+    opener: NodeName,
+    id: u64,
+}
+
+struct Registered {
+    principal: StreamPrincipal,
+    resumptions: mpsc::Sender<Box<Resumption>>,
+}
+
+/// The resumable streams that this process has accepted.
+#[derive(Clone, Default)]
+pub(crate) struct Streams(Arc<Mutex<HashMap<StreamKey, Registered>>>);
+
+impl Streams {
+    /// Returns `None` if that ID is in use.
+    pub(crate) fn register(&self, opener: &NodeName, id: u64, principal: StreamPrincipal) -> Option<Acceptor> {
+        let key = StreamKey { opener: opener.clone(), id };
+        let mut all = self.0.lock();
+        let Entry::Vacant(entry) = all.entry(key.clone()) else { return None };
+        let (sender, resumptions) = mpsc::channel(1);
+        entry.insert(Registered { principal, resumptions: sender });
+        Some(Acceptor { streams: self.clone(), key, resumptions, expired: None })
+    }
+
+    /// Checks a request, and returns the way to its stream.
+    pub(crate) fn find(
+        &self,
+        opener: &NodeName,
+        id: u64,
+        principal: &StreamPrincipal,
+    ) -> Result<mpsc::OwnedPermit<Box<Resumption>>, StreamRefusal> {
+        let all = self.0.lock();
+        let stream = all.get(&StreamKey { opener: opener.clone(), id }).ok_or(StreamRefusal::NotHere)?;
+        if stream.principal != *principal {
+            return Err(StreamRefusal::Denied);
+        }
+        stream.resumptions.clone().try_reserve_owned().map_err(|_| StreamRefusal::Overloaded)
+    }
+}
+
+pub(crate) struct Acceptor {
+    streams: Streams,
+    key: StreamKey,
+    resumptions: mpsc::Receiver<Box<Resumption>>,
+    expired: Option<BoxFuture<'static, ()>>,
+}
+
+impl Role for Acceptor {
+    fn poll_change(&mut self, cx: &mut Context<'_>, state: &mut StreamState) -> Result<Change, Lost> {
+        while let Poll::Ready(Some(resumption)) = self.resumptions.poll_recv(cx) {
+            let Resumption { request, mut attachment, window, expired } = *resumption;
+            if let Ok(status) = state.accept_resume(request.attempt, request.status, window) {
+                attachment.writer.queue(Kind::Accepted, |buffer| encode_status(status, buffer));
+                self.expired = expired.map(|token| token.cancelled_owned().boxed());
+                return Ok(Change::Resumed(Box::new(attachment)));
+            }
+        }
+        let has_expired = self.expired.as_mut().is_some_and(|expired| expired.poll_unpin(cx).is_ready());
+        if has_expired { Err(Lost::Denied) } else { Ok(Change::None) }
+    }
+}
+
+impl Drop for Acceptor {
+    fn drop(&mut self) {
+        self.streams.0.lock().remove(&self.key);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meshgate_identity::Account;
+
+    use super::*;
+
+    #[test]
+    fn only_the_opening_node_can_resume_and_only_with_the_same_identity() {
+        let (streams, opener) = (Streams::default(), NodeName::from("a"));
+        let pod = |name| StreamPrincipal::Pod(Account::new("shop", name));
+        let refusal = |node: &str, principal| streams.find(&node.into(), 7, &principal).err();
+        let acceptor = streams.register(&opener, 7, pod("cart"));
+        assert!(streams.register(&opener, 7, pod("other")).is_none());
+        assert_eq!(refusal("a", pod("cart")), None);
+        assert_eq!(refusal("b", pod("cart")), Some(StreamRefusal::NotHere));
+        assert_eq!(refusal("a", pod("other")), Some(StreamRefusal::Denied));
+        assert_eq!(refusal("a", StreamPrincipal::Node), Some(StreamRefusal::Denied));
+        drop(acceptor);
+        assert_eq!(refusal("a", pod("cart")), Some(StreamRefusal::NotHere));
+    }
+}

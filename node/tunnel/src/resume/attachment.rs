@@ -1,0 +1,98 @@
+//! The QUIC stream that currently carries a resumable stream.
+
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
+
+use meshgate_core::resume::StreamState;
+use quinn::{Connection, ConnectionError};
+
+use crate::metrics::Lost;
+use crate::pool::peers::Slot;
+use crate::protocol::frame::{FrameReader, FrameWriter, MOVED, StreamError};
+use crate::protocol::resume::{decode_message, queue_message};
+
+/// Why an attachment is of no more use.
+pub(super) enum Detached {
+    /// The stream can go on with another.
+    Interrupted,
+    /// The other end has closed the stream, after all that it had to send.
+    Ended,
+    /// It has cut the stream off.
+    Reset,
+    Lost(Lost),
+}
+
+/// Dropping it tells the other end that the stream goes on elsewhere.
+pub(crate) struct Attachment {
+    pub writer: FrameWriter,
+    pub reader: FrameReader,
+    connection: Connection,
+    /// At the opening end, it counts the stream against its connection.
+    _slot: Option<Slot>,
+}
+
+impl Attachment {
+    pub(crate) fn new(mut writer: FrameWriter, reader: FrameReader, connection: Connection) -> Self {
+        writer.set_drop_code(MOVED);
+        Attachment { writer, reader, connection, _slot: None }
+    }
+
+    /// For the opening end.
+    pub(crate) fn on_slot(writer: FrameWriter, reader: FrameReader, slot: Slot) -> Self {
+        let attachment = Attachment::new(writer, reader, slot.link().connection.clone());
+        Attachment { _slot: Some(slot), ..attachment }
+    }
+
+    /// Takes all that has arrived, so that acknowledgements never wait behind a stalled reader's bytes.
+    pub(super) fn receive(&mut self, cx: &mut Context<'_>, state: &mut StreamState) -> Result<(), Detached> {
+        while let Poll::Ready(incoming) = self.reader.poll_next(cx) {
+            let incoming = incoming.map_err(|error| self.classify(&error))?;
+            let is_valid = decode_message(&incoming).is_ok_and(|message| state.receive(message).is_ok());
+            if !is_valid {
+                return Err(Detached::Lost(Lost::Malformed));
+            }
+        }
+        Ok(())
+    }
+
+    fn classify(&self, error: &StreamError) -> Detached {
+        match error {
+            StreamError::Reset(MOVED) => Detached::Interrupted,
+            StreamError::Connection(_) => match self.connection.close_reason() {
+                Some(ConnectionError::ApplicationClosed(_)) => Detached::Lost(Lost::PeerGone),
+                _ => Detached::Interrupted,
+            },
+            StreamError::Malformed(_) => Detached::Lost(Lost::Malformed),
+            StreamError::Truncated => Detached::Ended,
+            _ => Detached::Reset,
+        }
+    }
+
+    /// Returns whether QUIC has taken all messages. If a write fails, [`Attachment::receive`] finds out why.
+    pub(super) fn send(&mut self, cx: &mut Context<'_>, state: &mut StreamState) -> bool {
+        if !self.flush(cx) {
+            return false;
+        }
+        if !state.has_message() {
+            return true;
+        }
+        while let Some(message) = state.next_message() {
+            queue_message(&mut self.writer, message);
+        }
+        self.writer.release_buffer();
+        self.flush(cx)
+    }
+
+    fn flush(&mut self, cx: &mut Context<'_>) -> bool {
+        matches!(pin!(self.writer.flush()).poll(cx), Poll::Ready(Ok(())))
+    }
+
+    /// Sends the last messages and closes the QUIC stream, if that needs no wait. A reset would discard them.
+    pub(super) fn try_finish(&mut self, state: &mut StreamState) {
+        let cx = &mut Context::from_waker(Waker::noop());
+        state.acknowledge();
+        if self.send(cx, state) {
+            let _ = pin!(self.writer.finish()).poll(cx);
+        }
+    }
+}

@@ -1,0 +1,12 @@
+//! TCP connections that outlive their QUIC connection. See `docs/design/resume.md`.
+//!
+//! [`meshgate_core::resume`] has the protocol. Here a [`stream`] runs it on its current [`attachment`]. When that fails, the
+//! [`acceptor`] waits to be given another, which `outbound::resume` looks for.
+
+mod acceptor;
+mod attachment;
+mod stream;
+
+pub(crate) use acceptor::{Acceptor, Resumption, Streams};
+pub(crate) use attachment::Attachment;
+pub(crate) use stream::{Change, Remote, ResumableStream, Role};

@@ -1,0 +1,315 @@
+//! A resumable stream as an end of a relay. Whichever of its methods is polled also does the protocol's work.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use meshgate_core::resume::{Ending, Read, Stop, StreamState};
+use meshgate_http::relay::{Carrier, End, Loss, Multiplexed};
+use prometheus_client::metrics::gauge::Gauge;
+use quinn::VarInt;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Sleep, sleep};
+
+use super::attachment::{Attachment, Detached};
+use crate::metrics::{Lost, ResumeMetrics};
+use crate::protocol::frame::{ACCESS_REVOKED, CLIENT_GONE};
+
+/// The most bytes that one write takes.
+const MAX_WRITE: usize = 64 * 1024;
+
+/// How long an acknowledgement waits for bytes to go with. Its only effect is to free memory at the other end.
+const ACKNOWLEDGEMENT_DELAY: Duration = Duration::from_millis(200);
+
+/// What a [`Role`] has found.
+pub(crate) enum Change {
+    None,
+    /// An attempt to resume is under way, and the attachment must rest.
+    Paused,
+    /// The state has moved to this attachment.
+    Resumed(Box<Attachment>),
+}
+
+/// How one end of a stream gets a new attachment.
+pub(crate) trait Role: Unpin {
+    fn poll_change(&mut self, cx: &mut Context<'_>, state: &mut StreamState) -> Result<Change, Lost>;
+
+    /// Called when the attachment has failed.
+    fn interrupted(&mut self) {}
+}
+
+/// The process at the other end of a stream.
+pub(crate) trait Remote: Send {
+    /// Resolves when a stream that begins to wait for it now should give up.
+    fn given_up(&self) -> BoxFuture<'static, Lost>;
+
+    fn metrics(&self) -> &ResumeMetrics;
+}
+
+pub(crate) struct ResumableStream<R> {
+    state: StreamState,
+    /// `None` once the stream has ended, because its futures may hold locks.
+    role: Option<R>,
+    path: Path,
+    remote: Box<dyn Remote>,
+    acknowledgement: Option<Pin<Box<Sleep>>>,
+    /// Whether QUIC has all messages.
+    is_flushed: bool,
+    has_read_urgent: bool,
+}
+
+enum Path {
+    Attached(Box<Attachment>),
+    Waiting(Waiting),
+    Ended,
+}
+
+/// A stream's wait. It is counted until it is dropped.
+struct Waiting {
+    given_up: BoxFuture<'static, Lost>,
+    gauge: Gauge,
+}
+
+impl Waiting {
+    fn begin(remote: &dyn Remote) -> Self {
+        let gauge = remote.metrics().waiting.clone();
+        gauge.inc();
+        Waiting { given_up: remote.given_up(), gauge }
+    }
+
+    fn check(&mut self, cx: &mut Context<'_>) -> Result<(), Lost> {
+        if let Poll::Ready(lost) = self.given_up.poll_unpin(cx) { Err(lost) } else { Ok(()) }
+    }
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        self.gauge.dec();
+    }
+}
+
+impl<R> ResumableStream<R> {
+    pub(crate) fn new(state: StreamState, role: R, attachment: Attachment, remote: Box<dyn Remote>) -> Self {
+        let path = Path::Attached(Box::new(attachment));
+        ResumableStream {
+            state,
+            role: Some(role),
+            path,
+            remote,
+            acknowledgement: None,
+            is_flushed: true,
+            has_read_urgent: false,
+        }
+    }
+
+    /// Ends the stream at once, because a policy denies it.
+    pub(crate) fn revoke(&mut self) {
+        self.close(ACCESS_REVOKED);
+    }
+
+    fn close(&mut self, code: VarInt) {
+        if let Path::Attached(mut attachment) = std::mem::replace(&mut self.path, Path::Ended) {
+            attachment.writer.reset(code);
+        }
+        self.role = None;
+        self.state.abandon();
+    }
+}
+
+impl<R> Drop for ResumableStream<R> {
+    fn drop(&mut self) {
+        if let Path::Attached(attachment) = &mut self.path
+            && self.state.has_ended()
+        {
+            attachment.try_finish(&mut self.state);
+        }
+        self.close(CLIENT_GONE);
+    }
+}
+
+impl<R: Role> ResumableStream<R> {
+    /// Does all that can be done now.
+    fn drive(&mut self, cx: &mut Context<'_>) {
+        while let Err(detached) = self.advance(cx) {
+            match detached {
+                Detached::Interrupted => {
+                    self.path = Path::Waiting(Waiting::begin(&*self.remote));
+                    self.role.iter_mut().for_each(R::interrupted);
+                }
+                Detached::Ended => self.close(CLIENT_GONE),
+                Detached::Reset => {
+                    self.state.discard_incomplete();
+                    self.close(CLIENT_GONE);
+                }
+                Detached::Lost(lost) => {
+                    if lost == Lost::Denied {
+                        self.state.discard_incomplete();
+                    }
+                    tracing::debug!(reason = ?lost, "a tunnelled connection cannot be resumed");
+                    self.remote.metrics().lost(lost);
+                    self.close(CLIENT_GONE);
+                }
+            }
+        }
+    }
+
+    fn advance(&mut self, cx: &mut Context<'_>) -> Result<(), Detached> {
+        self.is_flushed = false;
+        let Some(role) = &mut self.role else { return Ok(()) };
+        let is_paused = loop {
+            match role.poll_change(cx, &mut self.state).map_err(Detached::Lost)? {
+                Change::None => break false,
+                Change::Paused => break true,
+                Change::Resumed(attachment) => {
+                    self.remote.metrics().resumed(matches!(self.path, Path::Waiting(_)));
+                    self.path = Path::Attached(attachment);
+                }
+            }
+        };
+        match &mut self.path {
+            Path::Attached(attachment) if !is_paused => {
+                attachment.receive(cx, &mut self.state)?;
+                if self.state.owes_acknowledgement() {
+                    let delay = self.acknowledgement.get_or_insert_with(|| Box::pin(sleep(ACKNOWLEDGEMENT_DELAY)));
+                    if delay.as_mut().poll(cx).is_ready() {
+                        self.acknowledgement = None;
+                        self.state.acknowledge();
+                    }
+                }
+                self.is_flushed = attachment.send(cx, &mut self.state);
+            }
+            Path::Waiting(waiting) => waiting.check(cx).map_err(Detached::Lost)?,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn poll_sent(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if !self.is_flushed || self.state.has_message() {
+            self.drive(cx);
+        }
+        match self.state.stopped() {
+            Some(_) => Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())),
+            None if self.is_flushed || self.state.is_delivered() => Poll::Ready(Ok(())),
+            None => Poll::Pending,
+        }
+    }
+
+    /// Writes once all earlier bytes have left, so that the rest waits in the sender's socket during an outage.
+    fn poll_take(
+        &mut self,
+        cx: &mut Context<'_>,
+        write: impl Fn(&mut StreamState) -> usize,
+    ) -> Poll<io::Result<usize>> {
+        if self.state.has_ended() {
+            return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
+        }
+        std::task::ready!(self.poll_sent(cx))?;
+        let mut taken = write(&mut self.state);
+        if taken == 0 {
+            // Credit may have arrived.
+            self.is_flushed = false;
+            std::task::ready!(self.poll_sent(cx))?;
+            taken = write(&mut self.state);
+        }
+        if taken == 0 {
+            return Poll::Pending;
+        }
+        self.drive(cx);
+        Poll::Ready(Ok(taken))
+    }
+
+    fn poll_end(&mut self, cx: &mut Context<'_>, ending: Ending) -> Poll<io::Result<()>> {
+        self.state.end(ending);
+        self.poll_sent(cx)
+    }
+}
+
+impl<R: Role> AsyncRead for ResumableStream<R> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let mut read = self.state.read(buf.initialize_unfilled());
+        if read == Read::Pending {
+            self.drive(cx);
+            read = self.state.read(buf.initialize_unfilled());
+        }
+        if self.state.has_message() {
+            self.drive(cx);
+        }
+        self.has_read_urgent = matches!(read, Read::Bytes { is_urgent: true, .. });
+        match read {
+            Read::Bytes { length, .. } => buf.advance(length),
+            Read::End(Ending::Close) => {}
+            Read::Pending => return Poll::Pending,
+            _ => return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())),
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<R: Role> AsyncWrite for ResumableStream<R> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        if buf.is_empty() {
+            return Poll::Ready(Ok(0));
+        }
+        self.poll_take(cx, |state| state.write(buf.get(..MAX_WRITE).unwrap_or(buf)))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // `poll_stopped` reports a pod that has left, which need not be a failure.
+        self.poll_sent(cx).map(|sent| if self.state.stopped() == Some(Stop::Left) { Ok(()) } else { sent })
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.poll_end(cx, Ending::Close)
+    }
+}
+
+impl<R: Role> End for ResumableStream<R> {
+    fn carrier(&mut self) -> Carrier<'_> {
+        Carrier::Multiplexed(self)
+    }
+}
+
+impl<R: Role> Multiplexed for ResumableStream<R> {
+    fn poll_abort(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.poll_end(cx, Ending::Reset)
+    }
+
+    fn keep_running(&mut self, cx: &mut Context<'_>) {
+        self.drive(cx);
+    }
+
+    fn poll_stopped(&mut self, cx: &mut Context<'_>) -> Poll<Loss> {
+        self.drive(cx);
+        match self.state.stopped() {
+            None => Poll::Pending,
+            Some(Stop::Left) => Poll::Ready(Loss::Silent),
+            Some(_) => Poll::Ready(Loss::Reset),
+        }
+    }
+
+    fn poll_delivered(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.drive(cx);
+        let is_awaited = self.state.has_ended() && !self.state.is_delivered() && self.state.stopped().is_none();
+        if is_awaited { Poll::Pending } else { Poll::Ready(()) }
+    }
+
+    fn stop_reading(&mut self, loss: Loss) {
+        self.state.stop_reading(if loss == Loss::Silent { Stop::Left } else { Stop::Failed });
+    }
+
+    fn poll_write_urgent(&mut self, cx: &mut Context<'_>, byte: u8) -> Poll<io::Result<()>> {
+        self.poll_take(cx, |state| state.write_urgent(byte).into()).map_ok(drop)
+    }
+
+    fn has_read_urgent(&self) -> bool {
+        self.has_read_urgent
+    }
+
+    fn is_relayed(&self) -> bool {
+        true
+    }
+}
