@@ -455,6 +455,27 @@ def udp_handover(run: Run) -> None:
 
 
 @check()
+def udp_port_of_predecessor(run: Run) -> None:
+    """A new socket gets its replies, although a replaced peer still has a flow from its port."""
+    source, pod = run.pods["vault/client"], run.pods["vault/far"]
+    service = run.cluster.services[pod.key]
+    with contextlib.ExitStack() as stack:
+        earlier = [stack.enter_context(run.open(source, service.at("udp", family))) for family in FAMILIES]
+        ports = [conversation.socket.getsockname()[1] for conversation in earlier]
+        run.equal("errors of the first flows", [conversation.call().error for conversation in earlier], ["", ""])
+        stack.callback(pod.node.peer.kill)
+        run.cluster.hand_over(pod.node)
+        run.broke("replaced the server's peer")
+        for conversation, family, port in zip(earlier, FAMILIES, ports, strict=True):
+            conversation.call()
+            conversation.socket.close()
+            with bound(run, source.netns, family, port) as ours:
+                ours.connect((pod.address(family), pod.at("udp").port))
+                ours.send(b"x\n")
+                run.equal(f"replies from the pod's address over IPv{family}", len(read(ours, 1)), 1)
+
+
+@check()
 def largest_datagrams(run: Run) -> None:
     """The largest datagram of each family arrives, and so does its echo."""
     source, pod = run.pods["vault/client"], run.pods["vault/far"]

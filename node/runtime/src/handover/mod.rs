@@ -71,6 +71,11 @@ impl Handover {
         })
     }
 
+    /// Whether another process of this node is running.
+    pub fn has_other_process(&self) -> bool {
+        self.0.as_ref().is_some_and(|shared| !shared.state.lock().others.is_empty())
+    }
+
     /// A number that no other process of this node has. It starts this process's QUIC connection IDs.
     pub fn generation(&self) -> Option<u8> {
         self.0.as_ref().map(|shared| shared.generation)

@@ -143,8 +143,11 @@ pub(crate) async fn enter_udp(
 ) -> Option<Box<dyn Flow>> {
     let Inside::Destination { pods, client } = inside? else { return None };
     // A reply to the pod's own address would not reach the listener.
-    let from = seen_address(*client, source, to).ok().filter(|from| from.ip() != to.ip())?;
+    let mut from = seen_address(*client, source, to).ok().filter(|from| from.ip() != to.ip())?;
     let ports = PodPorts::of(&pods.wait_for(to.ip()).await?)?;
+    if ports.is_bound_by_predecessor(from).await {
+        from.set_port(0);
+    }
     Some(ports.open(UdpEnds::claim_any(from, to).await?))
 }
 

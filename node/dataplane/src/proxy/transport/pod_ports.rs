@@ -4,8 +4,9 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
@@ -14,11 +15,19 @@ use meshgate_ambient::network::{FlowEnds, PORT, PacketQueue, SocketKind};
 use meshgate_ambient::peer::CapturedPod;
 use meshgate_http::relay::{Flow, FlowMessage, MAX_FLOW_DATAGRAMS, QueuedBytes, SocketFlow, receive_payload};
 use meshgate_runtime::handover::{Datagrams, FlowClaim, Handover};
+use meshgate_runtime::timer::within;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::socket::{UdpPermit, connect_udp};
 use super::udp_ends::UdpEnds;
+
+/// How long a new flow waits for a socket that it can do without.
+const HELPER_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// A reserved address of each family.
+const UNUSED_ADDRESSES: [IpAddr; 2] =
+    [IpAddr::V4(Ipv4Addr::new(240, 0, 0, 1)), IpAddr::V6(Ipv6Addr::new(0x100, 0, 0, 0, 0, 0, 0, 1))];
 
 /// The pods whose listeners this process reads.
 static SERVED: Mutex<BTreeMap<IpAddr, Weak<PodPorts>>> = Mutex::new(BTreeMap::new());
@@ -100,6 +109,20 @@ impl PodPorts {
     /// Keeps a flow with this process after a handover.
     pub(crate) fn claim(&self, ends: FlowEnds) -> Option<FlowClaim> {
         self.forwarding.as_ref().map(|forwarding| forwarding.claim(claim_key(ends)))
+    }
+
+    /// Whether a replaced process of this node has a socket with this source in the pod. It would get the replies.
+    pub(super) async fn is_bound_by_predecessor(&self, from: SocketAddr) -> bool {
+        if !self.handover.has_other_process() || !self.handover.is_active() {
+            return false;
+        }
+        let opening = Box::pin(self.pod.socket(SocketKind::UdpInbound, from.is_ipv6()));
+        let Some(Ok(socket)) = within(HELPER_TIMEOUT, opening).await else { return false };
+        // If the port is taken at any address, a program of the pod listens on it.
+        let unused = SocketAddr::new(UNUSED_ADDRESSES[usize::from(from.is_ipv6())], from.port());
+        socket.set_reuse_address(false).is_ok()
+            && socket.bind(&from.into()).is_err()
+            && socket.bind(&unused.into()).is_ok()
     }
 
     pub(super) fn open(self: Arc<Self>, reserved: UdpEnds) -> Box<dyn Flow> {
