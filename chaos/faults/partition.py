@@ -12,6 +12,9 @@ class Partition(Fault):
     """What partitions have in common. They begin between two requests of the load: what becomes of one that the
     other peer has accepted by then is `CutUnderWay`'s to tell."""
 
+    # Each thread's connections of the TCP fallback are closed after an idle minute.
+    release_seconds = 75
+
     def prepare(self):
         net.begin()
 

@@ -34,6 +34,8 @@ class Fault:
     # How much more memory is no leak: allocators keep some.
     memory_slack_mb = 40
     descriptor_slack = 16
+    # How long they may take to return.
+    release_seconds = 10
 
     def __init__(self, folder):
         self.folder = folder
@@ -108,7 +110,7 @@ class Fault:
         """Memory and descriptors of all peers."""
         def over():
             return self.fleet.over_base(self.memory_slack_mb, self.descriptor_slack)
-        deadline = time.monotonic() + 10
+        deadline = time.monotonic() + self.release_seconds
         while (found := over()) and time.monotonic() < deadline:
             time.sleep(0.2)
         self.must(f"no peer keeps more than {self.memory_slack_mb} MB or {self.descriptor_slack} file descriptors extra",
