@@ -1,10 +1,12 @@
 //! Relays an accepted UDP flow to its pod, and hands it to this node's next process.
 
-use std::future::{pending, poll_fn};
+use std::future::poll_fn;
 use std::io::{self, ErrorKind};
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
+use bytes::BytesMut;
+use futures_util::future::OptionFuture;
 use meshgate_core::resume::Status;
 use meshgate_http::relay::{Flow, flow_interrupted};
 use meshgate_runtime::migration::{Saved, Turn, Turns};
@@ -15,10 +17,12 @@ use super::relay::{Admission, CUT, HANDED_OVER};
 use super::resume::Registered;
 use crate::Tunnel;
 use crate::protocol::flow::{FlowEnd, FlowEvent};
-use crate::protocol::frame::{ABANDONED, ACCESS_REVOKED, FrameReader, FrameWriter, Kind, MOVED, StreamError};
+use crate::protocol::frame::{
+    ABANDONED, ACCESS_REVOKED, CLIENT_GONE, FrameReader, FrameWriter, Kind, MOVED, StreamError,
+};
 use crate::protocol::options::{Framing, StreamOptions};
 use crate::protocol::resume::encode_status;
-use crate::resume::{Acceptor, Attachment, FlowEnds, Resumption, next_event};
+use crate::resume::{Acceptor, Attachment, FlowEnds, MAX_OTHER_STREAMS, Resumption, first_of};
 
 /// How long the end of a stream waits after replies, whose QUIC datagrams it could overtake.
 const END_DELAY: Duration = Duration::from_millis(50);
@@ -37,8 +41,8 @@ pub(super) struct AdmittedFlow {
 
 pub(super) struct InboundFlow {
     ends: FlowEnds,
-    /// A new stream that the opening end has not used yet, and may still give up.
-    unconfirmed: Option<Box<FlowEnd>>,
+    /// New streams that the opening end has not used yet. Its attempts may arrive in any order, and it uses at most one.
+    unconfirmed: Vec<FlowEnd>,
     pod: Box<dyn Flow>,
     /// `None` if the flow cannot be resumed here.
     acceptor: Option<Acceptor>,
@@ -63,9 +67,8 @@ impl AdmittedFlow {
         let agreed = StreamOptions::new(framing, registered.as_ref().map(|it| it.ours));
         let mut flow = InboundFlow::new(pod, registered.map(|it| it.acceptor), &tunnel);
         // The flow is registered before it is accepted, so that its first datagrams are not dropped.
-        let mut end = FlowEnd::new(origin.connection.clone(), origin.flows.open(&reader), writer, reader, framing);
-        end.writer.queue(Kind::Accepted, |buffer| agreed.write(buffer));
-        flow.attach(end);
+        let end = FlowEnd::new(origin.connection.clone(), origin.flows.open(&reader), writer, reader, framing);
+        flow.ends.switch_to(accepted(end, |buffer| agreed.write(buffer)));
         tunnel.spawn_hosted(flow.run(admission));
     }
 }
@@ -75,7 +78,7 @@ impl InboundFlow {
     pub(super) fn new(pod: Box<dyn Flow>, acceptor: Option<Acceptor>, tunnel: &Tunnel) -> Box<Self> {
         Box::new(InboundFlow {
             ends: FlowEnds::default(),
-            unconfirmed: None,
+            unconfirmed: Vec::new(),
             pod,
             turns: acceptor.as_ref().map(|_| tunnel.migration().turns()).unwrap_or_default(),
             acceptor,
@@ -83,20 +86,6 @@ impl InboundFlow {
             has_moved: false,
             has_replied: false,
         })
-    }
-
-    /// Reading the stream also writes its queued frames.
-    fn attach(&mut self, mut end: FlowEnd) {
-        // The sender would take `UPSTREAM_FAILED` for a closed port.
-        end.writer.set_drop_code(ABANDONED);
-        self.ends.switch_to(end);
-        self.deadline = None;
-    }
-
-    fn confirm(&mut self) {
-        if let Some(end) = self.unconfirmed.take() {
-            self.attach(*end);
-        }
     }
 
     fn wait_for_opener(&mut self) {
@@ -140,36 +129,34 @@ impl InboundFlow {
     async fn relay(&mut self) -> Ending {
         loop {
             let is_attached = self.ends.current.is_some();
-            let may_move = self.deadline.is_none() && self.unconfirmed.is_none();
+            let may_move = self.deadline.is_none() && self.unconfirmed.is_empty();
+            let resumption = self.acceptor.as_mut().map(|acceptor| poll_fn(|cx| acceptor.poll_resumption(cx)));
             let went = tokio::select! {
                 event = self.ends.next() => match event {
                     Ok(FlowEvent::Message(message)) => self.pod.send_message(message).await,
                     Ok(FlowEvent::Moved) => Ok(()),
-                    Err(_) if self.unconfirmed.is_some() => {
-                        self.confirm();
-                        Ok(())
-                    }
-                    // The opening end has given that attempt up.
-                    Err(StreamError::Reset(MOVED)) => {
-                        self.ends.current = None;
+                    // The end of the old stream may overtake the confirmation of the new one.
+                    Err(error) if matches!(error, StreamError::Reset(MOVED)) || !self.unconfirmed.is_empty() => {
+                        self.ends.close_current();
                         self.wait_for_opener();
                         Ok(())
                     }
                     Err(_) => return Ending::SenderClosed,
                 },
-                event = next_event(self.unconfirmed.as_deref_mut()) => {
-                    self.unconfirmed.take_if(|_| event.is_err());
-                    self.confirm();
+                (event, index) = first_of(self.unconfirmed.iter_mut().map(FlowEnd::next)) => {
+                    let end = self.unconfirmed.swap_remove(index);
                     match event {
-                        Ok(FlowEvent::Message(message)) => self.pod.send_message(message).await,
-                        _ => Ok(()),
+                        Ok(event) => self.confirm(end, event).await,
+                        Err(StreamError::Reset(CLIENT_GONE)) if !is_attached => return Ending::SenderClosed,
+                        // The opening end has given that attempt up.
+                        Err(_) => Ok(()),
                     }
                 }
                 reply = self.pod.receive_message(), if is_attached => match reply.map(|reply| self.ends.put(reply)) {
                     Ok(Err(_)) => return Ending::Broken,
                     other => other.map(|_| self.has_replied = true),
                 },
-                resumption = next_resumption(self.acceptor.as_mut()) => {
+                Some(resumption) = OptionFuture::from(resumption) => {
                     let Some(resumption) = resumption else { return Ending::Denied };
                     self.resume(*resumption);
                     Ok(())
@@ -178,7 +165,7 @@ impl InboundFlow {
                     Box::pin(self.hand_over(turn)).await;
                     Ok(())
                 }
-                () = expired(self.deadline.as_mut()) => return Ending::Broken,
+                Some(()) = OptionFuture::from(self.deadline.as_mut()) => return Ending::Broken,
             };
             if let Err(error) = went {
                 return Ending::PodFailed(error);
@@ -186,12 +173,24 @@ impl InboundFlow {
         }
     }
 
+    /// Moves to the stream on which the first event has arrived.
+    async fn confirm(&mut self, end: FlowEnd, event: FlowEvent) -> io::Result<()> {
+        self.ends.switch_to(end);
+        self.deadline = None;
+        match event {
+            FlowEvent::Message(message) => self.pod.send_message(message).await,
+            FlowEvent::Moved => Ok(()),
+        }
+    }
+
+    /// If it drops the request, the opening end tries again.
     fn resume(&mut self, resumption: Resumption) {
+        if self.unconfirmed.len() + self.ends.earlier_count() >= MAX_OTHER_STREAMS {
+            return;
+        }
         let Resumption { attachment: Attachment { writer, reader, connection, .. }, flows, expired, .. } = resumption;
-        let mut end = FlowEnd::new(connection, flows.open(&reader), writer, reader, Framing::Framed);
-        end.writer.queue(Kind::Accepted, |buffer| encode_status(Status::default(), buffer));
-        end.writer.set_drop_code(ABANDONED);
-        self.unconfirmed = Some(Box::new(end));
+        let end = FlowEnd::new(connection, flows.open(&reader), writer, reader, Framing::Framed);
+        self.unconfirmed.push(accepted(end, |buffer| encode_status(Status::default(), buffer)));
         self.acceptor.iter_mut().for_each(|acceptor| acceptor.resumed(expired.clone()));
     }
 
@@ -226,17 +225,10 @@ impl InboundFlow {
     }
 }
 
-/// `None` if the client's identity has expired.
-async fn next_resumption(acceptor: Option<&mut Acceptor>) -> Option<Box<Resumption>> {
-    match acceptor {
-        Some(acceptor) => poll_fn(|cx| acceptor.poll_resumption(cx)).await,
-        None => pending().await,
-    }
-}
-
-async fn expired(deadline: Option<&mut Pin<Box<Sleep>>>) {
-    match deadline {
-        Some(deadline) => deadline.await,
-        None => pending().await,
-    }
+/// Queues the acceptance, which is written when the stream is read.
+fn accepted(mut end: FlowEnd, content: impl FnOnce(&mut BytesMut)) -> FlowEnd {
+    end.writer.queue(Kind::Accepted, content);
+    // The sender would take `UPSTREAM_FAILED` for a closed port.
+    end.writer.set_drop_code(ABANDONED);
+    end
 }

@@ -54,16 +54,11 @@ impl OutboundFlow {
         Box::new(OutboundFlow { ends, slot: stream.slot, target, resuming: None, ended: None })
     }
 
-    /// It tries for as long as the old stream lasts. An attempt that is under way goes on, because the other end may have switched to it.
+    /// It tries for as long as the old stream lasts.
     fn follow(&mut self) {
         let Some(target) = self.target.clone() else { return };
-        let earlier = OptionFuture::from(self.resuming.take());
-        self.resuming = Some(Box::pin(async move {
-            match earlier.await.flatten() {
-                None => resume(target).await,
-                resumed => resumed,
-            }
-        }));
+        let pause = self.ends.time_until_room();
+        self.resuming.get_or_insert_with(|| Box::pin(resume(target, pause)));
     }
 
     async fn next(&mut self) -> Result<FlowMessage, StreamError> {
@@ -105,21 +100,22 @@ impl Tunnel {
     /// Takes over a flow that another process of this node has opened. Returns `None` if the other node does not agree.
     pub async fn adopt_flow(&self, saved: &Saved) -> Option<Box<dyn Flow>> {
         let target = Arc::new(Target { tunnel: self.clone(), stream: self.resumable_stream(saved)? });
-        let stream = timeout(RESUME_TIMEOUT, Box::pin(resume(Arc::clone(&target)))).await.ok()??;
+        let stream = timeout(RESUME_TIMEOUT, Box::pin(resume(Arc::clone(&target), Duration::ZERO))).await.ok()??;
         Some(OutboundFlow::new(stream, Some(target)))
     }
 }
 
-/// A flow has no positions, and its attempts need no order.
-async fn resume(target: Arc<Target>) -> Option<FlowStream> {
-    let mut pause = Duration::ZERO;
+/// A flow has no positions. Its attempts need no order, because the other end waits to see which stream is used.
+async fn resume(target: Arc<Target>, mut pause: Duration) -> Option<FlowStream> {
     loop {
+        if !pause.is_zero() {
+            sleep(pause).await;
+        }
         match attempt(&target).await {
             Ok(stream) => return Some(stream),
             Err(Failure::Lost(_)) => return None,
             Err(_) => pause = longer(pause),
         }
-        sleep(pause).await;
     }
 }
 
@@ -144,10 +140,12 @@ impl Flow for OutboundFlow {
     }
 
     fn send_message(&mut self, message: FlowMessage) -> BoxFuture<'_, io::Result<()>> {
-        // The reader reports the end of a stream that may still be replaced.
-        let may_go_on = self.resuming.is_some();
         Box::pin(async move {
-            self.ends.put(message).or_else(|error| may_go_on.then_some(()).ok_or_else(|| io::Error::other(error)))
+            match self.ends.put(message) {
+                Err(error) if self.resuming.is_none() => Err(io::Error::other(error)),
+                // The reader reports the end of a stream that may still be replaced.
+                _ => Ok(()),
+            }
         })
     }
 

@@ -4,7 +4,7 @@ use std::future::pending;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use futures_util::future::select_all;
+use futures_util::future::{OptionFuture, select_all};
 use meshgate_http::relay::FlowMessage;
 use tokio::time::{Instant, timeout_at};
 
@@ -13,8 +13,8 @@ use crate::protocol::frame::StreamError;
 
 /// How long an earlier stream is read, unless the other end closes it sooner.
 const OVERLAP: Duration = Duration::from_secs(5);
-/// The most earlier streams. There are several if both ends move.
-const MAX_EARLIER: usize = 4;
+/// With this many streams beside its current one, a flow takes no further one. There are several if both ends move.
+pub(crate) const MAX_OTHER_STREAMS: usize = 4;
 
 #[derive(Default)]
 pub(crate) struct FlowEnds {
@@ -31,48 +31,55 @@ struct EarlierEnd {
 impl FlowEnds {
     /// Sends on `end` from now on.
     pub(crate) fn switch_to(&mut self, end: FlowEnd) {
-        let Some(mut end) = self.current.replace(end).filter(|_| self.earlier.len() < MAX_EARLIER) else { return };
+        self.close_current();
+        self.current = Some(end);
+    }
+
+    /// Sends nothing more on the current stream.
+    pub(crate) fn close_current(&mut self) {
+        let Some(mut end) = self.current.take() else { return };
         // If that cannot be done at once, the other end learns of it when the overlap is over.
         let closing = async { end.flush().await.and(end.writer.finish().await) };
         let _ = closing.now_or_never();
         self.earlier.push(EarlierEnd { end, deadline: Instant::now() + OVERLAP });
     }
 
+    pub(crate) fn earlier_count(&self) -> usize {
+        self.earlier.len()
+    }
+
+    /// How long the flow must wait before it takes another stream.
+    pub(crate) fn time_until_room(&self) -> Duration {
+        if self.earlier.len() < MAX_OTHER_STREAMS { Duration::ZERO } else { OVERLAP }
+    }
+
     pub(crate) fn put(&mut self, message: FlowMessage) -> Result<(), StreamError> {
         self.current.as_mut().map_or(Ok(()), |end| end.put(message))
     }
 
-    /// Cancel-safe.
+    /// Never resolves without a stream. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Result<FlowEvent, StreamError> {
         loop {
-            let FlowEnds { current, earlier } = self;
-            tokio::select! {
+            let earlier = first_of(self.earlier.iter_mut().map(|it| timeout_at(it.deadline, it.end.next())));
+            let ended = tokio::select! {
                 biased;
-                message = next_earlier(earlier), if !earlier.is_empty() => if let Some(message) = message {
-                    return Ok(FlowEvent::Message(message));
+                (event, index) = earlier => match event {
+                    Ok(Ok(FlowEvent::Message(message))) => return Ok(FlowEvent::Message(message)),
+                    Ok(Ok(FlowEvent::Moved)) => continue,
+                    _ => index,
                 },
-                event = next_event(current.as_mut()) => return event,
-            }
+                Some(event) = OptionFuture::from(self.current.as_mut().map(FlowEnd::next)) => return event,
+            };
+            self.earlier.remove(ended);
         }
     }
 }
 
-/// Never resolves without a stream. Cancel-safe.
-pub(crate) async fn next_event(end: Option<&mut FlowEnd>) -> Result<FlowEvent, StreamError> {
-    match end {
-        Some(end) => end.next().await,
-        None => pending().await,
+/// The output and the index of the first future that resolves. Without any, it never does.
+pub(crate) async fn first_of<F: Future>(futures: impl ExactSizeIterator<Item = F>) -> (F::Output, usize) {
+    if futures.len() == 0 {
+        return pending().await;
     }
-}
-
-/// Returns `None` after it has removed a stream that has ended.
-async fn next_earlier(earlier: &mut Vec<EarlierEnd>) -> Option<FlowMessage> {
-    let events = earlier.iter_mut().map(|it| Box::pin(timeout_at(it.deadline, it.end.next())));
-    let (event, index, others) = select_all(events).await;
-    drop(others);
-    if let Ok(Ok(FlowEvent::Message(message))) = event {
-        return Some(message);
-    }
-    earlier.remove(index);
-    None
+    let (output, index, _) = select_all(futures.map(Box::pin)).await;
+    (output, index)
 }

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 mod calls;
+mod flows;
 mod gossip;
 mod nodes;
 mod probe;

@@ -267,6 +267,18 @@ impl InboundConnector for EchoHost {
         .boxed()
     }
 
+    fn connect_udp(&self, _: &NodeName, header: StreamHeader) -> Connected<tokio::net::UdpSocket> {
+        async move {
+            if !header.endpoint.ip().is_loopback() {
+                return Err(StreamRefusal::NotHere);
+            }
+            let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
+            socket.connect(header.endpoint).await.unwrap();
+            Ok(socket.into())
+        }
+        .boxed()
+    }
+
     /// Topic 1 echoes, 2 names the caller, 3 replies with twice the body, and 4 never replies.
     fn serve_call(&self, peer: &NodeName, topic: u8, body: Bytes) -> BoxFuture<'static, Option<Bytes>> {
         let reply = match topic {
