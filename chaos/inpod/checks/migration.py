@@ -87,6 +87,12 @@ def add_pod_flows(fixture: Fixture, traffic: Traffic) -> None:
             add_flow(fixture, traffic, f"{pod} at {target}", client.connect(fixture.client.netns, target, run.timeout), theirs)
 
 
+def add_routed_and_flows(fixture: Fixture, traffic: Traffic) -> Traffic:
+    add_pod_flows(fixture, traffic)
+    add_routed(fixture, traffic)
+    return traffic
+
+
 def connections(fixture: Fixture, uploads: tuple[bool, ...] = (True, False)) -> list[Transfer]:
     """To each server's addresses, and through its TCPRoute."""
     return [
@@ -133,6 +139,13 @@ def crash(run: Run, *nodes: Node) -> None:
     run.broke(f"killed and restarted the peer of {' and '.join(node.name for node in nodes)}")
 
 
+def start_successor(fixture: Fixture, node: Node, *flags: str) -> Process:
+    """Returns the old peer, which keeps running."""
+    [old] = fixture.run.cluster.start_successors(node, flags=flags)
+    fixture.stack.callback(old.kill)
+    return old
+
+
 def replace(fixture: Fixture, *nodes: Node) -> None:
     run = fixture.run
     old = [node.peer for node in nodes]
@@ -148,9 +161,7 @@ def handover(run: Run) -> None:
     """Replaced peers hand over their connections and flows, and exit. No byte or datagram is lost."""
     one, two = run.cluster.nodes
     with prepared(run) as fixture:
-        traffic = busy(fixture)
-        add_pod_flows(fixture, traffic)
-        add_routed(fixture, traffic)
+        traffic = add_routed_and_flows(fixture, busy(fixture))
         transfers = stalled(fixture)
         half_closed = stalled(fixture, 100_000)
         for transfer in half_closed:
@@ -167,11 +178,8 @@ def slow_handover(run: Run) -> None:
     """Flows keep their ports if the other node's peer is frozen while they move."""
     one, two = run.cluster.nodes
     with prepared(run) as fixture:
-        traffic = Traffic()
-        add_pod_flows(fixture, traffic)
-        add_routed(fixture, traffic)
-        [old] = run.cluster.start_successors(two)
-        fixture.stack.callback(old.kill)
+        traffic = add_routed_and_flows(fixture, Traffic())
+        old = start_successor(fixture, two)
         with one.peer.stopped():
             old.signal(signal.SIGTERM)
             time.sleep(7)
@@ -186,11 +194,8 @@ def refused_flows(run: Run) -> None:
     """A flow loses no datagram while its successor tries in vain to adopt it."""
     one, two = run.cluster.nodes
     with prepared(run) as fixture:
-        traffic = Traffic()
-        add_pod_flows(fixture, traffic)
-        add_routed(fixture, traffic)
-        [old] = run.cluster.start_successors(one)
-        fixture.stack.callback(old.kill)
+        traffic = add_routed_and_flows(fixture, Traffic())
+        old = start_successor(fixture, one)
         with traffic.running():
             with two.peer.stopped():
                 old.signal(signal.SIGTERM)
@@ -206,8 +211,7 @@ def successor_without_resuming(run: Run) -> None:
     for node in run.cluster.nodes:
         with prepared(run) as fixture:
             traffic = busy(fixture)
-            [old] = run.cluster.start_successors(node, flags=("--resume-seconds", "0"))
-            fixture.stack.callback(old.kill)
+            old = start_successor(fixture, node, "--resume-seconds", "0")
             with traffic.running():
                 old.signal(signal.SIGTERM)
                 run.broke(f"replaced the peer of {node.name} by one that resumes nothing")

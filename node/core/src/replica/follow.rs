@@ -302,11 +302,11 @@ impl<N> Stream<N> {
 
     /// The time at which to switch to a source that has been ahead since `since`, unless there is progress. A snapshot
     /// transfer gets the full timeout between two parts.
-    fn switch_deadline(&self, now: Instant, patience: Duration, since: Instant) -> Instant {
+    fn switch_deadline(&self, now: Instant, timeout: Duration, since: Instant) -> Instant {
         match self.transfer {
             Some(_) => self.stalled_at(now).max(since + STALL_TIMEOUT),
             None if self.applying => now + STALL_TIMEOUT,
-            None => self.last.max(since) + patience,
+            None => self.last.max(since) + timeout,
         }
     }
 }

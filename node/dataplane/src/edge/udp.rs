@@ -21,7 +21,7 @@ use tokio_util::task::TaskTracker;
 use super::bound::BoundSocket;
 use super::flows::{Flow, FlowActivity, Flows};
 use super::worker::Worker;
-use crate::proxy::{Adoption, FlowClient, Layer4Session, SessionInfo, SessionOrigin};
+use crate::proxy::{Adoption, FlowClient, Layer4Session, SessionInfo, SessionOrigin, return_queued};
 
 /// Bytes of datagrams queued in all flows of the process.
 pub(super) const MAX_WAITING: usize = 64 * 1024 * 1024;
@@ -249,13 +249,7 @@ impl Listener {
                 Start::Adopted(adoption) => Box::pin(adoption.serve_flow(&local, None, &mut incoming, back)).await,
             };
             if let (None, Some(shared)) = (outcome, shared) {
-                // The adoption has failed, so what came meanwhile goes to the process that keeps the flow.
-                incoming.incoming.close();
-                while let Ok(datagram) = incoming.incoming.try_recv() {
-                    if !shared.forward_claimed(client, &datagram) {
-                        local.context().metrics.streams.dropped();
-                    }
-                }
+                return_queued(&local, &mut incoming.incoming, |datagram| shared.forward_claimed(client, &datagram));
             }
             drop(claim);
         });

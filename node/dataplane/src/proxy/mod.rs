@@ -41,6 +41,7 @@ pub use inbound::pod_host::PodHost;
 pub use inbound::source::{PodSource, Source};
 pub(crate) use layer4::{
     Adoption, ConnectedSession, Destination, Dialled, FlowClient, FlowOutcome, NotConnected, SessionOrigin,
+    return_queued,
 };
 pub use layer4::{Layer4Session, SessionInfo};
 pub use policy::authorization::UNKNOWN_POD_GRACE;

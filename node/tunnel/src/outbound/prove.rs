@@ -46,8 +46,8 @@ impl Shared {
         if !link.proven.is_supported() {
             return Ok(UNSPECIFIED);
         }
-        let patience = if earlier.is_some() { Duration::ZERO } else { CERTIFICATE_TIMEOUT };
-        match self.config.workloads.wait(account, patience).await.or_else(|| earlier.cloned()) {
+        let timeout = if earlier.is_some() { Duration::ZERO } else { CERTIFICATE_TIMEOUT };
+        match self.config.workloads.wait(account, timeout).await.or_else(|| earlier.cloned()) {
             // Boxed: a proof is rare, and should not enlarge the future of every request.
             Some(certificate) => Box::pin(prove(link, certificate, &self.metrics)).await,
             // The receiver can still identify the pod by its address in the snapshot, which some policies accept.

@@ -25,7 +25,7 @@ use crate::edge::udp::MAX_WAITING;
 use crate::edge::worker::Worker;
 use crate::proxy::{
     Adoption, Destination, Dialled, FlowClient, FlowOutcome, Layer4Session, PodPorts, ProxyContext, SessionOrigin,
-    allows_plain_text, claim_key,
+    allows_plain_text, claim_key, return_queued,
 };
 
 /// Bytes of datagrams queued in all flows of a pod.
@@ -202,18 +202,6 @@ impl PodFlow {
         self.incoming.len() + usize::from(self.unsent.is_some())
     }
 
-    /// Gives the datagrams that came during a failed adoption to the process that keeps the flow.
-    fn return_queued(&mut self) {
-        self.incoming.close();
-        while let Ok(message) = self.incoming.try_recv() {
-            if let FlowMessage::Datagram { payload, ip } = &message
-                && !self.source.forward(Message::Datagram(Received { ends: self.ends, ip: *ip, payload }))
-            {
-                self.source.dropped();
-            }
-        }
-    }
-
     /// Returns false if the flow must be relayed instead.
     async fn leave_to_kernel(&mut self) -> bool {
         let source = Arc::clone(&self.source);
@@ -256,7 +244,13 @@ impl PodFlow {
         if let Some(adoption) = adoption {
             let outcome = Box::pin(adoption.serve_flow(&worker.local, Some(pod), self, back)).await;
             return outcome.unwrap_or_else(|| {
-                self.return_queued();
+                return_queued(&worker.local, &mut self.incoming, |message| match &message {
+                    FlowMessage::Datagram { payload, ip } => {
+                        source.forward(Message::Datagram(Received { ends, ip: *ip, payload }))
+                    }
+                    // It was forwarded when it came.
+                    _ => true,
+                });
                 FlowOutcome::Ended
             });
         }

@@ -3,6 +3,8 @@
 
 mod migration;
 
+pub(crate) use migration::return_queued;
+
 use std::cell::RefCell;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;

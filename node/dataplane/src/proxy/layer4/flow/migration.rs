@@ -9,6 +9,7 @@ use meshgate_ambient::peer::CapturedPod;
 use meshgate_http::relay::{MAX_FLOW_DATAGRAMS, RelayedBytes};
 use meshgate_runtime::ip_fields::IpFields;
 use meshgate_runtime::migration::{Arrival, Turn};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
 use super::{FlowClient, FlowOutcome, FlowPath, PathKind, proxy_header};
@@ -76,6 +77,16 @@ impl FlowPath {
                 },
                 () = sleep_until(until) => return,
             }
+        }
+    }
+}
+
+/// Gives what came during a failed adoption to the process that keeps the flow. `forward` returns whether that has worked.
+pub(crate) fn return_queued<T>(local: &LocalState, queue: &mut mpsc::Receiver<T>, forward: impl Fn(T) -> bool) {
+    queue.close();
+    while let Ok(message) = queue.try_recv() {
+        if !forward(message) {
+            local.context().metrics.streams.dropped();
         }
     }
 }
