@@ -150,6 +150,7 @@ impl SavedSession {
             session.set_earlier_rule(route.into(), listener, self.backend);
         }
         session.make_movable(&migration, self.origin);
+        session.is_adopted = true;
         let table = local.table();
         let listed = session.port(&table).and_then(|port| port.endpoints.iter().find(|it| it.address == self.endpoint));
         let state = listed.map(|endpoint| Arc::clone(&endpoint.state)).unwrap_or_default();

@@ -27,7 +27,7 @@ use crate::proxy::telemetry::mesh_metrics::{account_of, gateway_name};
 use crate::proxy::telemetry::metrics::{OK, Via, backend_name};
 use crate::proxy::telemetry::stream_metrics::StreamLabels;
 use crate::proxy::telemetry::watch::{Observation, Stage};
-use crate::proxy::telemetry::workload_metrics::WorkloadConnection;
+use crate::proxy::telemetry::workload_metrics::{WorkloadConnection, WorkloadMetrics};
 
 /// Describes a newly accepted connection or flow.
 #[derive(Clone, Debug)]
@@ -83,6 +83,8 @@ pub struct Layer4Session {
     pub(super) earlier_rule: Option<Arc<EarlierRule>>,
     /// Set if it can go on in another process.
     pub(super) movable: Option<Box<Movable>>,
+    /// Whether it began in another process.
+    pub(super) is_adopted: bool,
     /// The counters of that pod's workload, once it is connected.
     counted: Option<WorkloadConnection>,
     stats: SessionStats,
@@ -161,6 +163,7 @@ impl Layer4Session {
             admitted,
             earlier_rule: None,
             movable: None,
+            is_adopted: false,
             counted: None,
             stats,
         })
@@ -186,6 +189,7 @@ impl Layer4Session {
             admitted: None,
             earlier_rule: None,
             movable: None,
+            is_adopted: false,
             counted: None,
             stats,
         }
@@ -297,13 +301,8 @@ impl Layer4Session {
         self.pod.as_ref()?;
         let (table, to) = (self.local.table(), self.stats.dst.unwrap_or(self.info.dialled).ip());
         let (ends, path) = ((self.info.client.ip(), to), traffic_path(self.stats.via, to, &table));
-        Some(self.local.context().metrics.workloads.connection(
-            &table,
-            ends,
-            self.info.protocol.transport(),
-            path,
-            reason,
-        ))
+        let count = if self.is_adopted { WorkloadMetrics::uncounted_connection } else { WorkloadMetrics::connection };
+        Some(count(&self.local.context().metrics.workloads, &table, ends, self.info.protocol.transport(), path, reason))
     }
 
     /// The backend's name, for metrics.

@@ -177,6 +177,20 @@ impl WorkloadMetrics {
         path: TrafficPath,
         reason: &'static str,
     ) -> WorkloadConnection {
+        let connection = self.uncounted_connection(table, ends, transport, path, reason);
+        self.connections.get(&connection.labels).inc();
+        connection
+    }
+
+    /// The same for one that an earlier process has counted.
+    pub(crate) fn uncounted_connection(
+        &self,
+        table: &Table,
+        ends: (IpAddr, IpAddr),
+        transport: Transport,
+        path: TrafficPath,
+        reason: &'static str,
+    ) -> WorkloadConnection {
         let (source, destination) = (workload_name(table, ends.0), workload_name(table, ends.1));
         self.count_denial(table, ends, reason);
         if reason == OK
@@ -189,7 +203,6 @@ impl WorkloadMetrics {
             Transport::Udp => "udp",
         };
         let labels = ConnectionLabels { source, destination, protocol, path: path.name(), reason };
-        self.connections.get(&labels).inc();
         WorkloadConnection { bytes: Arc::clone(&self.bytes), labels }
     }
 
