@@ -26,6 +26,8 @@ use crate::protocol::NamespaceId;
 const BATCH_DELAY: Duration = Duration::from_millis(5);
 /// How often a dead peer's connections are checked, and looked for.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// The time after a crash until pods are checked. Most peers are back by then, and the checks would slow their recovery.
+const POD_CHECK_DELAY: Duration = Duration::from_secs(2);
 /// The longest that a peer can have them kept.
 const MAX_HOLD: Duration = Duration::from_secs(3600);
 /// The open files that are left for the helper's other work.
@@ -55,7 +57,7 @@ struct Connection {
     state: Box<[u8]>,
     sockets: Vec<OwnedFd>,
     /// Those of the sockets that are inside pods. They are looked up only once the peer has died.
-    namespaces: Vec<NamespaceId>,
+    namespaces: Option<Vec<NamespaceId>>,
 }
 
 impl Keeper {
@@ -142,22 +144,20 @@ impl Keeper {
             return;
         }
         let hold = store.hold;
-        let deadline = Instant::now() + hold;
+        let died = Instant::now();
         store.uptime = store.began.elapsed();
-        let mut orphans = self.orphans.lock();
         warn!("the peer has died; keeping its {} connections for {} s", store.connections.len(), hold.as_secs());
-        for connection in store.connections.values_mut() {
-            connection.namespaces = connection.sockets.iter().filter_map(pod_namespace_of).collect();
-        }
-        orphans.insert(client, store);
-        drop(orphans);
-        while Instant::now() < deadline {
+        self.orphans.lock().insert(client, store);
+        while died.elapsed() < hold {
             sleep(CHECK_INTERVAL);
-            let enrolled = self.shared.enrolled_namespaces();
+            let enrolled = self.shared.enrolled_namespaces().filter(|_| died.elapsed() >= POD_CHECK_DELAY);
             let mut orphans = self.orphans.lock();
             let Some(store) = orphans.get_mut(&client) else { return };
-            let stays = |namespace: &_| enrolled.as_ref().is_none_or(|enrolled| enrolled.contains(namespace));
-            store.connections.retain(|_, connection| connection.namespaces.iter().all(stays));
+            if let Some(enrolled) = enrolled {
+                store
+                    .connections
+                    .retain(|_, connection| connection.namespaces().iter().all(|it| enrolled.contains(it)));
+            }
         }
         let expired = self.orphans.lock().remove(&client);
         if let Some(store) = expired {
@@ -167,6 +167,12 @@ impl Keeper {
                 store.connections.len()
             );
         }
+    }
+}
+
+impl Connection {
+    fn namespaces(&mut self) -> &[NamespaceId] {
+        self.namespaces.get_or_insert_with(|| self.sockets.iter().filter_map(pod_namespace_of).collect())
     }
 }
 
@@ -189,7 +195,7 @@ impl Store {
             );
             return;
         }
-        self.connections.insert(id, Connection { state: state.into(), sockets, namespaces: Vec::new() });
+        self.connections.insert(id, Connection { state: state.into(), sockets, namespaces: None });
     }
 }
 

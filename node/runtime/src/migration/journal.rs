@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use rustix::fs::{FallocateFlags, MemfdFlags, fallocate, ftruncate, memfd_create};
+use rustix::fs::{FallocateFlags, MemfdFlags, SeekFrom, fallocate, ftruncate, memfd_create, seek};
 use rustix::mm::{Advice, MapFlags, ProtFlags, madvise, mmap, munmap};
 
 pub(super) const CHUNK: usize = 64 * 1024;
@@ -192,7 +192,9 @@ pub(super) struct LeftEntry {
 impl LeftJournal {
     pub(super) fn read(file: OwnedFd) -> io::Result<LeftJournal> {
         let file = File::from(file);
-        let mut table = vec![0; TABLE];
+        // Entries are taken in order, so the rest of the table has no memory.
+        let used = seek(&file, SeekFrom::Hole(0))?.min(TABLE as u64);
+        let mut table = vec![0; used as usize];
         file.read_exact_at(&mut table, 0)?;
         let mut by_owner: HashMap<u64, Vec<LeftEntry>> = HashMap::new();
         for (index, header) in table.as_chunks().0.as_chunks().0.iter().enumerate() {

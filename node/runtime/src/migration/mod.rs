@@ -85,11 +85,12 @@ impl Migration {
 
     /// Whether a connection that this process lacks may be with another of this node, or on its way from the helper.
     pub fn expects_arrivals(&self) -> bool {
-        self.0.as_ref().is_some_and(|shared| {
-            let last_exit = || shared.handover.last_exit().unwrap_or(shared.started);
-            let is_due = |protector: &Protector| protector.is_recovering() || last_exit().elapsed() < HELPER_DELAY;
-            shared.handover.has_other_process() || shared.protector.as_ref().is_some_and(is_due)
-        })
+        self.0.as_ref().is_some_and(|shared| shared.handover.has_other_process() || shared.expects_helper())
+    }
+
+    /// Whether such a connection can only be on its way from the helper, so that no process relays it now.
+    pub fn is_recovering(&self) -> bool {
+        self.0.as_ref().is_some_and(|shared| shared.expects_helper() && !shared.handover.has_other_process())
     }
 
     /// What other processes leave to this one. Only the first call returns it.
@@ -128,6 +129,13 @@ impl Migration {
 }
 
 impl Shared {
+    fn expects_helper(&self) -> bool {
+        let last_exit = || self.handover.last_exit().unwrap_or(self.started);
+        self.protector
+            .as_ref()
+            .is_some_and(|protector| protector.is_recovering() || last_exit().elapsed() < HELPER_DELAY)
+    }
+
     async fn follow_role(&self) {
         self.drain.reached(Phase::Draining).await;
         loop {

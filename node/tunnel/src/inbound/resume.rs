@@ -1,7 +1,10 @@
 //! Makes accepted TCP connections and UDP flows [resumable](crate::resume), and passes requests to resume on to them.
 
+use std::time::Duration;
+
 use bytes::BufMut as _;
 use meshgate_core::snapshot::Transport;
+use meshgate_runtime::timer::within;
 use tokio::sync::mpsc::OwnedPermit;
 use tokio_util::sync::CancellationToken;
 
@@ -11,6 +14,9 @@ use crate::protocol::options::Resumable;
 use crate::protocol::resume::ResumeRequest;
 use crate::resume::{Acceptor, Attachment, Description, Resumption};
 use crate::{StreamHeader, StreamRefusal};
+
+/// How long a request waits for a stream that may be on its way from the helper. Repeated requests would slow the recovery.
+const RECOVERY_WAIT: Duration = Duration::from_secs(1);
 
 /// A stream that can be resumed from now on.
 pub(super) struct Registered {
@@ -65,9 +71,13 @@ impl StreamServer {
         let Some((principal, expired)) = origin.principals.principal(request.speaker) else {
             return refuse(writer, StreamRefusal::Denied).await;
         };
+        let (migration, streams) = (self.tunnel.migration(), &self.tunnel.shared.resumable);
+        if migration.is_recovering() {
+            within(RECOVERY_WAIT, streams.wait_for(&origin.peer, request.id)).await;
+        }
         // Asked first, because the last stream may arrive in between.
-        let may_arrive = self.tunnel.migration().expects_arrivals();
-        match self.tunnel.shared.resumable.find(&origin.peer, request.id, &principal) {
+        let may_arrive = migration.expects_arrivals();
+        match streams.find(&origin.peer, request.id, &principal) {
             Ok(stream) => Ok(Served::Resume(Box::new(Resuming { stream, request, reader, expired }))),
             Err(StreamRefusal::NotHere) if may_arrive => refuse(writer, StreamRefusal::Draining).await,
             Err(refusal) => refuse(writer, refusal).await,
