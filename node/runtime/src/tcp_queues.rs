@@ -8,6 +8,9 @@ use libc::c_int;
 /// How often counters are read again because a packet has arrived meanwhile.
 const ATTEMPTS: usize = 1000;
 
+/// The kernel's `TCP_ESTABLISHED`.
+const ESTABLISHED: u8 = 1;
+
 /// The written bytes that the other end has not acknowledged. A FIN counts as one.
 #[expect(unsafe_code, reason = "neither socket2 nor rustix has SIOCOUTQ")]
 pub fn unacknowledged(socket: impl AsFd) -> u64 {
@@ -40,24 +43,35 @@ pub fn unread_with_fin(socket: impl AsFd) -> Option<u64> {
     }
 }
 
-/// The bytes that were ever written. A FIN counts as one, and so does the SYN of a socket that has dialled.
-pub(crate) fn written(socket: impl AsFd + Copy) -> io::Result<u64> {
-    while_unchanged(|| Ok(totals(socket)?.acknowledged), |acknowledged| acknowledged + unacknowledged(socket))
+/// How far a socket has been used.
+pub(crate) struct Positions {
+    /// The bytes that were ever written. A FIN counts as one, and so does the SYN of a socket that has dialled.
+    pub written: u64,
+    /// The bytes that were ever read.
+    pub consumed: u64,
+    /// Whether finding that out may have taken the socket's error.
+    pub may_have_taken_error: bool,
 }
 
-/// The bytes that were ever read. It takes the socket's error.
-pub(crate) fn consumed(socket: impl AsFd + Copy) -> io::Result<u64> {
-    while_unchanged(|| Ok(totals(socket)?.received), |total| total.saturating_sub(unread_with_fin(socket).unwrap_or(0)))
-}
-
-/// Derives a number from a counter and a queue, between two packets.
-fn while_unchanged(counter: impl Fn() -> io::Result<u64>, derive: impl Fn(u64) -> u64) -> io::Result<u64> {
+/// Derives the positions from counters and queues, between two packets. The socket must keep urgent bytes in its stream.
+pub(crate) fn positions(socket: impl AsFd + Copy) -> io::Result<Positions> {
+    let mut may_have_taken_error = false;
+    let mut before = totals(socket)?;
     for _ in 0..ATTEMPTS {
-        let before = counter()?;
-        let derived = derive(before);
-        if counter()? == before {
-            return Ok(derived);
+        let written = before.acknowledged + unacknowledged(socket);
+        let unread = match before.state {
+            _ if before.received == 0 => 0,
+            ESTABLISHED => rustix::io::ioctl_fionread(socket)?,
+            _ => {
+                may_have_taken_error = true;
+                unread_with_fin(socket).unwrap_or(0)
+            }
+        };
+        let after = totals(socket)?;
+        if (after.state, after.acknowledged, after.received) == (before.state, before.acknowledged, before.received) {
+            return Ok(Positions { written, consumed: after.received.saturating_sub(unread), may_have_taken_error });
         }
+        before = after;
     }
     Err(io::ErrorKind::ResourceBusy.into())
 }
@@ -66,7 +80,8 @@ fn while_unchanged(counter: impl Fn() -> io::Result<u64>, derive: impl Fn(u64) -
 #[repr(C)]
 #[derive(Default)]
 struct Totals {
-    _others: [u64; 15],
+    state: u8,
+    _others: [u64; 14],
     acknowledged: u64,
     /// A FIN counts as one.
     received: u64,
@@ -102,9 +117,9 @@ mod tests {
                 let listener = TcpListener::bind("127.0.0.1:0").unwrap();
                 let mut sender = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
                 let mut reader = listener.accept().unwrap().0;
-                let base = written(&sender).unwrap();
+                let base = positions(&sender).unwrap().written;
                 sender.write_all(b"hello").unwrap();
-                assert_eq!(written(&sender).unwrap() - base, 5);
+                assert_eq!(positions(&sender).unwrap().written - base, 5);
                 if sends_fin {
                     sender.shutdown(Shutdown::Write).unwrap();
                 }
@@ -112,7 +127,7 @@ mod tests {
                 let _open = (!resets).then_some(sender);
                 reader.set_read_timeout(Some(Duration::from_millis(20))).unwrap();
                 let read = (0..reads).filter(|_| reader.read(&mut [0]).is_ok_and(|length| length == 1)).count();
-                assert_eq!(consumed(&reader).unwrap(), read as u64, "{sends_fin} {resets} {reads}");
+                assert_eq!(positions(&reader).unwrap().consumed, read as u64, "{sends_fin} {resets} {reads}");
             }
         }
     }

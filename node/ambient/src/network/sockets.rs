@@ -98,8 +98,10 @@ pub fn socket(kind: SocketKind, ipv6: bool) -> io::Result<Socket> {
     socket.set_mark(mark)?;
     if mark != PLAIN {
         set_transparent(&socket, ipv6)?;
-        // Several flows share one foreign address and port.
-        socket.set_reuse_address(transport == Type::DGRAM)?;
+        if transport == Type::DGRAM {
+            // Several flows share one foreign address and port.
+            socket.set_reuse_address(true)?;
+        }
     }
     Ok(socket)
 }

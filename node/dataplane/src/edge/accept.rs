@@ -119,7 +119,7 @@ impl Dispatcher {
     /// Accepts one batch. Returns the error that cut the batch short, if any.
     fn drain_queue(&self, listener: &TcpListener, bound: &Arc<BoundSocket>) -> io::Result<()> {
         for _ in 0..BATCH {
-            match listener.accept() {
+            match accept_nonblocking(listener) {
                 Ok((stream, client)) => self.hand_over(stream, client, bound),
                 Err(error) if transient(&error) => {}
                 Err(error) => return Err(error),
@@ -269,6 +269,11 @@ impl Dispatcher {
             count(&stats.queue_full);
         }
     }
+}
+
+fn accept_nonblocking(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
+    let (socket, client) = SockRef::from(listener).accept4(libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK)?;
+    Ok((socket.into(), client.as_socket().ok_or(ErrorKind::InvalidData)?))
 }
 
 /// Watches a socket for readiness. tokio's listener would register every accepted connection with this thread's

@@ -199,7 +199,7 @@ impl Server {
                 if session.is_tunnelled() {
                     share.release_server_socket();
                 }
-                until_client_leaves(&pod.ended, Box::pin(session.relay(ResetOnDrop::new(stream)))).await;
+                until_client_leaves(&pod.ended, Box::pin(session.relay(ResetOnDrop::with_zero_linger(stream)))).await;
             }
         }
     }

@@ -99,7 +99,6 @@ async fn addresses(
 
 /// Registers an accepted connection with this thread's runtime.
 pub(super) fn prepare(stream: std::net::TcpStream) -> io::Result<TcpStream> {
-    stream.set_nonblocking(true)?;
     let stream = TcpStream::from_std(stream)?;
     let _ = stream.set_nodelay(true);
     Ok(stream)

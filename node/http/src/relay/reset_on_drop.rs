@@ -22,6 +22,11 @@ impl ResetOnDrop {
     /// Wraps an open connection.
     pub fn new(stream: TcpStream) -> Self {
         tcp::reset_on_close(&stream, true);
+        ResetOnDrop::with_zero_linger(stream)
+    }
+
+    /// Wraps a connection whose socket is already set to reset when it is closed.
+    pub fn with_zero_linger(stream: TcpStream) -> Self {
         ResetOnDrop { stream, whole: false }
     }
 
@@ -30,7 +35,7 @@ impl ResetOnDrop {
     /// # Errors
     /// It cannot be registered with this thread's runtime.
     pub fn adopt(socket: OwnedFd) -> io::Result<Self> {
-        Ok(ResetOnDrop { stream: TcpStream::from_std(socket.into())?, whole: false })
+        TcpStream::from_std(socket.into()).map(ResetOnDrop::with_zero_linger)
     }
 
     /// Returns the socket.

@@ -30,6 +30,7 @@ pub struct SocketLog {
     urgent: VecDeque<Entry>,
     /// The position of the next byte.
     position: u64,
+    may_have_taken_error: bool,
     pub(super) saved: SavedLog,
 }
 
@@ -41,13 +42,15 @@ impl SocketLog {
         checkpoint: &Checkpoint,
     ) -> Option<SocketLog> {
         (checkpoint.urgent.len() <= MAX_URGENT).then_some(())?;
-        let written_before = tcp_queues::written(socket).ok()?.wrapping_sub(checkpoint.written);
-        let read_before = tcp_queues::consumed(socket).ok()?.wrapping_sub(checkpoint.end());
+        let positions = tcp_queues::positions(socket).ok()?;
+        let written_before = positions.written.wrapping_sub(checkpoint.written);
+        let read_before = positions.consumed.wrapping_sub(checkpoint.end());
         let mut log = SocketLog {
             open: journal.add(owner, Kind::Open, 0)?,
             chunks: VecDeque::new(),
             urgent: checkpoint.urgent.iter().map(|at| journal.add(owner, Kind::Urgent, *at)).collect::<Option<_>>()?,
             position: checkpoint.start,
+            may_have_taken_error: positions.may_have_taken_error,
             saved: SavedLog { owner, written_before, read_before },
         };
         for bytes in checkpoint.bytes.chunks(CHUNK) {
@@ -58,6 +61,11 @@ impl SocketLog {
             log.before_shutdown(checkpoint.written);
         }
         Some(log)
+    }
+
+    /// Whether opening the log may have taken the socket's error.
+    pub fn may_have_taken_error(&self) -> bool {
+        self.may_have_taken_error
     }
 
     fn add(&self, kind: Kind) -> Option<Entry> {
@@ -105,7 +113,8 @@ impl SavedLog {
     /// Returns `None` if the log was dropped.
     pub(super) fn recover(self, journal: &LeftJournal, socket: BorrowedFd<'_>) -> Option<Checkpoint> {
         let fin = journal.entries(self.owner, Kind::Open).next()?.value.checked_sub(1);
-        let consumed = tcp_queues::consumed(socket).ok()?.wrapping_sub(self.read_before);
+        let positions = tcp_queues::positions(socket).ok()?;
+        let consumed = positions.consumed.wrapping_sub(self.read_before);
         let chunks = || journal.entries(self.owner, Kind::Bytes);
         let mut checkpoint = Checkpoint::default();
         checkpoint.start = chunks().next().map_or(consumed, |first| first.value);
@@ -115,8 +124,7 @@ impl SavedLog {
         let urgent = journal.entries(self.owner, Kind::Urgent).map(|entry| entry.value);
         checkpoint.urgent = urgent.filter(|at| (checkpoint.start..consumed).contains(at)).collect();
         checkpoint.is_shut_down = fin.is_some();
-        checkpoint.written =
-            fin.or_else(|| Some(tcp_queues::written(socket).ok()?.wrapping_sub(self.written_before)))?;
+        checkpoint.written = fin.unwrap_or(positions.written.wrapping_sub(self.written_before));
         Some(checkpoint)
     }
 }

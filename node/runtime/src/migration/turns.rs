@@ -4,14 +4,13 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
-use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt as _, StreamExt as _};
+use futures_util::FutureExt as _;
 use prost::Message as _;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::sleep;
 
 use super::{Migration, Saved, Shared};
+use crate::future::OnWake;
 use crate::handover::Handover;
 
 /// How long a turn lasts beyond its transfer, so that the other nodes keep up with resuming.
@@ -25,8 +24,7 @@ const MAX_PAUSE: Duration = Duration::from_secs(2);
 #[derive(Default)]
 pub struct Turns {
     shared: Option<Arc<Shared>>,
-    /// It has at most one future, which it polls only after a wake-up. That keeps the relay's own polls cheap.
-    next: FuturesUnordered<BoxFuture<'static, Option<OwnedSemaphorePermit>>>,
+    next: Option<OnWake<Option<OwnedSemaphorePermit>>>,
     pause: Duration,
 }
 
@@ -48,11 +46,17 @@ impl Turns {
     pub async fn next(&mut self) -> Turn {
         let Some(shared) = &self.shared else { return std::future::pending().await };
         loop {
-            if let Some(permit) = self.next.next().await.flatten() {
+            let permit = self.next.get_or_insert_with(|| OnWake::new(wait(Arc::clone(shared), self.pause))).await;
+            self.next = None;
+            if let Some(permit) = permit {
+                if self.pause == MAX_PAUSE {
+                    crate::warn_throttled!(
+                        "some connections or flows cannot move to the new process; they stay here until the drain limit"
+                    );
+                }
                 self.pause = (self.pause * 2).clamp(FIRST_PAUSE, MAX_PAUSE);
                 return Turn { handover: shared.handover.clone(), permit };
             }
-            self.next.push(wait(Arc::clone(shared), self.pause).boxed());
         }
     }
 }

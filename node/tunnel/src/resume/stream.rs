@@ -10,6 +10,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, MaybeDone, maybe_done};
 use meshgate_core::resume::{Checkpoint, Ending, Read, Stop, StreamState};
 use meshgate_http::relay::{Carrier, End, Loss, Multiplexed, Portable};
+use meshgate_runtime::future::WakeFlag;
 use prometheus_client::metrics::gauge::Gauge;
 use quinn::VarInt;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -69,6 +70,10 @@ pub(crate) struct ResumableStream<R> {
     /// `None` once the stream has ended, because its futures may hold locks.
     role: Option<R>,
     path: Path,
+    /// Woken by the role and the path. A relay polls its ends several times for each of their events.
+    events: WakeFlag,
+    /// See [`Change::Paused`].
+    is_paused: bool,
     remote: Box<dyn Remote>,
     acknowledgement: Option<Pin<Box<Sleep>>>,
     /// Set while the other end has all bytes, but its socket does not.
@@ -124,6 +129,8 @@ impl<R> ResumableStream<R> {
             state,
             role: Some(role),
             path,
+            events: WakeFlag::default(),
+            is_paused: false,
             remote,
             acknowledgement: None,
             draining: None,
@@ -162,6 +169,7 @@ impl<R: Role> ResumableStream<R> {
     /// Does all that can be done now.
     fn drive(&mut self, cx: &mut Context<'_>) {
         while let Err(detached) = self.advance(cx) {
+            self.events.set();
             match detached {
                 Detached::Interrupted => {
                     self.path = Path::Waiting(Waiting::begin(&*self.remote));
@@ -188,8 +196,27 @@ impl<R: Role> ResumableStream<R> {
 
     fn advance(&mut self, cx: &mut Context<'_>) -> Result<(), Detached> {
         self.is_flushed = false;
+        if let Some(waker) = self.events.take(cx) {
+            self.handle_events(&mut Context::from_waker(&waker))?;
+        }
+        if let Path::Attached(attachment) = &mut self.path
+            && !self.is_paused
+        {
+            if self.state.owes_acknowledgement() {
+                let delay = self.acknowledgement.get_or_insert_with(|| Box::pin(sleep(ACKNOWLEDGEMENT_DELAY)));
+                if delay.as_mut().poll(cx).is_ready() {
+                    self.acknowledgement = None;
+                    self.state.acknowledge();
+                }
+            }
+            self.is_flushed = attachment.send(cx, &mut self.state);
+        }
+        Ok(())
+    }
+
+    fn handle_events(&mut self, cx: &mut Context<'_>) -> Result<(), Detached> {
         let Some(role) = &mut self.role else { return Ok(()) };
-        let is_paused = loop {
+        self.is_paused = loop {
             match role.poll_change(cx, &mut self.state).map_err(Detached::Lost)? {
                 Change::None => break false,
                 Change::Paused => break true,
@@ -200,21 +227,10 @@ impl<R: Role> ResumableStream<R> {
             }
         };
         match &mut self.path {
-            Path::Attached(attachment) if !is_paused => {
-                attachment.receive(cx, &mut self.state)?;
-                if self.state.owes_acknowledgement() {
-                    let delay = self.acknowledgement.get_or_insert_with(|| Box::pin(sleep(ACKNOWLEDGEMENT_DELAY)));
-                    if delay.as_mut().poll(cx).is_ready() {
-                        self.acknowledgement = None;
-                        self.state.acknowledge();
-                    }
-                }
-                self.is_flushed = attachment.send(cx, &mut self.state);
-            }
-            Path::Waiting(waiting) => waiting.check(cx, self.is_far_pod_gone).map_err(Detached::Lost)?,
-            _ => {}
+            Path::Attached(attachment) if !self.is_paused => attachment.receive(cx, &mut self.state),
+            Path::Waiting(waiting) => waiting.check(cx, self.is_far_pod_gone).map_err(Detached::Lost),
+            _ => Ok(()),
         }
-        Ok(())
     }
 
     fn poll_sent(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -375,10 +391,12 @@ impl<R: Role> Portable for ResumableStream<R> {
     }
 
     fn prepare_to_move(&mut self) -> bool {
+        self.events.set();
         self.role.as_mut().is_some_and(R::prepare_to_move)
     }
 
     fn far_pod_is_gone(&mut self) {
+        self.events.set();
         self.is_far_pod_gone = true;
     }
 

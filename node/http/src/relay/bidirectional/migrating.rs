@@ -5,9 +5,10 @@ use std::net::Shutdown;
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::time::Duration;
 
-use futures_util::stream::FuturesUnordered;
-use futures_util::{FutureExt as _, StreamExt as _};
+use futures_util::FutureExt as _;
+use futures_util::future::OptionFuture;
 use meshgate_core::resume::Checkpoint;
+use meshgate_runtime::future::OnWake;
 use meshgate_runtime::migration::{Migration, Protection, Saved, SocketLog, Turn};
 use meshgate_runtime::timer::CoarseTimer;
 use socket2::SockRef;
@@ -66,12 +67,11 @@ pub async fn between_migrating(
     relay.begin_logs(&portability, &mut Ends { client, pod });
     let ended = loop {
         relay.protect(&portability, &mut Ends { client, pod });
-        // It polls its future only after a wake-up.
-        let mut outdated = FuturesUnordered::from_iter(relay.protection.as_ref().map(Protection::outdated));
+        let outdated = relay.protection.as_ref().map(Protection::outdated).map(OnWake::new);
         let turn = tokio::select! {
             biased;
             turn = turns.next() => turn,
-            Some(()) = outdated.next() => {
+            Some(()) = OptionFuture::from(outdated) => {
                 relay.protection = None;
                 continue;
             }
