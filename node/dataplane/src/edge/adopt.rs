@@ -33,6 +33,9 @@ impl Dispatcher {
 
     async fn adopt(&self, arrival: Arrival) -> Option<()> {
         let shared = &self.shared;
+        if arrival.sockets.iter().any(|socket| meshgate_runtime::limits::get().is_reserved(socket)) {
+            return None;
+        }
         if arrival.saved.session.is_none() {
             return self.next_worker()?.queue.send(Work::AdoptedInbound(Box::new(arrival))).await.ok();
         }
