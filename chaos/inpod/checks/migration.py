@@ -396,6 +396,29 @@ def urgent_after_crash(run: Run) -> None:
         run.equal("the bytes after the urgent one", transfer.reader.recv(5, socket.MSG_WAITALL), b"after")
 
 
+@check(short=False)
+def many_urgent_bytes(run: Run) -> None:
+    """A connection that had more urgent bytes on their way than the journal takes outlives a later crash."""
+    one, two = run.cluster.nodes
+    with prepared(run) as fixture:
+        pod = fixture.servers[1]
+        transfer = fixture.connect(pod, pod.at("tcp"), upload=True)
+        transfer.sender.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        transfer.reader.setsockopt(socket.SOL_SOCKET, socket.SO_OOBINLINE, 1)
+        transfer.reader.settimeout(4 * run.timeout)
+        wait_for_protection(run, one, 1)
+        with two.peer.stopped():
+            for _ in range(6):
+                transfer.sender.send(b"!", socket.MSG_OOB)
+                time.sleep(0.05)
+            run.eventually("it loses its protection", lambda: one.metric(PROTECTED))
+        run.equal("the urgent bytes", b"".join(transfer.reader.recv(1) for _ in range(6)), b"!" * 6)
+        run.eventually("it is protected again", lambda: not one.metric(PROTECTED))
+        crash(run, one)
+        transfer.sender.sendall(b"after")
+        run.equal("the bytes after the crash", transfer.reader.recv(5, socket.MSG_WAITALL), b"after")
+
+
 @check()
 def helper_rollout(run: Run) -> None:
     """A new helper stands by until the old one exits. No call fails, and connections are protected again."""

@@ -11,6 +11,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use meshgate_runtime::future::OnWake;
 use meshgate_runtime::migration::Protection;
 use meshgate_runtime::timer::CoarseTimer;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -70,7 +71,7 @@ pub async fn between(
     mut moved: impl FnMut(RelayedBytes),
 ) -> Option<Result<(), RelayError>> {
     interruptions.adopt_client();
-    Relay::default().run(client, pod, &mut interruptions, idle, &mut moved).await
+    Relay::default().run(client, pod, &mut interruptions, idle, &mut moved, |_, _, _| {}).await
 }
 
 /// Like [`between`], for any streams and without interruptions. `moved` is accurate however the copy ends.
@@ -161,6 +162,8 @@ struct Relay {
     checks: Checks,
     /// The helper's copy of the sockets.
     protection: Option<Protection>,
+    /// Resolves when the helper should be given the sockets again.
+    renewal: Option<OnWake<()>>,
 }
 
 /// The first failure, and the delivery to the other side since then.
@@ -182,6 +185,7 @@ impl Relay {
         interruptions: &mut Interruptions,
         idle: Option<(&CoarseTimer, Duration)>,
         moved: &mut impl FnMut(RelayedBytes),
+        after_poll: impl Fn(&mut Relay, &mut Context<'_>, &mut Ends<'_>),
     ) -> impl Future<Output = Option<Result<(), RelayError>>> {
         let mut deadline = idle.map(|(timer, limit)| (timer.after(limit), limit));
         poll_fn(move |cx| {
@@ -196,7 +200,7 @@ impl Relay {
             }
             let before = self.moved();
             let polled = self.poll(cx, &mut ends);
-            self.trim_logs(&mut ends);
+            after_poll(self, cx, &mut ends);
             let has_moved = self.moved() != before;
             if has_moved {
                 moved(self.moved());

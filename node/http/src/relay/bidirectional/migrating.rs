@@ -3,19 +3,23 @@
 use std::io;
 use std::net::Shutdown;
 use std::os::fd::{AsFd as _, BorrowedFd};
+use std::task::Context;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use futures_util::future::OptionFuture;
 use meshgate_core::resume::Checkpoint;
 use meshgate_runtime::future::OnWake;
-use meshgate_runtime::migration::{Migration, Protection, Saved, SocketLog, Turn};
+use meshgate_runtime::migration::{Migration, Saved, SocketLog, Turn};
 use meshgate_runtime::timer::CoarseTimer;
 use socket2::SockRef;
+use tokio::time::sleep;
 
 use super::{Direction, End, Ends, Interruptions, Loss, Relay, RelayError, RelayedBytes, Side, tcp};
 
 const SIDES: [Side; 2] = [Side::Client, Side::Pod];
+
+/// The pause before a connection that has found no room in the journal tries again.
+const JOURNAL_RETRY: Duration = Duration::from_secs(1);
 
 /// How a relay may move. By default it does not.
 #[derive(Default)]
@@ -64,18 +68,14 @@ pub async fn between_migrating(
         moved(RelayedBytes { sent: now.sent - elsewhere.sent, received: now.received - elsewhere.received });
     };
     let mut turns = portability.migration.turns();
-    relay.begin_logs(&portability, &mut Ends { client, pod });
+    let keep_protected =
+        |relay: &mut Relay, cx: &mut Context<'_>, ends: &mut Ends<'_>| relay.keep_protected(cx, &portability, ends);
+    relay.protect(&portability, &mut Ends { client, pod });
     let ended = loop {
-        relay.protect(&portability, &mut Ends { client, pod });
-        let outdated = relay.protection.as_ref().map(Protection::outdated).map(OnWake::new);
         let turn = tokio::select! {
             biased;
             turn = turns.next() => turn,
-            Some(()) = OptionFuture::from(outdated) => {
-                relay.protection = None;
-                continue;
-            }
-            ended = relay.run(client, pod, &mut interruptions, idle, &mut moved) => break ended,
+            ended = relay.run(client, pod, &mut interruptions, idle, &mut moved, keep_protected) => break ended,
         };
         let Some(handing_over) = relay.hand_over(turn, &portability, &mut Ends { client, pod }) else { continue };
         if handing_over.await {
@@ -85,7 +85,7 @@ pub async fn between_migrating(
                 .for_each(|side| ends.get(side).carrier().portable().into_iter().for_each(|it| it.moved()));
             return Outcome::HandedOver;
         }
-        relay.begin_logs(&portability, &mut Ends { client, pod });
+        relay.protect(&portability, &mut Ends { client, pod });
     };
     // The helper may have a copy, so closing the sockets does not end them. And a crash from now on must not reset them.
     for socket in [client.carrier().plain(), pod.carrier().plain()].into_iter().flatten() {
@@ -158,39 +158,52 @@ impl Relay {
         })
     }
 
-    fn begin_logs(&mut self, portability: &Portability, ends: &mut Ends<'_>) {
-        if !portability.is_protected || self.failure.is_some() || !ends.are_portable() {
-            return;
-        }
-        for side in SIDES {
-            let checkpoint = self.checkpoint(side, ends);
-            if let Some((socket, checkpoint)) = ends.get(side).carrier().plain().zip(checkpoint) {
-                self.towards(side.other()).begin_log(socket, &checkpoint, &portability.migration);
-            }
-        }
+    fn logs(&self) -> Vec<&SocketLog> {
+        [&self.up, &self.down].into_iter().filter_map(|it| it.log.as_deref()).collect()
     }
 
-    /// Gives the helper the sockets, if each has a log.
+    /// Gives each socket a log, unless it has one, and the helper the sockets.
     fn protect(&mut self, portability: &Portability, ends: &mut Ends<'_>) {
-        let logs: Vec<&SocketLog> = [&self.up, &self.down].into_iter().filter_map(|it| it.log.as_deref()).collect();
-        if self.protection.is_none() && !logs.is_empty() && logs.len() == ends.sockets().len() {
-            let saved = ends.describe(&portability.saved);
-            self.protection = portability.migration.protect(saved, &ends.sockets(), &logs);
+        (self.protection, self.renewal) = (None, None);
+        if self.logs().is_empty() {
+            if !portability.is_protected || self.failure.is_some() || !ends.are_portable() {
+                return;
+            }
+            for side in SIDES {
+                let checkpoint = self.checkpoint(side, ends);
+                if let Some((socket, checkpoint)) = ends.get(side).carrier().plain().zip(checkpoint) {
+                    self.towards(side.other()).begin_log(socket, &checkpoint, &portability.migration);
+                }
+            }
         }
+        let (saved, sockets, logs) = (ends.describe(&portability.saved), ends.sockets(), self.logs());
+        if logs.len() < sockets.len() {
+            return self.wait_for_room();
+        }
+        self.protection = portability.migration.protect(saved, &sockets, &logs);
+        self.renewal = self.protection.as_ref().map(|protection| OnWake::new(protection.outdated()));
     }
 
     pub(super) fn unprotect(&mut self) {
-        self.up.log = None;
-        self.down.log = None;
-        self.protection = None;
+        (self.up.log, self.down.log) = (None, None);
+        (self.protection, self.renewal) = (None, None);
     }
 
-    pub(super) fn trim_logs(&mut self, ends: &mut Ends<'_>) {
-        if self.up.has_lost_log || self.down.has_lost_log {
-            self.unprotect();
+    fn wait_for_room(&mut self) {
+        self.unprotect();
+        self.renewal = Some(OnWake::new(sleep(JOURNAL_RETRY)));
+    }
+
+    /// Call it after each poll.
+    fn keep_protected(&mut self, cx: &mut Context<'_>, portability: &Portability, ends: &mut Ends<'_>) {
+        if std::mem::take(&mut self.up.has_lost_log) | std::mem::take(&mut self.down.has_lost_log) {
+            self.wait_for_room();
         }
         self.up.trim_log(ends.pod);
         self.down.trim_log(ends.client);
+        while self.renewal.as_mut().is_some_and(|renewal| renewal.poll_unpin(cx).is_ready()) {
+            self.protect(portability, ends);
+        }
     }
 
     /// Offers the relay to the successor, unless it cannot move now. One that has failed ends soon anyway.

@@ -49,7 +49,6 @@ impl Direction {
         // Otherwise the kernel could skip an urgent byte, and count it as read.
         urgent::receive_inline(from);
         self.reads_urgent = true;
-        self.has_lost_log = false;
         self.log = migration.log(from.as_fd(), checkpoint).map(Box::new);
         self.may_lack_error |= self.log.as_ref().is_none_or(|log| log.may_have_taken_error());
     }
