@@ -14,6 +14,7 @@ pub mod limits;
 pub mod link;
 pub mod memory;
 pub mod migration;
+pub mod reuse_port;
 pub mod shares;
 pub mod socket_addr;
 pub mod tcp_queues;

@@ -21,6 +21,9 @@ pub(super) const LISTENERS: [SocketAddr; 2] =
 /// Length of the accept queue, in which connections wait while no peer accepts them.
 const BACKLOG: i32 = 4096;
 
+const TO_SECOND_SOCKET: libc::sock_filter =
+    libc::sock_filter { code: (libc::BPF_RET | libc::BPF_K) as u16, jt: 0, jf: 0, k: 1 };
+
 /// The buffer of a socket that all UDP flows of a pod share. It is only a limit, and takes no memory.
 const SHARED_BUFFER: usize = 4 * 1024 * 1024;
 
@@ -34,6 +37,17 @@ pub struct Listeners {
 }
 
 impl Listeners {
+    /// Leaves all further datagrams to the listeners that have replaced these, so that none arrives after the last read.
+    /// TPROXY runs no steering program for UDP, but it skips a connected socket.
+    pub(crate) fn retire(&self, current: &Listeners) {
+        // A request may have returned newer listeners than the report that caused it, and then the next returns the same.
+        let inode = |socket: &UdpSocket| rustix::fs::fstat(socket).map(|status| status.st_ino).ok();
+        for socket in self.udp.iter().filter(|old| current.udp.iter().all(|new| inode(new) != inode(old))) {
+            // After an error it still gets a share until it is closed.
+            let _ = socket.local_addr().and_then(|own| socket.connect(own));
+        }
+    }
+
     /// Sets whether datagrams also come with their TTL and TOS. A peer that holds no packets cannot read them then.
     pub(crate) fn report_ip_fields(&self, on: bool) -> io::Result<()> {
         for socket in self.udp.iter().map(SockRef::from) {
@@ -67,7 +81,7 @@ pub enum SocketKind {
 }
 
 /// Opens nonblocking listeners for the families of `addresses`. Earlier ones of the same user may still be open, and
-/// then get a share of the traffic until they are closed.
+/// then get no more connections, but a share of the datagrams until they are retired.
 ///
 /// # Errors
 /// A program in the pod has the port, or a capability is missing.
@@ -128,6 +142,8 @@ fn bind(transport: Type, local: SocketAddr) -> io::Result<Socket> {
         socket.bind(&local.into())?;
         turn_on(&socket, libc::IPPROTO_TCP, libc::TCP_SAVE_SYN)?;
         socket.listen(BACKLOG)?;
+        // An earlier listener resets the connections that are in its queue when it closes. The hash is only a fallback.
+        let _ = meshgate_runtime::reuse_port::steer(&socket, &[TO_SECOND_SOCKET]);
     } else {
         receive_original_destination(&socket, local.is_ipv6())?;
         // In a user namespace the size cannot be forced past `rmem_max`.

@@ -125,6 +125,7 @@ impl Roster {
             }
             match tokio::try_join!(listeners_of(&entry.pod), queue_of(&entry.pod, now)) {
                 Ok((listeners, queue)) => {
+                    entry.listeners.iter().for_each(|(_, replaced)| replaced.sockets.retire(&listeners.sockets));
                     entry.close_listeners();
                     entry.pod.queue.store(queue.map(Arc::new));
                     (entry.listeners, entry.problem) = (Some((version, Arc::new(listeners))), None);

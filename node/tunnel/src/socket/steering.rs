@@ -10,7 +10,6 @@
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
-use std::os::fd::AsRawFd as _;
 
 use libc::{BPF_ABS, BPF_ADD, BPF_ALU, BPF_AND, BPF_B, BPF_H, BPF_JEQ, BPF_JMP, BPF_JSET, BPF_LD, BPF_MOD, BPF_RET};
 use meshgate_runtime::handover::Handover;
@@ -68,18 +67,8 @@ impl Group {
 }
 
 /// Installs the program for all sockets of this socket's port.
-#[expect(unsafe_code, reason = "neither socket2 nor rustix has this option")]
 fn steer(socket: &UdpSocket, workers: u8) -> io::Result<()> {
-    let mut instructions = program(workers);
-    let program = libc::sock_fprog { len: instructions.len() as u16, filter: instructions.as_mut_ptr() };
-    let (pointer, length) = ((&raw const program).cast(), size_of_val(&program) as libc::socklen_t);
-    let (socket, option) = (socket.as_raw_fd(), libc::SO_ATTACH_REUSEPORT_CBPF);
-    // SAFETY: the borrow keeps the descriptor open, and the kernel only copies `program` and the instructions, which
-    // both outlive the call.
-    match unsafe { libc::setsockopt(socket, libc::SOL_SOCKET, option, pointer, length) } {
-        0 => Ok(()),
-        _ => Err(io::Error::last_os_error()),
-    }
+    meshgate_runtime::reuse_port::steer(socket, &program(workers))
 }
 
 /// The program, which returns the position of a packet's socket. Offsets are those of RFC 9000 section 17: the

@@ -107,6 +107,27 @@ fn the_internet_bypassed_addresses_the_pod_itself_and_plain_sockets_are_not_capt
 
 #[test]
 #[ignore = "needs root, ip and nft"]
+fn replaced_listeners_keep_what_they_have_and_get_nothing_more() {
+    in_each_family(|lab, at| {
+        let enroll = || {
+            let (tcp, udp) = lab.enroll(&strict(), at);
+            super::Listeners { tcp: vec![tcp], udp: vec![udp] }
+        };
+        let old = enroll();
+        lab.pod.udp((at.pod, 3999)).send_to(b"early", (at.other, 53)).unwrap();
+        let new = enroll();
+        old.retire(&new);
+        new.retire(&new);
+        for port in 4000..4020 {
+            deliver(&lab.pod.udp((at.pod, port)), (at.other, 53), &new.udp[0]);
+            talk(&lab.pod.connect(at.pod, (at.other, 80)).unwrap(), &new.tcp[0].accept().unwrap().0);
+        }
+        assert_eq!(old.udp[0].recv(&mut [0; 9]).unwrap(), 5);
+    });
+}
+
+#[test]
+#[ignore = "needs root, ip and nft"]
 fn older_connections_survive_in_a_permissive_pod_whichever_end_speaks_first() {
     in_each_family(|lab, at| {
         let outgoing = [80, 81].map(|port| open(&lab.pod, at.pod, &lab.outside, (at.other, port)));
