@@ -1,7 +1,9 @@
-"""Waits for a condition, for a bounded time."""
+"""Waits for a condition for a bounded time, and repeats an action in the background."""
 
+import contextlib
+import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import TypeVar
 
 from testkit import Failure
@@ -38,3 +40,22 @@ def wait_until(what: str, condition: Callable[[], object], processes: Sequence[P
     if not poll(holds, seconds, interval):
         logs = "\n".join(process.log_tail() for process in processes)
         raise Failure(f"{processes[0].log.stem} did not {what} within {seconds:g} s\n{logs}")
+
+
+@contextlib.contextmanager
+def repeating(action: Callable[[], object], interval: float) -> Iterator[None]:
+    """Calls `action` in another thread, at once and after each interval, until the block ends."""
+    done = threading.Event()
+
+    def repeat() -> None:
+        action()
+        while not done.wait(interval):
+            action()
+
+    thread = threading.Thread(target=repeat)
+    thread.start()
+    try:
+        yield
+    finally:
+        done.set()
+        thread.join()

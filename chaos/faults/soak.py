@@ -9,22 +9,17 @@ import itertools
 import shutil
 import socket
 import subprocess
-import sys
 import threading
 import time
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 from faults.keys import RemoveKey
 from mesh import ledger, manifests, net
 from mesh.fault import Fault, Skipped
 from mesh.fleet import Peer
-
-sys.path.append(str(Path(__file__).resolve().parents[2]))
-
-from testkit import polling, process  # noqa: E402
-from testkit.tls import unverified_client  # noqa: E402
+from testkit import polling, process
+from testkit.tls import unverified_client
 
 TCP_PORT = 8090
 LISTENERS = f"""\

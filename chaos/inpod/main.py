@@ -71,7 +71,7 @@ def main() -> int:
     options = arguments()
     if options.list:
         for name, check in CHECKS.items():
-            print(f"{name:<18}{check.summary}{'' if check.short else ' Not in --short.'}")
+            print(f"{name:<{max(map(len, CHECKS))}}  {check.summary}{'' if check.short else ' Not in --short.'}")
         return 0
     return inside(options) if options.inside else namespaces.rerun_isolated(options.keep)
 

@@ -4,9 +4,9 @@ import contextlib
 import dataclasses
 import random
 import socket
-import threading
 import time
-from collections.abc import Iterator
+
+from testkit.polling import repeating
 
 PATTERN = random.Random(2).randbytes(1 << 20) * 2
 PERIOD = len(PATTERN) // 2
@@ -59,22 +59,12 @@ class Traffic:
             end.setblocking(False)
         self.directions += [Direction(f"to {name}", client, server, size), Direction(f"from {name}", server, client, size)]
 
-    @contextlib.contextmanager
-    def running(self) -> Iterator[None]:
-        done = threading.Event()
+    def running(self) -> contextlib.AbstractContextManager[None]:
+        def advance() -> None:
+            for direction in self.directions:
+                direction.advance(self.is_sending)
 
-        def run() -> None:
-            while not done.wait(TICK_SECONDS):
-                for direction in self.directions:
-                    direction.advance(self.is_sending)
-
-        thread = threading.Thread(target=run)
-        thread.start()
-        try:
-            yield
-        finally:
-            done.set()
-            thread.join()
+        return repeating(advance, TICK_SECONDS)
 
     def problems(self, seconds: float) -> list[str]:
         """Stops sending until everything has arrived, for at most that long."""

@@ -1,6 +1,5 @@
 """The peers: real processes, started, killed, stopped, asked."""
 
-import contextlib
 import http.client
 import itertools
 import json
@@ -8,10 +7,10 @@ import os
 import shutil
 import signal
 import subprocess
-import threading
 import time
 
 from mesh import manifests
+from testkit.polling import repeating
 
 METRICS_PORT, ADMIN_PORT, SYNC_PORT, TUNNEL_PORT = 15020, 15000, 15444, 15443
 
@@ -199,24 +198,10 @@ class Fleet:
         self.put("probe.yaml", manifests.probe(self.version))
         return self.version
 
-    @contextlib.contextmanager
     def churn(self):
         """Changes a route all the time meanwhile, 50 times a second."""
-        ended = threading.Event()
-
-        def edit():
-            for counter in itertools.count():
-                self.put("churn.yaml", manifests.probe(counter, "churn"))
-                if ended.wait(0.02):
-                    return
-
-        thread = threading.Thread(target=edit)
-        thread.start()
-        try:
-            yield
-        finally:
-            ended.set()
-            thread.join()
+        counter = itertools.count()
+        return repeating(lambda: self.put("churn.yaml", manifests.probe(next(counter), "churn")), 0.02)
 
     def take_source(self):
         """The source directory is gone."""
