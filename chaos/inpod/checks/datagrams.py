@@ -9,13 +9,14 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 from inpod import client, server
-from inpod.check import Call, Held, Run, check, direct, machine
+from inpod.check import Call, Held, Run, check, direct, in_parallel, machine
 from inpod.checks.handshakes import ENROLLED, pod_without_queue
 from inpod.checks.interfaces import FORWARDED, NAT, guest_of
 from inpod.checks.shares import few_files, replicas
 from inpod.netns import Netns
 from inpod.objects import LABEL, network_policy
 from inpod.pod import FAMILIES, Pod
+from inpod.threads import stopped_threads
 from inpod.wire import SO_RCVBUFFORCE, new_marker
 
 PORTS = itertools.count(21000)
@@ -143,6 +144,29 @@ def udp_stalled_removal(run: Run) -> None:
         must_arrive(run, "the burst of a new flow", sent[1], new[1])
         denied[1].settimeout(0.5)
         run.equal("datagrams at the third port", read(denied[1], 1), [])
+
+
+@check(short=False)
+def udp_last_replies(run: Run) -> None:
+    """A removed server's last replies arrive, although its client writes again before the stalled peer has passed them on."""
+    cluster, source = run.cluster, run.pods["vault/client"]
+    for node in (0, 1):
+        pod = new_job(run, node=node)
+        with contextlib.ExitStack() as stack:
+            pairs = [stack.enter_context(pair(run, source.netns, pod, 4)) for _ in range(8)]
+            for ours, theirs in pairs:
+                theirs.connect((source.address(4), echo(ours, theirs)))
+            with stopped_threads(source.node.peer, r"edge-\d+"):
+                for ours, _ in pairs:
+                    ours.send(b"again")
+                sent = [send_burst(theirs, 5) for _, theirs in pairs]
+                cluster.delete_pod(pod)
+                cluster.publish()
+                time.sleep(0.5)
+            run.broke(f"stalled the client's workers while the server on {pod.node.name} was removed")
+            received = in_parallel(lambda ends: read(ends[0], 5), pairs)
+            run.must("the replies arrive whole and in order", received == sent, f"{sum(map(len, received))} of 40")
+        cluster.apply()
 
 
 @check()

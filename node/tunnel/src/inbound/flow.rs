@@ -106,10 +106,7 @@ impl InboundFlow {
         match ending {
             Ending::SenderClosed if self.has_moved => {
                 // The successor may have forwarded replies until just now.
-                let _ = timeout(END_DELAY, async {
-                    while self.pod.receive_message().await.is_ok_and(|it| self.ends.put(it).is_ok()) {}
-                })
-                .await;
+                self.pass_last_replies(END_DELAY).await;
                 self.finish(false).await;
                 HANDED_OVER
             }
@@ -120,6 +117,8 @@ impl InboundFlow {
                 CUT
             }
             Ending::PodFailed(error) => {
+                // A send can fail while replies wait.
+                self.pass_last_replies(Duration::ZERO).await;
                 self.finish(error.kind() == ErrorKind::ConnectionRefused).await;
                 "flow_refused"
             }
@@ -206,6 +205,15 @@ impl InboundFlow {
             self.wait_for_opener();
             self.ends.current.iter_mut().for_each(|end| end.writer.queue(Kind::Moved, |_| {}));
         }
+    }
+
+    async fn pass_last_replies(&mut self, limit: Duration) {
+        let passing = async {
+            while self.pod.receive_message().await.is_ok_and(|it| self.ends.put(it).is_ok()) {
+                self.has_replied = true;
+            }
+        };
+        let _ = timeout(limit, passing).await;
     }
 
     /// The stream is finished, because a reset would discard the last replies.

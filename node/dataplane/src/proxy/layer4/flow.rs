@@ -40,6 +40,9 @@ const TUNNEL_RETRY: Duration = Duration::from_secs(2);
 /// How long the flow of a pod that is gone stays open, because its end could overtake its last datagrams in the tunnel.
 const LINGER: Duration = Duration::from_secs(1);
 
+/// How long a flow that moves to another endpoint still reads the replies of the old one.
+const MOVE_DELAY: Duration = Duration::from_millis(50);
+
 const BROKEN: &str = "upstream_broken";
 
 thread_local! {
@@ -103,6 +106,14 @@ struct Progress {
     /// Until the pod replies, the last datagram is kept so that it can be sent to another endpoint.
     last: Option<FlowMessage>,
     outcome: FlowOutcome,
+}
+
+impl Progress {
+    fn add_reply(&mut self, bytes: u64) {
+        self.moved.received += bytes;
+        self.has_reply |= bytes > 0;
+        self.last = None;
+    }
 }
 
 /// Why a path is given up.
@@ -228,6 +239,11 @@ impl Layer4Session {
                     Some(datagram) if self.is_outdated(next, &mut checked) => {
                         client.put_back(datagram);
                         progress.outcome = FlowOutcome::Moved;
+                        tokio::select! {
+                            biased;
+                            () = path.pass_last_replies(self.last_replies_timeout(next), back, progress) => {}
+                            () = &mut revoked => {}
+                        }
                         return PathEnd::Done(OK);
                     }
                     Some(datagram) => {
@@ -240,11 +256,7 @@ impl Layer4Session {
                         path.send(datagram).await
                     }
                 },
-                came = path.receive(back) => came.map(|bytes| {
-                    progress.moved.received += bytes;
-                    progress.has_reply |= bytes > 0;
-                    progress.last = None;
-                }),
+                came = path.receive(back) => came.map(|bytes| progress.add_reply(bytes)),
                 flow = &mut tunnel => return PathEnd::Replaced(flow),
                 turn = turns.next() => {
                     if !Box::pin(self.hand_over(turn, path, next, client.is_established())).await {
@@ -256,13 +268,22 @@ impl Layer4Session {
                 () = &mut revoked => return PathEnd::Done(REVOKED),
             };
             if let Err(error) = went {
+                // A send can fail while replies wait.
+                path.pass_last_replies(Duration::ZERO, back, progress).await;
                 return PathEnd::Failed(error);
             }
         }
         if next.via == Via::Tunnel && self.pod.as_ref().is_some_and(|pod| pod.ended.is_cancelled()) {
-            let _ = tokio::time::timeout(LINGER, async { while path.receive(back).await.is_ok() {} }).await;
+            path.pass_last_replies(LINGER, back, progress).await;
         }
         PathEnd::Done(if progress.has_reply { OK } else { "unanswered" })
+    }
+
+    /// How long a flow that moves waits for the replies on its old path. The client's datagrams wait meanwhile, which costs
+    /// nothing if they are for a pod that is gone.
+    fn last_replies_timeout(&self, next: &Candidate) -> Duration {
+        let is_gone = self.local.table().workload(next.endpoint.address.ip()).is_none();
+        if is_gone && self.chosen.resolved.is_some() { LINGER } else { MOVE_DELAY }
     }
 
     /// Whether an enrolled pod's flow would now take another path. `checked` is the revision that was looked at last.
@@ -336,6 +357,16 @@ fn proxy_header(next: &Candidate) -> Vec<u8> {
 }
 
 impl FlowPath {
+    /// Passes replies on until the path ends, or the time is over.
+    async fn pass_last_replies(&mut self, timeout: Duration, back: &impl Fn(&[u8], IpFields), progress: &mut Progress) {
+        let passing = async {
+            while let Ok(bytes) = self.receive(back).await {
+                progress.add_reply(bytes);
+            }
+        };
+        let _ = Box::pin(tokio::time::timeout(timeout, passing)).await;
+    }
+
     async fn send(&mut self, mut message: FlowMessage) -> io::Result<()> {
         if let FlowMessage::Datagram { payload, .. } = &mut message
             && !self.proxy_header.is_empty()
