@@ -215,18 +215,7 @@ impl Layer4Session {
         back: &impl Fn(&[u8], IpFields),
         progress: &mut Progress,
     ) -> PathEnd {
-        let permit = self.permit(next);
-        let has_socket = matches!(path.way, PathKind::Direct { .. });
-        let mut revoked = std::pin::pin!(async move {
-            if self.pod.is_none() {
-                return permit.revoked().await;
-            }
-            let mut events = permit.into_interruptions(self.local.context());
-            if has_socket {
-                events.deny_when_pod_leaves();
-            }
-            flow_interrupted(events).await;
-        });
+        let mut revoked = std::pin::pin!(self.revoked(next, matches!(path.way, PathKind::Direct { .. })));
         let mut checked = next.head;
         let may_pass = next.via == Via::Fallback && next.endpoint.address == self.info.dialled;
         let mut tunnel = std::pin::pin!(self.tunnel_returns(next));
@@ -277,6 +266,21 @@ impl Layer4Session {
             path.pass_last_replies(LINGER, back, progress).await;
         }
         PathEnd::Done(if progress.has_reply { OK } else { "unanswered" })
+    }
+
+    /// Resolves when the flow must end.
+    fn revoked(&self, next: &Candidate, has_socket: bool) -> impl Future<Output = ()> {
+        let permit = self.permit(next);
+        async move {
+            if self.pod.is_none() {
+                return permit.revoked().await;
+            }
+            let mut events = permit.into_interruptions(self.local.context());
+            if has_socket {
+                events.deny_when_pod_leaves();
+            }
+            flow_interrupted(events).await;
+        }
     }
 
     /// How long a flow that moves waits for the replies on its old path. The client's datagrams wait meanwhile, which costs
