@@ -1,6 +1,7 @@
 """A node: its network, and the meshgate processes on it."""
 
 import contextlib
+import os
 import signal
 from collections.abc import Iterator
 from pathlib import Path
@@ -37,6 +38,8 @@ class Process(process.Process):
     def stopped(self) -> Iterator[None]:
         self.signal(signal.SIGSTOP)
         try:
+            # The threads run on until one of them has taken the signal.
+            os.waitid(os.P_PID, self.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
             yield
         finally:
             self.signal(signal.SIGCONT)
