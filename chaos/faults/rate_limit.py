@@ -45,6 +45,8 @@ class RateLimit(Fault):
     order = 24
     peers = 5
     period = 0.5
+    # The partition leaves idle connections to pods, for 30 s, and of the TCP fallback, for a minute.
+    release_seconds = 75
 
     def prepare(self) -> None:
         self.responses: list[Response] = []
