@@ -24,6 +24,12 @@ def output(command: Sequence[object], seconds: float = 60) -> str:
     return done.stdout + done.stderr
 
 
+def stop(child: subprocess.Popen[bytes]) -> None:
+    """Sends SIGSTOP, and waits for its effect: the threads run on until one of them has taken the signal."""
+    child.send_signal(signal.SIGSTOP)
+    os.waitid(os.P_PID, child.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+
+
 def pinned(*cores: int) -> list[str]:
     """The words to put before a command so that it runs only on these cores.
 

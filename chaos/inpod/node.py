@@ -1,7 +1,6 @@
 """A node: its network, and the meshgate processes on it."""
 
 import contextlib
-import os
 import signal
 from collections.abc import Iterator
 from pathlib import Path
@@ -36,10 +35,9 @@ class Process(process.Process):
 
     @contextlib.contextmanager
     def stopped(self) -> Iterator[None]:
-        self.signal(signal.SIGSTOP)
+        if self.child is not None:
+            process.stop(self.child)
         try:
-            # The threads run on until one of them has taken the signal.
-            os.waitid(os.P_PID, self.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
             yield
         finally:
             self.signal(signal.SIGCONT)

@@ -11,6 +11,7 @@ import time
 
 from mesh import manifests
 from testkit.polling import repeating
+from testkit.process import stop
 
 METRICS_PORT, ADMIN_PORT, SYNC_PORT, TUNNEL_PORT = 15020, 15000, 15444, 15443
 
@@ -87,9 +88,7 @@ class Peer:
     def stop(self):
         """SIGSTOP."""
         self.down_since, self.up_since = time.monotonic(), None
-        self.process.send_signal(signal.SIGSTOP)
-        # The other threads go on until the one that gets the signal has been scheduled.
-        os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+        stop(self.process)
 
     def go_on(self):
         """SIGCONT."""
