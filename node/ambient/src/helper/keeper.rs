@@ -150,7 +150,7 @@ impl Keeper {
         self.orphans.lock().insert(client, store);
         while died.elapsed() < hold {
             sleep(CHECK_INTERVAL);
-            let enrolled = self.shared.enrolled_namespaces().filter(|_| died.elapsed() >= POD_CHECK_DELAY);
+            let enrolled = (died.elapsed() >= POD_CHECK_DELAY).then(|| self.shared.enrolled_namespaces()).flatten();
             let mut orphans = self.orphans.lock();
             let Some(store) = orphans.get_mut(&client) else { return };
             if let Some(enrolled) = enrolled {

@@ -22,7 +22,7 @@ use crate::protocol::frame::{
 };
 use crate::protocol::options::{Framing, StreamOptions};
 use crate::protocol::resume::encode_status;
-use crate::resume::{Acceptor, Attachment, FlowEnds, MAX_OTHER_STREAMS, Resumption, first_of};
+use crate::resume::{Acceptor, Attachment, FlowEnds, Resumption, first_of};
 
 /// How long the end of a stream waits after replies, whose QUIC datagrams it could overtake.
 const END_DELAY: Duration = Duration::from_millis(50);
@@ -184,7 +184,7 @@ impl InboundFlow {
 
     /// If it drops the request, the opening end tries again.
     fn resume(&mut self, resumption: Resumption) {
-        if self.unconfirmed.len() + self.ends.earlier_count() >= MAX_OTHER_STREAMS {
+        if !self.ends.has_room(self.unconfirmed.len()) {
             return;
         }
         let Resumption { attachment: Attachment { writer, reader, connection, .. }, flows, expired, .. } = resumption;

@@ -89,7 +89,9 @@ impl Streams {
     pub(crate) fn register(&self, description: Description) -> Option<Acceptor> {
         let Table { registered, awaited } = &mut *self.0.lock();
         let Entry::Vacant(entry) = registered.entry(StreamKey::of(&description)) else { return None };
-        awaited.remove(entry.key());
+        if !awaited.is_empty() {
+            awaited.remove(entry.key());
+        }
         let (sender, resumptions) = mpsc::channel(1);
         entry.insert(Registered { principal: description.header.speaker.clone(), resumptions: sender });
         Some(Acceptor { streams: self.clone(), description, resumptions, expired: None })

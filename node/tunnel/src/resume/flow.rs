@@ -14,7 +14,7 @@ use crate::protocol::frame::StreamError;
 /// How long an earlier stream is read, unless the other end closes it sooner.
 const OVERLAP: Duration = Duration::from_secs(5);
 /// With this many streams beside its current one, a flow takes no further one. There are several if both ends move.
-pub(crate) const MAX_OTHER_STREAMS: usize = 4;
+const MAX_OTHER_STREAMS: usize = 4;
 
 #[derive(Default)]
 pub(crate) struct FlowEnds {
@@ -44,13 +44,14 @@ impl FlowEnds {
         self.earlier.push(EarlierEnd { end, deadline: Instant::now() + OVERLAP });
     }
 
-    pub(crate) fn earlier_count(&self) -> usize {
-        self.earlier.len()
+    /// Whether the flow may take another stream, besides `unconfirmed` ones that its caller holds.
+    pub(crate) fn has_room(&self, unconfirmed: usize) -> bool {
+        self.earlier.len() + unconfirmed < MAX_OTHER_STREAMS
     }
 
     /// How long the flow must wait before it takes another stream.
     pub(crate) fn time_until_room(&self) -> Duration {
-        if self.earlier.len() < MAX_OTHER_STREAMS { Duration::ZERO } else { OVERLAP }
+        if self.has_room(0) { Duration::ZERO } else { OVERLAP }
     }
 
     pub(crate) fn put(&mut self, message: FlowMessage) -> Result<(), StreamError> {

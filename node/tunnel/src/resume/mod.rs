@@ -12,5 +12,5 @@ mod stream;
 pub(crate) use acceptor::{Acceptor, Resumption, Streams};
 pub(crate) use attachment::Attachment;
 pub(crate) use description::Description;
-pub(crate) use flow::{FlowEnds, MAX_OTHER_STREAMS, first_of};
+pub(crate) use flow::{FlowEnds, first_of};
 pub(crate) use stream::{Change, Remote, ResumableStream, Role};
