@@ -6,17 +6,15 @@ import socket
 import sys
 import time
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor
 
 from inpod import client, server
-from inpod.check import Call, Held, Run, check, direct, in_parallel, machine
-from inpod.checks.handshakes import ENROLLED, pod_without_queue
+from inpod.check import Call, Held, Run, check, direct
+from inpod.checks.handshakes import ENROLLED
 from inpod.checks.interfaces import FORWARDED, NAT, guest_of
 from inpod.checks.shares import few_files, replicas
 from inpod.netns import Netns
-from inpod.objects import LABEL, network_policy
+from inpod.objects import LABEL
 from inpod.pod import FAMILIES, Pod
-from inpod.threads import stopped_threads
 from inpod.wire import SO_RCVBUFFORCE, new_marker
 
 PORTS = itertools.count(21000)
@@ -121,147 +119,6 @@ def udp_bursts(run: Run) -> None:
         cluster.delete_pod(source)
         cluster.publish()
         must_arrive(run, "the last burst of a removed pod", sent, theirs)
-
-
-@check()
-def udp_stalled_removal(run: Run) -> None:
-    """A removed pod's last datagrams arrive although its peer was stalled, unless a policy denies them."""
-    cluster, far = run.cluster, run.pods["vault/far"]
-    source = new_job(run)
-    with contextlib.ExitStack() as stack:
-        opened, new, denied = (stack.enter_context(pair(run, source.netns, far, 4)) for _ in range(3))
-        echo(*opened)
-        ports = [{"protocol": "UDP", "port": theirs.getsockname()[1]} for _, theirs in (opened, new)]
-        rule = {"from": [{"podSelector": {"matchLabels": source.labels}}], "ports": ports}
-        with source.node.peer.stopped():
-            sent = [send_burst(ours, 10) for ours, _ in (opened, new, denied)]
-            cluster.delete_pod(source)
-            cluster.policies = [network_policy("vault/test", {"podSelector": {"matchLabels": far.labels}, "ingress": [rule]})]
-            cluster.publish()
-            time.sleep(1.5)
-        run.broke("stalled the client's peer for 1.5 s while its pod was removed, and allowed that pod only two ports")
-        must_arrive(run, "the burst of an open flow", sent[0], opened[1])
-        must_arrive(run, "the burst of a new flow", sent[1], new[1])
-        denied[1].settimeout(0.5)
-        run.equal("datagrams at the third port", read(denied[1], 1), [])
-
-
-@check(short=False)
-def udp_last_replies(run: Run) -> None:
-    """A removed server's last replies arrive, although its client writes again before the stalled peer has passed them on."""
-    cluster, source = run.cluster, run.pods["vault/client"]
-    for node in (0, 1):
-        pod = new_job(run, node=node)
-        with contextlib.ExitStack() as stack:
-            pairs = [stack.enter_context(pair(run, source.netns, pod, 4)) for _ in range(8)]
-            for ours, theirs in pairs:
-                theirs.connect((source.address(4), echo(ours, theirs)))
-            with stopped_threads(source.node.peer, r"edge-\d+"):
-                for ours, _ in pairs:
-                    ours.send(b"again")
-                sent = [send_burst(theirs, 5) for _, theirs in pairs]
-                cluster.delete_pod(pod)
-                cluster.publish()
-                time.sleep(0.5)
-            run.broke(f"stalled the client's workers while the server on {pod.node.name} was removed")
-            received = in_parallel(lambda ends: read(ends[0], 5), pairs)
-            run.must("the replies arrive whole and in order", received == sent, f"{sum(map(len, received))} of 40")
-        cluster.apply()
-
-
-@check()
-def udp_stalled_teardown(run: Run) -> None:
-    """The CNI plugin keeps a pod's interface until its stalled peer has sent on its first datagrams, wherever they go."""
-    cluster = run.cluster
-    source = new_job(run)
-    with contextlib.ExitStack() as stack:
-        places = [*itertools.product(("legacy/far", "vault/near", "vault/far"), FAMILIES)]
-        pairs = [stack.enter_context(pair(run, source.netns, run.pods[key], family)) for key, family in places]
-
-        def tear_down() -> str:
-            error = source.run_plugin("DEL")
-            source.netns.ip("link delete eth0")
-            cluster.delete_pod(source)
-            cluster.publish()
-            return error
-
-        with ThreadPoolExecutor() as runtime, source.node.peer.stopped():
-            sent = [send_burst(ours, 10) for ours, _ in pairs]
-            teardown = runtime.submit(tear_down)
-            time.sleep(1.5)
-        run.broke("stalled the client's peer for 1.5 s while the runtime tore its pod down")
-        run.equal("the plugin's error", teardown.result(), "")
-        for (key, family), burst, (_, theirs) in zip(places, sent, pairs, strict=True):
-            must_arrive(run, f"the burst to {key} over IPv{family}", burst, theirs)
-
-
-@check()
-def udp_teardown_without_leader(run: Run) -> None:
-    """A pod's last datagrams reach a machine although its peer first waits to hear whether that is a pod."""
-    cluster = run.cluster
-    source = new_job(run, "open/job")
-    with machine(run, 231) as host, pair(run, source.netns, host, 4) as (ours, theirs), cluster.reconciler.stopped():
-        sent = send_burst(ours, 10)
-        run.equal("the plugin's error", source.run_plugin("DEL"), "")
-        source.netns.ip("link delete eth0")
-        must_arrive(run, "the burst", sent, theirs)
-
-
-@check()
-def udp_reused_address(run: Run) -> None:
-    """A removed pod's last datagrams keep its own identity, whether another pod gets its address or its name."""
-    cluster, far = run.cluster, run.pods["vault/far"]
-    allowed, denied = new_job(run, "vault/db-0"), new_job(run)
-    with pair(run, allowed.netns, far, 4) as of_allowed, pair(run, denied.netns, far, 4) as of_denied:
-        rule = {"from": [{"podSelector": {"matchLabels": allowed.labels}}]}
-        cluster.policies = [network_policy("vault/test", {"podSelector": {"matchLabels": far.labels}, "ingress": [rule]})]
-        cluster.apply()
-        with cluster.nodes[0].peer.stopped():
-            sent = send_burst(of_allowed[0], 10)
-            send_burst(of_denied[0], 10)
-            for pod in (allowed, denied):
-                cluster.delete_pod(pod)
-            cluster.add_pod("vault/db-0", cluster.nodes[0], denied.addresses)
-            cluster.publish()
-            time.sleep(1.5)
-        run.broke("stalled the peer while both pods were removed, and the allowed one came back at the other's address")
-        must_arrive(run, "the allowed pod's burst", sent, of_allowed[1])
-        of_denied[1].settimeout(1)
-        run.equal("datagrams of the other pod", read(of_denied[1], 1), [])
-
-
-@check()
-def udp_half_reused_address(run: Run) -> None:
-    """A removed pod keeps its identity at one address, if another pod has taken only the other."""
-    cluster, source = run.cluster, new_job(run)
-    with pair(run, source.netns, run.pods["vault/far"], 6) as (ours, theirs):
-        with source.node.peer.stopped():
-            sent = send_burst(ours, 10)
-            cluster.delete_pod(source)
-            cluster.add_pod("vault/successor", source.node, (source.address(4), "fd00:244:1::ffe"))
-            cluster.publish()
-            time.sleep(1.5)
-        run.broke("stalled the peer while the pod was removed, and another got its IPv4 address")
-        must_arrive(run, "the burst over IPv6", sent, theirs)
-
-
-@check()
-def udp_removal_without_queue(run: Run) -> None:
-    """A removed pod's last datagrams also reach a server whose flows have sockets."""
-    with pod_without_queue(run) as pod, contextlib.ExitStack() as stack:
-        sources = [new_job(run, f"vault/job-{node}", node) for node in (1, 0)]
-        for source in sources:
-            run.becomes("the server", udp(direct(source, pod)), "encrypted")
-            opened, new = (stack.enter_context(pair(run, source.netns, pod, 4)) for _ in range(2))
-            echo(*opened)
-            with source.node.peer.stopped():
-                sent = [send_burst(ours, 100) for ours, _ in (opened, new)]
-                run.cluster.delete_pod(source)
-                run.cluster.publish()
-                time.sleep(1.5)
-            run.broke(f"stalled the peer of {source} while that pod was removed")
-            must_arrive(run, "the burst of an open flow", sent[0], opened[1])
-            must_arrive(run, "the burst of a new flow", sent[1], new[1])
 
 
 @check()

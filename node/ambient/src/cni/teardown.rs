@@ -11,12 +11,13 @@ use std::time::{Duration, Instant};
 
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-use crate::network::unread_bytes;
+use crate::network::{FlushQuery, unread_bytes};
 
-/// The longest wait for a peer that is stalled or down.
+/// The longest wait for a peer that is stalled or down. A 0.2.0 peer gets all of it, because it confirms nothing.
 const TEARDOWN_TIMEOUT: Duration = Duration::from_secs(5);
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The time that a peer gets to send on what it has read. Without a leader, it holds a flow to an unknown address for up to 600 ms.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// For what the peer's confirmation does not cover: a guest's first datagrams, those that a replaced peer has, and
+/// those that wait for a neighbor's address.
 const FORWARD_TIME: Duration = Duration::from_secs(1);
 
 /// Returns at once if the pod's traffic is not captured. The calling thread stays in the pod's namespace.
@@ -26,7 +27,14 @@ pub(super) fn wait_for_peer(netns: &Path) -> io::Result<()> {
         return Ok(());
     }
     let deadline = Instant::now() + TEARDOWN_TIMEOUT;
-    while unread_bytes() > Some(0) && Instant::now() < deadline {
+    let query = FlushQuery::open();
+    while Instant::now() < deadline {
+        match unread_bytes() {
+            None => break,
+            Some(0) if query.is_confirmed() => break,
+            Some(0) => query.send(),
+            Some(_) => {}
+        }
         sleep(POLL_INTERVAL);
     }
     sleep(FORWARD_TIME);

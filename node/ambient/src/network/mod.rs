@@ -6,6 +6,7 @@
 mod attachment;
 mod connections;
 mod datagram;
+mod flush;
 mod ingress;
 mod interface;
 mod marks;
@@ -27,6 +28,8 @@ use std::io;
 use std::net::IpAddr;
 
 pub use datagram::FlowEnds;
+pub(crate) use flush::FlushQuery;
+pub use flush::is_flush_query;
 pub(crate) use interface::addresses_of;
 pub(crate) use outbound::Outbound;
 pub use packet::{Direction, HeldPacket};

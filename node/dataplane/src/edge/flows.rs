@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use std::hash::Hash;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -49,6 +49,8 @@ pub(super) struct FlowActivity {
     answered: AtomicU64,
     /// The queries without an answer, if this is a DNS flow.
     open_queries: Option<AtomicI64>,
+    /// The flow's task has taken a datagram from its queue, and has not sent it yet.
+    is_sending: AtomicBool,
 }
 
 /// The flows of a socket or a pod. Those of a socket are keyed by client address.
@@ -74,6 +76,16 @@ pub(super) struct Flow<T = Bytes> {
     _counted: FlowCountGuard,
 }
 
+impl<T> Flow<T> {
+    pub(super) fn is_queue_empty(&self) -> bool {
+        self.queue.capacity() == self.queue.max_capacity()
+    }
+
+    fn is_flushed(&self) -> bool {
+        self.queue.is_closed() || self.is_queue_empty() && !self.activity.is_sending.load(Ordering::Relaxed)
+    }
+}
+
 impl FlowActivity {
     /// Records the client's first datagram.
     pub(super) fn begin(now: u64) -> Arc<FlowActivity> {
@@ -96,7 +108,13 @@ impl FlowActivity {
     }
 
     fn new(began: u64, open_queries: Option<AtomicI64>) -> Arc<FlowActivity> {
-        Arc::new(FlowActivity { began, last_request: AtomicU64::new(began), answered: AtomicU64::new(0), open_queries })
+        Arc::new(FlowActivity {
+            began,
+            last_request: AtomicU64::new(began),
+            answered: AtomicU64::new(0),
+            open_queries,
+            is_sending: AtomicBool::new(false),
+        })
     }
 
     /// Records a further datagram from the client.
@@ -109,6 +127,10 @@ impl FlowActivity {
     pub(super) fn answered(&self, now: u64) {
         self.answered.store(now, Ordering::Relaxed);
         self.count_queries(-1);
+    }
+
+    pub(super) fn set_sending(&self, is_sending: bool) {
+        self.is_sending.store(is_sending, Ordering::Relaxed);
     }
 
     fn count_queries(&self, change: i64) {
@@ -174,6 +196,11 @@ impl<K: Copy + Ord + Hash, T> Flows<K, T> {
             _counted: FlowCountGuard::new(Arc::clone(&self.stats)),
         };
         self.open.entry(client).insert_entry(flow).into_mut()
+    }
+
+    /// Whether the flows have sent all their datagrams. Their tasks must run on this thread.
+    pub(super) fn are_flushed(&self) -> bool {
+        self.open.values().all(Flow::is_flushed)
     }
 
     /// Returns whether another flow fits, after evicting flows if necessary.

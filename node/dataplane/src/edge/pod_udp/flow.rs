@@ -14,6 +14,7 @@ use meshgate_runtime::shares::{Share, Shares};
 use parking_lot::Mutex;
 use socket2::Socket;
 use tokio::sync::{OnceCell, mpsc};
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 use super::forwarded::Message;
@@ -24,8 +25,8 @@ use crate::edge::pod_share::workload_of;
 use crate::edge::udp::MAX_WAITING;
 use crate::edge::worker::Worker;
 use crate::proxy::{
-    Adoption, Destination, Dialled, FlowClient, FlowOutcome, Layer4Session, PodPorts, ProxyContext, SessionOrigin,
-    allows_plain_text, claim_key, return_queued,
+    Adoption, Destination, Dialled, FlowClient, FlowOutcome, Layer4Session, OldPath, PodPorts, ProxyContext,
+    SessionOrigin, allows_plain_text, claim_key, return_queued,
 };
 
 /// Bytes of datagrams queued in all flows of a pod.
@@ -36,6 +37,9 @@ const PAUSE: Duration = Duration::from_millis(2);
 
 /// How long such a pause is waited for.
 const MAX_PAUSE_WAIT: Duration = Duration::from_secs(1);
+
+/// How long a flow that leaves the mesh waits for the replies on its old path. A later one would capture it again.
+const OLD_PATH_WAIT: Duration = Duration::from_millis(50);
 
 /// The pods of a workload may hold this many times the flows that are free.
 const WORKLOAD_RATIO: usize = 2;
@@ -161,6 +165,8 @@ pub(super) struct PodFlow {
     /// The datagram that was put back.
     unsent: Option<FlowMessage>,
     activity: Arc<FlowActivity>,
+    /// The task that passes on the replies of the path that the flow has left last.
+    old_path: Option<JoinHandle<()>>,
 }
 
 impl PodFlow {
@@ -171,7 +177,7 @@ impl PodFlow {
         incoming: mpsc::Receiver<FlowMessage>,
         activity: Arc<FlowActivity>,
     ) -> Self {
-        PodFlow { source, ends, dialled, incoming, unsent: None, activity }
+        PodFlow { source, ends, dialled, incoming, unsent: None, activity, old_path: None }
     }
 
     /// Runs until the queue closes, the destination fails, or the kernel has the flow.
@@ -210,6 +216,10 @@ impl PodFlow {
         let revision = local.table().head();
         let is_outdated =
             || local.table().head() != revision && !may_stay_plain(local.context(), dialled, &dialled.table(local));
+        if let Some(mut old_path) = self.old_path.take() {
+            let _ = timeout(OLD_PATH_WAIT, &mut old_path).await;
+            old_path.abort();
+        }
         let until = Instant::now() + MAX_PAUSE_WAIT;
         let mut is_counted = false;
         while let Ok(Some(message)) = timeout(PAUSE, self.next()).await {
@@ -265,10 +275,18 @@ impl PodFlow {
 
 impl FlowClient for PodFlow {
     async fn next(&mut self) -> Option<FlowMessage> {
-        match self.unsent.take() {
-            None => self.incoming.recv().await,
-            unsent => unsent,
+        if self.unsent.is_some() {
+            return self.unsent.take();
         }
+        self.activity.set_sending(false);
+        let message = self.incoming.recv().await;
+        self.activity.set_sending(true);
+        message
+    }
+
+    fn keep_reading(&mut self, old: OldPath) {
+        let (source, ends) = (Arc::clone(&self.source), self.ends);
+        self.old_path = Some(tokio::spawn(old.pass_replies(move |payload, ip| source.reply(ends, ip, payload))));
     }
 
     fn is_established(&self) -> bool {

@@ -14,11 +14,12 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use meshgate_ambient::network::{FlowEnds, Logged, PacketQueue};
+use meshgate_ambient::network::{FlowEnds, Logged, PacketQueue, is_flush_query};
 use meshgate_ambient::peer::PodListeners;
 use meshgate_core::snapshot::Transport;
 use meshgate_http::relay::{FlowMessage, MAX_FLOW_DATAGRAMS};
 use meshgate_runtime::drain::{Drain, Phase};
+use socket2::SockRef;
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -46,6 +47,9 @@ const LAST_BATCHES: usize = 256;
 /// How long the queued datagrams of a pod that is gone may take to leave.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// More frequent flush queries are ignored, because each looks at all flows, and any program in the pod can send them.
+const FLUSH_QUERY_INTERVAL: Duration = Duration::from_millis(10);
+
 /// Events that may wait for a pod's task. Further ones wait in the kernel.
 pub(super) const EVENTS: usize = 64;
 
@@ -67,6 +71,7 @@ struct PodFlows {
     tasks: JoinSet<()>,
     /// A guest's flow that is moving from the queue to the listeners, which are not read meanwhile.
     moving: Option<FlowEnds>,
+    next_flush_query: Instant,
 }
 
 /// Serves a pod until it leaves the mesh. During a drain its flows get a short grace period, or, if another process has
@@ -80,6 +85,7 @@ pub(super) async fn serve(worker: Arc<Worker>, pod: PodDatagrams, drain: Drain) 
         flows: Flows::new(Arc::clone(&worker.stats), worker.config.max_flows).with_share(POD_SHARE),
         tasks: JoinSet::new(),
         moving: None,
+        next_flush_query: Instant::now(),
     };
     let shutdown = async {
         drain.reached(Phase::Draining).await;
@@ -185,10 +191,23 @@ impl PodFlows {
 
     fn take_one(&mut self, socket: &UdpSocket, scratch: &mut [u8]) -> io::Result<()> {
         match listener::receive(socket, scratch)? {
+            Some(query) if is_flush_query(query.ends, query.payload) => self.confirm_flush(socket, query),
             Some(datagram) => self.handle(Message::Datagram(datagram)),
             None => self.source.dropped(),
         }
         Ok(())
+    }
+
+    /// Tells the CNI plugin if the pod's interface is no longer needed. The plugin repeats its query until then.
+    fn confirm_flush(&mut self, listener: &UdpSocket, query: Received<'_>) {
+        let now = Instant::now();
+        if now < self.next_flush_query {
+            return;
+        }
+        self.next_flush_query = now + FLUSH_QUERY_INTERVAL;
+        if self.flows.are_flushed() {
+            let _ = SockRef::from(listener).send_to(query.payload, &query.ends.local.into());
+        }
     }
 
     fn logged(&mut self, logged: Logged) {
@@ -234,7 +253,7 @@ impl PodFlows {
             Message::PortClosed(ends) => {
                 self.source.ports.refuse(ends);
                 // These are not charged to the flow, so at most one waits.
-                if let Some(flow) = self.flows.get(ends).filter(|it| it.queue.capacity() == it.queue.max_capacity()) {
+                if let Some(flow) = self.flows.get(ends).filter(|it| it.is_queue_empty()) {
                     let _ = flow.queue.try_send(FlowMessage::PortClosed);
                 }
                 self.source.forward(message);

@@ -2,37 +2,32 @@
 //! leaves its Service or changes its mode, and when its peer returns.
 
 mod migration;
+mod path;
 
 pub(crate) use migration::return_queued;
+pub(crate) use path::OldPath;
 
-use std::cell::RefCell;
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use meshgate_core::snapshot::{MeshMode, SnapshotId};
-use meshgate_http::relay::{Flow, FlowMessage, RelayedBytes, datagrams, flow_interrupted};
+use meshgate_http::relay::{Flow, FlowMessage, RelayedBytes, flow_interrupted};
 use meshgate_identity::NodeName;
 use meshgate_runtime::ip_fields::IpFields;
-use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
 
 use super::connect::{Candidate, ConnectError, Search, tunnel_error};
 use super::session::Layer4Session;
-use crate::proxy::policy::authorization::Leg;
+use crate::proxy::policy::authorization::{Leg, Permit};
 use crate::proxy::reason::{HANDED_OVER, REVOKED};
 use crate::proxy::telemetry::metrics::{OK, Via};
 use crate::proxy::transport::inside::{dial_udp_from, enter_udp};
-use crate::proxy::transport::socket::UdpPermit;
 use crate::proxy::upstream::attempt::AttemptError;
 use crate::proxy::upstream::failure::Failure;
-
-/// The largest UDP datagram.
-const MAX_DATAGRAM: usize = 65_535;
-
-/// The most datagrams from a pod that are forwarded in one batch.
-const BATCH: usize = 32;
+use path::{FlowPath, PathKind};
 
 /// How often a flow that has fallen back to plain text tries the tunnel.
 const TUNNEL_RETRY: Duration = Duration::from_secs(2);
@@ -40,28 +35,7 @@ const TUNNEL_RETRY: Duration = Duration::from_secs(2);
 /// How long the flow of a pod that is gone stays open, because its end could overtake its last datagrams in the tunnel.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// How long a flow that moves to another endpoint still reads the replies of the old one.
-const MOVE_DELAY: Duration = Duration::from_millis(50);
-
 const BROKEN: &str = "upstream_broken";
-
-thread_local! {
-    static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; MAX_DATAGRAM].into_boxed_slice());
-}
-
-/// The path of a flow to a pod.
-struct FlowPath {
-    way: PathKind,
-    /// The PROXY protocol header that is prepended to each datagram, or empty.
-    proxy_header: Vec<u8>,
-}
-
-enum PathKind {
-    /// A UDP socket that is connected to the pod.
-    Direct { socket: UdpSocket, _permit: UdpPermit },
-    /// A tunnel flow to the pod's peer, or a flow into an enrolled pod of this node.
-    Indirect(Box<dyn Flow>),
-}
 
 /// The client's side of a flow.
 pub(crate) trait FlowClient {
@@ -70,6 +44,9 @@ pub(crate) trait FlowClient {
 
     /// Takes back the last datagram before [`FlowOutcome::Moved`], which only an enrolled pod's flow has.
     fn put_back(&mut self, _: FlowMessage) {}
+
+    /// Reads a path that the flow has left, beside its next one. Only an enrolled pod's flow changes its path so.
+    fn keep_reading(&mut self, _: OldPath) {}
 
     /// Whether the flow is a conversation, which keeps its place when there are too many.
     fn is_established(&self) -> bool {
@@ -118,8 +95,14 @@ impl Progress {
 
 /// Why a path is given up.
 enum PathEnd {
-    /// The session is over, with this `reason`.
-    Done(&'static str),
+    /// The client has nothing more to send.
+    ClientDone,
+    /// Policies deny the flow, or one of its pods is gone.
+    Revoked,
+    /// The next process of this node has the flow.
+    HandedOver,
+    /// A new session would take another path.
+    Outdated,
     Failed(io::Error),
     /// The endpoint's peer is back.
     Replaced(Box<dyn Flow>),
@@ -173,16 +156,31 @@ impl Layer4Session {
         };
         loop {
             progress.outcome = FlowOutcome::Ended;
-            let error = match self.follow(&mut path, &next, client, back, progress).await {
-                PathEnd::Done(reason) => return Ok(reason),
-                PathEnd::Failed(error) => error,
+            let permit = self.permit(&next);
+            let denial = permit.denial();
+            let mut revoked = self.revoked(permit, &path);
+            let end = self.follow(&mut path, &next, &mut revoked, client, back, progress).await;
+            if let Some(linger) = self.linger(&end, &next) {
+                Box::pin(denial.run_until_cancelled(path.pass_last_replies(linger, back, progress))).await;
+            }
+            let error = match end {
+                PathEnd::ClientDone => return Ok(if progress.has_reply { OK } else { "unanswered" }),
+                PathEnd::Revoked => return Ok(REVOKED),
+                PathEnd::HandedOver => return Ok(HANDED_OVER),
+                PathEnd::Outdated => {
+                    client.keep_reading(OldPath { path, revoked });
+                    progress.outcome = FlowOutcome::Moved;
+                    return Ok(OK);
+                }
                 PathEnd::Replaced(flow) => {
-                    path.way = PathKind::Indirect(flow);
+                    client.keep_reading(OldPath { path, revoked });
                     next.via = Via::Tunnel;
                     next.leg = Leg::Any;
+                    path = FlowPath::new(PathKind::Indirect(flow), &next);
                     self.record_attempt(&next.endpoint, next.via);
                     continue;
                 }
+                PathEnd::Failed(error) => error,
             };
             tracing::debug!(endpoint = %next.endpoint.address, %error, "UDP endpoint is unreachable");
             if error.kind() == ErrorKind::ConnectionRefused {
@@ -211,11 +209,11 @@ impl Layer4Session {
         &self,
         path: &mut FlowPath,
         next: &Candidate,
+        revoked: &mut BoxFuture<'static, ()>,
         client: &mut impl FlowClient,
         back: &impl Fn(&[u8], IpFields),
         progress: &mut Progress,
     ) -> PathEnd {
-        let mut revoked = std::pin::pin!(self.revoked(next, matches!(path.way, PathKind::Direct { .. })));
         let mut checked = next.head;
         let may_pass = next.via == Via::Fallback && next.endpoint.address == self.info.dialled;
         let mut tunnel = std::pin::pin!(self.tunnel_returns(next));
@@ -223,17 +221,11 @@ impl Layer4Session {
         loop {
             let went = tokio::select! {
                 message = client.next() => match message {
-                    None => break,
+                    None => return PathEnd::ClientDone,
                     Some(FlowMessage::PortClosed) => path.send(FlowMessage::PortClosed).await,
                     Some(datagram) if self.is_outdated(next, &mut checked) => {
                         client.put_back(datagram);
-                        progress.outcome = FlowOutcome::Moved;
-                        tokio::select! {
-                            biased;
-                            () = path.pass_last_replies(self.last_replies_timeout(next), back, progress) => {}
-                            () = &mut revoked => {}
-                        }
-                        return PathEnd::Done(OK);
+                        return PathEnd::Outdated;
                     }
                     Some(datagram) => {
                         progress.moved.sent += datagram.payload().map_or(0, Bytes::len) as u64;
@@ -252,42 +244,36 @@ impl Layer4Session {
                         continue;
                     }
                     Box::pin(path.pass_last_datagrams(client, back, next.via, &mut progress.moved)).await;
-                    return PathEnd::Done(HANDED_OVER);
+                    return PathEnd::HandedOver;
                 }
-                () = &mut revoked => return PathEnd::Done(REVOKED),
+                () = &mut *revoked => return PathEnd::Revoked,
             };
             if let Err(error) = went {
-                // A send can fail while replies wait.
-                path.pass_last_replies(Duration::ZERO, back, progress).await;
                 return PathEnd::Failed(error);
             }
         }
-        if next.via == Via::Tunnel && self.pod.as_ref().is_some_and(|pod| pod.ended.is_cancelled()) {
-            path.pass_last_replies(LINGER, back, progress).await;
+    }
+
+    /// How long to wait for further replies at the end of a path. `None` if even those that wait are not wanted.
+    fn linger(&self, end: &PathEnd, next: &Candidate) -> Option<Duration> {
+        let is_pod_gone = || self.pod.as_ref().is_some_and(|pod| pod.ended.is_cancelled());
+        match end {
+            PathEnd::ClientDone => (next.via == Via::Tunnel && is_pod_gone()).then_some(LINGER),
+            PathEnd::HandedOver => None,
+            PathEnd::Revoked | PathEnd::Outdated | PathEnd::Replaced(_) | PathEnd::Failed(_) => Some(Duration::ZERO),
         }
-        PathEnd::Done(if progress.has_reply { OK } else { "unanswered" })
     }
 
     /// Resolves when the flow must end.
-    fn revoked(&self, next: &Candidate, has_socket: bool) -> impl Future<Output = ()> {
-        let permit = self.permit(next);
-        async move {
-            if self.pod.is_none() {
-                return permit.revoked().await;
-            }
-            let mut events = permit.into_interruptions(self.local.context());
-            if has_socket {
-                events.deny_when_pod_leaves();
-            }
-            flow_interrupted(events).await;
+    fn revoked(&self, permit: Permit, path: &FlowPath) -> BoxFuture<'static, ()> {
+        if self.pod.is_none() {
+            return Box::pin(async move { permit.revoked().await });
         }
-    }
-
-    /// How long a flow that moves waits for the replies on its old path. The client's datagrams wait meanwhile, which costs
-    /// nothing if they are for a pod that is gone.
-    fn last_replies_timeout(&self, next: &Candidate) -> Duration {
-        let is_gone = self.local.table().workload(next.endpoint.address.ip()).is_none();
-        if is_gone && self.chosen.resolved.is_some() { LINGER } else { MOVE_DELAY }
+        let mut events = permit.into_interruptions(self.local.context());
+        if path.has_socket() {
+            events.deny_when_pod_leaves();
+        }
+        Box::pin(flow_interrupted(events))
     }
 
     /// Whether an enrolled pod's flow would now take another path. `checked` is the revision that was looked at last.
@@ -329,7 +315,7 @@ impl Layer4Session {
         loop {
             let next = self.next_candidate(search).await?;
             match self.path(&next).await {
-                Ok(way) => return Ok((FlowPath { way, proxy_header: proxy_header(&next) }, next)),
+                Ok(way) => return Ok((FlowPath::new(way, &next), next)),
                 Err(error) => self.record_failure(search, next, error),
             }
         }
@@ -353,73 +339,4 @@ impl Layer4Session {
             }
         }
     }
-}
-
-/// The PROXY protocol header for each datagram, or empty if the Service wants none.
-fn proxy_header(next: &Candidate) -> Vec<u8> {
-    next.proxied.and_then(|ends| ends.of_datagram().ok()).unwrap_or_default()
-}
-
-impl FlowPath {
-    /// Passes replies on until the path ends, or the time is over.
-    async fn pass_last_replies(&mut self, timeout: Duration, back: &impl Fn(&[u8], IpFields), progress: &mut Progress) {
-        let passing = async {
-            while let Ok(bytes) = self.receive(back).await {
-                progress.add_reply(bytes);
-            }
-        };
-        let _ = Box::pin(tokio::time::timeout(timeout, passing)).await;
-    }
-
-    async fn send(&mut self, mut message: FlowMessage) -> io::Result<()> {
-        if let FlowMessage::Datagram { payload, .. } = &mut message
-            && !self.proxy_header.is_empty()
-        {
-            *payload = [self.proxy_header.as_slice(), payload].concat().into();
-        }
-        match (&mut self.way, message.payload()) {
-            (PathKind::Indirect(flow), _) => flow.send_message(message).await,
-            (PathKind::Direct { socket, .. }, Some(payload)) => match socket.send(payload).await {
-                // A datagram that is too large for the path is dropped, as UDP allows.
-                Err(error) if is_too_large(&error) => Ok(()),
-                sent => sent.map(drop),
-            },
-            (PathKind::Direct { .. }, None) => Ok(()),
-        }
-    }
-
-    /// Forwards datagrams from the pod and returns their total size. Cancellation is safe.
-    async fn receive(&mut self, back: &impl Fn(&[u8], IpFields)) -> io::Result<u64> {
-        match &mut self.way {
-            PathKind::Direct { socket, .. } => {
-                datagrams(socket).await?;
-                SCRATCH.with(|scratch| {
-                    let Ok(mut scratch) = scratch.try_borrow_mut() else { return Ok(0) };
-                    let mut bytes = 0;
-                    for _ in 0..BATCH {
-                        match socket.try_recv(&mut scratch) {
-                            Ok(length) => {
-                                bytes += length as u64;
-                                back(scratch.get(..length).unwrap_or_default(), IpFields::default());
-                            }
-                            Err(error) if error.kind() == ErrorKind::WouldBlock => break,
-                            Err(error) => return Err(error),
-                        }
-                    }
-                    Ok(bytes)
-                })
-            }
-            PathKind::Indirect(flow) => {
-                let FlowMessage::Datagram { payload, ip } = flow.receive_message().await? else { return Ok(0) };
-                back(&payload, ip);
-                Ok(payload.len() as u64)
-            }
-        }
-    }
-}
-
-/// Whether the error is EMSGSIZE: the datagram is too large for the path.
-fn is_too_large(error: &io::Error) -> bool {
-    const EMSGSIZE: i32 = 90;
-    error.raw_os_error() == Some(EMSGSIZE)
 }

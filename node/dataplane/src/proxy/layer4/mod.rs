@@ -13,7 +13,7 @@ mod saved;
 mod session;
 
 pub(crate) use classify::{Destination, Dialled};
-pub(crate) use flow::{FlowClient, FlowOutcome, return_queued};
+pub(crate) use flow::{FlowClient, FlowOutcome, OldPath, return_queued};
 pub(crate) use held::{ConnectedSession, NotConnected};
 pub(crate) use saved::{Adoption, SessionOrigin};
 pub use session::{Layer4Session, SessionInfo};

@@ -426,6 +426,11 @@ impl Permit {
         }
     }
 
+    /// It is cancelled by a denial, but not when one of the pods leaves.
+    pub(crate) fn denial(&self) -> CancellationToken {
+        self.permits.0.lock().all.get(&self.id).map(|granted| granted.denied.clone()).unwrap_or_default()
+    }
+
     /// Resolves when policies deny the traffic.
     pub(crate) async fn revoked(&self) {
         self.revoked.cancelled().await;

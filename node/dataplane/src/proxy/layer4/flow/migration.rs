@@ -12,7 +12,7 @@ use meshgate_runtime::migration::{Arrival, Turn};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-use super::{FlowClient, FlowOutcome, FlowPath, PathKind, proxy_header};
+use super::{FlowClient, FlowOutcome, FlowPath, PathKind};
 use crate::proxy::layer4::connect::Candidate;
 use crate::proxy::layer4::saved::Adoption;
 use crate::proxy::layer4::session::Layer4Session;
@@ -114,7 +114,7 @@ impl Adoption {
         };
         reply.accept()?;
         let (session, next) = session.restore(local, migration, pod).await;
-        let path = FlowPath { way, proxy_header: proxy_header(&next) };
+        let path = FlowPath::new(way, &next);
         Some(session.serve_flow_on(Some(Box::new((path, next))), client, back).await)
     }
 }
