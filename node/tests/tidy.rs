@@ -105,6 +105,7 @@ const SPAWNS: &[(&str, &str)] = &[
         "node/dataplane/src/proxy/filter/oidc/refresh.rs",
         "refreshes one session, even if its client leaves: has a timeout",
     ),
+    ("node/dataplane/src/edge/pod_udp/flow.rs", "reads a path that a flow has left: has a timeout"),
     ("node/dataplane/src/edge/http2.rs", "a stream of an HTTP/2 connection: ends with it"),
     (
         "node/dataplane/src/edge/worker_thread.rs",
