@@ -98,7 +98,7 @@ const CONSTANTS: &[(&str, Unit, &str, &str)] = &[
     ("Plain UDP flows that are remembered for an enrolled pod", count, "dataplane/src/edge/pod_udp/plain.rs", "MAX_PLAIN_FLOWS"),
     ("Wait for the queued datagrams of a removed pod", time, "http/src/relay/flow.rs", "LAST_DATAGRAMS"),
     ("Delay of an enrolled pod's teardown", time, "ambient/src/cni/teardown.rs", "FORWARD_TIME"),
-    ("Further delay while its datagrams are unread", time, "ambient/src/cni/teardown.rs", "TEARDOWN_TIMEOUT"),
+    ("Further delay until the gateway confirms that it has sent them", time, "ambient/src/cni/teardown.rs", "TEARDOWN_TIMEOUT"),
     ("Idle DNS flow of an enrolled pod", time, "dataplane/src/edge/flows.rs", "ANSWERED_DNS_IDLE"),
     ("Connecting to a pod", time, "dataplane/src/proxy/transport/pool/connect.rs", "CONNECT_TIMEOUT"),
     ("TLS handshake with a pod", time, "dataplane/src/proxy/transport/pool/connect.rs", "HANDSHAKE_TIMEOUT"),
