@@ -597,6 +597,65 @@ tests:
     exp_samples:
     - {labels: '{alertname="MeshgateCaptureBroken"}', value: 1}
 
+- name: two nodes lack the CNI plugin, and a third has the strict pods
+  interval: 1m
+  input_series:
+  - *a
+  - *b
+  - *c
+  - {series: 'meshgate_ambient_cni_plugin{instance="a:15020",state="missing"}', values: 1x60}
+  - {series: 'meshgate_ambient_cni_plugin{instance="a:15020",state="disabled"}', values: 0x60}
+  - {series: 'meshgate_ambient_cni_plugin{instance="b:15020",state="disabled"}', values: 1x60}
+  - {series: 'meshgate_ambient_cni_plugin{instance="c:15020",state="missing"}', values: 0x60}
+  - {series: 'meshgate_ambient_cni_plugin{instance="c:15020",state="durable"}', values: 1x60}
+  - {series: 'meshgate_ambient_pods{instance="c:15020",mode="strict",capture="captured"}', values: 1x60}
+  alert_rule_test:
+  - {alertname: MeshgateNewPodsUnprotected, eval_time: 4m, exp_alerts: []}
+  - alertname: MeshgateNewPodsUnprotected
+    eval_time: 5m
+    exp_alerts:
+    - exp_labels: {severity: critical, node: a}
+      exp_annotations:
+        summary: New strict pods start without meshgate's protection
+        description: The container runtime of a does not call meshgate's CNI plugin. Run `meshctl doctor`.
+        runbook_url: docs/guides/alerts.md#meshgatenewpodsunprotected
+    - exp_labels: {severity: critical, node: b}
+      exp_annotations:
+        summary: New strict pods start without meshgate's protection
+        description: The container runtime of b does not call meshgate's CNI plugin. Run `meshctl doctor`.
+        runbook_url: docs/guides/alerts.md#meshgatenewpodsunprotected
+  promql_expr_test:
+  - expr: *fired
+    eval_time: 1h
+    exp_samples:
+    - {labels: '{alertname="MeshgateNewPodsUnprotected"}', value: 1}
+
+- name: a node lacks the CNI plugin, but no pod is strict
+  interval: 1m
+  input_series:
+  - *a
+  - {series: 'meshgate_ambient_cni_plugin{instance="a:15020",state="missing"}', values: 1x60}
+  - {series: 'meshgate_ambient_pods{instance="a:15020",mode="strict",capture="captured"}', values: 0x60}
+  - {series: 'meshgate_ambient_pods{instance="a:15020",mode="permissive",capture="captured"}', values: 4x60}
+  alert_rule_test:
+  - {alertname: MeshgateNewPodsUnprotected, eval_time: 30m, exp_alerts: []}
+  promql_expr_test:
+  - {expr: *fired, eval_time: 1h, exp_samples: []}
+
+- name: the CNI plugin is missing for three minutes, and the state of an older helper is unknown
+  interval: 1m
+  input_series:
+  - *a
+  - *b
+  - {series: 'meshgate_ambient_cni_plugin{instance="a:15020",state="missing"}', values: 1x3 0x56}
+  - {series: 'meshgate_ambient_cni_plugin{instance="a:15020",state="chained"}', values: 0x3 1x56}
+  - {series: 'meshgate_ambient_cni_plugin{instance="b:15020",state="unknown"}', values: 1x60}
+  - {series: 'meshgate_ambient_pods{instance="a:15020",mode="strict",capture="captured"}', values: 4x60}
+  alert_rule_test:
+  - {alertname: MeshgateNewPodsUnprotected, eval_time: 6m, exp_alerts: []}
+  promql_expr_test:
+  - {expr: *fired, eval_time: 1h, exp_samples: []}
+
 - name: the route counters overflow for half an hour, and a histogram all the time
   interval: 1m
   input_series:

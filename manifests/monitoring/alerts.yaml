@@ -247,6 +247,21 @@ groups:
       description: Mesh routes, policies or encryption do not apply to some pods on {{ $labels.node }}. Run `meshctl mesh`.
       runbook_url: docs/guides/troubleshooting.md#meshgatecapturebroken
 
+  # A strict pod on any node counts, because the next one may start on this node.
+  - alert: MeshgateNewPodsUnprotected
+    expr: |
+      max by (node) (
+        meshgate_ambient_cni_plugin{state=~"missing|disabled"}
+        * on (instance) group_left (node) meshgate:live_target:info
+      ) == 1
+      and on () sum(meshgate_ambient_pods{mode="strict"}) > 0
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: New strict pods start without meshgate's protection
+      description: The container runtime of {{ $labels.node }} does not call meshgate's CNI plugin. Run `meshctl doctor`.
+      runbook_url: docs/guides/alerts.md#meshgatenewpodsunprotected
+
   # Only the counters that MeshgateRouteErrors needs. Histograms and detailed counters overflow in any large cluster.
   - alert: MeshgateSeriesOverflow
     expr: sum(increase(meshgate_series_overflow_total{metric="meshgate_http_responses_total"}[10m])) > 0

@@ -26,7 +26,7 @@ from inpod.cluster import Broken, Cluster
 from inpod.main import print_logs
 from inpod.node import USER
 from inpod.objects import network_policy
-from prometheus import MINUTE, TARGETS, Prometheus
+from prometheus import MINUTE, NO_CNI_PLUGIN, TARGETS, Prometheus
 from testkit import namespaces, objects, polling, tls
 
 CASES = ALERTS.with_suffix(".test.yaml")
@@ -299,6 +299,12 @@ class Scenario:
         counted = max(float(value) for _, value in series("mesh", "Captured pods")[0]["values"])
         self.results.must("a node with two pods counts once", counted != enrolled and f"{counted:g} of {enrolled} pods")
 
+    def check_cni_alert(self) -> None:
+        print("Helpers without the CNI plugin", flush=True)
+        firing = self.prometheus.history(f'ALERTS{{alertstate="firing",alertname="{NO_CNI_PLUGIN}"}}', self.started)
+        nodes = {one["metric"]["node"] for one in firing}
+        self.results.must(f"{NO_CNI_PLUGIN} has fired for exactly their nodes", sorted(nodes ^ {self.one.name, self.two.name}))
+
     def run(self) -> None:
         self.start()
         self.healthy()
@@ -309,6 +315,7 @@ class Scenario:
         self.dead_peer()
         self.lost_leader()
         self.recovery()
+        self.check_cni_alert()
         for file in sorted(DASHBOARDS.glob("*.json")):
             self.check_dashboard(json.loads(file.read_text()))
         self.check_labels()

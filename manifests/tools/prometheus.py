@@ -21,7 +21,9 @@ API = client.Target("http", "127.0.0.1", 9090)
 API_ATTEMPTS = 3
 # What tells one alert from another of the same name.
 SUBJECTS = ("node", "route", "code", "name")
-# The peers of chaos/inpod. Node 1 and the reconciler have the labels that the ServiceMonitor gives, and node 1 has two
+# The helpers of chaos/inpod run without the CNI plugin, so this alert fires throughout. It has a check of its own.
+NO_CNI_PLUGIN = "MeshgateNewPodsUnprotected"
+# The peers of chaos/inpod. Node 1 and the reconciler have the labels of Kubernetes service discovery, and node 1 has two
 # pods, as during a rollout. Node 2 is a plain static target.
 TARGETS = [
     {"targets": [f"{own_address(number)}:{METRICS_PORT}"], "labels": {"namespace": "meshgate-system", "service": "meshgate-metrics", "pod": pod}}
@@ -74,10 +76,11 @@ class Prometheus:
 
     def active(self) -> set[str]:
         """The alerts that are pending or firing."""
-        return {alert_name(one["metric"]) for one in self.query("ALERTS")}
+        return {alert_name(one["metric"]) for one in self.query(f'ALERTS{{alertname!="{NO_CNI_PLUGIN}"}}')}
 
     def fired(self, since: float) -> set[str]:
-        return {alert_name(one["metric"]) for one in self.history('ALERTS{alertstate="firing"}', since)}
+        firing = f'ALERTS{{alertstate="firing",alertname!="{NO_CNI_PLUGIN}"}}'
+        return {alert_name(one["metric"]) for one in self.history(firing, since)}
 
     def descriptions(self) -> dict[str, str]:
         return {alert_name(one["labels"]): one["annotations"]["description"] for one in self.api("alerts", {})["alerts"]}
