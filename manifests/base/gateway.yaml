@@ -20,10 +20,12 @@ spec:
       labels:
         app.kubernetes.io/name: meshgate-gateway
         app.kubernetes.io/part-of: meshgate
+        app.kubernetes.io/version: 0.3.0
     spec:
       serviceAccountName: meshgate-gateway
       automountServiceAccountToken: false
-      priorityClassName: meshgate
+      # The kubelet does not evict a critical pod, admits it under disk pressure, and stops it last at a shutdown.
+      priorityClassName: system-node-critical
       # The host network preserves client addresses, and keeps the tunnel between nodes off any
       # overlay network.
       hostNetwork: true
@@ -63,6 +65,10 @@ spec:
             - FOWNER
             # To read the folders once only that user has access.
             - DAC_READ_SEARCH
+        # A ResourceQuota demands them of every container. The gateway's own add nothing to the pod's total.
+        resources:
+          requests: {cpu: 100m, memory: 256Mi}
+          limits: {memory: 1Gi}
         volumeMounts:
         - {name: run, mountPath: /run/meshgate}
         - {name: state, mountPath: /var/lib/meshgate}
@@ -109,7 +115,7 @@ spec:
           seccompProfile:
             type: RuntimeDefault
         resources:
-          requests: {cpu: 100m, memory: 64Mi}
+          requests: {cpu: 100m, memory: 256Mi}
           limits: {memory: 1Gi}
         volumeMounts:
         - {name: config, mountPath: /etc/meshgate/config, readOnly: true}

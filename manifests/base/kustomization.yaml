@@ -4,15 +4,18 @@ namespace: meshgate-system
 labels:
 - pairs:
     app.kubernetes.io/part-of: meshgate
+    app.kubernetes.io/version: 0.3.0
 resources:
 - namespace.yaml
 - priority.yaml
+- quota.yaml
 - crds.yaml
 - crd-authorization.yaml
 - crd-route-policy.yaml
 - rollback-guard.yaml
 - classes.yaml
 - rbac.yaml
+- user-roles.yaml
 - service.yaml
 - gateway.yaml
 - reconciler.yaml

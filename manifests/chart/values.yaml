@@ -1,5 +1,12 @@
 # The values of the meshgate chart. presets/ has those for several platforms. An unknown key is an error.
 
+# For a parent chart's `condition: meshgate.enabled`. This chart itself ignores it.
+enabled: true
+# The namespace to run in, which must exist. If empty, the release's.
+namespaceOverride: ""
+# Labels for all objects and pods. They are never part of a selector.
+commonLabels: {}
+
 image:
   # No image is published. Build one from the Dockerfile, and name it here.
   repository: meshgate.dev/meshgate
@@ -8,10 +15,23 @@ image:
   digest: ""
   # Always, IfNotPresent or Never. If empty, Kubernetes decides by the tag.
   pullPolicy: ""
-  # Names of Secrets in the release's namespace.
+  # Names of Secrets in meshgate's namespace.
   pullSecrets: []
   # The architectures that you built the image for. Other nodes get no pods.
   architectures: [amd64, arm64]
+
+# The ports of gateways, which use the host network, and of reconcilers. Choose them before you install, because peers
+# with different ports may not find each other (docs/guides/install.md).
+ports:
+  tunnel: 15443
+  sync: 15444
+  join: 15445
+  admin: 15000
+  metrics: 15020
+
+# HTTP/3 on the UDP port of each HTTPS listener. `parameters.http3: false`, which some presets set, keeps it from a class.
+http3:
+  enabled: false
 
 # One gateway runs on each node and carries the traffic.
 gateway:
@@ -22,10 +42,20 @@ gateway:
   # On how many nodes at once a rollout starts a new gateway beside the old one: a positive number, or a percentage of
   # the nodes such as 10%. Each round takes about 15 s, so raise it on a large cluster.
   maxSurge: 1
-  # During an upgrade, a node needs room for two gateways.
+  # As in a DaemonSet. Its maxSurge wins over the one above. Only a RollingUpdate with maxUnavailable 0 is accepted,
+  # because any other strategy stops the old gateway before the new one can take over.
+  updateStrategy: {}
+  # How long a new gateway must be ready before the old one is stopped. If it dies sooner, the old one serves again.
+  minReadySeconds: 10
+  # The kubelet does not evict critical pods, and stops them last when the node shuts down. If empty, no class.
+  priorityClassName: system-node-critical
+  # During an upgrade, a node needs room for two gateways. The init containers get the same resources.
   resources:
-    requests: {cpu: 100m, memory: 64Mi}
+    requests: {cpu: 100m, memory: 256Mi}
     limits: {memory: 1Gi}
+  # Runs a privileged init container that raises the node's net.core.rmem_max and wmem_max to 4 MiB, for the tunnel.
+  raiseSocketBuffers: false
+  dnsPolicy: ClusterFirstWithHostNet
   nodeSelector:
     kubernetes.io/os: linux
   # Further requirements for nodes, as in the matchExpressions of a node affinity. Fargate and virtual nodes are always
@@ -37,6 +67,9 @@ gateway:
   podLabels: {}
   # Further environment variables, such as {name: MESHGATE_LOG, value: debug}.
   env: []
+  # Further volumes, and their mounts in the gateway's container.
+  extraVolumes: []
+  extraVolumeMounts: []
   # Further keys of the configuration file (docs/reference/configuration.md), such as trustedProxies or traces.
   config:
     accessLog: "off"
@@ -44,6 +77,14 @@ gateway:
 # Reconcilers watch the API server and compile the routes. One leads, and the others stand by.
 reconciler:
   replicas: 2
+  # As a Deployment's strategy. It must be a RollingUpdate that keeps one reconciler running. By default it adds one pod,
+  # and stops one early if there are several.
+  updateStrategy: {}
+  minReadySeconds: 0
+  # The chart creates this class.
+  priorityClassName: meshgate
+  # If empty, Kubernetes's default.
+  dnsPolicy: ""
   resources:
     requests: {cpu: 100m, memory: 128Mi}
     limits: {memory: 1Gi}
@@ -51,9 +92,16 @@ reconciler:
     kubernetes.io/os: linux
   nodeRequirements: []
   tolerations: []
+  # As in a pod. A podAntiAffinity replaces the default one, which prefers different nodes. A node must meet both a
+  # nodeAffinity and nodeRequirements.
+  affinity: {}
+  # A constraint without a labelSelector counts the reconcilers.
+  topologySpreadConstraints: []
   podAnnotations: {}
   podLabels: {}
   env: []
+  extraVolumes: []
+  extraVolumeMounts: []
   config: {}
 
 # How Gateways get addresses: the section kubernetes.gatewayAddresses of the configuration (docs/guides/addresses.md).
@@ -63,7 +111,7 @@ reconciler:
 addresses:
   mode: service
 
-# The spec of GatewayParameters (docs/reference/crds.md) for both classes. For example:
+# The spec of GatewayParameters (docs/reference/crds.md) for all classes. For example:
 #   service:
 #     annotations: {service.beta.kubernetes.io/aws-load-balancer-scheme: internet-facing}
 parameters: {}
@@ -83,6 +131,15 @@ ingressClass:
   # Merged over `parameters`, for the one Service of all Ingresses. Its name and fixed address belong here.
   parameters: {}
 
+# Further classes, such as an internal one (docs/guides/internal-class.md). Each has a name, and parameters that are
+# merged over `parameters`. An IngressClass may also have `default: true`.
+extraGatewayClasses: []
+extraIngressClasses: []
+
+# If false, `helm uninstall` runs a Job that deletes the Services of all Gateways and IngressClasses, and so their load
+# balancers. The Job has the reconcilers' resources, pod labels and nodes.
+keepLoadBalancers: false
+
 # Routes and policies for traffic between pods. Gateways then run as root with NET_ADMIN.
 mesh:
   enabled: false
@@ -91,9 +148,14 @@ mesh:
 # with SYS_ADMIN then runs beside each gateway. Gateways gain no capability.
 ambient:
   enabled: false
-  # Enrolls pods even if the cluster has policies of Cilium's or Calico's own kinds, or cluster-wide network policies.
-  # Traffic in the mesh bypasses those.
+  # Traffic in the mesh bypasses the pod network's own kinds of policy, so they block enrollment. These do not. Each is
+  # RESOURCE.GROUP/NAME or RESOURCE.GROUP/NAMESPACE/NAME, such as ciliumnetworkpolicies.cilium.io/shop/allow-dns.
+  acceptedPolicies: []
+  # Accepts all such policies.
   acceptBypassedPolicies: false
+  # Lets reconcilers patch Nodes. Give new nodes the taint meshgate.dev/not-ready:NoSchedule, and the leader removes it
+  # once the node protects new pods. All of meshgate's pods then tolerate it.
+  startupTaint: false
   # Ranges and ports that enrolled pods reach by the pod network, unencrypted and without the gateway. For example:
   # [10.20.0.0/16, 5432, 8000-8100/udp, "10.30.0.5:6379", "[fd00:20::/64]:443"]
   excludeOutbound: []
@@ -109,13 +171,19 @@ ambient:
   helper:
     # As gateway.maxSurge. The new helper stands by until the old one exits.
     maxSurge: 1
-    # During an upgrade, a node needs room for two helpers.
+    updateStrategy: {}
+    minReadySeconds: 5
+    priorityClassName: system-node-critical
+    # During an upgrade, a node needs room for two helpers. There is no memory limit, because cgroup v2 charges the
+    # socket buffers of enrolled pods to the helper. If Helm finds a ResourceQuota that demands one, it sets the gateway's.
     resources:
       requests: {cpu: 10m, memory: 32Mi}
-      limits: {memory: 256Mi}
+    dnsPolicy: ""
     podAnnotations: {}
     podLabels: {}
     env: []
+    extraVolumes: []
+    extraVolumeMounts: []
 
 # Lets gateways bind ports below 1024, as root with NET_BIND_SERVICE. The address modes host and pool imply it.
 lowPorts:
@@ -127,6 +195,8 @@ serviceMonitor:
   interval: 15s
   # Labels by which your Prometheus selects ServiceMonitors.
   labels: {}
+  # As in a ServiceMonitor's endpoint, such as [{action: drop, sourceLabels: [__name__], regex: .*_bucket}].
+  metricRelabelings: []
 
 # A PrometheusRule with meshgate's alerts (docs/guides/alerts.md). It needs the Prometheus operator's CRDs.
 alerts:
@@ -144,7 +214,7 @@ alerts:
 # Grafana dashboards, in ConfigMaps with the label grafana_dashboard: "1".
 dashboards:
   enabled: false
-  # Where Grafana's sidecar looks for them. If it is empty, the release's namespace.
+  # Where Grafana's sidecar looks for them. If it is empty, meshgate's namespace.
   namespace: ""
   labels: {}
   # Such as {grafana_folder: meshgate}.
@@ -158,7 +228,18 @@ selinux:
 openshift:
   enabled: false
 
-# meshgate's own CRDs. They are upgraded with the release, and stay when it is uninstalled. If you manage them
-# yourself, also pass --skip-crds.
+rbac:
+  # If false, the chart creates the service accounts, but no roles or bindings.
+  create: true
+  # Lets the standard role `view` read meshgate's kinds, and `edit` and `admin` write RoutePolicies and
+  # AuthorizationPolicies.
+  aggregate: true
+
+# A ResourceQuota that limits nothing. Without it, GKE admits pods of a system priority class only in kube-system.
+criticalPodsQuota:
+  create: true
+
+# meshgate's own CRDs, and the admission policies that guard them. They are upgraded with the release, and stay when it
+# is uninstalled.
 crds:
   install: true

@@ -17,11 +17,11 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import yaml
-from generate import MANIFESTS
 from inpod import client
 from inpod.netns import Netns
 from monitoring import Results
 from prometheus import Prometheus
+from sources import MANIFESTS
 from testkit import namespaces, objects, peers, polling
 
 TEMPLATES = MANIFESTS / "examples/flagger/metric-templates.yaml"

@@ -20,13 +20,13 @@ from typing import Any
 
 import transcript
 import yaml
-from generate import ALERTS, MANIFESTS, alert_rules
 from inpod import client, server
 from inpod.cluster import Broken, Cluster
 from inpod.main import print_logs
 from inpod.node import USER
 from inpod.objects import network_policy
 from prometheus import MINUTE, NO_CNI_PLUGIN, TARGETS, Prometheus
+from sources import ALERTS, MANIFESTS, alert_rules
 from testkit import namespaces, objects, polling, tls
 
 CASES = ALERTS.with_suffix(".test.yaml")

@@ -8,11 +8,11 @@ from pathlib import Path
 from typing import Any
 
 import yaml
-from generate import ALERTS
 from inpod import client
 from inpod.cluster import Broken
 from inpod.netns import Netns
 from inpod.node import Process
+from sources import ALERTS
 from testkit.peers import METRICS_PORT, own_address
 
 # A minute of the rules lasts this many seconds.

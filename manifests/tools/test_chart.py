@@ -1,25 +1,17 @@
-"""Tests the Helm chart and the kustomization without a cluster. `.ci/chart` runs it."""
+"""Tests the Helm chart and the kustomization without a cluster. `.ci/chart` runs it, and it runs the other test_chart_*.py."""
 
 import difflib
+import functools
 import json
-import os
 import pathlib
-import re
-import subprocess
 import sys
-import tempfile
 import unittest
 from typing import Any
 
 import yaml
-from generate import ALERTS, CHART, MANIFESTS, alert_rules, generated
-
-Objects = dict[str, Any]
-
-KUSTOMIZE = os.environ.get("KUSTOMIZE", "kubectl kustomize").split()
-GATEWAY_API = "gateway.networking.k8s.io/v1/GatewayClass"
-GATEWAY, RECONCILER = "DaemonSet/meshgate-gateway", "Deployment/meshgate-reconciler"
-HELPER = "DaemonSet/meshgate-helper"
+from generate import generated
+from rendering import GATEWAY, GATEWAY_API, HELPER, HOOK, RECONCILER, Objects, chart, config, helm, kustomize, merged, pod
+from sources import ALERTS, CHART, MANIFESTS, alert_rules
 
 # Each component, and the values that stand for it. A cluster's lack of CRDs stands for ingress-only.
 COMPONENTS: dict[str, dict[str, Any]] = {
@@ -30,48 +22,22 @@ COMPONENTS: dict[str, dict[str, Any]] = {
     "ingress-only": {},
     "low-ports": {"lowPorts": {"enabled": True}},
     "mesh": {"mesh": {"enabled": True}},
-    "openshift": {"openshift": {"enabled": True}},
+    "openshift": {"openshift": {"enabled": True}, "ambient": yaml.safe_load((CHART / "presets/openshift.yaml").read_text())["ambient"]},
     "pool": {"addresses": {"mode": "pool", "ranges": ["10.97.1.0/24"], "announced": True}},
     "selinux": {"selinux": {"enabled": True}},
     "service-monitor": {"serviceMonitor": {"enabled": True}},
+    "socket-buffers": {"gateway": {"raiseSocketBuffers": True}},
+    "startup-taint": {"ambient": {"startupTaint": True}},
 }
-
-
-def helm(*arguments: str, values: Any = None, apis: tuple[str, ...] = (GATEWAY_API,)) -> subprocess.CompletedProcess[str]:
-    command = ["helm", "template", "meshgate", str(CHART), "--namespace=meshgate-system", "--kube-version=1.30.0", "--values=-"]
-    command += [f"--api-versions={api}" for api in apis]
-    return subprocess.run([*command, *arguments], input=json.dumps(values or {}), capture_output=True, text=True, timeout=120)
-
-
-def parse(result: subprocess.CompletedProcess[str]) -> Objects:
-    """The rendered objects by kind and name."""
-    if result.returncode:
-        raise AssertionError(result.stderr)
-    documents = filter(None, yaml.load_all(result.stdout, getattr(yaml, "CSafeLoader", yaml.SafeLoader)))
-    return {f"{one['kind']}/{one['metadata']['name']}": one for one in documents}
-
-
-def chart(*arguments: str, **options: Any) -> Objects:
-    return parse(helm(*arguments, **options))
-
-
-def kustomize(*components: str, merge: tuple[str, str] | None = None) -> Objects:
-    """Renders a user's overlay. `merge` names a ConfigMap and a file that the overlay replaces in it."""
-    with tempfile.TemporaryDirectory() as folder:
-        base = os.path.relpath(MANIFESTS, os.path.realpath(folder))
-        overlay: dict[str, Any] = {"resources": [base], "components": [f"{base}/components/{one}" for one in components]}
-        if merge:
-            pathlib.Path(folder, merge[1]).write_text("debugHeaders: true\n")
-            overlay["configMapGenerator"] = [
-                {"name": merge[0], "namespace": "meshgate-system", "behavior": "merge", "files": [merge[1]]}
-            ]
-        pathlib.Path(folder, "kustomization.yaml").write_text(json.dumps(overlay))
-        return parse(subprocess.run([*KUSTOMIZE, folder], capture_output=True, text=True, timeout=120))
+# The components that work only after others.
+NEEDS = {"startup-taint": ["ambient"]}
 
 
 def comparable(objects: Objects) -> str:
     """Removes the differences that have no effect, and the annotation that keeps the CRDs."""
     pod(objects)["initContainers"].sort(key=lambda container: container["name"])
+    if HELPER in objects:
+        pod(objects, HELPER)["volumes"].sort(key=lambda volume: volume["name"])
     for one in objects.values():
         if one["kind"] == "ConfigMap":
             one["data"] = {name: yaml.safe_load(text) for name, text in one["data"].items()}
@@ -87,25 +53,13 @@ def comparable(objects: Objects) -> str:
     return text
 
 
-def pod(objects: Objects, workload: str = GATEWAY) -> Any:
-    return objects[workload]["spec"]["template"]["spec"]
-
-
-def config(objects: Objects, file: str, workload: str) -> Any:
-    """The configuration file that a workload reads. Of several sources, the last wins."""
-    volume = next(one for one in pod(objects, workload)["volumes"] if one["name"] == "config")
-    sources = volume["projected"]["sources"] if "projected" in volume else [volume]
-    files = {name: text for one in sources for name, text in objects[f"ConfigMap/{one['configMap']['name']}"]["data"].items()}
-    return yaml.safe_load(files[file])
-
-
 class SameObjects(unittest.TestCase):
     def check(self, *components: str) -> None:
-        values = {key: value for one in components for key, value in COMPONENTS[one].items()}
+        values = functools.reduce(merged, (COMPONENTS[one] for one in components), {})
         apis = () if "ingress-only" in components else (GATEWAY_API,)
         expected = kustomize(*components)
         del expected["Namespace/meshgate-system"]  # Helm needs it before it can store a release.
-        sides = [comparable(one).splitlines() for one in (expected, chart(values=values, apis=apis))]
+        sides = [comparable(one).splitlines() for one in (expected, chart("--no-hooks", values=values, apis=apis))]
         difference = "\n".join(difflib.unified_diff(sides[0], sides[1], "kustomization", "chart", lineterm=""))
         if difference:
             self.fail(difference)
@@ -116,11 +70,11 @@ class SameObjects(unittest.TestCase):
     def test_with_each_component(self) -> None:
         for folder in sorted((MANIFESTS / "components").iterdir()):
             with self.subTest(folder.name):
-                self.check(folder.name)
+                self.check(*NEEDS.get(folder.name, []), folder.name)
 
     def test_with_components_together(self) -> None:
         self.check("pool", "mesh", "selinux", "openshift", "service-monitor", "alerts", "dashboards")
-        self.check("host", "mesh", "ambient", "selinux", "openshift")
+        self.check("host", "mesh", "ambient", "startup-taint", "socket-buffers", "selinux", "openshift")
 
     def test_generated_files_are_current(self) -> None:
         for file, contents in generated().items():
@@ -207,53 +161,6 @@ class Upgrades(unittest.TestCase):
 
 
 class Values(unittest.TestCase):
-    def test_a_wrong_value_names_its_key(self) -> None:
-        for setting, words in {
-            "gatway.drainSeconds=1": "gatway",
-            "gateway.drainSecond=1": "gateway drainSecond",
-            "gateway.drainSeconds=-1": "gateway drainSeconds",
-            "gateway.drainSeconds=4m": "gateway drainSeconds",
-            "gateway.drainSeconds=null": "gateway drainSeconds",
-            "gateway.maxSurge=101%": "gateway maxSurge",
-            "gateway.maxSurge=1.5": "gateway maxSurge",
-            "ambient.helper.maxSurge=all": "ambient helper maxSurge",
-            "gateway.resources.limits.memory=1GB": "gateway resources limits memory",
-            "gateway.resources.limit.memory=1Gi": "gateway resources limit",
-            "gateway.nodeSelector.edge=true": "gateway nodeSelector",
-            "gateway.tolerations[0].operator=Any": "gateway tolerations operator",
-            "gateway.config.trustedProxy={10.0.0.0/8}": "gateway config trustedProxy",
-            "gateway.config.trustedProxies={10.0.0.0/33}": "gateway config trustedProxies",
-            "gateway.config.accessLog=false": "gateway config accessLog",
-            "gateway.config.drainSeconds=9": "gateway config drainSeconds",
-            "gateway.config.traces.share=0": "gateway config traces endpoint",
-            "gateway.config.capture.failClosed=true": "gateway.config.capture mesh.enabled",
-            "reconciler.replicas=0": "reconciler replicas",
-            "reconciler.config.kubernetes.lease.durationSeconds=5": "reconciler.config.kubernetes.lease durationSeconds",
-            "reconciler.config.kubernetes.lease.retryMilliseconds=4000": "reconciler.config.kubernetes.lease retryMilliseconds",
-            "addresses.mode=hosts": "addresses mode",
-            "addresses.mode=pool": "addresses ranges",
-            "addresses.ranges={10.0.0.0/24}": "addresses ranges",
-            "addresses.serviceType=Node": "addresses serviceType",
-            "ambient.cni.binDir=opt/cni": "ambient cni binDir",
-            "ambient.excludeOutbound={db.example}": "ambient excludeOutbound",
-            "gateway.config.ambient.socket=/run/a": "gateway config ambient",
-            "alerts.disabled={PeerDown}": "alerts disabled",
-            "alerts.runbookBaseUrl=git.example": "alerts runbookBaseUrl",
-            "alerts.alertLabels.on-call=a": "on-call",
-            "dashboards.label.a=b": "dashboards label",
-            "mesh.enabled=yes": "mesh enabled",
-            "image.architectures={x86}": "image architectures",
-            "gatewayClass.parameters.service.name=web": "gatewayClass.parameters.service.name",
-            "parameters.service.loadBalancerSourceRanges={office}": "parameters service loadBalancerSourceRanges",
-            "gatewayClass.create=maybe": "gatewayClass create",
-            "parameters.service.type=Balancer": "parameters service type",
-            "ingressClass.parameters.service.annotation.a=b": "ingressClass parameters service annotation",
-        }.items():
-            with self.subTest(setting):
-                result = helm(f"--set={setting}")
-                self.assertNotEqual(result.returncode, 0)
-                self.assertRegex(result.stderr, r"\b" + r"\b.*\b".join(map(re.escape, words.split())) + r"\b")
-
     def test_pod_settings_reach_their_workload(self) -> None:
         requirement = {"key": "pool", "operator": "In", "values": ["edge"]}
         variable = {"name": "MESHGATE_LOG", "value": "debug"}
@@ -337,6 +244,7 @@ class Ambient(unittest.TestCase):
     def test_presets_name_the_cni_folders(self) -> None:
         for preset, expected in (
             ("k3s", ("/var/lib/rancher/k3s/agent/etc/cni/net.d", "/var/lib/rancher/k3s/data/cni")),
+            ("openshift", ("/etc/kubernetes/cni/net.d", "/var/lib/cni/bin")),
             ("gke", ("/etc/cni/net.d", "/home/kubernetes/bin")),
         ):
             spec = pod(chart(f"--values={CHART}/presets/{preset}.yaml", values=COMPONENTS["ambient"]), HELPER)
@@ -346,6 +254,24 @@ class Ambient(unittest.TestCase):
     def test_bypassed_policies_can_be_accepted(self) -> None:
         spec = pod(chart("--set=ambient.enabled=true,ambient.acceptBypassedPolicies=true"), RECONCILER)
         self.assertIn({"name": "MESHGATE_ACCEPT_BYPASSED_POLICIES", "value": "true"}, spec["containers"][0]["env"])
+
+    def test_single_policies_can_be_accepted(self) -> None:
+        names = ["ciliumnetworkpolicies.cilium.io/shop/allow-dns", "globalnetworkpolicies.projectcalico.org/default.deny"]
+        spec = pod(chart(values={"ambient": {"enabled": True, "acceptedPolicies": names}}), RECONCILER)
+        self.assertIn({"name": "MESHGATE_ACCEPTED_POLICIES", "value": ",".join(names)}, spec["containers"][0]["env"])
+
+    def test_every_pod_tolerates_the_startup_taint(self) -> None:
+        own = {"tolerations": [{"key": "edge", "operator": "Exists"}]}
+        objects = chart(values={"ambient": {"enabled": True, "startupTaint": True}, "gateway": own, "reconciler": own})
+        taint = {"key": "meshgate.dev/not-ready", "operator": "Exists", "effect": "NoSchedule"}
+        for workload in (GATEWAY, HELPER, RECONCILER, HOOK):
+            self.assertEqual(pod(objects, workload)["tolerations"], [*own["tolerations"], taint])
+
+    def test_only_the_startup_taint_lets_anyone_change_nodes(self) -> None:
+        for taint, expected in ((False, {"get", "list", "watch"}), (True, {"get", "list", "watch", "patch"})):
+            objects = chart(values={"ambient": {"enabled": True, "startupTaint": taint}})
+            rules = [rule for one in objects.values() for rule in one.get("rules", []) if "nodes" in rule["resources"]]
+            self.assertEqual({verb for rule in rules for verb in rule["verbs"]}, expected)
 
     def test_exclusions_reach_the_gateways(self) -> None:
         rendered = chart("--set=ambient.enabled=true,ambient.excludeOutbound={10.20.0.0/16,5432,[fd00::/64]:53/udp}")
@@ -394,8 +320,15 @@ class Monitoring(unittest.TestCase):
 
     def test_helpers_are_not_scraped(self) -> None:
         objects = kustomize("ambient", "service-monitor")
-        (drop,) = objects["ServiceMonitor/meshgate"]["spec"]["endpoints"][0]["relabelings"]
+        (drop,) = (one for one in objects["ServiceMonitor/meshgate"]["spec"]["endpoints"][0]["relabelings"] if one["action"] == "drop")
         self.assertEqual(drop["regex"], objects[HELPER]["spec"]["template"]["metadata"]["labels"]["app.kubernetes.io/name"])
+
+    def test_both_gateway_pods_of_a_node_are_one_target(self) -> None:
+        rules = [{"action": "drop", "sourceLabels": ["__name__"], "regex": ".*_bucket"}]
+        objects = chart(values={"serviceMonitor": {"enabled": True, "metricRelabelings": rules}})
+        (endpoint,) = objects["ServiceMonitor/meshgate"]["spec"]["endpoints"]
+        self.assertEqual([one["targetLabel"] for one in endpoint["relabelings"] if one["regex"] == "meshgate-gateway"], ["pod", "container"])
+        self.assertEqual(endpoint["metricRelabelings"], rules)
 
 
 class Presets(unittest.TestCase):
@@ -426,7 +359,8 @@ class Presets(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    outcome = unittest.main(exit=False).result
+    suite = unittest.defaultTestLoader.discover(str(pathlib.Path(__file__).parent), "test_chart*.py")
+    outcome = unittest.TextTestRunner().run(suite)
     failed = len({getattr(test, "test_case", test).id() for test, _ in outcome.failures + outcome.errors})
     print(f"{outcome.testsRun - failed} passed, {failed} failed")
     sys.exit(failed > 0)

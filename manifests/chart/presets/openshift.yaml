@@ -3,3 +3,7 @@ openshift:
   enabled: true
 selinux:
   enabled: true
+ambient:
+  cni:
+    confDir: /etc/kubernetes/cni/net.d
+    binDir: /var/lib/cni/bin

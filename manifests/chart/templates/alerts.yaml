@@ -20,9 +20,8 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: meshgate
-  namespace: {{ .Release.Namespace | quote }}
-  labels:
-    {{- merge (dict "app.kubernetes.io/part-of" "meshgate") ($alerts.labels | default dict) | toYaml | nindent 4 }}
+  namespace: {{ include "meshgate.namespace" . | quote }}
+  labels: {{- include "meshgate.labelMap" (dict "root" . "extra" $alerts.labels) | nindent 4 }}
 spec:
   groups: {{- toYaml $groups | nindent 2 }}
 {{- end }}

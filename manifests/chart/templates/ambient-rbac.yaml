@@ -5,6 +5,7 @@ kind: ServiceAccount
 metadata:
   name: meshgate-helper
   {{- include "meshgate.metadata" . | nindent 2 }}
+{{- if include "meshgate.createsRoles" . }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -29,20 +30,55 @@ roleRef:
 subjects:
 - kind: ServiceAccount
   name: meshgate-helper
-  namespace: {{ .Release.Namespace | quote }}
+  namespace: {{ include "meshgate.namespace" . | quote }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: meshgate-helper
+  {{- include "meshgate.labels" . | nindent 2 }}
+rules:
+- apiGroups: [""]
+  resources: [nodes]
+  verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: meshgate-helper
+  {{- include "meshgate.labels" . | nindent 2 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: meshgate-helper
+subjects:
+- kind: ServiceAccount
+  name: meshgate-helper
+  namespace: {{ include "meshgate.namespace" . | quote }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: meshgate-reconciler-ambient
-  labels:
-    app.kubernetes.io/part-of: meshgate
+  {{- include "meshgate.labels" . | nindent 2 }}
 rules:
 - apiGroups: [cilium.io]
   resources: [ciliumclusterwidenetworkpolicies, ciliumnetworkpolicies]
   verbs: [list]
 - apiGroups: [crd.projectcalico.org]
   resources: [globalnetworkpolicies, networkpolicies]
+  verbs: [list]
+- apiGroups: [projectcalico.org]
+  resources: [globalnetworkpolicies, networkpolicies]
+  verbs: [list]
+- apiGroups: [crd.antrea.io]
+  resources: [clusternetworkpolicies, networkpolicies]
+  verbs: [list]
+- apiGroups: [networking.k8s.aws]
+  resources: [applicationnetworkpolicies, clusternetworkpolicies]
+  verbs: [list]
+- apiGroups: [vpcresources.k8s.aws]
+  resources: [securitygrouppolicies]
   verbs: [list]
 - apiGroups: [policy.networking.k8s.io]
   resources: [adminnetworkpolicies, baselineadminnetworkpolicies, clusternetworkpolicies]
@@ -58,8 +94,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: meshgate-reconciler-ambient
-  labels:
-    app.kubernetes.io/part-of: meshgate
+  {{- include "meshgate.labels" . | nindent 2 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -67,5 +102,6 @@ roleRef:
 subjects:
 - kind: ServiceAccount
   name: meshgate-reconciler
-  namespace: {{ .Release.Namespace | quote }}
+  namespace: {{ include "meshgate.namespace" . | quote }}
+{{- end }}
 {{- end }}

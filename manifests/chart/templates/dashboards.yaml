@@ -6,9 +6,9 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: meshgate-dashboard-{{ base $path | trimPrefix "meshgate-" | trimSuffix ".json" }}
-  namespace: {{ $dashboards.namespace | default $.Release.Namespace | quote }}
-  labels:
-    {{- merge (dict "app.kubernetes.io/part-of" "meshgate") ($dashboards.labels | default dict) (dict "grafana_dashboard" "1") | toYaml | nindent 4 }}
+  namespace: {{ $dashboards.namespace | default (include "meshgate.namespace" $) | quote }}
+  {{- $extra := merge dict ($dashboards.labels | default dict) (dict "grafana_dashboard" "1") }}
+  labels: {{- include "meshgate.labelMap" (dict "root" $ "extra" $extra) | nindent 4 }}
   {{- with $dashboards.annotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}

@@ -6,38 +6,46 @@
 {{- if .Values.mesh.enabled }}
 {{- $capabilities = append $capabilities "NET_ADMIN" }}
 {{- end }}
+{{- $resources := include "meshgate.gatewayResources" . }}
 {{- /* Kubernetes grants capabilities only to root. */}}
 {{- $user := ternary 65532 0 (empty $capabilities) -}}
 apiVersion: apps/v1
 kind: DaemonSet
 metadata:
   name: meshgate-gateway
-  {{- include "meshgate.metadata" . | nindent 2 }}
-    app.kubernetes.io/name: meshgate-gateway
+  {{- include "meshgate.componentMetadata" (dict "root" . "name" "meshgate-gateway") | nindent 2 }}
 spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: meshgate-gateway
   updateStrategy:
-    rollingUpdate:
-      maxSurge: {{ include "meshgate.maxSurge" .Values.gateway }}
-      maxUnavailable: 0
-  minReadySeconds: 10
+    rollingUpdate: {{- include "meshgate.surge" .Values.gateway | nindent 6 }}
+  minReadySeconds: {{ dig "minReadySeconds" 10 .Values.gateway | int }}
   template:
     metadata:
-      {{- include "meshgate.podMetadata" (dict "name" "meshgate-gateway" "values" .Values.gateway) | nindent 6 }}
+      {{- include "meshgate.podMetadata" (dict "root" . "name" "meshgate-gateway" "values" .Values.gateway) | nindent 6 }}
     spec:
       serviceAccountName: meshgate-gateway
       automountServiceAccountToken: false
       hostNetwork: true
-      dnsPolicy: ClusterFirstWithHostNet
-      {{- include "meshgate.gatewayPlacement" . | nindent 6 }}
+      dnsPolicy: {{ .Values.gateway.dnsPolicy | default "ClusterFirstWithHostNet" }}
+      {{- include "meshgate.gatewayPlacement" (dict "root" . "workload" "gateway") | nindent 6 }}
       terminationGracePeriodSeconds: {{ add .Values.gateway.drainLeadSeconds .Values.gateway.drainSeconds 10 }}
       {{- if .Values.selinux.enabled }}
       securityContext:
         seLinuxOptions: {type: spc_t}
       {{- end }}
       initContainers:
+      {{- if .Values.gateway.raiseSocketBuffers }}
+      - name: socket-buffers
+        {{- include "meshgate.image" . | nindent 8 }}
+        args: [raise-socket-buffers]
+        securityContext:
+          runAsUser: 0
+          privileged: true
+          readOnlyRootFilesystem: true
+        resources: {{- $resources | nindent 10 }}
+      {{- end }}
       {{- if eq .Values.addresses.mode "pool" }}
       - name: route
         {{- include "meshgate.image" . | nindent 8 }}
@@ -49,6 +57,7 @@ spec:
           capabilities:
             drop: [ALL]
             add: [NET_ADMIN]
+        resources: {{- $resources | nindent 10 }}
       {{- end }}
       - name: own
         {{- include "meshgate.image" . | nindent 8 }}
@@ -60,6 +69,7 @@ spec:
           capabilities:
             drop: [ALL]
             add: [CHOWN, FOWNER, DAC_READ_SEARCH]
+        resources: {{- $resources | nindent 10 }}
         volumeMounts:
         - {name: run, mountPath: /run/meshgate}
         - {name: state, mountPath: /var/lib/meshgate}
@@ -89,7 +99,7 @@ spec:
           timeoutSeconds: 5
           failureThreshold: 1000000
         readinessProbe:
-          httpGet: {path: /readyz, port: 15020}
+          httpGet: {path: /readyz, port: {{ (include "meshgate.ports" . | fromYaml).metrics }}}
           periodSeconds: 2
           # Longer than the watchdog needs to end a successor that hangs. Kubernetes deletes an unready old pod at once.
           failureThreshold: 6
@@ -104,7 +114,7 @@ spec:
             add: {{ toJson $capabilities }}
           seccompProfile:
             type: RuntimeDefault
-        resources: {{- .Values.gateway.resources | default dict | toYaml | nindent 10 }}
+        resources: {{- $resources | nindent 10 }}
         volumeMounts:
         {{- if .Values.ambient.enabled }}
         - {name: ambient, mountPath: /run/meshgate-ambient, readOnly: true}
@@ -115,6 +125,9 @@ spec:
         - {name: run, mountPath: /run/meshgate}
         - {name: state, mountPath: /var/lib/meshgate}
         - {name: pod, mountPath: /run/meshgate-pod}
+        {{- with .Values.gateway.extraVolumeMounts }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       volumes:
       {{- if .Values.ambient.enabled }}
       - name: ambient
@@ -135,3 +148,6 @@ spec:
         hostPath: {path: /var/lib/meshgate, type: DirectoryOrCreate}
       - name: pod
         emptyDir: {medium: Memory, sizeLimit: 1Mi}
+      {{- with .Values.gateway.extraVolumes }}
+      {{- toYaml . | nindent 6 }}
+      {{- end }}

@@ -5,24 +5,24 @@ apiVersion: apps/v1
 kind: DaemonSet
 metadata:
   name: meshgate-helper
-  {{- include "meshgate.metadata" . | nindent 2 }}
-    app.kubernetes.io/name: meshgate-helper
+  {{- include "meshgate.componentMetadata" (dict "root" . "name" "meshgate-helper") | nindent 2 }}
 spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: meshgate-helper
   updateStrategy:
-    rollingUpdate:
-      maxSurge: {{ include "meshgate.maxSurge" $ambient.helper }}
-      maxUnavailable: 0
-  minReadySeconds: 5
+    rollingUpdate: {{- include "meshgate.surge" $ambient.helper | nindent 6 }}
+  minReadySeconds: {{ dig "minReadySeconds" 5 $ambient.helper | int }}
   template:
     metadata:
-      {{- include "meshgate.podMetadata" (dict "name" "meshgate-helper" "values" $ambient.helper) | nindent 6 }}
+      {{- include "meshgate.podMetadata" (dict "root" . "name" "meshgate-helper" "values" $ambient.helper) | nindent 6 }}
     spec:
       serviceAccountName: meshgate-helper
       hostNetwork: true
-      {{- include "meshgate.gatewayPlacement" . | nindent 6 }}
+      {{- with $ambient.helper.dnsPolicy }}
+      dnsPolicy: {{ . }}
+      {{- end }}
+      {{- include "meshgate.gatewayPlacement" (dict "root" . "workload" "helper") | nindent 6 }}
       containers:
       - name: helper
         {{- include "meshgate.image" . | nindent 8 }}
@@ -40,6 +40,8 @@ spec:
         env:
         - name: POD_NAMESPACE
           valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+        - name: NODE_NAME
+          valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
         {{- with $ambient.helper.env }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -54,7 +56,7 @@ spec:
           seccompProfile:
             type: RuntimeDefault
           seLinuxOptions: {type: spc_t}
-        resources: {{- $ambient.helper.resources | default dict | toYaml | nindent 10 }}
+        resources: {{- include "meshgate.helperResources" . | nindent 10 }}
         volumeMounts:
         - {name: socket, mountPath: /run/meshgate-ambient}
         - {name: state, mountPath: /var/lib/meshgate-ambient}
@@ -62,6 +64,9 @@ spec:
         {{- if $ambient.cni.enabled }}
         - {name: cni-conf, mountPath: /etc/cni/net.d}
         - {name: cni-bin, mountPath: /opt/cni/bin}
+        {{- end }}
+        {{- with $ambient.helper.extraVolumeMounts }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
       volumes:
       - name: socket
@@ -75,5 +80,8 @@ spec:
         hostPath: {path: {{ $ambient.cni.confDir }}, type: DirectoryOrCreate}
       - name: cni-bin
         hostPath: {path: {{ $ambient.cni.binDir }}, type: DirectoryOrCreate}
+      {{- end }}
+      {{- with $ambient.helper.extraVolumes }}
+      {{- toYaml . | nindent 6 }}
       {{- end }}
 {{- end }}

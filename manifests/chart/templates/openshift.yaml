@@ -1,4 +1,4 @@
-{{- if .Values.openshift.enabled }}
+{{- if and .Values.openshift.enabled (include "meshgate.createsRoles" .) }}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -22,10 +22,10 @@ roleRef:
 subjects:
 - kind: ServiceAccount
   name: meshgate-gateway
-  namespace: {{ .Release.Namespace | quote }}
+  namespace: {{ include "meshgate.namespace" . | quote }}
 - kind: ServiceAccount
   name: meshgate-helper
-  namespace: {{ .Release.Namespace | quote }}
+  namespace: {{ include "meshgate.namespace" . | quote }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -50,5 +50,5 @@ roleRef:
 subjects:
 - kind: ServiceAccount
   name: meshgate-reconciler
-  namespace: {{ .Release.Namespace | quote }}
+  namespace: {{ include "meshgate.namespace" . | quote }}
 {{- end }}

@@ -2,7 +2,6 @@ apiVersion: scheduling.k8s.io/v1
 kind: PriorityClass
 metadata:
   name: meshgate
-  labels:
-    app.kubernetes.io/part-of: meshgate
+  {{- include "meshgate.labels" . | nindent 2 }}
 value: 900000000
-description: meshgate's gateways and reconcilers
+description: meshgate's reconcilers

@@ -11,13 +11,13 @@ kind: ServiceAccount
 metadata:
   name: meshgate-reconciler
   {{- include "meshgate.metadata" . | nindent 2 }}
+{{- if include "meshgate.createsRoles" . }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: meshgate-reconciler
-  labels:
-    app.kubernetes.io/part-of: meshgate
+  {{- include "meshgate.labels" . | nindent 2 }}
 rules:
 - apiGroups: [gateway.networking.k8s.io]
   resources:
@@ -95,8 +95,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: meshgate-reconciler
-  labels:
-    app.kubernetes.io/part-of: meshgate
+  {{- include "meshgate.labels" . | nindent 2 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -104,7 +103,7 @@ roleRef:
 subjects:
 - kind: ServiceAccount
   name: meshgate-reconciler
-  namespace: {{ .Release.Namespace | quote }}
+  namespace: {{ include "meshgate.namespace" . | quote }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
@@ -143,4 +142,5 @@ roleRef:
 subjects:
 - kind: ServiceAccount
   name: meshgate-reconciler
-  namespace: {{ .Release.Namespace | quote }}
+  namespace: {{ include "meshgate.namespace" . | quote }}
+{{- end }}

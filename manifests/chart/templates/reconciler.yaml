@@ -1,37 +1,41 @@
-{{- /* manifests/base/reconciler.yaml gives the reasons for these fields. */ -}}
+{{- /* manifests/base/reconciler.yaml gives the reasons for these fields. */}}
+{{- $ports := include "meshgate.ports" . | fromYaml }}
+{{- $peers := dict "matchLabels" (dict "app.kubernetes.io/name" "meshgate-reconciler") }}
+{{- $apart := dict "weight" 100 "podAffinityTerm" (dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $peers) }}
+{{- $affinity := dict "podAntiAffinity" (dict "preferredDuringSchedulingIgnoredDuringExecution" (list $apart)) -}}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: meshgate-reconciler
-  {{- include "meshgate.metadata" . | nindent 2 }}
-    app.kubernetes.io/name: meshgate-reconciler
+  {{- include "meshgate.componentMetadata" (dict "root" . "name" "meshgate-reconciler") | nindent 2 }}
 spec:
   replicas: {{ int .Values.reconciler.replicas }}
   selector:
     matchLabels:
       app.kubernetes.io/name: meshgate-reconciler
   strategy:
-    rollingUpdate:
-      {{- /* A single pod stays until its successor is ready, because an older one could not be created again. */}}
-      maxUnavailable: {{ if gt (int .Values.reconciler.replicas) 1 }}1{{ else }}0{{ end }}
-      maxSurge: 1
+    rollingUpdate: {{- include "meshgate.reconcilerRollout" . | nindent 6 }}
+  {{- with .Values.reconciler.minReadySeconds }}
+  minReadySeconds: {{ int . }}
+  {{- end }}
   template:
     metadata:
       {{- $labels := ternary (dict "meshgate.dev/mesh" "off") dict .Values.ambient.enabled }}
       {{- $_ := set $labels "meshgate.dev/access-rules" "supported" }}
-      {{- include "meshgate.podMetadata" (dict "name" "meshgate-reconciler" "values" .Values.reconciler "labels" $labels) | nindent 6 }}
+      {{- include "meshgate.podMetadata" (dict "root" . "name" "meshgate-reconciler" "values" .Values.reconciler "labels" $labels) | nindent 6 }}
     spec:
       serviceAccountName: meshgate-reconciler
       terminationGracePeriodSeconds: 20
-      {{- include "meshgate.placement" (dict "image" .Values.image "values" .Values.reconciler "always" list) | nindent 6 }}
-        podAntiAffinity:
-          preferredDuringSchedulingIgnoredDuringExecution:
-          - weight: 100
-            podAffinityTerm:
-              topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels:
-                  app.kubernetes.io/name: meshgate-reconciler
+      {{- with .Values.reconciler.dnsPolicy }}
+      dnsPolicy: {{ . }}
+      {{- end }}
+      {{- include "meshgate.placement" (dict "root" . "workload" "reconciler" "values" .Values.reconciler "affinity" $affinity) | nindent 6 }}
+      {{- with .Values.reconciler.topologySpreadConstraints }}
+      topologySpreadConstraints:
+      {{- range . }}
+      - {{ toJson (ternary . (set (deepCopy .) "labelSelector" $peers) (hasKey . "labelSelector")) }}
+      {{- end }}
+      {{- end }}
       containers:
       - name: meshgate
         {{- include "meshgate.image" . | nindent 8 }}
@@ -42,6 +46,9 @@ spec:
         {{- if .Values.ambient.acceptBypassedPolicies }}
         - {name: MESHGATE_ACCEPT_BYPASSED_POLICIES, value: "true"}
         {{- end }}
+        {{- with .Values.ambient.acceptedPolicies }}
+        - {name: MESHGATE_ACCEPTED_POLICIES, value: {{ join "," . | quote }}}
+        {{- end }}
         {{- end }}
         - name: MESHGATE_NODE
           valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -51,12 +58,12 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
         ports:
-        - {name: tunnel, containerPort: 15443, protocol: UDP}
-        - {name: tunnel-tcp, containerPort: 15443, protocol: TCP}
-        - {name: sync, containerPort: 15444}
-        - {name: join, containerPort: 15445}
-        - {name: admin, containerPort: 15000}
-        - {name: metrics, containerPort: 15020}
+        - {name: tunnel, containerPort: {{ $ports.tunnel }}, protocol: UDP}
+        - {name: tunnel-tcp, containerPort: {{ $ports.tunnel }}, protocol: TCP}
+        - {name: sync, containerPort: {{ $ports.sync }}}
+        - {name: join, containerPort: {{ $ports.join }}}
+        - {name: admin, containerPort: {{ $ports.admin }}}
+        - {name: metrics, containerPort: {{ $ports.metrics }}}
         readinessProbe:
           httpGet: {path: /readyz, port: metrics}
           periodSeconds: 2
@@ -76,6 +83,9 @@ spec:
         - {name: config, mountPath: /etc/meshgate/config, readOnly: true}
         - {name: run, mountPath: /run/meshgate}
         - {name: state, mountPath: /var/lib/meshgate}
+        {{- with .Values.reconciler.extraVolumeMounts }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       volumes:
       - name: config
         projected:
@@ -88,6 +98,9 @@ spec:
         emptyDir: {medium: Memory, sizeLimit: 64Mi}
       - name: state
         emptyDir: {}
+      {{- with .Values.reconciler.extraVolumes }}
+      {{- toYaml . | nindent 6 }}
+      {{- end }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget

@@ -1,11 +1,11 @@
 {{- if .Values.crds.install }}
 {{- range .Files.Get "files/rollback-guard.yaml" | splitList "\n---\n" }}
 {{- $object := fromYaml . }}
-{{- $_ := set $object.metadata "labels" (dict "app.kubernetes.io/part-of" "meshgate") }}
+{{- $_ := set $object.metadata "labels" (include "meshgate.labelMap" (dict "root" $) | fromYaml) }}
 {{- /* They stay as long as the CRDs that they guard, which an install of an older chart would replace. */}}
 {{- $_ = set $object.metadata "annotations" (dict "helm.sh/resource-policy" "keep") }}
 {{- if dig "spec" "paramRef" "namespace" "" $object }}
-{{- $_ = set $object.spec.paramRef "namespace" $.Release.Namespace }}
+{{- $_ = set $object.spec.paramRef "namespace" (include "meshgate.namespace" $) }}
 {{- end }}
 ---
 {{ toYaml $object }}

@@ -1,10 +1,11 @@
+{{- /* manifests/components/service-monitor gives the reasons for these fields. */}}
 {{- if .Values.serviceMonitor.enabled }}
+{{- $ports := include "meshgate.ports" . | fromYaml }}
 apiVersion: v1
 kind: Service
 metadata:
   name: meshgate-metrics
-  {{- include "meshgate.metadata" . | nindent 2 }}
-    app.kubernetes.io/name: meshgate-metrics
+  {{- include "meshgate.componentMetadata" (dict "root" . "name" "meshgate-metrics") | nindent 2 }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -12,16 +13,15 @@ spec:
     app.kubernetes.io/part-of: meshgate
   ports:
   - name: metrics
-    port: 15020
-    targetPort: 15020
+    port: {{ $ports.metrics }}
+    targetPort: {{ $ports.metrics }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: meshgate
-  namespace: {{ .Release.Namespace | quote }}
-  labels:
-    {{- merge (dict "app.kubernetes.io/part-of" "meshgate") (.Values.serviceMonitor.labels | default dict) | toYaml | nindent 4 }}
+  namespace: {{ include "meshgate.namespace" . | quote }}
+  labels: {{- include "meshgate.labelMap" (dict "root" . "extra" .Values.serviceMonitor.labels) | nindent 4 }}
 spec:
   selector:
     matchLabels:
@@ -33,4 +33,13 @@ spec:
     - sourceLabels: [__meta_kubernetes_pod_label_app_kubernetes_io_name]
       regex: meshgate-helper
       action: drop
+    {{- range list "pod" "container" }}
+    - sourceLabels: [__meta_kubernetes_pod_label_app_kubernetes_io_name]
+      regex: meshgate-gateway
+      targetLabel: {{ . }}
+      action: replace
+    {{- end }}
+    {{- with .Values.serviceMonitor.metricRelabelings }}
+    metricRelabelings: {{- toYaml . | nindent 4 }}
+    {{- end }}
 {{- end }}

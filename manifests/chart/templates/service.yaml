@@ -3,13 +3,12 @@ apiVersion: v1
 kind: Service
 metadata:
   name: meshgate-reconciler
-  {{- include "meshgate.metadata" . | nindent 2 }}
-    app.kubernetes.io/name: meshgate-reconciler
+  {{- include "meshgate.componentMetadata" (dict "root" . "name" "meshgate-reconciler") | nindent 2 }}
 spec:
   selector:
     app.kubernetes.io/name: meshgate-reconciler
   publishNotReadyAddresses: true
   ports:
   - name: join
-    port: 15445
+    port: {{ (include "meshgate.ports" . | fromYaml).join }}
     targetPort: join

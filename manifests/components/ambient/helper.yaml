@@ -7,6 +7,7 @@ metadata:
   labels:
     app.kubernetes.io/name: meshgate-helper
     app.kubernetes.io/part-of: meshgate
+    app.kubernetes.io/version: 0.3.0
 spec:
   selector:
     matchLabels:
@@ -25,9 +26,11 @@ spec:
       labels:
         app.kubernetes.io/name: meshgate-helper
         app.kubernetes.io/part-of: meshgate
+        app.kubernetes.io/version: 0.3.0
     spec:
       serviceAccountName: meshgate-helper
-      priorityClassName: meshgate
+      # Strict pods need the helper for as long as they run, also while their node shuts down.
+      priorityClassName: system-node-critical
       # The helper must start without the CNI plugin that it serves. It also guards probe ports in the node's namespace.
       hostNetwork: true
       # The same nodes as the gateways.
@@ -58,6 +61,8 @@ spec:
         env:
         - name: POD_NAMESPACE
           valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+        - name: NODE_NAME
+          valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
         securityContext:
           runAsUser: 0
           # The socket belongs to root and to this group, so a gateway can connect as either user.
@@ -81,9 +86,9 @@ spec:
             type: RuntimeDefault
           # On nodes with SELinux, the usual type may not write to host folders. Other nodes ignore this.
           seLinuxOptions: {type: spc_t}
+        # No memory limit: cgroup v2 charges the buffers of the pods' sockets to the helper, which created them.
         resources:
           requests: {cpu: 10m, memory: 32Mi}
-          limits: {memory: 256Mi}
         volumeMounts:
         # These two must have the same paths as on the node, where the CNI plugin uses them.
         - {name: socket, mountPath: /run/meshgate-ambient}

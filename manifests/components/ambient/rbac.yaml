@@ -5,6 +5,7 @@ metadata:
   namespace: meshgate-system
   labels:
     app.kubernetes.io/part-of: meshgate
+    app.kubernetes.io/version: 0.3.0
 ---
 # A helper that is stopped reads its own DaemonSet, to tell an uninstall from an upgrade or a reboot.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -14,6 +15,7 @@ metadata:
   namespace: meshgate-system
   labels:
     app.kubernetes.io/part-of: meshgate
+    app.kubernetes.io/version: 0.3.0
 rules:
 - apiGroups: [apps]
   resources: [daemonsets]
@@ -27,9 +29,39 @@ metadata:
   namespace: meshgate-system
   labels:
     app.kubernetes.io/part-of: meshgate
+    app.kubernetes.io/version: 0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
+  name: meshgate-helper
+subjects:
+- kind: ServiceAccount
+  name: meshgate-helper
+  namespace: meshgate-system
+---
+# It also reads its Node, and cleans up if the DaemonSet no longer selects that.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: meshgate-helper
+  labels:
+    app.kubernetes.io/part-of: meshgate
+    app.kubernetes.io/version: 0.3.0
+rules:
+- apiGroups: [""]
+  resources: [nodes]
+  verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: meshgate-helper
+  labels:
+    app.kubernetes.io/part-of: meshgate
+    app.kubernetes.io/version: 0.3.0
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
   name: meshgate-helper
 subjects:
 - kind: ServiceAccount
@@ -42,6 +74,7 @@ metadata:
   name: meshgate-reconciler-ambient
   labels:
     app.kubernetes.io/part-of: meshgate
+    app.kubernetes.io/version: 0.3.0
 rules:
 # The pod network's own kinds of policy. Traffic in the mesh would bypass them, so they make reconcilers refuse enrollment.
 - apiGroups: [cilium.io]
@@ -49,6 +82,18 @@ rules:
   verbs: [list]
 - apiGroups: [crd.projectcalico.org]
   resources: [globalnetworkpolicies, networkpolicies]
+  verbs: [list]
+- apiGroups: [projectcalico.org]
+  resources: [globalnetworkpolicies, networkpolicies]
+  verbs: [list]
+- apiGroups: [crd.antrea.io]
+  resources: [clusternetworkpolicies, networkpolicies]
+  verbs: [list]
+- apiGroups: [networking.k8s.aws]
+  resources: [applicationnetworkpolicies, clusternetworkpolicies]
+  verbs: [list]
+- apiGroups: [vpcresources.k8s.aws]
+  resources: [securitygrouppolicies]
   verbs: [list]
 - apiGroups: [policy.networking.k8s.io]
   resources: [adminnetworkpolicies, baselineadminnetworkpolicies, clusternetworkpolicies]
@@ -68,6 +113,7 @@ metadata:
   name: meshgate-reconciler-ambient
   labels:
     app.kubernetes.io/part-of: meshgate
+    app.kubernetes.io/version: 0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole

@@ -1,4 +1,5 @@
-# Gateways need the host network, host folders and an init container with capabilities. They do not run privileged.
+# Gateways need the host network, host folders and an init container with capabilities. Only the init container of
+# components/socket-buffers runs privileged.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -6,6 +7,7 @@ metadata:
   namespace: meshgate-system
   labels:
     app.kubernetes.io/part-of: meshgate
+    app.kubernetes.io/version: 0.3.0
 rules:
 - apiGroups: [security.openshift.io]
   resources: [securitycontextconstraints]
@@ -19,6 +21,7 @@ metadata:
   namespace: meshgate-system
   labels:
     app.kubernetes.io/part-of: meshgate
+    app.kubernetes.io/version: 0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -40,6 +43,7 @@ metadata:
   namespace: meshgate-system
   labels:
     app.kubernetes.io/part-of: meshgate
+    app.kubernetes.io/version: 0.3.0
 rules:
 - apiGroups: [security.openshift.io]
   resources: [securitycontextconstraints]
@@ -53,6 +57,7 @@ metadata:
   namespace: meshgate-system
   labels:
     app.kubernetes.io/part-of: meshgate
+    app.kubernetes.io/version: 0.3.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role

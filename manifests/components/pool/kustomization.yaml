@@ -33,6 +33,9 @@ patches:
               capabilities:
                 drop: [ALL]
                 add: [NET_ADMIN]
+            resources:
+              requests: {cpu: 100m, memory: 256Mi}
+              limits: {memory: 1Gi}
 # Use the gateway's image, even if an overlay has renamed it.
 replacements:
 - source:

@@ -6,6 +6,7 @@ metadata:
   labels:
     app.kubernetes.io/name: meshgate-metrics
     app.kubernetes.io/part-of: meshgate
+    app.kubernetes.io/version: 0.3.0
 spec:
   clusterIP: None
   # Scrape unready peers too: their metrics matter most.
@@ -25,6 +26,7 @@ metadata:
   namespace: meshgate-system
   labels:
     app.kubernetes.io/part-of: meshgate
+    app.kubernetes.io/version: 0.3.0
 spec:
   selector:
     matchLabels:
@@ -37,3 +39,13 @@ spec:
     - sourceLabels: [__meta_kubernetes_pod_label_app_kubernetes_io_name]
       regex: meshgate-helper
       action: drop
+    # During a rollout, a node's two gateway pods share one port. Without these two labels they are one target, so
+    # nothing is counted twice. The default replacement, $1, is empty here, which removes the label.
+    - sourceLabels: [__meta_kubernetes_pod_label_app_kubernetes_io_name]
+      regex: meshgate-gateway
+      targetLabel: pod
+      action: replace
+    - sourceLabels: [__meta_kubernetes_pod_label_app_kubernetes_io_name]
+      regex: meshgate-gateway
+      targetLabel: container
+      action: replace

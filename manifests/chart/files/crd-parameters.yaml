@@ -3,8 +3,6 @@
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata:
-  labels: {app.kubernetes.io/managed-by: Helm}
-  annotations: {meta.helm.sh/release-name: meshgate, meta.helm.sh/release-namespace: meshgate-system}
   name: gatewayparameters.meshgate.dev
 spec:
   group: meshgate.dev
