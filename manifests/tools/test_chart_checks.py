@@ -72,6 +72,7 @@ WRONG = {
     "ambient.enabled=true,ambient.excludeOutbound={10.0.0.1:90-80}": "ambient.excludeOutbound",
     "ambient.enabled=true,ambient.excludeOutbound={70000/udp}": "ambient.excludeOutbound",
     "ambient.acceptedPolicies={shop/allow-dns}": "ambient acceptedPolicies",
+    "ambient.acceptedPolicies={ciliumnetworkpolicy.cilium.io/shop/allow-dns}": "ambient acceptedPolicies",
     "ambient.startupTaint=true": "ambient.startupTaint ambient.enabled",
     "http3.enabled=true,reconciler.config.http3=false": "reconciler.config.http3",
     "ports.tunnel=443": "ports tunnel",

@@ -63,7 +63,6 @@ EXCLUSION: Schema = {
     "maximum": 65535,
     "pattern": rf"^({_RANGE}|({_RANGE}:|\[{_RANGE}\]:)?{_PORTS})$",
 }
-POLICY: Schema = {"type": "string", "pattern": r"^[a-z0-9]+(\.[-a-z0-9]+)+(/[^/,\s$]+){1,2}$"}
 
 
 def fields(properties: Schema, *required: str) -> Schema:
@@ -235,6 +234,14 @@ def reconciler() -> Schema:
     return fields(pod() | own, "replicas")
 
 
+def accepted_policy() -> Schema:
+    """A reconciler starts only with the kinds of policy that it looks for, which are those that its role may only list."""
+    objects = yaml.safe_load_all((MANIFESTS / "components/ambient/rbac.yaml").read_text())
+    rules = [rule for one in objects for rule in one.get("rules", []) if rule["verbs"] == ["list"]]
+    kinds = [re.escape(f"{resource}.{rule['apiGroups'][0]}") for rule in rules for resource in rule["resources"]]
+    return {"type": "string", "pattern": rf"^({'|'.join(kinds)})(/[^/,\s$]+){{1,2}}$"}
+
+
 def ambient() -> Schema:
     """Helpers run on the gateways' nodes, so they have no values for placement."""
     placement = ("nodeSelector", "nodeRequirements", "tolerations")
@@ -246,7 +253,11 @@ def ambient() -> Schema:
         "cni": every(enabled=BOOLEAN, confDir=FOLDER, binDir=FOLDER),
         "helper": fields(helper | {"maxSurge": PODS}),
     }
-    optional = {"excludeOutbound": array(EXCLUSION, maxItems=64), "acceptedPolicies": array(POLICY), "startupTaint": BOOLEAN}
+    optional = {
+        "excludeOutbound": array(EXCLUSION, maxItems=64),
+        "acceptedPolicies": array(accepted_policy()),
+        "startupTaint": BOOLEAN,
+    }
     return fields(required | optional, *required)
 
 
