@@ -3,7 +3,9 @@
 import json
 import unittest
 
+import yaml
 from rendering import GATEWAY, HELPER, HOOK, RECONCILER, chart, config, containers, merged, pod
+from sources import CHART, MANIFESTS
 
 EVERYTHING = {
     "addresses": {"mode": "pool", "ranges": ["10.97.1.0/24"]},
@@ -113,6 +115,13 @@ class Classes(unittest.TestCase):
             for name, scheme in (("meshgate", "public"), ("internal", "internal")):
                 parameters = objects[f"GatewayParameters/{objects[f'{kind}/{name}']['spec'][field]['name']}"]
                 self.assertEqual(parameters["spec"]["service"]["annotations"], {"scheme": scheme, "team": "a"})
+
+    def test_the_guides_example(self) -> None:
+        example = (MANIFESTS.parent / "docs/guides/internal-class.md").read_text().split("```")[1].removeprefix("yaml")
+        objects = chart(f"--values={CHART}/presets/eks.yaml", values=yaml.safe_load(example))
+        for kind in ("gateways", "ingresses"):
+            self.assertIn("internet-facing", json.dumps(objects[f"GatewayParameters/meshgate-{kind}"]))
+            self.assertNotIn("internet-facing", json.dumps(objects[f"GatewayParameters/meshgate-{kind}-internal"]))
 
 
 class Roles(unittest.TestCase):
