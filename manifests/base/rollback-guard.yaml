@@ -30,7 +30,7 @@ spec:
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
-  name: rollback.meshgate.dev
+  name: meshgate-rollback
 spec:
   policyName: rollback.meshgate.dev
   validationActions: [Deny]
@@ -76,7 +76,7 @@ spec:
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
-  name: upgrade.meshgate.dev
+  name: meshgate-upgrade
 spec:
   policyName: upgrade.meshgate.dev
   validationActions: [Deny]
@@ -116,7 +116,7 @@ spec:
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
-  name: older-reconciler.meshgate.dev
+  name: meshgate-older-reconciler
 spec:
   policyName: older-reconciler.meshgate.dev
   validationActions: [Deny]

@@ -154,10 +154,10 @@ class Upgrades(unittest.TestCase):
         # base/rollback-guard.yaml says why most kinds of parameter are unsafe.
         self.assertNotIn("paramKind", rollback)
         self.assertEqual(upgrade["paramKind"]["kind"], "Pod")
-        reference = objects["ValidatingAdmissionPolicyBinding/upgrade.meshgate.dev"]["spec"]["paramRef"]
+        reference = objects["ValidatingAdmissionPolicyBinding/meshgate-upgrade"]["spec"]["paramRef"]
         self.assertEqual(reference["namespace"], "edge")
         self.assertEqual(reference["selector"], objects[RECONCILER]["spec"]["selector"])
-        self.assertNotIn("namespace", objects["ValidatingAdmissionPolicyBinding/older-reconciler.meshgate.dev"]["spec"]["paramRef"])
+        self.assertNotIn("namespace", objects["ValidatingAdmissionPolicyBinding/meshgate-older-reconciler"]["spec"]["paramRef"])
 
 
 class Values(unittest.TestCase):

@@ -31,7 +31,7 @@ spec:
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
-  name: rollback.meshgate.dev
+  name: meshgate-rollback
 spec:
   policyName: rollback.meshgate.dev
   validationActions: [Deny]
@@ -77,7 +77,7 @@ spec:
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
-  name: upgrade.meshgate.dev
+  name: meshgate-upgrade
 spec:
   policyName: upgrade.meshgate.dev
   validationActions: [Deny]
@@ -117,7 +117,7 @@ spec:
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
-  name: older-reconciler.meshgate.dev
+  name: meshgate-older-reconciler
 spec:
   policyName: older-reconciler.meshgate.dev
   validationActions: [Deny]

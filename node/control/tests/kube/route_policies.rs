@@ -324,7 +324,7 @@ async fn an_older_crd_is_refused_until_the_binding_is_deleted() {
     };
     until_refused_is(true).await;
     objects.send("PATCH", &path, current).await.unwrap();
-    let binding = format!("{ADMISSION}/validatingadmissionpolicybindings/rollback.meshgate.dev");
+    let binding = format!("{ADMISSION}/validatingadmissionpolicybindings/meshgate-rollback");
     objects.send("DELETE", &binding, json!({})).await.unwrap();
     until_refused_is(false).await;
     objects.send("PATCH", &path, older).await.unwrap();
