@@ -57,16 +57,17 @@ pub fn of(inventory: &Inventory, objects: &BTreeMap<ObjectRef, Object>, classes:
     wanted.into_iter().enumerate().filter_map(|(index, (name, expected))| stand_in(index, name, expected)).collect()
 }
 
-/// Whether `target` comes from a URL such as `http://example.com/`, which only looks like `NAME.NAMESPACE`.
+/// Whether `target` comes from a URL or an ExternalName such as `example.com`, which only looks like `NAME.NAMESPACE`.
 fn is_domain(inventory: &Inventory, referrer: &Object, target: &ObjectRef) -> bool {
     let host = format!("://{}.{}", target.name, target.namespace);
     let names_it = |url: &str| url.trim().split_once(&host).is_some_and(|(_, rest)| !rest.starts_with(['.', ':']));
-    let is_in_url = match (&referrer.spec, inventory.get(&referrer.meta.object)) {
+    let is_short_name = match (&referrer.spec, inventory.get(&referrer.meta.object)) {
+        (Spec::Service(service), _) => service.external_name.as_deref() == host.strip_prefix("://"),
         (Spec::ConfigMap(map), _) => map.data.values().any(|value| names_it(value)),
         (_, Some(manifest)) => entries(&manifest["metadata"]["annotations"]).any(|(_, value)| names_it(text(value))),
         (_, None) => false,
     };
-    is_in_url && !inventory.objects.keys().any(|object| object.namespace == target.namespace)
+    is_short_name && !inventory.objects.keys().any(|object| object.namespace == target.namespace)
 }
 
 fn expect(inventory: &Inventory, referrer: &Object, target: &ObjectRef, expected: &mut Expected) {

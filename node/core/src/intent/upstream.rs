@@ -70,6 +70,12 @@ pub fn cluster_service(host: &str) -> Option<(&str, &str)> {
     (!namespace.contains('.')).then_some((namespace, name))
 }
 
+/// Like [`cluster_service`], but also for `NAME.NAMESPACE`. That may be an outside host too, unless it ends with a dot.
+pub(crate) fn possible_service(host: &str) -> Option<(&str, &str)> {
+    let short = || host.split_once('.').filter(|(_, namespace)| !namespace.contains('.'));
+    cluster_service(host).or_else(|| short().map(|(name, namespace)| (namespace, name)))
+}
+
 impl BackendRef {
     /// A reference to a port of a Service.
     pub(crate) fn to_port((namespace, name): (&str, &str), port: Option<u16>) -> Self {

@@ -133,6 +133,17 @@ fn an_external_name_for_a_service_of_the_cluster_needs_a_grant() {
 }
 
 #[test]
+fn a_short_external_name_means_a_service_once_that_exists() {
+    let mut objects = class_with(enabled());
+    objects.extend([ingress("shop/app", "/", &[]), external_name("db.shop", json!([]))]);
+    assert_eq!(backend(&objects), "db.shop:80");
+    objects.push(service("shop/db"));
+    assert_eq!(backend(&objects), "shop/db:80");
+    objects.push(external_name("db.shop.", json!([])));
+    assert_eq!(backend(&objects), "db.shop:80");
+}
+
+#[test]
 fn the_default_backend_of_a_class_serves_what_matches_no_path() {
     let mut objects = class_with(json!({"ingress": {"defaultBackend": {"name": "errors"}}}));
     objects.extend([ingress("shop/app", "/app", &[]), service("ops/errors")]);

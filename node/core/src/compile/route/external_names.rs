@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::backends::{self, BackendError, Fields, ReferenceStyle};
 use crate::compile::codes;
 use crate::compile::world::World;
-use crate::intent::{BackendRef, ObjectKind, PortRef, Service, ServicePort, cluster_service};
+use crate::intent::{BackendRef, ObjectKind, PortRef, Service, ServicePort, cluster_service, possible_service};
 use crate::snapshot::{AppProtocol, BackendTarget, ExternalAccess, ExternalTarget, Key};
 
 /// A permitted reference to an ExternalName Service.
@@ -31,7 +31,8 @@ impl ExternalName<'_> {
         if self.style == ReferenceStyle::Mesh {
             return Err(self.refuse("a route with a Service as parent cannot use; use a Service with endpoints"));
         }
-        if self.from.0 == ObjectKind::UdpRoute && cluster_service(host).is_none() {
+        let named = self.named_service(host);
+        if self.from.0 == ObjectKind::UdpRoute && named.is_none() {
             return Err(self.refuse("a UDPRoute cannot use; use a Service with endpoints"));
         }
         if !access.enabled {
@@ -52,7 +53,7 @@ impl ExternalName<'_> {
             service: Some(self.key.clone()),
             ..ExternalTarget::new(host, number, access)
         };
-        if let Some(named) = cluster_service(host) {
+        if let Some(named) = named {
             return self.alias(named, &target);
         }
         if target.address().is_none() && !is_dns_name(&target.host) {
@@ -65,6 +66,14 @@ impl ExternalName<'_> {
             tls.hostname.clone_from(&target.host);
         }
         Ok(BackendTarget::External(Arc::new(target)))
+    }
+
+    /// A short name means a Service only if there is one, as with the search domains of a pod.
+    fn named_service<'h>(&self, host: &'h str) -> Option<(&'h str, &'h str)> {
+        let is_other = |(namespace, name): &(&str, &str)| {
+            self.world.objects.service(namespace, name).is_some_and(|(_, found)| found.external_name.is_none())
+        };
+        cluster_service(host).or_else(|| possible_service(host).filter(is_other))
     }
 
     /// Resolves the named Service as if the object referred to it directly, so that the same grants and policies apply.
