@@ -1,4 +1,4 @@
-//! Builds the CNI plugin's launcher, `src/cni/launcher.rs`. Cargo cannot link one program of a workspace statically.
+//! Builds the CNI plugin, `src/cni/standalone.rs`. Cargo cannot link one program of a workspace statically.
 
 use std::env;
 use std::error::Error;
@@ -6,13 +6,14 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::Command;
 
-const SOURCE: &str = "src/cni/launcher.rs";
+const SOURCE: &str = "src/cni/standalone.rs";
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed={SOURCE}");
-    let launcher = PathBuf::from(env::var("OUT_DIR")?).join("launcher");
+    println!("cargo::rerun-if-changed=src/cni/plugin");
+    let program = PathBuf::from(env::var("OUT_DIR")?).join("plugin");
     let mut rustc = Command::new(env::var("RUSTC")?);
-    rustc.args([SOURCE, "--edition=2024", "--target", &env::var("TARGET")?, "-o"]).arg(&launcher);
+    rustc.args([SOURCE, "--edition=2024", "--target", &env::var("TARGET")?, "-o"]).arg(&program);
     rustc.args(["-Ctarget-feature=+crt-static", "-Copt-level=s", "-Cpanic=abort", "-Cstrip=symbols"]);
     if let Some(linker) = env::var_os("RUSTC_LINKER") {
         rustc.arg([OsString::from("-Clinker="), linker].into_iter().collect::<OsString>());
@@ -24,7 +25,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         for line in String::from_utf8_lossy(&output.stderr).lines() {
             println!("cargo::warning={line}");
         }
-        std::fs::write(launcher, [])?;
+        std::fs::write(program, [])?;
     }
     Ok(())
 }

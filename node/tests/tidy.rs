@@ -96,6 +96,7 @@ const IMPURE: &[&str] = &["tokio", "kube", "quinn", "hyper", "rustls", "prost", 
 /// The files outside `app` that spawn a task or thread, and what ends it.
 const SPAWNS: &[(&str, &str)] = &[
     ("node/ambient/src/cni/installer.rs", "keeps the CNI plugin installed: joined when the helper stops"),
+    ("node/ambient/src/cni/plugin/request.rs", "one request to the helper: has timeouts, or ends with the plugin"),
     ("node/ambient/src/helper/mod.rs", "the helper's threads: joined by `run`, or end with the process"),
     ("node/ambient/src/helper/server.rs", "the threads of the helper's clients: end with their connections"),
     ("node/dataplane/src/proxy/telemetry/span_export.rs", "exports spans: joined when Spans is dropped"),

@@ -9,10 +9,9 @@ use std::sync::Arc;
 use meshgate_core::snapshot::MeshMode;
 
 use crate::cni::files;
+use crate::cni::plugin::ENROLLMENT_FILE as FILE;
 use crate::network::PodRules;
 use crate::protocol::{Mode, State, mode_of, pod_name};
-
-const FILE: &str = "enrollment.json";
 
 /// Which pods are enrolled. By default, none is.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

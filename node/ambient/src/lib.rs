@@ -9,6 +9,7 @@ mod frame;
 pub mod helper;
 pub mod netlink;
 pub mod network;
+pub mod node_status;
 pub mod peer;
 pub mod prepare;
 mod protocol;

@@ -11,6 +11,7 @@ use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
 use crate::network::{Exclusion, NodeRules, PodRules, SocketKind};
+use crate::node_status::NodeStatus;
 
 /// The inode number of a network namespace. It is unique while the namespace exists.
 pub(crate) type NamespaceId = u64;
@@ -199,6 +200,8 @@ pub(crate) struct Report {
     pub fallbacks: u64,
     /// The newest sandbox of each pod, by [`pod_name`]. `None` from a helper that does not report them.
     pub sandboxes: Option<BTreeMap<String, SandboxReport>>,
+    /// `None` from a helper of 0.2.0.
+    pub node: Option<NodeStatus>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

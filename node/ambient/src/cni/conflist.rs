@@ -3,10 +3,10 @@
 
 use std::ops::Range;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use serde_json::{Deserializer, Value};
 
-use super::{NAME, VERSIONS};
+use super::plugin::{NAME, VERSIONS};
 
 /// `text` with `entry` among its plugins. An entry that is there already keeps its place, so that two installers of
 /// chained plugins do not compete for the last one.
@@ -53,13 +53,23 @@ struct Located {
     span: Range<usize>,
 }
 
+/// The plugins of a list, or of the first list that Multus has copied into its own configuration.
 fn plugins(text: &str) -> Result<Vec<Located>> {
     ensure!(serde_json::from_str::<Value>(text)?.is_object(), "it is not a JSON object");
-    let members = children(text, text.len() - text.trim_start().len())?;
+    let mut list = text.len() - text.trim_start().len();
+    if let Some(first) = array(text, list, "delegates")?.as_ref().and_then(|all| all.first()) {
+        ensure!(first.value.is_object(), "its first delegate is not an object");
+        list = first.span.start;
+    }
+    array(text, list, "plugins")?.context("it has no list `plugins`")
+}
+
+/// The elements of an array in the object that opens at `open`.
+fn array(text: &str, open: usize, key: &str) -> Result<Option<Vec<Located>>> {
     // Of two members with the same key, the runtime takes the last.
-    match members.chunks_exact(2).rfind(|member| member[0].value == "plugins") {
-        Some([_, list]) if list.value.is_array() => children(text, list.span.start),
-        _ => bail!("it has no list `plugins`"),
+    match children(text, open)?.chunks_exact(2).rfind(|member| member[0].value == key) {
+        Some([_, list]) if list.value.is_array() => children(text, list.span.start).map(Some),
+        _ => Ok(None),
     }
 }
 

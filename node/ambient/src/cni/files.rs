@@ -1,9 +1,12 @@
 //! Replaces files so that the container runtime, also after a power loss, finds either the old or the new one.
 
 use std::fs::{self, File, Permissions};
-use std::io::{self, ErrorKind, Read};
-use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown, symlink};
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::Path;
+
+/// The runtime does not take a file with this extension for a configuration.
+const TEMPORARY: &str = ".meshgate.tmp";
 
 /// Creates or replaces a file that everybody may run.
 pub(super) fn write_executable(path: &Path, mut contents: impl Read) -> io::Result<()> {
@@ -15,9 +18,19 @@ pub(super) fn write_executable(path: &Path, mut contents: impl Read) -> io::Resu
     })
 }
 
-/// Creates or replaces a symbolic link.
-pub(super) fn write_link(path: &Path, target: &Path) -> io::Result<()> {
-    replace(path, |temporary| symlink(target, temporary))
+/// Creates or replaces a file that everybody may read.
+pub(super) fn write(path: &Path, contents: &str) -> io::Result<()> {
+    replace(path, |temporary| {
+        let mut file = File::create_new(temporary)?;
+        file.write_all(contents.as_bytes())?;
+        file.sync_all()
+    })
+}
+
+/// Makes containerd read its configuration again. It watches no subfolders, and ignores the creation of a file.
+pub(super) fn signal_change(conf_dir: &Path) -> io::Result<()> {
+    let temporary = conf_dir.join(TEMPORARY);
+    File::create(&temporary).and_then(|_| fs::remove_file(&temporary))
 }
 
 /// Changes the contents of a file from `old` to `new`. Its owner and mode stay, and so does a symbolic link to it.
@@ -50,8 +63,7 @@ pub(super) fn remove_folder(path: &Path) -> io::Result<()> {
 
 /// Renames the file that `create` makes to `path`.
 pub(crate) fn replace(path: &Path, create: impl FnOnce(&Path) -> io::Result<()>) -> io::Result<()> {
-    // The runtime does not take a file with this extension for a configuration.
-    let temporary = path.with_file_name(".meshgate.tmp");
+    let temporary = path.with_file_name(TEMPORARY);
     // A crash may have left one.
     let _ = fs::remove_file(&temporary);
     let result = create(&temporary).and_then(|()| fs::rename(&temporary, path));
@@ -63,6 +75,8 @@ pub(crate) fn replace(path: &Path, create: impl FnOnce(&Path) -> io::Result<()>)
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::symlink;
+
     use super::*;
 
     #[test]

@@ -1,104 +1,52 @@
-//! The plugin's files in the runtime's plugin folder.
+//! The plugin's program in the runtime's plugin folder.
 //!
-//! `meshgate-cni` is a relative link to the launcher in one of two slots, `meshgate-cni.d/a` and `meshgate-cni.d/b`. An
-//! upgrade fills the other slot and then moves the link, so a call that has begun keeps the files of its version.
+//! It is never removed. A runtime or Multus may keep a configuration that names it, and without a state it does nothing.
 
-use std::fs::{self, File};
-use std::io::{self, BufRead, BufReader, Write};
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::io::{self, Write};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 
-use super::{NAME, files};
+use super::files;
+use super::plugin::{DROP_IN_NAME, NAME};
 
-/// Built from `launcher.rs`, which expects the names `meshgate` and `ld.so` beside it.
-const LAUNCHER: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/launcher"));
-const SLOTS: &str = "meshgate-cni.d";
+/// Built from `standalone.rs`. It is empty if the static C library was missing.
+pub(super) const PROGRAM: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/plugin"));
+/// The copies of `meshgate` that 0.2.0 runs as the plugin.
+const OLD_COPIES: &str = "meshgate-cni.d";
+const TRIAL_FILE: &str = ".meshgate-cni.new";
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// An executable with the loader and libraries that it needs: the name of each in a slot, and the file to copy.
-pub(super) struct Program(Vec<(String, PathBuf)>);
-
-impl Program {
-    /// Asks the dynamic loader what `executable` needs, as `ldd` does.
-    pub(super) fn at(executable: &Path) -> Result<Program> {
-        let mut files = vec![("meshgate".to_owned(), executable.to_owned())];
-        if cfg!(target_feature = "crt-static") {
-            return Ok(Program(files));
+/// Makes `program` the plugin in `bin_dir`, if it passes a trial there. Otherwise the present plugin stays.
+pub(super) fn install(program: &[u8], bin_dir: &Path) -> Result<()> {
+    ensure!(!program.is_empty(), "this meshgate was built without the static C library that the plugin needs");
+    for plugin in [NAME, DROP_IN_NAME].map(|name| bin_dir.join(name)) {
+        if fs::read(&plugin).is_ok_and(|present| present == program) && try_out(&plugin).is_ok() {
+            continue;
         }
-        let listing = Command::new(executable).env("LD_TRACE_LOADED_OBJECTS", "1").output()?.stdout;
-        for line in String::from_utf8_lossy(&listing).lines() {
-            match line.split_whitespace().collect::<Vec<_>>()[..] {
-                [loader, ..] if loader.starts_with('/') && loader.contains("/ld") => {
-                    files.push(("ld.so".to_owned(), loader.into()));
-                }
-                [name, "=>", path, ..] if !name.contains('/') => files.push((name.to_owned(), path.into())),
-                _ => {}
-            }
-        }
-        ensure!(files.iter().any(|(name, _)| name == "ld.so"), "cannot find the loader of {}", executable.display());
-        Ok(Program(files))
+        let new = bin_dir.join(TRIAL_FILE);
+        files::write_executable(&new, program)?;
+        try_out(&new).inspect_err(|_| drop(fs::remove_file(&new)))?;
+        fs::rename(&new, &plugin)?;
+        files::sync_parent(&plugin)?;
     }
-
-    /// Makes this program the plugin in `bin_dir`, if it passes a trial there. Otherwise the present plugin stays.
-    pub(super) fn install(&self, bin_dir: &Path) -> Result<()> {
-        ensure!(
-            LAUNCHER.starts_with(b"\x7fELF"),
-            "this meshgate was built without the static C library that the plugin needs"
-        );
-        let link = bin_dir.join(NAME);
-        let is_current = fs::canonicalize(&link).and_then(|launcher| self.is_beside(&launcher)).unwrap_or(false);
-        if is_current && try_out(&link).is_ok() {
-            return Ok(());
-        }
-        let [a, b] = ["a", "b"].map(|slot| Path::new(SLOTS).join(slot));
-        let slot = if fs::read_link(&link).is_ok_and(|target| target.starts_with(&a)) { b } else { a };
-        let folder = bin_dir.join(&slot);
-        self.copy_to(&folder).and_then(|()| try_out(&folder.join("launcher"))).inspect_err(|_| {
-            let _ = files::remove_folder(&folder);
-        })?;
-        Ok(files::write_link(&link, &slot.join("launcher"))?)
-    }
-
-    fn is_beside(&self, launcher: &Path) -> io::Result<bool> {
-        for (name, source) in &self.0 {
-            if !have_same_contents(source, &launcher.with_file_name(name))? {
-                return Ok(false);
-            }
-        }
-        Ok(fs::read(launcher)? == LAUNCHER)
-    }
-
-    fn copy_to(&self, folder: &Path) -> Result<()> {
-        files::remove_folder(folder)?;
-        fs::create_dir_all(folder)?;
-        files::sync_parent(folder)?;
-        files::write_executable(&folder.join("launcher"), LAUNCHER)?;
-        for (name, source) in &self.0 {
-            let copied = File::open(source).and_then(|file| files::write_executable(&folder.join(name), file));
-            copied.with_context(|| format!("cannot copy {}", source.display()))?;
-        }
-        Ok(())
-    }
+    Ok(())
 }
 
-/// Whether `bin_dir` has a plugin that once passed its trial.
-pub(super) fn is_installed(bin_dir: &Path) -> bool {
-    let link = bin_dir.join(NAME);
-    link.is_symlink() && link.exists()
+/// Whether `bin_dir` has the plugin with this name.
+pub(super) fn is_installed(bin_dir: &Path, name: &str) -> bool {
+    // That is no program of any version, but what 0.2.0 leaves when it is uninstalled.
+    const STUB: &str = "#!/bin/true\n";
+    fs::metadata(bin_dir.join(name)).is_ok_and(|file| file.len() > STUB.len() as u64)
 }
 
-/// Replaces the plugin with one that does nothing. CRI-O deletes a pod's network with the configuration that created it,
-/// and fails if one of its plugins is missing.
-pub(super) fn uninstall(bin_dir: &Path) -> io::Result<()> {
-    let link = bin_dir.join(NAME);
-    if link.is_symlink() {
-        files::write_executable(&link, b"#!/bin/true\n".as_slice())?;
-    }
-    files::remove_folder(&bin_dir.join(SLOTS))
+/// Removes the files of 0.2.0, unless they are still the plugin.
+pub(super) fn remove_old_copies(bin_dir: &Path) -> io::Result<()> {
+    if bin_dir.join(NAME).is_symlink() { Ok(()) } else { files::remove_folder(&bin_dir.join(OLD_COPIES)) }
 }
 
 /// Calls the plugin as the runtime would for a container that is no pod.
@@ -130,40 +78,14 @@ fn try_out(plugin: &Path) -> Result<()> {
     Ok(())
 }
 
-fn have_same_contents(left: &Path, right: &Path) -> io::Result<bool> {
-    let (mut left, mut right) = (BufReader::new(File::open(left)?), BufReader::new(File::open(right)?));
-    loop {
-        let (ours, theirs) = (left.fill_buf()?, right.fill_buf()?);
-        let length = ours.len().min(theirs.len());
-        if length == 0 || ours[..length] != theirs[..length] {
-            return Ok(ours.is_empty() && theirs.is_empty());
-        }
-        left.consume(length);
-        right.consume(length);
-    }
-}
-
 #[cfg(test)]
 pub(super) mod tests {
-    use std::os::unix::fs::MetadataExt;
+    use std::os::unix::fs::{MetadataExt, symlink};
 
     use super::*;
 
-    /// A script in `folder` that passes the trial. `version` makes its contents differ from another's.
-    pub(in crate::cni) fn working(folder: &Path, version: u32) -> Program {
-        script(folder, &format!(r#"echo '{{"cniVersion":"1.0.0","ips":[{{"address":"192.0.2.1/24"}}]}}' # {version}"#))
-    }
-
-    /// A script in `folder` that fails the trial.
-    pub(in crate::cni) fn broken(folder: &Path) -> Program {
-        script(folder, "echo no such library >&2; exit 127")
-    }
-
-    fn script(folder: &Path, line: &str) -> Program {
-        let path = folder.join("script");
-        fs::write(&path, format!("#!/bin/sh\n{line}\n")).unwrap();
-        Program(vec![("meshgate".to_owned(), path)])
-    }
+    /// A program that fails the trial.
+    pub(in crate::cni) const BROKEN: &[u8] = b"#!/bin/sh\necho not for this node >&2; exit 127\n";
 
     /// A file cannot run while the child of another test's thread still has it open for writing, so this retries.
     pub(in crate::cni) fn unless_busy<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
@@ -176,46 +98,39 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_copy_loads_only_its_own_libraries_wherever_its_folder_is_mounted() {
-        let root = tempfile::tempdir().unwrap();
-        let (inside, outside) = (root.path().join("container"), root.path().join("node"));
-        Program::at(Path::new("/bin/echo")).unwrap().copy_to(&inside).unwrap();
-        fs::rename(inside, &outside).unwrap();
-        let mut launcher = Command::new(outside.join("launcher"));
-        let output = unless_busy(|| {
-            let output = launcher.env_clear().env("LD_DEBUG", "libs").output()?;
-            ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-            Ok(output)
-        });
-        let output = output.unwrap();
-        assert_eq!(output.stdout, b"cni\n");
-        let log = String::from_utf8_lossy(&output.stderr);
-        let loaded: Vec<_> = log.lines().filter_map(|line| Some(line.split_once("calling init: ")?.1)).collect();
-        assert!(loaded.len() >= 2 && loaded.iter().all(|path| path.contains("/node/")), "{log}");
+    fn the_plugin_is_small_and_loads_no_library() {
+        let bin = tempfile::tempdir().unwrap();
+        unless_busy(|| install(PROGRAM, bin.path())).unwrap();
+        let mut plugin = Command::new(bin.path().join(NAME));
+        plugin.env("CNI_COMMAND", "VERSION").env("LD_PRELOAD", "/missing.so").stdin(Stdio::null());
+        let output = unless_busy(|| Ok(plugin.output()?)).unwrap();
+        assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
+        assert!(PROGRAM.len() < 2 << 20, "{}", PROGRAM.len());
     }
 
     #[test]
-    fn an_upgrade_keeps_the_previous_version_and_a_restart_writes_nothing() {
-        let (source, bin) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let link = bin.path().join(NAME);
-        let install = |version| {
-            unless_busy(|| working(source.path(), version).install(bin.path())).unwrap();
-            (fs::read_link(&link).unwrap(), fs::metadata(&link).unwrap().ino())
-        };
-        let first = install(1);
-        assert_eq!(install(1), first);
-        assert_ne!(install(2).0, first.0);
-        assert!(bin.path().join(&first.0).exists());
-        assert_eq!(install(3).0, first.0);
+    fn the_files_of_0_2_0_are_replaced_and_a_restart_writes_nothing() {
+        let bin = tempfile::tempdir().unwrap();
+        let (plugin, copies) = (bin.path().join(NAME), bin.path().join(OLD_COPIES));
+        fs::create_dir(&copies).unwrap();
+        symlink(copies.join("a/launcher"), &plugin).unwrap();
+        remove_old_copies(bin.path()).unwrap();
+        assert!(copies.exists());
+        let inodes = [(); 2].map(|()| {
+            unless_busy(|| install(PROGRAM, bin.path())).unwrap();
+            fs::metadata(&plugin).unwrap().ino()
+        });
+        remove_old_copies(bin.path()).unwrap();
+        assert_eq!((inodes[0], fs::read_dir(bin.path()).unwrap().count()), (inodes[1], 2));
     }
 
     #[test]
     fn a_broken_version_does_not_replace_a_working_one() {
-        let (source, bin) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        unless_busy(|| working(source.path(), 1).install(bin.path())).unwrap();
-        let error = unless_busy(|| broken(source.path()).install(bin.path())).unwrap_err();
-        assert!(error.to_string().contains("no such library"), "{error}");
-        try_out(&bin.path().join(NAME)).unwrap();
-        assert_eq!(fs::read_dir(bin.path().join(SLOTS)).unwrap().count(), 1);
+        let bin = tempfile::tempdir().unwrap();
+        unless_busy(|| install(PROGRAM, bin.path())).unwrap();
+        let error = unless_busy(|| install(BROKEN, bin.path())).unwrap_err();
+        assert!(error.to_string().contains("not for this node"), "{error}");
+        unless_busy(|| try_out(&bin.path().join(NAME))).unwrap();
+        assert_eq!(fs::read_dir(bin.path()).unwrap().count(), 2);
     }
 }

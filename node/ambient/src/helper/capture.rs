@@ -153,17 +153,7 @@ impl Capture {
 
     /// How the captured pod differs from one on the plain network, and why.
     pub(super) fn limitation(&self) -> Option<String> {
-        let features = self.features.filter(|_| self.problem.is_none())?;
-        let unheld =
-            "connect() succeeds before the server has accepted, and traffic that leaves the mesh passes the gateway";
-        match &self.group {
-            Err(error) => Some(format!("{unheld}: cannot use nfnetlink_log in the pod: {error}")),
-            Ok(_) if !features.log => Some(format!("{unheld}: the kernel lacks nft_log")),
-            Ok(_) if !features.timeouts => Some(
-                "a half-closed connection can break after 60 s of silence: the kernel lacks CONFIG_NF_CONNTRACK_TIMEOUT".to_owned(),
-            ),
-            Ok(_) => None,
-        }
+        self.features.filter(|_| self.problem.is_none())?.limitation(&self.group)
     }
 
     fn open_queue(&mut self, addresses: &[IpAddr]) -> io::Result<u16> {

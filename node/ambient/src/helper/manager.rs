@@ -303,7 +303,8 @@ impl Manager {
             };
             pods.insert(name.clone(), report);
         }
-        Report { instance: self.instance, pods, fallbacks: self.fallbacks, sandboxes: Some(self.sandbox_reports()) }
+        let (sandboxes, node) = (Some(self.sandbox_reports()), Some(self.shared.node_status()));
+        Report { instance: self.instance, pods, fallbacks: self.fallbacks, sandboxes, node }
     }
 
     fn not_found(&self, which: &str) -> String {

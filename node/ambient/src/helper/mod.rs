@@ -12,6 +12,7 @@ mod namespace;
 mod placement;
 mod server;
 mod shared;
+mod trial;
 
 use std::fs;
 use std::io;
@@ -29,6 +30,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tracing::{error, info, warn};
 
 use crate::enrollment::Enrollment;
+use crate::node_status::{PluginState, PluginStatus};
 use crate::{cni, network};
 use claims::Claims;
 use keeper::Keeper;
@@ -58,7 +60,8 @@ pub struct Options {
     /// Remove the rules from all pods, and exit.
     #[arg(long)]
     pub uninstall: bool,
-    /// The helper's own DaemonSet. On SIGTERM, uninstall if the API server says that it has been deleted.
+    /// The helper's own DaemonSet. On SIGTERM, uninstall if the API server says that it has been deleted, or that it
+    /// no longer selects the node in the variable `NODE_NAME`.
     #[arg(long, value_name = "NAMESPACE/NAME", value_parser = daemonset)]
     pub daemonset: Option<(String, String)>,
     /// Where to install the CNI plugin.
@@ -112,11 +115,9 @@ pub fn run(
     let Some(lock) = lock.transpose()? else { return Ok(()) };
     let (shared, manager, saver) = start(options, namespaces)?;
     info!(socket = %options.socket.display(), "the helper is listening");
-    // Running pods need the helper even without the plugin.
-    let installation = options.cni.install(&options.socket, &options.state_dir).unwrap_or_else(|error| {
-        error!("cannot install the CNI plugin: {error:#}");
-        None
-    });
+    let kernel = trial::try_kernel();
+    shared.update_node_status(|node| node.kernel = kernel);
+    let installation = install_plugin(options, &shared);
     runtime.block_on(stop);
     let stopped = SystemTime::now();
     drop(installation);
@@ -134,6 +135,17 @@ pub fn run(
         thread.join().map_err(|_| anyhow!("a thread panicked"))?;
     }
     if deleted { uninstall(options) } else { Ok(()) }
+}
+
+/// Running pods need the helper even without the plugin, so a failure is only reported.
+fn install_plugin(options: &Options, shared: &Arc<Shared>) -> Option<cni::Installation> {
+    let shared = Arc::clone(shared);
+    let report = move |status| shared.update_node_status(|node| node.plugin = status);
+    options.cni.install_reporting(&options.socket, &options.state_dir, report.clone()).unwrap_or_else(|error| {
+        error!("cannot install the CNI plugin: {error:#}");
+        report(PluginStatus::new(PluginState::Missing, format!("{error:#}")));
+        None
+    })
 }
 
 /// Returns the threads of the manager and of [`save`], which both end after [`Command::Stop`].

@@ -9,6 +9,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::namespace::Namespace;
 use crate::network::{Listeners, PacketQueue};
+use crate::node_status::NodeStatus;
 use crate::protocol::{CniDetails, NamespaceId, Report, Startable, State, now};
 
 /// Without a heartbeat for this long, permissive pods use the plain network.
@@ -66,6 +67,7 @@ struct Inner {
     heartbeat: Option<(u64, Instant)>,
     enrolled: Option<BTreeMap<String, Enrolled>>,
     report: Option<Arc<Report>>,
+    node: NodeStatus,
     /// The sandboxes that may start, for each connected client that decides about that.
     startable: BTreeMap<u64, Startable>,
 }
@@ -162,6 +164,15 @@ impl Shared {
     /// `None` until a peer has said which pods are enrolled.
     pub(super) fn enrolled_namespaces(&self) -> Option<BTreeSet<NamespaceId>> {
         Some(self.inner.lock().enrolled.as_ref()?.values().map(|enrolled| enrolled.namespace.id).collect())
+    }
+
+    pub(super) fn node_status(&self) -> NodeStatus {
+        self.inner.lock().node.clone()
+    }
+
+    pub(super) fn update_node_status(&self, update: impl FnOnce(&mut NodeStatus)) {
+        update(&mut self.inner.lock().node);
+        self.wake();
     }
 
     pub(super) fn set_report(&self, report: Report) {

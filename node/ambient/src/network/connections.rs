@@ -1,11 +1,11 @@
 //! Lists where a pod's open TCP connections go.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
 use super::outbound::{Ends, Outbound};
 use super::sockets::PORT;
+use crate::cni::plugin::teardown::{socket_address, socket_table};
 
 /// States in `/proc/net/tcp`.
 const SYN_SENT: &str = "02";
@@ -65,11 +65,6 @@ pub(super) fn list(outbound: &mut Outbound) -> Connections {
     Connections { all, dialled: remote_ends(dialled), accepted, has_sockets }
 }
 
-/// A file of `/proc/net` in this thread's namespace. It is empty if it is missing, as those for IPv6 can be.
-pub(super) fn socket_table(name: &str) -> String {
-    fs::read_to_string(format!("/proc/thread-self/net/{name}")).unwrap_or_default()
-}
-
 fn ends(entry: &Entry) -> Ends {
     Ends { local_port: entry.local_port, remote: entry.remote }
 }
@@ -80,8 +75,8 @@ fn remote_ends<'e>(entries: impl Iterator<Item = &'e Entry>) -> Vec<SocketAddr> 
 
 fn parse(line: &str) -> Option<Entry> {
     let mut fields = line.split_whitespace().skip(1);
-    let local_port = address(fields.next()?)?.port();
-    let remote = address(fields.next()?)?;
+    let local_port = socket_address(fields.next()?)?.port();
+    let remote = socket_address(fields.next()?)?;
     let state = match fields.next()? {
         LISTEN => State::Listening,
         SYN_SENT => State::Connecting,
@@ -89,15 +84,4 @@ fn parse(line: &str) -> Option<Entry> {
         _ => State::Connected,
     };
     Some(Entry { local_port, remote, state })
-}
-
-/// The kernel prints an address as 32-bit words in the host's byte order.
-pub(super) fn address(text: &str) -> Option<SocketAddr> {
-    let (host, port) = text.split_once(':')?;
-    let mut octets = u128::from_str_radix(host, 16).ok()?.to_be_bytes();
-    for word in octets.as_chunks_mut().0 {
-        *word = u32::from_be_bytes(*word).to_ne_bytes();
-    }
-    let ip = if host.len() == 8 { IpAddr::from(*octets.last_chunk::<4>()?) } else { IpAddr::from(octets) };
-    Some(SocketAddr::new(ip.to_canonical(), u16::from_str_radix(port, 16).ok()?))
 }

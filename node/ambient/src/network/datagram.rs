@@ -8,6 +8,8 @@ use etherparse::{IpNumber, UdpHeader};
 use meshgate_runtime::ip_fields::IpFields;
 use socket2::{MsgHdr, SockAddr, Socket};
 
+use crate::cni::plugin::teardown::FLUSH_QUERY;
+
 /// The two ends of a UDP flow, as seen in a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
@@ -31,6 +33,11 @@ impl FlowEnds {
     pub fn send_in(&self, socket: &Socket, ip: IpFields, payload: &[u8]) -> io::Result<()> {
         send(socket, self.remote, self.local, ip, payload)
     }
+}
+
+/// Whether a datagram from a pod's listener is the CNI plugin's question if the pod's flows hold no more datagrams.
+pub fn is_flush_query(ends: FlowEnds, payload: &[u8]) -> bool {
+    payload == FLUSH_QUERY && ends.remote.ip().is_loopback() && ends.local.ip().is_loopback()
 }
 
 /// The kernel adds the IP header, and fragments the packet if necessary.

@@ -6,7 +6,6 @@
 mod attachment;
 mod connections;
 mod datagram;
-mod flush;
 mod ingress;
 mod interface;
 mod marks;
@@ -22,14 +21,11 @@ mod sockets;
 mod steering;
 #[cfg(test)]
 mod tests;
-mod unread;
 
 use std::io;
 use std::net::IpAddr;
 
-pub use datagram::FlowEnds;
-pub(crate) use flush::FlushQuery;
-pub use flush::is_flush_query;
+pub use datagram::{FlowEnds, is_flush_query};
 pub(crate) use interface::addresses_of;
 pub(crate) use outbound::Outbound;
 pub use packet::{Direction, HeldPacket};
@@ -42,7 +38,6 @@ pub(crate) use settings::{Attachment, Exclusion, Settings};
 pub use settings::{NodeRules, PodRules};
 pub use sockets::{Listeners, PORT, SocketKind, initial_sequence, listen, socket};
 pub use steering::Steering;
-pub(crate) use unread::unread_bytes;
 
 use crate::netlink::nftables::{commit, counted_packets};
 use connections::Connections;
@@ -65,6 +60,22 @@ pub(crate) struct KernelFeatures {
     pub log: bool,
     /// `CONFIG_NF_CONNTRACK_TIMEOUT`.
     pub timeouts: bool,
+}
+
+impl KernelFeatures {
+    /// How a captured pod differs from one on the plain network, and why. `group` is that of its queue, or why it has none.
+    pub(crate) fn limitation(self, group: &Result<u16, String>) -> Option<String> {
+        let unheld =
+            "connect() succeeds before the server has accepted, and traffic that leaves the mesh passes the gateway";
+        match group {
+            Err(error) => Some(format!("{unheld}: cannot use nfnetlink_log in the pod: {error}")),
+            Ok(_) if !self.log => Some(format!("{unheld}: the kernel lacks nft_log")),
+            Ok(_) if !self.timeouts => Some(
+                "a half-closed connection can break after 60 s of silence: the kernel lacks CONFIG_NF_CONNTRACK_TIMEOUT".to_owned(),
+            ),
+            Ok(_) => None,
+        }
+    }
 }
 
 /// Like [`apply`]. It leaves out what the kernel lacks. The caller keeps `outbound` between the calls for one pod.

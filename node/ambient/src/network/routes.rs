@@ -121,7 +121,7 @@ fn address_in(reply: &[u8]) -> Option<Assigned> {
 }
 
 /// A route needs its interface up, and a container runtime may raise `lo` only after the other CNI plugins have run.
-pub(super) fn raise_loopback() -> io::Result<()> {
+fn raise_loopback() -> io::Result<()> {
     // `ifinfomsg`: the family and type, the index, the flags, and which flags to change.
     let link = [0, LO, libc::IFF_UP as u32, libc::IFF_UP as u32].map(u32::to_ne_bytes);
     exchange(None, &message(libc::RTM_SETLINK, NLM_F_ACK as u16, link.as_flattened()))

@@ -1,7 +1,7 @@
 //! Opens the peer's sockets inside a pod. A socket stays in the namespace that it was opened in, in any process.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::os::fd::AsRawFd;
 
 use rustix::net::sockopt::{set_socket_recv_buffer_size_force, set_socket_send_buffer_size_force};
@@ -10,13 +10,11 @@ use socket2::{Domain, Protocol, SockFilter, SockRef, Socket, Type};
 
 use super::marks::{CAPTURED, INBOUND, PLAIN};
 use super::packet::sequence_number;
+use crate::cni::plugin::teardown;
+pub(super) use crate::cni::plugin::teardown::LISTENERS;
 
 /// The TCP and UDP port on the pod's loopback addresses that captured traffic goes to.
-pub const PORT: u16 = 15001;
-
-/// The listeners' address in each family.
-pub(super) const LISTENERS: [SocketAddr; 2] =
-    [SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), PORT), SocketAddr::new(IpAddr::V6(Ipv6Addr::LOCALHOST), PORT)];
+pub const PORT: u16 = teardown::PORT;
 
 /// Length of the accept queue, in which connections wait while no peer accepts them.
 const BACKLOG: i32 = 4096;

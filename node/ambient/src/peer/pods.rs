@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::affinity::Affinities;
 use super::connection::Opener;
 use crate::network::{Listeners, PacketQueue, SocketKind};
+use crate::node_status::NodeStatus;
 use crate::protocol::{NamespaceId, Startable};
 
 /// How long traffic waits for a pod's capture to be set up.
@@ -48,6 +49,7 @@ pub(super) struct View {
     /// The addresses of the pods that are served provisionally. They are not in `by_address`.
     pub provisional: HashMap<IpAddr, MeshMode>,
     pub sandboxes: HashMap<Key, LocalSandbox>,
+    pub node: NodeStatus,
 }
 
 #[derive(Debug)]
@@ -135,6 +137,11 @@ impl CapturedPods {
     /// The node's enrolled pods.
     pub fn status(&self) -> Vec<PodStatus> {
         self.0.view.load().status.clone()
+    }
+
+    /// What the helper says about the node.
+    pub fn node_status(&self) -> NodeStatus {
+        self.0.view.load().node.clone()
     }
 
     /// The pods whose capture has been failing for a while, with the reasons. A passive process has none.

@@ -14,6 +14,7 @@ use tracing::{info, warn};
 use super::connection::{Helper, Opener};
 use super::pods::{CapturedPod, CapturedPods, LocalSandbox, PodListeners, PodStatus, View};
 use crate::network::{Listeners, PacketQueue};
+use crate::node_status::{NodeStatus, PluginState, PluginStatus};
 use crate::protocol::{DesiredPod, PodReport, Report, SandboxReport, State, Wanted, mode_of};
 
 /// A problem is logged once it has lasted this long. Every pod has a brief one when it starts and when it ends.
@@ -141,7 +142,7 @@ impl Roster {
     }
 
     fn view(&self, state: Option<&State>, helper: &Helper) -> View {
-        let mut view = View { fallbacks: self.fallbacks, ..View::default() };
+        let mut view = View { fallbacks: self.fallbacks, node: node_status(helper), ..View::default() };
         for Entry { pod, .. } in self.pods.values() {
             view.by_address.extend(pod.addresses.iter().map(|address| (*address, Arc::clone(pod))));
         }
@@ -212,6 +213,16 @@ impl Roster {
     }
 }
 
+fn node_status(helper: &Helper) -> NodeStatus {
+    let unknown =
+        |why: &str| NodeStatus { plugin: PluginStatus::new(PluginState::Unknown, why), ..NodeStatus::default() };
+    match helper {
+        Helper::Awaited => unknown("the helper has not reported yet"),
+        Helper::Unreachable(problem) => unknown(problem),
+        Helper::Reported(report) => report.node.clone().unwrap_or_else(|| unknown("the helper runs an older version")),
+    }
+}
+
 /// The kubelet may publish a pod's addresses in another order than they were claimed in.
 fn same_addresses(one: &[IpAddr], other: &[IpAddr]) -> bool {
     one.len() == other.len() && one.iter().all(|address| other.contains(address))
@@ -274,6 +285,7 @@ mod tests {
         let (desired, problem) = (state(true).pods["shop/cart"].clone(), problem.map(str::to_owned));
         let pod = PodReport { desired, netns: Some(netns), listeners: 1, problem, ..PodReport::default() };
         Helper::Reported(Arc::new(Report {
+            node: None,
             instance,
             pods: [("shop/cart".to_owned(), pod)].into(),
             fallbacks: 3,
