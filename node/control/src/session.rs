@@ -56,7 +56,7 @@ pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut LeaderState
         source.leave(Batch::default());
         return Ok(());
     };
-    if source.bypassed_policies().is_some() {
+    if source.bypassed_policies().is_some() || !source.namespaced_bypassed_policies().is_empty() {
         catch_up(config, term, CATCH_UP_FOR_ENROLLMENT);
     } else if batch.changes.iter().any(|(object, _)| object.kind == ObjectKind::RoutePolicy) {
         catch_up(config, term, CATCH_UP_FOR_KEY_SETS);
@@ -367,7 +367,8 @@ impl LeaderSession<'_> {
     /// Tells the compiler what it needs besides the objects. Returns whether that requires a new pass.
     fn update_surroundings(&mut self, source: &dyn Source) -> bool {
         let other_policies = self.compiler.set_bypassed_policies(source.bypassed_policies());
-        self.update_older_peers() || other_policies
+        let namespaced = self.compiler.set_namespaced_bypassed_policies(source.namespaced_bypassed_policies());
+        self.update_older_peers() || other_policies || namespaced
     }
 
     /// Tells the compiler whether there are older peers. Returns whether that requires a new pass.

@@ -24,6 +24,9 @@ pub type Nodes = Option<Arc<BTreeSet<String>>>;
 /// The names of the namespaces that are enrolled in the ambient mesh, or have an enrolled pod.
 pub type Enrolled = BTreeSet<Arc<str>>;
 
+/// A clause about the policies of the pod network in each namespace that has any.
+pub type NamespacedPolicies = Arc<std::collections::BTreeMap<Arc<str>, String>>;
+
 /// A source of users' objects. All methods block the session's own thread. An error means that nothing was read this
 /// time, and earlier reads stay valid.
 pub trait Source: Send {
@@ -64,9 +67,14 @@ pub trait Source: Send {
         Allocations::new()
     }
 
-    /// The policies of the pod network that the ambient mesh would bypass, as a clause for findings.
+    /// The policies of the pod network that the ambient mesh would bypass in any namespace, as a clause for findings.
     fn bypassed_policies(&self) -> Option<String> {
         None
+    }
+
+    /// Those that it would bypass in one namespace.
+    fn namespaced_bypassed_policies(&self) -> NamespacedPolicies {
+        NamespacedPolicies::default()
     }
 
     /// The enrolled namespaces that are recorded in the source, where they outlast the replicas.

@@ -20,12 +20,14 @@ mod raw;
 mod reader;
 mod retry_after;
 mod source;
+pub mod startup_taint;
 pub mod status;
 pub mod tokens;
 mod view;
 mod watch_request;
 mod watermarks;
 
-pub use reader::{WatchOptions, start, start_with};
+pub use foreign_policies::PolicyName;
+pub use reader::{WatchOptions, start, start_accepting, start_with};
 pub use source::{KubeSource, OpenedSource};
 pub use view::{MANAGED_BY, ObjectsView, ObservedObject};

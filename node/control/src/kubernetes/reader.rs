@@ -32,7 +32,7 @@ pub(super) use self::errors::explain;
 use self::errors::{is_expired, is_not_found};
 use super::cache::{Cache, CacheState};
 use super::client::{MAX_READ_DELAY, READ_BACKOFF, WATCH_SECONDS};
-use super::foreign_policies::{self, ForeignPolicies};
+use super::foreign_policies::{ForeignPolicies, PolicyName, PolicySearch};
 use super::kinds::{KINDS, WatchPolicy, WatchedKind};
 use super::raw::Raw;
 use super::source::KubeSource;
@@ -97,11 +97,22 @@ pub fn start_with(
     options: WatchOptions,
     drain: Drain,
 ) -> (KubeSource, impl Future<Output = ()> + Send) {
+    start_accepting(requests, watches, options, Vec::new(), drain)
+}
+
+/// Like [`start_with`]. The `accepted` policies of the pod network do not keep pods out of the ambient mesh.
+pub fn start_accepting(
+    requests: Client,
+    watches: Client,
+    options: WatchOptions,
+    accepted: Vec<PolicyName>,
+    drain: Drain,
+) -> (KubeSource, impl Future<Output = ()> + Send) {
     let cache = Cache::new(KINDS.iter().map(|watched| watched.kind).collect(), options.mesh);
     let cache = Arc::new(cache.with_ambient(options.ambient));
     let (names, nodes) = watch::channel(None);
-    let (found, foreign_policies) = watch::channel(ForeignPolicies::Absent);
-    let found = options.foreign_policies.then_some(found);
+    let (found, foreign_policies) = watch::channel(Some(ForeignPolicies::default()));
+    let found = options.foreign_policies.then(|| PolicySearch { accepted: accepted.into_iter().collect(), found });
     let source = KubeSource {
         cache: Arc::clone(&cache),
         requests: requests.clone(),
@@ -124,7 +135,7 @@ pub fn start_with(
 async fn run(
     cache: Arc<Cache>,
     nodes: watch::Sender<Nodes>,
-    policies: Option<watch::Sender<ForeignPolicies>>,
+    policies: Option<PolicySearch>,
     requests: Client,
     watches: Client,
     drain: Drain,
@@ -136,7 +147,7 @@ async fn run(
         // Nodes are not watched between sessions.
         nodes.send_replace(None);
         if let Some(policies) = &policies {
-            policies.send_replace(ForeignPolicies::Unchecked);
+            policies.found.send_replace(None);
         }
         let over = async {
             // The sender lives as long as the cache.
@@ -174,10 +185,10 @@ impl Reader<'_> {
         &self,
         wanted: watch::Receiver<WatchRequest>,
         nodes: &watch::Sender<Nodes>,
-        policies: Option<&watch::Sender<ForeignPolicies>>,
+        policies: Option<&PolicySearch>,
     ) {
         let kinds = join_all(KINDS.iter().map(|watched| self.read_wanted(watched, wanted.clone())));
-        let policies = join_all(policies.map(|found| foreign_policies::follow(self.requests, found)));
+        let policies = join_all(policies.map(|search| search.follow(self.requests)));
         tokio::join!(kinds, self.fetch(), self.follow_nodes(wanted, nodes), policies);
     }
 

@@ -21,7 +21,7 @@ use super::reader::explain;
 use super::view::ObjectsView;
 use super::watch_request::WatchRequest;
 use crate::claims::ClusterRanges;
-use crate::source::{Enrolled, Nodes, Source, Wake};
+use crate::source::{Enrolled, NamespacedPolicies, Nodes, Source, Wake};
 
 /// How long a read error must last before it is reported.
 const ERROR_GRACE: Duration = Duration::from_secs(2);
@@ -48,7 +48,7 @@ pub struct KubeSource {
     pub(super) requests: Client,
     pub(super) nodes: watch::Receiver<Nodes>,
     pub(crate) ranges: Arc<Mutex<ClusterRanges>>,
-    pub(super) foreign_policies: watch::Receiver<ForeignPolicies>,
+    pub(super) foreign_policies: watch::Receiver<Option<ForeignPolicies>>,
     /// The election loads this before a term opens, and stores the leader's changes with the epoch.
     pub(super) enrolled: Arc<Mutex<Enrolled>>,
     /// Watches that are running for a future term: started by the standby, or left over from the last term.
@@ -178,7 +178,7 @@ pub struct OpenedSource {
     after: String,
     /// The objects that earlier terms already took from the cache.
     read: Batch,
-    foreign_policies: watch::Receiver<ForeignPolicies>,
+    foreign_policies: watch::Receiver<Option<ForeignPolicies>>,
     enrolled: Arc<Mutex<Enrolled>>,
     next: Weak<Mutex<Option<OpenedSource>>>,
 }
@@ -202,7 +202,7 @@ impl Source for OpenedSource {
         if !complete.map_err(|trouble| anyhow!(trouble))? {
             return Ok(None);
         }
-        if *self.foreign_policies.borrow() == ForeignPolicies::Unchecked {
+        if self.foreign_policies.borrow().is_none() {
             std::thread::sleep(within.min(QUIET));
             return Ok(None);
         }
@@ -257,13 +257,15 @@ impl Source for OpenedSource {
     }
 
     fn bypassed_policies(&self) -> Option<String> {
-        let found = self.foreign_policies.borrow().clone();
-        match found {
-            ForeignPolicies::Absent => None,
-            ForeignPolicies::Present(policies) => Some(policies),
+        match &*self.foreign_policies.borrow() {
+            Some(found) => found.everywhere.clone(),
             // The watches have stopped, because the term is ending.
-            ForeignPolicies::Unchecked => Some("the cluster may have policies of its pod network".to_owned()),
+            None => Some("the cluster may have policies of its pod network".to_owned()),
         }
+    }
+
+    fn namespaced_bypassed_policies(&self) -> NamespacedPolicies {
+        self.foreign_policies.borrow().as_ref().map(|found| Arc::clone(&found.namespaced)).unwrap_or_default()
     }
 
     fn enrolled(&self) -> Enrolled {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meshgate_config::Kubernetes;
 use meshgate_control::ReplicaView as _;
-use meshgate_control::kubernetes::{events, lease};
+use meshgate_control::kubernetes::{events, lease, start_accepting};
 use meshgate_control::source::{Enrolled, Source as _};
 use meshgate_core::compile::{AmbientMode, Settings};
 use meshgate_core::snapshot::{Key, Kind, MeshMode, PodMesh, Resource};
@@ -51,7 +51,7 @@ async fn add_cilium_policy(objects: &Objects) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 #[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn policies_of_the_pod_network_stop_new_enrollment_until_they_are_accepted() {
-    // The policy concerns the whole cluster.
+    // The kind exists in the whole cluster.
     let server = Server::separate("enrollment");
     let config = Kubernetes { ambient: true, ..server.config(server.port) };
     let settings = || Settings { ambient: AmbientMode::Enabled, ..Settings::default() };
@@ -62,13 +62,16 @@ async fn policies_of_the_pod_network_stop_new_enrollment_until_they_are_accepted
     leading.until(&applied, "the strict pod", |snapshot| cart(snapshot, &old) == strict).await;
     leading.end().await;
 
+    let (new, unaffected) = (strict_namespace(&server, "new").await, strict_namespace(&server, "unaffected").await);
     add_cilium_policy(&old).await;
-    let new = strict_namespace(&server, "new").await;
+    add_cilium_policy(&new).await;
     let second = watching(&config).await;
     let leading = lead_with(settings(), &second.source, 2, &applied);
     leading.until(&applied, "the new pod", |snapshot| cart(snapshot, &new).is_some()).await;
     assert_eq!(cart(&applied.held().1, &old), strict);
-    assert!(cart(&applied.held().1, &new).unwrap().refused.unwrap().contains("ciliumnetworkpolicies.cilium.io"));
+    assert_eq!(cart(&applied.held().1, &unaffected), strict);
+    let policy = format!("ciliumnetworkpolicies.cilium.io/{}/deny", new.namespace);
+    assert!(cart(&applied.held().1, &new).unwrap().refused.unwrap().contains(&policy));
 
     let (_control, drain) = drain::channel();
     let writer = tokio::spawn(events::run(new.client.clone(), leading.leader.clone(), drain));
@@ -94,6 +97,15 @@ async fn policies_of_the_pod_network_stop_new_enrollment_until_they_are_accepted
     assert_eq!(cart(&empty.held().1, &old), strict);
     assert!(cart(&empty.held().1, &new).unwrap().refused.is_some());
     leading.end().await;
+
+    let (_control, drain) = drain::channel();
+    let (client, accepted) = (new.client.clone(), vec![policy.parse().unwrap()]);
+    let (by_name, reading) = start_accepting(client.clone(), client, (&config).into(), accepted, drain);
+    let reading = tokio::spawn(reading);
+    let leading = lead_with(settings(), &by_name, 4, &empty);
+    leading.until(&empty, "the pod with the named policy", |snapshot| cart(snapshot, &new) == strict).await;
+    leading.end().await;
+    reading.abort();
 
     let third = watching(&Kubernetes { accept_bypassed_policies: true, ..config }).await;
     let leading = lead_with(settings(), &third.source, 3, &applied);

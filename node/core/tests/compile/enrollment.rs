@@ -209,6 +209,16 @@ fn bypassed_policies_refuse_new_namespaces_and_leave_enrolled_ones_protected() {
 }
 
 #[test]
+fn a_namespaced_policy_refuses_only_its_namespace() {
+    let mut world = cluster(AmbientMode::Enabled, &[space("old", "strict")]);
+    let policies = ["old", "a"].map(|namespace| (namespace.into(), CILIUM.to_owned()));
+    assert!(world.compiler.set_namespaced_bypassed_policies(std::sync::Arc::new(policies.into())));
+    world.apply(vec![put(space("a", "strict")), put(pod("a/p")), put(space("b", "strict")), put(pod("b/p"))]);
+    assert_eq!(["a/p", "b/p"].map(|name| mesh(&world, name).mode), [Off, Strict]);
+    assert_eq!(findings(&world), ["MG0372 Namespace a", "MG0372 Pod a/p", "MG0373 Namespace old"]);
+}
+
+#[test]
 fn a_namespace_that_is_created_again_is_new() {
     let mut world = cluster(AmbientMode::Enabled, &[space("a", "strict")]);
     world.compiler.set_bypassed_policies(Some(CILIUM.to_owned()));

@@ -21,7 +21,7 @@ const SANDBOXES: [&str; 3] = ["gvisor", "runsc", "kata"];
 /// The field that findings name.
 const FIELD: &str = "metadata.labels[\"meshgate.dev/mesh\"]";
 
-const HOW_TO_ACCEPT: &str = "set kubernetes.acceptBypassedPolicies on the reconcilers to accept that";
+const HOW_TO_ACCEPT: &str = "to accept that, name the policy in the reconcilers' --accepted-policies, or set kubernetes.acceptBypassedPolicies for all";
 
 /// The enrollment of all namespaces and pods.
 #[derive(Debug)]
@@ -31,6 +31,8 @@ pub(crate) struct Enrollments {
     was_labeled: bool,
     /// The policies that meshed traffic would bypass, if there are any.
     bypassed: Option<String>,
+    /// Those that concern only one namespace.
+    bypassed_by_namespace: Arc<BTreeMap<Arc<str>, String>>,
     /// The namespaces that have a [`NamespaceMesh`].
     admitted: BTreeSet<Arc<str>>,
     namespaces: HashMap<Arc<str>, Members>,
@@ -53,8 +55,9 @@ struct Members {
 
 impl Enrollments {
     pub(crate) fn new(setting: AmbientMode) -> Self {
-        let (was_labeled, bypassed, admitted, namespaces, stale, is_outdated) = Default::default();
-        Enrollments { setting, was_labeled, bypassed, admitted, namespaces, stale, is_outdated }
+        let (was_labeled, bypassed, bypassed_by_namespace, admitted, namespaces, stale, is_outdated) =
+            Default::default();
+        Enrollments { setting, was_labeled, bypassed, bypassed_by_namespace, admitted, namespaces, stale, is_outdated }
     }
 
     /// Whether pods, namespaces and NetworkPolicies must be published for the ambient mesh.
@@ -87,6 +90,17 @@ impl Enrollments {
         self.is_outdated
     }
 
+    /// The same for the policies of single namespaces.
+    pub(crate) fn set_bypassed_by_namespace(&mut self, policies: Arc<BTreeMap<Arc<str>, String>>) -> bool {
+        self.is_outdated |= self.bypassed_by_namespace != policies;
+        self.bypassed_by_namespace = policies;
+        self.is_outdated
+    }
+
+    fn bypassed_in(&self, namespace: &str) -> Option<&str> {
+        self.bypassed.as_ref().or_else(|| self.bypassed_by_namespace.get(namespace)).map(String::as_str)
+    }
+
     /// Returns whether everything must be decided again, which the caller then does.
     pub(crate) fn take_outdated(&mut self) -> bool {
         std::mem::take(&mut self.is_outdated)
@@ -101,7 +115,7 @@ impl Enrollments {
     pub(crate) fn put_namespace(&mut self, name: &Arc<str>, object: Option<&Object>) -> (Vec<Finding>, bool) {
         let mut findings = Vec::new();
         let declared = object.and_then(|object| self.label(&object.meta, &mut findings)).unwrap_or_default();
-        if let (Some(object), Some(policies)) = (object, &self.bypassed) {
+        if let (Some(object), Some(policies)) = (object, self.bypassed_in(name)) {
             let object = &object.meta.object;
             if self.admitted.contains(name) {
                 let message = format!(
@@ -141,7 +155,7 @@ impl Enrollments {
         for name in std::mem::take(&mut self.stale) {
             let mode = self.mode_of(&name);
             let members = self.namespaces.remove(&name).unwrap_or_default();
-            let is_frozen = self.bypassed.is_some() && self.admitted.contains(&name) && exists(&name);
+            let is_frozen = self.bypassed_in(&name).is_some() && self.admitted.contains(&name) && exists(&name);
             let is_admitted = is_frozen || mode.is_enrolled() || !members.enrolled.is_empty();
             let mesh = is_admitted.then(|| NamespaceMesh { mode, starting: members.starting() });
             if members != Members::default() {
@@ -169,7 +183,7 @@ impl Enrollments {
 
     /// The policies because of which a namespace is refused.
     fn blocked_by(&self, namespace: &str) -> Option<&str> {
-        self.bypassed.as_deref().filter(|_| !self.admitted.contains(namespace))
+        self.bypassed_in(namespace).filter(|_| !self.admitted.contains(namespace))
     }
 
     /// The effective mode of a namespace.

@@ -1,6 +1,6 @@
 //! Compiles pods, namespaces and policies. They come last, because they are published only while a feature needs them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{Compiler, Delta};
@@ -49,6 +49,11 @@ impl Compiler {
     /// which takes effect at the next [`Self::apply`].
     pub fn set_bypassed_policies(&mut self, policies: Option<String>) -> bool {
         self.enrollments.set_bypassed(policies)
+    }
+
+    /// Like [`Self::set_bypassed_policies`], for policies that concern only their own namespace.
+    pub fn set_namespaced_bypassed_policies(&mut self, policies: Arc<BTreeMap<Arc<str>, String>>) -> bool {
+        self.enrollments.set_bypassed_by_namespace(policies)
     }
 
     /// The traffic that peers see.
