@@ -70,7 +70,10 @@ async fn connect(kubernetes: &Kubernetes, silence: Duration) -> anyhow::Result<C
 }
 
 /// A client for ordinary requests by a process that has no configuration file.
-pub(super) fn in_pod() -> anyhow::Result<Client> {
+///
+/// # Errors
+/// The process does not run in a pod.
+pub fn in_pod() -> anyhow::Result<Client> {
     with_timeouts(Config::incluster().context("not running in a pod with a service account")?, RESPONSE_TIMEOUT)
 }
 

@@ -9,6 +9,7 @@ use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::{IdentityError, NodeIdentity};
 use tokio::time::Instant;
 
+use super::flags::NodeFlags;
 use super::metadata::{self, Envelope, Incarnation, NodeMetadata, Signed};
 
 /// The least time between two revisions that only have the leader's new head, or refute a suspicion.
@@ -20,6 +21,7 @@ pub(super) struct OwnState {
     pub metadata: NodeMetadata,
     /// See [`Envelope::zone`].
     pub zone: u32,
+    pub flags: NodeFlags,
 }
 
 pub(super) struct Announcement {
@@ -39,7 +41,7 @@ impl Announcement {
         incarnation: Incarnation,
         state: OwnState,
     ) -> Result<Self, IdentityError> {
-        let envelope = Envelope { serial: 1, revision: 1, zone: state.zone };
+        let envelope = Envelope { serial: 1, revision: 1, zone: state.zone, flags: state.flags };
         let signed = metadata::sign(&identity, &state.metadata, incarnation, envelope)?;
         Ok(Announcement {
             signed,
@@ -79,6 +81,7 @@ impl Announcement {
     fn sign(&mut self, is_revision: bool) -> Result<(), IdentityError> {
         self.envelope.serial += 1;
         self.envelope.zone = self.state.zone;
+        self.envelope.flags = self.state.flags;
         if is_revision {
             self.envelope.revision = self.envelope.serial;
             self.revised_head = self.state.metadata.head;

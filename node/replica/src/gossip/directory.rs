@@ -13,7 +13,7 @@ use meshgate_core::snapshot::feature;
 use meshgate_identity::Trust;
 use tokio::time::Instant;
 
-use super::members::{MAX_MEMBERS, Member, Members};
+use super::members::{Extras, MAX_MEMBERS, Member, Members};
 use super::metadata::{self, Envelope, Incarnation, Signed};
 use super::metrics::GossipMetrics;
 
@@ -215,8 +215,9 @@ impl Directory {
     }
 
     pub(super) fn members(&self, has_old_heads: bool) -> Members {
+        let extras = |entry: &Entry| Extras { features: Arc::clone(&entry.features), flags: entry.envelope.flags };
         let members =
-            Members::bounded(self.entries.values().map(|it| (&it.member, &it.features)).collect(), has_old_heads);
+            Members::bounded(self.entries.values().map(|it| (&it.member, extras(it))).collect(), has_old_heads);
         let (listed, alive) = (members.all().len(), members.alive().count());
         self.metrics.over_limit.set(i64::try_from(self.len() - listed).unwrap_or(i64::MAX));
         self.metrics.peers(alive, listed - alive);

@@ -8,6 +8,7 @@ use meshgate_core::snapshot::feature;
 use meshgate_identity::NodeName;
 
 use super::compat;
+use super::flags::NodeFlags;
 use super::metadata::{LeaderClaim, NodeMetadata};
 
 /// Maximum instances in the member list.
@@ -36,9 +37,16 @@ impl Member {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Members {
     members: Vec<Member>,
-    /// The features that each member lists, in the same order.
-    features: Vec<Arc<[u32]>>,
+    /// In the same order.
+    extras: Vec<Extras>,
     has_old_heads: bool,
+}
+
+/// What a member announces besides its [`NodeMetadata`].
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Extras {
+    pub features: Arc<[u32]>,
+    pub flags: NodeFlags,
 }
 
 impl Members {
@@ -49,16 +57,16 @@ impl Members {
         Members { members, ..Members::default() }
     }
 
-    /// A list of at most [`MAX_MEMBERS`] of these members, each with the features that it lists. Dead members are
+    /// A list of at most [`MAX_MEMBERS`] of these members, each with its extras. Dead members are
     /// dropped first, and older ones before newer ones. Reconcilers are dropped last, because one of them is the leader.
-    pub(super) fn bounded(mut all: Vec<(&Member, &Arc<[u32]>)>, has_old_heads: bool) -> Self {
+    pub(super) fn bounded(mut all: Vec<(&Member, Extras)>, has_old_heads: bool) -> Self {
         if all.len() > MAX_MEMBERS {
             all.sort_by_key(|(member, _)| (!member.alive, !member.facts.roles.reconciler, Reverse(member.generation)));
             all.truncate(MAX_MEMBERS);
         }
         all.sort_unstable_by_key(|(member, _)| member.order());
-        let (members, features) = all.into_iter().map(|(member, it)| (member.clone(), Arc::clone(it))).unzip();
-        Members { members, features, has_old_heads }
+        let (members, extras) = all.into_iter().map(|(member, extras)| (member.clone(), extras)).unzip();
+        Members { members, extras, has_old_heads }
     }
 
     /// Whether only the heads of the leader and of this peer's neighbors are current, as in a large mesh.
@@ -75,10 +83,17 @@ impl Members {
 
     /// Whether a member supports a [`feature`].
     pub fn supports(&self, member: &Member, feature: u32) -> bool {
-        compat::supports(&member.facts, feature).unwrap_or_else(|| {
-            let index = self.members.binary_search_by_key(&member.order(), Member::order);
-            index.ok().and_then(|index| self.features.get(index)).is_some_and(|listed| listed.contains(&feature))
-        })
+        compat::supports(&member.facts, feature)
+            .unwrap_or_else(|| self.extras(member).is_some_and(|extras| extras.features.contains(&feature)))
+    }
+
+    /// The flags that a member has set.
+    pub fn flags(&self, member: &Member) -> NodeFlags {
+        self.extras(member).map(|extras| extras.flags).unwrap_or_default()
+    }
+
+    fn extras(&self, member: &Member) -> Option<&Extras> {
+        self.extras.get(self.members.binary_search_by_key(&member.order(), Member::order).ok()?)
     }
 
     /// All instances, alive or recently dead.
@@ -156,7 +171,10 @@ mod tests {
         let verified =
             metadata::verify(run.trust(), &metadata::gossip_id(identity.node()), incarnation, &signed).unwrap();
         let member = Member { facts: verified.metadata, alive: true, last_change: Instant::now(), generation: 7 };
-        let members = Members::bounded(vec![(&member, &verified.features.into())], false);
+        let members = Members::bounded(
+            vec![(&member, Extras { features: verified.features.into(), ..Extras::default() })],
+            false,
+        );
         [feature::TLS_HOSTS, feature::NODE_REPORTS, LATER_FEATURE].map(|it| members.supports(&members.all()[0], it))
     }
 

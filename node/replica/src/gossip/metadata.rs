@@ -8,6 +8,8 @@ use meshgate_core::snapshot::{SnapshotId, feature};
 use meshgate_identity::{IdentityError, InstanceId, NodeIdentity, NodeName, Trust};
 use serde::{Deserialize, Serialize};
 
+use super::flags::NodeFlags;
+
 /// Maximum encoded size of [`NodeMetadata`], without signature and certificate.
 pub const MAX_METADATA_BYTES: usize = 1024;
 
@@ -103,13 +105,14 @@ pub(super) struct Envelope {
     pub revision: u64,
     /// A hash of the node's zone, or 0.
     pub zone: u32,
+    pub flags: NodeFlags,
 }
 
 impl Envelope {
     /// That of an update for the whole mesh, from a node without a zone.
     #[cfg(any(test, feature = "fuzzing"))]
     pub(super) fn numbered(serial: u64) -> Self {
-        Envelope { serial, revision: serial, zone: 0 }
+        Envelope { serial, revision: serial, ..Envelope::default() }
     }
 }
 
@@ -148,6 +151,8 @@ struct MetadataJson {
     revision: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     zone: Option<u32>,
+    #[serde(default, skip_serializing_if = "NodeFlags::is_empty")]
+    flags: NodeFlags,
 }
 
 /// A signed announcement: the two values that gossip carries for a node.
@@ -211,7 +216,7 @@ pub(super) fn sign(
     let mut payload = encode(&json)?;
     if payload.len() > MAX_METADATA_BYTES {
         // Released peers enforce the limit. A node with very long names then counts as 0.2.0, but stays a member.
-        json = MetadataJson { features: Vec::new(), revision: None, zone: None, ..json };
+        json = MetadataJson { features: Vec::new(), revision: None, zone: None, flags: NodeFlags::default(), ..json };
         payload = encode(&json)?;
     }
     if payload.len() > MAX_METADATA_BYTES {
@@ -256,7 +261,7 @@ pub(super) fn verify(
         return Err(Unverified::Generation);
     }
     let (serial, zone) = (wire.serial, wire.zone.unwrap_or_default());
-    let envelope = Envelope { serial, revision: wire.revision.unwrap_or(serial), zone };
+    let envelope = Envelope { serial, revision: wire.revision.unwrap_or(serial), zone, flags: wire.flags };
     Ok(Verified { envelope, features: wire.features.clone(), metadata: wire.into_metadata() })
 }
 
@@ -291,6 +296,7 @@ impl MetadataJson {
             features: feature::SUPPORTED.to_vec(),
             revision: Some(envelope.revision),
             zone: Some(envelope.zone),
+            flags: envelope.flags,
         }
     }
 

@@ -8,6 +8,7 @@ mod announcement;
 mod compat;
 mod detector;
 mod directory;
+mod flags;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
@@ -34,6 +35,7 @@ use meshgate_identity::{NodeIdentity, NodeName};
 use tokio::sync::{mpsc, watch};
 
 use announcement::OwnState;
+pub use flags::NodeFlags;
 pub use members::{MAX_MEMBERS, Member, Members};
 pub use metadata::{LeaderClaim, MAX_METADATA_BYTES, NodeMetadata, Roles};
 pub use metrics::GossipMetrics;
@@ -78,7 +80,7 @@ impl GossipHandle {
         facts: NodeMetadata,
     ) -> (GossipHandle, GossipRunner) {
         let metrics = GossipMetrics::default();
-        let (own, published) = watch::channel(OwnState { metadata: facts, zone: 0 });
+        let (own, published) = watch::channel(OwnState { metadata: facts, zone: 0, flags: NodeFlags::default() });
         let (seen, members) = watch::channel(Arc::default());
         let (introduce, introduced) = mpsc::channel(INTRODUCTIONS);
         let rounds = rounds::Rounds::new(config.gossip_addr, config.interval);
@@ -96,6 +98,11 @@ impl GossipHandle {
     /// Sets this node's zone, in which it has most of its neighbors.
     pub fn set_zone(&self, zone: &str) {
         self.update(|own| own.zone = directory::hash(zone.as_bytes()) as u32);
+    }
+
+    /// Like [`GossipHandle::publish`], for this node's flags.
+    pub fn set_flags(&self, flags: NodeFlags) {
+        self.update(|own| own.flags = flags);
     }
 
     fn update(&self, change: impl FnOnce(&mut OwnState)) {

@@ -1,9 +1,10 @@
-//! Watches what peers do not report about their nodes: the gateway pod on each, and its external addresses.
+//! Watches what peers do not report about their nodes: the gateway pod on each, its external addresses, and
+//! whether it is being removed.
 //!
 //! Some load balancers skip an endpoint that names no pod. These facts only describe endpoints; they never decide which
 //! nodes are endpoints.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -11,7 +12,6 @@ use k8s_openapi::jiff::Timestamp;
 use kube::core::ApiResource;
 use kube::runtime::watcher::Config;
 use kube::{Api, Client, ResourceExt as _};
-use meshgate_config::NodeAddresses;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -22,13 +22,27 @@ use crate::kubernetes::raw::Raw;
 /// The label selector of the gateway pods.
 const GATEWAY_PODS: &str = "app.kubernetes.io/name=meshgate-gateway";
 
+/// The label that takes a node out of load balancers, whatever its value. Karpenter sets it too.
+const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
+
+/// The taints with which autoscalers mark a node that they are about to remove.
+const REMOVAL_TAINTS: [&str; 2] = ["karpenter.sh/disrupted", "ToBeDeletedByClusterAutoscaler"];
+
 /// Facts by node name. Each is `None` until it has been read.
 #[derive(Clone, Debug, Default)]
 pub(super) struct NodeFacts {
     /// The pod that endpoints on the node refer to.
     pub(super) pods: Option<BTreeMap<String, PodRef>>,
-    /// The addresses of the type `ExternalIP`. They are read only if they are to be published.
+    /// The addresses of the type `ExternalIP`.
     pub(super) external: Option<BTreeMap<String, Vec<IpAddr>>>,
+    /// The nodes that should get no new connections.
+    pub(super) leaving: Option<BTreeSet<String>>,
+}
+
+#[derive(PartialEq)]
+struct ObservedNode {
+    external: Vec<IpAddr>,
+    is_leaving: bool,
 }
 
 /// The `targetRef` of an endpoint.
@@ -58,13 +72,23 @@ pub(super) async fn follow(client: &Client, options: &AddressOptions, facts: &wa
         facts.send_modify(|facts| facts.pods = Some(choose(pods.values())));
     });
     let nodes = Api::all_with(client.clone(), &ApiResource::erase::<Node>(&()));
-    let external = index::follow(nodes, Config::default(), external_addresses, |nodes| {
-        facts.send_modify(|facts| facts.external = Some(nodes.clone()));
+    let observe = |node: &Raw| ObservedNode { external: external_addresses(node), is_leaving: is_leaving(node) };
+    let nodes = index::follow(nodes, Config::default(), observe, |nodes| {
+        facts.send_modify(|facts| {
+            facts.external = Some(nodes.iter().map(|(name, node)| (name.clone(), node.external.clone())).collect());
+            facts.leaving =
+                Some(nodes.iter().filter(|(_, node)| node.is_leaving).map(|(name, _)| name.clone()).collect());
+        });
     });
-    tokio::select! {
-        () = pods => {}
-        () = external, if options.publish.node_addresses == NodeAddresses::ExternalIP => {}
-    }
+    tokio::join!(pods, nodes);
+}
+
+fn is_leaving(node: &Raw) -> bool {
+    let metadata = &node.value["metadata"];
+    let mut taints = node.value["spec"]["taints"].as_array().into_iter().flatten();
+    !metadata["deletionTimestamp"].is_null()
+        || !metadata["labels"][EXCLUDED].is_null()
+        || taints.any(|taint| REMOVAL_TAINTS.iter().any(|key| taint["key"] == *key))
 }
 
 fn gateway_pod(pod: &Raw) -> GatewayPod {
@@ -122,6 +146,21 @@ mod tests {
             },
         });
         gateway_pod(&serde_json::from_value(pod).unwrap())
+    }
+
+    #[test]
+    fn a_node_leaves_by_its_label_an_autoscalers_taint_or_its_deletion() {
+        let tainted = |key: &str| json!({"metadata": {}, "spec": {"taints": [{"key": "other"}, {"key": key}]}});
+        for (node, expected) in [
+            (json!({"metadata": {"labels": {EXCLUDED: ""}}}), true),
+            (json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}}), true),
+            (tainted("karpenter.sh/disrupted"), true),
+            (tainted("ToBeDeletedByClusterAutoscaler"), true),
+            (tainted("DeletionCandidateOfClusterAutoscaler"), false),
+            (tainted("node.kubernetes.io/unschedulable"), false),
+        ] {
+            assert_eq!(is_leaving(&serde_json::from_value(node.clone()).unwrap()), expected, "{node}");
+        }
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Computes the endpoints of a Gateway's port: the nodes on which it is bound.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use meshgate_core::snapshot::Key;
@@ -16,6 +17,8 @@ pub(super) struct NodeEndpoint {
     pub(super) node: Option<String>,
     /// Whether it should get new connections. An endpoint that is not ready still serves for a while.
     pub(super) ready: bool,
+    /// Whether it accepts new connections. MetalLB announces an address from a node until this is false.
+    pub(super) serving: bool,
     /// The gateway pod on its node, if that is known.
     pub(super) pod: Option<PodRef>,
 }
@@ -34,6 +37,9 @@ pub(super) fn node_endpoints(
     settled: bool,
 ) -> Vec<NodeEndpoint> {
     let isolated = !peers.iter().any(|peer| peer.alive);
+    let is_known = |peer: &ServingPeer, address: IpAddr| {
+        before.iter().any(|endpoint| endpoint.node.as_deref() == Some(&peer.node) && endpoint.address == address)
+    };
     let bound = |peer: &ServingPeer, address: IpAddr| {
         // An address that is not the node's own belongs to a pool, which all nodes serve.
         let concerns = |at: SocketAddr| at.ip() == address || !peer.addresses.contains(&at.ip());
@@ -41,17 +47,14 @@ pub(super) fn node_endpoints(
             failed == key && at.is_none_or(|at| at.port() == target && concerns(at))
         };
         let acknowledged = peer.live.is_some_and(|live| live >= gateway.since);
-        let was = |endpoint: &NodeEndpoint| endpoint.node.as_deref() == Some(&peer.node) && endpoint.address == address;
-        let known = before.iter().any(was);
-        (peer.ready || peer.draining) && (acknowledged || known) && !peer.unbound.iter().any(fails)
+        (peer.ready || peer.draining) && (acknowledged || is_known(peer, address)) && !peer.unbound.iter().any(fails)
     };
     let heard = peers.iter().filter(|peer| peer.alive).flat_map(|peer| {
-        let addresses = peer.addresses.iter().filter(|address| bound(peer, **address));
-        addresses.map(|address| NodeEndpoint {
-            address: *address,
-            node: Some(peer.node.clone()),
-            ready: !peer.draining,
-            pod: None,
+        peer.addresses.iter().filter_map(|&address| {
+            let serving = bound(peer, address);
+            let node = Some(peer.node.clone());
+            let endpoint = NodeEndpoint { address, node, ready: !peer.draining, serving, pod: None };
+            (serving || peer.draining && is_known(peer, address)).then_some(endpoint)
         })
     });
     let lost = before.iter().filter(|endpoint| {
@@ -64,6 +67,14 @@ pub(super) fn node_endpoints(
     let mut endpoints: Vec<NodeEndpoint> = heard.chain(lost.cloned()).collect();
     endpoints.sort();
     endpoints
+}
+
+/// Takes the endpoints on `leaving` nodes out of rotation, unless none would be left.
+pub(super) fn withdraw(endpoints: &mut [NodeEndpoint], leaving: &BTreeSet<String>) {
+    let is_leaving = |endpoint: &NodeEndpoint| endpoint.node.as_ref().is_some_and(|node| leaving.contains(node));
+    if endpoints.iter().any(|endpoint| endpoint.ready && !is_leaving(endpoint)) {
+        endpoints.iter_mut().filter(|endpoint| is_leaving(endpoint)).for_each(|endpoint| endpoint.ready = false);
+    }
 }
 
 #[cfg(test)]
@@ -89,9 +100,14 @@ mod tests {
     fn nodes(peers: &[ServingPeer], before: &[NodeEndpoint], settled: bool) -> String {
         let key = Key::new(Kind::Gateway, "ns", "g");
         let gateway = PublishedGateway { address: GatewayAddress::Node(Vec::new()), ports: Vec::new(), since: SINCE };
-        let endpoints = node_endpoints(peers, (&key, &gateway), 20_080, before, settled);
+        words(&node_endpoints(peers, (&key, &gateway), 20_080, before, settled))
+    }
+
+    /// Each node, with a dash if it is not ready, and another if it is not serving.
+    fn words(endpoints: &[NodeEndpoint]) -> String {
         let word = |endpoint: &NodeEndpoint| {
-            format!("{}{}", endpoint.node.as_deref().unwrap_or("?"), if endpoint.ready { "" } else { "-" })
+            let dashes = "-".repeat(usize::from(!endpoint.ready) + usize::from(!endpoint.serving));
+            format!("{}{dashes}", endpoint.node.as_deref().unwrap_or("?"))
         };
         endpoints.iter().map(word).collect::<Vec<_>>().join(" ")
     }
@@ -101,6 +117,7 @@ mod tests {
             address: peer(node).addresses[0],
             node: Some(node.to_owned()),
             ready: true,
+            serving: true,
             pod: None,
         };
         nodes.split_whitespace().map(endpoint).collect()
@@ -152,6 +169,22 @@ mod tests {
         let draining = ServingPeer { draining: true, ready: false, ..peer("a") };
         assert_eq!(nodes(&[draining, peer("b")], &written("a b"), true), "a- b");
         assert_eq!(nodes(&[ServingPeer { alive: false, ..peer("a") }, peer("b")], &written("a b"), true), "b");
+    }
+
+    #[test]
+    fn a_draining_peer_without_listeners_is_not_serving() {
+        let unbound = vec![(Key::new(Kind::Gateway, "ns", "g"), None)];
+        let closing = ServingPeer { draining: true, ready: false, unbound, ..peer("a") };
+        assert_eq!(nodes(&[closing, peer("b")], &written("a b"), true), "a-- b");
+    }
+
+    #[test]
+    fn leaving_nodes_are_withdrawn_unless_they_are_the_last() {
+        for (leaving, expected) in [("a", "a- b c"), ("a b", "a- b- c"), ("a b c", "a b c")] {
+            let mut endpoints = written("a b c");
+            withdraw(&mut endpoints, &leaving.split(' ').map(str::to_owned).collect());
+            assert_eq!(words(&endpoints), expected);
+        }
     }
 
     #[test]

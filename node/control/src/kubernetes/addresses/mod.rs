@@ -12,6 +12,7 @@ mod ownership;
 mod plan;
 mod probe;
 mod recover;
+mod removal;
 mod request;
 mod resolve;
 mod service;
@@ -26,6 +27,7 @@ use meshgate_core::compile::Allocations;
 use meshgate_core::intent::ObjectKind;
 use meshgate_core::snapshot::{GatewayAddress, Key, SnapshotId, Transport};
 
+pub use removal::remove_services;
 pub use resolve::{Address, AddressError, Addresses};
 pub use writer::ServiceWriter;
 

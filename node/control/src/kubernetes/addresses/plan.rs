@@ -1,5 +1,6 @@
 //! Compares the desired Services and EndpointSlices with the existing ones and plans the writes.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::cluster::PodRef;
 use super::desired::{ExistingObjects, ServiceRequest};
-use super::endpoints::{NodeEndpoint, node_endpoints};
+use super::endpoints::{NodeEndpoint, node_endpoints, withdraw};
 use super::{AddressOptions, ServingPeer, names, ownership, service};
 use crate::kubernetes::view::{MANAGED_BY, ObservedObject};
 
@@ -23,6 +24,8 @@ pub(super) struct Serving<'a> {
     pub(super) settled: bool,
     /// The gateway pod of each node; `None` until the pods have been read.
     pub(super) pods: Option<&'a BTreeMap<String, PodRef>>,
+    /// The nodes that are being removed; `None` until the nodes have been read.
+    pub(super) leaving: Option<&'a BTreeSet<String>>,
 }
 
 /// One write.
@@ -133,7 +136,7 @@ struct Slice {
 fn wanted_slices(
     request: &ServiceRequest,
     service: &ObjectRef,
-    Serving { peers, settled, pods }: Serving<'_>,
+    Serving { peers, settled, pods, leaving }: Serving<'_>,
     present: &ExistingObjects,
 ) -> impl Iterator<Item = Slice> {
     let slice = |port: &(u16, Transport), v4: bool| {
@@ -148,11 +151,14 @@ fn wanted_slices(
         if let GatewayAddress::Fixed(ips) = &request.gateway.address {
             // Every node serves these addresses, but they are useless if no node listens.
             let somebody = !now.is_empty() || !before.is_empty() && !settled;
-            let fixed = |ip: &IpAddr| NodeEndpoint { address: *ip, node: None, ready: true, pod: None };
+            let fixed = |ip: &IpAddr| NodeEndpoint { address: *ip, node: None, ready: true, serving: true, pod: None };
             now = ips.iter().filter(|_| somebody).map(fixed).collect();
             now.sort();
         }
         now.retain(|endpoint| endpoint.address.is_ipv4() == v4);
+        // A new leader makes no endpoint ready again until it has read the nodes.
+        let unready = || before.iter().filter(|it| !it.ready && !settled).filter_map(|it| it.node.clone()).collect();
+        withdraw(&mut now, &leaving.map_or_else(|| Cow::Owned(unready()), Cow::Borrowed));
         for endpoint in &mut now {
             endpoint.pod = match pods {
                 Some(pods) => endpoint.node.as_ref().and_then(|node| pods.get(node)).cloned(),
@@ -223,7 +229,7 @@ impl Slice {
 }
 
 fn endpoint_json(endpoint: &NodeEndpoint) -> Value {
-    let conditions = json!({"ready": endpoint.ready, "serving": true, "terminating": !endpoint.ready});
+    let conditions = json!({"ready": endpoint.ready, "serving": endpoint.serving, "terminating": !endpoint.ready});
     let mut object = json!({"addresses": [endpoint.address], "conditions": conditions});
     if let Some(node) = &endpoint.node {
         object["nodeName"] = json!(node);
@@ -243,6 +249,7 @@ pub(super) fn read(slice: &Value) -> (Option<u16>, Vec<NodeEndpoint>) {
             address: endpoint.pointer("/addresses/0")?.as_str()?.parse().ok()?,
             node: endpoint.get("nodeName").and_then(Value::as_str).map(str::to_owned),
             ready: endpoint.pointer("/conditions/ready").and_then(Value::as_bool).unwrap_or(true),
+            serving: endpoint.pointer("/conditions/serving").and_then(Value::as_bool).unwrap_or(true),
             pod: endpoint.get("targetRef").and_then(|pod| PodRef::deserialize(pod).ok()),
         })
     };

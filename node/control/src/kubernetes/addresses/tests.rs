@@ -36,7 +36,12 @@ fn plan(
     settled: bool,
     present: &ExistingObjects,
 ) -> Writes {
-    super::plan::plan(options, requests, Serving { peers, settled, pods: None }, present)
+    super::plan::plan(
+        options,
+        requests,
+        Serving { peers, settled, pods: None, leaving: Some(&Default::default()) },
+        present,
+    )
 }
 
 fn no_nodes() -> Result<Vec<Address>, AddressError> {

@@ -211,7 +211,8 @@ impl ServiceTerm<'_> {
             self.first = false;
         }
         protect_from_deletion(&mut present, &requests, |gateway| self.writer.may_return(gateway));
-        let serving = Serving { peers: &scene.peers, settled, pods: facts.pods.as_ref() };
+        let serving =
+            Serving { peers: &scene.peers, settled, pods: facts.pods.as_ref(), leaving: facts.leaving.as_ref() };
         let writes = plan(&self.writer.options, &requests, serving, &present);
         self.records.retain(|object, record| record.in_flight || writes.contains_key(object));
         for (object, write) in writes {

@@ -31,7 +31,7 @@ fn endpoints_name_their_pods_and_stay_without_one() {
     let write = |server: &mut Server, name: &str| {
         let pod = PodRef { namespace: "meshgate-system".into(), name: name.into(), uid: format!("uid-{name}") };
         let pods = BTreeMap::from([("node1".to_owned(), pod)]);
-        let serving = Serving { peers: &peers, settled: true, pods: Some(&pods) };
+        let serving = Serving { peers: &peers, settled: true, leaving: None, pods: Some(&pods) };
         let writes = super::super::plan::plan(&options, &requests, serving, &server.present());
         let count = writes.len();
         server.take(writes);
@@ -152,7 +152,7 @@ fn further_addresses_of_the_nodes_are_published() {
     server.settle(&options, std::slice::from_ref(&request), &[peer(1)]);
     let endpoints = ready_endpoints(&request.service(&options), &server.present());
     let external = [1, 2].map(|number| (format!("node{number}"), vec![[203, 0, 113, number].into()]));
-    let facts = NodeFacts { external: Some(external.into()), pods: None };
+    let facts = NodeFacts { external: Some(external.into()), ..NodeFacts::default() };
     let of = |node_addresses, addresses: &[&str], facts: &NodeFacts| {
         let publish = Publish { node_addresses, addresses: addresses.iter().map(ToString::to_string).collect() };
         of_nodes(&publish, &endpoints, facts).map_or_else(|why| why.reason.to_owned(), |all| format!("{all:?}"))

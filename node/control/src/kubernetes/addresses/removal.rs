@@ -1,0 +1,35 @@
+//! Deletes the Services of Gateways and Ingress classes after an uninstall, so that no load balancer stays behind.
+
+use anyhow::Context;
+use k8s_openapi::api::apps::v1::Deployment;
+use k8s_openapi::api::core::v1::Service;
+use kube::api::{DeleteParams, ListParams};
+use kube::{Api, Client, ResourceExt as _};
+
+use super::names;
+use crate::kubernetes::view::MANAGED_BY;
+
+/// Returns the Services that it has deleted, as `NAMESPACE/NAME`. It deletes nothing and returns `None` while the
+/// reconcilers' Deployment exists.
+///
+/// # Errors
+/// A request failed.
+pub async fn remove_services(client: Client, namespace: &str, deployment: &str) -> anyhow::Result<Option<Vec<String>>> {
+    let reconcilers = Api::<Deployment>::namespaced(client.clone(), namespace).get_metadata_opt(deployment).await;
+    let reconcilers = reconcilers.with_context(|| format!("cannot read Deployment {namespace}/{deployment}"))?;
+    if reconcilers.is_some_and(|found| found.metadata.deletion_timestamp.is_none()) {
+        return Ok(None);
+    }
+    let managed = ListParams::default().labels(&format!("{}={}", MANAGED_BY.0, MANAGED_BY.1));
+    let services = Api::<Service>::all(client.clone()).list_metadata(&managed).await.context("cannot list Services")?;
+    let mut deleted = Vec::new();
+    for service in services.iter().filter(|service| service.annotations().contains_key(names::GATEWAY)) {
+        let (namespace, name) = (service.namespace().unwrap_or_default(), service.name_any());
+        match Api::<Service>::namespaced(client.clone(), &namespace).delete(&name, &DeleteParams::default()).await {
+            Ok(_) => deleted.push(format!("{namespace}/{name}")),
+            Err(kube::Error::Api(status)) if status.code == 404 => {}
+            Err(error) => return Err(error).with_context(|| format!("cannot delete Service {namespace}/{name}")),
+        }
+    }
+    Ok(Some(deleted))
+}
