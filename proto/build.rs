@@ -18,7 +18,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     // The dashboard sends admin messages to its page as JSON.
     let json = "#[derive(serde::Serialize)] #[serde(rename_all = \"camelCase\")]";
     let mut builder = tonic_prost_build::configure().bytes(".").message_attribute(".meshgate.admin.v1", json);
-    for message in ["ExplainBackendRequest", "ExplainBackendResponse", "BackendPath"] {
+    let of_backends = ["ExplainBackendRequest", "ExplainBackendResponse", "BackendPath"];
+    for message in of_backends.into_iter().chain(["ListNodesRequest", "ListNodesResponse", "NodeStatus"]) {
         builder = builder.message_attribute(format!(".meshgate.admin.v1.{message}"), "#[non_exhaustive]");
     }
     builder.compile_fds(descriptors)?;

@@ -1,7 +1,10 @@
 //! `meshctl mesh`: lists the pods that are labeled for the ambient mesh, and whether their traffic is protected.
 
-use meshgate_proto::admin::ListPodsRequest;
 use meshgate_proto::admin::ambient_client::AmbientClient;
+use meshgate_proto::admin::nodes_client::NodesClient;
+use meshgate_proto::admin::{ListNodesRequest, ListNodesResponse, ListPodsRequest};
+use tonic::transport::Channel;
+use tonic::{Code, Response, Status};
 
 use crate::connect::{MAX_RESPONSE_SIZE, Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
@@ -10,7 +13,7 @@ use crate::listing::{self, Listing, Row, View, Watch};
 use crate::missing::Missing;
 use crate::output::{MeshPod, MeshPods};
 use crate::screen::Screen;
-use crate::table::{Cell, Table, Tint, plain};
+use crate::table::{Cell, Table, Tint, clean, plain};
 
 const COLUMNS: [&str; 5] = ["POD", "NODE", "MODE", "CAPTURE", "ENCRYPTED"];
 const MORE_COLUMNS: [&str; 3] = ["SERVICE-ACCOUNT", "PROTECTED", "PLAIN"];
@@ -28,21 +31,36 @@ pub struct Args {
     watch: Watch,
 }
 
-/// Prints the labeled pods. It is a finding if any of them is not known to be captured.
+/// Prints the labeled pods. It is a finding if any of them is not known to be captured, or if strict pods could start
+/// unprotected.
 pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
     let request = ListPodsRequest { namespace: args.namespace.unwrap_or_default() };
-    let list = async |channel| {
-        AmbientClient::new(channel).max_decoding_message_size(MAX_RESPONSE_SIZE).list_pods(request.clone()).await
+    let list = async |channel: Channel| {
+        let mut ambient = AmbientClient::new(channel.clone()).max_decoding_message_size(MAX_RESPONSE_SIZE);
+        let (pods, nodes) = tokio::try_join!(ambient.list_pods(request.clone()), list_nodes(channel))?;
+        Ok(Response::new(MeshPods::from(pods.into_inner()).with_nodes(nodes)))
     };
-    listing::show(screen, args.watch, async || mesh.call_channel(RESPONSE_TIMEOUT, &list).await.map(MeshPods::from))
-        .await
+    listing::show(screen, args.watch, async || mesh.call_channel(RESPONSE_TIMEOUT, &list).await).await
+}
+
+/// An older peer lists none.
+async fn list_nodes(channel: Channel) -> Result<ListNodesResponse, Status> {
+    let mut client = NodesClient::new(channel).max_decoding_message_size(MAX_RESPONSE_SIZE);
+    match client.list_nodes(ListNodesRequest::default()).await {
+        Err(status) if status.code() == Code::Unimplemented => Ok(ListNodesResponse::default()),
+        response => response.map(Response::into_inner),
+    }
 }
 
 impl Listing for MeshPods {
     fn view(&self, screen: &Screen) -> View {
+        let unprotected = self
+            .unprotected_nodes
+            .iter()
+            .map(|node| format!("{}: new pods start unprotected: {}", clean(&node.node), clean(&node.cause)));
         if self.pods.is_empty() {
             let note = "No pods are enrolled. That takes the ambient mesh, and the label meshgate.dev/mesh.";
-            return View { notes: vec![note.to_owned()], ..View::default() };
+            return View { notes: unprotected.chain([note.to_owned()]).collect(), ..View::default() };
         }
         let more: &[&'static str] = if screen.is_wide() { &MORE_COLUMNS } else { &[] };
         let notes = self.nodes.iter().filter(|node| node.fallbacks > 0).map(|node| {
@@ -52,7 +70,7 @@ impl Listing for MeshPods {
         View {
             table: Table::new(&[&COLUMNS[..], more, &["PROBLEM"][..]].concat()),
             rows: self.pods.iter().map(|pod| row(pod, screen.is_wide())).collect(),
-            notes: notes.collect(),
+            notes: unprotected.chain(notes).collect(),
         }
     }
 
@@ -61,7 +79,9 @@ impl Listing for MeshPods {
     }
 
     fn outcome(&self) -> Outcome {
-        Outcome::finding_if(!self.pods.iter().all(MeshPod::is_captured))
+        let has_strict = self.pods.iter().any(|pod| pod.mode == "strict");
+        let is_exposed = has_strict && self.unprotected_nodes.iter().any(|node| node.plugin == "missing");
+        Outcome::finding_if(is_exposed || !self.pods.iter().all(MeshPod::is_captured))
     }
 }
 

@@ -618,12 +618,12 @@ tests:
       exp_annotations:
         summary: New strict pods start without meshgate's protection
         description: The container runtime of a does not call meshgate's CNI plugin. Run `meshctl doctor`.
-        runbook_url: docs/guides/alerts.md#meshgatenewpodsunprotected
+        runbook_url: docs/guides/troubleshooting.md#meshgatenewpodsunprotected
     - exp_labels: {severity: critical, node: b}
       exp_annotations:
         summary: New strict pods start without meshgate's protection
         description: The container runtime of b does not call meshgate's CNI plugin. Run `meshctl doctor`.
-        runbook_url: docs/guides/alerts.md#meshgatenewpodsunprotected
+        runbook_url: docs/guides/troubleshooting.md#meshgatenewpodsunprotected
   promql_expr_test:
   - expr: *fired
     eval_time: 1h

@@ -6,10 +6,12 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use anyhow::Context as _;
 use clap::{Parser, Subcommand};
 use meshgate_config::{ExtendedConfig, Overrides};
-use meshgate_control::kubernetes::daemonset;
+use meshgate_control::kubernetes::{PolicyName, addresses, client, daemonset};
 use meshgate_node::app;
+use meshgate_runtime::socket_buffers;
 use meshgate_version::{Build, OPTIMIZE_ADVICE};
 use rustix::process::DumpableBehavior;
 use semver::{Prerelease, Version};
@@ -28,56 +30,7 @@ struct Cli {
 #[derive(Subcommand)]
 enum Command {
     /// Run one peer.
-    Run {
-        /// Path to the configuration file (YAML).
-        #[arg(long, env = "MESHGATE_CONFIG", value_name = "FILE")]
-        config: PathBuf,
-        /// Exit when standard input closes, for a parent process that holds the pipe.
-        #[arg(long, hide = true)]
-        with_parent: bool,
-        /// Node name. Overrides `node` in the configuration file.
-        #[arg(long, env = "MESHGATE_NODE", value_name = "NAME")]
-        node: Option<String>,
-        /// Comma-separated node addresses. The first overrides `address` in the configuration file, the rest
-        /// `moreAddresses`.
-        #[arg(long, env = "MESHGATE_ADDRESS", value_name = "IP", value_delimiter = ',')]
-        address: Vec<IpAddr>,
-        /// Capture pods' connections to Services. Same as `capture: {}` in the configuration file.
-        #[arg(long, env = "MESHGATE_CAPTURE")]
-        capture: bool,
-        /// Capture, and block captured Services while this process is down. Same as `capture: {failClosed: true}`.
-        #[arg(long, env = "MESHGATE_MESH_FAIL_CLOSED")]
-        mesh_fail_closed: bool,
-        /// Capture, including clients in the host network. Same as `capture: {hostNetwork: true}`.
-        #[arg(long, env = "MESHGATE_MESH_HOST_NETWORK")]
-        mesh_host_network: bool,
-        /// Carry the traffic of enrolled pods. Same as `ambient: {}` in the configuration file.
-        #[arg(long, env = "MESHGATE_AMBIENT")]
-        ambient: bool,
-        /// Let labels enroll pods in the ambient mesh. Same as `kubernetes: {ambient: true}`.
-        #[arg(long, env = "MESHGATE_ENROLLMENT")]
-        enrollment: bool,
-        /// Enroll pods although that bypasses policies of the pod network. Same as
-        /// `kubernetes: {acceptBypassedPolicies: true}`.
-        #[arg(long, env = "MESHGATE_ACCEPT_BYPASSED_POLICIES")]
-        accept_bypassed_policies: bool,
-        /// Take over the sockets of a running gateway of the same node, and hand them to the next one.
-        #[arg(long, env = "MESHGATE_HANDOVER")]
-        handover: bool,
-        /// A file through which `meshgate started` sees that this process has started.
-        #[arg(long, env = "MESHGATE_STARTUP_FILE", value_name = "FILE")]
-        startup_file: Option<PathBuf>,
-        /// How long a relayed TCP connection waits for its tunnel to come back. The default is 120.
-        /// With 0 it ends with its tunnel.
-        #[arg(long, env = "MESHGATE_RESUME_SECONDS", value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(..=3600))]
-        resume_seconds: Option<u64>,
-        /// Let a crash reset the connections of enrolled pods. That saves the cost of protecting them.
-        #[arg(long, env = "MESHGATE_NO_CRASH_PROTECTION")]
-        no_crash_protection: bool,
-        /// Refuse to start if this program is older. Releases before 0.3.0 refuse the flag itself.
-        #[arg(long, value_name = "VERSION")]
-        min_version: Option<Version>,
-    },
+    Run(Box<Run>),
     /// Succeed if the peer with this startup file has started. For a startup probe.
     Started {
         /// The peer's `--startup-file`.
@@ -105,8 +58,126 @@ enum Command {
         #[arg(required = true, value_name = "RANGE")]
         ranges: Vec<String>,
     },
+    /// Raise this node's limits on socket buffers to what the tunnel asks for.
+    #[command(hide = true)]
+    RaiseSocketBuffers,
+    /// Delete the Services of Gateways and Ingress classes, after an uninstall.
+    #[command(hide = true)]
+    RemoveServices {
+        /// The reconcilers' Deployment. Nothing is deleted while it exists.
+        #[arg(long, value_name = "NAMESPACE/NAME")]
+        deployment: String,
+    },
     /// Run three peers and their backends on this machine, without a cluster.
     Demo(meshgate_demo::Options),
+}
+
+#[derive(clap::Args)]
+struct Run {
+    /// Path to the configuration file (YAML).
+    #[arg(long, env = "MESHGATE_CONFIG", value_name = "FILE")]
+    config: PathBuf,
+    /// Exit when standard input closes, for a parent process that holds the pipe.
+    #[arg(long, hide = true)]
+    with_parent: bool,
+    /// Node name. Overrides `node` in the configuration file.
+    #[arg(long, env = "MESHGATE_NODE", value_name = "NAME")]
+    node: Option<String>,
+    /// Comma-separated node addresses. The first overrides `address` in the configuration file, the rest
+    /// `moreAddresses`.
+    #[arg(long, env = "MESHGATE_ADDRESS", value_name = "IP", value_delimiter = ',')]
+    address: Vec<IpAddr>,
+    /// Capture pods' connections to Services. Same as `capture: {}` in the configuration file.
+    #[arg(long, env = "MESHGATE_CAPTURE")]
+    capture: bool,
+    /// Capture, and block captured Services while this process is down. Same as `capture: {failClosed: true}`.
+    #[arg(long, env = "MESHGATE_MESH_FAIL_CLOSED")]
+    mesh_fail_closed: bool,
+    /// Capture, including clients in the host network. Same as `capture: {hostNetwork: true}`.
+    #[arg(long, env = "MESHGATE_MESH_HOST_NETWORK")]
+    mesh_host_network: bool,
+    /// Carry the traffic of enrolled pods. Same as `ambient: {}` in the configuration file.
+    #[arg(long, env = "MESHGATE_AMBIENT")]
+    ambient: bool,
+    /// Let labels enroll pods in the ambient mesh. Same as `kubernetes: {ambient: true}`.
+    #[arg(long, env = "MESHGATE_ENROLLMENT")]
+    enrollment: bool,
+    /// Enroll pods although that bypasses policies of the pod network. Same as
+    /// `kubernetes: {acceptBypassedPolicies: true}`.
+    #[arg(long, env = "MESHGATE_ACCEPT_BYPASSED_POLICIES")]
+    accept_bypassed_policies: bool,
+    /// The same for these policies only. Comma-separated, each as RESOURCE.GROUP/NAME or
+    /// RESOURCE.GROUP/NAMESPACE/NAME.
+    #[arg(long, env = "MESHGATE_ACCEPTED_POLICIES", value_name = "POLICY", value_delimiter = ',')]
+    accepted_policies: Vec<PolicyName>,
+    /// Take over the sockets of a running gateway of the same node, and hand them to the next one.
+    #[arg(long, env = "MESHGATE_HANDOVER")]
+    handover: bool,
+    /// A file through which `meshgate started` sees that this process has started.
+    #[arg(long, env = "MESHGATE_STARTUP_FILE", value_name = "FILE")]
+    startup_file: Option<PathBuf>,
+    /// How long a relayed TCP connection waits for its tunnel to come back. The default is 120.
+    /// With 0 it ends with its tunnel.
+    #[arg(long, env = "MESHGATE_RESUME_SECONDS", value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(..=3600))]
+    resume_seconds: Option<u64>,
+    /// Let a crash reset the connections of enrolled pods. That saves the cost of protecting them.
+    #[arg(long, env = "MESHGATE_NO_CRASH_PROTECTION")]
+    no_crash_protection: bool,
+    /// Refuse to start if this program is older. Releases before 0.3.0 refuse the flag itself.
+    #[arg(long, value_name = "VERSION")]
+    min_version: Option<Version>,
+}
+
+impl Run {
+    fn run(self) -> anyhow::Result<()> {
+        self.min_version.as_ref().map_or(Ok(()), check_version)?;
+        let overrides = Overrides {
+            node: self.node,
+            addresses: self.address,
+            capture: self.capture,
+            fail_closed: self.mesh_fail_closed,
+            host_network: self.mesh_host_network,
+            ambient: self.ambient,
+            enrollment: self.enrollment,
+            accept_bypassed_policies: self.accept_bypassed_policies,
+        };
+        let loaded = ExtendedConfig::load(&self.config, overrides)?;
+        start_log();
+        let mut options = app::RunOptions::default();
+        options.with_parent = self.with_parent;
+        options.handover = self.handover;
+        options.startup_file = self.startup_file;
+        options.resume_timeout = self.resume_seconds.map(std::time::Duration::from_secs);
+        options.no_crash_protection = self.no_crash_protection;
+        options.accepted_policies = self.accepted_policies;
+        options.release_memory = Some(|| allocator::mi_collect(true));
+        options.exclude_outbound = loaded.exclude_outbound;
+        app::run_with(loaded.config, options)
+    }
+}
+
+/// Prepares TLS for a client of the API server.
+fn install_crypto() {
+    // An error means that a provider is installed already.
+    let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+}
+
+fn run_helper(options: &meshgate_ambient::helper::Options) -> anyhow::Result<()> {
+    start_log();
+    install_crypto();
+    let node = std::env::var("NODE_NAME").ok();
+    meshgate_ambient::helper::run(options, |namespace, name| daemonset::has_left(namespace, name, node.as_deref()))
+}
+
+fn remove_services(deployment: &str) -> anyhow::Result<()> {
+    let (namespace, name) = deployment.split_once('/').context("--deployment: expected NAMESPACE/NAME")?;
+    install_crypto();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    match runtime.block_on(async { addresses::remove_services(client::in_pod()?, namespace, name).await })? {
+        Some(deleted) => deleted.iter().for_each(|service| println!("deleted Service {service}")),
+        None => println!("Deployment {deployment} still exists, so its Services stay"),
+    }
+    Ok(())
 }
 
 /// Starts the log with a line that identifies this build.
@@ -133,55 +204,11 @@ fn main() -> ExitCode {
     // Linux.
     let _ = rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable);
     let result = match Cli::parse().command {
-        Command::Run {
-            config,
-            with_parent,
-            node,
-            address,
-            capture,
-            mesh_fail_closed,
-            mesh_host_network,
-            ambient,
-            enrollment,
-            accept_bypassed_policies,
-            handover,
-            startup_file,
-            resume_seconds,
-            no_crash_protection,
-            min_version,
-        } => {
-            let overrides = Overrides {
-                node,
-                addresses: address,
-                capture,
-                fail_closed: mesh_fail_closed,
-                host_network: mesh_host_network,
-                ambient,
-                enrollment,
-                accept_bypassed_policies,
-            };
-            let mut options = app::RunOptions::default();
-            (options.with_parent, options.handover, options.startup_file) = (with_parent, handover, startup_file);
-            options.resume_timeout = resume_seconds.map(std::time::Duration::from_secs);
-            options.no_crash_protection = no_crash_protection;
-            options.release_memory = Some(|| allocator::mi_collect(true));
-            min_version
-                .map_or(Ok(()), |min| check_version(&min))
-                .and_then(|()| ExtendedConfig::load(&config, overrides))
-                .inspect(|_| start_log())
-                .and_then(|loaded| {
-                    options.exclude_outbound = loaded.exclude_outbound;
-                    app::run_with(loaded.config, options)
-                })
-                .map(|()| ExitCode::SUCCESS)
-        }
+        Command::Run(run) => run.run().map(|()| ExitCode::SUCCESS),
         Command::Started { startup_file } => app::check_started(&startup_file).map(|()| ExitCode::SUCCESS),
-        Command::Helper(options) => {
-            start_log();
-            // An error means that a provider is installed already.
-            let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
-            meshgate_ambient::helper::run(&options, daemonset::is_deleted).map(|()| ExitCode::SUCCESS)
-        }
+        Command::Helper(options) => run_helper(&options).map(|()| ExitCode::SUCCESS),
+        Command::RemoveServices { deployment } => remove_services(&deployment).map(|()| ExitCode::SUCCESS),
+        Command::RaiseSocketBuffers => socket_buffers::raise().map(|()| ExitCode::SUCCESS).map_err(Into::into),
         Command::Cni => Ok(meshgate_ambient::cni::run()),
         Command::Own { user, folders } => app::own(user, &folders).map(|()| ExitCode::SUCCESS),
         Command::LocalRoute { ranges } => {

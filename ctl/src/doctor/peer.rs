@@ -7,6 +7,7 @@ use futures_util::{Stream, StreamExt, stream};
 use meshgate_proto::admin::admin_client::AdminClient;
 use meshgate_proto::admin::ambient_client::AmbientClient;
 use meshgate_proto::admin::inspect_client::InspectClient;
+use meshgate_proto::admin::nodes_client::NodesClient;
 use meshgate_proto::admin::{self as proto, GetDiagnosticsResponse, GetStatusResponse, MissingNode};
 use tokio::time::{Instant, timeout_at};
 use tonic::transport::Channel;
@@ -59,6 +60,11 @@ impl Peer {
     /// A client of the `Inspect` service.
     pub fn inspect(&self) -> InspectClient<Channel> {
         InspectClient::new(self.channel.clone()).max_decoding_message_size(MAX_RESPONSE_SIZE)
+    }
+
+    /// A client of the `Nodes` service.
+    pub fn nodes(&self) -> NodesClient<Channel> {
+        NodesClient::new(self.channel.clone()).max_decoding_message_size(MAX_RESPONSE_SIZE)
     }
 
     /// Waits for a response of this peer. The error is a message for the user.

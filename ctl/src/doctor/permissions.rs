@@ -51,6 +51,13 @@ const AMBIENT: &[Rule] = &[
     (&["list"], "cilium.io", "ciliumnetworkpolicies", ""),
     (&["list"], "crd.projectcalico.org", "globalnetworkpolicies", ""),
     (&["list"], "crd.projectcalico.org", "networkpolicies", ""),
+    (&["list"], "projectcalico.org", "globalnetworkpolicies", ""),
+    (&["list"], "projectcalico.org", "networkpolicies", ""),
+    (&["list"], "crd.antrea.io", "clusternetworkpolicies", ""),
+    (&["list"], "crd.antrea.io", "networkpolicies", ""),
+    (&["list"], "networking.k8s.aws", "applicationnetworkpolicies", ""),
+    (&["list"], "networking.k8s.aws", "clusternetworkpolicies", ""),
+    (&["list"], "vpcresources.k8s.aws", "securitygrouppolicies", ""),
     (&["list"], "policy.networking.k8s.io", "adminnetworkpolicies", ""),
     (&["list"], "policy.networking.k8s.io", "baselineadminnetworkpolicies", ""),
     (&["list"], "policy.networking.k8s.io", "clusternetworkpolicies", ""),
@@ -137,6 +144,7 @@ fn needs(all: &[Value], definitions: &Definitions, own_namespace: &str) -> Vec<N
     }
     for helper in workloads::of_part(all, HELPER) {
         add(helper, own_namespace, &["get"], "apps", "daemonsets", cluster::name(helper));
+        add(helper, "", &["get"], "", "nodes", "");
     }
     needs
 }

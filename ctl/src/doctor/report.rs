@@ -20,7 +20,7 @@ const INDENT: usize = 10;
 pub(super) struct Topic(&'static str, &'static str, &'static str);
 
 /// In the order in which they are printed.
-const GROUPS: [&str; 4] = ["Cluster", "Mesh", "Configuration", "Network"];
+const GROUPS: [&str; 5] = ["Cluster", "Mesh", "Configuration", "Network", "Nodes"];
 
 pub(super) const API_SERVER: Topic = Topic("api-server", "Cluster", "the cluster");
 pub(super) const GATEWAY_CRDS: Topic = Topic("gateway-api-crds", "Cluster", "the Gateway API CRDs");
@@ -41,11 +41,26 @@ pub(super) const ADDRESSES: Topic = Topic("addresses", "Network", "Gateway addre
 pub(super) const LOAD_BALANCERS: Topic = Topic("load-balancers", "Network", "load balancers");
 pub(super) const LISTENERS: Topic = Topic("listeners", "Network", "listeners");
 pub(super) const TUNNELS: Topic = Topic("tunnels", "Network", "tunnels");
+pub(super) const SOCKET_BUFFERS: Topic = Topic("socket-buffers", "Nodes", "socket buffers");
+pub(super) const KERNEL: Topic = Topic("kernel", "Nodes", "the kernel");
+pub(super) const CNI_PLUGIN: Topic = Topic("cni-plugin", "Nodes", "the CNI plugin");
 
 pub(super) const NEED_CLUSTER: &[Topic] =
     &[GATEWAY_CRDS, OWN_CRDS, PERMISSIONS, WORKLOADS, NODES, CLASSES, ADDRESSES, LOAD_BALANCERS];
-pub(super) const NEED_PEER: &[Topic] =
-    &[PEERS, LEADER, AGREEMENT, VERSIONS, CLOCKS, FINDINGS, LISTENERS, CERTIFICATES, TUNNELS];
+pub(super) const NEED_PEER: &[Topic] = &[
+    PEERS,
+    LEADER,
+    AGREEMENT,
+    VERSIONS,
+    CLOCKS,
+    FINDINGS,
+    LISTENERS,
+    CERTIFICATES,
+    TUNNELS,
+    SOCKET_BUFFERS,
+    KERNEL,
+    CNI_PLUGIN,
+];
 
 /// The result of a check, from the best to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]

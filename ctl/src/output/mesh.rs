@@ -17,6 +17,33 @@ pub struct MeshPods {
     pub nodes: Vec<MeshNode>,
     /// Those of them that did not report.
     pub missing: Vec<Missing>,
+    /// The nodes on which the CNI plugin does not protect new pods.
+    pub unprotected_nodes: Vec<UnprotectedNode>,
+}
+
+/// A node on which new pods start unprotected.
+#[derive(Debug, PartialEq, Serialize)]
+pub struct UnprotectedNode {
+    /// Its name.
+    pub node: String,
+    /// The state of the CNI plugin: `missing` or `disabled`.
+    pub plugin: String,
+    /// The cause of that state.
+    pub cause: String,
+}
+
+impl MeshPods {
+    /// Adds the nodes that do not protect new pods.
+    pub fn with_nodes(self, response: proto::ListNodesResponse) -> Self {
+        let unprotected =
+            response.nodes.into_iter().filter(|node| ["missing", "disabled"].contains(&node.plugin.as_str()));
+        let describe = |node: proto::NodeStatus| UnprotectedNode {
+            node: node.node,
+            plugin: node.plugin,
+            cause: node.plugin_detail,
+        };
+        MeshPods { unprotected_nodes: unprotected.map(describe).collect(), ..self }
+    }
 }
 
 /// A labeled pod.
@@ -102,6 +129,7 @@ impl From<proto::ListPodsResponse> for MeshPods {
         });
         Self {
             missing: missing.collect(),
+            unprotected_nodes: Vec::new(),
             pods: response.pods.into_iter().map(pod).collect(),
             nodes: response.nodes.into_iter().map(node).collect(),
         }

@@ -257,7 +257,7 @@ groups:
     annotations:
       summary: New strict pods start without meshgate's protection
       description: The container runtime of {{ $labels.node }} does not call meshgate's CNI plugin. Run `meshctl doctor`.
-      runbook_url: docs/guides/alerts.md#meshgatenewpodsunprotected
+      runbook_url: docs/guides/troubleshooting.md#meshgatenewpodsunprotected
 
   # Only the counters that MeshgateRouteErrors needs. Histograms and detailed counters overflow in any large cluster.
   - alert: MeshgateSeriesOverflow

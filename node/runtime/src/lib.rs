@@ -17,6 +17,7 @@ pub mod migration;
 pub mod reuse_port;
 pub mod shares;
 pub mod socket_addr;
+pub mod socket_buffers;
 pub mod tcp_queues;
 pub mod telemetry;
 pub mod throttle;

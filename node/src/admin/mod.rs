@@ -69,6 +69,10 @@ pub trait DataPlaneInfo: Send + Sync {
     fn enrolled_pods(&self) -> pb::ListPodsResponse {
         pb::ListPodsResponse::default()
     }
+    /// What the helper says about this node. Empty without the ambient mesh.
+    fn node_status(&self) -> pb::NodeStatus {
+        pb::NodeStatus::default()
+    }
     /// Whether this peer knows that an endpoint of a Service's port fails its health check.
     fn is_unhealthy(&self, _service: &Key, _port: u16, _endpoint: SocketAddr) -> bool {
         false

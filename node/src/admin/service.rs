@@ -12,6 +12,7 @@ use meshgate_proto::admin::admin_server::{Admin, AdminServer};
 use meshgate_proto::admin::ambient_server::AmbientServer;
 use meshgate_proto::admin::backends_server::BackendsServer;
 use meshgate_proto::admin::inspect_server::InspectServer;
+use meshgate_proto::admin::nodes_server::NodesServer;
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::handover::Handover;
 use meshgate_wire::admin_messages;
@@ -61,17 +62,20 @@ impl AdminApi {
     pub(crate) async fn serve(self, listener: TcpListener, drain: Drain, handover: Handover) -> anyhow::Result<()> {
         let AdminApi { context, inspector, traffic, socket } = self;
         let peers_up = inspector.state.peers_up.subscribe();
-        let inspect = InspectServer::new(InspectService::new(inspector, socket.clone()));
-        let inspect = inspect.max_encoding_message_size(MAX_MESSAGE);
+        let service = Arc::new(InspectService::new(inspector, socket.clone()));
+        let nodes = NodesServer::from_arc(Arc::clone(&service)).max_encoding_message_size(MAX_MESSAGE);
+        let inspect = InspectServer::from_arc(service).max_encoding_message_size(MAX_MESSAGE);
         let (traffic, calls) = traffic::service(Arc::clone(&context), traffic, peers_up);
 
         let accept = |()| async { Some((handover.accept(&listener).await.map(|(stream, _)| stream), ())) };
         let on_port = router(&context)
             .add_service(inspect.clone())
+            .add_service(nodes.clone())
             .add_service(traffic::refused())
             .serve_with_incoming_shutdown(futures_util::stream::unfold((), accept), drain.reached(Phase::Cut));
         let on_socket = router(&context)
             .add_service(inspect)
+            .add_service(nodes)
             .add_service(traffic)
             .serve_with_incoming_shutdown(socket.incoming(), drain.reached(Phase::Cut));
         tokio::try_join!(on_port, on_socket, calls.map(Ok))?;

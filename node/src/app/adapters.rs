@@ -265,6 +265,10 @@ impl DataPlaneInfo for DataPath {
         pod_report::enrolled_pods(&self.proxy.pods, &self.proxy.metrics)
     }
 
+    fn node_status(&self) -> pb::NodeStatus {
+        pod_report::node_status(&self.proxy.pods)
+    }
+
     fn probe_tunnel<'a>(&'a self, node: &'a NodeName) -> BoxFuture<'a, Option<pb::TunnelProbe>> {
         Box::pin(async move {
             let probe = self.tunnel.probe(node).await;

@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use anyhow::Context;
 use arc_swap::ArcSwap;
+use meshgate_ambient::peer::CapturedPods;
 use meshgate_config::{Config, Role};
 use meshgate_control;
 use meshgate_control::elect::KnownEpochs;
@@ -115,9 +116,10 @@ pub(super) async fn build(
         true => Some(base.reconciler(&mesh.replica, members.clone(), tasks).await?),
         false => None,
     };
+    candidate::remove_startup_taints(config, leader.clone(), members.clone(), drain, tasks).await?;
     base.maintain_membership(&cluster, &mesh.replica, leader.clone(), tasks).await?;
     let readiness = base.readiness(started, &mesh.replica, data.live.clone(), members.clone());
-    let publisher = base.metadata_publisher(cluster, &mesh.replica, leader.clone(), Arc::clone(&readiness));
+    let publisher = base.metadata_publisher(cluster, &mesh.replica, leader.clone(), Arc::clone(&readiness), data.pods);
     tasks.spawn_ok("facts", publisher.run());
     let context = AdminContext {
         node: base.node.clone(),
@@ -413,6 +415,7 @@ impl<'a> Base<'a> {
         replica: &Handles,
         leader: Option<LeaderHandle>,
         readiness: Arc<ready::Ready>,
+        pods: CapturedPods,
     ) -> node_metadata::MetadataPublisher {
         node_metadata::MetadataPublisher {
             cluster,
@@ -423,6 +426,8 @@ impl<'a> Base<'a> {
             leader,
             readiness,
             drain: self.drain.clone(),
+            lead: std::time::Duration::from_secs(self.config.drain_lead_seconds.into()),
+            pods,
         }
     }
 
@@ -441,6 +446,7 @@ impl<'a> Base<'a> {
         let announced = Box::new(move || views::newest(&others.borrow()).epoch);
         let standing = candidate::ElectionInputs {
             config: self.config,
+            accepted_policies: self.options.accepted_policies.clone(),
             run: &self.config.run,
             node: self.node.clone(),
             instance: self.member.identity.instance(),

@@ -8,6 +8,7 @@ use meshgate_control::LeaderHandle;
 use meshgate_control::elect::{self, KnownEpochs, Term};
 use meshgate_control::kubernetes as api_server;
 use meshgate_control::kubernetes::addresses;
+use meshgate_control::kubernetes::startup_taint::{self, TaintedNode};
 use meshgate_control::kubernetes::status::{Peers, StatusWriter};
 use meshgate_control::source::SourceConfig;
 use meshgate_core::compile::GATEWAY_CONTROLLER;
@@ -21,6 +22,7 @@ use super::{Tasks, views};
 /// The inputs for joining the election.
 pub(super) struct ElectionInputs<'a> {
     pub config: &'a Config,
+    pub accepted_policies: Vec<api_server::PolicyName>,
     /// The run folder, which in directory mode all processes share.
     pub run: &'a Path,
     pub node: NodeName,
@@ -41,12 +43,13 @@ pub(super) async fn join_election(
     terms: watch::Sender<Option<Term>>,
     tasks: &mut Tasks,
 ) -> anyhow::Result<SourceConfig> {
-    let ElectionInputs { config, run, node, instance, epochs, members, drain } = standing;
+    let ElectionInputs { config, accepted_policies, run, node, instance, epochs, members, drain } = standing;
     if let Some(kubernetes) = &config.kubernetes {
         let requests = api_server::client::requests(kubernetes).await?;
         let Kubernetes { namespace, .. } = kubernetes.clone();
         let watches = api_server::client::watches(kubernetes).await?;
-        let (source, reading) = api_server::start_with(requests.clone(), watches, kubernetes.into(), drain.clone());
+        let (source, reading) =
+            api_server::start_accepting(requests.clone(), watches, kubernetes.into(), accepted_policies, drain.clone());
         tasks.spawn_ok("API server", reading);
         let own = node.clone();
         let is_next = Box::new(move || views::next_leader(&members.borrow()).is_none_or(|next| next == own));
@@ -113,5 +116,29 @@ pub(super) async fn start_writers(
     }
     let writer = StatusWriter { client, view: source.view(), leader, addresses, controller };
     tasks.spawn_ok("statuses", writer.run(peers, drain.clone()));
+    Ok(())
+}
+
+/// Starts removing the startup taint from nodes. Only a reconciler of the ambient mesh on a cluster does that.
+///
+/// # Errors
+/// The kubeconfig or the in-cluster configuration is unusable.
+pub(super) async fn remove_startup_taints(
+    config: &Config,
+    leader: Option<LeaderHandle>,
+    members: watch::Receiver<Arc<Members>>,
+    drain: &Drain,
+    tasks: &mut Tasks,
+) -> anyhow::Result<()> {
+    let kubernetes = config.kubernetes.as_ref().filter(|kubernetes| kubernetes.ambient);
+    let Some((kubernetes, leader)) = kubernetes.zip(leader) else { return Ok(()) };
+    let is_protected = move |node: &TaintedNode| {
+        let members = members.borrow();
+        let gateway = members.node(&node.name.as_str().into()).filter(|member| member.alive && member.facts.ready);
+        let flags = gateway.map(|gateway| members.flags(gateway)).unwrap_or_default();
+        flags.protects_new_pods || flags.has_drop_in && node.reads_drop_ins
+    };
+    let watches = api_server::client::watches(kubernetes).await?;
+    tasks.spawn_ok("startup taints", startup_taint::run(watches, leader, is_protected, drain.clone()));
     Ok(())
 }

@@ -66,6 +66,8 @@ pub struct RunOptions {
     pub resume_timeout: Option<Duration>,
     /// Let a crash reset the connections of enrolled pods, instead of giving the helper a copy of them.
     pub no_crash_protection: bool,
+    /// The policies of the pod network that the ambient mesh may bypass.
+    pub accepted_policies: Vec<meshgate_control::kubernetes::PolicyName>,
 }
 
 /// Runs a peer until SIGTERM, SIGINT or, if `with_parent` is set, the end of standard input.

@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
+use meshgate_ambient::node_status::{NodeStatus, PluginState};
+use meshgate_ambient::peer::CapturedPods;
 use meshgate_config::{Config, Role};
 use meshgate_control::LeaderHandle;
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::{NodeIdentity, Workloads};
-use meshgate_replica::gossip::{GossipHandle, LeaderClaim, NodeMetadata, Roles};
+use meshgate_replica::gossip::{GossipHandle, LeaderClaim, NodeFlags, NodeMetadata, Roles};
 use meshgate_replica::replicate::Applied;
 use meshgate_runtime::drain::{Drain, Phase};
 use tokio::sync::watch;
@@ -22,6 +24,8 @@ const SETTLED: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The poll interval until this peer is ready.
 const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long before the end of its lead a peer announces that it closes its listeners. It is at most half of the lead.
+const CLOSING_NOTICE: Duration = Duration::from_secs(3);
 
 /// The metadata at startup.
 pub(super) fn initial(config: &Config, identity: &NodeIdentity) -> NodeMetadata {
@@ -61,6 +65,9 @@ pub(super) struct MetadataPublisher {
     pub leader: Option<LeaderHandle>,
     pub readiness: Arc<Ready>,
     pub drain: Drain,
+    /// How long a draining peer keeps accepting connections.
+    pub lead: Duration,
+    pub pods: CapturedPods,
 }
 
 impl MetadataPublisher {
@@ -68,6 +75,7 @@ impl MetadataPublisher {
     pub(super) async fn run(mut self) {
         let mut told: Option<(NodeMetadata, Instant)> = None;
         let mut settled_at: Option<Instant> = None;
+        let mut draining_since: Option<Instant> = None;
         loop {
             // During a CA rotation, this verifies one signature for each certificate.
             if settled_at.is_none_or(|at| at.elapsed() >= SETTLED) {
@@ -83,6 +91,8 @@ impl MetadataPublisher {
                 look = look.min(pause.saturating_sub(at.elapsed()));
             }
             let draining = facts.draining;
+            let drained = draining.then(|| draining_since.get_or_insert_with(Instant::now).elapsed());
+            self.cluster.set_flags(self.flags(drained));
             if told.as_ref().is_none_or(|(last, _)| *last != facts) {
                 self.cluster.publish(|published| *published = facts.clone());
                 told = Some((facts, Instant::now()));
@@ -112,6 +122,19 @@ impl MetadataPublisher {
         facts.cert_not_after = not_after(&self.identity);
         facts.authorities = self.identity.trust().roots();
         facts
+    }
+
+    /// `drained` is the time since the drain began.
+    fn flags(&self, drained: Option<Duration>) -> NodeFlags {
+        let NodeStatus { plugin, kernel, .. } = self.pods.node_status();
+        let notice = self.lead - CLOSING_NOTICE.min(self.lead / 2);
+        let mut flags = NodeFlags::default();
+        flags.is_closing = self.drain.phase() >= Phase::Draining || drained >= Some(notice);
+        if kernel.problem.is_none() {
+            flags.protects_new_pods = matches!(plugin.state, PluginState::Durable | PluginState::Chained);
+            flags.has_drop_in = plugin.has_drop_in;
+        }
+        flags
     }
 
     /// Whether all certificates in use here were issued by the current signing CA.

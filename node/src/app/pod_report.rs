@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use meshgate_ambient::node_status::{NodeStatus, PluginState};
 use meshgate_ambient::peer::{CapturedPods, PodStatus};
 use meshgate_core::snapshot::MeshMode;
 use meshgate_dataplane::proxy::ProxyMetrics;
@@ -39,6 +40,19 @@ pub(super) fn enrolled_pods(pods: &CapturedPods, metrics: &ProxyMetrics) -> pb::
     pb::ListPodsResponse { pods: pods.status().into_iter().map(report).collect(), nodes: vec![node] }
 }
 
+/// Empty without the ambient mesh.
+pub(super) fn node_status(pods: &CapturedPods) -> pb::NodeStatus {
+    let mut status = pb::NodeStatus::default();
+    if pods.is_enabled() {
+        let NodeStatus { plugin, kernel, .. } = pods.node_status();
+        status.plugin = plugin.state.name().to_owned();
+        status.plugin_detail = plugin.detail;
+        status.kernel_problem = kernel.problem.unwrap_or_default();
+        status.kernel_limitation = kernel.limitation.unwrap_or_default();
+    }
+    status
+}
+
 fn capture(status: &PodStatus) -> &'static str {
     if status.problem.is_none() { CAPTURED } else { FAILED }
 }
@@ -64,6 +78,12 @@ impl Collector for PodCollector {
         let help = "Connections of permissive pods that were not captured, because no peer was serving";
         let descriptor = encoder.encode_descriptor("meshgate_ambient_fallbacks", help, None, MetricType::Counter)?;
         ConstCounter::new(self.0.fallbacks()).encode(descriptor)?;
+        let help = "1 for the state of the CNI plugin on this node, and 0 for the other states";
+        let mut family = encoder.encode_descriptor("meshgate_ambient_cni_plugin", help, None, MetricType::Gauge)?;
+        let current = self.0.node_status().plugin.state;
+        for state in PluginState::ALL {
+            ConstGauge::new(i64::from(*state == current)).encode(family.encode_family(&[("state", state.name())])?)?;
+        }
         let help = "Enrolled pods of this node, by mode and by whether capture is in place";
         let mut family = encoder.encode_descriptor("meshgate_ambient_pods", help, None, MetricType::Gauge)?;
         let pods = self.0.status();

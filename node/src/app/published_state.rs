@@ -35,7 +35,7 @@ pub(super) fn follow(
                 listening = Arc::clone(table.listening());
             }
             members.mark_unchanged();
-            now.peers = peers(&followers.snapshot(), &members.borrow(), now.head);
+            now.peers = peers(&followers.snapshot(), &members.borrow(), &now);
             sender.send_if_modified(|scene: &mut Arc<PublishedState>| {
                 let news = **scene != now;
                 if news {
@@ -76,8 +76,8 @@ fn gateways(table: &Table, before: &BTreeMap<Key, PublishedGateway>, http3: bool
     ports.into_iter().filter_map(published).collect()
 }
 
-/// The peers that carry traffic. Their live heads are capped at `head`, because later ones make no difference.
-fn peers(followers: &FollowerMap, members: &Members, head: SnapshotId) -> Vec<ServingPeer> {
+/// The peers that carry traffic. Their live heads are capped at the published one, because later ones make no difference.
+fn peers(followers: &FollowerMap, members: &Members, published: &PublishedState) -> Vec<ServingPeer> {
     let peer = |member: &meshgate_replica::gossip::Member| {
         let facts = &member.facts;
         let follower = followers.get(&facts.node).filter(|follower| follower.instance == facts.instance);
@@ -91,6 +91,7 @@ fn peers(followers: &FollowerMap, members: &Members, head: SnapshotId) -> Vec<Se
         let has_tls_hosts = members.supports(member, feature::TLS_HOSTS);
         let held = ack.filter(|_| !has_tls_hosts).into_iter().flat_map(|ack| &ack.held).map(|held| &held.key);
         let classes = held.filter(|key| key.kind == Kind::Gateway && key.namespace.is_empty());
+        let closed = members.flags(member).is_closing.then(|| published.gateways.keys()).into_iter().flatten();
         let more = facts.more_addresses.iter().copied();
         ServingPeer {
             node: facts.node.to_string(),
@@ -98,8 +99,8 @@ fn peers(followers: &FollowerMap, members: &Members, head: SnapshotId) -> Vec<Se
             alive: member.alive,
             ready: facts.ready,
             draining: facts.draining,
-            live: ack.map(|ack| ack.live.min(head)),
-            unbound: unbound.chain(classes.map(|key| (key.clone(), None))).collect(),
+            live: ack.map(|ack| ack.live.min(published.head)),
+            unbound: unbound.chain(classes.chain(closed).map(|key| (key.clone(), None))).collect(),
         }
     };
     members.nodes().filter(|member| member.facts.roles.gateway).map(peer).collect()

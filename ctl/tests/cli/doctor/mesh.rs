@@ -10,8 +10,8 @@ fn a_healthy_installation_has_one_line_for_each_check() {
     let run = Site::new().run("doctor");
     assert_eq!(run.code, 0, "{}", run.stdout);
     assert!(run.stdout.starts_with("Cluster\n  ok       the API server responds\n"), "{}", run.stdout);
-    assert!(run.stdout.ends_with("\n19 ok, 0 warnings, 0 failed, 0 skipped\n"), "{}", run.stdout);
-    assert_eq!(run.stdout.lines().count(), 19 + 4 * 2 + 1, "{}", run.stdout);
+    assert!(run.stdout.ends_with("\n22 ok, 0 warnings, 0 failed, 0 skipped\n"), "{}", run.stdout);
+    assert_eq!(run.stdout.lines().count(), 22 + 5 * 2 + 1, "{}", run.stdout);
 }
 
 #[test]
@@ -134,7 +134,33 @@ fn older_peers_give_a_partial_result() {
 
     site.inspected = None;
     let report = site.doctor();
-    assert_eq!(report.problems(), ["clocks skipped", "certificates skipped", "listeners failed", "tunnels skipped"]);
+    assert_eq!(
+        report.problems(),
+        [
+            "clocks skipped",
+            "certificates skipped",
+            "listeners failed",
+            "tunnels skipped",
+            "socket-buffers skipped",
+            "kernel skipped",
+            "cni-plugin skipped"
+        ]
+    );
     assert!(report.details("tunnels")[0].starts_with("node-a runs an older version"));
     assert_eq!(report.details("listeners")[0], "infra/edge, port 80 on node-a: address in use");
+}
+
+#[test]
+fn each_node_is_named_with_what_it_lacks() {
+    let mut site = Site::new();
+    site.inspected().node = |node| match node.node.as_str() {
+        "node-a" => node.socket_buffer = 212_992,
+        "node-b" => node.kernel_problem = "no nft_tproxy".into(),
+        _ => (node.plugin, node.plugin_detail) = ("missing".into(), "a single plugin".into()),
+    };
+    let report = site.doctor();
+    assert_eq!(report.problems(), ["socket-buffers warning", "kernel failed", "cni-plugin failed"]);
+    assert_eq!(report.details("socket-buffers"), ["node-a: 208 of 4096 KiB"]);
+    assert_eq!(report.details("kernel"), ["node-b: no nft_tproxy"]);
+    assert_eq!(report.details("cni-plugin"), ["node-c: a single plugin"]);
 }

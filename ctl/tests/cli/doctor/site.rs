@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use meshgate_core::intent::ObjectKind;
 use meshgate_proto::admin::admin_server::AdminServer;
 use meshgate_proto::admin::inspect_server::{Inspect, InspectServer};
+use meshgate_proto::admin::nodes_server::{Nodes, NodesServer};
 use meshgate_proto::admin::*;
 use serde_json::{Value, json};
 use tokio_stream::wrappers::TcpListenerStream;
@@ -33,12 +34,29 @@ pub struct Inspected {
     /// Nodes that cannot be asked.
     pub older: Vec<&'static str>,
     pub configuration: String,
+    /// Changes the status of a healthy node.
+    pub node: fn(&mut NodeStatus),
 }
 
 impl Inspected {
     fn missing(&self, node: &str) -> Vec<MissingNode> {
         let older = self.older.iter().filter(|older| **older == node);
         older.map(|_| MissingNode { node: node.into(), problem: "runs an older version".into() }).collect()
+    }
+}
+
+#[tonic::async_trait]
+impl Nodes for Inspected {
+    async fn list_nodes(&self, _: Request<ListNodesRequest>) -> Reply<ListNodesResponse> {
+        let mut response = ListNodesResponse::default();
+        for node in &self.nodes {
+            let mut status = NodeStatus::default();
+            (status.node, status.plugin) = (node.clone(), "durable".into());
+            (status.socket_buffer, status.wanted_socket_buffer) = (4 << 20, 4 << 20);
+            (self.node)(&mut status);
+            response.nodes.push(status);
+        }
+        Ok(Response::new(response))
     }
 }
 
@@ -203,6 +221,7 @@ impl Site {
             certificates: vec![certificate("node", "node-a", -DAY / 2, DAY / 2)],
             skew: BTreeMap::new(),
             path: |_| {},
+            node: |_| {},
             older: Vec::new(),
             configuration: "threads: 2\n".into(),
         };
@@ -240,6 +259,7 @@ impl Site {
         let address = listener.local_addr().unwrap().to_string();
         let server = tonic::transport::Server::builder()
             .add_service(AdminServer::new(self.admin.clone()))
+            .add_optional_service(self.inspected.clone().map(NodesServer::new))
             .add_optional_service(self.inspected.clone().map(InspectServer::new));
         runtime.spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
         self.write("address", &address);
@@ -267,7 +287,7 @@ impl From<Run> for Report {
         let checks = report["checks"].as_array().unwrap().clone();
         let has_failed = checks.iter().any(|check| check["status"] == "failed");
         assert_eq!((run.code, &report["ok"]), (i32::from(has_failed), &json!(!has_failed)));
-        assert_eq!(checks.len(), 19, "every check is always listed");
+        assert_eq!(checks.len(), 22, "every check is always listed");
         for check in checks.iter().filter(|check| check["status"] == "failed" || check["status"] == "warning") {
             assert_ne!(check["advice"], json!([]), "{check}");
         }

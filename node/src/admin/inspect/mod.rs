@@ -1,4 +1,4 @@
-//! The admin API's `Inspect` service, and the reports on its own node that each peer contributes to it.
+//! The admin API's `Inspect` and `Nodes` services, and the reports on its own node that each peer contributes to them.
 //!
 //! A module for each call has both sides: `report` runs on every node, and the called peer merges the results.
 
@@ -6,6 +6,7 @@ mod certificates;
 mod diagnostics;
 mod endpoints;
 mod gateways;
+mod nodes;
 mod state;
 mod tunnels;
 
@@ -30,6 +31,7 @@ const NODE_CERTIFICATES: &str = "node_certificates";
 const NODE_DIAGNOSTICS: &str = "node_diagnostics";
 const NODE_LOADS: &str = "node_loads";
 const NODE_SOCKETS: &str = "node_sockets";
+const NODE_STATUS: &str = "node_status";
 const NODE_TUNNELS: &str = "node_tunnels";
 const PROBE_TUNNELS: &str = "probe_tunnels";
 const EDITS: &str = "edits";
@@ -48,6 +50,7 @@ impl ForwardHandler for NodeReporter {
             NODE_DIAGNOSTICS => Box::pin(report(inspector, body, diagnostics::report)),
             NODE_LOADS => Box::pin(report(inspector, body, endpoints::report)),
             NODE_SOCKETS => Box::pin(report(inspector, body, gateways::report)),
+            NODE_STATUS => Box::pin(report(inspector, body, nodes::report)),
             NODE_TUNNELS => Box::pin(report(inspector, body, tunnels::report)),
             PROBE_TUNNELS => Box::pin(async move { Ok(encode(&tunnels::probe_all(&inspector).await)) }),
             EDITS => {

@@ -67,7 +67,7 @@ const INITIAL_RTT: Duration = Duration::from_millis(5);
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// Idle timeout of a connection. Liveness detection moves new streams elsewhere much earlier.
 const IDLE_MS: u32 = 15_000;
-const SOCKET_BUFFER: usize = 4 * 1024 * 1024;
+const SOCKET_BUFFER: usize = meshgate_runtime::socket_buffers::WANTED;
 /// Maximum incoming connection attempts that wait to be accepted.
 const MAX_INCOMING: usize = 1024;
 
