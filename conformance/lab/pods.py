@@ -3,6 +3,7 @@
 import contextlib
 import dataclasses
 import pathlib
+import socket
 import subprocess
 from collections.abc import Callable
 from typing import Any
@@ -13,6 +14,7 @@ from testkit import namespaces, objects
 LABEL = "meshgate.dev/mesh"
 WEB_IMAGE = "meshgate-lab.test/web:1"
 WEB_PORT = 8080
+CNI_CONFIG = "10-pods.conflist"
 
 Json = dict[str, Any]
 
@@ -30,6 +32,17 @@ def processes(cgroup: str, matches: Callable[[list[str]], bool]) -> list[int]:
 def machine_pid(lab: Lab, machine: str) -> int:
     """Returns a process in a machine's network namespace."""
     return processes(f"/{lab.prefix}/{machine}/init", lambda words: words[0] == "sleep")[0]
+
+
+def node_folder(lab: Lab, node: str) -> pathlib.Path:
+    """The folder of a node's CNI configuration, plugins and static pods, as this machine sees it."""
+    return lab.state / node / "var/lib" / lab.prefix
+
+
+def accepts(address: str, port: int = WEB_PORT, timeout: float = 1) -> bool:
+    with contextlib.suppress(OSError), socket.create_connection((address, port), timeout):
+        return True
+    return False
 
 
 def network_of(pid: int) -> contextlib.AbstractContextManager[None]:
