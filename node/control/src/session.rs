@@ -367,7 +367,8 @@ impl LeaderSession<'_> {
     /// Tells the compiler what it needs besides the objects. Returns whether that requires a new pass.
     fn update_surroundings(&mut self, source: &dyn Source) -> bool {
         let other_policies = self.compiler.set_bypassed_policies(source.bypassed_policies());
-        let namespaced = self.compiler.set_namespaced_bypassed_policies(source.namespaced_bypassed_policies());
+        let checks = source.policy_checks();
+        let namespaced = self.compiler.set_namespaced_bypassed_policies(source.namespaced_bypassed_policies(), checks);
         self.update_older_peers() || other_policies || namespaced
     }
 

@@ -77,6 +77,11 @@ pub trait Source: Send {
         NamespacedPolicies::default()
     }
 
+    /// How often it has looked for those policies.
+    fn policy_checks(&self) -> u64 {
+        0
+    }
+
     /// The enrolled namespaces that are recorded in the source, where they outlast the replicas.
     fn enrolled(&self) -> Enrolled {
         Enrolled::new()

@@ -26,6 +26,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Timeout for the check of one kind. A new leader waits for the first check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// A kind that fails this often in a row, while the API server responds, counts as unknown.
+const MAX_FAILURES: u64 = 3;
+
 /// Objects in one response.
 const PAGE: u32 = 1000;
 
@@ -83,6 +86,8 @@ pub(super) struct ForeignPolicies {
     /// Those that concern all namespaces, or may do so.
     pub everywhere: Option<String>,
     pub namespaced: NamespacedPolicies,
+    /// Counts the checks.
+    pub check: u64,
 }
 
 /// Looks for them.
@@ -116,18 +121,21 @@ impl PolicySearch {
     /// Keeps `found` up to date while it is polled. Never ends.
     pub(super) async fn follow(&self, client: &Client) {
         let mut known: [Option<Presence>; KINDS.len()] = Default::default();
-        loop {
+        let mut failures = [0; KINDS.len()];
+        for number in 0.. {
             let groups = in_time(client.list_api_groups()).await;
             let check = async |kind| match &groups {
                 Ok(groups) => in_time(self.list(client, groups, kind)).await,
                 Err(error) => Err(CheckError { message: error.message.clone(), is_forbidden: error.is_forbidden }),
             };
             let results = join_all(KINDS.map(check)).await;
-            for ((kind, known), result) in KINDS.into_iter().zip(&mut known).zip(results) {
+            for (((kind, known), failures), result) in KINDS.into_iter().zip(&mut known).zip(&mut failures).zip(results)
+            {
+                *failures = if result.is_err() && groups.is_ok() { *failures + 1 } else { 0 };
                 match result {
                     Ok(policies) => *known = Some(Presence::Listed(policies)),
                     // An outage of the API server changes nothing.
-                    Err(error) if !error.is_forbidden && known.is_some() => {}
+                    Err(error) if !error.is_forbidden && known.is_some() && *failures < MAX_FAILURES => {}
                     Err(CheckError { message, .. }) => {
                         if known.replace(Presence::Unknown) != Some(Presence::Unknown) {
                             warn!(
@@ -138,7 +146,7 @@ impl PolicySearch {
                     }
                 }
             }
-            self.found.send_replace(Some(summary(&known)));
+            self.found.send_replace(Some(ForeignPolicies { check: number, ..summary(&known) }));
             sleep(CHECK_INTERVAL).await;
         }
     }
@@ -215,6 +223,7 @@ fn summary(known: &[Option<Presence>]) -> ForeignPolicies {
     ForeignPolicies {
         everywhere: everywhere.or_else(|| (!unknown.is_empty()).then(unlisted)),
         namespaced: Arc::new(namespaced.collect()),
+        check: 0,
     }
 }
 

@@ -268,6 +268,10 @@ impl Source for OpenedSource {
         self.foreign_policies.borrow().as_ref().map(|found| Arc::clone(&found.namespaced)).unwrap_or_default()
     }
 
+    fn policy_checks(&self) -> u64 {
+        self.foreign_policies.borrow().as_ref().map_or(0, |found| found.check)
+    }
+
     fn enrolled(&self) -> Enrolled {
         self.enrolled.lock().clone()
     }

@@ -211,11 +211,15 @@ fn bypassed_policies_refuse_new_namespaces_and_leave_enrolled_ones_protected() {
 #[test]
 fn a_namespaced_policy_refuses_only_its_namespace() {
     let mut world = cluster(AmbientMode::Enabled, &[space("old", "strict")]);
-    let policies = ["old", "a"].map(|namespace| (namespace.into(), CILIUM.to_owned()));
-    assert!(world.compiler.set_namespaced_bypassed_policies(std::sync::Arc::new(policies.into())));
+    assert!(!world.compiler.set_namespaced_bypassed_policies(Default::default(), 3));
+    world.apply(vec![put(space("recent", "strict")), put(pod("recent/p"))]);
+    let policies = ["old", "recent", "a"].map(|namespace| (namespace.into(), CILIUM.to_owned()));
+    assert!(world.compiler.set_namespaced_bypassed_policies(std::sync::Arc::new(policies.into()), 4));
     world.apply(vec![put(space("a", "strict")), put(pod("a/p")), put(space("b", "strict")), put(pod("b/p"))]);
-    assert_eq!(["a/p", "b/p"].map(|name| mesh(&world, name).mode), [Off, Strict]);
-    assert_eq!(findings(&world), ["MG0372 Namespace a", "MG0372 Pod a/p", "MG0373 Namespace old"]);
+    assert_eq!(["a/p", "recent/p", "b/p"].map(|name| mesh(&world, name).mode), [Off, Off, Strict]);
+    let refused = ["MG0372 Namespace a", "MG0372 Namespace recent", "MG0372 Pod a/p", "MG0372 Pod recent/p"];
+    assert_eq!(findings(&world), [&refused[..], &["MG0373 Namespace old"]].concat());
+    assert_eq!(of_namespace(&world, "recent"), None);
 }
 
 #[test]

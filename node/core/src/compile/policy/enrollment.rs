@@ -18,6 +18,9 @@ const MAX_STARTING: usize = 1000;
 /// Parts of the names of RuntimeClasses whose pods have a network stack of their own.
 const SANDBOXES: [&str; 3] = ["gvisor", "runsc", "kata"];
 
+/// For this many checks after its enrollment, a policy in a namespace still has it refused.
+const TRIAL_CHECKS: u64 = 3;
+
 /// The field that findings name.
 const FIELD: &str = "metadata.labels[\"meshgate.dev/mesh\"]";
 
@@ -35,6 +38,9 @@ pub(crate) struct Enrollments {
     bypassed_by_namespace: Arc<BTreeMap<Arc<str>, String>>,
     /// The namespaces that have a [`NamespaceMesh`].
     admitted: BTreeSet<Arc<str>>,
+    /// Those of them that were admitted lately, with the value of `checks` then.
+    on_trial: BTreeMap<Arc<str>, u64>,
+    checks: u64,
     namespaces: HashMap<Arc<str>, Members>,
     /// The namespaces whose [`NamespaceMesh`] may have changed.
     stale: BTreeSet<Arc<str>>,
@@ -55,9 +61,18 @@ struct Members {
 
 impl Enrollments {
     pub(crate) fn new(setting: AmbientMode) -> Self {
-        let (was_labeled, bypassed, bypassed_by_namespace, admitted, namespaces, stale, is_outdated) =
-            Default::default();
-        Enrollments { setting, was_labeled, bypassed, bypassed_by_namespace, admitted, namespaces, stale, is_outdated }
+        Enrollments {
+            setting,
+            was_labeled: false,
+            bypassed: None,
+            bypassed_by_namespace: Arc::default(),
+            admitted: BTreeSet::new(),
+            on_trial: BTreeMap::new(),
+            checks: 0,
+            namespaces: HashMap::default(),
+            stale: BTreeSet::new(),
+            is_outdated: false,
+        }
     }
 
     /// Whether pods, namespaces and NetworkPolicies must be published for the ambient mesh.
@@ -91,10 +106,19 @@ impl Enrollments {
     }
 
     /// The same for the policies of single namespaces.
-    pub(crate) fn set_bypassed_by_namespace(&mut self, policies: Arc<BTreeMap<Arc<str>, String>>) -> bool {
+    pub(crate) fn set_bypassed_by_namespace(&mut self, policies: Arc<BTreeMap<Arc<str>, String>>, checks: u64) -> bool {
+        self.checks = checks;
+        self.on_trial.retain(|name, since| checks.abs_diff(*since) < TRIAL_CHECKS || policies.contains_key(name));
         self.is_outdated |= self.bypassed_by_namespace != policies;
         self.bypassed_by_namespace = policies;
         self.is_outdated
+    }
+
+    /// Whether a namespace stays enrolled despite bypassed policies.
+    fn is_settled(&self, namespace: &str) -> bool {
+        let has_failed_trial =
+            self.on_trial.contains_key(namespace) && self.bypassed_by_namespace.contains_key(namespace);
+        self.admitted.contains(namespace) && !has_failed_trial
     }
 
     fn bypassed_in(&self, namespace: &str) -> Option<&str> {
@@ -117,7 +141,7 @@ impl Enrollments {
         let declared = object.and_then(|object| self.label(&object.meta, &mut findings)).unwrap_or_default();
         if let (Some(object), Some(policies)) = (object, self.bypassed_in(name)) {
             let object = &object.meta.object;
-            if self.admitted.contains(name) {
+            if self.is_settled(name) {
                 let message = format!(
                     "was enrolled before and stays enrolled, although {policies}; such policies do not apply to \
                      traffic between enrolled pods; {HOW_TO_ACCEPT}"
@@ -155,7 +179,7 @@ impl Enrollments {
         for name in std::mem::take(&mut self.stale) {
             let mode = self.mode_of(&name);
             let members = self.namespaces.remove(&name).unwrap_or_default();
-            let is_frozen = self.bypassed_in(&name).is_some() && self.admitted.contains(&name) && exists(&name);
+            let is_frozen = self.bypassed_in(&name).is_some() && self.is_settled(&name) && exists(&name);
             let is_admitted = is_frozen || mode.is_enrolled() || !members.enrolled.is_empty();
             let mesh = is_admitted.then(|| NamespaceMesh { mode, starting: members.starting() });
             if members != Members::default() {
@@ -165,6 +189,11 @@ impl Enrollments {
                 true => !self.admitted.insert(Arc::clone(&name)),
                 false => self.admitted.remove(&name),
             };
+            if !is_admitted {
+                self.on_trial.remove(&name);
+            } else if !was_admitted {
+                self.on_trial.insert(Arc::clone(&name), self.checks);
+            }
             if is_admitted || was_admitted {
                 changes.push((name, mesh));
             }
@@ -183,7 +212,7 @@ impl Enrollments {
 
     /// The policies because of which a namespace is refused.
     fn blocked_by(&self, namespace: &str) -> Option<&str> {
-        self.bypassed_in(namespace).filter(|_| !self.admitted.contains(namespace))
+        self.bypassed_in(namespace).filter(|_| !self.is_settled(namespace))
     }
 
     /// The effective mode of a namespace.

@@ -51,9 +51,11 @@ impl Compiler {
         self.enrollments.set_bypassed(policies)
     }
 
-    /// Like [`Self::set_bypassed_policies`], for policies that concern only their own namespace.
-    pub fn set_namespaced_bypassed_policies(&mut self, policies: Arc<BTreeMap<Arc<str>, String>>) -> bool {
-        self.enrollments.set_bypassed_by_namespace(policies)
+    /// Like [`Self::set_bypassed_policies`], for policies that concern only their own namespace. `checks` counts how
+    /// often the caller has looked. A namespace that was enrolled within the last few checks is refused after all, because
+    /// a policy that is applied together with its namespace comes later than that.
+    pub fn set_namespaced_bypassed_policies(&mut self, policies: Arc<BTreeMap<Arc<str>, String>>, checks: u64) -> bool {
+        self.enrollments.set_bypassed_by_namespace(policies, checks)
     }
 
     /// The traffic that peers see.
