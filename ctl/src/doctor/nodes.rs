@@ -83,7 +83,8 @@ fn plugin(nodes: &[NodeStatus]) -> Check {
             Status::Failed,
             format!("new pods start unprotected on {}", count(&missing)),
             missing,
-            "Check ambient.cni.confDir and ambient.cni.binDir. If the pod network restores its file, set Cilium's \
+            "A network that is a single plugin cannot call it. Check ambient.cni.confDir and ambient.cni.binDir. \
+             If the pod network restores its file, set Cilium's \
              cni.exclusive to false, or use containerd 2.2 or later; this check then passes once a pod has started there.",
         )
         .problem(
@@ -94,10 +95,10 @@ fn plugin(nodes: &[NodeStatus]) -> Check {
         )
         .problem(
             Status::Warning,
-            format!("the CNI plugin is only known to be in the pod network's own file on {}", count(&chained)),
+            format!("the CNI plugin may be missing right after a reboot on {}", count(&chained)),
             chained,
-            "If the pod network rewrites that file at boot, strict pods that start before the helper are unprotected. \
-             containerd 2.2 or later closes that gap, except with Multus; this check then passes once a pod has started there.",
+            "If that file is rewritten or lost at boot, strict pods that start before the helper are unprotected. With \
+             containerd 2.2 or later and the CNI folder on a disk, this check passes once a pod has started there.",
         )
         .problem(
             Status::Warning,

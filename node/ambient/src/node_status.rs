@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub enum PluginState {
     /// From a drop-in file, which the pod network does not rewrite.
     Durable,
-    /// Only from the pod network's own file.
+    /// From a file that may lack it after a reboot, such as the pod network's own.
     Chained,
     /// Not at all, or that has not been seen.
     Missing,

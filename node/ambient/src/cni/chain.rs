@@ -13,7 +13,8 @@ use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 use tracing::info;
 
-use super::plugin::{DROP_IN_NAME, NAME, call_record};
+use super::plugin::{NAME, call_record};
+use super::program::DROP_IN_NAME;
 use super::{conflist, files, program};
 use crate::node_status::{PluginState, PluginStatus};
 
@@ -36,6 +37,8 @@ pub(super) struct Chain {
     /// The helper's socket and state folder, on the node.
     pub socket: PathBuf,
     pub state_dir: PathBuf,
+    /// See [`files::is_volatile`].
+    pub is_volatile: bool,
     /// The times of the latest edits, oldest first.
     pub edits: VecDeque<Instant>,
 }
@@ -57,9 +60,12 @@ impl Chain {
             return self.add_entry(path);
         };
         self.write_drop_in(network).context("cannot write the drop-in file")?;
-        let has_drop_in = list["loadOnlyInlinedPlugins"] != true;
+        // libcni also takes a string for it.
+        let has_drop_in = !list["loadOnlyInlinedPlugins"].to_string().trim_matches('"').eq_ignore_ascii_case("true");
+        let file = format!("{network}/{DROP_IN_FILE}");
         let status = match has_drop_in && record.exists() {
-            true => PluginStatus::new(PluginState::Durable, format!("{network}/{DROP_IN_FILE}")),
+            true if self.is_volatile => PluginStatus::new(PluginState::Chained, format!("a reboot may remove {file}")),
+            true => PluginStatus::new(PluginState::Durable, file),
             false => self.add_entry(path)?,
         };
         Ok(PluginStatus { has_drop_in, ..status })
@@ -73,6 +79,7 @@ impl Chain {
         if !copy.is_null() {
             ensure!(copy["plugins"].is_array(), "its default network is a single plugin, which cannot have a chain");
             self.check(copy)?;
+            ensure!(program::is_installed(&self.bin_dir, DROP_IN_NAME), "the plugin's program is not installed");
             return self.add_entry(path);
         }
         let wanted = config["clusterNetwork"].as_str().unwrap_or_default();
@@ -107,7 +114,9 @@ impl Chain {
     }
 
     fn write_drop_in(&self, network: &str) -> io::Result<()> {
-        let (folder, text) = (self.conf_dir.join(network), self.entry(DROP_IN_NAME).to_string());
+        let mut entry = self.entry(DROP_IN_NAME);
+        entry["dropIn"] = true.into();
+        let (folder, text) = (self.conf_dir.join(network), entry.to_string());
         let path = folder.join(DROP_IN_FILE);
         if fs::read_to_string(&path).is_ok_and(|present| present == text) {
             return Ok(());
@@ -120,7 +129,7 @@ impl Chain {
 
     fn add_entry(&mut self, path: &Path) -> Result<PluginStatus> {
         let old = fs::read_to_string(path)?;
-        let new = conflist::with_plugin(&old, &self.entry(NAME))?;
+        let new = conflist::with_plugin(&old, &self.entry(if is_list(path) { NAME } else { DROP_IN_NAME }))?;
         let missing = |why: &str| Ok(PluginStatus::new(PluginState::Missing, format!("{} {why}", name_of(path))));
         if new != old && self.is_backing_off() {
             return missing(
@@ -163,8 +172,10 @@ fn remove_entry(path: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Removes the drop-in files of all networks, and their folders unless those have other files.
+/// Removes what names [`DROP_IN_NAME`]: the entry in the file of Multus, and the drop-in files with their empty folders.
 pub(super) fn remove_drop_ins(conf_dir: &Path) -> Result<()> {
+    let mut singles = configurations(conf_dir)?.into_iter().filter(|path| !is_list(path) && path.exists());
+    singles.try_for_each(|path| remove_entry(&path))?;
     for folder in contents(conf_dir)?.into_iter().filter(|folder| folder.join(DROP_IN_FILE).exists()) {
         let path = folder.join(DROP_IN_FILE);
         fs::remove_file(&path).with_context(|| format!("cannot remove {}", path.display()))?;
@@ -217,6 +228,7 @@ pub(super) mod tests {
             bin_dir,
             socket: root.join("helper.sock"),
             state_dir: root.to_owned(),
+            is_volatile: false,
             edits: VecDeque::new(),
         }
     }
@@ -273,6 +285,10 @@ pub(super) mod tests {
         assert_eq!(edits, MAX_EDITS);
         fs::write(call_record(&chain.socket, "pods").unwrap(), "").unwrap();
         assert_eq!(chain.maintain().unwrap().state, PluginState::Durable);
+        chain.is_volatile = true;
+        assert_eq!(chain.maintain().unwrap().state, PluginState::Chained);
+        configure(&chain, "05-cilium.conflist", &FLANNEL.replacen('{', r#"{"loadOnlyInlinedPlugins": "True","#, 1));
+        assert!(!chain.maintain().unwrap().has_drop_in);
         configure(&chain, "05-cilium.conflist", &FLANNEL.replace("pods", "renamed"));
         assert_eq!(chain.maintain().unwrap().state, PluginState::Missing);
     }
@@ -288,6 +304,10 @@ pub(super) mod tests {
             let paths = files.map(|(name, text)| configure(&chain, name, text));
             assert_eq!(settled(&mut chain), PluginState::Chained);
             assert_eq!(paths.each_ref().map(|path| has_plugin(path)), changed);
+            assert!(
+                !fs::read_to_string(&paths[0]).unwrap().contains("\"meshgate-cni\""),
+                "0.2.0 would break that program"
+            );
             remove_entries(&chain.conf_dir).unwrap();
             assert_eq!(paths.map(|path| fs::read_to_string(path).unwrap()), files.map(|(_, text)| text));
         }

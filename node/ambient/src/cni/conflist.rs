@@ -7,6 +7,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Deserializer, Value};
 
 use super::plugin::{NAME, VERSIONS};
+use super::program::DROP_IN_NAME;
 
 /// `text` with `entry` among its plugins. An entry that is there already keeps its place, so that two installers of
 /// chained plugins do not compete for the last one.
@@ -25,7 +26,8 @@ pub(super) fn without_plugin(text: &str) -> Result<String> {
     let mut text = text.to_owned();
     loop {
         let plugins = plugins(&text)?;
-        let Some(index) = plugins.iter().position(|plugin| plugin.value["type"] == NAME) else { return Ok(text) };
+        let is_own = |plugin: &Located| plugin.value["type"] == NAME || plugin.value["type"] == DROP_IN_NAME;
+        let Some(index) = plugins.iter().position(is_own) else { return Ok(text) };
         let own = &plugins[index].span;
         let with_comma = match (plugins[..index].last(), plugins.get(index + 1)) {
             (Some(previous), _) => previous.span.end..own.end,

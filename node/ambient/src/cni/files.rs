@@ -48,6 +48,12 @@ pub(super) fn edit(path: &Path, old: &str, new: &str) -> io::Result<()> {
     })
 }
 
+/// Whether a folder is on tmpfs or overlayfs, as `/etc` is on some node images. A reboot may empty it then.
+pub(super) fn is_volatile(folder: &Path) -> bool {
+    const KINDS: [u64; 2] = [libc::TMPFS_MAGIC as u64, libc::OVERLAYFS_SUPER_MAGIC as u64];
+    rustix::fs::statfs(folder).is_ok_and(|found| KINDS.contains(&(found.f_type as u64)))
+}
+
 /// Makes the creation or renaming of `path` durable.
 pub(super) fn sync_parent(path: &Path) -> io::Result<()> {
     File::open(path.with_file_name("."))?.sync_all()

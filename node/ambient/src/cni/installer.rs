@@ -10,8 +10,9 @@ use anyhow::{Context, Result, ensure};
 use tracing::{error, info, warn};
 
 use super::chain::{self, Chain};
-use super::plugin::{DROP_IN_NAME, ENROLLMENT_FILE, NAME};
-use super::program::{self, PROGRAM};
+use super::files;
+use super::plugin::{ENROLLMENT_FILE, NAME};
+use super::program::{self, DROP_IN_NAME, PROGRAM};
 use crate::node_status::{PluginState, PluginStatus};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -54,7 +55,9 @@ impl Options {
             return Ok(None);
         };
         let (socket, state_dir) = (absolute(socket)?, absolute(state_dir)?);
-        let installer = Installer::new(PROGRAM, Chain { conf_dir, bin_dir, socket, state_dir, edits: VecDeque::new() });
+        let is_volatile = files::is_volatile(&conf_dir);
+        let chain = Chain { conf_dir, bin_dir, socket, state_dir, is_volatile, edits: VecDeque::new() };
+        let installer = Installer::new(PROGRAM, chain);
         let (stop, stopped) = mpsc::sync_channel(1);
         let thread =
             thread::Builder::new().name("cni-installer".into()).spawn(move || installer.run(&stopped, report))?;

@@ -12,7 +12,11 @@ use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 
 use super::files;
-use super::plugin::{DROP_IN_NAME, NAME};
+use super::plugin::NAME;
+
+/// The plugin's name in the drop-in file and in the file of Multus. It differs because an uninstall of 0.2.0 does not clean those
+/// files, and breaks the program [`NAME`].
+pub(super) const DROP_IN_NAME: &str = "meshgate-cni-drop-in";
 
 /// Built from `standalone.rs`. It is empty if the static C library was missing.
 pub(super) const PROGRAM: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/plugin"));

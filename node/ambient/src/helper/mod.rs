@@ -202,6 +202,7 @@ fn save(shared: &Shared, changes: &Receiver<()>, folder: &Path) {
             );
         }
         failing = written.is_err();
+        shared.set_save_error(written.err().map(|error| error.to_string()));
     }
 }
 

@@ -9,7 +9,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::namespace::Namespace;
 use crate::network::{Listeners, PacketQueue};
-use crate::node_status::NodeStatus;
+use crate::node_status::{NodeStatus, PluginState, PluginStatus};
 use crate::protocol::{CniDetails, NamespaceId, Report, Startable, State, now};
 
 /// Without a heartbeat for this long, permissive pods use the plain network.
@@ -68,6 +68,8 @@ struct Inner {
     enrolled: Option<BTreeMap<String, Enrolled>>,
     report: Option<Arc<Report>>,
     node: NodeStatus,
+    /// Why the file that the plugin reads is out of date.
+    save_error: Option<String>,
     /// The sandboxes that may start, for each connected client that decides about that.
     startable: BTreeMap<u64, Startable>,
 }
@@ -167,7 +169,15 @@ impl Shared {
     }
 
     pub(super) fn node_status(&self) -> NodeStatus {
-        self.inner.lock().node.clone()
+        let inner = self.inner.lock();
+        let outdated =
+            |error| PluginStatus::new(PluginState::Missing, format!("cannot save which pods are enrolled: {error}"));
+        let plugin = inner.save_error.as_ref().map_or_else(|| inner.node.plugin.clone(), outdated);
+        NodeStatus { plugin, ..inner.node.clone() }
+    }
+
+    pub(super) fn set_save_error(&self, error: Option<String>) {
+        self.inner.lock().save_error = error;
     }
 
     pub(super) fn update_node_status(&self, update: impl FnOnce(&mut NodeStatus)) {

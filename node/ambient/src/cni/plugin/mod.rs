@@ -23,10 +23,6 @@ use request::NewPod;
 /// The plugin's type in the pod network's configuration, and its file in the runtime's plugin folder.
 pub(crate) const NAME: &str = "meshgate-cni";
 
-/// The same for the drop-in file. It differs because 0.2.0 does not know that file, and breaks the program [`NAME`]
-/// when it is uninstalled.
-pub(crate) const DROP_IN_NAME: &str = "meshgate-cni-drop-in";
-
 /// The versions of the CNI specification that the plugin supports. Earlier ones have no chains.
 pub(crate) const VERSIONS: [&str; 5] = ["0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"];
 
@@ -123,7 +119,7 @@ fn respond(call: &Call, input: &str) -> Result<Option<String>, String> {
 fn protect(call: &Call, config: Json<'_>) -> Result<(), String> {
     let [socket, state_dir] = ["socket", "stateDir"].map(|key| config.get(key).string().map(PathBuf::from));
     let (Some(pod), Some(socket), Some(state_dir)) = (call.pod(config), socket, state_dir) else { return Ok(()) };
-    if config.get("type").string().as_deref() == Some(DROP_IN_NAME) {
+    if config.get("dropIn").text() == "true" {
         record_call(&socket, &config.get("name").string().unwrap_or_default());
     }
     let NewPod { namespace, name, .. } = pod;

@@ -136,10 +136,10 @@ fn only_a_call_from_the_drop_in_file_is_recorded() {
     let state = state();
     let mut config = config(state.path(), "1.0.0");
     let record = call_record(&state.path().join("helper.sock"), "pods").unwrap();
-    for name in [NAME, DROP_IN_NAME] {
-        config["type"] = name.into();
+    for is_drop_in in [false, true] {
+        config["dropIn"] = is_drop_in.into();
         output(&call("ADD", "other"), &config).unwrap();
-        assert_eq!(record.exists(), name == DROP_IN_NAME);
+        assert_eq!(record.exists(), is_drop_in);
     }
 }
 
