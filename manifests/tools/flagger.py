@@ -3,7 +3,6 @@
 Flagger does not run. The test writes the objects that its providers write, and fills in the queries as it does.
 """
 
-import argparse
 import contextlib
 import dataclasses
 import functools
@@ -19,10 +18,10 @@ from pathlib import Path
 import yaml
 from inpod import client
 from inpod.netns import Netns
-from monitoring import Results
+from monitoring import Results, main
 from prometheus import Prometheus
 from sources import MANIFESTS
-from testkit import namespaces, objects, peers, polling
+from testkit import objects, peers, polling
 
 TEMPLATES = MANIFESTS / "examples/flagger/metric-templates.yaml"
 GUIDE = MANIFESTS.parent / "docs/guides/flagger.md"
@@ -185,20 +184,5 @@ def run(folder: Path, results: Results) -> None:
         check_releases(results, analysis, netns)
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser()
-    parser.add_argument("binary", type=Path)
-    parser.add_argument("--keep", action="store_true", help="keep the logs and Prometheus's data")
-    parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
-    options = parser.parse_args()
-    if not options.inside:
-        return namespaces.rerun_isolated(options.keep)
-    namespaces.prepare_isolated(options.inside, options.binary)
-    results = Results()
-    run(options.inside, results)
-    print(f"{results.passed} passed, {results.failed} failed")
-    return int(results.failed > 0)
-
-
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(run))

@@ -321,7 +321,18 @@ class Scenario:
         self.check_labels()
 
 
-def main() -> int:
+def run(folder: Path, results: Results) -> None:
+    check_files(results)
+    scenario = Scenario(folder, results)
+    try:
+        scenario.run()
+    except Broken as broken:
+        print_logs(scenario.cluster)
+        results.must("the test runs to its end", broken)
+
+
+def main(test: Callable[[Path, Results], None]) -> int:
+    """Runs a test in private namespaces."""
     parser = argparse.ArgumentParser(prog=".ci/monitoring")
     parser.add_argument("binary", type=Path)
     parser.add_argument("--keep", action="store_true", help="keep the logs and Prometheus's data")
@@ -331,16 +342,10 @@ def main() -> int:
         return namespaces.rerun_isolated(options.keep)
     namespaces.prepare_isolated(options.inside, options.binary)
     results = Results()
-    check_files(results)
-    scenario = Scenario(options.inside, results)
-    try:
-        scenario.run()
-    except Broken as broken:
-        print_logs(scenario.cluster)
-        results.must("the test runs to its end", broken)
+    test(options.inside, results)
     print(f"{results.passed} passed, {results.failed} failed")
     return int(results.failed > 0)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(run))

@@ -74,6 +74,7 @@ WRONG = {
     "ambient.acceptedPolicies={shop/allow-dns}": "ambient acceptedPolicies",
     "ambient.acceptedPolicies={ciliumnetworkpolicy.cilium.io/shop/allow-dns}": "ambient acceptedPolicies",
     "ambient.startupTaint=true": "ambient.startupTaint ambient.enabled",
+    "ambient.enabled=true,ambient.startupTaint=true,ambient.cni.enabled=false": "ambient.startupTaint ambient.cni.enabled",
     "http3.enabled=true,reconciler.config.http3=false": "reconciler.config.http3",
     "ports.tunnel=443": "ports tunnel",
     "ports.sync=15443": "ports.sync ports.tunnel",

@@ -15,6 +15,9 @@
 {{- if and .Values.ambient.startupTaint (not .Values.ambient.enabled) }}
 {{- fail "ambient.startupTaint needs ambient.enabled=true, or nothing would remove the taint from new nodes" }}
 {{- end }}
+{{- if and .Values.ambient.startupTaint (not .Values.ambient.cni.enabled) }}
+{{- fail "ambient.startupTaint needs ambient.cni.enabled=true, or new nodes would keep the taint" }}
+{{- end }}
 
 {{- range $key, $section := pick .Values.AsMap "gateway" "reconciler" }}
 {{- $config := $section.config | default dict }}
