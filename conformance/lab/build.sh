@@ -5,6 +5,13 @@
 targets=(tools lab balancer runtime coredns crds echo cert-manager protocols login dex ext-authz netpol suite-v1.6.3 suite-v1.7.0)
 bare_targets=(tools lab balancer runtime)
 cluster_targets=("${bare_targets[@]}" coredns crds)
+# For large programs whose speed does not matter: it halves the build. The standard library stays as it is cached.
+unoptimized=(-gcflags='all=-N -l -dwarf=false' -gcflags=std=)
+# Each adds its recipes, and their names to `targets`.
+for neighbour in "$here"/lab/neighbours/*.sh; do
+  # shellcheck source=/dev/null
+  [[ ! -e $neighbour ]] || . "$neighbour"
+done
 
 build() { # TARGET...
   local target code old=()
@@ -122,19 +129,18 @@ build_echo() { # the images that the suites' manifests name; README.md says what
     "$bin/echo-server=/usr/local/bin/server" "$bin/echo-client=/usr/local/bin/client" \
     "$cache/certificates/cert.pem=/cert.crt" "$cache/certificates/key.pem=/cert.key"
 }
-build_cert-manager() { # without optimization, which shortens the build; the standard library stays as it is cached
-  local folder file flags=(-gcflags='all=-N -l -dwarf=false' -gcflags=std=)
-  place cert-manager cert-manager ./controller "${flags[@]}"
-  place cert-manager acmesolver ./acmesolver "${flags[@]}"
+build_cert-manager() {
+  local folder file
+  place cert-manager cert-manager ./controller "${unoptimized[@]}"
+  place cert-manager acmesolver ./acmesolver "${unoptimized[@]}"
   folder=$(cd cert-manager && go list -m -f '{{.Dir}}' github.com/cert-manager/cert-manager)
   mkdir -p "$crds"
   for file in "$folder"/deploy/crds/*.yaml; do echo ---; cat "$file"; done >"$crds/cert-manager.yaml"
 }
-build_protocols() { # without optimization, like cert-manager
-  local flags=(-gcflags='all=-N -l -dwarf=false' -gcflags=std=)
-  place protocols h2spec github.com/summerwind/h2spec/cmd/h2spec "${flags[@]}"
-  place protocols grpc-interop-client google.golang.org/grpc/interop/client "${flags[@]}"
-  place protocols grpc-interop-server google.golang.org/grpc/interop/server "${flags[@]}"
+build_protocols() {
+  place protocols h2spec github.com/summerwind/h2spec/cmd/h2spec "${unoptimized[@]}"
+  place protocols grpc-interop-client google.golang.org/grpc/interop/client "${unoptimized[@]}"
+  place protocols grpc-interop-server google.golang.org/grpc/interop/server "${unoptimized[@]}"
 }
 build_login() { place login oidc-provider .; }
 build_dex() { # its sources need the language of Go 1.27

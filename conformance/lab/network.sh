@@ -50,6 +50,7 @@ plug_in() { # NODE_NUMBER
   netns "$node" ip link set eth0 up
   add_ip "$node" eth0 "$(node_ip "$1")" "$(node_ip6 "$1")"
   add_route "$node" default default "via $control_ip" "via $control_ip6"
+  ! managed_pod_network || return 0
   for i in $(seq 1 "$nodes"); do [[ $i == "$1" ]] || pod_route "$node" "$i"; done
 }
 # A dead machine's namespace, and so its cable, can live on for minutes: the kernel

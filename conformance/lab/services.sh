@@ -36,16 +36,17 @@ start_load_balancer() { # in the root network: it sets the routes from there; pr
 }
 balancer_mode() { cat "$state/balancer" 2>/dev/null || echo l2; }
 start_kube_proxy() { # MACHINE NODE : NODE's object gives it addresses and zone
+  # No pod network runs on the control machine, so that one always needs kube-proxy.
+  [[ $proxy_mode != none || $1 == control ]] || return 0
   # conntrack maximums are kernel-wide and read-only in a network namespace: 0 leaves them.
   start_service "$1" kube-proxy "$program" kube-proxy --kubeconfig="$pki/kube-proxy.kubeconfig" \
-    --proxy-mode="$proxy_mode" --cluster-cidr="$(with6 "$cluster_cidr" "$cluster_cidr6")" --hostname-override="$2" \
+    --proxy-mode="${proxy_mode/none/nftables}" --cluster-cidr="$(with6 "$cluster_cidr" "$cluster_cidr6")" --hostname-override="$2" \
     --conntrack-max-per-core=0 --conntrack-tcp-timeout-established=0 --conntrack-tcp-timeout-close-wait=0
 }
 
 start_containerd() { # NODE
-  local number=${1#node} etc=$state/$1/var/lib/$prefix
+  local etc=$state/$1/var/lib/$prefix
   mkdir -p "$etc/net.d" "$etc/cni-bin"
-  ln -sf "$bin/ptp" "$bin/bridge" "$etc/cni-bin/" # meshgate's helper looks for the pod network's plugin there
   cat > "$etc/containerd.toml" <<TOML
 version = 3
 root = "/var/lib/containerd"
@@ -68,6 +69,12 @@ TOML
   # A soft limit of 1,024 files and a high hard one, as containers inherit them from systemd under containerd 2.
   # They cannot inherit them here, because Debian 12's runc raises its own soft limit and passes that on.
   "$bin/ctr" oci spec | sed -E "s/\"(hard|soft)\": [0-9]+/\"\1\": 1024/; s/\"hard\": 1024/\"hard\": $(ulimit -Hn)/" > "$etc/container.json"
+  if managed_pod_network; then "prepare_node_$cni" "$1"; else configure_plain_network "$1"; fi
+  start_service "$1" containerd containerd --config /var/lib/$prefix/containerd.toml
+}
+configure_plain_network() { # NODE
+  local number=${1#node} etc=$state/$1/var/lib/$prefix
+  ln -sf "$bin/ptp" "$bin/bridge" "$etc/cni-bin/" # meshgate's helper looks for the pod network's plugin there
   # ptp routes all pod traffic, even within a node. With a bridge, Services between
   # pods of one node need br_netfilter: their answers would bypass kube-proxy's rules.
   # Addresses are kept in /run: a machine that went down has no pods.
@@ -86,7 +93,6 @@ TOML
 JSON
   # What a pod has added to the configuration survives a reboot.
   [[ -e $etc/net.d/10-pods.conflist ]] || cp "$etc/10-pods.conflist" "$etc/net.d/"
-  start_service "$1" containerd containerd --config /var/lib/$prefix/containerd.toml
 }
 start_kubelet() { # NODE
   local number=${1#node} etc=$state/$1/var/lib/$prefix root

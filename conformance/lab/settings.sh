@@ -12,8 +12,8 @@ gateway_api=v1.6.3  # whose CRDs `up` applies
 
 # What `cluster up` may choose. It holds until `cluster down`.
 nodes=3
-proxy_mode=nftables # or iptables
-cni=ptp             # or bridge
+proxy_mode=nftables # or iptables; or none, if the pod network replaces kube-proxy
+cni=ptp             # or bridge; or flannel or cilium, see lab/neighbours
 rp_filter=0         # 1: strict reverse path filter in all machines
 dual_stack=no       # yes: IPv6 beside IPv4 for pods, Services and nodes
 bare=no             # yes: neither CoreDNS nor the CRDs of the Gateway API
@@ -40,6 +40,8 @@ domain=cluster.local
 pause_image=registry.k8s.io/pause:3.10.1
 
 machines() { echo control; seq -f 'node%g' 1 "$nodes"; }
+# Flannel and Cilium write their own CNI configuration and routes. The other two are plain CNI plugins.
+managed_pod_network() { [[ $cni == flannel || $cni == cilium ]]; }
 dual() { [[ $dual_stack == yes ]]; }
 with6() { if dual; then echo "$1,$2"; else echo "$1"; fi; } # IPV4 IPV6 : as flags take them
 [[ $number == [0-9] ]] || { echo "conformance: MESHGATE_LAB=$number: must be 0 to 9" >&2; exit 1; }
