@@ -94,6 +94,10 @@ JSON
   # What a pod has added to the configuration survives a reboot.
   [[ -e $etc/net.d/10-pods.conflist ]] || cp "$etc/10-pods.conflist" "$etc/net.d/"
 }
+keep_cni_config() { # NODE : a copy of the pod network's file from before meshgate, where configure_plain_network has its own
+  local etc=$state/$1/var/lib/$prefix
+  compgen -G "$etc/*.conflist" >/dev/null || cp "$etc"/net.d/*.conflist "$etc/"
+}
 start_kubelet() { # NODE
   local number=${1#node} etc=$state/$1/var/lib/$prefix root
   for root in $(cgroup_roots); do mkdir -p "$root/$prefix/$1/pods"; done

@@ -1,0 +1,57 @@
+# shellcheck shell=bash disable=SC2154 # sourced by build.sh, after settings.sh
+# The pod network of `cluster up --cni flannel`: Flannel with VXLAN, and kube-router for NetworkPolicies. As in k3s, they
+# are services of each node, and not pods. They use the administrator's credentials.
+#
+# go/flannel has a newer version of Tencent's `common` module than Flannel asks for, because that one is not available.
+# Only the backend for Tencent's cloud uses it.
+targets+=(flannel kube-router)
+
+build_flannel() {
+  place flannel flanneld github.com/flannel-io/flannel "${unoptimized[@]}"
+  place flannel portmap github.com/containernetworking/plugins/plugins/meta/portmap "${unoptimized[@]}"
+}
+build_kube-router() {
+  place kube-router kube-router github.com/cloudnativelabs/kube-router/v2/cmd/kube-router "${unoptimized[@]}"
+}
+
+require_flannel() {
+  command -v ipset >/dev/null || die "missing; install with: apt-get install ipset"
+  [[ -e /proc/sys/net/bridge ]] || die "--cni flannel needs the kernel module br_netfilter: modprobe br_netfilter"
+  ! dual || die "--cni flannel does not support --dual-stack"
+  build flannel kube-router
+}
+
+prepare_node_flannel() { # NODE
+  ln -sf "$bin/bridge" "$bin/portmap" "$state/$1/var/lib/$prefix/cni-bin/"
+  netns "$1" sysctl -qw net.bridge.bridge-nf-call-iptables=1
+  start_flannel "$1"
+  start_kube_router "$1"
+}
+
+# The options and the network are those of Flannel's own manifest, with this cluster's pod range.
+start_flannel() { # NODE
+  local etc=/var/lib/$prefix
+  echo "{\"Network\": \"$cluster_cidr\", \"Backend\": {\"Type\": \"vxlan\"}}" >"$state/$1$etc/flannel.json"
+  start_service "$1" flannel env NODE_NAME="$1" flanneld --ip-masq --kube-subnet-mgr \
+    --kubeconfig-file="$pki/admin.kubeconfig" --net-config-path="$etc/flannel.json"
+  if ! enter "$1" test -e /run/flannel/subnet.env; then
+    start_service "$1" flannel-cni "$here/lab/neighbours/flannel-cni" "$etc/net.d/10-flannel.conflist"
+  fi
+}
+
+# kube-router exits if the API server is down or its node has no address yet. k3s waits for both too.
+start_kube_router() { # NODE
+  # shellcheck disable=SC2016 # expanded on the node
+  local when_registered='until kubectl get node "$(hostname)" -o jsonpath={.status.addresses} | grep -q InternalIP; do sleep 2; done; exec "$@"'
+  start_service "$1" kube-router env KUBECONFIG="$pki/admin.kubeconfig" sh -c "$when_registered" - \
+    kube-router --kubeconfig="$pki/admin.kubeconfig" --run-router=false --run-service-proxy=false \
+    --service-cluster-ip-range="$service_cidr"
+}
+
+install_flannel() {
+  local i
+  for i in $(seq 1 "$nodes"); do wait_for 120 flannel_ready "node$i"; done
+}
+flannel_ready() { # NODE : it has a route to every other node's pods, and kube-router's rules
+  (($(netns "$1" ip route show dev flannel.1 | wc -l) == nodes - 1)) && netns "$1" iptables -S KUBE-NWPLCY-DEFAULT
+}
