@@ -13,6 +13,10 @@ from collections.abc import Iterator
 
 TCP, UDP = 6, 17
 PCAP_HEADER, RECORD_HEADER, ETHERNET_HEADER = 24, 16, 14
+IP_ETHER_TYPES = (b"\x08\x00", b"\x86\xdd")
+# The port of both Flannel and Cilium.
+VXLAN_PORT = 8472
+UDP_AND_VXLAN_HEADERS = 16
 
 
 @dataclasses.dataclass(frozen=True)
@@ -27,19 +31,32 @@ class Packet:
         return f"{'TCP' if self.protocol == TCP else 'UDP'} {self.source} > {self.destination} port {self.port}"
 
 
+def parse_frame(frame: bytes) -> Packet | None:
+    """Returns the TCP or UDP packet in an Ethernet frame. Of VXLAN, it returns the inner packet."""
+    if frame[ETHERNET_HEADER - 2:ETHERNET_HEADER] not in IP_ETHER_TYPES:
+        return None
+    data = frame[ETHERNET_HEADER:]
+    if data[0] >> 4 == 4:
+        protocol, source, destination, header = data[9], data[12:16], data[16:20], 4 * (data[0] & 15)
+    else:
+        protocol, source, destination, header = data[6], data[8:24], data[24:40], 40
+    port = int.from_bytes(data[header + 2:header + 4], "big")
+    if protocol == UDP and port == VXLAN_PORT:
+        return parse_frame(data[header + UDP_AND_VXLAN_HEADERS:])
+    if protocol not in (TCP, UDP):
+        return None
+    return Packet(protocol, str(ipaddress.ip_address(source)), str(ipaddress.ip_address(destination)), port, data)
+
+
 def parse(pcap: bytes) -> Iterator[Packet]:
     """Reads the TCP and UDP packets of an Ethernet capture that this machine wrote."""
     offset = PCAP_HEADER
     while offset < len(pcap):
         (length,) = struct.unpack_from("=I", pcap, offset + 8)
-        data = pcap[offset + RECORD_HEADER + ETHERNET_HEADER:offset + RECORD_HEADER + length]
-        offset += RECORD_HEADER + length
-        if data[0] >> 4 == 4:
-            protocol, source, destination, header = data[9], data[12:16], data[16:20], 4 * (data[0] & 15)
-        else:
-            protocol, source, destination, header = data[6], data[8:24], data[24:40], 40
-        port = int.from_bytes(data[header + 2:header + 4], "big")
-        yield Packet(protocol, str(ipaddress.ip_address(source)), str(ipaddress.ip_address(destination)), port, data)
+        start = offset + RECORD_HEADER
+        offset = start + length
+        if packet := parse_frame(pcap[start:offset]):
+            yield packet
 
 
 @contextlib.contextmanager

@@ -25,7 +25,7 @@ TICKS = os.sysconf("SC_CLK_TCK")
 
 def settings():
     """What settings.sh says."""
-    names = ["state", "prefix", "bin", "control_ip", "nodes", "net", "lb_cidr", "images"]
+    names = ["state", "prefix", "bin", "control_ip", "nodes", "net", "lb_cidr", "images", "cni", "proxy_mode"]
     script = '. "$0"; for name; do echo "$name=${!name}"; done'
     said = subprocess.run(["bash", "-c", script, HERE / "settings.sh", *names], check=True, stdout=subprocess.PIPE, text=True)
     return dict(line.split("=", 1) for line in said.stdout.splitlines())
@@ -97,6 +97,8 @@ class Lab:
         said = settings()
         self.state, self.bin, self.images = (pathlib.Path(said[name]) for name in ("state", "bin", "images"))
         self.prefix, self.control = said["prefix"], said["control_ip"]
+        self.cni = said["cni"]
+        self.has_kube_proxy = said["proxy_mode"] != "none"
         self.nodes = {f"node{n}": f"{said['net']}.1{n}" for n in range(1, int(said["nodes"]) + 1)}
         self.environment = {**os.environ, "KUBECONFIG": str(self.state / "pki/admin.kubeconfig")}
         self.own = threading.local()

@@ -39,6 +39,11 @@ def node_folder(lab: Lab, node: str) -> pathlib.Path:
     return lab.state / node / "var/lib" / lab.prefix
 
 
+def original_cni_config(lab: Lab, node: str) -> pathlib.Path:
+    """A copy of the pod network's CNI file as it was without meshgate. It has the name of the file in net.d."""
+    return next(node_folder(lab, node).glob("*.conflist"))
+
+
 def accepts(address: str, port: int = WEB_PORT, timeout: float = 1) -> bool:
     with contextlib.suppress(OSError), socket.create_connection((address, port), timeout):
         return True
@@ -118,6 +123,11 @@ class Pod:
                             "ss -Hlntu | awk '{print $1, $5}' | sort; sysctl net.ipv4.conf net.ipv4.ip_nonlocal_bind net.ipv4.fwmark_reflect")
 
 
+def wait_for_enrollment(*pods: Pod) -> None:
+    for pod in pods:
+        until(f"the pod {pod.name} has capture rules", pod.has_rules, 60, 0.3)
+
+
 class Namespace:
     """A namespace that exists for the length of a `with` block."""
 
@@ -135,6 +145,9 @@ class Namespace:
 
     def label(self, mode: str | None) -> None:
         self.lab.api("PATCH", self.path, {"metadata": {"labels": {LABEL: mode}}}, MERGE)
+
+    def pods(self) -> list[Pod]:
+        return [Pod(self, item["metadata"]["name"]) for item in self.lab.api("GET", f"{self.path}/pods")["items"]]
 
     def start(self, name: str, node: str, container: Json | None = None, **spec: object) -> Pod:
         """Creates a pod, by default a web server, and does not wait for it."""

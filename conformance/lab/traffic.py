@@ -46,9 +46,9 @@ class Traffic:
                 found[way] = found.get(way, 0) + int(float(line.rsplit(" ", 1)[1]))
         return found
 
-    def holds(self, report, work):
-        """Requests while `work()` does what must not fail them."""
-        before = self.picks()
+    def holds(self, report, work, new_gateways=False):
+        """Requests while `work()` does what must not fail them. `new_gateways`: it replaces them, so their counters start at 0."""
+        before = dict.fromkeys(self.picks(), 0) if new_gateways else self.picks()
         command = [self.lab.bin / "kubectl", "-n", self.namespace, "exec", "-i", "client", "--", "/web", "load",
                    str(max(1, self.rate // len(self.urls))), *self.urls]
         begun = time.monotonic()

@@ -40,12 +40,17 @@ def namespaces(lab: Lab, name: str) -> Iterator[tuple[str, Namespace]]:
 
 
 def expose(pod: Pod, port: int, target: int | None = None) -> None:
-    """Creates a Service of the pod's name, and waits until kube-proxy on node1 has its endpoint."""
+    """Creates a Service of the pod's name, and waits until kube-proxy on node1, or its replacement, has its endpoint."""
     space = pod.namespace
     space.expose(pod.name, pod.name, port, target)
-    endpoint = f"{pod.wait().addresses()[0]}:{target or port}"
-    until(f"kube-proxy knows {endpoint}",
-          lambda: endpoint in space.lab.cluster("enter", "node1", "sh", "-c", "nft list ruleset; iptables-save", check=False), 60, 0.5)
+    address = pod.wait().addresses()[0]
+    if space.lab.has_kube_proxy:
+        listing = "nft list ruleset; iptables-save"
+        endpoint = f"{address}:{target or port}"
+    else:
+        listing = "curl --silent --unix-socket /var/run/cilium/cilium.sock http://localhost/v1/service"
+        endpoint = f'"{address}"'
+    until(f"node1 knows the endpoint {endpoint}", lambda: endpoint in space.lab.cluster("enter", "node1", "sh", "-c", listing, check=False), 60, 0.5)
 
 
 def hooks(lab: Lab, report: Report) -> None:
