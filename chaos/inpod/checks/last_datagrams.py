@@ -3,6 +3,7 @@
 import contextlib
 import itertools
 import select
+import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -14,6 +15,11 @@ from inpod.objects import network_policy
 from inpod.pod import FAMILIES, Pod
 from inpod.threads import stopped_threads
 
+# What the CNI plugin sends to a pod's listener, and that listener's port.
+FLUSH_QUERY = b"meshgate: flushed?"
+LISTENER_PORT = 15001
+ETH_P_ALL = 3
+
 
 def tear_down(run: Run, pod: Pod) -> str:
     """Takes containerd's steps at the end of a pod. Returns the plugin's error."""
@@ -23,6 +29,15 @@ def tear_down(run: Run, pod: Pod) -> str:
     run.cluster.delete_pod(pod)
     run.cluster.publish()
     return error
+
+
+def has_echo(capture: socket.socket) -> bool:
+    """Whether the packets that wait in a packet socket include the peer's echo of the plugin's query."""
+    while select.select([capture], [], [], 0)[0]:
+        datagram = capture.recv(65536)[-len(FLUSH_QUERY) - 8 :]
+        if datagram[8:] == FLUSH_QUERY and int.from_bytes(datagram[:2], "big") == LISTENER_PORT:
+            return True
+    return False
 
 
 @check()
@@ -104,7 +119,12 @@ def udp_teardown_without_leader(run: Run) -> None:
 def udp_stall_after_read(run: Run) -> None:
     """The CNI plugin also waits for datagrams that a stalled peer has read, and no longer than until they are sent."""
     source = new_job(run, "open/job")
-    with machine(run, 232) as host, pair(run, source.netns, host, 4) as (ours, theirs), ThreadPoolExecutor() as runtime:
+    with (
+        machine(run, 232) as host,
+        pair(run, source.netns, host, 4) as (ours, theirs),
+        source.netns.open(socket.AF_PACKET, socket.SOCK_DGRAM, socket.htons(ETH_P_ALL)) as capture,
+        ThreadPoolExecutor() as runtime,
+    ):
         with run.cluster.reconciler.stopped():
             # Without a leader the peer holds them for a moment.
             sent = send_burst(ours, 10)
@@ -117,6 +137,7 @@ def udp_stall_after_read(run: Run) -> None:
         run.equal("the plugin's error", teardown.result(), "")
         took = time.monotonic() - resumed
         must_arrive(run, "the burst", sent, theirs)
+        run.equal("the peer has echoed the plugin's query", has_echo(capture), True)
         run.must("the plugin does not wait for its timeout", took < 3.5 * run.cluster.slack, f"{took:.1f} s")
 
 
