@@ -9,6 +9,7 @@ from inpod import client
 from inpod.client import Target
 from inpod.netns import Netns
 from inpod.wire import LINK
+from mesh import cgroup
 from testkit import metrics, process
 from testkit.peers import METRICS_PORT, MeshFolder, gateway_address, node_name, own_address
 
@@ -20,6 +21,8 @@ HELPER = ["setpriv", "--bounding-set=-all,+sys_admin,+net_admin,+net_raw,+chown,
 # The reconciler is a process of its own on node 1, because only a pure gateway can hand over.
 RECONCILER = 3
 GATEWAY_PORT = 8000
+# The role of a process, by the first word of its log's name.
+ROLES = {"peer": "gateway", "reconciler": "reconciler", "helper": "helper"}
 
 
 class Process(process.Process):
@@ -28,6 +31,10 @@ class Process(process.Process):
     def __init__(self, netns: Netns, log: Path, command: list[str]) -> None:
         super().__init__(command, log, netns.path)
         self.netns = netns
+
+    def _spawn(self, command: list[str]) -> None:
+        role = ROLES.get(self.log.stem.partition("-")[0])
+        super()._spawn([*cgroup.role_wrapper(role, self.log.stem), *command] if role else command)
 
     def use(self, program: Path) -> None:
         """From its next start on, runs another meshgate binary, whose file must have that name too."""

@@ -9,7 +9,7 @@ import signal
 import subprocess
 import time
 
-from mesh import manifests
+from mesh import cgroup, manifests
 from testkit.polling import repeating
 from testkit.process import stop
 
@@ -51,9 +51,10 @@ class Peer:
 
     def start(self):
         """Starts a process."""
+        wrapper = self.wrapper or cgroup.role_wrapper("gateway", self.node)
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(
-                [*self.wrapper, self.fleet.world.binary, "run", "--with-parent", "--config", self.config()],
+                [*wrapper, self.fleet.world.binary, "run", "--with-parent", "--config", self.config()],
                 stdin=subprocess.PIPE, stdout=log, stderr=log, env={**os.environ, "RUST_LOG": "info", **self.fleet.env})
         self.started = time.monotonic()
 
