@@ -5,7 +5,7 @@ import dataclasses
 import pathlib
 import socket
 import subprocess
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from mesh import MERGE, Lab, until
@@ -53,6 +53,23 @@ def accepts(address: str, port: int = WEB_PORT, timeout: float = 1) -> bool:
 def network_of(pid: int) -> contextlib.AbstractContextManager[None]:
     """Moves this thread, and the threads that it starts meanwhile, into the network namespace of a process."""
     return namespaces.entered(pathlib.Path(f"/proc/{pid}/ns/net"))
+
+
+@contextlib.contextmanager
+def services_of(lab: Lab, node: str) -> Iterator[None]:
+    """Lets this process reach cluster IPs from a pod's network. Without kube-proxy, only sockets of the node's cgroup do."""
+    if lab.has_kube_proxy:
+        yield
+        return
+    root = next(path for path in map(pathlib.Path, ("/sys/fs/cgroup/unified", "/sys/fs/cgroup")) if path.exists())
+    home = root / pathlib.Path("/proc/self/cgroup").read_text().split("0::/")[-1].strip()
+    cgroup = root / lab.prefix / node / "test"
+    cgroup.mkdir(exist_ok=True)
+    (cgroup / "cgroup.procs").write_text("0")
+    try:
+        yield
+    finally:
+        (home / "cgroup.procs").write_text("0")
 
 
 def pod_object(name: str, node: str, container: Json, **spec: object) -> Json:
