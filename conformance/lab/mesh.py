@@ -131,6 +131,13 @@ class Lab:
             raise RuntimeError(f"{method} {path}: {status} {answer[:300]!r}")
         return json.loads(answer) if "json" in headers.get("Content-Type", "") else answer.decode()
 
+    def applies_service_routes(self):
+        """Not if Cilium replaces a Service's address when a pod calls connect(), before meshgate sees it."""
+        if self.cni != "cilium":
+            return True
+        config = self.api("GET", "/api/v1/namespaces/kube-system/configmaps/cilium-config")["data"]
+        return "true" not in (config["kube-proxy-replacement"], config["bpf-lb-sock"]) or config.get("bpf-lb-sock-hostns-only") == "true"
+
     def answers(self):
         """Does the API server?"""
         try:

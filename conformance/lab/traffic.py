@@ -66,5 +66,7 @@ class Traffic:
                     f"p50 {one['p50_ms']:.1f} ms, p99 {one['p99_ms']:.1f} ms, slowest {one['slowest_ms']:.0f} ms")
             report.holds(what, not one["failed"], "".join(f"\n        {failure}" for failure in one["failures"] or []))
         for way, whose in (("local", "to pods of the client's node"), ("tunnel", "to pods of other nodes"), ("mesh", "by the mesh")):
+            if way == "mesh" and not self.lab.applies_service_routes():
+                continue
             count = after[way] - before[way]
             report.holds(f"{count} requests went {whose}", count or way == "tunnel" and len(self.lab.nodes) == 1)
