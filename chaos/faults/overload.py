@@ -9,7 +9,6 @@ import os
 import resource
 import socket
 import time
-from pathlib import Path
 from typing import Any
 
 from mesh import cgroup, ledger, manifests
@@ -24,8 +23,6 @@ HEAD = b" / HTTP/1.1\r\nhost: slow.chaos\r\nx-padding: " + b"x" * 30_000
 DOWNLOAD = b"GET" + HEAD + b"\r\n\r\n"
 UPLOAD = b"POST" + HEAD + b"\r\ncontent-length: 1000000000\r\n\r\n"
 CHUNK = bytes(1 << 16)
-# Of this network namespace. With the defaults, the stalled sockets would take gigabytes of the machine's memory.
-BUFFERS = [Path("/proc/sys/net/ipv4", name) for name in ("tcp_rmem", "tcp_wmem")]
 
 
 class SlowPod(asyncio.Protocol):
@@ -57,7 +54,7 @@ def was_shed(client: socket.socket) -> bool:
 
 class Overload(Fault):
     """Invariant: near its memory limit a peer sheds new work, finishes running requests, stays ready and replicates.
-    Bound: it serves again 10 s after the load has gone."""
+    Bound: within 15 s it serves again, by resetting connections that have stalled."""
 
     fleet: Any
     load: Any
@@ -68,7 +65,6 @@ class Overload(Fault):
         self.peer = self.fleet.peers[-1]
         self.clients: list[socket.socket] = []
         self.transports: list[asyncio.Transport] = []
-        self.buffers = {path: path.read_text(encoding="ascii") for path in BUFFERS}
         self.cgroup = cgroup.create(os.path.basename(self.fleet.world.root), LIMIT)
         self.peer.settings = {"roles": ["gateway"], "maxRequestsPerEndpoint": 0}
         if self.cgroup:
@@ -81,8 +77,6 @@ class Overload(Fault):
         self.fleet.put("slow.yaml", manifests.service("slow", [(SLOW_POD, self.peer.node)]))
 
     def run(self) -> None:
-        for path in BUFFERS:
-            path.write_text("4096 32768 32768", encoding="ascii")
         loop = self.load.loop
         listen = loop.create_server(lambda: SlowPod(self.transports), manifests.pod(SLOW_POD), manifests.POD_PORT,
                                     backlog=CLIENTS)
@@ -100,16 +94,20 @@ class Overload(Fault):
         self.must("a request from before the overload finishes", status == 200, f"status {status}")
         running.close()
 
+        self.timed("it resets stalled connections, and serves again", self.has_made_room, 15)
         loop.call_soon_threadsafe(server.close)
         self.end_clients()
         self.did("closed the slow clients")
-        self.timed("it serves again", lambda: self.peer.probe() is not None, 10)
+        self.timed("it has stopped shedding", lambda: not self.peer.metric("meshgate_memory_shedding"), 10)
         self.note(f"it then uses {self.used() >> 20} MiB")
         began, ended = (len(self.peer.said(words)) for words in ("memory is near its limit", "memory has recovered"))
         self.must("it logs that it sheds load", began > 0, f"{began} x shedding, {ended} x recovered")
 
     def used(self) -> int:
         return int(self.peer.metric("meshgate_memory_used_bytes"))
+
+    def has_made_room(self) -> bool:
+        return self.peer.metric("meshgate_memory_stalled_connections_closed") > 0 and self.peer.probe() is not None
 
     def send(self, path: str) -> http.client.HTTPConnection:
         """Sends a request for a healthy pod through the overloaded peer."""
@@ -179,8 +177,6 @@ class Overload(Fault):
     def undo(self) -> None:
         for client in self.clients:
             client.close()
-        for path, text in self.buffers.items():
-            path.write_text(text, encoding="ascii")
         if self.cgroup:
             # Only an empty cgroup can be removed.
             self.fleet.end()

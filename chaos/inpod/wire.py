@@ -1,11 +1,14 @@
 """A packet capture on every interface of a node but loopback: the link between the nodes, and the pods' veths."""
 
+import contextlib
+import ctypes
 import re
 import secrets
 import select
 import socket
 import struct
 import threading
+from collections.abc import Iterator
 
 from inpod.netns import Netns
 
@@ -13,6 +16,7 @@ LINK = "uplink"
 MARKER = re.compile(rb"MARKER-[0-9a-f]{16}")
 ETH_P_ALL, ETH_P_IP, ETH_P_IPV6 = 3, 0x800, 0x86DD
 SO_RCVBUFFORCE, SOL_PACKET, PACKET_STATISTICS = 33, 263, 6
+SO_ATTACH_FILTER, SO_DETACH_FILTER, BPF_RETURN = 26, 27, 6
 SYN, ACK = 0x02, 0x10
 
 
@@ -68,6 +72,18 @@ class Wire:
                         self.markers.setdefault(marker.decode(), set()).add(interface)
                     if found := ends(ethertype, packet):
                         self.packets.add(found)
+
+    @contextlib.contextmanager
+    def paused(self) -> Iterator[None]:
+        """Records nothing meanwhile, which bulk traffic needs."""
+        keep_nothing = ctypes.create_string_buffer(struct.pack("HBBI", BPF_RETURN, 0, 0, 0))
+        for tap in self.sockets:
+            tap.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, struct.pack("HP", 1, ctypes.addressof(keep_nothing)))
+        try:
+            yield
+        finally:
+            for tap in self.sockets:
+                tap.setsockopt(socket.SOL_SOCKET, SO_DETACH_FILTER, 0)
 
     def interfaces_with(self, marker: str) -> set[str]:
         """The interfaces that a marker has crossed in plain text."""

@@ -565,6 +565,23 @@ tests:
     exp_samples:
     - {labels: '{alertname="MeshgateMemoryShedding"}', value: 1}
 
+- name: a gateway resets stalled connections once
+  interval: 1m
+  input_series:
+  - *a
+  - {series: 'meshgate_memory_stalled_connections_closed_total{instance="a:15020"}', values: 0x4 30x55}
+  alert_rule_test:
+  - {alertname: MeshgateStalledConnectionsReset, eval_time: 3m, exp_alerts: []}
+  - alertname: MeshgateStalledConnectionsReset
+    eval_time: 7m
+    exp_alerts:
+    - exp_labels: {severity: warning, node: a}
+      exp_annotations:
+        summary: A meshgate gateway resets stalled connections for lack of memory
+        description: a is short of memory, and has reset connections whose reader had stalled. Raise its memory limit.
+        runbook_url: docs/guides/troubleshooting.md#meshgatestalledconnectionsreset
+  - {alertname: MeshgateStalledConnectionsReset, eval_time: 20m, exp_alerts: []}
+
 - name: capture fails for a node, for enrolled pods, and briefly for a starting pod
   interval: 1m
   input_series:

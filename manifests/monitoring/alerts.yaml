@@ -234,6 +234,18 @@ groups:
       description: '{{ $labels.node }} is near its memory limit, and responds to new requests with 503. Run `meshctl top`.'
       runbook_url: docs/guides/troubleshooting.md#meshgatememoryshedding
 
+  - alert: MeshgateStalledConnectionsReset
+    expr: |
+      max by (node) (
+        increase(meshgate_memory_stalled_connections_closed_total[10m])
+        * on (instance) group_left (node) meshgate:live_target:info
+      ) > 0
+    labels: {severity: warning}
+    annotations:
+      summary: A meshgate gateway resets stalled connections for lack of memory
+      description: '{{ $labels.node }} is short of memory, and has reset connections whose reader had stalled. Raise its memory limit.'
+      runbook_url: docs/guides/troubleshooting.md#meshgatestalledconnectionsreset
+
   - alert: MeshgateCaptureBroken
     expr: |
       max by (node) (

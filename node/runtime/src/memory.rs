@@ -1,18 +1,26 @@
-//! Watches the process's memory, and tells the data plane to shed new work while it is near its limit.
+//! Watches the process's memory. As it fills, [`buffers`] become small, stalled connections are closed, and the data
+//! plane sheds new work.
 //!
-//! One thread takes the samples, so a busy runtime cannot delay them. The data plane only reads [`is_shedding`].
+//! One thread takes the samples, so a busy runtime cannot delay them. The data plane only reads flags.
 
+pub mod buffers;
 mod cgroup;
+mod sizing;
+mod slow_readers;
+pub mod sockets;
 mod state;
+mod survey;
 
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
 use cgroup::Cgroup;
+use slow_readers::SlowReaders;
 use state::{Event, Sample, State};
 
 /// The time between two calls that return freed memory to the kernel.
@@ -22,13 +30,15 @@ const RELEASE_INTERVAL: Duration = Duration::from_millis(250);
 const LIMIT_INTERVAL: Duration = Duration::from_secs(5);
 
 static SHEDDING: AtomicBool = AtomicBool::new(false);
-static GAUGES: LazyLock<Gauges> = LazyLock::new(Gauges::default);
+static METRICS: LazyLock<Metrics> = LazyLock::new(Metrics::default);
 
 #[derive(Default)]
-struct Gauges {
+struct Metrics {
     limit: Gauge,
     used: Gauge,
     shedding: Gauge,
+    small_buffers: Gauge,
+    stalled_closed: Counter,
 }
 
 /// Returns whether new requests, connections, flows and tunnel streams are to be refused for lack of memory.
@@ -39,10 +49,13 @@ pub fn is_shedding() -> bool {
 
 /// Registers the metrics, which stay 0 unless a [`MemoryWatch`] runs.
 pub(crate) fn register(registry: &mut Registry) {
-    let Gauges { limit, used, shedding } = &*GAUGES;
+    let Metrics { limit, used, shedding, small_buffers, stalled_closed } = &*METRICS;
     registry.register("meshgate_memory_limit_bytes", "The memory limit of this process", limit.clone());
     registry.register("meshgate_memory_used_bytes", "Memory that counts towards the limit", used.clone());
     registry.register("meshgate_memory_shedding", "1 while new work is shed for lack of memory", shedding.clone());
+    registry.register("meshgate_memory_small_buffers", "1 while connections get small buffers", small_buffers.clone());
+    let help = "Stalled connections that were reset for lack of memory";
+    registry.register("meshgate_memory_stalled_connections_closed", help, stalled_closed.clone());
 }
 
 /// A memory limit, and the means to measure what counts towards it.
@@ -74,6 +87,7 @@ impl MemoryWatch {
     /// its free memory to the kernel, which it otherwise does only while the process allocates.
     pub fn run(mut self, release: impl Fn(), stopped: impl Fn() -> bool) {
         let mut state = State::default();
+        let mut slow_readers = SlowReaders::new(Instant::now());
         let (mut released, mut limit_read) = (Instant::now(), Instant::now());
         while !stopped() {
             let now = Instant::now();
@@ -92,8 +106,11 @@ impl MemoryWatch {
             if let Some(event) = event {
                 log(event, sample);
             }
-            std::thread::sleep(sample.pause());
+            slow_readers.observe(sample, now);
+            std::thread::sleep(sample.pause(slow_readers.threshold(sample)).saturating_sub(now.elapsed()));
         }
+        buffers::set_stream_limit(usize::MAX);
+        buffers::set_small(false);
         SHEDDING.store(false, Ordering::Relaxed);
     }
 
@@ -114,16 +131,19 @@ impl MemoryWatch {
 
 /// The bytes of this process's resident pages that no file on a disk backs.
 fn own_pages() -> Option<u64> {
+    Some((status_field("RssAnon:")? + status_field("RssShmem:")?) * 1024)
+}
+
+fn status_field(name: &str) -> Option<u64> {
     let text = std::fs::read_to_string("/proc/self/status").ok()?;
-    let kib = |field: &str| text.split_once(field)?.1.split_whitespace().next()?.parse::<u64>().ok();
-    Some((kib("RssAnon:")? + kib("RssShmem:")?) * 1024)
+    text.split_once(name)?.1.split_whitespace().next()?.parse().ok()
 }
 
 fn publish(sample: Sample, shedding: bool) {
     SHEDDING.store(shedding, Ordering::Relaxed);
-    GAUGES.limit.set(i64::try_from(sample.limit).unwrap_or(i64::MAX));
-    GAUGES.used.set(i64::try_from(sample.used).unwrap_or(i64::MAX));
-    GAUGES.shedding.set(i64::from(shedding));
+    METRICS.limit.set(i64::try_from(sample.limit).unwrap_or(i64::MAX));
+    METRICS.used.set(i64::try_from(sample.used).unwrap_or(i64::MAX));
+    METRICS.shedding.set(i64::from(shedding));
 }
 
 fn log(event: Event, sample: Sample) {

@@ -1,7 +1,7 @@
 //! What the kernel says about the bytes of a TCP socket.
 
 use std::io;
-use std::os::fd::{AsFd, AsRawFd as _};
+use std::os::fd::{AsFd, AsRawFd as _, RawFd};
 
 use libc::c_int;
 
@@ -9,7 +9,7 @@ use libc::c_int;
 const ATTEMPTS: usize = 1000;
 
 /// The kernel's `TCP_ESTABLISHED`.
-const ESTABLISHED: u8 = 1;
+pub(crate) const ESTABLISHED: u8 = 1;
 
 /// The written bytes that the other end has not acknowledged. A FIN counts as one.
 #[expect(unsafe_code, reason = "neither socket2 nor rustix has SIOCOUTQ")]
@@ -76,27 +76,52 @@ pub(crate) fn positions(socket: impl AsFd + Copy) -> io::Result<Positions> {
     Err(io::ErrorKind::ResourceBusy.into())
 }
 
-/// The start of the kernel's `tcp_info`.
-#[repr(C)]
-#[derive(Default)]
+/// The counters of a socket.
+#[derive(Clone, Copy)]
 struct Totals {
     state: u8,
-    _others: [u64; 14],
     acknowledged: u64,
     /// A FIN counts as one.
     received: u64,
 }
 
-#[expect(unsafe_code, reason = "neither socket2 nor rustix has TCP_INFO")]
 fn totals(socket: impl AsFd) -> io::Result<Totals> {
-    let mut totals = Totals::default();
-    let mut length = size_of::<Totals>() as libc::socklen_t;
-    let (descriptor, value) = (socket.as_fd().as_raw_fd(), (&raw mut totals).cast());
-    // SAFETY: the borrow keeps the descriptor open, and the kernel writes at most `length` bytes of plain numbers.
-    match unsafe { libc::getsockopt(descriptor, libc::IPPROTO_TCP, libc::TCP_INFO, value, &raw mut length) } {
-        0 if length as usize == size_of::<Totals>() => Ok(totals),
-        0 => Err(io::ErrorKind::Unsupported.into()),
-        _ => Err(io::Error::last_os_error()),
+    let info: libc::tcp_info = option(socket.as_fd().as_raw_fd(), libc::IPPROTO_TCP, libc::TCP_INFO)?;
+    Ok(Totals { state: info.tcpi_state, acknowledged: info.tcpi_bytes_acked, received: info.tcpi_bytes_received })
+}
+
+/// The value of a socket option.
+///
+/// # Safety
+/// Any bytes must be a valid value.
+#[expect(unsafe_code, reason = "the kernel writes such values")]
+pub(crate) unsafe trait OptionValue: Sized {
+    /// The bytes that the kernel must know. The rest is 0 if it does not.
+    const NEEDED: usize = size_of::<Self>();
+}
+
+// SAFETY: these three have only numbers.
+#[expect(unsafe_code, reason = "see the trait")]
+unsafe impl OptionValue for u32 {}
+#[expect(unsafe_code, reason = "see the trait")]
+unsafe impl OptionValue for u64 {}
+#[expect(unsafe_code, reason = "see the trait")]
+unsafe impl OptionValue for libc::tcp_info {
+    const NEEDED: usize = std::mem::offset_of!(libc::tcp_info, tcpi_data_segs_in);
+}
+
+/// Reads a socket option. That changes nothing, so the descriptor may be any number.
+#[expect(unsafe_code, reason = "rustix lacks these options")]
+pub(crate) fn option<T: OptionValue>(descriptor: RawFd, level: c_int, name: c_int) -> io::Result<T> {
+    let mut length = size_of::<T>() as libc::socklen_t;
+    // SAFETY: any bytes are valid for `T`, and the kernel writes at most `length` of them.
+    unsafe {
+        let mut value: T = std::mem::zeroed();
+        match libc::getsockopt(descriptor, level, name, (&raw mut value).cast(), &raw mut length) {
+            0 if length as usize >= T::NEEDED => Ok(value),
+            0 => Err(io::ErrorKind::Unsupported.into()),
+            _ => Err(io::Error::last_os_error()),
+        }
     }
 }
 

@@ -55,6 +55,7 @@ impl Tunnel {
     /// What this process says about a resumable stream. `None` if it resumes no streams.
     pub(crate) fn resume_options(&self, id: u64, window: u32, is_of_pod: bool) -> Option<Resumable> {
         let is_protected = is_of_pod && self.shared.migration.get().is_some_and(Migration::has_keeper);
+        let window = meshgate_runtime::memory::buffers::window(window);
         (!self.shared.resume_timeout().is_zero()).then_some(Resumable { id, window, is_protected })
     }
 

@@ -137,8 +137,10 @@ impl Path<'_> {
     /// Sends data over the TCP fallback. The peer acknowledges the unidirectional stream, and never reads it.
     async fn over_tcp(&self, found: &mut TunnelProbe) -> Result<(), String> {
         let Dialler { config, tls, .. } = &self.dialler;
+        let client = endpoint::client_config(config, Some(self.node), HTTP_ALPN, Underlay::Tcp, Window::Small, None)
+            .map_err(|error| error.to_string())?;
         let (connection, mut carrier) =
-            crate::socket::tcp::dial(config, tls, Some(self.node), self.address, HTTP_ALPN, None).await?;
+            crate::socket::tcp::dial(config, tls, Some(self.node), self.address, client).await?;
         found.transport = Some(Transport::Tcp);
         let sent = async {
             let mut stream = connection.open_uni().await.map_err(|error| error.to_string())?;

@@ -186,6 +186,11 @@ impl StreamState {
         self.receiver.read(into)
     }
 
+    /// Changes how much credit this end grants from now on. What it has granted stays valid.
+    pub fn set_window(&mut self, window: u32) {
+        self.receiver.set_window(window);
+    }
+
     /// Records that the socket has all bytes that were read.
     pub fn release(&mut self) {
         self.receiver.release();

@@ -176,9 +176,13 @@ impl Receiver {
         self.is_status_wanted |= self.owes_acknowledgement();
     }
 
+    pub(super) fn set_window(&mut self, window: u32) {
+        self.window = window.into();
+    }
+
     /// The last status may have been lost with its connection.
     pub(super) fn restart(&mut self, window: u32) {
-        self.window = window.into();
+        self.set_window(window);
         self.is_status_wanted = true;
     }
 }

@@ -5,8 +5,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meshgate_http::relay::{End, SMALL_WRITE, SmallWrites};
+use meshgate_runtime::memory::buffers;
 use rustls_pki_types::CertificateDer;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -70,7 +72,7 @@ pub(super) async fn accept_tls(
     worker: &Arc<Worker>,
     info: &mut ConnectionInfo,
     stream: TcpStream,
-) -> io::Result<Box<TlsStream<TcpStream>>> {
+) -> io::Result<Box<TlsStream<SmallWrites<TcpStream>>>> {
     let handshake = async {
         let mut first = [0];
         if stream.peek(&mut first).await? == 1 && first != [HANDSHAKE] && first[0].is_ascii_uppercase() {
@@ -89,9 +91,9 @@ pub(super) async fn accept_tls_prefixed<S>(
     worker: &Arc<Worker>,
     info: &mut ConnectionInfo,
     stream: S,
-) -> io::Result<Box<TlsStream<S>>>
+) -> io::Result<Box<TlsStream<SmallWrites<S>>>>
 where
-    S: AsyncRead + AsyncWrite + Unpin,
+    S: End,
 {
     with_timeout(worker, handshake(worker, info, stream)).await
 }
@@ -119,11 +121,11 @@ async fn handshake<S>(
     worker: &Arc<Worker>,
     info: &mut ConnectionInfo,
     stream: S,
-) -> Result<Box<TlsStream<S>>, HandshakeFailure>
+) -> Result<Box<TlsStream<SmallWrites<S>>>, HandshakeFailure>
 where
-    S: AsyncRead + AsyncWrite + Unpin,
+    S: End,
 {
-    let mut start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), stream).await?;
+    let mut start = LazyConfigAcceptor::new(rustls::server::Acceptor::default(), SmallWrites::new(stream)).await?;
     // Take the permit only after the ClientHello, so that silent clients hold none.
     let place = worker.handshakes.acquire().await.map_err(io::Error::other)?;
     let name = start.client_hello().server_name().unwrap_or_default().to_ascii_lowercase();
@@ -134,13 +136,16 @@ where
     match selected {
         Ok(made) => {
             let mut accepting = pin!(start.into_stream(Arc::clone(&made.config)));
-            let stream = match tokio::time::timeout(PERMIT_TIMEOUT, &mut accepting).await {
+            let mut stream = match tokio::time::timeout(PERMIT_TIMEOUT, &mut accepting).await {
                 Ok(accepted) => accepted?,
                 Err(_) => {
                     drop(place);
                     accepting.await?
                 }
             };
+            if buffers::are_small() {
+                stream.get_mut().1.set_buffer_limit(Some(SMALL_WRITE));
+            }
             if !made.http3() {
                 info.alternative = None;
             }

@@ -103,7 +103,7 @@ pub(super) async fn tls(
     };
     session.speaks(info.tls_version);
     if Box::pin(session.splice(&mut stream)).await {
-        stream.get_mut().0.inner.ended();
+        stream.get_mut().0.get_mut().inner.ended();
     }
     Ok(())
 }

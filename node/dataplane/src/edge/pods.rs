@@ -119,6 +119,7 @@ async fn accept_tcp(
     listener: &TcpListener,
     ended: impl Future<Output = ()>,
 ) -> io::Result<()> {
+    meshgate_runtime::memory::sockets::bound_local_listener(listener);
     let bound = Arc::new(BoundSocket { pod: Some(Arc::clone(pod)), ..capture_socket(listener.local_addr()?) });
     let close = async {
         ended.await;

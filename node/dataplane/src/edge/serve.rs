@@ -12,6 +12,8 @@ use http::{Response, request};
 use meshgate_core::sanitize;
 use meshgate_core::snapshot::{GatewayAddress, Kind, Parameters, Protocol};
 use meshgate_http::h1::{self, Closing, Interim, Socket};
+use meshgate_http::relay::SmallWrites;
+use meshgate_runtime::memory::sockets;
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
@@ -101,6 +103,7 @@ async fn addresses(
 pub(super) fn prepare(stream: std::net::TcpStream) -> io::Result<TcpStream> {
     let stream = TcpStream::from_std(stream)?;
     let _ = stream.set_nodelay(true);
+    sockets::bound_accepted(&stream);
     Ok(stream)
 }
 
@@ -160,7 +163,7 @@ async fn plain(
     let deadline = worker.local.timer.at(Instant::now() + info.header_timeout);
     let (is_h2, stream) = tokio::select! {
         biased;
-        sniffed = sniff(stream) => sniffed?,
+        sniffed = sniff(SmallWrites::new(stream)) => sniffed?,
         () = deadline => return Err(io::ErrorKind::TimedOut.into()),
         () = close_grace_elapsed(worker, closing) => return Ok(()),
     };

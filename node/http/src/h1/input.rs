@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::task::{Context, Poll};
 
 use bytes::BytesMut;
+use meshgate_runtime::memory::buffers;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::buffer_pool;
@@ -13,8 +14,8 @@ use super::buffer_pool;
 /// Minimum free space for a read.
 const LEAST: usize = 1024;
 
-/// Reads once. If `input` has less than [`LEAST`] bytes free, first reserves `size`. Returns the number of bytes read,
-/// which is zero at end of stream.
+/// Reads once. If `input` has less than [`LEAST`] bytes free, first reserves `size`, or less while buffers are
+/// small. Returns the number of bytes read, which is zero at end of stream.
 ///
 /// A read that does not fill the free space tells tokio that the socket is drained, which saves the next system call.
 pub(super) fn poll_fill<S>(
@@ -26,6 +27,7 @@ pub(super) fn poll_fill<S>(
 where
     S: AsyncRead + Unpin,
 {
+    let size = buffers::read_size(size);
     if input.capacity() == 0 && size <= buffer_pool::SIZE {
         *input = buffer_pool::take();
     } else if input.capacity() - input.len() < LEAST {

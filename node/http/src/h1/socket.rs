@@ -5,7 +5,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
 use super::Prefixed;
-use crate::relay::{Carrier, reset_on_close};
+use crate::relay::{Carrier, End, SmallWrites, reset_on_close};
 
 /// A client's connection.
 pub trait Socket: AsyncRead + AsyncWrite + Unpin + Send + 'static {
@@ -35,6 +35,20 @@ impl Socket for TcpStream {
 
     fn upgrade_carrier(&mut self) -> Carrier<'_> {
         Carrier::Plain(self)
+    }
+}
+
+impl<S: Socket + End> Socket for SmallWrites<S> {
+    fn reset_on_drop(&self, reset: bool) {
+        self.get_ref().reset_on_drop(reset);
+    }
+
+    fn plain(&self) -> Option<&TcpStream> {
+        self.get_ref().plain()
+    }
+
+    fn upgrade_carrier(&mut self) -> Carrier<'_> {
+        self.get_mut().upgrade_carrier()
     }
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use h2::{Reason, SendStream};
 use http_body::{Body, Frame};
+use meshgate_runtime::memory::buffers::WaitingStream;
 use meshgate_runtime::timer::CoarseTimer;
 
 use super::BodyError;
@@ -75,12 +76,15 @@ impl Outgoing {
 
     async fn wait_for_capacity(&mut self, write_timeout: Option<(&CoarseTimer, Duration)>) -> Result<(), h2::Error> {
         let mut deadline = None;
-        poll_fn(|cx| match (self.poll_send_capacity(cx), write_timeout) {
-            (Poll::Pending, Some((timer, limit))) => {
-                let late = Pin::new(deadline.get_or_insert_with(|| timer.after(limit))).poll(cx);
-                late.map(|()| Err(Reason::CANCEL.into()))
+        let mut waiting = None;
+        poll_fn(|cx| {
+            if let Poll::Ready(granted) = self.poll_send_capacity(cx) {
+                return Poll::Ready(granted);
             }
-            (polled, _) => polled,
+            waiting.get_or_insert_with(WaitingStream::count);
+            let Some((timer, limit)) = write_timeout else { return Poll::Pending };
+            let late = Pin::new(deadline.get_or_insert_with(|| timer.after(limit))).poll(cx);
+            late.map(|()| Err(Reason::CANCEL.into()))
         })
         .await
     }

@@ -9,11 +9,13 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
+use meshgate_runtime::memory::buffers;
 use meshgate_runtime::migration::SocketLog;
 use tokio::io::ReadBuf;
 use tokio::time::Instant;
 
 use super::end::{Carrier, End, Loss};
+use super::small_writes;
 use super::splice::splice;
 use super::tcp;
 use super::urgent::{self, Next};
@@ -249,7 +251,9 @@ impl Direction {
             }
             self.has_lost_log = true;
         }
-        SCRATCH.with_borrow_mut(|scratch| self.copy_through(cx, path, next, scratch))
+        SCRATCH.with_borrow_mut(|scratch| {
+            self.copy_through(cx, path, next, &mut scratch[..buffers::relay_read_size(BUFFER)])
+        })
     }
 
     fn copy_through(
@@ -408,7 +412,7 @@ fn read_marked(cx: &mut Context<'_>, from: &mut dyn End, next: Next, buffer: &mu
 }
 
 fn write(cx: &mut Context<'_>, to: &mut dyn End, bytes: &[u8]) -> Poll<Result<usize, Fault>> {
-    Poll::Ready(match ready!(Pin::new(to).poll_write(cx, bytes)) {
+    Poll::Ready(match ready!(small_writes::poll_write(to, cx, bytes)) {
         Ok(0) => Err(Fault::Writing(io::ErrorKind::WriteZero.into())),
         written => written.map_err(Fault::Writing),
     })

@@ -8,6 +8,7 @@ use std::io::{self, PipeReader, PipeWriter, Read};
 use std::task::{Context, Poll};
 
 use bytes::BytesMut;
+use meshgate_runtime::memory::buffers;
 use rustix::io::Errno;
 use rustix::pipe::{self, SpliceFlags};
 use tokio::net::TcpStream;
@@ -34,6 +35,10 @@ pub struct Spliced {
 /// # Errors
 /// Reading failed. A failure to write shows when the caller writes [`Spliced::rest`].
 pub(crate) fn splice(from: &TcpStream, to: &TcpStream, most: u64, cx: &mut Context<'_>) -> io::Result<Option<Spliced>> {
+    // What the receiver refuses would be too much to keep.
+    if buffers::are_small() {
+        return Ok(None);
+    }
     // These polls also use up the task's budget, so that a fast stream yields to other tasks.
     if !matches!((from.poll_read_ready(cx), to.poll_write_ready(cx)), (Poll::Ready(Ok(())), Poll::Ready(Ok(())))) {
         return Ok(None);

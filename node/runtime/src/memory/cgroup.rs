@@ -13,6 +13,8 @@ struct Version {
     limit: &'static str,
     /// The file with all charged memory. In version 2, that includes socket buffers.
     charged: &'static str,
+    /// The file with the socket buffers, if they are apart. It has 0 unless they have been given a limit of their own.
+    sockets: Option<&'static str>,
     /// The keys in `memory.stat` of what the kernel reclaims before it kills a process. Files on tmpfs are in none.
     reclaimable: &'static [&'static str],
 }
@@ -20,12 +22,14 @@ struct Version {
 const V1: Version = Version {
     limit: "memory.limit_in_bytes",
     charged: "memory.usage_in_bytes",
+    sockets: Some("memory.kmem.tcp.usage_in_bytes"),
     reclaimable: &["total_active_file", "total_inactive_file"],
 };
 
 const V2: Version = Version {
     limit: "memory.max",
     charged: "memory.current",
+    sockets: None,
     reclaimable: &["active_file", "inactive_file", "slab_reclaimable"],
 };
 
@@ -70,7 +74,8 @@ impl Cgroup {
 
     /// The bytes that are charged to this cgroup and that the kernel cannot reclaim.
     pub(super) fn used(&self) -> Option<u64> {
-        let charged = number(&self.folder.join(self.version.charged))?;
+        let sockets = self.version.sockets.and_then(|file| number(&self.folder.join(file)));
+        let charged = number(&self.folder.join(self.version.charged))? + sockets.unwrap_or(0);
         let stat = read_to_string(self.folder.join("memory.stat")).ok()?;
         let pairs = stat.lines().filter_map(|line| line.split_once(' '));
         let reclaimable = pairs.filter(|(key, _)| self.version.reclaimable.contains(key));

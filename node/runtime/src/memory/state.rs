@@ -5,6 +5,9 @@ use std::time::{Duration, Instant};
 /// Shedding begins at this share of the limit. The rest is for the work that is already running.
 const SHED_PERCENT: u64 = 85;
 
+/// Stalled connections are closed from this share of the limit on, until the use is at the next one.
+const CLOSE_PERCENT: u64 = 80;
+
 /// Shedding ends at once below this share of the limit.
 const RESUME_PERCENT: u64 = 75;
 
@@ -32,13 +35,18 @@ impl Sample {
         self.used >= self.share(RESUME_PERCENT)
     }
 
-    /// The time until the next sample: what a burst needs to reach the threshold.
-    pub(super) fn pause(self) -> Duration {
-        let room = self.share(SHED_PERCENT).saturating_sub(self.used);
+    /// The bytes that closing stalled connections should free, if any.
+    pub(super) fn excess(self) -> Option<u64> {
+        (self.used >= self.share(CLOSE_PERCENT)).then(|| self.used - self.share(RESUME_PERCENT))
+    }
+
+    /// The time until the next sample: what a burst needs to reach a threshold. That of shedding is the default.
+    pub(super) fn pause(self, threshold: Option<u64>) -> Duration {
+        let room = threshold.unwrap_or(u64::MAX).min(self.share(SHED_PERCENT)).saturating_sub(self.used);
         Duration::from_millis(room / BYTES_A_MILLISECOND).clamp(MIN_PAUSE, MAX_PAUSE)
     }
 
-    fn share(self, percent: u64) -> u64 {
+    pub(super) fn share(self, percent: u64) -> u64 {
         self.limit / 100 * percent
     }
 }
@@ -124,7 +132,7 @@ mod tests {
 
     #[test]
     fn samples_are_closer_together_near_the_limit() {
-        let pause = |used: u64, limit: u64| Sample { used: used << 20, limit: limit << 20 }.pause().as_millis();
+        let pause = |used: u64, limit: u64| Sample { used: used << 20, limit: limit << 20 }.pause(None).as_millis();
         assert_eq!([pause(50, 8_000), pause(50, 1_000), pause(840, 1_000), pause(990, 1_000)], [1_000, 400, 20, 20]);
     }
 }

@@ -4,6 +4,7 @@
 //! killed, the journal and the socket together give a [`Checkpoint`].
 
 use std::collections::VecDeque;
+use std::io::Read as _;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 
@@ -11,13 +12,14 @@ use meshgate_core::resume::Checkpoint;
 
 use super::journal::{CHUNK, Entry, Journal, Kind, LeftJournal};
 use super::saved::SavedLog;
+use crate::memory::buffers;
 use crate::tcp_queues;
-
-/// A read gets a new chunk if the last has less room than this.
-const MIN_ROOM: usize = CHUNK / 4;
 
 /// The most chunks of one socket. They hold more than a stream keeps.
 const MAX_CHUNKS: usize = 64;
+
+/// With small buffers, only the start of a chunk is used, unless the socket has this many. Its other pages take no memory.
+const MAX_SMALL_CHUNKS: usize = 12;
 
 /// The most urgent bytes that wait in one. Each takes an entry, which a pod must not be able to use up.
 const MAX_URGENT: usize = 4;
@@ -53,9 +55,10 @@ impl SocketLog {
             may_have_taken_error: positions.may_have_taken_error,
             saved: SavedLog { owner, written_before, read_before },
         };
-        for bytes in checkpoint.bytes.chunks(CHUNK) {
-            log.room(false)?.get_mut(..bytes.len())?.copy_from_slice(bytes);
-            log.advance(bytes.len());
+        let mut rest = checkpoint.bytes.as_slice();
+        while !rest.is_empty() {
+            let length = rest.read(log.room(false)?).ok()?;
+            log.advance(length);
         }
         if checkpoint.is_shut_down {
             log.before_shutdown(checkpoint.written);
@@ -81,12 +84,14 @@ impl SocketLog {
             self.urgent.push_back(self.add(Kind::Urgent)?);
         }
         let used = |chunk: &Entry| (self.position - chunk.value()) as usize;
-        if self.chunks.back().is_none_or(|last| CHUNK - used(last) < MIN_ROOM) {
+        let size = if self.chunks.len() < MAX_SMALL_CHUNKS { buffers::relay_read_size(CHUNK) } else { CHUNK };
+        // A read gets at least a quarter of that.
+        if self.chunks.back().is_none_or(|last| used(last) > size / 4 * 3) {
             self.chunks.push_back(self.add(Kind::Bytes)?);
         }
         let last = self.chunks.back_mut()?;
         let used = used(last);
-        last.chunk().get_mut(used..)
+        last.chunk().get_mut(used..size)
     }
 
     /// Records how many bytes were read into the buffer.
@@ -131,7 +136,7 @@ impl SavedLog {
 
 #[cfg(test)]
 mod tests {
-    use std::io::{Read as _, Write as _};
+    use std::io::Write as _;
     use std::net::{Shutdown, TcpListener, TcpStream};
     use std::os::fd::AsFd as _;
 

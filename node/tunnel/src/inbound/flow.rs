@@ -94,7 +94,7 @@ impl InboundFlow {
 
     /// Returns the metric label.
     pub(super) async fn run(mut self: Box<Self>, admission: Admission) -> &'static str {
-        let Admission { interruptions, held: _held, share: _share } = admission;
+        let Admission { interruptions, held: _held, share: _share, open: _open } = admission;
         if self.ends.current.is_none() {
             self.wait_for_opener();
         }

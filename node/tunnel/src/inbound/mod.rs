@@ -26,6 +26,7 @@ use meshgate_http::{Body, BodyError};
 use meshgate_identity::NodeName;
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::handover::Handover;
+use meshgate_runtime::memory::buffers::OpenStream;
 use meshgate_runtime::shares::{Owner, Shares};
 use meshgate_runtime::timer::{CoarseTimer, Deadline, within};
 use quinn::{Connection, RecvStream, SendStream};
@@ -191,10 +192,12 @@ impl StreamServer {
         if share.is_none() || meshgate_runtime::memory::is_shedding() {
             return refuse(writer, StreamRefusal::Overloaded).await;
         }
+        let open = OpenStream::count();
         let stream = self.stream(origin, header, opened, (&mut *writer, reader));
         let mut served = until(ended.as_ref(), pin!(stream)).await;
         if let Some(admission) = served.as_mut().and_then(|served| served.as_mut().ok()?.admission()) {
             admission.share = share;
+            admission.open = Some(open);
             admission.interruptions.on(ended, Interruption::Denied);
         }
         served.unwrap_or_else(|| Ok(reset_revoked(writer)))
@@ -318,7 +321,8 @@ impl StreamServer {
         writer.flush().await?;
         let kind = match registered {
             Some(registered) => {
-                RelayKind::Resumable { pod, registered, connection: origin.connection.clone(), is_protected }
+                let window = origin.window.bytes();
+                RelayKind::Resumable { pod, registered, connection: origin.connection.clone(), window, is_protected }
             }
             None => RelayKind::Connection(pod, offer.framing()),
         };

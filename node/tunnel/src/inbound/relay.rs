@@ -6,6 +6,7 @@ use meshgate_core::resume::StreamState;
 use meshgate_http::relay::{
     End, Interruption, Interruptions, Outcome, PodStream, Portability, ResetOnDrop, Upgraded, between_migrating,
 };
+use meshgate_runtime::memory::buffers::OpenStream;
 use meshgate_runtime::migration::Saved;
 use meshgate_runtime::shares::Share;
 use quinn::Connection;
@@ -33,6 +34,7 @@ pub(super) struct Admission {
     /// The host's guard.
     pub held: Option<Box<dyn Any + Send>>,
     pub share: Option<Share>,
+    pub open: Option<OpenStream>,
 }
 
 /// An accepted stream that carries only bytes from here on.
@@ -50,6 +52,7 @@ pub(super) enum RelayKind {
         pod: PodStream<ResetOnDrop>,
         registered: Box<Registered>,
         connection: Connection,
+        window: u32,
         is_protected: bool,
     },
 }
@@ -62,7 +65,7 @@ impl Admission {
             Some(of_host) => std::mem::swap(of_host, &mut interruptions),
             None => interruptions.on(ended, Interruption::Denied),
         }
-        Admission { interruptions, held, share: None }
+        Admission { interruptions, held, share: None, open: None }
     }
 
     /// Returns the metric label.
@@ -106,10 +109,10 @@ impl InboundRelay {
     pub(super) fn spawn(self: Box<Self>, writer: FrameWriter, tunnel: Tunnel) {
         let InboundRelay { admission, reader, kind } = *self;
         match kind {
-            RelayKind::Resumable { pod, registered, connection, is_protected } => {
+            RelayKind::Resumable { pod, registered, connection, window, is_protected } => {
                 let Registered { acceptor, ours, theirs } = *registered;
                 let remote = RemoteProcess::opener_of(&tunnel, &acceptor.description);
-                let attachment = Some(Attachment::new(writer, reader, connection));
+                let attachment = Some(Attachment::new(writer, reader, connection, window));
                 let stream =
                     ResumableStream::new(StreamState::new(ours.window, theirs.window), acceptor, attachment, remote);
                 let portability = Portability::new(tunnel.migration(), Saved::default(), is_protected);
@@ -124,7 +127,7 @@ impl InboundRelay {
                 label
             }),
             RelayKind::Upgraded(upgraded, framing) => tunnel.spawn_hosted(async move {
-                let Admission { interruptions, held: _held, share: _share } = admission;
+                let Admission { interruptions, held: _held, share: _share, open: _open } = admission;
                 let mut stream = ByteStream::new(writer, reader, framing, ());
                 let Some(result) = upgraded.interrupted_by(interruptions).relay(&mut stream, None).await else {
                     stream.writer.reset(ACCESS_REVOKED);

@@ -37,9 +37,9 @@ pub(super) struct Resuming {
 impl Resuming {
     pub(super) fn hand_on(self, origin: &InboundConnection, writer: FrameWriter) {
         let Resuming { stream, request, reader, expired } = self;
-        let attachment = Attachment::new(writer, reader, origin.connection.clone());
+        let attachment = Attachment::new(writer, reader, origin.connection.clone(), origin.window.bytes());
         let flows = origin.flows.clone();
-        stream.send(Box::new(Resumption { request, attachment, window: origin.window.bytes(), flows, expired }));
+        stream.send(Box::new(Resumption { request, attachment, flows, expired }));
     }
 }
 

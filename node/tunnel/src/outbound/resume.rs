@@ -103,7 +103,7 @@ impl Role for Opener {
                 Step::Resuming(resumed) => match resumed.poll_unpin(cx) {
                     Poll::Pending => return Ok(Change::Paused),
                     Poll::Ready(Ok((Candidate { attachment, link, .. }, status))) => {
-                        state.finish_resume(status, link.window_bytes()).map_err(|_| Lost::Malformed)?;
+                        state.finish_resume(status, attachment.window()).map_err(|_| Lost::Malformed)?;
                         self.link = Some(link);
                         self.pause = Duration::ZERO;
                         self.search(self.link.clone());

@@ -82,7 +82,7 @@ impl Dialler {
     }
 
     /// Connects to `node`, or to any mesh node at the address if `node` is `None`. A connection over TCP lives only as
-    /// long as its carrier is driven, and always has small windows.
+    /// long as its carrier is driven.
     pub(crate) async fn dial(
         &self,
         node: Option<&NodeName>,
@@ -91,13 +91,13 @@ impl Dialler {
         below: Underlay,
         window: Window,
     ) -> Result<(Connection, Option<Carrier>), String> {
+        let client = endpoint::client_config(&self.config, node, alpn, below, window, self.worker)
+            .map_err(|error| error.to_string())?;
         if below == Underlay::Tcp {
-            let (connection, carrier) = tcp::dial(&self.config, &self.tls, node, address, alpn, self.worker).await?;
+            let (connection, carrier) = tcp::dial(&self.config, &self.tls, node, address, client).await?;
             return Ok((connection, Some(carrier)));
         }
-        let tls = endpoint::client_config(&self.config, node, alpn, below, window, self.worker)
-            .map_err(|error| error.to_string())?;
-        Ok((self.dial_udp(tls, address).await?, None))
+        Ok((self.dial_udp(client, address).await?, None))
     }
 
     /// Connects over UDP with the given settings.

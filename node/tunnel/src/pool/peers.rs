@@ -25,6 +25,7 @@ use crate::pool::class::{Class, Demand};
 use crate::socket::endpoint::{CLOSE_NORMAL, Underlay};
 use crate::socket::window::{MAX_STREAMS, Window};
 use crate::{Transport, TunnelStats};
+use distant::ordinary_window;
 pub(crate) use link::{Link, Reader, Slot};
 use presence::LastProbe;
 pub(crate) use presence::{Presence, PresenceProbe};
@@ -180,9 +181,10 @@ impl Peer {
         let working = self.working_underlay();
         let suits_worker = |link: &Link| !link.is_retired() && Some(link.underlay) == working;
         let usable = links.iter().filter(|link| link.takes(class) && (self.role.is_main() || suits_worker(link)));
-        let best = self.best_window(class);
+        let preferred = [self.best_window(class), ordinary_window(class), Window::Small];
         let link = usable.min_by_key(|link| {
-            (link.rank(), link.is_exhausted(), link.window != best, link.streams.load(Ordering::Relaxed))
+            let window = preferred.iter().position(|window| *window == link.window).unwrap_or(preferred.len());
+            (link.rank(), link.is_exhausted(), window, link.streams.load(Ordering::Relaxed))
         })?;
         Some(Slot::on(link))
     }
@@ -214,8 +216,9 @@ impl Peer {
 
     fn lacks(&self, class: Class, below: Underlay) -> bool {
         let links = self.links.load();
-        let small = || links.iter().filter(|link| (link.underlay, link.window) == (below, Window::Small));
-        let usable = || small().filter(|link| link.takes(class) && !link.is_retired());
+        let window = ordinary_window(class);
+        let ordinary = || links.iter().filter(|link| (link.underlay, link.window) == (below, window));
+        let usable = || ordinary().filter(|link| link.takes(class) && !link.is_retired());
         usable().count() < MAX_LINKS
             && usable().all(|link| link.is_exhausted() || link.streams.load(Ordering::Relaxed) >= GROW_AT)
     }
@@ -251,7 +254,7 @@ impl Peer {
             _ if !self.role.is_main() && self.working_underlay() != Some(below) => None,
             Underlay::Udp => self.window_to_dial(class),
             Underlay::Tcp if self.role.is_main() && !self.udp_seems_blocked(class) => None,
-            Underlay::Tcp => self.lacks(class, below).then_some(Window::Small),
+            Underlay::Tcp => self.lacks(class, below).then(|| ordinary_window(class)),
         };
         let kind = self.demand.classes().find_map(|class| Some((class, window(class)?)))?;
         let dialling = self.dialling(below);

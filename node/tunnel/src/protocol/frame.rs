@@ -1,9 +1,10 @@
 //! Reads and writes the frames of a stream: a one-byte kind, a four-byte length, then the content. See `tunnel.proto`.
 
+mod body;
 mod relayed;
 
 use std::future::poll_fn;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
@@ -12,14 +13,15 @@ use futures_util::FutureExt as _;
 use http::HeaderMap;
 use http_body::{Body, Frame};
 use http_body_util::BodyExt as _;
-use meshgate_http::BodyError;
+use meshgate_runtime::memory::buffers;
 use quinn::{ReadError, RecvStream, SendStream, VarInt, WriteError};
 use smallvec::SmallVec;
 
 use crate::protocol::codec::{self, Malformed};
 use crate::protocol::options::StreamOptions;
 use crate::socket::backlog::{Backlog, Position};
-use crate::{InvalidResponse, Revoked, StreamHeader, StreamRefusal};
+use crate::{Revoked, StreamHeader, StreamRefusal};
+pub(crate) use body::FramedBody;
 
 /// Reset code: the client is gone.
 pub(crate) const CLIENT_GONE: VarInt = VarInt::from_u32(1);
@@ -52,6 +54,8 @@ pub(crate) const MOVED: VarInt = VarInt::from_u32(8);
 const MAX_HEAD: usize = 640 * 1024;
 /// Maximum chunks read from QUIC at once for a long body, and so the most that are copied into one buffer.
 const READ_BATCH: usize = 32;
+/// The same while buffers are small.
+const READ_SOME: usize = 10;
 /// Maximum chunks read at once otherwise. Most streams fit in one or two packets.
 const READ_FEW: usize = 3;
 /// Remaining length of a `Data` frame from which [`READ_BATCH`] applies.
@@ -264,7 +268,7 @@ impl FrameWriter {
     where
         B: Body<Data = Bytes> + Unpin,
     {
-        if self.queued + self.scratch.len() < WRITE_BATCH
+        if self.queued + self.scratch.len() < buffers::read_size(WRITE_BATCH)
             && let Some(frame) = body.frame().now_or_never()
         {
             return Ok(frame);
@@ -353,6 +357,8 @@ pub(crate) struct FrameReader<S = RecvStream> {
     stream: S,
     buffer: Bytes,
     data_left: usize,
+    /// Whether [`READ_SOME`] packets like the last ones fit in a small buffer.
+    has_small_packets: bool,
 }
 
 impl FrameReader {
@@ -364,7 +370,7 @@ impl FrameReader {
 
 impl<S: ChunkSource> FrameReader<S> {
     pub(crate) fn new(stream: S) -> Self {
-        FrameReader { stream, buffer: Bytes::new(), data_left: 0 }
+        FrameReader { stream, buffer: Bytes::new(), data_left: 0, has_small_packets: false }
     }
 
     pub(crate) async fn next(&mut self) -> Result<Incoming, StreamError> {
@@ -413,10 +419,12 @@ impl<S: ChunkSource> FrameReader<S> {
     /// Reads until the buffer holds `length` bytes.
     fn poll_need(&mut self, length: usize, cx: &mut Context<'_>) -> Poll<Result<(), StreamError>> {
         while self.buffer.len() < length {
-            ready!(if self.data_left < LONG {
-                self.poll_read::<READ_FEW>(cx)
-            } else {
+            ready!(if self.data_left >= LONG && !buffers::are_small() {
                 self.poll_read::<READ_BATCH>(cx)
+            } else if self.data_left >= LONG && self.has_small_packets {
+                self.poll_read::<READ_SOME>(cx)
+            } else {
+                self.poll_read::<READ_FEW>(cx)
             })?;
         }
         Poll::Ready(Ok(()))
@@ -432,6 +440,7 @@ impl<S: ChunkSource> FrameReader<S> {
             return Poll::Ready(Ok(()));
         }
         let total = self.buffer.len() + chunks.iter().map(Bytes::len).sum::<usize>();
+        self.has_small_packets = chunks.iter().all(|chunk| chunk.len() <= buffers::SMALL_CHUNK / READ_SOME);
         let mut joined = BytesMut::with_capacity(total);
         joined.extend_from_slice(&self.buffer);
         chunks.iter().for_each(|chunk| joined.extend_from_slice(chunk));
@@ -463,38 +472,5 @@ impl<S: ChunkSource> FrameReader<S> {
             self.stream.take_end();
         }
         ended
-    }
-}
-
-/// The rest of a stream as an HTTP body. If `End` arrives with the last frame, the body ends without another poll.
-pub(crate) struct FramedBody<T>(Option<(FrameReader, T)>);
-
-impl<T> FramedBody<T> {
-    /// `held` is dropped when the body ends or is dropped.
-    pub(crate) fn new(reader: FrameReader, held: T) -> Self {
-        FramedBody(Some((reader, held)))
-    }
-}
-
-impl<T: Unpin> Body for FramedBody<T> {
-    type Data = Bytes;
-    type Error = BodyError;
-
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        let Some((reader, _)) = &mut self.0 else { return Poll::Ready(None) };
-        let frame = ready!(reader.poll_body(cx));
-        if !matches!(frame, Ok(Some(_))) || reader.at_end() {
-            self.0 = None;
-        }
-        let told = |error| match error {
-            StreamError::Revoked(revoked) => BodyError::from(revoked),
-            error @ StreamError::UpstreamBroke { heard: true } => InvalidResponse(error.into()).into(),
-            error => error.into(),
-        };
-        Poll::Ready(frame.map_err(told).transpose())
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.0.is_none()
     }
 }

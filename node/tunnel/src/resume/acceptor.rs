@@ -28,8 +28,6 @@ use crate::{StreamPrincipal, StreamRefusal};
 pub(crate) struct Resumption {
     pub request: ResumeRequest,
     pub attachment: Attachment,
-    /// The stream window of its connection.
-    pub window: u32,
     /// The UDP flows of its connection.
     pub flows: Flows,
     /// Cancelled when the identity that was proven on that connection expires.
@@ -150,8 +148,8 @@ impl Acceptor {
 impl Role for Acceptor {
     fn poll_change(&mut self, cx: &mut Context<'_>, state: &mut StreamState) -> Result<Change, Lost> {
         while let Poll::Ready(resumption) = self.poll_resumption(cx) {
-            let Resumption { request, mut attachment, window, expired, .. } = *resumption.ok_or(Lost::Denied)?;
-            if let Ok(status) = state.accept_resume(request.attempt, request.status, window) {
+            let Resumption { request, mut attachment, expired, .. } = *resumption.ok_or(Lost::Denied)?;
+            if let Ok(status) = state.accept_resume(request.attempt, request.status, attachment.window()) {
                 attachment.writer.queue(Kind::Accepted, |buffer| encode_status(status, buffer));
                 self.resumed(expired);
                 return Ok(Change::Resumed(Box::new(attachment)));

@@ -4,6 +4,7 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
 use meshgate_core::resume::StreamState;
+use meshgate_runtime::memory::buffers;
 use quinn::{Connection, ConnectionError};
 
 use crate::metrics::Lost;
@@ -27,20 +28,27 @@ pub(crate) struct Attachment {
     pub writer: FrameWriter,
     pub reader: FrameReader,
     pub connection: Connection,
+    /// The connection's stream window.
+    window: u32,
     /// At the opening end, it counts the stream against its connection.
     pub slot: Option<Slot>,
 }
 
 impl Attachment {
-    pub(crate) fn new(mut writer: FrameWriter, reader: FrameReader, connection: Connection) -> Self {
+    pub(crate) fn new(mut writer: FrameWriter, reader: FrameReader, connection: Connection, window: u32) -> Self {
         writer.set_drop_code(MOVED);
-        Attachment { writer, reader, connection, slot: None }
+        Attachment { writer, reader, connection, window, slot: None }
     }
 
     /// For the opening end.
     pub(crate) fn on_slot(writer: FrameWriter, reader: FrameReader, slot: Slot) -> Self {
-        let attachment = Attachment::new(writer, reader, slot.link().connection.clone());
+        let attachment = Attachment::new(writer, reader, slot.link().connection.clone(), slot.link().window_bytes());
         Attachment { slot: Some(slot), ..attachment }
+    }
+
+    /// The window that the stream should grant now.
+    pub(crate) fn window(&self) -> u32 {
+        buffers::window(self.window)
     }
 
     /// Takes all that has arrived, so that acknowledgements never wait behind a stalled reader's bytes.

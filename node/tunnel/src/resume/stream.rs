@@ -277,6 +277,10 @@ impl<R: Role> ResumableStream<R> {
 impl<R: Role> AsyncRead for ResumableStream<R> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         self.state.release();
+        if let Path::Attached(attachment) = &self.path {
+            let window = attachment.window();
+            self.state.set_window(window);
+        }
         let mut read = self.state.read(buf.initialize_unfilled());
         if read == Read::Pending {
             self.drive(cx);

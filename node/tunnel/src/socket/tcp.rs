@@ -103,11 +103,8 @@ pub(crate) async fn dial(
     tls: &MeshTls,
     node: Option<&NodeName>,
     address: SocketAddr,
-    alpn: &[u8],
-    worker: Option<u8>,
+    client: quinn::ClientConfig,
 ) -> Result<(Connection, Carrier), String> {
-    let client = endpoint::client_config(config, node, alpn, Underlay::Tcp, Window::Small, worker)
-        .map_err(|error| error.to_string())?;
     let dialling = async {
         let dialled = tls.dial(node, address, Some(config.dial_from)).await;
         let (stream, _) = dialled.map_err(|error| error.to_string())?;

@@ -4,6 +4,8 @@
 //! the handshake. A stalled reader holds a whole stream window of the connection's. So a connection has either many
 //! streams with small windows or a few with large ones, and the same bound on memory in both cases.
 
+use meshgate_runtime::memory::buffers;
+
 /// Maximum concurrent streams on a connection. quinn allocates them all up front, so more would slow the handshake.
 pub(crate) const MAX_STREAMS: u32 = 256;
 /// Receive window of a connection.
@@ -27,6 +29,8 @@ const _: () = assert!(LARGE_WINDOW as usize * LARGE_STREAMS <= CONNECTION_WINDOW
 /// The size of the stream windows of a connection. The dialling side chooses it for both directions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Window {
+    /// For requests while [buffers are small](buffers). Only the dialling side receives with it.
+    Tiny,
     Small,
     Large,
 }
@@ -34,6 +38,7 @@ pub(crate) enum Window {
 impl Window {
     pub(crate) fn bytes(self) -> u32 {
         match self {
+            Window::Tiny => buffers::SMALL_WINDOW,
             Window::Small => SMALL_WINDOW,
             Window::Large => LARGE_WINDOW,
         }

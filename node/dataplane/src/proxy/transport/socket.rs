@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use meshgate_runtime::limits;
+use meshgate_runtime::memory::sockets;
 use rustix::io::Errno;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::Interest;
@@ -94,6 +95,7 @@ pub(super) async fn connect_tcp(
     let socket = outside_reserve(socket, address)?;
     socket.set_nodelay(true)?;
     SockRef::from(&socket).set_tcp_keepalive(&KEEPALIVE)?;
+    sockets::bound_dialling(&socket, address.ip());
     let port = source.map_or(0, |source| source.port());
     if let Some(source) = source.map(|source| source.ip()).filter(|source| can_reach(*source, address.ip())) {
         // A port that `bind` chooses is taken for all destinations and programs, until TIME_WAIT ends. With this option
@@ -102,11 +104,13 @@ pub(super) async fn connect_tcp(
         socket.bind(SocketAddr::new(source, 0))?;
     }
     let connected = tokio::time::timeout(timeout, establish(socket, port, address)).await;
-    connected.map_err(|_| io::Error::new(ErrorKind::TimedOut, "connect timed out"))?.inspect_err(|error| {
-        if error.kind() == ErrorKind::AddrNotAvailable {
-            Shortage::TcpPorts.record(address);
-        }
-    })
+    let connected = connected.map_err(|_| io::Error::new(ErrorKind::TimedOut, "connect timed out"))?;
+    match &connected {
+        Ok(stream) => sockets::measure_distance(stream, address.ip()),
+        Err(error) if error.kind() == ErrorKind::AddrNotAvailable => Shortage::TcpPorts.record(address),
+        Err(_) => {}
+    }
+    connected
 }
 
 /// Connects a socket. Unlike with [`TcpSocket::connect`], a server that has accepted and reset the connection by the time

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use meshgate_runtime::memory::buffers;
+
 use super::{Link, Peer};
 use crate::pool::class::Class;
 use crate::socket::endpoint::Underlay;
@@ -14,6 +16,8 @@ use crate::socket::window::{LARGE_STREAMS, MAX_LARGE_STREAMS, Window};
 const DISTANT: Duration = Duration::from_millis(1);
 /// Nearer peers get only half of [`MAX_LARGE_STREAMS`], so that their streams cannot take all from those that need it most.
 const FAR: Duration = Duration::from_millis(10);
+/// All peers get only this many while buffers are small.
+const FEW_LARGE_STREAMS: usize = 16;
 /// Maximum connections with large windows, of one class to one peer.
 const MAX_LARGE_LINKS: usize = 4;
 /// Another one is dialled when even the least loaded has this many streams.
@@ -27,8 +31,14 @@ pub(super) struct LargeBudget {
 
 impl LargeBudget {
     fn has_room(&self) -> bool {
-        self.streams.load(Ordering::Relaxed) < self.limit
+        self.streams.load(Ordering::Relaxed) < if buffers::are_small() { FEW_LARGE_STREAMS } else { self.limit }
     }
+}
+
+/// The window of the connections that take any number of streams. A TCP connection needs no tiny one, because its
+/// resumable stream has a window of its own.
+pub(super) fn ordinary_window(class: Class) -> Window {
+    if class == Class::Http && buffers::are_small() { Window::Tiny } else { Window::Small }
 }
 
 impl Peer {
@@ -57,7 +67,7 @@ impl Peer {
 
     /// The window that new streams of a class should get. UDP flows send datagrams, which have no flow control.
     pub(super) fn best_window(&self, class: Class) -> Window {
-        if class != Class::Udp && self.round_trip() >= DISTANT { Window::Large } else { Window::Small }
+        if class != Class::Udp && self.round_trip() >= DISTANT { Window::Large } else { ordinary_window(class) }
     }
 
     /// The window of the next UDP connection of a class, if one is needed.
@@ -66,12 +76,12 @@ impl Peer {
         let is_large = |link: &&Arc<Link>| (link.class, link.window) == (class, Window::Large);
         let large = || links.iter().filter(is_large).filter(|link| link.usable() && !link.is_retired());
         let lacks_large = self.best_window(class) == Window::Large
-            && self.path.large_streams.load(Ordering::Relaxed) < self.large_limit()
+            && self.large_budget().has_room()
             && large().count() < MAX_LARGE_LINKS
             && large().all(|link| link.streams.load(Ordering::Relaxed) >= GROW_AT);
         // The first stream of a class takes the first connection. After that, room for many streams is more urgent.
         if self.lacks(class, Underlay::Udp) && !(lacks_large && self.connections(class) == 0) {
-            return Some(Window::Small);
+            return Some(ordinary_window(class));
         }
         lacks_large.then_some(Window::Large)
     }

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering}
 use std::time::Duration;
 
 use meshgate_identity::NodeName;
+use meshgate_runtime::memory::buffers::OpenStream;
 use parking_lot::Mutex;
 use quinn::Connection;
 use tokio::sync::Notify;
@@ -84,7 +85,10 @@ impl Reader {
 }
 
 /// Counts one stream against a connection until it is dropped.
-pub(crate) struct Slot(Arc<Link>);
+pub(crate) struct Slot {
+    link: Arc<Link>,
+    _open: Option<OpenStream>,
+}
 
 impl Slot {
     pub(super) fn on(link: &Arc<Link>) -> Slot {
@@ -94,18 +98,18 @@ impl Slot {
         }
         // A short stream may start and end between two ticks.
         link.idle_ticks.store(0, Ordering::Relaxed);
-        Slot(Arc::clone(link))
+        Slot { link: Arc::clone(link), _open: (link.class != Class::Udp).then(OpenStream::count) }
     }
 
     pub(crate) fn link(&self) -> &Arc<Link> {
-        &self.0
+        &self.link
     }
 }
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        self.0.streams.fetch_sub(1, Ordering::Relaxed);
-        if let Some(all) = &self.0.large {
+        self.link.streams.fetch_sub(1, Ordering::Relaxed);
+        if let Some(all) = &self.link.large {
             all.streams.fetch_sub(1, Ordering::Relaxed);
         }
     }

@@ -15,6 +15,7 @@ use meshgate_core::snapshot::AppProtocol;
 use meshgate_http::h1::Connection;
 use meshgate_http::http2::{Client, header_list_size, ping_timed_out};
 use meshgate_http::relay::{PodStream, ResetOnDrop};
+use meshgate_runtime::memory::{buffers, sockets};
 use meshgate_tunnel::TlsFailure;
 use rustls::ClientConfig;
 use socket2::{SockRef, TcpKeepalive};
@@ -97,9 +98,11 @@ type H2Connection = h2::client::Connection<PodStream>;
 
 async fn h2_handshake(target: &Target, source: Option<IpAddr>) -> io::Result<(SendRequest<Bytes>, H2Connection)> {
     let stream = open_stream(target, source).await?;
+    // The connection keeps its window, which must suit a distant server.
+    let window = if sockets::is_near(target.address.ip()) { buffers::window(STREAM_WINDOW) } else { STREAM_WINDOW };
     h2::client::Builder::new()
         .initial_max_send_streams(H2_STREAMS)
-        .initial_window_size(STREAM_WINDOW)
+        .initial_window_size(window)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_header_list_size(header_list_size(target.max_head))
         .enable_push(false)
