@@ -1,8 +1,8 @@
 //! The file in which the helper keeps the peer's last state. It gives a starting pod its mode while the peer is down,
 //! and after a reboot.
 
-use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
+use std::fs;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -49,11 +49,7 @@ impl Enrollment {
 
     /// Replaces the file, so that a reader or a crash finds either the old or the new one.
     pub(crate) fn write(&self, state_dir: &Path) -> io::Result<()> {
-        files::replace(&state_dir.join(FILE), |temporary| {
-            let mut file = File::create(temporary)?;
-            file.write_all(&serde_json::to_vec(&self.0)?)?;
-            file.sync_all()
-        })
+        files::write(&state_dir.join(FILE), &serde_json::to_vec(&self.0)?, files::READABLE)
     }
 
     /// Removes the file, if there is one.

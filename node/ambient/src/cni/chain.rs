@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
@@ -52,12 +52,21 @@ impl Chain {
         status.with_context(|| format!("cannot add the plugin to {}", name_of(first)))
     }
 
+    /// Changes when a file that [`Chain::maintain`] depends on is written, added or removed. It reads none of them.
+    pub(super) fn stamp(&self) -> Vec<Option<SystemTime>> {
+        let folders = [&self.conf_dir, &self.bin_dir, &self.state_dir].map(PathBuf::clone);
+        let paths = contents(&self.conf_dir).unwrap_or_default().into_iter().chain(folders);
+        let paths = paths.chain(self.socket.parent().map(Path::to_owned));
+        paths.map(|path| fs::metadata(path).and_then(|file| file.modified()).ok()).collect()
+    }
+
     fn join_list(&mut self, path: &Path) -> Result<PluginStatus> {
-        let list = self.read_list(path)?;
+        let text = fs::read_to_string(path)?;
+        let list = self.parse_list(&text)?;
         let network = list["name"].as_str().unwrap_or_default();
         let record = call_record(&self.socket, network);
         let Some(record) = record.filter(|_| program::is_installed(&self.bin_dir, DROP_IN_NAME)) else {
-            return self.add_entry(path);
+            return self.add_entry(path, &text);
         };
         self.write_drop_in(network).context("cannot write the drop-in file")?;
         // libcni also takes a string for it.
@@ -66,21 +75,22 @@ impl Chain {
         let status = match has_drop_in && record.exists() {
             true if self.is_volatile => PluginStatus::new(PluginState::Chained, format!("a reboot may remove {file}")),
             true => PluginStatus::new(PluginState::Durable, file),
-            false => self.add_entry(path)?,
+            false => self.add_entry(path, &text)?,
         };
         Ok(PluginStatus { has_drop_in, ..status })
     }
 
     /// Joins the default network of Multus, which reads no drop-in files.
     fn join_multus(&mut self, path: &Path, all: &[PathBuf]) -> Result<PluginStatus> {
-        let config: Value = serde_json::from_str(&fs::read_to_string(path)?)?;
+        let text = fs::read_to_string(path)?;
+        let config: Value = serde_json::from_str(&text)?;
         ensure!(MULTUS.iter().any(|name| config["type"] == *name), SINGLE_PLUGIN);
         let copy = &config["delegates"][0];
         if !copy.is_null() {
             ensure!(copy["plugins"].is_array(), "its default network is a single plugin, which cannot have a chain");
             self.check(copy)?;
             ensure!(program::is_installed(&self.bin_dir, DROP_IN_NAME), "the plugin's program is not installed");
-            return self.add_entry(path);
+            return self.add_entry(path, &text);
         }
         let wanted = config["clusterNetwork"].as_str().unwrap_or_default();
         let default = all.iter().find(|file| file.file_name() == Path::new(wanted).file_name());
@@ -90,11 +100,12 @@ impl Chain {
             "its default network {} is a single plugin, which cannot have a chain",
             name_of(default)
         );
-        self.read_list(default).and_then(|_| self.add_entry(default)).with_context(|| name_of(default))
+        let text = fs::read_to_string(default).with_context(|| name_of(default))?;
+        self.parse_list(&text).and_then(|_| self.add_entry(default, &text)).with_context(|| name_of(default))
     }
 
-    fn read_list(&self, path: &Path) -> Result<Value> {
-        let list = serde_json::from_str(&fs::read_to_string(path)?)?;
+    fn parse_list(&self, text: &str) -> Result<Value> {
+        let list = serde_json::from_str(text)?;
         self.check(&list).map(|()| list)
     }
 
@@ -123,13 +134,12 @@ impl Chain {
         }
         fs::create_dir_all(&folder)?;
         files::sync_parent(&folder)?;
-        files::write(&path, &text)?;
+        files::write(&path, text.as_bytes(), files::READABLE)?;
         files::signal_change(&self.conf_dir)
     }
 
-    fn add_entry(&mut self, path: &Path) -> Result<PluginStatus> {
-        let old = fs::read_to_string(path)?;
-        let new = conflist::with_plugin(&old, &self.entry(if is_list(path) { NAME } else { DROP_IN_NAME }))?;
+    fn add_entry(&mut self, path: &Path, old: &str) -> Result<PluginStatus> {
+        let new = conflist::with_plugin(old, &self.entry(if is_list(path) { NAME } else { DROP_IN_NAME }))?;
         let missing = |why: &str| Ok(PluginStatus::new(PluginState::Missing, format!("{} {why}", name_of(path))));
         if new != old && self.is_backing_off() {
             return missing(
@@ -137,7 +147,7 @@ impl Chain {
             );
         }
         if new != old {
-            files::edit(path, &old, &new)?;
+            files::edit(path, old, &new)?;
             info!(file = %path.display(), "added the CNI plugin");
             self.edits.drain(..self.edits.len().saturating_sub(MAX_EDITS - 1));
             self.edits.push_back(Instant::now());
@@ -156,7 +166,11 @@ impl Chain {
 
 /// Removes the plugin from all configurations, because another one may have been the first before.
 pub(super) fn remove_entries(conf_dir: &Path) -> Result<()> {
-    for path in configurations(conf_dir)?.into_iter().filter(|path| path.exists()) {
+    remove_entries_if(conf_dir, |_| true)
+}
+
+fn remove_entries_if(conf_dir: &Path, is_wanted: fn(&Path) -> bool) -> Result<()> {
+    for path in configurations(conf_dir)?.into_iter().filter(|path| is_wanted(path) && path.exists()) {
         remove_entry(&path).with_context(|| format!("cannot remove the CNI plugin from {}", path.display()))?;
     }
     Ok(())
@@ -174,8 +188,7 @@ fn remove_entry(path: &Path) -> Result<()> {
 
 /// Removes what names [`DROP_IN_NAME`]: the entry in the file of Multus, and the drop-in files with their empty folders.
 pub(super) fn remove_drop_ins(conf_dir: &Path) -> Result<()> {
-    let mut singles = configurations(conf_dir)?.into_iter().filter(|path| !is_list(path) && path.exists());
-    singles.try_for_each(|path| remove_entry(&path))?;
+    remove_entries_if(conf_dir, |path| !is_list(path))?;
     for folder in contents(conf_dir)?.into_iter().filter(|folder| folder.join(DROP_IN_FILE).exists()) {
         let path = folder.join(DROP_IN_FILE);
         fs::remove_file(&path).with_context(|| format!("cannot remove {}", path.display()))?;

@@ -1,28 +1,22 @@
 //! Replaces files so that the container runtime, also after a power loss, finds either the old or the new one.
 
-use std::fs::{self, File, Permissions};
-use std::io::{self, ErrorKind, Read, Write};
-use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::Path;
 
 /// The runtime does not take a file with this extension for a configuration.
 const TEMPORARY: &str = ".meshgate.tmp";
 
-/// Creates or replaces a file that everybody may run.
-pub(super) fn write_executable(path: &Path, mut contents: impl Read) -> io::Result<()> {
-    replace(path, |temporary| {
-        let mut file = File::create_new(temporary)?;
-        io::copy(&mut contents, &mut file)?;
-        file.set_permissions(Permissions::from_mode(0o755))?;
-        file.sync_all()
-    })
-}
+/// Modes of a file, which the umask limits.
+pub(crate) const READABLE: u32 = 0o666;
+pub(super) const EXECUTABLE: u32 = 0o755;
 
-/// Creates or replaces a file that everybody may read.
-pub(super) fn write(path: &Path, contents: &str) -> io::Result<()> {
+/// Creates or replaces a file.
+pub(crate) fn write(path: &Path, contents: &[u8], mode: u32) -> io::Result<()> {
     replace(path, |temporary| {
-        let mut file = File::create_new(temporary)?;
-        file.write_all(contents.as_bytes())?;
+        let mut file = File::options().write(true).create_new(true).mode(mode).open(temporary)?;
+        file.write_all(contents)?;
         file.sync_all()
     })
 }
@@ -81,7 +75,8 @@ pub(crate) fn replace(path: &Path, create: impl FnOnce(&Path) -> io::Result<()>)
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::symlink;
+    use std::fs::Permissions;
+    use std::os::unix::fs::{PermissionsExt, symlink};
 
     use super::*;
 

@@ -15,7 +15,12 @@ use super::plugin::{ENROLLMENT_FILE, NAME};
 use super::program::{self, DROP_IN_NAME, PROGRAM};
 use crate::node_status::{PluginState, PluginStatus};
 
+/// How often the times of the files are compared.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// After a change, the files are read at each poll for this long, because their times are coarse and an edit must last.
+const WATCH_TIME: Duration = Duration::from_secs(1);
+/// How often they are read otherwise.
+const READ_INTERVAL: Duration = Duration::from_secs(2);
 /// After a failure to copy or run the program. It is also the time that the calls of 0.2.0's program get to end.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// A state is logged once it has lasted this long. Each start and each rewrite brings a brief gap.
@@ -93,6 +98,8 @@ struct Installer {
     chain: Chain,
     /// The last attempt to install the program.
     attempt: Option<Attempt>,
+    /// Whether the files of 0.2.0 may still be there.
+    has_old_copies: bool,
 }
 
 struct Attempt {
@@ -102,17 +109,26 @@ struct Attempt {
 
 impl Installer {
     fn new(program: &'static [u8], chain: Chain) -> Installer {
-        Installer { program, chain, attempt: None }
+        Installer { program, chain, attempt: None, has_old_copies: true }
     }
 
     fn run(mut self, stopped: &mpsc::Receiver<()>, report: impl Fn(PluginStatus)) {
         let (mut status, mut unlogged_since) = (PluginStatus::default(), None);
+        let mut stamp = Vec::new();
+        let mut changed = Instant::now();
+        let mut read = changed;
         loop {
-            let new =
-                self.maintain().unwrap_or_else(|error| PluginStatus::new(PluginState::Missing, format!("{error:#}")));
-            if new != status {
-                (status, unlogged_since) = (new, Some(Instant::now()));
-                report(status.clone());
+            if std::mem::replace(&mut stamp, self.chain.stamp()) != stamp {
+                changed = Instant::now();
+            }
+            if read < changed + WATCH_TIME || read.elapsed() >= READ_INTERVAL {
+                read = Instant::now();
+                let missing = |error| PluginStatus::new(PluginState::Missing, format!("{error:#}"));
+                let new = self.maintain().unwrap_or_else(missing);
+                if new != status {
+                    (status, unlogged_since) = (new, Some(Instant::now()));
+                    report(status.clone());
+                }
             }
             if unlogged_since.take_if(|since| since.elapsed() >= LOG_AFTER).is_some() {
                 match status.state {
@@ -152,7 +168,7 @@ impl Installer {
             None => true,
             Some(Attempt { at, error: Some(_) }) => at.elapsed() >= RETRY_INTERVAL,
             Some(Attempt { at, error: None }) => {
-                if at.elapsed() >= RETRY_INTERVAL {
+                if at.elapsed() >= RETRY_INTERVAL && std::mem::take(&mut self.has_old_copies) {
                     // They only take space.
                     let _ = program::remove_old_copies(bin_dir);
                 }

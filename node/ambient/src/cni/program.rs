@@ -3,7 +3,7 @@
 //! It is never removed. A runtime or Multus may keep a configuration that names it, and without a state it does nothing.
 
 use std::fs;
-use std::io::{self, Write};
+use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
@@ -24,6 +24,7 @@ pub(super) const PROGRAM: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/plug
 const OLD_COPIES: &str = "meshgate-cni.d";
 const TRIAL_FILE: &str = ".meshgate-cni.new";
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(10);
+const TRIAL_POLL: Duration = Duration::from_millis(5);
 
 /// Makes `program` the plugin in `bin_dir`, if it passes a trial there. Otherwise the present plugin stays.
 pub(super) fn install(program: &[u8], bin_dir: &Path) -> Result<()> {
@@ -33,7 +34,7 @@ pub(super) fn install(program: &[u8], bin_dir: &Path) -> Result<()> {
             continue;
         }
         let new = bin_dir.join(TRIAL_FILE);
-        files::write_executable(&new, program)?;
+        files::write(&new, program, files::EXECUTABLE)?;
         try_out(&new).inspect_err(|_| drop(fs::remove_file(&new)))?;
         fs::rename(&new, &plugin)?;
         files::sync_parent(&plugin)?;
@@ -58,19 +59,27 @@ fn try_out(plugin: &Path) -> Result<()> {
     let result = json!({"cniVersion": "1.0.0", "ips": [{"address": "192.0.2.1/24"}]});
     let mut command = Command::new(plugin);
     command.env_clear().env("CNI_COMMAND", "ADD").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.spawn().context("cannot start the plugin")?;
+    let started = Instant::now();
+    let mut child = loop {
+        match command.spawn() {
+            // A child of another thread, such as `nft`, holds the new file open for writing until it has started.
+            Err(error) if error.kind() == ErrorKind::ExecutableFileBusy && started.elapsed() < TRIAL_TIMEOUT => {
+                std::thread::sleep(TRIAL_POLL);
+            }
+            child => break child.context("cannot start the plugin")?,
+        }
+    };
     if let Some(mut input) = child.stdin.take() {
         // If the plugin has ended already, its status says more than this error.
         let _ = input.write_all(json!({"cniVersion": "1.0.0", "prevResult": result}).to_string().as_bytes());
     }
-    let started = Instant::now();
     while child.try_wait()?.is_none() {
         if started.elapsed() > TRIAL_TIMEOUT {
             child.kill()?;
             child.wait()?;
             bail!("the plugin did not finish its trial run within {TRIAL_TIMEOUT:?}");
         }
-        std::thread::sleep(Duration::from_millis(5));
+        std::thread::sleep(TRIAL_POLL);
     }
     let output = child.wait_with_output()?;
     ensure!(
@@ -91,23 +100,13 @@ pub(super) mod tests {
     /// A program that fails the trial.
     pub(in crate::cni) const BROKEN: &[u8] = b"#!/bin/sh\necho not for this node >&2; exit 127\n";
 
-    /// A file cannot run while the child of another test's thread still has it open for writing, so this retries.
-    pub(in crate::cni) fn unless_busy<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
-        loop {
-            match attempt() {
-                Err(error) if format!("{error:#}").contains("Text file busy") => {}
-                result => return result,
-            }
-        }
-    }
-
     #[test]
     fn the_plugin_is_small_and_loads_no_library() {
         let bin = tempfile::tempdir().unwrap();
-        unless_busy(|| install(PROGRAM, bin.path())).unwrap();
+        install(PROGRAM, bin.path()).unwrap();
         let mut plugin = Command::new(bin.path().join(NAME));
         plugin.env("CNI_COMMAND", "VERSION").env("LD_PRELOAD", "/missing.so").stdin(Stdio::null());
-        let output = unless_busy(|| Ok(plugin.output()?)).unwrap();
+        let output = plugin.output().unwrap();
         assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
         assert!(PROGRAM.len() < 2 << 20, "{}", PROGRAM.len());
     }
@@ -121,7 +120,7 @@ pub(super) mod tests {
         remove_old_copies(bin.path()).unwrap();
         assert!(copies.exists());
         let inodes = [(); 2].map(|()| {
-            unless_busy(|| install(PROGRAM, bin.path())).unwrap();
+            install(PROGRAM, bin.path()).unwrap();
             fs::metadata(&plugin).unwrap().ino()
         });
         remove_old_copies(bin.path()).unwrap();
@@ -131,10 +130,10 @@ pub(super) mod tests {
     #[test]
     fn a_broken_version_does_not_replace_a_working_one() {
         let bin = tempfile::tempdir().unwrap();
-        unless_busy(|| install(PROGRAM, bin.path())).unwrap();
-        let error = unless_busy(|| install(BROKEN, bin.path())).unwrap_err();
+        install(PROGRAM, bin.path()).unwrap();
+        let error = install(BROKEN, bin.path()).unwrap_err();
         assert!(error.to_string().contains("not for this node"), "{error}");
-        unless_busy(|| try_out(&bin.path().join(NAME))).unwrap();
+        try_out(&bin.path().join(NAME)).unwrap();
         assert_eq!(fs::read_dir(bin.path()).unwrap().count(), 2);
     }
 }

@@ -115,9 +115,8 @@ pub fn run(
     let Some(lock) = lock.transpose()? else { return Ok(()) };
     let (shared, manager, saver) = start(options, namespaces)?;
     info!(socket = %options.socket.display(), "the helper is listening");
-    let kernel = trial::try_kernel();
-    shared.update_node_status(|node| node.kernel = kernel);
     let installation = install_plugin(options, &shared);
+    shared.set_kernel(trial::try_kernel());
     runtime.block_on(stop);
     let stopped = SystemTime::now();
     drop(installation);
@@ -140,7 +139,7 @@ pub fn run(
 /// Running pods need the helper even without the plugin, so a failure is only reported.
 fn install_plugin(options: &Options, shared: &Arc<Shared>) -> Option<cni::Installation> {
     let shared = Arc::clone(shared);
-    let report = move |status| shared.update_node_status(|node| node.plugin = status);
+    let report = move |status| shared.set_plugin(status);
     options.cni.install_reporting(&options.socket, &options.state_dir, report.clone()).unwrap_or_else(|error| {
         error!("cannot install the CNI plugin: {error:#}");
         report(PluginStatus::new(PluginState::Missing, format!("{error:#}")));
@@ -187,21 +186,19 @@ fn essential(name: &'static str, work: impl FnOnce() + Send + 'static) -> io::Re
 
 /// Keeps the enrollment file current. It has its own thread because a busy disk can take seconds.
 fn save(shared: &Shared, changes: &Receiver<()>, folder: &Path) {
-    let mut failing = false;
     loop {
         match changes.recv_timeout(manager::RENEW_INTERVAL) {
             Err(RecvTimeoutError::Disconnected) => return,
-            Err(RecvTimeoutError::Timeout) if !failing => continue,
+            Err(RecvTimeoutError::Timeout) if !shared.has_save_error() => continue,
             _ => {}
         }
         let written = shared.state().map_or(Ok(()), |state| Enrollment(state).write(folder));
-        if let (Err(error), false) = (&written, failing) {
+        if let (Err(error), false) = (&written, shared.has_save_error()) {
             warn!(
                 "--state-dir: cannot write to {}, so new pods may start in an outdated mode: {error}",
                 folder.display()
             );
         }
-        failing = written.is_err();
         shared.set_save_error(written.err().map(|error| error.to_string()));
     }
 }

@@ -9,7 +9,7 @@ use parking_lot::{Condvar, Mutex};
 
 use super::namespace::Namespace;
 use crate::network::{Listeners, PacketQueue};
-use crate::node_status::{NodeStatus, PluginState, PluginStatus};
+use crate::node_status::{KernelStatus, NodeStatus, PluginState, PluginStatus};
 use crate::protocol::{CniDetails, NamespaceId, Report, Startable, State, now};
 
 /// Without a heartbeat for this long, permissive pods use the plain network.
@@ -67,7 +67,8 @@ struct Inner {
     heartbeat: Option<(u64, Instant)>,
     enrolled: Option<BTreeMap<String, Enrolled>>,
     report: Option<Arc<Report>>,
-    node: NodeStatus,
+    plugin: PluginStatus,
+    kernel: Option<KernelStatus>,
     /// Why the file that the plugin reads is out of date.
     save_error: Option<String>,
     /// The sandboxes that may start, for each connected client that decides about that.
@@ -168,20 +169,30 @@ impl Shared {
         Some(self.inner.lock().enrolled.as_ref()?.values().map(|enrolled| enrolled.namespace.id).collect())
     }
 
+    /// Unknown until the kernel has been tried, so that the node does not lose its startup taint before that.
     pub(super) fn node_status(&self) -> NodeStatus {
         let inner = self.inner.lock();
+        let Some(kernel) = inner.kernel.clone() else { return NodeStatus::default() };
         let outdated =
             |error| PluginStatus::new(PluginState::Missing, format!("cannot save which pods are enrolled: {error}"));
-        let plugin = inner.save_error.as_ref().map_or_else(|| inner.node.plugin.clone(), outdated);
-        NodeStatus { plugin, ..inner.node.clone() }
+        NodeStatus { plugin: inner.save_error.as_ref().map_or_else(|| inner.plugin.clone(), outdated), kernel }
+    }
+
+    pub(super) fn has_save_error(&self) -> bool {
+        self.inner.lock().save_error.is_some()
     }
 
     pub(super) fn set_save_error(&self, error: Option<String>) {
         self.inner.lock().save_error = error;
     }
 
-    pub(super) fn update_node_status(&self, update: impl FnOnce(&mut NodeStatus)) {
-        update(&mut self.inner.lock().node);
+    pub(super) fn set_plugin(&self, plugin: PluginStatus) {
+        self.inner.lock().plugin = plugin;
+        self.wake();
+    }
+
+    pub(super) fn set_kernel(&self, kernel: KernelStatus) {
+        self.inner.lock().kernel = Some(kernel);
         self.wake();
     }
 

@@ -4,6 +4,7 @@
 
 mod json;
 mod mode;
+mod once;
 pub(crate) mod request;
 pub(crate) mod teardown;
 #[cfg(test)]
@@ -18,6 +19,7 @@ use std::time::Duration;
 use json::{Json, quote};
 pub(crate) use mode::ENROLLMENT_FILE;
 use mode::Mode;
+use once::Once;
 use request::NewPod;
 
 /// The plugin's type in the pod network's configuration, and its file in the runtime's plugin folder.
@@ -37,10 +39,11 @@ const INVALID_ENVIRONMENT: u32 = 4;
 const UNDECODABLE: u32 = 6;
 const TRY_AGAIN_LATER: u32 = 11;
 
-/// The runtime's environment variables `CNI_COMMAND`, `CNI_ARGS`, `CNI_NETNS` and `CNI_IFNAME`.
+/// The runtime's environment variables `CNI_COMMAND`, `CNI_ARGS`, `CNI_CONTAINERID`, `CNI_NETNS` and `CNI_IFNAME`.
 struct Call {
     command: String,
     args: String,
+    sandbox: String,
     netns: PathBuf,
     interface: String,
 }
@@ -48,6 +51,17 @@ struct Call {
 impl Call {
     fn argument(&self, key: &str) -> Option<&str> {
         self.args.split(';').find_map(|pair| pair.strip_prefix(key)?.strip_prefix('='))
+    }
+
+    /// Runs `work`, unless the plugin's other place in the chain has just done so.
+    fn once<E>(&self, config: Json<'_>, work: impl FnOnce() -> Result<(), E>) -> Result<(), E> {
+        // Drop-in files come after the list's plugins, and DEL goes through the chain backward.
+        let is_earlier = is_drop_in(config) == (self.command == "DEL");
+        let call = [&self.command, &self.sandbox, &self.interface].map(String::as_str);
+        match config.get("socket").string().and_then(|socket| Once::new(Path::new(&socket), call, is_earlier)) {
+            Some(once) => once.run(work),
+            None => work(),
+        }
     }
 
     /// Returns `None` if the call is not for a pod.
@@ -71,10 +85,11 @@ pub fn run() -> ExitCode {
     let call = Call {
         command: text("CNI_COMMAND"),
         args: text("CNI_ARGS"),
+        sandbox: text("CNI_CONTAINERID"),
         netns: variable("CNI_NETNS").into(),
         interface: text("CNI_IFNAME"),
     };
-    // Only ADD needs the input, and it reports an incomplete one.
+    // ADD reports an incomplete input, and the other commands can do without it.
     let input =
         if call.command.is_empty() { String::new() } else { io::read_to_string(io::stdin()).unwrap_or_default() };
     let (output, code) = match respond(&call, &input) {
@@ -102,7 +117,7 @@ fn respond(call: &Call, input: &str) -> Result<Option<String>, String> {
         }
         "DEL" => {
             // The namespace may be gone already, and the rules vanish with it. A failure would keep the pod from ending.
-            let _ = teardown::wait_for_peer(&call.netns);
+            let _ = call.once(config.unwrap_or(Json::NULL), || teardown::wait_for_peer(&call.netns));
             Ok(None)
         }
         // A failed STATUS would make the whole node unready.
@@ -119,7 +134,7 @@ fn respond(call: &Call, input: &str) -> Result<Option<String>, String> {
 fn protect(call: &Call, config: Json<'_>) -> Result<(), String> {
     let [socket, state_dir] = ["socket", "stateDir"].map(|key| config.get(key).string().map(PathBuf::from));
     let (Some(pod), Some(socket), Some(state_dir)) = (call.pod(config), socket, state_dir) else { return Ok(()) };
-    if config.get("dropIn").text() == "true" {
+    if is_drop_in(config) {
         record_call(&socket, &config.get("name").string().unwrap_or_default());
     }
     let NewPod { namespace, name, .. } = pod;
@@ -127,7 +142,7 @@ fn protect(call: &Call, config: Json<'_>) -> Result<(), String> {
         let _ = writeln!(io::stderr(), "{NAME}: pod {namespace}/{name} starts without capture: {error}");
         Ok(())
     };
-    match mode::read(&state_dir, namespace, name) {
+    call.once(config, || match mode::read(&state_dir, namespace, name) {
         Err(error) => let_start(error),
         // The helper notes whose namespace this is, so that it never takes it for that of a deleted pod with the same address.
         Ok(Mode::Off) => pod.prepare(&socket, NOTICE_TIMEOUT).or(Ok(())),
@@ -135,7 +150,11 @@ fn protect(call: &Call, config: Json<'_>) -> Result<(), String> {
         Ok(Mode::Strict) => pod.prepare(&socket, STRICT_TIMEOUT).map_err(|error| {
             format!("pod {namespace}/{name} is strict, and cannot start until meshgate protects it: {error}")
         }),
-    }
+    })
+}
+
+fn is_drop_in(config: Json<'_>) -> bool {
+    config.get("dropIn").text() == "true"
 }
 
 /// The file which shows that the runtime has called the plugin from the drop-in file of a network. It is beside the

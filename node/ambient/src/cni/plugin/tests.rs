@@ -42,7 +42,8 @@ fn config(state: &Path, version: &str) -> Value {
 
 fn call(command: &str, namespace: &str) -> Call {
     let args = format!("IgnoreUnknown=1;K8S_POD_NAMESPACE={namespace};K8S_POD_NAME=cart;K8S_POD_UID=1");
-    Call { command: command.to_owned(), args, netns: "/dev/null".into(), interface: "eth0".to_owned() }
+    let sandbox = namespace.to_owned();
+    Call { command: command.to_owned(), args, sandbox, netns: "/dev/null".into(), interface: "eth0".to_owned() }
 }
 
 fn output(call: &Call, input: impl ToString) -> Result<Option<Value>, Value> {
@@ -140,6 +141,26 @@ fn only_a_call_from_the_drop_in_file_is_recorded() {
         config["dropIn"] = is_drop_in.into();
         output(&call("ADD", "other"), &config).unwrap();
         assert_eq!(record.exists(), is_drop_in);
+    }
+}
+
+#[test]
+fn of_the_entry_and_the_drop_in_only_the_first_that_succeeds_works() {
+    let state = state();
+    let works = |command, is_drop_in: bool, result: Result<(), ()>| {
+        let config = json!({"socket": state.path().join("helper.sock"), "dropIn": is_drop_in}).to_string();
+        let mut has_worked = false;
+        let _ = call(command, "strict").once(Json::object(&config).unwrap(), || {
+            has_worked = true;
+            result
+        });
+        has_worked
+    };
+    for (command, earlier) in [("ADD", false), ("DEL", true)] {
+        let calls = [earlier, earlier, !earlier, !earlier].map(|is_drop_in| works(command, is_drop_in, Ok(())));
+        assert_eq!(calls, [true, true, false, true], "{command}");
+        assert!(works(command, earlier, Ok(())) && works(command, earlier, Err(())));
+        assert!(works(command, !earlier, Ok(())), "{command} after a failure");
     }
 }
 
