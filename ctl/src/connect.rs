@@ -266,7 +266,7 @@ impl Mesh {
             let forward = match cluster.forward_to(&pod).await {
                 Ok(forward) => Arc::new(forward),
                 Err(problem) => {
-                    misses.add_kubectl(format!("{pod}: {problem}"));
+                    misses.add_kubectl(format!("{}: {problem}", pod.name));
                     continue;
                 }
             };

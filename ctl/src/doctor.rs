@@ -9,6 +9,7 @@ mod members;
 mod nodes;
 pub mod peer;
 mod permissions;
+mod pod_network;
 pub mod report;
 mod tunnels;
 mod workloads;
@@ -82,15 +83,17 @@ impl Installation {
 async fn cluster_checks(cluster: Option<&Cluster>, peer: Option<&Peer>) -> Vec<Check> {
     let Some(cluster) = cluster else { return report::skip_all(report::NEED_CLUSTER, "it needs a cluster") };
     let (definitions, workloads) = tokio::join!(crds::read(cluster), workloads::read(cluster));
-    let (permissions, placement, addresses) = tokio::join!(
+    let (permissions, placement, addresses, pod_network) = tokio::join!(
         permissions::check(cluster, &workloads, &definitions),
         workloads::check(cluster, &workloads, peer),
         addresses::in_cluster(cluster),
+        pod_network::check(cluster, &workloads),
     );
     let mut checks = Vec::from(crds::check(&definitions));
     checks.push(permissions);
     checks.extend(placement);
     checks.extend(addresses);
+    checks.push(pod_network);
     checks
 }
 

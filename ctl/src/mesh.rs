@@ -11,7 +11,7 @@ use crate::failure::{Failure, Outcome};
 use crate::kinds;
 use crate::listing::{self, Listing, Row, View, Watch};
 use crate::missing::Missing;
-use crate::output::{MeshPod, MeshPods};
+use crate::output::{MeshPod, MeshPods, PluginState};
 use crate::screen::Screen;
 use crate::table::{Cell, Table, Tint, clean, plain};
 
@@ -80,7 +80,7 @@ impl Listing for MeshPods {
 
     fn outcome(&self) -> Outcome {
         let has_strict = self.pods.iter().any(|pod| pod.mode == "strict");
-        let is_exposed = has_strict && self.unprotected_nodes.iter().any(|node| node.plugin == "missing");
+        let is_exposed = has_strict && self.unprotected_nodes.iter().any(|node| node.plugin == PluginState::Missing);
         Outcome::finding_if(is_exposed || !self.pods.iter().all(MeshPod::is_captured))
     }
 }

@@ -26,6 +26,7 @@ mod explain;
 mod inventory;
 mod mesh;
 pub mod migrate;
+mod plugin;
 mod status;
 mod traffic;
 
@@ -41,6 +42,7 @@ pub use check::{Finding, Findings, Leader, ObjectRef, PeerDigest, Verification, 
 pub use explain::{Explained, Explanation, PossibleReply, Tried};
 pub use inventory::{Certificate, Certificates, Endpoint, Endpoints, Gateway, Gateways, Listener, Load};
 pub use mesh::{MeshPod, MeshPods};
+pub use plugin::PluginState;
 pub use status::{Bound, Build, PeerVersion, Status, Version};
 pub use traffic::{Stats, TapEvent, Top, TopRow};
 

@@ -18,7 +18,7 @@ use crate::kubectl::{Kubectl, Limits, error_line};
 
 /// Timeout for a kubectl command, and for a port forward to start.
 pub const KUBECTL: Duration = Duration::from_secs(10);
-/// The admin port of a peer.
+/// The admin port of a peer, unless its pod has the annotation `meshgate.dev/admin-port`.
 const PORT: u16 = 15000;
 /// Label selector for the pods of all peers.
 const PODS: &str = "app.kubernetes.io/part-of=meshgate";
@@ -32,6 +32,13 @@ const CONTAINER: &str = "meshgate";
 const TRIES: usize = 5;
 /// Maximum size of the list of pods, which has one short line for each.
 const MAX_POD_LIST: usize = 16 << 20;
+
+/// The pod of a peer.
+pub struct PeerPod {
+    /// Its name.
+    pub name: String,
+    admin_port: u16,
+}
 
 /// A running port forward. Dropping it stops kubectl.
 pub struct Forward {
@@ -79,14 +86,15 @@ impl Kubectl {
         }
     }
 
-    /// Names of the first few peers' pods: ready ones first, and gateways before reconcilers.
+    /// The first few peers' pods: ready ones first, and gateways before reconcilers.
     ///
     /// # Errors
     /// A message for the user if kubectl is missing, cannot reach the cluster, or finds no peer.
-    pub async fn pods(&self) -> Result<Vec<String>, String> {
+    pub async fn pods(&self) -> Result<Vec<PeerPod>, String> {
         let ready = concat!(
             r#"{range .items[*]}{.metadata.name}{" "}{.status.conditions[?(@.type=="Ready")].status}{" "}"#,
-            r#"{.metadata.labels.app\.kubernetes\.io/name}{"\n"}{end}"#
+            r#"{.metadata.labels.app\.kubernetes\.io/name}{" "}"#,
+            r#"{.metadata.annotations.meshgate\.dev/admin-port}{"\n"}{end}"#
         );
         let format = format!("jsonpath={ready}");
         let arguments = ["get", "pods", "-l", PODS, "--field-selector=status.phase=Running", "-o", &format];
@@ -100,10 +108,11 @@ impl Kubectl {
     }
 
     /// Forwards a local port to the admin port of a pod.
-    pub async fn forward_to(&self, pod: &str) -> Result<Forward, String> {
+    pub async fn forward_to(&self, pod: &PeerPod) -> Result<Forward, String> {
+        let PeerPod { name: pod, admin_port } = pod;
         let mut command = self.command();
         // Let kubectl pick a free local port, because several meshctl processes may run at once.
-        command.args(["port-forward", "--address=127.0.0.1", &format!("pod/{pod}"), &format!(":{PORT}")]);
+        command.args(["port-forward", "--address=127.0.0.1", &format!("pod/{pod}"), &format!(":{admin_port}")]);
         let mut kubectl = command.spawn().map_err(|error| format!("cannot run kubectl: {error}"))?;
         let lines = kubectl.stdout.take().map(|stdout| BufReader::new(stdout).lines());
         let mut lines = lines.ok_or("cannot read the output of kubectl")?;
@@ -122,16 +131,17 @@ impl Kubectl {
     }
 }
 
-/// Picks the pods to try from lines of name, readiness and `app.kubernetes.io/name`.
-fn best_pods(lines: &str) -> Vec<String> {
+/// Picks the pods to try from lines of name, readiness, `app.kubernetes.io/name` and admin port.
+fn best_pods(lines: &str) -> Vec<PeerPod> {
     let pods = lines.lines().filter_map(|line| {
         let mut fields = line.split(' ');
         let (name, ready, app) = (fields.next()?, fields.next()?, fields.next());
-        (app != Some(HELPER)).then_some((ready != "True", app != Some(GATEWAY), name))
+        let port = fields.next().and_then(|port| port.parse().ok()).unwrap_or(PORT);
+        (app != Some(HELPER)).then_some((ready != "True", app != Some(GATEWAY), name, port))
     });
     let mut pods = Vec::from_iter(pods);
     pods.sort_unstable();
-    pods.into_iter().take(TRIES).map(|(.., name)| name.to_owned()).collect()
+    pods.into_iter().take(TRIES).map(|(.., name, admin_port)| PeerPod { name: name.to_owned(), admin_port }).collect()
 }
 
 /// The address in `Forwarding from 127.0.0.1:41321 -> 15000`.
@@ -145,9 +155,9 @@ mod tests {
 
     #[test]
     fn ready_gateways_come_first_and_helpers_never() {
-        let lines =
-            "a False meshgate-gateway\nb True meshgate-helper\nc True meshgate-reconciler\nd True meshgate-gateway\n";
-        assert_eq!(best_pods(lines), ["d", "c", "a"]);
+        let lines = "a False meshgate-gateway\nb True meshgate-helper\nc True meshgate-reconciler \nd True meshgate-gateway 9\n";
+        let pods = best_pods(lines).into_iter().map(|pod| format!("{}:{}", pod.name, pod.admin_port));
+        assert_eq!(Vec::from_iter(pods), ["d:9", "c:15000", "a:15000"]);
     }
 
     #[test]

@@ -87,6 +87,7 @@ impl Mesh {
     /// Runs `meshctl relay` in the pods in turn, until a peer responds through one.
     async fn relay(&self, cluster: &Kubectl, mut misses: Misses) -> Result<Channel, Failure> {
         for pod in cluster.pods().await.map_err(|problem| misses.add_kubectl(problem)).unwrap_or_default() {
+            let pod = pod.name;
             let (name, errors) = (format!("pod/{pod}"), Arc::new(Mutex::new(None)));
             let (kubectl, latest_errors) = (cluster.clone(), Arc::clone(&errors));
             let connecting = connect_with(move || {

@@ -5,6 +5,7 @@ use meshgate_proto::admin::{ListNodesRequest, ListNodesResponse, NodeStatus};
 use super::peer::Peer;
 use super::report::{self, Check, Status, Topic};
 use crate::human;
+use crate::output::PluginState;
 
 const TOPICS: [Topic; 3] = [report::SOCKET_BUFFERS, report::KERNEL, report::CNI_PLUGIN];
 
@@ -13,7 +14,7 @@ pub(super) async fn check(peer: &Peer) -> Vec<Check> {
         Ok(response) => response,
         Err(error) => return TOPICS.map(|topic| Check::new(topic).unreadable(&error)).into(),
     };
-    let is_ambient = response.nodes.iter().any(|node| !node.plugin.is_empty());
+    let is_ambient = response.nodes.iter().any(|node| PluginState::of(node).is_some());
     let mut checks = vec![socket_buffers(&response).without(&response.missing)];
     if is_ambient {
         checks.extend([kernel(&response.nodes), plugin(&response.nodes)].map(|check| check.without(&response.missing)));
@@ -26,6 +27,10 @@ pub(super) async fn check(peer: &Peer) -> Vec<Check> {
 /// A line for each node about which `describe` has something to say.
 fn lines(nodes: &[NodeStatus], describe: impl Fn(&NodeStatus) -> Option<String>) -> Vec<String> {
     nodes.iter().filter_map(|node| Some(format!("{}: {}", node.node, describe(node)?))).collect()
+}
+
+fn with_plugin(nodes: &[NodeStatus], state: PluginState) -> Vec<String> {
+    lines(nodes, |node| (PluginState::of(node) == Some(state)).then(|| node.plugin_detail.clone()))
 }
 
 fn count(lines: &[String]) -> String {
@@ -50,7 +55,7 @@ fn kernel(nodes: &[NodeStatus]) -> Check {
     let text = |text: &String| (!text.is_empty()).then(|| text.clone());
     let unable = lines(nodes, |node| text(&node.kernel_problem));
     let limited = lines(nodes, |node| text(&node.kernel_limitation));
-    let untried = lines(nodes, |node| (node.plugin == "unknown").then(|| node.plugin_detail.clone()));
+    let untried = with_plugin(nodes, PluginState::Unknown);
     Check::new(report::KERNEL)
         .passes("the kernels have what the ambient mesh needs")
         .problem(
@@ -75,8 +80,10 @@ fn kernel(nodes: &[NodeStatus]) -> Check {
 }
 
 fn plugin(nodes: &[NodeStatus]) -> Check {
-    let with = |state: &str| lines(nodes, |node| (node.plugin == state).then(|| node.plugin_detail.clone()));
-    let [missing, disabled, chained, unknown] = ["missing", "disabled", "chained", "unknown"].map(with);
+    let missing = with_plugin(nodes, PluginState::Missing);
+    let disabled = with_plugin(nodes, PluginState::Disabled);
+    let chained = with_plugin(nodes, PluginState::Chained);
+    let unknown = with_plugin(nodes, PluginState::Unknown);
     Check::new(report::CNI_PLUGIN)
         .passes("the CNI plugin protects new pods, also after a reboot")
         .problem(

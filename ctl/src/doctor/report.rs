@@ -39,6 +39,7 @@ pub(super) const FINDINGS: Topic = Topic("findings", "Configuration", "findings"
 pub(super) const CERTIFICATES: Topic = Topic("certificates", "Configuration", "certificates");
 pub(super) const ADDRESSES: Topic = Topic("addresses", "Network", "Gateway addresses");
 pub(super) const LOAD_BALANCERS: Topic = Topic("load-balancers", "Network", "load balancers");
+pub(super) const POD_NETWORK: Topic = Topic("pod-network", "Network", "the pod network");
 pub(super) const LISTENERS: Topic = Topic("listeners", "Network", "listeners");
 pub(super) const TUNNELS: Topic = Topic("tunnels", "Network", "tunnels");
 pub(super) const SOCKET_BUFFERS: Topic = Topic("socket-buffers", "Nodes", "socket buffers");
@@ -46,7 +47,7 @@ pub(super) const KERNEL: Topic = Topic("kernel", "Nodes", "the kernel");
 pub(super) const CNI_PLUGIN: Topic = Topic("cni-plugin", "Nodes", "the CNI plugin");
 
 pub(super) const NEED_CLUSTER: &[Topic] =
-    &[GATEWAY_CRDS, OWN_CRDS, PERMISSIONS, WORKLOADS, NODES, CLASSES, ADDRESSES, LOAD_BALANCERS];
+    &[GATEWAY_CRDS, OWN_CRDS, PERMISSIONS, WORKLOADS, NODES, CLASSES, ADDRESSES, LOAD_BALANCERS, POD_NETWORK];
 pub(super) const NEED_PEER: &[Topic] = &[
     PEERS,
     LEADER,

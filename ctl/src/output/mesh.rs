@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use meshgate_proto::admin as proto;
 use serde::Serialize;
 
-use super::some;
+use super::{PluginState, some};
 use crate::missing::Missing;
 
 /// Output of `mesh`: the pods that are labeled for the ambient mesh.
@@ -27,7 +27,7 @@ pub struct UnprotectedNode {
     /// Its name.
     pub node: String,
     /// The state of the CNI plugin: `missing` or `disabled`.
-    pub plugin: String,
+    pub plugin: PluginState,
     /// The cause of that state.
     pub cause: String,
 }
@@ -35,14 +35,12 @@ pub struct UnprotectedNode {
 impl MeshPods {
     /// Adds the nodes that do not protect new pods.
     pub fn with_nodes(self, response: proto::ListNodesResponse) -> Self {
-        let unprotected =
-            response.nodes.into_iter().filter(|node| ["missing", "disabled"].contains(&node.plugin.as_str()));
-        let describe = |node: proto::NodeStatus| UnprotectedNode {
-            node: node.node,
-            plugin: node.plugin,
-            cause: node.plugin_detail,
-        };
-        MeshPods { unprotected_nodes: unprotected.map(describe).collect(), ..self }
+        let unprotected = response.nodes.into_iter().filter_map(|node| {
+            let plugin =
+                PluginState::of(&node).filter(|it| matches!(it, PluginState::Missing | PluginState::Disabled))?;
+            Some(UnprotectedNode { node: node.node, plugin, cause: node.plugin_detail })
+        });
+        MeshPods { unprotected_nodes: unprotected.collect(), ..self }
     }
 }
 

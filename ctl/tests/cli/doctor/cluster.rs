@@ -145,6 +145,18 @@ fn a_pod_that_crashes_leaves_its_node_without_a_peer() {
 }
 
 #[test]
+fn ciliums_socket_load_balancer_hides_services_from_the_ambient_mesh() {
+    let mut site = Site::new();
+    let data = json!({"kube-proxy-replacement": "true"});
+    site.list("configmaps").push(json!({"metadata": {"namespace": "kube-system"}, "data": data}));
+    assert_eq!(site.doctor().problems(), [""; 0]);
+    site.list("daemonsets").push(workload("components/ambient/helper.yaml"));
+    assert_eq!(site.doctor().problems(), ["pod-network warning"]);
+    site.list("configmaps")[0]["data"]["bpf-lb-sock-hostns-only"] = json!("true");
+    assert_eq!(site.doctor().problems(), [""; 0]);
+}
+
+#[test]
 fn a_pending_load_balancer() {
     let mut site = Site::new();
     site.list("services")[0]["status"] = json!({"loadBalancer": {}});
