@@ -56,7 +56,7 @@ pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut LeaderState
         source.leave(Batch::default());
         return Ok(());
     };
-    if source.bypassed_policies().is_some() || !source.namespaced_bypassed_policies().is_empty() {
+    if !source.foreign_policies().is_empty() {
         catch_up(config, term, CATCH_UP_FOR_ENROLLMENT);
     } else if batch.changes.iter().any(|(object, _)| object.kind == ObjectKind::RoutePolicy) {
         catch_up(config, term, CATCH_UP_FOR_KEY_SETS);
@@ -65,6 +65,7 @@ pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut LeaderState
     let rev = first_rev(held.0, config.replica.newest(), desk.last_rev);
     let allocations = merge_allocations(held_allocations(&held.1), source.allocations());
     let mut compiler = Compiler::new(config.settings.clone(), allocations);
+    compiler.set_cluster_domain(config.source.cluster_domain());
     let enrolled = held.1.iter().filter(|(key, _)| key.kind == Kind::NamespaceMesh);
     compiler.resume_enrollment(enrolled.map(|(key, _)| Arc::clone(&key.name)).chain(source.enrolled()));
     let kept = LastGood::from_first_read(&mut batch, &held.1);
@@ -294,6 +295,9 @@ impl LeaderSession<'_> {
         let address_plan = self.claims.as_mut().map(|claims| claims.apply(&mut changes));
         self.pending.extend(address_plan.into_iter().flatten());
         let KeySetChanges { resources: key_sets, problems } = self.key_sets.take_changes();
+        if self.compiler.may_enroll(&changes) {
+            source.check_foreign_policies();
+        }
         let is_outdated = self.update_surroundings(source) || !key_sets.is_empty() || problems.is_some();
         if let Some(problems) = problems {
             self.compiler.set_key_problems(problems);
@@ -366,10 +370,8 @@ impl LeaderSession<'_> {
 
     /// Tells the compiler what it needs besides the objects. Returns whether that requires a new pass.
     fn update_surroundings(&mut self, source: &dyn Source) -> bool {
-        let other_policies = self.compiler.set_bypassed_policies(source.bypassed_policies());
-        let checks = source.policy_checks();
-        let namespaced = self.compiler.set_namespaced_bypassed_policies(source.namespaced_bypassed_policies(), checks);
-        self.update_older_peers() || other_policies || namespaced
+        let has_other_policies = self.compiler.set_foreign_policies(source.foreign_policies());
+        self.update_older_peers() || has_other_policies
     }
 
     /// Tells the compiler whether there are older peers. Returns whether that requires a new pass.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use meshgate_api::{Batch, Directory, PrivateKeyChange, Watcher};
-use meshgate_core::compile::Allocations;
+use meshgate_core::compile::{Allocations, ForeignPolicies};
 use meshgate_core::intent::{Finding, ObjectRef};
 use tokio::sync::watch;
 
@@ -23,9 +23,6 @@ pub type Nodes = Option<Arc<BTreeSet<String>>>;
 
 /// The names of the namespaces that are enrolled in the ambient mesh, or have an enrolled pod.
 pub type Enrolled = BTreeSet<Arc<str>>;
-
-/// A clause about the policies of the pod network in each namespace that has any.
-pub type NamespacedPolicies = Arc<std::collections::BTreeMap<Arc<str>, String>>;
 
 /// A source of users' objects. All methods block the session's own thread. An error means that nothing was read this
 /// time, and earlier reads stay valid.
@@ -72,15 +69,15 @@ pub trait Source: Send {
         None
     }
 
-    /// Those that it would bypass in one namespace.
-    fn namespaced_bypassed_policies(&self) -> NamespacedPolicies {
-        NamespacedPolicies::default()
+    /// The same with the namespaces to which each applies. The leader uses this one.
+    fn foreign_policies(&self) -> ForeignPolicies {
+        let mut policies = ForeignPolicies::default();
+        policies.unknown = self.bypassed_policies();
+        policies
     }
 
-    /// How often it has looked for those policies.
-    fn policy_checks(&self) -> u64 {
-        0
-    }
+    /// Makes [`Source::foreign_policies`] cover all policies that exist now, or else report them as unknown.
+    fn check_foreign_policies(&self) {}
 
     /// The enrolled namespaces that are recorded in the source, where they outlast the replicas.
     fn enrolled(&self) -> Enrolled {
@@ -158,6 +155,12 @@ impl SourceConfig {
         }
     }
 
+    /// The domain of the cluster's DNS, from the search list that the kubelet has given this pod.
+    pub(crate) fn cluster_domain(&self) -> Option<String> {
+        let SourceConfig::Kubernetes(_) = self else { return None };
+        searched_domain(&std::fs::read_to_string("/etc/resolv.conf").ok()?)
+    }
+
     /// The source's name in findings about the source as a whole.
     pub fn name(&self) -> String {
         match self {
@@ -165,6 +168,14 @@ impl SourceConfig {
             SourceConfig::Kubernetes(_) => "API server".to_owned(),
         }
     }
+}
+
+/// The `DOMAIN` of the search list `NAMESPACE.svc.DOMAIN svc.DOMAIN ...`.
+fn searched_domain(resolv_conf: &str) -> Option<String> {
+    let mut searched = resolv_conf.lines().find_map(|line| line.strip_prefix("search"))?.split_whitespace();
+    let (_namespace, services) = searched.next()?.split_once('.')?;
+    let domain = services.strip_prefix("svc.").filter(|_| searched.next() == Some(services))?;
+    Some(domain.trim_end_matches('.').to_ascii_lowercase())
 }
 
 struct WatchedDirectory {
@@ -218,5 +229,20 @@ impl Source for WatchedDirectory {
     fn wake(&self) -> Wake {
         let waker = self.watcher.waker();
         Arc::new(move || waker.wake())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cluster_domain_comes_only_from_a_pods_search_list() {
+        let of_pod = "nameserver 10.96.0.10\nsearch svc.svc.corp.example svc.corp.example corp.example lan\n";
+        assert_eq!(searched_domain(of_pod).unwrap(), "corp.example");
+        assert_eq!(
+            ["", "search lan", "search eu.svc.example.com example.com"].map(searched_domain),
+            [None, None, None]
+        );
     }
 }

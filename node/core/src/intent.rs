@@ -55,8 +55,7 @@ pub use route_policy::{
     ApiKeysPolicy, BasicAuthPolicy, DeclaredKeys, JwtPolicy, JwtProviderPolicy, OidcPolicy, ProviderUrl, RoutePolicy,
 };
 pub use secret::{Certificate, TrustBundle};
-pub(crate) use upstream::possible_service;
-pub use upstream::{MirrorOptions, UpstreamOptions, cluster_service};
+pub use upstream::{MirrorOptions, ServiceHost, UpstreamOptions, cluster_service};
 
 pub use crate::snapshot::{LabelRequirement, LabelSelector, Passwords};
 

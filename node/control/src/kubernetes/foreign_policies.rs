@@ -1,229 +1,203 @@
 //! Looks for policies that only the pod network enforces. It cannot apply them to the traffic of the ambient mesh.
 //!
-//! Only their names matter, and most of the kinds do not exist, so each kind is polled instead of being watched.
+//! Each check lists them afresh, because a watch cannot tell that it has delivered all that exists. One runs before a
+//! namespace is enrolled, when a watch reports a change, and regularly, which finds new kinds.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::str::FromStr;
+mod expression;
+mod kinds;
+mod list;
+mod scope;
+mod specs;
+
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use futures_util::future::join_all;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::{APIGroupList, APIResource};
-use kube::api::ListParams;
-use kube::core::{ApiResource, GroupVersionKind};
-use kube::{Api, Client, ResourceExt as _};
+use kube::Client;
+use meshgate_core::compile::{ForeignPolicies, PolicyScopes};
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tracing::warn;
 
-use super::raw::Raw;
-use super::reader::explain;
-use crate::source::NamespacedPolicies;
+pub use self::kinds::PolicyName;
+use self::kinds::{KINDS, PolicyKind};
+use self::list::{CheckError, Listed};
+use self::scope::Policies;
 
-/// Time between two checks.
+/// The longest time between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Timeout for the check of one kind. A new leader waits for the first check.
-const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+/// That time while a failure, other than a lack of permission, keeps namespaces out.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long publishing waits for the check before an enrollment. After that, the namespace is refused until it ends.
+const WAIT_FOR_CHECK: Duration = Duration::from_secs(2);
+
+/// Poll interval during that wait.
+const WAIT_POLL: Duration = Duration::from_millis(1);
+
+/// After a check that a watch has caused, watches cause none for this many times as long as it took.
+const REST_FACTOR: u32 = 5;
 
 /// A kind that fails this often in a row, while the API server responds, counts as unknown.
-const MAX_FAILURES: u64 = 3;
+const MAX_FAILURES: u32 = 3;
 
-/// Objects in one response.
-const PAGE: u32 = 1000;
-
-/// A kind of policy.
-#[derive(Clone, Copy)]
-struct PolicyKind {
-    /// Its name in API paths.
-    resource: &'static str,
-    /// The first of these groups that serves it is read.
-    groups: &'static [&'static str],
+/// The result of a check.
+struct Found {
+    policies: ForeignPolicies,
+    /// The number of checks that had been requested when it began.
+    requested: u64,
 }
 
-/// Calico's own API server shows the objects of the first group in the second. Without it, either can have the CRDs.
-const CALICO: &[&str] = &["crd.projectcalico.org", "projectcalico.org"];
+/// The leader's side of the search.
+#[derive(Clone)]
+pub(super) struct PolicyChecks {
+    requested: watch::Sender<u64>,
+    /// `None` until the first check of a session has ended.
+    found: watch::Receiver<Option<Found>>,
+}
 
-const KINDS: [PolicyKind; 12] = [
-    PolicyKind { resource: "ciliumnetworkpolicies", groups: &["cilium.io"] },
-    PolicyKind { resource: "ciliumclusterwidenetworkpolicies", groups: &["cilium.io"] },
-    PolicyKind { resource: "networkpolicies", groups: CALICO },
-    PolicyKind { resource: "globalnetworkpolicies", groups: CALICO },
-    PolicyKind { resource: "networkpolicies", groups: &["crd.antrea.io"] },
-    PolicyKind { resource: "clusternetworkpolicies", groups: &["crd.antrea.io"] },
-    PolicyKind { resource: "applicationnetworkpolicies", groups: &["networking.k8s.aws"] },
-    PolicyKind { resource: "clusternetworkpolicies", groups: &["networking.k8s.aws"] },
-    PolicyKind { resource: "securitygrouppolicies", groups: &["vpcresources.k8s.aws"] },
-    PolicyKind { resource: "adminnetworkpolicies", groups: &["policy.networking.k8s.io"] },
-    PolicyKind { resource: "baselineadminnetworkpolicies", groups: &["policy.networking.k8s.io"] },
-    PolicyKind { resource: "clusternetworkpolicies", groups: &["policy.networking.k8s.io"] },
-];
+impl PolicyChecks {
+    pub(super) fn has_result(&self) -> bool {
+        self.found.borrow().is_some()
+    }
 
-/// A policy of the pod network, as `RESOURCE.GROUP/NAME` or `RESOURCE.GROUP/NAMESPACE/NAME`.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct PolicyName(String);
-
-impl FromStr for PolicyName {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let parts = Vec::from_iter(text.split('/'));
-        let kinds = KINDS.iter().flat_map(|kind| kind.groups.iter().map(|group| format!("{}.{group}", kind.resource)));
-        let kinds = Vec::from_iter(kinds);
-        if !(2..=3).contains(&parts.len()) || parts.contains(&"") {
-            return Err("expected RESOURCE.GROUP/NAME or RESOURCE.GROUP/NAMESPACE/NAME, as in the finding".to_owned());
+    /// The policies. They are unknown until each requested check has ended.
+    pub(super) fn current(&self) -> ForeignPolicies {
+        let mut policies = self.found.borrow().as_ref().map(|found| found.policies.clone()).unwrap_or_default();
+        if policies.unknown.is_none() && !self.is_current() {
+            policies.unknown = Some("the cluster may have policies of its pod network that are not listed yet".into());
         }
-        if !kinds.iter().any(|kind| kind == parts[0]) {
-            return Err(format!("it must begin with one of {}", kinds.join(", ")));
+        policies
+    }
+
+    /// Requests a check, and blocks until it has ended or is late. While policies are unknown, waiting would not help.
+    pub(super) fn check_now(&self) {
+        let must_wait = self.current().unknown.is_none();
+        self.requested.send_modify(|requested| *requested += 1);
+        let began = Instant::now();
+        while must_wait && self.has_result() && !self.is_current() && began.elapsed() < WAIT_FOR_CHECK {
+            std::thread::sleep(WAIT_POLL);
         }
-        Ok(PolicyName(text.to_owned()))
+    }
+
+    fn is_current(&self) -> bool {
+        let requested = *self.requested.borrow();
+        self.found.borrow().as_ref().is_some_and(|found| found.requested == requested)
     }
 }
 
-/// The policies that the operator has not accepted. Each text is a clause for findings.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct ForeignPolicies {
-    /// Those that concern all namespaces, or may do so.
-    pub everywhere: Option<String>,
-    pub namespaced: NamespacedPolicies,
-    /// Counts the checks.
-    pub check: u64,
-}
-
-/// Looks for them.
+/// Looks for the policies that the operator has not accepted.
 pub(super) struct PolicySearch {
-    pub accepted: BTreeSet<PolicyName>,
-    /// `None` until the first check has ended.
-    pub found: watch::Sender<Option<ForeignPolicies>>,
-}
-
-/// What is known about one kind.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Presence {
-    /// The first policy of each namespace. Those of the whole cluster have the empty namespace.
-    Listed(BTreeMap<String, PolicyName>),
-    Unknown,
-}
-
-struct CheckError {
-    message: String,
-    is_forbidden: bool,
-}
-
-impl From<&kube::Error> for CheckError {
-    fn from(error: &kube::Error) -> Self {
-        let is_forbidden = matches!(error, kube::Error::Api(status) if status.code == 403);
-        CheckError { message: explain(error), is_forbidden }
-    }
+    accepted: BTreeSet<PolicyName>,
+    requested: watch::Sender<u64>,
+    found: watch::Sender<Option<Found>>,
 }
 
 impl PolicySearch {
-    /// Keeps `found` up to date while it is polled. Never ends.
-    pub(super) async fn follow(&self, client: &Client) {
-        let mut known: [Option<Presence>; KINDS.len()] = Default::default();
-        let mut failures = [0; KINDS.len()];
-        for number in 0.. {
-            let groups = in_time(client.list_api_groups()).await;
-            let check = async |kind| match &groups {
-                Ok(groups) => in_time(self.list(client, groups, kind)).await,
-                Err(error) => Err(CheckError { message: error.message.clone(), is_forbidden: error.is_forbidden }),
-            };
-            let results = join_all(KINDS.map(check)).await;
-            for (((kind, known), failures), result) in KINDS.into_iter().zip(&mut known).zip(&mut failures).zip(results)
-            {
-                *failures = if result.is_err() && groups.is_ok() { *failures + 1 } else { 0 };
-                match result {
-                    Ok(policies) => *known = Some(Presence::Listed(policies)),
-                    // An outage of the API server changes nothing.
-                    Err(error) if !error.is_forbidden && known.is_some() && *failures < MAX_FAILURES => {}
-                    Err(CheckError { message, .. }) => {
-                        if known.replace(Presence::Unknown) != Some(Presence::Unknown) {
-                            warn!(
-                                "no further namespace is enrolled, because {} can't be listed: {message}",
-                                kind.name()
-                            );
-                        }
-                    }
-                }
-            }
-            self.found.send_replace(Some(ForeignPolicies { check: number, ..summary(&known) }));
-            sleep(CHECK_INTERVAL).await;
-        }
+    pub(super) fn new(accepted: Vec<PolicyName>) -> Self {
+        let accepted = accepted.into_iter().collect();
+        PolicySearch { accepted, requested: watch::Sender::new(0), found: watch::Sender::new(None) }
     }
 
-    async fn list(
-        &self,
-        client: &Client,
-        groups: &APIGroupList,
-        kind: PolicyKind,
-    ) -> kube::Result<BTreeMap<String, PolicyName>> {
-        let mut first = BTreeMap::new();
-        // Discovery comes first, because a list without permission is forbidden even if the kind does not exist.
-        let Some(resource) = discover(client, groups, kind).await? else { return Ok(first) };
-        let api: Api<Raw> = Api::all_with(client.clone(), &resource);
-        let mut page = ListParams::default().limit(PAGE);
+    pub(super) fn checks(&self) -> PolicyChecks {
+        PolicyChecks { requested: self.requested.clone(), found: self.found.subscribe() }
+    }
+
+    /// Discards the last result, between two sessions.
+    pub(super) fn forget(&self) {
+        self.found.send_replace(None);
+    }
+
+    /// Keeps the result up to date while it is polled. Never ends.
+    pub(super) async fn follow(&self, requests: &Client, watches: &Client) {
+        let mut wanted = self.requested.subscribe();
+        let mut knowledge = Knowledge::default();
+        let mut has_changed = false;
+        let mut answered = None;
         loop {
-            let list = api.list_metadata(&page).await?;
-            for policy in &list.items {
-                let namespace = policy.namespace().unwrap_or_default();
-                let path = [namespace.as_str(), &policy.name_any()].join("/");
-                let name =
-                    PolicyName(format!("{}.{}/{}", resource.plural, resource.group, path.trim_start_matches('/')));
-                if !self.accepted.contains(&name) {
-                    first.entry(namespace).or_insert(name);
-                }
-            }
-            page.continue_token = list.metadata.continue_.filter(|token| !token.is_empty());
-            if page.continue_token.is_none() {
-                return Ok(first);
-            }
+            let began = Instant::now();
+            let requested = *wanted.borrow_and_update();
+            let results = list::all(requests, &self.accepted).await;
+            let needs_fresh = answered.replace(requested) != Some(requested);
+            knowledge.update(&results, needs_fresh, began);
+            self.found.send_replace(Some(Found { policies: knowledge.policies(), requested }));
+            let rest = if has_changed { began.elapsed() * REST_FACTOR } else { Duration::ZERO };
+            let changed = async {
+                sleep(rest).await;
+                list::next_change(watches, &results).await;
+            };
+            let may_recover = results.iter().any(|result| matches!(result, Err(error) if !error.is_forbidden));
+            let is_blocking = may_recover && knowledge.kinds.iter().any(|kind| kind.policies.is_none());
+            has_changed = tokio::select! {
+                () = changed => true,
+                _ = wanted.changed() => false,
+                () = sleep(if is_blocking { RETRY_INTERVAL } else { CHECK_INTERVAL }) => false,
+            };
         }
     }
 }
 
-impl PolicyKind {
-    fn name(self) -> String {
-        format!("{}.{}", self.resource, self.groups.join(" or ."))
-    }
+/// What the checks so far have shown.
+#[derive(Default)]
+struct Knowledge {
+    kinds: [KindState; KINDS.len()],
+    /// The policies of all kinds.
+    all: Arc<Policies>,
+    checked: Option<Instant>,
 }
 
-async fn in_time<T>(request: impl Future<Output = kube::Result<T>>) -> Result<T, CheckError> {
-    let late = |_| CheckError { message: format!("no response within {CHECK_TIMEOUT:?}"), is_forbidden: false };
-    timeout(CHECK_TIMEOUT, request).await.map_err(late)?.map_err(|error| CheckError::from(&error))
+#[derive(Default)]
+struct KindState {
+    /// `None` if they are unknown.
+    policies: Option<Policies>,
+    failures: u32,
+    is_logged: bool,
 }
 
-/// Finds a version in which the kind is served.
-async fn discover(client: &Client, served: &APIGroupList, kind: PolicyKind) -> kube::Result<Option<ApiResource>> {
-    for group in kind.groups.iter().filter_map(|name| served.groups.iter().find(|group| group.name == *name)) {
-        for version in &group.versions {
-            let resources = client.list_api_group_resources(&version.group_version).await?.resources;
-            if let Some(APIResource { kind: name, .. }) = resources.iter().find(|it| it.name == kind.resource) {
-                let found = GroupVersionKind::gvk(&group.name, &version.version, name);
-                return Ok(Some(ApiResource::from_gvk_with_plural(&found, kind.resource)));
+impl Knowledge {
+    /// Takes in one result for each kind. An outage of the API server changes nothing, unless the check `needs_fresh`
+    /// results.
+    fn update(&mut self, results: &[Result<Listed, CheckError>], needs_fresh: bool, began: Instant) {
+        for ((kind, state), result) in KINDS.into_iter().zip(&mut self.kinds).zip(results) {
+            match result {
+                Ok(listed) => *state = KindState { policies: Some(listed.policies.clone()), ..KindState::default() },
+                Err(error) => state.fail(kind, error, needs_fresh),
             }
         }
-    }
-    Ok(None)
-}
-
-/// Names one policy for each scope, so that the text, which is in the findings of many pods, seldom changes.
-fn summary(known: &[Option<Presence>]) -> ForeignPolicies {
-    let (mut first, mut unknown) = (BTreeMap::new(), Vec::new());
-    for (kind, known) in KINDS.iter().zip(known) {
-        match known {
-            Some(Presence::Listed(policies)) => policies.iter().for_each(|(namespace, PolicyName(name))| {
-                first.entry(namespace.as_str()).or_insert(name);
-            }),
-            _ => unknown.push(kind.name()),
+        let all = Policies::merge(self.kinds.iter().filter_map(|kind| kind.policies.as_ref()));
+        if *self.all != all {
+            self.all = Arc::new(all);
+        }
+        if results.iter().all(Result::is_ok) {
+            self.checked = Some(began);
         }
     }
-    let unlisted = || format!("the cluster may have {}, which the reconciler cannot list", unknown.join(" and "));
-    let everywhere = first.remove("").map(|name| format!("the cluster has {name}"));
-    let namespaced = first.into_iter().map(|(namespace, name)| (namespace.into(), format!("the namespace has {name}")));
-    ForeignPolicies {
-        everywhere: everywhere.or_else(|| (!unknown.is_empty()).then(unlisted)),
-        namespaced: Arc::new(namespaced.collect()),
-        check: 0,
+
+    fn policies(&self) -> ForeignPolicies {
+        let unknown = KINDS.into_iter().zip(&self.kinds).filter(|(_, state)| state.policies.is_none());
+        let mut policies = ForeignPolicies::default();
+        policies.unknown = match &Vec::from_iter(unknown.map(|(kind, _)| kind.name()))[..] {
+            [] => None,
+            all if all.len() == KINDS.len() => Some("policies of its pod network".to_owned()),
+            some => Some(some.join(" and ")),
+        }
+        .map(|kinds| format!("the cluster may have {kinds}, which the reconciler cannot list"));
+        policies.known = (!self.all.is_empty()).then(|| Arc::clone(&self.all) as Arc<dyn PolicyScopes>);
+        policies.checked = self.checked;
+        policies
+    }
+}
+
+impl KindState {
+    fn fail(&mut self, kind: PolicyKind, error: &CheckError, needs_fresh: bool) {
+        self.failures = if error.is_outage { 0 } else { self.failures.saturating_add(1) };
+        if needs_fresh || error.is_forbidden || self.failures >= MAX_FAILURES {
+            self.policies = None;
+            if !std::mem::replace(&mut self.is_logged, true) {
+                warn!("no further namespace is enrolled, because {} can't be listed: {}", kind.name(), error.message);
+            }
+        }
     }
 }
 
@@ -231,33 +205,39 @@ fn summary(known: &[Option<Presence>]) -> ForeignPolicies {
 mod tests {
     use super::*;
 
-    fn listed(namespace: &str, name: &str) -> Option<Presence> {
-        Some(Presence::Listed([(namespace.to_owned(), name.parse().unwrap())].into()))
+    /// The clause about unknown policies, after a check in which the first kind fails with `error`.
+    fn check(knowledge: &mut Knowledge, error: Option<&CheckError>, needs_fresh: bool) -> Option<String> {
+        let mut results = KINDS.map(|_| Ok(Listed::default()));
+        results[0] = error.cloned().map_or(Ok(Listed::default()), Err);
+        knowledge.update(&results, needs_fresh, Instant::now());
+        knowledge.policies().unknown
     }
 
     #[test]
-    fn a_namespaced_policy_counts_for_its_namespace_and_an_unlisted_kind_for_all() {
-        let mut known = vec![Some(Presence::Listed(BTreeMap::new())); KINDS.len()];
-        assert_eq!(summary(&known), ForeignPolicies::default());
-        known[0] = listed("shop", "ciliumnetworkpolicies.cilium.io/shop/deny");
-        assert_eq!(summary(&known).everywhere, None);
-        assert_eq!(summary(&known).namespaced["shop"], "the namespace has ciliumnetworkpolicies.cilium.io/shop/deny");
-        known[4] = Some(Presence::Unknown);
-        let unknown = "the cluster may have networkpolicies.crd.antrea.io, which the reconciler cannot list";
-        assert_eq!(summary(&known).everywhere.unwrap(), unknown);
-        known[3] = listed("", "globalnetworkpolicies.projectcalico.org/deny");
-        assert_eq!(summary(&known).everywhere.unwrap(), "the cluster has globalnetworkpolicies.projectcalico.org/deny");
-    }
-
-    #[test]
-    fn a_name_needs_a_known_kind_and_two_or_three_parts() {
-        for text in [
-            "deny",
-            "CiliumNetworkPolicy/shop/deny",
-            "networkpolicies.crd.antrea.io/",
-            "networkpolicies.crd.antrea.io/a/b/c",
-        ] {
-            assert!(text.parse::<PolicyName>().is_err(), "{text}");
+    fn a_failure_counts_before_an_enrollment_and_otherwise_only_if_it_lasts() {
+        let unknown = "the cluster may have ciliumnetworkpolicies.cilium.io, which the reconciler cannot list";
+        let failure = CheckError { message: String::new(), is_forbidden: false, is_outage: false };
+        let outage = CheckError { is_outage: true, ..failure.clone() };
+        let mut knowledge = Knowledge::default();
+        assert_eq!(check(&mut knowledge, None, true), None);
+        assert!(knowledge.policies().is_empty());
+        for error in [&outage, &outage, &outage, &failure, &failure] {
+            assert_eq!(check(&mut knowledge, Some(error), false), None);
         }
+        assert_eq!(check(&mut knowledge, Some(&failure), false).unwrap(), unknown);
+        assert_eq!(check(&mut knowledge, None, false), None);
+        assert_eq!(check(&mut knowledge, Some(&outage), true).unwrap(), unknown);
+    }
+
+    #[test]
+    fn policies_are_unknown_until_a_late_check_has_ended() {
+        let search = PolicySearch::new(Vec::new());
+        let checks = search.checks();
+        let answer = |requested| search.found.send_replace(Some(Found { policies: Default::default(), requested }));
+        checks.check_now();
+        answer(0);
+        assert!(checks.current().unknown.is_some());
+        answer(1);
+        assert!(checks.current().is_empty());
     }
 }

@@ -16,7 +16,9 @@ use tracing::debug;
 
 use super::cache::Cache;
 use super::index;
+use super::observed_node::cidrs;
 use super::raw::Raw;
+use super::view::ObjectsView;
 use crate::claims::ClusterRanges;
 
 /// The time between attempts to list ServiceCIDRs, which Kubernetes has from 1.33 on.
@@ -30,7 +32,7 @@ pub(super) async fn follow(client: Client, cache: Arc<Cache>, ranges: Arc<Mutex<
     let mut wanted = cache.wanted();
     while wanted.wait_for(|wanted| wanted.session != 0).await.is_ok() {
         tokio::select! {
-            () = follow_nodes(&client, &ranges) => {}
+            () = follow_nodes(cache.view(), &ranges) => {}
             () = follow_services(&client, &ranges) => {}
             _ = wanted.wait_for(|wanted| wanted.session == 0) => {}
         }
@@ -38,17 +40,20 @@ pub(super) async fn follow(client: Client, cache: Arc<Cache>, ranges: Arc<Mutex<
     }
 }
 
-async fn follow_nodes(client: &Client, ranges: &Mutex<ClusterRanges>) {
-    let changed = |all: &BTreeMap<String, Vec<Cidr>>| {
-        let mut all = all.clone();
-        all.retain(|_, ranges| !ranges.is_empty());
-        ranges.lock().pods = Some(Arc::new(all));
-    };
-    index::follow(api(client, "", "Node"), Config::default(), |node| cidrs(node, "podCIDRs"), changed).await;
+async fn follow_nodes(view: ObjectsView, ranges: &Mutex<ClusterRanges>) {
+    view.follow_nodes(|nodes| {
+        let pods = nodes.map(|nodes| {
+            let with_ranges = nodes.iter().filter(|(_, node)| !node.pod_ranges.is_empty());
+            Arc::new(with_ranges.map(|(name, node)| (name.clone(), node.pod_ranges.clone())).collect())
+        });
+        ranges.lock().pods = pods;
+    })
+    .await;
 }
 
 async fn follow_services(client: &Client, ranges: &Mutex<ClusterRanges>) {
-    let api = api(client, "networking.k8s.io", "ServiceCIDR");
+    let kind = GroupVersionKind::gvk("networking.k8s.io", "v1", "ServiceCIDR");
+    let api: Api<Raw> = Api::all_with(client.clone(), &ApiResource::from_gvk(&kind));
     while let Err(error) = api.list(&ListParams::default().limit(1)).await {
         debug!("cannot list ServiceCIDRs: {error}");
         if ranges.lock().services.is_none() {
@@ -76,13 +81,4 @@ async fn range_by_dry_run(client: &Client, address: &str) -> Option<Cidr> {
     let Err(kube::Error::Api(refusal)) = created else { return None };
     debug!("the dry run of a Service at {address}: {}", refusal.message);
     refusal.message.rsplit_once("The range of valid IPs is ")?.1.split_whitespace().next()?.parse().ok()
-}
-
-fn api(client: &Client, group: &str, kind: &str) -> Api<Raw> {
-    Api::all_with(client.clone(), &ApiResource::from_gvk(&GroupVersionKind::gvk(group, "v1", kind)))
-}
-
-fn cidrs(object: &Raw, field: &str) -> Vec<Cidr> {
-    let listed = object.value["spec"][field].as_array().into_iter().flatten();
-    listed.filter_map(|range| range.as_str()?.parse().ok()).collect()
 }

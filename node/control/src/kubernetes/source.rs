@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::anyhow;
 use kube::Client;
 use meshgate_api::Batch;
-use meshgate_core::compile::Allocations;
+use meshgate_core::compile::{Allocations, ForeignPolicies};
 use meshgate_core::intent::{Finding, ObjectRef};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -15,13 +15,13 @@ use tracing::info;
 
 use super::addresses;
 use super::cache::Cache;
-use super::foreign_policies::ForeignPolicies;
+use super::foreign_policies::PolicyChecks;
 use super::kinds::KINDS;
 use super::reader::explain;
 use super::view::ObjectsView;
 use super::watch_request::WatchRequest;
 use crate::claims::ClusterRanges;
-use crate::source::{Enrolled, NamespacedPolicies, Nodes, Source, Wake};
+use crate::source::{Enrolled, Nodes, Source, Wake};
 
 /// How long a read error must last before it is reported.
 const ERROR_GRACE: Duration = Duration::from_secs(2);
@@ -48,7 +48,8 @@ pub struct KubeSource {
     pub(super) requests: Client,
     pub(super) nodes: watch::Receiver<Nodes>,
     pub(crate) ranges: Arc<Mutex<ClusterRanges>>,
-    pub(super) foreign_policies: watch::Receiver<Option<ForeignPolicies>>,
+    /// `None` if the pod network's policies do not matter.
+    pub(super) policy_checks: Option<PolicyChecks>,
     /// The election loads this before a term opens, and stores the leader's changes with the epoch.
     pub(super) enrolled: Arc<Mutex<Enrolled>>,
     /// Watches that are running for a future term: started by the standby, or left over from the last term.
@@ -112,9 +113,9 @@ impl KubeSource {
     fn begin(&self) -> OpenedSource {
         let (wanted, cache, next) = (self.cache.begin(), Arc::clone(&self.cache), Arc::downgrade(&self.next));
         let now = Instant::now();
-        let (after, read, foreign_policies) = (String::new(), Batch::default(), self.foreign_policies.clone());
+        let (after, read, policy_checks) = (String::new(), Batch::default(), self.policy_checks.clone());
         let enrolled = Arc::clone(&self.enrolled);
-        OpenedSource { cache, wanted, opened: now, followed: now, after, read, foreign_policies, enrolled, next }
+        OpenedSource { cache, wanted, opened: now, followed: now, after, read, policy_checks, enrolled, next }
     }
 
     /// Starts the watches on the standby.
@@ -178,7 +179,7 @@ pub struct OpenedSource {
     after: String,
     /// The objects that earlier terms already took from the cache.
     read: Batch,
-    foreign_policies: watch::Receiver<Option<ForeignPolicies>>,
+    policy_checks: Option<PolicyChecks>,
     enrolled: Arc<Mutex<Enrolled>>,
     next: Weak<Mutex<Option<OpenedSource>>>,
 }
@@ -202,7 +203,7 @@ impl Source for OpenedSource {
         if !complete.map_err(|trouble| anyhow!(trouble))? {
             return Ok(None);
         }
-        if self.foreign_policies.borrow().is_none() {
+        if self.policy_checks.as_ref().is_some_and(|checks| !checks.has_result()) {
             std::thread::sleep(within.min(QUIET));
             return Ok(None);
         }
@@ -257,19 +258,16 @@ impl Source for OpenedSource {
     }
 
     fn bypassed_policies(&self) -> Option<String> {
-        match &*self.foreign_policies.borrow() {
-            Some(found) => found.everywhere.clone(),
-            // The watches have stopped, because the term is ending.
-            None => Some("the cluster may have policies of its pod network".to_owned()),
-        }
+        let ForeignPolicies { unknown, known, .. } = self.foreign_policies();
+        unknown.or_else(|| known.map(|_| "the cluster has policies of its pod network".to_owned()))
     }
 
-    fn namespaced_bypassed_policies(&self) -> NamespacedPolicies {
-        self.foreign_policies.borrow().as_ref().map(|found| Arc::clone(&found.namespaced)).unwrap_or_default()
+    fn foreign_policies(&self) -> ForeignPolicies {
+        self.policy_checks.as_ref().map(PolicyChecks::current).unwrap_or_default()
     }
 
-    fn policy_checks(&self) -> u64 {
-        self.foreign_policies.borrow().as_ref().map_or(0, |found| found.check)
+    fn check_foreign_policies(&self) {
+        self.policy_checks.iter().for_each(PolicyChecks::check_now);
     }
 
     fn enrolled(&self) -> Enrolled {

@@ -1,6 +1,6 @@
 //! Enrollment in the ambient mesh: the check for policies of the pod network, and Events.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use meshgate_config::Kubernetes;
 use meshgate_control::ReplicaView as _;
@@ -35,17 +35,68 @@ fn cart(snapshot: &Snapshot, objects: &Objects) -> Option<PodMesh> {
     Some(pod.mesh)
 }
 
-async fn add_cilium_policy(objects: &Objects) {
+/// Installs a kind of policy, and returns its `apiVersion`.
+async fn add_kind(objects: &Objects, group: &str, kind: &str, scope: &str) -> String {
     let any = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
+    let plural = kind.to_lowercase().replace("policy", "policies");
     let spec = json!({
-        "group": "cilium.io", "scope": "Namespaced",
-        "names": {"kind": "CiliumNetworkPolicy", "plural": "ciliumnetworkpolicies"},
-        "versions": [{"name": "v2", "served": true, "storage": true, "schema": any}],
+        "group": group, "scope": scope, "names": {"kind": kind, "plural": plural},
+        "versions": [{"name": "v3", "served": true, "storage": true, "schema": any}],
     });
-    let crd = json!({"metadata": {"name": "ciliumnetworkpolicies.cilium.io"}, "spec": spec});
+    let crd = json!({"metadata": {"name": format!("{plural}.{group}")}, "spec": spec});
     objects.put("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", crd).await;
-    let policy = json!({"apiVersion": "cilium.io/v2", "kind": "CiliumNetworkPolicy", "metadata": {"name": "deny"}});
-    objects.put(&format!("/apis/cilium.io/v2/namespaces/{}/ciliumnetworkpolicies", objects.namespace), policy).await;
+    let poller = Poller::new(TIMEOUT);
+    for (path, wanted) in [(format!("/apis/{group}/v3"), plural), ("/apis".to_owned(), format!("\"{group}\""))] {
+        while !objects.send("GET", &path, Value::Null).await.is_ok_and(|served| served.contains(&wanted)) {
+            poller.pause(|| format!("{kind} is served")).await;
+        }
+    }
+    format!("{group}/v3")
+}
+
+async fn add_cilium_policy(objects: &Objects) {
+    let version = add_kind(objects, "cilium.io", "CiliumNetworkPolicy", "Namespaced").await;
+    let policy = json!({"apiVersion": version, "kind": "CiliumNetworkPolicy", "metadata": {"name": "deny"}});
+    objects.put(&format!("/apis/{version}/namespaces/{}/ciliumnetworkpolicies", objects.namespace), policy).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
+async fn a_namespace_is_checked_before_its_enrollment_and_watched_after_it() {
+    let server = Server::separate("new-policies");
+    let watches = watching(&Kubernetes { ambient: true, ..server.config(server.port) }).await;
+    let applied = Applied::default();
+    let settings = Settings { ambient: AmbientMode::Enabled, ..Settings::default() };
+    let leading = lead_with(settings, &watches.source, 1, &applied);
+    let is_strict = |snapshot: &Snapshot, of| cart(snapshot, of).is_some_and(|pod| pod.mode == MeshMode::Strict);
+    let early = strict_namespace(&server, "early").await;
+    leading.until(&applied, "the first pod", |snapshot| is_strict(snapshot, &early)).await;
+
+    // No watch can report this policy, because its kind is new. Calico's older group is there too, and empty.
+    add_kind(&early, "crd.projectcalico.org", "GlobalNetworkPolicy", "Cluster").await;
+    let version = add_kind(&early, "projectcalico.org", "GlobalNetworkPolicy", "Cluster").await;
+    let add_policy = async |prefix: &str| {
+        let spec = json!({"namespaceSelector": format!("projectcalico.org/name starts with '{prefix}'")});
+        let kind = "GlobalNetworkPolicy";
+        let policy = json!({"apiVersion": version, "kind": kind, "metadata": {"name": prefix}, "spec": spec});
+        early.put(&format!("/apis/{version}/globalnetworkpolicies"), policy).await;
+    };
+    add_policy("guarded").await;
+    let guarded = strict_namespace(&server, "guarded").await;
+    let is_published = |snapshot: &Snapshot| {
+        assert!(snapshot.get(&Key::new(Kind::NamespaceMesh, "", &guarded.namespace)).is_none(), "it was enrolled");
+        cart(snapshot, &guarded).and_then(|pod| pod.refused).is_some_and(|why| why.contains("org/guarded"))
+    };
+    leading.until(&applied, "the selected pod is refused", is_published).await;
+
+    let late = strict_namespace(&server, "late").await;
+    leading.until(&applied, "the pod that no policy selects", |snapshot| is_strict(snapshot, &late)).await;
+    add_policy("late").await;
+    let added = Instant::now();
+    leading.until(&applied, "its own policy refuses it", |snapshot| !is_strict(snapshot, &late)).await;
+    assert!(added.elapsed() < Duration::from_secs(5), "only the regular check found the policy");
+    assert!(is_strict(&applied.held().1, &early));
+    leading.end().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]

@@ -40,6 +40,7 @@ pub use incremental::compiler::Compiler;
 pub use incremental::compiler::serving::RouteSocket;
 pub use ingress_class::older_peers::is_for_older_peers;
 pub use objects::certificates::restore_certificates;
+pub use policy::foreign::{ForeignPolicies, PolicyScopes};
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;

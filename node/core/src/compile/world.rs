@@ -20,6 +20,8 @@ pub(crate) struct World {
     pub(crate) classes: Classes,
     /// Whether some peer needs the form of TLS hosts that [`super::ingress_class::older_peers`] describes.
     pub(crate) older_peers: bool,
+    /// The domain of the cluster's DNS, if it is known.
+    pub(crate) cluster_domain: Option<String>,
     /// The upstream TLS and protocol settings of Services.
     pub(crate) policies: BackendPolicies,
     /// Hostname conflicts between HTTPRoutes and GRPCRoutes. `None` while there is no GRPCRoute.

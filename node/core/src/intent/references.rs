@@ -60,7 +60,8 @@ impl Object {
             Spec::GatewayParameters(parameters) => parameters.ingress.references().cloned().collect(),
             Spec::ConfigMap(map) => map.references(&self.meta.object),
             Spec::Service(service) => {
-                let named = service.external_name.as_deref().and_then(super::possible_service);
+                let named =
+                    service.external_name.as_deref().and_then(|host| super::ServiceHost::parse(host)?.service());
                 Vec::from_iter(named.map(|(namespace, name)| ObjectRef::new(ObjectKind::Service, namespace, name)))
             }
             Spec::GatewayClass(_)

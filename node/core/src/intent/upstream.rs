@@ -62,18 +62,52 @@ impl UpstreamOptions {
     }
 }
 
-/// The namespace and name of the Service that a host names as `NAME.NAMESPACE.svc[.cluster.local]`.
-pub fn cluster_service(host: &str) -> Option<(&str, &str)> {
-    let host = host.strip_suffix('.').unwrap_or(host);
-    let (name, namespace) =
-        host.strip_suffix(".cluster.local").unwrap_or(host).strip_suffix(".svc")?.split_once('.')?;
-    (!namespace.contains('.')).then_some((namespace, name))
+/// A host in one of the forms in which the cluster's DNS names a Service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ServiceHost<'a> {
+    /// The Service's name.
+    pub name: &'a str,
+    /// Its namespace. `None` is the client's.
+    pub namespace: Option<&'a str>,
+    /// What follows `.svc`, which may be nothing. `None` for the short forms `NAME` and `NAME.NAMESPACE`.
+    pub domain: Option<&'a str>,
 }
 
-/// Like [`cluster_service`], but also for `NAME.NAMESPACE`. That may be an outside host too, unless it ends with a dot.
-pub(crate) fn possible_service(host: &str) -> Option<(&str, &str)> {
-    let short = || host.split_once('.').filter(|(_, namespace)| !namespace.contains('.'));
-    cluster_service(host).or_else(|| short().map(|(name, namespace)| (namespace, name)))
+impl<'a> ServiceHost<'a> {
+    /// Parses `NAME`, `NAME.NAMESPACE` or `NAME.NAMESPACE.svc[.DOMAIN]`. A final dot rules out the second form.
+    pub fn parse(host: &'a str) -> Option<Self> {
+        let relative = host.strip_suffix('.').unwrap_or(host);
+        let (name, namespace, domain) = match relative.splitn(4, '.').collect::<Vec<_>>()[..] {
+            [name] => (name, None, None),
+            [name, namespace] if relative == host => (name, Some(namespace), None),
+            [name, namespace, "svc"] => (name, Some(namespace), Some("")),
+            [name, namespace, "svc", domain] => (name, Some(namespace), Some(domain)),
+            _ => return None,
+        };
+        Some(ServiceHost { name, namespace, domain })
+    }
+
+    /// Whether somebody could have registered it, as `example.com` or `a.b.svc.example.com`.
+    pub fn may_be_public(&self) -> bool {
+        let is_reserved = |domain: &str| matches!(domain.rsplit('.').next(), Some("" | "local" | "internal"));
+        self.namespace.is_some() && !self.domain.is_some_and(is_reserved)
+    }
+
+    /// Whether it has `.svc` with no domain or the usual one.
+    pub(crate) fn has_default_domain(&self) -> bool {
+        matches!(self.domain, Some("" | "cluster.local"))
+    }
+
+    /// The namespace and name, if it has both.
+    pub(crate) fn service(self) -> Option<(&'a str, &'a str)> {
+        Some((self.namespace?, self.name))
+    }
+}
+
+/// The namespace and name of the Service that a host names as `NAME.NAMESPACE.svc[.cluster.local]`.
+pub fn cluster_service(host: &str) -> Option<(&str, &str)> {
+    ServiceHost::parse(host).filter(ServiceHost::has_default_domain)?.service()
 }
 
 impl BackendRef {

@@ -8,6 +8,7 @@ use http::{HeaderMap, HeaderValue};
 
 use super::Table;
 use crate::admission::GatewayPlan;
+use crate::intent::ServiceHost;
 use crate::sanitize::{Cidr, forwarded_address};
 use crate::snapshot::{Key, Kind, Resource, TrafficSettings, Workload};
 
@@ -80,12 +81,9 @@ impl Table {
         if let Ok(address) = host.trim_matches(['[', ']']).parse() {
             return self.service_at(SocketAddr::new(address, port)).map(|(service, _)| service);
         }
-        let (name, namespace) = match host.split('.').collect::<Vec<_>>()[..] {
-            [name] => (name, clients?),
-            [name, namespace] if clients.is_some() => (name, namespace),
-            [name, namespace, "svc", ..] => (name, namespace),
-            _ => return None,
-        };
+        let ServiceHost { name, namespace, .. } =
+            ServiceHost::parse(host).filter(|host| host.domain.is_some() || clients.is_some())?;
+        let namespace = namespace.or(clients)?;
         Some(Key::new(Kind::Service, namespace, name)).filter(|service| self.knows(service))
     }
 }

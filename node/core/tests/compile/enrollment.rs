@@ -1,8 +1,11 @@
 //! Enrollment in the ambient mesh.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use meshgate_core::compile::{Allocations, AmbientMode, Settings};
+use meshgate_core::compile::{Allocations, AmbientMode, ForeignPolicies, PolicyScopes, Settings};
 use meshgate_core::intent::*;
 use meshgate_core::snapshot::MeshMode::{Off, Permissive, Strict};
 use meshgate_core::snapshot::{Kind, MeshMode, NamespaceMesh, PodMesh, Resource, Transport};
@@ -208,13 +211,59 @@ fn bypassed_policies_refuse_new_namespaces_and_leave_enrolled_ones_protected() {
     assert_eq!((mesh(&next, "c/p").mode, next.findings().len()), (Strict, 0));
 }
 
+/// A policy for the named namespaces, and for those with the label `guarded`.
+#[derive(Debug)]
+struct Guarded(&'static [&'static str]);
+
+impl PolicyScopes for Guarded {
+    fn policy_in(&self, namespace: &str, labels: Option<&BTreeMap<String, String>>) -> Option<&str> {
+        (self.0.contains(&namespace) || labels.is_none_or(|labels| labels.contains_key("guarded"))).then_some(CILIUM)
+    }
+}
+
+fn found(policy: Option<Guarded>, checked: Instant) -> ForeignPolicies {
+    let mut policies = ForeignPolicies::default();
+    policies.known = policy.map(|policy| Arc::new(policy) as Arc<dyn PolicyScopes>);
+    policies.checked = Some(checked);
+    policies
+}
+
 #[test]
-fn a_namespaced_policy_refuses_only_its_namespace() {
-    let mut world = cluster(AmbientMode::Enabled, &[space("old", "strict")]);
-    assert!(!world.compiler.set_namespaced_bypassed_policies(Default::default(), 3));
+fn a_policy_follows_the_labels_of_a_namespace_and_counts_until_they_are_read() {
+    let mut world = cluster(AmbientMode::Enabled, &[]);
+    world.compiler.set_foreign_policies(found(Some(Guarded(&[])), Instant::now()));
+    for (change, mode) in [
+        (labeled(pod("a/p"), "strict"), Off),
+        (namespace("a", &[("guarded", "")]), Off),
+        (namespace("a", &[]), Strict),
+        (namespace("a", &[("guarded", "")]), Off),
+    ] {
+        world.apply(vec![put(change)]);
+        assert_eq!(mesh(&world, "a/p").mode, mode);
+    }
+}
+
+#[test]
+fn only_a_label_in_a_further_namespace_asks_for_a_check() {
+    let world = cluster(AmbientMode::Enabled, &[space("old", "strict")]);
+    let asks = |object| world.compiler.may_enroll(&[put(object)]);
+    assert_eq!([space("new", "strict"), labeled(pod("new/p"), "permissive")].map(asks), [true; 2]);
+    let others = [space("old", "permissive"), labeled(pod("old/p"), "strict"), space("new", "off"), pod("new/p")];
+    assert_eq!(others.map(asks), [false; 4]);
+}
+
+#[test]
+fn a_policy_refuses_only_its_namespaces_unless_they_were_enrolled_long_before() {
+    let start = Instant::now();
+    let minute = Duration::from_secs(60);
+    let mut world = cluster(AmbientMode::Enabled, &[]);
+    world.compiler.set_foreign_policies(found(None, start));
+    world.apply(vec![put(space("old", "strict"))]);
+    assert!(!world.compiler.set_foreign_policies(found(None, start + minute)));
     world.apply(vec![put(space("recent", "strict")), put(pod("recent/p"))]);
-    let policies = ["old", "recent", "a"].map(|namespace| (namespace.into(), CILIUM.to_owned()));
-    assert!(world.compiler.set_namespaced_bypassed_policies(std::sync::Arc::new(policies.into()), 4));
+    // The next check ends late, as after an outage.
+    let policies = found(Some(Guarded(&["old", "recent", "a"])), start + 2 * minute);
+    assert!(world.compiler.set_foreign_policies(policies.clone()) && world.compiler.set_foreign_policies(policies));
     world.apply(vec![put(space("a", "strict")), put(pod("a/p")), put(space("b", "strict")), put(pod("b/p"))]);
     assert_eq!(["a/p", "recent/p", "b/p"].map(|name| mesh(&world, name).mode), [Off, Off, Strict]);
     let refused = ["MG0372 Namespace a", "MG0372 Namespace recent", "MG0372 Pod a/p", "MG0372 Pod recent/p"];

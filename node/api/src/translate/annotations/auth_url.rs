@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use meshgate_core::filter::auth_template;
-use meshgate_core::intent::{AuthHost, BackendRef, PortRef};
+use meshgate_core::intent::{AuthHost, BackendRef, PortRef, ServiceHost};
 use meshgate_core::template::Template;
 
 use crate::translate::pattern;
@@ -81,15 +81,12 @@ fn destination(written: &str, port: u16, namespace: &str) -> Option<(Option<Back
     };
     let name = Some(written.strip_suffix('.').unwrap_or(written))
         .filter(|name| name.len() <= 253 && pattern::subdomain(name))?;
-    Some(match name.split('.').collect::<Vec<_>>().as_slice() {
-        // Nobody can register these domains.
-        [first, namespace, "svc"] | [first, namespace, "svc", .., "local" | "internal"] => {
-            (service(first, namespace), None)
+    Some(match ServiceHost::parse(written).filter(|_| name != "localhost") {
+        Some(named) => {
+            let service = service(named.name, named.namespace.unwrap_or(namespace));
+            (service, host(name).filter(|_| named.may_be_public()))
         }
-        [first, namespace, "svc", ..] => (service(first, namespace), host(name)),
-        [first] if name != "localhost" => (service(first, namespace), None),
-        [first, namespace] if name == written => (service(first, namespace), host(name)),
-        _ => (None, host(name)),
+        None => (None, host(name)),
     })
 }
 

@@ -133,6 +133,19 @@ fn an_external_name_for_a_service_of_the_cluster_needs_a_grant() {
 }
 
 #[test]
+fn an_external_name_means_a_service_only_in_the_domain_of_this_cluster() {
+    for (host, is_service) in [("db.shop.svc.corp.example.", true), ("db.shop.svc.other-cluster.local", false)] {
+        let mut objects = class_with(enabled());
+        objects.extend([ingress("shop/app", "/", &[]), external_name(host, json!([])), service("shop/db")]);
+        let mut compiler = Compiler::new(Settings::default(), Allocations::new());
+        compiler.set_cluster_domain(Some("corp.example".to_owned()));
+        compiler.apply(compile(&objects).into_objects().0);
+        assert_eq!(compiler.resources() != compile(&objects).resources(), is_service, "{host}");
+        assert_eq!(backend(&objects), format!("{}:80", host.trim_end_matches('.')));
+    }
+}
+
+#[test]
 fn a_short_external_name_means_a_service_once_that_exists() {
     let mut objects = class_with(enabled());
     objects.extend([ingress("shop/app", "/", &[]), external_name("db.shop", json!([]))]);

@@ -190,11 +190,11 @@ codes! {
     /// A label selects a pod for the ambient mesh, but the pod uses the host network or a sandboxed runtime class, so
     /// it is not enrolled and its traffic is not protected. Label the pod `meshgate.dev/mesh: "off"` to accept that.
     POD_NOT_ENROLLABLE = "MG0371", Error;
-    /// A namespace or pod is not enrolled, because the namespace or the whole cluster has a policy that only the pod
-    /// network enforces, such as a CiliumNetworkPolicy. It would not apply between enrolled pods. Replace it with a
+    /// A namespace or pod is not enrolled, because the namespace is selected by a policy that only the pod network
+    /// enforces, such as a CiliumNetworkPolicy. It would not apply between enrolled pods. Replace it with a
     /// NetworkPolicy, or name it in the reconcilers' `--accepted-policies`.
     ENROLLMENT_BLOCKED = "MG0372", Error;
-    /// A namespace stays enrolled although it or the whole cluster now has a policy that only the pod network enforces.
+    /// A namespace stays enrolled although it is now selected by a policy that only the pod network enforces.
     /// That does not apply between enrolled pods. Replace it with a NetworkPolicy, or name it in the reconcilers'
     /// `--accepted-policies`.
     POLICIES_BYPASSED = "MG0373", Warning;

@@ -132,6 +132,11 @@ impl Compiler {
         }
     }
 
+    /// Lets an ExternalName name a Service in this domain, besides `cluster.local`. Call it before the first change.
+    pub fn set_cluster_domain(&mut self, domain: Option<String>) {
+        self.world.cluster_domain = domain;
+    }
+
     /// Sets whether any peer is too old to understand TLS host resources. Returns true if this is a change, which takes
     /// effect at the next [`Self::apply`].
     pub fn serve_older_peers(&mut self, any: bool) -> bool {

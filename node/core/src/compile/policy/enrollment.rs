@@ -1,15 +1,17 @@
 //! Decides which pods are enrolled in the ambient mesh.
 //!
-//! The pod network cannot apply its own kinds of policies to meshed traffic. While such policies exist, the set of
-//! namespaces with enrollment is frozen: these keep it, also for new pods, and all others are refused. So no pod loses
-//! protection, and no further namespace starts to bypass a policy.
+//! The pod network cannot apply its own kinds of policies to meshed traffic. Where such a policy applies, a namespace
+//! with enrollment keeps it, also for new pods, and any other is refused. So no pod loses protection, and no further
+//! namespace starts to bypass a policy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
+use super::foreign::ForeignPolicies;
 use crate::collections::HashMap;
 use crate::compile::{AmbientMode, codes};
-use crate::intent::{Finding, Meta, Object, ObjectRef, Pod};
+use crate::intent::{Finding, Meta, Object, ObjectRef, Pod, Spec};
 use crate::snapshot::{MeshMode, NamespaceMesh, PodMesh};
 
 /// Maximum pods in [`NamespaceMesh::starting`], which keeps the resource within the size limit.
@@ -18,8 +20,9 @@ const MAX_STARTING: usize = 1000;
 /// Parts of the names of RuntimeClasses whose pods have a network stack of their own.
 const SANDBOXES: [&str; 3] = ["gvisor", "runsc", "kata"];
 
-/// For this many checks after its enrollment, a policy in a namespace still has it refused.
-const TRIAL_CHECKS: u64 = 3;
+/// For this long after a namespace's enrollment, a new policy still has it refused, because the two were probably
+/// applied together.
+const TRIAL: Duration = Duration::from_secs(30);
 
 /// The field that findings name.
 const FIELD: &str = "metadata.labels[\"meshgate.dev/mesh\"]";
@@ -32,15 +35,12 @@ pub(crate) struct Enrollments {
     setting: AmbientMode,
     /// Whether a label was ever seen. It stays set, because a node removes its rules only from pods that are published.
     was_labeled: bool,
-    /// The policies that meshed traffic would bypass, if there are any.
-    bypassed: Option<String>,
-    /// Those that concern only one namespace.
-    bypassed_by_namespace: Arc<BTreeMap<Arc<str>, String>>,
+    /// The policies that meshed traffic would bypass.
+    foreign: ForeignPolicies,
     /// The namespaces that have a [`NamespaceMesh`].
     admitted: BTreeSet<Arc<str>>,
-    /// Those of them that were admitted lately, with the value of `checks` then.
-    on_trial: BTreeMap<Arc<str>, u64>,
-    checks: u64,
+    /// Those of them that were admitted lately, with the time of the last check before that.
+    on_trial: BTreeMap<Arc<str>, Instant>,
     namespaces: HashMap<Arc<str>, Members>,
     /// The namespaces whose [`NamespaceMesh`] may have changed.
     stale: BTreeSet<Arc<str>>,
@@ -51,6 +51,10 @@ pub(crate) struct Enrollments {
 /// What is known about one namespace.
 #[derive(Debug, Default, PartialEq)]
 struct Members {
+    /// Whether its object has been read.
+    exists: bool,
+    /// A known policy of the pod network that applies to that object.
+    policy: Option<String>,
     /// The mode that its label asks for.
     declared: MeshMode,
     /// The names of its enrolled pods.
@@ -64,11 +68,9 @@ impl Enrollments {
         Enrollments {
             setting,
             was_labeled: false,
-            bypassed: None,
-            bypassed_by_namespace: Arc::default(),
+            foreign: ForeignPolicies::default(),
             admitted: BTreeSet::new(),
             on_trial: BTreeMap::new(),
-            checks: 0,
             namespaces: HashMap::default(),
             stale: BTreeSet::new(),
             is_outdated: false,
@@ -99,30 +101,47 @@ impl Enrollments {
     }
 
     /// Sets the policies that would be bypassed. Returns whether everything must now be decided again.
-    pub(crate) fn set_bypassed(&mut self, policies: Option<String>) -> bool {
-        self.is_outdated |= self.bypassed != policies;
-        self.bypassed = policies;
+    pub(crate) fn set_foreign(&mut self, policies: ForeignPolicies) -> bool {
+        self.is_outdated |= !self.foreign.has_policies_of(&policies);
+        // A trial does not end before the namespace has been compared with what this check has found.
+        if let Some(checked) = policies.checked.filter(|_| !self.is_outdated) {
+            self.on_trial.retain(|_, since| checked.saturating_duration_since(*since) < TRIAL);
+        }
+        self.foreign = policies;
         self.is_outdated
     }
 
-    /// The same for the policies of single namespaces.
-    pub(crate) fn set_bypassed_by_namespace(&mut self, policies: Arc<BTreeMap<Arc<str>, String>>, checks: u64) -> bool {
-        self.checks = checks;
-        self.on_trial.retain(|name, since| checks.abs_diff(*since) < TRIAL_CHECKS || policies.contains_key(name));
-        self.is_outdated |= self.bypassed_by_namespace != policies;
-        self.bypassed_by_namespace = policies;
-        self.is_outdated
+    /// Whether the object's label may bring a further namespace into the mesh.
+    pub(crate) fn may_admit(&self, object: &Object) -> bool {
+        let name = &object.meta.object;
+        let is_new = match &object.spec {
+            Spec::Namespace => !self.admitted.contains(&name.name),
+            Spec::Pod(pod) => {
+                let is_refused = self.namespaces.get(&name.namespace).is_some_and(|members| members.policy.is_some());
+                !self.admitted.contains(&name.namespace) && !is_refused && !pod.ended && unsupported(pod).is_none()
+            }
+            _ => false,
+        };
+        is_new && self.label(&object.meta, &mut Vec::new()).is_some_and(MeshMode::is_enrolled)
     }
 
     /// Whether a namespace stays enrolled despite bypassed policies.
     fn is_settled(&self, namespace: &str) -> bool {
-        let has_failed_trial =
-            self.on_trial.contains_key(namespace) && self.bypassed_by_namespace.contains_key(namespace);
+        let has_failed_trial = self.on_trial.contains_key(namespace) && self.known_policy(namespace).is_some();
         self.admitted.contains(namespace) && !has_failed_trial
     }
 
+    fn known_policy(&self, namespace: &str) -> Option<&str> {
+        let known = self.foreign.known.as_ref();
+        match self.namespaces.get(namespace).filter(|members| members.exists) {
+            Some(members) => members.policy.as_deref(),
+            // A pod can arrive before its namespace.
+            None => known?.policy_in(namespace, None),
+        }
+    }
+
     fn bypassed_in(&self, namespace: &str) -> Option<&str> {
-        self.bypassed.as_ref().or_else(|| self.bypassed_by_namespace.get(namespace)).map(String::as_str)
+        self.known_policy(namespace).or(self.foreign.unknown.as_deref())
     }
 
     /// Returns whether everything must be decided again, which the caller then does.
@@ -139,6 +158,14 @@ impl Enrollments {
     pub(crate) fn put_namespace(&mut self, name: &Arc<str>, object: Option<&Object>) -> (Vec<Finding>, bool) {
         let mut findings = Vec::new();
         let declared = object.and_then(|object| self.label(&object.meta, &mut findings)).unwrap_or_default();
+        let known = self.foreign.known.as_ref().zip(object);
+        let policy = known.and_then(|(known, object)| known.policy_in(name, Some(&object.meta.labels)));
+        let policy = policy.map(str::to_owned);
+        let has_changed = declared != self.declared(name) || policy.as_deref() != self.known_policy(name);
+        let members = self.members(name);
+        members.exists = object.is_some();
+        members.policy = policy;
+        members.declared = declared;
         if let (Some(object), Some(policies)) = (object, self.bypassed_in(name)) {
             let object = &object.meta.object;
             if self.is_settled(name) {
@@ -151,8 +178,7 @@ impl Enrollments {
                 findings.push(not_enrolled(&codes::ENROLLMENT_BLOCKED, object, &would_bypass(policies)));
             }
         }
-        let before = std::mem::replace(&mut self.members(name).declared, declared);
-        (findings, before != declared)
+        (findings, has_changed)
     }
 
     /// Decides and records the enrollment of a pod, after its namespace was recorded. `pod` is `None` if it is gone.
@@ -173,14 +199,14 @@ impl Enrollments {
         (mesh, findings)
     }
 
-    /// Returns the namespaces whose resource may have changed. `exists` says whether a namespace still exists.
-    pub(crate) fn take_changes(&mut self, exists: impl Fn(&str) -> bool) -> Vec<(Arc<str>, Option<NamespaceMesh>)> {
+    /// Returns the namespaces whose resource may have changed.
+    pub(crate) fn take_changes(&mut self) -> Vec<(Arc<str>, Option<NamespaceMesh>)> {
         let mut changes = Vec::new();
         for name in std::mem::take(&mut self.stale) {
             let mode = self.mode_of(&name);
+            let is_frozen = self.bypassed_in(&name).is_some() && self.is_settled(&name);
             let members = self.namespaces.remove(&name).unwrap_or_default();
-            let is_frozen = self.bypassed_in(&name).is_some() && self.is_settled(&name) && exists(&name);
-            let is_admitted = is_frozen || mode.is_enrolled() || !members.enrolled.is_empty();
+            let is_admitted = is_frozen && members.exists || mode.is_enrolled() || !members.enrolled.is_empty();
             let mesh = is_admitted.then(|| NamespaceMesh { mode, starting: members.starting() });
             if members != Members::default() {
                 self.namespaces.insert(Arc::clone(&name), members);
@@ -192,7 +218,7 @@ impl Enrollments {
             if !is_admitted {
                 self.on_trial.remove(&name);
             } else if !was_admitted {
-                self.on_trial.insert(Arc::clone(&name), self.checks);
+                self.on_trial.extend(self.foreign.checked.map(|checked| (Arc::clone(&name), checked)));
             }
             if is_admitted || was_admitted {
                 changes.push((name, mesh));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::backends::{self, BackendError, Fields, ReferenceStyle};
 use crate::compile::codes;
 use crate::compile::world::World;
-use crate::intent::{BackendRef, ObjectKind, PortRef, Service, ServicePort, cluster_service, possible_service};
+use crate::intent::{BackendRef, ObjectKind, PortRef, Service, ServiceHost, ServicePort};
 use crate::snapshot::{AppProtocol, BackendTarget, ExternalAccess, ExternalTarget, Key};
 
 /// A permitted reference to an ExternalName Service.
@@ -68,12 +68,14 @@ impl ExternalName<'_> {
         Ok(BackendTarget::External(Arc::new(target)))
     }
 
-    /// A short name means a Service only if there is one, as with the search domains of a pod.
+    /// A short name means a Service only if there is one, as with the search domains of a pod. A name in an unknown
+    /// domain never does, because another cluster may have a Service of the same name.
     fn named_service<'h>(&self, host: &'h str) -> Option<(&'h str, &'h str)> {
-        let is_other = |(namespace, name): &(&str, &str)| {
-            self.world.objects.service(namespace, name).is_some_and(|(_, found)| found.external_name.is_none())
-        };
-        cluster_service(host).or_else(|| possible_service(host).filter(is_other))
+        let host = ServiceHost::parse(host)?;
+        host.service().filter(|(namespace, name)| match host.domain {
+            Some(domain) => host.has_default_domain() || self.world.cluster_domain.as_deref() == Some(domain),
+            None => self.world.objects.service(namespace, name).is_some_and(|(_, found)| found.external_name.is_none()),
+        })
     }
 
     /// Resolves the named Service as if the object referred to it directly, so that the same grants and policies apply.

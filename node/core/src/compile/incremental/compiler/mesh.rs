@@ -1,11 +1,12 @@
 //! Compiles pods, namespaces and policies. They come last, because they are published only while a feature needs them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{Compiler, Delta};
 use crate::compile::objects::convert;
 use crate::compile::policy::authorization::{self, Coverage};
+use crate::compile::{ForeignPolicies, ObjectChange};
 use crate::intent::{Finding, Object, ObjectKind, ObjectRef, Spec};
 use crate::snapshot::{Key, Kind, Resource};
 
@@ -48,14 +49,18 @@ impl Compiler {
     /// CiliumNetworkPolicies". While there are any, no further namespace is enrolled. Returns true if this is a change,
     /// which takes effect at the next [`Self::apply`].
     pub fn set_bypassed_policies(&mut self, policies: Option<String>) -> bool {
-        self.enrollments.set_bypassed(policies)
+        self.set_foreign_policies(ForeignPolicies { unknown: policies, ..ForeignPolicies::default() })
     }
 
-    /// Like [`Self::set_bypassed_policies`], for policies that concern only their own namespace. `checks` counts how
-    /// often the caller has looked. A namespace that was enrolled within the last few checks is refused after all, because
-    /// a policy that is applied together with its namespace comes later than that.
-    pub fn set_namespaced_bypassed_policies(&mut self, policies: Arc<BTreeMap<Arc<str>, String>>, checks: u64) -> bool {
-        self.enrollments.set_bypassed_by_namespace(policies, checks)
+    /// Like [`Self::set_bypassed_policies`], but a known policy counts only where it applies. It also has a namespace
+    /// refused that was enrolled just before, because a policy that is applied with its namespace comes after it.
+    pub fn set_foreign_policies(&mut self, policies: ForeignPolicies) -> bool {
+        self.enrollments.set_foreign(policies)
+    }
+
+    /// Whether these changes may enroll a further namespace, so that the policies should be checked first.
+    pub fn may_enroll(&self, changes: &[ObjectChange]) -> bool {
+        changes.iter().filter_map(|(_, object)| object.as_ref()).any(|object| self.enrollments.may_admit(object))
     }
 
     /// The traffic that peers see.
@@ -99,18 +104,17 @@ impl Compiler {
                 _ => self.compile_policy(name, delta),
             }
         }
-        let objects = &self.world.objects;
-        for (name, mesh) in self.enrollments.take_changes(|name| objects.namespace_labels(name).is_some()) {
+        for (name, mesh) in self.enrollments.take_changes() {
             self.put(delta, Key::new(Kind::NamespaceMesh, "", &name), mesh.map(Resource::NamespaceMesh));
         }
     }
 
-    /// Compiles a namespace, and adds its pods to `changed` if its mode changed.
+    /// Compiles a namespace, and adds its pods to `changed` if its mode or its policies changed.
     fn compile_namespace(&mut self, name: &ObjectRef, changed: &mut BTreeSet<ObjectRef>, delta: &mut Delta) {
         let objects = &self.world.objects;
         let object = objects.get(name.kind, &name.namespace, &name.name);
-        let (findings, has_new_mode) = self.enrollments.put_namespace(&name.name, object);
-        if has_new_mode {
+        let (findings, affects_pods) = self.enrollments.put_namespace(&name.name, object);
+        if affects_pods {
             changed.extend(objects.in_namespace(ObjectKind::Pod, &name.name).map(|pod| pod.meta.object.clone()));
         }
         let object = object.filter(|_| self.mesh_features.captures());
