@@ -67,6 +67,9 @@ enum Command {
         /// The reconcilers' Deployment. Nothing is deleted while it exists.
         #[arg(long, value_name = "NAMESPACE/NAME")]
         deployment: String,
+        /// A Service that stays. Can be repeated.
+        #[arg(long, value_name = "NAMESPACE/NAME")]
+        keep: Vec<String>,
     },
     /// Run three peers and their backends on this machine, without a cluster.
     Demo(meshgate_demo::Options),
@@ -169,11 +172,11 @@ fn run_helper(options: &meshgate_ambient::helper::Options) -> anyhow::Result<()>
     meshgate_ambient::helper::run(options, |namespace, name| daemonset::has_left(namespace, name, node.as_deref()))
 }
 
-fn remove_services(deployment: &str) -> anyhow::Result<()> {
+fn remove_services(deployment: &str, keep: &[String]) -> anyhow::Result<()> {
     let (namespace, name) = deployment.split_once('/').context("--deployment: expected NAMESPACE/NAME")?;
     install_crypto();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    match runtime.block_on(async { addresses::remove_services(client::in_pod()?, namespace, name).await })? {
+    match runtime.block_on(async { addresses::remove_services(client::in_pod()?, namespace, name, keep).await })? {
         Some(deleted) => deleted.iter().for_each(|service| println!("deleted Service {service}")),
         None => println!("Deployment {deployment} still exists, so its Services stay"),
     }
@@ -207,7 +210,7 @@ fn main() -> ExitCode {
         Command::Run(run) => run.run().map(|()| ExitCode::SUCCESS),
         Command::Started { startup_file } => app::check_started(&startup_file).map(|()| ExitCode::SUCCESS),
         Command::Helper(options) => run_helper(&options).map(|()| ExitCode::SUCCESS),
-        Command::RemoveServices { deployment } => remove_services(&deployment).map(|()| ExitCode::SUCCESS),
+        Command::RemoveServices { deployment, keep } => remove_services(&deployment, &keep).map(|()| ExitCode::SUCCESS),
         Command::RaiseSocketBuffers => socket_buffers::raise().map(|()| ExitCode::SUCCESS).map_err(Into::into),
         Command::Cni => Ok(meshgate_ambient::cni::run()),
         Command::Own { user, folders } => app::own(user, &folders).map(|()| ExitCode::SUCCESS),

@@ -56,6 +56,8 @@ pub(super) struct Threads {
     pub edge_done: watch::Receiver<bool>,
     pub tunnel: Tunnel,
     pub handover: Handover,
+    /// How long a drain keeps accepting connections, for the announcement that the listeners close.
+    pub lead: watch::Sender<std::time::Duration>,
 }
 
 /// The dependencies that all parts share.
@@ -116,10 +118,10 @@ pub(super) async fn build(
         true => Some(base.reconciler(&mesh.replica, members.clone(), tasks).await?),
         false => None,
     };
-    candidate::remove_startup_taints(config, leader.clone(), members.clone(), drain, tasks).await?;
     base.maintain_membership(&cluster, &mesh.replica, leader.clone(), tasks).await?;
     let readiness = base.readiness(started, &mesh.replica, data.live.clone(), members.clone());
     let publisher = base.metadata_publisher(cluster, &mesh.replica, leader.clone(), Arc::clone(&readiness), data.pods);
+    let lead = publisher.lead.clone();
     tasks.spawn_ok("facts", publisher.run());
     let context = AdminContext {
         node: base.node.clone(),
@@ -139,7 +141,7 @@ pub(super) async fn build(
     takeover.start(tasks, Arc::clone(&readiness), drain.clone());
     let health = Health { telemetry: base.telemetry, readiness };
     handles.push(wiring::admin_thread(tasks, admin_sockets, admin, health, drain.clone())?);
-    Ok(Threads { handles, edge_done: data.done, tunnel, handover: base.handover })
+    Ok(Threads { handles, edge_done: data.done, tunnel, handover: base.handover, lead })
 }
 
 /// This peer's replica and the related handles.
@@ -426,7 +428,7 @@ impl<'a> Base<'a> {
             leader,
             readiness,
             drain: self.drain.clone(),
-            lead: std::time::Duration::from_secs(self.config.drain_lead_seconds.into()),
+            lead: watch::Sender::default(),
             pods,
         }
     }

@@ -17,6 +17,7 @@ use meshgate_replica::gossip::Members;
 use meshgate_runtime::drain::Drain;
 use tokio::sync::watch;
 
+use super::published_state::Published;
 use super::{Tasks, views};
 
 /// The inputs for joining the election.
@@ -80,7 +81,7 @@ pub(super) async fn join_election(
     Ok(SourceConfig::Directory { path, last_good: run.join("last-good") })
 }
 
-/// Starts the writers of statuses and Gateway Services. Does nothing in directory mode.
+/// Starts the writers of statuses, Gateway Services, Events and taints. Does nothing in directory mode.
 ///
 /// # Errors
 /// The kubeconfig or the in-cluster configuration is unusable.
@@ -89,7 +90,7 @@ pub(super) async fn start_writers(
     source: &SourceConfig,
     leader: LeaderHandle,
     peers: Box<dyn Peers>,
-    scene: watch::Receiver<Arc<addresses::PublishedState>>,
+    published: Published,
     drain: &Drain,
     tasks: &mut Tasks,
 ) -> anyhow::Result<()> {
@@ -102,7 +103,7 @@ pub(super) async fn start_writers(
         watches: api_server::client::watches(kubernetes).await?,
         view: source.view(),
         leader: leader.clone(),
-        scene,
+        scene: published.state,
         options: addresses::AddressOptions {
             addresses: kubernetes.gateway_addresses.clone(),
             namespace: kubernetes.namespace.clone(),
@@ -110,35 +111,21 @@ pub(super) async fn start_writers(
         },
         told,
     };
-    tasks.spawn_ok("Services of Gateways", services.run(drain.clone()));
+    tasks.spawn_ok("Services of Gateways", services.run_with(published.closing, drain.clone()));
     if kubernetes.ambient {
         tasks.spawn_ok("events", api_server::events::run(client.clone(), leader.clone(), drain.clone()));
+        let is_due = move |node: &TaintedNode| is_protected(&published.members.borrow(), node);
+        let taints = startup_taint::run(client.clone(), source.view(), leader.clone(), is_due, drain.clone());
+        tasks.spawn_ok("startup taints", taints);
     }
     let writer = StatusWriter { client, view: source.view(), leader, addresses, controller };
     tasks.spawn_ok("statuses", writer.run(peers, drain.clone()));
     Ok(())
 }
 
-/// Starts removing the startup taint from nodes. Only a reconciler of the ambient mesh on a cluster does that.
-///
-/// # Errors
-/// The kubeconfig or the in-cluster configuration is unusable.
-pub(super) async fn remove_startup_taints(
-    config: &Config,
-    leader: Option<LeaderHandle>,
-    members: watch::Receiver<Arc<Members>>,
-    drain: &Drain,
-    tasks: &mut Tasks,
-) -> anyhow::Result<()> {
-    let kubernetes = config.kubernetes.as_ref().filter(|kubernetes| kubernetes.ambient);
-    let Some((kubernetes, leader)) = kubernetes.zip(leader) else { return Ok(()) };
-    let is_protected = move |node: &TaintedNode| {
-        let members = members.borrow();
-        let gateway = members.node(&node.name.as_str().into()).filter(|member| member.alive && member.facts.ready);
-        let flags = gateway.map(|gateway| members.flags(gateway)).unwrap_or_default();
-        flags.protects_new_pods || flags.has_drop_in && node.reads_drop_ins
-    };
-    let watches = api_server::client::watches(kubernetes).await?;
-    tasks.spawn_ok("startup taints", startup_taint::run(watches, leader, is_protected, drain.clone()));
-    Ok(())
+/// Whether a node protects the pods that start on it.
+fn is_protected(members: &Members, node: &TaintedNode) -> bool {
+    let gateway = members.node(&node.name.as_str().into()).filter(|member| member.alive && member.facts.ready);
+    let flags = gateway.map(|gateway| members.flags(gateway)).unwrap_or_default();
+    flags.protects_new_pods || flags.has_drop_in && node.reads_drop_ins
 }

@@ -181,6 +181,7 @@ async fn peer(
         error!("a component failed; exiting so that the process can restart from its saved state: {error:#}");
     }
     let times = shutdown::DrainTimes::of(&config, broken.is_some());
+    threads.lead.send_replace(times.lead);
     shutdown::drain(&control, times, threads.edge_done, || threads.tunnel.hosted(), &threads.handover).await;
     let joined = tokio::time::timeout(END_WITHIN, async { while tasks.set.join_next().await.is_some() {} }).await;
     if joined.is_err() {

@@ -65,8 +65,8 @@ pub(super) struct MetadataPublisher {
     pub leader: Option<LeaderHandle>,
     pub readiness: Arc<Ready>,
     pub drain: Drain,
-    /// How long a draining peer keeps accepting connections.
-    pub lead: Duration,
+    /// How long a draining peer keeps accepting connections. It is set when the drain begins, because a failure shortens it.
+    pub lead: watch::Sender<Duration>,
     pub pods: CapturedPods,
 }
 
@@ -98,7 +98,8 @@ impl MetadataPublisher {
                 told = Some((facts, Instant::now()));
             }
             tokio::select! {
-                changed = self.applied.changed() => if changed.is_err() { return },
+                // After a failure of the replica, the drain must still be announced.
+                Ok(()) = self.applied.changed() => {}
                 Some(()) = leadership_changed(&mut self.leader) => {}
                 () = tokio::time::sleep(look) => {}
                 () = self.drain.reached(Phase::Lead), if !draining => {}
@@ -127,7 +128,8 @@ impl MetadataPublisher {
     /// `drained` is the time since the drain began.
     fn flags(&self, drained: Option<Duration>) -> NodeFlags {
         let NodeStatus { plugin, kernel, .. } = self.pods.node_status();
-        let notice = self.lead - CLOSING_NOTICE.min(self.lead / 2);
+        let lead = *self.lead.borrow();
+        let notice = lead - CLOSING_NOTICE.min(lead / 2);
         let mut flags = NodeFlags::default();
         flags.is_closing = self.drain.phase() >= Phase::Draining || drained >= Some(notice);
         if kernel.problem.is_none() {

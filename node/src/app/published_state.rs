@@ -1,6 +1,6 @@
 //! Collects the published Gateways and the peers that serve them, for the writer of Gateway Services.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use meshgate_control::kubernetes::addresses::{PublishedGateway, PublishedState, ServingPeer};
@@ -12,15 +12,25 @@ use tokio::sync::watch;
 
 use super::Tasks;
 
-/// Keeps a [`PublishedState`] up to date from the local table, gossip and the peers' acknowledgements.
+/// What the writers to the API server know about the mesh.
+pub(super) struct Published {
+    pub state: watch::Receiver<Arc<PublishedState>>,
+    /// The nodes whose gateways close their listeners, or are about to.
+    pub closing: watch::Receiver<BTreeSet<String>>,
+    pub members: watch::Receiver<Arc<Members>>,
+}
+
+/// Keeps it up to date from the local table, gossip and the peers' acknowledgements.
 pub(super) fn follow(
     mut applied: watch::Receiver<Option<Arc<Applied>>>,
     mut followers: Followers,
     mut members: watch::Receiver<Arc<Members>>,
     http3: bool,
     tasks: &mut Tasks,
-) -> watch::Receiver<Arc<PublishedState>> {
-    let (sender, scene) = watch::channel(Arc::default());
+) -> Published {
+    let (sender, state) = watch::channel(Arc::default());
+    let (closing_sender, closing) = watch::channel(BTreeSet::new());
+    let published = Published { state, closing, members: members.clone() };
     tasks.spawn_ok("Gateways", async move {
         let mut now = PublishedState::default();
         let mut listening = Arc::<ListenerRequirements>::default();
@@ -36,6 +46,10 @@ pub(super) fn follow(
             }
             members.mark_unchanged();
             now.peers = peers(&followers.snapshot(), &members.borrow(), &now);
+            let closing = closing_nodes(&members.borrow());
+            if *closing_sender.borrow() != closing {
+                closing_sender.send_replace(closing);
+            }
             sender.send_if_modified(|scene: &mut Arc<PublishedState>| {
                 let news = **scene != now;
                 if news {
@@ -50,7 +64,12 @@ pub(super) fn follow(
             }
         }
     });
-    scene
+    published
+}
+
+fn closing_nodes(members: &Members) -> BTreeSet<String> {
+    let closing = members.nodes().filter(|member| member.alive && members.flags(member).is_closing);
+    closing.map(|member| member.facts.node.to_string()).collect()
 }
 
 /// The Gateways of a table. An unchanged Gateway keeps its `since` head.
@@ -91,7 +110,6 @@ fn peers(followers: &FollowerMap, members: &Members, published: &PublishedState)
         let has_tls_hosts = members.supports(member, feature::TLS_HOSTS);
         let held = ack.filter(|_| !has_tls_hosts).into_iter().flat_map(|ack| &ack.held).map(|held| &held.key);
         let classes = held.filter(|key| key.kind == Kind::Gateway && key.namespace.is_empty());
-        let closed = members.flags(member).is_closing.then(|| published.gateways.keys()).into_iter().flatten();
         let more = facts.more_addresses.iter().copied();
         ServingPeer {
             node: facts.node.to_string(),
@@ -100,7 +118,7 @@ fn peers(followers: &FollowerMap, members: &Members, published: &PublishedState)
             ready: facts.ready,
             draining: facts.draining,
             live: ack.map(|ack| ack.live.min(published.head)),
-            unbound: unbound.chain(classes.chain(closed).map(|key| (key.clone(), None))).collect(),
+            unbound: unbound.chain(classes.map(|key| (key.clone(), None))).collect(),
         }
     };
     members.nodes().filter(|member| member.facts.roles.gateway).map(peer).collect()

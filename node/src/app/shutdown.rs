@@ -59,7 +59,7 @@ const AFTER_FAILURE: (Duration, Duration) = (Duration::from_secs(3), Duration::f
 /// How long the phases of a drain last.
 #[derive(Clone, Copy)]
 pub(super) struct DrainTimes {
-    lead: Duration,
+    pub lead: Duration,
     limit: Duration,
     failed: bool,
 }

@@ -1,15 +1,19 @@
-//! Watches the names of the cluster's Nodes, so that the leader does not wait for a peer on a deleted Node.
+//! Watches the cluster's Nodes: their names, so that the leader does not wait for a peer on a deleted Node, and the
+//! whole objects, which are large and are therefore not listed again for a refresh.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Node;
-use kube::core::PartialObjectMeta;
+use kube::core::{ApiResource, PartialObjectMeta};
 use kube::runtime::watcher::Config;
 use kube::{Api, Client};
 use tokio::sync::watch;
 
 use super::index;
+use super::observed_node::ObservedNode;
+use super::view::ObjectsView;
+use super::watch_request::WatchRequest;
 use crate::source::Nodes;
 
 /// Keeps `nodes` up to date while it is polled. Nothing is reported until the first list is complete.
@@ -21,4 +25,17 @@ pub(super) async fn follow(client: &Client, nodes: &watch::Sender<Nodes>) {
         }
     };
     index::follow(Api::<PartialObjectMeta<Node>>::all(client.clone()), Config::default(), |_| (), changed).await;
+}
+
+/// Keeps the Nodes in `view` up to date while the cache has a session. Ends only with the cache.
+pub(super) async fn follow_whole(client: Client, view: ObjectsView, mut wanted: watch::Receiver<WatchRequest>) {
+    let api = Api::all_with(client, &ApiResource::erase::<Node>(&()));
+    let changed = |all: &BTreeMap<String, ObservedNode>| view.set_nodes(Some(Arc::new(all.clone())));
+    while wanted.wait_for(|wanted| wanted.session != 0).await.is_ok() {
+        tokio::select! {
+            () = index::follow(api.clone(), Config::default(), ObservedNode::new, changed) => {}
+            _ = wanted.wait_for(|wanted| wanted.session == 0) => {}
+        }
+        view.set_nodes(None);
+    }
 }

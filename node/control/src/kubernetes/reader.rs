@@ -32,7 +32,7 @@ pub(super) use self::errors::explain;
 use self::errors::{is_expired, is_not_found};
 use super::cache::{Cache, CacheState};
 use super::client::{MAX_READ_DELAY, READ_BACKOFF, WATCH_SECONDS};
-use super::foreign_policies::{ForeignPolicies, PolicyName, PolicySearch};
+use super::foreign_policies::{PolicyName, PolicySearch};
 use super::kinds::{KINDS, WatchPolicy, WatchedKind};
 use super::raw::Raw;
 use super::source::KubeSource;
@@ -111,21 +111,22 @@ pub fn start_accepting(
     let cache = Cache::new(KINDS.iter().map(|watched| watched.kind).collect(), options.mesh);
     let cache = Arc::new(cache.with_ambient(options.ambient));
     let (names, nodes) = watch::channel(None);
-    let (found, foreign_policies) = watch::channel(Some(ForeignPolicies::default()));
-    let found = options.foreign_policies.then(|| PolicySearch { accepted: accepted.into_iter().collect(), found });
+    let search = options.foreign_policies.then(|| PolicySearch::new(accepted));
     let source = KubeSource {
         cache: Arc::clone(&cache),
         requests: requests.clone(),
         nodes,
-        foreign_policies,
+        policy_checks: search.as_ref().map(PolicySearch::checks),
         ranges: Arc::default(),
         enrolled: Arc::default(),
         next: Arc::default(),
     };
     let ranges = ranges::follow(watches.clone(), Arc::clone(&cache), Arc::clone(&source.ranges));
+    let whole_nodes = nodes::follow_whole(watches.clone(), cache.view(), cache.wanted());
     let reading = async move {
         tokio::select! {
-            () = run(cache, names, found, requests, watches, drain) => {}
+            () = run(cache, names, search, requests, watches, drain) => {}
+            () = whole_nodes => {}
             () = ranges, if options.ambient => {}
         }
     };
@@ -147,7 +148,7 @@ async fn run(
         // Nodes are not watched between sessions.
         nodes.send_replace(None);
         if let Some(policies) = &policies {
-            policies.found.send_replace(None);
+            policies.forget();
         }
         let over = async {
             // The sender lives as long as the cache.
@@ -188,7 +189,7 @@ impl Reader<'_> {
         policies: Option<&PolicySearch>,
     ) {
         let kinds = join_all(KINDS.iter().map(|watched| self.read_wanted(watched, wanted.clone())));
-        let policies = join_all(policies.map(|search| search.follow(self.requests)));
+        let policies = join_all(policies.map(|search| search.follow(self.requests, self.watches)));
         tokio::join!(kinds, self.fetch(), self.follow_nodes(wanted, nodes), policies);
     }
 

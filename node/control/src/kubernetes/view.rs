@@ -8,6 +8,8 @@ use parking_lot::RwLock;
 use serde_json::Value;
 use tokio::sync::watch;
 
+use super::observed_node::ObservedNodes;
+
 /// The label, and its value, on objects that meshgate creates.
 pub const MANAGED_BY: (&str, &str) = ("app.kubernetes.io/managed-by", "meshgate");
 
@@ -94,6 +96,7 @@ pub struct ObjectsView {
     objects: Arc<RwLock<Objects>>,
     changed: watch::Receiver<u64>,
     of_addresses: watch::Receiver<()>,
+    nodes: watch::Sender<ObservedNodes>,
 }
 
 impl ObjectsView {
@@ -131,6 +134,27 @@ impl ObjectsView {
         std::mem::take(&mut self.objects.write().pending)
     }
 
+    /// Calls `changed` with the Nodes, now and after each change. Never returns.
+    pub(super) async fn follow_nodes(&self, changed: impl Fn(ObservedNodes)) {
+        let mut nodes = self.nodes.subscribe();
+        loop {
+            let now = nodes.borrow_and_update().clone();
+            changed(now);
+            // This view has the sender.
+            let _ = nodes.changed().await;
+        }
+    }
+
+    /// The Nodes as they are now.
+    pub(super) fn nodes(&self) -> ObservedNodes {
+        self.nodes.borrow().clone()
+    }
+
+    /// Only the watch of Nodes calls this. They bypass the cache, because they are not compiled.
+    pub(super) fn set_nodes(&self, nodes: ObservedNodes) {
+        self.nodes.send_replace(nodes);
+    }
+
     /// Whether the initial read of all kinds has finished.
     pub fn is_complete(&self) -> bool {
         *self.changed.borrow() > 0
@@ -143,6 +167,7 @@ pub(super) struct ViewWriter {
     objects: Arc<RwLock<Objects>>,
     changed: watch::Sender<u64>,
     of_addresses: watch::Sender<()>,
+    nodes: watch::Sender<ObservedNodes>,
     /// Number of changes so far. Readers see it only once the view is complete.
     count: u64,
     complete: bool,
@@ -154,6 +179,7 @@ impl ViewWriter {
             objects: Arc::default(),
             changed: watch::Sender::new(0),
             of_addresses: watch::Sender::new(()),
+            nodes: watch::Sender::new(None),
             count: 0,
             complete: false,
         }
@@ -164,6 +190,7 @@ impl ViewWriter {
             objects: Arc::clone(&self.objects),
             changed: self.changed.subscribe(),
             of_addresses: self.of_addresses.subscribe(),
+            nodes: self.nodes.clone(),
         }
     }
 

@@ -4,10 +4,11 @@
 //! Some load balancers skip an endpoint that names no pod. These facts only describe endpoints; they never decide which
 //! nodes are endpoints.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::time::Instant;
 
-use k8s_openapi::api::core::v1::{Node, Pod};
+use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
 use kube::core::ApiResource;
 use kube::runtime::watcher::Config;
@@ -17,16 +18,12 @@ use tokio::sync::watch;
 
 use super::AddressOptions;
 use crate::kubernetes::index;
+use crate::kubernetes::observed_node::ObservedNode;
 use crate::kubernetes::raw::Raw;
+use crate::kubernetes::view::ObjectsView;
 
 /// The label selector of the gateway pods.
 const GATEWAY_PODS: &str = "app.kubernetes.io/name=meshgate-gateway";
-
-/// The label that takes a node out of load balancers, whatever its value. Karpenter sets it too.
-const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
-
-/// The taints with which autoscalers mark a node that they are about to remove.
-const REMOVAL_TAINTS: [&str; 2] = ["karpenter.sh/disrupted", "ToBeDeletedByClusterAutoscaler"];
 
 /// Facts by node name. Each is `None` until it has been read.
 #[derive(Clone, Debug, Default)]
@@ -36,13 +33,16 @@ pub(super) struct NodeFacts {
     /// The addresses of the type `ExternalIP`.
     pub(super) external: Option<BTreeMap<String, Vec<IpAddr>>>,
     /// The nodes that should get no new connections.
-    pub(super) leaving: Option<BTreeSet<String>>,
+    pub(super) leaving: Option<BTreeMap<String, Leaving>>,
 }
 
-#[derive(PartialEq)]
-struct ObservedNode {
-    external: Vec<IpAddr>,
-    is_leaving: bool,
+/// Why a node should get no new connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Leaving {
+    /// It has the label for that, which may be permanent.
+    Excluded,
+    /// It is being removed. This leader has known that `since` then.
+    Removed { since: Instant },
 }
 
 /// The `targetRef` of an endpoint.
@@ -66,29 +66,35 @@ struct GatewayPod {
 }
 
 /// Keeps `facts` up to date while it is polled. Never returns.
-pub(super) async fn follow(client: &Client, options: &AddressOptions, facts: &watch::Sender<NodeFacts>) {
+pub(super) async fn follow(
+    client: &Client,
+    view: &ObjectsView,
+    options: &AddressOptions,
+    facts: &watch::Sender<NodeFacts>,
+) {
     let pods = Api::namespaced_with(client.clone(), &options.namespace, &ApiResource::erase::<Pod>(&()));
     let pods = index::follow(pods, Config::default().labels(GATEWAY_PODS), gateway_pod, |pods| {
         facts.send_modify(|facts| facts.pods = Some(choose(pods.values())));
     });
-    let nodes = Api::all_with(client.clone(), &ApiResource::erase::<Node>(&()));
-    let observe = |node: &Raw| ObservedNode { external: external_addresses(node), is_leaving: is_leaving(node) };
-    let nodes = index::follow(nodes, Config::default(), observe, |nodes| {
+    let nodes = view.follow_nodes(|nodes| {
+        let Some(nodes) = nodes else { return };
         facts.send_modify(|facts| {
             facts.external = Some(nodes.iter().map(|(name, node)| (name.clone(), node.external.clone())).collect());
-            facts.leaving =
-                Some(nodes.iter().filter(|(_, node)| node.is_leaving).map(|(name, _)| name.clone()).collect());
+            let before = facts.leaving.take().unwrap_or_default();
+            let leaving =
+                nodes.iter().filter_map(|(name, node)| Some((name.clone(), leaving(node, before.get(name))?)));
+            facts.leaving = Some(leaving.collect());
         });
     });
     tokio::join!(pods, nodes);
 }
 
-fn is_leaving(node: &Raw) -> bool {
-    let metadata = &node.value["metadata"];
-    let mut taints = node.value["spec"]["taints"].as_array().into_iter().flatten();
-    !metadata["deletionTimestamp"].is_null()
-        || !metadata["labels"][EXCLUDED].is_null()
-        || taints.any(|taint| REMOVAL_TAINTS.iter().any(|key| taint["key"] == *key))
+fn leaving(node: &ObservedNode, before: Option<&Leaving>) -> Option<Leaving> {
+    match before {
+        _ if !node.is_removed => node.is_excluded.then_some(Leaving::Excluded),
+        Some(removed @ Leaving::Removed { .. }) => Some(*removed),
+        _ => Some(Leaving::Removed { since: Instant::now() }),
+    }
 }
 
 fn gateway_pod(pod: &Raw) -> GatewayPod {
@@ -120,14 +126,6 @@ fn choose<'a>(pods: impl Iterator<Item = &'a GatewayPod>) -> BTreeMap<String, Po
     best
 }
 
-fn external_addresses(node: &Raw) -> Vec<IpAddr> {
-    let addresses = node.value["status"]["addresses"].as_array().into_iter().flatten();
-    addresses
-        .filter(|one| one["type"] == "ExternalIP")
-        .filter_map(|one| one["address"].as_str()?.parse().ok())
-        .collect()
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -146,21 +144,6 @@ mod tests {
             },
         });
         gateway_pod(&serde_json::from_value(pod).unwrap())
-    }
-
-    #[test]
-    fn a_node_leaves_by_its_label_an_autoscalers_taint_or_its_deletion() {
-        let tainted = |key: &str| json!({"metadata": {}, "spec": {"taints": [{"key": "other"}, {"key": key}]}});
-        for (node, expected) in [
-            (json!({"metadata": {"labels": {EXCLUDED: ""}}}), true),
-            (json!({"metadata": {"deletionTimestamp": "2026-01-01T00:00:00Z"}}), true),
-            (tainted("karpenter.sh/disrupted"), true),
-            (tainted("ToBeDeletedByClusterAutoscaler"), true),
-            (tainted("DeletionCandidateOfClusterAutoscaler"), false),
-            (tainted("node.kubernetes.io/unschedulable"), false),
-        ] {
-            assert_eq!(is_leaving(&serde_json::from_value(node.clone()).unwrap()), expected, "{node}");
-        }
     }
 
     #[test]

@@ -1,12 +1,17 @@
 //! Computes the endpoints of a Gateway's port: the nodes on which it is bound.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
+use std::time::{Duration, Instant};
 
 use meshgate_core::snapshot::Key;
 
-use super::cluster::PodRef;
+use super::cluster::{Leaving, PodRef};
 use super::{PublishedGateway, ServingPeer};
+
+/// How long an endpoint on a node that is being removed is still published as serving. Load balancers that poll need
+/// that time, because kube-proxy drops their connections afterwards.
+const REMOVAL_LEAD: Duration = Duration::from_secs(30);
 
 /// An endpoint of a Gateway's port.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -69,12 +74,35 @@ pub(super) fn node_endpoints(
     endpoints
 }
 
-/// Takes the endpoints on `leaving` nodes out of rotation, unless none would be left.
-pub(super) fn withdraw(endpoints: &mut [NodeEndpoint], leaving: &BTreeSet<String>) {
-    let is_leaving = |endpoint: &NodeEndpoint| endpoint.node.as_ref().is_some_and(|node| leaving.contains(node));
-    if endpoints.iter().any(|endpoint| endpoint.ready && !is_leaving(endpoint)) {
-        endpoints.iter_mut().filter(|endpoint| is_leaving(endpoint)).for_each(|endpoint| endpoint.ready = false);
+/// Marks the endpoints on `closing` nodes as accepting no connections.
+pub(super) fn close(endpoints: &mut [NodeEndpoint], closing: &BTreeSet<String>) {
+    for endpoint in endpoints.iter_mut().filter(|it| it.node.as_ref().is_some_and(|node| closing.contains(node))) {
+        endpoint.ready = false;
+        endpoint.serving = false;
     }
+}
+
+/// Takes the endpoints on `leaving` nodes out of rotation, unless none would be left.
+pub(super) fn withdraw(endpoints: &mut [NodeEndpoint], leaving: &BTreeMap<String, Leaving>, before: &[NodeEndpoint]) {
+    let leaving = |endpoint: &NodeEndpoint| leaving.get(endpoint.node.as_ref()?);
+    if !endpoints.iter().any(|endpoint| endpoint.ready && leaving(endpoint).is_none()) {
+        return;
+    }
+    for endpoint in endpoints {
+        let Some(leaving) = leaving(endpoint) else { continue };
+        endpoint.ready = false;
+        if let Leaving::Removed { since } = leaving {
+            // An earlier leader may have seen the lead end.
+            let has_stopped = before.iter().any(|known| known.node == endpoint.node && !known.serving);
+            endpoint.serving &= since.elapsed() < REMOVAL_LEAD && !has_stopped;
+        }
+    }
+}
+
+/// What the written endpoints say about leaving nodes, for a leader that has not read the nodes yet.
+pub(super) fn leaving_as_written(before: &[NodeEndpoint]) -> BTreeMap<String, Leaving> {
+    let removed = Leaving::Removed { since: Instant::now() };
+    before.iter().filter(|it| !it.ready).filter_map(|it| Some((it.node.clone()?, removed))).collect()
 }
 
 #[cfg(test)]
@@ -174,17 +202,38 @@ mod tests {
     #[test]
     fn a_draining_peer_without_listeners_is_not_serving() {
         let unbound = vec![(Key::new(Kind::Gateway, "ns", "g"), None)];
-        let closing = ServingPeer { draining: true, ready: false, unbound, ..peer("a") };
-        assert_eq!(nodes(&[closing, peer("b")], &written("a b"), true), "a-- b");
+        let failed = ServingPeer { draining: true, ready: false, unbound, ..peer("a") };
+        assert_eq!(nodes(&[failed, peer("b")], &written("a b"), true), "a-- b");
+        let mut endpoints = written("a b");
+        close(&mut endpoints, &["a".to_owned()].into());
+        assert_eq!(words(&endpoints), "a-- b");
     }
 
     #[test]
     fn leaving_nodes_are_withdrawn_unless_they_are_the_last() {
         for (leaving, expected) in [("a", "a- b c"), ("a b", "a- b- c"), ("a b c", "a b c")] {
             let mut endpoints = written("a b c");
-            withdraw(&mut endpoints, &leaving.split(' ').map(str::to_owned).collect());
+            withdraw(
+                &mut endpoints,
+                &leaving.split(' ').map(|node| (node.to_owned(), Leaving::Excluded)).collect(),
+                &[],
+            );
             assert_eq!(words(&endpoints), expected);
         }
+    }
+
+    #[test]
+    fn a_removed_node_stops_serving_after_the_lead_whoever_leads() {
+        let after = |time: Duration, before: &[NodeEndpoint]| {
+            let mut endpoints = written("a b");
+            let leaving = [("a".to_owned(), Leaving::Removed { since: Instant::now() - time })];
+            withdraw(&mut endpoints, &leaving.into(), before);
+            endpoints
+        };
+        assert_eq!(words(&after(Duration::ZERO, &[])), "a- b");
+        let stopped = after(REMOVAL_LEAD, &[]);
+        assert_eq!(words(&stopped), "a-- b");
+        assert_eq!(words(&after(Duration::ZERO, &stopped)), "a-- b");
     }
 
     #[test]

@@ -1,6 +1,5 @@
 //! Compares the desired Services and EndpointSlices with the existing ones and plans the writes.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -10,9 +9,9 @@ use meshgate_core::snapshot::{GatewayAddress, Key, Kind, Transport};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
-use super::cluster::PodRef;
+use super::cluster::{Leaving, PodRef};
 use super::desired::{ExistingObjects, ServiceRequest};
-use super::endpoints::{NodeEndpoint, node_endpoints, withdraw};
+use super::endpoints::{NodeEndpoint, close, leaving_as_written, node_endpoints, withdraw};
 use super::{AddressOptions, ServingPeer, names, ownership, service};
 use crate::kubernetes::view::{MANAGED_BY, ObservedObject};
 
@@ -20,12 +19,14 @@ use crate::kubernetes::view::{MANAGED_BY, ObservedObject};
 #[derive(Clone, Copy)]
 pub(super) struct Serving<'a> {
     pub(super) peers: &'a [ServingPeer],
+    /// The nodes whose peers close their listeners.
+    pub(super) closing: &'a BTreeSet<String>,
     /// Whether all peers have had time to report.
     pub(super) settled: bool,
     /// The gateway pod of each node; `None` until the pods have been read.
     pub(super) pods: Option<&'a BTreeMap<String, PodRef>>,
     /// The nodes that are being removed; `None` until the nodes have been read.
-    pub(super) leaving: Option<&'a BTreeSet<String>>,
+    pub(super) leaving: Option<&'a BTreeMap<String, Leaving>>,
 }
 
 /// One write.
@@ -136,7 +137,7 @@ struct Slice {
 fn wanted_slices(
     request: &ServiceRequest,
     service: &ObjectRef,
-    Serving { peers, settled, pods, leaving }: Serving<'_>,
+    Serving { peers, closing, settled, pods, leaving }: Serving<'_>,
     present: &ExistingObjects,
 ) -> impl Iterator<Item = Slice> {
     let slice = |port: &(u16, Transport), v4: bool| {
@@ -148,6 +149,7 @@ fn wanted_slices(
         let before =
             before.filter(|(port, _)| *port == Some(target)).map(|(_, endpoints)| endpoints).unwrap_or_default();
         let mut now = node_endpoints(peers, (&request.key, &request.gateway), target, &before, settled);
+        close(&mut now, closing);
         if let GatewayAddress::Fixed(ips) = &request.gateway.address {
             // Every node serves these addresses, but they are useless if no node listens.
             let somebody = !now.is_empty() || !before.is_empty() && !settled;
@@ -157,8 +159,11 @@ fn wanted_slices(
         }
         now.retain(|endpoint| endpoint.address.is_ipv4() == v4);
         // A new leader makes no endpoint ready again until it has read the nodes.
-        let unready = || before.iter().filter(|it| !it.ready && !settled).filter_map(|it| it.node.clone()).collect();
-        withdraw(&mut now, &leaving.map_or_else(|| Cow::Owned(unready()), Cow::Borrowed));
+        match leaving {
+            Some(leaving) => withdraw(&mut now, leaving, &before),
+            None if !settled => withdraw(&mut now, &leaving_as_written(&before), &before),
+            None => {}
+        }
         for endpoint in &mut now {
             endpoint.pod = match pods {
                 Some(pods) => endpoint.node.as_ref().and_then(|node| pods.get(node)).cloned(),

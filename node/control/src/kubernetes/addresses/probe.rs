@@ -70,6 +70,12 @@ impl Probes {
         false
     }
 
+    /// Those of a Gateway's addresses that an earlier probe has covered.
+    pub(super) fn proven_among(&self, key: &Key, mut addresses: Vec<Address>) -> Vec<Address> {
+        addresses.retain(|address| self.proven.get(key).is_some_and(|proven| proven.contains(address)));
+        addresses
+    }
+
     /// Waits for the next probe to finish. Never returns if none is running.
     pub(super) async fn next(&mut self) {
         match self.flights.next().await {

@@ -9,12 +9,17 @@ use kube::{Api, Client, ResourceExt as _};
 use super::names;
 use crate::kubernetes::view::MANAGED_BY;
 
-/// Returns the Services that it has deleted, as `NAMESPACE/NAME`. It deletes nothing and returns `None` while the
-/// reconcilers' Deployment exists.
+/// Returns the Services that it has deleted, as `NAMESPACE/NAME`. Those in `keep`, in the same form, stay. It deletes
+/// nothing and returns `None` while the reconcilers' Deployment exists.
 ///
 /// # Errors
 /// A request failed.
-pub async fn remove_services(client: Client, namespace: &str, deployment: &str) -> anyhow::Result<Option<Vec<String>>> {
+pub async fn remove_services(
+    client: Client,
+    namespace: &str,
+    deployment: &str,
+    keep: &[String],
+) -> anyhow::Result<Option<Vec<String>>> {
     let reconcilers = Api::<Deployment>::namespaced(client.clone(), namespace).get_metadata_opt(deployment).await;
     let reconcilers = reconcilers.with_context(|| format!("cannot read Deployment {namespace}/{deployment}"))?;
     if reconcilers.is_some_and(|found| found.metadata.deletion_timestamp.is_none()) {
@@ -25,10 +30,14 @@ pub async fn remove_services(client: Client, namespace: &str, deployment: &str) 
     let mut deleted = Vec::new();
     for service in services.iter().filter(|service| service.annotations().contains_key(names::GATEWAY)) {
         let (namespace, name) = (service.namespace().unwrap_or_default(), service.name_any());
+        let full_name = format!("{namespace}/{name}");
+        if keep.contains(&full_name) {
+            continue;
+        }
         match Api::<Service>::namespaced(client.clone(), &namespace).delete(&name, &DeleteParams::default()).await {
-            Ok(_) => deleted.push(format!("{namespace}/{name}")),
+            Ok(_) => deleted.push(full_name),
             Err(kube::Error::Api(status)) if status.code == 404 => {}
-            Err(error) => return Err(error).with_context(|| format!("cannot delete Service {namespace}/{name}")),
+            Err(error) => return Err(error).with_context(|| format!("cannot delete Service {full_name}")),
         }
     }
     Ok(Some(deleted))

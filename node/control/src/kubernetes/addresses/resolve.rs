@@ -32,6 +32,17 @@ pub struct AddressError {
     pub message: String,
 }
 
+/// The reason while no node serves a Gateway that is reached at the nodes' addresses.
+const NO_NODE: &str = "NoResources";
+
+impl AddressError {
+    /// Whether the status should keep its addresses. external-dns would otherwise delete their records, and resolvers
+    /// would cache that for longer than a restart takes.
+    pub(crate) fn keeps_addresses(&self) -> bool {
+        self.reason == NO_NODE
+    }
+}
+
 /// The addresses of Gateways, by key of their resource, or why there is none.
 pub type Addresses = BTreeMap<Key, Result<Vec<Address>, AddressError>>;
 
@@ -57,7 +68,7 @@ pub(super) fn of_nodes(
     facts: &NodeFacts,
 ) -> Result<Vec<Address>, AddressError> {
     if endpoints.is_empty() {
-        return Err(not_assigned("no node serves the Gateway"));
+        return Err(AddressError { reason: NO_NODE, message: "no node serves the Gateway".to_owned() });
     }
     let external = |endpoint: &NodeEndpoint| facts.external.as_ref()?.get(endpoint.node.as_ref()?);
     let ips: BTreeSet<IpAddr> = match publish.node_addresses {

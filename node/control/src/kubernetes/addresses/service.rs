@@ -1,6 +1,7 @@
 //! Builds a Gateway's desired Service and diffs it against the existing one.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use meshgate_config::{GatewayAddresses, ServiceType};
 use meshgate_core::compile::Routability;
@@ -18,12 +19,18 @@ const OWNER_VERSION: &str = "gateway.networking.k8s.io/v1";
 /// Fields that are left to others, such as the cluster's administrator, unless the Gateway sets them.
 const OPTIONAL: [&str; 2] = ["loadBalancerIP", "loadBalancerSourceRanges"];
 
+/// The annotations that ask MetalLB for addresses. It refuses a Service that has `loadBalancerIP` too.
+const METALLB_ADDRESSES: [&str; 2] = ["metallb.io/loadBalancerIPs", "metallb.universe.tf/loadBalancerIPs"];
+
 /// A desired Service.
 pub(super) struct DesiredService {
     labels: BTreeMap<String, String>,
     annotations: BTreeMap<String, String>,
     owners: Value,
     spec: Map<String, Value>,
+    /// The IP family of the addresses that the load balancer is asked for, if they have only one. MetalLB gives a
+    /// dual-stack Service none of them.
+    only_family: Option<&'static str>,
     /// Whether all settings are known. If not, only the ports are reliable.
     known: bool,
 }
@@ -35,7 +42,14 @@ pub(super) fn wanted(options: &AddressOptions, request: &ServiceRequest) -> Desi
     };
     let mut labels = merged(&request.service.labels, &request.infrastructure.labels);
     let mut annotations = merged(&request.service.annotations, &request.infrastructure.annotations);
-    let spec = spec(options, request);
+    let annotated = METALLB_ADDRESSES.iter().find_map(|name| annotations.get(*name));
+    let fixed = request.addresses.first().copied().or(request.service.load_balancer_ip);
+    let spec = spec(options, request, fixed.filter(|_| annotated.is_none()));
+    let only_family = match annotated {
+        _ if spec["type"] != "LoadBalancer" => None,
+        Some(list) => only_family(list.split(',').filter_map(|address| address.trim().parse().ok())),
+        None => only_family(request.addresses.iter().copied().chain(fixed)),
+    };
     let mut from = json!({"labels": Vec::from_iter(labels.keys()), "annotations": Vec::from_iter(annotations.keys())});
     let set =
         Vec::from_iter(OPTIONAL.into_iter().filter(|field| spec.get(*field).is_some_and(|value| !value.is_null())));
@@ -52,10 +66,15 @@ pub(super) fn wanted(options: &AddressOptions, request: &ServiceRequest) -> Desi
         }
         None => json!([]),
     };
-    DesiredService { labels, annotations, owners, spec, known: request.known }
+    DesiredService { labels, annotations, owners, spec, only_family, known: request.known }
 }
 
-fn spec(options: &AddressOptions, request: &ServiceRequest) -> Map<String, Value> {
+fn only_family(addresses: impl Iterator<Item = IpAddr>) -> Option<&'static str> {
+    let mut families = addresses.map(|address| if address.is_ipv4() { "IPv4" } else { "IPv6" });
+    families.next().filter(|first| families.all(|family| family == *first))
+}
+
+fn spec(options: &AddressOptions, request: &ServiceRequest, fixed: Option<IpAddr>) -> Map<String, Value> {
     let port = |(port, transport): &(u16, _)| {
         Some(json!({
             "name": names::port((*port, *transport)),
@@ -76,7 +95,6 @@ fn spec(options: &AddressOptions, request: &ServiceRequest) -> Map<String, Value
         _ => (ServiceType::ClusterIP, false),
     };
     let balanced = kind == ServiceType::LoadBalancer;
-    let fixed = request.addresses.first().copied().or(request.service.load_balancer_ip);
     let ranges: Vec<String> = request.service.source_ranges.iter().flatten().map(ToString::to_string).collect();
     let or_null = |wanted: bool, value: Value| if wanted { value } else { Value::Null };
     let policy = if request.service.any_node == Some(true) { "Cluster" } else { "Local" };
@@ -115,8 +133,9 @@ impl DesiredService {
 
     /// The manifest that creates it.
     pub(super) fn object(&self, namespace: &str, name: &str) -> Value {
-        let spec: Map<String, Value> =
-            self.spec.iter().filter(|(_, value)| !value.is_null()).map(|(k, v)| (k.clone(), v.clone())).collect();
+        let mut spec = self.spec.clone();
+        spec.extend(self.only_family.into_iter().flat_map(single_stack));
+        spec.retain(|_, value| !value.is_null());
         json!({
             "apiVersion": "v1",
             "kind": "Service",
@@ -150,7 +169,11 @@ impl DesiredService {
         let (balanced, on_nodes) = (kind == Some("LoadBalancer"), matches!(kind, Some("LoadBalancer" | "NodePort")));
         let was_set =
             |field: &str| said.get("spec").and_then(Value::as_array).into_iter().flatten().any(|it| it == field);
-        for (field, value) in self.spec.iter().filter(|(field, _)| self.known || *field == "ports") {
+        let mut wanted = self.spec.clone();
+        wanted.extend(
+            self.only_family.filter(|family| can_have_only(present, family)).into_iter().flat_map(single_stack),
+        );
+        for (field, value) in wanted.iter().filter(|(field, _)| self.known || *field == "ports") {
             let is = present.pointer("/spec").and_then(|spec| spec.get(field)).unwrap_or(&Value::Null);
             match field.as_str() {
                 "ports" if ports(is) == ports(value) => {}
@@ -171,6 +194,16 @@ impl DesiredService {
         }
         Some(Value::Object(patch))
     }
+}
+
+fn single_stack(family: &str) -> [(String, Value); 2] {
+    [("ipFamilyPolicy".to_owned(), json!("SingleStack")), ("ipFamilies".to_owned(), json!([family]))]
+}
+
+/// Whether an existing Service can be single-stack without losing an address of its load balancer. Its first family is fixed.
+fn can_have_only(service: &Value, family: &str) -> bool {
+    let has_address = service.pointer("/status/loadBalancer/ingress/0").is_some();
+    service["spec"]["ipFamilies"][0] == family && (service["spec"]["ipFamilyPolicy"] == "SingleStack" || !has_address)
 }
 
 /// The patch for labels or annotations: sets those that differ, and removes those that the Gateway has dropped.

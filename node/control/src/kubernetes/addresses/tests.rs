@@ -39,7 +39,7 @@ fn plan(
     super::plan::plan(
         options,
         requests,
-        Serving { peers, settled, pods: None, leaving: Some(&Default::default()) },
+        Serving { peers, closing: &Default::default(), settled, pods: None, leaving: Some(&Default::default()) },
         present,
     )
 }

@@ -107,15 +107,20 @@ struct ServiceTerm<'a> {
 impl ServiceWriter {
     /// Writes in every term of this process, until it drains.
     pub async fn run(self, drain: Drain) {
+        self.run_with(watch::channel(BTreeSet::new()).1, drain).await;
+    }
+
+    /// Like [`Self::run`]. `closing` names the nodes whose peers close their listeners, or are about to.
+    pub async fn run_with(self, closing: watch::Receiver<BTreeSet<String>>, drain: Drain) {
         while drain.phase() < Phase::Draining {
             if let Some(term) = self.leader.term() {
-                self.write_while(&term, &drain).await;
+                self.write_while(&term, closing.clone(), &drain).await;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn write_while(&self, term: &Term, drain: &Drain) {
+    async fn write_while(&self, term: &Term, mut closing: watch::Receiver<BTreeSet<String>>, drain: &Drain) {
         let leads = || term.holds() && drain.phase() < Phase::Draining;
         let (mut scene, mut view) = (self.scene.clone(), self.view.changed_for_addresses());
         // Wait for this term's first head. Before that the Gateways are unknown, so nothing may be deleted.
@@ -123,7 +128,7 @@ impl ServiceWriter {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         let (node_facts, mut facts) = watch::channel(NodeFacts::default());
-        let mut watching = pin!(cluster::follow(&self.watches, &self.options, &node_facts));
+        let mut watching = pin!(cluster::follow(&self.watches, &self.view, &self.options, &node_facts));
         let mut session = ServiceTerm {
             writer: self,
             began: Instant::now(),
@@ -143,7 +148,8 @@ impl ServiceWriter {
             if entered && looked.is_none_or(|at| at.elapsed() >= REPLAN_INTERVAL) {
                 scene.mark_unchanged();
                 view.mark_unchanged();
-                session.reconcile();
+                let closing_now = closing.borrow_and_update().clone();
+                session.reconcile(&closing_now);
                 looked = Some(Instant::now());
             }
             tokio::select! {
@@ -151,6 +157,7 @@ impl ServiceWriter {
                 () = session.probes.next() => {}
                 () = &mut watching => {}
                 Ok(()) = facts.changed() => {}
+                Ok(()) = closing.changed() => {}
                 Ok(()) = scene.changed() => tokio::time::sleep(COLLECT).await,
                 Ok(()) = view.changed() => tokio::time::sleep(COLLECT).await,
                 () = tokio::time::sleep(POLL_INTERVAL) => continue,
@@ -196,7 +203,7 @@ impl ServiceWriter {
 }
 
 impl ServiceTerm<'_> {
-    fn reconcile(&mut self) {
+    fn reconcile(&mut self, closing: &BTreeSet<String>) {
         let scene = self.writer.scene.borrow().clone();
         let requests = self.writer.service_requests(&scene);
         let mut present = present(&self.writer.view);
@@ -211,8 +218,13 @@ impl ServiceTerm<'_> {
             self.first = false;
         }
         protect_from_deletion(&mut present, &requests, |gateway| self.writer.may_return(gateway));
-        let serving =
-            Serving { peers: &scene.peers, settled, pods: facts.pods.as_ref(), leaving: facts.leaving.as_ref() };
+        let serving = Serving {
+            peers: &scene.peers,
+            closing,
+            settled,
+            pods: facts.pods.as_ref(),
+            leaving: facts.leaving.as_ref(),
+        };
         let writes = plan(&self.writer.options, &requests, serving, &present);
         self.records.retain(|object, record| record.in_flight || writes.contains_key(object));
         for (object, write) in writes {
@@ -322,9 +334,15 @@ impl ServiceTerm<'_> {
             mode,
             GatewayAddresses::Host | GatewayAddresses::Service { service_type: ServiceType::NodePort, .. }
         );
-        match self.probes.is_reachable(&request.key, &request.gateway, &addresses, self.first || at_nodes) {
-            true => Ok(addresses),
-            false => Err(not_assigned("the Gateway's address does not accept connections yet")),
+        if self.probes.is_reachable(&request.key, &request.gateway, &addresses, self.first || at_nodes) {
+            return Ok(addresses);
+        }
+        // Those that it had stay in the status, and so in DNS, while an added one is probed.
+        let kept = self.probes.proven_among(&request.key, addresses);
+        if kept.is_empty() {
+            Err(not_assigned("the Gateway's address does not accept connections yet"))
+        } else {
+            Ok(kept)
         }
     }
 }

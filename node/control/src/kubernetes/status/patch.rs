@@ -92,6 +92,7 @@ pub fn patch(
     facts: StatusInputs<'_>,
 ) -> Option<Value> {
     let mut patch = Map::new();
+    let addresses = facts.addresses.filter(|addresses| !addresses.as_ref().is_err_and(AddressError::keeps_addresses));
     match (shape(kind)?, status) {
         (StatusLayout::Class, Some(status)) => {
             put(&mut patch, present, "conditions", class_conditions(status, present, facts));
@@ -101,7 +102,7 @@ pub fn patch(
         (StatusLayout::Gateway, Some(status)) => {
             put(&mut patch, present, "conditions", object_conditions(status, present, facts));
             put(&mut patch, present, "listeners", listeners(status, present, facts));
-            if let Some(addresses) = facts.addresses {
+            if let Some(addresses) = addresses {
                 put(&mut patch, present, "addresses", gateway_addresses(addresses));
             }
             if status.attached_sets > 0 || present.get("attachedListenerSets").is_some() {
@@ -118,7 +119,7 @@ pub fn patch(
             put(&mut patch, present, "listeners", listeners(status, present, facts));
         }
         (StatusLayout::Ingress, Some(_)) => {
-            if let Some(addresses) = facts.addresses {
+            if let Some(addresses) = addresses {
                 let before = present.get("loadBalancer").cloned().unwrap_or_default();
                 let mut load_balancer = Map::new();
                 put(&mut load_balancer, &before, "ingress", ingress_addresses(addresses));

@@ -31,7 +31,8 @@ fn endpoints_name_their_pods_and_stay_without_one() {
     let write = |server: &mut Server, name: &str| {
         let pod = PodRef { namespace: "meshgate-system".into(), name: name.into(), uid: format!("uid-{name}") };
         let pods = BTreeMap::from([("node1".to_owned(), pod)]);
-        let serving = Serving { peers: &peers, settled: true, leaving: None, pods: Some(&pods) };
+        let closing = Default::default();
+        let serving = Serving { peers: &peers, closing: &closing, settled: true, leaving: None, pods: Some(&pods) };
         let writes = super::super::plan::plan(&options, &requests, serving, &server.present());
         let count = writes.len();
         server.take(writes);
@@ -161,4 +162,20 @@ fn further_addresses_of_the_nodes_are_published() {
     assert_eq!(of(NodeAddresses::ExternalIP, &[], &facts), "[Ip(203.0.113.1)]", "only of the nodes that serve");
     assert_eq!(of(NodeAddresses::ExternalIP, &[], &NodeFacts::default()), "AddressNotAssigned");
     assert_eq!(of(NodeAddresses::None, &["lb.example"], &facts), r#"[Hostname("lb.example")]"#);
+}
+
+#[test]
+fn a_service_that_asks_for_addresses_has_only_their_family() {
+    let spec = |requested: &[&str], annotation: Option<&str>| {
+        let annotations = texts(&Vec::from_iter(annotation.map(|list| ("metallb.io/loadBalancerIPs", list))));
+        let mut request = with("web", ServiceParameters { annotations, ..Default::default() });
+        request.addresses = requested.iter().map(|address| address.parse().unwrap()).collect();
+        let mut server = Server::default();
+        server.settle(&options(), std::slice::from_ref(&request), &[peer(1)]);
+        let spec = &server.service(&request)["spec"];
+        json!([spec["ipFamilyPolicy"], spec["ipFamilies"], spec["loadBalancerIP"]])
+    };
+    assert_eq!(spec(&["192.0.2.1"], None), json!(["SingleStack", ["IPv4"], "192.0.2.1"]));
+    assert_eq!(spec(&[], Some("fd00::1")), json!(["SingleStack", ["IPv6"], null]));
+    assert_eq!(spec(&["192.0.2.1", "fd00::1"], Some("192.0.2.1, fd00::1")), json!(["PreferDualStack", null, null]));
 }

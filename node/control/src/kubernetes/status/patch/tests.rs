@@ -155,6 +155,16 @@ fn a_gateway_that_says_from_where_it_is_reached_is_told_whether_it_is() {
 }
 
 #[test]
+fn a_gateway_keeps_its_addresses_while_no_node_serves_it() {
+    let present = json!({"addresses": [{"type": "IPAddress", "value": "10.88.0.11"}]});
+    let none = Err(AddressError { reason: "NoResources", message: "no node serves the Gateway".to_owned() });
+    let made = after(&gateway(), &present, StatusInputs { addresses: Some(&none), ..facts(&LIVE) });
+    assert_eq!(made["addresses"], present["addresses"]);
+    let programmed = made["conditions"].as_array().unwrap().iter().find(|one| one["type"] == "Programmed").unwrap();
+    assert_eq!(programmed["status"], "False");
+}
+
+#[test]
 fn what_others_say_stays_and_time_moves_with_the_status_only() {
     let foreign = json!({"type": "example.com/Audited", "status": "True", "lastTransitionTime": BEFORE, "x": 1});
     let present = json!({
