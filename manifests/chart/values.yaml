@@ -137,7 +137,7 @@ extraGatewayClasses: []
 extraIngressClasses: []
 
 # If false, `helm uninstall` runs a Job that deletes the Services of all Gateways and IngressClasses, and so their load
-# balancers. The Job has the reconcilers' resources, pod labels and nodes.
+# balancers. The Job has the reconcilers' resources, pod labels and nodes. If true, Helm also keeps the IngressClasses.
 keepLoadBalancers: false
 
 # Routes and policies for traffic between pods. Gateways then run as root with NET_ADMIN.

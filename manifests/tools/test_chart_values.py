@@ -98,6 +98,8 @@ class Peers(unittest.TestCase):
         self.assertNotRegex(json.dumps(objects), r"\b15(443|444|445|000|020)\b")
         self.assertEqual(config(objects, "gateway.yaml", GATEWAY)["ports"], ports)
         self.assertEqual(config(objects, "reconciler.yaml", RECONCILER)["ports"], ports)
+        for key in (GATEWAY, RECONCILER):
+            self.assertEqual(objects[key]["spec"]["template"]["metadata"]["annotations"], {"meshgate.dev/admin-port": "9000"})
 
     def test_one_switch_turns_on_http3_for_all_peers(self) -> None:
         for key in ("http3.enabled", "gateway.config.http3", "reconciler.config.http3"):
@@ -156,4 +158,6 @@ class Uninstall(unittest.TestCase):
         self.assertNotIn("app.kubernetes.io/part-of", labels)
 
     def test_load_balancers_can_be_kept(self) -> None:
-        self.assertEqual(chart("--set=keepLoadBalancers=true"), chart("--no-hooks"))
+        keeping = chart("--set=keepLoadBalancers=true")
+        self.assertEqual(keeping["IngressClass/meshgate"]["metadata"].pop("annotations"), {"helm.sh/resource-policy": "keep"})
+        self.assertEqual(keeping, chart("--no-hooks"))

@@ -235,9 +235,9 @@ def reconciler() -> Schema:
 
 
 def accepted_policy() -> Schema:
-    """A reconciler starts only with the kinds of policy that it looks for, which are those that its role may only list."""
+    """A reconciler starts only with the kinds of policy that it looks for, which are the policies in its ambient role."""
     objects = yaml.safe_load_all((MANIFESTS / "components/ambient/rbac.yaml").read_text())
-    rules = [rule for one in objects for rule in one.get("rules", []) if rule["verbs"] == ["list"]]
+    rules = [rule for one in objects for rule in one.get("rules", []) if rule["resources"][0].endswith("policies")]
     kinds = [re.escape(f"{resource}.{rule['apiGroups'][0]}") for rule in rules for resource in rule["resources"]]
     return {"type": "string", "pattern": rf"^({'|'.join(kinds)})(/[^/,\s$]+){{1,2}}$"}
 

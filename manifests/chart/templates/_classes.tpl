@@ -52,3 +52,20 @@ If the CRD of GatewayParameters names another release as its owner, the command 
 kubectl annotate --overwrite --field-manager=helm crd {{ $name }} meta.helm.sh/release-name={{ .Release.Name }} meta.helm.sh/release-namespace={{ .Release.Namespace }}
 {{- end }}
 {{- end }}
+
+{{/*
+The Services that an install finds left from an earlier one, as a JSON array of NAMESPACE/NAME. The first revision spares
+them, because Helm also uninstalls a release whose install has failed. Whoever may not create roles may not see all.
+*/}}
+{{- define "meshgate.keptServices" -}}
+{{- $kept := list }}
+{{- if and .Release.IsInstall (not .Values.keepLoadBalancers) }}
+{{- $where := ternary (include "meshgate.namespace" .) "" (empty (include "meshgate.createsRoles" .)) }}
+{{- range (lookup "v1" "Service" $where "").items }}
+{{- if dig "metadata" "annotations" "meshgate.dev/gateway" "" . }}
+{{- $kept = append $kept (print .metadata.namespace "/" .metadata.name) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- toJson $kept }}
+{{- end }}

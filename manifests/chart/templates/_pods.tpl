@@ -16,7 +16,13 @@ imagePullPolicy: {{ . }}
 {{- define "meshgate.podMetadata" -}}
 {{- $own := merge (dict "app.kubernetes.io/name" .name) (.labels | default dict) -}}
 labels: {{- include "meshgate.labelMap" (dict "root" .root "own" $own "extra" .values.podLabels) | nindent 2 }}
-{{- with .values.podAnnotations }}
+{{- $annotations := deepCopy (.values.podAnnotations | default dict) }}
+{{- /* meshctl forwards to this port. A gateway cannot declare it, because it would become a host port. */}}
+{{- $admin := int (include "meshgate.ports" .root | fromYaml).admin }}
+{{- if and (ne .name "meshgate-helper") (ne $admin (int (include "meshgate.defaultPorts" .root | fromYaml).admin)) }}
+{{- $_ := set $annotations "meshgate.dev/admin-port" (toString $admin) }}
+{{- end }}
+{{- with $annotations }}
 annotations: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end }}

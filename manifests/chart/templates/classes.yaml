@@ -1,4 +1,6 @@
 {{- $namespace := include "meshgate.namespace" . }}
+{{- /* A reconciler that is still running would delete the Service of a deleted IngressClass. */}}
+{{- $keeps := or .Values.keepLoadBalancers (include "meshgate.keptServices" . | fromJsonArray) }}
 {{- range include "meshgate.classes" . | fromJsonArray }}
 ---
 {{- if eq .kind "GatewayClass" }}
@@ -22,9 +24,14 @@ kind: IngressClass
 metadata:
   name: {{ .values.name | quote }}
   {{- include "meshgate.labels" $ | nindent 2 }}
-  {{- if .values.default }}
+  {{- if or .values.default $keeps }}
   annotations:
+    {{- if .values.default }}
     ingressclass.kubernetes.io/is-default-class: "true"
+    {{- end }}
+    {{- if $keeps }}
+    helm.sh/resource-policy: keep
+    {{- end }}
   {{- end }}
 spec:
   controller: meshgate.dev/ingress-controller

@@ -77,7 +77,13 @@ spec:
       containers:
       - name: remove-services
         {{- include "meshgate.image" . | nindent 8 }}
-        args: [remove-services, --deployment, {{ $namespace }}/meshgate-reconciler]
+        args:
+        - remove-services
+        - --deployment
+        - {{ $namespace }}/meshgate-reconciler
+        {{- range include "meshgate.keptServices" . | fromJsonArray }}
+        - --keep={{ . }}
+        {{- end }}
         securityContext:
           runAsNonRoot: true
           {{- /* OpenShift assigns a user from the namespace's range. */}}
