@@ -3,16 +3,19 @@
 # are services of each node, and not pods. They use the administrator's credentials.
 #
 # go/flannel has a newer version of Tencent's `common` module than Flannel asks for, because that one is not available.
-# Only the backend for Tencent's cloud uses it.
+# Only the backend for Tencent's cloud uses it. go/kube-router has Flannel's versions of the modules that both need, so that
+# they are compiled once. k3s also builds kube-router with newer Kubernetes libraries than it asks for.
 targets+=(flannel kube-router)
 
 build_flannel() {
-  place flannel flanneld github.com/flannel-io/flannel "${unoptimized[@]}"
+  local source main=$cache/flanneld.go
+  source=$(cd flannel && go mod download && go list -m -f '{{.Dir}}' github.com/flannel-io/flannel)
+  # Without the UDP backend, which is for debugging and needs a C compiler.
+  grep -v /pkg/backend/udp "$source/main.go" >"$main"
+  place flannel flanneld "$main" "${unoptimized[@]}"
   place flannel portmap github.com/containernetworking/plugins/plugins/meta/portmap "${unoptimized[@]}"
 }
-build_kube-router() {
-  place kube-router kube-router github.com/cloudnativelabs/kube-router/v2/cmd/kube-router "${unoptimized[@]}"
-}
+build_kube-router() { place kube-router kube-router . "${unoptimized[@]}"; }
 
 require_flannel() {
   command -v ipset >/dev/null || die "missing; install with: apt-get install ipset"
@@ -44,8 +47,7 @@ start_kube_router() { # NODE
   # shellcheck disable=SC2016 # expanded on the node
   local when_registered='until kubectl get node "$(hostname)" -o jsonpath={.status.addresses} | grep -q InternalIP; do sleep 2; done; exec "$@"'
   start_service "$1" kube-router env KUBECONFIG="$pki/admin.kubeconfig" sh -c "$when_registered" - \
-    kube-router --kubeconfig="$pki/admin.kubeconfig" --run-router=false --run-service-proxy=false \
-    --service-cluster-ip-range="$service_cidr"
+    kube-router --kubeconfig="$pki/admin.kubeconfig" --service-cluster-ip-range="$service_cidr"
 }
 
 install_flannel() {
