@@ -35,19 +35,22 @@ prepare_node_flannel() { # NODE
 start_flannel() { # NODE
   local etc=/var/lib/$prefix
   echo "{\"Network\": \"$cluster_cidr\", \"Backend\": {\"Type\": \"vxlan\"}}" >"$state/$1$etc/flannel.json"
-  start_service "$1" flannel env NODE_NAME="$1" flanneld --ip-masq --kube-subnet-mgr \
+  start_once_registered "$1" flannel flanneld --ip-masq --kube-subnet-mgr \
     --kubeconfig-file="$pki/admin.kubeconfig" --net-config-path="$etc/flannel.json"
   if ! enter "$1" test -e /run/flannel/subnet.env; then
     start_service "$1" flannel-cni "$here/lab/neighbours/flannel-cni" "$etc/net.d/10-flannel.conflist"
   fi
 }
 
-# kube-router exits if the API server is down or its node has no address yet. k3s waits for both too.
 start_kube_router() { # NODE
+  start_once_registered "$1" kube-router kube-router --kubeconfig="$pki/admin.kubeconfig" --service-cluster-ip-range="$service_cidr"
+}
+
+# Both programs exit if the kubelet has not filled in their Node yet.
+start_once_registered() { # NODE SERVICE COMMAND...
   # shellcheck disable=SC2016 # expanded on the node
-  local when_registered='until kubectl get node "$(hostname)" -o jsonpath={.status.addresses} | grep -q InternalIP; do sleep 2; done; exec "$@"'
-  start_service "$1" kube-router env KUBECONFIG="$pki/admin.kubeconfig" sh -c "$when_registered" - \
-    kube-router --kubeconfig="$pki/admin.kubeconfig" --service-cluster-ip-range="$service_cidr"
+  local script='until kubectl get node "$NODE_NAME" -o jsonpath={.status.addresses} | grep -q InternalIP; do sleep 2; done; exec "$@"'
+  start_service "$1" "$2" env NODE_NAME="$1" KUBECONFIG="$pki/admin.kubeconfig" sh -c "$script" "${@:2}"
 }
 
 install_flannel() {
