@@ -43,7 +43,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Interval of replanning without a change, for timers that have run out. A plan takes time linear in the Gateways.
 const REPLAN_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long the view may take to reflect a write. Also the base of the retry delay, which doubles with each failure.
+/// How long the view may take to reflect a write. A creation that is repeated earlier finds its own object in the way.
+const VIEW_LAG: Duration = Duration::from_secs(5);
+
+/// The base of the retry delay, which doubles with each failure.
 const RETRY: Duration = Duration::from_millis(500);
 
 /// Maximum retry delay.
@@ -261,7 +264,11 @@ impl ServiceTerm<'_> {
         let Some(record) = self.records.get_mut(object) else { return };
         record.in_flight = false;
         match landed {
-            Ok(()) => (record.failures, record.error) = (0, None),
+            Ok(()) => {
+                record.failures = 0;
+                record.error = None;
+                record.again = Instant::now() + VIEW_LAG;
+            }
             Err(error) => {
                 record.failures += 1;
                 let pause = write_delay(RETRY, record.failures, MAX_RETRY);
