@@ -135,6 +135,21 @@ fn an_external_ip_in_a_nodes_pod_range_is_ignored() {
 }
 
 #[test]
+fn a_gateways_cluster_ip_is_known_but_not_its_address_in_a_pod_range() {
+    let mut mesh = Mesh::new([]);
+    let gateway = translate(service("gateway", 5, 80, &["10.244.0.9"]), "").object;
+    mesh.put_object(gateway.and_then(reserve_addresses).unwrap());
+    let plans = [("", "10.96.0.0/16"), ("n1", "10.244.0.0/24")].map(|(node, range)| {
+        let mut extensions = Extensions::default();
+        extensions.ranges.push(range.parse().unwrap());
+        (Key::new(Kind::ADDRESS_PLAN, "", node), Some(ExtendedResource::new(Resource::Unknown, extensions)))
+    });
+    let table = mesh.table.update_extended(SnapshotId::default(), &plans).0;
+    let known = ["10.96.0.5", "10.96.0.6", "10.244.0.9"].map(|it| table.is_gateway_cluster_ip(it.parse().unwrap()));
+    assert_eq!(known, [true, false, false]);
+}
+
+#[test]
 fn source_ranges_bar_clients_only_from_the_load_balancer() {
     for (range, is_barred) in [(" 10.244.0.0/24", false), ("10.1.0.0/16", true), ("fd00::/8", false), ("office", true)]
     {

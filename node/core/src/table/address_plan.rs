@@ -46,6 +46,12 @@ impl Table {
         })
     }
 
+    pub(super) fn is_in_service_range(&self, address: IpAddr) -> bool {
+        let enclosing = std::iter::successors(Some(IpNet::from(address)), IpNet::supernet);
+        let mut owners = enclosing.filter_map(|it| self.address_plan.ranges.get((it.network(), it.prefix_len())));
+        owners.any(|owner| owner.name.is_empty())
+    }
+
     /// Whether a node's pods get their addresses from known ranges.
     pub fn has_pod_range(&self, node: &str) -> bool {
         let plan = self.address_plan.resources.get(&Key::new(Kind::ADDRESS_PLAN, "", node));

@@ -25,6 +25,8 @@ pub(super) struct Exposed {
     pub(super) external_ips: AddressClaims<Claim>,
     pub(super) node_ports: AddressClaims<Claim, u16>,
     reserved: AddressClaims<Claim, SocketAddr>,
+    /// The same without their ports.
+    reserved_ips: AddressClaims<Claim>,
     /// The addresses of nodes, with the host-network pods that have them.
     pub(super) nodes: AddressClaims<Key>,
 }
@@ -42,6 +44,7 @@ impl Exposed {
         }
         let claim = |of: &ServiceExposure| Claim { created: of.created.unwrap_or(i64::MAX), service: key.clone() };
         let node_ports = |of: &ServiceExposure| Vec::from_iter(of.node_ports.iter().map(|port| port.number));
+        let reserved_ips = |of: &ServiceExposure| Vec::from_iter(of.reserved.iter().map(SocketAddr::ip));
         if let Some(before) = self.extensions.set(key.clone(), now.cloned()) {
             let exposure = &before.exposure;
             let claim = claim(exposure);
@@ -49,6 +52,7 @@ impl Exposed {
             self.external_ips.remove(&claim, &exposure.external_ips);
             self.node_ports.remove(&claim, &node_ports(exposure));
             self.reserved.remove(&claim, &exposure.reserved);
+            self.reserved_ips.remove(&claim, &reserved_ips(exposure));
             self.nodes.remove(key, &before.host_addresses);
         }
         if let Some(now) = now {
@@ -58,6 +62,7 @@ impl Exposed {
             self.external_ips.add(&claim, &exposure.external_ips);
             self.node_ports.add(&claim, &node_ports(exposure));
             self.reserved.add(&claim, &exposure.reserved);
+            self.reserved_ips.add(&claim, &reserved_ips(exposure));
             self.nodes.add(key, &now.host_addresses);
         }
     }
@@ -100,6 +105,12 @@ impl Table {
                 source_ranges: &[],
             })
         })
+    }
+
+    /// Whether this is the cluster IP of a Service that meshgate has created for a Gateway. Its other addresses do not
+    /// count, because a tenant could request that of a pod.
+    pub fn is_gateway_cluster_ip(&self, address: IpAddr) -> bool {
+        self.exposed.reserved_ips.get(address).is_some() && self.is_in_service_range(address)
     }
 
     fn node_port(&self, to: SocketAddr, transport: Transport) -> Option<ExposedPort<'_>> {

@@ -129,6 +129,7 @@ impl Dialled {
                 !port.endpoints.is_empty() && port.endpoints.iter().all(is_outside) && !self.may_outrun_table(table)
             }
             None if table.is_in_cluster(self.to.ip()) => is_unenrolled(self.to.ip()) == Some(true),
+            None if table.is_gateway_cluster_ip(self.to.ip()) => true,
             None => return Destination::Unknown,
         };
         if leaves { Destination::Outside } else { Destination::Mesh }

@@ -15,8 +15,9 @@ pub(crate) fn is_contested(context: &ProxyContext, table: &Table, address: IpAdd
 
 /// Whether an enrolled pod or a Service may be at this address, although the table does not have it there.
 pub(crate) fn may_be_unpublished(context: &ProxyContext, table: &Table, address: IpAddr) -> bool {
+    let is_known = table.is_in_cluster(address) || table.is_gateway_cluster_ip(address);
     is_contested(context, table, address)
-        || !table.is_in_cluster(address) && table.is_in_cluster_range(address) && !is_local_address(address)
+        || !is_known && table.is_in_cluster_range(address) && !is_local_address(address)
 }
 
 /// Whether traffic from `client` may cross the network to `to` in plain text.
