@@ -11,6 +11,17 @@ cgroup_roots() {
 # A hierarchy every process joins: memory (v1) or the unified one (v2).
 accounting_cgroup() { [[ -e /sys/fs/cgroup/cgroup.controllers ]] && echo "/sys/fs/cgroup/$prefix" || echo "/sys/fs/cgroup/memory/$prefix"; }
 
+# In v2 a cgroup has only the controllers that each of its ancestors passes on, and the kubelet
+# refuses a root without them. Those ancestors may hold no process, so services are leaves.
+delegate_controllers() { # MACHINE
+  local folder
+  [[ -e /sys/fs/cgroup/cgroup.controllers ]] || return 0
+  for folder in /sys/fs/cgroup{,"/$prefix","/$prefix/$1"}; do
+    mkdir -p "$folder"
+    sed -E 's/[^ ]+/+&/g' "$folder/cgroup.controllers" >"$folder/cgroup.subtree_control" ||
+      die "cannot enable the controllers of $folder; in a container, first move its processes to a cgroup below that"
+  done
+}
 join_cgroup() { # MACHINE/SERVICE : moves the calling subshell
   local root
   for root in $(cgroup_roots); do
@@ -42,6 +53,7 @@ netns() { # MACHINE COMMAND... : this file system, the machine's network
 boot_machine() { # MACHINE
   machine_pid "$1" >/dev/null && return
   mkdir -p "$state/$1/log"
+  delegate_controllers "$1"
   ( join_cgroup "$1/init"
     exec setsid unshare --fork --mount-proc --propagation private $namespaces \
       "$here/lab/machine-init.sh" "$1" "$state/$1" "$rp_filter" ) </dev/null >"$state/$1/log/init.log" 2>&1 8>&- &
