@@ -9,7 +9,7 @@ import unittest
 
 import yaml
 from fake_api import FakeApi
-from rendering import GATEWAY, HELPER, HOOK, KUSTOMIZE, chart, helm, parse, pod
+from rendering import GATEWAY, HELPER, KUSTOMIZE, chart, helm, parse, pod
 from sources import CHART
 
 RELEASED_VALUES = pathlib.Path(__file__).parent / "testdata/values-0.2.0.yaml"
@@ -64,8 +64,8 @@ class Releases(WithFolder):
         self.api = self.enterContext(FakeApi(self.folder))
 
     def run_helm(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        command = ["helm", f"--kubeconfig={self.api.kubeconfig}", "--namespace=edge", *arguments]
-        command += [] if arguments[0] == "get" else ["--timeout=60s"]
+        timeout = [] if arguments[0] == "get" else ["--timeout=60s"]
+        command = ["helm", f"--kubeconfig={self.api.kubeconfig}", "--namespace=edge", *timeout, *arguments]
         return subprocess.run(command, env=self.api.environment, capture_output=True, text=True, timeout=120)
 
     def release(self, *arguments: str) -> str:
@@ -109,19 +109,15 @@ class Releases(WithFolder):
         kept = {"Namespace", "CustomResourceDefinition", "ValidatingAdmissionPolicy", "ValidatingAdmissionPolicyBinding"}
         self.assertEqual({one["kind"] for one in self.api.objects.values()}, kept)
 
-    def test_only_the_first_revision_spares_the_services_of_an_earlier_installation(self) -> None:
-        def uninstall() -> tuple[list[str], bool]:
-            """The Job's last arguments, and whether the IngressClass stays."""
-            hooks = parse(self.run_helm("get", "hooks", "blue"))
-            result = self.run_helm("uninstall", "blue")
-            self.assertEqual(result.returncode, 0, result.stderr)
-            return pod(hooks, HOOK)["containers"][0]["args"][3:], "IngressClass/meshgate" in self.api.objects
-
+    def test_only_an_install_that_has_not_succeeded_spares_the_services_of_an_earlier_one(self) -> None:
         for name, annotations in (("web-meshgate", {"meshgate.dev/gateway": "shop/web"}), ("cart", {})):
             metadata = {"namespace": "shop", "name": name, "annotations": annotations}
             self.api.objects[f"Service/{name}"] = {"apiVersion": "v1", "kind": "Service", "metadata": metadata}
-        self.assertIn("shop/web-meshgate", self.release())
-        self.assertEqual(uninstall(), (["--keep=shop/web-meshgate"], True))
+        # No pod becomes ready here.
+        self.assertNotEqual(self.run_helm("install", "blue", str(CHART), "--wait=legacy", "--timeout=1s").returncode, 0)
+        self.assertEqual(self.api.objects["ConfigMap/meshgate-kept-services"]["data"], {"services": "shop/web-meshgate"})
+        self.assertIn("configMapKeyRef: {name: meshgate-kept-services", self.run_helm("get", "hooks", "blue").stdout)
+        self.assertEqual(self.run_helm("uninstall", "blue").returncode, 0)
+        self.assertIn("IngressClass/meshgate", self.api.objects)
         self.release()
-        self.release()
-        self.assertEqual(uninstall(), ([], False))
+        self.assertNotIn("ConfigMap/meshgate-kept-services", self.api.objects)

@@ -67,8 +67,8 @@ enum Command {
         /// The reconcilers' Deployment. Nothing is deleted while it exists.
         #[arg(long, value_name = "NAMESPACE/NAME")]
         deployment: String,
-        /// A Service that stays. Can be repeated.
-        #[arg(long, value_name = "NAMESPACE/NAME")]
+        /// The Services that stay.
+        #[arg(long, env = "MESHGATE_KEEP_SERVICES", value_name = "NAMESPACE/NAME", value_delimiter = ',')]
         keep: Vec<String>,
     },
     /// Run three peers and their backends on this machine, without a cluster.

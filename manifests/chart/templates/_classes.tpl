@@ -54,8 +54,8 @@ kubectl annotate --overwrite --field-manager=helm crd {{ $name }} meta.helm.sh/r
 {{- end }}
 
 {{/*
-The Services that an install finds left from an earlier one, as a JSON array of NAMESPACE/NAME. The first revision spares
-them, because Helm also uninstalls a release whose install has failed. Whoever may not create roles may not see all.
+The Services that an install finds left from an earlier one, as a JSON array of NAMESPACE/NAME. They are spared if the
+install fails, because Helm may then uninstall the release. Whoever may not create roles may not see all.
 */}}
 {{- define "meshgate.keptServices" -}}
 {{- $kept := list }}

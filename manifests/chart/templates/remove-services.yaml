@@ -15,6 +15,23 @@ annotations:
 {{- $namespace := include "meshgate.namespace" . }}
 {{- $namespaced := include "meshgate.removeServicesMetadata" (dict "root" . "namespaced" true "weight" 0) }}
 {{- $clusterWide := include "meshgate.removeServicesMetadata" (dict "root" . "namespaced" false "weight" 0) }}
+{{- $kept := include "meshgate.keptServices" . | fromJsonArray }}
+{{- if $kept }}
+{{- /* This list exists until the install has succeeded: the second hook only deletes it. */}}
+{{- range $hook, $deletion := dict "pre-install" "before-hook-creation" "post-install" "before-hook-creation,hook-succeeded" }}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: meshgate-kept-services
+  {{- include "meshgate.metadata" $ | nindent 2 }}
+  annotations:
+    helm.sh/hook: {{ $hook }}
+    helm.sh/hook-delete-policy: {{ $deletion }}
+data:
+  services: {{ join "," $kept | quote }}
+---
+{{- end }}
+{{- end }}
 apiVersion: v1
 kind: ServiceAccount
 metadata: {{- $namespaced | nindent 2 }}
@@ -81,8 +98,11 @@ spec:
         - remove-services
         - --deployment
         - {{ $namespace }}/meshgate-reconciler
-        {{- range include "meshgate.keptServices" . | fromJsonArray }}
-        - --keep={{ . }}
+        {{- if $kept }}
+        env:
+        - name: MESHGATE_KEEP_SERVICES
+          valueFrom:
+            configMapKeyRef: {name: meshgate-kept-services, key: services, optional: true}
         {{- end }}
         securityContext:
           runAsNonRoot: true
