@@ -11,7 +11,7 @@ use crate::failure::{Failure, Outcome};
 use crate::kinds;
 use crate::listing::{self, Listing, Row, View, Watch};
 use crate::missing::Missing;
-use crate::output::{MeshPod, MeshPods, PluginState};
+use crate::output::{MeshPod, MeshPods, PluginState, UnprotectedNode};
 use crate::screen::Screen;
 use crate::table::{Cell, Table, Tint, clean, plain};
 
@@ -54,10 +54,7 @@ async fn list_nodes(channel: Channel) -> Result<ListNodesResponse, Status> {
 
 impl Listing for MeshPods {
     fn view(&self, screen: &Screen) -> View {
-        let unprotected = self
-            .unprotected_nodes
-            .iter()
-            .map(|node| format!("{}: new pods start unprotected: {}", clean(&node.node), clean(&node.cause)));
+        let unprotected = unprotected_notes(&self.unprotected_nodes);
         if self.pods.is_empty() {
             let note = "No pods are enrolled. That takes the ambient mesh, and the label meshgate.dev/mesh.";
             return View { notes: unprotected.chain([note.to_owned()]).collect(), ..View::default() };
@@ -85,6 +82,17 @@ impl Listing for MeshPods {
     }
 }
 
+/// With an older container runtime every node is `chained`, so those share a note.
+fn unprotected_notes(nodes: &[UnprotectedNode]) -> impl Iterator<Item = String> {
+    let (chained, others): (Vec<_>, Vec<_>) = nodes.iter().partition(|node| node.plugin == PluginState::Chained);
+    let after_reboot = (!chained.is_empty()).then(|| {
+        format!("Nodes on which pods can start unprotected after a reboot: {}. Run meshctl doctor.", chained.len())
+    });
+    let note =
+        |node: &UnprotectedNode| format!("{}: new pods start unprotected: {}", clean(&node.node), clean(&node.cause));
+    others.into_iter().map(note).chain(after_reboot)
+}
+
 fn row(pod: &MeshPod, wide: bool) -> Row {
     let capture = match pod.capture.as_str() {
         "captured" if pod.problem.is_none() => Tint::Good,
@@ -104,4 +112,24 @@ fn row(pod: &MeshPod, wide: bool) -> Row {
     }
     cells.push(plain(pod.problem.as_deref().unwrap_or_default()));
     Row::new(name.clone(), name, cells)
+}
+
+#[cfg(test)]
+mod tests {
+    use meshgate_proto::admin::{ListPodsResponse, NodeStatus};
+
+    use super::*;
+
+    #[test]
+    fn nodes_that_a_reboot_leaves_unprotected_share_a_note() {
+        let mut response = ListNodesResponse::default();
+        for plugin in ["chained", "durable", "missing", "chained"] {
+            let mut node = NodeStatus::default();
+            node.plugin = plugin.to_owned();
+            response.nodes.push(node);
+        }
+        let pods = MeshPods::from(ListPodsResponse::default()).with_nodes(response);
+        let notes = Vec::from_iter(unprotected_notes(&pods.unprotected_nodes));
+        assert!(notes.len() == 2 && notes[1].contains("after a reboot: 2."), "{notes:?}");
+    }
 }

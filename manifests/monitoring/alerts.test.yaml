@@ -659,7 +659,7 @@ tests:
   promql_expr_test:
   - {expr: *fired, eval_time: 1h, exp_samples: []}
 
-- name: the CNI plugin is missing for three minutes, and the state of an older helper is unknown
+- name: the CNI plugin is missing for three minutes and then chained, and the state of an older helper is unknown
   interval: 1m
   input_series:
   - *a
@@ -670,8 +670,20 @@ tests:
   - {series: 'meshgate_ambient_pods{instance="a:15020",mode="strict",capture="captured"}', values: 4x60}
   alert_rule_test:
   - {alertname: MeshgateNewPodsUnprotected, eval_time: 6m, exp_alerts: []}
+  - {alertname: MeshgateUnprotectedAfterReboot, eval_time: 30m, exp_alerts: []}
+  - alertname: MeshgateUnprotectedAfterReboot
+    eval_time: 35m
+    exp_alerts:
+    - exp_labels: {severity: info}
+      exp_annotations:
+        summary: Strict pods can start without meshgate's protection after a reboot
+        description: On some nodes, meshgate's CNI plugin is lost when the pod network rewrites its file. Run `meshctl doctor`.
+        runbook_url: docs/guides/troubleshooting.md#meshgateunprotectedafterreboot
   promql_expr_test:
-  - {expr: *fired, eval_time: 1h, exp_samples: []}
+  - expr: *fired
+    eval_time: 1h
+    exp_samples:
+    - {labels: '{alertname="MeshgateUnprotectedAfterReboot"}', value: 1}
 
 - name: the route counters overflow for half an hour, and a histogram all the time
   interval: 1m

@@ -274,6 +274,17 @@ groups:
       description: The container runtime of {{ $labels.node }} does not call meshgate's CNI plugin. Run `meshctl doctor`.
       runbook_url: docs/guides/troubleshooting.md#meshgatenewpodsunprotected
 
+  - alert: MeshgateUnprotectedAfterReboot
+    expr: |
+      max(meshgate_ambient_cni_plugin{state="chained"}) == 1
+      and on () sum(meshgate_ambient_pods{mode="strict"}) > 0
+    for: 30m
+    labels: {severity: info}
+    annotations:
+      summary: Strict pods can start without meshgate's protection after a reboot
+      description: On some nodes, meshgate's CNI plugin is lost when the pod network rewrites its file. Run `meshctl doctor`.
+      runbook_url: docs/guides/troubleshooting.md#meshgateunprotectedafterreboot
+
   # Only the counters that MeshgateRouteErrors needs. Histograms and detailed counters overflow in any large cluster.
   - alert: MeshgateSeriesOverflow
     expr: sum(increase(meshgate_series_overflow_total{metric="meshgate_http_responses_total"}[10m])) > 0

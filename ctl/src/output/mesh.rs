@@ -26,7 +26,7 @@ pub struct MeshPods {
 pub struct UnprotectedNode {
     /// Its name.
     pub node: String,
-    /// The state of the CNI plugin: `missing` or `disabled`.
+    /// The state of the CNI plugin: `missing`, `disabled`, or `chained` if that happens only after a reboot.
     pub plugin: PluginState,
     /// The cause of that state.
     pub cause: String,
@@ -37,7 +37,7 @@ impl MeshPods {
     pub fn with_nodes(self, response: proto::ListNodesResponse) -> Self {
         let unprotected = response.nodes.into_iter().filter_map(|node| {
             let plugin =
-                PluginState::of(&node).filter(|it| matches!(it, PluginState::Missing | PluginState::Disabled))?;
+                PluginState::of(&node).filter(|it| !matches!(it, PluginState::Durable | PluginState::Unknown))?;
             Some(UnprotectedNode { node: node.node, plugin, cause: node.plugin_detail })
         });
         MeshPods { unprotected_nodes: unprotected.collect(), ..self }

@@ -231,6 +231,18 @@ groups:
       description: '{{ $labels.node }} is near its memory limit, and responds to new requests with 503. Run `meshctl top`.'
       runbook_url: docs/guides/troubleshooting.md#meshgatememoryshedding
 
+  - alert: MeshgateStalledConnectionsReset
+    expr: |
+      max by (node) (
+        increase(meshgate_memory_stalled_connections_closed_total[10m])
+        * on (instance) group_left (node) meshgate:live_target:info
+      ) > 0
+    labels: {severity: warning}
+    annotations:
+      summary: A meshgate gateway resets stalled connections for lack of memory
+      description: '{{ $labels.node }} is short of memory, and has reset connections whose reader had stalled. Raise its memory limit.'
+      runbook_url: docs/guides/troubleshooting.md#meshgatestalledconnectionsreset
+
   - alert: MeshgateCaptureBroken
     expr: |
       max by (node) (
@@ -258,6 +270,17 @@ groups:
       summary: New strict pods start without meshgate's protection
       description: The container runtime of {{ $labels.node }} does not call meshgate's CNI plugin. Run `meshctl doctor`.
       runbook_url: docs/guides/troubleshooting.md#meshgatenewpodsunprotected
+
+  - alert: MeshgateUnprotectedAfterReboot
+    expr: |
+      max(meshgate_ambient_cni_plugin{state="chained"}) == 1
+      and on () sum(meshgate_ambient_pods{mode="strict"}) > 0
+    for: 30m
+    labels: {severity: info}
+    annotations:
+      summary: Strict pods can start without meshgate's protection after a reboot
+      description: On some nodes, meshgate's CNI plugin is lost when the pod network rewrites its file. Run `meshctl doctor`.
+      runbook_url: docs/guides/troubleshooting.md#meshgateunprotectedafterreboot
 
   # Only the counters that MeshgateRouteErrors needs. Histograms and detailed counters overflow in any large cluster.
   - alert: MeshgateSeriesOverflow
