@@ -11,7 +11,7 @@ mod workers;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
@@ -25,7 +25,7 @@ use crate::pool::class::{Class, Demand};
 use crate::socket::endpoint::{CLOSE_NORMAL, Underlay};
 use crate::socket::window::{MAX_STREAMS, Window};
 use crate::{Transport, TunnelStats};
-use distant::ordinary_window;
+use distant::{LargeStreams, ordinary_window};
 pub(crate) use link::{Link, Reader, Slot};
 use presence::LastProbe;
 pub(crate) use presence::{Presence, PresenceProbe};
@@ -54,7 +54,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 pub(crate) struct Peers {
     all: ArcSwap<HashMap<NodeName, Arc<Peer>>>,
     replaced: watch::Sender<u64>,
-    large_streams: Arc<AtomicUsize>,
+    large_streams: Arc<LargeStreams>,
 }
 
 /// One peer and one shard's connections to it.
@@ -338,7 +338,8 @@ impl Peer {
             self.retire_workers(|_| true);
         }
         let best = |kind| keep.iter().filter(|link| (link.class, link.window) == kind).min_by_key(|link| link.rank());
-        let kinds = self.demand.classes().flat_map(|class| [(class, Window::Small), (class, self.best_window(class))]);
+        let windows = |class| [Window::Small, ordinary_window(class), self.best_window(class)];
+        let kinds = self.demand.classes().flat_map(|class| windows(class).map(|window| (class, window)));
         let best: Vec<Arc<Link>> = kinds.filter_map(best).cloned().collect();
         for spare in keep.extract_if(.., |link| link.is_idle() && !best.iter().any(|best| Arc::ptr_eq(best, link))) {
             // Dropping it would close it only later.

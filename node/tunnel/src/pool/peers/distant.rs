@@ -16,22 +16,43 @@ use crate::socket::window::{LARGE_STREAMS, MAX_LARGE_STREAMS, Window};
 const DISTANT: Duration = Duration::from_millis(1);
 /// Nearer peers get only half of [`MAX_LARGE_STREAMS`], so that their streams cannot take all from those that need it most.
 const FAR: Duration = Duration::from_millis(10);
-/// All peers get only this many while buffers are small.
-const FEW_LARGE_STREAMS: usize = 16;
+/// Only this many requests get one while buffers are small. TCP connections lower their own windows instead.
+const FEW_LARGE_REQUESTS: usize = 16;
 /// Maximum connections with large windows, of one class to one peer.
 const MAX_LARGE_LINKS: usize = 4;
 /// Another one is dialled when even the least loaded has this many streams.
 const GROW_AT: usize = LARGE_STREAMS / 4 * 3;
 
-/// The count of all streams with large windows, and how far those to one peer may raise it.
+/// The streams with large windows, to all peers.
+#[derive(Default)]
+pub(super) struct LargeStreams {
+    pub all: AtomicUsize,
+    requests: AtomicUsize,
+}
+
+/// Those streams, and how many there may be for one peer to get another.
 pub(super) struct LargeBudget {
-    pub streams: Arc<AtomicUsize>,
+    streams: Arc<LargeStreams>,
     limit: usize,
 }
 
 impl LargeBudget {
-    fn has_room(&self) -> bool {
-        self.streams.load(Ordering::Relaxed) < if buffers::are_small() { FEW_LARGE_STREAMS } else { self.limit }
+    pub(super) fn take(&self, class: Class) {
+        self.streams.all.fetch_add(1, Ordering::Relaxed);
+        self.streams.requests.fetch_add(usize::from(class == Class::Http), Ordering::Relaxed);
+    }
+
+    pub(super) fn release(&self, class: Class) {
+        self.streams.all.fetch_sub(1, Ordering::Relaxed);
+        self.streams.requests.fetch_sub(usize::from(class == Class::Http), Ordering::Relaxed);
+    }
+
+    fn has_room(&self, class: Class, has_small_buffers: bool) -> bool {
+        if has_small_buffers {
+            class == Class::Http && self.streams.requests.load(Ordering::Relaxed) < FEW_LARGE_REQUESTS
+        } else {
+            self.streams.all.load(Ordering::Relaxed) < self.limit
+        }
     }
 }
 
@@ -76,7 +97,7 @@ impl Peer {
         let is_large = |link: &&Arc<Link>| (link.class, link.window) == (class, Window::Large);
         let large = || links.iter().filter(is_large).filter(|link| link.usable() && !link.is_retired());
         let lacks_large = self.best_window(class) == Window::Large
-            && self.large_budget().has_room()
+            && self.large_budget().has_room(class, buffers::are_small())
             && large().count() < MAX_LARGE_LINKS
             && large().all(|link| link.streams.load(Ordering::Relaxed) >= GROW_AT);
         // The first stream of a class takes the first connection. After that, room for many streams is more urgent.
@@ -90,6 +111,22 @@ impl Peer {
 impl Link {
     /// Whether another stream may be opened. With small windows, QUIC's stream limit decides that.
     pub(super) fn has_room(&self) -> bool {
-        self.large.as_ref().is_none_or(|all| all.has_room() && self.streams.load(Ordering::Relaxed) < LARGE_STREAMS)
+        self.large.as_ref().is_none_or(|all| {
+            all.has_room(self.class, buffers::are_small()) && self.streams.load(Ordering::Relaxed) < LARGE_STREAMS
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tcp_connections_do_not_use_up_the_few_large_windows_of_requests() {
+        let budget = LargeBudget { streams: Arc::default(), limit: MAX_LARGE_STREAMS };
+        for (class, has_room) in [(Class::Tcp, true), (Class::Http, false)] {
+            (0..FEW_LARGE_REQUESTS).for_each(|_| budget.take(class));
+            assert_eq!(budget.has_room(Class::Http, true), has_room);
+        }
     }
 }

@@ -94,7 +94,7 @@ impl Slot {
     pub(super) fn on(link: &Arc<Link>) -> Slot {
         link.streams.fetch_add(1, Ordering::Relaxed);
         if let Some(all) = &link.large {
-            all.streams.fetch_add(1, Ordering::Relaxed);
+            all.take(link.class);
         }
         // A short stream may start and end between two ticks.
         link.idle_ticks.store(0, Ordering::Relaxed);
@@ -110,7 +110,7 @@ impl Drop for Slot {
     fn drop(&mut self) {
         self.link.streams.fetch_sub(1, Ordering::Relaxed);
         if let Some(all) = &self.link.large {
-            all.streams.fetch_sub(1, Ordering::Relaxed);
+            all.release(self.link.class);
         }
     }
 }

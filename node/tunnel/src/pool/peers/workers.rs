@@ -1,11 +1,12 @@
 //! The pools that worker threads have for a peer, and what they learn from the main shard's pool.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use meshgate_identity::NodeName;
 
+use super::distant::LargeStreams;
 use super::{LATE_TICKS, Link, Peer};
 use crate::liveness::probe_now;
 use crate::socket::endpoint::Underlay;
@@ -21,13 +22,13 @@ pub(super) struct Path {
     /// The shortest round trip that any shard has seen, in microseconds, or 0 before the first.
     pub shortest_round_trip: AtomicU64,
     /// The streams with large windows, to all peers.
-    pub large_streams: Arc<AtomicUsize>,
+    pub large_streams: Arc<LargeStreams>,
 }
 
 const UNDERLAYS: [Option<Underlay>; 3] = [None, Some(Underlay::Udp), Some(Underlay::Tcp)];
 
 impl Path {
-    pub(super) fn new(large_streams: Arc<AtomicUsize>) -> Path {
+    pub(super) fn new(large_streams: Arc<LargeStreams>) -> Path {
         Path { large_streams, ..Path::default() }
     }
 }

@@ -18,7 +18,7 @@ async fn a_stream_gets_a_small_window_once_all_large_ones_are_taken() {
             peer.end_dial((Class::Http, window), Underlay::Udp, Ok((connection.clone(), Reader::default())));
         }
         // Those of other peers.
-        peer.path.large_streams.store(MAX_LARGE_STREAMS - 1, Ordering::Relaxed);
+        peer.path.large_streams.all.store(MAX_LARGE_STREAMS - 1, Ordering::Relaxed);
         let slots = [(); 2].map(|()| peer.slot(Class::Http).unwrap());
         assert_eq!(slots.each_ref().map(|slot| slot.link().window), [Window::Large, Window::Small]);
         drop(slots);
