@@ -2,7 +2,9 @@
 
 import contextlib
 import dataclasses
+import os
 import pathlib
+import signal
 import socket
 import subprocess
 from collections.abc import Callable, Iterator
@@ -17,6 +19,16 @@ WEB_PORT = 8080
 CNI_CONFIG = "10-pods.conflist"
 
 Json = dict[str, Any]
+
+
+@contextlib.contextmanager
+def paused(pid: int) -> Iterator[None]:
+    """Keeps a process stopped."""
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        os.kill(pid, signal.SIGCONT)
 
 
 def processes(cgroup: str, matches: Callable[[list[str]], bool]) -> list[int]:

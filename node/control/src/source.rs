@@ -76,7 +76,7 @@ pub trait Source: Send {
         policies
     }
 
-    /// Makes [`Source::foreign_policies`] cover all policies that exist now, or else report them as unknown.
+    /// Makes [`Source::foreign_policies`] cover all policies that exist now, unless that takes too long.
     fn check_foreign_policies(&self) {}
 
     /// The enrolled namespaces that are recorded in the source, where they outlast the replicas.

@@ -30,7 +30,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// That time while a failure, other than a lack of permission, keeps namespaces out.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How long publishing waits for the check before an enrollment. After that, the namespace is refused until it ends.
+/// How long publishing waits for the check before an enrollment. After that, the last result counts: a refusal
+/// would let strict pods start unprotected.
 const WAIT_FOR_CHECK: Duration = Duration::from_secs(2);
 
 /// Poll interval during that wait.
@@ -62,18 +63,19 @@ impl PolicyChecks {
         self.found.borrow().is_some()
     }
 
-    /// The policies. They are unknown until each requested check has ended.
+    /// The policies as of the last check.
     pub(super) fn current(&self) -> ForeignPolicies {
-        let mut policies = self.found.borrow().as_ref().map(|found| found.policies.clone()).unwrap_or_default();
-        if policies.unknown.is_none() && !self.is_current() {
+        self.found.borrow().as_ref().map(|found| found.policies.clone()).unwrap_or_else(|| {
+            let mut policies = ForeignPolicies::default();
             policies.unknown = Some("the cluster may have policies of its pod network that are not listed yet".into());
-        }
-        policies
+            policies
+        })
     }
 
-    /// Requests a check, and blocks until it has ended or is late. While policies are unknown, waiting would not help.
+    /// Requests a check, and blocks until it has ended or is late. Waiting would not help while an earlier check is
+    /// late, or policies are unknown.
     pub(super) fn check_now(&self) {
-        let must_wait = self.current().unknown.is_none();
+        let must_wait = self.is_current() && self.current().unknown.is_none();
         self.requested.send_modify(|requested| *requested += 1);
         let began = Instant::now();
         while must_wait && self.has_result() && !self.is_current() && began.elapsed() < WAIT_FOR_CHECK {
@@ -114,13 +116,11 @@ impl PolicySearch {
         let mut wanted = self.requested.subscribe();
         let mut knowledge = Knowledge::default();
         let mut has_changed = false;
-        let mut answered = None;
         loop {
             let began = Instant::now();
             let requested = *wanted.borrow_and_update();
             let results = list::all(requests, &self.accepted).await;
-            let needs_fresh = answered.replace(requested) != Some(requested);
-            knowledge.update(&results, needs_fresh, began);
+            knowledge.update(&results, began);
             self.found.send_replace(Some(Found { policies: knowledge.policies(), requested }));
             let rest = if has_changed { began.elapsed() * REST_FACTOR } else { Duration::ZERO };
             let changed = async {
@@ -156,20 +156,20 @@ struct KindState {
 }
 
 impl Knowledge {
-    /// Takes in one result for each kind. An outage of the API server changes nothing, unless the check `needs_fresh`
-    /// results.
-    fn update(&mut self, results: &[Result<Listed, CheckError>], needs_fresh: bool, began: Instant) {
+    /// Takes in one result for each kind. An outage of the API server changes nothing.
+    fn update(&mut self, results: &[Result<Listed, CheckError>], began: Instant) {
         for ((kind, state), result) in KINDS.into_iter().zip(&mut self.kinds).zip(results) {
             match result {
                 Ok(listed) => *state = KindState { policies: Some(listed.policies.clone()), ..KindState::default() },
-                Err(error) => state.fail(kind, error, needs_fresh),
+                Err(error) => state.fail(kind, error),
             }
         }
         let all = Policies::merge(self.kinds.iter().filter_map(|kind| kind.policies.as_ref()));
         if *self.all != all {
             self.all = Arc::new(all);
         }
-        if results.iter().all(Result::is_ok) {
+        // A kind that stays unknown must not keep namespaces on trial for ever.
+        if results.iter().zip(&self.kinds).all(|(result, kind)| result.is_ok() || kind.policies.is_none()) {
             self.checked = Some(began);
         }
     }
@@ -190,9 +190,9 @@ impl Knowledge {
 }
 
 impl KindState {
-    fn fail(&mut self, kind: PolicyKind, error: &CheckError, needs_fresh: bool) {
+    fn fail(&mut self, kind: PolicyKind, error: &CheckError) {
         self.failures = if error.is_outage { 0 } else { self.failures.saturating_add(1) };
-        if needs_fresh || error.is_forbidden || self.failures >= MAX_FAILURES {
+        if self.policies.is_none() || error.is_forbidden || self.failures >= MAX_FAILURES {
             self.policies = None;
             if !std::mem::replace(&mut self.is_logged, true) {
                 warn!("no further namespace is enrolled, because {} can't be listed: {}", kind.name(), error.message);
@@ -206,38 +206,42 @@ mod tests {
     use super::*;
 
     /// The clause about unknown policies, after a check in which the first kind fails with `error`.
-    fn check(knowledge: &mut Knowledge, error: Option<&CheckError>, needs_fresh: bool) -> Option<String> {
+    fn check(knowledge: &mut Knowledge, error: Option<&CheckError>) -> Option<String> {
         let mut results = KINDS.map(|_| Ok(Listed::default()));
         results[0] = error.cloned().map_or(Ok(Listed::default()), Err);
-        knowledge.update(&results, needs_fresh, Instant::now());
+        knowledge.update(&results, Instant::now());
         knowledge.policies().unknown
     }
 
     #[test]
-    fn a_failure_counts_before_an_enrollment_and_otherwise_only_if_it_lasts() {
+    fn a_failure_counts_only_if_it_lasts() {
         let unknown = "the cluster may have ciliumnetworkpolicies.cilium.io, which the reconciler cannot list";
         let failure = CheckError { message: String::new(), is_forbidden: false, is_outage: false };
         let outage = CheckError { is_outage: true, ..failure.clone() };
         let mut knowledge = Knowledge::default();
-        assert_eq!(check(&mut knowledge, None, true), None);
+        assert_eq!(check(&mut knowledge, None), None);
         assert!(knowledge.policies().is_empty());
         for error in [&outage, &outage, &outage, &failure, &failure] {
-            assert_eq!(check(&mut knowledge, Some(error), false), None);
+            assert_eq!(check(&mut knowledge, Some(error)), None);
         }
-        assert_eq!(check(&mut knowledge, Some(&failure), false).unwrap(), unknown);
-        assert_eq!(check(&mut knowledge, None, false), None);
-        assert_eq!(check(&mut knowledge, Some(&outage), true).unwrap(), unknown);
+        assert_eq!(check(&mut knowledge, Some(&failure)).unwrap(), unknown);
+        assert_eq!(check(&mut knowledge, None), None);
     }
 
     #[test]
-    fn policies_are_unknown_until_a_late_check_has_ended() {
+    fn checks_go_on_counting_while_a_kind_is_forbidden() {
+        let mut knowledge = Knowledge::default();
+        check(&mut knowledge, Some(&CheckError { message: String::new(), is_forbidden: true, is_outage: false }));
+        assert!(knowledge.policies().checked.is_some());
+    }
+
+    #[test]
+    fn a_late_check_keeps_no_namespace_out() {
         let search = PolicySearch::new(Vec::new());
         let checks = search.checks();
-        let answer = |requested| search.found.send_replace(Some(Found { policies: Default::default(), requested }));
         checks.check_now();
-        answer(0);
-        assert!(checks.current().unknown.is_some());
-        answer(1);
+        assert!(checks.current().unknown.is_some(), "nothing was ever listed");
+        search.found.send_replace(Some(Found { policies: Default::default(), requested: 0 }));
         assert!(checks.current().is_empty());
     }
 }

@@ -33,6 +33,8 @@ pub struct Extensions {
     pub excluded: Vec<OutboundExclusion>,
     /// For the [`Kind::Workload`] of a host-network pod: its addresses, which are its node's.
     pub host_addresses: Vec<IpAddr>,
+    /// For the [`Kind::Workload`] of a pod outside the mesh: a policy that only the pod network enforces may apply to it.
+    pub has_foreign_policy: bool,
     /// For [`Kind::CLASS_DEFAULTS`]: one entry for each class that has a default policy.
     pub class_defaults: Vec<ClassDefault>,
     /// For [`Kind::ADDRESS_PLAN`]: the ranges from which a node's pods, or Services, get their addresses.

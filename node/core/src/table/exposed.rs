@@ -141,4 +141,10 @@ impl Table {
     pub fn exclusions_of(&self, pod: &Key) -> &[OutboundExclusion] {
         self.exposed.extensions.get(pod).map_or(&[], |extensions| &extensions.excluded)
     }
+
+    /// Whether the pod at this address is outside the mesh, and may have a policy that only the pod network enforces.
+    pub fn has_foreign_policy(&self, address: IpAddr) -> bool {
+        let extensions = self.workload(address).and_then(|(pod, _)| self.exposed.extensions_of(pod));
+        extensions.is_some_and(|extensions| extensions.has_foreign_policy)
+    }
 }

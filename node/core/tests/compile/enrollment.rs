@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use meshgate_core::compile::{Allocations, AmbientMode, ForeignPolicies, PolicyScopes, Settings};
 use meshgate_core::intent::*;
 use meshgate_core::snapshot::MeshMode::{Off, Permissive, Strict};
-use meshgate_core::snapshot::{Kind, MeshMode, NamespaceMesh, PodMesh, Resource, Transport};
+use meshgate_core::snapshot::{Key, Kind, MeshMode, NamespaceMesh, PodMesh, Resource, Transport};
 
 use crate::fixtures::*;
 
@@ -44,6 +44,13 @@ fn cluster(ambient: AmbientMode, objects: &[Object]) -> World {
 fn mesh(world: &World, pod: &str) -> PodMesh {
     let Some(Resource::Workload(workload)) = world.get(Kind::Workload, pod) else { panic!("{pod} is not published") };
     workload.mesh.clone()
+}
+
+fn has_foreign_policy(world: &World, pod: &str) -> bool {
+    let (namespace, name) = pod.split_once('/').unwrap();
+    let change = (Key::new(Kind::Workload, namespace, name), world.get(Kind::Workload, pod).cloned());
+    let (_, resource) = world.compiler.with_extensions([change]).remove(0);
+    resource.unwrap().extensions().is_some_and(|extensions| extensions.has_foreign_policy)
 }
 
 fn of_namespace(world: &World, name: &str) -> Option<NamespaceMesh> {
@@ -240,6 +247,18 @@ fn a_policy_follows_the_labels_of_a_namespace_and_counts_until_they_are_read() {
     ] {
         world.apply(vec![put(change)]);
         assert_eq!(mesh(&world, "a/p").mode, mode);
+    }
+}
+
+#[test]
+fn peers_learn_which_pods_outside_the_mesh_have_a_policy() {
+    let mut world = cluster(AmbientMode::Enabled, &[space("old", "strict"), namespace("a", &[]), namespace("b", &[])]);
+    let names = ["a/p", "b/p", "old/p"];
+    world.apply(Vec::from(names.map(|name| put(pod(name)))));
+    for (policy, expected) in [(Some(Guarded(&["a", "old"])), [true, false, false]), (None, [false; 3])] {
+        world.compiler.set_foreign_policies(found(policy, Instant::now()));
+        world.apply(Vec::new());
+        assert_eq!(names.map(|name| has_foreign_policy(&world, name)), expected);
     }
 }
 

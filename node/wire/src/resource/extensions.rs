@@ -50,6 +50,8 @@ struct ExtensionsMessage {
     host_addresses: Vec<String>,
     #[prost(message, optional, tag = "13")]
     pods: Option<SelectorMessage>,
+    #[prost(bool, tag = "14")]
+    has_foreign_policy: bool,
     #[prost(string, repeated, tag = "20")]
     ranges: Vec<String>,
     #[prost(string, repeated, tag = "21")]
@@ -83,6 +85,7 @@ pub(super) fn append(resource: &[u8], extensions: &Extensions) -> Bytes {
         pods: extensions.pods.as_ref().map(service_selector::encode),
         excluded: exposure::texts(&extensions.excluded),
         host_addresses: exposure::texts(&extensions.host_addresses),
+        has_foreign_policy: extensions.has_foreign_policy,
         ranges: exposure::texts(&extensions.ranges),
         contested: exposure::texts(&extensions.contested),
     };
@@ -106,6 +109,7 @@ pub(super) fn read(value: &[u8]) -> Decoded<Extensions> {
     // An entry in the notation of a later version excludes nothing.
     extensions.excluded = message.excluded.iter().filter_map(|entry| entry.parse().ok()).collect();
     extensions.host_addresses = exposure::addresses(message.host_addresses)?;
+    extensions.has_foreign_policy = message.has_foreign_policy;
     extensions.ranges = exposure::addresses(message.ranges)?;
     extensions.contested = exposure::addresses(message.contested)?;
     Ok(extensions)

@@ -1,7 +1,6 @@
 //! Reads the scope of a cluster-wide policy, in the format of each pod network.
 //!
-//! A policy is bypassed between two enrolled pods, so it is enough to keep its subjects out of the mesh. But a route also
-//! hides an enrolled client from an unenrolled server's policy, so the clients that a deny rule singles out count too.
+//! A policy is bypassed between two enrolled pods, so it is enough to keep its subjects out of the mesh.
 
 use serde_json::Value;
 
@@ -13,10 +12,8 @@ const CILIUM_NO_PODS: [&str; 4] = ["reserved:host", "reserved:remote-node", "res
 
 /// AdminNetworkPolicy, BaselineAdminNetworkPolicy, and the ClusterNetworkPolicy of Kubernetes and of EKS.
 pub(super) fn admin(policy: &Value) -> Scope {
-    let peer = |peer: &Value| peer.get("namespaces").map_or_else(|| namespaces(&peer["pods"]), selector);
-    let spec = &policy["spec"];
-    let denied = ingress(spec, &["Deny"]).flat_map(|rule| items(&rule["from"]));
-    with_denied(peer(&spec["subject"]), denied.map(peer))
+    let subject = &policy["spec"]["subject"];
+    subject.get("namespaces").map_or_else(|| namespaces(&subject["pods"]), selector)
 }
 
 /// Antrea's ClusterNetworkPolicy. Either the policy or each of its rules has subjects.
@@ -32,18 +29,14 @@ pub(super) fn antrea(policy: &Value) -> Scope {
     let spec = &policy["spec"];
     let parts = items(&spec["ingress"]).iter().chain(items(&spec["egress"])).chain([spec]);
     let subjects = Vec::from_iter(parts.flat_map(|part| items(&part["appliedTo"])).map(peer));
-    let subjects = if subjects.is_empty() { Scope::Everywhere } else { Scope::any(subjects) };
-    with_denied(subjects, ingress(spec, &["Drop", "Reject"]).flat_map(|rule| items(&rule["from"])).map(peer))
+    if subjects.is_empty() { Scope::Everywhere } else { Scope::any(subjects) }
 }
 
 /// CiliumClusterwideNetworkPolicy, with one `spec` or several `specs`.
 pub(super) fn cilium(policy: &Value) -> Scope {
-    let endpoints = |selector: &Value| requirements(selector, cilium_label);
     let of_spec = |spec: &Value| {
         let is_for_hosts = spec["nodeSelector"].is_object() && spec["endpointSelector"].is_null();
-        let subjects = if is_for_hosts { Scope::Nowhere } else { endpoints(&spec["endpointSelector"]) };
-        let denied = items(&spec["ingressDeny"]).iter().flat_map(|rule| items(&rule["fromEndpoints"]));
-        with_denied(subjects, denied.map(endpoints))
+        if is_for_hosts { Scope::Nowhere } else { requirements(&spec["endpointSelector"], cilium_label) }
     };
     Scope::any(items(&policy["specs"]).iter().chain(policy.get("spec")).map(of_spec))
 }
@@ -61,27 +54,13 @@ fn cilium_label(key: &str, test: Test, is_negated: bool) -> Scope {
 
 /// Calico's GlobalNetworkPolicy.
 pub(super) fn calico(policy: &Value) -> Scope {
-    let endpoints = |part: &Value| {
-        let fields = [("namespaceSelector", Subject::Namespace), ("selector", Subject::Endpoint)];
-        Scope::all(fields.map(|(field, subject)| expression::scope(part[field].as_str().unwrap_or_default(), subject)))
-    };
     let spec = &policy["spec"];
     // Calico applies these only to the interfaces of hosts.
-    let is_for_hosts = spec["doNotTrack"] == true || spec["preDNAT"] == true;
-    let subjects = if is_for_hosts { Scope::Nowhere } else { endpoints(spec) };
-    with_denied(subjects, ingress(spec, &["Deny"]).map(|rule| endpoints(&rule["source"])))
-}
-
-/// Adds the `denied` clients that are chosen by their namespace. A policy without pods as subjects counts nowhere.
-fn with_denied(subjects: Scope, denied: impl Iterator<Item = Scope>) -> Scope {
-    if subjects == Scope::Nowhere {
-        return subjects;
+    if spec["doNotTrack"] == true || spec["preDNAT"] == true {
+        return Scope::Nowhere;
     }
-    Scope::any(denied.filter(|clients| *clients != Scope::Everywhere).chain([subjects]))
-}
-
-fn ingress<'a>(spec: &'a Value, actions: &'a [&str]) -> impl Iterator<Item = &'a Value> {
-    items(&spec["ingress"]).iter().filter(move |rule| actions.iter().any(|action| rule["action"] == *action))
+    let fields = [("namespaceSelector", Subject::Namespace), ("selector", Subject::Endpoint)];
+    Scope::all(fields.map(|(field, subject)| expression::scope(spec[field].as_str().unwrap_or_default(), subject)))
 }
 
 fn namespaces(peer: &Value) -> Scope {
@@ -138,12 +117,8 @@ mod tests {
     }
 
     #[test]
-    fn an_admin_policy_counts_for_its_subjects_and_for_the_namespaces_that_it_denies() {
+    fn an_admin_policy_counts_for_its_subjects() {
         let subject = |selector: Value| json!({"subject": {"namespaces": selector}});
-        let from = |action: &str, clients: Value| {
-            let rule = json!({"action": action, "from": [{"namespaces": clients}]});
-            json!({"subject": {"namespaces": matching("team", "red")}, "ingress": [rule]})
-        };
         let pods = json!({"namespaceSelector": matching(NAME_LABEL, "bank"), "podSelector": matching("team", "red")});
         let cases = [
             (subject(json!({})), ALL),
@@ -154,9 +129,6 @@ mod tests {
             (subject(expression("team", "Later")), ALL),
             (json!({"subject": {"pods": pods}}), "bank"),
             (json!({"subject": 7}), ALL),
-            (from("Deny", matching("team", "blue")), "shop bank"),
-            (from("Allow", matching("team", "blue")), "shop"),
-            (from("Deny", json!({})), "shop"),
         ];
         check(admin, cases);
     }
@@ -168,7 +140,7 @@ mod tests {
         let cases = [
             (json!({"appliedTo": [red]}), "shop"),
             (json!({"ingress": [{"appliedTo": [red]}], "egress": [{"appliedTo": [account]}]}), "shop bank"),
-            (json!({"appliedTo": [red], "ingress": [{"action": "Drop", "from": [account]}]}), "shop bank"),
+            (json!({"appliedTo": [red], "ingress": [{"action": "Drop", "from": [account]}]}), "shop"),
             (json!({"appliedTo": [{"nodeSelector": {}}], "ingress": [{"action": "Drop", "from": [red]}]}), ""),
             (json!({"appliedTo": [red, {"group": "databases"}]}), ALL),
             (json!({"appliedTo": [{"podSelector": matching("team", "red")}]}), ALL),
@@ -190,7 +162,7 @@ mod tests {
             (endpoints(matching("reserved:health", "")), ""),
             (endpoints(expression("reserved:host", "DoesNotExist")), ALL),
             (json!({"nodeSelector": {}}), ""),
-            (json!({"endpointSelector": red, "ingressDeny": [{"fromEndpoints": [bank]}]}), "shop bank"),
+            (json!({"endpointSelector": red, "ingressDeny": [{"fromEndpoints": [bank]}]}), "shop"),
         ];
         check(cilium, cases);
         assert_eq!(selected(&cilium(&json!({"spec": endpoints(red), "specs": [endpoints(bank)]}))), "shop bank");
@@ -202,7 +174,7 @@ mod tests {
         let cases = [
             (json!({}), ALL),
             (json!({"namespaceSelector": "has(team)", "selector": "projectcalico.org/namespace != 'shop'"}), "bank"),
-            (json!({"namespaceSelector": "team == 'red'", "ingress": [deny, {"action": "Deny"}]}), "shop bank"),
+            (json!({"namespaceSelector": "team == 'red'", "ingress": [deny]}), "shop"),
             (json!({"selector": "has(role)", "preDNAT": true}), ""),
         ];
         check(calico, cases);

@@ -140,7 +140,8 @@ impl Enrollments {
         }
     }
 
-    fn bypassed_in(&self, namespace: &str) -> Option<&str> {
+    /// A clause about the policies of the pod network that may apply to a namespace.
+    pub(crate) fn bypassed_in(&self, namespace: &str) -> Option<&str> {
         self.known_policy(namespace).or(self.foreign.unknown.as_deref())
     }
 

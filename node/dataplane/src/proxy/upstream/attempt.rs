@@ -8,6 +8,7 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use http::{request, response};
+use meshgate_ambient::peer::CapturedPod;
 use meshgate_core::snapshot::{AppProtocol, BackendTarget, Key, Transport};
 use meshgate_core::table::{Denial, Endpoint, Table};
 use meshgate_http::h1::Interim;
@@ -189,10 +190,21 @@ pub(crate) struct ServiceTls<'a> {
     pub stand_in: Option<&'static Key>,
 }
 
-impl Sender<'_> {
+impl<'a> Sender<'a> {
     /// How the endpoint is reached.
     pub(crate) fn via(&self, endpoint: &Endpoint) -> Via {
-        Peers::of(self.local.context()).via(endpoint)
+        self.peers().via(endpoint)
+    }
+
+    /// The ways that this client's requests can take.
+    pub(crate) fn peers(&self) -> Peers<'a> {
+        Peers { for_enrolled_client: self.client_pod().map(|_| self.table), ..Peers::of(self.local.context()) }
+    }
+
+    /// The enrolled pod in which the request was captured.
+    fn client_pod(&self) -> Option<Arc<CapturedPod>> {
+        let RequestOrigin { gateway, client, .. } = self.connection.origin();
+        is_captured(gateway).then(|| self.local.context().pods.get(client.ip())).flatten()
     }
 
     /// Sends a request. `stream_id` receives the ID of the tunnel stream.
@@ -271,7 +283,7 @@ impl Sender<'_> {
         matches!(via, Via::Direct | Via::Fallback)
             && self.local.context().pods.is_enabled()
             && self.via(endpoint) != Via::Local
-            && matches!(self.inside(endpoint), Ok(None))
+            && self.inside(endpoint).is_ok_and(|inside| !matches!(inside.as_deref(), Some(Inside::Destination { .. })))
     }
 
     /// The pod in which a direct connection starts, if any. Fails if the connection would break a strict pod's rule.
@@ -286,6 +298,9 @@ impl Sender<'_> {
         match Inside::destination((&context.pods, self.table, &context.node.0), pod, to) {
             None if self.via(endpoint) != Via::Local && !allows_plain_text(context, self.table, client.ip(), to) => {
                 Err(AttemptError::Refused(STRICT_NO_TUNNEL))
+            }
+            None if pod.is_some() && self.table.has_foreign_policy(to) => {
+                Ok(self.client_pod().map(|client| Box::new(Inside::Client(client))))
             }
             inside => Ok(inside),
         }
@@ -366,16 +381,24 @@ impl Sender<'_> {
 pub(crate) struct Peers<'a> {
     pub own: &'a NodeName,
     pub expected: &'a ExpectedPeers,
+    /// The table, if the client is an enrolled pod.
+    pub for_enrolled_client: Option<&'a Table>,
 }
 
 impl<'a> Peers<'a> {
     pub(crate) fn of(context: &'a ProxyContext) -> Self {
-        Peers { own: &context.node, expected: &context.expected }
+        Peers { own: &context.node, expected: &context.expected, for_enrolled_client: None }
+    }
+
+    /// Whether an endpoint is dialled from inside the client. The pod network's policies would admit a node.
+    pub(crate) fn dials_from_client(self, endpoint: &Endpoint) -> bool {
+        self.for_enrolled_client.is_some_and(|table| table.has_foreign_policy(endpoint.address.ip()))
     }
 
     /// Decides how an endpoint is reached.
     pub(crate) fn via(self, endpoint: &Endpoint) -> Via {
         match &endpoint.node {
+            _ if self.dials_from_client(endpoint) => Via::Direct,
             Some(node) if **node == *self.own.0 => Via::Local,
             Some(node) if self.expected.load().contains(&**node) => Via::Tunnel,
             _ => Via::Direct,

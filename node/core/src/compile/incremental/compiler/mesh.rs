@@ -8,7 +8,7 @@ use crate::compile::objects::convert;
 use crate::compile::policy::authorization::{self, Coverage};
 use crate::compile::{ForeignPolicies, ObjectChange};
 use crate::intent::{Finding, Object, ObjectKind, ObjectRef, Spec};
-use crate::snapshot::{Key, Kind, Resource};
+use crate::snapshot::{Extensions, Key, Kind, Resource};
 
 /// The kinds whose resources or statuses depend on [`MeshFeatures`].
 pub(super) const OF_MESH: [ObjectKind; 4] =
@@ -129,9 +129,10 @@ impl Compiler {
             _ => None,
         };
         let (mesh, findings) = self.enrollments.put_pod(name, pod);
+        let has_foreign_policy = !mesh.mode.is_enrolled() && self.enrollments.bypassed_in(&name.namespace).is_some();
         let pod = pod.filter(|_| self.mesh_features.pods());
         let resource = pod.and_then(|(meta, pod)| convert::workload(meta, pod, mesh));
-        let extensions = pod.map(|(meta, pod)| convert::pod_extensions(meta, pod));
+        let extensions = pod.map(|(meta, pod)| Extensions { has_foreign_policy, ..convert::pod_extensions(meta, pod) });
         self.reports.set_findings(name, findings);
         self.put_for_ambient(delta, key(Kind::Workload, name), resource.zip(extensions));
     }

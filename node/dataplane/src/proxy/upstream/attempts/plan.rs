@@ -114,6 +114,7 @@ impl<'a> Plan<'a> {
         let origin = sender.connection.origin();
         let client = origin.connection.map_or(origin.client.ip(), |it| it.client_address(&parts.headers));
         Plan {
+            peers: sender.peers(),
             backend: BackendId::of(target),
             pinned: origin.logins().and_then(|logins| logins.endpoint(port)).map(|endpoint| endpoint.id),
             request: Some(HttpRequest { method: &parts.method, body }),

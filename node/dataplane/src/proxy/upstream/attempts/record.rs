@@ -75,8 +75,9 @@ impl Attempts {
     ) -> Recorded {
         let Attempt { endpoint, via, .. } = attempt;
         let Timing { sent, now } = timing;
-        let ended =
-            Ended { plan, endpoint, via, now, blames_endpoint: !matches!(outcome, Outcome::ClientSideError(_)) };
+        // A policy may have denied this client alone.
+        let is_client_side = matches!(outcome, Outcome::ClientSideError(_)) || plan.peers.dials_from_client(endpoint);
+        let ended = Ended { plan, endpoint, via, now, blames_endpoint: !is_client_side };
         let status = match outcome {
             Outcome::Success => None,
             Outcome::Response(status) => Some(status),
