@@ -8,7 +8,6 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use http::{request, response};
-use meshgate_ambient::peer::CapturedPod;
 use meshgate_core::snapshot::{AppProtocol, BackendTarget, Key, Transport};
 use meshgate_core::table::{Denial, Endpoint, Table};
 use meshgate_http::h1::Interim;
@@ -198,13 +197,9 @@ impl<'a> Sender<'a> {
 
     /// The ways that this client's requests can take.
     pub(crate) fn peers(&self) -> Peers<'a> {
-        Peers { for_enrolled_client: self.client_pod().map(|_| self.table), ..Peers::of(self.local.context()) }
-    }
-
-    /// The enrolled pod in which the request was captured.
-    fn client_pod(&self) -> Option<Arc<CapturedPod>> {
         let RequestOrigin { gateway, client, .. } = self.connection.origin();
-        is_captured(gateway).then(|| self.local.context().pods.get(client.ip())).flatten()
+        let is_enrolled = is_captured(gateway) && self.table.mesh_mode(client.ip()).is_enrolled();
+        Peers { for_enrolled_client: is_enrolled.then_some(self.table), ..Peers::of(self.local.context()) }
     }
 
     /// Sends a request. `stream_id` receives the ID of the tunnel stream.
@@ -299,8 +294,9 @@ impl<'a> Sender<'a> {
             None if self.via(endpoint) != Via::Local && !allows_plain_text(context, self.table, client.ip(), to) => {
                 Err(AttemptError::Refused(STRICT_NO_TUNNEL))
             }
-            None if pod.is_some() && self.table.has_foreign_policy(to) => {
-                Ok(self.client_pod().map(|client| Box::new(Inside::Client(client))))
+            None if self.peers().dials_from_client(endpoint) => {
+                let pod = context.pods.get(client.ip()).ok_or(Denial::UnknownClient)?;
+                Ok(Some(Box::new(Inside::Client(pod))))
             }
             inside => Ok(inside),
         }
