@@ -2,20 +2,28 @@
 //!
 //! Every runtime sends heartbeats from one of its tasks, and one thread checks them all at a fixed interval. The
 //! watchdog counts missed heartbeats, not elapsed time, so it does not kill a process that resumes after SIGSTOP or a
-//! paused VM.
+//! paused VM. A thread that waits for a busy node gets more time, because a new process would wait too.
+
+mod thread;
 
 use std::convert::Infallible;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Interval;
 
+use thread::ThreadStatus;
+
 /// Interval between a runtime's heartbeats, and between the watchdog's checks.
 pub const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// Consecutive checks without a heartbeat after which a runtime counts as stalled: 5 s.
 const STALLED_CHECKS: u32 = 20;
+/// The same while its thread waits for a CPU or for the kernel: 30 s.
+const STARVED_CHECKS: u32 = 120;
+/// A thread that has had this much CPU time since its last heartbeat does not merely wait.
+const STARVED_CPU_TIME: Duration = Duration::from_secs(2);
 /// Exit code after a stall: EX_SOFTWARE of sysexits.h.
 pub const EXIT_STALLED: i32 = 70;
 /// Time allowed for the last log line. The stalled thread may hold a lock that logging needs.
@@ -49,6 +57,8 @@ pub struct LivenessCheck(Vec<(Arc<Runtime>, u64)>);
 struct Runtime {
     name: String,
     beats: AtomicU64,
+    /// The thread of its last heartbeat.
+    thread: AtomicI32,
     ended: AtomicBool,
     #[cfg(debug_assertions)]
     stalls: bool,
@@ -67,6 +77,7 @@ impl Watchdog {
         let runtime = Arc::new(Runtime {
             name: name.to_owned(),
             beats: AtomicU64::new(0),
+            thread: AtomicI32::new(0),
             ended: AtomicBool::new(false),
             #[cfg(debug_assertions)]
             stalls: std::env::var_os(STALL).is_some_and(|stalls| stalls == name),
@@ -79,6 +90,7 @@ impl Watchdog {
 impl Heartbeat {
     /// Sends a heartbeat. Call it at least every [`CHECK_INTERVAL`].
     pub fn beat(&self) {
+        self.0.thread.store(thread::current(), Ordering::Relaxed);
         let beats = self.0.beats.fetch_add(1, Ordering::Relaxed);
         #[cfg(debug_assertions)]
         if self.0.stalls && beats >= STALL_AT {
@@ -128,7 +140,7 @@ impl Watch {
         loop {
             std::thread::sleep(CHECK_INTERVAL);
             let Some(runtimes) = self.0.upgrade() else { return };
-            if let Some(stalled) = check(&runtimes, &mut seen) {
+            if let Some(stalled) = check(&runtimes, &mut seen, &ThreadStatus::read) {
                 exit_stalled(&stalled);
             }
         }
@@ -141,27 +153,51 @@ struct RuntimeRecord {
     beats: u64,
     /// Checks since the last new heartbeat.
     without: u32,
+    /// The CPU time of its thread at the first of those checks.
+    cpu_time_before: Option<Duration>,
 }
 
-/// Checks all runtimes once. Returns the name of one that has stalled.
-fn check(runtimes: &Runtimes, seen: &mut Vec<RuntimeRecord>) -> Option<String> {
-    let new = std::mem::take(&mut *runtimes.lock());
-    seen.extend(new.into_iter().map(|runtime| RuntimeRecord { runtime, beats: 0, without: 0 }));
-    seen.retain(|seen| !seen.runtime.ended.load(Ordering::Relaxed));
-    for seen in seen.iter_mut() {
-        let beats = seen.runtime.beats.load(Ordering::Relaxed);
-        seen.without = if beats == seen.beats { seen.without + 1 } else { 0 };
-        seen.beats = beats;
+impl RuntimeRecord {
+    fn new(runtime: Arc<Runtime>) -> Self {
+        RuntimeRecord { runtime, beats: 0, without: 0, cpu_time_before: None }
     }
-    seen.iter().find(|seen| seen.without >= STALLED_CHECKS).map(|seen| seen.runtime.name.clone())
+
+    /// Counts a check. Describes the stall, if there is one.
+    fn check(&mut self, read_thread: ReadThread<'_>) -> Option<String> {
+        let beats = self.runtime.beats.load(Ordering::Relaxed);
+        if std::mem::replace(&mut self.beats, beats) != beats {
+            self.without = 0;
+            self.cpu_time_before = None;
+            return None;
+        }
+        self.without += 1;
+        let mut limit = STALLED_CHECKS;
+        let mut detail = String::new();
+        if let Some(thread) = read_thread(self.runtime.thread.load(Ordering::Relaxed)) {
+            let used = thread.cpu_time.saturating_sub(*self.cpu_time_before.get_or_insert(thread.cpu_time));
+            if thread.is_awake() && used < STARVED_CPU_TIME {
+                limit = STARVED_CHECKS;
+            }
+            detail = format!(" (thread state {}, {} ms of CPU time)", thread.state, used.as_millis());
+        }
+        let seconds = (CHECK_INTERVAL * self.without).as_secs();
+        (self.without >= limit).then(|| format!("runtime {} has stalled for {seconds} s{detail}", self.runtime.name))
+    }
+}
+
+type ReadThread<'a> = &'a dyn Fn(i32) -> Option<ThreadStatus>;
+
+/// Checks all runtimes once. Describes one that has stalled.
+fn check(runtimes: &Runtimes, seen: &mut Vec<RuntimeRecord>, read_thread: ReadThread<'_>) -> Option<String> {
+    let new = std::mem::take(&mut *runtimes.lock());
+    seen.extend(new.into_iter().map(RuntimeRecord::new));
+    seen.retain(|seen| !seen.runtime.ended.load(Ordering::Relaxed));
+    seen.iter_mut().find_map(|seen| seen.check(read_thread))
 }
 
 /// Logs the stall and exits, without anything that could hang: no destructors and no core dump.
-fn exit_stalled(name: &str) -> ! {
-    let words = format!(
-        "runtime {name} has stalled for {} s; exiting to restart from the state on disk",
-        (CHECK_INTERVAL * STALLED_CHECKS).as_secs()
-    );
+fn exit_stalled(stall: &str) -> ! {
+    let words = format!("{stall}; exiting to restart from the state on disk");
     // Log from another thread, which is never joined, because logging may block.
     let _ = std::thread::Builder::new().spawn(move || tracing::error!("{words}"));
     std::thread::sleep(LOG_GRACE);
@@ -182,11 +218,22 @@ mod tests {
             stalls.beat();
             for _ in 0..STALLED_CHECKS {
                 well.beat();
-                assert_eq!(check(&watchdog.0, &mut seen), None);
+                assert_eq!(check(&watchdog.0, &mut seen, &|_| None), None);
             }
         }
         well.beat();
-        assert_eq!(check(&watchdog.0, &mut seen).as_deref(), Some("stalls"));
+        assert_eq!(check(&watchdog.0, &mut seen, &|_| None).as_deref(), Some("runtime stalls has stalled for 5 s"));
+    }
+
+    #[test]
+    fn only_a_thread_that_waits_for_the_node_gets_more_time() {
+        let checks = |state, millis_each| {
+            let mut record = RuntimeRecord::new(Arc::clone(&Watchdog::default().watch("tunnel").0));
+            let status = |count| ThreadStatus { state, cpu_time: Duration::from_millis(millis_each) * count };
+            (1..1000).find(|count| record.check(&|_| Some(status(*count))).is_some()).unwrap()
+        };
+        assert_eq!([checks('S', 0), checks('R', 250)], [STALLED_CHECKS; 2], "a deadlock and an endless loop");
+        assert_eq!([checks('R', 5), checks('D', 0)], [STARVED_CHECKS; 2]);
     }
 
     #[test]
@@ -211,10 +258,10 @@ mod tests {
     fn what_has_ended_is_not_watched() {
         let watchdog = Watchdog::default();
         let (pulse, mut seen) = (watchdog.watch("ends"), Vec::new());
-        assert_eq!(check(&watchdog.0, &mut seen), None);
+        assert_eq!(check(&watchdog.0, &mut seen, &|_| None), None);
         drop(pulse);
         for _ in 0..=STALLED_CHECKS {
-            assert_eq!(check(&watchdog.0, &mut seen), None);
+            assert_eq!(check(&watchdog.0, &mut seen, &|_| None), None);
         }
         assert!(seen.is_empty());
     }

@@ -322,6 +322,7 @@ fn with_runtime(
     let (end, ended) = oneshot::channel();
     let pulse = tasks.watchdog.watch(name);
     let handle = thread(name, move || {
+        pulse.beat();
         let result = runtime.block_on(async {
             tokio::select! {
                 result = future() => result,
