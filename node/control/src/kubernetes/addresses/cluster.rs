@@ -1,10 +1,9 @@
 //! Watches what peers do not report about their nodes: the gateway pod on each, its external addresses, and
 //! whether it is being removed.
 //!
-//! Some load balancers skip an endpoint that names no pod. These facts only describe endpoints; they never decide which
-//! nodes are endpoints.
+//! Some load balancers skip an endpoint that names no pod. These facts never make a node an endpoint.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Instant;
 
@@ -30,6 +29,8 @@ const GATEWAY_PODS: &str = "app.kubernetes.io/name=meshgate-gateway";
 pub(super) struct NodeFacts {
     /// The pod that endpoints on the node refer to.
     pub(super) pods: Option<BTreeMap<String, PodRef>>,
+    /// The nodes with a gateway pod that is ready, and is not being deleted.
+    pub(super) running: Option<BTreeSet<String>>,
     /// The addresses of the type `ExternalIP`.
     pub(super) external: Option<BTreeMap<String, Vec<IpAddr>>>,
     /// The nodes that should get no new connections.
@@ -74,7 +75,11 @@ pub(super) async fn follow(
 ) {
     let pods = Api::namespaced_with(client.clone(), &options.namespace, &ApiResource::erase::<Pod>(&()));
     let pods = index::follow(pods, Config::default().labels(GATEWAY_PODS), gateway_pod, |pods| {
-        facts.send_modify(|facts| facts.pods = Some(choose(pods.values())));
+        let running = pods.values().filter(|pod| pod.ready && pod.staying).filter_map(|pod| pod.node.clone());
+        facts.send_modify(|facts| {
+            facts.pods = Some(choose(pods.values()));
+            facts.running = Some(running.collect());
+        });
     });
     let nodes = view.follow_nodes(|nodes| {
         let Some(nodes) = nodes else { return };

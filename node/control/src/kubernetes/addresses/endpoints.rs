@@ -74,6 +74,24 @@ pub(super) fn node_endpoints(
     endpoints
 }
 
+/// Keeps the endpoints that gossip has lost while their pods are `running`, as serving but not ready. Such a gateway may
+/// only be waiting for a CPU, and without an endpoint kube-proxy would drop what load balancers still send to its node.
+pub(super) fn keep_silent(
+    endpoints: &mut Vec<NodeEndpoint>,
+    peers: &[ServingPeer],
+    running: &BTreeSet<String>,
+    before: &[NodeEndpoint],
+) {
+    for peer in peers.iter().filter(|peer| !peer.alive && running.contains(&peer.node)) {
+        let is_on_node = |endpoint: &NodeEndpoint| endpoint.node.as_ref() == Some(&peer.node);
+        if !endpoints.iter().any(is_on_node) {
+            let known = before.iter().filter(|endpoint| is_on_node(endpoint));
+            endpoints.extend(known.map(|endpoint| NodeEndpoint { ready: false, ..endpoint.clone() }));
+        }
+    }
+    endpoints.sort();
+}
+
 /// Marks the endpoints on `closing` nodes as accepting no connections.
 pub(super) fn close(endpoints: &mut [NodeEndpoint], closing: &BTreeSet<String>) {
     for endpoint in endpoints.iter_mut().filter(|it| it.node.as_ref().is_some_and(|node| closing.contains(node))) {
@@ -197,6 +215,16 @@ mod tests {
         let draining = ServingPeer { draining: true, ready: false, ..peer("a") };
         assert_eq!(nodes(&[draining, peer("b")], &written("a b"), true), "a- b");
         assert_eq!(nodes(&[ServingPeer { alive: false, ..peer("a") }, peer("b")], &written("a b"), true), "b");
+    }
+
+    #[test]
+    fn a_silent_gateway_serves_on_while_its_pod_is_ready() {
+        let silent = |node| ServingPeer { alive: false, ..peer(node) };
+        let peers = [silent("a"), peer("b"), silent("crashed"), silent("new")];
+        let running = ["a", "b", "new"].map(str::to_owned).into();
+        let mut endpoints = written("b");
+        keep_silent(&mut endpoints, &peers, &running, &written("a b crashed"));
+        assert_eq!(words(&endpoints), "a- b");
     }
 
     #[test]

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::cluster::{Leaving, PodRef};
 use super::desired::{ExistingObjects, ServiceRequest};
-use super::endpoints::{NodeEndpoint, close, leaving_as_written, node_endpoints, withdraw};
+use super::endpoints::{NodeEndpoint, close, keep_silent, leaving_as_written, node_endpoints, withdraw};
 use super::{AddressOptions, ServingPeer, names, ownership, service};
 use crate::kubernetes::view::{MANAGED_BY, ObservedObject};
 
@@ -25,6 +25,8 @@ pub(super) struct Serving<'a> {
     pub(super) settled: bool,
     /// The gateway pod of each node; `None` until the pods have been read.
     pub(super) pods: Option<&'a BTreeMap<String, PodRef>>,
+    /// The nodes whose gateway pod is ready; `None` until the pods have been read.
+    pub(super) running: Option<&'a BTreeSet<String>>,
     /// The nodes that are being removed; `None` until the nodes have been read.
     pub(super) leaving: Option<&'a BTreeMap<String, Leaving>>,
 }
@@ -137,7 +139,7 @@ struct Slice {
 fn wanted_slices(
     request: &ServiceRequest,
     service: &ObjectRef,
-    Serving { peers, closing, settled, pods, leaving }: Serving<'_>,
+    Serving { peers, closing, settled, pods, running, leaving }: Serving<'_>,
     present: &ExistingObjects,
 ) -> impl Iterator<Item = Slice> {
     let slice = |port: &(u16, Transport), v4: bool| {
@@ -149,6 +151,9 @@ fn wanted_slices(
         let before =
             before.filter(|(port, _)| *port == Some(target)).map(|(_, endpoints)| endpoints).unwrap_or_default();
         let mut now = node_endpoints(peers, (&request.key, &request.gateway), target, &before, settled);
+        if let Some(running) = running {
+            keep_silent(&mut now, peers, running, &before);
+        }
         close(&mut now, closing);
         if let GatewayAddress::Fixed(ips) = &request.gateway.address {
             // Every node serves these addresses, but they are useless if no node listens.

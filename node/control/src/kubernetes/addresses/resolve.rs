@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::time::Duration;
 
 use meshgate_config::{GatewayAddresses, NodeAddresses, Publish, ServiceType};
 use meshgate_core::compile::Routability;
@@ -35,11 +36,19 @@ pub struct AddressError {
 /// The reason while no node serves a Gateway that is reached at the nodes' addresses.
 const NO_NODE: &str = "NoResources";
 
+/// How long its status then keeps them. The nodes may be gone, and a cloud gives their addresses to someone else.
+const KEEP_ADDRESSES: Duration = Duration::from_secs(600);
+
 impl AddressError {
     /// Whether the status should keep its addresses. external-dns would otherwise delete their records, and resolvers
     /// would cache that for longer than a restart takes.
     pub(crate) fn keeps_addresses(&self) -> bool {
         self.reason == NO_NODE
+    }
+
+    /// The error once the Gateway has had no node for this long.
+    pub(super) fn after(self, unserved: Duration) -> Self {
+        if self.keeps_addresses() && unserved >= KEEP_ADDRESSES { not_assigned(&self.message) } else { self }
     }
 }
 

@@ -128,7 +128,10 @@ impl DesiredService {
     pub(super) fn replaces(&self, present: &Value) -> bool {
         let is = |field: &str| present.pointer("/spec").and_then(|spec| spec.get(field));
         let class = self.spec.get("loadBalancerClass");
-        self.known && class.is_some() && class != is("loadBalancerClass") && is("type") == self.spec.get("type")
+        let has_other_class = class.is_some() && class != is("loadBalancerClass");
+        let wants_second_family = self.only_family.is_some_and(|family| present["spec"]["ipFamilies"][1] == family);
+        let differs = has_other_class || wants_second_family && !has_address(present);
+        self.known && differs && is("type") == self.spec.get("type")
     }
 
     /// The manifest that creates it.
@@ -202,8 +205,12 @@ fn single_stack(family: &str) -> [(String, Value); 2] {
 
 /// Whether an existing Service can be single-stack without losing an address of its load balancer. Its first family is fixed.
 fn can_have_only(service: &Value, family: &str) -> bool {
-    let has_address = service.pointer("/status/loadBalancer/ingress/0").is_some();
-    service["spec"]["ipFamilies"][0] == family && (service["spec"]["ipFamilyPolicy"] == "SingleStack" || !has_address)
+    let spec = &service["spec"];
+    spec["ipFamilies"][0] == family && (spec["ipFamilyPolicy"] == "SingleStack" || !has_address(service))
+}
+
+fn has_address(service: &Value) -> bool {
+    service.pointer("/status/loadBalancer/ingress/0").is_some()
 }
 
 /// The patch for labels or annotations: sets those that differ, and removes those that the Gateway has dropped.

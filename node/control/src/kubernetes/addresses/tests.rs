@@ -39,7 +39,14 @@ fn plan(
     super::plan::plan(
         options,
         requests,
-        Serving { peers, closing: &Default::default(), settled, pods: None, leaving: Some(&Default::default()) },
+        Serving {
+            peers,
+            closing: &Default::default(),
+            settled,
+            pods: None,
+            running: None,
+            leaving: Some(&Default::default()),
+        },
         present,
     )
 }

@@ -14,6 +14,7 @@ use kube::Client;
 use meshgate_config::{GatewayAddresses, NodeAddresses, ServiceType};
 use meshgate_core::compile::{ServiceRequirements, codes};
 use meshgate_core::intent::{ObjectKind, ObjectRef};
+use meshgate_core::snapshot::Key;
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::throttle::LogThrottle;
 use tokio::sync::watch;
@@ -99,6 +100,8 @@ struct ServiceTerm<'a> {
     flights: FuturesUnordered<BoxFuture<'static, FinishedWrite>>,
     /// When each Service was first seen, to time the wait for a load balancer's address.
     service_since: BTreeMap<ObjectRef, Instant>,
+    /// When each Gateway last had an address in this term.
+    last_served: BTreeMap<Key, Instant>,
     probes: Probes,
     facts: watch::Receiver<NodeFacts>,
     /// The Services whose names were refused to a Gateway, so that each is logged once.
@@ -138,6 +141,7 @@ impl ServiceWriter {
             records: HashMap::new(),
             flights: FuturesUnordered::new(),
             service_since: BTreeMap::new(),
+            last_served: BTreeMap::new(),
             probes: Probes::default(),
             facts: facts.clone(),
             contested: BTreeSet::new(),
@@ -171,7 +175,7 @@ impl ServiceWriter {
 
     /// The published Gateways, with their Service settings.
     fn service_requests(&self, scene: &PublishedState) -> Vec<ServiceRequest> {
-        let request = |(key, gateway): (&meshgate_core::snapshot::Key, &super::PublishedGateway)| {
+        let request = |(key, gateway): (&Key, &super::PublishedGateway)| {
             let of_class = key.namespace.is_empty();
             let object = names::object(key);
             let asks = self.leader.book().status(&object).and_then(|status| status.asks.clone());
@@ -226,6 +230,7 @@ impl ServiceTerm<'_> {
             closing,
             settled,
             pods: facts.pods.as_ref(),
+            running: facts.running.as_ref(),
             leaving: facts.leaving.as_ref(),
         };
         let writes = plan(&self.writer.options, &requests, serving, &present);
@@ -304,8 +309,14 @@ impl ServiceTerm<'_> {
                 }
             };
             let current = services.current(options, request);
-            now.insert(request.key.clone(), self.addresses(request, current, present, facts, &missing));
+            let addresses = self.addresses(request, current, present, facts, &missing);
+            let last_served = self.last_served.entry(request.key.clone()).or_insert_with(Instant::now);
+            if addresses.is_ok() {
+                *last_served = Instant::now();
+            }
+            now.insert(request.key.clone(), addresses.map_err(|error| error.after(last_served.elapsed())));
         }
+        self.last_served.retain(|key, _| now.contains_key(key));
         self.probes.keep(|key| now.contains_key(key));
         self.service_since.retain(|name, _| present.contains_key(name));
         self.writer.told.send_if_modified(|told| {

@@ -32,7 +32,14 @@ fn endpoints_name_their_pods_and_stay_without_one() {
         let pod = PodRef { namespace: "meshgate-system".into(), name: name.into(), uid: format!("uid-{name}") };
         let pods = BTreeMap::from([("node1".to_owned(), pod)]);
         let closing = Default::default();
-        let serving = Serving { peers: &peers, closing: &closing, settled: true, leaving: None, pods: Some(&pods) };
+        let serving = Serving {
+            peers: &peers,
+            closing: &closing,
+            settled: true,
+            leaving: None,
+            running: None,
+            pods: Some(&pods),
+        };
         let writes = super::super::plan::plan(&options, &requests, serving, &server.present());
         let count = writes.len();
         server.take(writes);
@@ -178,4 +185,21 @@ fn a_service_that_asks_for_addresses_has_only_their_family() {
     assert_eq!(spec(&["192.0.2.1"], None), json!(["SingleStack", ["IPv4"], "192.0.2.1"]));
     assert_eq!(spec(&[], Some("fd00::1")), json!(["SingleStack", ["IPv6"], null]));
     assert_eq!(spec(&["192.0.2.1", "fd00::1"], Some("192.0.2.1, fd00::1")), json!(["PreferDualStack", null, null]));
+}
+
+#[test]
+fn a_service_without_an_address_is_recreated_for_its_second_family() {
+    let mut request = request("web", &[80]);
+    request.addresses = vec!["fd00::1".parse().unwrap()];
+    let wanted = super::super::service::wanted(&options(), &request);
+    let mut service = json!({"spec": {"type": "LoadBalancer", "ipFamilies": ["IPv4", "IPv6"]}});
+    assert!(wanted.replaces(&service));
+    service["status"] = json!({"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}});
+    assert!(!wanted.replaces(&service));
+}
+
+#[test]
+fn the_addresses_of_nodes_outlast_a_restart_but_not_an_hour_without_gateways() {
+    let keeps = |minutes| no_nodes().unwrap_err().after(std::time::Duration::from_mins(minutes)).keeps_addresses();
+    assert_eq!([5, 60].map(keeps), [true, false]);
 }
