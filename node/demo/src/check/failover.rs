@@ -209,7 +209,7 @@ async fn serves_edit(bench: &CheckContext<'_>, killed: Node) -> anyhow::Result<D
 }
 
 /// Sends SIGTERM to a peer that is not the leader, while requests are in flight. It is not the `killed` one either,
-/// because the other peers may still be reconnecting to that.
+/// because the other peers dial its pods directly until their tunnels are back, and the demo's pods close such connections.
 async fn graceful_shutdown<W: Write>(
     bench: &CheckContext<'_>,
     report: &mut Report<'_, W>,
