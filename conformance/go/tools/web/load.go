@@ -142,7 +142,8 @@ func (t *target) ask(alone bool) (string, error) {
 	case err != nil:
 		return "", err
 	case response.StatusCode != http.StatusOK || t.grpc && status != "0":
-		return "", fmt.Errorf("%s, gRPC status %q: %.200q", response.Status, status, answer)
+		reason := response.Trailer.Get("Grpc-Message") + response.Header.Get("Grpc-Message")
+		return "", fmt.Errorf("%s, gRPC status %q: %.200q", response.Status, status, reason+string(answer))
 	}
 	_, name, _ := bytes.Cut(answer, []byte("web on "))
 	name, _, _ = bytes.Cut(name, []byte(":"))
