@@ -52,19 +52,19 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 const PING_INTERVAL: Duration = Duration::from_secs(6 * 60);
 
 /// A new HTTP/1 connection.
-pub(super) async fn http1(target: &Target, source: Option<IpAddr>) -> io::Result<H1> {
-    Ok(Connection::new(open_stream(target, source).await?).max_head(target.max_head))
+pub(super) fn http1(target: &Target, stream: PodStream) -> H1 {
+    Connection::new(stream).max_head(target.max_head)
 }
 
 /// A new HTTP/2 connection, by prior knowledge.
-pub(super) async fn http2(target: &Target, source: Option<IpAddr>) -> io::Result<Client> {
-    let (sender, connection) = h2_handshake(target, source).await?;
+pub(super) async fn http2(target: &Target, stream: PodStream) -> io::Result<Client> {
+    let (sender, connection) = h2_handshake(target, stream).await?;
     Ok(drive(target.address, sender, connection))
 }
 
 /// A new HTTP/2 connection for extended CONNECT. Returns `None` if the pod does not enable that in time.
 pub(super) async fn http2_connect(target: &Target, source: Option<IpAddr>) -> io::Result<Option<Client>> {
-    let (sender, mut connection) = h2_handshake(target, source).await?;
+    let (sender, mut connection) = h2_handshake(target, open_stream(target, source).await?).await?;
     let settled = poll_fn(|cx| {
         let ended = Pin::new(&mut connection).poll(cx).is_ready();
         let allows = sender.is_extended_connect_protocol_enabled();
@@ -80,13 +80,14 @@ pub(crate) async fn send_once(
     source: Option<IpAddr>,
     head: &request::Parts,
 ) -> io::Result<StatusCode> {
+    let stream = open_stream(target, source).await?;
     match target.app {
         AppProtocol::Http1 => {
-            let sent = http1(target, source).await?.send(head, RequestBody::Empty, None).await;
+            let sent = http1(target, stream).send(head, RequestBody::Empty, None).await;
             sent.map(|response| response.status()).map_err(|failure| io::Error::other(failure.error))
         }
         AppProtocol::H2c => {
-            let stream = http2(target, source).await?.stream();
+            let stream = http2(target, stream).await?.stream();
             let sent = stream.client().send(absolute(head, target.tls.is_some()), RequestBody::Empty, None).await;
             sent.map(|response| response.status()).map_err(|failure| io::Error::other(failure.error))
         }
@@ -96,8 +97,7 @@ pub(crate) async fn send_once(
 /// The future that drives an HTTP/2 connection.
 type H2Connection = h2::client::Connection<PodStream>;
 
-async fn h2_handshake(target: &Target, source: Option<IpAddr>) -> io::Result<(SendRequest<Bytes>, H2Connection)> {
-    let stream = open_stream(target, source).await?;
+async fn h2_handshake(target: &Target, stream: PodStream) -> io::Result<(SendRequest<Bytes>, H2Connection)> {
     // The connection keeps its window, which must suit a distant server.
     let window = if sockets::is_near(target.address.ip()) { buffers::window(STREAM_WINDOW) } else { STREAM_WINDOW };
     h2::client::Builder::new()
@@ -125,7 +125,7 @@ fn drive(address: SocketAddr, sender: SendRequest<Bytes>, mut connection: H2Conn
 }
 
 /// Opens the stream for an HTTP connection, with TLS if the target requires it.
-async fn open_stream(target: &Target, source: Option<IpAddr>) -> io::Result<PodStream> {
+pub(super) async fn open_stream(target: &Target, source: Option<IpAddr>) -> io::Result<PodStream> {
     let stream = dial_with_proxy_header(target, source).await?;
     if target.app == AppProtocol::H2c {
         let socket = SockRef::from(&stream);

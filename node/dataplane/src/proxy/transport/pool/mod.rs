@@ -119,6 +119,17 @@ impl Target {
         let key = PoolKey { address: self.address, tls, client, owner: self.owner };
         Keys { key, is_shareable: self.proxied.is_none(), is_private: false }
     }
+
+    /// Whether a connection comes from the node instead of the client, because the helper was down. If it were reused, the
+    /// pod would keep seeing the node.
+    fn hides_client(&self, stream: &PodStream) -> bool {
+        let Some(Inside::Destination { client: Some(client), .. }) = self.inside.as_deref() else { return false };
+        let socket = match stream {
+            PodStream::Plain(socket) => socket,
+            PodStream::Tls(tls) => tls.get_ref().0,
+        };
+        socket.local_addr().is_ok_and(|local| local.ip() != client.ip())
+    }
 }
 
 /// A connection pool. Clones share it.
@@ -185,8 +196,10 @@ impl Pool {
     pub async fn fresh(&self, target: &Target) -> io::Result<Lease<'static>> {
         match target.app {
             AppProtocol::Http1 => {
-                let connection = connect::http1(target, self.0.source).await?;
-                Ok(Lease::h1(self.clone(), target.keys(), connection, false))
+                let stream = connect::open_stream(target, self.0.source).await?;
+                let mut keys = target.keys();
+                keys.is_shareable &= !target.hides_client(&stream);
+                Ok(Lease::h1(self.clone(), keys, connect::http1(target, stream), false))
             }
             AppProtocol::H2c => {
                 let stream = self.fresh_h2(target, target.keys().shared()).await?;
@@ -197,7 +210,9 @@ impl Pool {
 
     /// A stream on a new HTTP/2 connection, which is kept under `key`.
     async fn fresh_h2(&self, target: &Target, key: Option<PoolKey>) -> io::Result<http2::Stream> {
-        let sender = connect::http2(target, self.0.source).await?;
+        let connection = connect::open_stream(target, self.0.source).await?;
+        let key = key.filter(|key| key.owner.is_some() || !target.hides_client(&connection));
+        let sender = connect::http2(target, connection).await?;
         let stream = sender.stream();
         if let Some(key) = key {
             self.share(key, SharedH2Connection { sender, used: Instant::now() });
