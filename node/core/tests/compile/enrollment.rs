@@ -47,10 +47,10 @@ fn mesh(world: &World, pod: &str) -> PodMesh {
 }
 
 fn has_foreign_policy(world: &World, pod: &str) -> bool {
-    let (namespace, name) = pod.split_once('/').unwrap();
+    let (namespace, name) = pod.split_once('/').expect("a namespace");
     let change = (Key::new(Kind::Workload, namespace, name), world.get(Kind::Workload, pod).cloned());
     let (_, resource) = world.compiler.with_extensions([change]).remove(0);
-    resource.unwrap().extensions().is_some_and(|extensions| extensions.has_foreign_policy)
+    resource.expect("a pod").extensions().is_some_and(|extensions| extensions.has_foreign_policy)
 }
 
 fn of_namespace(world: &World, name: &str) -> Option<NamespaceMesh> {
