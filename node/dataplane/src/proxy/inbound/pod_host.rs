@@ -269,6 +269,10 @@ impl Host {
             _ if self.context.table.load().head() >= header.chosen_by => known,
             _ => {
                 self.catch_up(header.chosen_by).await;
+                // Without any table it cannot speak for the pod. This refusal blames the peer, in every version.
+                if self.context.table.load().head() == SnapshotId::default() {
+                    return Err(StreamRefusal::Draining);
+                }
                 look_up(self, header)
             }
         };
