@@ -197,7 +197,7 @@ async fn ready(bench: &CheckContext<'_>, node: Node) -> anyhow::Result<Duration>
     Ok(took)
 }
 
-/// A peer that reports ready must be up to date, so it must serve the edit that it missed.
+/// A restarted peer must catch up with the edit that it missed.
 async fn serves_edit(bench: &CheckContext<'_>, killed: Node) -> anyhow::Result<Detail> {
     let took = serves(bench, killed).await?;
     Ok(format!(
