@@ -34,12 +34,16 @@ pub(super) struct NodeEndpoint {
 /// A new endpoint must have acknowledged the bind. An existing one stays until there is evidence against it, so that a
 /// leader without information does not remove what works. Endpoints that gossip has lost also stay while no peer at all
 /// is alive, because then it is this process that is partitioned.
+///
+/// A lost gateway whose pod is `running` stays as serving but not ready. It may only be waiting for a CPU, and without an
+/// endpoint kube-proxy would drop what load balancers still send to its node.
 pub(super) fn node_endpoints(
     peers: &[ServingPeer],
     (key, gateway): (&Key, &PublishedGateway),
     target: u16,
     before: &[NodeEndpoint],
     settled: bool,
+    running: Option<&BTreeSet<String>>,
 ) -> Vec<NodeEndpoint> {
     let isolated = !peers.iter().any(|peer| peer.alive);
     let is_known = |peer: &ServingPeer, address: IpAddr| {
@@ -62,34 +66,19 @@ pub(super) fn node_endpoints(
             (serving || peer.draining && is_known(peer, address)).then_some(endpoint)
         })
     });
-    let lost = before.iter().filter(|endpoint| {
-        let peer = peers.iter().find(|peer| Some(peer.node.as_str()) == endpoint.node.as_deref());
-        match peer {
-            Some(peer) => !peer.alive && isolated,
-            None => !settled || isolated,
+    let lost = before.iter().filter_map(|endpoint| {
+        match peers.iter().find(|peer| Some(peer.node.as_str()) == endpoint.node.as_deref()) {
+            _ if isolated => Some(endpoint.clone()),
+            None => (!settled).then(|| endpoint.clone()),
+            Some(peer) => {
+                let is_silent = !peer.alive && running.is_some_and(|running| running.contains(&peer.node));
+                is_silent.then(|| NodeEndpoint { ready: false, ..endpoint.clone() })
+            }
         }
     });
-    let mut endpoints: Vec<NodeEndpoint> = heard.chain(lost.cloned()).collect();
+    let mut endpoints: Vec<NodeEndpoint> = heard.chain(lost).collect();
     endpoints.sort();
     endpoints
-}
-
-/// Keeps the endpoints that gossip has lost while their pods are `running`, as serving but not ready. Such a gateway may
-/// only be waiting for a CPU, and without an endpoint kube-proxy would drop what load balancers still send to its node.
-pub(super) fn keep_silent(
-    endpoints: &mut Vec<NodeEndpoint>,
-    peers: &[ServingPeer],
-    running: &BTreeSet<String>,
-    before: &[NodeEndpoint],
-) {
-    for peer in peers.iter().filter(|peer| !peer.alive && running.contains(&peer.node)) {
-        let is_on_node = |endpoint: &NodeEndpoint| endpoint.node.as_ref() == Some(&peer.node);
-        if !endpoints.iter().any(is_on_node) {
-            let known = before.iter().filter(|endpoint| is_on_node(endpoint));
-            endpoints.extend(known.map(|endpoint| NodeEndpoint { ready: false, ..endpoint.clone() }));
-        }
-    }
-    endpoints.sort();
 }
 
 /// Marks the endpoints on `closing` nodes as accepting no connections.
@@ -143,10 +132,12 @@ mod tests {
         }
     }
 
+    /// Only the gateway pods of the nodes `busy` and `new` are ready.
     fn nodes(peers: &[ServingPeer], before: &[NodeEndpoint], settled: bool) -> String {
         let key = Key::new(Kind::Gateway, "ns", "g");
         let gateway = PublishedGateway { address: GatewayAddress::Node(Vec::new()), ports: Vec::new(), since: SINCE };
-        words(&node_endpoints(peers, (&key, &gateway), 20_080, before, settled))
+        let running = ["busy", "new"].map(str::to_owned).into();
+        words(&node_endpoints(peers, (&key, &gateway), 20_080, before, settled, Some(&running)))
     }
 
     /// Each node, with a dash if it is not ready, and another if it is not serving.
@@ -194,7 +185,7 @@ mod tests {
             let both = ServingPeer { addresses: vec![four, six], unbound, ..peer("a") };
             let gateway =
                 PublishedGateway { address: GatewayAddress::Node(Vec::new()), ports: Vec::new(), since: SINCE };
-            let endpoints = node_endpoints(&[both], (&key, &gateway), 20_080, &[], true);
+            let endpoints = node_endpoints(&[both], (&key, &gateway), 20_080, &[], true, None);
             assert_eq!(endpoints.iter().map(|endpoint| endpoint.address).collect::<Vec<_>>(), left, "{failed}");
         }
     }
@@ -220,11 +211,8 @@ mod tests {
     #[test]
     fn a_silent_gateway_serves_on_while_its_pod_is_ready() {
         let silent = |node| ServingPeer { alive: false, ..peer(node) };
-        let peers = [silent("a"), peer("b"), silent("crashed"), silent("new")];
-        let running = ["a", "b", "new"].map(str::to_owned).into();
-        let mut endpoints = written("b");
-        keep_silent(&mut endpoints, &peers, &running, &written("a b crashed"));
-        assert_eq!(words(&endpoints), "a- b");
+        let peers = [peer("a"), silent("busy"), silent("crashed"), silent("new")];
+        assert_eq!(nodes(&peers, &written("a busy crashed"), true), "a busy-");
     }
 
     #[test]

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::cluster::{Leaving, PodRef};
 use super::desired::{ExistingObjects, ServiceRequest};
-use super::endpoints::{NodeEndpoint, close, keep_silent, leaving_as_written, node_endpoints, withdraw};
+use super::endpoints::{NodeEndpoint, close, leaving_as_written, node_endpoints, withdraw};
 use super::{AddressOptions, ServingPeer, names, ownership, service};
 use crate::kubernetes::view::{MANAGED_BY, ObservedObject};
 
@@ -150,10 +150,7 @@ fn wanted_slices(
         let before = present.get(&name).map(|seen| read(&seen.object()));
         let before =
             before.filter(|(port, _)| *port == Some(target)).map(|(_, endpoints)| endpoints).unwrap_or_default();
-        let mut now = node_endpoints(peers, (&request.key, &request.gateway), target, &before, settled);
-        if let Some(running) = running {
-            keep_silent(&mut now, peers, running, &before);
-        }
+        let mut now = node_endpoints(peers, (&request.key, &request.gateway), target, &before, settled, running);
         close(&mut now, closing);
         if let GatewayAddress::Fixed(ips) = &request.gateway.address {
             // Every node serves these addresses, but they are useless if no node listens.
