@@ -169,10 +169,16 @@ def lose_helper(run: Run, number: signal.Signals) -> None:
             node.helper.signal(number)
         run.becomes("permissive pods on that node", made.permissive_calls(0), "plain")
         held.must_work()
+        # This client has no pooled connection yet, so the server is dialled from its node.
+        routed = [call for call in run.ways(run.pods["open/far"], made.permissive[0]) if call.target.protocol == "http"]
+        run.eventually("a routed request reaches a permissive pod on that node", lambda: [
+            reply.error for call in routed if (reply := client.call(call.source.netns, call.target, run.timeout)).error
+        ])
         with made.waiting_clients():
             node.helper.start()
             run.did("let the helper run again")
         run.becomes("new calls", made.all_calls(), "encrypted")
+        run.expect("that routed request, whose server must see the client again", routed * 4, "encrypted")
         held.must_work()
 
 

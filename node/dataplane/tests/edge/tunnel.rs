@@ -231,6 +231,30 @@ async fn with_clock_held<T>(future: impl Future<Output = T>) -> T {
     future.await
 }
 
+/// The header of a stream whose endpoint was chosen at revision 10.
+fn header(endpoint: std::net::SocketAddr) -> StreamHeader {
+    StreamHeader {
+        endpoint,
+        client: ([192, 0, 2, 7], 4711).into(),
+        chosen_by: SnapshotId { epoch: 1, rev: 10 },
+        app: None,
+        secure: None,
+        proxied: None,
+        speaker: StreamPrincipal::default(),
+        connection: None,
+        carriage: None,
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_host_without_a_table_does_not_blame_the_pod() {
+    let context = context("n2", Default::default(), &Options::default(), &mut Registry::default());
+    let (_newer, applied) = watch::channel(SnapshotId::default());
+    let host = PodHost::new(context, applied);
+    let refusal = host.connect(&NodeName::from("n1"), header("127.0.0.1:80".parse().unwrap())).await.err();
+    assert_eq!(refusal, Some(StreamRefusal::Draining));
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_host_waits_for_the_head_that_chose_only_where_it_does_not_know_the_endpoint() {
     let (known, new) = (Backend::start("known").await, Backend::start("new").await);
@@ -239,17 +263,6 @@ async fn a_host_waits_for_the_head_that_chose_only_where_it_does_not_know_the_en
     let context = context("n2", resources.table(9), &Options::default(), &mut Registry::default());
     let (newer, applied) = watch::channel(SnapshotId { epoch: 1, rev: 9 });
     let host = PodHost::new(Arc::clone(&context), applied);
-    let header = |endpoint| StreamHeader {
-        endpoint,
-        client: "192.0.2.7:4711".parse().unwrap(),
-        chosen_by: SnapshotId { epoch: 1, rev: 10 },
-        app: None,
-        secure: None,
-        proxied: None,
-        speaker: StreamPrincipal::default(),
-        connection: None,
-        carriage: None,
-    };
     let sender = NodeName::from("n1");
     let started = Instant::now();
     assert!(with_clock_held(host.connect(&sender, header(known.address))).await.is_ok());

@@ -76,7 +76,7 @@ pub enum StreamRefusal {
     Denied,
     /// The peer is at its stream limit.
     Overloaded,
-    /// The peer is shutting down. Its pods can still be dialled directly.
+    /// The peer is shutting down, or has no table yet. Its pods can still be dialled directly.
     Draining,
     /// The TLS handshake with the endpoint failed.
     TlsFailed,
