@@ -6,10 +6,11 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
-from inpod import objects, server
+from inpod import client, objects, server
 from inpod.check import TRANSPORTS, Call, Run, check, direct, machine
 from inpod.client import Protocol
 from inpod.pod import FAMILIES, Pod
+from inpod.wire import LINK
 
 
 @contextlib.contextmanager
@@ -59,6 +60,25 @@ def unpublished_pod(run: Run) -> None:
         run.cluster.apply()
         run.did("published its addresses, IPv6 first")
         held.must_work()
+
+
+@check()
+def unpublished_endpoint(run: Run) -> None:
+    """A route does not hide its client from the pod network, whose policies may apply to a pod that is not published yet."""
+    with scheduled(run, "legacy/early", 1) as pod, scheduled(run, "open/early", 1) as enrolled:
+        service = run.cluster.add_service(pod.key, [pod])
+        enrolled_service = run.cluster.add_service(enrolled.key, [enrolled])
+        # Peers tell a new pod from one in the host network only if there are such pods, like their own.
+        gateway = objects.pod(pod)
+        gateway["metadata"]["name"] = "gateway"
+        gateway["spec"]["hostNetwork"] = True
+        gateway["status"] = {"phase": "Running", "podIP": "192.0.2.2", "podIPs": [{"ip": "192.0.2.2"}]}
+        run.cluster.policies.append(gateway)
+        run.cluster.apply()
+        calls = [Call(run.pods[f"{space}/client"], service.at("http"), pod) for space in ("open", "vault")]
+        run.expect("requests of enrolled clients", calls, "plain")
+        reply = client.call(run.pods["open/client"].netns, enrolled_service.at("http"), run.timeout)
+        run.must("a request for a pod that will be enrolled stays in the tunnel", LINK not in run.wire.interfaces_with(reply.marker), reply)
 
 
 @check()

@@ -61,7 +61,7 @@ pub use client_certificate::{
 pub use compression::{Coding, CodingSettings, Compression, MAX_COMPRESSION_LEVEL};
 pub use enrollment::{MeshMode, NamespaceMesh, PodMesh};
 pub use exclusion::{ExclusionError, MAX_EXCLUSIONS, OutboundExclusion};
-pub use extensions::{ClassDefault, ExtendedChange, ExtendedResource, ExtendedSettings, Extensions};
+pub use extensions::{ClassDefault, ExtendedChange, ExtendedResource, ExtendedSettings, Extensions, ForeignPolicy};
 pub use external::{AddressScope, ExternalAccess, ExternalTarget};
 pub use filter::*;
 pub use host::{HostPattern, Specificity};

@@ -33,14 +33,27 @@ pub struct Extensions {
     pub excluded: Vec<OutboundExclusion>,
     /// For the [`Kind::Workload`] of a host-network pod: its addresses, which are its node's.
     pub host_addresses: Vec<IpAddr>,
-    /// For the [`Kind::Workload`] of a pod outside the mesh: a policy that only the pod network enforces may apply to it.
-    pub has_foreign_policy: bool,
+    /// For the [`Kind::Workload`] of a pod outside the mesh.
+    pub foreign_policy: ForeignPolicy,
     /// For [`Kind::CLASS_DEFAULTS`]: one entry for each class that has a default policy.
     pub class_defaults: Vec<ClassDefault>,
     /// For [`Kind::ADDRESS_PLAN`]: the ranges from which a node's pods, or Services, get their addresses.
     pub ranges: Vec<Cidr>,
     /// For [`Kind::ADDRESS_PLAN`]: addresses that the node claims for enrolled pods, contrary to what is published.
     pub contested: Vec<IpAddr>,
+}
+
+/// Whether a pod's namespace has a policy that only the pod network enforces.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ForeignPolicy {
+    /// It has none.
+    #[default]
+    Absent,
+    /// The leader cannot list them.
+    Unknown,
+    /// It has one.
+    Present,
 }
 
 /// The settings of a RoutePolicy that [`PolicySettings`](super::PolicySettings) lacks. Each is an `Option`.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::Arc;
 
 use super::Table;
 use crate::snapshot::{Key, Kind, MeshMode, NamespaceMesh, Resource, Transport};
@@ -83,6 +84,14 @@ impl Table {
         let mut all: Vec<_> = all.collect();
         all.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
         all
+    }
+
+    /// The mode of a pod whose address is not published yet.
+    pub(super) fn starting_mode(&self, namespace: &str, pod: &str) -> MeshMode {
+        match self.mesh.namespaces.get(namespace).map(Arc::as_ref) {
+            Some(Resource::NamespaceMesh(mesh)) => mesh.mode_of(pod),
+            _ => MeshMode::Off,
+        }
     }
 
     /// The Service and port behind a cluster IP, a load balancer's address, an external IP or a node port.

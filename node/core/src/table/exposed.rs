@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use super::Table;
 use super::address_claims::AddressClaims;
 use super::shared::SharedMap;
-use crate::snapshot::{Extensions, Key, OutboundExclusion, ServiceExposure, Transport};
+use crate::snapshot::{Extensions, ForeignPolicy, Key, OutboundExclusion, ServiceExposure, Transport};
 
 /// A Service's claim to a destination. The oldest comes first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +35,10 @@ impl Exposed {
     /// The extensions of a Service or pod.
     pub(super) fn extensions_of(&self, key: &Key) -> Option<&Extensions> {
         self.extensions.get(key).map(Arc::as_ref)
+    }
+
+    pub(super) fn foreign_policy(&self, pod: &Key) -> ForeignPolicy {
+        self.extensions_of(pod).map_or(ForeignPolicy::Absent, |extensions| extensions.foreign_policy)
     }
 
     /// Adds, replaces or removes the extensions of a Service or pod.
@@ -140,11 +144,5 @@ impl Table {
     /// The destinations that a pod's annotation excludes from capture.
     pub fn exclusions_of(&self, pod: &Key) -> &[OutboundExclusion] {
         self.exposed.extensions.get(pod).map_or(&[], |extensions| &extensions.excluded)
-    }
-
-    /// Whether the pod at this address is outside the mesh, and may have a policy that only the pod network enforces.
-    pub fn has_foreign_policy(&self, address: IpAddr) -> bool {
-        let extensions = self.workload(address).and_then(|(pod, _)| self.exposed.extensions_of(pod));
-        extensions.is_some_and(|extensions| extensions.has_foreign_policy)
     }
 }

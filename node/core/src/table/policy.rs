@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::Table;
 use super::shared::SharedMap;
 use super::verdict::{Denial, PolicyVerdict};
+use super::{Endpoint, Table};
 use crate::snapshot::{
-    AuthorizationPolicy, AuthorizationSource, AuthorizationTarget, HttpAttributes, Key, Kind, LabelSelector, Labels,
-    NetworkPeer, NetworkPolicy, NetworkPort, NetworkRule, Resource, Transport, Workload,
+    AuthorizationPolicy, AuthorizationSource, AuthorizationTarget, ForeignPolicy, HttpAttributes, Key, Kind,
+    LabelSelector, Labels, NetworkPeer, NetworkPolicy, NetworkPort, NetworkRule, Resource, Transport, Workload,
 };
 
 /// The source of a connection to a pod.
@@ -343,6 +343,27 @@ impl Table {
         let known = named.iter().any(runs_there);
         let counted = named.into_iter().filter(|called| !known || runs_there(called));
         counted.map(evaluate).reduce(PolicyVerdict::and).unwrap_or_else(|| evaluate(Destination::Other))
+    }
+
+    /// Whether the pod at this address is outside the mesh, in a namespace with policies that only the pod network enforces.
+    pub fn has_foreign_policy(&self, address: IpAddr) -> bool {
+        self.workload(address).is_some_and(|(pod, _)| self.exposed.foreign_policy(pod) == ForeignPolicy::Present)
+    }
+
+    /// Like [`Table::has_foreign_policy`], but also true if the leader cannot list such policies, or has not published
+    /// the pod yet.
+    pub fn may_have_foreign_policy(&self, endpoint: &Endpoint) -> bool {
+        let may_have = |pod| self.exposed.foreign_policy(pod) != ForeignPolicy::Absent;
+        if let Some((pod, _)) = self.workload(endpoint.address.ip()) {
+            return may_have(pod);
+        }
+        let node = endpoint.node.as_deref().unwrap_or_default();
+        let mut named = self.services_by(Transport::Tcp).pods_at(node, endpoint.address);
+        named.any(|(namespace, name)| match self.destination(namespace, name) {
+            Destination::New(_) => !self.starting_mode(namespace, name).is_enrolled(),
+            Destination::Pod((pod, _)) => may_have(pod),
+            Destination::HostNetwork(_) | Destination::Other => false,
+        })
     }
 
     /// Classifies a pod that an EndpointSlice names at an address that no pod owns.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use meshgate_core::compile::{Allocations, AmbientMode, ForeignPolicies, PolicyScopes, Settings};
 use meshgate_core::intent::*;
 use meshgate_core::snapshot::MeshMode::{Off, Permissive, Strict};
-use meshgate_core::snapshot::{Key, Kind, MeshMode, NamespaceMesh, PodMesh, Resource, Transport};
+use meshgate_core::snapshot::{ForeignPolicy, Key, Kind, MeshMode, NamespaceMesh, PodMesh, Resource, Transport};
 
 use crate::fixtures::*;
 
@@ -46,11 +46,11 @@ fn mesh(world: &World, pod: &str) -> PodMesh {
     workload.mesh.clone()
 }
 
-fn has_foreign_policy(world: &World, pod: &str) -> bool {
+fn foreign_policy(world: &World, pod: &str) -> ForeignPolicy {
     let (namespace, name) = pod.split_once('/').expect("a namespace");
     let change = (Key::new(Kind::Workload, namespace, name), world.get(Kind::Workload, pod).cloned());
     let (_, resource) = world.compiler.with_extensions([change]).remove(0);
-    resource.expect("a pod").extensions().is_some_and(|extensions| extensions.has_foreign_policy)
+    resource.expect("a pod").extensions().map(|extensions| extensions.foreign_policy).unwrap_or_default()
 }
 
 fn of_namespace(world: &World, name: &str) -> Option<NamespaceMesh> {
@@ -252,13 +252,21 @@ fn a_policy_follows_the_labels_of_a_namespace_and_counts_until_they_are_read() {
 
 #[test]
 fn peers_learn_which_pods_outside_the_mesh_have_a_policy() {
+    use ForeignPolicy::{Absent, Present, Unknown};
     let mut world = cluster(AmbientMode::Enabled, &[space("old", "strict"), namespace("a", &[]), namespace("b", &[])]);
     let names = ["a/p", "b/p", "old/p"];
     world.apply(Vec::from(names.map(|name| put(pod(name)))));
-    for (policy, expected) in [(Some(Guarded(&["a", "old"])), [true, false, false]), (None, [false; 3])] {
-        world.compiler.set_foreign_policies(found(policy, Instant::now()));
+    let guarded = || found(Some(Guarded(&["a", "old"])), Instant::now());
+    let mut incomplete = guarded();
+    incomplete.unknown = Some("a kind cannot be listed".to_owned());
+    for (policies, expected) in [
+        (guarded(), [Present, Absent, Absent]),
+        (incomplete, [Present, Unknown, Absent]),
+        (found(None, Instant::now()), [Absent; 3]),
+    ] {
+        world.compiler.set_foreign_policies(policies);
         world.apply(Vec::new());
-        assert_eq!(names.map(|name| has_foreign_policy(&world, name)), expected);
+        assert_eq!(names.map(|name| foreign_policy(&world, name)), expected);
     }
 }
 

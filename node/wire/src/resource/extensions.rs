@@ -4,7 +4,7 @@
 //! generated types are public and could get no further field after a release.
 
 use bytes::Bytes;
-use meshgate_core::snapshot::{ClassDefault, ExtendedSettings, Extensions};
+use meshgate_core::snapshot::{ClassDefault, ExtendedSettings, Extensions, ForeignPolicy};
 use meshgate_proto::snapshot as pb;
 use prost::Message;
 
@@ -52,6 +52,8 @@ struct ExtensionsMessage {
     pods: Option<SelectorMessage>,
     #[prost(bool, tag = "14")]
     has_foreign_policy: bool,
+    #[prost(bool, tag = "15")]
+    is_foreign_policy_unknown: bool,
     #[prost(string, repeated, tag = "20")]
     ranges: Vec<String>,
     #[prost(string, repeated, tag = "21")]
@@ -85,7 +87,8 @@ pub(super) fn append(resource: &[u8], extensions: &Extensions) -> Bytes {
         pods: extensions.pods.as_ref().map(service_selector::encode),
         excluded: exposure::texts(&extensions.excluded),
         host_addresses: exposure::texts(&extensions.host_addresses),
-        has_foreign_policy: extensions.has_foreign_policy,
+        has_foreign_policy: extensions.foreign_policy == ForeignPolicy::Present,
+        is_foreign_policy_unknown: extensions.foreign_policy == ForeignPolicy::Unknown,
         ranges: exposure::texts(&extensions.ranges),
         contested: exposure::texts(&extensions.contested),
     };
@@ -109,7 +112,11 @@ pub(super) fn read(value: &[u8]) -> Decoded<Extensions> {
     // An entry in the notation of a later version excludes nothing.
     extensions.excluded = message.excluded.iter().filter_map(|entry| entry.parse().ok()).collect();
     extensions.host_addresses = exposure::addresses(message.host_addresses)?;
-    extensions.has_foreign_policy = message.has_foreign_policy;
+    if message.has_foreign_policy {
+        extensions.foreign_policy = ForeignPolicy::Present;
+    } else if message.is_foreign_policy_unknown {
+        extensions.foreign_policy = ForeignPolicy::Unknown;
+    }
     extensions.ranges = exposure::addresses(message.ranges)?;
     extensions.contested = exposure::addresses(message.contested)?;
     Ok(extensions)

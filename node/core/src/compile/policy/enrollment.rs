@@ -12,7 +12,7 @@ use super::foreign::ForeignPolicies;
 use crate::collections::HashMap;
 use crate::compile::{AmbientMode, codes};
 use crate::intent::{Finding, Meta, Object, ObjectRef, Pod, Spec};
-use crate::snapshot::{MeshMode, NamespaceMesh, PodMesh};
+use crate::snapshot::{ForeignPolicy, MeshMode, NamespaceMesh, PodMesh};
 
 /// Maximum pods in [`NamespaceMesh::starting`], which keeps the resource within the size limit.
 const MAX_STARTING: usize = 1000;
@@ -143,6 +143,14 @@ impl Enrollments {
     /// A clause about the policies of the pod network that may apply to a namespace.
     pub(crate) fn bypassed_in(&self, namespace: &str) -> Option<&str> {
         self.known_policy(namespace).or(self.foreign.unknown.as_deref())
+    }
+
+    /// What peers must know about those policies, for a pod in this mode.
+    pub(crate) fn foreign_policy(&self, namespace: &str, mode: MeshMode) -> ForeignPolicy {
+        if mode.is_enrolled() || self.bypassed_in(namespace).is_none() {
+            return ForeignPolicy::Absent;
+        }
+        self.known_policy(namespace).map_or(ForeignPolicy::Unknown, |_| ForeignPolicy::Present)
     }
 
     /// Returns whether everything must be decided again, which the caller then does.

@@ -19,7 +19,7 @@ use crate::proxy::state::view::View;
 use crate::proxy::telemetry::metrics::Via;
 use crate::proxy::telemetry::workload_metrics::TrafficPath;
 use crate::proxy::transport::inside::Inside;
-use crate::proxy::upstream::attempt::Peers;
+use crate::proxy::upstream::peers::Peers;
 
 /// How an endpoint is reached.
 pub(super) struct Way {

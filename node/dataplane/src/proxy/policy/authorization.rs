@@ -248,9 +248,19 @@ impl ActiveStream {
         }
     }
 
-    /// Whether it goes from an enrolled pod to something outside the mesh. The pod network applies the policies then.
+    /// Whether it goes from an enrolled pod to something outside the mesh, without an HTTP route. The pod network alone
+    /// applies the policies then.
     fn leaves_the_mesh(&self, table: &Table) -> bool {
-        self.leg == Leg::OutOfPod && table.mesh_mode(self.to.ip()) == MeshMode::Off
+        self.leg == Leg::OutOfPod && self.request.is_none() && table.mesh_mode(self.to.ip()) == MeshMode::Off
+    }
+
+    /// Whether it is a request of an enrolled pod on this node that a policy of the pod network should see, but cannot.
+    fn bypasses_foreign_policy(&self, table: &Table) -> bool {
+        let is_routed_here = self.request.is_some() && self.initiator.is_none() && is_captured(&self.gateway);
+        is_routed_here
+            && self.leg != Leg::OutOfPod
+            && table.has_foreign_policy(self.to.ip())
+            && table.mesh_mode(self.client).is_enrolled()
     }
 
     /// Whether the way to the pod suits the modes of both ends.
@@ -267,6 +277,9 @@ impl ActiveStream {
     fn revocation_reason(&self, context: &ProxyContext, view: &View) -> Option<&'static str> {
         if !self.suits_modes(context, &view.table) {
             return Some("mesh_mode_changed");
+        }
+        if self.bypasses_foreign_policy(&view.table) {
+            return Some("pod_network_policy");
         }
         self.denial(context, view).map(Denial::name)
     }

@@ -26,7 +26,7 @@ use crate::proxy::policy::admitted::Admitted;
 use crate::proxy::policy::authorization::{ActiveStream, Leg, Permit, PolicyRequest};
 use crate::proxy::policy::revocation::{REGISTRATION_DELAY, before_deadline};
 use crate::proxy::reason::{DENIED_BY_PEER, STRICT_NO_TUNNEL};
-use crate::proxy::state::context::{ExpectedPeers, LocalState, ProxyContext};
+use crate::proxy::state::context::LocalState;
 use crate::proxy::state::plain_text::allows_plain_text;
 use crate::proxy::state::request_origin::{AsOrigin, RequestOrigin};
 use crate::proxy::telemetry::metrics::Via;
@@ -38,6 +38,7 @@ use crate::proxy::transport::proxy_protocol::ProxiedAddresses;
 use crate::proxy::transport::socket::is_overload;
 use crate::proxy::transport::tls::UpstreamTlsConfig;
 use crate::proxy::transport::tunnel::RemoteError;
+use crate::proxy::upstream::peers::Peers;
 
 /// How long an upload with a send timeout may wait for its client, at least.
 const CLIENT_BODY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -138,7 +139,7 @@ impl From<Denial> for AttemptError {
 pub(crate) enum NodeFailure {
     /// The peer is unreachable, and its node may be down too.
     Dead,
-    /// The peer is shutting down, but its node's pods keep running.
+    /// The peer is shutting down or has no table yet, but its node's pods keep running.
     Draining,
     /// The peer, which may be this one, is overloaded. Dialling its pods directly would bypass its limit.
     Full,
@@ -268,17 +269,22 @@ impl<'a> Sender<'a> {
                 original_path: self.original_path.to_owned(),
                 sent_path: parts.uri.path().to_owned(),
             }),
-            leg: if self.is_plain(endpoint, via) { Leg::Plain } else { Leg::Any },
+            leg: self.leg(endpoint, via),
             passed: origin.passed_rules(self.table, self.admitted, parts),
         }
     }
 
-    /// Whether the request leaves the node outside the tunnel, so that a pod which turns strict must end it.
-    fn is_plain(&self, endpoint: &Endpoint, via: Via) -> bool {
-        matches!(via, Via::Direct | Via::Fallback)
-            && self.local.context().pods.is_enabled()
-            && self.via(endpoint) != Via::Local
-            && self.inside(endpoint).is_ok_and(|inside| !matches!(inside.as_deref(), Some(Inside::Destination { .. })))
+    /// How the request leaves the node, which decides the changes that must end it.
+    fn leg(&self, endpoint: &Endpoint, via: Via) -> Leg {
+        let is_dialled = matches!(via, Via::Direct | Via::Fallback) && self.via(endpoint) != Via::Local;
+        if !is_dialled || !self.local.context().pods.is_enabled() {
+            return Leg::Any;
+        }
+        match self.inside(endpoint).as_ref().map(Option::as_deref) {
+            Ok(None) => Leg::Plain,
+            Ok(Some(Inside::Client(_))) => Leg::OutOfPod,
+            Ok(Some(Inside::Destination { .. })) | Err(_) => Leg::Any,
+        }
     }
 
     /// The pod in which a direct connection starts, if any. Fails if the connection would break a strict pod's rule.
@@ -290,16 +296,24 @@ impl<'a> Sender<'a> {
         let RequestOrigin { gateway, client, .. } = self.connection.origin();
         let to = endpoint.address.ip();
         let pod = is_captured(gateway).then_some(*client);
-        match Inside::destination((&context.pods, self.table, &context.node.0), pod, to) {
-            None if self.via(endpoint) != Via::Local && !allows_plain_text(context, self.table, client.ip(), to) => {
-                Err(AttemptError::Refused(STRICT_NO_TUNNEL))
-            }
-            None if self.peers().dials_from_client(endpoint) => {
-                let pod = context.pods.get(client.ip()).ok_or(Denial::UnknownClient)?;
-                Ok(Some(Box::new(Inside::Client(pod))))
-            }
-            inside => Ok(inside),
+        if let Some(inside) = Inside::destination((&context.pods, self.table, &context.node.0), pod, to) {
+            return Ok(Some(inside));
         }
+        let peers = self.peers();
+        let is_from_client = peers.dials_from_client(endpoint);
+        if peers.via(endpoint) != Via::Local && !allows_plain_text(context, self.table, client.ip(), to) {
+            // A newer table says whether that pod is enrolled.
+            return Err(if is_from_client {
+                AttemptError::UnknownPod
+            } else {
+                AttemptError::Refused(STRICT_NO_TUNNEL)
+            });
+        }
+        if !is_from_client {
+            return Ok(None);
+        }
+        let pod = context.pods.get(client.ip()).ok_or(Denial::UnknownClient)?;
+        Ok(Some(Box::new(Inside::Client(pod))))
     }
 
     async fn direct(
@@ -368,36 +382,6 @@ impl<'a> Sender<'a> {
                 login: has_credentials || logins.has_started(endpoint.address),
             }),
             carriage: stream_id,
-        }
-    }
-}
-
-/// The nodes that run a peer.
-#[derive(Clone, Copy)]
-pub(crate) struct Peers<'a> {
-    pub own: &'a NodeName,
-    pub expected: &'a ExpectedPeers,
-    /// The table, if the client is an enrolled pod.
-    pub for_enrolled_client: Option<&'a Table>,
-}
-
-impl<'a> Peers<'a> {
-    pub(crate) fn of(context: &'a ProxyContext) -> Self {
-        Peers { own: &context.node, expected: &context.expected, for_enrolled_client: None }
-    }
-
-    /// Whether an endpoint is dialled from inside the client. The pod network's policies would admit a node.
-    pub(crate) fn dials_from_client(self, endpoint: &Endpoint) -> bool {
-        self.for_enrolled_client.is_some_and(|table| table.has_foreign_policy(endpoint.address.ip()))
-    }
-
-    /// Decides how an endpoint is reached.
-    pub(crate) fn via(self, endpoint: &Endpoint) -> Via {
-        match &endpoint.node {
-            _ if self.dials_from_client(endpoint) => Via::Direct,
-            Some(node) if **node == *self.own.0 => Via::Local,
-            Some(node) if self.expected.load().contains(&**node) => Via::Tunnel,
-            _ => Via::Direct,
         }
     }
 }

@@ -8,6 +8,7 @@ pub(crate) mod destination;
 pub(crate) mod failure;
 pub(crate) mod forward;
 pub(crate) mod health_checks;
+pub(crate) mod peers;
 pub(crate) mod retry;
 pub(crate) mod span_export;
 pub(crate) mod subrequest;

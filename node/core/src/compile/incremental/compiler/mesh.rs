@@ -129,10 +129,10 @@ impl Compiler {
             _ => None,
         };
         let (mesh, findings) = self.enrollments.put_pod(name, pod);
-        let has_foreign_policy = !mesh.mode.is_enrolled() && self.enrollments.bypassed_in(&name.namespace).is_some();
+        let foreign_policy = self.enrollments.foreign_policy(&name.namespace, mesh.mode);
         let pod = pod.filter(|_| self.mesh_features.pods());
         let resource = pod.and_then(|(meta, pod)| convert::workload(meta, pod, mesh));
-        let extensions = pod.map(|(meta, pod)| Extensions { has_foreign_policy, ..convert::pod_extensions(meta, pod) });
+        let extensions = pod.map(|(meta, pod)| Extensions { foreign_policy, ..convert::pod_extensions(meta, pod) });
         self.reports.set_findings(name, findings);
         self.put_for_ambient(delta, key(Kind::Workload, name), resource.zip(extensions));
     }

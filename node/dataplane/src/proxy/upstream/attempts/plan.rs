@@ -15,8 +15,9 @@ use crate::proxy::exchange::InFlight;
 use crate::proxy::state::context::ProxyContext;
 use crate::proxy::telemetry::backend_log::{self, BackendId};
 use crate::proxy::telemetry::metrics::ProxyMetrics;
-use crate::proxy::upstream::attempt::{Peers, Sender};
+use crate::proxy::upstream::attempt::Sender;
 use crate::proxy::upstream::failure::Failure;
+use crate::proxy::upstream::peers::Peers;
 use crate::proxy::upstream::retry::{Purpose, RetryPolicy};
 
 /// What is sent where, and within which limits.

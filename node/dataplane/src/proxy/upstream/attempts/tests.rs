@@ -15,7 +15,8 @@ use super::plan::HttpRequest;
 use super::*;
 use crate::proxy::state::context::ExpectedPeers;
 use crate::proxy::telemetry::metrics::ProxyMetrics;
-use crate::proxy::upstream::attempt::{AttemptError, Broken, NodeFailure, Peers};
+use crate::proxy::upstream::attempt::{AttemptError, Broken, NodeFailure};
+use crate::proxy::upstream::peers::Peers;
 use crate::proxy::upstream::retry::RetryPolicy;
 
 const MS: u64 = 1_000_000;

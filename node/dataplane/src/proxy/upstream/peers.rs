@@ -1,0 +1,37 @@
+//! Decides whether an endpoint is reached on this node, through the tunnel, or over the pod network.
+
+use meshgate_core::table::{Endpoint, Table};
+use meshgate_identity::NodeName;
+
+use crate::proxy::state::context::{ExpectedPeers, ProxyContext};
+use crate::proxy::telemetry::metrics::Via;
+
+/// The nodes that run a peer.
+#[derive(Clone, Copy)]
+pub(crate) struct Peers<'a> {
+    pub own: &'a NodeName,
+    pub expected: &'a ExpectedPeers,
+    /// The table, if the client is an enrolled pod.
+    pub for_enrolled_client: Option<&'a Table>,
+}
+
+impl<'a> Peers<'a> {
+    pub(crate) fn of(context: &'a ProxyContext) -> Self {
+        Peers { own: &context.node, expected: &context.expected, for_enrolled_client: None }
+    }
+
+    /// Whether an endpoint is dialled from inside the client. The pod network's policies would admit a node.
+    pub(crate) fn dials_from_client(self, endpoint: &Endpoint) -> bool {
+        self.for_enrolled_client.is_some_and(|table| table.may_have_foreign_policy(endpoint))
+    }
+
+    /// Decides how an endpoint is reached.
+    pub(crate) fn via(self, endpoint: &Endpoint) -> Via {
+        match &endpoint.node {
+            _ if self.dials_from_client(endpoint) => Via::Direct,
+            Some(node) if **node == *self.own.0 => Via::Local,
+            Some(node) if self.expected.load().contains(&**node) => Via::Tunnel,
+            _ => Via::Direct,
+        }
+    }
+}
