@@ -17,9 +17,17 @@
 {{- end }}
 {{- end }}
 
+{{- $switches := list "MESHGATE_CAPTURE" "MESHGATE_MESH_FAIL_CLOSED" "MESHGATE_MESH_HOST_NETWORK" "MESHGATE_AMBIENT" "MESHGATE_NO_CRASH_PROTECTION" }}
 {{- range .Values.gateway.env }}
 {{- if or (eq .name "MESHGATE_STARTUP_FILE") (and (eq .name "MESHGATE_HANDOVER") (ne (toString .value) "true")) }}
 {{- fail (printf "gateway.env must not change %s, which a new gateway needs to take over from the old one" .name) }}
+{{- end }}
+{{- $value := toString (.value | default "") }}
+{{- if and (eq .name "MESHGATE_RESUME_SECONDS") (not .valueFrom) (or (not (regexMatch "^[0-9]{1,4}$" $value)) (gt (atoi $value) 3600)) }}
+{{- fail (printf "gateway.env sets %s to %q, but it must be a whole number from 0 to 3600" .name $value) }}
+{{- end }}
+{{- if and (has .name $switches) (not .valueFrom) (not (has $value (list "true" "false"))) }}
+{{- fail (printf "gateway.env sets %s to %q, but it must be \"true\" or \"false\"" .name $value) }}
 {{- end }}
 {{- end }}
 
