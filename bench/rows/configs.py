@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from rows.workload import BACKEND_PORT, HOST, HUGE, IMAGE, KIB, LARGE, MEDIUM, PREFIXES, SMALL, Address, Workload, host_name
+from rows.workload import BACKEND_PORT, HOST, HUGE, IMAGE, KIB, LARGE, MEDIUM, PREFIXES, SMALL, VIDEO, Address, Workload, host_name
 
 CIPHER = "TLS_AES_128_GCM_SHA256"
 # The backend responds here with the serial number of the connection.
@@ -46,7 +46,7 @@ http {{
 def backend(program: Path, config: Path, ip: str = "*") -> list[str | Path]:
     """The backend. The last segment of a path is the size of its response."""
     folder = config.parent
-    for size in (MEDIUM, IMAGE, LARGE):
+    for size in (MEDIUM, IMAGE, LARGE, VIDEO):
         (folder / str(size)).write_bytes(b"x" * size)
     with (folder / str(HUGE)).open("wb") as sparse:
         sparse.truncate(HUGE)

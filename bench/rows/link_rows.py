@@ -1,4 +1,4 @@
-"""Measures requests across two nodes that have an imperfect link between them."""
+"""Measures requests over an imperfect link between two nodes, or to the client."""
 
 import contextlib
 import dataclasses
@@ -16,7 +16,6 @@ from rows.workload import HOP_PORT, LARGE, Workload
 from testkit import Failure
 from testkit.peers import TUNNEL_PORT
 
-BETWEEN_PROXIES = [f"iif lo {end} {port}" for end in ("sport", "dport") for port in (TUNNEL_PORT, HOP_PORT)]
 # A peer learns the round trip from its first connection, and then dials one with larger windows.
 SETTLE_SECONDS = 1
 DOWNLOADS = Workload(cross=True, body=LARGE, connections=8)
@@ -55,12 +54,15 @@ class OverLink:
 
     link: Link
     measure: Measurement = latency
+    # The link carries the packets from and to these ports. By default, those between two proxies.
+    ports: Sequence[int] = (TUNNEL_PORT, HOP_PORT)
 
     def __call__(self, lab: Lab, names: Sequence[str], workload: Workload, _: Profile) -> dict[str, Sample]:
         """Runs one round."""
         values: dict[str, list[float]] = {name: [] for name in names}
+        selectors = [f"iif lo {end} {port}" for end in ("sport", "dport") for port in self.ports]
         with contextlib.ExitStack() as stack:
-            stack.enter_context(self.link.emulated(BETWEEN_PROXIES, "127.0.0.1", lab.folder, lab.options.load_core))
+            stack.enter_context(self.link.emulated(selectors, "127.0.0.1", lab.folder, lab.options.load_core))
             contenders = stack.enter_context(lab.contenders(names, workload))
             time.sleep(SETTLE_SECONDS)
             for contender in contenders:

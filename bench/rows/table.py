@@ -11,7 +11,7 @@ from rows.profile import Profile
 from rows.proxies import Lab
 from rows.sample import Sample
 from rows.traffic import Traffic
-from rows.workload import IMAGE, KIB, LARGE, Workload
+from rows.workload import IMAGE, KIB, LARGE, PORT, VIDEO, Workload
 
 
 @dataclass(frozen=True)
@@ -56,6 +56,7 @@ CPU, P99 = Traffic(traffic.cpu), Traffic(traffic.tail_latency, paced=True)
 PER_REQUEST, PER_MIB = "µs of CPU per request", "µs of CPU per MiB"
 P50 = "ms at p50"
 ONE_DOWNLOAD = Workload(cross=True, body=LARGE, connections=1)
+DISTANT_CLIENT = OverLink(Link(round_trip_ms=80), ports=[PORT])
 # Its queue holds half of what a round trip does.
 BOTTLENECK = OverLink(LINKS["bottleneck"], share_of_bottleneck)
 SHARE = "times the bytes of as many TCP flows"
@@ -85,6 +86,8 @@ ROWS = {
                       Workload(cross=True, connections=1, has_downloads=True), "nginx", 1.2),
     "link-shared": Row("8 downloads at a bottleneck", SHARE, BOTTLENECK, Workload(cross=True, body=LARGE, connections=8), band=(0.5, 1.5)),
     "link-shared-one": Row("one download at a bottleneck", SHARE, BOTTLENECK, ONE_DOWNLOAD, band=(0.5, 1.5)),
+    "link-client": Row("8 MiB to a client at a round trip of 80 ms", P50, DISTANT_CLIENT, Workload(body=VIDEO, connections=1), "nginx"),
+    "link-client-cross": Row("the same across two nodes", P50, DISTANT_CLIENT, Workload(cross=True, body=VIDEO, connections=1), "nginx"),
     "local-128": Row("one node, HTTP/1.1, 128 B, 64 connections", PER_REQUEST, CPU, Workload(), "nginx", 0.95),
     "local-h2": Row("one node, HTTP/2 over TLS, 128 B, 8 connections of 32 streams", PER_REQUEST, CPU,
                     Workload(listener="HTTPS", http2=True, connections=8), "haproxy", 1.0),

@@ -14,6 +14,7 @@ KIB = 1 << 10
 MEDIUM = 10 << 10
 IMAGE = 64 << 10
 LARGE = 1 << 20
+VIDEO = 8 << 20
 HUGE = 256 << 20
 PREFIXES = ("/a", "/b")
 
