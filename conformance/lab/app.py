@@ -41,14 +41,14 @@ def resolve(address: str) -> str:
     return address
 
 
-def responds(address: str, port: int = HTTP_PORT, host: str = "web.test") -> bool:
-    """Whether a pod responds to a request on a new connection."""
+def responds(address: str, port: int = HTTP_PORT, host: str = "web.test", begins: bytes = b"web on ") -> bool:
+    """Whether a request on a new connection gets a body that begins like this. The default is that of a pod."""
     with contextlib.closing(Client(resolve(address), port, timeout=3)) as client:
         try:
             status, _, body = client.send("GET", "/", None, {"Host": host})
         except (OSError, http.client.HTTPException):
             return False
-    return status == 200 and body.startswith(b"web on ")
+    return status == 200 and body.startswith(begins)
 
 
 def metric(lab: Lab, node: str, name: str, *labels: str) -> float:

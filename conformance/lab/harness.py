@@ -9,6 +9,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import traceback
 from collections.abc import Callable, Iterator, Mapping
 
 from app import CONFORMANCE
@@ -67,11 +68,17 @@ def host_address(lab: Lab) -> str:
 
 def run_scenarios(report: Report, scenarios: Mapping[str, Callable[[], None]]) -> None:
     """If one gives up, that is a failure, and the others still run."""
+    failed = []
     for name, scenario in scenarios.items():
         print(f"{name}:", flush=True)
-        begun = time.monotonic()
+        begun, failures = time.monotonic(), report.failures
         try:
             scenario()
         except SystemExit as reason:
             report.holds("the scenario runs to its end", False, reason.code)
+        except (OSError, RuntimeError):
+            report.holds("the scenario runs to its end", False, traceback.format_exc())
         print(f"      took {time.monotonic() - begun:.0f} s", flush=True)
+        if report.failures > failures:
+            failed.append(name)
+    print(f"{len(scenarios) - len(failed)} passed, {len(failed)} failed", *failed, sep="\n  ", flush=True)

@@ -41,6 +41,15 @@ def processes(cgroup: str, matches: Callable[[list[str]], bool]) -> list[int]:
     return found
 
 
+def helper_pid(lab: Lab, node: str) -> int:
+    """Returns the helper that serves a node. During a rollout there are two, so it waits for the old one to exit."""
+    def only_helper() -> int | None:
+        found = processes(f"/{lab.prefix}/{node}/pods", lambda words: words[1:2] == ["helper"])
+        return found[0] if len(found) == 1 else None
+
+    return until(f"{node} has exactly one helper", only_helper, 60, 0.2)
+
+
 def machine_pid(lab: Lab, machine: str) -> int:
     """Returns a process in a machine's network namespace."""
     return processes(f"/{lab.prefix}/{machine}/init", lambda words: words[0] == "sleep")[0]

@@ -57,6 +57,11 @@ class Stream:
         if self.expected in self.received:
             self.expected, self.confirmed_at = b"", self.sent_at
 
+    def round_trip(self) -> None:
+        self.send()
+        while self.expected:
+            self.receive()
+
 
 def connect(address: str, port: int, websocket: bool) -> Stream:
     """Opens a stream and makes one round trip on it."""
@@ -68,9 +73,7 @@ def connect(address: str, port: int, websocket: bool) -> Stream:
             stream.receive()
         if not stream.received.startswith(b"HTTP/1.1 101"):
             raise ConnectionError(f"no upgrade: {stream.received[:80]!r}")
-    stream.send()
-    while stream.expected:
-        stream.receive()
+    stream.round_trip()
     return stream
 
 
