@@ -28,10 +28,11 @@ class MetalLB:
 
     @contextlib.contextmanager
     def installed(self) -> Iterator[None]:
-        """Applies MetalLB's own manifest, unchanged."""
+        """Applies MetalLB's own manifest, unchanged. The cluster's own load balancer would take over its addresses, so it stops."""
         lab = self.lab
         manifest = lab.bin.parent / "manifests/metallb.yaml"
         lab.cluster("load", lab.images / "metallb-controller.tar", lab.images / "metallb-speaker.tar")
+        lab.cluster("stop", "control", "load-balancer")
         try:
             lab.kubectl("apply", "-f", manifest)
             for part in ("deployment/controller", "daemonset/speaker"):
@@ -40,6 +41,7 @@ class MetalLB:
             yield
         finally:
             lab.kubectl("delete", "-f", manifest, "--ignore-not-found", "--timeout=120s", check=False)
+            lab.cluster("start", "control", "load-balancer")
 
     def add_pools(self) -> None:
         network = self.network
