@@ -4,7 +4,7 @@
 enabled: true
 # The namespace to run in, which must exist. If empty, the release's.
 namespaceOverride: ""
-# Labels for all objects and pods. They are never part of a selector.
+# Labels for all of the chart's objects and pods. They are never part of a selector.
 commonLabels: {}
 
 image:

@@ -206,7 +206,7 @@ def pod() -> Schema:
         "nodeRequirements": array(fields({"key": WORD, "operator": operator, "values": array(STRING)}, "key", "operator")),
         "tolerations": array(fields(toleration)),
         "podAnnotations": STRINGS,
-        "podLabels": STRINGS,
+        "podLabels": LABELS,
         "env": array(fields({"name": WORD, "value": STRING, "valueFrom": {"type": "object"}}, "name")),
         "config": shared("config"),
         "updateStrategy": fields({"type": STRING, "rollingUpdate": fields({"maxSurge": PODS, "maxUnavailable": PODS})}),
