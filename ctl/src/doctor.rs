@@ -49,8 +49,11 @@ pub struct Installation {
 impl Installation {
     /// Connects to a peer, and finds its cluster.
     pub async fn find(global: &Global, mesh: &Mesh) -> Self {
-        let peer = Peer::connect(mesh).await;
+        let mut peer = Peer::connect(mesh).await;
         let access = Access::find(global, peer.as_ref().ok()).await;
+        if let (Ok(peer), Some(Cluster { nodes: Ok(nodes), .. })) = (&mut peer, access.cluster()) {
+            peer.set_cluster_nodes(nodes.clone());
+        }
         Self { peer, access }
     }
 

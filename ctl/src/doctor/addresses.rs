@@ -131,10 +131,11 @@ fn load_balancers(services: Result<Vec<Value>, Error>) -> Check {
 /// Checks that every listener is bound on every node.
 pub(super) async fn listeners(peer: &Peer) -> Check {
     let check = Check::new(report::LISTENERS);
-    let response = match peer.ask(peer.inspect().list_gateways(ListGatewaysRequest::default())).await {
+    let mut response = match peer.ask(peer.inspect().list_gateways(ListGatewaysRequest::default())).await {
         Ok(response) => response,
         Err(error) => return own_listeners(check, peer, error),
     };
+    peer.retain_expected(&mut response.missing);
     let (mut total, mut unbound, mut unserved) = (0, Vec::new(), Vec::new());
     for gateway in &response.gateways {
         let parent = kinds::reference(&gateway.kind, &gateway.namespace, &gateway.name);

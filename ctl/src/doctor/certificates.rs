@@ -19,10 +19,11 @@ const LIFETIME_PARTS: i64 = 6;
 
 pub(super) async fn check(peer: &Peer, now: i64) -> Check {
     let check = Check::new(report::CERTIFICATES);
-    let response = match peer.ask(peer.inspect().list_certificates(ListCertificatesRequest {})).await {
+    let mut response = match peer.ask(peer.inspect().list_certificates(ListCertificatesRequest {})).await {
         Ok(response) => response,
         Err(error) => return check.unreadable(error),
     };
+    peer.retain_expected(&mut response.missing);
     // Peers ignore the expiry of a leader's certificate.
     let all: Vec<&CertificateInfo> = response.certificates.iter().filter(|it| it.kind != "leader").collect();
     let mut problems: Vec<_> = all.iter().filter_map(|it| problem(it, &all, now)).collect();

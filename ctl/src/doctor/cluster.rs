@@ -1,5 +1,6 @@
 //! Decides whether kubectl's cluster is the one that the mesh runs on, and reads from it within bounds.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
@@ -41,17 +42,16 @@ impl Access {
             return Access::NotApplicable("the mesh runs in directory mode");
         }
         let kubectl = Kubectl::new(global);
-        let mut cluster = Cluster { kubectl, namespace: global.system_namespace.clone(), pods: Vec::new() };
         let runs_at = |pod: &Value, address| text(pod, "/status/podIP").parse::<IpAddr>() == Ok(address);
-        match cluster.get("pods", &[PART_OF]).await {
+        match kubectl.get("pods", &[PART_OF], LIMITS).await {
             Ok(pods) if address.is_some_and(|address| !pods.iter().any(|pod| runs_at(pod, address))) => {
                 Access::NotApplicable(
                     "the peer that responded is no pod of kubectl's cluster; choose one with --context",
                 )
             }
             Ok(pods) => {
-                cluster.pods = pods;
-                Access::Open(cluster)
+                let nodes = node_names(&kubectl).await;
+                Access::Open(Cluster { kubectl, namespace: global.system_namespace.clone(), pods, nodes })
             }
             Err(Error::NoKubectl) => Access::NotApplicable("kubectl is not installed"),
             Err(error) if address.is_some() => Access::Broken(Status::Warning, error.to_string()),
@@ -83,6 +83,15 @@ impl Access {
     }
 }
 
+async fn node_names(kubectl: &Kubectl) -> Result<BTreeSet<String>, Error> {
+    let output = kubectl.run(&["get", "nodes", "--output=name"], None, LIMITS).await?;
+    Ok(String::from_utf8_lossy(&output)
+        .lines()
+        .filter_map(|line| line.strip_prefix("node/"))
+        .map(str::to_owned)
+        .collect())
+}
+
 fn own_address(peer: &Peer) -> Option<IpAddr> {
     let address = &peer.members.iter().find(|member| member.self_)?.address;
     address.parse::<SocketAddr>().map(|socket| socket.ip()).or_else(|_| address.parse()).ok()
@@ -95,6 +104,8 @@ pub struct Cluster {
     pub namespace: String,
     /// meshgate's pods.
     pub pods: Vec<Value>,
+    /// The names of its Nodes.
+    pub(super) nodes: Result<BTreeSet<String>, Error>,
 }
 
 impl Cluster {

@@ -109,6 +109,7 @@ pub(super) async fn agreement(peer: &Peer) -> Check {
         tokio::time::sleep(CATCH_UP).await;
         response = verify().await.unwrap_or(response);
     }
+    response.peers.retain(|other| peer.expects(&other.node));
     let own = (!response.signature_ok || !response.problem.is_empty())
         .then(|| format!("{}: {}", peer.status.node, response.problem));
     let with = |verdict: &'static str| response.peers.iter().filter(move |peer| peer.verdict == verdict);

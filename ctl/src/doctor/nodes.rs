@@ -10,10 +10,11 @@ use crate::output::PluginState;
 const TOPICS: [Topic; 3] = [report::SOCKET_BUFFERS, report::KERNEL, report::CNI_PLUGIN];
 
 pub(super) async fn check(peer: &Peer) -> Vec<Check> {
-    let response = match peer.ask(peer.nodes().list_nodes(ListNodesRequest::default())).await {
+    let mut response = match peer.ask(peer.nodes().list_nodes(ListNodesRequest::default())).await {
         Ok(response) => response,
         Err(error) => return TOPICS.map(|topic| Check::new(topic).unreadable(&error)).into(),
     };
+    peer.retain_expected(&mut response.missing);
     let is_ambient = response.nodes.iter().any(|node| PluginState::of(node).is_some());
     let mut checks = vec![socket_buffers(&response).without(&response.missing)];
     if is_ambient {

@@ -1,6 +1,7 @@
 //! A connection to one peer, which `doctor` and `bug-report` use for all their requests. It does not fail over,
 //! because the next server could belong to another mesh.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt, stream};
@@ -28,6 +29,8 @@ pub struct Peer {
     pub status: GetStatusResponse,
     /// All peers that it knows.
     pub members: Vec<proto::Peer>,
+    /// The names of its cluster's Nodes, if they are known.
+    cluster_nodes: Option<BTreeSet<String>>,
 }
 
 impl Peer {
@@ -37,7 +40,7 @@ impl Peer {
             let mut admin = AdminClient::new(channel.clone());
             let status = admin.get_status(proto::GetStatusRequest {}).await?.into_inner();
             let members = admin.list_peers(proto::ListPeersRequest {}).await?.into_inner().peers;
-            Ok(Response::new(Peer { channel, status, members }))
+            Ok(Response::new(Peer { channel, status, members, cluster_nodes: None }))
         });
         connected.await.map_err(|failure| match failure {
             Failure::Unreachable(attempts) if !attempts.is_empty() => {
@@ -45,6 +48,23 @@ impl Peer {
             }
             other => vec![other.summary()],
         })
+    }
+
+    /// Stops expecting the gateways of deleted Nodes. Peers remember them as dead, as after an autoscaler's scale-down.
+    pub(super) fn set_cluster_nodes(&mut self, nodes: BTreeSet<String>) {
+        self.members.retain(|member| !is_unreachable(member) || nodes.contains(&member.node));
+        self.cluster_nodes = Some(nodes);
+    }
+
+    /// Whether a node should respond.
+    pub(super) fn expects(&self, node: &str) -> bool {
+        self.cluster_nodes.as_ref().is_none_or(|nodes| nodes.contains(node))
+            || self.members.iter().any(|member| member.node == node)
+    }
+
+    /// Leaves the deleted nodes out of a list of missing ones.
+    pub(super) fn retain_expected(&self, missing: &mut Vec<MissingNode>) {
+        missing.retain(|missing| self.expects(&missing.node));
     }
 
     /// A client of the `Admin` service.

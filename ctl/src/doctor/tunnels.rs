@@ -23,7 +23,8 @@ pub(super) async fn check(peer: &Peer) -> Check {
         Ok(answers) => answers,
         Err(error) => return check.unreadable(error),
     };
-    let probes: Vec<&TunnelProbe> = answers.found.iter().flat_map(|(_, probes)| probes).collect();
+    let probes = answers.found.iter().flat_map(|(_, probes)| probes);
+    let probes: Vec<&TunnelProbe> = probes.filter(|probe| peer.expects(&probe.to)).collect();
     let (mut broken, mut over_tcp, mut narrow) = (Vec::new(), Vec::new(), Vec::new());
     for &probe in &probes {
         if !probe.problem.is_empty() {

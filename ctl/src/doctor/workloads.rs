@@ -39,7 +39,7 @@ pub(super) async fn check(cluster: &Cluster, workloads: &Workloads, peer: Option
         Ok(all) => readiness(check, cluster, all),
         Err(error) => check.unreadable(error),
     };
-    [readiness, nodes(cluster, peer).await]
+    [readiness, nodes(cluster, peer)]
 }
 
 async fn not_installed(check: Check, cluster: &Cluster) -> Check {
@@ -108,21 +108,21 @@ fn recent_crashes(pod: &Value) -> impl Iterator<Item = String> {
 }
 
 /// Compares the nodes that have a gateway pod with the members of the mesh.
-async fn nodes(cluster: &Cluster, peer: Option<&Peer>) -> Check {
+fn nodes(cluster: &Cluster, peer: Option<&Peer>) -> Check {
     let check = Check::new(report::NODES);
     let Some(peer) = peer else { return check.skipped("it needs a peer") };
     let placed = of_part(&cluster.pods, GATEWAY).map(|pod| text(pod, "/spec/nodeName"));
-    let expected: BTreeSet<&str> = placed.filter(|node| !node.is_empty()).collect();
+    let expected: BTreeSet<&str> = placed.filter(|node| !node.is_empty() && peer.expects(node)).collect();
     if expected.is_empty() {
         return check.skipped("no node has a gateway pod");
     }
     let serving = peer.members.iter().filter(|member| peer::is_gateway(member) && !peer::is_unreachable(member));
     let serving: BTreeSet<&str> = serving.map(|member| member.node.as_str()).collect();
     let absent: Vec<_> = expected.difference(&serving).map(|node| format!("{node} has a gateway pod")).collect();
-    let others = match cluster.run(&["get", "nodes", "--output=name"], None).await {
-        Ok(output) => String::from_utf8_lossy(&output)
-            .lines()
-            .filter_map(|line| line.strip_prefix("node/").filter(|node| !expected.contains(node)))
+    let others = match &cluster.nodes {
+        Ok(nodes) => nodes
+            .iter()
+            .filter(|node| !expected.contains(node.as_str()))
             .map(|node| format!("{node} has no gateway pod, so traffic to its pods does not use the tunnel"))
             .collect(),
         Err(error) => vec![format!("nodes without a gateway pod are unknown: {error}")],

@@ -145,6 +145,22 @@ fn a_pod_that_crashes_leaves_its_node_without_a_peer() {
 }
 
 #[test]
+fn a_dead_gateway_is_no_problem_once_its_node_is_deleted() {
+    let mut site = Site::new();
+    let dead = site.admin.peers.peers.last_mut().unwrap();
+    dead.ready = false;
+    dead.state = "unreachable".into();
+    let inspected = site.inspected.as_mut().unwrap();
+    inspected.older = vec!["node-c"];
+    inspected.path = |probe| probe.problem = if probe.to == "node-c" { "it is unreachable" } else { "" }.into();
+    site.write("node-names", "node/node-a\nnode/node-b\nnode/node-c\n");
+    let problems = site.doctor().problems();
+    assert!(["peers failed", "tunnels failed"].iter().all(|it| problems.contains(&it.to_string())), "{problems:?}");
+    site.write("node-names", "node/node-a\nnode/node-b\n");
+    assert_eq!(site.doctor().problems(), [""; 0]);
+}
+
+#[test]
 fn ciliums_socket_load_balancer_hides_services_from_the_ambient_mesh() {
     let mut site = Site::new();
     let data = json!({"kube-proxy-replacement": "true"});
