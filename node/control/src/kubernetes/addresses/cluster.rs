@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
@@ -23,6 +23,9 @@ use crate::kubernetes::view::ObjectsView;
 
 /// The label selector of the gateway pods.
 const GATEWAY_PODS: &str = "app.kubernetes.io/name=meshgate-gateway";
+
+/// How long after its removal began a deleted Node counts as leaving. Its gateway pod is gone well before that.
+const DELETED_NODE_MEMORY: Duration = Duration::from_hours(1);
 
 /// Facts by node name. Each is `None` until it has been read.
 #[derive(Clone, Debug, Default)]
@@ -83,22 +86,30 @@ pub(super) async fn follow(
     });
     let nodes = view.follow_nodes(|nodes| {
         let Some(nodes) = nodes else { return };
-        facts.send_modify(|facts| {
-            facts.external = Some(nodes.iter().map(|(name, node)| (name.clone(), node.external.clone())).collect());
-            let before = facts.leaving.take().unwrap_or_default();
-            let leaving =
-                nodes.iter().filter_map(|(name, node)| Some((name.clone(), leaving(node, before.get(name))?)));
-            facts.leaving = Some(leaving.collect());
-        });
+        facts.send_modify(|facts| facts.set_nodes(&nodes));
     });
     tokio::join!(pods, nodes);
 }
 
-fn leaving(node: &ObservedNode, before: Option<&Leaving>) -> Option<Leaving> {
-    match before {
-        _ if !node.is_removed => node.is_excluded.then_some(Leaving::Excluded),
-        Some(removed @ Leaving::Removed { .. }) => Some(*removed),
-        _ => Some(Leaving::Removed { since: Instant::now() }),
+impl NodeFacts {
+    fn set_nodes(&mut self, nodes: &BTreeMap<String, ObservedNode>) {
+        let external = nodes.iter().map(|(name, node)| (name.clone(), node.external.clone()));
+        let known = self.external.replace(external.collect()).unwrap_or_default();
+        let before = self.leaving.take().unwrap_or_default();
+        let leaving = |name: &String| {
+            let since = match before.get(name) {
+                Some(Leaving::Removed { since }) => *since,
+                _ => Instant::now(),
+            };
+            let removed = Leaving::Removed { since };
+            match nodes.get(name) {
+                Some(node) if node.is_removed => Some(removed),
+                Some(node) => node.is_excluded.then_some(Leaving::Excluded),
+                None => (known.contains_key(name) || since.elapsed() < DELETED_NODE_MEMORY).then_some(removed),
+            }
+        };
+        let names = nodes.keys().chain(known.keys()).chain(before.keys());
+        self.leaving = Some(names.filter_map(|name| Some((name.clone(), leaving(name)?))).collect());
     }
 }
 
@@ -149,6 +160,17 @@ mod tests {
             },
         });
         gateway_pod(&serde_json::from_value(pod).unwrap())
+    }
+
+    #[test]
+    fn a_deleted_node_is_leaving_until_it_is_created_again() {
+        let node = || ObservedNode::new(&serde_json::from_value(json!({"metadata": {"name": "n"}})).unwrap());
+        let mut facts = NodeFacts::default();
+        for (names, expected) in [("a b", ""), ("a", "b"), ("a c", "b"), ("a b c", "")] {
+            facts.set_nodes(&names.split(' ').map(|name| (name.to_owned(), node())).collect());
+            let leaving: String = facts.leaving.iter().flat_map(BTreeMap::keys).cloned().collect();
+            assert_eq!(leaving, expected, "with the nodes {names}");
+        }
     }
 
     #[test]
