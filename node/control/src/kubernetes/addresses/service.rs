@@ -56,6 +56,9 @@ pub(super) fn wanted(options: &AddressOptions, request: &ServiceRequest) -> Desi
     if !set.is_empty() {
         from["spec"] = json!(set);
     }
+    if let Some(family) = only_family {
+        from["family"] = family.into();
+    }
     labels.insert(MANAGED_BY.0.to_owned(), MANAGED_BY.1.to_owned());
     labels.insert(GATEWAY_LABEL.to_owned(), names::label(&request.key));
     annotations.insert(GATEWAY.to_owned(), names::full(&request.key));
@@ -150,6 +153,20 @@ impl DesiredService {
         })
     }
 
+    /// The family to which an existing Service must be limited. `said` is what was last written to it.
+    fn single_family<'a>(&self, present: &'a Value, said: &Value) -> Option<&'a str> {
+        let families = &present["spec"]["ipFamilies"];
+        let first = families[0].as_str()?;
+        let has_one = families[1].is_null();
+        let is_limited = match self.only_family {
+            // The first family is fixed, and the load balancer must not lose an address.
+            Some(family) => family == first && (has_one || !has_address(present)),
+            // The cluster has one family. MetalLB would add an address of the other and withdraw both, without end.
+            None => has_one && said.get("family").is_none(),
+        };
+        is_limited.then_some(first)
+    }
+
     /// The merge patch for the existing Service, or `None` if it is up to date. Fields set by others are preserved.
     pub(super) fn patch(&self, seen: &ObservedObject, present: &Value) -> Option<Value> {
         let said: Value =
@@ -173,9 +190,7 @@ impl DesiredService {
         let was_set =
             |field: &str| said.get("spec").and_then(Value::as_array).into_iter().flatten().any(|it| it == field);
         let mut wanted = self.spec.clone();
-        wanted.extend(
-            self.only_family.filter(|family| can_have_only(present, family)).into_iter().flat_map(single_stack),
-        );
+        wanted.extend(self.single_family(present, &said).into_iter().flat_map(single_stack));
         for (field, value) in wanted.iter().filter(|(field, _)| self.known || *field == "ports") {
             let is = present.pointer("/spec").and_then(|spec| spec.get(field)).unwrap_or(&Value::Null);
             match field.as_str() {
@@ -201,12 +216,6 @@ impl DesiredService {
 
 fn single_stack(family: &str) -> [(String, Value); 2] {
     [("ipFamilyPolicy".to_owned(), json!("SingleStack")), ("ipFamilies".to_owned(), json!([family]))]
-}
-
-/// Whether an existing Service can be single-stack without losing an address of its load balancer. Its first family is fixed.
-fn can_have_only(service: &Value, family: &str) -> bool {
-    let spec = &service["spec"];
-    spec["ipFamilies"][0] == family && (spec["ipFamilyPolicy"] == "SingleStack" || !has_address(service))
 }
 
 fn has_address(service: &Value) -> bool {

@@ -188,6 +188,23 @@ fn a_service_that_asks_for_addresses_has_only_their_family() {
 }
 
 #[test]
+fn a_service_is_single_stack_in_a_cluster_with_one_family() {
+    let mut server = Server::default();
+    let mut request = request("web", &[80]);
+    let mut policy = |request: &ServiceRequest, families: Value| {
+        server.settle(&options(), std::slice::from_ref(request), &[peer(1)]);
+        server.objects.get_mut(&request.service(&options())).unwrap()["spec"]["ipFamilies"] = families;
+        server.settle(&options(), std::slice::from_ref(request), &[peer(1)]);
+        server.service(request)["spec"]["ipFamilyPolicy"].clone()
+    };
+    request.addresses = vec!["192.0.2.1".parse().unwrap()];
+    assert_eq!(policy(&request, json!(["IPv4"])), "SingleStack");
+    request.addresses.clear();
+    assert_eq!(policy(&request, json!(["IPv4", "IPv6"])), "PreferDualStack");
+    assert_eq!(policy(&request, json!(["IPv4"])), "SingleStack");
+}
+
+#[test]
 fn a_service_without_an_address_is_recreated_for_its_second_family() {
     let mut request = request("web", &[80]);
     request.addresses = vec!["fd00::1".parse().unwrap()];
