@@ -1,18 +1,18 @@
 //! Probes a Gateway's new address before it is reported in the status.
 //!
-//! A load balancer assigns an address before every node can route it, and a connection that comes too early can hang
-//! for minutes.
+//! A load balancer assigns an address before every node can route it. A connection that comes too early can hang for
+//! minutes, because conntrack keeps the retransmissions of its SYN untranslated.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use meshgate_core::snapshot::{Key, Transport};
 use tokio::net::TcpStream;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::{Address, PublishedGateway};
 
@@ -24,8 +24,23 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// network policy or a load balancer that is reachable only from outside.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Maximum concurrent probes. Further addresses are reported without a probe.
+/// The least age of a Service's address. A probe shows only that this node's kube-proxy knows it. The others write
+/// their rules at most once a second.
+const KUBE_PROXY_SYNC: Duration = Duration::from_millis(1500);
+
+/// Maximum concurrent probes. Further addresses are not connected to.
 const PARALLEL: usize = 64;
+
+/// What must happen before an address is reported.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wait {
+    /// Nothing, for example because it predates this term.
+    Nothing,
+    /// It accepts a connection.
+    Connection,
+    /// That, and every node's kube-proxy has had time to learn it.
+    KubeProxy,
+}
 
 /// The addresses that may be reported, and those being probed.
 #[derive(Default)]
@@ -36,14 +51,13 @@ pub(super) struct Probes {
 }
 
 impl Probes {
-    /// Whether a Gateway's addresses may be reported; if not, starts a probe. `known` means that they need none, for
-    /// example because they predate this term.
+    /// Whether a Gateway's addresses may be reported; if not, starts a probe.
     pub(super) fn is_reachable(
         &mut self,
         key: &Key,
         gateway: &PublishedGateway,
         addresses: &[Address],
-        known: bool,
+        wait: Wait,
     ) -> bool {
         if self.proven.get(key).is_some_and(|proven| proven == addresses) {
             return true;
@@ -55,15 +69,20 @@ impl Probes {
         });
         let targets: Vec<SocketAddr> =
             tcp.map(|(port, _)| ips.map(|ip: IpAddr| SocketAddr::new(ip, *port)).collect()).unwrap_or_default();
-        if known || targets.is_empty() || self.flights.len() >= PARALLEL {
+        if wait == Wait::Nothing || targets.is_empty() {
             self.proven.insert(key.clone(), addresses.to_vec());
             return true;
         }
         if self.probing.get(key).is_none_or(|asked| asked != addresses) {
             self.probing.insert(key.clone(), addresses.to_vec());
             let (key, addresses) = (key.clone(), addresses.to_vec());
+            let targets = if self.flights.len() < PARALLEL { targets } else { Vec::new() };
+            let synced = Instant::now() + KUBE_PROXY_SYNC;
             self.flights.push(Box::pin(async move {
                 until_reachable(targets).await;
+                if wait == Wait::KubeProxy {
+                    sleep_until(synced).await;
+                }
                 (key, addresses)
             }));
         }
@@ -125,22 +144,32 @@ mod tests {
         };
         let here = [Address::Ip([127, 0, 0, 1].into())];
         let mut probes = Probes::default();
-        assert!(!probes.is_reachable(&key, &gateway(port, Transport::Tcp), &here, false), "it was not asked yet");
+        assert!(
+            !probes.is_reachable(&key, &gateway(port, Transport::Tcp), &here, Wait::Connection),
+            "it was not asked yet"
+        );
         timeout(PROBE_TIMEOUT / 2, probes.next()).await.expect("it answers");
-        assert!(probes.is_reachable(&key, &gateway(port, Transport::Tcp), &here, false));
+        assert!(probes.is_reachable(&key, &gateway(port, Transport::Tcp), &here, Wait::Connection));
+
+        // The Service's address works on this node, but another node's kube-proxy may be a second behind.
+        let (service, begun) = (Key::new(Kind::Gateway, "n", "s"), Instant::now());
+        assert!(!probes.is_reachable(&service, &gateway(port, Transport::Tcp), &here, Wait::KubeProxy));
+        probes.next().await;
+        assert!(begun.elapsed() > Duration::from_secs(1));
+        assert!(probes.is_reachable(&service, &gateway(port, Transport::Tcp), &here, Wait::KubeProxy));
 
         // Nothing listens there: the address is still reported, after the timeout.
         let there = [Address::Ip([127, 0, 0, 77].into())];
-        assert!(!probes.is_reachable(&key, &gateway(port, Transport::Tcp), &there, false));
+        assert!(!probes.is_reachable(&key, &gateway(port, Transport::Tcp), &there, Wait::Connection));
         let begun = Instant::now();
         timeout(PROBE_TIMEOUT * 2, probes.next()).await.expect("patience has an end");
         assert!(begun.elapsed() >= PROBE_TIMEOUT / 2);
-        assert!(probes.is_reachable(&key, &gateway(port, Transport::Tcp), &there, false));
+        assert!(probes.is_reachable(&key, &gateway(port, Transport::Tcp), &there, Wait::Connection));
 
         // No probe for UDP, or for an address that an earlier leader reported.
         let other = Key::new(Kind::Gateway, "n", "h");
-        assert!(probes.is_reachable(&other, &gateway(port, Transport::Udp), &here, false));
-        assert!(probes.is_reachable(&other, &gateway(port, Transport::Tcp), &there, true));
+        assert!(probes.is_reachable(&other, &gateway(port, Transport::Udp), &here, Wait::Connection));
+        assert!(probes.is_reachable(&other, &gateway(port, Transport::Tcp), &there, Wait::Nothing));
         probes.keep(|_| false);
         assert!(probes.proven.is_empty() && probes.probing.is_empty());
     }

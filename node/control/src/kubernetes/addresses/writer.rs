@@ -23,7 +23,7 @@ use tracing::{debug, warn};
 use super::cluster::{self, NodeFacts};
 use super::desired::{ExistingObjects, ServiceRequest};
 use super::plan::{Serving, Write, plan, protect_from_deletion, ready_endpoints};
-use super::probe::Probes;
+use super::probe::{Probes, Wait};
 use super::request::send;
 use super::resolve::{Address, AddressError, Addresses, not_assigned, of_nodes, resolve_addresses};
 use super::{AddressOptions, PublishedState, names, ownership, present};
@@ -347,12 +347,16 @@ impl ServiceTerm<'_> {
         let service = service.as_ref().ok_or_else(|| not_assigned(missing));
         let addresses =
             resolve_addresses(&mode, request, service, of_nodes(&options.publish, &endpoints, facts), waited)?;
-        // Nodes have acknowledged their listeners, so their addresses need no probe.
-        let at_nodes = matches!(
-            mode,
-            GatewayAddresses::Host | GatewayAddresses::Service { service_type: ServiceType::NodePort, .. }
-        );
-        if self.probes.is_reachable(&request.key, &request.gateway, &addresses, self.first || at_nodes) {
+        let wait = match mode {
+            _ if self.first => Wait::Nothing,
+            // Nodes have acknowledged their listeners.
+            GatewayAddresses::Host | GatewayAddresses::Service { service_type: ServiceType::NodePort, .. } => {
+                Wait::Nothing
+            }
+            GatewayAddresses::Service { .. } => Wait::KubeProxy,
+            _ => Wait::Connection,
+        };
+        if self.probes.is_reachable(&request.key, &request.gateway, &addresses, wait) {
             return Ok(addresses);
         }
         // Those that it had stay in the status, and so in DNS, while an added one is probed.
