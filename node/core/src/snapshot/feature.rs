@@ -43,6 +43,8 @@ features! {
     TRUSTED_HOPS = 65;
     /// Gossip with neighbors only.
     NEIGHBORS = 66;
+    /// Requests of enrolled clients leave from the client if a [policy of the pod network](super::ForeignPolicy) applies.
+    FOREIGN_POLICIES = 67;
 }
 
 /// A number that no version supports.

@@ -8,7 +8,9 @@ use std::time::{Duration, Instant};
 use meshgate_core::compile::{Allocations, AmbientMode, ForeignPolicies, PolicyScopes, Settings};
 use meshgate_core::intent::*;
 use meshgate_core::snapshot::MeshMode::{Off, Permissive, Strict};
-use meshgate_core::snapshot::{ForeignPolicy, Key, Kind, MeshMode, NamespaceMesh, PodMesh, Resource, Transport};
+use meshgate_core::snapshot::{
+    ForeignPolicy, Key, Kind, MeshMode, NamespaceMesh, PodMesh, Resource, Transport, feature,
+};
 
 use crate::fixtures::*;
 
@@ -268,6 +270,37 @@ fn peers_learn_which_pods_outside_the_mesh_have_a_policy() {
         world.apply(Vec::new());
         assert_eq!(names.map(|name| foreign_policy(&world, name)), expected);
     }
+}
+
+#[test]
+fn an_older_peer_closes_the_routes_that_would_bypass_a_policy() {
+    let mesh_route = |namespace: &str, prefix| {
+        let name = format!("{namespace}/web");
+        let route = route(&name, &name, &[], vec![rule(prefix, &["web:80"])]);
+        with_route(route, |route| (route.parents[0].group, route.parents[0].kind) = (String::new(), "Service".into()))
+    };
+    let settings = Settings { ambient: AmbientMode::Enabled, mesh: true, ..settings() };
+    let objects = ["a", "b"].into_iter().flat_map(|name| {
+        [
+            namespace(name, &[]),
+            pod(&format!("{name}/p")),
+            service(&format!("{name}/web"), &["80"]),
+            mesh_route(name, "/"),
+        ]
+    });
+    let mut world = World::set(settings, Allocations::new(), objects.map(put).collect());
+    world.compiler.set_foreign_policies(found(Some(Guarded(&["a"])), Instant::now()));
+    let mut closed_after = |changes| {
+        world.apply(changes);
+        let needs = |name| &world.route(Kind::HttpRoute, name).expect("a route").needs;
+        ["a/web", "b/web"].map(|name| needs(name).contains(&feature::FOREIGN_POLICIES))
+    };
+    assert_eq!(closed_after(Vec::new()), [false, false], "no client is enrolled");
+    assert_eq!(closed_after(vec![put(space("clients", "strict"))]), [true, false]);
+    assert_eq!(closed_after(vec![put(mesh_route("a", "/edited"))]), [true, false]);
+    assert_eq!(closed_after(vec![gone(&pod("a/p"))]), [false, false], "the policy guards no pod");
+    assert_eq!(closed_after(vec![put(pod("a/q"))]), [true, false]);
+    assert_eq!(closed_after(vec![gone(&space("clients", "strict"))]), [false, false]);
 }
 
 #[test]

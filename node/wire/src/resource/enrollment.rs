@@ -64,10 +64,13 @@ pub(super) fn namespace(message: pb::NamespaceMesh) -> Decoded<NamespaceMesh> {
 
 #[cfg(test)]
 mod tests {
-    use meshgate_core::snapshot::{AuthorizationPolicy, AuthorizationTarget, Kind, NetworkPolicy, Resource, Workload};
+    use meshgate_core::snapshot::{
+        AuthorizationPolicy, AuthorizationTarget, ExtendedResource, Extensions, ForeignPolicy, Kind, NetworkPolicy,
+        Resource, Workload,
+    };
 
     use super::*;
-    use crate::{decode, encode};
+    use crate::{decode, decode_extended, encode, encode_extended};
 
     #[test]
     fn enrollment_and_audit_mode_round_trip() {
@@ -86,6 +89,16 @@ mod tests {
             (Kind::AuthorizationPolicy, Resource::AuthorizationPolicy(authorization)),
         ] {
             assert_eq!(decode(kind, &encode(&resource)), Ok(resource));
+        }
+    }
+
+    #[test]
+    fn what_is_known_of_a_foreign_policy_round_trips() {
+        for foreign_policy in [ForeignPolicy::Absent, ForeignPolicy::Unknown, ForeignPolicy::Present] {
+            let mut extensions = Extensions::default();
+            extensions.foreign_policy = foreign_policy;
+            let pod = ExtendedResource::new(Resource::Workload(Workload::default()), extensions);
+            assert_eq!(decode_extended(Kind::Workload, &encode_extended(&pod)), Ok(pod));
         }
     }
 

@@ -46,6 +46,8 @@ pub(crate) struct Enrollments {
     stale: BTreeSet<Arc<str>>,
     /// Whether all pods and namespaces must be decided again.
     is_outdated: bool,
+    /// Whether [`Enrollments::must_dial_from_client`] may have changed for a namespace.
+    are_routes_outdated: bool,
 }
 
 /// What is known about one namespace.
@@ -59,6 +61,8 @@ struct Members {
     declared: MeshMode,
     /// The names of its enrolled pods.
     enrolled: BTreeSet<Arc<str>>,
+    /// The names of its other pods, while a known policy of the pod network applies.
+    guarded: BTreeSet<Arc<str>>,
     /// The pods for [`NamespaceMesh::starting`], by name: whether each is scheduled, and its mode.
     starting: BTreeMap<Arc<str>, (bool, MeshMode)>,
 }
@@ -74,6 +78,7 @@ impl Enrollments {
             namespaces: HashMap::default(),
             stale: BTreeSet::new(),
             is_outdated: false,
+            are_routes_outdated: false,
         }
     }
 
@@ -147,10 +152,24 @@ impl Enrollments {
 
     /// What peers must know about those policies, for a pod in this mode.
     pub(crate) fn foreign_policy(&self, namespace: &str, mode: MeshMode) -> ForeignPolicy {
-        if mode.is_enrolled() || self.bypassed_in(namespace).is_none() {
+        if mode.is_enrolled() {
             return ForeignPolicy::Absent;
         }
-        self.known_policy(namespace).map_or(ForeignPolicy::Unknown, |_| ForeignPolicy::Present)
+        match (self.known_policy(namespace), &self.foreign.unknown) {
+            (Some(_), _) => ForeignPolicy::Present,
+            (None, Some(_)) => ForeignPolicy::Unknown,
+            (None, None) => ForeignPolicy::Absent,
+        }
+    }
+
+    /// Whether a route to this namespace could take an enrolled client past a known policy of the pod network.
+    pub(crate) fn must_dial_from_client(&self, namespace: &str) -> bool {
+        !self.admitted.is_empty() && self.namespaces.get(namespace).is_some_and(|members| !members.guarded.is_empty())
+    }
+
+    /// Returns whether that may have changed since the last call.
+    pub(crate) fn take_routes_outdated(&mut self) -> bool {
+        std::mem::take(&mut self.are_routes_outdated)
     }
 
     /// Returns whether everything must be decided again, which the caller then does.
@@ -196,7 +215,14 @@ impl Enrollments {
         let pod = pod.filter(|(_, pod)| !pod.ended);
         let mesh = pod.map(|(meta, pod)| self.decide(meta, pod, &mut findings)).unwrap_or_default();
         let differs = mesh.mode != self.mode_of(&name.namespace);
+        let is_guarded = pod.is_some_and(|(_, pod)| !pod.host_network)
+            && self.foreign_policy(&name.namespace, mesh.mode) == ForeignPolicy::Present;
+        let had_guarded = self.must_dial_from_client(&name.namespace);
         let members = self.members(&name.namespace);
+        match is_guarded {
+            true => members.guarded.insert(Arc::clone(&name.name)),
+            false => members.guarded.remove(&name.name),
+        };
         match mesh.mode.is_enrolled() {
             true => members.enrolled.insert(Arc::clone(&name.name)),
             false => members.enrolled.remove(&name.name),
@@ -205,12 +231,14 @@ impl Enrollments {
             Some((_, pod)) => members.starting.insert(Arc::clone(&name.name), (!pod.node.is_empty(), mesh.mode)),
             None => members.starting.remove(&name.name),
         };
+        self.are_routes_outdated |= had_guarded != self.must_dial_from_client(&name.namespace);
         (mesh, findings)
     }
 
     /// Returns the namespaces whose resource may have changed.
     pub(crate) fn take_changes(&mut self) -> Vec<(Arc<str>, Option<NamespaceMesh>)> {
         let mut changes = Vec::new();
+        let was_unused = self.admitted.is_empty();
         for name in std::mem::take(&mut self.stale) {
             let mode = self.mode_of(&name);
             let is_frozen = self.bypassed_in(&name).is_some() && self.is_settled(&name);
@@ -233,6 +261,7 @@ impl Enrollments {
                 changes.push((name, mesh));
             }
         }
+        self.are_routes_outdated |= was_unused != self.admitted.is_empty();
         changes
     }
 

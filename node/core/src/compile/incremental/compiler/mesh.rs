@@ -8,7 +8,7 @@ use crate::compile::objects::convert;
 use crate::compile::policy::authorization::{self, Coverage};
 use crate::compile::{ForeignPolicies, ObjectChange};
 use crate::intent::{Finding, Object, ObjectKind, ObjectRef, Spec};
-use crate::snapshot::{Extensions, Key, Kind, Resource};
+use crate::snapshot::{BackendTarget, Extensions, Key, Kind, Resource, Route, feature};
 
 /// The kinds whose resources or statuses depend on [`MeshFeatures`].
 pub(super) const OF_MESH: [ObjectKind; 4] =
@@ -107,6 +107,37 @@ impl Compiler {
         for (name, mesh) in self.enrollments.take_changes() {
             self.put(delta, Key::new(Kind::NamespaceMesh, "", &name), mesh.map(Resource::NamespaceMesh));
         }
+        self.update_route_needs(delta);
+    }
+
+    /// Closes a Service's route on peers that would take its enrolled clients past a policy of the pod network.
+    fn update_route_needs(&mut self, delta: &mut Delta) {
+        let keys: Vec<&Key> = match self.enrollments.take_routes_outdated() {
+            true => self.units.keys().collect(),
+            false => delta.before.keys().collect(),
+        };
+        let updates = keys.into_iter().filter_map(|key| {
+            let route = super::route(self.resources.get(key)?)?;
+            let is_needed = self.may_bypass_policy(route);
+            (is_needed != route.needs.contains(&feature::FOREIGN_POLICIES)).then(|| {
+                let mut route = route.clone();
+                route.needs.retain(|need| *need != feature::FOREIGN_POLICIES);
+                route.needs.extend(is_needed.then_some(feature::FOREIGN_POLICIES));
+                (key.clone(), Resource::Route(route))
+            })
+        });
+        for (key, route) in updates.collect::<Vec<_>>() {
+            self.put(delta, key, Some(route));
+        }
+    }
+
+    fn may_bypass_policy(&self, route: &Route) -> bool {
+        let is_guarded = |target: &BackendTarget| match target {
+            BackendTarget::Service { service, .. } => self.enrollments.must_dial_from_client(&service.namespace),
+            _ => false,
+        };
+        route.attachments.iter().any(|attachment| attachment.gateway.kind == Kind::Frontend)
+            && route.rules.iter().flat_map(|rule| &rule.backends).any(|backend| is_guarded(&backend.target))
     }
 
     /// Compiles a namespace, and adds its pods to `changed` if its mode or its policies changed.
