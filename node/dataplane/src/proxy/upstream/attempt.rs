@@ -301,7 +301,8 @@ impl<'a> Sender<'a> {
         }
         let peers = self.peers();
         let is_from_client = peers.dials_from_client(endpoint);
-        if peers.via(endpoint) != Via::Local && !allows_plain_text(context, self.table, client.ip(), to) {
+        let may_leave_node = is_from_client || !peers.is_local(endpoint);
+        if may_leave_node && !allows_plain_text(context, self.table, client.ip(), to) {
             // A newer table says whether that pod is enrolled.
             return Err(if is_from_client {
                 AttemptError::UnknownPod

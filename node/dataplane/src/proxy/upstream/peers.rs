@@ -25,11 +25,16 @@ impl<'a> Peers<'a> {
         self.for_enrolled_client.is_some_and(|table| table.may_have_foreign_policy(endpoint))
     }
 
+    /// Whether an endpoint is on this node.
+    pub(crate) fn is_local(self, endpoint: &Endpoint) -> bool {
+        endpoint.node.as_deref() == Some(&*self.own.0)
+    }
+
     /// Decides how an endpoint is reached.
     pub(crate) fn via(self, endpoint: &Endpoint) -> Via {
         match &endpoint.node {
             _ if self.dials_from_client(endpoint) => Via::Direct,
-            Some(node) if **node == *self.own.0 => Via::Local,
+            _ if self.is_local(endpoint) => Via::Local,
             Some(node) if self.expected.load().contains(&**node) => Via::Tunnel,
             _ => Via::Direct,
         }
