@@ -6,11 +6,10 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
-from inpod import client, objects, server
+from inpod import objects, server
 from inpod.check import TRANSPORTS, Call, Run, check, direct, machine
 from inpod.client import Protocol
 from inpod.pod import FAMILIES, Pod
-from inpod.wire import LINK
 
 
 @contextlib.contextmanager
@@ -74,11 +73,14 @@ def unpublished_endpoint(run: Run) -> None:
         gateway["spec"]["hostNetwork"] = True
         gateway["status"] = {"phase": "Running", "podIP": "192.0.2.2", "podIPs": [{"ip": "192.0.2.2"}]}
         run.cluster.policies.append(gateway)
-        run.cluster.apply()
-        calls = [Call(run.pods[f"{space}/client"], service.at("http"), pod) for space in ("open", "vault")]
-        run.expect("requests of enrolled clients", calls, "plain")
-        reply = client.call(run.pods["open/client"].netns, enrolled_service.at("http"), run.timeout)
-        run.must("a request for a pod that will be enrolled stays in the tunnel", LINK not in run.wire.interfaces_with(reply.marker), reply)
+        try:
+            run.cluster.apply()
+            calls = [Call(run.pods[f"{space}/client"], service.at("http"), pod) for space in ("open", "vault")]
+            run.expect("requests of enrolled clients", calls, "plain")
+            start(run, enrolled)
+            run.becomes("a request for a new enrolled pod", [Call(run.pods["open/client"], enrolled_service.at("http"), enrolled)], "encrypted")
+        finally:
+            run.cluster.policies.remove(gateway)
 
 
 @check()
