@@ -13,8 +13,6 @@ spec:
     rollingUpdate:
       maxSurge: 1
       maxUnavailable: 0
-  # The old pod takes the sockets back if the new one dies within this time.
-  minReadySeconds: 10
   template:
     metadata:
       labels:
@@ -84,6 +82,9 @@ spec:
           valueFrom: {fieldRef: {fieldPath: status.hostIPs}}
         - {name: MESHGATE_HANDOVER, value: "true"}
         - {name: MESHGATE_STARTUP_FILE, value: /run/meshgate-pod/started}
+        # The old pod takes the sockets back if the new one dies within this time. With minReadySeconds instead, a
+        # rollout can pause: Kubernetes keeps one timer for a DaemonSet, and overlooks a pod that is ready just after another.
+        - {name: MESHGATE_TRIAL_SECONDS, value: "10"}
         # Declare no ports: on the host network they become host ports, and the scheduler would not place the new pod
         # beside the old one.
         #

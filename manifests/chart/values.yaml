@@ -45,8 +45,10 @@ gateway:
   # As in a DaemonSet. Its maxSurge wins over the one above. Only a RollingUpdate with maxUnavailable 0 is accepted,
   # because any other strategy stops the old gateway before the new one can take over.
   updateStrategy: {}
-  # How long a new gateway must be ready before the old one is stopped. If it dies sooner, the old one serves again.
-  minReadySeconds: 10
+  # How long a new gateway must serve before the old one is stopped. If it dies sooner, the old one serves again.
+  trialSeconds: 10
+  # As in a DaemonSet. Prefer trialSeconds: with this one, Kubernetes can pause a rollout until the DaemonSet next changes.
+  minReadySeconds: 0
   # The kubelet does not evict critical pods, and stops them last when the node shuts down. If empty, no class.
   priorityClassName: system-node-critical
   # During an upgrade, a node needs room for two gateways. The init containers get the same resources.
@@ -172,7 +174,7 @@ ambient:
     # As gateway.maxSurge. The new helper stands by until the old one exits.
     maxSurge: 1
     updateStrategy: {}
-    minReadySeconds: 5
+    minReadySeconds: 0
     priorityClassName: system-node-critical
     # During an upgrade, a node needs room for two helpers. There is no memory limit, because cgroup v2 charges the
     # socket buffers of enrolled pods to the helper. If Helm finds a ResourceQuota that demands one, it sets the gateway's.

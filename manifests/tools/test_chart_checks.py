@@ -83,6 +83,7 @@ WRONG = {
     "gateway.updateStrategy.rollingUpdate.maxUnavailable=1": "gateway.updateStrategy.rollingUpdate.maxUnavailable",
     "ambient.helper.updateStrategy.rollingUpdate.maxSurge=0": "ambient.helper.updateStrategy.rollingUpdate.maxSurge",
     "gateway.env[0].name=MESHGATE_HANDOVER": "gateway.env MESHGATE_HANDOVER",
+    "gateway.env[0].name=MESHGATE_TRIAL_SECONDS": "gateway.env gateway.trialSeconds",
     "gateway.env[0].name=MESHGATE_RESUME_SECONDS,gateway.env[0].value=2m": "gateway.env MESHGATE_RESUME_SECONDS 2m",
     "gateway.env[0].name=MESHGATE_NO_CRASH_PROTECTION,gateway.env[0].value=yes": "gateway.env MESHGATE_NO_CRASH_PROTECTION yes",
     "reconciler.updateStrategy.type=Recreate": "reconciler.updateStrategy.type",

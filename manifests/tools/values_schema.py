@@ -219,7 +219,7 @@ def pod() -> Schema:
 
 
 def gateway() -> Schema:
-    own = {"drainLeadSeconds": SECONDS, "drainSeconds": SECONDS, "maxSurge": PODS, "raiseSocketBuffers": BOOLEAN}
+    own = {"drainLeadSeconds": SECONDS, "drainSeconds": SECONDS, "trialSeconds": SECONDS, "maxSurge": PODS, "raiseSocketBuffers": BOOLEAN}
     return fields(own | pod(), "drainLeadSeconds", "drainSeconds")
 
 

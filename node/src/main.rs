@@ -119,6 +119,9 @@ struct Run {
     /// A file through which `meshgate started` sees that this process has started.
     #[arg(long, env = "MESHGATE_STARTUP_FILE", value_name = "FILE")]
     startup_file: Option<PathBuf>,
+    /// After taking over from another process, serve this long before `meshgate started` succeeds.
+    #[arg(long, env = "MESHGATE_TRIAL_SECONDS", value_name = "SECONDS", default_value_t = 0)]
+    trial_seconds: u32,
     /// How long a relayed TCP connection waits for its tunnel to come back. The default is 120.
     /// With 0 it ends with its tunnel.
     #[arg(long, env = "MESHGATE_RESUME_SECONDS", value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(..=3600))]
@@ -150,6 +153,7 @@ impl Run {
         options.with_parent = self.with_parent;
         options.handover = self.handover;
         options.startup_file = self.startup_file;
+        options.trial = std::time::Duration::from_secs(self.trial_seconds.into());
         options.resume_timeout = self.resume_seconds.map(std::time::Duration::from_secs);
         options.no_crash_protection = self.no_crash_protection;
         options.accepted_policies = self.accepted_policies;

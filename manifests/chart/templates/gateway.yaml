@@ -20,7 +20,9 @@ spec:
       app.kubernetes.io/name: meshgate-gateway
   updateStrategy:
     rollingUpdate: {{- include "meshgate.surge" .Values.gateway | nindent 6 }}
-  minReadySeconds: {{ dig "minReadySeconds" 10 .Values.gateway | int }}
+  {{- with .Values.gateway.minReadySeconds }}
+  minReadySeconds: {{ int . }}
+  {{- end }}
   template:
     metadata:
       {{- include "meshgate.podMetadata" (dict "root" . "name" "meshgate-gateway" "values" .Values.gateway) | nindent 6 }}
@@ -90,6 +92,7 @@ spec:
           valueFrom: {fieldRef: {fieldPath: status.hostIPs}}
         - {name: MESHGATE_HANDOVER, value: "true"}
         - {name: MESHGATE_STARTUP_FILE, value: /run/meshgate-pod/started}
+        - {name: MESHGATE_TRIAL_SECONDS, value: {{ dig "trialSeconds" 10 .Values.gateway | int | quote }} }
         {{- with .Values.gateway.env }}
         {{- toYaml . | nindent 8 }}
         {{- end }}

@@ -12,7 +12,9 @@ spec:
       app.kubernetes.io/name: meshgate-helper
   updateStrategy:
     rollingUpdate: {{- include "meshgate.surge" $ambient.helper | nindent 6 }}
-  minReadySeconds: {{ dig "minReadySeconds" 5 $ambient.helper | int }}
+  {{- with $ambient.helper.minReadySeconds }}
+  minReadySeconds: {{ int . }}
+  {{- end }}
   template:
     metadata:
       {{- include "meshgate.podMetadata" (dict "root" . "name" "meshgate-helper" "values" $ambient.helper) | nindent 6 }}
@@ -45,6 +47,12 @@ spec:
         {{- with $ambient.helper.env }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
+        startupProbe:
+          exec: {command: [meshgate, --version]}
+          initialDelaySeconds: 5
+          periodSeconds: 1
+          timeoutSeconds: 5
+          failureThreshold: 1000000
         securityContext:
           runAsUser: 0
           runAsGroup: 65532

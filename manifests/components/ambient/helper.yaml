@@ -19,8 +19,6 @@ spec:
     rollingUpdate:
       maxSurge: 1
       maxUnavailable: 0
-  # A version that crashes at its start stops the rollout at the first node, where the old helper keeps running.
-  minReadySeconds: 5
   template:
     metadata:
       labels:
@@ -63,6 +61,14 @@ spec:
           valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
         - name: NODE_NAME
           valueFrom: {fieldRef: {fieldPath: spec.nodeName}}
+        # Only the delay matters. A version that crashes within it stops the rollout at the first node, where the old
+        # helper keeps running. The gateways' manifest says why this is not minReadySeconds.
+        startupProbe:
+          exec: {command: [meshgate, --version]}
+          initialDelaySeconds: 5
+          periodSeconds: 1
+          timeoutSeconds: 5
+          failureThreshold: 1000000
         securityContext:
           runAsUser: 0
           # The socket belongs to root and to this group, so a gateway can connect as either user.

@@ -58,6 +58,8 @@ pub struct RunOptions {
     pub handover: bool,
     /// The file that [`check_started`] tests.
     pub startup_file: Option<PathBuf>,
+    /// How long a process that has taken over from another must serve before that test passes.
+    pub trial: Duration,
     /// Makes the global allocator return its free memory to the kernel. It is called near the memory limit.
     pub release_memory: Option<fn()>,
     /// The destinations that are not captured in enrolled pods.

@@ -48,6 +48,8 @@ pub(super) struct Takeover {
     pub handover: Handover,
     coordinator: Option<Coordinator>,
     startup: StartupFile,
+    /// How long this process serves before the probe passes. Kubernetes keeps the predecessor until then.
+    trial: Duration,
 }
 
 impl Takeover {
@@ -55,15 +57,16 @@ impl Takeover {
     pub(super) async fn join(config: &Config, options: &RunOptions) -> anyhow::Result<Takeover> {
         let startup = StartupFile::create(options.startup_file.as_deref())?;
         if !options.handover {
-            return Ok(Takeover { handover: Handover::default(), coordinator: None, startup });
+            return Ok(Takeover { handover: Handover::default(), coordinator: None, startup, trial: Duration::ZERO });
         }
         let (handover, coordinator) = inherit(config, &startup).await?;
-        Ok(Takeover { handover, coordinator: Some(coordinator), startup })
+        let trial = if handover.is_active() { Duration::ZERO } else { options.trial };
+        Ok(Takeover { handover, coordinator: Some(coordinator), startup, trial })
     }
 
     /// Takes over once this process is ready, and then passes the startup probe.
     pub(super) fn start(self, tasks: &mut Tasks, readiness: Arc<Ready>, drain: Drain) {
-        let Takeover { handover, coordinator, startup } = self;
+        let Takeover { handover, coordinator, startup, trial } = self;
         if let Some(coordinator) = coordinator {
             tasks.spawn_ok("handover", coordinator.run(ready(Arc::clone(&readiness), handover.clone()), drain.clone()));
         }
@@ -72,6 +75,10 @@ impl Takeover {
             let passing = async {
                 handover.active().await;
                 ready(readiness, handover).await;
+                if !trial.is_zero() {
+                    info!("serving; the startup probe passes after a trial of {} s", trial.as_secs());
+                    tokio::time::sleep(trial).await;
+                }
                 startup.pass()?;
                 std::future::pending().await
             };

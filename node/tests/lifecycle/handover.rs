@@ -334,6 +334,17 @@ fn a_successor_that_fails_leaves_the_old_process_serving() {
 }
 
 #[test]
+fn only_a_successor_is_on_trial() {
+    let mesh = Mesh::new(241);
+    let flags = ["--handover", "--trial-seconds=600"];
+    let first = mesh.spawn(mesh.host, "", &flags);
+    mesh.eventually("a gateway without a predecessor starts at once", || first.has_started());
+    let successor = mesh.spawn(mesh.host, "", &flags);
+    mesh.eventually("the successor takes over", || mesh.log(mesh.host).contains("after a trial of 600 s"));
+    assert!(mesh.serves(mesh.host) && !successor.has_started() && first.has_started());
+}
+
+#[test]
 fn the_drain_limit_ends_a_replaced_process() {
     let mesh = Mesh::new(229);
     let mut old = mesh.gateway(mesh.host, "drainSeconds: 1\n");

@@ -22,6 +22,9 @@
 {{- if or (eq .name "MESHGATE_STARTUP_FILE") (and (eq .name "MESHGATE_HANDOVER") (ne (toString .value) "true")) }}
 {{- fail (printf "gateway.env must not change %s, which a new gateway needs to take over from the old one" .name) }}
 {{- end }}
+{{- if eq .name "MESHGATE_TRIAL_SECONDS" }}
+{{- fail "gateway.env must not set MESHGATE_TRIAL_SECONDS; use gateway.trialSeconds" }}
+{{- end }}
 {{- $value := toString (.value | default "") }}
 {{- if and (eq .name "MESHGATE_RESUME_SECONDS") (not .valueFrom) (or (not (regexMatch "^[0-9]{1,4}$" $value)) (gt (atoi $value) 3600)) }}
 {{- fail (printf "gateway.env sets %s to %q, but it must be a whole number from 0 to 3600" .name $value) }}
