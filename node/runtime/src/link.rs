@@ -104,6 +104,11 @@ impl Link {
         let _ = self.0.writable().await;
     }
 
+    /// Whether the other process has closed the link, and no message is left.
+    pub(crate) fn has_ended(&self) -> bool {
+        net::recv(&self.0, &mut [0], RecvFlags::PEEK | RecvFlags::DONTWAIT).is_ok_and(|(length, _)| length == 0)
+    }
+
     pub(crate) async fn receive(&self, buffer: &mut [u8]) -> io::Result<Received> {
         self.0.async_io(Interest::READABLE, || read(&self.0, buffer, RecvFlags::empty())).await
     }

@@ -183,6 +183,8 @@ impl Process {
             match (Message::decode(&buffer[..length]), descriptors.pop()) {
                 (Some(Message::Socket(position)), Some(socket)) => self.shared.state.lock().inherit(socket, position),
                 (Some(Message::Claim(flows)), _) => claims.extend(flows),
+                // That process has stopped waiting and connected again. Its later link may be registered already.
+                (Some(Message::Hello { .. }), _) if link.has_ended() => return Err(ErrorKind::UnexpectedEof.into()),
                 (Some(Message::Hello { generation, version }), _) => {
                     self.shared
                         .state

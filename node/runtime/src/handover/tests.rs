@@ -9,7 +9,9 @@ use meshgate_testkit::poll::eventually;
 use tokio::task::JoinHandle;
 
 use super::Handover;
+use super::message::Message;
 use crate::drain::{self, DrainControl, Phase};
+use crate::link::Link;
 
 async fn start(folder: &Path, is_ready: bool) -> (Handover, DrainControl, JoinHandle<()>) {
     let (handover, coordinator) = Handover::join(folder, 7).await.unwrap();
@@ -55,6 +57,20 @@ async fn the_role_returns_when_the_successor_exits_or_shuts_down() {
     control.advance(Phase::Lead);
     soon(old.active()).await;
     assert!(!new.is_active());
+}
+
+#[tokio::test]
+async fn an_abandoned_link_does_not_replace_the_one_that_followed_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let (old, _control, _running) = start(folder.path(), true).await;
+    // A busy process can read the hello of an attempt that has timed out after that of the next attempt.
+    let abandoned = Link::connect(&folder.path().join("7.sock")).unwrap();
+    let (new, _control, _running) = start(folder.path(), false).await;
+    let hello = Message::Hello { generation: new.generation().unwrap(), version: 0 };
+    abandoned.send(&hello.encode(), &[]).await.unwrap();
+    drop(abandoned);
+    tokio::time::sleep(Duration::from_millis(200)).await;
+    assert_eq!(old.0.unwrap().links().len(), 1);
 }
 
 #[tokio::test]
