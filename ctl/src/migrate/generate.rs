@@ -12,6 +12,14 @@ use super::service;
 use crate::output::migrate::Severity::{Error, Note, Warning};
 use crate::output::migrate::Step;
 
+/// What differs from ingress-nginx on purpose, for every Ingress.
+const DIFFERENCES: [&str; 3] = [
+    "every X-Forwarded-* header is removed, such as X-Forwarded-User, unless the client is a trusted proxy. If a proxy \
+     in front sets one, add it to trustedProxies",
+    "a request body without a length gets a Content-Length only up to 1 GiB, and one with a length is not buffered",
+    "the redirect to HTTPS keeps a trailing slash",
+];
+
 /// The user's choices.
 pub struct Options<'a> {
     /// The namespace of the generated objects.
@@ -53,11 +61,12 @@ pub fn replacement(
 ) -> Replacement {
     let out = Replacement { manifests: Vec::new(), steps: controller.steps.clone() };
     let mut generator = Generator { inventory, controller, options, out };
-    let mut spec = json!({"ingress": generator.ingress(may)});
+    let mut spec = json!({"ingress": generator.ingress(may), "preserveHeaderCase": true});
     let mut out = generator.out;
     let services = service::find(inventory, controller);
     spec["service"] = service::parameters(controller, &services, &mut out.steps);
     out.steps.extend(services.first().into_iter().flat_map(|it| service::opened_ports(inventory, controller, it)));
+    out.steps.extend(DIFFERENCES.map(|message| Step::new(Note, "all Ingresses", message)));
     if may.external_backends {
         spec["externalBackends"] = json!({"enabled": true});
         let message = "is enabled, because Ingresses send requests to hosts outside the cluster. If such a host has the \

@@ -274,7 +274,7 @@ impl<'t> Evaluation<'t, '_> {
     fn match_site(&mut self) -> bool {
         self.plan.variables.retain(|(variable, _)| !matches!(variable, Variable::Group(_)));
         let MatchedPath::Regex(regex) = self.site.matched else { return true };
-        let path = self.path().to_owned();
+        let path = crate::filter::as_matched(regex, self.path()).into_owned();
         let groups = regex.groups(&path);
         let numbered = (1..=9).filter_map(|number| Some((Variable::Group(number), groups.get(number.into())?.into())));
         self.plan.variables.extend(numbered);

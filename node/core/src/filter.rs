@@ -1,11 +1,13 @@
 //! The pure part of route filters: functions that read and modify request and response heads.
 
+use std::borrow::Cow;
+
 use http::header::{CONNECTION, CONTENT_LENGTH, HOST, TE, TRAILER, TRANSFER_ENCODING, UPGRADE};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 
 use crate::route_regex::RouteRegex;
 use crate::sanitize::Refused;
-use crate::sanitize::path::{assembled, hides_dots, rewritten};
+use crate::sanitize::path::{assembled, decoded, hides_dots, rewritten};
 use crate::snapshot::{HeaderModifier, PathRewrite, Redirect, Rewrite};
 
 mod auth;
@@ -16,7 +18,8 @@ mod sign_in;
 #[doc(hidden)]
 pub use crate::compat::filter::*;
 pub use auth::{auth_header, auth_template, remove_lookalikes};
-pub use cors::{allow_origin, preflight};
+pub(crate) use cors::nginx_preflight;
+pub use cors::{allow_origin, nginx_allow_origin, preflight};
 pub use response_rewrite::{rewrite_cookies, rewrite_redirects};
 #[doc(hidden)]
 pub use sign_in::{VARIABLES, sign_in};
@@ -104,6 +107,12 @@ fn rewrite_path(rewrite: &PathRewrite, path: &str, matched: MatchedPath<'_>) -> 
     }
 }
 
+/// The spelling of a path that a rule's regex has matched. A class that replaces ingress-nginx routes by the decoded one.
+pub(crate) fn as_matched<'p>(regex: &RouteRegex, path: &'p str) -> Cow<'p, str> {
+    let is_decoded = (path.contains('%') || path.contains("//")) && !regex.is_match(path);
+    is_decoded.then(|| decoded(path)).flatten().map_or(Cow::Borrowed(path), Cow::Owned)
+}
+
 fn replace_prefix(replacement: &str, path: &str, matched: MatchedPath<'_>) -> Option<String> {
     let MatchedPath::Prefix(prefix) = matched else { return None };
     let rest = path.strip_prefix(prefix.trim_end_matches('/'))?;
@@ -118,8 +127,12 @@ fn replace_prefix(replacement: &str, path: &str, matched: MatchedPath<'_>) -> Op
 /// Replaces `$1` to `$9` in a template with the regex's capture groups in `path`. Missing groups are empty. Any other
 /// `$` is literal.
 fn expand_template(template: &str, path: &str, matched: MatchedPath<'_>) -> String {
+    let spelling;
     let groups = match matched {
-        MatchedPath::Regex(regex) => Some(regex.groups(path)),
+        MatchedPath::Regex(regex) => {
+            spelling = as_matched(regex, path);
+            Some(regex.groups(&spelling))
+        }
         MatchedPath::Exact | MatchedPath::Prefix(_) => None,
     };
     let mut filled = String::with_capacity(template.len() + path.len());

@@ -11,7 +11,7 @@ use http::header::SET_COOKIE;
 use http::{HeaderMap, HeaderValue};
 
 use crate::filter::modifiable;
-use crate::snapshot::{Backend, BackendTarget, Key, Kind, SameSite, SessionPersistence};
+use crate::snapshot::{Backend, BackendTarget, CookieFormat, Key, Kind, SameSite, SessionPersistence};
 use crate::table::{Endpoint, Table};
 
 #[doc(hidden)]
@@ -73,6 +73,18 @@ impl SessionToken {
     }
 }
 
+/// What decides the attributes of a session cookie, besides its rule's [`SessionPersistence`].
+#[derive(Clone, Copy, Default)]
+#[non_exhaustive]
+pub struct CookieOptions {
+    /// Whether the client uses TLS.
+    pub tls: bool,
+    /// The format that the route asks for.
+    pub format: CookieFormat,
+    /// Formats a Unix time for `Expires`.
+    pub http_date: Option<fn(u64) -> String>,
+}
+
 impl SessionPersistence {
     /// The tokens in a request. A cookie may occur more than once (RFC 6265 5.4).
     pub fn tokens<'h>(&'h self, headers: &'h HeaderMap) -> impl Iterator<Item = &'h [u8]> {
@@ -106,6 +118,11 @@ impl SessionPersistence {
 
     /// Adds a session token to the response headers.
     pub fn tell(&self, session: &SessionToken, token: &str, tls: bool, headers: &mut HeaderMap) {
+        self.write_token(session, token, CookieOptions { tls, ..CookieOptions::default() }, headers);
+    }
+
+    /// Adds a session token to the response headers, with these options for a cookie.
+    pub fn write_token(&self, session: &SessionToken, token: &str, options: CookieOptions, headers: &mut HeaderMap) {
         let Some(cookie) = &self.cookie else {
             if let (Some(name), Ok(value)) = (modifiable(&self.name), HeaderValue::from_str(token)) {
                 headers.insert(name, value);
@@ -117,16 +134,22 @@ impl SessionPersistence {
             SameSite::Strict => "Strict",
             SameSite::None => "None",
         };
-        let mut text = format!("{}={token}; Path={}; HttpOnly; SameSite={same_site}", self.name, cookie.path);
+        let mut text = format!("{}={token}; Path={}; HttpOnly", self.name, cookie.path);
+        if !options.format.omits_same_site {
+            text.push_str(&format!("; SameSite={same_site}"));
+        }
         if let Some(domain) = &cookie.domain {
             text.push_str(&format!("; Domain={domain}"));
         }
-        if cookie.secure.unwrap_or(tls) {
+        if cookie.secure.unwrap_or(options.tls) {
             text.push_str("; Secure");
         }
         if let Some(life) = self.absolute_timeout.filter(|_| cookie.permanent) {
             let left = life.as_secs().saturating_sub(session.seen.saturating_sub(session.began).into());
             text.push_str(&format!("; Max-Age={}", left.max(1)));
+            if let Some(date) = options.http_date.filter(|_| options.format.has_expires) {
+                text.push_str(&format!("; Expires={}", date(u64::from(session.seen) + left.max(1))));
+            }
         }
         if let Ok(value) = HeaderValue::try_from(text) {
             headers.append(SET_COOKIE, value);

@@ -25,6 +25,7 @@ mod external;
 pub mod feature;
 mod filter;
 mod host;
+mod ingress_behavior;
 mod key;
 mod key_set;
 mod labels;
@@ -65,6 +66,7 @@ pub use extensions::{ClassDefault, ExtendedChange, ExtendedResource, ExtendedSet
 pub use external::{AddressScope, ExternalAccess, ExternalTarget};
 pub use filter::*;
 pub use host::{HostPattern, Specificity};
+pub use ingress_behavior::{CookieFormat, IngressBehavior};
 pub use key::{Key, Kind, Root};
 pub use key_set::{KeySet, KeySource, LoginEndpoints};
 pub use labels::{LabelRequirement, LabelSelector, Labels};

@@ -18,6 +18,7 @@ pub mod reuse_port;
 pub mod shares;
 pub mod socket_addr;
 pub mod socket_buffers;
+pub mod spool;
 pub mod tcp_queues;
 pub mod telemetry;
 pub mod throttle;

@@ -95,6 +95,7 @@ pub fn run_with(config: Config, options: RunOptions) -> anyhow::Result<()> {
     // The cgroup's limit bounds the connections even if shedding is turned off.
     let limit = memory.as_ref().map(MemoryWatch::limit).or_else(|| Some(MemoryWatch::new(None)?.limit()));
     meshgate_runtime::limits::init(limit);
+    meshgate_runtime::spool::set_folder(config.state.clone());
     // An error means that a provider is installed already, which is then the same one.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
     let control = tokio::runtime::Builder::new_multi_thread()

@@ -122,6 +122,7 @@ pub(super) fn options(all: &BTreeMap<String, String>, check: &mut Checker) -> In
     let (passwords, auth) = (passwords.flatten(), auth.flatten());
     let (timeouts, upstream) = (upstream::timeouts(&mut nginx, check), upstream::options(&mut nginx, check));
     let session = affinity::session(&mut nginx, check);
+    check.extensions.ingress.request_buffering = request_buffering(&mut nginx, check);
     let www = nginx.flag("from-to-www-redirect", check).unwrap_or(false);
     let tls = host_tls::options(&mut nginx, check);
     snippets::forget(&mut nginx);
@@ -156,6 +157,14 @@ pub(super) fn options(all: &BTreeMap<String, String>, check: &mut Checker) -> In
         aliases: Vec::new(),
         canary: None,
     }
+}
+
+fn request_buffering(nginx: &mut Annotations, check: &mut Checker) -> Option<bool> {
+    nginx.parsed("proxy-request-buffering", "on or off", check, |text| match text {
+        "on" => Some(true),
+        "off" => Some(false),
+        _ => None,
+    })
 }
 
 /// Returns whether paths are regexes, and the redirect, rewrite and header filters.

@@ -10,12 +10,12 @@ use super::need::{Need, Outcome, Request};
 use super::plan::GatewayPlan;
 use super::replies::{missing_certificate, rule_reply};
 use crate::credential::{self, Credential, Repeated};
-use crate::filter::{RedirectContext, preflight, redirect_location};
+use crate::filter::{RedirectContext, nginx_preflight, preflight, redirect_location};
 use crate::local_reply::{self, LocalReply};
 use crate::sanitize::Cidr;
 use crate::snapshot::{
     AccessRules, BasicAuth, Blocklist, ClientCertificateCheck, CredentialSource, ExternalAuth, Filter, Jwt, Oidc,
-    Redirect, TrafficSettings,
+    PathMatch, PathRewrite, Redirect, TrafficSettings,
 };
 use crate::table::{Matched, Table};
 
@@ -34,10 +34,11 @@ impl<'t> Context<'t> {
         let apply = || Ok(Some(Need::Apply(filter)));
         match filter {
             Filter::Block(list) => blocklist(list, request.client(), &parts.headers),
-            Filter::Cors(cors) => match preflight(cors, &parts.method, &parts.headers) {
-                Some(headers) => Err(LocalReply::preflight(headers)),
-                None => apply(),
-            },
+            Filter::Cors(cors) => {
+                let is_nginx = self.gateway.is_some_and(GatewayPlan::replaces_nginx);
+                let preflight = if is_nginx { nginx_preflight } else { preflight };
+                preflight(cors, &parts.method, &parts.headers).map_or_else(apply, |it| Err(LocalReply::preflight(it)))
+            }
             Filter::Rules(_) if self.matched.action.broken => Err(local_reply::RULE_BROKEN),
             Filter::Rules(_) => reply_of_rules(request).and_then(|()| apply()),
             Filter::Redirect(redirect) => self.redirect(redirect, request),
@@ -72,6 +73,16 @@ impl<'t> Context<'t> {
             Filter::RequestDefaults(_) | Filter::RequestHeaders(_) => apply(),
             Filter::ResponseDefaults(_) | Filter::ResponseHeaders(_) | Filter::ResponseRewrite(_) => apply(),
             Filter::Balancing(_) | Filter::Failover(_) | Filter::Fallback(_) => apply(),
+        }
+    }
+
+    pub(super) fn last_slash(self, request: &dyn Request) -> Outcome<'t> {
+        match self.matched.declared_path() {
+            PathMatch::Prefix(prefix) if prefix.strip_suffix('/') == Some(&request.canonical().path) => {
+                let path = Some(PathRewrite::Full(prefix.clone()));
+                self.redirect(&Redirect { path, status: 301, ..Redirect::default() }, request)
+            }
+            _ => Ok(None),
         }
     }
 

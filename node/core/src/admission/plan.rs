@@ -84,6 +84,10 @@ pub(super) enum Check {
     GatewaySteps,
     /// A restriction cannot be enforced.
     Closed,
+    /// Refuses the method TRACE.
+    Trace,
+    /// Redirects a request that lacks only the last slash of the rule's prefix.
+    LastSlash,
     RequestId,
     Authorization,
     IngressHeaders,
@@ -110,6 +114,7 @@ impl Plan {
             policies: action.policies.as_deref(),
             is_broken: action.broken,
             is_ingress: route == Kind::Ingress,
+            is_directory: action.ingress.is_directory,
             has_gateway_steps: GatewayPlan::applies_to(route),
         };
         let plan = inputs.plan(options);
@@ -138,6 +143,7 @@ fn intern(plan: Plan) -> Arc<Plan> {
 pub struct GatewayPlan {
     pub(super) settings: TrafficSettings,
     pub(super) plan: Plan,
+    replaces_nginx: bool,
 }
 
 impl GatewayPlan {
@@ -146,16 +152,28 @@ impl GatewayPlan {
         matches!(route, Kind::Ingress | Kind::Gateway)
     }
 
-    pub(crate) fn new(settings: &TrafficSettings) -> Self {
+    /// Whether the Gateway is that of an IngressClass which replaces ingress-nginx.
+    #[inline]
+    pub fn replaces_nginx(&self) -> bool {
+        self.replaces_nginx
+    }
+
+    /// Returns `None` if the Gateway has no steps.
+    pub(crate) fn of(settings: Option<&TrafficSettings>, replaces_nginx: bool) -> Option<Self> {
+        let settings = settings.cloned().or_else(|| replaces_nginx.then(TrafficSettings::default))?;
         let filters = &settings.filters;
         let mut admission = Steps::new(Stage::Entry, false);
         admission.group(Owner::Gateway, filters, Group::Entry);
         if filters.iter().any(|filter| filter.restricts() && position(filter).0 != Group::Entry) {
             admission.push(Owner::Gateway, Check::Closed);
         }
+        if replaces_nginx {
+            admission.push(Owner::Gateway, Check::Trace);
+        }
         let mut forwarding = Steps::new(Stage::Forwarding, false);
         forwarding.group(Owner::Gateway, filters, Group::Transform);
-        GatewayPlan { settings: settings.clone(), plan: Plan { admission: admission.all, forwarding: forwarding.all } }
+        let plan = Plan { admission: admission.all, forwarding: forwarding.all };
+        Some(GatewayPlan { settings, plan, replaces_nginx })
     }
 }
 
@@ -166,6 +184,7 @@ struct Inputs<'a> {
     policies: Option<&'a AppliedPolicies>,
     is_broken: bool,
     is_ingress: bool,
+    is_directory: bool,
     has_gateway_steps: bool,
 }
 
@@ -200,6 +219,9 @@ impl Inputs<'_> {
                 }
             }
             steps.push(Owner::Rule, Check::Filter(certificate));
+        }
+        if self.is_directory {
+            steps.push(Owner::Rule, Check::LastSlash);
         }
         steps.group(Owner::Rule, self.filters, Group::Preflight);
         steps.push(Owner::Gateway, Check::Authorization);

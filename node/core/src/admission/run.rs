@@ -6,7 +6,7 @@ use super::plan::{Check, GatewayPlan, Owner, PLAIN, Stage, Step};
 use super::replies::direct_response;
 use super::{any_of, exemption};
 use crate::credential::Reserved;
-use crate::local_reply::{CLIENT_DENIED, RULE_BROKEN};
+use crate::local_reply::{CLIENT_DENIED, RULE_BROKEN, TRACE_DENIED};
 use crate::snapshot::{AccessMethod, AccessRules, DirectResponse, ErrorPages, Extensions, Filter, PolicyScope};
 use crate::table::{AppliedPolicy, Matched, Table};
 
@@ -223,6 +223,9 @@ impl<'t> Run<'t> {
                 Ok(None)
             }
             Check::Closed => Err(RULE_BROKEN),
+            Check::Trace if request.parts().method == http::Method::TRACE => Err(TRACE_DENIED),
+            Check::Trace => Ok(None),
+            Check::LastSlash => self.context.last_slash(request),
             Check::RequestId if gateway.is_some_and(|gateway| gateway.settings.omit_request_id) => Ok(None),
             Check::RequestId => Ok(Some(Need::RequestId)),
             Check::Authorization => Ok(Some(Need::Authorization)),

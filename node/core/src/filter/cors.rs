@@ -69,6 +69,38 @@ pub fn allow_origin(cors: &Cors, origin: Option<&HeaderValue>, response: &mut He
     credentials(cors, response);
 }
 
+/// Like [`preflight`], as in ingress-nginx: every `OPTIONS` request from an allowed origin is one, and no other.
+pub(crate) fn nginx_preflight(cors: &Cors, method: &Method, request: &HeaderMap) -> Option<HeaderMap> {
+    let mut headers = HeaderMap::new();
+    (method == Method::OPTIONS && nginx_allow_origin(cors, request.get(ORIGIN), &mut headers)).then_some(headers)
+}
+
+/// Like [`allow_origin`], as in ingress-nginx: an allowed origin gets all headers of a preflight, and those that `cors`
+/// lacks stay as the backend set them. Returns whether the origin is allowed.
+pub fn nginx_allow_origin(cors: &Cors, origin: Option<&HeaderValue>, response: &mut HeaderMap) -> bool {
+    let allowed = if varies(cors) {
+        // Without it, a cache would give one origin the response for another.
+        response.append(VARY, HeaderValue::from_static("Origin"));
+        origin.and_then(|origin| allowed(cors, origin))
+    } else {
+        Some(HeaderValue::from_static("*"))
+    };
+    let Some(allowed) = allowed else { return false };
+    response.insert(ACCESS_CONTROL_ALLOW_ORIGIN, allowed);
+    credentials(cors, response);
+    for (name, list) in [
+        (ACCESS_CONTROL_ALLOW_METHODS, &cors.allow_methods),
+        (ACCESS_CONTROL_ALLOW_HEADERS, &cors.allow_headers),
+        (ACCESS_CONTROL_EXPOSE_HEADERS, &cors.expose_headers),
+    ] {
+        if let Some(value) = joined(list) {
+            response.insert(name, value);
+        }
+    }
+    response.insert(ACCESS_CONTROL_MAX_AGE, cors.max_age.into());
+    true
+}
+
 fn credentials(cors: &Cors, headers: &mut HeaderMap) {
     if cors.allow_credentials {
         headers.insert(ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{BackendRef, Meta, ObjectKind, ObjectReference, PortRef};
 use crate::snapshot::{
-    AccessRules, ExtendedSettings, LabelSelector, OutboundExclusion, ServiceExposure, ServiceSelector, feature,
+    AccessRules, ExtendedSettings, IngressBehavior, LabelSelector, OutboundExclusion, ServiceExposure, ServiceSelector,
+    feature,
 };
 
 /// Because of the `=`, this is no valid Kubernetes label, and [`Labels`](crate::snapshot::Labels) leaves it out.
@@ -41,6 +42,8 @@ pub struct ObjectExtensions {
     pub is_stand_in: bool,
     /// For GatewayParameters: `trustedHops`.
     pub trusted_hops: Option<u32>,
+    /// For an Ingress: what its annotations say.
+    pub ingress: IngressBehavior,
     /// For a Service.
     pub exposure: ServiceExposure,
     /// For a Service, if it has a selector.

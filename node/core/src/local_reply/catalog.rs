@@ -158,6 +158,25 @@ pub const TLS_BROKEN: LocalReply = LocalReply::error(
      received the request, so retry only if the request is idempotent",
 );
 
+/// The method is TRACE, in a class that replaces ingress-nginx.
+pub const TRACE_DENIED: LocalReply =
+    LocalReply::error(StatusCode::METHOD_NOT_ALLOWED, "trace_denied", "the method TRACE is not allowed");
+
+/// A request body of unknown length cannot be buffered.
+pub const BUFFER_FULL: LocalReply = LocalReply::error(
+    StatusCode::SERVICE_UNAVAILABLE,
+    "buffer_full",
+    "the gateway has no room to buffer the request body; nothing was sent to the backend, so retry, or send a \
+     Content-Length",
+);
+
+/// A backend's `X-Accel-Redirect` cannot be followed.
+pub const ACCEL_REDIRECT_INVALID: LocalReply = LocalReply::error(
+    StatusCode::INTERNAL_SERVER_ERROR,
+    "accel_redirect_invalid",
+    "the backend's X-Accel-Redirect is not a valid path, or leads in a cycle",
+);
+
 /// The client aborted its request body. This is not a backend failure.
 pub const CLIENT_BROKEN: LocalReply = LocalReply {
     status: StatusCode::BAD_REQUEST,

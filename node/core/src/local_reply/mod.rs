@@ -48,6 +48,7 @@ impl LocalReply {
     /// The reply to a request that the routing table rejected.
     pub fn rejected(status: StatusCode, reason: &'static str) -> Self {
         let text = match status {
+            StatusCode::OK => "the gateway is running",
             StatusCode::NOT_FOUND => {
                 "no route matches this host and path; check the URL and the routes of this Gateway"
             }

@@ -262,7 +262,7 @@ pub(super) fn forwarded(headers: &mut HeaderMap, survey: &HeaderScan, connection
         }
     }
     headers.insert(X_FORWARDED_FOR, address);
-    let proto = HeaderValue::from_static(if connection.tls { "https" } else { "http" });
+    let proto = HeaderValue::from_static(if connection.tls || connection.is_tls_offloaded { "https" } else { "http" });
     headers.entry(X_FORWARDED_PROTO).or_insert(proto);
     headers.entry(X_FORWARDED_HOST).or_insert_with(|| host.clone());
     headers.entry(X_FORWARDED_PORT).or_insert_with(|| connection.port.clone());

@@ -52,6 +52,7 @@ pub struct Connection {
     address: HeaderValue,
     /// Port of the listener (logical), for `X-Forwarded-Port`.
     port: HeaderValue,
+    is_tls_offloaded: bool,
 }
 
 impl Connection {
@@ -68,7 +69,20 @@ impl Connection {
             max_head: HEADER_BYTES,
             address,
             port: port.into(),
+            is_tls_offloaded: false,
         }
+    }
+
+    /// Records that a load balancer has terminated the client's TLS on port 443.
+    pub fn set_tls_offloaded(&mut self) {
+        self.is_tls_offloaded = true;
+        self.port = HeaderValue::from_static("443");
+    }
+
+    /// Whether a load balancer has terminated the client's TLS.
+    #[inline]
+    pub fn is_tls_offloaded(&self) -> bool {
+        self.is_tls_offloaded
     }
 
     /// The client's address.

@@ -7,7 +7,8 @@ use std::sync::{Arc, LazyLock};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AccessRules, Key, Kind, OutboundExclusion, ProviderEndpoints, Resource, ServiceExposure, ServiceSelector, feature,
+    AccessRules, IngressBehavior, Key, Kind, OutboundExclusion, ProviderEndpoints, Resource, ServiceExposure,
+    ServiceSelector, feature,
 };
 use crate::sanitize::Cidr;
 
@@ -25,6 +26,10 @@ pub struct Extensions {
     pub endpoints: ProviderEndpoints,
     /// For [`Kind::Gateway`]: the position of the client in `X-Forwarded-For`, from 1 for the last entry.
     pub trusted_hops: Option<u32>,
+    /// For the [`Kind::Gateway`] of an IngressClass: it replaces ingress-nginx, and behaves like it.
+    pub replaces_nginx: bool,
+    /// For [`Kind::Ingress`].
+    pub ingress: IngressBehavior,
     /// For [`Kind::Service`].
     pub exposure: ServiceExposure,
     /// For [`Kind::Service`], if it has a selector.

@@ -9,7 +9,10 @@ use smallvec::SmallVec;
 use super::applied::{AppliedPolicies, AppliedPolicy, Source};
 use crate::admission::{Options, Plan};
 use crate::credential::Reserved;
-use crate::snapshot::{AccessRules, Backend, Filter, Kind, Retry, SessionPersistence, Timeouts};
+use crate::snapshot::{
+    AccessRules, Backend, CookieFormat, Filter, IngressBehavior, Kind, PathMatch, Retry, Rule, SessionPersistence,
+    Timeouts,
+};
 
 /// The action of a rule, ready to execute.
 #[derive(Debug)]
@@ -35,6 +38,31 @@ pub struct Action {
     pub(super) declared: Option<Box<DeclaredSettings>>,
     /// The order of its steps; `None` if it has none of its own.
     pub(crate) plan: Option<Arc<Plan>>,
+    pub(crate) ingress: IngressRule,
+}
+
+/// What one rule of an Ingress does besides its filters.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct IngressRule {
+    /// Its second backend is a canary.
+    pub(super) has_canary: bool,
+    /// A request that lacks only the last slash of its prefix is redirected.
+    pub(crate) is_directory: bool,
+    request_buffering: Option<bool>,
+    cookie: CookieFormat,
+}
+
+impl IngressRule {
+    pub(super) fn new(route: Kind, rule: &Rule, behavior: &IngressBehavior) -> Self {
+        let is_directory =
+            |path: &PathMatch| matches!(path, PathMatch::Prefix(it) if behavior.directories.contains(it));
+        IngressRule {
+            has_canary: route == Kind::Ingress && rule.backends.len() == 2,
+            is_directory: rule.matches.iter().any(|it| is_directory(&it.path)),
+            request_buffering: behavior.request_buffering,
+            cookie: behavior.cookie,
+        }
+    }
 }
 
 /// The settings of a rule that policies can change, as the rule itself has them.
@@ -49,6 +77,16 @@ impl Action {
     /// Timeouts.
     pub fn timeouts(&self) -> Timeouts {
         self.timeouts.as_deref().copied().unwrap_or_default()
+    }
+
+    /// Whether a request body of unknown length is read before it is sent, if the route says so.
+    pub fn request_buffering(&self) -> Option<bool> {
+        self.ingress.request_buffering
+    }
+
+    /// How the session cookie is written.
+    pub fn cookie_format(&self) -> CookieFormat {
+        self.ingress.cookie
     }
 
     /// Whether the rule has admission steps of its own.
@@ -173,6 +211,7 @@ impl Action {
             declared: (policies.is_some() && own != DeclaredSettings::default()).then(|| Box::new(own)),
             policies,
             plan: None,
+            ingress: self.ingress,
         }
         .planned(route)
     }

@@ -43,11 +43,11 @@ impl Table {
 
     /// Leaves only the client in a trusted proxy's `X-Forwarded-For`, if the Gateway has `trustedHops`.
     pub fn apply_trusted_hops(&self, gateway: &Key, headers: &mut HeaderMap) {
-        let Some(hops) = self.trusted_hops.get(gateway) else { return };
+        let Some(hops) = self.gateway_extensions.get(gateway).and_then(|it| it.trusted_hops) else { return };
         let lines = headers.get_all(FORWARDED_FOR).iter().rev();
         let entries = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','));
         // With fewer entries or an unreadable one, the proxy's own address must not count: a list may allow it.
-        let Some(entry) = entries.take(*hops as usize).last() else { return };
+        let Some(entry) = entries.take(hops as usize).last() else { return };
         let client = str::from_utf8(entry.trim_ascii()).ok().and_then(forwarded_address);
         if let Ok(client) = HeaderValue::try_from(client.unwrap_or(Ipv4Addr::UNSPECIFIED.into()).to_string()) {
             headers.insert(FORWARDED_FOR, client);

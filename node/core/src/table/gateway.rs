@@ -95,7 +95,7 @@ impl<'r> RouteChanges<'r> {
 }
 
 impl GatewayEntry {
-    /// Builds the entry of a Gateway. A listener whose name exists in `old` reuses the hosts that no changed route
+    /// Builds the entry of a Gateway, without its plan. A listener whose name exists in `old` reuses the hosts that no changed route
     /// affects. `attached` holds the current version of every route attached to the other listeners. `touched` is
     /// incremented for each candidate added or removed.
     pub(super) fn build(
@@ -143,7 +143,7 @@ impl GatewayEntry {
             tls_hosts: gateway.tls_hosts,
             client_certificate: gateway.client_certificate.clone(),
             parameters: Arc::new(gateway.parameters.clone()),
-            plan: gateway.parameters.traffic.as_deref().map(|traffic| Arc::new(GatewayPlan::new(traffic))),
+            plan: None,
             listeners: listeners.chunks(CHUNK_SIZE).map(Arc::from).collect(),
         }
     }

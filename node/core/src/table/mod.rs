@@ -15,12 +15,14 @@ mod gateway;
 mod head_sizes;
 mod host;
 mod ingress_hosts;
+mod ingress_sessions;
 mod layer4;
 mod listener_policies;
 mod listening;
 mod matched;
 mod mesh;
 mod mismatch;
+mod nginx;
 mod path;
 mod pods;
 mod policy;
@@ -55,8 +57,8 @@ use crate::route_regex::RegexCache;
 use crate::sanitize::Canonical;
 use crate::sanitize::path::readings;
 use crate::snapshot::{
-    AppProtocol, BackendTls, GatewayAddress, HostPattern, Key, Kind, Listener, Parameters, Protocol, Resource,
-    RetryConstraint, SessionAffinity, SnapshotId, Transport, feature,
+    AppProtocol, BackendTls, Extensions, GatewayAddress, HostPattern, Key, Kind, Listener, Parameters, Protocol,
+    Resource, RetryConstraint, SessionAffinity, SnapshotId, Transport, feature,
 };
 
 #[doc(hidden)]
@@ -114,8 +116,9 @@ pub struct Table {
     head_sizes: head_sizes::HeadSizes,
     route_policies: route_policies::RoutePolicies,
     restricted_pods: restricted_pods::RestrictedPods,
-    /// The `trustedHops` of the Gateways that have them.
-    trusted_hops: SharedMap<Key, u32>,
+    ingress_sessions: ingress_sessions::IngressSessions,
+    /// The extensions of the Gateways that have any.
+    gateway_extensions: SharedMap<Key, Arc<Extensions>>,
     services: Services,
     /// The same index for UDP ports.
     datagrams: Services,
@@ -309,7 +312,8 @@ impl Table {
             head_sizes: head_sizes::HeadSizes::default(),
             route_policies: route_policies::RoutePolicies::default(),
             restricted_pods: restricted_pods::RestrictedPods::default(),
-            trusted_hops: SharedMap::default(),
+            ingress_sessions: ingress_sessions::IngressSessions::default(),
+            gateway_extensions: SharedMap::default(),
             services,
             datagrams,
             exposed: exposed::Exposed::default(),
@@ -418,18 +422,25 @@ impl Table {
                         && self.gateways.get(gateway).is_some_and(|of| of.tls_hosts)
             };
             let here = sni == head.host
-                || self.listener(gateway, port, Some(sni)).is_some_and(fits)
+                || (self.listener(gateway, port, Some(sni)).is_some_and(fits)
+                    || self.serves_under_any_name(gateway, port, head.host))
                     && self.passthrough(gateway, port, head.host).is_none();
             if !here || !tls::is_client_accepted(&listener.listener, head.verified) {
                 return Decision::Reject(StatusCode::MISDIRECTED_REQUEST, "misdirected");
             }
         }
-        let Some(found) = listener.find(head) else {
+        if self.is_health_check(gateway, listener, head) {
+            return Decision::Reject(StatusCode::OK, "healthz");
+        }
+        let mut readings = readings(head.path);
+        let decoded = if readings.is_empty() { None } else { self.find_decoded(gateway, listener, head) };
+        readings.extend(decoded.map(|_| head.path.to_owned()));
+        let Some(found) = decoded.or_else(|| listener.find(head)) else {
             let found = self.default_backend(gateway, listener, head);
             return found.map_or(NO_ROUTE, |found| Decision::Rule(Matched::new(&listener.listener.name, found)));
         };
         // The backend may decode the path into one that another rule protects with access filters.
-        if readings(head.path).iter().any(|path| listener.guards(&RequestHead { path, ..*head }, found)) {
+        if readings.iter().any(|path| listener.guards(&RequestHead { path, ..*head }, found)) {
             return Decision::Reject(StatusCode::BAD_REQUEST, "path_of_guarded");
         }
         Decision::Rule(Matched::new(&listener.listener.name, found))

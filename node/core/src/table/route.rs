@@ -5,6 +5,7 @@ use std::sync::Arc;
 use http::{HeaderMap, HeaderName, Method};
 use smallvec::SmallVec;
 
+use super::action::IngressRule;
 use super::applied::AppliedPolicies;
 use super::mismatch::Mismatch;
 use super::rpc::RpcNames;
@@ -14,8 +15,8 @@ use crate::precedence::{Precedence, precedence};
 use crate::route_regex::{RegexCache, RegexContext, RouteRegex};
 use crate::sanitize::path;
 use crate::snapshot::{
-    Attachment, Backend, BackendTarget, Filter, HostPattern, HttpMatch, Key, PathMatch, PolicyBinding, PolicyScope,
-    Route, RouteHost, Rule, Specificity, StringMatch, Timeouts, ValueMatch,
+    Attachment, Backend, BackendTarget, Extensions, Filter, HostPattern, HttpMatch, IngressBehavior, Key, PathMatch,
+    PolicyBinding, PolicyScope, Route, RouteHost, Rule, Specificity, StringMatch, Timeouts, ValueMatch,
 };
 
 /// A compiled route, shared by successive tables until it changes.
@@ -102,12 +103,13 @@ pub(super) struct CompileContext<'t> {
     /// Gives the table's own copy of a Service's or Gateway's key, so that all routes share one.
     pub(super) key: &'t dyn Fn(&Key) -> Option<Key>,
     pub(super) expressions: &'t RegexCache,
+    pub(super) ingress: &'t IngressBehavior,
 }
 
 impl<'t> CompileContext<'t> {
     /// A context without shared keys, for a route that is not part of a table.
     pub(super) fn standalone(expressions: &'t RegexCache) -> Self {
-        CompileContext { key: &|_| None, expressions }
+        CompileContext { key: &|_| None, expressions, ingress: &Extensions::none().ingress }
     }
 }
 
@@ -290,6 +292,7 @@ impl CompiledRule {
                 policies: None,
                 declared: None,
                 plan: None,
+                ingress: IngressRule::new(key.kind, rule, known.ingress),
             }
             .planned(key.kind),
         })
@@ -313,6 +316,7 @@ impl CompiledRule {
             policies: None,
             declared: None,
             plan: None,
+            ingress: IngressRule::default(),
         }
         .planned(gateway.kind);
         let matches = SmallVec::from_buf([all]);

@@ -29,6 +29,14 @@ impl Table {
         Some((service, *port, self.service(service, *port)?))
     }
 
+    /// The first backend of a rule, if `chosen` is a canary without ready pods.
+    #[inline]
+    pub fn instead_of_canary<'t>(&self, action: &'t Action, chosen: &Backend) -> Option<&'t Backend> {
+        let [main, canary] = action.backends.as_slice() else { return None };
+        let is_service = action.ingress.has_canary && matches!(canary.target, BackendTarget::Service { .. });
+        (is_service && std::ptr::eq(canary, chosen) && self.available(&canary.target).is_none()).then_some(main)
+    }
+
     /// Where the requests for a backend go, which may be the rule's fallback. A host outside the cluster has no port.
     ///
     /// # Errors
@@ -39,6 +47,7 @@ impl Table {
         action: &'t Action,
         backend: &'t Backend,
     ) -> Result<(&'t BackendTarget, Option<&'t ServicePort>), LocalReply> {
+        let backend = self.instead_of_canary(action, backend).unwrap_or(backend);
         let own = self.resolve(backend).map(|(.., port)| port);
         if own.is_none_or(|port| port.endpoints.is_empty())
             && let Some((fallback, port)) = self.fallback(action, &backend.target)

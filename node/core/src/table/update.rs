@@ -7,6 +7,7 @@ use super::gateway::{ChangedRoute, GatewayEntry};
 use super::listening::ListenerRequirements;
 use super::route::{CompileContext, CompiledRoute};
 use super::{Bind, HeldResource, Table};
+use crate::admission::GatewayPlan;
 use crate::snapshot::{
     ExtendedChange, ExtendedResource, Extensions, Gateway, Key, Kind, Resource, Route, SnapshotId, TlsHost,
 };
@@ -20,6 +21,13 @@ macro_rules! route {
 
 /// Changed routes by key.
 type ChangedRoutes = HashMap<Key, ChangedRoute>;
+
+/// A route that is yet to be compiled.
+struct DeclaredRoute<'a> {
+    key: &'a Key,
+    route: &'a Route,
+    extensions: &'a Extensions,
+}
 
 /// The table after `changes`; of several changes to one key the last counts.
 fn update(old: &Table, head: SnapshotId, changes: &[ExtendedChange]) -> Table {
@@ -35,7 +43,8 @@ fn update(old: &Table, head: SnapshotId, changes: &[ExtendedChange]) -> Table {
         if matches!(key.kind, Kind::Service | Kind::Gateway | Kind::RoutePolicy | route!()) {
             ListenerRequirements::put_backends(&mut next.listening, key, resource.map(|it| &**it), &next.certificates);
         }
-        next.put_extensions(key, extended.as_ref().and_then(ExtendedResource::extensions));
+        let extensions = extended.as_ref().and_then(ExtendedResource::extensions);
+        next.put_extensions(key, extensions);
         match (key.kind, resource.map(|resource| &**resource)) {
             (Kind::Gateway | Kind::Frontend, Some(Resource::Gateway(gateway))) => {
                 gateways.insert(key, Some(gateway));
@@ -50,7 +59,9 @@ fn update(old: &Table, head: SnapshotId, changes: &[ExtendedChange]) -> Table {
             (Kind::NamespaceMesh, Some(Resource::NamespaceMesh(_)) | None) => {
                 next.mesh.namespaces.set(Arc::clone(&key.name), resource.cloned());
             }
-            (route!(), Some(Resource::Route(route))) => declared.push((key, route)),
+            (route!(), Some(Resource::Route(route))) => {
+                declared.push(DeclaredRoute { key, route, extensions: extensions.unwrap_or(Extensions::none()) });
+            }
             (route!(), None) => next.replace_route(key, None, &mut routes),
             (Kind::Service, Some(Resource::Service(_)) | None)
             | (Kind::Endpoints, Some(Resource::Endpoints(_)) | None) => services.push((key, resource)),
@@ -117,7 +128,7 @@ impl Table {
         match key.kind {
             Kind::Service | Kind::Workload => self.exposed.put(key, extensions),
             Kind::ADDRESS_PLAN => self.address_plan.put(key, extensions),
-            Kind::Gateway => drop(self.trusted_hops.set(key.clone(), extensions.and_then(|it| it.trusted_hops))),
+            Kind::Gateway => drop(self.gateway_extensions.set(key.clone(), extensions.cloned())),
             Kind::KeySet => drop(self.route_policies.key_set_extensions.set(key.clone(), extensions.cloned())),
             _ => {}
         }
@@ -189,13 +200,14 @@ impl Table {
         stale
     }
 
-    fn compile_routes(&mut self, declared: Vec<(&Key, &Route)>, changed: &mut ChangedRoutes) {
-        for (key, route) in declared {
+    fn compile_routes(&mut self, declared: Vec<DeclaredRoute<'_>>, changed: &mut ChangedRoutes) {
+        for DeclaredRoute { key, route, extensions } in declared {
             let known = |key: &Key| match key.kind {
                 Kind::Service => self.services.key(key).cloned(),
                 _ => self.gateways.get_key_value(key).map(|(key, _)| key.clone()),
             };
-            match CompiledRoute::compile(key, route, CompileContext { key: &known, expressions: &self.expressions }) {
+            let context = CompileContext { key: &known, expressions: &self.expressions, ingress: &extensions.ingress };
+            match CompiledRoute::compile(key, route, context) {
                 Ok(compiled) => {
                     let bound = self.route_policies.bind(key, &compiled).unwrap_or(compiled);
                     self.replace_route(key, Some(bound), changed);
@@ -234,6 +246,7 @@ impl Table {
         self.gateways_by_service.replace(before.as_deref(), compiled.as_deref());
         self.attachments.replace(before.as_deref(), compiled.as_deref());
         self.head_sizes.replace(before.as_deref(), compiled.as_deref());
+        self.ingress_sessions.replace(key, before.as_deref(), compiled.as_deref());
         self.route_policies.replace_route(key, before.as_deref(), compiled.as_deref());
         self.restricted_pods.put_route(key, compiled.as_ref());
         changed.insert(key.clone(), (before, compiled));
@@ -266,7 +279,11 @@ impl Table {
             let entry = match (gateways.get(key), old) {
                 (Some(Some(gateway)), old) => {
                     let attached = attached.get(key).map(Vec::as_slice).unwrap_or_default();
-                    GatewayEntry::build(key, gateway, old.map(|old| &**old), attached, &changed, touched)
+                    let mut entry =
+                        GatewayEntry::build(key, gateway, old.map(|old| &**old), attached, &changed, touched);
+                    let replaces_nginx = self.gateway_extensions.get(key).is_some_and(|it| it.replaces_nginx);
+                    entry.plan = GatewayPlan::of(gateway.parameters.traffic.as_deref(), replaces_nginx).map(Arc::new);
+                    entry
                 }
                 (None, Some(old)) => old.reroute(key, &changed, touched),
                 (Some(None), _) | (None, None) => {

@@ -120,6 +120,10 @@ pub(super) fn connection_info(
     let traffic = parameters.traffic.as_deref();
     let mut canonical = sanitize::Connection::new(client.ip(), bound.port);
     canonical.tls = bound.protocol.is_tls();
+    // That port is in the PROXY protocol header.
+    if !canonical.tls && dialled.port() == 443 && table.replaces_nginx(&bound.gateway) {
+        canonical.set_tls_offloaded();
+    }
     canonical.trusted = trusted.is_some();
     canonical.underscores = worker.local.context().keep_underscores || traffic.is_some_and(|it| it.keep_underscores);
     canonical.hidden_dots = parameters.allow_hidden_dot_segments == Some(true);

@@ -10,6 +10,7 @@ use prost::Message;
 
 use super::access_rules::{self, AccessMessage, EndpointsMessage, unless_empty};
 use super::exposure::{self, ExposureMessage};
+use super::ingress_behavior::{self, BehaviorMessage};
 use super::service_selector::{self, SelectorMessage};
 use super::value::{DecodeError, Decoded, all, key};
 use crate::commit::key_to_proto;
@@ -42,6 +43,10 @@ struct ExtensionsMessage {
     endpoints: Option<EndpointsMessage>,
     #[prost(uint32, optional, tag = "6")]
     trusted_hops: Option<u32>,
+    #[prost(bool, tag = "7")]
+    replaces_nginx: bool,
+    #[prost(message, optional, tag = "8")]
+    ingress: Option<BehaviorMessage>,
     #[prost(message, optional, tag = "10")]
     exposure: Option<ExposureMessage>,
     #[prost(string, repeated, tag = "11")]
@@ -82,6 +87,8 @@ pub(super) fn append(resource: &[u8], extensions: &Extensions) -> Bytes {
         access: unless_empty(access_rules::encode(&extensions.access)),
         endpoints: unless_empty((&extensions.endpoints).into()),
         trusted_hops: extensions.trusted_hops,
+        replaces_nginx: extensions.replaces_nginx,
+        ingress: unless_empty(ingress_behavior::encode(&extensions.ingress)),
         class_defaults: extensions.class_defaults.iter().map(encode_class_default).collect(),
         exposure: unless_empty(exposure::encode(&extensions.exposure)),
         pods: extensions.pods.as_ref().map(service_selector::encode),
@@ -106,6 +113,8 @@ pub(super) fn read(value: &[u8]) -> Decoded<Extensions> {
     extensions.access = access_rules::decode(message.access.unwrap_or_default());
     extensions.endpoints = message.endpoints.unwrap_or_default().into();
     extensions.trusted_hops = message.trusted_hops;
+    extensions.replaces_nginx = message.replaces_nginx;
+    extensions.ingress = ingress_behavior::decode(message.ingress.unwrap_or_default());
     extensions.class_defaults = all(message.class_defaults, decode_class_default)?;
     extensions.exposure = exposure::decode(message.exposure.unwrap_or_default())?;
     extensions.pods = message.pods.map(service_selector::decode).transpose()?;

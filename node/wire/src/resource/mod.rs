@@ -14,6 +14,7 @@ mod exposure;
 mod extensions;
 mod external;
 mod filter;
+mod ingress_behavior;
 mod labels;
 mod policy;
 mod policy_settings;

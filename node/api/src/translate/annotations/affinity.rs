@@ -30,7 +30,8 @@ pub(super) fn session(nginx: &mut Annotations, check: &mut Checker) -> Option<Se
         "Strict" => Some(SameSite::Strict),
         _ => None,
     });
-    let secure = nginx.flag("session-cookie-secure", check);
+    // As in ingress-nginx, a cookie is always `Secure` over HTTPS.
+    let secure = nginx.flag("session-cookie-secure", check).filter(|is_secure| *is_secure);
     let mut seconds = |name| {
         nginx.parsed(name, "a whole number of seconds, at least 1", check, |text| {
             text.parse::<u32>().ok().filter(|&s| s > 0)
@@ -44,6 +45,8 @@ pub(super) fn session(nginx: &mut Annotations, check: &mut Checker) -> Option<Se
         ["persistent", "balanced"].contains(&text).then_some(())
     });
     nginx.parsed("affinity-canary-behavior", "sticky", check, |text| (text == "sticky").then_some(()));
+    check.extensions.ingress.cookie.omits_same_site = on && same_site.is_none();
+    check.extensions.ingress.cookie.has_expires = on && expires.is_some();
     let cookie = SessionCookie {
         path: path.unwrap_or_default(),
         permanent: life.is_some(),

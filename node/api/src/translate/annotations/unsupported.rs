@@ -4,16 +4,14 @@ use super::{Annotations, NGINX, OURS, boolean};
 use crate::translate::check::Checker;
 use crate::translate::{code, spelling};
 
-/// Annotations that tune nginx internals. They are ignored silently: meshgate does not buffer, spool to disk or log
-/// twice.
-const TUNING: [&str; 23] = [
+/// Annotations that tune nginx internals. They are ignored silently.
+const TUNING: [&str; 20] = [
     "auth-keepalive",
     "auth-keepalive-requests",
     "auth-keepalive-share-vars",
     "auth-keepalive-timeout",
     "client-body-buffer-size",
     "client-body-timeout",
-    "connection-proxy-header",
     "enable-rewrite-log",
     "http2-push-preload",
     "proxy-buffer-size",
@@ -21,9 +19,7 @@ const TUNING: [&str; 23] = [
     "proxy-buffers-number",
     "proxy-busy-buffers-size",
     "proxy-connect-timeout",
-    "proxy-http-version",
     "proxy-max-temp-file-size",
-    "proxy-request-buffering",
     "proxy-ssl-ciphers",
     "proxy-ssl-protocols",
     "proxy-ssl-verify-depth",
@@ -45,6 +41,7 @@ const GUARDS: &str = "allowlist-source-range whitelist-source-range denylist-sou
 
 /// Annotations that are ignored with a warning, each with what happens instead or what replaces it.
 const IGNORED: &[(&str, &str)] = &[
+    ("connection-proxy-header", "connections to pods are kept alive, and upgraded when the client asks for that"),
     ("enable-access-log", "use GatewayParameters to turn the access log on or off for a Gateway"),
     ("enable-opentelemetry", "tracing is configured per peer, under traces in its configuration"),
     ("global-rate-limit", "use limit-rps and limit-rpm, which each peer enforces separately"),
@@ -55,6 +52,7 @@ const IGNORED: &[(&str, &str)] = &[
     ("limit-rate-after", "response bandwidth is not limited; limit-rps and limit-connections are supported"),
     ("opentelemetry-operation-name", "tracing is configured per peer, under traces in its configuration"),
     ("opentelemetry-trust-incoming-span", "incoming trace context is always continued"),
+    ("proxy-http-version", "pods get HTTP/1.1"),
     (
         "session-cookie-conditional-samesite-none",
         "the cookie is the same for all browsers; set SameSite with session-cookie-samesite",
@@ -66,6 +64,12 @@ const IGNORED: &[(&str, &str)] = &[
 /// Whether a value is equivalent to omitting the annotation.
 fn is_off(value: &str) -> bool {
     matches!(value.trim(), "" | "off") || boolean(value.trim()) == Some(false)
+}
+
+/// Whether an ignored annotation asks for what meshgate does anyway.
+fn is_usual(name: &str, value: &str) -> bool {
+    let value = value.trim().to_ascii_lowercase();
+    matches!((name, &*value), ("proxy-http-version", "1.1") | ("connection-proxy-header", "keep-alive" | "upgrade"))
 }
 
 /// Whether an annotation restricts a whole host, across all of its Ingresses.
@@ -89,7 +93,7 @@ pub(super) fn report_remaining(annotations: Annotations, check: &mut Checker) ->
     };
     for (name, value) in &annotations.left {
         let (ours, field) = (annotations.prefix == OURS, annotations.field(name));
-        if !ours && (is_off(value) || TUNING.contains(&name.as_str())) {
+        if !ours && (is_off(value) || is_usual(name, value) || TUNING.contains(&name.as_str())) {
             continue;
         }
         if !ours && name.ends_with("-snippet") {

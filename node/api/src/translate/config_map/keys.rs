@@ -36,7 +36,7 @@ const APPLIED: &str = "add-headers allow-backend-server-header allow-cross-names
     disable-http-access-log enable-brotli enable-real-ip enable-underscores-in-headers forwarded-for-header \
     generate-request-id gzip-level gzip-min-length gzip-types hide-headers hsts hsts-include-subdomains hsts-max-age \
     hsts-preload http-redirect-code keep-alive limit-conn-status-code limit-req-status-code main-snippet plugins \
-    client-body-timeout large-client-header-buffers \
+    client-body-timeout large-client-header-buffers proxy-request-buffering \
     proxy-real-ip-cidr proxy-set-headers retry-non-idempotent ssl-protocols use-forwarded-headers use-gzip use-proxy-protocol";
 
 /// The keys that only tune nginx.
@@ -47,7 +47,7 @@ const TUNING: &str = "client-body-buffer-size client-header-buffer-size debug-co
     lua-shared-dicts map-hash-bucket-size max-worker-connections max-worker-open-files nginx-status-ipv4-whitelist \
     nginx-status-ipv6-whitelist proxy-buffer-size proxy-buffering proxy-buffers-number proxy-busy-buffers-size \
     proxy-connect-timeout proxy-headers-hash-bucket-size proxy-headers-hash-max-size proxy-http-version \
-    proxy-max-temp-file-size proxy-protocol-header-timeout proxy-request-buffering proxy-ssl-location-only \
+    proxy-max-temp-file-size proxy-protocol-header-timeout proxy-ssl-location-only \
     proxy-stream-next-upstream proxy-stream-next-upstream-timeout proxy-stream-next-upstream-tries reuse-port \
     server-name-hash-bucket-size server-name-hash-max-size server-tokens service-upstream ssl-buffer-size ssl-dh-param \
     ssl-session-cache ssl-session-cache-size ssl-session-ticket-key ssl-session-tickets ssl-session-timeout \

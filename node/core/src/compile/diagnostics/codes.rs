@@ -343,6 +343,9 @@ codes! {
     /// An Ingress's `defaultBackend` serves only that Ingress's hosts, because another Ingress restricts access to the
     /// same Service. To serve other hosts too, use a separate Service.
     DEFAULT_BACKEND_LIMITED = "MG0452", Warning;
+    /// In a class that replaces ingress-nginx, some requests to this Ingress get another response than they did there. The
+    /// message says which, and how to get the same.
+    DIFFERS_FROM_NGINX = "MG0453", Warning;
     /// A key in a controller's ConfigMap has no effect, or not the same as in ingress-nginx. The message says what
     /// happens instead.
     SETTING_IGNORED = "MG0460", Warning;

@@ -351,6 +351,7 @@ impl Compiler {
         let both = self.resources.get(key).into_iter().chain(&resource);
         let bundles = both.flat_map(certificates::referred_by).cloned().collect();
         self.put(delta, key.clone(), resource);
+        self.extend_ingress(key, delta);
         self.publish_secrets(bundles, delta);
     }
 

@@ -44,35 +44,39 @@ fn on<'a>(world: &'a World, class: &ClassState, meta: &Meta, host: &HostPattern)
 }
 
 /// Expands a path's rule with its canary. The header matches give the added rules precedence over the original.
-pub(crate) fn share(mut rule: Rule, canary: &Canary, target: BackendTarget, regexes: &mut RegexValidator) -> Vec<Rule> {
-    let only = vec![Backend { target: target.clone(), weight: 1, filters: Vec::new() }];
+///
+/// A canary is always the second backend. One with the weight 0 still gets its sessions, and the first one also gets the
+/// requests of a canary without pods.
+pub(crate) fn share(rule: Rule, canary: &Canary, target: BackendTarget, regexes: &mut RegexValidator) -> Vec<Rule> {
+    let split = |main_weight: u32, canary_weight: u32| {
+        let mut split = rule.clone();
+        if canary_weight > 0 || rule.session.is_some() {
+            split.backends.iter_mut().for_each(|backend| backend.weight = main_weight);
+            split.backends.push(Backend { target: target.clone(), weight: canary_weight, filters: Vec::new() });
+        }
+        split
+    };
     let mut rules = Vec::new();
-    let mut asks = |name: &str, value: StringMatch, backends: &Vec<Backend>| {
-        let mut asking = Rule { backends: backends.clone(), ..rule.clone() };
-        for one in &mut asking.matches {
+    let mut add = |name: &str, value: StringMatch, mut rule: Rule| {
+        for one in &mut rule.matches {
             one.headers.push(ValueMatch { name: name.to_owned(), value: value.clone() });
         }
-        rules.push(asking);
+        rules.push(rule);
     };
     match &canary.header {
-        Some((name, Some(value))) if problem(value, regexes).is_none() => asks(name, value.clone(), &only),
+        Some((name, Some(value))) if problem(value, regexes).is_none() => add(name, value.clone(), split(0, 1)),
         Some((name, None)) => {
-            asks(name, StringMatch::Exact("always".to_owned()), &only);
-            asks(name, StringMatch::Exact("never".to_owned()), &rule.backends);
+            add(name, StringMatch::Exact("always".to_owned()), split(0, 1));
+            add(name, StringMatch::Exact("never".to_owned()), split(1, 0));
         }
         _ => {}
     }
     if let Some(name) = &canary.cookie {
         let says = |word| StringMatch::Regex(format!("(?:^|;) *{}={word} *(?:;|$)", regex_syntax::escape(name)));
-        asks("cookie", says("always"), &only);
-        asks("cookie", says("never"), &rule.backends);
+        add("cookie", says("always"), split(0, 1));
+        add("cookie", says("never"), split(1, 0));
     }
-    if canary.weight > 0 {
-        let left = canary.total.saturating_sub(canary.weight);
-        rule.backends.iter_mut().for_each(|backend| backend.weight = left);
-        rule.backends.push(Backend { target, weight: canary.weight, filters: Vec::new() });
-    }
-    rules.push(rule);
+    rules.push(split(canary.total.saturating_sub(canary.weight), canary.weight));
     rules
 }
 

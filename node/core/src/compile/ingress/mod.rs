@@ -4,6 +4,7 @@ mod access;
 pub(crate) mod canaries;
 mod client_certificates;
 pub(super) mod default_backend;
+mod differences;
 mod external_auth;
 mod host_tls;
 pub(crate) mod host_wide;

@@ -6,6 +6,7 @@ use super::access;
 use super::canaries;
 use super::client_certificates::ClientChecks;
 use super::default_backend;
+use super::differences::Comparison;
 use super::host_tls;
 use super::host_wide::HostWideEffects;
 use super::inherit;
@@ -31,8 +32,8 @@ use crate::compile::{Condition, ObjectStatus, codes};
 use crate::intent::{BackendRef, HttpsRedirect, Ingress, IngressPath, IngressPathType, IngressTls, Meta, ObjectKind};
 use crate::route_regex::RegexContext;
 use crate::snapshot::{
-    AppProtocol, Attachment, Backend, BackendTarget, Filter, HostPattern, HttpMatch, Key, Listener, PathMatch,
-    PathRewrite, Protocol, Redirect, Resource, Route, RouteHost, Rule, SessionPersistence, feature,
+    Attachment, Backend, BackendTarget, Filter, HostPattern, HttpMatch, Key, Listener, PathMatch, PathRewrite,
+    Protocol, Redirect, Resource, Route, RouteHost, Rule, SessionPersistence, feature,
 };
 
 /// Compiles an Ingress. It serves nothing if its class got no address, and is ignored if its class belongs to another
@@ -53,6 +54,9 @@ pub(crate) fn compile(
         None => {
             let (served, findings) = inherit::with_defaults(&class.controller, meta, ingress);
             let (mut resource, mut unit) = route(world, class, regexes, (meta, &served));
+            let comparison = Comparison { world, class, meta, ingress };
+            unit.behavior = comparison.behavior();
+            unit.findings.extend(comparison.findings());
             inherit::finish(&class.controller, resource.as_mut());
             policies::apply(world, class, meta, resource.as_mut(), &mut unit);
             unit.findings.extend(findings);
@@ -387,33 +391,8 @@ impl<'a> IngressRuleCompiler<'a> {
         wanted.then(|| Filter::Redirect(Redirect { scheme, status: 308, unless_tls: true, ..Redirect::default() }))
     }
 
-    /// Reports when the Service or another Ingress overrides this Ingress's backend protocol or TLS settings.
-    fn check_protocol(&mut self, below: &str, target: &BackendTarget) {
-        let (Some(wanted), BackendTarget::Service { service, port }) = (self.ingress.options.app, target) else {
-            return;
-        };
-        let declared = self.world.objects.service(&service.namespace, &service.name);
-        let declared = declared.and_then(|(_, declared)| declared.ports.iter().find(|one| one.port == *port));
-        let Some(declared) = declared else { return };
-        if self.world.policies.is_overruled(&key(self.meta), service, declared) {
-            let message = format!(
-                "another Ingress overrides the TLS settings for port {port} of {service} (one that verifies \
-                 certificates wins, otherwise the oldest; a client certificate is presented only if all name it); \
-                 give all of them the same proxy-ssl annotations"
-            );
-            self.unit.findings.push(codes::BACKEND_TLS_DIFFERS.at(&self.meta.object, below, message));
-        }
-        if self.world.policies.app(service, declared) != wanted {
-            let (says, set) = match wanted {
-                AppProtocol::H2c => ("gRPC", "set appProtocol: kubernetes.io/h2c"),
-                AppProtocol::Http1 => ("HTTP", "remove its appProtocol"),
-            };
-            let message = format!(
-                "the backend-protocol annotation selects {says}, but port {port} of {service} or an older Ingress \
-                 selects another protocol; on that port, {set}"
-            );
-            self.unit.findings.push(codes::BACKEND_PROTOCOL.at(&self.meta.object, below, message));
-        }
+    fn comparison(&self) -> Comparison<'a> {
+        Comparison { world: self.world, class: self.class, meta: self.meta, ingress: self.ingress }
     }
 
     /// Adds a rule. `below` is the field path of the backend, and `field` that of the rule.
@@ -427,7 +406,7 @@ impl<'a> IngressRuleCompiler<'a> {
             self.unresolved.get_or_insert((problem.reason, problem.message));
             BackendTarget::Invalid { reason: problem.reason.to_owned() }
         });
-        self.check_protocol(below, &target);
+        self.comparison().check_protocol(below, &target, &mut self.unit.findings);
         self.rule_to(field, host, path, vec![Backend { target, weight: backend.weight, filters: Vec::new() }]);
         if let Some(rule) = self.rules.last_mut() {
             rule.filters.extend(self.upstream.of(backend));

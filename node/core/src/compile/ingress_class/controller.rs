@@ -26,6 +26,8 @@ pub(crate) struct Controller {
     pub(crate) config: Option<(ObjectRef, Arc<ControllerSettings>)>,
     /// Why every request to the class gets 500.
     pub(crate) closed: Option<String>,
+    /// Whether `proxy-request-buffering` is off.
+    pub(crate) streams_requests: bool,
     /// The TCP and UDP ports.
     pub(crate) streams: Streams,
     /// The findings about the class and its ConfigMaps.
@@ -57,6 +59,7 @@ impl Controller {
             controller.findings.extend(map.data.keys().take(MAX_UNKNOWN_KEYS).map(String::as_str).map(unknown));
         }
         controller.closed = settings.unenforced.first().map(|key| format!("{key} in {name} cannot be enforced"));
+        controller.streams_requests = map.data.get("proxy-request-buffering").is_some_and(|it| it.trim() == "off");
         controller.traffic = settings.traffic.clone();
         controller.add_headers(objects, name, settings);
         controller.config = Some((name.clone(), Arc::clone(settings)));

@@ -17,7 +17,9 @@ use crate::compile::objects::attached::PolicyEffect;
 use crate::compile::world::World;
 use crate::compile::{Condition, Finding, ObjectStatus, ParentStatus, codes};
 use crate::intent::{DEFAULT_GATEWAYS, HttpRoute, Meta, ObjectKind, ObjectRef, ParentRef};
-use crate::snapshot::{Attachment, HostPattern, Key, Kind, Resource, Route, Rule, StringMatch, feature};
+use crate::snapshot::{
+    Attachment, HostPattern, IngressBehavior, Key, Kind, Resource, Route, Rule, StringMatch, feature,
+};
 
 /// The results of compiling a route or Ingress, other than its resource.
 #[derive(Debug, Default)]
@@ -32,6 +34,8 @@ pub(crate) struct RouteOutput {
     pub(crate) attached: Vec<ListenerRef>,
     /// For an Ingress: the field that each rule came from.
     pub(crate) fields: Vec<String>,
+    /// For an Ingress: the extensions of its route.
+    pub(crate) behavior: IngressBehavior,
     /// The attachments that it claims, including those lost in a hostname conflict.
     pub(crate) claims: Vec<Attachment>,
 }

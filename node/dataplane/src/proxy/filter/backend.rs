@@ -31,6 +31,7 @@ pub(super) fn choose<'t>(
         return Err(local_reply::RULE_BROKEN);
     }
     let Some((index, backend)) = pick(table, action, client) else { return Err(local_reply::NO_BACKEND) };
+    let (index, backend) = table.instead_of_canary(action, backend).map_or((index, backend), |main| (0, main));
     let (target, port) = table.resolve_or_fallback(action, backend)?;
     Ok(Choice { backend, index, target, port })
 }

@@ -5,6 +5,7 @@ use http_body::Body as _;
 use meshgate_core::snapshot::{AppProtocol, BackendTarget};
 use meshgate_http::relay::Interim;
 
+use super::buffering;
 use crate::proxy::exchange::client_body::ClientBody;
 use crate::proxy::exchange::reply::send_local_reply;
 use crate::proxy::exchange::response_body::ResponseBody;
@@ -50,7 +51,15 @@ pub(super) async fn to_backend(
     let port = &*destination;
     let errors = request.progress.error_pages().filter(|errors| errors.intercept);
     let app = port.spoken(rpc);
-    let (web, body) = translate_grpc_web(app, request.take_body(), request.parts);
+    let mut body = request.take_body();
+    let is_buffered = buffering::is_needed(request, &body, app);
+    if is_buffered {
+        body = match Box::pin(buffering::buffer(request, body)).await {
+            Ok(body) => body,
+            Err(reply) => return send_local_reply(context, exchange, &reply),
+        };
+    }
+    let (web, body) = translate_grpc_web(app, body, request.parts);
     let parts = &mut *request.parts;
     // Extended CONNECT, which carries an upgrade to an HTTP/2 pod, has no place for a body.
     let can_upgrade = app == AppProtocol::Http1 || body.is_end_stream();
@@ -85,7 +94,7 @@ pub(super) async fn to_backend(
         timeouts,
         has_client_deadline: timeouts.request != action.timeouts().request,
         policy: RetryPolicy::new(action.retry.as_deref()).or_failover(request.upstream.failover),
-        body: body.asked_for(canonical.waits),
+        body: body.asked_for(canonical.waits && !is_buffered),
         parts,
     };
     let response = forward::forward(&forward, exchange).await;
@@ -108,9 +117,15 @@ fn translate_grpc_web(
 /// The client's session, if the rule has session persistence. Until this peer has the key for session tokens, the rule
 /// is served without persistence.
 fn sticky_session<'a>(routed: &Routed<'a>, parts: &request::Parts) -> Option<StickySession<'a>> {
-    let rule = routed.matched.action.session.as_deref()?;
+    let action = routed.matched.action;
+    let of_backend = || {
+        routed.gateway_plan.filter(|it| it.replaces_nginx()).and_then(|_| routed.view.table.session_of_backend(action))
+    };
+    let rule = action.session.as_deref().or_else(of_backend)?;
     let seal = routed.view.seal(routed.local.context().keys.as_deref())?;
-    Some(StickySession::new(rule, seal, &parts.headers, routed.connection.is_secure(&parts.headers)))
+    let mut sticky = StickySession::new(rule, seal, &parts.headers, routed.connection.is_secure(&parts.headers));
+    sticky.format = action.session.is_some().then(|| action.cookie_format());
+    Some(sticky)
 }
 
 /// Adds the TLS configuration for a destination, or `None` for plain text.

@@ -1,6 +1,8 @@
 //! The entry point for HTTP requests of clients: sanitize, route, filter, forward.
 
+mod accel_redirect;
 mod arrival;
+mod buffering;
 mod captured;
 mod dispatch;
 mod error_page;
@@ -13,11 +15,13 @@ use std::sync::Arc;
 
 use http::{HeaderValue, Request, Response, Version, header, request};
 use http_body::Body as _;
+use meshgate_core::admission::GatewayPlan;
 use meshgate_core::sanitize::{Canonical, Refused};
 use meshgate_core::table::Table;
 use meshgate_http::h1;
 use meshgate_http::relay::Interim;
 
+use self::accel_redirect::OriginalHead;
 use self::arrival::Arrival;
 use self::listener::Unrouted;
 use super::exchange::client_body::ClientBody;
@@ -95,10 +99,14 @@ async fn serve(
         Ok(found) => found,
         Err(reply) => return listener::reject(arrival, &mut parts, Unrouted::rejected(reply), exchange).await,
     };
-    let mut request = FilteredRequest::new(arrival.routed(&matched, parts.version), &mut parts);
+    let routed = arrival.routed(&matched, parts.version);
+    let original = routed.gateway_plan.is_some_and(GatewayPlan::replaces_nginx).then(|| OriginalHead::of(&parts));
+    let mut request = FilteredRequest::new(routed, &mut parts);
     request.put_body(body);
     request.follow(planned);
-    routed::serve(&mut request, interim, exchange).await
+    let response = routed::serve(&mut request, interim, exchange).await;
+    let Some(original) = original.filter(|_| accel_redirect::is_requested(&response)) else { return response };
+    Box::pin(accel_redirect::follow(arrival, original, response, interim)).await
 }
 
 /// Checks and normalizes a request's head.

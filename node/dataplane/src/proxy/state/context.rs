@@ -260,7 +260,8 @@ impl ConnectionInfo {
     /// Whether the client uses TLS, which may be terminated at a trusted proxy. `headers` must be sanitized, so that
     /// only a trusted proxy can have set `X-Forwarded-Proto`.
     pub(crate) fn is_secure(&self, headers: &HeaderMap) -> bool {
-        self.trusted.as_ref().and_then(|_| meshgate_core::table::forwarded_tls(headers)).unwrap_or(self.tls)
+        let reported = self.trusted.as_ref().and_then(|_| meshgate_core::table::forwarded_tls(headers));
+        reported.unwrap_or(self.tls || self.canonical.is_tls_offloaded())
     }
 
     /// The client's scheme: `http` or `https`.

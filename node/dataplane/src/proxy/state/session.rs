@@ -2,13 +2,13 @@
 //! [`meshgate_core::session`] defines what a token contains.
 
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::HeaderMap;
-use meshgate_core::session::SessionToken;
-use meshgate_core::snapshot::{BackendTarget, SessionPersistence};
+use meshgate_core::session::{CookieOptions, SessionToken};
+use meshgate_core::snapshot::{BackendTarget, CookieFormat, SessionPersistence};
 use meshgate_core::table::Endpoint;
 
 /// Encrypts and decrypts session tokens. A token is valid only for the session name that it was made for.
@@ -40,6 +40,8 @@ pub(crate) struct StickySession<'a> {
     /// Unix time in seconds.
     now: u64,
     tls: bool,
+    /// How a new token is written. `None` if the rule only follows the sessions that another has started.
+    pub format: Option<CookieFormat>,
 }
 
 impl<'a> StickySession<'a> {
@@ -48,15 +50,20 @@ impl<'a> StickySession<'a> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
         let open = |token| seal.open(&rule.name, token).filter(|session| rule.holds(session, now));
         let session = rule.tokens(headers).find_map(open);
-        StickySession { rule, seal, session, now, tls }
+        StickySession { rule, seal, session, now, tls, format: Some(CookieFormat::default()) }
     }
 
     /// Adds a token for `endpoint` to the response, unless the client's token is still current.
     pub(crate) fn set_token(&self, backend: &BackendTarget, endpoint: &Endpoint, headers: &mut HeaderMap) {
+        let Some(format) = self.format else { return };
         let here = SessionToken::at(backend, endpoint, self.now);
         let Some(session) = self.rule.renewal(self.session, here) else { return };
         if let Some(token) = self.seal.seal(&self.rule.name, session) {
-            self.rule.tell(&session, &token, self.tls, headers);
+            let mut options = CookieOptions::default();
+            options.tls = self.tls;
+            options.format = format;
+            options.http_date = Some(|seconds| httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(seconds)));
+            self.rule.write_token(&session, &token, options, headers);
         }
     }
 }

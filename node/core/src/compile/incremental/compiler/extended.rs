@@ -27,10 +27,23 @@ impl Compiler {
         }
         for key in keys {
             let trusted_hops = parameters::trusted_hops(&self.world.objects, &key);
-            let is_extended = trusted_hops.is_some() || self.extended.contains_key(&key);
-            if let Some(gateway) = self.resources.get(&key).filter(|_| is_extended).cloned() {
-                self.put_extensions(delta, &key, gateway, Extensions { trusted_hops, ..Extensions::default() });
-            }
+            let replaces_nginx = self.world.classes.get(&key).is_some_and(|class| class.is_migrated);
+            self.extend(delta, &key, Extensions { trusted_hops, replaces_nginx, ..Extensions::default() });
+        }
+    }
+
+    /// Updates the extensions of an Ingress whose route has just been stored. Does nothing for another route.
+    pub(super) fn extend_ingress(&mut self, key: &Key, delta: &mut Delta) {
+        if let Some(unit) = self.units.get(key).filter(|_| key.kind == Kind::Ingress) {
+            self.extend(delta, key, Extensions { ingress: unit.behavior.clone(), ..Extensions::default() });
+        }
+    }
+
+    /// Replaces the extensions of a resource that is stored already.
+    fn extend(&mut self, delta: &mut Delta, key: &Key, extensions: Extensions) {
+        let is_extended = extensions != Extensions::default() || self.extended.contains_key(key);
+        if let Some(resource) = self.resources.get(key).filter(|_| is_extended).cloned() {
+            self.put_extensions(delta, key, resource, extensions);
         }
     }
 

@@ -52,7 +52,8 @@ impl Compiler {
         let gone: Vec<Key> =
             self.resources.keys().filter(|key| made_here(key.kind) && !next.contains_key(*key)).cloned().collect();
         for (key, resource) in next.into_iter().map(|(key, resource)| (key, Some(resource))) {
-            self.put(delta, key, resource);
+            self.put(delta, key.clone(), resource);
+            self.extend_ingress(&key, delta);
         }
         for key in gone {
             self.put(delta, key, None);

@@ -1,0 +1,137 @@
+//! Reports where one Ingress is not served as ingress-nginx would serve it.
+
+use crate::compile::ingress_class::classes::ClassState;
+use crate::compile::ingress_class::members::key;
+use crate::compile::ingress_class::paths::host;
+use crate::compile::world::World;
+use crate::compile::{Finding, codes};
+use crate::intent::{Ingress, IngressPath, IngressPathType, Meta};
+use crate::snapshot::{AppProtocol, BackendTarget, IngressBehavior};
+use crate::template::Variable;
+
+/// The headers that the gateway sets or corrects before snippets read them.
+const CORRECTED: [&str; 3] = ["x-forwarded-proto", "x-forwarded-host", "x-forwarded-port"];
+
+/// An Ingress and its surroundings.
+#[derive(Clone, Copy)]
+pub(super) struct Comparison<'a> {
+    pub(super) world: &'a World,
+    pub(super) class: &'a ClassState,
+    pub(super) meta: &'a Meta,
+    pub(super) ingress: &'a Ingress,
+}
+
+fn annotation(name: &str) -> String {
+    format!("metadata.annotations[\"nginx.ingress.kubernetes.io/{name}\"]")
+}
+
+impl Comparison<'_> {
+    /// What its route does as in ingress-nginx.
+    pub(super) fn behavior(self) -> IngressBehavior {
+        let mut behavior = self.meta.extensions().ingress;
+        behavior.cookie.omits_same_site &= self.class.is_migrated;
+        if self.class.controller.streams_requests {
+            behavior.request_buffering.get_or_insert(false);
+        }
+        let directories = self.directories().filter(|path| path.path_type == IngressPathType::ImplementationSpecific);
+        behavior.directories = directories.map(|path| path.path.clone()).collect();
+        behavior
+    }
+
+    /// The paths to which nginx redirects a request that lacks their last slash.
+    fn directories(&self) -> impl Iterator<Item = &IngressPath> {
+        let paths = self.ingress.paths.iter().filter(|_| self.class.is_migrated);
+        paths.filter(|path| {
+            let Some(stem) = path.path.strip_suffix('/').filter(|stem| !stem.is_empty()) else { return false };
+            let is_declared = self.ingress.paths.iter().any(|other| other.host == path.host && other.path == stem);
+            !is_declared && !self.class.has_expressions(&host(path))
+        })
+    }
+
+    /// The differences that only a class which replaces ingress-nginx reports.
+    pub(super) fn findings(self) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        if !self.class.is_migrated {
+            return findings;
+        }
+        let mut report = |field: String, message: String| {
+            findings.push(codes::DIFFERS_FROM_NGINX.at(&self.meta.object, field, message));
+        };
+        for path in self.directories().filter(|path| !path.alias) {
+            let effect = match path.path_type {
+                IngressPathType::ImplementationSpecific => continue,
+                IngressPathType::Prefix => "matches this path",
+                IngressPathType::Exact => "does not match this path",
+            };
+            let message = format!(
+                "a request without the last slash {effect}, as the Ingress specification says; ingress-nginx \
+                 redirects it to {}. For that, use pathType ImplementationSpecific",
+                path.path
+            );
+            report(format!("{}.path", path.field), message);
+        }
+        let options = &self.ingress.options;
+        if options.app_root.as_ref().is_some_and(|root| !root.contains(['$', '?', '#'])) {
+            let message = "the redirect keeps the request's query, which ingress-nginx drops; to drop it, end the \
+                           value with '?'";
+            report(annotation("app-root"), message.to_owned());
+        }
+        let snippets =
+            [("configuration-snippet", &options.location_snippet), ("server-snippet", &options.server_snippet)];
+        for (name, statements) in snippets {
+            let is_read = |header: &&str| statements.iter().any(|it| it.reads(&Variable::Header((*header).to_owned())));
+            if let Some(header) = CORRECTED.into_iter().find(is_read) {
+                let message = format!(
+                    "$http_{} is the value that the pod gets, not the one that arrived; if a load balancer sets \
+                     it, trust that with use-forwarded-headers or trustedProxies",
+                    header.replace('-', "_")
+                );
+                report(annotation(name), message);
+            }
+        }
+        findings
+    }
+
+    /// Reports when the Service or another Ingress overrides the protocol or the TLS settings for a backend.
+    pub(super) fn check_protocol(self, field: &str, target: &BackendTarget, findings: &mut Vec<Finding>) {
+        let options = &self.ingress.options;
+        let wanted = options.app.or(self.class.is_migrated.then_some(AppProtocol::Http1));
+        let (Some(wanted), BackendTarget::Service { service, port }) = (wanted, target) else { return };
+        let declared = self.world.objects.service(&service.namespace, &service.name);
+        let declared = declared.and_then(|(_, declared)| declared.ports.iter().find(|one| one.port == *port));
+        let Some(declared) = declared else { return };
+        let policies = &self.world.policies;
+        if policies.is_overruled(&key(self.meta), service, declared) {
+            let message = format!(
+                "another Ingress overrides the TLS settings for port {port} of {service} (one that verifies \
+                 certificates wins, otherwise the oldest; a client certificate is presented only if all name it); \
+                 give all of them the same proxy-ssl annotations"
+            );
+            findings.push(codes::BACKEND_TLS_DIFFERS.at(&self.meta.object, field, message));
+        } else if self.class.is_migrated && options.pods.is_none() && policies.of(service, declared).is_some() {
+            let message = format!(
+                "ingress-nginx sends plain text, but a BackendTLSPolicy or another Ingress selects TLS for port {port} \
+                 of {service}; set backend-protocol: HTTPS here too, or use another port"
+            );
+            findings.push(codes::BACKEND_TLS_DIFFERS.at(&self.meta.object, field, message));
+        }
+        if policies.app(service, declared) == wanted {
+            return;
+        }
+        let (selected, remedy) = match wanted {
+            AppProtocol::H2c => ("gRPC", "set appProtocol: kubernetes.io/h2c"),
+            AppProtocol::Http1 => ("HTTP", "remove its appProtocol"),
+        };
+        let message = match options.app {
+            Some(_) => format!(
+                "the backend-protocol annotation selects {selected}, but port {port} of {service} or an older Ingress \
+                 selects another protocol; on that port, {remedy}"
+            ),
+            None => format!(
+                "ingress-nginx sends HTTP/1.1, but the appProtocol of port {port} of {service} or another Ingress \
+                 selects HTTP/2; if its pods speak that, set backend-protocol: GRPC here, or else use another port"
+            ),
+        };
+        findings.push(codes::BACKEND_PROTOCOL.at(&self.meta.object, field, message));
+    }
+}
