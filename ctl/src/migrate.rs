@@ -7,6 +7,7 @@ mod cluster;
 mod controller;
 mod generate;
 mod inventory;
+mod log_format;
 mod network_policies;
 mod print;
 mod service;

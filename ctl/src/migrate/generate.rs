@@ -8,6 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::controller::{CONFIG_MAPS, Controller, HEADER_MAPS};
 use super::inventory::{self, Inventory, entries, text};
+use super::log_format::LogFields;
 use super::service;
 use crate::output::migrate::Severity::{Error, Note, Warning};
 use crate::output::migrate::Step;
@@ -62,10 +63,18 @@ pub fn replacement(
     let out = Replacement { manifests: Vec::new(), steps: controller.steps.clone() };
     let mut generator = Generator { inventory, controller, options, out };
     let mut spec = json!({"ingress": generator.ingress(may), "preserveHeaderCase": true});
+    if let Some(fields) = generator.log_fields() {
+        spec["accessLogFields"] = fields.into();
+    }
     let mut out = generator.out;
     let services = service::find(inventory, controller);
     spec["service"] = service::parameters(controller, &services, &mut out.steps);
     out.steps.extend(services.first().into_iter().flat_map(|it| service::opened_ports(inventory, controller, it)));
+    if services.first().is_some_and(|service| service::is_tls_offloaded(service)) {
+        spec["ingress"]["tlsOffloaded"] = true.into();
+        let message = "is set, because the load balancer terminates TLS; requests to port 443 count as HTTPS";
+        out.steps.push(Step::new(Note, "spec.ingress.tlsOffloaded", message));
+    }
     out.steps.extend(DIFFERENCES.map(|message| Step::new(Note, "all Ingresses", message)));
     if may.external_backends {
         spec["externalBackends"] = json!({"enabled": true});
@@ -132,6 +141,20 @@ impl Generator<'_> {
             out["authServices"] = may.auth_services.iter().map(named).collect();
         }
         out
+    }
+
+    /// `spec.accessLogFields`, if the controller has a log format of its own.
+    fn log_fields(&mut self) -> Option<Vec<String>> {
+        let map = self.inventory.get(&self.controller.named("configmap", ObjectKind::ConfigMap)?)?;
+        let LogFields { fields, missing } = LogFields::of(map["data"]["log-format-upstream"].as_str()?);
+        let mut message = "has the fields of log-format-upstream, as JSON and without the query; set accessLog in the \
+                           gateways' configuration to turn the log on"
+            .to_owned();
+        if !missing.is_empty() {
+            message += &format!(". No field has {}", missing.join(", "));
+        }
+        self.out.steps.push(Step::new(Note, "spec.accessLogFields", message));
+        Some(fields)
     }
 
     fn remind(&mut self, object: &ObjectRef, advice: &str) {

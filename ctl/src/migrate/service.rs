@@ -126,16 +126,21 @@ pub fn opened_ports(inventory: &Inventory, controller: &Controller, service: &Va
     steps
 }
 
+/// Whether the load balancer of a controller's Service terminates TLS, and sends plain HTTP.
+pub fn is_tls_offloaded(service: &Value) -> bool {
+    let is_plain = |port: &Value| port["targetPort"] == "http" || port["targetPort"] == 80;
+    items(&service["spec"]["ports"]).iter().any(|port| port["port"] == 443 && is_plain(port))
+}
+
 /// Reports the ports that the new Service does not reproduce.
 fn check_ports(spec: &Value, mut step: impl FnMut(Severity, &str, &str)) {
     if spec["type"] == "NodePort" {
         step(Note, "spec.ports", "the new Service gets other node ports; update whatever connects to them");
     }
     for port in items(&spec["ports"]) {
-        if port["port"] == 443 && (port["targetPort"] == "http" || port["targetPort"] == 80) {
-            let message = "the load balancer terminates TLS and sends plain HTTP, but meshgate expects TLS on port 443. \
-                           Remove the TLS annotations from spec.service and give the class certificates, or point a \
-                           load balancer of your own at port 80 and set trustedProxies";
+        if port["port"] == 80 && port["targetPort"] == "tohttps" {
+            let message = "port 80 leads to a server in http-snippet that redirects to HTTPS; set force-ssl-redirect in \
+                           the class's ConfigMap instead, or plain HTTP is served";
             step(Error, "spec.ports", message);
         }
         if [("http", 80), ("https", 443)].iter().any(|(name, number)| port["name"] == *name && port["port"] != *number)

@@ -3,6 +3,9 @@
 /// The highest bcrypt cost accepted. Each step doubles the hashing time; at this cost a hash takes about a second.
 const MAX_COST: u32 = 14;
 
+/// The most rounds of SHA crypt, which take about as long.
+const MAX_ROUNDS: u32 = 1_000_000;
+
 /// The first line of a file that was put together from a Secret with one key for each user.
 pub const FROM_MAP: &[u8] = b"# one key for each user\n";
 
@@ -32,6 +35,26 @@ impl Scheme {
     }
 }
 
+/// Whether a hash is a whole one of SHA-256 or SHA-512 crypt (`$5$`, `$6$`) with a bearable number of rounds.
+pub fn is_sha_crypt(hash: &str) -> bool {
+    let is_bearable = |field: &str| {
+        let rounds = field.strip_prefix("rounds=").and_then(|rounds| rounds.parse().ok());
+        rounds.is_some_and(|rounds: u32| rounds <= MAX_ROUNDS)
+    };
+    let parts: Vec<&str> = hash.split('$').collect();
+    let (id, digest) = match parts[..] {
+        ["", id, salt, digest] if !salt.starts_with("rounds=") => (id, digest),
+        ["", id, rounds, _, digest] if is_bearable(rounds) => (id, digest),
+        _ => return false,
+    };
+    matches!((id, digest.len()), ("5", 43) | ("6", 86))
+}
+
+/// Whether peers can verify a password with this hash.
+pub fn is_supported(hash: &str) -> bool {
+    Scheme::of(hash).is_some() || is_sha_crypt(hash)
+}
+
 /// Users and their hashes, in file order. Duplicates are not removed; the first entry of a user is the one that
 /// applies.
 pub fn users(file: &[u8]) -> impl Iterator<Item = (&str, &str)> {
@@ -59,7 +82,7 @@ pub(crate) fn is_complete(hash: &str) -> bool {
         (Some(Scheme::Bcrypt), [_, _, cost, digest]) => cost.len() == 2 && is_encoded(digest, 53),
         (Some(Scheme::Apr1), [_, _, salt, digest]) => salt.len() <= 8 && is_encoded(digest, 22),
         (Some(Scheme::Sha1), _) => hash.strip_prefix("{SHA}").is_some_and(|digest| is_encoded(digest, 28)),
-        _ => false,
+        _ => is_sha_crypt(hash),
     }
 }
 
@@ -74,6 +97,8 @@ mod tests {
         let expected =
             [("ann", "$apr1$s$h", Some(Scheme::Apr1)), ("bob", "{SHA}x", Some(Scheme::Sha1)), ("cat", "$1$s$h", None)];
         assert_eq!(read, expected);
+        let with_rounds = |rounds: &str| is_sha_crypt(&format!("$5$rounds={rounds}$s${}", "a".repeat(43)));
+        assert_eq!(["1000000", "1000001", "x"].map(with_rounds), [true, false, false]);
         assert_eq!(["$2y$10$x", "$2a$14$x"].map(Scheme::of), [Some(Scheme::Bcrypt); 2]);
         assert_eq!(["$2y$15$x", "$2b$31$x", "$2y$031$x", "$2y$x", "$2y$"].map(Scheme::of), [None; 5]);
     }

@@ -28,6 +28,7 @@ pub mod intent;
 pub mod jwk;
 pub mod limit;
 pub mod local_reply;
+pub mod log_fields;
 mod precedence;
 pub mod printable;
 pub mod replica;

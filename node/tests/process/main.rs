@@ -18,6 +18,7 @@ mod inspect;
 mod key_sets;
 mod memory;
 mod namespace;
+mod nginx_class;
 mod open_files;
 mod peer;
 mod policy_secrets;

@@ -94,6 +94,7 @@ fn the_manifests_reproduce_the_controller_and_serve_its_ingresses() {
             "configMap": named("nginx"), "tcpServices": named("tcp"), "defaultBackend": named("errors"),
             "sslPassthrough": false,
         },
+        "preserveHeaderCase": true,
         "service": {
             "name": "meshgate-nginx", "type": "LoadBalancer", "externalTrafficPolicy": "Local",
             "loadBalancerSourceRanges": ["198.51.100.0/24"], "keepWithoutIngresses": true,

@@ -22,8 +22,49 @@ const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most proxies in front of a Gateway.
 const MAX_HOPS: u32 = 16;
 
+const MAX_LOG_FIELDS: usize = 64;
+
 /// Moves the fields that the released type lacks into the extensions, and returns the rest of the object.
 pub(super) fn take_extensions(mut value: serde_json::Value, check: &mut Checker) -> serde_json::Value {
+    take_tls_offloaded(&mut value, check);
+    take_log_fields(&mut value, check);
+    take_trusted_hops(value, check)
+}
+
+fn take_log_fields(value: &mut serde_json::Value, check: &mut Checker) {
+    const FIELD: &str = "spec.accessLogFields";
+    let spec = value.get_mut("spec").and_then(|spec| spec.as_object_mut());
+    let Some(list) = spec.and_then(|spec| spec.remove("accessLogFields")).filter(|list| !list.is_null()) else {
+        return;
+    };
+    let Ok(fields) = serde_json::from_value::<Vec<String>>(list) else {
+        return check.refuse(code::TYPE, FIELD, "must be a list of names");
+    };
+    check.count(FIELD, fields.len(), 0, MAX_LOG_FIELDS);
+    for (index, field) in fields.into_iter().enumerate().take(MAX_LOG_FIELDS) {
+        if !meshgate_core::log_fields::is_field(&field) {
+            let message = format!(
+                "{} is left out: expected a field of the access log, or http_ and a request header's name, such as \
+                 http_x_request_id. Authorization and Cookie cannot be logged",
+                super::check::quote(&field)
+            );
+            check.error(code::VALUE, &format!("{FIELD}[{index}]"), message);
+        } else if !check.extensions.log_fields.contains(&field) {
+            check.extensions.log_fields.push(field);
+        }
+    }
+}
+
+fn take_tls_offloaded(value: &mut serde_json::Value, check: &mut Checker) {
+    let ingress = value.pointer_mut("/spec/ingress").and_then(|ingress| ingress.as_object_mut());
+    match ingress.and_then(|ingress| ingress.remove("tlsOffloaded")) {
+        None | Some(serde_json::Value::Null) => {}
+        Some(serde_json::Value::Bool(is_offloaded)) => check.extensions.is_tls_offloaded = is_offloaded,
+        Some(_) => check.refuse(code::TYPE, "spec.ingress.tlsOffloaded", "must be true or false"),
+    }
+}
+
+fn take_trusted_hops(mut value: serde_json::Value, check: &mut Checker) -> serde_json::Value {
     const FIELD: &str = "spec.trustedHops";
     let spec = value.get_mut("spec").and_then(|spec| spec.as_object_mut());
     let Some(hops) = spec.and_then(|spec| spec.remove("trustedHops")).filter(|hops| !hops.is_null()) else {
@@ -84,6 +125,7 @@ fn external(spec: &types::ExternalBackends, check: &mut Checker) -> ExternalAcce
 
 fn ingress(spec: &types::IngressParameters, check: &mut Checker) -> IngressParameters {
     let own = check.object.as_ref().map(|object| object.namespace.to_string()).unwrap_or_default();
+    let is_tls_offloaded = check.extensions.is_tls_offloaded;
     check.count("spec.ingress.authServices", spec.auth_services.len(), 0, 64);
     let mut named = |kind, field: &str, to: &types::NamespacedName| {
         check.optional(&format!("spec.ingress.{field}.namespace"), to.namespace.as_deref(), &pattern::LABEL);
@@ -98,7 +140,7 @@ fn ingress(spec: &types::IngressParameters, check: &mut Checker) -> IngressParam
         tcp_services: optional(ObjectKind::ConfigMap, "tcpServices", &spec.tcp_services),
         udp_services: optional(ObjectKind::ConfigMap, "udpServices", &spec.udp_services),
         default_certificate: optional(ObjectKind::Secret, "defaultCertificate", &spec.default_certificate),
-        terminates_all: spec.ssl_passthrough == Some(false),
+        terminates_all: spec.ssl_passthrough == Some(false) || is_tls_offloaded,
         default_backend: optional(ObjectKind::Service, "defaultBackend", &spec.default_backend),
         auth_services,
     }

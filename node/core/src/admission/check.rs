@@ -80,7 +80,9 @@ impl<'t> Context<'t> {
         match self.matched.declared_path() {
             PathMatch::Prefix(prefix) if prefix.strip_suffix('/') == Some(&request.canonical().path) => {
                 let path = Some(PathRewrite::Full(prefix.clone()));
-                self.redirect(&Redirect { path, status: 301, ..Redirect::default() }, request)
+                // With a scheme, the redirect has no port.
+                let scheme = Some(if request.is_secure() { "https" } else { "http" }.to_owned());
+                self.redirect(&Redirect { scheme, path, status: 301, ..Redirect::default() }, request)
             }
             _ => Ok(None),
         }

@@ -42,6 +42,10 @@ pub struct ObjectExtensions {
     pub is_stand_in: bool,
     /// For GatewayParameters: `trustedHops`.
     pub trusted_hops: Option<u32>,
+    /// For GatewayParameters: `accessLogFields`.
+    pub log_fields: Vec<String>,
+    /// For GatewayParameters: `ingress.tlsOffloaded`.
+    pub is_tls_offloaded: bool,
     /// For an Ingress: what its annotations say.
     pub ingress: IngressBehavior,
     /// For a Service.

@@ -26,6 +26,8 @@ pub struct Extensions {
     pub endpoints: ProviderEndpoints,
     /// For [`Kind::Gateway`]: the position of the client in `X-Forwarded-For`, from 1 for the last entry.
     pub trusted_hops: Option<u32>,
+    /// For [`Kind::Gateway`]: the [fields](crate::log_fields) of its requests in the access log. Empty is the default.
+    pub log_fields: Vec<String>,
     /// For the [`Kind::Gateway`] of an IngressClass: it replaces ingress-nginx, and behaves like it.
     pub replaces_nginx: bool,
     /// For [`Kind::Ingress`].

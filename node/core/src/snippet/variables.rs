@@ -7,7 +7,8 @@ use super::syntax::{Directive, parse};
 use crate::template::{Template, Variable};
 
 /// Variables of ingress-nginx that the compiler or the authentication filter sets.
-const PROVIDED: [&str; 4] = ["service_name", "service_port", "location_path", "auth_cookie"];
+const PROVIDED: [&str; 7] =
+    ["service_name", "service_port", "location_path", "auth_cookie", "proxy_host", "proxy_upstream_name", "subdomain"];
 
 /// The names of the variables in texts that belong together, in lower case.
 #[derive(Debug, Default)]

@@ -10,7 +10,7 @@ use super::Table;
 use crate::admission::GatewayPlan;
 use crate::intent::ServiceHost;
 use crate::sanitize::{Cidr, forwarded_address};
-use crate::snapshot::{Key, Kind, Resource, TrafficSettings, Workload};
+use crate::snapshot::{Extensions, Key, Kind, Resource, TrafficSettings, Workload};
 
 const FORWARDED_FOR: &str = "x-forwarded-for";
 
@@ -39,6 +39,11 @@ impl Table {
     /// The traffic settings of a Gateway, which also apply to the requests that match no route.
     pub fn gateway_traffic(&self, gateway: &Key) -> Option<&TrafficSettings> {
         self.parameters(gateway)?.traffic.as_deref()
+    }
+
+    /// The extensions of a Gateway, if it has any.
+    pub fn gateway_extensions(&self, gateway: &Key) -> Option<&Arc<Extensions>> {
+        self.gateway_extensions.get(gateway)
     }
 
     /// Leaves only the client in a trusted proxy's `X-Forwarded-For`, if the Gateway has `trustedHops`.

@@ -1,6 +1,7 @@
 //! How a class that replaces ingress-nginx routes, where that differs from other classes.
 
 use super::gateway::ListenerEntry;
+use super::ingress_hosts::is_class;
 use super::path::Candidate;
 use super::{RequestHead, Table};
 use crate::admission::GatewayPlan;
@@ -10,10 +11,19 @@ use crate::snapshot::{HostPattern, Key};
 /// The path that load balancers probe.
 const HEALTH_PATH: &str = "/healthz";
 
+const HTTPS_PORT: u16 = 443;
+
 impl Table {
     /// Whether a Gateway is that of an IngressClass which replaces ingress-nginx.
     pub fn replaces_nginx(&self, gateway: &Key) -> bool {
         self.gateways.get(gateway).and_then(|entry| entry.plan.as_deref()).is_some_and(GatewayPlan::replaces_nginx)
+    }
+
+    /// Whether a load balancer has terminated the TLS of a plain connection to a listener's `port`. `dialled` is the port
+    /// in its PROXY protocol header, if it has one.
+    pub fn is_tls_offloaded(&self, gateway: &Key, port: u16, dialled: u16) -> bool {
+        // A class has a plain listener on that port only with `tlsOffloaded`.
+        port == HTTPS_PORT && is_class(gateway) || dialled == HTTPS_PORT && self.replaces_nginx(gateway)
     }
 
     /// Whether a request is a load balancer's probe, whose host no Ingress names.

@@ -50,16 +50,16 @@ fn a_canary_is_asked_by_header_then_by_cookie_then_by_weight() {
     assert_eq!(world.findings(), Vec::<String>::new());
     world.apply(vec![put(by(Some(("x".into(), None)), Some("c.d"), 0))]);
     let expected = [
-        "x=always: new 1",
+        "x=always: old 0, new 1",
         "x=never: old 1",
-        r"cookie~(?:^|;) *c\.d=always *(?:;|$): new 1",
+        r"cookie~(?:^|;) *c\.d=always *(?:;|$): old 0, new 1",
         r"cookie~(?:^|;) *c\.d=never *(?:;|$): old 1",
         "old 1",
         "old 1",
     ];
     assert_eq!(rules(&world), expected);
     world.apply(vec![put(by(Some(("x".into(), Some(StringMatch::Exact("eu".into())))), None, 100))]);
-    assert_eq!(rules(&world), ["x=eu: new 1", "old 0, new 100", "old 1"]);
+    assert_eq!(rules(&world), ["x=eu: old 0, new 1", "old 0, new 100", "old 1"]);
     world.apply(vec![put(by(Some(("x".into(), Some(StringMatch::Regex("(".into())))), None, 0))]);
     assert_eq!(rules(&world), ["old 1", "old 1"]);
     let field = "metadata.annotations[\"nginx.ingress.kubernetes.io/canary-by-header-pattern\"]";

@@ -120,8 +120,7 @@ pub(super) fn connection_info(
     let traffic = parameters.traffic.as_deref();
     let mut canonical = sanitize::Connection::new(client.ip(), bound.port);
     canonical.tls = bound.protocol.is_tls();
-    // That port is in the PROXY protocol header.
-    if !canonical.tls && dialled.port() == 443 && table.replaces_nginx(&bound.gateway) {
+    if !canonical.tls && table.is_tls_offloaded(&bound.gateway, bound.port, dialled.port()) {
         canonical.set_tls_offloaded();
     }
     canonical.trusted = trusted.is_some();

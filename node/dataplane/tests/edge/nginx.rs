@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::client::{raw, until};
 use crate::serving::{Serving, serving};
-use crate::snippets::{ingress, serve};
+use crate::snippets::{ingress, serve_instead_of};
 
 /// The paths and annotations of an Ingress. The first of a host has the Service `a`, and the second `b`.
 type Ingress = (&'static [&'static str], &'static [(&'static str, &'static str)]);
@@ -76,24 +76,44 @@ const HOSTS: &[&[Ingress]] = &[
     &[(&["/"], &[(LOCATION, "sub_filter pod none; if ($arg_q) { return 200 'a Pod, a pod'; }")])],
     &[(&["/"], &[(SERVER, "sub_filter_types text/plain; sub_filter_once off; sub_filter s S;")]),
       (&["/app"], &[(LOCATION, "sub_filter t T; sub_filter_last_modified on;")])],
+    &[(&["/"], &[]), (&["/app/", "/admin/"], &[]), (&["/old/", "/old"], &[])],
+    &[(&["/app/"], &[("allowlist-source-range", "10.0.0.0/8")]), (&["/@team", "/admin"], &[])],
+    &[(&["/@([a-z]+)"], &[("rewrite-target", "/user/$1")])],
+    &[(&["/"], &[("enable-cors", "true")]), (&["/app"], &[])],
+    &[(&["/"], &[("enable-cors", "true"), ("cors-allow-origin", "https://ui.test"), ("cors-expose-headers", "X-T-Pod")]),
+      (&["/app"], &[("enable-cors", "true"), ("cors-allow-origin", "https://other.test")])],
 ];
 
 const PATHS: &str = "/ /app /app/ /app/x /APP/x /application /app/a.css /app/a%20b /app/caf%C3%A9/y /old /old/x /admin \
-                     /admin/x /%61dmin /robots.txt /a/../admin";
+                     /admin/x /%61dmin /robots.txt /a/../admin /@team /%40team";
 
-/// Paths that nginx decodes. Ingress paths are matched without that, so only hosts with one path `/` get them.
+/// Paths whose slashes nginx decodes or merges.
 const DECODED_PATHS: &str = "//admin /admin%2Fx //old/x";
 
-/// A method, a query and header lines.
-const VARIANTS: [(&str, &str, &str); 5] = [
-    ("GET", "", ""),
-    ("GET", "?q=1&r=%2F", ""),
-    ("GET", "", "X-T-In: value\r\nCookie: b=1; c=2\r\n"),
-    ("GET", "", "X-Status: 404\r\n"),
-    ("POST", "", "Content-Length: 0\r\n"),
+/// Hosts with one of these do not get such paths: a regex that matches them as they are keeps that spelling in its
+/// groups, and a spelling that selects a stricter rule gets 400.
+const KEEP_SPELLING: [&str; 2] = ["rewrite-target", "deny 127."];
+
+/// A method, a query, and header lines with any body.
+const VARIANTS: [(&str, &str, &str); 11] = [
+    ("GET", "", "\r\n"),
+    ("GET", "?q=1&r=%2F", "\r\n"),
+    ("GET", "", "X-T-In: value\r\nCookie: b=1; c=2\r\n\r\n"),
+    ("GET", "", "X-Status: 404\r\n\r\n"),
+    ("POST", "", "Content-Length: 0\r\n\r\n"),
+    ("POST", "", "Content-Length: 3\r\n\r\na=1"),
+    ("POST", "", "Transfer-Encoding: chunked\r\n\r\n3\r\na=1\r\n4\r\n&b=2\r\n0\r\n\r\n"),
+    ("GET", "", "Origin: https://ui.test\r\n\r\n"),
+    ("OPTIONS", "", "Origin: https://ui.test\r\nAccess-Control-Request-Method: PUT\r\n\r\n"),
+    ("OPTIONS", "", "\r\n"),
+    ("POST", "", "X-Elsewhere: 1\r\nContent-Length: 0\r\n\r\n"),
 ];
 
-/// A pod that responds with its name, the target without dot segments, and the headers that the cases change.
+const POD_FIELDS: &str = "X-T-Pod: 1\r\nETag: \"1\"\r\nCache-Control: private\r\nContent-Type: text/plain\r\n\
+    Access-Control-Allow-Origin: https://pod.test\r\nAccess-Control-Expose-Headers: X-Count\r\nConnection: close";
+
+/// A pod that responds with its name, the target without dot segments, the headers that the cases change, and a body that
+/// has a length.
 async fn pod(name: &'static str) -> Serving {
     serving(move |mut stream| async move {
         let mut head = Vec::new();
@@ -103,11 +123,22 @@ async fn pod(name: &'static str) -> Serving {
         let head = String::from_utf8(head).unwrap();
         let status = if head.to_lowercase().contains("x-status: 404") { 404 } else { 200 };
         let seen = fields(&head, &["x-t-", "host:", "x-forwarded-prefix"]);
-        let body = format!("pod {name} {} {seen:?}", head.split(' ').nth(1).unwrap().replace("/a/../", "/"));
-        let fields =
-            "X-T-Pod: 1\r\nETag: \"1\"\r\nCache-Control: private\r\nContent-Type: text/plain\r\nConnection: close";
+        let length = fields(&head, &["content-length"]).pop().map_or(0, |line| line[16..].parse().unwrap());
+        let mut received = vec![0; length];
+        stream.read_exact(&mut received).await.ok()?;
+        let (method, target) = head.split_once(' ').unwrap();
+        let target = target.split(' ').next().unwrap().replace("/a/../", "/");
+        let body = format!("pod {name} {target} {seen:?} {}", String::from_utf8(received).unwrap());
+        let is_redirected = method == "POST" && head.to_lowercase().contains("x-elsewhere");
+        let fields = match is_redirected {
+            true => "X-Accel-Redirect: /admin/x?from=pod\r\nSet-Cookie: first=1\r\nConnection: close",
+            false => POD_FIELDS,
+        };
         let response = format!("HTTP/1.1 {status} X\r\n{fields}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
-        stream.write_all(response.as_bytes()).await.ok()
+        stream.write_all(response.as_bytes()).await.ok()?;
+        // Closing with an unread body would reset the connection.
+        stream.shutdown().await.ok()?;
+        stream.read_to_end(&mut Vec::new()).await.ok().map(drop)
     })
     .await
 }
@@ -134,9 +165,31 @@ fn summary(response: &str) -> String {
     let body = if fields(head, &["transfer-encoding"]).is_empty() { body.to_owned() } else { unchunked(body) };
     let has_content = status == "200" || body.starts_with("pod ");
     let content = has_content.then(|| (fields(head, &["content-type"]), body));
-    let mut headers = fields(head, &["x-t-", "location", "cache-control", "etag"]);
+    let mut headers =
+        fields(head, &["x-t-", "location", "cache-control", "etag", "access-control-", "set-cookie", "x-accel-"]);
+    headers.iter_mut().for_each(|line| *line = line.replace(", ", ","));
     headers.retain(|line| has_content || !line.starts_with("x-t-plain"));
     format!("{status} {headers:?} expires={} {content:?}", fields(head, &["expires"]).len())
+}
+
+/// The directives for `enable-cors`, without the credentials beside `*` that browsers ignore.
+fn cors(origin: Option<&str>, exposed: Option<&str>) -> String {
+    let mut headers = vec![
+        format!("Allow-Origin: {}", origin.unwrap_or("*")),
+        "Allow-Methods: GET, PUT, POST, DELETE, PATCH, OPTIONS".to_owned(),
+        "Allow-Headers: DNT,Keep-Alive,User-Agent,X-Requested-With,If-Modified-Since,Cache-Control,Content-Type,Range,\
+         Authorization"
+            .to_owned(),
+        "Max-Age: 1728000".to_owned(),
+    ];
+    headers.extend(origin.map(|_| "Allow-Credentials: true".to_owned()));
+    headers.extend(exposed.map(|names| format!("Expose-Headers: {names}")));
+    let set: String = headers.iter().map(|line| format!("more_set_headers 'Access-Control-{line}';")).collect();
+    let origin = origin.unwrap_or(".*");
+    format!(
+        "set $asked \"$request_method $http_origin\"; if ($asked ~ '^[A-Z]+ {origin}$') {{ {set} }}
+         if ($asked ~ '^OPTIONS {origin}$') {{ {set} return 204; }}"
+    )
 }
 
 /// The `server` block of a host.
@@ -154,6 +207,7 @@ fn server(host: &str, ingresses: &[Ingress], address: SocketAddr, pods: [SocketA
             let mut body =
                 of("allowlist-source-range").map(|range| format!("allow {range}; deny all;")).unwrap_or_default();
             writeln!(body, "proxy_set_header Host \"{}\";", of("upstream-vhost").unwrap_or("$http_host")).unwrap();
+            body.extend(of("enable-cors").map(|_| cors(of("cors-allow-origin"), of("cors-expose-headers"))));
             writeln!(body, "{}", of(LOCATION).unwrap_or_default()).unwrap();
             for (name, status) in [("temporal-redirect", "302"), ("permanent-redirect", "301")] {
                 body.extend(
@@ -213,7 +267,7 @@ async fn start_nginx(folder: &Path, address: SocketAddr, servers: &str) -> Nginx
 
 #[tokio::test]
 #[ignore = "needs nginx with the headers-more module"]
-async fn nginx_and_meshgate_agree_on_rewrites_redirects_and_snippets() {
+async fn nginx_and_meshgate_agree_on_paths_bodies_cors_and_snippets() {
     let (a, b) = (pod("a").await, pod("b").await);
     let theirs = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let (mut objects, mut servers) = (Vec::new(), String::new());
@@ -226,17 +280,24 @@ async fn nginx_and_meshgate_agree_on_rewrites_redirects_and_snippets() {
     }
     let folder = tempfile::tempdir().unwrap();
     let _nginx = start_nginx(folder.path(), theirs, &servers).await;
-    let (mesh, ours) = serve(objects, &[("a", a.address), ("b", b.address)]).await;
+    let (mesh, ours) = serve_instead_of("nginx", objects, &[("a", a.address), ("b", b.address)]).await;
     let (mut sent, mut differences) = (0, Vec::new());
     for (number, ingresses) in HOSTS.iter().enumerate() {
-        let decoded = DECODED_PATHS.split(' ').filter(|_| matches!(ingresses, [(["/"], _)]));
+        let text = format!("{ingresses:?}");
+        let decoded = DECODED_PATHS.split(' ').filter(|_| !KEEP_SPELLING.iter().any(|it| text.contains(it)));
         // A line break in a variable splits a header in nginx, so only the host that is about it gets one.
-        let decoded = decoded.chain(format!("{ingresses:?}").contains(".env").then_some("/.env%0A"));
+        let decoded = decoded.chain(text.contains(".env").then_some("/.env%0A"));
         let requests = PATHS.split_whitespace().chain(decoded).flat_map(|path| VARIANTS.map(|variant| (path, variant)));
+        // Snippets keep state across nginx's internal redirect, and meshgate starts again.
+        let has_snippets = text.contains("snippet");
+        let requests = requests.filter(|(_, (.., lines))| !(has_snippets && lines.contains("X-Elsewhere")));
+        // Where no location has a pod, plain nginx looks for a file and refuses that method.
+        let has_cors = text.contains("cors");
+        let requests = requests.filter(|(_, (method, ..))| has_cors || *method != "OPTIONS");
         let before = differences.len();
         for (path, (method, query, lines)) in requests {
             let request =
-                format!("{method} {path}{query} HTTP/1.1\r\nHost: h{number}.test\r\n{lines}Connection: close\r\n\r\n");
+                format!("{method} {path}{query} HTTP/1.1\r\nHost: h{number}.test\r\nConnection: close\r\n{lines}");
             let (nginx, meshgate) = (raw(theirs, request.as_bytes()).await, raw(ours, request.as_bytes()).await);
             let (nginx, meshgate) = (summary(&nginx), summary(&meshgate));
             differences

@@ -5,12 +5,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};
 
 use meshgate_core::snapshot::{
-    AppProtocol, Attachment, Backend, BackendTarget, Certificate, Endpoint, EndpointSlice, Filter, Gateway,
-    GatewayAddress, HostPattern, HttpMatch, Key, Kind, Listener, ListenerFilter, PathMatch, PolicyBinding, PolicyScope,
-    Protocol, Resource, Route, RouteHost, RoutePolicy, Rule, Service, ServicePort, SessionAffinity, SnapshotId,
-    Timeouts, Workload,
+    AppProtocol, Attachment, Backend, BackendTarget, Certificate, Endpoint, EndpointSlice, ExtendedResource,
+    Extensions, Filter, Gateway, GatewayAddress, HostPattern, HttpMatch, Key, Kind, Listener, ListenerFilter,
+    PathMatch, PolicyBinding, PolicyScope, Protocol, Resource, Route, RouteHost, RoutePolicy, Rule, Service,
+    ServicePort, SessionAffinity, SnapshotId, Timeouts, Workload,
 };
-use meshgate_core::table::{Locality, ResourceChange, Table};
+use meshgate_core::table::{Locality, Table};
 
 /// The resources of a mesh.
 #[derive(Clone, Default)]
@@ -19,6 +19,7 @@ pub struct Resources {
     /// What tables were made of until now.
     told: Arc<Mutex<BTreeSet<Key>>>,
     pub all: BTreeMap<Key, Arc<Resource>>,
+    pub extensions: BTreeMap<Key, Extensions>,
 }
 
 pub fn gateway_key() -> Key {
@@ -216,10 +217,14 @@ impl Resources {
     pub fn update(&self, old: &Table, rev: u64) -> Table {
         let gone =
             self.told.lock().unwrap().iter().filter(|key| !self.all.contains_key(key)).cloned().collect::<Vec<_>>();
-        let kept = self.all.iter().map(|(key, one)| (key.clone(), Some(Arc::clone(one))));
-        let changes: Vec<ResourceChange> = gone.into_iter().map(|key| (key, None)).chain(kept).collect();
+        let extended = |key: &Key, one: &Arc<Resource>| match self.extensions.get(key) {
+            Some(extensions) => ExtendedResource::new((**one).clone(), extensions.clone()),
+            None => Arc::clone(one).into(),
+        };
+        let kept = self.all.iter().map(|(key, one)| (key.clone(), Some(extended(key, one))));
+        let changes: Vec<_> = gone.into_iter().map(|key| (key, None)).chain(kept).collect();
         self.told.lock().unwrap().extend(self.all.keys().cloned());
-        let (table, held) = old.update(SnapshotId { epoch: 1, rev }, &changes);
+        let (table, held) = old.update_extended(SnapshotId { epoch: 1, rev }, &changes);
         assert!(held.is_empty(), "{held:?}");
         table
     }

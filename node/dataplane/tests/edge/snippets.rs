@@ -7,7 +7,7 @@ use bytes::Bytes;
 use http::{Method, Request};
 use meshgate_api::translate::translate;
 use meshgate_core::compile::{Allocations, Compiler, INGRESS_CONTROLLER, Settings};
-use meshgate_core::snapshot::{AppProtocol, Resource};
+use meshgate_core::snapshot::{AppProtocol, Kind, Resource};
 use meshgate_core::table::{Forecast, Sender};
 use serde_json::{Map, Value, json};
 
@@ -32,12 +32,22 @@ pub fn ingress(name: &str, host: &str, paths: &[&str], service: &str, annotation
 }
 
 /// Compiles the objects and serves their routes. The Services are in the namespace `default`.
-pub async fn serve(mut objects: Vec<Value>, services: &[(&str, SocketAddr)]) -> (Mesh, SocketAddr) {
+pub async fn serve(objects: Vec<Value>, services: &[(&str, SocketAddr)]) -> (Mesh, SocketAddr) {
+    serve_instead_of("", objects, services).await
+}
+
+/// The same in a class that also serves another, and so replaces its controller.
+pub async fn serve_instead_of(
+    class: &str,
+    mut objects: Vec<Value>,
+    services: &[(&str, SocketAddr)],
+) -> (Mesh, SocketAddr) {
     let mut mesh = Mesh::start(Options::default());
     let address = mesh.reserve();
     mesh.resources.gateway(vec![address.ip()], vec![listener("http", address.port(), None, None)]);
     objects.push(json!({
-        "apiVersion": "networking.k8s.io/v1", "kind": "IngressClass", "metadata": {"name": "meshgate"},
+        "apiVersion": "networking.k8s.io/v1", "kind": "IngressClass",
+        "metadata": {"name": "meshgate", "annotations": {"meshgate.dev/also-serves": class}},
         "spec": {"controller": INGRESS_CONTROLLER},
     }));
     for (name, pod) in services {
@@ -51,6 +61,9 @@ pub async fn serve(mut objects: Vec<Value>, services: &[(&str, SocketAddr)]) -> 
     let mut compiler = Compiler::new(Settings::default(), Allocations::new());
     compiler.apply(objects.map(|object| (object.meta.object.clone(), Some(object))).collect());
     for (key, resource) in compiler.resources() {
+        let extended = compiler.with_extensions([(key.clone(), Some(resource.clone()))]).remove(0).1.unwrap();
+        let own_key = if key.kind == Kind::Gateway { gateway_key() } else { key.clone() };
+        mesh.resources.extensions.extend(extended.extensions().map(|extensions| (own_key, (**extensions).clone())));
         let Resource::Route(mut route) = resource.clone() else { continue };
         route.attachments.iter_mut().for_each(|attachment| attachment.gateway = gateway_key());
         mesh.resources.put(key.clone(), Resource::Route(route));

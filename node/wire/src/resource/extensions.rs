@@ -47,6 +47,8 @@ struct ExtensionsMessage {
     replaces_nginx: bool,
     #[prost(message, optional, tag = "8")]
     ingress: Option<BehaviorMessage>,
+    #[prost(string, repeated, tag = "9")]
+    log_fields: Vec<String>,
     #[prost(message, optional, tag = "10")]
     exposure: Option<ExposureMessage>,
     #[prost(string, repeated, tag = "11")]
@@ -87,6 +89,7 @@ pub(super) fn append(resource: &[u8], extensions: &Extensions) -> Bytes {
         access: unless_empty(access_rules::encode(&extensions.access)),
         endpoints: unless_empty((&extensions.endpoints).into()),
         trusted_hops: extensions.trusted_hops,
+        log_fields: extensions.log_fields.clone(),
         replaces_nginx: extensions.replaces_nginx,
         ingress: unless_empty(ingress_behavior::encode(&extensions.ingress)),
         class_defaults: extensions.class_defaults.iter().map(encode_class_default).collect(),
@@ -113,6 +116,7 @@ pub(super) fn read(value: &[u8]) -> Decoded<Extensions> {
     extensions.access = access_rules::decode(message.access.unwrap_or_default());
     extensions.endpoints = message.endpoints.unwrap_or_default().into();
     extensions.trusted_hops = message.trusted_hops;
+    extensions.log_fields = message.log_fields;
     extensions.replaces_nginx = message.replaces_nginx;
     extensions.ingress = ingress_behavior::decode(message.ingress.unwrap_or_default());
     extensions.class_defaults = all(message.class_defaults, decode_class_default)?;

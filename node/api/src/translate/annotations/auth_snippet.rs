@@ -123,12 +123,16 @@ fn is_flow(directive: &Directive) -> bool {
 /// Refuses what request rules can do elsewhere, but not for the subrequest.
 fn check_flow(directive: &Directive) -> Result<(), String> {
     let target = directive.args.first().filter(|_| directive.name == "set").and_then(|name| variable_name(name));
+    let is_of_location = |arg: &str| {
+        let names = ["location_path", "proxy_host", "proxy_upstream_name", "subdomain"];
+        arg.split('$').skip(1).any(|rest| names.iter().any(|name| rest.trim_start_matches('{').starts_with(name)))
+    };
     let why = if !is_flow(directive) {
         "only set and return are supported in an if here"
     } else if matches!(target.as_deref(), Some("args" | "query_string")) {
         "the query of the subrequest cannot be changed"
-    } else if directive.args.iter().any(|arg| arg.to_ascii_lowercase().contains("location_path")) {
-        "$location_path is not available here"
+    } else if directive.args.iter().any(|arg| is_of_location(&arg.to_ascii_lowercase())) {
+        "$location_path, $proxy_host, $proxy_upstream_name and $subdomain are not available here"
     } else {
         return directive.block.iter().flatten().try_for_each(check_flow);
     };

@@ -36,7 +36,7 @@ const APPLIED: &str = "add-headers allow-backend-server-header allow-cross-names
     disable-http-access-log enable-brotli enable-real-ip enable-underscores-in-headers forwarded-for-header \
     generate-request-id gzip-level gzip-min-length gzip-types hide-headers hsts hsts-include-subdomains hsts-max-age \
     hsts-preload http-redirect-code keep-alive limit-conn-status-code limit-req-status-code main-snippet plugins \
-    client-body-timeout large-client-header-buffers proxy-request-buffering \
+    client-body-timeout large-client-header-buffers no-tls-redirect-locations proxy-request-buffering \
     proxy-real-ip-cidr proxy-set-headers retry-non-idempotent ssl-protocols use-forwarded-headers use-gzip use-proxy-protocol";
 
 /// The keys that only tune nginx.
@@ -61,7 +61,8 @@ const IGNORED: &[(&str, &str)] = &[
         "access-log-params access-log-path disable-stream-access-log enable-access-log-for-default-backend \
          enable-auth-access-log enable-syslog http-access-log-path log-format-escape-json log-format-escape-none \
          log-format-stream log-format-upstream skip-access-log-urls stream-access-log-path syslog-host syslog-port",
-        "the access log is JSON with fixed fields, and each peer's configuration says where it goes",
+        "the access log is JSON, spec.accessLogFields of the GatewayParameters chooses its fields, and each peer's \
+         configuration says where it goes",
     ),
     (
         "enable-opentelemetry opentelemetry-config opentelemetry-operation-name opentelemetry-trust-incoming-span \
@@ -82,7 +83,6 @@ const IGNORED: &[(&str, &str)] = &[
         "app-root upstream-hash-by upstream-hash-by-subset upstream-hash-by-subset-size",
         "as in ingress-nginx, only the annotation of this name has an effect",
     ),
-    ("no-tls-redirect-locations", "only /.well-known/acme-challenge is exempt"),
     ("preserve-trailing-slash", "a trailing slash is never added or removed"),
     ("proxy-add-original-uri-header", "set X-Original-URI to $request_uri with proxy-set-headers"),
     ("proxy-stream-responses proxy-stream-timeout", "TCP connections and UDP flows keep meshgate's idle limits"),
@@ -125,5 +125,5 @@ pub(super) fn is_off(value: &str) -> bool {
 
 /// Whether turning an ignored key off would have changed something.
 pub(super) fn is_on_by_default(key: &str) -> bool {
-    has("no-tls-redirect-locations proxy-stream-responses use-http2", key)
+    has("proxy-stream-responses use-http2", key)
 }

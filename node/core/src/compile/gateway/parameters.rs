@@ -68,16 +68,32 @@ pub(crate) fn default_policy(objects: &Objects, object: &Object) -> Option<(Obje
     Some((policy, finding))
 }
 
-/// The `trustedHops` of a Gateway or an IngressClass. They come from the same parameters as its `trustedProxies`.
-pub(crate) fn trusted_hops(objects: &Objects, gateway: &Key) -> Option<u32> {
+/// The GatewayParameters of a Gateway or an IngressClass, the most specific first.
+fn objects_of<'a>(objects: &'a Objects, gateway: &Key) -> impl Iterator<Item = &'a Object> + use<'a> {
     let own = objects.get(ObjectKind::Gateway, &gateway.namespace, &gateway.name);
     let class = match own.map(|object| &object.spec) {
         Some(Spec::Gateway(declared)) => objects.get(ObjectKind::GatewayClass, "", &declared.class),
         _ => objects.get(ObjectKind::IngressClass, &gateway.namespace, &gateway.name),
     };
     let named = |holder: &Object| objects.named(&reference(holder)?.gateway_parameters(&holder.meta.object.namespace)?);
+    own.into_iter().chain(class).filter_map(named)
+}
+
+/// The `trustedHops` of a Gateway or an IngressClass. They come from the same parameters as its `trustedProxies`.
+pub(crate) fn trusted_hops(objects: &Objects, gateway: &Key) -> Option<u32> {
     let has_proxies = |object: &&Object| matches!(&object.spec, Spec::GatewayParameters(it) if it.parameters.trusted_proxies.is_some());
-    own.into_iter().chain(class).filter_map(named).find(has_proxies)?.meta.extensions().trusted_hops
+    objects_of(objects, gateway).find(has_proxies)?.meta.extensions().trusted_hops
+}
+
+/// The `accessLogFields` of a Gateway or an IngressClass.
+pub(crate) fn log_fields(objects: &Objects, gateway: &Key) -> Vec<String> {
+    let mut lists = objects_of(objects, gateway).map(|object| object.meta.extensions().log_fields);
+    lists.find(|fields| !fields.is_empty()).unwrap_or_default()
+}
+
+/// Whether the parameters of an IngressClass have `ingress.tlsOffloaded`.
+pub(crate) fn is_tls_offloaded(objects: &Objects, class: &Key) -> bool {
+    objects_of(objects, class).any(|object| object.meta.extensions().is_tls_offloaded)
 }
 
 /// Returns a Gateway's parameters, with those of its class as defaults.

@@ -1,12 +1,13 @@
-//! Reports where one Ingress is not served as ingress-nginx would serve it.
+//! Compares one Ingress with how ingress-nginx serves it: what it needs to behave the same, and findings for the rest.
 
 use crate::compile::ingress_class::classes::ClassState;
 use crate::compile::ingress_class::members::key;
 use crate::compile::ingress_class::paths::host;
+use crate::compile::route::backends;
 use crate::compile::world::World;
 use crate::compile::{Finding, codes};
-use crate::intent::{Ingress, IngressPath, IngressPathType, Meta};
-use crate::snapshot::{AppProtocol, BackendTarget, IngressBehavior};
+use crate::intent::{BackendRef, Ingress, IngressPath, IngressPathType, Meta, ObjectKind, PortRef};
+use crate::snapshot::{AppProtocol, BackendTarget, IngressBehavior, PodPort};
 use crate::template::Variable;
 
 /// The headers that the gateway sets or corrects before snippets read them.
@@ -46,6 +47,23 @@ impl Comparison<'_> {
             let is_declared = self.ingress.paths.iter().any(|other| other.host == path.host && other.path == stem);
             !is_declared && !self.class.has_expressions(&host(path))
         })
+    }
+
+    /// The backend with the port of its Service, if it names that port's `targetPort`, which ingress-nginx accepts.
+    pub(super) fn by_target_port(self, backend: &BackendRef) -> Option<BackendRef> {
+        // Protocol settings are attached to the port as the Ingress names it, and would be lost.
+        let is_accepted = self.class.is_migrated && !self.ingress.options.sets_backend_protocol();
+        let (meta, service) = self.world.objects.service(&self.meta.object.namespace, &backend.name)?;
+        let wanted = backend.port.as_ref().filter(|_| is_accepted)?;
+        if backends::port(service, ObjectKind::Ingress, Some(wanted)).is_ok() {
+            return None;
+        }
+        let target = match wanted {
+            PortRef::Number(number) => PodPort::Number(*number),
+            PortRef::Name(name) => PodPort::Name(name.clone()),
+        };
+        let (port, _) = meta.extensions().pods?.target_ports.into_iter().find(|(_, other)| *other == target)?;
+        Some(BackendRef { port: Some(PortRef::Number(port)), ..backend.clone() })
     }
 
     /// The differences that only a class which replaces ingress-nginx reports.

@@ -44,7 +44,7 @@ pub(super) fn finish(
     // An entry without a Secret has a finding of its own, which depends on the certificates of its hosts.
     let without_secret = ingress.tls.iter().filter(|tls| tls.secret.is_none());
     let reported: BTreeSet<HostPattern> = without_secret.flat_map(|tls| meant_hosts(ingress, tls)).collect();
-    for at in redirected(rules).into_iter().filter(|_| !class.trusts_proxies) {
+    for at in redirected(rules).into_iter().filter(|_| !class.trusts_proxies && !class.is_tls_offloaded) {
         let has_certificate = match at {
             HostPattern::Any => !class.tls.is_empty() || !reported.is_empty() || !passed.is_empty(),
             _ => class.tls.covering(at).next().is_some(),

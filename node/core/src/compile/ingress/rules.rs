@@ -20,7 +20,7 @@ use crate::compile::ingress_class::classes::ClassState;
 use crate::compile::ingress_class::members::{self, IngressEntry, gateway_key, key};
 use crate::compile::ingress_class::older_peers;
 use crate::compile::ingress_class::paths::{
-    as_on_regex_host, common_start, host, is_challenge, on_path, other_way, path_match, prefix, stand_in,
+    as_on_regex_host, common_start, host, on_path, other_way, path_match, prefix, stand_in,
 };
 use crate::compile::matching::regexes::{NEVER, RegexValidator};
 use crate::compile::objects::attached;
@@ -384,7 +384,7 @@ impl<'a> IngressRuleCompiler<'a> {
                 let counts = |(host, certificates): (&HostPattern, &[Key])| {
                     own || (*host != HostPattern::Any && certificates.iter().any(is_ours))
                 };
-                self.class.serves_tls() && self.class.tls.covering(host).any(counts)
+                (self.class.serves_tls() || self.class.is_tls_offloaded) && self.class.tls.covering(host).any(counts)
             }
         };
         let scheme = Some("https".to_owned());
@@ -398,6 +398,8 @@ impl<'a> IngressRuleCompiler<'a> {
     /// Adds a rule. `below` is the field path of the backend, and `field` that of the rule.
     fn rule(&mut self, below: &str, field: &str, host: Option<HostPattern>, path: PathMatch, backend: &BackendRef) {
         let from = (ObjectKind::Ingress, &*self.meta.object.namespace);
+        let by_target_port = self.comparison().by_target_port(backend);
+        let backend = by_target_port.as_ref().unwrap_or(backend);
         let target =
             backends::resolve_external(self.world, from, backend, ReferenceStyle::Ingress, &self.class.external);
         let target = target.unwrap_or_else(|problem| {
@@ -416,7 +418,9 @@ impl<'a> IngressRuleCompiler<'a> {
     /// Adds a rule with the Ingress's filters.
     fn rule_to(&mut self, field: &str, host: Option<HostPattern>, path: PathMatch, backends: Vec<Backend>) {
         let options = &self.ingress.options;
-        let redirect = self.to_https(host.as_ref().unwrap_or(&HostPattern::Any)).filter(|_| !is_challenge(&path));
+        let redirect = self
+            .to_https(host.as_ref().unwrap_or(&HostPattern::Any))
+            .filter(|_| !self.class.controller.stays_plain(&path));
         let cors = options.cors.clone().map(Filter::Cors);
         let locks = self.auth_filters.iter().flatten().cloned();
         let filters = options.filters.iter().filter_map(|filter| on_path(filter, &path));

@@ -13,7 +13,7 @@ use crate::compile::{Finding, codes};
 use crate::filter::modifiable;
 use crate::intent::{IngressOptions, Meta, ObjectKind};
 use crate::snapshot::rules::{
-    AfterRewrite, Condition, HeaderAction, HeaderRule, Replacement, RequestRules, Statement, Test, UNMATCHED,
+    AfterRewrite, Condition, HeaderAction, HeaderRule, Pattern, Replacement, RequestRules, Statement, Test, UNMATCHED,
 };
 use crate::snapshot::{BackendTarget, Filter, HostPattern, HttpMatch, PathMatch, PathRewrite, Rewrite, Rule, Timeouts};
 use crate::template::{Template, Variable};
@@ -62,10 +62,11 @@ pub(crate) fn attach(
         if !rule.backends.is_empty() {
             made.path = [snippet, &headers, &options.variable_rules.statements].concat();
             made.path.extend(rewrite_target(options, snippet, rule));
-            adapt(&mut made, rule);
+            adapt(&mut made, rule, &meta.object.namespace);
         } else if matches!(path_of(rule), Some(PathMatch::Exact(path)) if path == "/") {
             made.host.extend(app_root(options, made.host.is_empty()));
         }
+        set_subdomain(&mut made, rule);
         size += made.host.iter().chain(&made.path).map(Statement::size).sum::<usize>();
         if size > MAX_SIZE {
             break;
@@ -130,7 +131,7 @@ fn rewrite_target(options: &IngressOptions, snippet: &[Statement], rule: &mut Ru
 }
 
 /// Adds what ingress-nginx writes into a location ahead of the snippet.
-fn adapt(rules: &mut RequestRules, rule: &Rule) {
+fn adapt(rules: &mut RequestRules, rule: &Rule, namespace: &str) {
     // A location with source ranges inherits none from its host, and an allow list ends with `deny all`.
     let has_access = rules.host.iter().chain(&rules.path).any(|it| matches!(it, Statement::Access(..)));
     for filter in rule.filters.iter().filter(|_| has_access) {
@@ -149,10 +150,29 @@ fn adapt(rules: &mut RequestRules, rule: &Rule) {
         }
         _ => "",
     };
-    for (name, value) in [("service_name", service.as_str()), ("service_port", &port), ("location_path", path)] {
+    let upstream = format!("{namespace}-{service}-{port}");
+    for (name, value) in [
+        ("service_name", service.as_str()),
+        ("service_port", &port),
+        ("location_path", path),
+        ("proxy_host", &upstream),
+        ("proxy_upstream_name", &upstream),
+    ] {
         if rules.host.iter().chain(&rules.path).any(|it| it.reads(&Variable::named(name))) {
             rules.path.insert(0, Statement::Set(name.to_owned(), Template::literal(value)));
         }
+    }
+}
+
+/// Sets `$subdomain` to the label that the `*` of a host stands for, if a statement reads it.
+fn set_subdomain(rules: &mut RequestRules, rule: &Rule) {
+    let is_read = || rules.host.iter().chain(&rules.path).any(|it| it.reads(&Variable::named("subdomain")));
+    if matches!(rule.host, Some(HostPattern::WildcardOneLabel(_)))
+        && is_read()
+        && let Ok(subject) = Template::parse("$host")
+    {
+        let test = Test::Matches(Pattern::new("^(?<subdomain>[^.]+)".to_owned()));
+        rules.host.insert(0, Statement::If(Condition { subject, test, is_negated: false }, Vec::new()));
     }
 }
 

@@ -44,6 +44,8 @@ pub(crate) struct ClassState {
     pub(crate) trusts_proxies: bool,
     /// Whether it finds its clients' addresses by `trustedHops`.
     pub(crate) counts_hops: bool,
+    /// Whether its load balancer terminates TLS, so that port 443 takes plain HTTP.
+    pub(crate) is_tls_offloaded: bool,
     /// Whether it stands in for another controller, as a class does that `meshctl migrate` has written.
     pub(crate) is_migrated: bool,
     /// How often its Ingresses ask to pass a host's TLS through.
@@ -251,6 +253,7 @@ impl ClassState {
         let adopts = |class: &Object| matches!(&class.spec, Spec::IngressClass(class) if !class.also.is_empty());
         ClassState {
             counts_hops: parameters::trusted_hops(objects, &gateway_key(meta)).is_some(),
+            is_tls_offloaded: parameters::is_tls_offloaded(objects, &gateway_key(meta)),
             is_migrated: parameters.config_map.is_some() || objects.named(&meta.object).is_some_and(adopts),
             controller: Controller::read(objects, meta, &parameters),
             meta: meta.clone(),
@@ -321,7 +324,12 @@ impl ClassState {
     /// Returns the listeners that the class needs. Each matches every host.
     fn wanted_listeners(&self) -> impl Iterator<Item = Listener> {
         let http = Listener { name: "http".to_owned(), port: 80, protocol: Protocol::Http, ..TlsHost::listener() };
-        [http].into_iter().chain((self.kept || self.has_passthrough() || !self.tls.is_empty()).then(TlsHost::listener))
+        let secure = if self.is_tls_offloaded {
+            Some(Listener { name: "tls-offloaded".to_owned(), port: 443, ..http.clone() })
+        } else {
+            (self.kept || self.has_passthrough() || !self.tls.is_empty()).then(TlsHost::listener)
+        };
+        [http].into_iter().chain(secure)
     }
 
     /// Records that an Ingress of the class changed from `old` to `new`. Returns the Ingresses that this affects.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use http::HeaderName;
 
+use super::paths::{is_challenge, written};
 use super::streams::Streams;
 use crate::compile::codes;
 use crate::compile::objects::store::Objects;
@@ -13,7 +14,7 @@ use crate::intent::{
     ConfigMap, ControllerSettings, Finding, GatewayParameters, IngressParameters, Meta, Object, ObjectKind, ObjectRef,
     Spec,
 };
-use crate::snapshot::{Filter, Gateway, Protocol, TlsVersion, TrafficSettings};
+use crate::snapshot::{Filter, Gateway, PathMatch, Protocol, TlsVersion, TrafficSettings};
 use crate::template::{Template, Variable};
 
 /// The most keys of one ConfigMap that are reported as unknown.
@@ -28,6 +29,8 @@ pub(crate) struct Controller {
     pub(crate) closed: Option<String>,
     /// Whether `proxy-request-buffering` is off.
     pub(crate) streams_requests: bool,
+    /// `no-tls-redirect-locations`: the starts of the paths that are not redirected to HTTPS.
+    plain_paths: Vec<String>,
     /// The TCP and UDP ports.
     pub(crate) streams: Streams,
     /// The findings about the class and its ConfigMaps.
@@ -60,6 +63,8 @@ impl Controller {
         }
         controller.closed = settings.unenforced.first().map(|key| format!("{key} in {name} cannot be enforced"));
         controller.streams_requests = map.data.get("proxy-request-buffering").is_some_and(|it| it.trim() == "off");
+        let plain_paths = map.data.get("no-tls-redirect-locations").into_iter().flat_map(|list| list.split(','));
+        controller.plain_paths = plain_paths.map(str::trim).filter(|it| !it.is_empty()).map(str::to_owned).collect();
         controller.traffic = settings.traffic.clone();
         controller.add_headers(objects, name, settings);
         controller.config = Some((name.clone(), Arc::clone(settings)));
@@ -112,6 +117,11 @@ impl Controller {
             self.findings.push(codes::SETTING_INVALID.at(source, field(name), format!("is not set: {problem}")));
         }
         (headers, invalid)
+    }
+
+    /// Whether a declared path is served without a redirect to HTTPS.
+    pub(crate) fn stays_plain(&self, path: &PathMatch) -> bool {
+        is_challenge(path) || written(path).is_some_and(|path| self.plain_paths.iter().any(|it| path.starts_with(it)))
     }
 
     /// Whether Ingresses must not have this annotation.

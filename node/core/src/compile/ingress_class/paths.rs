@@ -41,7 +41,7 @@ pub(crate) fn as_on_regex_host(path: &PathMatch) -> Option<PathMatch> {
 }
 
 /// Returns the path as written in the Ingress.
-fn written(path: &PathMatch) -> Option<&str> {
+pub(super) fn written(path: &PathMatch) -> Option<&str> {
     match path {
         PathMatch::Exact(text)
         | PathMatch::Prefix(text)

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::compile::{Finding, codes};
-use crate::htpasswd::{self, Scheme};
+use crate::htpasswd;
 use crate::intent::ObjectRef;
 
 /// The most lines of one file that are reported.
@@ -19,7 +19,7 @@ pub(crate) fn findings(object: &ObjectRef, field: &str, secret: &ObjectRef, file
         let problem = match user {
             None | Some(("", _)) => "does not have the form USER:HASH",
             Some((name, _)) if !names.insert(name) => "repeats the user of an earlier line",
-            Some((_, hash)) if Scheme::of(hash).is_none() => "has an unsupported hash or a cost above 14",
+            Some((_, hash)) if !htpasswd::is_supported(hash) => "has an unsupported hash or a cost above 14",
             Some((_, hash)) if !htpasswd::is_complete(hash) => "has a damaged hash",
             Some(_) => {
                 has_users = true;

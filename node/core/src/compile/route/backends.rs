@@ -130,7 +130,7 @@ pub(crate) fn uses_tls(world: &World, target: &BackendTarget) -> bool {
 }
 
 /// Finds the referenced port: a UDP port for a UDPRoute, a TCP port otherwise.
-pub(super) fn port<'a>(
+pub(crate) fn port<'a>(
     service: &'a Service,
     of: ObjectKind,
     wanted: Option<&PortRef>,

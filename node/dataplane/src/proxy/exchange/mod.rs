@@ -22,7 +22,8 @@ use meshgate_tunnel::StreamIdCell;
 
 use super::state::context::{ConnectionInfo, LocalState, ProxyContext};
 use super::state::limits::ConcurrencyPermit;
-use super::telemetry::access_log::{BodyBytes, LogOutcome, Record, pod_of, reporter, text, timestamp, trace};
+use super::telemetry::access_log::{BodyBytes, LogOutcome, MAX_TEXT, Record, pod_of, reporter, text, timestamp, trace};
+use super::telemetry::log_selection::Selection;
 use super::telemetry::mesh_metrics::{MeshRequest, account_of, gateway_name};
 use super::telemetry::metrics::{MeasuredRequest, OK, RequestOutcome, Via, backend_name};
 use super::telemetry::spans::{Span, TRACEPARENT};
@@ -67,6 +68,8 @@ pub(crate) struct Exchange {
     span: Option<Box<Span>>,
     /// Set only if the request is written to the access log.
     record: Option<Box<Record>>,
+    /// Set only if its Gateway also chooses the fields.
+    selection: Option<Box<Selection>>,
     /// Set only if a tap or top was open when the request arrived.
     watched: Option<Box<Watched>>,
 }
@@ -128,6 +131,7 @@ impl Exchange {
             permit: None,
             span: span.map(Box::new),
             record: logged.then(|| Box::new(record(context, connection, parts))),
+            selection: None,
             watched: interest.any().then(|| Box::new(Watched::begin(interest, connection, parts))),
         })
     }
@@ -186,10 +190,28 @@ impl Exchange {
         }
     }
 
+    /// Records the Gateway's choice of access log fields, and the headers among them.
+    pub(crate) fn select_log_fields(&mut self, table: &Table, headers: &http::HeaderMap) {
+        if self.record.is_some() {
+            self.selection = table.gateway_extensions(&self.connection.gateway).and_then(Selection::of);
+            self.selection.iter_mut().for_each(|selection| selection.copy_headers(headers, MAX_TEXT, |_| true));
+        }
+    }
+
+    /// Records the request ID that a filter may have added.
+    pub(crate) fn record_request_id(&mut self, headers: &http::HeaderMap) {
+        if let Some(selection) = &mut self.selection {
+            selection.copy_headers(headers, MAX_TEXT, |name| name == "x-request-id");
+        }
+    }
+
     /// Removes a rule's credentials from the headers that were recorded when the request arrived.
     pub(crate) fn redact(&mut self, action: &Action) {
         if let Some(headers) = self.span.as_mut().and_then(|span| span.copied_headers()) {
             action.reserved().for_each(|reserved| reserved.redact(headers));
+        }
+        if let Some(selection) = &mut self.selection {
+            action.reserved().for_each(|reserved| reserved.redact(&mut selection.headers));
         }
         if let Some(record) = &mut self.record
             && action.reserved().any(|reserved| reserved.has_header(&header::USER_AGENT))
@@ -369,7 +391,7 @@ impl Exchange {
             record.upstream_us = self.upstream / 1_000;
             record.retries = self.retries;
             record.via = self.via.map(Via::name);
-            self.local.context().access_log.write(record);
+            self.local.context().access_log.write_selected(record, self.selection.take());
         }
     }
 }

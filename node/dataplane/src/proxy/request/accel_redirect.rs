@@ -17,9 +17,8 @@ use crate::proxy::exchange::reply::send_local_reply;
 use crate::proxy::exchange::response_body::ResponseBody;
 use crate::proxy::filter::FilteredRequest;
 use crate::proxy::local_reply;
+use crate::proxy::upstream::forward::ACCEL_REDIRECT;
 use crate::proxy::upstream::subrequest::remove_body_headers;
-
-const ACCEL_REDIRECT: HeaderName = HeaderName::from_static("x-accel-redirect");
 
 /// The most redirects for one request, as in nginx.
 const MAX_ACCEL_REDIRECTS: usize = 10;
@@ -57,7 +56,11 @@ pub(super) async fn follow(
     original.headers.remove(header::UPGRADE);
     let mut redirecting = Vec::new();
     while is_requested(&response) {
-        let Some(exchange) = response.body_mut().take_exchange() else { break };
+        let Some(exchange) = response.body_mut().take_exchange() else {
+            // An error page or a snippet has set it.
+            response.headers_mut().remove(ACCEL_REDIRECT);
+            break;
+        };
         let headers = response.into_parts().0.headers;
         let target = headers.get(ACCEL_REDIRECT).filter(|_| redirecting.len() < MAX_ACCEL_REDIRECTS);
         let Some((uri, canonical)) = target.and_then(|target| parse(target, arrival.canonical)) else {

@@ -23,8 +23,13 @@ const MAX_BUFFERED_BYTES: u64 = 1024 * 1024 * 1024;
 /// How long the client may pause, unless the class sets that.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Whether a body must be read before it is sent to a pod that speaks `app`.
-pub(super) fn is_needed(request: &FilteredRequest<'_>, body: &ClientBody, app: AppProtocol) -> bool {
+/// Takes the body of a request to a pod that speaks `app`, and buffers it if that is needed.
+pub(super) async fn take_body(request: &mut FilteredRequest<'_>, app: AppProtocol) -> Result<ClientBody, LocalReply> {
+    let body = request.take_body();
+    if is_needed(request, &body, app) { Box::pin(buffer(request, body)).await } else { Ok(body) }
+}
+
+fn is_needed(request: &FilteredRequest<'_>, body: &ClientBody, app: AppProtocol) -> bool {
     let Routed { matched, gateway_plan, canonical, .. } = request.routed;
     let headers = &request.parts.headers;
     let is_on = || matched.action.request_buffering().unwrap_or(gateway_plan.is_some_and(GatewayPlan::replaces_nginx));
@@ -37,7 +42,7 @@ pub(super) fn is_needed(request: &FilteredRequest<'_>, body: &ClientBody, app: A
 }
 
 /// Reads the body, and returns a copy. Its trailers are dropped, because a body with a length cannot have any.
-pub(super) async fn buffer(request: &mut FilteredRequest<'_>, mut body: ClientBody) -> Result<ClientBody, LocalReply> {
+async fn buffer(request: &mut FilteredRequest<'_>, mut body: ClientBody) -> Result<ClientBody, LocalReply> {
     let Routed { view, connection, matched, .. } = request.routed;
     let traffic = view.table.gateway_traffic(&connection.gateway);
     let pause = traffic.and_then(|traffic| traffic.client_body_timeout).unwrap_or(CLIENT_TIMEOUT);

@@ -3,6 +3,7 @@
 use http::{Response, request};
 use http_body::Body as _;
 use meshgate_core::snapshot::{AppProtocol, BackendTarget};
+use meshgate_core::table::ServicePort;
 use meshgate_http::relay::Interim;
 
 use super::buffering;
@@ -40,25 +41,17 @@ pub(super) async fn to_backend(
         Err(reply) => return send_local_reply(context, exchange, &reply),
     };
     exchange.record_backend(choice.index, choice.backend);
-    let destination = match choice.port {
-        Some(port) => Ok(Destination::Service(port)),
-        None => Box::pin(Destination::find(context, &view.table, choice.target)).await,
-    };
-    let (secure, destination) = match destination.and_then(|found| with_tls(request.routed, choice.target, found)) {
+    let (secure, destination) = match find_destination(request.routed, choice.target, choice.port).await {
         Ok(found) => found,
         Err(reply) => return send_local_reply(context, exchange, &reply),
     };
     let port = &*destination;
     let errors = request.progress.error_pages().filter(|errors| errors.intercept);
     let app = port.spoken(rpc);
-    let mut body = request.take_body();
-    let is_buffered = buffering::is_needed(request, &body, app);
-    if is_buffered {
-        body = match Box::pin(buffering::buffer(request, body)).await {
-            Ok(body) => body,
-            Err(reply) => return send_local_reply(context, exchange, &reply),
-        };
-    }
+    let body = match buffering::take_body(request, app).await {
+        Ok(body) => body,
+        Err(reply) => return send_local_reply(context, exchange, &reply),
+    };
     let (web, body) = translate_grpc_web(app, body, request.parts);
     let parts = &mut *request.parts;
     // Extended CONNECT, which carries an upgrade to an HTTP/2 pod, has no place for a body.
@@ -94,7 +87,7 @@ pub(super) async fn to_backend(
         timeouts,
         has_client_deadline: timeouts.request != action.timeouts().request,
         policy: RetryPolicy::new(action.retry.as_deref()).or_failover(request.upstream.failover),
-        body: body.asked_for(canonical.waits && !is_buffered),
+        body: body.asked_for(canonical.waits),
         parts,
     };
     let response = forward::forward(&forward, exchange).await;
@@ -128,12 +121,17 @@ fn sticky_session<'a>(routed: &Routed<'a>, parts: &request::Parts) -> Option<Sti
     Some(sticky)
 }
 
-/// Adds the TLS configuration for a destination, or `None` for plain text.
-fn with_tls<'a>(
-    routed: Routed<'_>,
+/// The destination of a backend with its TLS configuration, which is `None` for plain text.
+async fn find_destination<'a>(
+    routed: Routed<'a>,
     target: &'a BackendTarget,
-    found: Destination<'a>,
+    port: Option<&'a ServicePort>,
 ) -> Result<(Option<ServiceTls<'a>>, Destination<'a>), LocalReply> {
+    let context = routed.local.context();
+    let found = match port {
+        Some(port) => Destination::Service(port),
+        None => Box::pin(Destination::find(context, &routed.view.table, target)).await?,
+    };
     let from = (&**routed.view, &routed.connection.gateway, Some(routed.matched.route));
-    Ok((upstream_tls(routed.local.context(), from, (target, found.tls.as_ref()))?, found))
+    Ok((upstream_tls(context, from, (target, found.tls.as_ref()))?, found))
 }

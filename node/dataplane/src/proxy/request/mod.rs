@@ -73,7 +73,9 @@ async fn serve(
     }
     let span = begin_span(context, &view.table, &connection, &mut parts);
     let mut exchange = Exchange::begin(&local, &connection, &parts, span);
-    let canonical = match sanitized(&view.table, &connection, &mut parts) {
+    let canonical = sanitized(&view.table, &connection, &mut parts);
+    exchange.select_log_fields(&view.table, &parts.headers);
+    let canonical = match canonical {
         Ok(canonical) => canonical,
         Err(refused) => return send_local_reply(context, exchange, &local_reply::refused(refused)),
     };

@@ -25,7 +25,9 @@ pub(super) async fn serve(
     }
     // Requests that arrived together are then also written together.
     coop::yield_once().await;
-    let response = match filter::admit(request).await {
+    let admitted = filter::admit(request).await;
+    exchange.record_request_id(&request.parts.headers);
+    let response = match admitted {
         Ok(()) => dispatch::to_backend(request, interim, exchange).await,
         Err(reply) if request.is_denied_by_gateway && matched.action.policies.is_none() => {
             return send_local_reply(context, exchange, &reply);

@@ -17,6 +17,7 @@ use meshgate_core::htpasswd::{self, Scheme};
 use meshgate_identity::{PASSWORDS, Seal};
 use parking_lot::Mutex;
 use quick_cache::unsync::Cache;
+use sha_crypt::{PasswordVerifier as _, ShaCrypt};
 use tokio::sync::Semaphore;
 
 /// The most hashes that are computed concurrently.
@@ -62,7 +63,7 @@ impl Users {
         for (name, hash) in htpasswd::users(file) {
             by_name.entry(name.into()).or_insert_with(|| Arc::new(User { name: name.into(), hash: hash.into() }));
         }
-        let decoy = htpasswd::users(file).map(|(_, hash)| hash).find(|hash| Scheme::of(hash).is_some());
+        let decoy = htpasswd::users(file).map(|(_, hash)| hash).find(|hash| htpasswd::is_supported(hash));
         Some(Users { by_name, decoy: decoy.map(Into::into), digest: blake3::hash(file).into() })
     }
 
@@ -95,7 +96,7 @@ impl CredentialCache {
             return Ok(Some(Arc::clone(user)));
         }
         let Some((name, password)) = credentials(value) else { return Ok(None) };
-        let user = users.by_name.get(name.as_str()).filter(|user| Scheme::of(&user.hash).is_some());
+        let user = users.by_name.get(name.as_str()).filter(|user| htpasswd::is_supported(&user.hash));
         // The response time must not reveal which users exist.
         let Some(to_check) = user.map(|user| &user.hash).or(users.decoy.as_ref()) else { return Ok(None) };
         let is_right = self.queue.verify(users.digest, to_check.clone(), password).await.ok_or(QueueFull)?;
@@ -172,6 +173,9 @@ impl Drop for QueueSlot<'_> {
     }
 }
 
+/// The longest password for SHA crypt, in bytes.
+const MAX_SHA_CRYPT_PASSWORD: usize = 256;
+
 /// Whether the password matches the hash.
 fn verify_password(hash: &str, password: &[u8]) -> bool {
     match Scheme::of(hash) {
@@ -184,7 +188,12 @@ fn verify_password(hash: &str, password: &[u8]) -> bool {
             let hashed = STANDARD.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, password));
             verify_slices_are_equal(hashed.as_bytes(), hash.trim_start_matches("{SHA}").as_bytes()).is_ok()
         }
-        None => false,
+        // Its time grows with the password's length, in each round.
+        None => {
+            htpasswd::is_sha_crypt(hash)
+                && password.len() <= MAX_SHA_CRYPT_PASSWORD
+                && ShaCrypt::default().verify_password(password, hash).is_ok()
+        }
     }
 }
 
@@ -246,6 +255,9 @@ mod tests {
             ("$apr1$s$EpqI6uEp3OR4bun9kSXHW/", "a"),
             ("$apr1$saltsalt$GqkHbe9zfHReeyZOvnx4m0", "a password that is longer than one digest"),
             ("{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=", "password"),
+            // openssl passwd -6 and -5
+            ("$6$abc$IdWKNKTJEb8LxY7CGg8YBXlvtfZzFw7Mp/r6niK9YB2mdvgY..TKjv1T..8RadRt2qvUHYRLr/TsVArtr91iR1", "secret"),
+            ("$5$rounds=1000$abc$Mz4DiYKTnNKbZLo/mIp3d8Y4aQBhv3uhSwxLDy55/Y8", "secret"),
             // A test vector from the authors of bcrypt for crypt(3).
             ("$2a$05$CCCCCCCCCCCCCCCCCCCCC.E5YPO9kmyuRGyh0XouQYb4YMJKvyOeW", "U*U"),
         ];

@@ -21,6 +21,7 @@ use prometheus_client::registry::Registry;
 use serde::ser::SerializeMap as _;
 use serde::{Serialize, Serializer};
 
+use super::log_selection::Selection;
 use crate::proxy::origin::is_captured;
 use crate::proxy::reason::{DENIED_BY_PEER, REVOKED};
 
@@ -28,7 +29,7 @@ use crate::proxy::reason::{DENIED_BY_PEER, REVOKED};
 const QUEUE: usize = 8_192;
 
 /// The most bytes that are logged of one client-supplied value. With [`QUEUE`], this bounds the queue's memory.
-const MAX_TEXT: usize = 1_024;
+pub(crate) const MAX_TEXT: usize = 1_024;
 
 /// The destination of the access log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -45,13 +46,20 @@ pub enum AccessLogTarget {
 /// The sending side of the log. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct AccessLog {
-    queue: Option<SyncSender<Box<Record>>>,
+    queue: Option<SyncSender<Line>>,
     dropped: Arc<AtomicU64>,
+}
+
+/// A line that waits for the writer.
+#[derive(Debug)]
+struct Line {
+    record: Box<Record>,
+    selection: Option<Box<Selection>>,
 }
 
 /// The receiving side of the log. Its owner runs it on a dedicated thread.
 pub struct AccessLogWriter {
-    queue: Receiver<Box<Record>>,
+    queue: Receiver<Line>,
     output: Box<dyn Write + Send>,
 }
 
@@ -241,8 +249,13 @@ impl AccessLog {
 
     /// Queues a line, or drops it if the queue is full.
     pub fn write(&self, record: Box<Record>) {
+        self.write_selected(record, None);
+    }
+
+    /// The same with only some fields.
+    pub(crate) fn write_selected(&self, record: Box<Record>, selection: Option<Box<Selection>>) {
         if let Some(queue) = &self.queue
-            && queue.try_send(record).is_err()
+            && queue.try_send(Line { record, selection }).is_err()
         {
             self.dropped.fetch_add(1, Ordering::Relaxed);
         }
@@ -278,8 +291,8 @@ impl AccessLogWriter {
         let mut output = BufWriter::new(self.output);
         while let Ok(first) = self.queue.recv() {
             write_line(&mut output, &first);
-            while let Ok(record) = self.queue.try_recv() {
-                write_line(&mut output, &record);
+            while let Ok(line) = self.queue.try_recv() {
+                write_line(&mut output, &line);
             }
             // Ignore errors: a full disk must only lose lines.
             let _ = output.flush();
@@ -287,8 +300,9 @@ impl AccessLogWriter {
     }
 }
 
-fn write_line(output: &mut impl Write, record: &Record) {
-    if let Ok(json) = serde_json::to_string(record) {
+fn write_line(output: &mut impl Write, Line { record, selection }: &Line) {
+    let json = selection.as_ref().map_or_else(|| serde_json::to_string(record), |selection| selection.to_json(record));
+    if let Ok(json) = json {
         // JSON allows some characters in a string that a terminal or log viewer would act on.
         let _ = output.write_all((escape_controls(json, r"\u") + "\n").as_bytes());
     }
@@ -365,13 +379,19 @@ mod tests {
         let line: serde_json::Value = serde_json::from_str(text.lines().next().unwrap()).unwrap();
         assert_eq!(line["path"], "/a\"b\n{}");
         assert_eq!(line["ts"], 1.5);
+        let mut choices: Vec<&str> = meshgate_core::log_fields::DEFAULT_FIELDS.split_whitespace().collect();
+        let mut fields: Vec<&str> = line.as_object().unwrap().keys().map(String::as_str).collect();
+        choices.sort_unstable();
+        fields.sort_unstable();
+        assert_eq!(choices, fields);
     }
 
     #[test]
     fn controls_and_direction_marks_are_escaped_and_read_back_unchanged() {
         for path in [('\0'..='\u{3000}').collect::<String>(), "\x7f".to_owned()] {
             let mut output = Vec::new();
-            write_line(&mut output, &Record { path: path.clone(), ..*record() });
+            let record = Box::new(Record { path: path.clone(), ..*record() });
+            write_line(&mut output, &Line { record, selection: None });
             let line = String::from_utf8(output).unwrap();
             assert!(!line.strip_suffix('\n').unwrap().chars().any(needs_escape));
             assert_eq!(serde_json::from_str::<serde_json::Value>(&line).unwrap()["path"], path);

@@ -3,6 +3,7 @@
 pub mod access_log;
 pub(crate) mod backend_log;
 pub(crate) mod latency;
+pub(crate) mod log_selection;
 pub(crate) mod mesh_metrics;
 pub mod metrics;
 pub(crate) mod shortage;

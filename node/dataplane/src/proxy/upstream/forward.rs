@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Version, header, request, response};
 use meshgate_core::balance::Strategy;
 use meshgate_core::sanitize;
-use meshgate_core::snapshot::{BackendTarget, Timeouts};
+use meshgate_core::snapshot::{BackendTarget, Kind, Timeouts};
 use meshgate_core::table::ServicePort;
 use meshgate_http::replay::Replay;
 
@@ -36,6 +36,9 @@ pub(crate) use timeout::{DEFAULT_HEAD_TIMEOUT, positive};
 
 /// Debug header with the number of attempts. Set only with [`ProxyContext::debug_headers`].
 const ATTEMPTS: HeaderName = HeaderName::from_static("x-meshgate-attempts");
+
+/// The response header in which a backend names another path to serve.
+pub(crate) const ACCEL_REDIRECT: HeaderName = HeaderName::from_static("x-accel-redirect");
 
 /// Changes the headers of a backend's response.
 pub(crate) type ResponseHeadHook<'a> = Box<dyn Fn(&mut HeaderMap) + Send + Sync + 'a>;
@@ -196,6 +199,11 @@ impl Forward<'_> {
         parts.version = Version::HTTP_11;
         parts.extensions = meshgate_http::keep_spelling(&parts.extensions);
         exchange.record_response(parts.status, OK, false);
+        if upgraded.is_none() && self.is_accel_redirect(&parts.headers) {
+            // An empty body of a backend would end the exchange.
+            parts.headers.insert(header::CONTENT_LENGTH, HeaderValue::from(0));
+            return Response::from_parts(parts, ResponseBody::local(bytes::Bytes::new(), exchange));
+        }
         if let Some(upgraded) = upgraded {
             let upgraded = self.sender.revocable((endpoint, via), self.parts, upgraded);
             let body = ResponseBody::upgraded(exchange, in_flight, upgraded.copied());
@@ -216,6 +224,13 @@ impl Forward<'_> {
         let limits = limits.then(|| Box::new(BodyLimits { deadline, idle, revocation }));
         let guards = Guards { exchange, in_flight, limits };
         Response::from_parts(parts, ResponseBody::backend(inner, guards, length))
+    }
+
+    /// Whether the response to a client's request is replaced by that of another path.
+    fn is_accel_redirect(&self, headers: &HeaderMap) -> bool {
+        self.sender.admitted.is_some_and(|admitted| admitted.matched.route.kind == Kind::Ingress)
+            && headers.contains_key(ACCEL_REDIRECT)
+            && self.sender.table.replaces_nginx(self.sender.connection.origin().gateway)
     }
 
     /// The length of the response body, if it is known.

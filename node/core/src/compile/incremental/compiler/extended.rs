@@ -28,7 +28,8 @@ impl Compiler {
         for key in keys {
             let trusted_hops = parameters::trusted_hops(&self.world.objects, &key);
             let replaces_nginx = self.world.classes.get(&key).is_some_and(|class| class.is_migrated);
-            self.extend(delta, &key, Extensions { trusted_hops, replaces_nginx, ..Extensions::default() });
+            let log_fields = parameters::log_fields(&self.world.objects, &key);
+            self.extend(delta, &key, Extensions { trusted_hops, log_fields, replaces_nginx, ..Extensions::default() });
         }
     }
 
