@@ -43,7 +43,7 @@ impl Exemption {
 }
 
 /// Whether a request is exempt, both as the client has sent it and as each backend would get it.
-pub(super) fn is_exempt(access: &AccessRules, matched: &Matched<'_>, request: &dyn Request) -> bool {
+pub(crate) fn is_exempt(access: &AccessRules, matched: &Matched<'_>, request: &dyn Request) -> bool {
     let canonical = request.canonical();
     let covers = |path: &str| access.exempts(&canonical.host, &request.parts().method, path);
     if !covers(&canonical.path) {

@@ -19,7 +19,7 @@ mod tests;
 pub(crate) use any_of::{is_denied, method_of};
 pub use check::check_unrouted;
 pub use error_page::{ErrorResponse, Page};
-pub(crate) use exemption::{CHALLENGES, rewritten};
+pub(crate) use exemption::{CHALLENGES, is_exempt, rewritten};
 pub use need::{Need, Outcome, Request};
 pub(crate) use order::position;
 pub use plan::GatewayPlan;

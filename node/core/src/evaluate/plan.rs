@@ -45,7 +45,7 @@ impl<'t> Plan<'t> {
         Plan { reply: Some(reply), ..Plan::default() }
     }
 
-    pub(super) fn levels(&self) -> impl DoubleEndedIterator<Item = &'t [Statement]> {
+    pub(crate) fn levels(&self) -> impl DoubleEndedIterator<Item = &'t [Statement]> {
         self.blocks.iter().copied().chain(self.branch)
     }
 
@@ -54,7 +54,7 @@ impl<'t> Plan<'t> {
         self.levels().rev().find_map(|block| block.iter().find_map(&pick))
     }
 
-    fn access(&self) -> &'t [Statement] {
+    pub(crate) fn access(&self) -> &'t [Statement] {
         let has_any = |block: &&[Statement]| block.iter().any(|it| matches!(it, Statement::Access(..)));
         self.levels().rfind(has_any).unwrap_or_default()
     }

@@ -82,6 +82,7 @@ pub use report::{
     BackendPath, CertificateUse, Forecast, MatchOutcome, PolicyLine, PolicyReport, PossibleReply, Reply,
     RouteExplanation, Sender, ServingEndpoint,
 };
+pub use report::{Branch, Guards, ServedMatch, Trace};
 pub use restricted_pods::ProducerRule;
 use route::CompiledRoute;
 use service::Services;

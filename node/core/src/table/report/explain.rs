@@ -10,6 +10,7 @@ use http::{HeaderValue, StatusCode, Uri, Version, request};
 
 use super::forecast::{Forecast, Reply, RoutedRequest, summary};
 use super::lines::line;
+use crate::evaluate::Plan;
 use crate::local_reply::{CLIENT_DENIED, LocalReply};
 use crate::sanitize::{self, Canonical, Cidr, Connection, Refused};
 use crate::snapshot::{HostPattern, Key, Kind, Protocol};
@@ -66,7 +67,7 @@ pub struct RouteExplanation<'t> {
 }
 
 /// A request as an HTTP/1.1 client sends it, and where the client connects to.
-struct Sent<'a> {
+pub(super) struct Sent<'a> {
     parts: request::Parts,
     tls: bool,
     /// The URL's host in lower case. A `Host` header may name another.
@@ -77,15 +78,63 @@ struct Sent<'a> {
 }
 
 /// A request as one Gateway sees it.
-struct Received {
+pub(super) struct Received {
     parts: request::Parts,
-    canonical: Canonical,
+    pub(super) canonical: Canonical,
     /// The ranges of trusted proxies, if the client is one.
     trusted: Option<Arc<[Cidr]>>,
 }
 
+/// The rule that serves a request.
+pub(super) struct Selected<'t> {
+    matched: Matched<'t>,
+    /// The result of its request rules.
+    plan: Option<Plan<'t>>,
+    /// The reply of the table, if `matched` is the listener's rule for requests without a route.
+    unrouted: Option<LocalReply>,
+}
+
+impl Received {
+    /// The client is assumed to have a certificate that the listener accepts.
+    pub(super) fn head<'a>(&'a self, sent: &'a Sent<'_>, entry: &'a ListenerEntry) -> RequestHead<'a> {
+        let verified = entry.listener.clients.as_ref().map(|clients| clients.trust.as_slice());
+        RequestHead::new(&self.canonical, &self.parts, sent.tls.then_some(&sent.server), verified)
+    }
+
+    fn client(&self, sent: &Sent<'_>, gateway: &Key) -> Option<IpAddr> {
+        // Policies know a pod by the address of its connection, whatever its headers say.
+        let proxies = self.trusted.as_deref().filter(|_| gateway.kind == Kind::Gateway).unwrap_or_default();
+        sent.sender.address.map(|address| sanitize::client_address(address, &self.parts.headers, proxies))
+    }
+
+    fn is_secure(&self, sent: &Sent<'_>) -> bool {
+        self.trusted.as_ref().and_then(|_| forwarded_tls(&self.parts.headers)).unwrap_or(sent.tls)
+    }
+
+    pub(super) fn variables<'a>(
+        &'a self,
+        sent: &Sent<'_>,
+        gateway: &Key,
+        port: u16,
+        route: &'a Key,
+    ) -> RequestVariables<'a> {
+        RequestVariables {
+            secure: self.is_secure(sent),
+            port,
+            client: self.client(sent, gateway).unwrap_or([0, 0, 0, 0].into()),
+            method: &self.parts.method,
+            canonical: &self.canonical,
+            target: self.parts.uri.path_and_query().map_or("/", |target| target.as_str()).as_bytes(),
+            headers: &self.parts.headers,
+            route,
+            response: None,
+            set: &[],
+        }
+    }
+}
+
 impl<'a> Sent<'a> {
-    fn new(mut parts: request::Parts, sender: &'a Sender) -> Self {
+    pub(super) fn new(mut parts: request::Parts, sender: &'a Sender) -> Self {
         let url = parts.uri.clone();
         let tls = url.scheme() == Some(&Scheme::HTTPS);
         // Any other scheme stays in the target, so that sanitizing rejects it.
@@ -176,7 +225,7 @@ impl Table {
     }
 
     /// Sanitizes the request with the parameters of a Gateway, or with the defaults.
-    fn receive(&self, sent: &Sent<'_>, gateway: Option<&Key>, port: u16) -> Result<Received, Refused> {
+    pub(super) fn receive(&self, sent: &Sent<'_>, gateway: Option<&Key>, port: u16) -> Result<Received, Refused> {
         let Sender { address, trusted_proxies, keep_underscores, max_header_bytes } = sent.sender;
         let parameters = gateway.and_then(|gateway| self.parameters(gateway));
         let own = parameters.and_then(|parameters| parameters.trusted_proxies.as_ref());
@@ -210,66 +259,79 @@ impl Table {
         &'t self,
         (gateway, port): (&'t Key, u16),
         sent: &Sent<'_>,
-        Received { parts, canonical, trusted }: &Received,
+        received: &Received,
     ) -> Option<RouteExplanation<'t>> {
         if let Some(explanation) = self.explain_passthrough((gateway, port), sent) {
             return Some(explanation);
         }
-        let (entry, _) = self.select_listener(gateway, port, &canonical.host)?;
-        let verified = entry.listener.clients.as_ref().map(|clients| clients.trust.as_slice());
-        let head = RequestHead::new(canonical, parts, sent.tls.then_some(&sent.server), verified);
+        let (entry, _) = self.select_listener(gateway, port, &received.canonical.host)?;
+        let head = received.head(sent, entry);
         let tried = tried(gateway, entry, &head);
-        // Policies know a pod by the address of its connection, whatever its headers say.
-        let proxies = trusted.as_deref().filter(|_| gateway.kind == Kind::Gateway).unwrap_or_default();
-        let client = sent.sender.address.map(|address| sanitize::client_address(address, head.headers, proxies));
-        let secure = trusted.as_ref().and_then(|_| forwarded_tls(head.headers)).unwrap_or(sent.tls);
-        let decision = self.decide(gateway, port, &head);
-        let steered = self.request_rules_of((gateway, port), &head, &decision).and_then(|holder| {
-            let variables = RequestVariables {
-                secure,
-                port,
-                client: client.unwrap_or([0, 0, 0, 0].into()),
-                method: head.method,
-                canonical,
-                target: parts.uri.path_and_query().map_or("/", |target| target.as_str()).as_bytes(),
-                headers: head.headers,
-                route: holder.route,
-                response: None,
-                set: &[],
-            };
-            self.steer((gateway, port), &head, holder, variables)
-        });
-        let (decision, plan) = steered.map_or((decision, None), |(rule, plan)| (Decision::Rule(rule), Some(plan)));
-        let (matched, unrouted) = match (decision, self.unrouted_rule(gateway, port, head.host)) {
-            (Decision::Rule(matched), _) => (matched, None),
-            (Decision::Reject(status, why), Some(rule)) if status != StatusCode::MISDIRECTED_REQUEST => {
-                (rule, Some(LocalReply::rejected(status, why)))
-            }
-            (Decision::Reject(StatusCode::NOT_FOUND, why), _) => {
-                let forecast = Forecast::unrouted(self, gateway, client, head.headers);
-                let rejected = rejection((gateway, port), forecast.reply.unwrap_or((404, why)), tried);
+        let selected = match self.select_rule(gateway, port, sent, received, &head) {
+            Ok(selected) => selected,
+            Err(reply) if reply.status == StatusCode::NOT_FOUND => {
+                let forecast = Forecast::unrouted(self, gateway, received.client(sent, gateway), head.headers);
+                let rejected = rejection((gateway, port), forecast.reply.unwrap_or(summary(reply)), tried);
                 return Some(RouteExplanation { forecast, ..rejected });
             }
-            (Decision::Reject(status, why), _) => {
-                return Some(rejection((gateway, port), (status.as_u16(), why), tried));
-            }
+            Err(reply) => return Some(rejection((gateway, port), summary(reply), tried)),
         };
-        let routed = RoutedRequest {
-            plan,
+        let matched = selected.matched;
+        let routed = self.routed(gateway, port, sent, received, selected);
+        let served = self.served((gateway, port), &matched, tried, routed.forecast());
+        Some(RouteExplanation { rejected: routed.unrouted.and(served.forecast.reply), ..served })
+    }
+
+    /// Routes a request and runs its request rules. The error is the reply to a request that has no rule at all.
+    pub(super) fn select_rule<'t>(
+        &'t self,
+        gateway: &'t Key,
+        port: u16,
+        sent: &Sent<'_>,
+        received: &Received,
+        head: &RequestHead<'_>,
+    ) -> Result<Selected<'t>, LocalReply> {
+        let decision = self.decide(gateway, port, head);
+        let steered = self.request_rules_of((gateway, port), head, &decision).and_then(|holder| {
+            self.steer((gateway, port), head, holder, received.variables(sent, gateway, port, holder.route))
+        });
+        let (decision, plan) = steered.map_or((decision, None), |(rule, plan)| (Decision::Rule(rule), Some(plan)));
+        match decision {
+            Decision::Rule(matched) => Ok(Selected { matched, plan, unrouted: None }),
+            Decision::Reject(status, why) => {
+                let reply = LocalReply::rejected(status, why);
+                let rule = self.unrouted_rule(gateway, port, head.host);
+                let Some(matched) = rule.filter(|_| status != StatusCode::MISDIRECTED_REQUEST) else {
+                    return Err(reply);
+                };
+                Ok(Selected { matched, plan, unrouted: Some(reply) })
+            }
+        }
+    }
+
+    /// Joins a request with its rule.
+    pub(super) fn routed<'a>(
+        &'a self,
+        gateway: &'a Key,
+        port: u16,
+        sent: &Sent<'_>,
+        received: &'a Received,
+        selected: Selected<'a>,
+    ) -> RoutedRequest<'a> {
+        RoutedRequest {
+            plan: selected.plan,
             table: self,
             gateway,
             port,
-            matched,
-            parts,
-            canonical,
-            client,
-            secure,
+            matched: selected.matched,
+            parts: &received.parts,
+            canonical: &received.canonical,
+            client: received.client(sent, gateway),
+            secure: received.is_secure(sent),
             tls: sent.tls,
-            before_routing: self.before_routing(gateway, port, head.host).unwrap_or_default(),
-            unrouted,
-        };
-        let served = self.served((gateway, port), &matched, tried, routed.forecast());
-        Some(RouteExplanation { rejected: routed.unrouted.and(served.forecast.reply), ..served })
+            before_routing: self.before_routing(gateway, port, &received.canonical.host).unwrap_or_default(),
+            unrouted: selected.unrouted,
+        }
     }
 
     /// Explains a request whose TLS a class passes through. A client that is not admitted sees a closed connection,

@@ -32,7 +32,7 @@ pub struct Forecast {
 }
 
 /// A local reply that depends on chance, or on something that the table and the request do not show.
-#[derive(Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct PossibleReply {
     /// The reply.
     pub reply: Reply,
@@ -81,7 +81,7 @@ impl Forecast {
 }
 
 impl RoutedRequest<'_> {
-    fn prediction(&self) -> Prediction<'_> {
+    pub(super) fn prediction(&self) -> Prediction<'_> {
         let rewritten = self.plan.as_ref().and_then(|plan| plan.path.as_ref());
         Prediction {
             request: self,
@@ -131,6 +131,7 @@ impl RoutedRequest<'_> {
 }
 
 /// An explained request on its way through the plan.
+#[derive(Clone)]
 pub(super) struct Prediction<'a> {
     pub(super) request: &'a RoutedRequest<'a>,
     /// The head, with the changes of the steps so far.
@@ -148,6 +149,10 @@ pub(super) struct Prediction<'a> {
     passed: &'a [AppliedPolicy],
     possible: Vec<PossibleReply>,
 }
+
+/// Takes the need or the refusal of each step. The request goes on unless it returns a reply.
+pub(super) type StepHandler<'h, 'a> =
+    &'h mut dyn FnMut(&mut Prediction<'a>, Result<Need<'a>, LocalReply>) -> Result<(), LocalReply>;
 
 impl Request for Prediction<'_> {
     fn parts(&self) -> &request::Parts {
@@ -224,35 +229,51 @@ impl<'a> Prediction<'a> {
     }
 
     fn run(&mut self, rule: &'a Matched<'a>, phase: Phase) -> Result<(), LocalReply> {
+        self.run_with(rule, phase, &mut |prediction, step| prediction.consider(step?))
+    }
+
+    pub(super) fn run_with(
+        &mut self,
+        rule: &'a Matched<'a>,
+        phase: Phase,
+        handle: StepHandler<'_, 'a>,
+    ) -> Result<(), LocalReply> {
         let RoutedRequest { table, gateway, .. } = self.request;
         let mut run =
             Run::new(table, table.gateway_plan(gateway, rule.route), rule, phase, self.progress).skipping(self.passed);
         loop {
             let outcome = run.next_need(self);
             self.progress = run.progress();
-            let Some(need) = outcome? else { return Ok(()) };
-            self.consider(need)?;
+            let Some(step) = outcome.transpose() else { return Ok(()) };
+            handle(self, step)?;
         }
     }
 
     fn serve(&mut self) -> Result<(), LocalReply> {
+        self.admit(&mut |prediction, step| prediction.consider(step?))?;
+        self.dispatch()
+    }
+
+    /// Runs everything before the choice of a backend.
+    pub(super) fn admit(&mut self, handle: StepHandler<'_, 'a>) -> Result<(), LocalReply> {
         let request = self.request;
         for rule in &request.before_routing {
-            self.run(rule, Phase::ListenerFilter)?;
+            self.run_with(rule, Phase::ListenerFilter, handle)?;
         }
         self.rules = request.plan.as_ref();
         if request.unrouted.as_ref().is_none_or(|reply| reply.status == StatusCode::NOT_FOUND) {
-            self.run(&request.matched, Phase::Admission)?;
+            self.run_with(&request.matched, Phase::Admission, handle)?;
         }
-        request.unrouted.clone().map_or_else(|| self.dispatch(), Err)
+        match &request.unrouted {
+            Some(reply) => Err(reply.clone()),
+            None if request.matched.action.broken => Err(local_reply::RULE_BROKEN),
+            None => Ok(()),
+        }
     }
 
     /// Follows the request to every backend that can be chosen.
     fn dispatch(&mut self) -> Result<(), LocalReply> {
         let action = self.request.matched.action;
-        if action.broken {
-            return Err(local_reply::RULE_BROKEN);
-        }
         let parts = self.parts.clone();
         let path = self.path.clone();
         let mut results = Vec::new();

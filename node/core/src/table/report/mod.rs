@@ -1,4 +1,4 @@
-//! Describes the table to people: `meshctl explain`, `meshctl routes` and the dashboard. No request uses this code.
+//! Describes the table to people: `meshctl explain`, `diff` and `routes`, and the dashboard. No request uses this code.
 
 mod backend_paths;
 mod explain;
@@ -7,6 +7,9 @@ mod inventory;
 mod lines;
 mod needs;
 mod policy_report;
+mod served;
+mod trace;
+mod trace_headers;
 mod unprotected;
 
 pub use backend_paths::BackendPath;
@@ -14,4 +17,6 @@ pub use explain::{MatchOutcome, RouteExplanation, Sender};
 pub use forecast::{Forecast, PossibleReply, Reply};
 pub use inventory::{CertificateUse, ServingEndpoint};
 pub use policy_report::{PolicyLine, PolicyReport};
+pub use served::ServedMatch;
+pub use trace::{Branch, Guards, Trace};
 pub(crate) use unprotected::BypassKind;
