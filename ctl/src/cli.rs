@@ -51,6 +51,8 @@ pub enum Verb {
     Dashboard(crate::dashboard::Args),
     /// Show the status that a request would get, and which route would serve it
     Explain(crate::explain::Args),
+    /// Compare two configurations by what happens to requests
+    Diff(crate::diff::Args),
     /// List the peers with their state, configuration revision and tunnel health
     Peers(crate::listing::Watch),
     /// List the pods of the ambient mesh, whether they are captured, and how much they encrypt

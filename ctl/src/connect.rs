@@ -166,6 +166,12 @@ impl Mesh {
         Ok(Self { servers, cluster, forward: Rc::default(), only_older_pods, connect, first })
     }
 
+    /// A client for the one peer at `address`.
+    pub fn at(&self, address: &str) -> Result<Self, Failure> {
+        let servers = vec![Server::parse(address)?];
+        Ok(Self { servers, cluster: None, forward: Rc::default(), first: Cell::new(0), ..self.clone() })
+    }
+
     /// A copy that uses the default connect timeout, regardless of `--timeout`.
     pub fn with_default_connect_timeout(&self) -> Self {
         Self { connect: CONNECT, ..self.clone() }

@@ -9,6 +9,7 @@ mod cli;
 mod completion;
 mod connect;
 mod dashboard;
+mod diff;
 mod doctor;
 mod endpoints;
 mod explain;
@@ -103,6 +104,7 @@ fn run(cli: Cli) -> Result<Outcome, Failure> {
             Verb::Top(args) => top::run(&mesh, &screen, args).await,
             Verb::Dashboard(args) => dashboard::run(&mesh, &screen, args).await,
             Verb::Explain(args) => explain::run(&mesh, &screen, args).await,
+            Verb::Diff(args) => diff::run(&mesh, &screen, args).await,
             Verb::Peers(watch) => peers::run(&mesh, &screen, watch).await,
             Verb::Mesh(args) => mesh::run(&mesh, &screen, args).await,
             Verb::Verify => verify::run(&mesh, &screen).await,

@@ -79,7 +79,7 @@ fn count_ingresses(objects: &[ObjectChange], name: &str) -> Result<usize, String
 }
 
 /// Synthesizes the foreign IngressClass `name`, and a meshgate IngressClass that also serves it.
-fn adopted(settings: &Settings, name: String) -> [ObjectChange; 2] {
+pub fn adopted(settings: &Settings, name: String) -> [ObjectChange; 2] {
     let class = |name: &str, controller: &str, also| {
         let object = ObjectRef::new(ObjectKind::IngressClass, "", name);
         let class = IngressClass { controller: controller.to_owned(), is_default: false, also, parameters: None };

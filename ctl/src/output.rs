@@ -11,6 +11,7 @@
 //! | `tap` | one [`TapEvent`] after another |
 //! | `top` | one [`Top`] after another |
 //! | `explain` | [`Explanation`] |
+//! | `diff` | [`diff::Diff`] |
 //! | `peers` | [`Peers`] |
 //! | `mesh` | [`MeshPods`] |
 //! | `verify` | [`Verification`] |
@@ -22,6 +23,7 @@
 //! | `version` | [`Version`] |
 
 mod check;
+pub mod diff;
 mod explain;
 mod inventory;
 mod mesh;

@@ -1,0 +1,159 @@
+//! Reads and compiles the manifests of one side.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+
+use meshgate_api::source::Offline;
+use meshgate_api::translate::{code, translate};
+use meshgate_core::compile::{Allocations, Compiler, Settings};
+use meshgate_core::intent::{Finding, Object, ObjectKind, ObjectRef, Severity, Spec};
+use meshgate_core::snapshot::{ExtendedResource, Key, Resource, SnapshotId};
+use meshgate_core::table::Table;
+use serde_json::Value;
+
+use super::stand_ins;
+use crate::failure::Failure;
+use crate::output::diff::{ALL_HOSTS, Uncovered, UncoveredKind};
+use crate::screen::note;
+use crate::{kinds, manifests};
+
+/// The objects of one side.
+#[derive(Default)]
+pub struct Input {
+    objects: BTreeMap<ObjectRef, Object>,
+    /// The TLS Secrets without a usable private key.
+    keyless: BTreeSet<ObjectRef>,
+    /// The errors that left out a file, a document or an object.
+    unread: Vec<Finding>,
+}
+
+impl Input {
+    /// Reads `path` and `shared`. The Ingresses of `ingress_class` count as served.
+    pub fn read(path: &Path, shared: &[PathBuf], ingress_class: Option<&str>) -> Result<Self, Failure> {
+        let paths = [&[path.to_owned()], shared].concat();
+        let mut read = Offline::read(&paths, ingress_class.map(str::to_owned)).map_err(Failure::Local)?;
+        note(&format!("{}: {}", path.display(), read.summary));
+        if read.summary.objects == 0 && read.findings.is_empty() {
+            return Err(Failure::Usage(format!("{} has no Kubernetes objects", path.display())));
+        }
+        let mut input = Input::default();
+        let class = ingress_class.map(|name| manifests::adopted(&Settings::default(), name.to_owned()));
+        let objects = class.into_iter().flatten().chain(std::mem::take(&mut read.objects));
+        input.objects.extend(objects.filter_map(|(name, object)| Some((name, object?))));
+        for finding in &read.findings {
+            input.record(finding, finding.object.as_ref().is_some_and(|name| read.is_valid(name)));
+        }
+        Ok(input)
+    }
+
+    /// Translates manifests. Those of kinds that meshgate does not read are left out.
+    pub fn of_manifests(manifests: &[Value]) -> Self {
+        let mut input = Input::default();
+        for translated in manifests.iter().map(|manifest| translate(manifest.clone(), "")) {
+            for finding in translated.findings.iter().filter(|finding| finding.code != code::UNKNOWN_KIND) {
+                input.record(finding, translated.object.is_some());
+            }
+            input.objects.extend(translated.name.zip(translated.object));
+        }
+        input
+    }
+
+    fn record(&mut self, finding: &Finding, is_valid: bool) {
+        let is_about_key = finding.code == code::CERTIFICATE && finding.field.contains("tls.key");
+        match &finding.object {
+            Some(secret) if is_about_key => _ = self.keyless.insert(secret.clone()),
+            _ if finding.severity == Severity::Error && !is_valid => self.unread.push(finding.clone()),
+            _ => {}
+        }
+    }
+}
+
+/// A compiled side.
+pub struct Config {
+    /// The routing table that peers would build.
+    pub table: Table,
+    /// The resources that it is built from.
+    pub resources: BTreeMap<Key, ExtendedResource>,
+    /// What is missing from it, or only assumed.
+    pub uncovered: Vec<Uncovered>,
+}
+
+impl Config {
+    /// Compiles both sides. An object that only one of them lacks is missing there, and gets no stand-in.
+    pub fn pair(inputs: [Input; 2]) -> [Config; 2] {
+        let [before, after] = inputs;
+        let stand_ins = stand_ins::of(before.objects.values().chain(after.objects.values()));
+        let present: BTreeSet<_> = before.objects.keys().chain(after.objects.keys()).cloned().collect();
+        [("before", before), ("after", after)].map(|(side, input)| Config::compile(side, input, &stand_ins, &present))
+    }
+
+    /// Compiles files that are compared with a peer.
+    pub fn alone(input: Input) -> Config {
+        let stand_ins = stand_ins::of(input.objects.values());
+        let present = input.objects.keys().cloned().collect();
+        Config::compile("files", input, &stand_ins, &present)
+    }
+
+    fn compile(side: &str, mut input: Input, stand_ins: &stand_ins::Wanted, present: &BTreeSet<ObjectRef>) -> Config {
+        let assumed = stand_ins.objects(|name| !present.contains(name) || input.keyless.contains(name));
+        let mut uncovered = Vec::from_iter(assumption(&assumed));
+        let unread = input.unread.iter().filter(|it| it.object.as_ref().is_none_or(|it| !input.keyless.contains(it)));
+        let unread = unread.map(|finding| format!("{side}: {}", sentence(finding)));
+        uncovered.extend(unread.map(|message| Uncovered::new(UncoveredKind::Unread, ALL_HOSTS, message)));
+        input.objects.extend(assumed.into_iter().map(|object| (object.meta.object.clone(), object)));
+        let routes = Vec::from_iter(input.objects.values().filter_map(route_hosts));
+
+        let mut compiler = Compiler::new(Settings::default(), Allocations::new());
+        compiler.apply(input.objects.into_iter().map(|(name, object)| (name, Some(object))).collect());
+        let compiled = compiler.resources().iter().map(|(key, resource)| (key.clone(), Some(resource.clone())));
+        let endpoints =
+            stand_ins::default_backend_pods(compiler.resources().iter(), |key| compiler.resources().get(key));
+        let changes = compiler.with_extensions(compiled.chain(endpoints));
+        let (table, _) = Table::default().update_extended(SnapshotId::default(), &changes);
+        let resources = BTreeMap::from_iter(changes.into_iter().filter_map(|(key, resource)| Some((key, resource?))));
+
+        let is_attached = |it: &Resource| matches!(it, Resource::Route(route) if !route.attachments.is_empty());
+        let attached = resources.iter().filter(|(_, resource)| is_attached(resource.resource()));
+        let attached: BTreeSet<String> = attached.map(|(key, _)| super::text::reference(key)).collect();
+        for (route, hosts) in routes.iter().filter(|(route, _)| !attached.contains(route)) {
+            let message = format!("{side}: no Gateway or class serves {route}; `meshctl analyze -f` says why");
+            uncovered.extend(hosts.iter().map(|host| Uncovered::new(UncoveredKind::Unserved, host, message.clone())));
+        }
+        Config { table, resources, uncovered }
+    }
+}
+
+/// The reference and the hosts of a route or Ingress. A canary is part of another Ingress's route.
+fn route_hosts(object: &Object) -> Option<(String, BTreeSet<String>)> {
+    let mut hosts: BTreeSet<String> = match &object.spec {
+        Spec::Ingress(ingress) if ingress.options.canary.is_none() => {
+            ingress.paths.iter().filter_map(|path| path.host.clone()).collect()
+        }
+        spec => spec.as_route()?.hostnames.iter().map(ToString::to_string).collect(),
+    };
+    if hosts.is_empty() {
+        hosts.insert(ALL_HOSTS.to_owned());
+    }
+    Some((reference(&object.meta.object), hosts))
+}
+
+fn reference(name: &ObjectRef) -> String {
+    kinds::reference(name.kind.name(), &name.namespace, &name.name)
+}
+
+fn sentence(finding: &Finding) -> String {
+    let object = finding.object.as_ref().map(reference).unwrap_or_default();
+    let parts = [finding.code, &finding.origin, &object, &finding.field, &finding.message];
+    Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(" ")
+}
+
+fn assumption(assumed: &[Object]) -> impl Iterator<Item = Uncovered> {
+    [ObjectKind::Service, ObjectKind::Secret].into_iter().filter_map(|kind| {
+        let names = assumed.iter().map(|object| &object.meta.object).filter(|name| name.kind == kind);
+        let names: Vec<String> = names.map(reference).collect();
+        let names = crate::human::some_of(&Vec::from_iter(names.iter().map(String::as_str)));
+        let message = format!("assumed to be valid, and compared only by name: {names}");
+        let is_needed = assumed.iter().any(|object| object.meta.object.kind == kind);
+        is_needed.then(|| Uncovered::new(UncoveredKind::Assumed, ALL_HOSTS, message))
+    })
+}

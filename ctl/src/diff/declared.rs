@@ -1,0 +1,84 @@
+//! Compares by their declarations what has no HTTP requests: TCP, UDP and TLS routes, and the policies of pods.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use meshgate_core::snapshot::{AuthorizationTarget, Frontend, Protocol, Resource};
+use meshgate_core::table::ServedMatch;
+
+use super::changes::Changes;
+use super::config::Config;
+use super::outcome::{self, Aspect, BACKEND, Facts};
+use super::{restrictions, settings, text};
+use crate::output::diff::ALL_HOSTS;
+
+/// Facts by host and by what they are about, such as `TCP port 5432`.
+pub type Declared = BTreeMap<(String, String), Facts>;
+
+/// The declarations of a compiled side, whose matches are `served`.
+pub fn of(config: &Config, served: &[ServedMatch<'_>]) -> Declared {
+    let table = &config.table;
+    let mut declared = Declared::new();
+    let mut seen = BTreeSet::new();
+    for one in served {
+        let protocol = match one.listener.protocol {
+            Protocol::Http | Protocol::Https => continue,
+            Protocol::TlsPassthrough => "TLS passthrough",
+            other => other.name(),
+        };
+        let host = match Frontend::of(one.gateway) {
+            Some(frontend) => format!("{}.{}.svc", frontend.service, frontend.namespace),
+            None => one.host.to_string(),
+        };
+        let place = (host, format!("{protocol} port {}", one.listener.port));
+        // The first match gets all connections.
+        if !seen.insert((one.gateway, place.clone())) {
+            continue;
+        }
+        let facts = declared.entry(place).or_default();
+        let action = one.rule.action;
+        let names = Vec::from_iter(action.backends.iter().map(|backend| text::target(&backend.target)));
+        let weights = action.backends.iter().map(|backend| backend.weight);
+        facts.add(Aspect::Backend, BACKEND, outcome::shares(names.iter().map(String::as_str).zip(weights)));
+        action.backends.iter().for_each(|backend| settings::of_backend(table, &backend.target, false, facts));
+        for (layer, access) in action.policies.iter().flat_map(|policies| policies.layers_with_access()) {
+            restrictions::of_filters(table, &Vec::from_iter(&layer.policy.filters), Some(access), facts);
+        }
+        restrictions::of_filters(table, &Vec::from_iter(&action.filters), None, facts);
+        let denial = table.judge_entering(one.gateway, one.listener.port).of_bytes().err();
+        facts.restriction("refusal", denial.map(|denial| denial.name().to_owned()).unwrap_or_default());
+        facts.restriction("refusal", if action.broken { "the rule is closed".to_owned() } else { String::new() });
+        settings::of_listener(table, one.listener, facts);
+        config.resources.get(one.gateway).into_iter().for_each(|gateway| facts.merge(settings::of_resource(gateway)));
+    }
+    for (key, resource) in &config.resources {
+        let (name, policy) = match &**resource.resource() {
+            Resource::AuthorizationPolicy(it) if !it.audit && matches!(it.target, AuthorizationTarget::Pods(_)) => {
+                ("AuthorizationPolicies", text::fields(it))
+            }
+            Resource::NetworkPolicy(policy) if !policy.audit => ("NetworkPolicies", text::fields(policy)),
+            _ => continue,
+        };
+        let pods = declared.entry((ALL_HOSTS.to_owned(), format!("the pods in {}", key.namespace))).or_default();
+        pods.restriction(name, policy);
+    }
+    declared
+}
+
+/// Records the differences.
+pub fn compare(before: &Declared, after: &Declared, changes: &mut Changes) {
+    let none = Facts::default();
+    for place in before.keys().chain(after.keys()).collect::<BTreeSet<_>>() {
+        let [old, new] = [before, after].map(|side| side.get(place).unwrap_or(&none));
+        let (host, what) = place;
+        // The restrictions of a route that is gone protect nothing.
+        let is_route = |facts: &Facts| facts.0.contains_key(&(Aspect::Backend, BACKEND.to_owned()));
+        if is_route(old) == is_route(new) {
+            changes.add_declared(host, what, old, new);
+        } else {
+            let [old, new] = [old, new].map(|facts| {
+                Facts(facts.0.clone().into_iter().filter(|((aspect, _), _)| *aspect == Aspect::Backend).collect())
+            });
+            changes.add_declared(host, what, &old, &new);
+        }
+    }
+}

@@ -1,0 +1,35 @@
+//! Compares two compiled sides.
+
+use super::access_log::AccessLog;
+use super::changes::Changes;
+use super::config::Config;
+use super::declared;
+use super::offers::Offers;
+use super::sites::Sites;
+use super::traced::Tracer;
+use crate::output::diff::Diff;
+
+/// Traces the derived requests, and those of the log, on both sides.
+pub fn compare(before: &Config, after: &Config, log: &AccessLog) -> Diff {
+    let mut changes = Changes::default();
+    changes.note(before.uncovered.iter().chain(&after.uncovered).chain(&log.uncovered).cloned());
+    let [(old_offers, old_declared), (new_offers, new_declared)] = [before, after].map(|config| {
+        let served = config.table.served_matches();
+        (Offers::of(config, &served), declared::of(config, &served))
+    });
+    declared::compare(&old_declared, &new_declared, &mut changes);
+    let sites = Sites::of([&old_offers, &new_offers], log);
+    let [old_tracer, new_tracer] = [before, after].map(Tracer::new);
+    for site in &sites.all {
+        for [old_gateway, new_gateway] in &site.pairs {
+            for probe in site.probes.iter() {
+                let old = old_tracer.outcome(site, old_gateway.as_ref(), probe);
+                let new = new_tracer.outcome(site, new_gateway.as_ref(), probe);
+                if let Some((old, new)) = old.zip(new) {
+                    changes.add(site, probe, &old, &new);
+                }
+            }
+        }
+    }
+    changes.finish([&old_offers, &new_offers], sites)
+}

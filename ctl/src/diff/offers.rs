@@ -1,0 +1,190 @@
+//! Lists what one side serves over HTTP, and the paths and methods at which its behaviour can change.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use meshgate_core::snapshot::rules::{LocationMatch, Statement, UNMATCHED};
+use meshgate_core::snapshot::{
+    Filter, Frontend, HostPattern, HttpMatch, Key, PathMatch, PathRange, Protocol, Resource, StringMatch, TlsHost,
+};
+use meshgate_core::table::{DEFAULT_BACKEND_HOST, PolicyVerdict, ServedMatch};
+
+use super::config::Config;
+use super::text;
+
+/// Where a client connects to.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Entrance {
+    /// Whether it uses TLS.
+    pub tls: bool,
+    /// The port.
+    pub port: u16,
+    /// The frontend of a Service, for a client in the mesh.
+    pub frontend: Option<Key>,
+}
+
+impl Entrance {
+    /// `http` or `https`.
+    pub fn scheme(&self) -> &'static str {
+        if self.tls { "https" } else { "http" }
+    }
+}
+
+/// One match of a rule.
+pub struct Offer {
+    /// The Gateway or frontend.
+    pub gateway: Key,
+    /// Where its clients connect to.
+    pub entrance: Entrance,
+    /// The path and the other conditions.
+    pub conditions: HttpMatch,
+    /// The rule, as `httproute/shop/cart#0`.
+    pub rule: String,
+    /// Further paths that its policies or snippets treat specially.
+    pub paths: Vec<PathMatch>,
+    /// Likewise, methods.
+    pub methods: Vec<String>,
+}
+
+impl Offer {
+    /// The regular expressions in its conditions.
+    pub fn regexes(&self) -> impl Iterator<Item = &str> {
+        let values = self.conditions.headers.iter().chain(&self.conditions.query).map(|it| &it.value);
+        let names = match &self.conditions.path {
+            PathMatch::Rpc(rpc) => [rpc.service.as_ref(), rpc.method.as_ref()],
+            _ => [None, None],
+        };
+        let values = values.chain(names.into_iter().flatten()).filter_map(|value| match value {
+            StringMatch::Regex(regex) => Some(regex.as_str()),
+            StringMatch::Exact(_) => None,
+        });
+        path_regex(&self.conditions.path).into_iter().chain(values)
+    }
+}
+
+/// The regular expression of a path, if it is one.
+pub fn path_regex(path: &PathMatch) -> Option<&str> {
+    match path {
+        PathMatch::Regex(regex) | PathMatch::RegexPrefix(regex) => Some(regex),
+        _ => None,
+    }
+}
+
+/// A host pattern and its matches.
+pub type Level<'o> = (&'o HostPattern, &'o Vec<Offer>);
+
+/// The matches of one side.
+#[derive(Default)]
+pub struct Offers {
+    /// By host, in order of precedence. A host that only a listener, a certificate or an exemption names has none.
+    pub hosts: BTreeMap<HostPattern, Vec<Offer>>,
+    /// The Gateways, with or without routes.
+    pub gateways: BTreeSet<Key>,
+}
+
+impl Offers {
+    /// The offers of a compiled side, whose matches are `served`.
+    pub fn of(config: &Config, served: &[ServedMatch<'_>]) -> Self {
+        let mut offers = Offers { hosts: BTreeMap::new(), gateways: config.table.gateways().cloned().collect() };
+        for one in served.iter().filter(|one| matches!(one.listener.protocol, Protocol::Http | Protocol::Https)) {
+            let frontend = Frontend::of(one.gateway);
+            let tls = one.listener.protocol == Protocol::Https;
+            let mut offer = Offer {
+                gateway: one.gateway.clone(),
+                entrance: Entrance { tls, port: one.listener.port, frontend: frontend.map(|_| one.gateway.clone()) },
+                conditions: one.conditions.clone(),
+                rule: text::rule(&one.rule),
+                paths: Vec::new(),
+                methods: Vec::new(),
+            };
+            add_policies(config, one, &mut offer);
+            add_filters(one, &mut offer);
+            let exempt = one.access.iter().flat_map(|access| &access.exemptions).flat_map(|it| &it.hosts);
+            exempt.for_each(|host| offers.name(HostPattern::of_gateway(host)));
+            let service = frontend.map(|it| HostPattern::Exact(format!("{}.{}.svc", it.service, it.namespace)));
+            offers.add(service.unwrap_or_else(|| one.host.clone()), offer);
+        }
+        for (key, resource) in &config.resources {
+            match &**resource.resource() {
+                Resource::Gateway(gateway) => gateway.listeners.iter().for_each(|it| offers.name(it.hostname.clone())),
+                Resource::TlsHost(_) => TlsHost::place(key).into_iter().for_each(|(_, host)| offers.name(host)),
+                _ => {}
+            }
+        }
+        offers
+    }
+
+    /// Adds a match of a host.
+    pub fn add(&mut self, host: HostPattern, mut offer: Offer) {
+        if matches!(&offer.conditions.path, PathMatch::Exact(path) if path == UNMATCHED) {
+            offer.conditions.path = PathMatch::Prefix("/".to_owned());
+        }
+        let is_default = matches!(&host, HostPattern::Exact(name) if name == DEFAULT_BACKEND_HOST);
+        self.hosts.entry(if is_default { HostPattern::Any } else { host }).or_default().push(offer);
+    }
+
+    fn name(&mut self, host: HostPattern) {
+        self.hosts.entry(host).or_default();
+    }
+
+    /// The matches of each pattern that covers a name, starting with the most specific.
+    pub fn covering(&self, name: &str) -> Vec<Level<'_>> {
+        let mut patterns = vec![HostPattern::Exact(name.to_owned())];
+        patterns.extend(name.split_once('.').map(|(_, suffix)| HostPattern::WildcardOneLabel(suffix.to_owned())));
+        let suffixes = name.match_indices('.').filter_map(|(dot, _)| name.get(dot + 1..));
+        patterns.extend(suffixes.map(|suffix| HostPattern::Wildcard(suffix.to_owned())));
+        patterns.push(HostPattern::Any);
+        patterns.iter().filter_map(|pattern| self.hosts.get_key_value(pattern)).collect()
+    }
+}
+
+fn add_policies(config: &Config, served: &ServedMatch<'_>, offer: &mut Offer) {
+    for exemption in served.access.iter().flat_map(|access| &access.exemptions) {
+        offer
+            .paths
+            .extend(exemption.exact_paths.iter().chain(&exemption.path_prefixes).cloned().map(PathMatch::Prefix));
+        offer.methods.extend(exemption.methods.iter().cloned());
+    }
+    let PolicyVerdict::Requests(allowed) = config.table.judge_entering(served.gateway, served.listener.port) else {
+        return;
+    };
+    for http in allowed.iter() {
+        offer.methods.extend(http.methods.iter().cloned());
+        offer.paths.extend(http.paths.iter().filter_map(|range| match range {
+            PathRange::Exact(path) | PathRange::Prefix(path) => Some(PathMatch::Prefix(path.clone())),
+            PathRange::Unknown => None,
+        }));
+    }
+}
+
+fn add_filters(served: &ServedMatch<'_>, offer: &mut Offer) {
+    for filter in &served.rule.action.filters {
+        if let Filter::Rules(rules) = filter {
+            add_statements(&rules.host, offer);
+            add_statements(&rules.path, offer);
+        }
+    }
+}
+
+fn add_statements(block: &[Statement], offer: &mut Offer) {
+    for statement in block {
+        match statement {
+            Statement::Location(LocationMatch::Regex(pattern), _) | Statement::Rewrite(Some(pattern), _) => {
+                offer.paths.push(PathMatch::Regex(pattern.source.clone()));
+                // It may match anywhere, such as at the end of a path below the rule's own.
+                if let PathMatch::Prefix(own) | PathMatch::TextPrefix(own) = &offer.conditions.path
+                    && !pattern.source.contains('^')
+                {
+                    let below = regex::escape(own.trim_end_matches('/'));
+                    offer.paths.push(PathMatch::Regex(format!("{below}/a(?:{})", pattern.source)));
+                }
+            }
+            Statement::Location(
+                LocationMatch::Exact(path) | LocationMatch::Prefix(path) | LocationMatch::FinalPrefix(path),
+                _,
+            ) => offer.paths.push(PathMatch::TextPrefix(path.clone())),
+            Statement::Methods(methods) => offer.methods.extend(methods.iter().cloned()),
+            _ => {}
+        }
+        add_statements(statement.block(), offer);
+    }
+}

@@ -1,0 +1,163 @@
+//! What happens to a request on one side, in a form that does not depend on the objects that declare it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use meshgate_core::local_reply;
+
+/// The kinds of facts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Aspect {
+    Restriction,
+    Backend,
+    Target,
+    RequestHeader,
+    ResponseHeader,
+    Setting,
+}
+
+/// Named facts about a request. A name may have several values, such as one for each of two address lists.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Facts(pub BTreeMap<(Aspect, String), BTreeSet<String>>);
+
+impl Facts {
+    /// Adds a value, unless it is empty.
+    pub fn add(&mut self, aspect: Aspect, name: &str, value: String) {
+        if !value.is_empty() {
+            self.0.entry((aspect, name.to_owned())).or_default().insert(value);
+        }
+    }
+
+    /// Adds a restriction.
+    pub fn restriction(&mut self, name: &str, value: String) {
+        self.add(Aspect::Restriction, name, value);
+    }
+
+    /// Adds a setting.
+    pub fn setting(&mut self, name: &str, value: String) {
+        self.add(Aspect::Setting, name, value);
+    }
+
+    /// Adds all values of `other`.
+    pub fn merge(&mut self, other: Facts) {
+        for (name, values) in other.0 {
+            self.0.entry(name).or_default().extend(values);
+        }
+    }
+
+    /// Adds the facts of each backend of a rule. A value that not all of them have names its backend.
+    pub fn merge_backends(&mut self, backends: &[(String, Facts)]) {
+        for (backend, facts) in backends {
+            for (name, values) in &facts.0 {
+                let is_shared = backends.iter().all(|(_, other)| other.0.get(name) == Some(values));
+                let spell = |value: &String| if is_shared { value.clone() } else { format!("{value} (for {backend})") };
+                self.0.entry(name.clone()).or_default().extend(values.iter().map(spell));
+            }
+        }
+    }
+}
+
+/// How a request ends.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Ending {
+    /// It can reach a backend.
+    Forwarded,
+    /// No listener or no route takes it.
+    NoRoute,
+    /// It gets a local reply.
+    Reply { status: u16, reason: String },
+}
+
+impl Ending {
+    /// The ending for a local reply.
+    pub fn of(status: u16, reason: &str) -> Self {
+        if reason == local_reply::no_route().reason {
+            return Ending::NoRoute;
+        }
+        Ending::Reply { status, reason: reason.to_owned() }
+    }
+
+    /// The status of the local reply, if there is one.
+    pub fn status(&self) -> Option<u16> {
+        match self {
+            Ending::Forwarded => None,
+            Ending::NoRoute => Some(404),
+            Ending::Reply { status, .. } => Some(*status),
+        }
+    }
+
+    /// Whether the rule has no backend to forward to.
+    pub fn lacks_backend(&self) -> bool {
+        self.has_reason(local_reply::BACKEND_INVALID.reason) || self.has_reason(local_reply::NO_BACKEND.reason)
+    }
+
+    /// Whether the reply is due to a mistake in the configuration.
+    pub fn is_failure(&self) -> bool {
+        self.lacks_backend() || self.has_reason(local_reply::RULE_BROKEN.reason)
+    }
+
+    fn has_reason(&self, wanted: &str) -> bool {
+        matches!(self, Ending::Reply { reason, .. } if reason == wanted)
+    }
+}
+
+/// What happens to a request.
+#[derive(Clone, Debug)]
+pub struct Outcome {
+    /// How it ends for a client that passes the restrictions.
+    pub ending: Ending,
+    /// The rule that serves it.
+    pub rule: Option<String>,
+    /// Whether it gets the headers that every Ingress sets.
+    pub is_ingress: bool,
+    /// Everything else.
+    pub facts: Facts,
+}
+
+/// The name of the fact that lists the backends.
+pub const BACKEND: &str = "backend";
+/// The name of the fact that has the path and query for the backend.
+pub const PATH: &str = "path";
+/// The name of the fact that has a redirect's target.
+pub const LOCATION: &str = "location";
+
+/// The headers that every Ingress sets, with their values.
+pub const INGRESS_HEADERS: [(&str, &str); 3] =
+    [("x-real-ip", "$remote_addr"), ("x-scheme", "$scheme"), ("x-forwarded-scheme", "$scheme")];
+/// The same for the request ID, which a class can turn off.
+pub const REQUEST_ID: (&str, &str) = ("x-request-id", "$request_id");
+
+impl Outcome {
+    /// An outcome without a rule or facts.
+    pub fn new(ending: Ending) -> Self {
+        Outcome { ending, rule: None, is_ingress: false, facts: Facts::default() }
+    }
+
+    /// The first value of a fact.
+    pub fn fact(&self, aspect: Aspect, name: &str) -> Option<&str> {
+        self.facts.0.get(&(aspect, name.to_owned()))?.first().map(String::as_str)
+    }
+
+    /// The ending as a phrase.
+    pub fn summary(&self) -> String {
+        let to = |aspect, name| self.fact(aspect, name).map(|to| format!(" to {to}")).unwrap_or_default();
+        match &self.ending {
+            Ending::Forwarded => format!("forwarded{}", to(Aspect::Backend, BACKEND)),
+            Ending::NoRoute => "no route".to_owned(),
+            Ending::Reply { status, reason } => format!("{status} {reason}{}", to(Aspect::Target, LOCATION)),
+        }
+    }
+}
+
+/// Spells weighted backends. The weights of equal ones add up.
+pub fn shares<'b>(backends: impl Iterator<Item = (&'b str, u32)>) -> String {
+    let mut weights: BTreeMap<&str, f64> = BTreeMap::new();
+    for (name, weight) in backends.filter(|(_, weight)| *weight > 0) {
+        *weights.entry(name).or_default() += f64::from(weight);
+    }
+    let total: f64 = weights.values().sum();
+    let spell = |(name, weight): (&&str, &f64)| match weights.len() {
+        1 => (*name).to_owned(),
+        _ => format!("{name} {}%", (weight / total * 1e8).round() / 1e6),
+    };
+    Vec::from_iter(weights.iter().map(spell)).join(", ")
+}

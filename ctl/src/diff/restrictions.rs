@@ -1,0 +1,255 @@
+//! Describes restrictions by whom they admit, whether an annotation, a snippet, a policy or a listener declares them.
+
+use meshgate_core::sanitize::Cidr;
+use meshgate_core::snapshot::rules::Statement;
+use meshgate_core::snapshot::{
+    AccessMethod, AccessRules, AuthOptions, Authorities, Blocklist, ClaimRule, ClaimRules, ClientCertificateCheck,
+    ClientCertificateMode, ClientValidation, ClientValidationMode, ExternalAuth, Filter, Jwt, JwtKeys, KeySource, Oidc,
+    RateLimit,
+};
+use meshgate_core::table::Table;
+
+use super::outcome::{Aspect, Facts};
+use super::text::{self, fields, options};
+
+const ALLOWED: &str = "allowed addresses";
+const DENIED: &str = "denied addresses";
+const CERTIFICATE: &str = "client certificate";
+const CLAIMS: &str = "required claims";
+
+/// Adds the restrictions among the filters of one Gateway, policy, rule or backend.
+pub fn of_filters(table: &Table, filters: &[&Filter], access: Option<&AccessRules>, facts: &mut Facts) {
+    let is_listed = |method| access.is_some_and(|access| access.any_of.contains(&method));
+    let mut alternatives = Facts::default();
+    for filter in filters {
+        let any_of = match filter {
+            Filter::BasicAuth(auth) => auth.any_of.as_deref(),
+            Filter::ExternalAuth(auth) => auth.options.any_of.as_deref(),
+            _ => None,
+        };
+        alternatives.restriction(ALLOWED, text::ranges(any_of.unwrap_or_default()));
+        let is_alternative = any_of.is_some() || method(filter).is_some_and(is_listed);
+        of_filter(table, filter, if is_alternative { &mut alternatives } else { facts });
+    }
+    // No other method admits a denied address.
+    let is_alternative = |(aspect, name): &(Aspect, String)| *aspect == Aspect::Restriction && name != DENIED;
+    if alternatives.0.keys().filter(|name| is_alternative(name)).count() > 1 {
+        let methods = alternatives.0.extract_if(.., |name, _| is_alternative(name));
+        let methods = Vec::from_iter(methods.map(|((_, name), values)| format!("{name} ({})", text::set(values))));
+        facts.restriction("any of", methods.join(" or "));
+    }
+    facts.merge(alternatives);
+    if let Some(access) = access {
+        of_access_rules(access, facts);
+    }
+}
+
+fn method(filter: &Filter) -> Option<AccessMethod> {
+    Some(match filter {
+        Filter::Clients(_) => AccessMethod::Addresses,
+        Filter::BasicAuth(_) => AccessMethod::Password,
+        Filter::ApiKeys(_) => AccessMethod::ApiKey,
+        Filter::Jwt(_) => AccessMethod::Token,
+        Filter::Oidc(_) => AccessMethod::Login,
+        Filter::ExternalAuth(_) => AccessMethod::ExternalAuth,
+        _ => return None,
+    })
+}
+
+fn of_filter(table: &Table, filter: &Filter, facts: &mut Facts) {
+    match filter {
+        Filter::Block(list) => blocklist(list, facts),
+        Filter::Clients(ranges) => {
+            facts.restriction(ALLOWED, text::ranges(&ranges.allow));
+            facts.restriction(DENIED, text::ranges(&ranges.deny));
+        }
+        Filter::ClientCertificate(check) => client_certificate(table, check, facts),
+        Filter::Limits(limits) => facts.restriction("rate limit", fields(limits)),
+        Filter::RateLimit(limit) => {
+            let unnamed = fields(&RateLimit { id: String::new(), ..(**limit).clone() }).replace("id: \"\", ", "");
+            facts.add(if limit.count_only { Aspect::Setting } else { Aspect::Restriction }, "rate limit", unnamed);
+        }
+        Filter::BasicAuth(auth) => {
+            facts.restriction("password", format!("users {}", text::secret(&auth.users)));
+            facts.setting("realm", auth.realm.clone());
+        }
+        Filter::ApiKeys(keys) => {
+            facts.restriction("API key", format!("keys {} in {}", text::secret(&keys.digests), fields(&keys.from)));
+            facts.setting("identity headers", keys.client_header.to_string());
+        }
+        Filter::Jwt(jwt) => {
+            let token = token(table, jwt, facts);
+            facts.restriction("JWT", token);
+        }
+        Filter::Oidc(login) => oidc(table, login, facts),
+        Filter::ExternalAuth(auth) => external_auth(auth, facts),
+        // These show in the reply, or among the filters that were applied.
+        Filter::BodySize(_) | Filter::Rules(_) | Filter::DirectResponse(_) | Filter::Redirect(_) => {}
+        Filter::Compress(_) | Filter::ResponseDefaults(_) | Filter::RequestDefaults(_) | Filter::Cors(_) => {}
+        Filter::RequestHeaders(_) | Filter::ResponseHeaders(_) | Filter::Rewrite(_) | Filter::Mirror(_) => {}
+        Filter::ErrorPages(_) | Filter::Fallback(_) | Filter::Balancing(_) | Filter::Failover(_) => {}
+        Filter::ResponseRewrite(_) => {}
+    }
+}
+
+fn blocklist(list: &Blocklist, facts: &mut Facts) {
+    facts.restriction(DENIED, text::ranges(&list.clients));
+    for (name, patterns) in [("blocked user agents", &list.user_agents), ("blocked referers", &list.referers)] {
+        if *patterns != Default::default() {
+            facts.restriction(name, format!("list {}", text::digest(fields(patterns).as_bytes())));
+        }
+    }
+}
+
+fn client_certificate(table: &Table, check: &ClientCertificateCheck, facts: &mut Facts) {
+    let mode = match check.rules.mode {
+        ClientCertificateMode::Required => "required",
+        ClientCertificateMode::Optional => "valid if present",
+        ClientCertificateMode::OptionalAnyIssuer => "optional",
+    };
+    facts.restriction(CERTIFICATE, format!("{mode}, {}", text::authorities(table, std::slice::from_ref(&check.trust))));
+    facts.restriction("client certificate subject", check.rules.subject.clone().unwrap_or_default());
+    let rest = [
+        ("depth", Some(check.rules.depth.to_string())),
+        ("error page", check.rules.error_page.clone()),
+        (
+            "headers",
+            Some(if check.rules.forward { "ssl-client-* with the certificate" } else { "ssl-client-*" }.into()),
+        ),
+    ];
+    facts.setting("client certificate handling", options(&rest));
+}
+
+/// Adds the check of client certificates in a listener's handshake.
+pub fn of_listener(table: &Table, clients: &ClientValidation, facts: &mut Facts) {
+    let mode = match clients.mode {
+        ClientValidationMode::AllowValidOnly => "required",
+        ClientValidationMode::AllowInsecureFallback => "optional",
+    };
+    facts.restriction(CERTIFICATE, format!("{mode}, {}", text::authorities(table, &clients.trust)));
+}
+
+/// Spells whom an outside host's certificate must be issued by.
+pub fn issuers(table: &Table, authorities: &Authorities) -> String {
+    match authorities {
+        Authorities::System => "the system's CAs".to_owned(),
+        Authorities::Bundles(keys) => text::authorities(table, keys),
+        Authorities::Anybody => "no verification".to_owned(),
+    }
+}
+
+fn key_source(table: &Table, source: &KeySource) -> String {
+    let through = source.backend.as_ref().map(|backend| format!(" at {}", text::target(backend))).unwrap_or_default();
+    let discovery = if source.discovery { " by discovery" } else { "" };
+    format!("{}{discovery}{through} with {}", source.url, issuers(table, &source.authorities))
+}
+
+/// Spells which tokens are valid, and adds the rules on their claims.
+fn token(table: &Table, jwt: &Jwt, facts: &mut Facts) -> String {
+    let providers = jwt.providers.iter().map(|provider| {
+        let keys = match &provider.keys {
+            JwtKeys::Inline(keys) => text::digest(keys.as_bytes()),
+            JwtKeys::Remote(source) => key_source(table, source),
+        };
+        let audiences = text::set(&provider.audiences);
+        options(&[("issuer", Some(provider.issuer.clone())), ("audiences", Some(audiences)), ("keys", Some(keys))])
+    });
+    claims(&jwt.claims, facts);
+    facts.setting(
+        "token",
+        format!("{}, from {}", if jwt.forward_token { "forwarded" } else { "removed" }, fields(&jwt.from)),
+    );
+    format!("{}{}", text::set(providers), if jwt.optional { "; optional" } else { "" })
+}
+
+fn oidc(table: &Table, login: &Oidc, facts: &mut Facts) {
+    let who = [
+        ("issuer", Some(key_source(table, &login.provider))),
+        ("client", Some(login.client_id.clone())),
+        ("secret", login.client_secret.as_ref().map(text::secret)),
+        ("or a token of", login.bearer.as_ref().map(|bearer| token(table, bearer, facts))),
+    ];
+    facts.restriction("login", options(&who));
+    claims(&login.claims, facts);
+    let how = [
+        ("scopes", Some(text::set(&login.scopes))),
+        ("callback", Some(login.callback_path.clone())),
+        ("logout", Some(format!("{} to {}", login.logout_path, login.after_logout_path))),
+        ("cookie domain", login.cookie_domain.clone()),
+        ("lifetime", Some(fields(&login.session_lifetime))),
+        ("access token", login.forward_access_token.then(|| "forwarded".to_owned())),
+    ];
+    facts.setting("login session", options(&how));
+}
+
+fn claims(rules: &ClaimRules, facts: &mut Facts) {
+    for required in &rules.require {
+        facts.restriction(CLAIMS, format!("{} [{}]", required.claim, text::set(&required.values)));
+    }
+    for (claim, header) in &rules.to_headers {
+        facts.setting("identity headers", format!("{header} from {claim}"));
+    }
+}
+
+fn of_access_rules(access: &AccessRules, facts: &mut Facts) {
+    let mut rest = access.clone();
+    let rules = [&mut rest.claims, &mut rest.token_claims, &mut rest.login.claims].into_iter().flat_map(std::mem::take);
+    for ClaimRule { claim, values, prefixes, suffixes, .. } in rules {
+        let ends = options(&[("prefixes", Some(text::set(prefixes))), ("suffixes", Some(text::set(suffixes)))]);
+        facts.restriction(CLAIMS, format!("{claim} [{}] {ends}", text::set(values)).trim_end().to_owned());
+    }
+    facts.setting("identity headers", rest.user_header.take().unwrap_or_default());
+    // Requests show these.
+    rest.exemptions.clear();
+    rest.any_of.clear();
+    if rest != AccessRules::default() {
+        facts.restriction("other access rules", fields(&rest));
+    }
+}
+
+fn external_auth(auth: &ExternalAuth, facts: &mut Facts) {
+    let service = auth.target.as_ref().map_or_else(|| "the request's host".to_owned(), text::target);
+    let path = auth.options.path.as_ref().map_or(auth.path.as_str(), |path| path.as_str());
+    let protocol = auth.options.standard.as_ref().map(|standard| format!(" by {:?}", standard.protocol));
+    let rules = Some(&auth.options.rules).filter(|rules| !rules.is_empty());
+    let rules = rules.map(|rules| format!(" after the snippet {}", text::digest(fields(rules).as_bytes())));
+    let question = format!("{service}{path}{}{}", protocol.unwrap_or_default(), rules.unwrap_or_default());
+    facts.restriction("external authorization", question);
+    let rest = AuthOptions { path: None, any_of: None, rules: Vec::new(), ..(*auth.options).clone() };
+    let how = [
+        ("host", Some(auth.host.clone())),
+        ("method", auth.method.clone().filter(|method| method != "GET")),
+        ("response headers", Some(text::names(&auth.headers))),
+        ("sign-in", auth.sign_in.clone()),
+        ("with", (rest != AuthOptions::default()).then(|| fields(&rest))),
+    ];
+    facts.setting("authorization request", options(&how));
+}
+
+/// Adds the `allow` and `deny` of a block. The usual orders mean the same as an address list.
+pub fn of_access_block(block: &[Statement], facts: &mut Facts) {
+    let mut entries: Vec<(bool, Cidr)> = Vec::new();
+    let mut admits_others = true;
+    for statement in block {
+        match statement {
+            Statement::Access(allows, Some(range)) => entries.push((*allows, *range)),
+            Statement::Access(allows, None) => {
+                admits_others = *allows;
+                break;
+            }
+            _ => {}
+        }
+    }
+    let ranges = |wanted| Vec::from_iter(entries.iter().filter(|(allows, _)| *allows == wanted).map(|(_, it)| *it));
+    if !entries.is_sorted_by_key(|(allows, _)| *allows) {
+        let spell = |(allows, range): &(bool, Cidr)| format!("{} {range}", if *allows { "allow" } else { "deny" });
+        let listed = Vec::from_iter(entries.iter().map(spell)).join("; ");
+        facts.restriction("address rules", format!("{listed}; {} all", if admits_others { "allow" } else { "deny" }));
+        return;
+    }
+    facts.restriction(DENIED, text::ranges(&ranges(false)));
+    if !admits_others {
+        let allowed = text::ranges(&ranges(true));
+        facts.restriction(ALLOWED, if allowed.is_empty() { "none".to_owned() } else { allowed });
+    }
+}

@@ -1,0 +1,176 @@
+//! Turns the trace of a request through a side's admission plan into its outcome.
+
+use std::collections::{BTreeMap, HashMap};
+
+use meshgate_core::snapshot::rules::Statement;
+use meshgate_core::snapshot::{
+    AuthorizationPolicy, AuthorizationSource, AuthorizationTarget, Backend, BackendTarget, Filter, Key, Kind, Resource,
+};
+use meshgate_core::table::{Branch, Trace};
+
+use super::config::Config;
+use super::outcome::{self, Aspect, BACKEND, Ending, Facts, INGRESS_HEADERS, LOCATION, Outcome, PATH, REQUEST_ID};
+use super::probes::Probe;
+use super::sites::Site;
+use super::{restrictions, settings, text};
+
+/// Traces requests on one side.
+pub struct Tracer<'c> {
+    config: &'c Config,
+    /// The settings of the Gateways and routes that have any.
+    resources: HashMap<&'c Key, Facts>,
+    /// The enforced AuthorizationPolicies for pods, by namespace.
+    pod_policies: BTreeMap<&'c str, Vec<&'c AuthorizationPolicy>>,
+}
+
+impl<'c> Tracer<'c> {
+    /// Prepares for a side.
+    pub fn new(config: &'c Config) -> Self {
+        let mut tracer = Tracer { config, resources: HashMap::new(), pod_policies: BTreeMap::new() };
+        for (key, resource) in &config.resources {
+            match &**resource.resource() {
+                Resource::Gateway(_) | Resource::Route(_) => {
+                    tracer.resources.insert(key, settings::of_resource(resource));
+                }
+                Resource::AuthorizationPolicy(policy) if !policy.audit => {
+                    tracer.pod_policies.entry(&key.namespace).or_default().push(policy);
+                }
+                _ => {}
+            }
+        }
+        tracer
+    }
+
+    /// What happens to a request at one Gateway of a site. Returns `None` if it is not a valid request.
+    pub fn outcome(&self, site: &Site, gateway: Option<&Key>, probe: &Probe) -> Option<Outcome> {
+        let mut request = http::Request::builder().method(probe.method.as_str()).uri(site.url(probe));
+        for (name, value) in &probe.headers {
+            request = request.header(name, value);
+        }
+        let (parts, ()) = request.body(()).ok()?.into_parts();
+        let Some(gateway) = gateway else { return Some(site.unserved(probe)) };
+        let mut outcome = None;
+        self.config.table.trace(gateway, site.entrance.port, parts, &mut |trace| {
+            outcome = Some(self.describe(site, gateway, trace));
+        });
+        outcome
+    }
+
+    fn describe(&self, site: &Site, gateway: &Key, trace: &Trace<'_>) -> Outcome {
+        let table = &self.config.table;
+        let is_forwarded = trace.branches.iter().any(|branch| branch.reply.is_none());
+        let reply = trace.branches.iter().find_map(|branch| branch.reply.as_ref()).filter(|_| !is_forwarded);
+        let mut outcome = Outcome::new(reply.map_or(Ending::Forwarded, |it| Ending::of(it.status.as_u16(), it.reason)));
+        outcome.rule = trace.rule.as_ref().map(text::rule);
+        if outcome.ending == Ending::NoRoute {
+            return outcome;
+        }
+        outcome.is_ingress = trace.branches.iter().any(|branch| branch.has_ingress_headers);
+        let facts = &mut outcome.facts;
+        // Other requests may pass a condition that has stopped this one.
+        let is_conditional =
+            !is_forwarded && trace.statements.iter().any(|it| matches!(it, Statement::If(..)) && it.restricts());
+        if let Some(rule) = trace.rule.filter(|_| is_conditional) {
+            let all = text::fields(&(&rule.action.filters, &rule.action.backends));
+            facts.setting("filters and backends behind a condition", text::digest(all.as_bytes()));
+        }
+        // A reply that precedes every check, such as a redirect to HTTPS, is the same for all clients.
+        if is_forwarded || is_conditional || trace.branches.iter().any(|branch| branch.is_checked) {
+            for guards in &trace.guards {
+                restrictions::of_filters(table, &guards.filters, guards.access, facts);
+            }
+            restrictions::of_access_block(trace.access, facts);
+        }
+        if let Some(listener) = trace.listener {
+            settings::of_listener(table, listener, facts);
+        }
+        if is_forwarded || trace.rule.is_some_and(|rule| rule.request_rules().is_some()) {
+            settings::of_statements(&trace.statements, facts);
+        }
+        if let Some(rule) = trace.rule.filter(|_| is_forwarded || is_conditional) {
+            settings::of_rule(rule.action, &trace.settings, facts);
+            [gateway, rule.route]
+                .iter()
+                .filter_map(|key| self.resources.get(key))
+                .for_each(|it| facts.merge(it.clone()));
+        }
+        let is_rpc = trace.rule.is_some_and(|rule| rule.route.kind == Kind::GrpcRoute);
+        let describe = |branch: &Branch<'_>| (destination(branch), self.of_branch(site, gateway, branch, is_rpc));
+        let mut branches = Vec::from_iter(trace.branches.iter().map(describe));
+        if is_forwarded || branches.len() > 1 {
+            let weights = trace.branches.iter().map(|branch| branch.backend.map_or(1, |backend| backend.weight));
+            let names = branches.iter().map(|(name, _)| name.as_str());
+            facts.add(Aspect::Backend, BACKEND, outcome::shares(names.zip(weights)));
+        }
+        match branches.as_mut_slice() {
+            [(_, only)] => facts.merge(std::mem::take(only)),
+            several => facts.merge_backends(several),
+        }
+        outcome
+    }
+
+    fn of_branch(&self, site: &Site, gateway: &Key, branch: &Branch<'_>, is_rpc: bool) -> Facts {
+        let mut facts = Facts::default();
+        headers(Aspect::ResponseHeader, &branch.response_headers, &mut facts);
+        if let Some(reply) = &branch.reply {
+            let location = reply.location.as_ref().map(|to| String::from_utf8_lossy(to.as_bytes())).unwrap_or_default();
+            let origin =
+                if location.starts_with('/') && !location.starts_with("//") { site.origin() } else { String::new() };
+            facts.add(Aspect::Target, LOCATION, format!("{origin}{location}"));
+            facts.setting("response body", branch.body.as_deref().map(text::digest).unwrap_or_default());
+            let cors = branch.applied.iter().copied().filter(|filter| matches!(filter, Filter::Cors(_)));
+            // Scripts can read a direct response. The redirect to HTTPS often has a route of its own.
+            settings::of_applied(&Vec::from_iter(cors.filter(|_| location.is_empty())), &mut facts);
+            return facts;
+        }
+        facts.add(Aspect::Target, PATH, branch.target.clone());
+        headers(Aspect::RequestHeader, &branch.request_headers, &mut facts);
+        let implied = INGRESS_HEADERS.iter().filter(|_| branch.has_ingress_headers);
+        for (name, value) in implied.chain(branch.has_request_id.then_some(&REQUEST_ID)) {
+            if branch.request_headers.iter().all(|(changed, _)| changed != name) {
+                facts.add(Aspect::RequestHeader, name, value.replace("$scheme", site.entrance.scheme()));
+            }
+        }
+        settings::of_applied(&branch.applied, &mut facts);
+        if let Some(backend) = branch.backend {
+            restrictions::of_filters(&self.config.table, &Vec::from_iter(&backend.filters), None, &mut facts);
+            settings::of_backend(&self.config.table, &backend.target, is_rpc, &mut facts);
+            self.of_pod_policies(gateway, backend, &mut facts);
+        }
+        facts
+    }
+
+    /// A policy that names Gateways treats a route differently once another Gateway serves it.
+    fn of_pod_policies(&self, gateway: &Key, backend: &Backend, facts: &mut Facts) {
+        let BackendTarget::Service { service, .. } = &backend.target else { return };
+        let is_named = |source: &AuthorizationSource| {
+            matches!(source, AuthorizationSource::Gateway(namespace, name)
+                if **namespace == *gateway.namespace && name.as_ref().is_none_or(|name| **name == *gateway.name))
+        };
+        for policy in self.pod_policies.get(&*service.namespace).into_iter().flatten() {
+            let AuthorizationTarget::Pods(pods) = &policy.target else { continue };
+            for rule in policy.rules.iter().filter(|rule| rule.sources.iter().flatten().any(is_named)) {
+                let access = format!("{pods:?} on ports {:?} for {:?}", rule.ports, rule.http);
+                facts.setting("pods that admit the Gateway", access);
+            }
+        }
+    }
+}
+
+fn destination(branch: &Branch<'_>) -> String {
+    match (&branch.reply, branch.backend) {
+        (Some(reply), _) => format!("status {}", reply.status.as_u16()),
+        (None, backend) => backend.map(|backend| text::target(&backend.target)).unwrap_or_default(),
+    }
+}
+
+fn headers(aspect: Aspect, changes: &[(String, Vec<String>)], facts: &mut Facts) {
+    for (name, values) in changes {
+        let value = match values.as_slice() {
+            [] => "(removed)".to_owned(),
+            [only] if only.is_empty() => "(empty)".to_owned(),
+            _ => values.join(", "),
+        };
+        facts.add(aspect, name, value);
+    }
+}
