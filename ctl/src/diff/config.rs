@@ -25,6 +25,8 @@ pub struct Input {
     keyless: BTreeSet<ObjectRef>,
     /// The errors that left out a file, a document or an object.
     unread: Vec<Finding>,
+    /// The policies that deny everything because they are invalid, which hides other changes.
+    denying: Vec<Finding>,
 }
 
 impl Input {
@@ -59,9 +61,11 @@ impl Input {
     }
 
     fn record(&mut self, finding: &Finding, is_valid: bool) {
-        let is_about_key = finding.code == code::CERTIFICATE && finding.field.contains("tls.key");
+        let is_about_key =
+            [code::CERTIFICATE, code::REQUIRED].contains(&finding.code) && finding.field.contains("tls.key");
         match &finding.object {
             Some(secret) if is_about_key => _ = self.keyless.insert(secret.clone()),
+            _ if finding.code == code::DENIES => self.denying.push(finding.clone()),
             _ if finding.severity == Severity::Error && !is_valid => self.unread.push(finding.clone()),
             _ => {}
         }
@@ -100,6 +104,8 @@ impl Config {
         let unread = input.unread.iter().filter(|it| it.object.as_ref().is_none_or(|it| !input.keyless.contains(it)));
         let unread = unread.map(|finding| format!("{side}: {}", sentence(finding)));
         uncovered.extend(unread.map(|message| Uncovered::new(UncoveredKind::Unread, ALL_HOSTS, message)));
+        let denying = input.denying.iter().map(|finding| format!("{side}: {}", sentence(finding)));
+        uncovered.extend(denying.map(|message| Uncovered::new(UncoveredKind::Unserved, ALL_HOSTS, message)));
         input.objects.extend(assumed.into_iter().map(|object| (object.meta.object.clone(), object)));
         let routes = Vec::from_iter(input.objects.values().filter_map(route_hosts));
 

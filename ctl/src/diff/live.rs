@@ -85,18 +85,19 @@ impl Side {
         let mut declared = Declared::new();
         for route in &self.routes {
             let host = if route.host.is_empty() { ALL_HOSTS } else { &route.host };
+            let is_on_gateway = route.gateway_kind != "Service";
             if !route.policies.is_empty() {
                 let message = "a peer shows which filters a rule has, but not all of their values, such as headers, \
                                rewritten paths, redirect targets, address ranges and users";
                 changes.note([Uncovered::new(UncoveredKind::Live, host, message.to_owned())]);
             }
-            if route.gateway_kind.is_empty() && matches!(route.protocol.as_str(), "HTTP" | "HTTPS") {
+            if is_on_gateway && matches!(route.protocol.as_str(), "HTTP" | "HTTPS") {
                 let offer = offer(route);
                 offers.gateways.insert(offer.gateway.clone());
                 offers.add(HostPattern::of_gateway(host), offer);
             } else {
                 let service = format!("{}.{}.svc", route.gateway_name, route.gateway_namespace);
-                let host = if route.gateway_kind.is_empty() { host.to_owned() } else { service };
+                let host = if is_on_gateway { host.to_owned() } else { service };
                 let what = format!(
                     "{} port {} {} {} {}",
                     route.protocol, route.port, route.path, route.matches, route.clients
@@ -203,6 +204,8 @@ fn offer(route: &pb::Route) -> Offer {
         rule: rule(route),
         paths: Vec::new(),
         methods: Vec::new(),
+        redirects_unless_tls: false,
+        trusts_proxies: false,
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Each side lists the matches that it serves ([`offers`]). From both lists come the hosts to visit ([`sites`]) and the
 //! requests for each ([`probes`]). Each side says what happens to a request ([`outcome`]), and [`changes`] collects the
-//! differences. Other subcommands use [`compare`] and [`print`].
+//! differences. Other subcommands use [`compare`] and [`print()`].
 
 mod access_log;
 mod changes;

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meshgate_core::snapshot::rules::{LocationMatch, Statement, UNMATCHED};
 use meshgate_core::snapshot::{
-    Filter, Frontend, HostPattern, HttpMatch, Key, PathMatch, PathRange, Protocol, Resource, StringMatch, TlsHost,
+    Filter, Frontend, HostPattern, HttpMatch, Key, Parameters, PathMatch, PathRange, Protocol, Resource, StringMatch,
+    TlsHost,
 };
 use meshgate_core::table::{DEFAULT_BACKEND_HOST, PolicyVerdict, ServedMatch};
 
@@ -43,6 +44,10 @@ pub struct Offer {
     pub paths: Vec<PathMatch>,
     /// Likewise, methods.
     pub methods: Vec<String>,
+    /// Whether it has a redirect that a request skips if a trusted proxy has terminated its TLS.
+    pub redirects_unless_tls: bool,
+    /// Whether its Gateway names proxies that may report the client's scheme.
+    pub trusts_proxies: bool,
 }
 
 impl Offer {
@@ -95,6 +100,8 @@ impl Offers {
                 rule: text::rule(&one.rule),
                 paths: Vec::new(),
                 methods: Vec::new(),
+                redirects_unless_tls: false,
+                trusts_proxies: config.table.parameters(one.gateway).is_some_and(trusts_proxies),
             };
             add_policies(config, one, &mut offer);
             add_filters(one, &mut offer);
@@ -137,6 +144,12 @@ impl Offers {
     }
 }
 
+fn trusts_proxies(parameters: &Parameters) -> bool {
+    let forwarding = parameters.traffic.as_ref().and_then(|traffic| traffic.forwarding.as_ref());
+    parameters.trusted_proxies.as_ref().is_some_and(|ranges| !ranges.is_empty())
+        && forwarding.is_none_or(|forwarding| !forwarding.address_only)
+}
+
 fn add_policies(config: &Config, served: &ServedMatch<'_>, offer: &mut Offer) {
     for exemption in served.access.iter().flat_map(|access| &access.exemptions) {
         offer
@@ -158,6 +171,7 @@ fn add_policies(config: &Config, served: &ServedMatch<'_>, offer: &mut Offer) {
 
 fn add_filters(served: &ServedMatch<'_>, offer: &mut Offer) {
     for filter in &served.rule.action.filters {
+        offer.redirects_unless_tls |= matches!(filter, Filter::Redirect(redirect) if redirect.unless_tls);
         if let Filter::Rules(rules) = filter {
             add_statements(&rules.host, offer);
             add_statements(&rules.path, offer);

@@ -148,6 +148,11 @@ impl Outcome {
     }
 }
 
+/// A share, precisely enough for the smallest weight.
+pub fn percent(share: f64) -> String {
+    format!("{}%", (share * 1e8).round() / 1e6)
+}
+
 /// Spells weighted backends. The weights of equal ones add up.
 pub fn shares<'b>(backends: impl Iterator<Item = (&'b str, u32)>) -> String {
     let mut weights: BTreeMap<&str, f64> = BTreeMap::new();
@@ -157,7 +162,7 @@ pub fn shares<'b>(backends: impl Iterator<Item = (&'b str, u32)>) -> String {
     let total: f64 = weights.values().sum();
     let spell = |(name, weight): (&&str, &f64)| match weights.len() {
         1 => (*name).to_owned(),
-        _ => format!("{name} {}%", (weight / total * 1e8).round() / 1e6),
+        _ => format!("{name} {}", percent(weight / total)),
     };
     Vec::from_iter(weights.iter().map(spell)).join(", ")
 }

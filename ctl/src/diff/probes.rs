@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
+use std::rc::Rc;
 
 use meshgate_core::snapshot::{HttpMatch, PathMatch, StringMatch};
 
@@ -67,9 +68,28 @@ impl Extras {
 /// The requests for a host.
 pub struct Probes {
     /// Each once, the simplest first.
-    pub all: Vec<Probe>,
+    pub all: Rc<[Probe]>,
     /// Whether a path has too many conditions to try them in pairs.
     pub lacks_pairs: bool,
+    /// Whether requests without TLS may come from a proxy that has terminated it, and then skip a redirect.
+    pub is_behind_proxy: bool,
+}
+
+impl Probes {
+    /// The requests for an entrance with or without TLS, followed by those of the access log.
+    pub fn at(&self, tls: bool, logged: Vec<Probe>) -> Rc<[Probe]> {
+        let is_forwarded = self.is_behind_proxy && !tls;
+        if logged.is_empty() && !is_forwarded {
+            return Rc::clone(&self.all);
+        }
+        let mut all = [&*self.all, &logged].concat();
+        if is_forwarded {
+            let mut copies = all.clone();
+            copies.iter_mut().for_each(|it| it.headers.push(("x-forwarded-proto".to_owned(), "https".to_owned())));
+            all.extend(copies);
+        }
+        all.into()
+    }
 }
 
 /// Derives requests from the matches that both sides have for a host.
@@ -107,7 +127,9 @@ pub fn of(offers: &[&Offer]) -> Probes {
     }
     let mut all = Vec::from_iter(all);
     all.sort_by_key(|probe| (probe.headers.len(), probe.method != "GET", probe.target.contains(OTHER)));
-    Probes { all, lacks_pairs }
+    let has_tls = offers.iter().any(|offer| offer.entrance.tls);
+    let is_behind_proxy = offers.iter().any(|offer| offer.redirects_unless_tls && (offer.trusts_proxies || !has_tls));
+    Probes { all: all.into(), lacks_pairs, is_behind_proxy }
 }
 
 /// Requests that meet the conditions of a match, and some that narrowly miss them.

@@ -8,7 +8,7 @@ use meshgate_core::snapshot::{Frontend, HostPattern, Key};
 use super::access_log::AccessLog;
 use super::offers::{Entrance, Level, Offer, Offers, path_regex};
 use super::outcome::{Aspect, BACKEND, Ending, Outcome, PATH};
-use super::probes::{self, OTHER, Probe};
+use super::probes::{self, OTHER, Probe, Probes};
 use super::text;
 use crate::human;
 use crate::output::diff::{ALL_HOSTS, Example, Uncovered, UncoveredKind};
@@ -98,8 +98,7 @@ impl Sites {
             for entrance in before.keys().chain(after.keys()).copied().collect::<BTreeSet<_>>() {
                 let pairs = pairs([before.get(entrance), after.get(entrance)]);
                 pairs.iter().for_each(|pair| sites.note_move(host, pair, sides));
-                let logged = log.requests(name, entrance.tls);
-                let probes = if logged.is_empty() { Rc::clone(&probes) } else { [&*probes, &logged].concat().into() };
+                let probes = probes.at(entrance.tls, log.requests(name, entrance.tls));
                 sites.all.push(Site {
                     host: host.clone(),
                     name: name.clone(),
@@ -116,7 +115,7 @@ impl Sites {
         self.uncovered.push(Uncovered::new(kind, host, message));
     }
 
-    fn probes(&mut self, host: &str, covering: &[Vec<Level<'_>>; 2]) -> Rc<[Probe]> {
+    fn probes(&mut self, host: &str, covering: &[Vec<Level<'_>>; 2]) -> Probes {
         let mut offers: Vec<&Offer> = Vec::new();
         for levels in covering {
             for (pattern, level) in levels {
@@ -135,7 +134,7 @@ impl Sites {
             let message = "a path has too many conditions to try every request that meets two of them".to_owned();
             self.note(UncoveredKind::Combinations, host, message);
         }
-        probes.all.into()
+        probes
     }
 
     /// Samples cannot prove that other expressions, or the same in another order, select the same requests.

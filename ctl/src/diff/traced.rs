@@ -1,6 +1,6 @@
 //! Turns the trace of a request through a side's admission plan into its outcome.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use meshgate_core::snapshot::rules::Statement;
 use meshgate_core::snapshot::{
@@ -97,10 +97,17 @@ impl<'c> Tracer<'c> {
         let is_rpc = trace.rule.is_some_and(|rule| rule.route.kind == Kind::GrpcRoute);
         let describe = |branch: &Branch<'_>| (destination(branch), self.of_branch(site, gateway, branch, is_rpc));
         let mut branches = Vec::from_iter(trace.branches.iter().map(describe));
+        let weights = trace.branches.iter().map(|branch| branch.backend.map_or(1, |backend| backend.weight));
         if is_forwarded || branches.len() > 1 {
-            let weights = trace.branches.iter().map(|branch| branch.backend.map_or(1, |backend| backend.weight));
             let names = branches.iter().map(|(name, _)| name.as_str());
-            facts.add(Aspect::Backend, BACKEND, outcome::shares(names.zip(weights)));
+            facts.add(Aspect::Backend, BACKEND, outcome::shares(names.zip(weights.clone())));
+        }
+        // One Service may be listed twice, with different filters.
+        if branches.iter().map(|(name, _)| name).collect::<BTreeSet<_>>().len() < branches.len() {
+            let total: f64 = weights.clone().map(f64::from).sum();
+            for ((name, _), weight) in branches.iter_mut().zip(weights) {
+                *name = format!("{name} {}", outcome::percent(f64::from(weight) / total));
+            }
         }
         match branches.as_mut_slice() {
             [(_, only)] => facts.merge(std::mem::take(only)),

@@ -6,6 +6,7 @@ mod access;
 mod bad_input;
 mod cluster;
 mod conventions;
+mod diff;
 mod doctor;
 mod explain;
 mod fake;

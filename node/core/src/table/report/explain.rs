@@ -95,6 +95,12 @@ pub(super) struct Selected<'t> {
 }
 
 impl Received {
+    /// Treats the request as one whose TLS a trusted proxy has terminated.
+    pub(super) fn assume_terminated_tls(&mut self) {
+        self.trusted = Some(Arc::default());
+        self.parts.headers.insert("x-forwarded-proto", HeaderValue::from_static("https"));
+    }
+
     /// The client is assumed to have a certificate that the listener accepts.
     pub(super) fn head<'a>(&'a self, sent: &'a Sent<'_>, entry: &'a ListenerEntry) -> RequestHead<'a> {
         let verified = entry.listener.clients.as_ref().map(|clients| clients.trust.as_slice());

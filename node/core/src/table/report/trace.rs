@@ -4,7 +4,7 @@
 //! lists those checks instead, so that it shows both who is admitted and what happens then.
 
 use http::header::HOST;
-use http::{HeaderMap, request};
+use http::request;
 
 use super::explain::{Sender, Sent};
 use super::forecast::{Prediction, RoutedRequest};
@@ -13,7 +13,7 @@ use crate::admission::{Need, Phase, is_exempt};
 use crate::local_reply::{self, LocalReply};
 use crate::snapshot::rules::Statement;
 use crate::snapshot::{AccessRules, Backend, BackendTarget, Filter, Key, Listener};
-use crate::table::{Matched, SettingLine, Table};
+use crate::table::{Matched, SettingLine, Table, forwarded_tls};
 use crate::template::RequestVariables;
 
 /// What happens to a request.
@@ -63,7 +63,7 @@ pub struct Branch<'a> {
     pub is_checked: bool,
     /// The path and query that the backend gets.
     pub target: String,
-    /// The request headers that change, with their new values. None means that the header is removed.
+    /// The request headers that change, with their new values. An empty list means that the header is removed.
     pub request_headers: Vec<(String, Vec<String>)>,
     /// Likewise for the response, if its status is 200 or that of `reply`.
     pub response_headers: Vec<(String, Vec<String>)>,
@@ -78,15 +78,20 @@ pub struct Branch<'a> {
 impl Table {
     /// Traces a request with an absolute URL at one port of a Gateway or frontend, and passes the result to `read`. A
     /// host that has no listener there, or whose TLS is passed through, gets the reply for a request without a route.
+    /// A request with `X-Forwarded-Proto: https` is assumed to come from a trusted proxy.
     pub fn trace(&self, gateway: &Key, port: u16, parts: request::Parts, read: &mut dyn FnMut(&Trace<'_>)) {
         let refusal =
             |reply| Trace { branches: vec![Branch { reply: Some(reply), ..Branch::default() }], ..Trace::default() };
         let sender = Sender::default();
+        let is_terminated = forwarded_tls(&parts.headers) == Some(true);
         let sent = Sent::new(parts, &sender);
-        let received = match self.receive(&sent, Some(gateway), port) {
+        let mut received = match self.receive(&sent, Some(gateway), port) {
             Ok(received) => received,
             Err(refused) => return read(&refusal(local_reply::refused(refused))),
         };
+        if is_terminated {
+            received.assume_terminated_tls();
+        }
         let host = &received.canonical.host;
         let listener = self.select_listener(gateway, port, host);
         let Some((entry, listener)) = listener.filter(|_| self.passthrough(gateway, port, host).is_none()) else {
@@ -224,7 +229,7 @@ impl<'a> Tracer<'a> {
         let request = prediction.request;
         let rewritten = request.plan.as_ref().and_then(|plan| plan.query.as_deref());
         let query = rewritten.or(request.canonical.query.as_deref()).filter(|query| !query.is_empty());
-        let own_headers = |reply: &LocalReply| reply.headers.as_deref().cloned().unwrap_or_else(HeaderMap::new);
+        let own_headers = |reply: &LocalReply| reply.headers.as_deref().cloned().unwrap_or_default();
         Branch {
             target: query.map_or_else(|| prediction.path.clone(), |query| format!("{}?{query}", prediction.path)),
             request_headers: self.headers.of_request(),

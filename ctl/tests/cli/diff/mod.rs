@@ -1,0 +1,204 @@
+//! `meshctl diff`.
+
+mod objects;
+mod seeded;
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use self::objects::{INGRESSES, OFFICE_INGRESS, OFFICE_ROUTES, ROUTES, SHARED, replaced, without, yaml};
+use crate::fake::{self, Run, meshctl};
+
+/// A folder with the files `before`, `after` and `shared`.
+struct Sides(tempfile::TempDir);
+
+impl Sides {
+    fn new(before: &str, after: &str) -> Self {
+        let sides = Sides(tempfile::tempdir().unwrap());
+        sides.with("before", yaml(before)).with("after", yaml(after)).with("shared", yaml(SHARED))
+    }
+
+    fn with(self, name: &str, content: impl AsRef<[u8]>) -> Self {
+        fs::write(self.0.path().join(name), content).unwrap();
+        self
+    }
+
+    fn run(&self, args: &str) -> Run {
+        meshctl(&format!("diff {args}")).current_dir(self.0.path()).output().unwrap().into()
+    }
+
+    fn compare(&self, flags: &str) -> Run {
+        self.run(&format!("before after -f shared {flags}"))
+    }
+}
+
+/// The exit code and the document.
+fn report(before: &str, after: &str) -> (i32, Value) {
+    let run = Sides::new(before, after).compare("-o json");
+    (run.code, serde_json::from_str(&run.stdout).expect(&run.stderr))
+}
+
+/// The kind, host and subject of each change.
+fn changes(report: &Value) -> Vec<[&str; 3]> {
+    let all = report["changes"].as_array().unwrap().iter();
+    all.map(|change| ["kind", "host", "subject"].map(|field| change[field].as_str().unwrap())).collect()
+}
+
+/// The kind and host of each item that is not covered, apart from the stand-ins.
+fn uncovered(report: &Value) -> Vec<[&str; 2]> {
+    let all = report["uncovered"].as_array().unwrap().iter().filter(|item| item["kind"] != "assumed");
+    all.map(|item| ["kind", "host"].map(|field| item[field].as_str().unwrap())).collect()
+}
+
+#[test]
+fn equal_configurations_have_no_difference() {
+    let all = [ROUTES, INGRESSES].concat();
+    let (code, report) = report(&all, &all);
+    assert_eq!((code, changes(&report), uncovered(&report)), (0, vec![], vec![]), "{report:#}");
+    assert!(report["requests"].as_u64().unwrap() > 100);
+}
+
+#[test]
+fn renamed_objects_are_no_difference() {
+    let renamed = ROUTES
+        .replace("{name: web", "{name: front")
+        .replace("HTTPRoute, name: search", "HTTPRoute, name: finder")
+        .replace("metadata: {name: search}", "metadata: {name: finder}")
+        .replace("metadata: {name: asking}", "metadata: {name: checks}")
+        .replace("metadata: {name: tokens}", "metadata: {name: bearers}")
+        .replace("weight: 90", "weight: 9")
+        .replace("weight: 10", "weight: 1");
+    // That policy names the Gateway, and is compared as it is written.
+    let (code, report) = report(&without(ROUTES, "callers"), &without(&renamed, "callers"));
+    assert_eq!((code, changes(&report)), (0, vec![]), "{report:#}");
+}
+
+#[test]
+fn an_ingress_and_its_conversion_differ_only_in_the_common_headers() {
+    let (code, report) = report(OFFICE_INGRESS, OFFICE_ROUTES);
+    let common = ["request_header", "*", "X-Real-IP, X-Scheme, X-Forwarded-Scheme, X-Request-ID"];
+    assert_eq!((code, changes(&report), uncovered(&report)), (1, vec![common], vec![]), "{report:#}");
+    assert_eq!(report["changes"][0]["common"], true);
+}
+
+#[test]
+fn lost_restrictions_are_printed_first_with_an_example() {
+    let after = replaced(&without(ROUTES, "passwords"), "name: orders, port: 80", "name: orders, port: 81");
+    let run = Sides::new(ROUTES, &after).compare("");
+    let lines = Vec::from_iter(run.stdout.lines());
+    assert_eq!(lines[..2], ["Lost restriction on admin.example: password", "  example: GET https://admin.example/"]);
+    assert_eq!(lines[3], "  after:   none  (httproute/default/admin#0)");
+    assert!(lines.contains(&"Backend on b2b.example: backend"), "{}", run.stdout);
+    assert!(!run.stdout.contains("ann:"), "{}", run.stdout);
+}
+
+#[test]
+fn the_document_has_a_stable_schema() {
+    let (_, report) = report(ROUTES, &replaced(ROUTES, "name: admin, port: 80", "name: admin, port: 81"));
+    let expected = json!([{
+        "kind": "backend", "host": "admin.example", "subject": "backend",
+        "before": "service/default/admin:80", "after": "service/default/admin:81",
+        "example": {"method": "GET", "url": "https://admin.example/", "headers": []},
+        "before_rule": "httproute/default/admin#0", "after_rule": "httproute/default/admin#0",
+        "requests": 2, "common": false,
+    }]);
+    assert_eq!(report["changes"], expected);
+}
+
+#[test]
+fn what_samples_cannot_show_is_reported_as_not_covered() {
+    let after = replaced(ROUTES, "/v[1-5]/items", "/v(1|[2-5])/items");
+    let (code, document) = report(ROUTES, &after);
+    assert_eq!((code, uncovered(&document)), (0, vec![["regex", "shop.example"]]), "{document:#}");
+    let run = Sides::new(ROUTES, &after).compare("--strict");
+    assert!(run.code == 1 && run.stdout.contains("but not everything was covered"), "{}", run.stdout);
+
+    let rule = r#"{matches: [{path: {type: RegularExpression, value: "/c$d"}}]}"#;
+    let unreachable = replaced(ROUTES, "[b2b.example], rules: [", &format!("[b2b.example], rules: [{rule}, "));
+    assert_eq!(uncovered(&report(&unreachable, &unreachable).1), [["regex", "b2b.example"]]);
+}
+
+#[test]
+fn routes_that_are_not_served_are_reported() {
+    let foreign = OFFICE_INGRESS.replace("ingressClassName: edge", "ingressClassName: nginx");
+    let after = replaced(&foreign, "name: desk", "name: chair");
+    assert!(uncovered(&report(&foreign, &after).1).contains(&["unserved", "office.example"]));
+    let plain = [&foreign, &after].map(|side| side.replace("configuration-snippet", "unknown"));
+    let run = Sides::new(&plain[0], &plain[1]).compare("--ingress-class nginx");
+    assert!(run.stdout.starts_with("Backend on office.example"), "{}", run.stdout);
+
+    let denying = replaced(ROUTES, "httpAttributes", "http");
+    assert!(uncovered(&report(&denying, &denying).1).contains(&["unserved", "*"]));
+
+    let closed = replaced(ROUTES, "name: login, port: 80", "name: login, port: 80, namespace: other");
+    assert_eq!(uncovered(&report(&closed, &closed).1), [["unserved", "shop.example"]]);
+}
+
+#[test]
+fn a_secret_needs_no_private_key() {
+    let certificate = rcgen::generate_simple_self_signed(["office.example".to_owned()]).unwrap().cert.pem();
+    let data = json!({"tls.crt": certificate});
+    let secret = format!(
+        "{{apiVersion: v1, kind: Secret, type: kubernetes.io/tls, metadata: {{name: office-tls}}, stringData: {data}}}"
+    );
+    let before = [OFFICE_ROUTES, &secret].concat();
+    let (_, report) = report(&before, &replaced(&before, "{name: desk, port", "{name: chair, port"));
+    assert_eq!((changes(&report), uncovered(&report)), (vec![["backend", "office.example", "backend"]], vec![]));
+}
+
+#[test]
+fn an_access_log_adds_requests_that_samples_miss() {
+    let after = replaced(ROUTES, "/v[1-5]/items", "/v[1-24-5]/items");
+    let entry =
+        json!({"kind": "http", "method": "GET", "host": "shop.example", "path": "/v3/items", "tls_version": "1.3"});
+    let sides = Sides::new(ROUTES, &after).with("log", format!("starting\n{entry}\n")).with("text", "GET /\n");
+    assert_eq!(sides.compare("").code, 0);
+    let run = sides.compare("--access-log log");
+    assert!(run.stdout.contains("example: GET https://shop.example/v3/items"), "{}", run.stdout);
+    assert!(run.code == 1 && run.stdout.contains("log: skipped 1 line without JSON"), "{}", run.stdout);
+    assert_eq!(sides.compare("--access-log text").code, 2);
+}
+
+#[test]
+fn files_are_read_however_they_were_saved_and_stay_as_they_are() {
+    let text = format!("\u{feff}{}", yaml(ROUTES).replace('\n', "\r\n"));
+    let saved = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+    let sides = Sides::new(ROUTES, "").with("after", &saved);
+    assert_eq!(sides.compare("").code, 0);
+    assert_eq!(fs::read(sides.0.path().join("after")).unwrap(), saved);
+}
+
+#[test]
+fn bad_input_is_never_a_success() {
+    let broken = yaml(ROUTES) + "---\nkind: [\n";
+    let sides = Sides::new(ROUTES, "").with("broken", broken);
+    let run = sides.run("before broken -f shared");
+    assert!(run.code == 1 && run.stdout.contains("after: MG0002"), "{}", run.stdout);
+    for (args, code) in
+        [("before after", 2), ("before", 2), ("- -", 2), ("before missing", 3), ("before live:nowhere", 2)]
+    {
+        assert_eq!(sides.run(args).code, code, "{args}");
+    }
+    assert_eq!(sides.run(&format!("before live:{}", fake::nobody())).code, 3);
+}
+
+#[test]
+fn control_characters_are_escaped() {
+    let after = replaced(ROUTES, "audiences: [shoppers]", r#"audiences: ["\e[2J\u202e"]"#);
+    for format in ["table", "json", "yaml"] {
+        let run = Sides::new(ROUTES, &after).compare(&format!("-o {format}"));
+        assert!(run.code == 1 && !run.stdout.contains(['\x1b', '\u{202e}']), "{}", run.stdout);
+    }
+}
+
+#[test]
+fn a_peer_is_compared_by_its_explanations() {
+    let peer = fake::mesh::fake().serve();
+    let live = format!("live:{}", peer.address);
+    let sides = Sides::new(ROUTES, "");
+    let same = sides.run(&format!("{live} {live}"));
+    assert!(same.code == 0 && same.stdout.contains("a peer does not show certificates"), "{}", same.stdout);
+    let other = sides.run(&format!("live before -f shared --server {}", peer.address));
+    assert!(other.code == 1 && other.stdout.contains("Status on admin.example"), "{}", other.stdout);
+}

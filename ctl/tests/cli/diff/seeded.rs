@@ -1,0 +1,146 @@
+//! Each of a set of seeded changes is noticed, as a change of the right kind on the right host.
+
+use super::objects::{INGRESSES, ROUTES, replaced, without};
+use super::{changes, report};
+
+const LOST: &str = "lost_restriction";
+const CHANGED: &str = "changed_restriction";
+
+/// The text to replace, its replacement, and the kind, host and subject of the change that must come first.
+type Edit = [&'static str; 5];
+
+fn assert_noticed(before: &str, after: &str, expected: [&str; 3]) {
+    let (code, report) = report(before, after);
+    assert_eq!(changes(&report).first(), Some(&expected), "{report:#}");
+    assert_eq!(code, 1, "{expected:?}");
+}
+
+fn assert_each_noticed(objects: &str, edits: &[Edit]) {
+    for [from, to, kind, host, subject] in edits {
+        assert_noticed(objects, &replaced(objects, from, to), [kind, host, subject]);
+    }
+}
+
+#[test]
+fn a_change_of_routing_is_noticed() {
+    let shop = "shop.example";
+    let edits = [
+        ["name: cart-next,", "name: cart-other,", "backend", shop, "backend"],
+        ["weight: 10}", "weight: 11}", "backend", shop, "backend"],
+        ["port: 8080", "port: 8081", "backend", shop, "backend"],
+        ["statusCode: 302", "statusCode: 301", "status", "*.old.example", "response"],
+        ["hostname: new.example", "hostname: newer.example", "target", "*.old.example", "location"],
+        ["replacePrefixMatch: /v1", "replacePrefixMatch: /v2", "target", shop, "path"],
+        ["urlRewrite: {", "urlRewrite: {hostname: inner.example, ", "request_header", shop, "host"],
+        ["[b2b.example]", "[b2b.example, b2c.example]", "status", "b2c.example", "response"],
+        ["[{path: {value: /search}", "[{path: {value: /new}}, {path: {value: /search}", "status", shop, "response"],
+        ["{path: {value: /search}, method: POST}, ", "", "status", shop, "response"],
+        ["type: PathPrefix, value: /cart", "type: PathPrefix, value: /cart/items", "status", shop, "response"],
+        ["{value: /find}", "{type: Exact, value: /find}", "status", shop, "response"],
+        ["method: POST", "method: PUT", "status", shop, "response"],
+        [", method: POST", "", "status", shop, "response"],
+        ["value: \"on\"", "value: \"yes\"", "status", shop, "response"],
+        ["value: \"on\"", "type: RegularExpression, value: \"on\"", "status", shop, "response"],
+        ["value: fast", "value: slow", "status", shop, "response"],
+        ["/v[1-5]/items", "/v[1-4]/items", "status", shop, "response"],
+        ["https}], hostnames: [admin", "http}], hostnames: [admin", "status", "admin.example", "response"],
+        ["name: postgres", "name: mysql", "backend", "*", "backend of TCP port 5432"],
+        ["name: stock-v1", "name: stock-v2", "backend", "stock.default.svc", "backend"],
+    ];
+    assert_each_noticed(ROUTES, &edits);
+    assert_noticed(ROUTES, &without(ROUTES, "orders"), ["status", "b2b.example", "response"]);
+}
+
+#[test]
+fn a_change_of_headers_or_settings_is_noticed() {
+    let shop = "shop.example";
+    let edits = [
+        ["value: gold", "value: silver", "request_header", shop, "x-tier"],
+        ["{set: [{name: X-Tier", "{add: [{name: X-Tier", "request_header", shop, "x-tier"],
+        [", remove: [X-Debug]", "", "request_header", shop, "x-debug"],
+        ["X-Served, value: cart", "X-Served, value: shop", "response_header", shop, "x-served"],
+        ["{add: [{name: X-Served", "{set: [{name: X-Served", "response_header", shop, "x-served"],
+        ["request: 5s", "request: 6s", "setting", shop, "timeouts.request"],
+        ["name: partner-tls", "name: other-tls", "setting", "b2b.example", "certificate"],
+    ];
+    assert_each_noticed(ROUTES, &edits);
+}
+
+#[test]
+fn the_weights_of_one_service_with_different_filters_are_compared() {
+    let filter = "filters: [{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: X-Trial, value: b}]}}]";
+    let before = replaced(ROUTES, "name: cart-next, port: 80", &format!("name: cart, port: 8080, {filter}"));
+    let after = replaced(&before, "weight: 10}", "weight: 20}");
+    assert_noticed(&before, &after, ["request_header", "shop.example", "x-trial"]);
+}
+
+#[test]
+fn a_lost_restriction_is_noticed() {
+    let removals = [
+        ["passwords", "admin.example", "password"],
+        ["network", "admin.example", "allowed addresses"],
+        ["tokens", "shop.example", "JWT"],
+        ["asking", "shop.example", "external authorization"],
+        ["reading", "wiki.example", "response"],
+        ["replicas", "*", "allowed addresses of TCP port 5432"],
+        ["callers", "*", "AuthorizationPolicies of the pods in default"],
+    ];
+    for [name, host, subject] in removals {
+        assert_noticed(ROUTES, &without(ROUTES, name), [LOST, host, subject]);
+    }
+    let redirect = "filters: [{type: RequestRedirect, requestRedirect: {scheme: https, statusCode: 301}}]";
+    let edits = [
+        ["perPort: [{port: 8443", "perPort: [{port: 9443", LOST, "b2b.example", "client certificate"],
+        ["basicAuth: {", "exemptions: [{paths: [{value: /open}]}], basicAuth: {", LOST, "admin.example", "password"],
+        ["basicAuth: {", "exemptions: [{methods: [OPTIONS]}], basicAuth: {", LOST, "admin.example", "password"],
+        ["jwt: {", "anyOf: [addresses, jwt], addresses: {allow: [10.0.0.0/8]}, jwt: {", LOST, "shop.example", "JWT"],
+        [", require: [{claim: groups, values: [staff]}]", "", LOST, "shop.example", "required claims"],
+        ["methods: [GET]", "methods: [GET, DELETE]", LOST, "wiki.example", "response"],
+        ["[{value: /wiki}]", "[{value: /wiki}, {value: /edit}]", LOST, "wiki.example", "response"],
+        [redirect, "backendRefs: [{name: cart, port: 80}]", LOST, "shop.example", "response"],
+    ];
+    assert_each_noticed(ROUTES, &edits);
+}
+
+#[test]
+fn a_changed_restriction_is_noticed() {
+    let edits = [
+        ["10.0.0.0/8", "10.0.0.0/7", CHANGED, "admin.example", "allowed addresses"],
+        ["secretRef: {name: users}", "secretRef: {name: guests}", CHANGED, "admin.example", "password"],
+        ["secretRef: {name: users}", "secretRef: {name: unseen}", CHANGED, "admin.example", "password"],
+        ["audiences: [shoppers]", "audiences: [all]", CHANGED, "shop.example", "JWT"],
+        ["name: login, port", "name: lenient, port", CHANGED, "shop.example", "external authorization"],
+        ["requests: 5", "requests: 500", CHANGED, "shop.example", "rate limit"],
+        ["name: clients", "name: anybody", CHANGED, "b2b.example", "client certificate"],
+        [
+            "{name: web, sectionName: http}]",
+            "{name: web, sectionName: http}, {name: office}]",
+            CHANGED,
+            "shop.example",
+            "gateway",
+        ],
+    ];
+    assert_each_noticed(ROUTES, &edits);
+}
+
+#[test]
+fn a_change_of_an_ingress_is_noticed() {
+    let blog = "blog.example";
+    let api = "api.example";
+    let certificate = "nginx.ingress.kubernetes.io/auth-tls-secret: default/devices, ";
+    let edits = [
+        ["location /private { deny all; }", "", LOST, blog, "response"],
+        ["allow 192.168.0.0/16; deny all; ", "", LOST, blog, "allowed addresses"],
+        ["if ($http_user_agent ~ crawler) { return 403; } ", "", LOST, blog, "snippet"],
+        ["192.168.0.0/16", "192.0.0.0/8", CHANGED, blog, "allowed addresses"],
+        ["X-Blog: one", "X-Blog: two", "response_header", blog, "x-blog"],
+        ["name: receiver", "name: other", "setting", "hook.example", "filters and backends behind a condition"],
+        ["rewrite-target: /$2", "rewrite-target: /v1/$2", "target", api, "path"],
+        ["enable-cors: \"true\"", "enable-cors: \"false\"", "response_header", api, "CORS"],
+        ["proxy-body-size: 2m", "proxy-body-size: 3m", CHANGED, api, "body size"],
+        ["name: behind", "name: other", "backend", "balanced.example", "backend"],
+        ["{name: web}", "{number: 81}", "backend", api, "backend"],
+        [certificate, "", LOST, api, "client certificate"],
+    ];
+    assert_each_noticed(INGRESSES, &edits);
+}
