@@ -3,7 +3,7 @@
 use super::access_log::AccessLog;
 use super::changes::Changes;
 use super::config::Config;
-use super::declared;
+use super::declared::{self, Declared};
 use super::offers::Offers;
 use super::sites::Sites;
 use super::traced::Tracer;
@@ -13,13 +13,12 @@ use crate::output::diff::Diff;
 pub fn compare(before: &Config, after: &Config, log: &AccessLog) -> Diff {
     let mut changes = Changes::default();
     changes.note(before.uncovered.iter().chain(&after.uncovered).chain(&log.uncovered).cloned());
-    let [(old_offers, old_declared), (new_offers, new_declared)] = [before, after].map(|config| {
-        let served = config.table.served_matches();
-        (Offers::of(config, &served), declared::of(config, &served))
-    });
+    let (old_offers, old_declared) = inventory(before);
+    let (new_offers, new_declared) = inventory(after);
     declared::compare(&old_declared, &new_declared, &mut changes);
     let sites = Sites::of([&old_offers, &new_offers], log);
-    let [old_tracer, new_tracer] = [before, after].map(Tracer::new);
+    let old_tracer = Tracer::new(before);
+    let new_tracer = Tracer::new(after);
     for site in &sites.all {
         for [old_gateway, new_gateway] in &site.pairs {
             for probe in site.probes.iter() {
@@ -32,4 +31,9 @@ pub fn compare(before: &Config, after: &Config, log: &AccessLog) -> Diff {
         }
     }
     changes.finish([&old_offers, &new_offers], sites)
+}
+
+fn inventory(config: &Config) -> (Offers, Declared) {
+    let served = config.table.served_matches();
+    (Offers::of(config, &served), declared::of(config, &served))
 }

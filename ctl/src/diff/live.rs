@@ -53,7 +53,7 @@ pub fn peer(mesh: &Mesh, side: &Path) -> Option<Result<Mesh, Failure>> {
 }
 
 enum Source {
-    Peer(AdminClient<Channel>),
+    Peer(Box<AdminClient<Channel>>),
     Files(Box<Config>),
 }
 
@@ -69,7 +69,7 @@ impl Side {
         let list = async |mut peer: AdminClient<Channel>| peer.list_routes(ListRoutesRequest::default()).await;
         let routes = mesh.call(RESPONSE_TIMEOUT, list).await?.routes;
         let client = AdminClient::new(mesh.channel().await?).max_decoding_message_size(MAX_RESPONSE_SIZE);
-        Ok(Side { source: Source::Peer(client), routes })
+        Ok(Side { source: Source::Peer(Box::new(client)), routes })
     }
 
     /// Lists the routes of files as a peer would.
@@ -124,13 +124,14 @@ impl Side {
         let failed = |problem: String| Failure::Refused { server: "the peer".to_owned(), problem };
         let response = match &self.source {
             Source::Files(config) => admin_messages::explain(&config.table, &request).ok(),
-            Source::Peer(client) => match tokio::time::timeout(RESPONSE_TIMEOUT, client.clone().explain(request)).await
-            {
-                Ok(Ok(response)) => Some(response.into_inner()),
-                Ok(Err(status)) if status.code() == tonic::Code::InvalidArgument => None,
-                Ok(Err(status)) => return Err(failed(status.message().to_owned())),
-                Err(elapsed) => return Err(failed(elapsed.to_string())),
-            },
+            Source::Peer(client) => {
+                let response = tokio::time::timeout(RESPONSE_TIMEOUT, client.clone().explain(request)).await;
+                match response.map_err(|elapsed| failed(elapsed.to_string()))? {
+                    Ok(response) => Some(response.into_inner()),
+                    Err(status) if status.code() == tonic::Code::InvalidArgument => None,
+                    Err(status) => return Err(failed(status.message().to_owned())),
+                }
+            }
         };
         Ok(response.map(|response| describe(&response, gateway, site.entrance.port)))
     }
@@ -157,7 +158,7 @@ pub async fn compare(before: &Side, after: &Side, log: &AccessLog) -> Result<Dif
                 let new = after.outcome(site, new_gateway.as_ref(), probe).await?;
                 Ok::<_, Failure>((probe, old.zip(new)))
             };
-            let mut answers = stream::iter(site.probes.iter()).map(&ask).buffered(CONCURRENCY);
+            let mut answers = stream::iter(site.probes.iter()).map(ask).buffered(CONCURRENCY);
             while let Some((probe, outcomes)) = answers.try_next().await? {
                 outcomes.inspect(|(old, new)| changes.add(site, probe, old, new));
             }
