@@ -1,10 +1,11 @@
 //! `meshctl migrate ingress-nginx`: finds the controllers, generates the objects that replace them, and compiles their
-//! Ingresses together with those objects.
+//! Ingresses together with those objects. `meshctl migrate gateway-api` shares its flags, and is in [`gateway_api`].
 
 mod arguments;
 mod assess;
 mod cluster;
 mod controller;
+mod gateway_api;
 mod generate;
 mod inventory;
 mod network_policies;
@@ -28,9 +29,9 @@ use crate::screen::{self, Screen, note};
 /// Flags of `meshctl migrate`.
 #[derive(clap::Args)]
 pub struct Args {
-    /// The controller to move from
-    #[arg(value_enum, value_name = "CONTROLLER")]
-    from: Source,
+    /// The move to prepare
+    #[arg(value_enum, value_name = "MIGRATION")]
+    migration: Kind,
     /// Report only the Ingresses in this namespace
     #[arg(short = 'n', long)]
     namespace: Option<String>,
@@ -43,8 +44,8 @@ pub struct Args {
     /// Read manifests instead of a cluster: a file, a folder at any depth, or - for standard input; may be repeated
     #[arg(short = 'f', long = "file", value_name = "PATH", conflicts_with_all = ["context", "kubeconfig"])]
     file: Vec<PathBuf>,
-    /// Write the IngressClass and GatewayParameters to this file; with -, print them instead of the report
-    #[arg(long, value_name = "FILE")]
+    /// Write the manifests to this file, or for gateway-api to this folder; with -, print them instead of the report
+    #[arg(long, value_name = "PATH")]
     write: Option<PathBuf>,
     /// Also write copies of the controller's ConfigMaps and use those, so that ingress-nginx can be uninstalled
     #[arg(long)]
@@ -55,13 +56,22 @@ pub struct Args {
 }
 
 #[derive(Clone, Copy, clap::ValueEnum)]
-enum Source {
+enum Kind {
+    /// From ingress-nginx to an IngressClass of meshgate
     IngressNginx,
+    /// From Ingresses to Gateways, HTTPRoutes and RoutePolicies
+    GatewayApi,
 }
 
 /// Prints the report, and writes the manifests if asked to.
 pub async fn run(global: &Global, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
-    let Source::IngressNginx = args.from;
+    match args.migration {
+        Kind::IngressNginx => from_ingress_nginx(global, screen, args).await,
+        Kind::GatewayApi => gateway_api::run(global, screen, args).await,
+    }
+}
+
+async fn from_ingress_nginx(global: &Global, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
     let namespace = args.namespace.as_deref().filter(|namespace| !namespace.is_empty());
     let home = args.controller_namespace.as_deref();
     let cluster = args.file.is_empty().then(|| Cluster::new(global, namespace.into_iter().chain(home)));

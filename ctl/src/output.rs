@@ -17,11 +17,12 @@
 //! | `leader` | [`Leader`] |
 //! | `wait` | [`WaitReport`] |
 //! | `analyze` | [`Findings`] |
-//! | `migrate` | [`migrate::Migration`] |
+//! | `migrate` | [`migrate::Migration`], or for `gateway-api` [`conversion::Conversion`] |
 //! | `status` | [`Status`] |
 //! | `version` | [`Version`] |
 
 mod check;
+pub mod conversion;
 mod explain;
 mod inventory;
 mod mesh;

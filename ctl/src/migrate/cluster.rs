@@ -45,7 +45,13 @@ impl Cluster {
     /// Reads everything but ConfigMaps.
     pub async fn read(&self) -> Result<Inventory, Failure> {
         let mut inventory = Inventory::default();
-        for (kind, resource) in KINDS {
+        self.read_kinds(&KINDS, &mut inventory).await?;
+        Ok(inventory)
+    }
+
+    /// Lists kinds, each given with its resource.
+    pub async fn read_kinds(&self, kinds: &[(&'static str, &str)], inventory: &mut Inventory) -> Result<(), Failure> {
+        for &(kind, resource) in kinds {
             let mut found = self.get(resource, &["--all-namespaces"]).await?;
             if found.is_none() {
                 inventory.hidden_kinds.insert(kind);
@@ -68,7 +74,7 @@ impl Cluster {
             }
             found.into_iter().flatten().for_each(|manifest| inventory.add(manifest));
         }
-        Ok(inventory)
+        Ok(())
     }
 
     /// Reads ConfigMaps by name, because those of applications can be large and private.
@@ -99,8 +105,10 @@ impl Cluster {
         match self.kubectl.get(resource, arguments, Limits { timeout: READ_TIMEOUT, max_bytes: MAX_OUTPUT }).await {
             Ok(objects) => Ok(Some(objects)),
             Err(Error::Forbidden(_)) => Ok(None),
-            // The Gateway API is optional.
-            Err(Error::UnknownKind) if resource.contains(".gateway.") => Ok(Some(Vec::new())),
+            // The Gateway API is optional, and meshgate may not be installed yet.
+            Err(Error::UnknownKind) if resource.contains(".gateway.") || resource.ends_with(".meshgate.dev") => {
+                Ok(Some(Vec::new()))
+            }
             Err(error) => Err(Failure::Cluster(error.in_command(&format!("get {resource}")))),
         }
     }

@@ -121,6 +121,12 @@ fn stand_in(index: usize, name: ObjectRef, expected: Expected) -> Option<Object>
     Some(Object { meta: Meta { object: name, generation: 0, created: None, labels: BTreeMap::new() }, spec })
 }
 
+/// Whether the stand-in of a Service has this number for a port that is known only by its name.
+pub fn is_guessed(service: &Object, number: u16) -> bool {
+    let Spec::Service(service) = &service.spec else { return false };
+    service.ports.iter().any(|port| port.port == number && port.name != format!("assumed-{number}"))
+}
+
 /// A Service with the expected ports and those that a URL implies, over both TCP and UDP.
 fn service(name: &ObjectRef, mut expected: Expected) -> Option<Object> {
     expected.port_numbers.extend([80, 443]);

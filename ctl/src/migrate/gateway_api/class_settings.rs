@@ -1,0 +1,215 @@
+//! Converts what a class's GatewayParameters and ConfigMap impose on all of its hosts.
+
+use meshgate_core::compile::GATEWAY_CONTROLLER;
+use meshgate_core::intent::{ObjectKind, Spec};
+use meshgate_core::snapshot::{
+    Blocklist, Compression, Filter, Forwarding, Gateway, Parameters, Protocol, ResponseDefaults, TlsVersion,
+    TrafficSettings, ValuePatterns,
+};
+use meshgate_core::template::Template;
+use serde_json::{Map, Value, json};
+
+use super::filters::HeaderChanges;
+use super::hosts::Class;
+use super::obstacle::{Caveats, Obstacle, unsupported_if};
+use super::policy::{self, PolicySpec, compact, duration};
+use super::source::Source;
+use crate::migrate::inventory::name;
+
+/// The GatewayClass that meshgate installs.
+pub const DEFAULT_GATEWAY_CLASS: &str = "meshgate";
+
+/// The fields of a class's Service that a second Service must not have too.
+const UNIQUE_SERVICE_FIELDS: [&str; 3] = ["name", "loadBalancerIP", "keepWithoutIngresses"];
+
+/// The settings of the Gateway that replaces a class.
+#[derive(Default)]
+pub struct ClassSettings {
+    /// The namespace of the Gateway. It is that of the class's parameters, where their `defaultPolicy` is.
+    pub namespace: String,
+    /// `gatewayClassName`.
+    pub gateway_class: String,
+    /// The `spec` of its GatewayParameters.
+    pub parameters: Map<String, Value>,
+    /// The RoutePolicy for all of its listeners.
+    pub policy: PolicySpec,
+    /// `Strict-Transport-Security`, for its HTTPS listeners.
+    pub hsts: Option<String>,
+    /// `tls.options` of those listeners.
+    pub tls_options: Map<String, Value>,
+    /// The headers of all requests. Only a rule can set them.
+    pub request_headers: HeaderChanges,
+    /// How all hosts differ.
+    pub caveats: Caveats,
+}
+
+impl ClassSettings {
+    /// Converts the settings. `home` is meshgate's namespace.
+    pub fn of(source: &Source<'_>, class: &Class<'_>, home: &str) -> Result<Self, Obstacle> {
+        check_complete(source, class)?;
+        let gateway = class.gateway.ok_or_else(|| Obstacle("it is not served; see `meshctl analyze`".to_owned()))?;
+        let mut classes = source.inventory.all("GatewayClass");
+        let gateway_class = classes.find(|it| it["spec"]["controllerName"] == GATEWAY_CONTROLLER).map(name);
+        let declared = class.parameters.as_ref().and_then(|it| source.manifest(it)["spec"].as_object());
+        let mut settings = ClassSettings {
+            namespace: class.parameters.as_ref().map_or(home, |it| &it.namespace).to_owned(),
+            gateway_class: gateway_class.unwrap_or(DEFAULT_GATEWAY_CLASS).to_owned(),
+            parameters: for_gateway(declared.cloned().unwrap_or_default()),
+            ..ClassSettings::default()
+        };
+        settings.add_parameters(&gateway.parameters)?;
+        settings.add_tls_versions(gateway);
+        Ok(settings)
+    }
+
+    /// Adds the parameters that only the ConfigMap has.
+    fn add_parameters(&mut self, parameters: &Parameters) -> Result<(), Obstacle> {
+        let Parameters {
+            trusted_proxies,
+            header_timeout,
+            idle_timeout,
+            access_log,
+            proxy_protocol,
+            traffic,
+            // No key of the ConfigMap sets these.
+            http3: _,
+            allow_hidden_dot_segments: _,
+            preserve_header_case: _,
+            forward_client_certificate: _,
+            tracing: _,
+        } = parameters;
+        let proxy_protocol = proxy_protocol.as_ref().filter(|it| !it.from.is_empty()).map(
+            |it| json!({"mode": if it.optional { "Optional" } else { "Required" }, "from": policy::ranges(&it.from)}),
+        );
+        let fields = [
+            ("trustedProxies", trusted_proxies.as_deref().map(policy::ranges)),
+            ("accessLog", access_log.map(Value::from)),
+            ("proxyProtocol", proxy_protocol),
+        ];
+        for (field, value) in fields.into_iter().filter_map(|(field, value)| Some((field, value?))) {
+            self.parameters.entry(field).or_insert(value);
+        }
+        if header_timeout.is_some() || idle_timeout.is_some() {
+            let timeouts = json!({"requestHeaders": header_timeout.map(duration), "idle": idle_timeout.map(duration)});
+            self.parameters.insert("timeouts".to_owned(), compact(timeouts));
+        }
+        traffic.iter().try_for_each(|traffic| self.add_traffic(traffic))
+    }
+
+    fn add_traffic(&mut self, traffic: &TrafficSettings) -> Result<(), Obstacle> {
+        let TrafficSettings {
+            filters,
+            forwarding,
+            keep_underscores,
+            head_size,
+            client_body_timeout,
+            // These concern what only Ingresses and mapped ports have.
+            omit_request_id: _,
+            rate_limit_status: _,
+            concurrency_limit_status: _,
+            ports: _,
+        } = traffic;
+        let Forwarding { client_header, address_only, hide_chain } = forwarding.clone().unwrap_or_default();
+        unsupported_if(client_header.is_some(), "forwarded-for-header")?;
+        unsupported_if(address_only, "a proxy that is trusted only with the client's address")?;
+        let caveats = [
+            (hide_chain, "pods get the whole chain of a trusted proxy in X-Forwarded-For"),
+            (*keep_underscores, "enable-underscores-in-headers is lost: the peers' configuration decides"),
+            (*head_size > 0, "large-client-header-buffers is lost: the peers' limit for a request head applies"),
+            (client_body_timeout.is_some(), "client-body-timeout is lost: the peers' timeout applies"),
+        ];
+        self.caveats.extend(caveats.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()));
+        filters.iter().try_for_each(|filter| match filter {
+            Filter::Block(blocklist) => self.add_blocklist(blocklist),
+            Filter::Compress(compression) => self.add_compression(compression),
+            Filter::ResponseDefaults(defaults) => self.add_response_headers(defaults),
+            Filter::RequestDefaults(headers) => {
+                headers.iter().try_for_each(|(name, value)| self.request_headers.set(name.as_str(), literal(value)?))
+            }
+            _ => Err(Obstacle::no_equivalent("a filter that no key of the ConfigMap has")),
+        })
+    }
+
+    fn add_blocklist(&mut self, blocklist: &Blocklist) -> Result<(), Obstacle> {
+        let Blocklist { clients, user_agents, referers } = blocklist;
+        let none = ValuePatterns::default();
+        unsupported_if(*user_agents != none || *referers != none, "block-user-agents and block-referers")?;
+        if !clients.is_empty() {
+            self.policy.insert("addresses".to_owned(), json!({"deny": policy::ranges(clients)}));
+        }
+        Ok(())
+    }
+
+    fn add_compression(&mut self, compression: &Compression) -> Result<(), Obstacle> {
+        let Some(first) = compression.codings.first() else { return Ok(()) };
+        if compression.codings.iter().any(|it| it.types != first.types || it.min_length != first.min_length) {
+            self.caveats.insert(format!("all codings use the types and minimum length of {}", first.coding.name()));
+        }
+        let codings = Vec::from_iter(compression.codings.iter().map(|it| it.coding.name()));
+        let compression = json!({"codings": codings, "minSize": policy::size(first.min_length), "types": first.types});
+        self.policy.insert("compression".to_owned(), compression);
+        Ok(())
+    }
+
+    fn add_response_headers(&mut self, defaults: &ResponseDefaults) -> Result<(), Obstacle> {
+        let ResponseDefaults { hide, hsts, set } = defaults;
+        let mut changes = HeaderChanges::default();
+        hide.iter().try_for_each(|name| changes.set(name.as_str(), ""))?;
+        set.iter().try_for_each(|(name, value)| changes.set(name.as_str(), literal(value)?))?;
+        self.policy.extend(changes.manifest().map(|headers| ("responseHeaders".to_owned(), headers)));
+        // `add-headers` takes precedence.
+        let hsts = hsts.as_ref().filter(|_| !set.iter().any(|(name, _)| name == "strict-transport-security"));
+        self.hsts = hsts.and_then(|value| value.to_str().ok()).map(str::to_owned);
+        Ok(())
+    }
+
+    fn add_tls_versions(&mut self, gateway: &Gateway) {
+        let Some(https) = gateway.listeners.iter().find(|listener| listener.protocol == Protocol::Https) else {
+            return;
+        };
+        if https.versions.min == Some(TlsVersion::V13) {
+            self.tls_options.insert("meshgate.dev/min-tls-version".to_owned(), json!("1.3"));
+        }
+        if https.versions.max == Some(TlsVersion::V12) {
+            self.tls_options.insert("meshgate.dev/max-tls-version".to_owned(), json!("1.2"));
+        }
+    }
+}
+
+/// Fails if an object that may restrict the class's hosts was not read.
+fn check_complete(source: &Source<'_>, class: &Class<'_>) -> Result<(), Obstacle> {
+    if let Some(kind) = ["Ingress", "RoutePolicy"].iter().find(|it| source.inventory.hidden_kinds.contains(*it)) {
+        return Err(Obstacle(format!("you may not list every {kind}, and any of them may restrict this host")));
+    }
+    let Some(name) = &class.parameters else { return Ok(()) };
+    let unread = |name| Obstacle(format!("{name} is invalid or was not read, and it may restrict access"));
+    let Some(Spec::GatewayParameters(parameters)) = source.objects.get(name).map(|object| &object.spec) else {
+        return Err(unread(name.clone()));
+    };
+    if parameters.is_placeholder {
+        return Err(unread(name.clone()));
+    }
+    let Some(map) = &parameters.ingress.config_map else { return Ok(()) };
+    let named = source.objects.get(map).into_iter().flat_map(|object| object.refers_to());
+    let mut maps = named.filter(|it| it.kind == ObjectKind::ConfigMap).chain([map.clone()]);
+    let is_unread = |it: &_| source.manifest(it).is_null() && source.inventory.is_unseen(it);
+    maps.find(is_unread).map_or(Ok(()), |map| Err(unread(map)))
+}
+
+/// Removes the parameters that only a class can have, or that claim the address or DNS name of its Service.
+fn for_gateway(mut spec: Map<String, Value>) -> Map<String, Value> {
+    spec.remove("ingress");
+    spec.remove("externalBackends");
+    if let Some(service) = spec.get_mut("service").and_then(Value::as_object_mut) {
+        service.retain(|field, _| !UNIQUE_SERVICE_FIELDS.contains(&field.as_str()));
+        if let Some(annotations) = service.get_mut("annotations").and_then(Value::as_object_mut) {
+            annotations.retain(|key, _| !key.starts_with("external-dns."));
+        }
+    }
+    spec.retain(|_, value| !value.is_null() && *value != json!({}));
+    spec
+}
+
+fn literal(value: &Template) -> Result<&str, Obstacle> {
+    value.as_literal().ok_or_else(|| Obstacle::no_equivalent("a header value with variables"))
+}

@@ -1,0 +1,75 @@
+//! Writes the output: a file for each namespace, and never over an input or a file that somebody else wrote.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, Metadata};
+use std::io::{self, BufRead, BufReader};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use serde_json::Value;
+
+use crate::failure::Failure;
+use crate::migrate::inventory::namespace;
+use crate::migrate::yaml;
+
+/// The first line of each file.
+const HEADER: &str = "# Written by `meshctl migrate gateway-api`, which replaces this file while it has this line.";
+
+/// A file, under whichever name.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct FileId {
+    device: u64,
+    inode: u64,
+}
+
+impl FileId {
+    fn of(metadata: &Metadata) -> Self {
+        FileId { device: metadata.dev(), inode: metadata.ino() }
+    }
+}
+
+/// Writes `NAMESPACE.yaml` files into a folder, and returns their paths. It writes none if it may not write one.
+pub fn write(folder: &Path, manifests: &[Value], inputs: &[PathBuf]) -> Result<Vec<PathBuf>, Failure> {
+    let mut files: BTreeMap<PathBuf, Vec<Value>> = BTreeMap::new();
+    for manifest in manifests {
+        files.entry(folder.join(format!("{}.yaml", namespace(manifest)))).or_default().push(manifest.clone());
+    }
+    // Until the folder exists, a path such as `new/..` leads nowhere.
+    fs::create_dir_all(folder).map_err(|error| failed(folder, &error))?;
+    let mut read = BTreeSet::new();
+    for input in inputs {
+        collect(if input == Path::new("-") { Path::new("/dev/stdin") } else { input }, &mut read);
+    }
+    for path in files.keys().filter(|path| path.symlink_metadata().is_ok()) {
+        let metadata = fs::metadata(path).ok();
+        let problem = if metadata.as_ref().is_some_and(|it| read.contains(&FileId::of(it))) {
+            "is an input"
+        } else if metadata.is_some_and(|it| it.is_file()) && has_header(path) {
+            continue;
+        } else {
+            "was not written by this command"
+        };
+        return Err(Failure::Usage(format!("{} {problem}; give --write another folder", path.display())));
+    }
+    for (path, manifests) in &files {
+        fs::write(path, format!("{HEADER}\n{}", yaml(manifests)?)).map_err(|error| failed(path, &error))?;
+    }
+    Ok(files.into_keys().collect())
+}
+
+/// Adds a file, or a folder and all that it leads to.
+fn collect(path: &Path, found: &mut BTreeSet<FileId>) {
+    let Ok(metadata) = fs::metadata(path) else { return };
+    if found.insert(FileId::of(&metadata)) && metadata.is_dir() {
+        fs::read_dir(path).into_iter().flatten().flatten().for_each(|entry| collect(&entry.path(), found));
+    }
+}
+
+fn has_header(path: &Path) -> bool {
+    let first = fs::File::open(path).ok().and_then(|file| BufReader::new(file).lines().next());
+    first.is_some_and(|line| line.is_ok_and(|line| line == HEADER))
+}
+
+fn failed(path: &Path, error: &io::Error) -> Failure {
+    Failure::Local(io::Error::other(format!("cannot write {}: {error}", path.display())))
+}

@@ -1,0 +1,157 @@
+//! The standard filters of an HTTPRoute's rule.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use meshgate_core::snapshot::{Cors, SameSite, SessionCookie, SessionPersistence};
+use serde_json::{Value, json};
+
+use super::obstacle::{Obstacle, unsupported_if};
+use super::paths::NewPath;
+use super::policy::{compact, duration};
+
+/// The filters of one rule.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Filters {
+    /// `cors`.
+    pub cors: Option<Value>,
+    /// `requestRedirect`, without its path.
+    pub redirect: Option<Value>,
+    /// The `hostname` of `urlRewrite`.
+    pub hostname: Option<String>,
+    /// The path of the redirect if there is one, or else of `urlRewrite`.
+    pub new_path: Option<NewPath>,
+    /// `requestHeaderModifier`.
+    pub request: HeaderChanges,
+    /// `responseHeaderModifier`.
+    pub response: HeaderChanges,
+}
+
+/// A header modifier. Names are in lower case.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct HeaderChanges {
+    set: BTreeMap<String, String>,
+    add: BTreeMap<String, String>,
+    remove: BTreeSet<String>,
+}
+
+impl HeaderChanges {
+    /// Replaces a header. An empty value removes it.
+    pub fn set(&mut self, name: &str, value: &str) -> Result<(), Obstacle> {
+        unsupported_if(name.ends_with('*'), "the removal of headers by prefix")?;
+        let name = name.to_ascii_lowercase();
+        let value = header_value(value)?;
+        self.add.remove(&name);
+        if value.is_empty() {
+            self.set.remove(&name);
+            self.remove.insert(name);
+        } else {
+            self.remove.remove(&name);
+            self.set.insert(name, value);
+        }
+        Ok(())
+    }
+
+    /// Adds a value to a header.
+    pub fn add(&mut self, name: &str, value: &str) -> Result<(), Obstacle> {
+        let name = name.to_ascii_lowercase();
+        let value = header_value(value)?;
+        if value.is_empty() {
+            return Ok(());
+        }
+        // A modifier removes last.
+        if self.remove.contains(&name) {
+            return self.set(&name, &value);
+        }
+        unsupported_if(self.add.insert(name, value).is_some(), "a header that is added twice")
+    }
+
+    /// The modifier; `None` if it changes nothing.
+    pub fn manifest(&self) -> Option<Value> {
+        let list = |headers: &BTreeMap<String, String>| -> Value {
+            headers.iter().map(|(name, value)| json!({"name": name, "value": value})).collect()
+        };
+        let modifier = json!({"set": list(&self.set), "add": list(&self.add), "remove": self.remove});
+        (*self != HeaderChanges::default()).then(|| compact(modifier))
+    }
+}
+
+/// The CRD allows only visible ASCII with single spaces between.
+fn header_value(value: &str) -> Result<String, Obstacle> {
+    unsupported_if(!value.is_ascii(), "a header value that is not ASCII")?;
+    Ok(Vec::from_iter(value.split_ascii_whitespace()).join(" "))
+}
+
+impl Filters {
+    /// `filters`.
+    pub fn manifest(&self) -> Vec<Value> {
+        let path = self.new_path.as_ref().map(NewPath::manifest);
+        let mut redirect = self.redirect.clone();
+        let mut rewrite = None;
+        match &mut redirect {
+            Some(redirect) => redirect["path"] = json!(path),
+            None if path.is_none() && self.hostname.is_none() => {}
+            None => rewrite = Some(json!({"hostname": self.hostname, "path": path})),
+        }
+        let all = [
+            ("CORS", "cors", self.cors.clone()),
+            ("RequestHeaderModifier", "requestHeaderModifier", self.request.manifest().filter(|_| redirect.is_none())),
+            ("ResponseHeaderModifier", "responseHeaderModifier", self.response.manifest()),
+            ("URLRewrite", "urlRewrite", rewrite),
+            ("RequestRedirect", "requestRedirect", redirect),
+        ];
+        all.into_iter().filter_map(|(kind, field, it)| Some(json!({"type": kind, field: compact(it?)}))).collect()
+    }
+
+    /// The filters that redirect the same requests to HTTPS. A preflight is answered first.
+    pub fn to_https(&self, status: u16) -> Self {
+        let redirect = Some(json!({"scheme": "https", "statusCode": status}));
+        Filters { cors: self.cors.clone(), response: self.response.clone(), redirect, ..Filters::default() }
+    }
+
+    /// Sets the `Host` that the backend gets.
+    pub fn set_host(&mut self, host: &str) -> Result<(), Obstacle> {
+        unsupported_if(host.contains(':'), "an upstream-vhost with a port")?;
+        self.hostname = Some(host.to_ascii_lowercase());
+        Ok(())
+    }
+}
+
+/// `cors`.
+pub fn cors(cors: &Cors) -> Result<Value, Obstacle> {
+    let Cors {
+        allow_origins,
+        allow_credentials,
+        allow_methods,
+        allow_headers,
+        expose_headers,
+        max_age,
+        narrow_wildcards,
+    } = cors;
+    // The standard filter would let more origins read the responses, or more of their headers.
+    let has_wildcard = allow_origins.iter().any(|origin| origin != "*" && origin.contains('*'));
+    unsupported_if(*narrow_wildcards && has_wildcard, "a CORS origin in which * is one label")?;
+    let exposes_all = *allow_credentials && expose_headers.iter().any(|name| name == "*");
+    unsupported_if(*narrow_wildcards && exposes_all, "cors-expose-headers: * together with credentials")?;
+    Ok(json!({
+        "allowOrigins": allow_origins,
+        "allowCredentials": allow_credentials.then_some(true),
+        "allowMethods": allow_methods,
+        "allowHeaders": allow_headers,
+        "exposeHeaders": expose_headers,
+        "maxAge": max_age,
+    }))
+}
+
+/// `sessionPersistence`, with the field names of the CRDs that meshgate installs.
+pub fn session(session: &SessionPersistence) -> Result<Value, Obstacle> {
+    let SessionPersistence { name, cookie, absolute_timeout, idle_timeout } = session;
+    unsupported_if(idle_timeout.is_some(), "the idle timeout of a session")?;
+    let mut out = json!({"type": "Header", "sessionName": name, "absoluteTimeout": absolute_timeout.map(duration)});
+    if let Some(SessionCookie { path, permanent, same_site, secure, domain }) = cookie {
+        let has_attributes = path != "/" || *same_site != SameSite::Lax || secure.is_some() || domain.is_some();
+        unsupported_if(has_attributes, "the Path, Domain, SameSite or Secure of a session cookie")?;
+        out["type"] = json!("Cookie");
+        out["cookieConfig"] = json!(permanent.then(|| json!({"lifetimeType": "Permanent"})));
+    }
+    Ok(compact(out))
+}

@@ -1,0 +1,166 @@
+//! Converts all rules of one host, and keeps the precedence among them.
+
+use meshgate_core::compile::precedence::precedence;
+use meshgate_core::intent::ObjectRef;
+use meshgate_core::snapshot::rules::UNMATCHED;
+use meshgate_core::snapshot::{HostPattern, PathMatch, Rule};
+use serde_json::json;
+
+use super::class_settings::ClassSettings;
+use super::hosts::{Class, Host, HostRule};
+use super::obstacle::{Caveats, Obstacle, unsupported_if};
+use super::paths::{NewPath, Path};
+use super::rule::{Action, Entry, RuleConverter};
+use super::source::{Source, ingress_of};
+
+/// The fields of a RoutePolicy that admit only some clients.
+const ACCESS_FIELDS: [&str; 4] = ["addresses", "basicAuth", "externalAuth", "rateLimits"];
+
+/// A converted host.
+pub struct Converted {
+    /// Its rules, the one with the highest precedence first.
+    pub entries: Vec<Entry>,
+    /// Whether the order of some rules decides between them, so that they must be in one route.
+    pub needs_order: bool,
+    /// How it differs.
+    pub caveats: Caveats,
+}
+
+/// Why a host stays an Ingress.
+#[derive(Clone)]
+pub struct Kept {
+    /// The Ingress that is the cause, if one is.
+    pub ingress: Option<ObjectRef>,
+    /// The reason.
+    pub obstacle: Obstacle,
+}
+
+impl From<Obstacle> for Kept {
+    fn from(obstacle: Obstacle) -> Self {
+        Kept { ingress: None, obstacle }
+    }
+}
+
+/// Converts a host of a class.
+pub fn convert(
+    source: &Source<'_>,
+    class: &Class<'_>,
+    settings: &ClassSettings,
+    pattern: &HostPattern,
+    host: &Host<'_>,
+) -> Result<Converted, Kept> {
+    if let Some((ingress, obstacle)) = host.blocked.clone() {
+        return Err(Kept { ingress: Some(ingress), obstacle });
+    }
+    let mut caveats = settings.caveats.clone();
+    let mut ranked = Vec::new();
+    for compiled in &host.rules {
+        let Some(name) = ingress_of(compiled.key) else { continue };
+        let Some(ingress) = source.ingress(&name) else { continue };
+        let request_headers = &settings.request_headers;
+        let mut converter = RuleConverter { source, name: &name, ingress, request_headers, caveats: &mut caveats };
+        for (index, matching) in compiled.rule.matches.iter().enumerate() {
+            let entry = converter.convert(*compiled, matching);
+            let entry = entry.map_err(|obstacle| Kept { ingress: Some(name.clone()), obstacle })?;
+            let rank = precedence(matching, compiled.route.created, compiled.key, compiled.index, index);
+            if !matches!(&matching.path, PathMatch::Exact(path) if path == UNMATCHED) {
+                ranked.push((rank, entry));
+            }
+        }
+    }
+    ranked.sort_by(|a, b| a.0.cmp(&b.0));
+    let mut entries = Vec::from_iter(ranked.into_iter().map(|(_, entry)| entry));
+    let first = entries.first().ok_or_else(|| Obstacle("no Ingress serves a path on it".to_owned()))?.ingress.clone();
+    if !entries.iter().any(|entry| entry.path == Path::root() && entry.headers.is_empty()) {
+        entries.extend(unmatched(source, class, pattern, &first)?.map(|action| Entry::catch_all(first, action)));
+    }
+    check_narrowed(&entries)?;
+    let needs_order = keep_precedence(&mut entries)?;
+    if matches!(pattern, HostPattern::WildcardOneLabel(_)) {
+        caveats.insert(format!("{pattern} also matches names with several labels in place of the *"));
+    }
+    Ok(Converted { entries, needs_order, caveats })
+}
+
+/// What requests that match no path need. In the Gateway API, they would go on to the routes of a wider host.
+fn unmatched(
+    source: &Source<'_>,
+    class: &Class<'_>,
+    pattern: &HostPattern,
+    owner: &ObjectRef,
+) -> Result<Option<Action>, Obstacle> {
+    let is_default =
+        |it: &HostRule<'_>| it.rule.host.is_none() || it.rule.name.as_deref() == Some(Rule::DEFAULT_BACKEND);
+    let has_wider_default = class.wider(pattern).flat_map(|host| &host.rules).any(is_default);
+    unsupported_if(has_wider_default, "unmatched requests that go to the defaultBackend of another host's Ingress")?;
+    let mut action = Action::default();
+    match class.default_backend {
+        Some(target) => action.backends.push(source.default_backend_ref(target, &owner.namespace)?),
+        None if class.wider(pattern).next().is_none() => return Ok(None),
+        None => action.policy.extend([("directResponse".to_owned(), json!({"status": 404}))]),
+    }
+    Ok(Some(action))
+}
+
+/// Fails if the paths that a restricted rule no longer matches, such as `/Admin`, would go to another rule.
+fn check_narrowed(entries: &[Entry]) -> Result<(), Obstacle> {
+    for (index, entry) in entries.iter().enumerate().filter(|(_, entry)| entry.is_narrower) {
+        let Action { policy, attached, .. } = &entry.action;
+        let restricts = !attached.is_empty() || ACCESS_FIELDS.iter().any(|field| policy.contains_key(*field));
+        let is_open = |other: &Entry| {
+            let is_as_strict = other.action.policy == *policy && other.action.attached == *attached;
+            other.path.may_overlap(&entry.path) && !other.action.backends.is_empty() && !is_as_strict
+        };
+        let is_exposed = restricts && entries[index + 1..].iter().any(is_open);
+        unsupported_if(is_exposed, "a restricted path that ignores case and has a rewrite with regex groups")?;
+    }
+    Ok(())
+}
+
+/// An Ingress ranks a regex among the prefixes by its length, and an HTTPRoute before all of them. So this turns a
+/// prefix into a regex where it must win against one. Returns whether the order of rules matters.
+fn keep_precedence(entries: &mut [Entry]) -> Result<bool, Obstacle> {
+    let mut needs_order = false;
+    for index in (0..entries.len()).rev() {
+        let Some((winner, losers)) = entries[index..].split_first_mut() else { continue };
+        let original = winner.path.clone();
+        let rivals = || losers.iter().filter(|loser| loser.path.may_overlap(&original));
+        if rivals().any(|loser| outranks(&loser.path, &original)) {
+            let replaces_prefix = matches!(winner.action.filters.new_path, Some(NewPath::Prefix(_)));
+            unsupported_if(replaces_prefix, "a rewrite with regex groups that takes precedence over a regex")?;
+            winner.path = original.promoted();
+        }
+        for loser in rivals().filter(|it| is_tie(&winner.path, &it.path) && it.headers.len() >= winner.headers.len()) {
+            let is_same_route =
+                loser.ingress == winner.ingress && loser.to_https.is_some() == winner.to_https.is_some();
+            if !is_same_route || loser.headers.len() > winner.headers.len() {
+                return Err(Obstacle(format!(
+                    "paths of {} and {} overlap, and HTTPRoutes would not keep their precedence",
+                    winner.ingress, loser.ingress
+                )));
+            }
+            needs_order = true;
+        }
+    }
+    Ok(needs_order)
+}
+
+/// Whether an HTTPRoute prefers one path to another that is a prefix.
+fn outranks(path: &Path, other: &Path) -> bool {
+    match (path, other) {
+        (Path::Regex { .. }, Path::Prefix(_)) => true,
+        (Path::Prefix(path), Path::Prefix(other)) => {
+            path.trim_end_matches('/').len() > other.trim_end_matches('/').len()
+        }
+        _ => false,
+    }
+}
+
+/// Whether an HTTPRoute prefers neither path.
+fn is_tie(path: &Path, other: &Path) -> bool {
+    match (path, other) {
+        (Path::Regex { .. }, Path::Regex { .. }) => true,
+        (Path::Prefix(path), Path::Prefix(other)) => path.trim_end_matches('/') == other.trim_end_matches('/'),
+        _ => path == other,
+    }
+}

@@ -1,0 +1,130 @@
+//! `meshctl migrate gateway-api`: turns Ingresses into objects of the Gateway API, one host at a time.
+//!
+//! It converts the compiled rules and not the annotations, so the defaults of the class and the canaries are already
+//! applied. Whatever it does not recognize keeps the host an Ingress.
+
+mod class_settings;
+mod compare;
+mod files;
+mod filters;
+mod gateway;
+mod host;
+mod hosts;
+mod objects;
+mod obstacle;
+mod paths;
+mod plan;
+mod policy;
+mod report;
+mod routes;
+mod rule;
+mod source;
+mod verify;
+
+use std::path::Path;
+
+use self::plan::Plan;
+use self::source::Source;
+use super::cluster::Cluster;
+use super::controller;
+use super::inventory::Inventory;
+use super::{Args, yaml};
+use crate::analyze::FailOn;
+use crate::failure::{Failure, Outcome};
+use crate::flags::{Format, Global};
+use crate::human;
+use crate::output::conversion::Conversion;
+use crate::output::migrate::Severity;
+use crate::screen::{Screen, note};
+
+/// The kinds that are read besides those of `migrate ingress-nginx`: what applies to Ingresses, and what has names that
+/// the output must not take.
+const KINDS: [(&str, &str); 8] = [
+    ("GatewayParameters", "gatewayparameters.meshgate.dev"),
+    ("RoutePolicy", "routepolicies.meshgate.dev"),
+    ("AuthorizationPolicy", "authorizationpolicies.meshgate.dev"),
+    ("BackendTLSPolicy", "backendtlspolicies.gateway.networking.k8s.io"),
+    ("GatewayClass", "gatewayclasses.gateway.networking.k8s.io"),
+    ("Gateway", "gateways.gateway.networking.k8s.io"),
+    ("ListenerSet", "listenersets.gateway.networking.k8s.io"),
+    ("HTTPRoute", "httproutes.gateway.networking.k8s.io"),
+];
+
+/// Prints the report, and writes the manifests if asked to.
+pub async fn run(global: &Global, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
+    if args.copy_config_maps || screen.format == Format::Markdown {
+        return Err(Failure::Usage("only `migrate ingress-nginx` has --copy-config-maps and -o markdown".to_owned()));
+    }
+    let only = args.namespace.as_deref().filter(|namespace| !namespace.is_empty());
+    let inventory = read(global, &args).await?;
+    let controllers = controller::find(&inventory, args.controller_namespace.as_deref());
+    let source = Source::new(&inventory, controllers, &global.system_namespace)?;
+    let report = convert(&source, &global.system_namespace, only);
+    // An empty report would look like a clean one.
+    if report.hosts.is_empty() && report.steps.iter().all(|step| step.severity == Severity::Note) {
+        let problem = "no Ingress that was read has a class of meshgate or of ingress-nginx; with -f, include the \
+                       IngressClass and its parameters";
+        return Err(Failure::Usage(problem.to_owned()));
+    }
+    match args.write.as_deref() {
+        Some(path) if path == Path::new("-") => {
+            screen.write(&yaml(&report.manifests)?)?;
+            for line in report::lines(&report, false) {
+                eprintln!("{}", Vec::from_iter(line.iter().map(|cell| cell.paint(false))).join(" "));
+            }
+        }
+        Some(folder) => {
+            let files = files::write(folder, &report.manifests, &args.file)?;
+            report::print(screen, &report)?;
+            note(&format!("Wrote {} to {}. Nothing was applied.", human::count(files.len(), "file"), folder.display()));
+        }
+        None => {
+            report::print(screen, &report)?;
+            note("Add --write FOLDER to get the manifests.");
+        }
+    }
+    Ok(Outcome::finding_if(fails(&report, args.fail_on)))
+}
+
+async fn read(global: &Global, args: &Args) -> Result<Inventory, Failure> {
+    if !args.file.is_empty() {
+        return Inventory::from_files(&args.file);
+    }
+    let home = args.controller_namespace.as_deref();
+    let namespaces = args.namespace.as_deref().into_iter().chain(home).filter(|namespace| !namespace.is_empty());
+    let cluster = Cluster::new(global, namespaces);
+    let mut inventory = cluster.read().await?;
+    cluster.read_kinds(&KINDS, &mut inventory).await?;
+    let controllers = controller::find(&inventory, home);
+    // A controller's ConfigMap names further ones, so this takes two rounds.
+    for _ in 0..2 {
+        let named = controllers.iter().flat_map(|controller| controller.config_maps(&inventory));
+        let wanted = named.chain(inventory.referenced_config_maps()).collect();
+        cluster.read_config_maps(wanted, &mut inventory).await?;
+    }
+    Ok(inventory)
+}
+
+/// Converts all hosts, and takes back those whose objects fail a check until none does.
+fn convert(source: &Source<'_>, home: &str, only: Option<&str>) -> Conversion {
+    let mut plan = Plan::new(source, home);
+    loop {
+        let output = plan.objects();
+        let rejected = verify::rejected(&plan, &output);
+        if rejected.is_empty() {
+            return report::build(&plan, &output, &compare::Differences::new(), only);
+        }
+        plan.keep(rejected);
+    }
+}
+
+/// A host that stays counts as an error, and one that differs as a warning.
+fn fails(report: &Conversion, fail_on: FailOn) -> bool {
+    let has = |severity| report.steps.iter().any(|step| step.severity == severity);
+    let has_error = report.summary.stays > 0 || has(Severity::Error);
+    match fail_on {
+        FailOn::Warning => has_error || report.summary.differs > 0 || has(Severity::Warning),
+        FailOn::Error => has_error,
+        FailOn::Never => false,
+    }
+}

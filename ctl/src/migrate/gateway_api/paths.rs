@@ -1,0 +1,209 @@
+//! Turns the paths and rewrites of an Ingress into those of an HTTPRoute.
+
+use meshgate_core::snapshot::PathMatch;
+use serde_json::{Value, json};
+
+use super::obstacle::{Caveats, Obstacle};
+
+/// The characters that have a meaning in a regex.
+const SPECIAL: &str = r"\.+*?()|[]{}^$";
+
+/// The ends of a regex that capture the rest of the path, with the number of that group. Only the first kind matches
+/// the same paths as a prefix does.
+const SEGMENT_TAILS: [(&str, u8); 2] = [("(/|$)(.*)", 2), ("(?:/|$)(.*)", 1)];
+const OTHER_TAILS: [(&str, u8); 4] = [("/()(.*)", 2), ("/(.*)", 1), ("/?(.*)", 1), ("/(.+)", 1)];
+
+/// The path of an HTTPRoute's match.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Path {
+    /// `Exact`.
+    Exact(String),
+    /// `PathPrefix`.
+    Prefix(String),
+    /// `RegularExpression`.
+    Regex {
+        /// It must match the whole path.
+        pattern: String,
+        /// Every path that it matches begins with this, in some case.
+        start: String,
+    },
+}
+
+/// A change of the path in `URLRewrite` or `RequestRedirect`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NewPath {
+    /// `ReplaceFullPath`.
+    Full(String),
+    /// `ReplacePrefixMatch`.
+    Prefix(String),
+}
+
+/// A match and a rewrite that together do what a `rewrite-target` did.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Rewritten {
+    /// The match.
+    pub path: Path,
+    /// The rewrite; `None` if the path stays as it is.
+    pub new_path: Option<NewPath>,
+    /// Whether the match lacks paths that the regex had.
+    pub is_narrower: bool,
+}
+
+impl Path {
+    /// The match for exactly the same paths.
+    pub fn of(path: &PathMatch) -> Result<Self, Obstacle> {
+        Ok(match path {
+            PathMatch::Exact(path) => Path::Exact(path.clone()),
+            PathMatch::Prefix(path) => Path::Prefix(path.clone()),
+            PathMatch::TextPrefix(text) => Path::Regex { pattern: format!("{}.*", escape(text)), start: text.clone() },
+            PathMatch::RegexPrefix(regex) => Path::of_regex(regex),
+            PathMatch::Regex(_) | PathMatch::Rpc(_) => return Err(Obstacle::no_equivalent("a rule without paths")),
+        })
+    }
+
+    fn of_regex(regex: &str) -> Self {
+        if ["", "/", "/*", "/.*", "/(.*)", "/()(.*)", "/?(.*)"].contains(&regex.trim_end_matches('$')) && regex != "/$"
+        {
+            return Path::root();
+        }
+        let has_alternatives = has_outer_alternatives(regex);
+        let pattern = if has_alternatives {
+            format!("(?i)(?:{regex}).*")
+        } else if (regex.ends_with(".*") || regex.ends_with("(.*)")) && !regex.ends_with(r"\.*") {
+            format!("(?i){regex}")
+        } else {
+            format!("(?i){regex}.*")
+        };
+        let mut start: String = regex.chars().take_while(|c| !has_alternatives && !SPECIAL.contains(*c)).collect();
+        if regex[start.len()..].starts_with(['?', '*', '{']) {
+            start.pop();
+        }
+        Path::Regex { pattern, start }
+    }
+
+    /// The match for all paths.
+    pub fn root() -> Self {
+        Path::Prefix("/".to_owned())
+    }
+
+    /// The same match as a regex, which ranks before all prefixes.
+    pub fn promoted(&self) -> Self {
+        let Path::Prefix(prefix) = self else { return self.clone() };
+        let start = prefix.trim_end_matches('/').to_owned();
+        Path::Regex { pattern: format!("{}(/.*)?", escape(&start)), start }
+    }
+
+    /// Whether some path may match both.
+    pub fn may_overlap(&self, other: &Path) -> bool {
+        let start = |path: &Path| match path {
+            Path::Exact(text) | Path::Regex { start: text, .. } => text.to_ascii_lowercase(),
+            Path::Prefix(text) => format!("{}/", text.trim_end_matches('/').to_ascii_lowercase()),
+        };
+        let ours = start(self);
+        let theirs = start(other);
+        ours.starts_with(&theirs) || theirs.starts_with(&ours)
+    }
+
+    /// `matches[].path`.
+    pub fn manifest(&self) -> Value {
+        match self {
+            Path::Exact(value) => json!({"type": "Exact", "value": value}),
+            Path::Prefix(value) => json!({"type": "PathPrefix", "value": value}),
+            Path::Regex { pattern, .. } => json!({"type": "RegularExpression", "value": pattern}),
+        }
+    }
+}
+
+impl NewPath {
+    /// The `path` of the filter.
+    pub fn manifest(&self) -> Value {
+        match self {
+            NewPath::Full(path) => json!({"type": "ReplaceFullPath", "replaceFullPath": path}),
+            NewPath::Prefix(path) => json!({"type": "ReplacePrefixMatch", "replacePrefixMatch": path}),
+        }
+    }
+}
+
+/// Converts a path together with a `rewrite-target`, in which `$1` to `$9` are the groups of the path's regex.
+pub fn rewrite(path: &PathMatch, target: &str, caveats: &mut Caveats) -> Result<Rewritten, Obstacle> {
+    let no_equivalent = || Obstacle::no_equivalent("a rewrite with regex groups that is no prefix replacement");
+    let regex = if let PathMatch::RegexPrefix(regex) = path { regex.as_str() } else { "" };
+    let groups = regex::Regex::new(regex).map_err(|_| no_equivalent())?.captures_len();
+    // A group that the regex lacks is empty.
+    let target = (groups..10).fold(target.to_owned(), |target, number| target.replace(&format!("${number}"), ""));
+    if !target.contains('$') {
+        return Ok(Rewritten { path: Path::of(path)?, new_path: Some(NewPath::Full(target)), is_narrower: false });
+    }
+    let split = |(tail, group): &(&'static str, u8)| {
+        let prefix = regex.strip_suffix(tail).filter(|it| !it.contains(|c| c != '.' && SPECIAL.contains(c)))?;
+        let base = target.strip_suffix(&format!("${group}")).filter(|it| it.ends_with('/') && !it.contains('$'))?;
+        (!prefix.ends_with('/')).then_some((prefix, *tail, base))
+    };
+    let (prefix, tail, base) = SEGMENT_TAILS.iter().chain(&OTHER_TAILS).find_map(split).ok_or_else(no_equivalent)?;
+    let matched = if prefix.is_empty() { "/" } else { prefix };
+    let is_same_end = SEGMENT_TAILS.iter().any(|(it, _)| *it == tail) || prefix.is_empty() && tail != "/(.+)";
+    if !is_same_end {
+        caveats.insert(format!("{regex} becomes the prefix {matched}, which matches whole segments and {matched}"));
+    }
+    if !prefix.is_empty() {
+        caveats.insert(format!("{regex} becomes the prefix {matched}, which does not ignore case"));
+    }
+    let new_path = (!prefix.is_empty() || base != "/").then(|| NewPath::Prefix(base.to_owned()));
+    Ok(Rewritten { path: Path::Prefix(matched.to_owned()), new_path, is_narrower: !prefix.is_empty() })
+}
+
+fn escape(text: &str) -> String {
+    regex::escape(text).replace(r"\-", "-")
+}
+
+/// Whether a regex may have a `|` outside all groups.
+fn has_outer_alternatives(regex: &str) -> bool {
+    // An escaped or bracketed parenthesis would upset the count.
+    if regex.contains(['\\', '[']) {
+        return regex.contains('|');
+    }
+    let mut depth = 0;
+    regex.chars().any(|c| {
+        depth += i32::from(c == '(') - i32::from(c == ')');
+        c == '|' && depth == 0
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use meshgate_core::route_regex::{RegexCache, RegexContext};
+
+    use super::*;
+
+    #[test]
+    fn a_converted_regex_matches_the_same_paths() {
+        let regexes =
+            ["/a", "/a$", "/$", "/a|/b", "/ab?", "/a(/|$)(.*)", r"/a\.*", "/a|/b.*", "/[(]|/b", "/(.*)$", "/*"];
+        let paths = ["/", "/a", "/A", "/ab", "/a/b", "/a.", "/a.x", "/b", "/b/c", "/c", "/("];
+        let cache = RegexCache::default();
+        for regex in regexes {
+            let before = cache.compile(regex, RegexContext::PathPrefix).unwrap();
+            let Path::Regex { pattern, start } = Path::of_regex(regex).promoted() else { unreachable!() };
+            let after = cache.compile(&pattern, RegexContext::Path).unwrap();
+            for path in paths {
+                assert_eq!(before.is_match(path), after.is_match(path), "{regex} as {pattern} on {path}");
+                assert!(!after.is_match(path) || path.to_lowercase().starts_with(&start), "{regex} on {path}");
+            }
+        }
+    }
+
+    #[test]
+    fn only_a_rewrite_of_a_prefix_or_to_a_fixed_path_is_converted() {
+        let convert = |regex: &str, target| {
+            let rewritten = rewrite(&PathMatch::RegexPrefix(regex.to_owned()), target, &mut Caveats::new());
+            rewritten.ok().map(|it| it.new_path)
+        };
+        assert_eq!(convert("/api(/|$)(.*)", "/$2"), Some(Some(NewPath::Prefix("/".into()))));
+        assert_eq!(convert("/(.*)", "/v1/$1"), Some(Some(NewPath::Prefix("/v1/".into()))));
+        assert_eq!(convert("/()(.*)", "/$2"), Some(None));
+        assert_eq!(convert("/api", "/x/$2"), Some(Some(NewPath::Full("/x/".into()))));
+        assert_eq!(convert("/api(/|$)(.*)", "/$1"), None);
+        assert_eq!(convert("/(a|b)/(.*)", "/$2"), None);
+        assert_eq!(convert("/api/(.*)", "/x$1"), None);
+    }
+}

@@ -1,0 +1,169 @@
+//! Builds the report of a conversion, and prints it.
+
+use std::collections::BTreeSet;
+
+use meshgate_core::intent::{ObjectKind, ObjectRef};
+use meshgate_core::snapshot::Protocol;
+use serde_json::Value;
+
+use super::compare::Differences;
+use super::hosts::HostId;
+use super::objects::Objects;
+use super::plan::Plan;
+use crate::failure::Failure;
+use crate::flags::Format;
+use crate::human;
+use crate::migrate::inventory::{self, items, name, namespace};
+use crate::output::conversion::{Conversion, HostCounts, HostReport, HostVerdict};
+use crate::output::migrate::{Severity, Step};
+use crate::screen::Screen;
+use crate::table::{Cell, Tint, plain};
+
+/// The report on all hosts, or on those with an Ingress in the namespace `only`.
+pub fn build(plan: &Plan<'_>, output: &Objects<'_>, differences: &Differences, only: Option<&str>) -> Conversion {
+    let mut selected: BTreeSet<HostId> = BTreeSet::new();
+    let mut hosts = Vec::new();
+    for class in &plan.classes {
+        for (pattern, host) in &class.hosts {
+            if only.is_some_and(|only| host.ingresses.iter().all(|ingress| *ingress.namespace != *only)) {
+                continue;
+            }
+            let id = class.id(pattern);
+            let kept = plan.kept.get(&id);
+            let caveats = plan.converted.get(&id).into_iter().flat_map(|converted| &converted.caveats);
+            let differences = Vec::from_iter(caveats.chain(differences.get(&id).into_iter().flatten()).cloned());
+            let verdict = match kept {
+                Some(_) => HostVerdict::Stays,
+                None if differences.is_empty() => HostVerdict::Converted,
+                None => HostVerdict::Differs,
+            };
+            hosts.push(HostReport {
+                host: pattern.to_string(),
+                class: id.class.clone(),
+                ingresses: host.ingresses.iter().map(inventory::path).collect(),
+                verdict,
+                reason: kept.map(|kept| kept.obstacle.0.clone()),
+                cause: kept.and_then(|kept| kept.ingress.as_ref()).map(inventory::path),
+                differences,
+            });
+            selected.insert(id);
+        }
+    }
+    hosts.sort_by_key(|host| host.verdict);
+    let count = |verdict| hosts.iter().filter(|host| host.verdict == verdict).count();
+    let summary = HostCounts {
+        hosts: hosts.len(),
+        converted: count(HostVerdict::Converted),
+        differs: count(HostVerdict::Differs),
+        stays: count(HostVerdict::Stays),
+    };
+    let mut steps = plan.source.steps.clone();
+    steps.extend(left_out(plan, only));
+    let manifests = output.manifests(|id| selected.contains(id));
+    if !manifests.is_empty() {
+        steps.extend(advice(plan, &manifests));
+    }
+    steps.sort();
+    steps.dedup();
+    Conversion { summary, steps, hosts, manifests }
+}
+
+/// The Ingresses that belong to no host of the report.
+fn left_out(plan: &Plan<'_>, only: Option<&str>) -> Vec<Step> {
+    let source = plan.source;
+    let hosts = plan.classes.iter().flat_map(|class| class.hosts.values());
+    let known: BTreeSet<&ObjectRef> = hosts.flat_map(|host| &host.ingresses).collect();
+    let all = source.inventory.all("Ingress").filter(|it| only.is_none_or(|only| only == namespace(it)));
+    let all = all.map(|it| ObjectRef::new(ObjectKind::Ingress, namespace(it), name(it)));
+    let step = |ingress: ObjectRef| match (source.blocked.get(&ingress), source.ingress(&ingress)) {
+        (Some(obstacle), _) => Step::new(Severity::Error, ingress.to_string(), &obstacle.0),
+        (None, None) => Step::new(Severity::Error, ingress.to_string(), "is invalid; see `meshctl analyze`"),
+        (None, Some(_)) => {
+            let message = "is left out, because no class of meshgate or ingress-nginx that was read serves it";
+            Step::new(Severity::Note, ingress.to_string(), message)
+        }
+    };
+    all.filter(|ingress| !known.contains(ingress)).map(step).collect()
+}
+
+/// What the output cannot do by itself.
+fn advice(plan: &Plan<'_>, manifests: &[Value]) -> Vec<Step> {
+    let message = "pods behind a Gateway get X-Forwarded-For and X-Forwarded-Proto, but not X-Real-IP, X-Scheme and \
+                   the other headers of ingress-nginx";
+    let mut steps = vec![Step::new(Severity::Note, "", message)];
+    for class in &plan.classes {
+        let mut listeners = class.gateway.iter().flat_map(|gateway| &gateway.listeners);
+        if listeners.any(|listener| matches!(listener.protocol, Protocol::Tcp | Protocol::Udp)) {
+            let message = "its TCP and UDP ports are not converted; keep the class, or write TCPRoutes and UDPRoutes";
+            steps.push(Step::new(Severity::Warning, format!("IngressClass {}", class.name), message));
+        }
+    }
+    for policy in plan.source.inventory.all("AuthorizationPolicy") {
+        let mut sources = items(&policy["spec"]["rules"]).iter().flat_map(|rule| items(&rule["sources"]));
+        if sources.any(|source| source["type"] == "Gateway") {
+            let subject = format!("AuthorizationPolicy {}/{}", namespace(policy), name(policy));
+            steps.push(Step::new(
+                Severity::Note,
+                subject,
+                "admits Gateways by name, and may have to admit the new one",
+            ));
+        }
+    }
+    for manifest in manifests {
+        let subject = format!("{} {}/{}", inventory::text(&manifest["kind"]), namespace(manifest), name(manifest));
+        if items(&manifest["spec"]["rules"]).iter().any(|rule| !rule["sessionPersistence"].is_null()) {
+            let message = "has sessionPersistence, which needs the experimental channel of the Gateway API";
+            steps.push(Step::new(Severity::Note, &subject, message));
+        }
+        if !manifest["spec"]["service"]["annotations"].is_null() {
+            let message = "has the annotations of the class's Service; remove any that claims an address";
+            steps.push(Step::new(Severity::Note, &subject, message));
+        }
+    }
+    steps
+}
+
+/// The report as lines: the hosts that need attention, or with `all` every host, then the steps and the counts.
+pub fn lines(report: &Conversion, all: bool) -> Vec<Vec<Cell>> {
+    let mut lines = Vec::new();
+    for host in report.hosts.iter().filter(|host| all || host.verdict != HostVerdict::Converted) {
+        let verdict = match host.verdict {
+            HostVerdict::Stays => Cell::new("stays", Tint::Bad),
+            HostVerdict::Differs => Cell::new("differs", Tint::Warn),
+            HostVerdict::Converted => Cell::new("converted", Tint::Good),
+        };
+        lines.push(vec![verdict, plain(&host.host), plain(format!("({})", host.ingresses.join(", ")))]);
+        let cause = host.cause.iter().filter(|_| host.ingresses.len() > 1).map(|cause| plain(format!("{cause}:")));
+        lines.extend(
+            host.reason.iter().map(|it| [plain(" ")].into_iter().chain(cause.clone()).chain([plain(it)]).collect()),
+        );
+        lines.extend(host.differences.iter().map(|difference| vec![plain(" "), plain(difference)]));
+    }
+    for step in &report.steps {
+        let severity = match step.severity {
+            Severity::Error => Cell::new("error", Tint::Bad),
+            Severity::Warning => Cell::new("warning", Tint::Warn),
+            Severity::Note => plain("note"),
+        };
+        let subject = step.origin.iter().chain(&step.subject).map(|subject| plain(format!("{subject}:")));
+        lines.push([severity].into_iter().chain(subject).chain([plain(&step.message)]).collect());
+    }
+    let HostCounts { hosts, converted, differs, stays } = report.summary;
+    let hosts = human::count(hosts, "host");
+    lines.push(vec![plain(format!(
+        "{hosts}: {converted} converted, {differs} converted with differences, {stays} not converted."
+    ))]);
+    lines
+}
+
+/// Prints the report in the format of `-o`. With `-o name`, that is the hosts that are converted.
+pub fn print(screen: &Screen, report: &Conversion) -> Result<(), Failure> {
+    if screen.is_document() {
+        return screen.document(report);
+    }
+    if screen.format == Format::Name {
+        let converted = report.hosts.iter().filter(|host| host.verdict != HostVerdict::Stays);
+        return screen.names(converted.map(|host| host.host.clone()));
+    }
+    screen.lines(&lines(report, screen.is_wide()))
+}
