@@ -200,6 +200,8 @@ fn check_complete(source: &Source<'_>, class: &Class<'_>) -> Result<(), Obstacle
 fn for_gateway(mut spec: Map<String, Value>) -> Map<String, Value> {
     spec.remove("ingress");
     spec.remove("externalBackends");
+    // It has no effect on Ingresses, and would keep the regex for a canary's cookie from matching.
+    spec.remove("headerRegexMatch");
     if let Some(service) = spec.get_mut("service").and_then(Value::as_object_mut) {
         service.retain(|field, _| !UNIQUE_SERVICE_FIELDS.contains(&field.as_str()));
         if let Some(annotations) = service.get_mut("annotations").and_then(Value::as_object_mut) {

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
+use super::layout::yaml;
 use crate::failure::Failure;
 use crate::migrate::inventory::namespace;
-use crate::migrate::yaml;
 
 /// The first line of each file.
 const HEADER: &str = "# Written by `meshctl migrate gateway-api`, which replaces this file while it has this line.";

@@ -6,14 +6,14 @@ use meshgate_core::snapshot::{Cors, SameSite, SessionCookie, SessionPersistence}
 use serde_json::{Value, json};
 
 use super::obstacle::{Obstacle, unsupported_if};
-use super::paths::NewPath;
+use super::paths::{NewPath, escape};
 use super::policy::{compact, duration};
 
 /// The filters of one rule.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Filters {
     /// `cors`.
-    pub cors: Option<Value>,
+    pub cors: Option<Cors>,
     /// `requestRedirect`, without its path.
     pub redirect: Option<Value>,
     /// The `hostname` of `urlRewrite`.
@@ -93,7 +93,7 @@ impl Filters {
             None => rewrite = Some(json!({"hostname": self.hostname, "path": path})),
         }
         let all = [
-            ("CORS", "cors", self.cors.clone()),
+            ("CORS", "cors", self.cors.as_ref().map(cors)),
             ("RequestHeaderModifier", "requestHeaderModifier", self.request.manifest().filter(|_| redirect.is_none())),
             ("ResponseHeaderModifier", "responseHeaderModifier", self.response.manifest()),
             ("URLRewrite", "urlRewrite", rewrite),
@@ -116,8 +116,22 @@ impl Filters {
     }
 }
 
-/// `cors`.
-pub fn cors(cors: &Cors) -> Result<Value, Obstacle> {
+/// Fails if the standard filter would let scripts read more headers.
+pub fn check_cors(cors: &Cors) -> Result<(), Obstacle> {
+    let exposes_all = cors.allow_credentials && cors.expose_headers.iter().any(|name| name == "*");
+    unsupported_if(cors.narrow_wildcards && exposes_all, "cors-expose-headers: * together with credentials")
+}
+
+/// Takes the origins in which `*` is one label out of the filter, and returns a regex for them. In the standard filter,
+/// `*` is any number of labels.
+pub fn take_wildcard_origins(cors: &mut Cors) -> Option<String> {
+    let is_narrow = cors.narrow_wildcards;
+    let taken = cors.allow_origins.extract_if(.., |origin| is_narrow && origin != "*" && origin.contains('*'));
+    let patterns = Vec::from_iter(taken.map(|origin| escape(&origin).replace(r"\*", "[^.]+")));
+    (!patterns.is_empty()).then(|| format!("(?i)^({})$", patterns.join("|")))
+}
+
+fn cors(cors: &Cors) -> Value {
     let Cors {
         allow_origins,
         allow_credentials,
@@ -125,21 +139,16 @@ pub fn cors(cors: &Cors) -> Result<Value, Obstacle> {
         allow_headers,
         expose_headers,
         max_age,
-        narrow_wildcards,
+        narrow_wildcards: _,
     } = cors;
-    // The standard filter would let more origins read the responses, or more of their headers.
-    let has_wildcard = allow_origins.iter().any(|origin| origin != "*" && origin.contains('*'));
-    unsupported_if(*narrow_wildcards && has_wildcard, "a CORS origin in which * is one label")?;
-    let exposes_all = *allow_credentials && expose_headers.iter().any(|name| name == "*");
-    unsupported_if(*narrow_wildcards && exposes_all, "cors-expose-headers: * together with credentials")?;
-    Ok(json!({
+    json!({
         "allowOrigins": allow_origins,
         "allowCredentials": allow_credentials.then_some(true),
         "allowMethods": allow_methods,
         "allowHeaders": allow_headers,
         "exposeHeaders": expose_headers,
         "maxAge": max_age,
-    }))
+    })
 }
 
 /// `sessionPersistence`, with the field names of the CRDs that meshgate installs.

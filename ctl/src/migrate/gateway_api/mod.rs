@@ -10,6 +10,7 @@ mod filters;
 mod gateway;
 mod host;
 mod hosts;
+mod layout;
 mod objects;
 mod obstacle;
 mod paths;
@@ -25,10 +26,10 @@ use std::path::Path;
 
 use self::plan::Plan;
 use self::source::Source;
+use super::Args;
 use super::cluster::Cluster;
 use super::controller;
 use super::inventory::Inventory;
-use super::{Args, yaml};
 use crate::analyze::FailOn;
 use crate::failure::{Failure, Outcome};
 use crate::flags::{Format, Global};
@@ -68,7 +69,7 @@ pub async fn run(global: &Global, screen: &Screen, args: Args) -> Result<Outcome
     }
     match args.write.as_deref() {
         Some(path) if path == Path::new("-") => {
-            screen.write(&yaml(&report.manifests)?)?;
+            screen.write(&layout::yaml(&report.manifests)?)?;
             for line in report::lines(&report, false) {
                 eprintln!("{}", Vec::from_iter(line.iter().map(|cell| cell.paint(false))).join(" "));
             }

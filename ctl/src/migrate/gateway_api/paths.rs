@@ -52,6 +52,11 @@ pub struct Rewritten {
 impl Path {
     /// The match for exactly the same paths.
     pub fn of(path: &PathMatch) -> Result<Self, Obstacle> {
+        if let PathMatch::Exact(text) | PathMatch::Prefix(text) = path
+            && text.contains(['|', '^', '[', '\\', '?', '{'])
+        {
+            return Err(Obstacle(format!("an HTTPRoute cannot have the path {text}; if it is a regex, add use-regex")));
+        }
         Ok(match path {
             PathMatch::Exact(path) => Path::Exact(path.clone()),
             PathMatch::Prefix(path) => Path::Prefix(path.clone()),
@@ -152,7 +157,8 @@ pub fn rewrite(path: &PathMatch, target: &str, caveats: &mut Caveats) -> Result<
     Ok(Rewritten { path: Path::Prefix(matched.to_owned()), new_path, is_narrower: !prefix.is_empty() })
 }
 
-fn escape(text: &str) -> String {
+/// A regex for exactly this text.
+pub fn escape(text: &str) -> String {
     regex::escape(text).replace(r"\-", "-")
 }
 

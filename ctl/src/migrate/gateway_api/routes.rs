@@ -6,6 +6,7 @@ use meshgate_core::intent::{ObjectKind, ObjectRef};
 use meshgate_core::snapshot::{HostPattern, StringMatch, ValueMatch};
 use serde_json::{Map, Value, json};
 
+use super::filters::take_wildcard_origins;
 use super::gateway::{Listeners, Parent, hostname, slug};
 use super::host::Converted;
 use super::hosts::Class;
@@ -41,9 +42,10 @@ struct DraftRule {
 /// Sorts the rules of a host into routes.
 pub fn drafts(class: &Class<'_>, host: &HostPattern, converted: &Converted) -> Result<Vec<Draft>, Obstacle> {
     let has_tls = !class.tls_hosts(host).is_empty();
+    let entries = Vec::from_iter(converted.entries.iter().flat_map(by_origin));
     let mut drafts = Vec::new();
-    for ingress in BTreeSet::from_iter(converted.entries.iter().map(|entry| &entry.ingress)) {
-        let own = converted.entries.iter().filter(|entry| entry.ingress == *ingress).cloned();
+    for ingress in BTreeSet::from_iter(entries.iter().map(|entry| &entry.ingress)) {
+        let own = entries.iter().filter(|entry| entry.ingress == *ingress).cloned();
         let (secure, plain): (Vec<Entry>, Vec<Entry>) = own.partition(|entry| entry.to_https.is_some());
         let draft = |suffix, entries: Vec<Entry>| Draft {
             ingress: ingress.clone(),
@@ -61,7 +63,7 @@ pub fn drafts(class: &Class<'_>, host: &HostPattern, converted: &Converted) -> R
         }
         let mut redirects = Vec::from_iter(secure.iter().map(redirect));
         if let Some(all) = redirects.iter().find(|entry| entry.path == Path::root() && entry.headers.is_empty())
-            && converted.entries.iter().all(|entry| entry.to_https.is_some() && redirect(entry).action == all.action)
+            && entries.iter().all(|entry| entry.to_https.is_some() && redirect(entry).action == all.action)
         {
             redirects = vec![all.clone()];
         }
@@ -71,6 +73,15 @@ pub fn drafts(class: &Class<'_>, host: &HostPattern, converted: &Converted) -> R
     let is_split = drafts.iter().any(|draft| draft.rules.len() > MAX_RULES);
     unsupported_if(is_split && converted.needs_order, "more than 16 rules whose order matters")?;
     Ok(drafts)
+}
+
+/// Gives the CORS origins with a wildcard a rule of their own, whose match admits only one label.
+fn by_origin(entry: &Entry) -> Vec<Entry> {
+    let mut others = entry.clone();
+    let Some(regex) = others.action.filters.cors.as_mut().and_then(take_wildcard_origins) else { return vec![others] };
+    let mut allowed = entry.clone();
+    allowed.headers.push(ValueMatch { name: "origin".to_owned(), value: StringMatch::Regex(regex) });
+    vec![allowed, others]
 }
 
 /// The rule that redirects the requests of another to HTTPS.

@@ -124,8 +124,8 @@ impl RuleConverter<'_> {
             Filter::ResponseHeaders(modifier) => return modify(modifier, &mut entry.action.filters.response),
             Filter::Rules(rules) => return self.statements(rules, path, entry),
             Filter::Cors(cors) => {
-                entry.action.filters.cors = Some(filters::cors(cors)?);
-                return Ok(());
+                entry.action.filters.cors = Some(cors.clone());
+                return filters::check_cors(cors);
             }
             Filter::BodySize(bytes) => ("maxBodySize", policy::size(*bytes)),
             Filter::Clients(clients) => ("addresses", policy::addresses(clients)),

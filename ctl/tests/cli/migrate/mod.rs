@@ -1,5 +1,6 @@
-//! `meshctl migrate ingress-nginx`, on files and on a cluster that a script stands in for.
+//! `meshctl migrate`, on files and on a cluster that a script stands in for.
 
+mod gateway_api;
 mod objects;
 
 use std::fs;

@@ -1,0 +1,294 @@
+//! `meshctl migrate gateway-api`.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+
+use serde_json::{Value, json};
+
+use super::objects::{ingress, installation, object, service};
+use super::{FORBIDDEN, Place, Run, list};
+
+const POLICY: &str = "meshgate.dev/v1alpha1";
+
+impl Place {
+    /// A controller, the Services `shop/web` and `shop/other`, and `more`.
+    fn with(more: impl IntoIterator<Item = Value>) -> Self {
+        Place::new(&installation("", [service("shop/web"), service("shop/other")].into_iter().chain(more)))
+    }
+
+    fn convert(&self, args: &str) -> Run {
+        self.meshctl(&format!("migrate gateway-api {args}"))
+    }
+
+    fn conversion(&self, args: &str) -> Value {
+        let run = self.convert(&format!("-o json {args}"));
+        assert!(run.code < 2, "{}", run.stderr);
+        serde_json::from_str(&run.stdout).unwrap()
+    }
+}
+
+/// An Ingress with one path on a host.
+fn on(host: &str, path: &str, mut ingress: Value) -> Value {
+    ingress["spec"]["rules"][0]["host"] = json!(host);
+    ingress["spec"]["rules"][0]["http"]["paths"][0]["path"] = json!(path);
+    ingress
+}
+
+fn with_tls(mut ingress: Value) -> Value {
+    ingress["spec"]["tls"] = json!([{"hosts": [ingress["spec"]["rules"][0]["host"]], "secretName": "cert"}]);
+    ingress
+}
+
+fn names(report: &Value, kind: &str) -> Vec<String> {
+    let all = list(&report["manifests"]).iter().filter(|it| it["kind"] == kind);
+    all.map(|it| it["metadata"]["name"].as_str().unwrap().to_owned()).collect()
+}
+
+fn find<'a>(report: &'a Value, kind: &str, name: &str) -> &'a Value {
+    let found = list(&report["manifests"]).iter().find(|it| it["kind"] == kind && it["metadata"]["name"] == name);
+    found.unwrap_or_else(|| panic!("no {kind} {name} in {report:#}"))
+}
+
+fn rules<'a>(report: &'a Value, route: &str) -> &'a [Value] {
+    list(&find(report, "HTTPRoute", route)["spec"]["rules"])
+}
+
+fn host<'a>(report: &'a Value, name: &str) -> &'a Value {
+    list(&report["hosts"]).iter().find(|it| it["host"] == name).unwrap()
+}
+
+fn reason<'a>(report: &'a Value, name: &str) -> &'a str {
+    host(report, name)["reason"].as_str().unwrap_or_else(|| panic!("{name} is converted: {report:#}"))
+}
+
+#[test]
+fn a_tls_host_gets_a_listener_set_a_route_and_a_redirect() {
+    let mut web = with_tls(ingress("shop/a", &[]));
+    web["metadata"]["annotations"] = json!({
+        "cert-manager.io/cluster-issuer": "acme", "external-dns.alpha.kubernetes.io/ttl": "60", "other.example/a": "b",
+    });
+    let place = Place::with([web]);
+    let report = place.conversion("-f all.json");
+    assert_eq!(host(&report, "shop-a.example")["verdict"], "converted", "{report:#}");
+    let set = find(&report, "ListenerSet", "a");
+    assert_eq!(set["metadata"]["annotations"], json!({"cert-manager.io/cluster-issuer": "acme"}));
+    assert_eq!(set["spec"]["listeners"][0]["tls"], json!({"certificateRefs": [{"name": "cert"}]}));
+    let route = find(&report, "HTTPRoute", "a");
+    assert_eq!(route["metadata"]["annotations"], json!({"external-dns.alpha.kubernetes.io/ttl": "60"}));
+    assert_eq!(
+        route["spec"]["parentRefs"],
+        json!([{"kind": "ListenerSet", "name": "a", "sectionName": "shop-a.example"}])
+    );
+    let redirect = &rules(&report, "a-redirect")[0]["filters"][0]["requestRedirect"];
+    assert_eq!(*redirect, json!({"scheme": "https", "statusCode": 308}));
+    assert_eq!(find(&report, "RoutePolicy", "a")["spec"]["maxBodySize"], "8Mi");
+
+    assert_eq!(place.convert("-f all.json --write out").code, 0);
+    assert!(place.read("out/shop.yaml").contains("kind: ListenerSet"));
+    assert!(place.read("out/meshgate-system.yaml").contains("kind: Gateway\n"));
+}
+
+#[test]
+fn restrictions_become_a_policy_that_the_rule_names() {
+    let annotations = [
+        ("allowlist-source-range", "10.0.0.0/8"),
+        ("auth-type", "basic"),
+        ("auth-secret", "users"),
+        ("auth-url", "http://proxy.auth.svc:80/check"),
+    ];
+    let target = json!([{"group": "networking.k8s.io", "kind": "Ingress", "name": "a"}]);
+    let existing = json!({"targetRefs": target, "addresses": {"deny": ["10.1.0.0/16"]}});
+    let existing = object(POLICY, "RoutePolicy", "shop/a", existing);
+    let report =
+        Place::with([ingress("shop/a", &annotations), service("auth/proxy"), existing]).conversion("-f all.json");
+    let named = list(&rules(&report, "a")[0]["filters"]).iter().map(|filter| &filter["extensionRef"]["name"]);
+    assert_eq!(Vec::from_iter(named), ["a", "a-2"]);
+    let spec = &find(&report, "RoutePolicy", "a-2")["spec"];
+    assert_eq!(spec["addresses"], json!({"allow": ["10.0.0.0/8"]}));
+    assert_eq!(spec["basicAuth"]["secretRef"], json!({"name": "users"}));
+    assert_eq!(spec["externalAuth"]["backendRef"], json!({"namespace": "auth", "name": "proxy", "port": 80}));
+    let grant = find(&report, "ReferenceGrant", "proxy-for-shop-routepolicy");
+    assert_eq!(grant["metadata"]["namespace"], "auth");
+    assert_eq!(grant["spec"]["to"], json!([{"group": "", "kind": "Service", "name": "proxy"}]));
+}
+
+#[test]
+fn one_ingress_without_an_equivalent_keeps_its_whole_host_and_the_wildcard_above() {
+    let snippet = [("configuration-snippet", "if ($http_x_a) { return 403; }")];
+    let place = Place::with([
+        on("a.example", "/", ingress("shop/open", &[])),
+        on("a.example", "/admin", ingress("shop/guarded", &snippet)),
+        on("*.example", "/", ingress("shop/wild", &[])),
+        on("b.test", "/", ingress("shop/free", &[])),
+    ]);
+    let report = place.conversion("-f all.json");
+    assert!(reason(&report, "a.example").contains("snippet"));
+    assert_eq!(host(&report, "a.example")["cause"], "shop/guarded");
+    assert!(reason(&report, "*.example").contains("a.example"));
+    assert_eq!(names(&report, "HTTPRoute"), ["free"]);
+    assert_eq!(place.convert("-f all.json").code, 1);
+    assert_eq!(place.convert("-f all.json -o name").stdout, "b.test\n");
+}
+
+#[test]
+fn the_restrictions_of_the_config_map_are_converted_or_keep_every_host() {
+    let convert = |data: Value| {
+        let mut objects = installation("", [service("shop/web"), ingress("shop/a", &[])]);
+        objects[2]["data"] = data;
+        Place::new(&objects).conversion("-f all.json")
+    };
+    let report = convert(json!({"block-cidrs": "192.0.2.0/24", "whitelist-source-range": "10.0.0.0/8"}));
+    assert_eq!(find(&report, "RoutePolicy", "meshgate-nginx-gateway")["spec"]["addresses"]["deny"][0], "192.0.2.0/24");
+    assert_eq!(find(&report, "RoutePolicy", "a")["spec"]["addresses"]["allow"][0], "10.0.0.0/8");
+    let parameters = &find(&report, "GatewayParameters", "meshgate-nginx-gateway")["spec"];
+    assert_eq!(parameters["service"]["loadBalancerSourceRanges"][0], "198.51.100.0/24");
+    assert!(reason(&convert(json!({"block-user-agents": "bot"})), "shop-a.example").contains("block-user-agents"));
+
+    let mut unread = installation("", [ingress("shop/a", &[])]);
+    unread.remove(2);
+    assert!(reason(&Place::new(&unread).conversion("-f all.json"), "shop-a.example").contains("was not read"));
+}
+
+#[test]
+fn a_canary_becomes_a_header_match_and_weights() {
+    let annotations =
+        [("canary", "true"), ("canary-weight", "20"), ("canary-by-header", "X-Beta"), ("canary-by-header-value", "1")];
+    let mut canary = on("a.example", "/", ingress("shop/canary", &annotations));
+    canary["spec"]["rules"][0]["http"]["paths"][0]["backend"]["service"]["name"] = json!("other");
+    let report = Place::with([on("a.example", "/", ingress("shop/a", &[])), canary]).conversion("-f all.json");
+    assert_eq!(host(&report, "a.example")["ingresses"], json!(["shop/a", "shop/canary"]));
+    let [by_header, by_weight] = rules(&report, "a") else { panic!("{report:#}") };
+    assert_eq!(by_header["matches"][0]["headers"], json!([{"name": "x-beta", "value": "1"}]));
+    assert_eq!(by_header["backendRefs"], json!([{"name": "other", "port": 80}]));
+    assert_eq!(Vec::from_iter(list(&by_weight["backendRefs"]).iter().map(|it| &it["weight"])), [80, 20]);
+}
+
+#[test]
+fn a_longer_prefix_still_wins_against_a_regex() {
+    let mut both = on("a.example", "/api/admin", ingress("shop/a", &[]));
+    let backend = json!({"service": {"name": "other", "port": {"number": 80}}});
+    let text_prefix = json!({"path": "/api", "pathType": "ImplementationSpecific", "backend": backend});
+    both["spec"]["rules"][0]["http"]["paths"].as_array_mut().unwrap().insert(0, text_prefix);
+    let report = Place::with([both]).conversion("-f all.json");
+    let paths = rules(&report, "a").iter().map(|rule| &rule["matches"][0]["path"]["value"]);
+    assert_eq!(Vec::from_iter(paths), ["/api/admin(/.*)?", "/api.*"]);
+    assert_eq!(host(&report, "a.example")["verdict"], "converted", "{report:#}");
+}
+
+#[test]
+fn a_prefix_rewrite_is_a_difference_and_never_opens_a_restricted_path() {
+    let rewrite = ("rewrite-target", "/$2");
+    let place = Place::with([
+        on("a.example", "/api(/|$)(.*)", ingress("shop/a", &[rewrite])),
+        on("b.example", "/api(/|$)(.*)", ingress("shop/b", &[rewrite, ("allowlist-source-range", "10.0.0.0/8")])),
+        on("b.example", "/", ingress("shop/open", &[])),
+    ]);
+    let report = place.conversion("-f all.json");
+    assert_eq!(host(&report, "a.example")["verdict"], "differs");
+    assert_eq!(rules(&report, "a")[0]["filters"][1]["urlRewrite"]["path"]["replacePrefixMatch"], "/");
+    assert!(reason(&report, "b.example").contains("restricted path"));
+}
+
+#[test]
+fn a_cors_wildcard_still_stands_for_one_label() {
+    let cors = [("enable-cors", "true"), ("cors-allow-origin", "https://a.example, https://*.a.example")];
+    let report = Place::with([ingress("shop/a", &cors)]).conversion("-f all.json");
+    let [matching, others] = rules(&report, "a") else { panic!("{report:#}") };
+    assert_eq!(matching["matches"][0]["headers"][0]["value"], r"(?i)^(https://[^.]+\.a\.example)$");
+    assert_eq!(others["filters"][1]["cors"]["allowOrigins"], json!(["https://a.example"]));
+}
+
+#[test]
+fn unmatched_requests_do_not_fall_through_to_a_wildcard() {
+    let objects = [on("a.example", "/a", ingress("shop/a", &[])), on("*.example", "/", ingress("shop/wild", &[]))];
+    let report = Place::with(objects).conversion("-f all.json");
+    assert_eq!(rules(&report, "a")[1]["filters"][0]["extensionRef"]["name"], "a-not-found");
+    assert_eq!(find(&report, "RoutePolicy", "a-not-found")["spec"], json!({"directResponse": {"status": 404}}));
+}
+
+#[test]
+fn a_backend_that_would_change_keeps_its_host() {
+    let mut named = ingress("blog/named", &[]);
+    named["spec"]["rules"][0]["http"]["paths"][0]["backend"]["service"]["port"] = json!({"name": "http"});
+    let report = Place::with([ingress("shop/tls", &[("backend-protocol", "HTTPS")]), named]).conversion("-f all.json");
+    assert!(reason(&report, "shop-tls.example").contains("TLS to pods"));
+    assert!(reason(&report, "blog-named.example").contains("add Service blog/web"));
+    assert_eq!(report["manifests"], json!([]));
+}
+
+#[test]
+fn many_paths_and_long_names_stay_within_the_limits_of_the_crds() {
+    let mut large = on("a.example", "/", ingress(&format!("shop/{}", "n".repeat(250)), &[]));
+    let path = |number: usize| {
+        let backend = json!({"service": {"name": (["web", "other"][number % 2]), "port": {"number": 80}}});
+        json!({"path": format!("/{number}"), "pathType": "Prefix", "backend": backend})
+    };
+    large["spec"]["rules"][0]["http"]["paths"] = (10..50).map(path).collect();
+    let report = Place::with([large]).conversion("-f all.json");
+    let routes = names(&report, "HTTPRoute");
+    let mut sizes = Vec::from_iter(routes.iter().map(|route| rules(&report, route).len()));
+    sizes.sort_unstable();
+    assert_eq!(sizes, [8, 16, 16]);
+    assert!(routes.iter().all(|name| name.len() <= 63), "{routes:?}");
+}
+
+#[test]
+fn names_and_annotations_stay_text() {
+    let values = ["yes", "on", "n", "060", "1e3", "0x1f", "1:30", "null", "~", "2024-01-01", "a: b # c", "a\nb"];
+    let mut web = on("a.example", "/", ingress("123/true", &[]));
+    for (index, value) in values.iter().enumerate() {
+        web["metadata"]["annotations"][format!("external-dns.alpha.kubernetes.io/k{index}")] = json!(value);
+    }
+    let place = Place::with([web.clone()]);
+    assert_eq!(place.convert("-f all.json --write out").code, 0);
+    let text = place.read("out/123.yaml");
+    let route: Value = serde_saphyr::from_str(text.rsplit("---\n").next().unwrap()).unwrap();
+    assert_eq!(route["metadata"]["annotations"], web["metadata"]["annotations"]);
+    // kubectl reads YAML 1.1, in which more words are booleans and numbers.
+    for value in values[..10].iter().chain(&["123", "true"]) {
+        assert!(!text.contains(&format!(": {value}\n")), "{value} is not quoted in {text}");
+    }
+}
+
+#[test]
+fn no_input_and_no_foreign_file_is_overwritten() {
+    let place = Place::with([ingress("shop/a", &[])]);
+    let path = |name: &str| place.0.path().join(name);
+    let input = place.read("all.json");
+    for folder in ["in", "soft", "hard", "foreign"] {
+        fs::create_dir(path(folder)).unwrap();
+    }
+    place.write("in/shop.yaml", &input);
+    place.write("foreign/shop.yaml", "# mine\n");
+    symlink(path("in/shop.yaml"), path("soft/shop.yaml")).unwrap();
+    fs::hard_link(path("in/shop.yaml"), path("hard/shop.yaml")).unwrap();
+    for folder in ["in", "./new/../in/", "soft", "hard"] {
+        let run = place.convert(&format!("-f in --write {folder}"));
+        assert!(run.code == 2 && run.stderr.contains("is an input"), "{folder}: {}", run.stderr);
+        assert!(!path(folder).join("meshgate-system.yaml").exists());
+    }
+    assert_eq!(place.read("in/shop.yaml"), input);
+    assert_eq!(place.convert("-f in --write foreign").code, 2);
+    assert_eq!(place.read("foreign/shop.yaml"), "# mine\n");
+}
+
+#[test]
+fn a_second_run_gives_the_same_files_even_after_the_first_was_applied() {
+    let place = Place::with([with_tls(ingress("shop/a", &[]))]);
+    for args in ["--write one", "--write one", "-f one --write two"] {
+        let run = place.convert(&format!("-f all.json {args}"));
+        assert_eq!(run.code, 0, "{args}: {}{}", run.stdout, run.stderr);
+    }
+    assert_eq!(place.read("one/shop.yaml"), place.read("two/shop.yaml"));
+}
+
+#[test]
+fn a_cluster_is_read_without_secrets_and_hidden_policies_keep_every_host() {
+    let place = Place::with([with_tls(ingress("shop/a", &[])), ingress("blog/b", &[]), service("blog/web")]);
+    assert_eq!(names(&place.conversion(""), "HTTPRoute"), ["b", "a", "a-redirect"]);
+    assert_eq!(names(&place.conversion("-n blog"), "HTTPRoute"), ["b"]);
+    let calls = place.read("calls");
+    assert!(calls.contains("routepolicies") && !calls.contains("secret"), "{calls}");
+    place.write("routepolicies.error", FORBIDDEN);
+    assert!(reason(&place.conversion(""), "shop-a.example").contains("RoutePolicy"));
+}
