@@ -11,6 +11,7 @@
 //! | `tap` | one [`TapEvent`] after another |
 //! | `top` | one [`Top`] after another |
 //! | `explain` | [`Explanation`] |
+//! | `diff` | [`diff::Diff`] |
 //! | `peers` | [`Peers`] |
 //! | `mesh` | [`MeshPods`] |
 //! | `verify` | [`Verification`] |
@@ -23,6 +24,7 @@
 
 mod check;
 pub mod conversion;
+pub mod diff;
 mod explain;
 mod inventory;
 mod mesh;
