@@ -3,6 +3,7 @@
 use serde::Serialize;
 use serde_json::Value;
 
+use super::diff::Diff;
 use super::migrate::Step;
 
 /// The conversion of Ingresses to the Gateway API.
@@ -14,6 +15,8 @@ pub struct Conversion {
     pub steps: Vec<Step>,
     /// The hosts, those that need the most work first.
     pub hosts: Vec<HostReport>,
+    /// The comparison of the input with the output.
+    pub diff: Diff,
     /// The objects that serve the converted hosts.
     pub manifests: Vec<Value>,
 }

@@ -111,9 +111,13 @@ fn convert(source: &Source<'_>, home: &str, only: Option<&str>) -> Conversion {
     let mut plan = Plan::new(source, home);
     loop {
         let output = plan.objects();
-        let rejected = verify::rejected(&plan, &output);
+        let mut rejected = verify::rejected(&plan, &output);
         if rejected.is_empty() {
-            return report::build(&plan, &output, &compare::Differences::new(), only);
+            let comparison = compare::compare(&plan, &output);
+            if comparison.opened.is_empty() {
+                return report::build(&plan, &output, comparison, only);
+            }
+            rejected = comparison.opened;
         }
         plan.keep(rejected);
     }
@@ -124,7 +128,12 @@ fn fails(report: &Conversion, fail_on: FailOn) -> bool {
     let has = |severity| report.steps.iter().any(|step| step.severity == severity);
     let has_error = report.summary.stays > 0 || has(Severity::Error);
     match fail_on {
-        FailOn::Warning => has_error || report.summary.differs > 0 || has(Severity::Warning),
+        FailOn::Warning => {
+            has_error
+                || report.summary.differs > 0
+                || report.diff.changes.iter().any(|it| !it.common)
+                || has(Severity::Warning)
+        }
         FailOn::Error => has_error,
         FailOn::Never => false,
     }

@@ -6,21 +6,23 @@ use meshgate_core::intent::{ObjectKind, ObjectRef};
 use meshgate_core::snapshot::Protocol;
 use serde_json::Value;
 
-use super::compare::Differences;
+use super::compare::Comparison;
 use super::hosts::HostId;
 use super::objects::Objects;
 use super::plan::Plan;
 use crate::failure::Failure;
 use crate::flags::Format;
-use crate::human;
 use crate::migrate::inventory::{self, items, name, namespace};
 use crate::output::conversion::{Conversion, HostCounts, HostReport, HostVerdict};
+use crate::output::diff::ALL_HOSTS;
 use crate::output::migrate::{Severity, Step};
 use crate::screen::Screen;
 use crate::table::{Cell, Tint, plain};
+use crate::{diff, human};
 
 /// The report on all hosts, or on those with an Ingress in the namespace `only`.
-pub fn build(plan: &Plan<'_>, output: &Objects<'_>, differences: &Differences, only: Option<&str>) -> Conversion {
+pub fn build(plan: &Plan<'_>, output: &Objects<'_>, comparison: Comparison, only: Option<&str>) -> Conversion {
+    let Comparison { mut diff, differences, .. } = comparison;
     let mut selected: BTreeSet<HostId> = BTreeSet::new();
     let mut hosts = Vec::new();
     for class in &plan.classes {
@@ -65,7 +67,10 @@ pub fn build(plan: &Plan<'_>, output: &Objects<'_>, differences: &Differences, o
     }
     steps.sort();
     steps.dedup();
-    Conversion { summary, steps, hosts, manifests }
+    let names = BTreeSet::from_iter(hosts.iter().map(|host| host.host.as_str()).chain([ALL_HOSTS]));
+    diff.changes.retain(|change| only.is_none() || names.contains(change.host.as_str()));
+    diff.uncovered.retain(|uncovered| names.contains(uncovered.host.as_str()));
+    Conversion { summary, steps, hosts, diff, manifests }
 }
 
 /// The Ingresses that belong to no host of the report.
@@ -164,6 +169,10 @@ pub fn print(screen: &Screen, report: &Conversion) -> Result<(), Failure> {
     if screen.format == Format::Name {
         let converted = report.hosts.iter().filter(|host| host.verdict != HostVerdict::Stays);
         return screen.names(converted.map(|host| host.host.clone()));
+    }
+    if report.diff.requests > 0 {
+        diff::print(screen, &report.diff)?;
+        screen.write("\n")?;
     }
     screen.lines(&lines(report, screen.is_wide()))
 }
