@@ -70,7 +70,7 @@ pub enum Verb {
     Doctor(crate::doctor::Args),
     /// Write an archive of the installation's state and logs, without keys or passwords
     BugReport(crate::bug_report::Args),
-    /// Report what a move from another Ingress controller takes, and write the class that replaces it
+    /// Report what a move from ingress-nginx or to the Gateway API takes, and write the manifests for it
     Migrate(crate::migrate::Args),
     /// Show a summary of one peer
     Status,

@@ -49,8 +49,10 @@ pub struct HostReport {
     pub reason: Option<String>,
     /// The Ingress that the reason is about, as `namespace/name`.
     pub cause: Option<String>,
-    /// How its requests would be handled differently.
-    pub differences: Vec<String>,
+    /// The differences that follow from the way in which it is converted.
+    pub caveats: Vec<String>,
+    /// Its entries of [`Conversion::diff`], in one line each.
+    pub changes: Vec<String>,
 }
 
 /// Whether a host is converted.

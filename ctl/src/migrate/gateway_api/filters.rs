@@ -22,7 +22,7 @@ pub struct Filters {
     pub new_path: Option<NewPath>,
     /// `requestHeaderModifier`.
     pub request: HeaderChanges,
-    /// `responseHeaderModifier`.
+    /// `responseHeaderModifier`, which changes only the responses of backends.
     pub response: HeaderChanges,
 }
 
@@ -95,7 +95,11 @@ impl Filters {
         let all = [
             ("CORS", "cors", self.cors.as_ref().map(cors)),
             ("RequestHeaderModifier", "requestHeaderModifier", self.request.manifest().filter(|_| redirect.is_none())),
-            ("ResponseHeaderModifier", "responseHeaderModifier", self.response.manifest()),
+            (
+                "ResponseHeaderModifier",
+                "responseHeaderModifier",
+                self.response.manifest().filter(|_| redirect.is_none()),
+            ),
             ("URLRewrite", "urlRewrite", rewrite),
             ("RequestRedirect", "requestRedirect", redirect),
         ];
@@ -105,7 +109,7 @@ impl Filters {
     /// The filters that redirect the same requests to HTTPS. A preflight is answered first.
     pub fn to_https(&self, status: u16) -> Self {
         let redirect = Some(json!({"scheme": "https", "statusCode": status}));
-        Filters { cors: self.cors.clone(), response: self.response.clone(), redirect, ..Filters::default() }
+        Filters { cors: self.cors.clone(), redirect, ..Filters::default() }
     }
 
     /// Sets the `Host` that the backend gets.

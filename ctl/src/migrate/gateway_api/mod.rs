@@ -70,9 +70,7 @@ pub async fn run(global: &Global, screen: &Screen, args: Args) -> Result<Outcome
     match args.write.as_deref() {
         Some(path) if path == Path::new("-") => {
             screen.write(&layout::yaml(&report.manifests)?)?;
-            for line in report::lines(&report, false) {
-                eprintln!("{}", Vec::from_iter(line.iter().map(|cell| cell.paint(false))).join(" "));
-            }
+            report::print_aside(&report);
         }
         Some(folder) => {
             let files = files::write(folder, &report.manifests, &args.file)?;

@@ -33,10 +33,11 @@ pub fn build(plan: &Plan<'_>, output: &Objects<'_>, comparison: Comparison, only
             let id = class.id(pattern);
             let kept = plan.kept.get(&id);
             let caveats = plan.converted.get(&id).into_iter().flat_map(|converted| &converted.caveats);
-            let differences = Vec::from_iter(caveats.chain(differences.get(&id).into_iter().flatten()).cloned());
+            let caveats = Vec::from_iter(caveats.cloned());
+            let changes = differences.get(&id).cloned().unwrap_or_default();
             let verdict = match kept {
                 Some(_) => HostVerdict::Stays,
-                None if differences.is_empty() => HostVerdict::Converted,
+                None if caveats.is_empty() && changes.is_empty() => HostVerdict::Converted,
                 None => HostVerdict::Differs,
             };
             hosts.push(HostReport {
@@ -46,7 +47,8 @@ pub fn build(plan: &Plan<'_>, output: &Objects<'_>, comparison: Comparison, only
                 verdict,
                 reason: kept.map(|kept| kept.obstacle.0.clone()),
                 cause: kept.and_then(|kept| kept.ingress.as_ref()).map(inventory::path),
-                differences,
+                caveats,
+                changes,
             });
             selected.insert(id);
         }
@@ -128,10 +130,26 @@ fn advice(plan: &Plan<'_>, manifests: &[Value]) -> Vec<Step> {
     steps
 }
 
-/// The report as lines: the hosts that need attention, or with `all` every host, then the steps and the counts.
-pub fn lines(report: &Conversion, all: bool) -> Vec<Vec<Cell>> {
+/// Prints the report to standard error, for when the manifests take standard output.
+pub fn print_aside(report: &Conversion) {
+    for line in lines(report, Detail::Changes) {
+        eprintln!("{}", Vec::from_iter(line.iter().map(|cell| cell.paint(false))).join(" "));
+    }
+}
+
+/// What the list of hosts has besides those that need attention.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Detail {
+    Nothing,
+    AllHosts,
+    Changes,
+}
+
+/// The hosts, the steps and the counts.
+fn lines(report: &Conversion, detail: Detail) -> Vec<Vec<Cell>> {
     let mut lines = Vec::new();
-    for host in report.hosts.iter().filter(|host| all || host.verdict != HostVerdict::Converted) {
+    for host in report.hosts.iter().filter(|host| detail == Detail::AllHosts || host.verdict != HostVerdict::Converted)
+    {
         let verdict = match host.verdict {
             HostVerdict::Stays => Cell::new("stays", Tint::Bad),
             HostVerdict::Differs => Cell::new("differs", Tint::Warn),
@@ -142,7 +160,8 @@ pub fn lines(report: &Conversion, all: bool) -> Vec<Vec<Cell>> {
         lines.extend(
             host.reason.iter().map(|it| [plain(" ")].into_iter().chain(cause.clone()).chain([plain(it)]).collect()),
         );
-        lines.extend(host.differences.iter().map(|difference| vec![plain(" "), plain(difference)]));
+        let changes = host.changes.iter().filter(|_| detail == Detail::Changes);
+        lines.extend(host.caveats.iter().chain(changes).map(|difference| vec![plain(" "), plain(difference)]));
     }
     for step in &report.steps {
         let severity = match step.severity {
@@ -174,5 +193,5 @@ pub fn print(screen: &Screen, report: &Conversion) -> Result<(), Failure> {
         diff::print(screen, &report.diff)?;
         screen.write("\n")?;
     }
-    screen.lines(&lines(report, screen.is_wide()))
+    screen.lines(&lines(report, if screen.is_wide() { Detail::AllHosts } else { Detail::Nothing }))
 }

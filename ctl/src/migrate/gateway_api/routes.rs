@@ -87,7 +87,7 @@ fn by_origin(entry: &Entry) -> Vec<Entry> {
 /// The rule that redirects the requests of another to HTTPS.
 fn redirect(entry: &Entry) -> Entry {
     let filters = entry.action.filters.to_https(entry.to_https.unwrap_or_default());
-    Entry { action: Action { filters, ..Action::default() }, ..entry.clone() }
+    Entry { action: Action { filters, policy: entry.action.for_redirect(), ..Action::default() }, ..entry.clone() }
 }
 
 /// Limits a rule to requests without TLS. The proxy sets the header before it routes.
@@ -191,7 +191,11 @@ impl<'a> RouteWriter<'a> {
         if let Some((_, name)) = known.iter().find(|(other, _)| other == spec) {
             return name.clone();
         }
-        let suffix = if spec.contains_key("directResponse") { "-not-found" } else { "" };
+        let suffix = match Vec::from_iter(spec.keys().map(String::as_str))[..] {
+            ["directResponse"] => "-not-found",
+            ["responseHeaders"] => "-headers",
+            _ => "",
+        };
         let wanted = ObjectRef::new(ObjectKind::RoutePolicy, &ingress.namespace, &format!("{}{suffix}", ingress.name));
         let name = out.add(&wanted, json!(spec));
         known.push((spec.clone(), name.clone()));

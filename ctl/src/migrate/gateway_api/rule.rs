@@ -19,6 +19,8 @@ use super::source::Source;
 /// The settings in which an annotation overrides a RoutePolicy. Between two policies of a rule, it would not.
 const SETTINGS: [&str; 4] = ["/timeouts/idle", "/backend/loadBalancing", "/errorPages", "/retry"];
 
+const RESPONSE_HEADERS: &str = "responseHeaders";
+
 /// A rule of an HTTPRoute with one match.
 #[derive(Clone, Debug)]
 pub struct Entry {
@@ -49,6 +51,13 @@ pub struct Action {
     pub policy: PolicySpec,
     /// The names of the existing RoutePolicies that target the Ingress.
     pub attached: Vec<String>,
+}
+
+impl Action {
+    /// The part of its policy that applies to a redirect. An Ingress redirects before it checks access.
+    pub fn for_redirect(&self) -> PolicySpec {
+        self.policy.clone().into_iter().filter(|(field, _)| field == RESPONSE_HEADERS).collect()
+    }
 }
 
 impl Entry {
@@ -93,8 +102,7 @@ impl RuleConverter<'_> {
             policy::satisfy_any(&mut action.policy, allowed)?;
         }
         if action.filters.redirect.is_some() {
-            // An Ingress redirects before it checks access.
-            action.policy.clear();
+            action.policy = action.for_redirect();
         } else {
             for backend in backends {
                 unsupported_if(backend.target.is_no_paths() || !backend.filters.is_empty(), "a rule without paths")?;
@@ -225,7 +233,7 @@ impl RuleConverter<'_> {
         Ok(())
     }
 
-    /// The statements of snippets, and of annotations with variables.
+    /// The statements of snippets, and of annotations with variables. Their redirects precede the one to HTTPS.
     fn statements(&mut self, rules: &RequestRules, path: &PathMatch, entry: &mut Entry) -> Result<(), Obstacle> {
         let mut headers = Vec::new();
         let of_host = rules.host.iter().filter(|statement| is_inherited(statement, &rules.path));
@@ -235,11 +243,13 @@ impl RuleConverter<'_> {
                     headers.push(header);
                     continue;
                 }
-                Statement::Redirect(status, url) if rules.path.contains(statement) && entry.to_https.is_none() => {
+                Statement::Redirect(status, url) if rules.path.contains(statement) => {
+                    entry.to_https = None;
                     self.redirect_to(*status, url.as_str(), path, entry)?;
                     continue;
                 }
                 Statement::Rewrite(None, target) => {
+                    entry.to_https = None;
                     self.rewrite_to_url(target, path, entry)?;
                     continue;
                 }
@@ -256,9 +266,12 @@ impl RuleConverter<'_> {
             };
             return Err(Obstacle::no_equivalent(what));
         }
-        // nginx hides the backend's headers, then adds, then sets.
-        headers.sort_by_key(|it| (it.action != HeaderAction::HideResponse, it.action != HeaderAction::AddResponse));
-        headers.into_iter().try_for_each(|header| self.header(header, &mut entry.action.filters))
+        // nginx hides the backend's headers before it adds any.
+        headers.sort_by_key(|it| it.action != HeaderAction::HideResponse);
+        let mut on_all = HeaderChanges::default();
+        headers.into_iter().try_for_each(|header| self.header(header, &mut entry.action.filters, &mut on_all))?;
+        entry.action.policy.extend(on_all.manifest().map(|changes| (RESPONSE_HEADERS.to_owned(), changes)));
+        Ok(())
     }
 
     /// A `rewrite-target` that is a URL.
@@ -276,13 +289,19 @@ impl RuleConverter<'_> {
         Ok(())
     }
 
-    fn header(&mut self, header: &HeaderRule, filters: &mut Filters) -> Result<(), Obstacle> {
+    /// `on_all` are the changes that also apply to meshgate's own responses.
+    fn header(
+        &mut self,
+        header: &HeaderRule,
+        filters: &mut Filters,
+        on_all: &mut HeaderChanges,
+    ) -> Result<(), Obstacle> {
         let HeaderRule { action, name, value, statuses, types } = header;
         let value = value.as_literal().ok_or_else(|| Obstacle::no_equivalent("a header value with variables"))?;
         let is_conditional = !types.is_empty() || !statuses.is_empty() && *action != HeaderAction::AddResponse;
         unsupported_if(is_conditional, "a header for some statuses or media types")?;
         match action {
-            HeaderAction::SetResponse => filters.response.set(name, value),
+            HeaderAction::SetResponse => on_all.set(name, value),
             HeaderAction::HideResponse => filters.response.set(name, ""),
             HeaderAction::AddResponse => {
                 if !statuses.is_empty() {

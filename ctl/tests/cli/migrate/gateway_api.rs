@@ -5,7 +5,7 @@ use std::os::unix::fs::symlink;
 
 use serde_json::{Value, json};
 
-use super::objects::{ingress, installation, object, service};
+use super::objects::{class, ingress, installation, object, service};
 use super::{FORBIDDEN, Place, Run, list};
 
 const POLICY: &str = "meshgate.dev/v1alpha1";
@@ -187,6 +187,75 @@ fn a_prefix_rewrite_is_a_difference_and_never_opens_a_restricted_path() {
     assert_eq!(host(&report, "a.example")["verdict"], "differs");
     assert_eq!(rules(&report, "a")[0]["filters"][1]["urlRewrite"]["path"]["replacePrefixMatch"], "/");
     assert!(reason(&report, "b.example").contains("restricted path"));
+}
+
+#[test]
+fn a_restriction_that_diff_reports_as_lost_keeps_the_host() {
+    // `/API` would go to the rule without a limit.
+    let report = Place::with([
+        on("a.example", "/api(/|$)(.*)", ingress("shop/a", &[("rewrite-target", "/$2")])),
+        on("a.example", "/", ingress("shop/unlimited", &[("proxy-body-size", "0")])),
+    ])
+    .conversion("-f all.json");
+    assert!(reason(&report, "a.example").contains("would lose a restriction"));
+}
+
+#[test]
+fn common_annotations_convert_without_a_difference() {
+    let cases: [&[(&str, &str)]; 10] = [
+        &[("ssl-redirect", "false")],
+        &[("app-root", "/home")],
+        &[("enable-cors", "true")],
+        &[("from-to-www-redirect", "true"), ("server-alias", "b.example")],
+        &[("upstream-vhost", "web.internal"), ("load-balance", "round_robin")],
+        &[("permanent-redirect", "https://new.example$request_uri")],
+        &[("rewrite-target", "/index.html"), ("x-forwarded-prefix", "/a")],
+        &[("configuration-snippet", "more_set_headers 'X-A: b'; proxy_set_header X-B c; proxy_hide_header X-C;")],
+        &[("auth-type", "basic"), ("auth-secret", "u"), ("satisfy", "any"), ("allowlist-source-range", "10.0.0.0/8")],
+        &[("affinity", "cookie"), ("session-cookie-max-age", "3600")],
+    ];
+    let mut different = Vec::new();
+    for annotations in cases {
+        let report = Place::with([with_tls(ingress("shop/a", annotations))]).conversion("-f all.json");
+        let hosts = list(&report["hosts"]).iter().filter(|host| host["verdict"] != "converted");
+        different.extend(hosts.map(|host| format!("{annotations:?}: {host}")));
+    }
+    assert!(different.is_empty(), "{}", different.join("\n"));
+}
+
+#[test]
+fn behind_a_trusted_proxy_the_reported_scheme_decides_on_the_redirect() {
+    let mut objects = installation("", [service("shop/web"), ingress("shop/a", &[("force-ssl-redirect", "true")])]);
+    objects[2]["data"] = json!({"use-forwarded-headers": "true", "proxy-real-ip-cidr": "10.0.0.0/8"});
+    let report = Place::new(&objects).conversion("-f all.json");
+    assert_eq!(find(&report, "GatewayParameters", "meshgate-nginx-gateway")["spec"]["trustedProxies"][0], "10.0.0.0/8");
+    let [redirect, forward] = rules(&report, "a") else { panic!("{report:#}") };
+    assert_eq!(redirect["matches"][0]["headers"], json!([{"name": "x-forwarded-proto", "value": "http"}]));
+    assert_eq!(forward["backendRefs"][0]["name"], "web");
+}
+
+#[test]
+fn a_class_of_meshgate_passes_on_its_default_policy_and_certificate() {
+    let parameters = json!({
+        "defaultPolicy": {"name": "office"}, "service": {"name": "edge", "type": "NodePort"},
+        "ingress": {"defaultCertificate": {"namespace": "certs", "name": "all"}},
+    });
+    let mut class = class("nginx", "meshgate.dev/ingress-controller");
+    class["spec"]["parameters"] = json!({
+        "apiGroup": "meshgate.dev", "kind": "GatewayParameters", "scope": "Namespace", "namespace": "edge", "name": "p",
+    });
+    let objects = [
+        class,
+        object(POLICY, "GatewayParameters", "edge/p", parameters),
+        object(POLICY, "RoutePolicy", "edge/office", json!({"addresses": {"allow": ["10.0.0.0/8"]}})),
+        ingress("shop/a", &[]),
+    ];
+    let report = Place::new(&objects).conversion("-f all.json");
+    assert_eq!(host(&report, "shop-a.example")["verdict"], "converted", "{report:#}");
+    let copy = find(&report, "GatewayParameters", "nginx-gateway");
+    assert_eq!(copy["metadata"]["namespace"], "edge");
+    assert_eq!(copy["spec"], json!({"defaultPolicy": {"name": "office"}, "service": {"type": "NodePort"}}));
+    assert_eq!(names(&report, "ReferenceGrant"), ["all-for-edge-gateway"]);
 }
 
 #[test]
