@@ -134,10 +134,12 @@ fn keep_precedence(entries: &mut [Entry]) -> Result<bool, Obstacle> {
             let is_same_route =
                 loser.ingress == winner.ingress && loser.to_https.is_some() == winner.to_https.is_some();
             if !is_same_route || loser.headers.len() > winner.headers.len() {
-                return Err(Obstacle(format!(
-                    "paths of {} and {} overlap, and HTTPRoutes would not keep their precedence",
-                    winner.ingress, loser.ingress
-                )));
+                let problem = if loser.path == winner.path {
+                    "have the same path, and the age of their HTTPRoutes would decide; remove it from the second"
+                } else {
+                    "have overlapping paths whose precedence HTTPRoutes would not keep"
+                };
+                return Err(Obstacle(format!("{} and {} {problem}", winner.ingress, loser.ingress)));
             }
             needs_order = true;
         }
