@@ -6,11 +6,12 @@ use std::io::{self, BufRead, BufReader};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use meshgate_api::source::Offline;
 use serde_json::Value;
 
 use super::layout::yaml;
 use crate::failure::Failure;
-use crate::migrate::inventory::namespace;
+use crate::migrate::inventory::{name, namespace, text};
 
 /// The first line of each file.
 const HEADER: &str = "# Written by `meshctl migrate gateway-api`, which replaces this file while it has this line.";
@@ -40,14 +41,15 @@ pub fn write(folder: &Path, manifests: &[Value], inputs: &[PathBuf]) -> Result<V
     for input in inputs {
         collect(if input == Path::new("-") { Path::new("/dev/stdin") } else { input }, &mut read);
     }
-    for path in files.keys().filter(|path| path.symlink_metadata().is_ok()) {
+    for (path, manifests) in files.iter().filter(|(path, _)| path.symlink_metadata().is_ok()) {
         let metadata = fs::metadata(path).ok();
         let problem = if metadata.as_ref().is_some_and(|it| read.contains(&FileId::of(it))) {
-            "is an input"
+            "is an input".to_owned()
         } else if metadata.is_some_and(|it| it.is_file()) && has_header(path) {
-            continue;
+            let Some(lost) = first_lost(path, manifests)? else { continue };
+            format!("has {lost}, which this run does not generate")
         } else {
-            "was not written by this command"
+            "was not written by this command".to_owned()
         };
         return Err(Failure::Usage(format!("{} {problem}; give --write another folder", path.display())));
     }
@@ -63,6 +65,14 @@ fn collect(path: &Path, found: &mut BTreeSet<FileId>) {
     if found.insert(FileId::of(&metadata)) && metadata.is_dir() {
         fs::read_dir(path).into_iter().flatten().flatten().for_each(|entry| collect(&entry.path(), found));
     }
+}
+
+/// An object of an earlier run that `manifests` lack. Its Ingress may be gone, so that it alone serves a host.
+fn first_lost(path: &Path, manifests: &[Value]) -> Result<Option<String>, Failure> {
+    let identity = |manifest: &Value| format!("{} {}", text(&manifest["kind"]), name(manifest));
+    let (_, earlier) = Offline::read_with_manifests(&[path.to_owned()]).map_err(Failure::Local)?;
+    let now = BTreeSet::from_iter(manifests.iter().map(identity));
+    Ok(earlier.iter().map(identity).find(|object| !now.contains(object)))
 }
 
 fn has_header(path: &Path) -> bool {

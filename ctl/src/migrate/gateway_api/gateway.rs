@@ -84,7 +84,8 @@ impl GatewayWriter<'_> {
                 let gateway = &listeners.http.object;
                 let parent = json!({"namespace": &*gateway.namespace, "name": &*gateway.name});
                 let spec = json!({"parentRef": parent, "listeners": Vec::from_iter(declared)});
-                let set = out.add(&ObjectRef::new(ObjectKind::ListenerSet, &owner.namespace, &owner.name), spec);
+                let wanted = ObjectRef::new(ObjectKind::ListenerSet, &owner.namespace, &owner.name);
+                let set = out.add_for(&owner.name, &wanted, spec);
                 out.annotate(&set, self.cert_manager_annotations(owner));
                 let companions = Vec::from_iter(self.hsts(&set, None, out));
                 for &host in hosts {

@@ -1,7 +1,7 @@
 //! Converts all rules of one host, and keeps the precedence among them.
 
 use meshgate_core::compile::precedence::precedence;
-use meshgate_core::intent::ObjectRef;
+use meshgate_core::intent::{ObjectKind, ObjectRef};
 use meshgate_core::snapshot::rules::UNMATCHED;
 use meshgate_core::snapshot::{HostPattern, PathMatch, Rule};
 use serde_json::json;
@@ -52,6 +52,7 @@ pub fn convert(
     if let Some((ingress, obstacle)) = host.blocked.clone() {
         return Err(Kept { ingress: Some(ingress), obstacle });
     }
+    check_certificate(source, class, pattern)?;
     let mut caveats = settings.caveats.clone();
     let mut ranked = Vec::new();
     for compiled in &host.rules {
@@ -80,6 +81,29 @@ pub fn convert(
         caveats.insert(format!("{pattern} also matches names with several labels in place of the *"));
     }
     Ok(Converted { entries, needs_order, caveats })
+}
+
+/// A host that `spec.tls` does not list has TLS only if the certificate covers it, which a stand-in cannot tell.
+fn check_certificate(source: &Source<'_>, class: &Class<'_>, pattern: &HostPattern) -> Result<(), Obstacle> {
+    let Some([secret, ..]) = class.certificates.get(pattern) else { return Ok(()) };
+    let secret = ObjectRef::new(ObjectKind::Secret, &secret.namespace, &secret.name);
+    let own = class.hosts.get(pattern).map(|host| &host.ingresses);
+    let lists_host = |ingress: &ObjectRef| {
+        let is_own = own.is_some_and(|own| own.contains(ingress));
+        source.ingress(ingress).into_iter().flat_map(|ingress| &ingress.tls).any(|tls| {
+            let mut names = tls.hosts.iter().chain(&tls.aliases);
+            is_own && tls.hosts.is_empty() || names.any(|name| HostPattern::of_ingress(name) == *pattern)
+        })
+    };
+
+    // Its own Ingresses come first, because they usually list it.
+    if !source.assumed.contains(&secret) || own.into_iter().flatten().chain(source.objects.keys()).any(lists_host) {
+        return Ok(());
+    }
+    Err(Obstacle(format!(
+        "spec.tls does not list it, and {secret} was not read; list it there if the certificate covers it, or else \
+         move it to an Ingress without spec.tls"
+    )))
 }
 
 /// What requests that match no path need. In the Gateway API, they would go on to the routes of a wider host.

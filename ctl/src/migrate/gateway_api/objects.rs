@@ -53,9 +53,20 @@ impl<'a> Objects<'a> {
 
     /// Adds an object with a free name that is like `wanted`, and returns that name.
     pub fn add(&mut self, wanted: &ObjectRef, spec: Value) -> ObjectRef {
+        self.add_for("", wanted, spec)
+    }
+
+    /// The same for an object that may have the name of the Ingress `owner`. The names of other Ingresses are reserved,
+    /// because a later run may convert them.
+    pub fn add_for(&mut self, owner: &str, wanted: &ObjectRef, spec: Value) -> ObjectRef {
+        let is_reserved = |name: &ObjectRef| {
+            let ingress = ObjectRef::new(ObjectKind::Ingress, &name.namespace, &name.name);
+            *name.name != *owner && self.inventory.get(&ingress).is_some()
+                || self.inventory.get(name).is_some_and(|it| !is_generated(it))
+        };
         let mut name = ObjectRef::new(wanted.kind, &wanted.namespace, &shortened(&wanted.name));
         let mut number = 1;
-        while self.all.contains_key(&name) || self.inventory.get(&name).is_some_and(|it| !is_generated(it)) {
+        while self.all.contains_key(&name) || is_reserved(&name) {
             number += 1;
             name.name = shortened(&format!("{}-{number}", wanted.name)).into();
         }

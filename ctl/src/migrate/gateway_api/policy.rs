@@ -124,7 +124,10 @@ pub fn rate_limits(limits: &ClientLimits, caveats: &mut Caveats) -> Result<Value
     unsupported_if(*concurrent > 0, "limit-connections")?;
     unsupported_if(!exempt.is_empty(), "limit-allowlist")?;
     caveats.insert("a client over the rate limit gets 429, whatever status the class has for that".to_owned());
-    let limit = |(requests, per): (u32, &str)| json!({"requests": requests, "per": per, "burst": requests.saturating_mul((*burst).max(1)), "scope": "Peer"});
+    let limit = |(requests, per): (u32, &str)| {
+        let burst = requests.saturating_mul((*burst).max(1));
+        json!({"requests": requests, "per": per, "burst": burst, "scope": "Peer"})
+    };
     Ok([(*per_second, "1s"), (*per_minute, "1m")]
         .into_iter()
         .filter(|(requests, _)| *requests > 0)

@@ -157,7 +157,8 @@ impl<'a> RouteWriter<'a> {
                 "hostnames": Vec::from_iter(hostname(host)),
                 "rules": rules,
             }));
-            let route = out.add(&ObjectRef::new(ObjectKind::HttpRoute, &ingress.namespace, &name), spec);
+            let wanted = ObjectRef::new(ObjectKind::HttpRoute, &ingress.namespace, &name);
+            let route = out.add_for(&ingress.name, &wanted, spec);
             out.annotate(&route, self.external_dns_annotations(ingress, host));
             let of_parents = parents.into_iter().chain([http]).flat_map(|it| it.companions.iter().chain([&it.object]));
             of_parents.chain(&needed).chain([&route]).for_each(|object| out.need(object, &id));
@@ -181,9 +182,12 @@ impl<'a> RouteWriter<'a> {
         });
         let filters = Vec::from_iter(references.chain(filters.manifest()));
         needed.extend(own);
-        compact(
-            json!({"matches": rule.matches, "filters": filters, "backendRefs": backends, "sessionPersistence": session}),
-        )
+        compact(json!({
+            "matches": rule.matches,
+            "filters": filters,
+            "backendRefs": backends,
+            "sessionPersistence": session,
+        }))
     }
 
     fn policy(&mut self, ingress: &ObjectRef, spec: &PolicySpec, out: &mut Objects<'_>) -> ObjectRef {
@@ -197,7 +201,7 @@ impl<'a> RouteWriter<'a> {
             _ => "",
         };
         let wanted = ObjectRef::new(ObjectKind::RoutePolicy, &ingress.namespace, &format!("{}{suffix}", ingress.name));
-        let name = out.add(&wanted, json!(spec));
+        let name = out.add_for(&ingress.name, &wanted, json!(spec));
         known.push((spec.clone(), name.clone()));
         name
     }

@@ -286,6 +286,16 @@ fn a_backend_that_would_change_keeps_its_host() {
 }
 
 #[test]
+fn a_host_whose_tls_depends_on_an_unread_certificate_stays() {
+    let mut web = with_tls(ingress("shop/a", &[]));
+    let unlisted = on("b.example", "/", web.clone())["spec"]["rules"][0].clone();
+    web["spec"]["rules"].as_array_mut().unwrap().push(unlisted);
+    let report = Place::with([web]).conversion("-f all.json");
+    assert!(reason(&report, "b.example").contains("spec.tls does not list it"));
+    assert_eq!(host(&report, "shop-a.example")["verdict"], "converted");
+}
+
+#[test]
 fn many_paths_and_long_names_stay_within_the_limits_of_the_crds() {
     let mut large = on("a.example", "/", ingress(&format!("shop/{}", "n".repeat(250)), &[]));
     let path = |number: usize| {
@@ -349,6 +359,18 @@ fn a_second_run_gives_the_same_files_even_after_the_first_was_applied() {
         assert_eq!(run.code, 0, "{args}: {}{}", run.stdout, run.stderr);
     }
     assert_eq!(place.read("one/shop.yaml"), place.read("two/shop.yaml"));
+}
+
+#[test]
+fn a_later_run_takes_nothing_from_a_host_that_has_moved() {
+    let blocked = ingress("shop/a-redirect", &[("limit-connections", "1")]);
+    let place = Place::with([with_tls(ingress("shop/a", &[])), blocked]);
+    assert_eq!(names(&place.conversion("-f all.json --write out"), "HTTPRoute"), ["a", "a-redirect-2"]);
+    let written = place.read("out/shop.yaml");
+    place.write("all.json", &Place::with([ingress("shop/a-redirect", &[])]).read("all.json"));
+    let run = place.convert("-f all.json --write out");
+    assert!(run.code == 2 && run.stderr.contains("which this run does not generate"), "{}", run.stderr);
+    assert_eq!(place.read("out/shop.yaml"), written);
 }
 
 #[test]
