@@ -18,11 +18,12 @@
 //! | `leader` | [`Leader`] |
 //! | `wait` | [`WaitReport`] |
 //! | `analyze` | [`Findings`] |
-//! | `migrate` | [`migrate::Migration`] |
+//! | `migrate` | [`migrate::Migration`], or for `gateway-api` [`conversion::Conversion`] |
 //! | `status` | [`Status`] |
 //! | `version` | [`Version`] |
 
 mod check;
+pub mod conversion;
 pub mod diff;
 mod explain;
 mod inventory;
