@@ -55,7 +55,7 @@ pub fn drafts(class: &Class<'_>, host: &HostPattern, converted: &Converted) -> R
             rules: merged(entries),
         };
         drafts.push(draft(if secure.is_empty() { "" } else { "-plain" }, plain));
-        if class.trusts_proxies() {
+        if class.trusts_proxies() || !has_tls {
             // TLS may have ended at a proxy, so the listener does not tell the scheme.
             let both = secure.into_iter().flat_map(|entry| [without_tls(redirect(&entry)), entry]);
             drafts.push(draft("", both.collect()));
@@ -68,7 +68,7 @@ pub fn drafts(class: &Class<'_>, host: &HostPattern, converted: &Converted) -> R
             redirects = vec![all.clone()];
         }
         drafts.push(Draft { on_https: false, ..draft("-redirect", redirects) });
-        drafts.extend(has_tls.then(|| Draft { on_http: false, ..draft("", secure) }));
+        drafts.push(Draft { on_http: false, ..draft("", secure) });
     }
     let is_split = drafts.iter().any(|draft| draft.rules.len() > MAX_RULES);
     unsupported_if(is_split && converted.needs_order, "more than 16 rules whose order matters")?;

@@ -225,13 +225,20 @@ fn common_annotations_convert_without_a_difference() {
 
 #[test]
 fn behind_a_trusted_proxy_the_reported_scheme_decides_on_the_redirect() {
-    let mut objects = installation("", [service("shop/web"), ingress("shop/a", &[("force-ssl-redirect", "true")])]);
+    let mut objects = installation("", [service("shop/web"), with_tls(ingress("shop/a", &[]))]);
     objects[2]["data"] = json!({"use-forwarded-headers": "true", "proxy-real-ip-cidr": "10.0.0.0/8"});
     let report = Place::new(&objects).conversion("-f all.json");
     assert_eq!(find(&report, "GatewayParameters", "meshgate-nginx-gateway")["spec"]["trustedProxies"][0], "10.0.0.0/8");
     let [redirect, forward] = rules(&report, "a") else { panic!("{report:#}") };
     assert_eq!(redirect["matches"][0]["headers"], json!([{"name": "x-forwarded-proto", "value": "http"}]));
     assert_eq!(forward["backendRefs"][0]["name"], "web");
+}
+
+#[test]
+fn a_forced_redirect_without_a_certificate_does_not_loop() {
+    let report = Place::with([ingress("shop/a", &[("force-ssl-redirect", "true")])]).conversion("-f all.json");
+    assert_eq!(host(&report, "shop-a.example")["verdict"], "converted", "{report:#}");
+    assert_eq!(rules(&report, "a")[1]["backendRefs"][0]["name"], "web");
 }
 
 #[test]
