@@ -174,6 +174,11 @@ impl<'t> Reserved<'t> {
         self.sources.iter().any(|source| matches!(source, CredentialSource::Header { name, .. } if name == header))
     }
 
+    /// Whether another filter reads its credentials from the same places.
+    pub fn has_same_credentials(self, other: Reserved<'_>) -> bool {
+        self.sources == other.sources && self.login_cookies == other.login_cookies
+    }
+
     /// Removes its credentials from a copy of a request's headers.
     pub fn redact(self, headers: &mut HeaderMap) {
         let mut withheld = Withheld::default();

@@ -1,25 +1,43 @@
 //! Holds a body until its length is known: a little in memory, and the rest in a file without a name.
 
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::fs::File;
 use std::io;
+use std::net::IpAddr;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, StreamExt as _, stream};
+use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 
 /// The most bytes that a spool keeps in memory between writes, and the size of one read.
 const CHUNK_BYTES: usize = 64 * 1024;
+const MIB: u64 = 1024 * 1024;
 /// The most bytes in all files.
-const TOTAL_BYTES: u64 = 2 * 1024 * 1024 * 1024;
+const TOTAL_BYTES: u64 = 2048 * MIB;
+/// The part of them that any namespace may take. The rest is for those that have less than [`NAMESPACE_BYTES`].
+const SHARED_BYTES: u64 = 1536 * MIB;
+const NAMESPACE_BYTES: u64 = 32 * MIB;
+/// The most for one client address: a little more than the largest body.
+const CLIENT_BYTES: u64 = 1056 * MIB;
 /// A file reserves this much at a time, which also limits the number of files.
-const RESERVATION_BYTES: u64 = 4 * 1024 * 1024;
+const RESERVATION_BYTES: u64 = MIB;
 
 static FOLDER: OnceLock<PathBuf> = OnceLock::new();
-static RESERVED: AtomicU64 = AtomicU64::new(0);
+/// The reserved bytes of each account that has any.
+static RESERVED: Mutex<BTreeMap<Account, u64>> = Mutex::new(BTreeMap::new());
+
+/// What reservations are counted for.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Account {
+    Total,
+    Namespace(Arc<str>),
+    Client(IpAddr),
+}
 
 /// Sets the folder for the files. Without this call, it is the system's temporary folder.
 pub fn set_folder(folder: PathBuf) {
@@ -27,7 +45,6 @@ pub fn set_folder(folder: PathBuf) {
 }
 
 /// The bytes of one body.
-#[derive(Default)]
 pub struct Spool {
     file: Option<Arc<File>>,
     written: u64,
@@ -37,19 +54,26 @@ pub struct Spool {
 }
 
 /// A part of [`TOTAL_BYTES`].
-#[derive(Default)]
-struct Reservation(u64);
+struct Reservation {
+    bytes: u64,
+    accounts: [Account; 3],
+}
 
 impl Reservation {
+    fn new(namespace: Arc<str>, client: IpAddr) -> Self {
+        Reservation { bytes: 0, accounts: [Account::Total, Account::Namespace(namespace), Account::Client(client)] }
+    }
+
     fn grow_to(&mut self, bytes: u64) -> io::Result<()> {
-        while self.0 < bytes {
-            // The last quarter is for new files, so that a few large bodies cannot keep out all others.
-            let limit = if self.0 == 0 { TOTAL_BYTES } else { TOTAL_BYTES / 4 * 3 };
-            let add = |reserved| Some(reserved + RESERVATION_BYTES).filter(|sum| *sum <= limit);
-            if RESERVED.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_err() {
+        while self.bytes < bytes {
+            let mut reserved = RESERVED.lock();
+            let [total, namespace, client] = self.accounts.each_ref().map(|it| reserved.get(it).copied().unwrap_or(0));
+            let limit = if namespace < NAMESPACE_BYTES { TOTAL_BYTES } else { SHARED_BYTES };
+            if total >= limit || client >= CLIENT_BYTES {
                 return Err(io::Error::new(io::ErrorKind::QuotaExceeded, "other bodies take all the space"));
             }
-            self.0 += RESERVATION_BYTES;
+            self.accounts.iter().for_each(|it| *reserved.entry(it.clone()).or_default() += RESERVATION_BYTES);
+            self.bytes += RESERVATION_BYTES;
         }
         Ok(())
     }
@@ -57,11 +81,23 @@ impl Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        RESERVED.fetch_sub(self.0, Ordering::Relaxed);
+        for account in self.accounts.iter().filter(|_| self.bytes > 0) {
+            if let Entry::Occupied(mut entry) = RESERVED.lock().entry(account.clone()) {
+                *entry.get_mut() -= self.bytes;
+                if *entry.get() == 0 {
+                    entry.remove();
+                }
+            }
+        }
     }
 }
 
 impl Spool {
+    /// An empty spool for a body that `client` sends to a route in `namespace`.
+    pub fn new(namespace: Arc<str>, client: IpAddr) -> Self {
+        Spool { file: None, written: 0, tail: BytesMut::new(), reservation: Reservation::new(namespace, client) }
+    }
+
     /// The number of bytes in it.
     pub fn length(&self) -> u64 {
         self.written + self.tail.len() as u64
@@ -70,7 +106,7 @@ impl Spool {
     /// Adds bytes at the end.
     ///
     /// # Errors
-    /// All spools together are at their limit, or the file cannot be written.
+    /// The client, the namespace or all spools together are at their limit, or the file cannot be written.
     pub async fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.tail.extend_from_slice(bytes);
         if self.tail.len() <= CHUNK_BYTES {
@@ -118,9 +154,15 @@ mod tests {
     #[tokio::test]
     async fn bytes_come_back_in_order_and_large_bodies_leave_room_for_others() {
         let sent: Vec<u8> = (0..200_000_u32).flat_map(u32::to_be_bytes).collect();
-        let mut large = Reservation::default();
-        assert_eq!(large.grow_to(TOTAL_BYTES).unwrap_err().kind(), io::ErrorKind::QuotaExceeded);
-        let mut spool = Spool::default();
+        let client = |number| IpAddr::from([192, 0, 2, number]);
+        let mut large = [1, 2].map(|number| Reservation::new("flooded".into(), client(number)));
+        for reservation in &mut large {
+            assert_eq!(reservation.grow_to(TOTAL_BYTES).unwrap_err().kind(), io::ErrorKind::QuotaExceeded);
+        }
+        assert_eq!(large.each_ref().map(|it| it.bytes), [CLIENT_BYTES, SHARED_BYTES - CLIENT_BYTES]);
+        assert!(Reservation::new("flooded".into(), client(3)).grow_to(1).is_err());
+        assert!(Reservation::new("shop".into(), client(1)).grow_to(1).is_err());
+        let mut spool = Spool::new("shop".into(), client(3));
         for part in sent.chunks(10_007) {
             spool.append(part).await.unwrap();
         }
@@ -129,6 +171,6 @@ mod tests {
         let chunks: Vec<Bytes> = spool.into_stream().try_collect().await.unwrap();
         assert!(chunks.concat() == sent);
         drop(large);
-        assert_eq!(RESERVED.load(Ordering::Relaxed), 0);
+        assert!(RESERVED.lock().is_empty());
     }
 }

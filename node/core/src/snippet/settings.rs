@@ -73,6 +73,9 @@ pub(super) fn omission(name: &str, args: &[&str], scope: Scope) -> Omission {
         ("proxy_pass_header", [header]) if header.eq_ignore_ascii_case("server") => {
             Omission::Differs("allow-backend-server-header in the controller's ConfigMap decides that")
         }
+        ("proxy_ignore_headers", names) if names.iter().any(|it| it.eq_ignore_ascii_case("x-accel-redirect")) => {
+            Omission::Differs("a class that replaces ingress-nginx follows X-Accel-Redirect within the namespace")
+        }
         _ if among(TUNING) || scope == Scope::Server && among(OVERRIDDEN) => Omission::Same,
         (_, ["off"]) if among(OFF) => Omission::Same,
         ("client_max_body_size", ["0"]) | ("satisfy", ["all"]) | ("merge_slashes", ["on"]) => Omission::Same,

@@ -284,8 +284,12 @@ fn ingress_name(Key { namespace, name, .. }: Key) -> ObjectRef {
 
 /// Returns whether both versions of a Service exist and resolve references in the same way.
 fn same_shape(old: Option<&Object>, new: Option<&Object>) -> bool {
+    // An Ingress may name a port by its target.
+    let targets = |service: Option<&Object>| Some(service?.meta.extensions().pods?.target_ports);
     match (old.map(|object| &object.spec), new.map(|object| &object.spec)) {
-        (Some(Spec::Service(old)), Some(Spec::Service(new))) => convert::same_shape(old, new),
+        (Some(Spec::Service(before)), Some(Spec::Service(after))) => {
+            convert::same_shape(before, after) && targets(old) == targets(new)
+        }
         _ => false,
     }
 }

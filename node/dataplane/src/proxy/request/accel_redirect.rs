@@ -1,23 +1,25 @@
 //! Follows the `X-Accel-Redirect` of a backend's response, in a class that replaces ingress-nginx.
 //!
 //! The new path is routed like a client's, with the headers that the client sent. So it meets all restrictions of its
-//! own rule, and nothing that the first rule has set can satisfy them.
+//! own rule, and nothing that the first rule has set can satisfy them. It cannot leave the namespace, because the first
+//! response's headers would let a cache keep another team's page.
 
 use http::header::{ACCEPT_RANGES, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_TYPE, EXPIRES, SET_COOKIE};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, header, request};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, Uri, header, request};
+use meshgate_core::credential::Reserved;
 use meshgate_core::sanitize::Canonical;
 use meshgate_core::sanitize::path::{escaped, normalise};
+use meshgate_core::table::{Action, Matched};
 use meshgate_http::relay::Interim;
 
 use super::arrival::Arrival;
 use super::listener::{self, Unrouted};
 use super::routed;
-use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::reply::send_local_reply;
 use crate::proxy::exchange::response_body::ResponseBody;
 use crate::proxy::filter::FilteredRequest;
 use crate::proxy::local_reply;
-use crate::proxy::upstream::forward::ACCEL_REDIRECT;
+use crate::proxy::upstream::forward::AccelRedirect;
 use crate::proxy::upstream::subrequest::remove_body_headers;
 
 /// The most redirects for one request, as in nginx.
@@ -41,12 +43,13 @@ impl OriginalHead {
 
 /// Whether a response asks for another path.
 pub(super) fn is_requested(response: &Response<ResponseBody>) -> bool {
-    response.headers().contains_key(ACCEL_REDIRECT) && response.status() != StatusCode::SWITCHING_PROTOCOLS
+    response.extensions().get::<AccelRedirect>().is_some()
 }
 
-/// Returns the response of the path that `response` leads to.
+/// Returns the response of the path that `response`, of the rule `first`, leads to.
 pub(super) async fn follow(
     arrival: Arrival<'_>,
+    first: &Matched<'_>,
     OriginalHead(mut original): OriginalHead,
     mut response: Response<ResponseBody>,
     interim: &Interim,
@@ -55,48 +58,52 @@ pub(super) async fn follow(
     original.headers.remove(header::CONNECTION);
     original.headers.remove(header::UPGRADE);
     let mut redirecting = Vec::new();
-    while is_requested(&response) {
-        let Some(exchange) = response.body_mut().take_exchange() else {
-            // An error page or a snippet has set it.
-            response.headers_mut().remove(ACCEL_REDIRECT);
-            break;
-        };
-        let headers = response.into_parts().0.headers;
-        let target = headers.get(ACCEL_REDIRECT).filter(|_| redirecting.len() < MAX_ACCEL_REDIRECTS);
-        let Some((uri, canonical)) = target.and_then(|target| parse(target, arrival.canonical)) else {
-            return send_local_reply(arrival.local.context(), exchange, &local_reply::ACCEL_REDIRECT_INVALID);
-        };
-        redirecting.push(headers);
+    while let Some(AccelRedirect(target)) = response.extensions_mut().remove()
+        && let Some(mut exchange) = response.body_mut().take_exchange()
+    {
+        // The new rule takes its own.
+        exchange.hold_permit(None);
+        let refuse =
+            |exchange| send_local_reply(arrival.local.context(), exchange, &local_reply::ACCEL_REDIRECT_INVALID);
+        let parsed = parse(&target, arrival.canonical).filter(|_| redirecting.len() < MAX_ACCEL_REDIRECTS);
+        let Some((uri, canonical)) = parsed else { return refuse(exchange) };
+        redirecting.push(response.into_parts().0.headers);
         let mut parts = (*original).clone();
         parts.uri = uri;
         let arrival = Arrival { canonical: &canonical, declared_length: 0, ..arrival };
-        response = serve(arrival, &mut parts, interim, exchange).await;
+        let (matched, planned) = match arrival.route(&mut parts) {
+            Ok(found) => found,
+            Err(reply) => {
+                response = listener::reject(arrival, &mut parts, Unrouted::rejected(reply), exchange).await;
+                break;
+            }
+        };
+        // The default backend of a class has no namespace.
+        if matched.route.namespace != first.route.namespace && !matched.route.namespace.is_empty() {
+            return refuse(exchange);
+        }
+        remove_credentials(first.action, matched.action, &mut parts.headers);
+        matched.action.reserved().for_each(|reserved| reserved.redact(&mut original.headers));
+        let mut request = FilteredRequest::new(arrival.routed(&matched, parts.version), &mut parts);
+        request.follow(planned);
+        response = routed::serve(&mut request, interim, exchange).await;
     }
     redirecting.iter().rev().for_each(|headers| keep_headers(headers, &mut response));
     response
 }
 
+/// Removes what the first rule keeps from pods, unless the next one checks and removes the same credentials itself.
+fn remove_credentials(first: &Action, next: &Action, headers: &mut HeaderMap) {
+    let is_read = |earlier: &Reserved<'_>| next.reserved().any(|own| own.has_same_credentials(*earlier));
+    first.reserved().filter(|earlier| !is_read(earlier)).for_each(|earlier| earlier.redact(headers));
+}
+
 fn parse(target: &HeaderValue, first: &Canonical) -> Option<(Uri, Canonical)> {
     let target = Some(target.as_bytes()).filter(|target| target.starts_with(b"/"))?;
-    let uri = Uri::try_from(escaped(target, |byte| b"\"<>".contains(&byte))).ok()?;
+    let uri = Uri::try_from(escaped(target, |byte| b"\"#<>".contains(&byte))).ok()?;
     let path = normalise(uri.path()).ok()?;
     let query = uri.query().map(str::to_owned);
     Some((uri, Canonical { path, query, upgrade: None, waits: false, ..first.clone() }))
-}
-
-async fn serve(
-    arrival: Arrival<'_>,
-    parts: &mut request::Parts,
-    interim: &Interim,
-    exchange: Box<Exchange>,
-) -> Response<ResponseBody> {
-    let (matched, planned) = match arrival.route(parts) {
-        Ok(found) => found,
-        Err(reply) => return listener::reject(arrival, parts, Unrouted::rejected(reply), exchange).await,
-    };
-    let mut request = FilteredRequest::new(arrival.routed(&matched, parts.version), parts);
-    request.follow(planned);
-    routed::serve(&mut request, interim, exchange).await
 }
 
 fn keep_headers(redirecting: &HeaderMap, response: &mut Response<ResponseBody>) {

@@ -1,6 +1,7 @@
 //! Gives a request body of unknown length a `Content-Length`, as nginx's `proxy_request_buffering` does. CGI and many
 //! WSGI servers read such a body as empty otherwise. A body with a length is streamed.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -23,10 +24,13 @@ const MAX_BUFFERED_BYTES: u64 = 1024 * 1024 * 1024;
 /// How long the client may pause, unless the class sets that.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Takes the body of a request to a pod that speaks `app`, and buffers it if that is needed.
-pub(super) async fn take_body(request: &mut FilteredRequest<'_>, app: AppProtocol) -> Result<ClientBody, LocalReply> {
+/// Buffers the body of a request to a pod that speaks `app` if that is needed, and returns whether it was.
+pub(super) async fn apply(request: &mut FilteredRequest<'_>, app: AppProtocol) -> Result<bool, LocalReply> {
     let body = request.take_body();
-    if is_needed(request, &body, app) { Box::pin(buffer(request, body)).await } else { Ok(body) }
+    let is_needed = is_needed(request, &body, app);
+    let body = if is_needed { Box::pin(buffer(request, body)).await? } else { body };
+    request.put_body(body);
+    Ok(is_needed)
 }
 
 fn is_needed(request: &FilteredRequest<'_>, body: &ClientBody, app: AppProtocol) -> bool {
@@ -49,7 +53,7 @@ async fn buffer(request: &mut FilteredRequest<'_>, mut body: ClientBody) -> Resu
     let limit = matched.action.body_limit().unwrap_or(u64::MAX);
     let headers = &mut request.parts.headers;
     headers.remove(EXPECT);
-    let mut spool = Spool::default();
+    let mut spool = Spool::new(Arc::clone(&matched.route.namespace), connection.client_address(headers));
     while let Some(frame) = timeout(pause, body.frame()).await.map_err(|_| local_reply::CLIENT_SLOW)? {
         let Ok(data) = frame.map_err(|_| local_reply::CLIENT_BROKEN)?.into_data() else { continue };
         if spool.length() + data.len() as u64 > limit {

@@ -19,7 +19,7 @@ use crate::proxy::transport::upgrade;
 use crate::proxy::upstream::attempt::{Sender, ServiceTls};
 use crate::proxy::upstream::backend_policy::BackendPolicy;
 use crate::proxy::upstream::destination::{Destination, upstream_tls};
-use crate::proxy::upstream::forward::{self, Forward};
+use crate::proxy::upstream::forward::{Forward, forward, forward_late};
 use crate::proxy::upstream::retry::RetryPolicy;
 
 /// Chooses a backend, sends the request there and returns its response, or a local reply.
@@ -48,11 +48,11 @@ pub(super) async fn to_backend(
     let port = &*destination;
     let errors = request.progress.error_pages().filter(|errors| errors.intercept);
     let app = port.spoken(rpc);
-    let body = match buffering::take_body(request, app).await {
-        Ok(body) => body,
+    let is_buffered = match buffering::apply(request, app).await {
+        Ok(is_buffered) => is_buffered,
         Err(reply) => return send_local_reply(context, exchange, &reply),
     };
-    let (web, body) = translate_grpc_web(app, body, request.parts);
+    let (web, body) = translate_grpc_web(app, request.take_body(), request.parts);
     let parts = &mut *request.parts;
     // Extended CONNECT, which carries an upgrade to an HTTP/2 pod, has no place for a body.
     let can_upgrade = app == AppProtocol::Http1 || body.is_end_stream();
@@ -63,7 +63,7 @@ pub(super) async fn to_backend(
     let timeouts = if rpc { grpc::timeouts(action.timeouts(), &parts.headers) } else { action.timeouts() };
     let settings = action.policies.as_ref().map(|policies| &policies.backend);
     let admitted = Admitted { matched, canonical, by_producers: &passed, credentials: &request.identity.credentials };
-    let forward = Forward {
+    let plan = Forward {
         context,
         sender: Sender {
             local,
@@ -90,7 +90,7 @@ pub(super) async fn to_backend(
         body: body.asked_for(canonical.waits),
         parts,
     };
-    let response = forward::forward(&forward, exchange).await;
+    let response = if is_buffered { forward_late(&plan, exchange).await } else { forward(&plan, exchange).await };
     if let Some(web) = web { web.translate_response(response) } else { response }
 }
 

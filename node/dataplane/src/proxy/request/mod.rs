@@ -73,9 +73,8 @@ async fn serve(
     }
     let span = begin_span(context, &view.table, &connection, &mut parts);
     let mut exchange = Exchange::begin(&local, &connection, &parts, span);
-    let canonical = sanitized(&view.table, &connection, &mut parts);
     exchange.select_log_fields(&view.table, &parts.headers);
-    let canonical = match canonical {
+    let canonical = match sanitized(&view.table, &connection, &mut parts) {
         Ok(canonical) => canonical,
         Err(refused) => return send_local_reply(context, exchange, &local_reply::refused(refused)),
     };
@@ -108,7 +107,7 @@ async fn serve(
     request.follow(planned);
     let response = routed::serve(&mut request, interim, exchange).await;
     let Some(original) = original.filter(|_| accel_redirect::is_requested(&response)) else { return response };
-    Box::pin(accel_redirect::follow(arrival, original, response, interim)).await
+    Box::pin(accel_redirect::follow(arrival, &matched, original, response, interim)).await
 }
 
 /// Checks and normalizes a request's head.

@@ -27,7 +27,11 @@ impl Selection {
     pub(crate) fn copy_headers(&mut self, request: &HeaderMap, max_bytes: usize, is_wanted: impl Fn(&str) -> bool) {
         let names = self.gateway.log_fields.iter().filter_map(|field| header_of(field));
         for name in names.filter(|name| is_wanted(name.as_str())) {
-            let Some(value) = request.get(&name).map(http::HeaderValue::as_bytes) else { continue };
+            let Some(mut value) = request.get(&name).map(http::HeaderValue::as_bytes) else { continue };
+            // A query may have a credential.
+            if name == http::header::REFERER {
+                value = value.split(|byte| *byte == b'?').next().unwrap_or_default();
+            }
             if let Ok(value) = http::HeaderValue::from_bytes(value.get(..max_bytes).unwrap_or(value)) {
                 self.headers.insert(name, value);
             }

@@ -38,7 +38,11 @@ pub(crate) use timeout::{DEFAULT_HEAD_TIMEOUT, positive};
 const ATTEMPTS: HeaderName = HeaderName::from_static("x-meshgate-attempts");
 
 /// The response header in which a backend names another path to serve.
-pub(crate) const ACCEL_REDIRECT: HeaderName = HeaderName::from_static("x-accel-redirect");
+const ACCEL_REDIRECT: HeaderName = HeaderName::from_static("x-accel-redirect");
+
+/// The extension of a response whose backend asks for another path. No filter can set or remove it.
+#[derive(Clone)]
+pub(crate) struct AccelRedirect(pub HeaderValue);
 
 /// Changes the headers of a backend's response.
 pub(crate) type ResponseHeadHook<'a> = Box<dyn Fn(&mut HeaderMap) + Send + Sync + 'a>;
@@ -81,6 +85,14 @@ pub(crate) struct Forward<'a> {
 /// Forwards the request. Returns the backend's response, or a local reply.
 pub(crate) async fn forward(forward: &Forward<'_>, exchange: Box<Exchange>) -> Response<ResponseBody> {
     attempt_loop(forward, Attempts::default(), exchange.now(), exchange).await
+}
+
+/// Forwards a request that has waited, to the endpoints that its backend has now.
+pub(crate) fn forward_late<'f>(
+    forward: &'f Forward<'_>,
+    exchange: Box<Exchange>,
+) -> BoxFuture<'f, Response<ResponseBody>> {
+    continue_with(forward, forward.sender.local.view(), Attempts::default(), exchange)
 }
 
 /// Continues with the endpoints of a newer table.
@@ -199,7 +211,11 @@ impl Forward<'_> {
         parts.version = Version::HTTP_11;
         parts.extensions = meshgate_http::keep_spelling(&parts.extensions);
         exchange.record_response(parts.status, OK, false);
-        if upgraded.is_none() && self.is_accel_redirect(&parts.headers) {
+        if upgraded.is_none()
+            && self.is_accel_redirect(&parts.headers)
+            && let Some(target) = parts.headers.remove(ACCEL_REDIRECT)
+        {
+            parts.extensions.insert(AccelRedirect(target));
             // An empty body of a backend would end the exchange.
             parts.headers.insert(header::CONTENT_LENGTH, HeaderValue::from(0));
             return Response::from_parts(parts, ResponseBody::local(bytes::Bytes::new(), exchange));

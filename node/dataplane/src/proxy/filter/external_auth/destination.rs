@@ -73,7 +73,7 @@ pub(super) async fn find(auth: &ExternalAuth, routed: Routed<'_>, head: &mut req
 fn is_unmatched(decision: &Decision<'_>) -> bool {
     match decision {
         Decision::Rule(matched) => matched.route.namespace.is_empty(),
-        Decision::Reject(status, _) => *status == StatusCode::NOT_FOUND,
+        Decision::Reject(status, _) => matches!(*status, StatusCode::NOT_FOUND | StatusCode::MISDIRECTED_REQUEST),
     }
 }
 
