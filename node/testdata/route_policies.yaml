@@ -50,7 +50,9 @@ complete:
   errorPages:
   - {codes: [404, 500-599], interceptBackend: true, bodies: [{contentType: application/json, body: "{}"}]}
   - {codes: [403], backendRef: {group: "", kind: Service, name: pages, namespace: edge, port: 80}}
-  timeouts: {request: 30s, backendRequest: 10s, idle: 1m}
+  requestBuffering: true
+  timeouts: {request: 30s, backendRequest: 10s, idle: 1m, send: 2m}
+  sessionCookie: {path: /cart, domain: shop.example, sameSite: Omit, secure: true, expires: true}
   retry: {attempts: 2, codes: [503], backoff: 100ms}
   responseHeaders: {set: [{name: X-Frame-Options, value: DENY}], remove: [Server]}
   backend:

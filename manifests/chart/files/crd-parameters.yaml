@@ -224,6 +224,11 @@ spec:
                       Whether the ssl-passthrough annotation applies. The default is true. Set it to false if the
                       controller ran without --enable-ssl-passthrough.
                     type: boolean
+                  tlsOffloaded:
+                    description: >-
+                      Whether the load balancer terminates TLS. Port 443 then takes plain HTTP, and its requests count as
+                      HTTPS. Client certificates and ssl-passthrough cannot work there.
+                    type: boolean
                   defaultCertificate:
                     description: >-
                       The TLS Secret for hosts that have no certificate, and for clients that send no server name
@@ -300,6 +305,13 @@ spec:
               accessLog:
                 description: Whether the Gateway's requests are logged, if meshgate is configured with an access log.
                 type: boolean
+              accessLogFields:
+                description: >-
+                  The fields of the access log for the Gateway's HTTP requests, in order. A name such as http_referer or
+                  http_x_request_id stands for a request header. By default, a line has all fields and no such header.
+                type: array
+                maxItems: 64
+                items: {type: string, maxLength: 128}
               timeouts:
                 description: Timeouts for client connections, each at least 1s. A change applies to new connections.
                 type: object

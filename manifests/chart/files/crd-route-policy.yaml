@@ -1245,6 +1245,11 @@ spec:
                   type: object
                 maxItems: 16
                 type: array
+              requestBuffering:
+                description: >-
+                  Whether a request body of unknown length is read first, and sent with a
+                  Content-Length. gRPC, upgrades and bodies for HTTP/2 backends are always streamed.
+                type: boolean
               require:
                 description: >-
                   Rules on the claims of the token or login that a policy of this or a less
@@ -1339,6 +1344,36 @@ spec:
                       type: integer
                     type: array
                     x-kubernetes-list-type: set
+                type: object
+              sessionCookie:
+                description: >-
+                  Attributes for the cookies of session persistence. Each one that is set
+                  replaces the rule's own.
+                properties:
+                  domain:
+                    description: A domain whose subdomains get it too.
+                    maxLength: 253
+                    minLength: 1
+                    type: string
+                  expires:
+                    description: Whether a permanent cookie has Expires besides Max-Age.
+                    type: boolean
+                  path:
+                    description: The paths to which browsers send it.
+                    maxLength: 1024
+                    pattern: ^/[ -:<-~]*$
+                    type: string
+                  sameSite:
+                    description: Omit leaves the attribute out.
+                    enum:
+                    - Lax
+                    - Strict
+                    - None
+                    - Omit
+                    type: string
+                  secure:
+                    description: The default is true for clients that use TLS.
+                    type: boolean
                 type: object
               targetRefs:
                 description: >-
@@ -1454,6 +1489,12 @@ spec:
                   request:
                     description: From the first byte of the request to the last byte of the response.
                     maxLength: 28
+                    pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
+                    type: string
+                  send:
+                    description: >-
+                      The longest time for which a backend may take none of the request's body. The
+                      default is idle.
                     pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
                     type: string
                 type: object

@@ -18,6 +18,7 @@ mod backend_settings;
 mod blocklist;
 mod client_certificate;
 mod compression;
+mod cookie_attributes;
 mod enrollment;
 mod exclusion;
 mod extensions;
@@ -60,6 +61,7 @@ pub use client_certificate::{
     CertificateForwarding, ClientCertificateCheck, ClientCertificateMode, ClientCertificateRules,
 };
 pub use compression::{Coding, CodingSettings, Compression, MAX_COMPRESSION_LEVEL};
+pub use cookie_attributes::CookieAttributes;
 pub use enrollment::{MeshMode, NamespaceMesh, PodMesh};
 pub use exclusion::{ExclusionError, MAX_EXCLUSIONS, OutboundExclusion};
 pub use extensions::{ClassDefault, ExtendedChange, ExtendedResource, ExtendedSettings, Extensions, ForeignPolicy};

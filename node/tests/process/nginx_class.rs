@@ -53,25 +53,33 @@ fn ingress(name: &str, path: &str, backend: &str, annotations: &[&str]) -> Strin
     manifest("Ingress", &format!("{name}, annotations: {{{}}}", annotations.join(", ")), &spec)
 }
 
+fn declare_with(folder: &std::path::Path, class: &[String], mut objects: Vec<String>, app_pod: &'static str) {
+    objects.extend_from_slice(class);
+    objects.extend([service("app", pod(app_pod)), service("next", pod("next"))].concat());
+    declare(folder, "", &objects);
+}
+
 /// A peer with that class, and the Services `app` and `next`.
 struct Site {
     admin: Administered,
     folder: tempfile::TempDir,
+    class: [String; 3],
 }
 
 impl Site {
     /// `settings` is the data of the class's ConfigMap, and `parameters` has further fields of `spec.ingress`.
-    fn start(number: u8, settings: &str, parameters: &str, mut objects: Vec<String>) -> Site {
+    fn start(number: u8, settings: &str, parameters: &str, objects: Vec<String>) -> Site {
         let folder = tempfile::tempdir().unwrap();
         let class = "spec: {controller: meshgate.dev/ingress-controller, parameters: {apiGroup: meshgate.dev, \
                      kind: GatewayParameters, name: ours, namespace: default, scope: Namespace}}";
         let parameters =
             format!("spec: {{accessLogFields: [{LOG_FIELDS}], ingress: {{configMap: {{name: nginx}}, {parameters}}}}}");
-        objects.push(manifest("IngressClass", "ours", class));
-        objects.push(manifest("GatewayParameters", "ours", &parameters));
-        objects.push(manifest("ConfigMap", "nginx", &format!("data: {{{settings}}}")));
-        objects.extend(["app", "next"].into_iter().flat_map(|name| service(name, pod(name))));
-        declare(folder.path(), "", &objects);
+        let class = [
+            manifest("IngressClass", "ours", class),
+            manifest("GatewayParameters", "ours", &parameters),
+            manifest("ConfigMap", "nginx", &format!("data: {{{settings}}}")),
+        ];
+        declare_with(folder.path(), &class, objects, "app");
         let root = folder.path().display();
         let config = format!(
             "node: n{number}\nnumber: {number}\nsource: {root}/source\nrun: {root}/run\nstate: {root}/state\n\
@@ -84,7 +92,12 @@ impl Site {
         let client = AdminClient::new(runtime.block_on(endpoint.connect()).unwrap());
         let admin = Administered { peer, client, runtime };
         assert_eq!(admin.wait("HTTPRoute/redirect").result, "live");
-        Site { admin, folder }
+        Site { admin, folder, class }
+    }
+
+    /// Replaces the objects. The Service `app` gets a new pod with the name `app_pod`.
+    fn declare(&self, objects: Vec<String>, app_pod: &'static str) {
+        declare_with(self.folder.path(), &self.class, objects, app_pod);
     }
 
     fn connect(&self, port: u16) -> TcpStream {
@@ -143,12 +156,15 @@ fn a_chunked_body_gets_a_length_within_its_limit_unless_it_is_a_stream() {
     let objects = vec![
         ingress("app", "/", "app", &[]),
         ingress("streamed", "/streamed", "app", &["proxy-request-buffering: 'off'"]),
+        ingress("by-policy", "/by-policy", "app", &[]),
+        manifest("RoutePolicy", "p", "spec: {targetRefs: [{kind: Ingress, name: by-policy}], requestBuffering: false}"),
     ];
     let site = Site::start(141, "", "", objects);
     assert_has(&site.upload("/", "", 0), &["sum=0 ", "content-length: 0"]);
     assert_has(&site.upload("/", "", 700_000), &["sum=1400000 ", "content-length: 700000"]);
     assert_has(&site.upload("/", "", 1024 * 1024 + 1), &["HTTP/1.1 413"]);
     assert_has(&site.upload("/streamed", "", 3), &["\"transfer-encoding: chunked"]);
+    assert_has(&site.upload("/by-policy", "", 3), &["\"transfer-encoding: chunked"]);
     assert_has(&site.upload("/", "content-type: application/grpc-web\r\n", 3), &["\"transfer-encoding: chunked"]);
 
     let mut waiting = site.connect(80);
@@ -193,6 +209,45 @@ fn an_accel_redirect_and_a_decoded_path_meet_the_restrictions_of_their_rule() {
 }
 
 #[test]
+fn an_accel_redirect_keeps_its_namespace_its_permit_and_withheld_credentials() {
+    let keys = "apiKeys: {secretRefs: [{name: keys}], from: [{header: x-key}]}";
+    let targets = "[{kind: Ingress, name: app}, {kind: Ingress, name: guarded}]";
+    let clears = "configuration-snippet: 'more_clear_headers X-Accel-Redirect;'";
+    let objects = vec![
+        ingress("app", "/", "app", &["limit-connections: '1'", clears]),
+        ingress("files", "/files", "next", &[]),
+        ingress("guarded", "/guarded", "next", &[]),
+        ingress("theirs, namespace: other", "/theirs", "next", &["temporal-redirect: 'https://b.test'"]),
+        manifest("Secret", "keys", "stringData: {till: 0123456789abcdef0123}"),
+        manifest("RoutePolicy", "keys", &format!("spec: {{targetRefs: {targets}, {keys}}}")),
+    ];
+    let site = Site::start(148, "", "", objects);
+    let follow = |to| site.get("/", &format!("x-key: 0123456789abcdef0123\r\nx-respond: X-Accel-Redirect: {to}\r\n"));
+    site.admin.peer.eventually("the key is accepted", || follow("/guarded").contains("pod=next"));
+    for (target, sent) in [("/files/a#1", "/files/a%231"), ("/guarded", "/guarded"), ("/same-rule", "/same-rule")] {
+        let response = follow(target);
+        assert_has(&response, &[&format!("[\"GET {sent} ")]);
+        assert!(!response.contains("0123456789"), "{response}");
+    }
+    assert_has(&site.get("/theirs", ""), &["HTTP/1.1 302"]);
+    assert_has(&follow("/theirs"), &["HTTP/1.1 500"]);
+}
+
+#[test]
+fn a_buffered_body_goes_to_the_pods_that_exist_when_it_ends() {
+    let site = Site::start(149, "", "", vec![ingress("app", "/", "app", &[])]);
+    let mut upload = site.connect(80);
+    upload
+        .write_all(request("POST", "/", "transfer-encoding: chunked\r\nexpect: 100-continue\r\n").as_bytes())
+        .unwrap();
+    upload.read_exact(&mut [0; 12]).unwrap();
+    site.declare(vec![ingress("app", "/", "app", &[])], "new");
+    site.admin.peer.eventually("the new pod serves", || site.get("/", "").contains("pod=new"));
+    upload.write_all(b"1\r\n\x07\r\n0\r\n\r\n").unwrap();
+    assert_has(&std::io::read_to_string(upload).unwrap(), &["pod=new sum=7 "]);
+}
+
+#[test]
 fn a_canary_without_pods_gets_nothing_and_sessions_follow_their_backend() {
     let by_header = ["canary: 'true'", "canary-by-header: X-Beta"];
     let objects = vec![
@@ -225,6 +280,19 @@ fn a_canary_without_pods_gets_nothing_and_sessions_follow_their_backend() {
 }
 
 #[test]
+fn a_policy_sets_the_attributes_of_a_session_cookie() {
+    let cookie = "sessionCookie: {path: /cart, domain: a.test, sameSite: Strict, secure: true, expires: true}";
+    let objects = vec![
+        ingress("app", "/", "app", &["affinity: cookie", "session-cookie-max-age: '60'"]),
+        manifest("RoutePolicy", "p", &format!("spec: {{targetRefs: [{{kind: Ingress, name: app}}], {cookie}}}")),
+    ];
+    let site = Site::start(151, "", "", objects);
+    site.admin.peer.eventually("the peer has the session key", || site.get("/", "").contains("set-cookie"));
+    let attributes = "; Path=/cart; HttpOnly; SameSite=Strict; Domain=a.test; Secure; Max-Age=60; Expires=";
+    assert_has(&site.get("/", ""), &[attributes]);
+}
+
+#[test]
 fn load_balancers_get_their_probe_and_may_terminate_tls() {
     let forced = ["force-ssl-redirect: 'true'"];
     let objects = || vec![ingress("app", "/", "app", &forced), ingress("hook", "/hook/a", "app", &forced)];
@@ -245,16 +313,26 @@ fn load_balancers_get_their_probe_and_may_terminate_tls() {
 }
 
 #[test]
+fn an_auth_url_with_https_reaches_another_host_when_tls_is_offloaded() {
+    let login = ingress("login", "/", "next", &[]).replace("a.test", "login.test");
+    let objects = vec![login, ingress("app", "/", "app", &["auth-url: 'https://login.test/check'"])];
+    let site = Site::start(150, "", "tlsOffloaded: true", objects);
+    assert_has(&site.send(443, request("GET", "/", "").as_bytes()), &["pod=app"]);
+}
+
+#[test]
 fn a_target_port_and_the_variables_of_the_controller_work() {
     let [_, slice] = service("web", pod("web"));
     let snippet = "configuration-snippet: 'proxy_set_header X-Seen $subdomain/$proxy_host;'";
-    let objects = vec![
-        manifest("Service", "web", "spec: {selector: {app: web}, ports: [{port: 80, targetPort: 8080}]}"),
-        slice,
-        ingress("web", "/", "web:8080", &[snippet]).replace("a.test", "'*.test'"),
-    ];
-    let site = Site::start(146, "", "", objects);
+    let objects = |target: u16| {
+        let spec = format!("spec: {{selector: {{app: web}}, ports: [{{port: 80, targetPort: {target}}}]}}");
+        let web = ingress("web", "/", "web:8080", &[snippet]).replace("a.test", "'*.test'");
+        vec![manifest("Service", "web", &spec), slice.clone(), web]
+    };
+    let site = Site::start(146, "", "", objects(8080));
     assert_has(&site.get("/", ""), &["pod=web", "x-seen: a/default-web-80"]);
+    site.declare(objects(9090), "app");
+    site.admin.peer.eventually("no port has that target", || site.get("/", "").starts_with("HTTP/1.1 500"));
 }
 
 #[test]
@@ -266,7 +344,7 @@ fn the_access_log_has_the_chosen_fields_and_no_credential() {
         manifest("RoutePolicy", "keys", &format!("spec: {{targetRefs: [{{kind: Ingress, name: app}}], {keys}}}")),
     ];
     let site = Site::start(147, "", "", objects);
-    let send = || site.get("/a", "x-key: 0123456789abcdef0123\r\nreferer: \"b\r\n");
+    let send = || site.get("/a", "x-key: 0123456789abcdef0123\r\nreferer: \"b?key=1\r\n");
     site.admin.peer.eventually("the key is accepted", || send().contains("pod=app"));
     let response = send();
     let id = after(&response, "x-request-id: ", '"');

@@ -150,6 +150,11 @@ fn label(text: &str) -> bool {
         && bytes.iter().all(|byte| alphanumeric(*byte) || *byte == b'-')
 }
 
+/// The `Path` of a cookie.
+pub(super) fn cookie_path(text: &str) -> bool {
+    text.starts_with('/') && text.bytes().all(|byte| byte != b';' && (b' '..=b'~').contains(&byte))
+}
+
 /// The CRDs limit the whole name, not each label.
 pub(super) fn subdomain(text: &str) -> bool {
     text.split('.').all(label)

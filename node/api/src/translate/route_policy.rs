@@ -13,6 +13,7 @@ mod jwks;
 mod limits;
 mod login;
 mod responses;
+mod session_cookie;
 mod targets;
 
 use meshgate_core::intent::{ObjectExtensions, RoutePolicy};
@@ -35,8 +36,18 @@ const CONDITIONS: [&str; 10] =
     ["allow", "deny", "audiences", "require", "values", "prefixes", "suffixes", "hosts", "paths", "methods"];
 
 /// The other fields of `spec`.
-const SETTINGS: [&str; 8] =
-    ["targetRefs", "targetSelectors", "compression", "errorPages", "timeouts", "retry", "responseHeaders", "backend"];
+const SETTINGS: [&str; 10] = [
+    "targetRefs",
+    "targetSelectors",
+    "compression",
+    "errorPages",
+    "requestBuffering",
+    "sessionCookie",
+    "timeouts",
+    "retry",
+    "responseHeaders",
+    "backend",
+];
 
 pub(super) fn policy(value: &Value, check: &mut Checker) -> RoutePolicy {
     // Field names are checked on a cluster too, where a newer CRD may have a restriction that this version lacks.
@@ -122,6 +133,8 @@ fn declared(spec: RoutePolicySpec, check: &mut Checker) -> RoutePolicy {
     check.extensions.access.exemptions = access::exemptions(spec.exemptions, check);
     check.extensions.access.claims = authentication::claim_rules("spec", spec.require, check);
     check.extensions.selectors = targets::selectors(spec.target_selectors, check);
+    check.extensions.settings.request_buffering = spec.request_buffering;
+    check.extensions.settings.session_cookie = spec.session_cookie.map(|it| session_cookie::attributes(it, check));
     let targets = targets::targets(spec.target_refs, check);
     let mut filters = limits::filters(spec.addresses, spec.max_body_size.as_ref(), spec.rate_limits, check);
     filters.extend(spec.direct_response.map(|item| responses::direct_response(item, check)));
@@ -150,9 +163,13 @@ fn declared(spec: RoutePolicySpec, check: &mut Checker) -> RoutePolicy {
     policy
 }
 
-fn timeouts(types::Timeouts { request, backend_request, idle }: types::Timeouts, check: &mut Checker) -> Timeouts {
+fn timeouts(
+    types::Timeouts { request, backend_request, idle, send }: types::Timeouts,
+    check: &mut Checker,
+) -> Timeouts {
     let idle = timeout("spec.timeouts.idle", idle.as_deref(), check);
-    Timeouts { idle, ..route::timeouts("spec.timeouts", &HttpTimeouts { request, backend_request }, check) }
+    let send = timeout("spec.timeouts.send", send.as_deref(), check);
+    Timeouts { idle, send, ..route::timeouts("spec.timeouts", &HttpTimeouts { request, backend_request }, check) }
 }
 
 fn retry(types::Retry { attempts, codes, backoff }: types::Retry, check: &mut Checker) -> RetrySettings {

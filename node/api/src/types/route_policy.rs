@@ -13,9 +13,9 @@ mod tests;
 use std::ops::RangeInclusive;
 
 use meshgate_core::intent::ObjectKind;
-#[cfg(test)]
-use meshgate_core::snapshot::AccessMethod;
 use meshgate_core::snapshot::Coding;
+#[cfg(test)]
+use meshgate_core::snapshot::{AccessMethod, CookieAttributes};
 use serde_json::Value;
 
 pub(crate) use self::access::*;
@@ -117,6 +117,11 @@ crd_structs! {
         compression: Option<Compression>,
         /// Replaces the bodies of error responses. The first page that covers a response is used.
         error_pages: Vec<ErrorPage> => [max_items(MAX_ERROR_PAGES)],
+        /// Whether a request body of unknown length is read first, and sent with a Content-Length. gRPC, upgrades and bodies
+        /// for HTTP/2 backends are always streamed.
+        request_buffering: Option<bool>,
+        /// Attributes for the cookies of session persistence. Each one that is set replaces the rule's own.
+        session_cookie: Option<SessionCookie>,
         /// Timeouts for rules that do not set them. 0s disables one.
         timeouts: Timeouts,
         /// Retries for rules that have no retry of their own.
@@ -250,6 +255,19 @@ crd_structs! {
         body: String => [max_length(MAX_INLINE)],
     }
 
+    struct SessionCookie {
+        /// The paths to which browsers send it.
+        path: Option<String> => [matching(MAX_PATH, "^/[ -:<-~]*$")],
+        /// A domain whose subdomains get it too.
+        domain: Option<String> => [text(MAX_NAME)],
+        /// Omit leaves the attribute out.
+        same_site: Option<String> => [one_of(&CookieAttributes::SAME_SITE.map(|(name, _)| name))],
+        /// The default is true for clients that use TLS.
+        secure: Option<bool>,
+        /// Whether a permanent cookie has Expires besides Max-Age.
+        expires: Option<bool>,
+    }
+
     struct Timeouts {
         /// From the first byte of the request to the last byte of the response.
         request: Option<String> => [duration_in_rule()],
@@ -257,6 +275,8 @@ crd_structs! {
         backend_request: Option<String> => [duration_in_rule()],
         /// The longest time between two reads from a backend.
         idle: Option<String> => [duration()],
+        /// The longest time for which a backend may take none of the request's body. The default is idle.
+        send: Option<String> => [duration()],
     } => [
         rule("!has(self.request) || !has(self.backendRequest) || duration(self.request) == duration('0s') || \
               duration(self.backendRequest) <= duration(self.request)",

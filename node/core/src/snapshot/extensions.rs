@@ -66,7 +66,12 @@ pub enum ForeignPolicy {
 /// The settings of a RoutePolicy that [`PolicySettings`](super::PolicySettings) lacks. Each is an `Option`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
-pub struct ExtendedSettings {}
+pub struct ExtendedSettings {
+    /// `requestBuffering`.
+    pub request_buffering: Option<bool>,
+    /// `sessionCookie`.
+    pub session_cookie: Option<super::CookieAttributes>,
+}
 
 /// The default policy of a GatewayClass or IngressClass.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,6 +1,7 @@
 //! The action of a compiled rule: its filters, timeouts, retry policy and backends.
 
 use std::any::Any;
+use std::borrow::Cow;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
@@ -10,8 +11,8 @@ use super::applied::{AppliedPolicies, AppliedPolicy, Source};
 use crate::admission::{Options, Plan};
 use crate::credential::Reserved;
 use crate::snapshot::{
-    AccessRules, Backend, CookieFormat, Filter, IngressBehavior, Kind, PathMatch, Retry, Rule, SessionPersistence,
-    Timeouts,
+    AccessRules, Backend, CookieAttributes, CookieFormat, Filter, IngressBehavior, Kind, PathMatch, Retry, Rule,
+    SessionPersistence, Timeouts,
 };
 
 /// The action of a rule, ready to execute.
@@ -79,14 +80,29 @@ impl Action {
         self.timeouts.as_deref().copied().unwrap_or_default()
     }
 
-    /// Whether a request body of unknown length is read before it is sent, if the route says so.
+    /// Whether a request body of unknown length is read before it is sent, if the route or a policy says so.
     pub fn request_buffering(&self) -> Option<bool> {
-        self.ingress.request_buffering
+        self.ingress.request_buffering.or_else(|| self.policies.as_ref()?.merged().request_buffering)
     }
 
     /// How the session cookie is written.
     pub fn cookie_format(&self) -> CookieFormat {
-        self.ingress.cookie
+        self.cookie_attributes().map_or(self.ingress.cookie, |attributes| attributes.format(self.ingress.cookie))
+    }
+
+    /// Its session persistence, with the cookie attributes of its policies.
+    pub fn effective_session(&self) -> Option<Cow<'_, SessionPersistence>> {
+        let own = self.session.as_deref()?;
+        let cookie = self.cookie_attributes().zip(own.cookie.as_ref()).map(|(attributes, own)| attributes.cookie(own));
+        Some(if cookie.is_some() {
+            Cow::Owned(SessionPersistence { cookie, ..own.clone() })
+        } else {
+            Cow::Borrowed(own)
+        })
+    }
+
+    fn cookie_attributes(&self) -> Option<&CookieAttributes> {
+        self.policies.as_ref()?.merged().session_cookie.as_ref()
     }
 
     /// Whether the rule has admission steps of its own.

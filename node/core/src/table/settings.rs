@@ -7,7 +7,8 @@ use http::{HeaderName, HeaderValue};
 
 use super::setting_text::{balancing, duration, header_value, health_check, list, size};
 use crate::snapshot::{
-    Balancing, Coding, ExtendedSettings, Filter, HealthCheck, Key, PolicySettings, Retry, RetrySettings, Timeouts,
+    Balancing, Coding, CookieAttributes, ExtendedSettings, Filter, HealthCheck, Key, PolicySettings, Retry,
+    RetrySettings, Timeouts,
 };
 
 /// The default of `retry.attempts`, as for an HTTPRoute.
@@ -28,7 +29,6 @@ macro_rules! settings {
 
         impl MergedSettings {
             fn override_fields(&mut self, policy: Option<&Key>, $released: &PolicySettings, $extended: &ExtendedSettings) {
-                let _ = $extended;
                 $(if $value.is_some() {
                     self.$field.clone_from(&$value);
                     self.record($name.into(), policy);
@@ -45,6 +45,8 @@ macro_rules! settings {
 
 settings! {
     |released, extended|
+    "requestBuffering" => request_buffering: bool = extended.request_buffering, plain;
+    "sessionCookie" => session_cookie: CookieAttributes = extended.session_cookie, plain;
     "timeouts.request" => request_timeout: Duration = released.timeouts.request, duration;
     "timeouts.backendRequest" => backend_request_timeout: Duration = released.timeouts.backend_request, duration;
     "timeouts.idle" => idle_timeout: Duration = released.timeouts.idle, duration;

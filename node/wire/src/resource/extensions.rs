@@ -9,6 +9,7 @@ use meshgate_proto::snapshot as pb;
 use prost::Message;
 
 use super::access_rules::{self, AccessMessage, EndpointsMessage, unless_empty};
+use super::cookie_attributes::{self, CookieMessage};
 use super::exposure::{self, ExposureMessage};
 use super::ingress_behavior::{self, BehaviorMessage};
 use super::service_selector::{self, SelectorMessage};
@@ -68,7 +69,12 @@ struct ExtensionsMessage {
 }
 
 #[derive(Message)]
-struct SettingsMessage {}
+struct SettingsMessage {
+    #[prost(bool, optional, tag = "1")]
+    request_buffering: Option<bool>,
+    #[prost(message, optional, tag = "2")]
+    session_cookie: Option<CookieMessage>,
+}
 
 #[derive(Message)]
 struct ClassDefaultMessage {
@@ -136,13 +142,17 @@ pub(super) fn read(value: &[u8]) -> Decoded<Extensions> {
 }
 
 fn encode_settings(settings: &ExtendedSettings) -> SettingsMessage {
-    let ExtendedSettings { .. } = settings;
-    SettingsMessage {}
+    SettingsMessage {
+        request_buffering: settings.request_buffering,
+        session_cookie: settings.session_cookie.clone().map(cookie_attributes::encode),
+    }
 }
 
 fn decode_settings(message: SettingsMessage) -> Decoded<ExtendedSettings> {
-    let SettingsMessage {} = message;
-    Ok(ExtendedSettings::default())
+    let mut settings = ExtendedSettings::default();
+    settings.request_buffering = message.request_buffering;
+    settings.session_cookie = message.session_cookie.map(cookie_attributes::decode);
+    Ok(settings)
 }
 
 fn encode_class_default(default: &ClassDefault) -> ClassDefaultMessage {

@@ -5,6 +5,7 @@ mod auth;
 mod authentication;
 mod client_certificate;
 mod compat;
+mod cookie_attributes;
 mod decode;
 mod decode_route;
 mod encode;

@@ -16,10 +16,8 @@ pub(super) fn session(nginx: &mut Annotations, check: &mut Checker) -> Option<Se
     let name = nginx.parsed("session-cookie-name", "a cookie's name", check, |text| {
         (pattern::HEADER_NAME.test)(text).then(|| text.to_owned())
     });
-    let path = nginx.parsed("session-cookie-path", "a path", check, |text| {
-        let fits = text.starts_with('/') && text.bytes().all(|byte| byte != b';' && (b' '..=b'~').contains(&byte));
-        fits.then(|| text.to_owned())
-    });
+    let path = nginx
+        .parsed("session-cookie-path", "a path", check, |text| pattern::cookie_path(text).then(|| text.to_owned()));
     let domain = nginx.parsed("session-cookie-domain", "a domain", check, |text| {
         let domain = text.trim_start_matches('.').to_ascii_lowercase();
         pattern::subdomain(&domain).then_some(domain)

@@ -117,7 +117,7 @@ fn sticky_session<'a>(routed: &Routed<'a>, parts: &request::Parts) -> Option<Sti
     let rule = action.session.as_deref().or_else(of_backend)?;
     let seal = routed.view.seal(routed.local.context().keys.as_deref())?;
     let mut sticky = StickySession::new(rule, seal, &parts.headers, routed.connection.is_secure(&parts.headers));
-    sticky.format = action.session.is_some().then(|| action.cookie_format());
+    sticky.writer = action.session.is_some().then_some(action);
     Some(sticky)
 }
 

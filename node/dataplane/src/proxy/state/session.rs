@@ -8,8 +8,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::HeaderMap;
 use meshgate_core::session::{CookieOptions, SessionToken};
-use meshgate_core::snapshot::{BackendTarget, CookieFormat, SessionPersistence};
-use meshgate_core::table::Endpoint;
+use meshgate_core::snapshot::{BackendTarget, SessionPersistence};
+use meshgate_core::table::{Action, Endpoint};
 
 /// Encrypts and decrypts session tokens. A token is valid only for the session name that it was made for.
 pub(crate) struct TokenCipher(meshgate_identity::Seal);
@@ -40,8 +40,8 @@ pub(crate) struct StickySession<'a> {
     /// Unix time in seconds.
     now: u64,
     tls: bool,
-    /// How a new token is written. `None` if the rule only follows the sessions that another has started.
-    pub format: Option<CookieFormat>,
+    /// The rule that writes a new token. `None` if it only follows the sessions that another has started.
+    pub writer: Option<&'a Action>,
 }
 
 impl<'a> StickySession<'a> {
@@ -50,20 +50,20 @@ impl<'a> StickySession<'a> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
         let open = |token| seal.open(&rule.name, token).filter(|session| rule.holds(session, now));
         let session = rule.tokens(headers).find_map(open);
-        StickySession { rule, seal, session, now, tls, format: Some(CookieFormat::default()) }
+        StickySession { rule, seal, session, now, tls, writer: None }
     }
 
     /// Adds a token for `endpoint` to the response, unless the client's token is still current.
     pub(crate) fn set_token(&self, backend: &BackendTarget, endpoint: &Endpoint, headers: &mut HeaderMap) {
-        let Some(format) = self.format else { return };
+        let Some(writer) = self.writer else { return };
         let here = SessionToken::at(backend, endpoint, self.now);
         let Some(session) = self.rule.renewal(self.session, here) else { return };
-        if let Some(token) = self.seal.seal(&self.rule.name, session) {
+        if let (Some(token), Some(rule)) = (self.seal.seal(&self.rule.name, session), writer.effective_session()) {
             let mut options = CookieOptions::default();
             options.tls = self.tls;
-            options.format = format;
+            options.format = writer.cookie_format();
             options.http_date = Some(|seconds| httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(seconds)));
-            self.rule.write_token(&session, &token, options, headers);
+            rule.write_token(&session, &token, options, headers);
         }
     }
 }
