@@ -35,6 +35,7 @@ mod program;
 mod relay;
 mod routes;
 mod screen;
+mod stand_in;
 mod status;
 mod table;
 mod tap;

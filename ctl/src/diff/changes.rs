@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::offers::Offers;
 use super::outcome::{Aspect, Ending, Facts, INGRESS_HEADERS, LOCATION, Outcome, REQUEST_ID};
 use super::probes::Probe;
+use super::settings::NGINX_BEHAVIOR;
 use super::sites::{Site, Sites};
 use crate::output::diff::{ALL_HOSTS, Change, ChangeKind, Diff, Uncovered, UncoveredKind};
 
-/// The subject of the change that is common to all Ingresses.
-const COMMON: &str = "X-Real-IP, X-Scheme, X-Forwarded-Scheme, X-Request-ID";
+/// The subject of the change in the headers that all Ingresses set.
+const COMMON_HEADERS: &str = "X-Real-IP, X-Scheme, X-Forwarded-Scheme, X-Request-ID";
 
 /// A difference without its place.
 struct Difference {
@@ -57,9 +58,10 @@ impl Changes {
             self.uncovered.insert(Uncovered::new(UncoveredKind::Unserved, &site.host, message));
         }
         for mut difference in differences(site, before, after) {
-            let common = is_common(site, &difference, before, after);
-            if common {
-                difference.subject = COMMON.to_owned();
+            let is_header = is_ingress_header(site, &difference, before, after);
+            let common = is_header || difference.subject == NGINX_BEHAVIOR && before.is_ingress != after.is_ingress;
+            if is_header {
+                difference.subject = COMMON_HEADERS.to_owned();
                 difference.values = [before, after].map(|side| side.is_ingress.then(|| "set".to_owned()));
             }
             let rules = [before.rule.clone(), after.rule.clone()];
@@ -185,7 +187,7 @@ fn of_facts(before: &Facts, after: &Facts) -> Vec<Difference> {
 }
 
 /// Whether a difference is only that one side is an Ingress.
-fn is_common(site: &Site, difference: &Difference, before: &Outcome, after: &Outcome) -> bool {
+fn is_ingress_header(site: &Site, difference: &Difference, before: &Outcome, after: &Outcome) -> bool {
     let value = match (&difference.values, before.is_ingress, after.is_ingress) {
         ([Some(value), None], true, false) | ([None, Some(value)], false, true) => value,
         _ => return false,

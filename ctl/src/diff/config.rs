@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use meshgate_api::source::Offline;
 use meshgate_api::translate::{code, translate};
 use meshgate_core::compile::{Allocations, Compiler, Settings};
-use meshgate_core::intent::{Finding, Object, ObjectKind, ObjectRef, Severity, Spec};
-use meshgate_core::snapshot::{ExtendedResource, Key, Resource, SnapshotId};
+use meshgate_core::intent::{Finding, Object, ObjectKind, ObjectRef, ServiceParameters, Severity, Spec};
+use meshgate_core::snapshot::{ExtendedResource, Key, Kind, Resource, SnapshotId};
 use meshgate_core::table::Table;
 use serde_json::Value;
 
@@ -66,6 +66,8 @@ impl Input {
         match &finding.object {
             Some(secret) if is_about_key => _ = self.keyless.insert(secret.clone()),
             _ if finding.code == code::DENIES => self.denying.push(finding.clone()),
+            // Which copy a cluster ends up with is not known.
+            _ if finding.code == code::DUPLICATE => self.unread.push(finding.clone()),
             _ if finding.severity == Severity::Error && !is_valid => self.unread.push(finding.clone()),
             _ => {}
         }
@@ -78,6 +80,8 @@ pub struct Config {
     pub table: Table,
     /// The resources that it is built from.
     pub resources: BTreeMap<Key, ExtendedResource>,
+    /// The settings of the Service of each Gateway and class.
+    pub services: BTreeMap<Key, ServiceParameters>,
     /// What is missing from it, or only assumed.
     pub uncovered: Vec<Uncovered>,
 }
@@ -110,7 +114,12 @@ impl Config {
         let routes = Vec::from_iter(input.objects.values().filter_map(route_hosts));
 
         let mut compiler = Compiler::new(Settings::default(), Allocations::new());
-        compiler.apply(input.objects.into_iter().map(|(name, object)| (name, Some(object))).collect());
+        let objects = input.objects.into_iter().map(|(name, object)| (name, Some(object)));
+        let statuses = compiler.apply(objects.collect()).statuses.into_iter().filter_map(|(_, status)| status);
+        let services = BTreeMap::from_iter(statuses.filter_map(|status| {
+            let gateway = Key::new(Kind::Gateway, &status.object.namespace, &status.object.name);
+            Some((gateway, status.asks.as_ref()?.service.clone()))
+        }));
         let compiled = compiler.resources().iter().map(|(key, resource)| (key.clone(), Some(resource.clone())));
         let endpoints =
             stand_ins::default_backend_pods(compiler.resources().iter(), |key| compiler.resources().get(key));
@@ -125,7 +134,7 @@ impl Config {
             let message = format!("{side}: no Gateway or class serves {route}; `meshctl analyze -f` says why");
             uncovered.extend(hosts.iter().map(|host| Uncovered::new(UncoveredKind::Unserved, host, message.clone())));
         }
-        Config { table, resources, uncovered }
+        Config { table, resources, services, uncovered }
     }
 }
 
@@ -154,7 +163,7 @@ fn sentence(finding: &Finding) -> String {
 }
 
 fn assumption(assumed: &[Object]) -> impl Iterator<Item = Uncovered> {
-    [ObjectKind::Service, ObjectKind::Secret].into_iter().filter_map(|kind| {
+    [ObjectKind::Service, ObjectKind::Secret, ObjectKind::ConfigMap].into_iter().filter_map(|kind| {
         let names = assumed.iter().map(|object| &object.meta.object).filter(|name| name.kind == kind);
         let names: Vec<String> = names.map(reference).collect();
         let names = crate::human::some_of(&Vec::from_iter(names.iter().map(String::as_str)));

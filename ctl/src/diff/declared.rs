@@ -48,6 +48,7 @@ pub fn of(config: &Config, served: &[ServedMatch<'_>]) -> Declared {
         facts.restriction("refusal", denial.map(|denial| denial.name().to_owned()).unwrap_or_default());
         facts.restriction("refusal", if action.broken { "the rule is closed".to_owned() } else { String::new() });
         settings::of_listener(table, one.listener, facts);
+        config.services.get(one.gateway).into_iter().for_each(|service| restrictions::of_service(service, facts));
         config.resources.get(one.gateway).into_iter().for_each(|gateway| facts.merge(settings::of_resource(gateway)));
     }
     for (key, resource) in &config.resources {

@@ -57,7 +57,6 @@ pub struct Args {
 
 /// Compares two lists of manifests. Each must be complete, with its classes and Gateways. Services and Secrets that
 /// neither list has are assumed to exist, and compared by name.
-#[cfg_attr(not(test), expect(dead_code, reason = "for `migrate gateway-api`"))]
 pub fn compare(before: &[Value], after: &[Value]) -> Diff {
     let [before, after] = Config::pair([Input::of_manifests(before), Input::of_manifests(after)]);
     files::compare(&before, &after, &AccessLog::default())

@@ -1,5 +1,6 @@
 //! Describes restrictions by whom they admit, whether an annotation, a snippet, a policy or a listener declares them.
 
+use meshgate_core::intent::{ServiceParameters, ServiceType};
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::rules::Statement;
 use meshgate_core::snapshot::{
@@ -118,6 +119,14 @@ fn client_certificate(table: &Table, check: &ClientCertificateCheck, facts: &mut
         ),
     ];
     facts.setting("client certificate handling", options(&rest));
+}
+
+/// Adds what keeps clients from the Service of a Gateway or class.
+pub fn of_service(service: &ServiceParameters, facts: &mut Facts) {
+    facts.restriction("loadBalancerSourceRanges", text::ranges(service.source_ranges.as_deref().unwrap_or_default()));
+    if service.service_type == Some(ServiceType::ClusterIP) {
+        facts.restriction("Service type", "ClusterIP".to_owned());
+    }
 }
 
 /// Adds the check of client certificates in a listener's handshake.

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use meshgate_core::snapshot::rules::{Condition, HeaderRule, Statement, Test};
 use meshgate_core::snapshot::{
-    AppProtocol, BackendTarget, BackendTls, Balancing, Cors, ExtendedResource, Extensions, Filter, Key, Listener,
-    Parameters, Resource, SessionAffinity, TlsVersions, TrafficSettings,
+    AppProtocol, BackendTarget, BackendTls, Balancing, Cors, ExtendedResource, Extensions, Filter, IngressBehavior,
+    Key, Listener, Parameters, Resource, SessionAffinity, TlsVersions, TrafficSettings,
 };
 use meshgate_core::table::{Action, SettingLine, Table};
 
@@ -14,8 +14,19 @@ use super::restrictions;
 use super::text::{self, fields, options};
 
 /// The settings of policies that are described through the rule or its filters instead.
-const DESCRIBED: [&str; 6] =
-    ["timeouts.", "retry.", "compression.", "responseHeaders", "backend.loadBalancing", "backend.healthCheck"];
+const DESCRIBED: [&str; 8] = [
+    "timeouts.",
+    "retry.",
+    "compression.",
+    "requestBuffering",
+    "sessionCookie",
+    "responseHeaders",
+    "backend.loadBalancing",
+    "backend.healthCheck",
+];
+
+/// The setting for what only a class that replaces ingress-nginx does, on all of its hosts.
+pub const NGINX_BEHAVIOR: &str = "X-Accel-Redirect, decoded paths, /healthz, TRACE, no 421";
 
 fn present<T: std::fmt::Debug>(value: Option<T>) -> String {
     value.map(|value| fields(&value)).unwrap_or_default()
@@ -29,7 +40,7 @@ pub fn of_rule(action: &Action, merged: &[SettingLine], facts: &mut Facts) {
     facts.setting("timeouts.idle", present(timeouts.idle));
     facts.setting("timeouts.send", present(timeouts.send.filter(|send| Some(*send) != timeouts.idle)));
     facts.setting("retry", present(action.retry.as_ref()));
-    facts.setting("session persistence", present(action.session.as_ref()));
+    facts.setting("session persistence", present(action.effective_session()));
     facts.restriction("body size", action.body_limit().map(|bytes| format!("{bytes} bytes")).unwrap_or_default());
     let pages = Vec::from_iter(action.error_pages().map(|pages| {
         let intercept = if pages.intercept { ", also for the backend's errors" } else { "" };
@@ -42,6 +53,23 @@ pub fn of_rule(action: &Action, merged: &[SettingLine], facts: &mut Facts) {
     }
     for line in merged.iter().filter(|line| !DESCRIBED.iter().any(|start| line.name.starts_with(start))) {
         facts.setting(&line.name, line.value.clone());
+    }
+}
+
+/// Adds the settings of a rule that depend on whether its class replaces ingress-nginx.
+pub fn of_behavior(action: &Action, replaces_nginx: bool, facts: &mut Facts) {
+    let is_buffered = action.request_buffering().unwrap_or(replaces_nginx);
+    facts.setting("requestBuffering", present(is_buffered.then_some(true)));
+    let cookie = action.cookie_format();
+    let attributes = [
+        ("SameSite", cookie.omits_same_site.then(|| "omitted".to_owned())),
+        ("Expires", cookie.has_expires.then(|| "set".to_owned())),
+    ];
+    if action.session.is_some() {
+        facts.setting("session cookie", options(&attributes));
+    }
+    if replaces_nginx && action.filters.iter().any(|filter| matches!(filter, Filter::Cors(_))) {
+        facts.setting("CORS handling", "as in ingress-nginx".to_owned());
     }
 }
 
@@ -169,7 +197,13 @@ pub fn of_resource(resource: &ExtendedResource) -> Facts {
     let mut facts = Facts::default();
     let mut rest = resource.extensions().map(|extensions| (**extensions).clone()).unwrap_or_default();
     facts.setting("trusted hops", present(rest.trusted_hops.take()));
+    if std::mem::take(&mut rest.replaces_nginx) {
+        facts.setting(NGINX_BEHAVIOR, "as in ingress-nginx".to_owned());
+    }
     rest.needs.clear();
+    rest.log_fields.clear();
+    // Requests and `of_behavior` show it.
+    rest.ingress = IngressBehavior::default();
     facts.setting("other settings", present(Some(&rest).filter(|rest| **rest != Extensions::default())));
     let Resource::Gateway(gateway) = &**resource.resource() else { return facts };
     let Parameters { trusted_proxies, traffic, .. } = &gateway.parameters;

@@ -1,31 +1,18 @@
 //! Stand-ins for the Services, Secrets and pods that the files lack. Without them, a route would fail on both sides,
 //! which would hide its changes. The content of a stand-in follows from its name, so that a changed reference shows.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use meshgate_api::translate::translate;
 use meshgate_core::htpasswd;
 use meshgate_core::intent::{
-    BackendRef, Certificate, Filter, Ingress, Meta, Object, ObjectKind, ObjectRef, ObjectReference, Passwords, PortRef,
-    RoutePolicy, Spec,
+    BackendRef, Filter, Ingress, Object, ObjectKind, ObjectRef, ObjectReference, RoutePolicy, Spec, TrustBundle,
 };
 use meshgate_core::snapshot::{BackendTarget, Endpoint, EndpointSlice, Key, Kind, Resource};
-use serde_json::json;
 
-/// What the referrers of an object expect of it.
-#[derive(Default)]
-struct Expected {
-    port_numbers: BTreeSet<u16>,
-    port_names: BTreeSet<String>,
-    hosts: BTreeSet<String>,
-    /// The start of its password file, if it has one.
-    passwords: Option<&'static [u8]>,
-    /// The keys of an opaque Secret.
-    keys: BTreeSet<String>,
-}
+use crate::stand_in::{self, Expected};
 
-/// The Services and Secrets that some objects refer to.
+/// The Services, Secrets and CA bundles that some objects refer to.
 #[derive(Default)]
 pub struct Wanted(BTreeMap<ObjectRef, Expected>);
 
@@ -34,7 +21,12 @@ pub fn of<'o>(objects: impl Iterator<Item = &'o Object>) -> Wanted {
     let mut wanted = Wanted::default();
     for object in objects {
         let namespace = &*object.meta.object.namespace;
-        for name in object.refers_to() {
+        // Only these name a ConfigMap for its CA certificates, whose content does not change routing.
+        let names_issuers = matches!(
+            object.meta.object.kind,
+            ObjectKind::Gateway | ObjectKind::BackendTlsPolicy | ObjectKind::XBackend
+        );
+        for name in object.refers_to().into_iter().filter(|name| name.kind != ObjectKind::ConfigMap || names_issuers) {
             wanted.0.entry(name).or_default();
         }
         match &object.spec {
@@ -58,10 +50,8 @@ impl Wanted {
     fn port(&mut self, namespace: &str, backend: &BackendRef) {
         let name =
             ObjectRef::new(ObjectKind::Service, backend.namespace.as_deref().unwrap_or(namespace), &backend.name);
-        match (self.0.get_mut(&name), &backend.port) {
-            (Some(service), Some(PortRef::Number(number))) => _ = service.port_numbers.insert(*number),
-            (Some(service), Some(PortRef::Name(name))) => _ = service.port_names.insert(name.clone()),
-            _ => {}
+        if let (Some(service), Some(port)) = (self.0.get_mut(&name), &backend.port) {
+            service.port(port);
         }
     }
 
@@ -103,49 +93,16 @@ impl Wanted {
     pub fn objects(&self, is_missing: impl Fn(&ObjectRef) -> bool) -> Vec<Object> {
         let missing = self.0.iter().filter(|(name, _)| is_missing(name));
         let stand_in = |(name, expected): (&ObjectRef, &Expected)| match name.kind {
-            ObjectKind::Service => service(name, expected),
-            ObjectKind::Secret => Some(secret(name, expected)),
+            ObjectKind::Service => expected.service(name),
+            ObjectKind::Secret => Some(expected.secret(name)),
+            ObjectKind::ConfigMap => {
+                let bundle = TrustBundle { certificates: vec![name.to_string().into_bytes()], revocations: Vec::new() };
+                Some(stand_in::object(name, Spec::TrustBundle(bundle)))
+            }
             _ => None,
         };
         missing.filter_map(stand_in).collect()
     }
-}
-
-fn service(name: &ObjectRef, expected: &Expected) -> Option<Object> {
-    let numbers = BTreeSet::from_iter(expected.port_numbers.iter().copied().chain([80, 443]));
-    let free = (1..=u16::MAX).rev().filter(|number| !numbers.contains(number));
-    let named = expected.port_names.iter().cloned().zip(free);
-    let numbered = numbers.iter().map(|number| (format!("assumed-{number}"), *number));
-    let ports = Vec::from_iter(numbered.chain(named).map(|(name, port)| json!({"name": name, "port": port})));
-    let metadata = json!({"namespace": &*name.namespace, "name": &*name.name});
-    let manifest = json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": {"ports": ports}});
-    let mut object = translate(manifest, "").object?;
-    if let Spec::Service(service) = &mut object.spec {
-        let mut udp = service.ports.clone();
-        udp.iter_mut().for_each(|port| port.protocol = "UDP".to_owned());
-        service.ports.extend(udp);
-    }
-    Some(object)
-}
-
-fn secret(name: &ObjectRef, expected: &Expected) -> Object {
-    let content = format!("{}/{}", name.namespace, name.name).into_bytes();
-    let spec = if let Some(start) = expected.passwords {
-        Spec::Passwords(Passwords::Plain([start, &content, b":{SHA}AAAAAAAAAAAAAAAAAAAAAAAAAAA="].concat()))
-    } else if expected.keys.is_empty() {
-        // The compiler compares certificates, but does not parse them.
-        Spec::Certificate(Certificate {
-            key_hash: *blake3::hash(&content).as_bytes(),
-            chain: vec![content.clone()],
-            dns_names: expected.hosts.iter().cloned().collect(),
-            not_after: i64::MAX,
-            authorities: vec![content],
-            revocations: Vec::new(),
-        })
-    } else {
-        Spec::OpaqueSecret(expected.keys.iter().map(|key| (key.clone(), Passwords::Plain(content.clone()))).collect())
-    };
-    Object { meta: Meta { object: name.clone(), generation: 0, created: None, labels: BTreeMap::new() }, spec }
 }
 
 /// A pod for the default backend of each class, which gets requests only while it has one.

@@ -81,6 +81,9 @@ impl<'c> Tracer<'c> {
             }
             restrictions::of_access_block(trace.access, facts);
         }
+        if let Some(service) = self.config.services.get(gateway) {
+            restrictions::of_service(service, facts);
+        }
         if let Some(listener) = trace.listener {
             settings::of_listener(table, listener, facts);
         }
@@ -89,6 +92,7 @@ impl<'c> Tracer<'c> {
         }
         if let Some(rule) = trace.rule.filter(|_| is_forwarded || is_conditional) {
             settings::of_rule(rule.action, &trace.settings, facts);
+            settings::of_behavior(rule.action, table.replaces_nginx(gateway), facts);
             [gateway, rule.route]
                 .iter()
                 .filter_map(|key| self.resources.get(key))

@@ -1,7 +1,8 @@
 //! Converts what a class's GatewayParameters and ConfigMap impose on all of its hosts.
 
+use meshgate_api::translate::code;
 use meshgate_core::compile::GATEWAY_CONTROLLER;
-use meshgate_core::intent::{ObjectKind, Spec};
+use meshgate_core::intent::{Finding, ObjectKind, Severity, Spec};
 use meshgate_core::snapshot::{
     Blocklist, Compression, Filter, Forwarding, Gateway, Parameters, Protocol, ResponseDefaults, TlsVersion,
     TrafficSettings, ValuePatterns,
@@ -51,6 +52,8 @@ impl ClassSettings {
         let mut classes = source.inventory.all("GatewayClass");
         let gateway_class = classes.find(|it| it["spec"]["controllerName"] == GATEWAY_CONTROLLER).map(name);
         let declared = class.parameters.as_ref().and_then(|it| source.manifest(it)["spec"].as_object());
+        let is_offloaded = declared.and_then(|spec| spec.get("ingress")).is_some_and(|it| it["tlsOffloaded"] == true);
+        unsupported_if(is_offloaded, "TLS that ends at the load balancer")?;
         let mut settings = ClassSettings {
             namespace: class.parameters.as_ref().map_or(home, |it| &it.namespace).to_owned(),
             gateway_class: gateway_class.unwrap_or(DEFAULT_GATEWAY_CLASS).to_owned(),
@@ -59,6 +62,12 @@ impl ClassSettings {
         };
         settings.add_parameters(&gateway.parameters)?;
         settings.add_tls_versions(gateway);
+        if let Some(default) = declared.and_then(|spec| spec.get("defaultPolicy")?["name"].as_str()) {
+            policy::check_limits_per_route(source, &settings.namespace, default, &mut settings.caveats);
+        }
+        if source.compiled.extensions(&class.gateway_key()).is_some_and(|it| it.replaces_nginx) {
+            settings.policy.insert("requestBuffering".to_owned(), json!(true));
+        }
         Ok(settings)
     }
 
@@ -181,6 +190,10 @@ fn check_complete(source: &Source<'_>, class: &Class<'_>) -> Result<(), Obstacle
     if let Some(kind) = ["Ingress", "RoutePolicy"].iter().find(|it| source.inventory.hidden_kinds.contains(*it)) {
         return Err(Obstacle(format!("you may not list every {kind}, and any of them may restrict this host")));
     }
+    if let Some(finding) = source.inventory.findings.iter().find(|finding| may_hide_restriction(finding)) {
+        let Finding { origin, message, .. } = finding;
+        return Err(Obstacle(format!("{origin} was not read in full, and it may restrict this host: {message}")));
+    }
     let Some(name) = &class.parameters else { return Ok(()) };
     let unread = |name| Obstacle(format!("{name} is invalid or was not read, and it may restrict access"));
     let Some(Spec::GatewayParameters(parameters)) = source.objects.get(name).map(|object| &object.spec) else {
@@ -194,6 +207,16 @@ fn check_complete(source: &Source<'_>, class: &Class<'_>) -> Result<(), Obstacle
     let mut maps = named.filter(|it| it.kind == ObjectKind::ConfigMap).chain([map.clone()]);
     let is_unread = |it: &_| source.manifest(it).is_null() && source.inventory.is_unseen(it);
     maps.find(is_unread).map_or(Ok(()), |map| Err(unread(map)))
+}
+
+/// Whether a finding is about a document that was left out, and that may concern any host.
+fn may_hide_restriction(finding: &Finding) -> bool {
+    const SHARED: [ObjectKind; 4] =
+        [ObjectKind::RoutePolicy, ObjectKind::IngressClass, ObjectKind::GatewayParameters, ObjectKind::ConfigMap];
+    match &finding.object {
+        Some(object) => finding.code == code::DUPLICATE && SHARED.contains(&object.kind),
+        None => finding.severity == Severity::Error,
+    }
 }
 
 /// Removes the parameters that only a class can have, or that claim the address or DNS name of its Service.

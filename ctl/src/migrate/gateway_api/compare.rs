@@ -91,11 +91,9 @@ impl Comparison {
         for change in diff.changes.iter().filter(|change| !change.common) {
             let id = class.id(&HostPattern::of_ingress(&change.host));
             if change.kind == ChangeKind::LostRestriction {
-                // The loss on a host that did not move comes from some host that did.
-                let is_cause = |it: &&HostId| **it == id || it.class == id.class && !plan.converted.contains_key(&id);
                 let kept = Kept::from(Obstacle(format!("{} would lose a restriction: {}", change.host, line(change))));
-                for cause in plan.converted.keys().filter(is_cause) {
-                    self.opened.entry(cause.clone()).or_insert_with(|| kept.clone());
+                for cause in causes(plan, class, &id) {
+                    self.opened.entry(cause).or_insert_with(|| kept.clone());
                 }
             }
             let lines = self.differences.entry(id).or_default();
@@ -111,6 +109,21 @@ impl Comparison {
         self.diff.changes.sort_by_key(|change| change.kind);
         self.diff.uncovered.extend(diff.uncovered);
     }
+}
+
+/// The converted hosts whose move may have cost `opened` a restriction.
+fn causes(plan: &Plan<'_>, class: &Class<'_>, opened: &HostId) -> Vec<HostId> {
+    if plan.converted.contains_key(opened) {
+        return vec![opened.clone()];
+    }
+    // A certificate without hosts also serves those of other Ingresses, so its hosts are tried first.
+    let shares_certificate =
+        |name| plan.source.ingress(name).is_some_and(|it| it.tls.iter().any(|tls| tls.hosts.is_empty()));
+    let moved = class.hosts.iter().filter(|(pattern, _)| plan.converted.contains_key(&class.id(pattern)));
+    let (sharing, others): (Vec<_>, Vec<_>) =
+        moved.partition(|(_, host)| host.ingresses.iter().any(shares_certificate));
+    let suspects = if sharing.is_empty() { others } else { sharing };
+    suspects.into_iter().map(|(pattern, _)| class.id(pattern)).collect()
 }
 
 fn line(change: &Change) -> String {

@@ -59,6 +59,12 @@ pub fn write(folder: &Path, manifests: &[Value], inputs: &[PathBuf]) -> Result<V
     Ok(files.into_keys().collect())
 }
 
+/// The files of an earlier run in a folder that are not among the `written` ones.
+pub fn outdated(folder: &Path, written: &[PathBuf]) -> BTreeSet<PathBuf> {
+    let paths = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    paths.filter(|path| !written.contains(path) && path.is_file() && has_header(path)).collect()
+}
+
 /// Adds a file, or a folder and all that it leads to.
 fn collect(path: &Path, found: &mut BTreeSet<FileId>) {
     let Ok(metadata) = fs::metadata(path) else { return };

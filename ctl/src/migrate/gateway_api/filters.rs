@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meshgate_core::snapshot::{Cors, SameSite, SessionCookie, SessionPersistence};
+use meshgate_core::snapshot::{Cors, SessionCookie, SessionPersistence};
 use serde_json::{Value, json};
 
 use super::obstacle::{Obstacle, unsupported_if};
@@ -160,9 +160,7 @@ pub fn session(session: &SessionPersistence) -> Result<Value, Obstacle> {
     let SessionPersistence { name, cookie, absolute_timeout, idle_timeout } = session;
     unsupported_if(idle_timeout.is_some(), "the idle timeout of a session")?;
     let mut out = json!({"type": "Header", "sessionName": name, "absoluteTimeout": absolute_timeout.map(duration)});
-    if let Some(SessionCookie { path, permanent, same_site, secure, domain }) = cookie {
-        let has_attributes = path != "/" || *same_site != SameSite::Lax || secure.is_some() || domain.is_some();
-        unsupported_if(has_attributes, "the Path, Domain, SameSite or Secure of a session cookie")?;
+    if let Some(SessionCookie { permanent, .. }) = cookie {
         out["type"] = json!("Cookie");
         out["cookieConfig"] = json!(permanent.then(|| json!({"lifetimeType": "Permanent"})));
     }

@@ -76,7 +76,7 @@ impl<'a> Class<'a> {
             hosts: BTreeMap::new(),
             certificates: BTreeMap::new(),
         };
-        let gateway = Key::new(Kind::Gateway, "", name);
+        let gateway = class.gateway_key();
         for (key, resource) in source.compiled.resources() {
             match resource {
                 Resource::Gateway(compiled) if *key == gateway => class.gateway = Some(compiled),
@@ -90,6 +90,11 @@ impl<'a> Class<'a> {
         }
         class.add_declared(source);
         class
+    }
+
+    /// The key of the Gateway that it compiles to.
+    pub fn gateway_key(&self) -> Key {
+        Key::new(Kind::Gateway, "", self.name)
     }
 
     fn add_route(&mut self, gateway: &Key, key: &'a Key, route: &'a Route) {

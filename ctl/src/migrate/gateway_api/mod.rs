@@ -76,6 +76,11 @@ pub async fn run(global: &Global, screen: &Screen, args: Args) -> Result<Outcome
             let files = files::write(folder, &report.manifests, &args.file)?;
             report::print(screen, &report)?;
             note(&format!("Wrote {} to {}. Nothing was applied.", human::count(files.len(), "file"), folder.display()));
+            for path in files::outdated(folder, &files).iter().filter(|_| only.is_none()) {
+                let advice =
+                    "Its routes lack any restriction that was added since; check it before you apply the folder";
+                note(&format!("Warning: {} is from an earlier run. {advice}.", path.display()));
+            }
         }
         None => {
             report::print(screen, &report)?;

@@ -2,17 +2,18 @@
 
 use std::time::Duration;
 
-use meshgate_core::intent::BasicAuthOptions;
+use meshgate_core::intent::{BasicAuthOptions, ObjectKind, ObjectRef};
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::{
-    AuthOptions, Balancing, BasicAuth, ClientLimits, ClientRanges, ErrorBackend, ErrorPages, ExternalAuth, Failover,
-    FailoverConditions,
+    AuthOptions, Balancing, BasicAuth, ClientLimits, ClientRanges, CookieAttributes, CookieFormat, ErrorBackend,
+    ErrorPages, ExternalAuth, Failover, FailoverConditions, SameSite, SessionCookie,
 };
 use meshgate_core::template::Variable;
 use serde_json::{Map, Value, json};
 
 use super::obstacle::{Caveats, Obstacle, unsupported_if};
 use super::source::Source;
+use crate::migrate::inventory::items;
 
 /// The `spec` of a RoutePolicy, without targets.
 pub type PolicySpec = Map<String, Value>;
@@ -133,6 +134,31 @@ pub fn rate_limits(limits: &ClientLimits, caveats: &mut Caveats) -> Result<Value
         .filter(|(requests, _)| *requests > 0)
         .map(limit)
         .collect())
+}
+
+/// Notes that an existing policy's limit for each route gets looser when an Ingress becomes several routes.
+pub fn check_limits_per_route(source: &Source<'_>, namespace: &str, name: &str, caveats: &mut Caveats) {
+    let policy = ObjectRef::new(ObjectKind::RoutePolicy, namespace, name);
+    if items(&source.manifest(&policy)["spec"]["rateLimits"]).iter().any(|limit| limit["perRoute"] == true) {
+        caveats.insert(format!(
+            "the perRoute limit of {policy} counts for each HTTPRoute, and an Ingress may become several"
+        ));
+    }
+}
+
+/// `sessionCookie`, unless the cookie has the Gateway API's defaults.
+pub fn session_cookie(cookie: &SessionCookie, format: CookieFormat) -> Option<Value> {
+    let SessionCookie { path, permanent: _, same_site, secure, domain } = cookie;
+    let same_site = Some(*same_site).filter(|_| !format.omits_same_site);
+    let name = CookieAttributes::SAME_SITE.into_iter().find(|(_, value)| *value == same_site).map(|(name, _)| name);
+    let attributes = compact(json!({
+        "path": Some(path).filter(|path| *path != "/"),
+        "domain": domain,
+        "sameSite": name.filter(|_| same_site != Some(SameSite::Lax)),
+        "secure": secure,
+        "expires": format.has_expires.then_some(true),
+    }));
+    Some(attributes).filter(|attributes| *attributes != json!({}))
 }
 
 /// `backend`.

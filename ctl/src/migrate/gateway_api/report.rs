@@ -96,7 +96,8 @@ fn left_out(plan: &Plan<'_>, only: Option<&str>) -> Vec<Step> {
 /// What the output cannot do by itself.
 fn advice(plan: &Plan<'_>, manifests: &[Value]) -> Vec<Step> {
     let message = "pods behind a Gateway get X-Forwarded-For and X-Forwarded-Proto, but not X-Real-IP, X-Scheme and \
-                   the other headers of ingress-nginx";
+                   the other headers of ingress-nginx. A client's own X-Original-Forwarded-For and \
+                   X-Original-Forwarded-Host reach them";
     let mut steps = vec![Step::new(Severity::Note, "", message)];
     for class in &plan.classes {
         let mut listeners = class.gateway.iter().flat_map(|gateway| &gateway.listeners);

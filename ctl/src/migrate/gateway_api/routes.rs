@@ -57,7 +57,7 @@ pub fn drafts(class: &Class<'_>, host: &HostPattern, converted: &Converted) -> R
         drafts.push(draft(if secure.is_empty() { "" } else { "-plain" }, plain));
         if class.trusts_proxies() || !has_tls {
             // TLS may have ended at a proxy, so the listener does not tell the scheme.
-            let both = secure.into_iter().flat_map(|entry| [without_tls(redirect(&entry)), entry]);
+            let both = secure.into_iter().flat_map(|entry| [with_tls(entry.clone()), redirect(&entry)]);
             drafts.push(draft("", both.collect()));
             continue;
         }
@@ -90,9 +90,10 @@ fn redirect(entry: &Entry) -> Entry {
     Entry { action: Action { filters, policy: entry.action.for_redirect(), ..Action::default() }, ..entry.clone() }
 }
 
-/// Limits a rule to requests without TLS. The proxy sets the header before it routes.
-fn without_tls(mut entry: Entry) -> Entry {
-    entry.headers.push(ValueMatch { name: "x-forwarded-proto".to_owned(), value: StringMatch::Exact("http".into()) });
+/// Limits a rule to clients that use TLS, so that any other value is redirected. The proxy sets the header before it routes.
+fn with_tls(mut entry: Entry) -> Entry {
+    let value = StringMatch::Regex("(?i)^(https|wss) *(,|$)".to_owned());
+    entry.headers.push(ValueMatch { name: "x-forwarded-proto".to_owned(), value });
     entry
 }
 

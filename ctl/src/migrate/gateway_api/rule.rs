@@ -17,7 +17,15 @@ use super::policy::{self, PolicySpec};
 use super::source::Source;
 
 /// The settings in which an annotation overrides a RoutePolicy. Between two policies of a rule, it would not.
-const SETTINGS: [&str; 4] = ["/timeouts/idle", "/backend/loadBalancing", "/errorPages", "/retry"];
+const SETTINGS: [&str; 7] = [
+    "/requestBuffering",
+    "/sessionCookie",
+    "/timeouts/send",
+    "/timeouts/idle",
+    "/backend/loadBalancing",
+    "/errorPages",
+    "/retry",
+];
 
 const RESPONSE_HEADERS: &str = "responseHeaders";
 
@@ -104,17 +112,28 @@ impl RuleConverter<'_> {
         if action.filters.redirect.is_some() {
             action.policy = action.for_redirect();
         } else {
-            for backend in backends {
+            // The rule for a canary's header also lists the backend that it does not choose.
+            let backends = Vec::from_iter(backends.iter().filter(|backend| headers.is_empty() || backend.weight > 0));
+            if backends.len() > 1 {
+                self.caveats.insert("a canary without ready pods takes its share of requests, as 503".to_owned());
+            }
+            for backend in &backends {
                 unsupported_if(backend.target.is_no_paths() || !backend.filters.is_empty(), "a rule without paths")?;
                 let mut reference = self.source.backend_ref(&backend.target, &self.name.namespace)?;
                 reference["weight"] = json!((backends.len() > 1).then_some(backend.weight));
                 action.backends.push(policy::compact(reference));
             }
             action.session = session.as_ref().map(filters::session).transpose()?;
-            self.timeouts(*timeouts, &mut action.policy)?;
+            add_timeouts(*timeouts, &mut action.policy)?;
+            let behavior =
+                self.source.compiled.extensions(compiled.key).map(|it| it.ingress.clone()).unwrap_or_default();
+            let cookie = session.as_ref().and_then(|it| policy::session_cookie(it.cookie.as_ref()?, behavior.cookie));
+            action.policy.extend(cookie.map(|cookie| ("sessionCookie".to_owned(), cookie)));
+            action.policy.extend(behavior.request_buffering.map(|is_on| ("requestBuffering".to_owned(), json!(is_on))));
         }
         for binding in &compiled.route.policies {
             self.check_settings(&binding.policy.name, &action.policy)?;
+            policy::check_limits_per_route(self.source, &self.name.namespace, &binding.policy.name, self.caveats);
             action.attached.push(binding.policy.name.to_string());
         }
         Ok(entry)
@@ -161,16 +180,6 @@ impl RuleConverter<'_> {
         };
         let earlier = entry.action.policy.insert(field.to_owned(), value);
         unsupported_if(earlier.is_some(), &format!("two values of {field}"))
-    }
-
-    fn timeouts(&mut self, timeouts: Timeouts, spec: &mut PolicySpec) -> Result<(), Obstacle> {
-        let Timeouts { request, backend_request, idle, send } = timeouts;
-        unsupported_if(request.is_some() || backend_request.is_some(), "a rule of this form")?;
-        spec.extend(idle.map(|idle| ("timeouts".to_owned(), json!({"idle": policy::duration(idle)}))));
-        if send > idle {
-            self.caveats.insert("proxy-send-timeout is lost: the read timeout also limits writes".to_owned());
-        }
-        Ok(())
     }
 
     fn check_settings(&self, existing: &str, spec: &PolicySpec) -> Result<(), Obstacle> {
@@ -304,9 +313,12 @@ impl RuleConverter<'_> {
             HeaderAction::SetResponse => on_all.set(name, value),
             HeaderAction::HideResponse => filters.response.set(name, ""),
             HeaderAction::AddResponse => {
-                if !statuses.is_empty() {
-                    self.caveats.insert("the headers of add_header are also added to error responses".to_owned());
-                }
+                let caveat = if statuses.is_empty() {
+                    "the headers of add_header are not added to meshgate's own error responses"
+                } else {
+                    "the headers of add_header are also added to error responses"
+                };
+                self.caveats.insert(caveat.to_owned());
                 filters.response.add(name, value)
             }
             HeaderAction::SetUpstream if name == "host" => filters.set_host(value),
@@ -314,6 +326,17 @@ impl RuleConverter<'_> {
             HeaderAction::SetRequest => Err(Obstacle::no_equivalent("a header that is set before access is checked")),
         }
     }
+}
+
+fn add_timeouts(timeouts: Timeouts, spec: &mut PolicySpec) -> Result<(), Obstacle> {
+    let Timeouts { request, backend_request, idle, send } = timeouts;
+    unsupported_if(request.is_some() || backend_request.is_some(), "a rule of this form")?;
+    if idle.is_some() || send.is_some() {
+        let send = send.filter(|send| Some(*send) != idle);
+        let timeouts = json!({"idle": idle.map(policy::duration), "send": send.map(policy::duration)});
+        spec.insert("timeouts".to_owned(), policy::compact(timeouts));
+    }
+    Ok(())
 }
 
 fn any_of(filter: &Filter) -> Option<&[Cidr]> {

@@ -1,11 +1,12 @@
 //! The input of a conversion: the objects that were read, compiled with the classes that serve their Ingresses.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use meshgate_api::translate::translate;
+use meshgate_api::translate::{code, translate};
 use meshgate_core::compile::{AddressMode, Allocations, Compiler, INGRESS_CONTROLLER, Settings, TARGET_PORTS, codes};
 use meshgate_core::intent::{Finding, Ingress, IngressClass, Meta, Object, ObjectKind, ObjectRef, Spec};
-use meshgate_core::snapshot::{BackendTarget, Key, Kind, Resource, ServicePort};
+use meshgate_core::snapshot::{BackendTarget, Extensions, Key, Kind, Resource, ServicePort};
 use serde_json::{Value, json};
 
 use super::obstacle::Obstacle;
@@ -55,6 +56,13 @@ impl Compilation {
         self.compiler.resources().iter().collect()
     }
 
+    /// The extensions of a resource.
+    pub fn extensions(&self, key: &Key) -> Option<Arc<Extensions>> {
+        let resource = self.compiler.resources().get(key).cloned();
+        let (_, extended) = self.compiler.with_extensions([(key.clone(), resource)]).pop()?;
+        extended?.extensions().cloned()
+    }
+
     /// A port of a Service that some route uses.
     pub fn port(&self, service: &Key, number: u16) -> Option<&ServicePort> {
         match self.compiler.resources().get(service)? {
@@ -78,6 +86,10 @@ impl<'a> Source<'a> {
         };
         let unread = inventory.findings.iter().filter(|finding| finding.object.is_none());
         source.steps.extend(unread.map(|finding| Step::of(finding, None)));
+        for finding in inventory.findings.iter().filter(|finding| finding.code == code::DUPLICATE) {
+            let obstacle = Obstacle(format!("it {}", finding.message));
+            source.blocked.extend(finding.object.clone().map(|object| (object, obstacle)));
+        }
         let pending = Vec::from_iter(controllers.into_iter().filter(|controller| source.is_pending(controller)));
         if !pending.is_empty() {
             let options = generate::Options { namespace: home, copy_config_maps: false };
@@ -175,7 +187,11 @@ impl<'a> Source<'a> {
             BackendTarget::Invalid { reason } => return Err(Obstacle(format!("a backend is not usable ({reason})"))),
         };
         let name = ObjectRef::new(ObjectKind::Service, &service.namespace, &service.name);
-        if self.objects.get(&name).is_some_and(|it| self.assumed.contains(&name) && stand_ins::is_guessed(it, port)) {
+        if self
+            .objects
+            .get(&name)
+            .is_some_and(|it| self.assumed.contains(&name) && crate::stand_in::is_guessed(it, port))
+        {
             return Err(unknown_port(service));
         }
         let mut reference = json!({"name": &*service.name, "port": port});

@@ -75,11 +75,34 @@ fn renamed_objects_are_no_difference() {
 }
 
 #[test]
-fn an_ingress_and_its_conversion_differ_only_in_the_common_headers() {
+fn an_ingress_and_its_conversion_differ_only_in_what_the_class_does() {
     let (code, report) = report(OFFICE_INGRESS, OFFICE_ROUTES);
-    let common = ["request_header", "*", "X-Real-IP, X-Scheme, X-Forwarded-Scheme, X-Request-ID"];
-    assert_eq!((code, changes(&report), uncovered(&report)), (1, vec![common], vec![]), "{report:#}");
-    assert_eq!(report["changes"][0]["common"], true);
+    let expected = vec![
+        ["request_header", "*", "X-Real-IP, X-Scheme, X-Forwarded-Scheme, X-Request-ID"],
+        ["setting", "*", "X-Accel-Redirect, decoded paths, /healthz, TRACE, no 421"],
+        ["setting", "office.example", "requestBuffering"],
+    ];
+    assert_eq!((code, changes(&report), uncovered(&report)), (1, expected, vec![]), "{report:#}");
+    assert_eq!([0, 1, 2].map(|index| &report["changes"][index]["common"]), [true, true, false]);
+}
+
+#[test]
+fn a_missing_ca_a_second_declaration_and_source_ranges_hide_no_lost_restriction() {
+    let has_lost = |report: &Value, subject: &str| {
+        changes(report).iter().any(|it| it[0] == "lost_restriction" && it[2] == subject)
+    };
+    let ca = r#"default: {validation: {caCertificateRefs: [{group: "", kind: ConfigMap, name: ca}]}}"#;
+    let verifying = replaced(ROUTES, "default: {}", ca);
+    let (_, found) = report(&verifying, &without(&verifying, "passwords"));
+    assert!(has_lost(&found, "password"), "{found:#}");
+
+    let (code, found) = report(INGRESSES, &[INGRESSES, INGRESSES].concat());
+    assert!(code == 1 && uncovered(&found).contains(&["unread", "*"]), "{found:#}");
+
+    let limited =
+        replaced(SHARED, "spec: {ingress:", "spec: {service: {loadBalancerSourceRanges: [10.0.0.0/8]}, ingress:");
+    let run = Sides::new(&(limited + INGRESSES), &[SHARED, INGRESSES].concat()).run("before after -o json");
+    assert!(has_lost(&serde_json::from_str(&run.stdout).unwrap(), "loadBalancerSourceRanges"), "{}", run.stdout);
 }
 
 #[test]

@@ -150,6 +150,54 @@ fn the_restrictions_of_the_config_map_are_converted_or_keep_every_host() {
 }
 
 #[test]
+fn request_buffering_is_kept_for_the_class_and_for_one_ingress() {
+    let streamed = ingress("shop/b", &[("proxy-request-buffering", "off")]);
+    let report = Place::with([ingress("shop/a", &[]), streamed]).conversion("-f all.json");
+    assert_eq!(find(&report, "RoutePolicy", "meshgate-nginx-gateway")["spec"]["requestBuffering"], true);
+    assert_eq!(find(&report, "RoutePolicy", "b")["spec"]["requestBuffering"], false);
+    assert_eq!(["shop-a.example", "shop-b.example"].map(|it| &host(&report, it)["verdict"]), ["converted"; 2]);
+}
+
+#[test]
+fn a_document_that_was_left_out_keeps_the_hosts_that_it_may_restrict() {
+    let guarded = ingress("shop/a", &[("allowlist-source-range", "10.0.0.0/8")]);
+    let report = Place::with([ingress("shop/a", &[]), guarded, ingress("shop/b", &[])]).conversion("-f all.json");
+    assert!(reason(&report, "shop-a.example").contains("the second is ignored"));
+    assert_eq!(host(&report, "shop-b.example")["verdict"], "converted");
+    let misspelt = object(POLICY, "Routepolicy", "shop/p", json!({"addresses": {"allow": ["10.0.0.0/8"]}}));
+    let report = Place::with([ingress("shop/a", &[]), misspelt]).conversion("-f all.json");
+    assert!(reason(&report, "shop-a.example").contains("may restrict"));
+}
+
+#[test]
+fn a_certificate_that_a_staying_host_needs_keeps_only_its_own_hosts() {
+    let mut sharing = ingress("shop/a", &[]);
+    sharing["spec"]["tls"] = json!([{"secretName": "cert"}]);
+    let mut staying = ingress("shop/b", &[("limit-connections", "5")]);
+    staying["spec"]["tls"] = json!([{"hosts": ["shop-b.example"]}]);
+    let report = Place::with([sharing, staying, ingress("shop/c", &[])]).conversion("-f all.json");
+    assert!(reason(&report, "shop-a.example").contains("shop-b.example would lose a restriction"));
+    assert_eq!(host(&report, "shop-c.example")["verdict"], "converted");
+}
+
+#[test]
+fn a_limit_for_each_route_is_a_difference() {
+    let limits = json!([{"requests": 2, "perRoute": true}]);
+    let spec = json!({"targetRefs": [{"kind": "Ingress", "name": "a"}], "rateLimits": limits});
+    let place = Place::with([ingress("shop/a", &[]), object(POLICY, "RoutePolicy", "shop/p", spec)]);
+    assert_eq!(host(&place.conversion("-f all.json"), "shop-a.example")["verdict"], "differs");
+}
+
+#[test]
+fn a_file_of_an_earlier_run_that_is_not_replaced_is_named() {
+    let place = Place::with([ingress("shop/a", &[]), ingress("old/a", &[])]);
+    place.convert("-f all.json --write out");
+    let later = Place::with([ingress("shop/a", &[])]).read("all.json");
+    place.write("all.json", &later);
+    assert!(place.convert("-f all.json --write out").stderr.contains("old.yaml is from an earlier run"));
+}
+
+#[test]
 fn a_canary_becomes_a_header_match_and_weights() {
     let annotations =
         [("canary", "true"), ("canary-weight", "20"), ("canary-by-header", "X-Beta"), ("canary-by-header-value", "1")];
@@ -202,17 +250,18 @@ fn a_restriction_that_diff_reports_as_lost_keeps_the_host() {
 
 #[test]
 fn common_annotations_convert_without_a_difference() {
-    let cases: [&[(&str, &str)]; 10] = [
+    let cases: [&[(&str, &str)]; 11] = [
+        &[("affinity", "cookie"), ("session-cookie-expires", "3600"), ("session-cookie-path", "/cart")],
+        &[("affinity", "cookie"), ("session-cookie-samesite", "None"), ("session-cookie-domain", "shop.example")],
+        &[("proxy-read-timeout", "30"), ("proxy-send-timeout", "300")],
         &[("ssl-redirect", "false")],
         &[("app-root", "/home")],
-        &[("enable-cors", "true")],
         &[("from-to-www-redirect", "true"), ("server-alias", "b.example")],
         &[("upstream-vhost", "web.internal"), ("load-balance", "round_robin")],
         &[("permanent-redirect", "https://new.example$request_uri")],
         &[("rewrite-target", "/index.html"), ("x-forwarded-prefix", "/a")],
         &[("configuration-snippet", "more_set_headers 'X-A: b'; proxy_set_header X-B c; proxy_hide_header X-C;")],
         &[("auth-type", "basic"), ("auth-secret", "u"), ("satisfy", "any"), ("allowlist-source-range", "10.0.0.0/8")],
-        &[("affinity", "cookie"), ("session-cookie-max-age", "3600")],
     ];
     let mut different = Vec::new();
     for annotations in cases {
@@ -224,13 +273,21 @@ fn common_annotations_convert_without_a_difference() {
 }
 
 #[test]
+fn the_cors_handling_of_nginx_is_a_difference() {
+    let report = Place::with([ingress("shop/a", &[("enable-cors", "true")])]).conversion("-f all.json");
+    let [only] = list(&host(&report, "shop-a.example")["changes"]) else { panic!("{report:#}") };
+    assert!(only.as_str().unwrap().starts_with("CORS handling"), "{only}");
+}
+
+#[test]
 fn behind_a_trusted_proxy_the_reported_scheme_decides_on_the_redirect() {
     let mut objects = installation("", [service("shop/web"), with_tls(ingress("shop/a", &[]))]);
     objects[2]["data"] = json!({"use-forwarded-headers": "true", "proxy-real-ip-cidr": "10.0.0.0/8"});
     let report = Place::new(&objects).conversion("-f all.json");
     assert_eq!(find(&report, "GatewayParameters", "meshgate-nginx-gateway")["spec"]["trustedProxies"][0], "10.0.0.0/8");
-    let [redirect, forward] = rules(&report, "a") else { panic!("{report:#}") };
-    assert_eq!(redirect["matches"][0]["headers"], json!([{"name": "x-forwarded-proto", "value": "http"}]));
+    let [forward, redirect] = rules(&report, "a") else { panic!("{report:#}") };
+    assert_eq!(forward["matches"][0]["headers"][0]["value"], "(?i)^(https|wss) *(,|$)");
+    assert_eq!(redirect["matches"][0]["headers"], Value::Null);
     assert_eq!(forward["backendRefs"][0]["name"], "web");
 }
 
@@ -238,7 +295,7 @@ fn behind_a_trusted_proxy_the_reported_scheme_decides_on_the_redirect() {
 fn a_forced_redirect_without_a_certificate_does_not_loop() {
     let report = Place::with([ingress("shop/a", &[("force-ssl-redirect", "true")])]).conversion("-f all.json");
     assert_eq!(host(&report, "shop-a.example")["verdict"], "converted", "{report:#}");
-    assert_eq!(rules(&report, "a")[1]["backendRefs"][0]["name"], "web");
+    assert_eq!(rules(&report, "a")[0]["backendRefs"][0]["name"], "web");
 }
 
 #[test]
