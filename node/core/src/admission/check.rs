@@ -13,6 +13,7 @@ use crate::credential::{self, Credential, Repeated};
 use crate::filter::{RedirectContext, nginx_preflight, preflight, redirect_location};
 use crate::local_reply::{self, LocalReply};
 use crate::sanitize::Cidr;
+use crate::sanitize::path::decoded;
 use crate::snapshot::{
     AccessRules, BasicAuth, Blocklist, ClientCertificateCheck, CredentialSource, ExternalAuth, Filter, Jwt, Oidc,
     PathMatch, PathRewrite, Redirect, TrafficSettings,
@@ -77,8 +78,10 @@ impl<'t> Context<'t> {
     }
 
     pub(super) fn last_slash(self, request: &dyn Request) -> Outcome<'t> {
+        let path = &request.canonical().path;
+        let is_requested = |directory: &str| directory == path || decoded(path).is_some_and(|path| directory == path);
         match self.matched.declared_path() {
-            PathMatch::Prefix(prefix) if prefix.strip_suffix('/') == Some(&request.canonical().path) => {
+            PathMatch::Prefix(prefix) if prefix.strip_suffix('/').is_some_and(is_requested) => {
                 let path = Some(PathRewrite::Full(prefix.clone()));
                 // With a scheme, the redirect has no port.
                 let scheme = Some(if request.is_secure() { "https" } else { "http" }.to_owned());
