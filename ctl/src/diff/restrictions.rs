@@ -1,10 +1,11 @@
 //! Describes restrictions by whom they admit, whether an annotation, a snippet, a policy or a listener declares them.
 
+use meshgate_core::admission::method_of;
 use meshgate_core::intent::{ServiceParameters, ServiceType};
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::rules::Statement;
 use meshgate_core::snapshot::{
-    AccessMethod, AccessRules, AuthOptions, Authorities, Blocklist, ClaimRule, ClaimRules, ClientCertificateCheck,
+    AccessRules, AuthOptions, Authorities, Blocklist, ClaimRule, ClaimRules, ClientCertificateCheck,
     ClientCertificateMode, ClientValidation, ClientValidationMode, ExternalAuth, Filter, Jwt, JwtKeys, KeySource, Oidc,
     RateLimit,
 };
@@ -29,7 +30,7 @@ pub fn of_filters(table: &Table, filters: &[&Filter], access: Option<&AccessRule
             _ => None,
         };
         alternatives.restriction(ALLOWED, text::ranges(any_of.unwrap_or_default()));
-        let is_alternative = any_of.is_some() || method(filter).is_some_and(is_listed);
+        let is_alternative = any_of.is_some() || method_of(filter).is_some_and(is_listed);
         of_filter(table, filter, if is_alternative { &mut alternatives } else { facts });
     }
     // No other method admits a denied address.
@@ -43,18 +44,6 @@ pub fn of_filters(table: &Table, filters: &[&Filter], access: Option<&AccessRule
     if let Some(access) = access {
         of_access_rules(access, facts);
     }
-}
-
-fn method(filter: &Filter) -> Option<AccessMethod> {
-    Some(match filter {
-        Filter::Clients(_) => AccessMethod::Addresses,
-        Filter::BasicAuth(_) => AccessMethod::Password,
-        Filter::ApiKeys(_) => AccessMethod::ApiKey,
-        Filter::Jwt(_) => AccessMethod::Token,
-        Filter::Oidc(_) => AccessMethod::Login,
-        Filter::ExternalAuth(_) => AccessMethod::ExternalAuth,
-        _ => return None,
-    })
 }
 
 fn of_filter(table: &Table, filter: &Filter, facts: &mut Facts) {

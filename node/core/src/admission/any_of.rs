@@ -14,7 +14,7 @@ use crate::sanitize::Cidr;
 use crate::snapshot::{AccessMethod, CredentialSource, Filter};
 
 /// The method of a filter. A login includes the JWT filter of its policy.
-pub(crate) fn method_of(filter: &Filter) -> Option<AccessMethod> {
+pub fn method_of(filter: &Filter) -> Option<AccessMethod> {
     Some(match filter {
         Filter::Clients(_) => AccessMethod::Addresses,
         Filter::BasicAuth(_) => AccessMethod::Password,

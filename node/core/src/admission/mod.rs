@@ -16,7 +16,8 @@ mod run;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use any_of::{is_denied, method_of};
+pub(crate) use any_of::is_denied;
+pub use any_of::method_of;
 pub use check::check_unrouted;
 pub use error_page::{ErrorResponse, Page};
 pub(crate) use exemption::{CHALLENGES, is_exempt, rewritten};
