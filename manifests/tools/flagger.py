@@ -160,8 +160,10 @@ def check_releases(results: Results, analysis: Analysis, netns: Netns) -> None:
         # A value from a few requests could be right by chance.
         time.sleep(int(INTERVAL.removesuffix("s")))
         for provider, release in cases:
-            analysis.expect(results, ERROR_RATE, provider, release, release.error_rate)
-            analysis.expect(results, LATENCY, provider, release, release.latency)
+            # As in ingress-nginx, a canary Ingress without pods gets no requests.
+            is_skipped = provider == "nginx" and not release.canary
+            analysis.expect(results, ERROR_RATE, provider, release, None if is_skipped else release.error_rate)
+            analysis.expect(results, LATENCY, provider, release, None if is_skipped else release.latency)
     print("The requests stop", flush=True)
     for template in analysis.queries:
         analysis.expect(results, template, "gatewayapi", RELEASES[0], None)
