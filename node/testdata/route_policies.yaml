@@ -64,6 +64,16 @@ complete:
     maxRequestsPerEndpoint: 64
 
 variants:
+- rewrite: {regex: "^/old/(.*)", to: "/new/$1?from=$host", keepQuery: false}
+  redirect: {regex: "^/docs/(.*)", to: "https://docs.example/$1", keepQuery: true, statusCode: 301}
+  requestHeaders: {set: [{name: X-Client, template: $remote_addr}, {name: Host, value: "web:8080"}], remove: [X-Debug]}
+  responseHeaders: {set: [{name: X-Host, template: $host}]}
+  successHeaders: [{name: Cache-Control, value: public}, {name: X-Uri, template: $uri}]
+  responseBody: {replace: [{text: a, with: b}], onlyFirst: true, types: [text/css]}
+  maxHeadSize: 128Ki
+  refuseTrace: true
+  corsHandling: IngressNginx
+  backend: {unverifiedTLS: true, loadBalancing: {type: ConsistentHash, hashKey: {type: URI}}}
 - targetSelectors:
   - {kind: HTTPRoute, matchLabels: {access: staff}, matchExpressions: [{key: tier, operator: NotIn, values: [public]}]}
   exemptions: [{hosts: ["*.shop.example"], methods: [GET], paths: [{type: Exact, value: /healthz}, {value: /static}]}]
@@ -78,6 +88,8 @@ variants:
     protocol: ForwardAuth
     path: /check?a=1
     host: checker.example
+    setHeaders: [{name: X-Method, template: $request_method}, {name: X-Site, value: shop}]
+    cookiesOnErrors: false
     responseHeaders: [X-Id-*]
     signInURL: https://one.example/start?rd=$escaped_request_uri
     cache: {ttl: 1m, headers: [Cookie], anyRequest: true}
@@ -106,6 +118,9 @@ variants:
 
 # The field that the reader names, and a spec that the schema rejects too.
 invalid:
+- [requestHeaders.set.0, {requestHeaders: {set: [{name: X-A, value: a, template: $host}]}}]
+- [redirect.statusCode, {redirect: {to: /new, statusCode: 200}}]
+- [corsHandling, {corsHandling: nginx}]
 - [exemptions.0, {exemptions: [{}], addresses: {allow: [10.0.0.0/8]}}]
 - [exemptions.0.paths, {exemptions: [{paths: []}], addresses: {allow: [10.0.0.0/8]}}]
 - [exemptions.0.methods.0, {exemptions: [{methods: [get]}], addresses: {allow: [10.0.0.0/8]}}]
@@ -176,6 +191,13 @@ invalid:
 
 # The same, for mistakes that only the reader finds.
 invalidForReader:
+- [rewrite.regex, {rewrite: {regex: "(", to: /a}}]
+- [rewrite.to, {rewrite: {to: "https://a.example/"}}]
+- [rewrite.to, {rewrite: {to: /$unknown}}]
+- [redirect.to, {redirect: {to: "/a#top"}}]
+- [requestHeaders.set.0.name, {requestHeaders: {set: [{name: Host, template: $http_x_host}]}}]
+- [responseHeaders.set.0.template, {responseHeaders: {set: [{name: X-A, template: $1}]}}]
+- [maxHeadSize, {maxHeadSize: 1Mi}]
 - [targetRefs.1, {targetRefs: [{kind: Gateway, name: web}, {kind: Gateway, name: web}]}]
 - [addresses.deny.0, {addresses: {deny: [10.0.0.0/33]}}]
 - [apiKeys.clientHeader, {apiKeys: {secretRefs: [{name: a}], clientHeader: x-api-key}}]

@@ -224,6 +224,26 @@ spec:
                       Whether the ssl-passthrough annotation applies. The default is true. Set it to false if the
                       controller ran without --enable-ssl-passthrough.
                     type: boolean
+                  movedHosts:
+                    description: >-
+                      Hosts that a Gateway serves at this class's address, in place of the Ingresses. They move without a
+                      change of DNS, and move back when they are removed from the list.
+                    type: object
+                    required: [gateway]
+                    properties:
+                      gateway:
+                        description: The name of a Gateway in the namespace of these parameters.
+                        type: string
+                        minLength: 1
+                        maxLength: 253
+                      hosts:
+                        description: The hosts as Ingresses name them. * stands for the rules without a host.
+                        type: array
+                        maxItems: 10000
+                        items:
+                          type: string
+                          minLength: 1
+                          maxLength: 253
                   tlsOffloaded:
                     description: >-
                       Whether the load balancer terminates TLS. Port 443 then takes plain HTTP, and its requests count as

@@ -31,6 +31,8 @@ mod key;
 mod key_set;
 mod labels;
 mod mesh;
+mod message_changes;
+mod moved_hosts;
 mod policy;
 mod policy_binding;
 mod rate_limit;
@@ -73,6 +75,8 @@ pub use key::{Key, Kind, Root};
 pub use key_set::{KeySet, KeySource, LoginEndpoints};
 pub use labels::{LabelRequirement, LabelSelector, Labels};
 pub use mesh::{Frontend, NamedPort, Workload};
+pub use message_changes::{BodyChanges, HeaderTemplate, TextReplacement, UrlChange};
+pub use moved_hosts::MovedHosts;
 pub use policy::{
     AuthorizationPolicy, AuthorizationRule, AuthorizationSource, AuthorizationTarget, HttpAttributes, NetworkPeer,
     NetworkPolicy, NetworkPort, NetworkRule, PathRange,

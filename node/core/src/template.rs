@@ -107,6 +107,11 @@ impl Template {
         })
     }
 
+    /// Whether each variable describes the request, so that nothing has to set it.
+    pub fn reads_only_request(&self) -> bool {
+        !self.variables().any(|it| matches!(it, Variable::Custom(_) | Variable::Group(_) | Variable::ResponseHeader(_)))
+    }
+
     /// Expands to plain bytes, for a comparison or a key. Returns `None` if the result is too long.
     pub fn expand(&self, variables: &dyn Variables) -> Option<Vec<u8>> {
         let mut expanded = Vec::new();

@@ -17,6 +17,8 @@ mod health_checks;
 mod inspect;
 mod key_sets;
 mod memory;
+mod message_changes;
+mod moved_hosts;
 mod namespace;
 mod nginx_class;
 mod open_files;

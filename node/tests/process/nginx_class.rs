@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 
-use meshgate_proto::admin::GetStatusRequest;
 use meshgate_proto::admin::admin_client::AdminClient;
+use meshgate_proto::admin::{GetStatusRequest, ListFindingsRequest};
 use tokio::runtime::Runtime;
 use tonic::transport::Channel;
 
@@ -44,7 +44,7 @@ fn pod(name: &'static str) -> SocketAddr {
 }
 
 /// An Ingress for a.test. `backend` is a Service, and optionally a colon and a port.
-fn ingress(name: &str, path: &str, backend: &str, annotations: &[&str]) -> String {
+pub fn ingress(name: &str, path: &str, backend: &str, annotations: &[&str]) -> String {
     let annotations = Vec::from_iter(annotations.iter().map(|it| format!("nginx.ingress.kubernetes.io/{it}")));
     let (service, port) = backend.split_once(':').unwrap_or((backend, "80"));
     let backend = format!("{{service: {{name: {service}, port: {{number: {port}}}}}}}");
@@ -60,7 +60,7 @@ fn declare_with(folder: &std::path::Path, class: &[String], mut objects: Vec<Str
 }
 
 /// A peer with that class, and the Services `app` and `next`.
-struct Site {
+pub struct Site {
     admin: Administered,
     folder: tempfile::TempDir,
     class: [String; 3],
@@ -68,7 +68,7 @@ struct Site {
 
 impl Site {
     /// `settings` is the data of the class's ConfigMap, and `parameters` has further fields of `spec.ingress`.
-    fn start(number: u8, settings: &str, parameters: &str, objects: Vec<String>) -> Site {
+    pub fn start(number: u8, settings: &str, parameters: &str, objects: Vec<String>) -> Site {
         let folder = tempfile::tempdir().unwrap();
         let class = "spec: {controller: meshgate.dev/ingress-controller, parameters: {apiGroup: meshgate.dev, \
                      kind: GatewayParameters, name: ours, namespace: default, scope: Namespace}}";
@@ -96,8 +96,18 @@ impl Site {
     }
 
     /// Replaces the objects. The Service `app` gets a new pod with the name `app_pod`.
-    fn declare(&self, objects: Vec<String>, app_pod: &'static str) {
+    pub fn declare(&self, objects: Vec<String>, app_pod: &'static str) {
         declare_with(self.folder.path(), &self.class, objects, app_pod);
+    }
+
+    pub fn eventually(&self, what: &str, holds: impl FnMut() -> bool) {
+        self.admin.peer.eventually(what, holds);
+    }
+
+    pub fn finding_codes(&self) -> Vec<String> {
+        let mut client = self.admin.client.clone();
+        let response = self.admin.runtime.block_on(client.list_findings(ListFindingsRequest::default())).unwrap();
+        response.into_inner().findings.into_iter().map(|finding| finding.code).collect()
     }
 
     fn connect(&self, port: u16) -> TcpStream {
@@ -108,7 +118,7 @@ impl Site {
         stream
     }
 
-    fn send(&self, port: u16, bytes: &[u8]) -> String {
+    pub fn send(&self, port: u16, bytes: &[u8]) -> String {
         let mut stream = self.connect(port);
         // The peer may respond and close before a refused body has been sent.
         let _ = stream.write_all(bytes);
@@ -117,7 +127,7 @@ impl Site {
         String::from_utf8_lossy(&response).into_owned()
     }
 
-    fn get(&self, target: &str, lines: &str) -> String {
+    pub fn get(&self, target: &str, lines: &str) -> String {
         self.send(80, request("GET", target, lines).as_bytes())
     }
 
@@ -135,7 +145,7 @@ impl Site {
     }
 }
 
-fn request(method: &str, target: &str, lines: &str) -> String {
+pub fn request(method: &str, target: &str, lines: &str) -> String {
     format!("{method} {target} HTTP/1.1\r\nhost: a.test\r\nconnection: close\r\n{lines}\r\n")
 }
 
@@ -147,7 +157,7 @@ fn after<'r>(response: &'r str, start: &str, end: char) -> &'r str {
 }
 
 #[track_caller]
-fn assert_has(response: &str, parts: &[&str]) {
+pub fn assert_has(response: &str, parts: &[&str]) {
     assert!(parts.iter().all(|part| response.contains(part)), "not all of {parts:?} are in {response}");
 }
 
@@ -352,4 +362,42 @@ fn the_access_log_has_the_chosen_fields_and_no_credential() {
         format!(r#"{{"status":200,"path":"/a","http_referer":"\"b","http_x_key":null,"http_x_request_id":"{id}"}}"#);
     let log = || std::fs::read_to_string(site.folder.path().join("access")).unwrap();
     site.admin.peer.eventually(&line, || log().lines().any(|logged| logged == line));
+}
+
+#[test]
+fn pods_see_what_nginx_shows_them_and_clients_none_of_its_headers() {
+    let objects =
+        vec![ingress("app", "/", "app", &[]), ingress("files", "/files/(.*)", "next", &["rewrite-target: /$1"])];
+    let site = Site::start(152, "use-proxy-protocol: 'true'", "", objects);
+    let get = |target, lines| {
+        let request = format!("PROXY TCP4 192.0.2.7 192.0.2.1 40000 8080\r\n{}", request("GET", target, lines));
+        site.send(80, request.as_bytes())
+    };
+    assert_has(&get("/files/a%2Fb//c", ""), &["GET /a/b/c ", "x-forwarded-port: 8080"]);
+    let response = get("/", "x-respond: x-accel-expires: 60\r\n");
+    assert!(response.contains("first=1") && !response.contains("x-accel"), "{response}");
+}
+
+#[test]
+fn a_canary_header_with_an_underscore_matches_a_hyphen() {
+    let canary = ingress("canary", "/", "next", &["canary: 'true'", "canary-by-header: x_canary"]);
+    let site = Site::start(159, "", "", vec![ingress("app", "/", "app", &[]), canary]);
+    assert_has(&site.get("/", "x-canary: always\r\n"), &["pod=next"]);
+}
+
+#[test]
+fn what_works_differently_in_some_combination_has_a_finding() {
+    let cases: [(&str, &[&str]); 3] = [
+        ("/old", &["permanent-redirect: https://new.test"]),
+        ("/old", &["default-backend: next"]),
+        ("/", &["satisfy: any", "auth-url: http://next.default.svc/", "denylist-source-range: 192.0.2.0/24"]),
+    ];
+    let site = Site::start(160, "", "", vec![ingress("app", "/", "app", &["permanent-redirect: https://new.test"])]);
+    let has_finding = || site.finding_codes().contains(&"MG0453".to_owned());
+    for (path, annotations) in cases {
+        site.eventually("there is no finding", || !has_finding());
+        site.declare(vec![ingress("app", path, "app", annotations)], "app");
+        site.eventually(annotations[0], has_finding);
+        site.declare(vec![ingress("app", path, "app", &[])], "app");
+    }
 }

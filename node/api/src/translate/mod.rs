@@ -27,6 +27,7 @@ mod matches;
 mod mesh_annotations;
 mod meta;
 mod mirror;
+mod moved_hosts;
 mod network;
 mod network_policy;
 mod parameters;

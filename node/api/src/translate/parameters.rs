@@ -28,6 +28,7 @@ const MAX_LOG_FIELDS: usize = 64;
 pub(super) fn take_extensions(mut value: serde_json::Value, check: &mut Checker) -> serde_json::Value {
     take_tls_offloaded(&mut value, check);
     take_log_fields(&mut value, check);
+    super::moved_hosts::take(&mut value, check);
     take_trusted_hops(value, check)
 }
 

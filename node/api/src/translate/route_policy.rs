@@ -7,6 +7,7 @@
 mod access;
 mod authentication;
 mod backend;
+mod changes;
 mod external_auth;
 mod fields;
 mod jwks;
@@ -27,16 +28,29 @@ use super::{code, route, spelling};
 use crate::types::route_policy::{self as types, RoutePolicySpec};
 use crate::types::{HttpTimeouts, RetryPolicy};
 
-/// The fields of `spec` that can keep a request from its backend.
-const RESTRICTIONS: [&str; 9] =
-    ["addresses", "maxBodySize", "basicAuth", "apiKeys", "jwt", "oidc", "externalAuth", "rateLimits", "directResponse"];
+/// The fields of `spec` that can keep a request, or a part of it, from its backend.
+const RESTRICTIONS: [&str; 13] = [
+    "addresses",
+    "maxBodySize",
+    "basicAuth",
+    "apiKeys",
+    "jwt",
+    "oidc",
+    "externalAuth",
+    "rateLimits",
+    "directResponse",
+    "redirect",
+    "rewrite",
+    "requestHeaders",
+    "refuseTrace",
+];
 
 /// The fields within a restriction that admit more if they are missing.
 const CONDITIONS: [&str; 10] =
     ["allow", "deny", "audiences", "require", "values", "prefixes", "suffixes", "hosts", "paths", "methods"];
 
 /// The other fields of `spec`.
-const SETTINGS: [&str; 10] = [
+const SETTINGS: [&str; 14] = [
     "targetRefs",
     "targetSelectors",
     "compression",
@@ -46,6 +60,10 @@ const SETTINGS: [&str; 10] = [
     "timeouts",
     "retry",
     "responseHeaders",
+    "successHeaders",
+    "responseBody",
+    "maxHeadSize",
+    "corsHandling",
     "backend",
 ];
 
@@ -94,7 +112,9 @@ fn reject_empty(at: &str, value: &Value, check: &mut Checker) {
     }
     for (name, field) in value.as_object().into_iter().flatten() {
         let path = format!("{at}.{}", name.escape_debug());
-        if field.is_null() && RESTRICTIONS.iter().chain(&CONDITIONS).any(|known| known == name) {
+        // `externalAuth` has a list of the same name, whose absence admits no more.
+        let is_list = name == "requestHeaders" && at != "spec";
+        if field.is_null() && !is_list && RESTRICTIONS.iter().chain(&CONDITIONS).any(|known| known == name) {
             check.refuse(code::REQUIRED, &path, "is empty: give it a value, or remove it");
         }
         reject_empty(&path, field, check);
@@ -106,7 +126,8 @@ fn has_only_settings(spec: &Value) -> bool {
     let is_setting = |(name, value): (&String, &Value)| {
         SETTINGS.contains(&name.as_str()) && !RESTRICTIONS.iter().any(|it| super::unknown_fields::has_key(value, it))
     };
-    spec.as_object().is_some_and(|fields| fields.iter().all(is_setting))
+    // Without it, backends would get plain text.
+    spec["backend"]["unverifiedTLS"].is_null() && spec.as_object().is_some_and(|fields| fields.iter().all(is_setting))
 }
 
 fn reject_unknown(field: &UnknownField<'_>, check: &mut Checker) {
@@ -135,6 +156,17 @@ fn declared(spec: RoutePolicySpec, check: &mut Checker) -> RoutePolicy {
     check.extensions.selectors = targets::selectors(spec.target_selectors, check);
     check.extensions.settings.request_buffering = spec.request_buffering;
     check.extensions.settings.session_cookie = spec.session_cookie.map(|it| session_cookie::attributes(it, check));
+    check.extensions.settings.rewrite = spec.rewrite.map(|item| changes::rewrite(item, check));
+    check.extensions.settings.redirect = spec.redirect.map(|item| changes::redirect(item, check));
+    check.extensions.settings.request_headers = changes::request_headers(&spec.request_headers, check);
+    check.extensions.settings.success_headers =
+        spec.success_headers.map(|items| changes::success_headers(&items, check));
+    check.extensions.settings.response_body = spec.response_body.map(|item| changes::response_body(item, check));
+    check.extensions.settings.max_head_size = spec.max_head_size.and_then(|size| changes::head_size(&size, check));
+    check.extensions.settings.refuses_trace = spec.refuse_trace;
+    check.extensions.settings.has_nginx_cors =
+        check.choice("spec.corsHandling", spec.cors_handling.as_deref(), &types::CORS_HANDLING);
+    check.extensions.settings.uses_unverified_tls = spec.backend.unverified_tls;
     let targets = targets::targets(spec.target_refs, check);
     let mut filters = limits::filters(spec.addresses, spec.max_body_size.as_ref(), spec.rate_limits, check);
     filters.extend(spec.direct_response.map(|item| responses::direct_response(item, check)));
@@ -150,7 +182,7 @@ fn declared(spec: RoutePolicySpec, check: &mut Checker) -> RoutePolicy {
             timeouts: timeouts(spec.timeouts, check),
             retry: retry(spec.retry, check),
             compression: spec.compression.map(|item| responses::compression(item, check)).unwrap_or_default(),
-            response_headers: responses::response_headers(spec.response_headers, check),
+            response_headers: changes::response_headers(&spec.response_headers, check),
             error_pages: Vec::new(),
             backend: backend::settings(spec.backend, check),
         },
@@ -159,6 +191,9 @@ fn declared(spec: RoutePolicySpec, check: &mut Checker) -> RoutePolicy {
     };
     if check.extensions.access.are_binding() || check.extensions.auth_backend.is_some() {
         check.extensions.needs.insert(feature::ACCESS_RULES);
+    }
+    if check.extensions.settings.are_binding() {
+        check.extensions.needs.insert(feature::BINDING_SETTINGS);
     }
     policy
 }

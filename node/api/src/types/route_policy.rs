@@ -5,6 +5,7 @@
 
 mod access;
 mod authentication;
+mod changes;
 #[cfg(test)]
 mod schema;
 #[cfg(test)]
@@ -20,6 +21,7 @@ use serde_json::Value;
 
 pub(crate) use self::access::*;
 pub(crate) use self::authentication::*;
+pub(crate) use self::changes::*;
 #[cfg(test)]
 use self::schema::*;
 use super::crd_structs;
@@ -74,8 +76,14 @@ pub(crate) const RATE_MODES: [(&str, bool); 2] = [("Enforce", false), ("Count", 
 pub(crate) const CODINGS: [Coding; 3] = [Coding::Zstd, Coding::Brotli, Coding::Gzip];
 pub(crate) const BALANCING_TYPES: [&str; 3] = ["LeastLoaded", "RoundRobin", "ConsistentHash"];
 /// Each with its variable in a template, or the prefix of that.
-pub(crate) const HASH_KEYS: [(&str, &str); 4] =
-    [("Header", "http_"), ("Cookie", "cookie_"), ("Query", "arg_"), ("Address", "remote_addr")];
+pub(crate) const HASH_KEYS: [(&str, &str); 6] = [
+    ("Header", "http_"),
+    ("Cookie", "cookie_"),
+    ("Query", "arg_"),
+    ("Address", "remote_addr"),
+    ("Host", "host"),
+    ("URI", "request_uri"),
+];
 
 crd_structs! {
     struct RoutePolicy {
@@ -113,6 +121,24 @@ crd_structs! {
         rate_limits: Vec<RateLimit> => [max_items(MAX_RATE_LIMITS)],
         /// Responds in place of a backend, after all restrictions have admitted the request.
         direct_response: Option<DirectResponse>,
+        /// Redirects a request that all restrictions have admitted, unless its rule has a redirect of its own.
+        redirect: Option<Redirect>,
+        /// Changes the path and query that the backend gets, unless the rule changes the path itself.
+        rewrite: Option<Rewrite>,
+        /// Headers that are set on the requests to backends, or removed from them. A name may occur once. Host takes only a
+        /// fixed value.
+        request_headers: HeaderChanges,
+        /// Headers that are added to successful responses and to redirects, but not to errors.
+        success_headers: Option<Vec<TemplatedHeader>> => [max_items(MAX_HEADERS)],
+        /// Replaces text in the bodies of responses that are not compressed.
+        response_body: Option<ResponseBody>,
+        /// Admits request heads up to this size, at most 512Ki, where the peers' own limit is smaller.
+        max_head_size: Option<Value> => [minimum(1), number_or("^[1-9][0-9]{0,9}([KMG]i)?$")],
+        /// Whether requests with the method TRACE get 405.
+        refuse_trace: Option<bool>,
+        /// With IngressNginx, a rule's CORS filter works like the annotation enable-cors: any OPTIONS of an allowed origin gets 204,
+        /// the backend's other CORS headers are kept, and a * in an origin is one label.
+        cors_handling: Option<String> => [one_of(&CORS_HANDLING.map(|(name, _)| name))],
         /// Compresses responses for clients that accept it.
         compression: Option<Compression>,
         /// Replaces the bodies of error responses. The first page that covers a response is used.
@@ -127,7 +153,7 @@ crd_structs! {
         /// Retries for rules that have no retry of their own.
         retry: Retry,
         /// Headers that are set on all responses, or removed from them. A name may occur once.
-        response_headers: ResponseHeaders,
+        response_headers: HeaderChanges,
         /// How the endpoints of backends are chosen and protected.
         backend: Backend,
     }
@@ -292,12 +318,10 @@ crd_structs! {
         backoff: Option<String> => [duration()],
     }
 
-    struct ResponseHeaders {
-        set: Vec<Header> => [max_items(MAX_HEADERS)],
-        remove: Vec<String> => [max_items(MAX_HEADERS), each(text(MAX_HEADER_NAME))],
-    }
-
     struct Backend {
+        /// Whether backends get TLS without a check of their certificates. A BackendTLSPolicy takes precedence.
+        #[serde(rename = "unverifiedTLS")]
+        unverified_tls: Option<bool>,
         load_balancing: Option<LoadBalancing>,
         /// The time in which an endpoint that became ready reaches its full share. 0s disables it.
         slow_start: Option<String> => [duration_within(SLOW_START)],
@@ -326,7 +350,8 @@ crd_structs! {
         name: Option<String> => [matching(MAX_TEXT, "^[-A-Za-z0-9_.]+$")],
     } => [
         required(&["type"]),
-        rule("has(self.name) == (self.type != 'Address')", "name must be set for every type but Address"),
+        rule("has(self.name) == (self.type in ['Header', 'Cookie', 'Query'])",
+             "name must be set for the types Header, Cookie and Query, and for no other"),
     ]
 
     struct HealthCheck {

@@ -395,7 +395,7 @@ fn canaries_are_asked_for_by_header_cookie_and_weight() {
 #[test]
 fn sessions_of_ingress_nginx() {
     let session = |more: &[(&str, &str)]| {
-        let (made, findings) = ingress(&[&[("affinity", "cookie"), ("affinity-mode", "balanced")], more].concat());
+        let (made, findings) = ingress(&[&[("affinity", "cookie"), ("affinity-mode", "persistent")], more].concat());
         assert_eq!(findings, [], "{more:?}");
         made.options.session.unwrap()
     };
@@ -443,4 +443,13 @@ fn certificates_of_authorities() {
         assert!(translated.name.is_some() && translated.object.is_none(), "{bad:?}");
         assert_eq!(fields(&translated), ["MG0020 data[\"ca.crt\"]"], "{bad:?}");
     }
+}
+
+#[test]
+fn a_value_that_asks_for_what_is_not_done_has_a_warning() {
+    for (name, value) in [("affinity-mode", "balanced"), ("enable-access-log", "false")] {
+        let (_, findings) = ingress(&[("affinity", "cookie"), (name, value)]);
+        assert_eq!(findings.len(), 1, "{name}");
+    }
+    assert_eq!(ingress(&[("enable-access-log", "true")]).1, []);
 }

@@ -36,7 +36,7 @@ impl<'t> Context<'t> {
         match filter {
             Filter::Block(list) => blocklist(list, request.client(), &parts.headers),
             Filter::Cors(cors) => {
-                let is_nginx = self.gateway.is_some_and(GatewayPlan::replaces_nginx);
+                let is_nginx = self.matched.action.has_nginx_cors(self.gateway);
                 let preflight = if is_nginx { nginx_preflight } else { preflight };
                 preflight(cors, &parts.method, &parts.headers).map_or_else(apply, |it| Err(LocalReply::preflight(it)))
             }

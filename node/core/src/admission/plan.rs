@@ -11,6 +11,8 @@ use parking_lot::Mutex;
 
 use super::order::{Group, position, select};
 use crate::credential::Reserved;
+use crate::filter::MatchedPath;
+use crate::sanitize::path::{decoded, hides_dots};
 use crate::snapshot::{Backend, Filter, Kind, TrafficSettings};
 use crate::table::{Action, AppliedPolicies, AppliedPolicy};
 
@@ -115,6 +117,7 @@ impl Plan {
             is_broken: action.broken,
             is_ingress: route == Kind::Ingress,
             is_directory: action.ingress.is_directory,
+            refuses_trace: action.refuses_trace(),
             has_gateway_steps: GatewayPlan::applies_to(route),
         };
         let plan = inputs.plan(options);
@@ -158,6 +161,13 @@ impl GatewayPlan {
         self.replaces_nginx
     }
 
+    /// The path from which a rewrite takes its groups, if that is another. nginx decodes it, and merges its slashes.
+    pub fn path_to_rewrite(&self, path: &str, matched: MatchedPath<'_>) -> Option<String> {
+        let MatchedPath::Regex(regex) = matched else { return None };
+        let may_differ = self.replaces_nginx && (path.contains('%') || path.contains("//")) && !hides_dots(path);
+        may_differ.then(|| decoded(path)).flatten().filter(|decoded| regex.is_match(decoded))
+    }
+
     /// Returns `None` if the Gateway has no steps.
     pub(crate) fn of(settings: Option<&TrafficSettings>, replaces_nginx: bool) -> Option<Self> {
         let settings = settings.cloned().or_else(|| replaces_nginx.then(TrafficSettings::default))?;
@@ -185,6 +195,7 @@ struct Inputs<'a> {
     is_broken: bool,
     is_ingress: bool,
     is_directory: bool,
+    refuses_trace: bool,
     has_gateway_steps: bool,
 }
 
@@ -211,6 +222,9 @@ impl Inputs<'_> {
             steps.push(Owner::Rule, Check::RequestId);
         }
         self.all_levels(steps, Group::Entry);
+        if self.refuses_trace {
+            steps.push(Owner::Rule, Check::Trace);
+        }
         // No later filter replies to a client whose certificate is rejected. But it can present none without TLS.
         if let Some(certificate) = self.filters.iter().position(|filter| filter.client_certificate().is_some()) {
             for (index, filter) in self.filters.iter().enumerate() {

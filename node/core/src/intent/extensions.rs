@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{BackendRef, Meta, ObjectKind, ObjectReference, PortRef};
 use crate::snapshot::{
-    AccessRules, ExtendedSettings, IngressBehavior, LabelSelector, OutboundExclusion, ServiceExposure, ServiceSelector,
-    feature,
+    AccessRules, ExtendedSettings, IngressBehavior, LabelSelector, MovedHosts, OutboundExclusion, ServiceExposure,
+    ServiceSelector, feature,
 };
 
 /// Because of the `=`, this is no valid Kubernetes label, and [`Labels`](crate::snapshot::Labels) leaves it out.
@@ -46,6 +46,8 @@ pub struct ObjectExtensions {
     pub log_fields: Vec<String>,
     /// For GatewayParameters: `ingress.tlsOffloaded`.
     pub is_tls_offloaded: bool,
+    /// For GatewayParameters: `ingress.movedHosts`.
+    pub moved_hosts: Option<MovedHosts>,
     /// For an Ingress: what its annotations say.
     pub ingress: IngressBehavior,
     /// For a Service.

@@ -52,6 +52,8 @@ pub struct Connection {
     address: HeaderValue,
     /// Port of the listener (logical), for `X-Forwarded-Port`.
     port: HeaderValue,
+    /// The same as a number.
+    port_number: u16,
     is_tls_offloaded: bool,
 }
 
@@ -69,6 +71,7 @@ impl Connection {
             max_head: HEADER_BYTES,
             address,
             port: port.into(),
+            port_number: port,
             is_tls_offloaded: false,
         }
     }
@@ -77,6 +80,11 @@ impl Connection {
     pub fn set_tls_offloaded(&mut self) {
         self.is_tls_offloaded = true;
         self.port = HeaderValue::from_static("443");
+    }
+
+    /// The port that the client dialled.
+    pub fn port(&self) -> u16 {
+        self.port_number
     }
 
     /// Whether a load balancer has terminated the client's TLS.
@@ -124,6 +132,11 @@ pub struct Refused {
     pub reason: &'static str,
     /// The connection's framing can't be trusted any more: close it.
     pub close: bool,
+}
+
+/// The host that [`request`] will find, unless it is invalid.
+pub(crate) fn host(parts: &request::Parts, tls: bool) -> Option<String> {
+    Some(authority::of(parts, tls).ok()?.host)
 }
 
 /// Checks a request and makes it canonical: rewrites `parts.headers` (one `Host`, no hop-by-hop

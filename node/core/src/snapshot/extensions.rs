@@ -7,8 +7,8 @@ use std::sync::{Arc, LazyLock};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AccessRules, IngressBehavior, Key, Kind, OutboundExclusion, ProviderEndpoints, Resource, ServiceExposure,
-    ServiceSelector, feature,
+    AccessRules, BodyChanges, HeaderTemplate, IngressBehavior, Key, Kind, MovedHosts, OutboundExclusion,
+    ProviderEndpoints, Resource, ServiceExposure, ServiceSelector, UrlChange, feature,
 };
 use crate::sanitize::Cidr;
 
@@ -30,6 +30,8 @@ pub struct Extensions {
     pub log_fields: Vec<String>,
     /// For the [`Kind::Gateway`] of an IngressClass: it replaces ingress-nginx, and behaves like it.
     pub replaces_nginx: bool,
+    /// For the [`Kind::Gateway`] of an IngressClass.
+    pub moved_hosts: Option<MovedHosts>,
     /// For [`Kind::Ingress`].
     pub ingress: IngressBehavior,
     /// For [`Kind::Service`].
@@ -63,7 +65,7 @@ pub enum ForeignPolicy {
     Present,
 }
 
-/// The settings of a RoutePolicy that [`PolicySettings`](super::PolicySettings) lacks. Each is an `Option`.
+/// The settings of a RoutePolicy that [`PolicySettings`](super::PolicySettings) lacks.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ExtendedSettings {
@@ -71,6 +73,37 @@ pub struct ExtendedSettings {
     pub request_buffering: Option<bool>,
     /// `sessionCookie`.
     pub session_cookie: Option<super::CookieAttributes>,
+    /// `rewrite`.
+    pub rewrite: Option<UrlChange>,
+    /// `redirect`.
+    pub redirect: Option<UrlChange>,
+    /// `requestHeaders`.
+    pub request_headers: Vec<HeaderTemplate>,
+    /// The entries of `responseHeaders.set` that have a template.
+    pub response_headers: Vec<HeaderTemplate>,
+    /// `successHeaders`.
+    pub success_headers: Option<Vec<HeaderTemplate>>,
+    /// `responseBody`.
+    pub response_body: Option<BodyChanges>,
+    /// `maxHeadSize`, in bytes.
+    pub max_head_size: Option<u64>,
+    /// `refuseTrace`.
+    pub refuses_trace: Option<bool>,
+    /// Whether `corsHandling` is `IngressNginx`.
+    pub has_nginx_cors: Option<bool>,
+    /// `backend.unverifiedTLS`.
+    pub uses_unverified_tls: Option<bool>,
+}
+
+impl ExtendedSettings {
+    /// Whether a peer that ignored them would send a backend what it must not get.
+    pub fn are_binding(&self) -> bool {
+        self.rewrite.is_some()
+            || self.redirect.is_some()
+            || !self.request_headers.is_empty()
+            || self.refuses_trace == Some(true)
+            || self.uses_unverified_tls == Some(true)
+    }
 }
 
 /// The default policy of a GatewayClass or IngressClass.

@@ -45,6 +45,13 @@ features! {
     NEIGHBORS = 66;
     /// Requests of enrolled clients leave from the client if a [policy of the pod network](super::ForeignPolicy) applies.
     FOREIGN_POLICIES = 67;
+    /// The [binding settings](super::ExtendedSettings::are_binding) of a RoutePolicy.
+    BINDING_SETTINGS = 68;
+}
+
+/// Whether a policy with these needs cannot be enforced on connections. Settings do not apply to those.
+pub(crate) fn needs_http<'a>(needs: impl IntoIterator<Item = &'a u32>) -> bool {
+    needs.into_iter().any(|need| *need != BINDING_SETTINGS)
 }
 
 /// A number that no version supports.

@@ -8,7 +8,8 @@ use std::sync::{Arc, OnceLock};
 use smallvec::SmallVec;
 
 use super::applied::{AppliedPolicies, AppliedPolicy, Source};
-use crate::admission::{Options, Plan};
+use super::settings::MergedSettings;
+use crate::admission::{GatewayPlan, Options, Plan};
 use crate::credential::Reserved;
 use crate::snapshot::{
     AccessRules, Backend, CookieAttributes, CookieFormat, Filter, IngressBehavior, Kind, PathMatch, Retry, Rule,
@@ -72,6 +73,8 @@ pub(super) struct DeclaredSettings {
     pub(super) timeouts: Timeouts,
     pub(super) retry: Option<Retry>,
     broken: bool,
+    /// Set if the policies have changed them.
+    filters: Option<Box<[Filter]>>,
 }
 
 impl Action {
@@ -80,9 +83,29 @@ impl Action {
         self.timeouts.as_deref().copied().unwrap_or_default()
     }
 
-    /// Whether a request body of unknown length is read before it is sent, if the route or a policy says so.
-    pub fn request_buffering(&self) -> Option<bool> {
-        self.ingress.request_buffering.or_else(|| self.policies.as_ref()?.merged().request_buffering)
+    /// Whether a request body of unknown length is read before it is sent.
+    pub fn buffers_requests(&self, gateway: Option<&GatewayPlan>) -> bool {
+        let chosen = self.ingress.request_buffering.or_else(|| self.settings()?.request_buffering);
+        chosen.unwrap_or(gateway.is_some_and(GatewayPlan::replaces_nginx))
+    }
+
+    /// Whether its CORS filter behaves like that of ingress-nginx.
+    pub fn has_nginx_cors(&self, gateway: Option<&GatewayPlan>) -> bool {
+        self.settings().and_then(|it| it.has_nginx_cors).unwrap_or(gateway.is_some_and(GatewayPlan::replaces_nginx))
+    }
+
+    /// Whether its backends get TLS even if their Service's port has no TLS settings.
+    pub fn uses_unverified_tls(&self) -> bool {
+        self.settings().is_some_and(|it| it.uses_unverified_tls == Some(true))
+    }
+
+    /// Whether a policy refuses the method TRACE.
+    pub fn refuses_trace(&self) -> bool {
+        self.settings().is_some_and(|it| it.refuses_trace == Some(true))
+    }
+
+    fn settings(&self) -> Option<&MergedSettings> {
+        self.policies.as_deref().map(AppliedPolicies::merged)
     }
 
     /// How the session cookie is written.
@@ -102,7 +125,7 @@ impl Action {
     }
 
     fn cookie_attributes(&self) -> Option<&CookieAttributes> {
-        self.policies.as_ref()?.merged().session_cookie.as_ref()
+        self.settings()?.session_cookie.as_ref()
     }
 
     /// Whether the rule has admission steps of its own.
@@ -197,7 +220,12 @@ impl Action {
         if self.policies.is_some() {
             return self.declared.as_deref().cloned().unwrap_or_default();
         }
-        DeclaredSettings { timeouts: self.timeouts(), retry: self.retry.as_deref().cloned(), broken: self.broken }
+        DeclaredSettings {
+            timeouts: self.timeouts(),
+            retry: self.retry.as_deref().cloned(),
+            broken: self.broken,
+            filters: None,
+        }
     }
 
     /// Whether exactly these policies are applied.
@@ -210,13 +238,17 @@ impl Action {
 
     /// A copy that has `policies` in place of those that it had.
     pub(crate) fn with_policies(&self, policies: Option<Arc<AppliedPolicies>>, route: Kind) -> Action {
-        let (own, outer) = (self.declared(), policies.as_deref());
+        let mut own = self.declared();
+        let outer = policies.as_deref();
+        let declared = own.filters.take().unwrap_or_else(|| self.filters.clone());
+        let filters = outer.map_or_else(|| declared.clone(), |outer| outer.added.apply(&declared));
+        own.filters = (filters != declared).then_some(declared);
         let merged = outer.map(|outer| outer.merged().with_rule(own.timeouts, own.retry.clone(), &self.filters));
         let timeouts = merged.as_ref().map_or(own.timeouts, |merged| merged.timeouts());
         let retry = merged.map_or_else(|| own.retry.clone(), |merged| merged.retry());
         let guarded = outer.into_iter().flat_map(AppliedPolicies::filters).chain(&self.filters).any(Filter::is_guard);
         Action {
-            filters: self.filters.clone(),
+            filters,
             beside: RuleExtension::default(),
             timeouts: (timeouts != Timeouts::default()).then(|| Box::new(timeouts)),
             retry: retry.map(Box::new),

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use super::policy_filters::{self, PolicyFilters};
 use super::settings::{MergedSettings, SettingsLayer};
 use crate::snapshot::{
     AccessRules, BackendSettings, Coding, CodingSettings, Compression, ErrorPage, Extensions, Filter, Key, PolicyScope,
-    ResponseDefaults, RoutePolicy,
+    ResponseDefaults, RoutePolicy, feature,
 };
 use crate::template::Template;
 
@@ -86,7 +87,7 @@ impl Sources {
 pub struct AppliedPolicies {
     /// The policies whose filters run, in that order: from the least to the most specific, each once.
     pub layers: Vec<AppliedPolicy>,
-    /// The merged settings that are filters: compression, response headers and balancing.
+    /// The merged settings that are filters: compression, headers and balancing.
     pub settings: Vec<Filter>,
     /// The error pages. The first that covers a response is used.
     pub error_pages: Vec<ErrorPage>,
@@ -95,6 +96,8 @@ pub struct AppliedPolicies {
     /// A restriction cannot be enforced.
     pub(super) broken: bool,
     pub(super) sources: Sources,
+    /// What they add to the rule's own filters.
+    pub(super) added: PolicyFilters,
     /// The extensions of each layer.
     extensions: Vec<Arc<Extensions>>,
     merged: MergedSettings,
@@ -112,12 +115,17 @@ impl AppliedPolicies {
             }
         }
         let is_broken = |Source { applied: AppliedPolicy { policy, .. }, extensions, .. }: &Source| {
-            let needs_http = !extensions.needs.is_empty() || policy.filters.iter().any(Filter::needs_termination);
+            let needs_http =
+                feature::needs_http(&extensions.needs) || policy.filters.iter().any(Filter::needs_termination);
             policy.broken || sources.opaque && needs_http
         };
         let merged = MergedSettings::of(sources.settings());
         let backend = backend(&merged);
+        let added = PolicyFilters::of(&merged);
+        let request_headers = policy_filters::headers(&merged.request_headers);
+        let is_unreadable = added.is_none() || request_headers.is_none();
         let settings = [
+            request_headers.filter(|headers| !headers.is_empty()).map(Filter::RequestDefaults),
             compression(&merged).map(Filter::Compress),
             response_headers(&merged).map(|headers| Filter::ResponseDefaults(Box::new(headers))),
             backend.balancing.clone().map(Filter::Balancing),
@@ -127,7 +135,8 @@ impl AppliedPolicies {
             settings: settings.into_iter().flatten().collect(),
             error_pages: sources.error_pages().map(|(_, page)| page.clone()).collect(),
             backend,
-            broken: sources.broken || sources.policies.iter().any(is_broken),
+            broken: is_unreadable || sources.broken || sources.policies.iter().any(is_broken),
+            added: added.unwrap_or_default(),
             sources,
             extensions: of_layers,
             merged,
@@ -180,7 +189,7 @@ fn compression(merged: &MergedSettings) -> Option<Compression> {
 }
 
 fn response_headers(merged: &MergedSettings) -> Option<ResponseDefaults> {
-    let mut set = Vec::new();
+    let mut set = policy_filters::headers(&merged.response_templates).unwrap_or_default();
     for (name, value) in &merged.response_headers {
         let text = value.as_ref().map(|value| String::from_utf8_lossy(value.as_bytes())).unwrap_or_default();
         set.push((name.clone(), Template::literal(&text)));

@@ -33,7 +33,7 @@ impl HeadSizes {
 }
 
 fn asked_by(route: &CompiledRoute) -> Option<usize> {
-    let filters = route.rules.iter().flat_map(|rule| rule.action.filters.iter());
+    let filters = route.all_rules().flat_map(|rule| rule.action.filters.iter());
     let sizes = filters.map(|filter| if let Filter::Rules(rules) = filter { rules.head_size() } else { 0 });
     sizes.max().filter(|size| *size > 0)
 }

@@ -22,10 +22,12 @@ mod listening;
 mod matched;
 mod mesh;
 mod mismatch;
+mod moved_hosts;
 mod nginx;
 mod path;
 mod pods;
 mod policy;
+mod policy_filters;
 mod query;
 mod report;
 mod restricted_pods;
@@ -61,7 +63,6 @@ use crate::snapshot::{
     Resource, RetryConstraint, SessionAffinity, SnapshotId, Transport, feature,
 };
 
-#[doc(hidden)]
 pub use crate::compat::table::*;
 pub use crate::snapshot::NamespaceMesh;
 pub use action::{Action, RuleExtension};
@@ -78,6 +79,8 @@ pub use matched::{Matched, OwnedMatch};
 use mesh::Mesh;
 pub use mesh::{CapturedAddresses, PodRecord, PodSet};
 pub use mismatch::Mismatch;
+#[doc(hidden)]
+pub use moved_hosts::Successor;
 pub use policy::{Flow, Origin};
 pub(crate) use report::BypassKind;
 pub use report::{

@@ -9,7 +9,7 @@ use crate::sanitize::path::{decoded, hides_dots};
 use crate::snapshot::{HostPattern, Key};
 
 /// The path that load balancers probe.
-const HEALTH_PATH: &str = "/healthz";
+pub(super) const HEALTH_PATH: &str = "/healthz";
 
 const HTTPS_PORT: u16 = 443;
 

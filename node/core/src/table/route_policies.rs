@@ -42,6 +42,8 @@ pub(super) struct RoutePolicies {
     combinations: SharedMap<Key, Vec<Weak<AppliedPolicies>>>,
     /// The number of backends that ask for each health check.
     health_checks: SharedMap<(Key, u16, HealthCheck), usize>,
+    /// The number of backends that get unverified TLS, by Service and port.
+    unverified_ports: SharedMap<(Key, u16), usize>,
     /// The login of each policy that has one.
     login_policies: SharedMap<Key, Arc<Oidc>>,
     logins: Arc<Logins>,
@@ -98,6 +100,12 @@ impl RoutePolicies {
         for (route, by) in [(now, 1), (before, -1)] {
             for check in route.into_iter().flat_map(CompiledRoute::all_rules).flat_map(|rule| health_checks(rule)) {
                 count(&mut self.health_checks, &check, by);
+            }
+            let rules = route.into_iter().flat_map(CompiledRoute::all_rules);
+            for backend in rules.filter(|rule| rule.action.uses_unverified_tls()).flat_map(|it| &it.action.backends) {
+                if let BackendTarget::Service { service, port } = &backend.target {
+                    count(&mut self.unverified_ports, &(service.clone(), *port), by);
+                }
             }
         }
     }
@@ -269,6 +277,11 @@ impl Table {
     /// The logins of a Gateway's listeners and routes whose callback or logout path is `path`, sorted by policy.
     pub fn logins_at<'t>(&'t self, gateway: &Key, path: &str) -> impl Iterator<Item = &'t Arc<Oidc>> + use<'t> {
         self.route_policies.logins.get(gateway).and_then(|paths| paths.get(path)).into_iter().flatten()
+    }
+
+    /// Whether a policy has some rule send unverified TLS to a Service's port.
+    pub fn has_unverified_tls(&self, service: &Key, port: u16) -> bool {
+        self.route_policies.unverified_ports.get(&(service.clone(), port)).is_some()
     }
 
     /// The health checks that policies ask for, each with its Service and port; without duplicates, in no order.

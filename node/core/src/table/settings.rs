@@ -7,8 +7,8 @@ use http::{HeaderName, HeaderValue};
 
 use super::setting_text::{balancing, duration, header_value, health_check, list, size};
 use crate::snapshot::{
-    Balancing, Coding, CookieAttributes, ExtendedSettings, Filter, HealthCheck, Key, PolicySettings, Retry,
-    RetrySettings, Timeouts,
+    Balancing, BodyChanges, Coding, CookieAttributes, ExtendedSettings, Filter, HeaderTemplate, HealthCheck, Key,
+    PolicySettings, Retry, RetrySettings, Timeouts, UrlChange,
 };
 
 /// The default of `retry.attempts`, as for an HTTPRoute.
@@ -23,6 +23,10 @@ macro_rules! settings {
             $(#[doc = concat!("`", $name, "`.")] pub $field: Option<$type>,)*
             /// `responseHeaders`: the headers that are set, or removed (`None`).
             pub response_headers: Vec<(HeaderName, Option<HeaderValue>)>,
+            /// `requestHeaders`.
+            pub(super) request_headers: Vec<HeaderTemplate>,
+            /// The `responseHeaders` that have a template.
+            pub(super) response_templates: Vec<HeaderTemplate>,
             /// Who set which setting, from the lowest to the highest precedence. `None` is the rule itself.
             origins: Vec<(Cow<'static, str>, Option<Key>)>,
         }
@@ -47,6 +51,14 @@ settings! {
     |released, extended|
     "requestBuffering" => request_buffering: bool = extended.request_buffering, plain;
     "sessionCookie" => session_cookie: CookieAttributes = extended.session_cookie, plain;
+    "rewrite" => rewrite: UrlChange = extended.rewrite, plain;
+    "redirect" => redirect: UrlChange = extended.redirect, plain;
+    "successHeaders" => success_headers: Vec<HeaderTemplate> = extended.success_headers, header_names;
+    "responseBody" => response_body: BodyChanges = extended.response_body, plain;
+    "maxHeadSize" => max_head_size: u64 = extended.max_head_size, size;
+    "refuseTrace" => refuses_trace: bool = extended.refuses_trace, plain;
+    "corsHandling" => has_nginx_cors: bool = extended.has_nginx_cors, cors_handling;
+    "backend.unverifiedTLS" => uses_unverified_tls: bool = extended.uses_unverified_tls, plain;
     "timeouts.request" => request_timeout: Duration = released.timeouts.request, duration;
     "timeouts.backendRequest" => backend_request_timeout: Duration = released.timeouts.backend_request, duration;
     "timeouts.idle" => idle_timeout: Duration = released.timeouts.idle, duration;
@@ -94,9 +106,17 @@ impl MergedSettings {
         for SettingsLayer { policy, released, extended } in layers {
             merged.override_fields(Some(policy), released, extended);
             for (name, value) in &released.response_headers {
-                merged.response_headers.retain(|(known, _)| known != name);
+                merged.claim_response_header(name.as_str(), policy);
                 merged.response_headers.push((name.clone(), value.clone()));
-                merged.record(header_setting(name).into(), Some(policy));
+            }
+            for header in &extended.response_headers {
+                merged.claim_response_header(&header.name, policy);
+                merged.response_templates.push(header.clone());
+            }
+            for header in &extended.request_headers {
+                merged.request_headers.retain(|known| known.name != header.name);
+                merged.request_headers.push(header.clone());
+                merged.record(request_header(&header.name).into(), Some(policy));
             }
         }
         if merged.compression_enabled == Some(false) {
@@ -125,6 +145,13 @@ impl MergedSettings {
         merged
     }
 
+    /// Removes what less specific policies say about a response header.
+    fn claim_response_header(&mut self, name: &str, policy: &Key) {
+        self.response_headers.retain(|(known, _)| known != name);
+        self.response_templates.retain(|known| known.name != name);
+        self.record(response_header(name).into(), Some(policy));
+    }
+
     fn record(&mut self, name: Cow<'static, str>, policy: Option<&Key>) {
         let origin = (name, policy.cloned());
         self.origins.retain(|known| *known != origin);
@@ -134,7 +161,12 @@ impl MergedSettings {
     /// The settings that have a value, sorted by name, for a rule of `route`.
     pub(super) fn lines(&self, route: &Key) -> Vec<SettingLine> {
         let headers = self.response_headers.iter();
-        let headers = headers.map(|(name, value)| (header_setting(name), header_value(value.as_ref())));
+        let headers = headers.map(|(name, value)| (response_header(name.as_str()), header_value(value.as_ref())));
+        // A request header may be a credential for the backend.
+        let effect = |it: &HeaderTemplate| if it.template.is_empty() { "removed" } else { "set" }.to_owned();
+        let headers = headers
+            .chain(self.response_templates.iter().map(|it| (response_header(&it.name), it.template.clone())))
+            .chain(self.request_headers.iter().map(|it| (request_header(&it.name), effect(it))));
         let mut lines = Vec::new();
         for (name, value) in self.shown_fields().chain(headers) {
             let origins = self.origins.iter().rev().filter(|(setting, _)| *setting == name);
@@ -166,8 +198,20 @@ impl MergedSettings {
     }
 }
 
-fn header_setting(name: &HeaderName) -> String {
+fn response_header(name: &str) -> String {
     format!("responseHeaders[{name}]")
+}
+
+fn request_header(name: &str) -> String {
+    format!("requestHeaders[{name}]")
+}
+
+fn header_names(headers: Vec<HeaderTemplate>) -> String {
+    list(headers.iter().map(|header| &header.name))
+}
+
+fn cors_handling(is_nginx: bool) -> String {
+    if is_nginx { "IngressNginx" } else { "Standard" }.to_owned()
 }
 
 fn plain(value: impl ToString) -> String {

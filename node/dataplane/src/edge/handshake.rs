@@ -16,7 +16,7 @@ use tokio_rustls::server::TlsStream;
 use crate::edge::stats::count;
 use crate::edge::tls::{HandshakeConfig, HelloRejection};
 use crate::edge::worker::Worker;
-use crate::proxy::{ConnectionInfo, PresentedChain};
+use crate::proxy::{ConnectionInfo, ForwardedCertificate, PresentedChain};
 
 /// The first byte of every TLS connection: the record type `handshake` (RFC 8446 5.1).
 const HANDSHAKE: u8 = 22;
@@ -130,7 +130,11 @@ where
     let place = worker.handshakes.acquire().await.map_err(io::Error::other)?;
     let name = start.client_hello().server_name().unwrap_or_default().to_ascii_lowercase();
     let table = worker.local.table();
-    let selected = worker.certificates.select(&table, &info.gateway, info.port, Some(&name));
+    let selected = worker.certificates.select_at(&table, &info.gateway, info.port, &name);
+    if let Some(successor) = table.successor(&info.gateway, info.port, &name) {
+        let forwarding = table.parameters(&successor.gateway).and_then(|it| it.forward_client_certificate);
+        info.forwarded_certificate = ForwardedCertificate::new(forwarding).or(info.forwarded_certificate.take());
+    }
     // Also record an empty SNI: it confines the client to the listener that has no hostname.
     info.sni = Some(name);
     match selected {

@@ -145,7 +145,7 @@ impl ResolvesServerCert for SniResolver {
         let name = hello.server_name().unwrap_or_default().to_ascii_lowercase();
         let BoundSocket { gateway, port, .. } = &*self.bound;
         let table = self.worker.local.table();
-        let made = self.worker.certificates.select(&table, gateway, *port, Some(&name)).ok()?;
+        let made = self.worker.certificates.select_at(&table, gateway, *port, &name).ok()?;
         if made.http3() { made.config.cert_resolver.resolve(hello) } else { None }
     }
 }

@@ -118,7 +118,9 @@ pub(super) fn connection_info(
     let parameters = table.parameters(&bound.gateway).unwrap_or(&none);
     let trusted = worker.config.trusts(parameters.trusted_proxies.as_ref(), client.ip());
     let traffic = parameters.traffic.as_deref();
-    let mut canonical = sanitize::Connection::new(client.ip(), bound.port);
+    // ingress-nginx reports the port of a PROXY protocol header.
+    let is_reported = dialled.port() != bound.port && dialled.port() != 0 && table.replaces_nginx(&bound.gateway);
+    let mut canonical = sanitize::Connection::new(client.ip(), if is_reported { dialled.port() } else { bound.port });
     canonical.tls = bound.protocol.is_tls();
     if !canonical.tls && table.is_tls_offloaded(&bound.gateway, bound.port, dialled.port()) {
         canonical.set_tls_offloaded();

@@ -165,6 +165,20 @@ impl Certificates {
         config.collecting(collector).map(Arc::new).ok_or(HelloRejection::NoCertificate)
     }
 
+    /// The same at an address whose IngressClass may have left the name to a Gateway.
+    pub(super) fn select_at(
+        &self,
+        table: &Table,
+        owner: &Key,
+        port: u16,
+        name: &str,
+    ) -> Result<Arc<HandshakeConfig>, HelloRejection> {
+        match table.successor(owner, port, name) {
+            Some(successor) => self.select(table, &successor.gateway, successor.port, Some(name)),
+            None => self.select(table, owner, port, Some(name)),
+        }
+    }
+
     fn of_listener(
         &self,
         table: &Table,

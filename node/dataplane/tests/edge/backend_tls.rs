@@ -12,8 +12,8 @@ use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use meshgate_core::snapshot::{
-    AppProtocol, Authorities, BackendTls, Certificate, Gateway, Key, Kind, Resource, Service, SnapshotId, SubjectName,
-    TrustBundle,
+    AppProtocol, Authorities, BackendTls, Certificate, Extensions, Gateway, Key, Kind, Resource, RoutePolicy, Service,
+    SnapshotId, SubjectName, TrustBundle,
 };
 use meshgate_dataplane::proxy::{PodHost, UpstreamTls};
 use meshgate_identity::KeyStore;
@@ -29,7 +29,7 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use crate::client::Client;
 use crate::http::one_with;
 use crate::mesh::{Direct, Mesh, Options, context};
-use crate::resources::{Resources, certificate_key, gateway_key, prefix, service_key};
+use crate::resources::{Resources, certificate_key, gateway_key, prefix, route_policy_key, service_key};
 use crate::serving::{Serving, serving};
 use crate::tls::keep;
 
@@ -311,5 +311,35 @@ async fn only_an_ingress_class_presents_the_certificate_of_a_service_port() {
         let _ = stream.write_all(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n").await;
         let _ = stream.read_to_end(&mut answer).await;
         assert_eq!(String::from_utf8_lossy(&answer).contains("shown=Some(1)"), is_presented, "{gateway}");
+    }
+}
+
+#[tokio::test]
+async fn a_policy_sends_unverified_tls_also_through_the_tunnel_unless_the_port_verifies() {
+    let (pod, _) = start_pod(&Authority::new(), None).await;
+    for node in [None, Some("n2")] {
+        let mut far = Resources::at("n2");
+        far.service("a", AppProtocol::Http1, &[(pod.address, Some("n2"))]);
+        let hosting = context("n2", far.table(9), &Options::default(), &mut Registry::default());
+        let (_newer, applied) = watch::channel(SnapshotId { epoch: 1, rev: 9 });
+        let remote = Arc::new(Direct(PodHost::new(Arc::clone(&hosting), applied)));
+        let options = Options { remote, expected: vec!["n2"], ..Options::default() };
+        let (mut mesh, address) = start(options, &pod, AppProtocol::Http1, node).await;
+        let mut extensions = Extensions::default();
+        extensions.settings.uses_unverified_tls = Some(true);
+        mesh.resources.listener_policy("tls", RoutePolicy::default());
+        mesh.resources.extensions.insert(route_policy_key("tls"), extensions);
+        mesh.apply().await;
+        let (status, text) = ask(address).await;
+        assert!(status == 200 && text.contains("alpn="), "on {node:?}: {status} {text}");
+
+        for resources in [&mut mesh.resources, &mut far] {
+            resources.put(bundle_key(), Authority::new().bundle());
+            secure(resources, Some(policy()));
+        }
+        hosting.table.store(Arc::new(far.update(&hosting.table.load(), 10)));
+        mesh.apply().await;
+        assert!(ask(address).await.0 >= 500, "on {node:?}");
+        mesh.stop().await;
     }
 }

@@ -4,13 +4,13 @@
 //! generated types are public and could get no further field after a release.
 
 use bytes::Bytes;
-use meshgate_core::snapshot::{ClassDefault, ExtendedSettings, Extensions, ForeignPolicy};
+use meshgate_core::snapshot::{ClassDefault, Extensions, ForeignPolicy, MovedHosts};
 use meshgate_proto::snapshot as pb;
 use prost::Message;
 
 use super::access_rules::{self, AccessMessage, EndpointsMessage, unless_empty};
-use super::cookie_attributes::{self, CookieMessage};
 use super::exposure::{self, ExposureMessage};
+use super::extended_settings::{self, SettingsMessage};
 use super::ingress_behavior::{self, BehaviorMessage};
 use super::service_selector::{self, SelectorMessage};
 use super::value::{DecodeError, Decoded, all, key};
@@ -62,6 +62,8 @@ struct ExtensionsMessage {
     has_foreign_policy: bool,
     #[prost(bool, tag = "15")]
     is_foreign_policy_unknown: bool,
+    #[prost(message, optional, tag = "16")]
+    moved_hosts: Option<MovedHostsMessage>,
     #[prost(string, repeated, tag = "20")]
     ranges: Vec<String>,
     #[prost(string, repeated, tag = "21")]
@@ -69,11 +71,13 @@ struct ExtensionsMessage {
 }
 
 #[derive(Message)]
-struct SettingsMessage {
-    #[prost(bool, optional, tag = "1")]
-    request_buffering: Option<bool>,
-    #[prost(message, optional, tag = "2")]
-    session_cookie: Option<CookieMessage>,
+struct MovedHostsMessage {
+    #[prost(string, tag = "1")]
+    namespace: String,
+    #[prost(string, tag = "2")]
+    gateway: String,
+    #[prost(string, repeated, tag = "3")]
+    hosts: Vec<String>,
 }
 
 #[derive(Message)]
@@ -91,12 +95,13 @@ pub(super) fn append(resource: &[u8], extensions: &Extensions) -> Bytes {
     let needs: Vec<u32> = extensions.needs.iter().copied().collect();
     let message = ExtensionsMessage {
         needs: needs.clone(),
-        settings: unless_empty(encode_settings(&extensions.settings)),
+        settings: unless_empty(extended_settings::encode(extensions.settings.clone())),
         access: unless_empty(access_rules::encode(&extensions.access)),
         endpoints: unless_empty((&extensions.endpoints).into()),
         trusted_hops: extensions.trusted_hops,
         log_fields: extensions.log_fields.clone(),
         replaces_nginx: extensions.replaces_nginx,
+        moved_hosts: extensions.moved_hosts.clone().map(encode_moved_hosts),
         ingress: unless_empty(ingress_behavior::encode(&extensions.ingress)),
         class_defaults: extensions.class_defaults.iter().map(encode_class_default).collect(),
         exposure: unless_empty(exposure::encode(&extensions.exposure)),
@@ -118,12 +123,13 @@ pub(super) fn read(value: &[u8]) -> Decoded<Extensions> {
     let message = envelope.extensions.unwrap_or_default();
     let mut extensions = Extensions::default();
     extensions.needs.extend(message.needs);
-    extensions.settings = decode_settings(message.settings.unwrap_or_default())?;
+    extensions.settings = extended_settings::decode(message.settings.unwrap_or_default());
     extensions.access = access_rules::decode(message.access.unwrap_or_default());
     extensions.endpoints = message.endpoints.unwrap_or_default().into();
     extensions.trusted_hops = message.trusted_hops;
     extensions.log_fields = message.log_fields;
     extensions.replaces_nginx = message.replaces_nginx;
+    extensions.moved_hosts = message.moved_hosts.map(decode_moved_hosts);
     extensions.ingress = ingress_behavior::decode(message.ingress.unwrap_or_default());
     extensions.class_defaults = all(message.class_defaults, decode_class_default)?;
     extensions.exposure = exposure::decode(message.exposure.unwrap_or_default())?;
@@ -141,18 +147,16 @@ pub(super) fn read(value: &[u8]) -> Decoded<Extensions> {
     Ok(extensions)
 }
 
-fn encode_settings(settings: &ExtendedSettings) -> SettingsMessage {
-    SettingsMessage {
-        request_buffering: settings.request_buffering,
-        session_cookie: settings.session_cookie.clone().map(cookie_attributes::encode),
-    }
+fn encode_moved_hosts(moved: MovedHosts) -> MovedHostsMessage {
+    MovedHostsMessage { namespace: moved.namespace, gateway: moved.gateway, hosts: moved.hosts.into_iter().collect() }
 }
 
-fn decode_settings(message: SettingsMessage) -> Decoded<ExtendedSettings> {
-    let mut settings = ExtendedSettings::default();
-    settings.request_buffering = message.request_buffering;
-    settings.session_cookie = message.session_cookie.map(cookie_attributes::decode);
-    Ok(settings)
+fn decode_moved_hosts(message: MovedHostsMessage) -> MovedHosts {
+    let mut moved = MovedHosts::default();
+    moved.namespace = message.namespace;
+    moved.gateway = message.gateway;
+    moved.hosts = message.hosts.into_iter().collect();
+    moved
 }
 
 fn encode_class_default(default: &ClassDefault) -> ClassDefaultMessage {

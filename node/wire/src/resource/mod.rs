@@ -12,6 +12,7 @@ mod encode;
 mod encode_route;
 mod enrollment;
 mod exposure;
+mod extended_settings;
 mod extensions;
 mod external;
 mod filter;

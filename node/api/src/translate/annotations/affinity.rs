@@ -6,6 +6,7 @@ use meshgate_core::snapshot::{SameSite, SessionCookie, SessionPersistence};
 
 use super::Annotations;
 use crate::translate::check::Checker;
+use crate::translate::code;
 use crate::translate::pattern;
 
 /// The default cookie name.
@@ -38,10 +39,14 @@ pub(super) fn session(nginx: &mut Annotations, check: &mut Checker) -> Option<Se
     // Both set the cookie's lifetime. `Max-Age` is the newer attribute and takes precedence.
     let (age, expires) = (seconds("session-cookie-max-age"), seconds("session-cookie-expires"));
     let life = age.or(expires).map(|seconds| Duration::from_secs(seconds.into()));
-    // A session always stays on its pod, canary or not, while that pod responds. So these two are only validated.
-    nginx.parsed("affinity-mode", "persistent or balanced", check, |text| {
-        ["persistent", "balanced"].contains(&text).then_some(())
+    // A session always stays on its pod, canary or not, while that pod responds.
+    let is_balanced = nginx.parsed("affinity-mode", "persistent or balanced", check, |text| {
+        ["persistent", "balanced"].contains(&text).then_some(text == "balanced")
     });
+    if on && is_balanced == Some(true) {
+        let message = "is ignored: a session stays on its pod, and does not move to one that is added";
+        check.warn(code::UNSUPPORTED, &nginx.field("affinity-mode"), message);
+    }
     nginx.parsed("affinity-canary-behavior", "sticky", check, |text| (text == "sticky").then_some(()));
     check.extensions.ingress.cookie.omits_same_site = on && same_site.is_none();
     check.extensions.ingress.cookie.has_expires = on && expires.is_some();

@@ -68,8 +68,11 @@ fn is_off(value: &str) -> bool {
 
 /// Whether an ignored annotation asks for what meshgate does anyway.
 fn is_usual(name: &str, value: &str) -> bool {
-    let value = value.trim().to_ascii_lowercase();
-    matches!((name, &*value), ("proxy-http-version", "1.1") | ("connection-proxy-header", "keep-alive" | "upgrade"))
+    match (name, &*value.trim().to_ascii_lowercase()) {
+        ("proxy-http-version", "1.1") | ("connection-proxy-header", "keep-alive" | "upgrade") => true,
+        ("enable-access-log", value) => boolean(value) != Some(false),
+        _ => is_off(value),
+    }
 }
 
 /// Whether an annotation restricts a whole host, across all of its Ingresses.
@@ -93,7 +96,7 @@ pub(super) fn report_remaining(annotations: Annotations, check: &mut Checker) ->
     };
     for (name, value) in &annotations.left {
         let (ours, field) = (annotations.prefix == OURS, annotations.field(name));
-        if !ours && (is_off(value) || is_usual(name, value) || TUNING.contains(&name.as_str())) {
+        if !ours && (is_usual(name, value) || TUNING.contains(&name.as_str())) {
             continue;
         }
         if !ours && name.ends_with("-snippet") {

@@ -2,22 +2,15 @@
 
 use std::time::Duration;
 
-use http::uri::Authority;
 use meshgate_core::snapshot::{BackendSettings, Balancing, HealthCheck};
 use meshgate_core::template::Template;
 
-use super::fields::{self, LOCAL_TARGET};
+use super::fields::{self, HOST, LOCAL_TARGET};
 use crate::translate::check::Checker;
 use crate::translate::code;
 use crate::translate::duration::bounded;
 use crate::translate::pattern::StringConstraints;
 use crate::types::route_policy::{self as types, HashKey, LoadBalancing};
-
-const HOST: StringConstraints = StringConstraints {
-    test: |text| !text.contains('@') && text.parse::<Authority>().is_ok(),
-    max: types::MAX_HOST,
-    allowed: "a host with an optional port is allowed",
-};
 
 /// The name of a cookie or query parameter to hash.
 const PARAMETER: StringConstraints = StringConstraints {

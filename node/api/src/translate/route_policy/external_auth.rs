@@ -6,6 +6,7 @@ use meshgate_core::sanitize::path::rewritten;
 use meshgate_core::snapshot::{AuthCache, AuthOptions, AuthProtocol, ExternalAuth, Filter, StandardAuth};
 use meshgate_core::template::Template;
 
+use super::changes;
 use super::fields::{self, LOCAL_PATH, LOCAL_TARGET};
 use crate::translate::check::{Checker, quote};
 use crate::translate::code;
@@ -38,6 +39,8 @@ fn reject_fields_of_other_protocols(item: &types::ExternalAuth, protocol: Option
         ("path", item.path.is_some() && is_grpc),
         ("host", item.host.is_some() && !is_forward_auth),
         ("signInURL", item.sign_in_url.is_some() && !is_forward_auth),
+        ("setHeaders", !item.set_headers.is_empty() && !is_forward_auth),
+        ("cookiesOnErrors", item.cookies_on_errors.is_some() && !is_forward_auth),
         ("cache", item.cache.is_some() && !is_forward_auth),
         ("requestHeaders", !item.request_headers.is_empty() && is_forward_auth),
         ("maxBodySize", item.max_body_size.is_some() && is_forward_auth),
@@ -85,7 +88,10 @@ fn forward_auth(item: &types::ExternalAuth, check: &mut Checker) -> ExternalAuth
         }
     }
     let cache = item.cache.as_ref().and_then(|cache| self::cache(cache, check));
-    let options = AuthOptions { cache, always_set_cookie: true, ..AuthOptions::default() };
+    let headers = changes::set_headers(&format!("{AT}.setHeaders"), &item.set_headers, check);
+    let set_headers = headers.into_iter().map(|(name, change)| (name.to_string(), change.into_template())).collect();
+    let always_set_cookie = item.cookies_on_errors.unwrap_or(true);
+    let options = AuthOptions { cache, set_headers, always_set_cookie, ..AuthOptions::default() };
     ExternalAuth {
         host: item.host.clone().unwrap_or_default(),
         sign_in: item.sign_in_url.clone(),

@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 
+use http::uri::Authority;
 use http::{HeaderName, HeaderValue};
 use meshgate_core::filter::modifiable;
 use meshgate_core::intent::{BackendRef, ObjectKind};
@@ -19,6 +20,13 @@ pub(super) const CLAIM: StringConstraints = StringConstraints {
     test: is_plain_text,
     max: types::MAX_TEXT,
     allowed: "a claim's name without control characters is allowed",
+};
+
+/// The value of `Host`.
+pub(super) const HOST: StringConstraints = StringConstraints {
+    test: |text| !text.contains('@') && text.parse::<Authority>().is_ok(),
+    max: types::MAX_HOST,
+    allowed: "a host with an optional port is allowed",
 };
 
 /// A path of the same host.

@@ -1,4 +1,4 @@
-//! The `directResponse`, `errorPages`, `responseHeaders` and `compression` of a RoutePolicy.
+//! The `directResponse`, `errorPages` and `compression` of a RoutePolicy.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ const CONTENT_TYPE_VALUE: StringConstraints = StringConstraints {
     allowed: "a media type with optional parameters is allowed, such as text/html; charset=utf-8",
 };
 
-const COMPRESSED_TYPE: StringConstraints = StringConstraints {
+pub(super) const MEDIA_TYPE: StringConstraints = StringConstraints {
     test: |text| text == "*" || is_media_type(text),
     max: types::MAX_TEXT,
     allowed: "a media type without parameters or wildcards, such as text/html, or * for all",
@@ -65,23 +65,6 @@ fn headers(at: &str, items: &[Header], check: &mut Checker) -> Vec<(HeaderName, 
     items.iter().enumerate().filter_map(header).collect()
 }
 
-pub(super) fn response_headers(
-    item: types::ResponseHeaders,
-    check: &mut Checker,
-) -> Vec<(HeaderName, Option<HeaderValue>)> {
-    const AT: &str = "spec.responseHeaders";
-    let set = headers(&format!("{AT}.set"), &item.set, check);
-    let mut out: Vec<_> = set.into_iter().map(|(name, value)| (name, Some(value))).collect();
-    check.count(&format!("{AT}.remove"), item.remove.len(), 0, MAX_HEADERS);
-    for (i, name) in item.remove.iter().enumerate() {
-        out.extend(fields::writable_header(&format!("{AT}.remove[{i}]"), name, check).map(|name| (name, None)));
-    }
-    for (i, (name, _)) in out.iter().enumerate().take(2 * MAX_HEADERS) {
-        fields::check_unique(AT, name.as_str(), out[..i].iter().map(|(name, _)| name.as_str()), check);
-    }
-    out
-}
-
 pub(super) fn error_pages(items: Vec<types::ErrorPage>, check: &mut Checker) -> Vec<(ErrorPage, Option<BackendRef>)> {
     check.count("spec.errorPages", items.len(), 0, MAX_ERROR_PAGES);
     items.into_iter().enumerate().map(|(i, item)| error_page(&format!("spec.errorPages[{i}]"), item, check)).collect()
@@ -116,7 +99,7 @@ pub(super) fn compression(item: types::Compression, check: &mut Checker) -> Comp
     if let Some(types) = &item.types {
         check.count(&format!("{AT}.types"), types.len(), 1, types::MAX_MEDIA_TYPES);
         for (i, name) in types.iter().enumerate() {
-            check.text(&format!("{AT}.types[{i}]"), name, &COMPRESSED_TYPE);
+            check.text(&format!("{AT}.types[{i}]"), name, &MEDIA_TYPE);
         }
     }
     CompressionSettings {

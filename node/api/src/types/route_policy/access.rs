@@ -68,6 +68,10 @@ crd_structs! {
         /// $scheme, $host, $http_host, $request_uri and $escaped_request_uri.
         #[serde(rename = "signInURL")]
         sign_in_url: Option<String> => [text(MAX_URL)],
+        /// With ForwardAuth, further headers that the service gets.
+        set_headers: Vec<TemplatedHeader> => [max_items(MAX_HEADERS)],
+        /// With ForwardAuth, whether the service's cookies are also set on error responses. The default is true.
+        cookies_on_errors: Option<bool>,
         /// With ForwardAuth, reuses the service's consent on each peer.
         cache: Option<AuthCache>,
     } => [required(&["backendRef"])]

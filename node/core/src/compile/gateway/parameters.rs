@@ -4,7 +4,7 @@ use crate::compile::objects::attached;
 use crate::compile::objects::store::Objects;
 use crate::compile::{Finding, codes};
 use crate::intent::{Gateway, GatewayParameters, Meta, Object, ObjectKind, ObjectRef, ObjectReference, Spec};
-use crate::snapshot::{ExternalAccess, Key};
+use crate::snapshot::{ExternalAccess, Key, MovedHosts};
 
 /// Resolves a reference from the namespace `own`.
 ///
@@ -94,6 +94,11 @@ pub(crate) fn log_fields(objects: &Objects, gateway: &Key) -> Vec<String> {
 /// Whether the parameters of an IngressClass have `ingress.tlsOffloaded`.
 pub(crate) fn is_tls_offloaded(objects: &Objects, class: &Key) -> bool {
     objects_of(objects, class).any(|object| object.meta.extensions().is_tls_offloaded)
+}
+
+/// The `ingress.movedHosts` of an IngressClass. A Gateway has none.
+pub(crate) fn moved_hosts(objects: &Objects, class: &Key) -> Option<MovedHosts> {
+    objects_of(objects, class).filter(|_| class.namespace.is_empty()).find_map(|it| it.meta.extensions().moved_hosts)
 }
 
 /// Returns a Gateway's parameters, with those of its class as defaults.

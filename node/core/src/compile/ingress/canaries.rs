@@ -1,6 +1,8 @@
 //! Canary Ingresses, which take a share of the requests for the paths of a main Ingress. A canary has no resource of
 //! its own: its rules go into the main Ingress's resource.
 
+use std::collections::BTreeSet;
+
 use crate::compile::diagnostics::status::{ACCEPTED, RESOLVED_REFS, condition_false, condition_true, status};
 use crate::compile::ingress_class::classes::ClassState;
 use crate::compile::ingress_class::members::{self, IngressEntry, member};
@@ -63,13 +65,19 @@ pub(crate) fn share(rule: Rule, canary: &Canary, target: BackendTarget, regexes:
         }
         rules.push(rule);
     };
-    match &canary.header {
-        Some((name, Some(value))) if problem(value, regexes).is_none() => add(name, value.clone(), split(0, 1)),
-        Some((name, None)) => {
-            add(name, StringMatch::Exact("always".to_owned()), split(0, 1));
-            add(name, StringMatch::Exact("never".to_owned()), split(1, 0));
+    // nginx does not tell `_` from `-` in the name of a header.
+    let spellings = |name: &String| BTreeSet::from([name.clone(), name.replace('_', "-")]);
+    for (name, value) in
+        canary.header.iter().flat_map(|(name, value)| spellings(name).into_iter().map(move |it| (it, value)))
+    {
+        match value {
+            Some(value) if problem(value, regexes).is_none() => add(&name, value.clone(), split(0, 1)),
+            Some(_) => {}
+            None => {
+                add(&name, StringMatch::Exact("always".to_owned()), split(0, 1));
+                add(&name, StringMatch::Exact("never".to_owned()), split(1, 0));
+            }
         }
-        _ => {}
     }
     if let Some(name) = &canary.cookie {
         let says = |word| StringMatch::Regex(format!("(?:^|;) *{}={word} *(?:;|$)", regex_syntax::escape(name)));

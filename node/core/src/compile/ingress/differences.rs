@@ -1,5 +1,7 @@
 //! Compares one Ingress with how ingress-nginx serves it: what it needs to behave the same, and findings for the rest.
 
+use std::collections::BTreeSet;
+
 use crate::compile::ingress_class::classes::ClassState;
 use crate::compile::ingress_class::members::key;
 use crate::compile::ingress_class::paths::host;
@@ -7,7 +9,7 @@ use crate::compile::route::backends;
 use crate::compile::world::World;
 use crate::compile::{Finding, codes};
 use crate::intent::{BackendRef, Ingress, IngressPath, IngressPathType, Meta, ObjectKind, PortRef};
-use crate::snapshot::{AppProtocol, BackendTarget, IngressBehavior, PodPort};
+use crate::snapshot::{AppProtocol, BackendTarget, Filter, HostPattern, IngressBehavior, PodPort};
 use crate::template::Variable;
 
 /// The headers that the gateway sets or corrects before snippets read them.
@@ -66,9 +68,9 @@ impl Comparison<'_> {
         Some(BackendRef { port: Some(PortRef::Number(port)), ..backend.clone() })
     }
 
-    /// The differences that only a class which replaces ingress-nginx reports.
+    /// The differences. Most are reported only by a class that replaces ingress-nginx.
     pub(super) fn findings(self) -> Vec<Finding> {
-        let mut findings = Vec::new();
+        let mut findings = Vec::from_iter(self.needs_handshake());
         if !self.class.is_migrated {
             return findings;
         }
@@ -94,6 +96,7 @@ impl Comparison<'_> {
                            value with '?'";
             report(annotation("app-root"), message.to_owned());
         }
+        self.of_options().into_iter().for_each(|(name, message)| report(annotation(name), message));
         let snippets =
             [("configuration-snippet", &options.location_snippet), ("server-snippet", &options.server_snippet)];
         for (name, statements) in snippets {
@@ -108,6 +111,56 @@ impl Comparison<'_> {
             }
         }
         findings
+    }
+
+    /// Annotations that cannot work where a load balancer terminates TLS.
+    fn needs_handshake(self) -> Option<Finding> {
+        let tls = &self.ingress.options.tls;
+        let (name, effect) = match (&tls.clients, tls.passthrough) {
+            _ if !self.class.is_tls_offloaded => return None,
+            (Some(_), _) => ("auth-tls-secret", "no client can present a certificate"),
+            (None, true) => ("ssl-passthrough", "its pods do not get the client's TLS"),
+            (None, false) => return None,
+        };
+        let message = format!("the class has tlsOffloaded, so {effect}; use a class that terminates TLS itself");
+        Some(codes::DIFFERS_FROM_NGINX.at(&self.meta.object, annotation(name), message))
+    }
+
+    /// The annotations that work differently in some combination, each with a message.
+    fn of_options(self) -> Vec<(&'static str, String)> {
+        let options = &self.ingress.options;
+        let mut differences = Vec::new();
+        let has_deny_list = options.filters.iter().any(|it| matches!(it, Filter::Clients(it) if !it.deny.is_empty()));
+        if options.access.satisfy_any && has_deny_list && (options.passwords.is_some() || options.auth.is_some()) {
+            let message = "a denied address gets 403 even with valid credentials, which ingress-nginx admits; to admit \
+                           it, remove it from denylist-source-range";
+            differences.push(("satisfy", message.to_owned()));
+        }
+        let Some(host) = self.host_without_root() else { return differences };
+        let unmatched = |effect: &str| {
+            format!(
+                "requests to {host} that match no path of any Ingress are not {effect}, as they are in ingress-nginx \
+                 if this is the host's oldest Ingress; for that, add the path /"
+            )
+        };
+        for name in ["permanent-redirect", "temporal-redirect"].into_iter().filter(|it| options.declared.contains(*it))
+        {
+            differences.push((name, unmatched("redirected")));
+        }
+        if options.upstream.default_backend.is_some() {
+            differences.push(("default-backend", unmatched("sent to this Service")));
+        }
+        differences
+    }
+
+    /// A host on which the Ingress leaves some paths unmatched.
+    fn host_without_root(self) -> Option<HostPattern> {
+        let paths = || self.ingress.paths.iter().filter(|path| !path.alias && self.ingress.default_backend.is_none());
+        let is_root = |path: &IngressPath| {
+            path.path_type != IngressPathType::Exact && ["", "/", "/.*", "/(.*)", "/?(.*)"].contains(&&*path.path)
+        };
+        let covered: BTreeSet<HostPattern> = paths().filter(|path| is_root(path)).map(host).collect();
+        paths().map(host).find(|host| !covered.contains(host))
     }
 
     /// Reports when the Service or another Ingress overrides the protocol or the TLS settings for a backend.

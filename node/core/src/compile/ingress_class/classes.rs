@@ -48,11 +48,13 @@ pub(crate) struct ClassState {
     pub(crate) is_tls_offloaded: bool,
     /// Whether it stands in for another controller, as a class does that `meshctl migrate` has written.
     pub(crate) is_migrated: bool,
+    /// The Gateway that serves its `movedHosts`.
+    pub(crate) successor: Option<Key>,
     /// How often its Ingresses ask to pass a host's TLS through.
     passthroughs: usize,
     hosts: HashMap<HostPattern, HostUsers>,
     members: usize,
-    /// Whether it keeps its address and both ports without Ingresses (`keepWithoutIngresses`).
+    /// Whether it keeps its address and both ports without Ingresses.
     kept: bool,
 }
 
@@ -244,7 +246,8 @@ impl ClassState {
     fn new(objects: &Objects, meta: &Meta) -> Self {
         let parameters = parameters::of_class(objects, meta.object.kind, &meta.object.name).ok().flatten();
         let external = parameters.map(|parameters| parameters.external.clone()).unwrap_or_default();
-        let kept = parameters.is_some_and(|parameters| parameters.service.keep_without_ingresses);
+        let successor = parameters::moved_hosts(objects, &gateway_key(meta)).map(|moved| moved.gateway_key());
+        let kept = successor.is_some() || parameters.is_some_and(|it| it.service.keep_without_ingresses);
         let (listeners, hosts) = Default::default();
         let parameters = parameters.map(|parameters| parameters.ingress.clone()).unwrap_or_default();
         let default = parameters.default_certificate.as_ref();
@@ -264,6 +267,7 @@ impl ClassState {
             listeners,
             per_host_listeners: false,
             trusts_proxies: false,
+            successor,
             passthroughs: 0,
             hosts,
             members: 0,

@@ -15,7 +15,7 @@ use crate::intent::{
     Spec,
 };
 use crate::snapshot::{Filter, Gateway, PathMatch, Protocol, TlsVersion, TrafficSettings};
-use crate::template::{Template, Variable};
+use crate::template::Template;
 
 /// The most keys of one ConfigMap that are reported as unknown.
 const MAX_UNKNOWN_KEYS: usize = 64;
@@ -160,8 +160,7 @@ fn field(key: &str) -> String {
 
 fn header_value(text: &str) -> Result<Template, String> {
     let template = Template::parse(text.trim())?;
-    let is_unset = |it: &Variable| matches!(it, Variable::Custom(_) | Variable::Group(_) | Variable::ResponseHeader(_));
-    if template.variables().any(is_unset) { Err("it has an unsupported variable".to_owned()) } else { Ok(template) }
+    if template.reads_only_request() { Ok(template) } else { Err("it has an unsupported variable".to_owned()) }
 }
 
 /// Returns why a class is closed if its parameters name a ConfigMap but have no valid version.

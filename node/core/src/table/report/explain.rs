@@ -1,6 +1,7 @@
 //! Explains a request for `meshctl explain`: the result of [`Table::decide`], the host's matches in evaluation order,
 //! each with the reason it failed, and the response that the client would get.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -114,7 +115,8 @@ impl Received {
     }
 
     fn is_secure(&self, sent: &Sent<'_>) -> bool {
-        self.trusted.as_ref().and_then(|_| forwarded_tls(&self.parts.headers)).unwrap_or(sent.tls)
+        // The head is sanitized, so only a trusted proxy or offloaded TLS can have changed the header.
+        forwarded_tls(&self.parts.headers).unwrap_or(sent.tls)
     }
 
     pub(super) fn variables<'a>(
@@ -190,8 +192,11 @@ impl Table {
     ) -> Result<Vec<RouteExplanation<'_>>, Refused> {
         let sent = Sent::new(parts, sender);
         let entrances = self.entrances(&sent).into_iter().filter(|(gateway, _)| wanted(gateway));
-        let received: Vec<_> =
-            entrances.map(|(gateway, port)| (gateway, port, self.receive(&sent, Some(gateway), port))).collect();
+        let serving = BTreeSet::from_iter(entrances.filter_map(|(gateway, port)| self.serving(gateway, port, &sent)));
+        let received: Vec<_> = serving
+            .into_iter()
+            .map(|(gateway, port)| (gateway, port, self.receive(&sent, Some(gateway), port)))
+            .collect();
         if received.iter().all(|(.., received)| received.is_err()) {
             self.receive(&sent, received.first().map(|(gateway, ..)| *gateway), sent.default_port())?;
         }
@@ -219,6 +224,14 @@ impl Table {
         ports.filter(|(_, port)| asked.is_none_or(|asked| asked == *port)).collect()
     }
 
+    /// The Gateway and port that serve a request which arrives at these. Returns `None` if a successor is missing.
+    fn serving<'t>(&'t self, gateway: &'t Key, port: u16, sent: &Sent<'_>) -> Option<(&'t Key, u16)> {
+        match self.successor_of(gateway, port, &sent.parts, sent.tls.then_some(&sent.server)) {
+            Some(successor) => Some((self.gateways.get_key_value(&successor.gateway)?.0, successor.port)),
+            None => Some((gateway, port)),
+        }
+    }
+
     /// The HTTPS ports of a Gateway if `tls` is set, otherwise its HTTP ports.
     fn ports(&self, gateway: &Key, tls: bool) -> impl Iterator<Item = u16> {
         let protocol = if tls { Protocol::Https } else { Protocol::Http };
@@ -239,6 +252,9 @@ impl Table {
         let mut connection = Connection::new(address.unwrap_or([0, 0, 0, 0].into()), port);
         (connection.tls, connection.trusted, connection.underscores) = (sent.tls, trusted.is_some(), *keep_underscores);
         connection.hidden_dots = parameters.is_some_and(|it| it.allow_hidden_dot_segments == Some(true));
+        if !sent.tls && gateway.is_some_and(|gateway| self.is_tls_offloaded(gateway, port, port)) {
+            connection.set_tls_offloaded();
+        }
         connection.max_head = max_header_bytes.unwrap_or(connection.max_head);
         let mut parts = sent.parts.clone();
         if let Some(traffic) = parameters.and_then(|parameters| parameters.traffic.as_deref()) {

@@ -57,7 +57,10 @@ impl Prediction<'_> {
             Need::Subrequest(auth) | Need::ForwardAuth(auth) => self.subrequest(auth)?,
             Need::Apply(Filter::RequestHeaders(modifier)) => modify_headers(modifier, &mut self.parts.headers),
             Need::Apply(Filter::Rewrite(rewrite)) => {
-                let rewritten = apply_rewrite(rewrite, &self.path, request.matched.path(), &mut self.parts.headers);
+                let gateway = request.table.gateway_plan(request.gateway, request.matched.route);
+                let decoded = gateway.and_then(|plan| plan.path_to_rewrite(&self.path, request.matched.path()));
+                let path = decoded.as_deref().unwrap_or(&self.path);
+                let rewritten = apply_rewrite(rewrite, path, request.matched.path(), &mut self.parts.headers);
                 if let Some(path) = rewritten.map_err(local_reply::refused)? {
                     self.path = path;
                 }

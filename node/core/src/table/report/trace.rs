@@ -71,6 +71,8 @@ pub struct Branch<'a> {
     pub has_ingress_headers: bool,
     /// Whether the request gets an ID.
     pub has_request_id: bool,
+    /// Whether the client uses TLS, which a proxy may have terminated.
+    pub is_secure: bool,
     /// The filters that have been applied, in order.
     pub applied: Vec<&'a Filter>,
 }
@@ -239,6 +241,7 @@ impl<'a> Tracer<'a> {
             },
             body: reply.as_ref().and_then(|reply| reply.body.as_ref()).map(|body| body.to_vec()),
             reply,
+            is_secure: request.secure,
             ..self.branch
         }
     }

@@ -32,12 +32,7 @@ pub(super) fn on_request(headers: &[(HeaderName, Template)], request: &mut Filte
 }
 
 pub(super) fn on_response<'a>(defaults: &'a ResponseDefaults, request: &mut FilteredRequest<'a>) {
-    let tls = request.routed.connection.tls;
-    let headers = if defaults.set.iter().any(|(_, value)| value.variables().next().is_some()) {
-        request.expand_redacted(|variables| of_response(defaults, tls, || variables))
-    } else {
-        of_response(defaults, tls, || request.variables())
-    };
+    let headers = redacted_changes(defaults, request);
     if !headers.is_empty() {
         let headers = headers.clone();
         // The hook below sees neither local replies nor error pages.
@@ -57,7 +52,7 @@ pub(super) fn on_response<'a>(defaults: &'a ResponseDefaults, request: &mut Filt
 
 /// The `responseHeaders` of the rule's policies. The rule's own filters run later, and so take precedence.
 pub(super) fn of_policy(defaults: &ResponseDefaults, request: &mut FilteredRequest<'_>) {
-    let changes = expand(&defaults.set, || request.variables());
+    let changes = redacted_changes(defaults, request);
     let (mut for_replies, is_ingress) = (changes.clone(), request.routed.is_ingress());
     request.hooks.on_upstream_response(move |response| set(&changes, response));
     request.hooks.on_response(move |response| {
@@ -67,6 +62,16 @@ pub(super) fn of_policy(defaults: &ResponseDefaults, request: &mut FilteredReque
             set(&for_replies, response.headers_mut());
         }
     });
+}
+
+/// The changes to the response to a request, whose credentials no variable reveals.
+fn redacted_changes(defaults: &ResponseDefaults, request: &FilteredRequest<'_>) -> Changes {
+    let tls = request.routed.connection.tls;
+    if defaults.set.iter().any(|(_, value)| value.variables().next().is_some()) {
+        request.expand_redacted(|variables| of_response(defaults, tls, || variables))
+    } else {
+        of_response(defaults, tls, || request.variables())
+    }
 }
 
 /// The changes to a response, on a connection with or without TLS.

@@ -27,9 +27,10 @@ use self::verdict::{Admission, Verdict};
 use super::request::{FilteredRequest, Routed};
 use crate::proxy::local_reply::{self, LocalReply};
 use crate::proxy::state::auth_cache::{AUTH_CACHE, AuthResponse, CacheKey};
+use crate::proxy::upstream::destination::UNVERIFIED;
 use crate::proxy::upstream::forward::DEFAULT_HEAD_TIMEOUT;
 use crate::proxy::upstream::retry::Purpose;
-use crate::proxy::upstream::subrequest::{SendOptions, Subrequest, UNVERIFIED, discard, send};
+use crate::proxy::upstream::subrequest::{SendOptions, Subrequest, discard, send};
 
 /// How long a request waits for the body of the service's response, which is read only to reuse the connection.
 const DISCARD_TIMEOUT: Duration = Duration::from_millis(100);

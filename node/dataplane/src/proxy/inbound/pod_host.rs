@@ -43,6 +43,7 @@ use crate::proxy::transport::pool::{Owner, Pool, Target, connect};
 use crate::proxy::transport::proxy_protocol::ProxiedAddresses;
 use crate::proxy::transport::socket::is_overload;
 use crate::proxy::transport::tls::UpstreamTlsConfig;
+use crate::proxy::upstream::destination::{UNVERIFIED, UNVERIFYING};
 
 /// How long a stream waits for this peer to reach the table revision that the sender used.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -296,7 +297,8 @@ impl Host {
         let Some(target) = &header.secure else { return Ok(None) };
         let now = || {
             let table = self.context.table.load();
-            let tls = table.service(&target.service, target.port)?.tls.as_ref()?;
+            let of_port = table.service(&target.service, target.port)?.tls.as_ref();
+            let tls = of_port.or((target.gateway == *UNVERIFYING).then(|| &*UNVERIFIED))?;
             self.context.upstream_tls.get(&table, tls, &target.gateway)
         };
         if self.context.table.load().head() < header.chosen_by {

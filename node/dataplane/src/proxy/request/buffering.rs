@@ -8,7 +8,6 @@ use futures_util::StreamExt as _;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, EXPECT, TRAILER, TRANSFER_ENCODING};
 use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt as _, BodyStream, StreamBody};
-use meshgate_core::admission::GatewayPlan;
 use meshgate_core::snapshot::AppProtocol;
 use meshgate_http::{BodyError, h1};
 use meshgate_runtime::spool::Spool;
@@ -36,9 +35,8 @@ pub(super) async fn apply(request: &mut FilteredRequest<'_>, app: AppProtocol) -
 fn is_needed(request: &FilteredRequest<'_>, body: &ClientBody, app: AppProtocol) -> bool {
     let Routed { matched, gateway_plan, canonical, .. } = request.routed;
     let headers = &request.parts.headers;
-    let is_on = || matched.action.request_buffering().unwrap_or(gateway_plan.is_some_and(GatewayPlan::replaces_nginx));
     !body.is_end_stream()
-        && is_on()
+        && matched.action.buffers_requests(gateway_plan)
         && !headers.contains_key(CONTENT_LENGTH)
         && app == AppProtocol::Http1
         && canonical.upgrade.is_none()

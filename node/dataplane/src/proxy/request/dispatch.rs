@@ -18,7 +18,7 @@ use crate::proxy::state::session::StickySession;
 use crate::proxy::transport::upgrade;
 use crate::proxy::upstream::attempt::{Sender, ServiceTls};
 use crate::proxy::upstream::backend_policy::BackendPolicy;
-use crate::proxy::upstream::destination::{Destination, upstream_tls};
+use crate::proxy::upstream::destination::{Destination, UNVERIFIED, upstream_tls};
 use crate::proxy::upstream::forward::{Forward, forward, forward_late};
 use crate::proxy::upstream::retry::RetryPolicy;
 
@@ -133,5 +133,6 @@ async fn find_destination<'a>(
         None => Box::pin(Destination::find(context, &routed.view.table, target)).await?,
     };
     let from = (&**routed.view, &routed.connection.gateway, Some(routed.matched.route));
-    Ok((upstream_tls(context, from, (target, found.tls.as_ref()))?, found))
+    let tls = found.tls.as_ref().or_else(|| routed.matched.action.uses_unverified_tls().then(|| &*UNVERIFIED));
+    Ok((upstream_tls(context, from, (target, tls))?, found))
 }

@@ -4,7 +4,7 @@
 //! exchange, so the access log and the metrics show the response that the client gets.
 
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri, header, request};
-use meshgate_core::snapshot::{ErrorBackend, Timeouts};
+use meshgate_core::snapshot::{ErrorBackend, Filter, Timeouts};
 use meshgate_http::replay::{self, Replay};
 
 use crate::proxy::exchange::Exchange;
@@ -34,6 +34,12 @@ pub(super) async fn replace(
     let target = request.sent_target();
     let query = request.variables().canonical.query.as_deref();
     let mut page = fetch(request.routed, request.parts, (code, &target, query), exchange).await;
+    for filter in
+        request.routed.view.table.gateway_traffic(&request.routed.connection.gateway).iter().flat_map(|it| &it.filters)
+    {
+        let Filter::ResponseDefaults(defaults) = filter else { continue };
+        defaults.hide.iter().for_each(|name| drop(page.headers_mut().remove(name)));
+    }
     for name in KEPT {
         for value in response.headers().get_all(&name) {
             page.headers_mut().append(&name, value.clone());

@@ -9,6 +9,7 @@ mod error_page;
 mod listener;
 mod policy_page;
 mod routed;
+mod successor;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -71,6 +72,10 @@ async fn serve(
     if connection.trusted.is_some() {
         view.table.apply_trusted_hops(&connection.gateway, &mut parts.headers);
     }
+    if parts.version == Version::HTTP_10 {
+        supply_host(&connection, &mut parts);
+    }
+    let connection = successor::connection(&view.table, connection, &parts);
     let span = begin_span(context, &view.table, &connection, &mut parts);
     let mut exchange = Exchange::begin(&local, &connection, &parts, span);
     exchange.select_log_fields(&view.table, &parts.headers);
@@ -112,9 +117,6 @@ async fn serve(
 
 /// Checks and normalizes a request's head.
 fn sanitized(table: &Table, connection: &ConnectionInfo, parts: &mut request::Parts) -> Result<Canonical, Refused> {
-    if parts.version == Version::HTTP_10 {
-        supply_host(connection, parts);
-    }
     let canonical = table.sanitize(
         (&connection.gateway, connection.port),
         parts,

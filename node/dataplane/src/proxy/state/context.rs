@@ -273,7 +273,7 @@ impl ConnectionInfo {
     /// default port, not the listener's.
     pub(crate) fn public_port(&self, headers: &HeaderMap) -> u16 {
         match self.is_secure(headers) {
-            secure if secure == self.tls => self.port,
+            secure if secure == self.tls => self.canonical.port(),
             true => 443,
             false => 80,
         }

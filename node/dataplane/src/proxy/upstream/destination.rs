@@ -4,7 +4,7 @@ use std::ops::Deref;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use meshgate_core::snapshot::{BackendTarget, BackendTls, Key, Kind};
+use meshgate_core::snapshot::{Authorities, BackendTarget, BackendTls, Key, Kind};
 use meshgate_core::table::{ServicePort, Table};
 
 use super::attempt::ServiceTls;
@@ -14,6 +14,20 @@ use crate::proxy::state::view::View;
 
 /// A Gateway that presents no client certificate, neither here nor on the peer of the pod's node.
 pub(super) static ANONYMOUS: LazyLock<Key> = LazyLock::new(|| Key::new(Kind::Gateway, "", ""));
+
+/// TLS without a server name or verification, as nginx uses by default.
+pub(crate) static UNVERIFIED: LazyLock<Arc<BackendTls>> = LazyLock::new(|| {
+    Arc::new(BackendTls {
+        hostname: String::new(),
+        names: Vec::new(),
+        authorities: Authorities::Anybody,
+        client_certificate: None,
+        any_gateway: false,
+    })
+});
+
+/// Stands in for the Gateway when [`UNVERIFIED`] is used, so that the peer on the pod's node uses it too.
+pub(crate) static UNVERIFYING: LazyLock<Key> = LazyLock::new(|| Key::new(Kind::Gateway, "", "(unverified)"));
 
 /// How often traffic that waits for a newer table checks for one.
 pub(crate) const TABLE_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -74,7 +88,7 @@ pub(crate) fn upstream_tls<'a>(
     (target, tls): (&'a BackendTarget, Option<&Arc<BackendTls>>),
 ) -> Result<Option<ServiceTls<'a>>, LocalReply> {
     let Some(tls) = tls else { return Ok(None) };
-    let stand_in = stand_in(gateway, route, target);
+    let stand_in = if Arc::ptr_eq(tls, &UNVERIFIED) { Some(&*UNVERIFYING) } else { stand_in(gateway, route, target) };
     let gateway = stand_in.unwrap_or(gateway);
     let tls = view.tls_config(&context.upstream_tls, gateway, tls).ok_or(local_reply::BACKEND_UNTRUSTED)?;
     Ok(Some(ServiceTls { tls, target, stand_in }))

@@ -211,10 +211,7 @@ impl Forward<'_> {
         parts.version = Version::HTTP_11;
         parts.extensions = meshgate_http::keep_spelling(&parts.extensions);
         exchange.record_response(parts.status, OK, false);
-        if upgraded.is_none()
-            && self.is_accel_redirect(&parts.headers)
-            && let Some(target) = parts.headers.remove(ACCEL_REDIRECT)
-        {
+        if let Some(target) = self.take_accel_headers(&mut parts.headers).filter(|_| upgraded.is_none()) {
             parts.extensions.insert(AccelRedirect(target));
             // An empty body of a backend would end the exchange.
             parts.headers.insert(header::CONTENT_LENGTH, HeaderValue::from(0));
@@ -242,11 +239,20 @@ impl Forward<'_> {
         Response::from_parts(parts, ResponseBody::backend(inner, guards, length))
     }
 
-    /// Whether the response to a client's request is replaced by that of another path.
-    fn is_accel_redirect(&self, headers: &HeaderMap) -> bool {
-        self.sender.admitted.is_some_and(|admitted| admitted.matched.route.kind == Kind::Ingress)
-            && headers.contains_key(ACCEL_REDIRECT)
-            && self.sender.table.replaces_nginx(self.sender.connection.origin().gateway)
+    /// Removes the headers that are meant for nginx, in a class that replaces it. Returns the path to serve instead.
+    fn take_accel_headers(&self, headers: &mut HeaderMap) -> Option<HeaderValue> {
+        let is_accel = |name: &&HeaderName| name.as_str().starts_with("x-accel-");
+        let applies = self.sender.admitted.is_some_and(|admitted| admitted.matched.route.kind == Kind::Ingress)
+            && headers.keys().any(|name| is_accel(&name))
+            && self.sender.table.replaces_nginx(self.sender.connection.origin().gateway);
+        if !applies {
+            return None;
+        }
+        let target = headers.remove(ACCEL_REDIRECT);
+        for name in Vec::from_iter(headers.keys().filter(is_accel).cloned()) {
+            headers.remove(name);
+        }
+        target
     }
 
     /// The length of the response body, if it is known.

@@ -1,13 +1,13 @@
 //! Requests that the proxy sends on its own account: authorization checks, OIDC token requests, mirrored copies, error
 //! pages and spans.
 
-use std::sync::{Arc, LazyLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, StatusCode, header, request, response};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
-use meshgate_core::snapshot::{Authorities, BackendTarget, BackendTls};
+use meshgate_core::snapshot::{BackendTarget, BackendTls};
 use meshgate_core::table::ServicePort;
 use meshgate_http::replay::Replay;
 use tokio::time::{Instant, timeout_at};
@@ -30,17 +30,6 @@ use crate::proxy::transport::fault::Fault;
 
 /// The most response bytes that are read and discarded in order to reuse the connection.
 const MAX_DISCARD: usize = 1024 * 1024;
-
-/// TLS without a server name or verification, as nginx uses by default.
-pub(crate) static UNVERIFIED: LazyLock<Arc<BackendTls>> = LazyLock::new(|| {
-    Arc::new(BackendTls {
-        hostname: String::new(),
-        names: Vec::new(),
-        authorities: Authorities::Anybody,
-        client_certificate: None,
-        any_gateway: false,
-    })
-});
 
 /// A request that is not a client's own.
 pub(crate) struct Subrequest<O: ?Sized = Arc<ConnectionInfo>> {

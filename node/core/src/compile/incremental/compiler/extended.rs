@@ -29,7 +29,10 @@ impl Compiler {
             let trusted_hops = parameters::trusted_hops(&self.world.objects, &key);
             let replaces_nginx = self.world.classes.get(&key).is_some_and(|class| class.is_migrated);
             let log_fields = parameters::log_fields(&self.world.objects, &key);
-            self.extend(delta, &key, Extensions { trusted_hops, log_fields, replaces_nginx, ..Extensions::default() });
+            let moved_hosts = parameters::moved_hosts(&self.world.objects, &key);
+            let extensions =
+                Extensions { trusted_hops, log_fields, replaces_nginx, moved_hosts, ..Extensions::default() };
+            self.extend(delta, &key, extensions);
         }
     }
 

@@ -76,6 +76,7 @@ impl Compiler {
             let allotment = allotments.remove(&key).unwrap_or_default();
             findings.extend(class.serve(&allotment));
             findings.extend(class.check_default_certificate());
+            findings.extend(check_successor(&class, &allotments));
             let default = objects.named(&class.meta.object).and_then(|it| parameters::default_policy(objects, it));
             let (default_policy, missing) = default.unzip();
             findings.extend(missing.flatten());
@@ -132,6 +133,14 @@ impl Compiler {
         let own = output.resources.iter().filter(|(_, resource)| !is_tls_host(resource));
         self.class_resources = own.map(|(key, _)| key.clone()).collect();
     }
+}
+
+/// Returns a finding if the Gateway for a class's moved hosts is not served.
+fn check_successor(class: &classes::ClassState, allotments: &BTreeMap<Key, Allocation>) -> Option<Finding> {
+    let is_served = |gateway: &&Key| allotments.get(gateway).is_some_and(|it| it.address.is_some());
+    let gateway = class.successor.as_ref().filter(|gateway| !is_served(gateway))?;
+    let message = format!("spec.ingress.movedHosts: meshgate does not serve {gateway}, so these hosts get 404");
+    Some(codes::SUCCESSOR_NOT_FOUND.at(&class.meta.object, "spec.parameters", message))
 }
 
 fn is_tls_host(resource: &Resource) -> bool {

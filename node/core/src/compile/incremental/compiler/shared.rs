@@ -9,6 +9,7 @@ use crate::compile::gateway::addresses::{self, Allocation, AllocationRequest};
 use crate::compile::gateway::gateways;
 use crate::compile::incremental::dirty::{OF_GATEWAYS, past_aliases};
 use crate::compile::route::policies::listeners;
+use crate::snapshot::Kind;
 
 /// The addresses that the Gateways of IngressClasses asked for and got when they were last compiled.
 #[derive(Debug)]
@@ -61,7 +62,12 @@ impl Compiler {
         if dirty.gateways.is_empty() && !dirty.concerns_classes() {
             return None;
         }
-        let allotments = if dirty.concerns_classes() { None } else { self.reallocate() };
+        let is_successor = |name: &ObjectRef| {
+            let gateway = Key::new(Kind::Gateway, &name.namespace, &name.name);
+            self.world.classes.values().any(|class| class.successor.as_ref() == Some(&gateway))
+        };
+        let concerns_classes = dirty.concerns_classes() || dirty.gateways.iter().any(is_successor);
+        let allotments = if concerns_classes { None } else { self.reallocate() };
         Some(allotments.unwrap_or_else(|| self.update_classes(dirty, delta)))
     }
 

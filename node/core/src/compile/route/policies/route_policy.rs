@@ -111,11 +111,13 @@ pub(super) fn compile(inputs: Inputs<'_>, meta: &Meta, policy: &intent::RoutePol
     };
     let Resolver { mut output, extensions, unresolved, broken, .. } = resolver;
     let ObjectExtensions { needs, settings, access, .. } = extensions;
-    let needs_http =
-        !needs.is_empty() || attached::authenticates(policy) || policy.filters.iter().any(Filter::needs_termination);
+    let needs_http = snapshot::feature::needs_http(&needs)
+        || attached::authenticates(policy)
+        || policy.filters.iter().any(Filter::needs_termination);
     output.effect = Some(PolicyEffect {
         restricts: compiled.restricts() || !needs.is_empty(),
-        responds: policy.filters.iter().any(|filter| matches!(filter, Filter::DirectResponse(_))),
+        responds: settings.redirect.is_some()
+            || policy.filters.iter().any(|it| matches!(it, Filter::DirectResponse(_))),
         needs_http: needs_http.then(|| name.clone()),
         problem,
         counts_hops: false,

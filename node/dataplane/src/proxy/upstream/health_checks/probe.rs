@@ -12,7 +12,7 @@ use crate::proxy::transport::inside::Inside;
 use crate::proxy::transport::pool::{self, Target};
 use crate::proxy::transport::proxy_protocol::ProxiedAddresses;
 use crate::proxy::transport::socket::{is_overload, source_address};
-use crate::proxy::upstream::destination::ANONYMOUS;
+use crate::proxy::upstream::destination::{ANONYMOUS, UNVERIFIED};
 
 /// The result of a probe.
 pub(super) enum Outcome {
@@ -48,8 +48,9 @@ pub(super) async fn run(context: &ProxyContext, of_port: &PortCheck, address: So
 
 fn target(context: &ProxyContext, (service, port, check): &PortCheck, address: SocketAddr) -> Option<Target> {
     let table = context.table.load();
+    let of_policy = table.has_unverified_tls(service, *port).then(|| &*UNVERIFIED);
     let port = table.service(service, *port)?;
-    let tls = match port.tls.as_ref().filter(|_| check.path.is_some()) {
+    let tls = match port.tls.as_ref().or(of_policy).filter(|_| check.path.is_some()) {
         // Routes of several Gateways share the probe, so it presents no Gateway's client certificate.
         Some(tls) => Some(context.upstream_tls.get(&table, tls, &ANONYMOUS)?),
         None => None,

@@ -1,0 +1,62 @@
+//! The fields of a RoutePolicy that change URLs, headers and bodies, with their bounds.
+
+use super::*;
+
+pub(crate) const MAX_REPLACEMENTS: usize = 16;
+/// The longest text that is replaced in a body, and the longest replacement.
+pub(crate) const MAX_REPLACED_TEXT: usize = 4096;
+/// Each with whether it is that of ingress-nginx.
+pub(crate) const CORS_HANDLING: [(&str, bool); 2] = [("Standard", false), ("IngressNginx", true)];
+
+crd_structs! {
+    struct Rewrite {
+        /// Only a path in which this regular expression is found is changed. Without it, every path is.
+        regex: Option<String> => [text(MAX_PATH)],
+        /// The new path, with an optional query. It may have variables, and $1 to $9 for the groups of regex, or else for
+        /// those of the rule's own path.
+        to: String => [text(MAX_URL)],
+        /// Whether the request's query is appended. The default is true.
+        keep_query: Option<bool>,
+    } => [required(&["to"])]
+
+    struct Redirect {
+        /// Only a path in which this regular expression is found is redirected. Without it, every path is.
+        regex: Option<String> => [text(MAX_PATH)],
+        /// A URL or a path, with variables and groups as in rewrite.
+        to: String => [text(MAX_URL)],
+        /// Whether the request's query is appended. The default is true, unless to has $request_uri.
+        keep_query: Option<bool>,
+        /// 301, 302, 303, 307 or 308. The default is 302.
+        status_code: Option<i64> => [within(301..=308)],
+    } => [required(&["to"])]
+
+    struct HeaderChanges {
+        set: Vec<TemplatedHeader> => [max_items(MAX_HEADERS)],
+        remove: Vec<String> => [max_items(MAX_HEADERS), each(text(MAX_HEADER_NAME))],
+    }
+
+    struct TemplatedHeader {
+        name: String => [text(MAX_HEADER_NAME)],
+        /// A fixed value.
+        value: Option<String> => [text(MAX_HEADER_VALUE)],
+        /// A value with variables, such as $remote_addr. If it comes out empty, the header is removed.
+        template: Option<String> => [text(MAX_HEADER_VALUE)],
+    } => [
+        required(&["name"]),
+        rule("has(self.value) != has(self.template)", "exactly one of value and template must be set"),
+    ]
+
+    struct ResponseBody {
+        replace: Vec<TextReplacement> => [some_items(MAX_REPLACEMENTS)],
+        /// Whether only the first occurrence of each text is replaced.
+        only_first: bool,
+        /// The media types that are changed besides text/html, or * for all.
+        types: Vec<String> => [max_items(MAX_MEDIA_TYPES), each(text(MAX_TEXT))],
+    } => [required(&["replace"])]
+
+    struct TextReplacement {
+        /// The case of its ASCII letters is ignored.
+        text: String => [text(MAX_REPLACED_TEXT)],
+        with: String => [max_length(MAX_REPLACED_TEXT)],
+    } => [required(&["text"])]
+}

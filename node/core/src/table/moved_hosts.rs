@@ -1,0 +1,95 @@
+//! Finds the Gateway that serves a host at the address of an IngressClass.
+
+use http::{HeaderMap, Method, StatusCode, request};
+
+use super::gateway::GatewayEntry;
+use super::ingress_hosts::is_class;
+use super::nginx::HEALTH_PATH;
+use super::{Decision, RequestHead, Table};
+use crate::sanitize::{self, path::normalise};
+use crate::snapshot::{HostPattern, Key, MovedHosts, PathMatch, Protocol};
+
+const ACME_CHALLENGE: &str = "/.well-known/acme-challenge/";
+
+/// The Gateway that serves a host in place of a class.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Successor {
+    /// The Gateway. If it does not exist, the host is not served.
+    pub gateway: Key,
+    /// Its port that stands for the class's.
+    pub port: u16,
+}
+
+impl Table {
+    /// The hosts that a class leaves to a Gateway.
+    #[inline]
+    pub fn moved_hosts(&self, class: &Key) -> Option<&MovedHosts> {
+        self.gateway_extensions.get(Some(class).filter(|key| is_class(key))?)?.moved_hosts.as_ref()
+    }
+
+    /// The Gateway that serves a host or a TLS server name on a port of a class, if the class has left it to one.
+    pub fn successor(&self, class: &Key, port: u16, host: &str) -> Option<Successor> {
+        let moved = self.moved_hosts(class)?;
+        let entry = self.gateways.get(class)?;
+        if !is_moved(moved, entry, host) {
+            return None;
+        }
+        let gateway = moved.gateway_key();
+        let protocol = entry.binds().find(|(own, _)| *own == port)?.1;
+        let ports = || {
+            let binds = self.gateways.get(&gateway).into_iter().flat_map(|entry| entry.binds());
+            binds.filter(|(_, theirs)| *theirs == protocol).map(|(port, _)| port)
+        };
+        // Where both listen on the nodes' own addresses, they cannot have the same ports.
+        let port = if ports().any(|theirs| theirs == port) { port } else { ports().min().unwrap_or(port) };
+        matches!(protocol, Protocol::Http | Protocol::Https).then_some(Successor { gateway, port })
+    }
+
+    /// The same for a request that is not sanitized yet. `sni` is that of its connection.
+    ///
+    /// The class keeps the probes of its load balancer, and the challenges that an Ingress solves.
+    pub fn successor_of(&self, class: &Key, port: u16, parts: &request::Parts, sni: Option<&str>) -> Option<Successor> {
+        self.moved_hosts(class)?;
+        let host = sanitize::host(parts, sni.is_some())?;
+        let successor = self.successor(class, port, &host)?;
+        let sent = Some(parts.uri.path()).filter(|path| *path == HEALTH_PATH || path.starts_with(ACME_CHALLENGE));
+        let Some(path) = sent.and_then(|path| normalise(path).ok()) else { return Some(successor) };
+        let headers = &HeaderMap::new();
+        let head =
+            RequestHead { host: &host, path: &path, query: None, method: &Method::GET, headers, sni, verified: None };
+        let is_kept = match self.decide(class, port, &head) {
+            Decision::Rule(matched) => is_challenge(matched.declared_path()),
+            Decision::Reject(status, _) => status == StatusCode::OK && !self.names_host(&successor, &host),
+        };
+        (!is_kept).then_some(successor)
+    }
+
+    /// Whether a route of the Gateway names the host, so that its `/healthz` is the application's.
+    fn names_host(&self, Successor { gateway, port }: &Successor, host: &str) -> bool {
+        let listener = self.gateways.get(gateway).and_then(|entry| entry.listener(*port, host));
+        let paths = listener.and_then(|listener| listener.hosts.find(host, Some));
+        let of_all = listener.and_then(|listener| listener.hosts.get(&HostPattern::Any));
+        paths.map(std::ptr::from_ref) != of_all.map(std::ptr::from_ref)
+    }
+}
+
+/// A wider entry does not move a host that an Ingress names more specifically.
+fn is_moved(moved: &MovedHosts, class: &GatewayEntry, host: &str) -> bool {
+    if moved.hosts.contains(host) {
+        return true;
+    }
+    let is_declared = |pattern: HostPattern| {
+        let paths = class.listeners().filter_map(|listener| listener.hosts.get(&pattern));
+        paths.flat_map(|paths| paths.sorted()).any(|candidate| !is_challenge(&candidate.compiled().path))
+    };
+    let parent = host.split_once('.').map_or("", |(_, parent)| parent);
+    let is_covered = moved.hosts.contains(&format!("*.{parent}"))
+        || moved.hosts.contains("*") && !is_declared(HostPattern::WildcardOneLabel(parent.to_owned()));
+    is_covered && !is_declared(HostPattern::Exact(host.to_owned()))
+}
+
+fn is_challenge(path: &PathMatch) -> bool {
+    matches!(path, PathMatch::Exact(text) | PathMatch::Prefix(text) | PathMatch::TextPrefix(text)
+        if text.starts_with(ACME_CHALLENGE))
+}

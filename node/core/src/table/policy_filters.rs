@@ -1,0 +1,98 @@
+//! Turns the settings of policies that change requests and responses into the filters that Ingresses have for that.
+
+use std::sync::Arc;
+
+use http::HeaderName;
+
+use super::settings::MergedSettings;
+use crate::route_regex::RegexCache;
+use crate::snapshot::rules::{
+    AfterRewrite, HeaderAction, HeaderRule, Pattern, Replacement, RequestRules, SUCCESSES, Statement, Substitution,
+};
+use crate::snapshot::{BodyChanges, Filter, HeaderTemplate, Rewrite, UrlChange};
+use crate::template::Template;
+
+/// What policies add to the filters of each rule that they cover.
+#[derive(Debug, Default)]
+pub(super) struct PolicyFilters {
+    redirect: Option<Statement>,
+    rewrite: Option<Statement>,
+    /// The statements that hold wherever they stand.
+    settings: RequestRules,
+    has_nginx_cors: bool,
+}
+
+impl PolicyFilters {
+    /// Returns `None` if a template or a regex is invalid.
+    pub(super) fn of(merged: &MergedSettings) -> Option<Self> {
+        let statement = |change: &Option<UrlChange>| change.as_ref().map_or(Some(None), |it| url_change(it).map(Some));
+        let head_size = merged.max_head_size.and_then(|bytes| usize::try_from(bytes).ok());
+        let on_success = |(name, value): (HeaderName, Template)| {
+            let rule = HeaderRule::new(HeaderAction::AddResponse, name.as_str(), value);
+            Statement::Header(HeaderRule { statuses: SUCCESSES.into(), ..rule })
+        };
+        let added = headers(merged.success_headers.as_deref().unwrap_or_default())?.into_iter().map(on_success);
+        let replaced = merged.response_body.iter().flat_map(substitutions).map(Statement::Substitute);
+        Some(PolicyFilters {
+            redirect: statement(&merged.redirect)?,
+            rewrite: statement(&merged.rewrite)?,
+            settings: RequestRules {
+                host: Vec::from_iter(head_size.map(Statement::HeadSize)),
+                path: added.chain(replaced).collect(),
+                is_optional: false,
+            },
+            has_nginx_cors: merged.has_nginx_cors == Some(true),
+        })
+    }
+
+    /// A rule's filters with those of the policies. Its own redirect or rewrite takes precedence.
+    pub(super) fn apply(&self, own: &[Filter]) -> Box<[Filter]> {
+        let redirects = own.iter().any(|filter| matches!(filter, Filter::Redirect(to) if !to.unless_tls));
+        let rewrites = own.iter().any(|filter| matches!(filter, Filter::Rewrite(Rewrite { path: Some(_), .. })));
+        let redirect = self.redirect.iter().filter(|_| !redirects);
+        let rewrite = self.rewrite.iter().filter(|_| !redirects && !rewrites);
+        let mut added = self.settings.clone();
+        added.path.extend(redirect.chain(rewrite).cloned());
+        let mut filters = own.to_vec();
+        for filter in &mut filters {
+            match filter {
+                Filter::Cors(cors) => cors.narrow_wildcards |= self.has_nginx_cors,
+                Filter::Rules(rules) if added != RequestRules::default() => {
+                    Arc::make_mut(rules).host.append(&mut added.host);
+                    Arc::make_mut(rules).path.append(&mut added.path);
+                }
+                _ => {}
+            }
+        }
+        filters.extend((added != RequestRules::default()).then(|| Filter::Rules(Arc::new(added))));
+        filters.into()
+    }
+}
+
+/// Parses headers. Returns `None` if one is invalid.
+pub(super) fn headers(all: &[HeaderTemplate]) -> Option<Vec<(HeaderName, Template)>> {
+    all.iter()
+        .map(|header| HeaderName::try_from(&header.name).ok().zip(Template::parse(&header.template).ok()))
+        .collect()
+}
+
+fn url_change(change: &UrlChange) -> Option<Statement> {
+    // A location that gets no further query stays whole, so that it can have a fragment.
+    let is_whole = change.status.is_some() && change.drops_query;
+    let split = change.to.split_once('?').filter(|_| !is_whole);
+    let replacement = Replacement {
+        path: Template::parse(split.map_or(&change.to, |(path, _)| path)).ok()?,
+        query: split.map(|(_, query)| Template::parse(query)).transpose().ok()?,
+        keeps_query: !change.drops_query,
+        then: change.status.map_or(AfterRewrite::Break, AfterRewrite::Redirect),
+    };
+    let mut statement = Statement::Rewrite(change.regex.clone().map(Pattern::new), replacement);
+    statement.compile(&RegexCache::default()).ok()?;
+    Some(statement)
+}
+
+fn substitutions(changes: &BodyChanges) -> Vec<Substitution> {
+    let lines = |text: &str| text.split('\n').map(Template::literal).collect();
+    let replacements = changes.replace.iter().map(|it| Substitution::Replace(lines(&it.text), lines(&it.with)));
+    replacements.chain([Substitution::Once(changes.only_first), Substitution::Types(changes.types.clone())]).collect()
+}

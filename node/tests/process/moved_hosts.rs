@@ -1,0 +1,83 @@
+//! A Gateway that serves some hosts at the address of an IngressClass.
+
+use crate::admin::manifest;
+use crate::nginx_class::{Site, assert_has, ingress};
+
+fn route(name: &str, host: &str, rule: &str) -> String {
+    manifest(
+        "HTTPRoute",
+        name,
+        &format!("spec: {{parentRefs: [{{name: web}}], hostnames: ['{host}'], rules: [{rule}]}}"),
+    )
+}
+
+fn objects() -> Vec<String> {
+    let to_next = "{backendRefs: [{name: next, port: 80}]}";
+    let redirect =
+        "{matches: [{path: {value: /old}}], filters: [{type: RequestRedirect, requestRedirect: {hostname: new.test}}]}";
+    vec![
+        ingress("a", "/", "app", &[]),
+        ingress("solver", "/.well-known/acme-challenge/token", "app", &[]),
+        ingress("b", "/", "app", &[]).replace("a.test", "b.test"),
+        route(
+            "a",
+            "a.test",
+            &format!(
+                "{to_next}, {redirect}, {{matches: [{{path: {{value: /office}}}}], name: office, {}}}",
+                &to_next[1..to_next.len() - 1]
+            ),
+        ),
+        route("all", "*.test", to_next),
+        manifest(
+            "RoutePolicy",
+            "office",
+            "spec: {targetRefs: [{kind: HTTPRoute, name: a, sectionName: office}], addresses: {allow: [192.0.2.0/24]}}",
+        ),
+    ]
+}
+
+fn get(site: &Site, host: &str, target: &str) -> String {
+    site.send(80, format!("GET {target} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n").as_bytes())
+}
+
+#[test]
+fn only_the_listed_hosts_go_to_the_gateway_and_meet_its_restrictions() {
+    let site = Site::start(156, "", "movedHosts: {gateway: web, hosts: [a.test]}", objects());
+    for host in ["a.test", "A.Test:80", "a.test."] {
+        assert_has(&get(&site, host, "/"), &["pod=next", "x-forwarded-port: 80"]);
+        assert_has(&get(&site, host, "/office"), &["HTTP/1.1 403"]);
+    }
+    assert_has(&get(&site, "a.test", "/old"), &["location: http://new.test/old\r\n"]);
+    assert_has(&get(&site, "a.test", "/healthz"), &["pod=next"]);
+    assert_has(&get(&site, "b.test", "/"), &["pod=app"]);
+    assert_has(&get(&site, "c.test", "/"), &["HTTP/1.1 404"]);
+
+    assert_has(&get(&site, "a.test", "/.well-known/acme-challenge/token"), &["pod=app"]);
+    assert_has(&get(&site, "a.test", "/.well-known/acme-challenge/other"), &["pod=next"]);
+    assert_has(&get(&site, "a.test", "/.well-known/acme-challenge/token/../../../office"), &["HTTP/1.1 403"]);
+}
+
+#[test]
+fn a_wider_entry_leaves_the_hosts_of_ingresses_and_the_probe_alone() {
+    let site = Site::start(157, "", "movedHosts: {gateway: web, hosts: ['*']}", objects());
+    assert_has(&get(&site, "c.test", "/"), &["pod=next"]);
+    assert_has(&get(&site, "b.test", "/"), &["pod=app"]);
+    assert_has(&get(&site, "192.0.2.1", "/healthz"), &["HTTP/1.1 200"]);
+}
+
+#[test]
+fn a_missing_gateway_serves_nothing_and_is_reported_until_it_exists() {
+    let site = Site::start(158, "", "movedHosts: {gateway: later, hosts: [a.test]}", objects());
+    assert_has(&get(&site, "a.test", "/"), &["HTTP/1.1 404"]);
+    assert!(site.finding_codes().contains(&"MG0454".to_owned()));
+
+    let mut all = objects();
+    let spec = "spec: {gatewayClassName: meshgate, listeners: [{name: http, port: 18081, protocol: HTTP}]}";
+    all.extend([
+        manifest("Gateway", "later", spec),
+        route("later", "a.test", "{backendRefs: [{name: next, port: 80}]}").replace("web", "later"),
+    ]);
+    site.declare(all, "app");
+    site.eventually("the Gateway serves", || get(&site, "a.test", "/").contains("pod=next"));
+    site.eventually("the finding is gone", || !site.finding_codes().contains(&"MG0454".to_owned()));
+}

@@ -1,0 +1,144 @@
+//! The settings of a RoutePolicy that travel as extensions.
+
+use meshgate_core::snapshot::{BodyChanges, ExtendedSettings, HeaderTemplate, TextReplacement, UrlChange};
+use prost::Message;
+
+use super::cookie_attributes::{self, CookieMessage};
+
+#[derive(Message)]
+pub(super) struct SettingsMessage {
+    #[prost(bool, optional, tag = "1")]
+    request_buffering: Option<bool>,
+    #[prost(message, optional, tag = "2")]
+    session_cookie: Option<CookieMessage>,
+    #[prost(message, optional, tag = "3")]
+    rewrite: Option<UrlMessage>,
+    #[prost(message, optional, tag = "4")]
+    redirect: Option<UrlMessage>,
+    #[prost(message, repeated, tag = "5")]
+    request_headers: Vec<HeaderMessage>,
+    #[prost(message, repeated, tag = "6")]
+    response_headers: Vec<HeaderMessage>,
+    #[prost(message, optional, tag = "7")]
+    response_body: Option<BodyMessage>,
+    #[prost(uint64, optional, tag = "8")]
+    max_head_size: Option<u64>,
+    #[prost(bool, optional, tag = "9")]
+    refuses_trace: Option<bool>,
+    #[prost(bool, optional, tag = "10")]
+    has_nginx_cors: Option<bool>,
+    #[prost(bool, optional, tag = "11")]
+    uses_unverified_tls: Option<bool>,
+    #[prost(message, optional, tag = "12")]
+    success_headers: Option<HeadersMessage>,
+}
+
+#[derive(Message)]
+struct HeadersMessage {
+    #[prost(message, repeated, tag = "1")]
+    headers: Vec<HeaderMessage>,
+}
+
+#[derive(Message)]
+struct UrlMessage {
+    #[prost(string, optional, tag = "1")]
+    regex: Option<String>,
+    #[prost(string, tag = "2")]
+    to: String,
+    #[prost(bool, tag = "3")]
+    drops_query: bool,
+    #[prost(uint32, optional, tag = "4")]
+    status: Option<u32>,
+}
+
+#[derive(Message)]
+struct HeaderMessage {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(string, tag = "2")]
+    template: String,
+}
+
+#[derive(Message)]
+struct BodyMessage {
+    #[prost(message, repeated, tag = "1")]
+    replace: Vec<ReplacementMessage>,
+    #[prost(bool, tag = "2")]
+    only_first: bool,
+    #[prost(string, repeated, tag = "3")]
+    types: Vec<String>,
+}
+
+#[derive(Message)]
+struct ReplacementMessage {
+    #[prost(string, tag = "1")]
+    text: String,
+    #[prost(string, tag = "2")]
+    with: String,
+}
+
+pub(super) fn encode(settings: ExtendedSettings) -> SettingsMessage {
+    let url = |it: UrlChange| UrlMessage {
+        regex: it.regex,
+        to: it.to,
+        drops_query: it.drops_query,
+        status: it.status.map(u32::from),
+    };
+    let header = |it: HeaderTemplate| HeaderMessage { name: it.name, template: it.template };
+    let body = |it: BodyChanges| BodyMessage {
+        replace: it.replace.into_iter().map(|it| ReplacementMessage { text: it.text, with: it.with }).collect(),
+        only_first: it.only_first,
+        types: it.types,
+    };
+    SettingsMessage {
+        request_buffering: settings.request_buffering,
+        session_cookie: settings.session_cookie.map(cookie_attributes::encode),
+        rewrite: settings.rewrite.map(url),
+        redirect: settings.redirect.map(url),
+        request_headers: settings.request_headers.into_iter().map(header).collect(),
+        response_headers: settings.response_headers.into_iter().map(header).collect(),
+        success_headers: settings
+            .success_headers
+            .map(|all| HeadersMessage { headers: all.into_iter().map(header).collect() }),
+        response_body: settings.response_body.map(body),
+        max_head_size: settings.max_head_size,
+        refuses_trace: settings.refuses_trace,
+        has_nginx_cors: settings.has_nginx_cors,
+        uses_unverified_tls: settings.uses_unverified_tls,
+    }
+}
+
+pub(super) fn decode(message: SettingsMessage) -> ExtendedSettings {
+    let header = |it: HeaderMessage| HeaderTemplate::new(it.name, it.template);
+    let mut settings = ExtendedSettings::default();
+    settings.request_buffering = message.request_buffering;
+    settings.session_cookie = message.session_cookie.map(cookie_attributes::decode);
+    settings.rewrite = message.rewrite.map(decode_url);
+    settings.redirect = message.redirect.map(decode_url);
+    settings.request_headers = message.request_headers.into_iter().map(header).collect();
+    settings.response_headers = message.response_headers.into_iter().map(header).collect();
+    settings.success_headers = message.success_headers.map(|all| all.headers.into_iter().map(header).collect());
+    settings.response_body = message.response_body.map(decode_body);
+    settings.max_head_size = message.max_head_size;
+    settings.refuses_trace = message.refuses_trace;
+    settings.has_nginx_cors = message.has_nginx_cors;
+    settings.uses_unverified_tls = message.uses_unverified_tls;
+    settings
+}
+
+fn decode_url(message: UrlMessage) -> UrlChange {
+    let mut change = UrlChange::default();
+    change.regex = message.regex;
+    change.to = message.to;
+    change.drops_query = message.drops_query;
+    change.status = message.status.map(|status| u16::try_from(status).unwrap_or(u16::MAX));
+    change
+}
+
+fn decode_body(message: BodyMessage) -> BodyChanges {
+    let mut changes = BodyChanges::default();
+    changes.replace = message.replace.into_iter().map(|it| TextReplacement::new(it.text, it.with)).collect();
+    changes.only_first = message.only_first;
+    changes.types = message.types;
+    changes
+}
