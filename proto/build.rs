@@ -19,7 +19,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let json = "#[derive(serde::Serialize)] #[serde(rename_all = \"camelCase\")]";
     let mut builder = tonic_prost_build::configure().bytes(".").message_attribute(".meshgate.admin.v1", json);
     let of_backends = ["ExplainBackendRequest", "ExplainBackendResponse", "BackendPath"];
-    for message in of_backends.into_iter().chain(["ListNodesRequest", "ListNodesResponse", "NodeStatus"]) {
+    for message in
+        of_backends.into_iter().chain(["ListNodesRequest", "ListNodesResponse", "NodeStatus", "ListResourcesRequest"])
+    {
         builder = builder.message_attribute(format!(".meshgate.admin.v1.{message}"), "#[non_exhaustive]");
     }
     builder.compile_fds(descriptors)?;

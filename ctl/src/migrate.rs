@@ -51,6 +51,9 @@ pub struct Args {
     /// Also write copies of the controller's ConfigMaps and use those, so that ingress-nginx can be uninstalled
     #[arg(long)]
     copy_config_maps: bool,
+    /// For gateway-api: keep the regex of a rewrite that replaces a prefix, so that its path still ignores case
+    #[arg(long)]
+    exact: bool,
     /// The lowest severity that results in exit code 1
     #[arg(long, value_name = "SEVERITY", value_enum, default_value_t = FailOn::Warning)]
     fail_on: FailOn,
@@ -88,6 +91,9 @@ async fn from_ingress_nginx(global: &Global, screen: &Screen, args: Args) -> Res
             let wanted = named.chain(inventory.referenced_config_maps()).collect();
             cluster.read_config_maps(wanted, &mut inventory).await?;
         }
+    }
+    if args.exact {
+        return Err(Failure::Usage("only `migrate gateway-api` has --exact".to_owned()));
     }
     let options = generate::Options { namespace: &global.system_namespace, copy_config_maps: args.copy_config_maps };
     let report = assess::assess(&inventory, &controllers, &options, namespace)?;

@@ -5,12 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::offers::Offers;
 use super::outcome::{Aspect, Ending, Facts, INGRESS_HEADERS, LOCATION, Outcome, REQUEST_ID};
 use super::probes::Probe;
-use super::settings::NGINX_BEHAVIOR;
+use super::settings::{NGINX_BEHAVIOR, TRACE};
 use super::sites::{Site, Sites};
 use crate::output::diff::{ALL_HOSTS, Change, ChangeKind, Diff, Uncovered, UncoveredKind};
-
-/// The subject of the change in the headers that all Ingresses set.
-const COMMON_HEADERS: &str = "X-Real-IP, X-Scheme, X-Forwarded-Scheme, X-Request-ID";
 
 /// A difference without its place.
 struct Difference {
@@ -37,6 +34,10 @@ pub struct Changes {
     uncovered: BTreeSet<Uncovered>,
     /// The rules of each side that have served a request.
     reached: [BTreeSet<String>; 2],
+    /// For the budgets of the first side, those of the second that the first of their requests got.
+    budgets: BTreeMap<Vec<String>, Vec<String>>,
+    /// Whether anything was compared without requests.
+    pub has_declarations: bool,
 }
 
 impl Changes {
@@ -57,18 +58,30 @@ impl Changes {
             let message = format!("{rule} responds with {} on both sides, which hides its changes", after.summary());
             self.uncovered.insert(Uncovered::new(UncoveredKind::Unserved, &site.host, message));
         }
-        for mut difference in differences(site, before, after) {
-            let is_header = is_ingress_header(site, &difference, before, after);
-            let common = is_header || difference.subject == NGINX_BEHAVIOR && before.is_ingress != after.is_ingress;
-            if is_header {
-                difference.subject = COMMON_HEADERS.to_owned();
-                difference.values = [before, after].map(|side| side.is_ingress.then(|| "set".to_owned()));
-            }
+        for difference in differences(site, before, after).into_iter().chain(self.split_budget(before, after)) {
+            let is_of_class = [NGINX_BEHAVIOR, TRACE].contains(&&*difference.subject);
+            let common =
+                is_of_class && before.is_ingress != after.is_ingress || is_ingress_header(&difference, before, after);
             let rules = [before.rule.clone(), after.rule.clone()];
             let change = self.entry(if common { ALL_HOSTS } else { &site.host }, difference, rules, common);
             change.requests += 1;
             change.example.get_or_insert_with(|| site.example(probe));
         }
+    }
+
+    /// Returns a difference if requests that shared the budget of a rate limit now have several.
+    fn split_budget(&mut self, before: &Outcome, after: &Outcome) -> Option<Difference> {
+        before.budgets.first().and(after.budgets.first())?;
+        let first = self.budgets.entry(before.budgets.clone()).or_insert_with(|| after.budgets.clone());
+        let is_split = after.budgets.iter().all(|budget| !first.contains(budget));
+        is_split.then(|| Difference {
+            kind: ChangeKind::ChangedRestriction,
+            subject: "rate limit".to_owned(),
+            values: [
+                Some(format!("one budget, {}", before.budgets.join(", "))),
+                Some(format!("{}, apart from {}", after.budgets.join(", "), first.join(", "))),
+            ],
+        })
     }
 
     /// Compares what two sides declare for something that no request was derived for.
@@ -120,9 +133,9 @@ impl Changes {
                 }
             }
         }
-        if self.requests == 0 && self.found.is_empty() {
-            let message = "neither side serves an HTTP route, so no request was compared".to_owned();
-            self.uncovered.insert(Uncovered::new(UncoveredKind::Unserved, ALL_HOSTS, message));
+        if self.requests == 0 && !self.has_declarations {
+            let message = "neither side serves a route, so nothing was compared; include the classes".to_owned();
+            self.uncovered.insert(Uncovered::new(UncoveredKind::Empty, ALL_HOSTS, message));
         }
         let uncovered = self.uncovered.into_iter().collect();
         Diff { requests: self.requests, changes: self.found.into_values().collect(), uncovered }
@@ -187,13 +200,14 @@ fn of_facts(before: &Facts, after: &Facts) -> Vec<Difference> {
 }
 
 /// Whether a difference is only that one side is an Ingress.
-fn is_ingress_header(site: &Site, difference: &Difference, before: &Outcome, after: &Outcome) -> bool {
+fn is_ingress_header(difference: &Difference, before: &Outcome, after: &Outcome) -> bool {
     let value = match (&difference.values, before.is_ingress, after.is_ingress) {
         ([Some(value), None], true, false) | ([None, Some(value)], false, true) => value,
         _ => return false,
     };
     let is_implied = |(name, implied): &(&str, &str)| {
-        *name == difference.subject && implied.replace("$scheme", site.entrance.scheme()) == *value
+        *name == difference.subject
+            && ["http", "https"].iter().any(|scheme| implied.replace("$scheme", scheme) == *value)
     };
     difference.kind == ChangeKind::RequestHeader && INGRESS_HEADERS.iter().chain([&REQUEST_ID]).any(is_implied)
 }

@@ -7,7 +7,7 @@ use meshgate_api::source::Offline;
 use meshgate_api::translate::{code, translate};
 use meshgate_core::compile::{Allocations, Compiler, Settings};
 use meshgate_core::intent::{Finding, Object, ObjectKind, ObjectRef, ServiceParameters, Severity, Spec};
-use meshgate_core::snapshot::{ExtendedResource, Key, Kind, Resource, SnapshotId};
+use meshgate_core::snapshot::{ExtendedChange, ExtendedResource, Key, Kind, Resource, ServiceSelector, SnapshotId};
 use meshgate_core::table::Table;
 use serde_json::Value;
 
@@ -82,6 +82,10 @@ pub struct Config {
     pub resources: BTreeMap<Key, ExtendedResource>,
     /// The settings of the Service of each Gateway and class.
     pub services: BTreeMap<Key, ServiceParameters>,
+    /// The pods that each Service selects.
+    pub pods: BTreeMap<Key, ServiceSelector>,
+    /// Whether it is compared with a peer, or is one. A peer's passwords and keys are sealed.
+    pub is_sealed: bool,
     /// What is missing from it, or only assumed.
     pub uncovered: Vec<Uncovered>,
 }
@@ -95,11 +99,47 @@ impl Config {
         [("before", before), ("after", after)].map(|(side, input)| Config::compile(side, input, &stand_ins, &present))
     }
 
-    /// Compiles files that are compared with a peer.
-    pub fn alone(input: Input) -> Config {
+    /// The side of a peer that serves these resources.
+    pub fn of_peer(resources: Vec<ExtendedChange>) -> Config {
+        let message = "the content of passwords and keys, the selectors of Services, and the settings of load balancers \
+                       are not compared with a peer";
+        let uncovered = vec![Uncovered::new(UncoveredKind::Live, ALL_HOSTS, message.to_owned())];
+        Config { is_sealed: true, uncovered, ..Config::of_resources(resources) }
+    }
+
+    /// The side of a peer, and that of files. The CA certificates that the files lack are the peer's.
+    pub fn with_peer(resources: Vec<ExtendedChange>, input: Input) -> [Config; 2] {
+        let peer = Config::of_peer(resources);
         let stand_ins = stand_ins::of(input.objects.values());
-        let present = input.objects.keys().cloned().collect();
-        Config::compile("files", input, &stand_ins, &present)
+        let present: BTreeSet<ObjectRef> = input.objects.keys().cloned().collect();
+        let files = Config::compile("files", input, &stand_ins, &present);
+        let is_present = |key: &Key| {
+            let name = key.name.rsplit('/').next().unwrap_or_default();
+            let holders = [ObjectKind::Secret, ObjectKind::ConfigMap];
+            holders.iter().any(|kind| present.contains(&ObjectRef::new(*kind, &key.namespace, name)))
+        };
+        let resources = files.resources.into_iter().map(|(key, own)| {
+            let theirs = peer.resources.get(&key).filter(|_| key.kind == Kind::TrustBundle && !is_present(&key));
+            (key, Some(theirs.cloned().unwrap_or(own)))
+        });
+        let files = Config { is_sealed: true, uncovered: files.uncovered, ..Config::of_resources(resources.collect()) };
+        [peer, files]
+    }
+
+    fn of_resources(mut resources: Vec<ExtendedChange>) -> Config {
+        let present = resources.iter().filter_map(|(key, resource)| Some((key, &**resource.as_ref()?.resource())));
+        let present = BTreeMap::from_iter(present);
+        let pods = stand_ins::default_backend_pods(&present);
+        resources.extend(pods.into_iter().map(|(key, slice)| (key, Some(slice.into()))));
+        let (table, _) = Table::default().update_extended(SnapshotId::default(), &resources);
+        Config {
+            table,
+            resources: resources.into_iter().filter_map(|(key, resource)| Some((key, resource?))).collect(),
+            services: BTreeMap::new(),
+            pods: BTreeMap::new(),
+            is_sealed: false,
+            uncovered: Vec::new(),
+        }
     }
 
     fn compile(side: &str, mut input: Input, stand_ins: &stand_ins::Wanted, present: &BTreeSet<ObjectRef>) -> Config {
@@ -112,6 +152,10 @@ impl Config {
         uncovered.extend(denying.map(|message| Uncovered::new(UncoveredKind::Unserved, ALL_HOSTS, message)));
         input.objects.extend(assumed.into_iter().map(|object| (object.meta.object.clone(), object)));
         let routes = Vec::from_iter(input.objects.values().filter_map(route_hosts));
+        let declared = input.objects.iter().filter(|(name, _)| name.kind == ObjectKind::Service);
+        let pods = BTreeMap::from_iter(declared.filter_map(|(name, service)| {
+            Some((Key::new(Kind::Service, &name.namespace, &name.name), service.meta.extensions().pods?))
+        }));
 
         let mut compiler = Compiler::new(Settings::default(), Allocations::new());
         let objects = input.objects.into_iter().map(|(name, object)| (name, Some(object)));
@@ -121,20 +165,16 @@ impl Config {
             Some((gateway, status.asks.as_ref()?.service.clone()))
         }));
         let compiled = compiler.resources().iter().map(|(key, resource)| (key.clone(), Some(resource.clone())));
-        let endpoints =
-            stand_ins::default_backend_pods(compiler.resources().iter(), |key| compiler.resources().get(key));
-        let changes = compiler.with_extensions(compiled.chain(endpoints));
-        let (table, _) = Table::default().update_extended(SnapshotId::default(), &changes);
-        let resources = BTreeMap::from_iter(changes.into_iter().filter_map(|(key, resource)| Some((key, resource?))));
+        let config = Config::of_resources(compiler.with_extensions(compiled));
 
         let is_attached = |it: &Resource| matches!(it, Resource::Route(route) if !route.attachments.is_empty());
-        let attached = resources.iter().filter(|(_, resource)| is_attached(resource.resource()));
+        let attached = config.resources.iter().filter(|(_, resource)| is_attached(resource.resource()));
         let attached: BTreeSet<String> = attached.map(|(key, _)| super::text::reference(key)).collect();
         for (route, hosts) in routes.iter().filter(|(route, _)| !attached.contains(route)) {
             let message = format!("{side}: no Gateway or class serves {route}; `meshctl analyze -f` says why");
             uncovered.extend(hosts.iter().map(|host| Uncovered::new(UncoveredKind::Unserved, host, message.clone())));
         }
-        Config { table, resources, services, uncovered }
+        Config { services, pods, uncovered, ..config }
     }
 }
 

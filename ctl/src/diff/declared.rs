@@ -39,11 +39,14 @@ pub fn of(config: &Config, served: &[ServedMatch<'_>]) -> Declared {
         let names = Vec::from_iter(action.backends.iter().map(|backend| text::target(&backend.target)));
         let weights = action.backends.iter().map(|backend| backend.weight);
         facts.add(Aspect::Backend, BACKEND, outcome::shares(names.iter().map(String::as_str).zip(weights)));
-        action.backends.iter().for_each(|backend| settings::of_backend(table, &backend.target, false, facts));
+        action
+            .backends
+            .iter()
+            .for_each(|backend| settings::of_backend(config, &backend.target, settings::Spoken::default(), facts));
         for (layer, access) in action.policies.iter().flat_map(|policies| policies.layers_with_access()) {
-            restrictions::of_filters(table, &Vec::from_iter(&layer.policy.filters), Some(access), facts);
+            restrictions::of_filters(config, &Vec::from_iter(&layer.policy.filters), Some(access), facts);
         }
-        restrictions::of_filters(table, &Vec::from_iter(&action.filters), None, facts);
+        restrictions::of_filters(config, &Vec::from_iter(&action.filters), None, facts);
         let denial = table.judge_entering(one.gateway, one.listener.port).of_bytes().err();
         facts.restriction("refusal", denial.map(|denial| denial.name().to_owned()).unwrap_or_default());
         facts.restriction("refusal", if action.broken { "the rule is closed".to_owned() } else { String::new() });
@@ -68,6 +71,7 @@ pub fn of(config: &Config, served: &[ServedMatch<'_>]) -> Declared {
 /// Records the differences.
 pub fn compare(before: &Declared, after: &Declared, changes: &mut Changes) {
     let none = Facts::default();
+    changes.has_declarations = !before.is_empty() || !after.is_empty();
     for place in before.keys().chain(after.keys()).collect::<BTreeSet<_>>() {
         let [old, new] = [before, after].map(|side| side.get(place).unwrap_or(&none));
         let (host, what) = place;

@@ -8,12 +8,12 @@ mod access_log;
 mod changes;
 mod config;
 mod declared;
-mod files;
 mod live;
 mod offers;
 mod outcome;
 mod print;
 mod probes;
+mod requests;
 mod restrictions;
 mod samples;
 mod settings;
@@ -28,6 +28,7 @@ use serde_json::Value;
 
 use self::access_log::AccessLog;
 use self::config::{Config, Input};
+pub use self::outcome::{INGRESS_HEADERS, REMOVED};
 pub use self::print::print;
 use crate::connect::Mesh;
 use crate::failure::{Failure, Outcome};
@@ -59,10 +60,11 @@ pub struct Args {
 /// neither list has are assumed to exist, and compared by name.
 pub fn compare(before: &[Value], after: &[Value]) -> Diff {
     let [before, after] = Config::pair([Input::of_manifests(before), Input::of_manifests(after)]);
-    files::compare(&before, &after, &AccessLog::default())
+    requests::compare(&before, &after, &AccessLog::default())
 }
 
-/// Prints the differences. The exit code is 1 if there are any, or if an input could not be read completely.
+/// Prints the differences. The exit code is 1 if there are any, if an input could not be read completely, or
+/// if there was nothing to compare.
 pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
     screen.refuse_names("diff")?;
     let paths = [&args.before, &args.after].into_iter().chain(&args.access_log).chain(&args.file).chain(&args.file);
@@ -71,21 +73,21 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
     }
     let log = AccessLog::read(&args.access_log)?;
     let read = |path: &PathBuf| Input::read(path, &args.file, args.ingress_class.as_deref());
-    let diff = match [&args.before, &args.after].map(|side| live::peer(mesh, side)) {
-        [None, None] => {
-            let [before, after] = Config::pair([read(&args.before)?, read(&args.after)?]);
-            files::compare(&before, &after, &log)
+    let [before, after] = match [&args.before, &args.after].map(|side| live::peer(mesh, side)) {
+        [None, None] => Config::pair([read(&args.before)?, read(&args.after)?]),
+        [Some(peer), None] => Config::with_peer(live::resources(&peer?).await?, read(&args.after)?),
+        [None, Some(peer)] => {
+            let files = read(&args.before)?;
+            let [live, files] = Config::with_peer(live::resources(&peer?).await?, files);
+            [files, live]
         }
-        [before, after] => {
-            let side = async |peer: Option<Result<Mesh, Failure>>, path| match peer {
-                Some(peer) => live::Side::of_peer(&peer?).await,
-                None => Ok(live::Side::of_files(Config::alone(read(path)?))),
-            };
-            live::compare(&side(before, &args.before).await?, &side(after, &args.after).await?, &log).await?
+        [Some(before), Some(after)] => {
+            [Config::of_peer(live::resources(&before?).await?), Config::of_peer(live::resources(&after?).await?)]
         }
     };
+    let diff = requests::compare(&before, &after, &log);
     print(screen, &diff)?;
-    let is_incomplete = |kind| args.strict || kind == UncoveredKind::Unread;
+    let is_incomplete = |kind| args.strict || matches!(kind, UncoveredKind::Unread | UncoveredKind::Empty);
     Ok(Outcome::finding_if(!diff.changes.is_empty() || diff.uncovered.iter().any(|it| is_incomplete(it.kind))))
 }
 

@@ -31,6 +31,7 @@ impl Entrance {
 }
 
 /// One match of a rule.
+#[derive(Clone)]
 pub struct Offer {
     /// The Gateway or frontend.
     pub gateway: Key,
@@ -51,6 +52,18 @@ pub struct Offer {
 }
 
 impl Offer {
+    /// The same at the address of a class, if that has left the host to its Gateway.
+    fn at_class(&self, config: &Config, class: &Key, host: &HostPattern) -> Option<Offer> {
+        let port = if self.entrance.tls { 443 } else { 80 };
+        let successor = config.table.successor(class, port, &host.to_string())?;
+        let entrance = Entrance { port, ..self.entrance.clone() };
+        (successor.gateway == self.gateway && successor.port == self.entrance.port).then(|| Offer {
+            gateway: class.clone(),
+            entrance,
+            ..self.clone()
+        })
+    }
+
     /// The regular expressions in its conditions.
     pub fn regexes(&self) -> impl Iterator<Item = &str> {
         let values = self.conditions.headers.iter().chain(&self.conditions.query).map(|it| &it.value);
@@ -90,6 +103,7 @@ impl Offers {
     /// The offers of a compiled side, whose matches are `served`.
     pub fn of(config: &Config, served: &[ServedMatch<'_>]) -> Self {
         let mut offers = Offers { hosts: BTreeMap::new(), gateways: config.table.gateways().cloned().collect() };
+        let classes = Vec::from_iter(config.table.gateways().filter(|it| config.table.moved_hosts(it).is_some()));
         for one in served.iter().filter(|one| matches!(one.listener.protocol, Protocol::Http | Protocol::Https)) {
             let frontend = Frontend::of(one.gateway);
             let tls = one.listener.protocol == Protocol::Https;
@@ -108,6 +122,9 @@ impl Offers {
             let exempt = one.access.iter().flat_map(|access| &access.exemptions).flat_map(|it| &it.hosts);
             exempt.for_each(|host| offers.name(HostPattern::of_gateway(host)));
             let service = frontend.map(|it| HostPattern::Exact(format!("{}.{}.svc", it.service, it.namespace)));
+            for at_class in classes.iter().filter_map(|class| offer.at_class(config, class, &one.host)) {
+                offers.add(one.host.clone(), at_class);
+            }
             offers.add(service.unwrap_or_else(|| one.host.clone()), offer);
         }
         for (key, resource) in &config.resources {
@@ -121,7 +138,7 @@ impl Offers {
     }
 
     /// Adds a match of a host.
-    pub fn add(&mut self, host: HostPattern, mut offer: Offer) {
+    fn add(&mut self, host: HostPattern, mut offer: Offer) {
         if matches!(&offer.conditions.path, PathMatch::Exact(path) if path == UNMATCHED) {
             offer.conditions.path = PathMatch::Prefix("/".to_owned());
         }

@@ -109,6 +109,8 @@ pub struct Outcome {
     pub rule: Option<String>,
     /// Whether it gets the headers that every Ingress sets.
     pub is_ingress: bool,
+    /// The names of the rate limits' budgets that it counts against.
+    pub budgets: Vec<String>,
     /// Everything else.
     pub facts: Facts,
 }
@@ -120,16 +122,24 @@ pub const PATH: &str = "path";
 /// The name of the fact that has a redirect's target.
 pub const LOCATION: &str = "location";
 
+/// The value of a header that is removed.
+pub const REMOVED: &str = "(removed)";
+
 /// The headers that every Ingress sets, with their values.
-pub const INGRESS_HEADERS: [(&str, &str); 3] =
-    [("x-real-ip", "$remote_addr"), ("x-scheme", "$scheme"), ("x-forwarded-scheme", "$scheme")];
+pub const INGRESS_HEADERS: [(&str, &str); 5] = [
+    ("x-real-ip", "$remote_addr"),
+    ("x-scheme", "$scheme"),
+    ("x-forwarded-scheme", "$scheme"),
+    ("x-original-forwarded-for", REMOVED),
+    ("x-original-forwarded-host", REMOVED),
+];
 /// The same for the request ID, which a class can turn off.
 pub const REQUEST_ID: (&str, &str) = ("x-request-id", "$request_id");
 
 impl Outcome {
     /// An outcome without a rule or facts.
     pub fn new(ending: Ending) -> Self {
-        Outcome { ending, rule: None, is_ingress: false, facts: Facts::default() }
+        Outcome { ending, rule: None, is_ingress: false, budgets: Vec::new(), facts: Facts::default() }
     }
 
     /// The first value of a fact.

@@ -134,7 +134,9 @@ pub fn of(offers: &[&Offer]) -> Probes {
 
 /// Requests that meet the conditions of a match, and some that narrowly miss them.
 fn extras(conditions: &HttpMatch) -> Vec<Extras> {
-    let headers = Vec::from_iter(conditions.headers.iter().map(|it| (&it.name, values(&it.value))));
+    // The site decides the host.
+    let headers = conditions.headers.iter().filter(|it| !it.name.eq_ignore_ascii_case("host"));
+    let headers = Vec::from_iter(headers.map(|it| (&it.name, values(&it.value))));
     let query = Vec::from_iter(conditions.query.iter().map(|it| (&it.name, values(&it.value))));
     let plain = |all: &[(&String, Vec<String>)]| {
         all.iter().filter_map(|(name, values)| Some(((*name).clone(), values.first()?.clone()))).collect()

@@ -1,26 +1,32 @@
 //! Describes restrictions by whom they admit, whether an annotation, a snippet, a policy or a listener declares them.
 
+use std::time::Duration;
+
 use meshgate_core::admission::method_of;
 use meshgate_core::intent::{ServiceParameters, ServiceType};
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::rules::Statement;
 use meshgate_core::snapshot::{
     AccessRules, AuthOptions, Authorities, Blocklist, ClaimRule, ClaimRules, ClientCertificateCheck,
-    ClientCertificateMode, ClientValidation, ClientValidationMode, ExternalAuth, Filter, Jwt, JwtKeys, KeySource, Oidc,
-    RateLimit,
+    ClientCertificateMode, ClientLimits, ClientValidation, ClientValidationMode, ExternalAuth, Filter, Jwt, JwtKeys,
+    Key, KeySource, Oidc, RateLimit, RateLimitKey,
 };
 use meshgate_core::table::Table;
 
+use super::config::Config;
 use super::outcome::{Aspect, Facts};
 use super::text::{self, fields, options};
 
 const ALLOWED: &str = "allowed addresses";
 const DENIED: &str = "denied addresses";
 const CERTIFICATE: &str = "client certificate";
+const RATE_LIMIT: &str = "rate limit";
+const REQUIRED: &str = "required";
+const VERIFIED: &str = "verified";
 const CLAIMS: &str = "required claims";
 
 /// Adds the restrictions among the filters of one Gateway, policy, rule or backend.
-pub fn of_filters(table: &Table, filters: &[&Filter], access: Option<&AccessRules>, facts: &mut Facts) {
+pub fn of_filters(config: &Config, filters: &[&Filter], access: Option<&AccessRules>, facts: &mut Facts) {
     let is_listed = |method| access.is_some_and(|access| access.any_of.contains(&method));
     let mut alternatives = Facts::default();
     for filter in filters {
@@ -31,7 +37,7 @@ pub fn of_filters(table: &Table, filters: &[&Filter], access: Option<&AccessRule
         };
         alternatives.restriction(ALLOWED, text::ranges(any_of.unwrap_or_default()));
         let is_alternative = any_of.is_some() || method_of(filter).is_some_and(is_listed);
-        of_filter(table, filter, if is_alternative { &mut alternatives } else { facts });
+        of_filter(config, filter, if is_alternative { &mut alternatives } else { facts });
     }
     // No other method admits a denied address.
     let is_alternative = |(aspect, name): &(Aspect, String)| *aspect == Aspect::Restriction && name != DENIED;
@@ -46,7 +52,8 @@ pub fn of_filters(table: &Table, filters: &[&Filter], access: Option<&AccessRule
     }
 }
 
-fn of_filter(table: &Table, filter: &Filter, facts: &mut Facts) {
+fn of_filter(config: &Config, filter: &Filter, facts: &mut Facts) {
+    let table = &config.table;
     match filter {
         Filter::Block(list) => blocklist(list, facts),
         Filter::Clients(ranges) => {
@@ -54,24 +61,24 @@ fn of_filter(table: &Table, filter: &Filter, facts: &mut Facts) {
             facts.restriction(DENIED, text::ranges(&ranges.deny));
         }
         Filter::ClientCertificate(check) => client_certificate(table, check, facts),
-        Filter::Limits(limits) => facts.restriction("rate limit", fields(limits)),
-        Filter::RateLimit(limit) => {
-            let unnamed = fields(&RateLimit { id: String::new(), ..(**limit).clone() }).replace("id: \"\", ", "");
-            facts.add(if limit.count_only { Aspect::Setting } else { Aspect::Restriction }, "rate limit", unnamed);
-        }
+        Filter::Limits(limits) => client_limits(limits, facts),
+        Filter::RateLimit(limit) => rate_limit(limit, facts),
         Filter::BasicAuth(auth) => {
-            facts.restriction("password", format!("users {}", text::secret(&auth.users)));
+            facts.restriction("password", format!("users {}", text::secret(config, &auth.users)));
             facts.setting("realm", auth.realm.clone());
         }
         Filter::ApiKeys(keys) => {
-            facts.restriction("API key", format!("keys {} in {}", text::secret(&keys.digests), fields(&keys.from)));
+            facts.restriction(
+                "API key",
+                format!("keys {} in {}", text::secret(config, &keys.digests), fields(&keys.from)),
+            );
             facts.setting("identity headers", keys.client_header.to_string());
         }
         Filter::Jwt(jwt) => {
             let token = token(table, jwt, facts);
             facts.restriction("JWT", token);
         }
-        Filter::Oidc(login) => oidc(table, login, facts),
+        Filter::Oidc(login) => oidc(config, login, facts),
         Filter::ExternalAuth(auth) => external_auth(auth, facts),
         // These show in the reply, or among the filters that were applied.
         Filter::BodySize(_) | Filter::Rules(_) | Filter::DirectResponse(_) | Filter::Redirect(_) => {}
@@ -79,6 +86,48 @@ fn of_filter(table: &Table, filter: &Filter, facts: &mut Facts) {
         Filter::RequestHeaders(_) | Filter::ResponseHeaders(_) | Filter::Rewrite(_) | Filter::Mirror(_) => {}
         Filter::ErrorPages(_) | Filter::Fallback(_) | Filter::Balancing(_) | Filter::Failover(_) => {}
         Filter::ResponseRewrite(_) => {}
+    }
+}
+
+fn client_limits(limits: &ClientLimits, facts: &mut Facts) {
+    let ClientLimits { per_second, per_minute, burst, concurrent, exempt } = limits;
+    let exempt = if exempt.is_empty() { String::new() } else { format!(", except {}", text::ranges(exempt)) };
+    for (requests, seconds) in [(*per_second, 1), (*per_minute, 60)].into_iter().filter(|(requests, _)| *requests > 0) {
+        let rate = rate(requests, Duration::from_secs(seconds), requests.saturating_mul((*burst).max(1)));
+        facts.restriction(RATE_LIMIT, format!("{rate}, by address, on each peer{exempt}"));
+    }
+    if *concurrent > 0 {
+        facts.restriction("concurrency limit", format!("{concurrent} by address, on each peer{exempt}"));
+    }
+}
+
+fn rate_limit(limit: &RateLimit, facts: &mut Facts) {
+    let RateLimit { id: _, requests, period, burst, key, per_route, per_peer, count_only } = limit;
+    let key = match key {
+        RateLimitKey::Address => "by address".to_owned(),
+        RateLimitKey::Global => "for all clients".to_owned(),
+        RateLimitKey::ApiKey => "by API key".to_owned(),
+        RateLimitKey::Header(name) => format!("by the header {name}"),
+        RateLimitKey::Claim(name) => format!("by the claim {name}"),
+    };
+    let peers = if *per_peer { ", on each peer" } else { "" };
+    let routes = if *per_route { ", for each route" } else { "" };
+    let text = format!("{}, {key}{peers}{routes}", rate(*requests, *period, *burst));
+    facts.add(if *count_only { Aspect::Setting } else { Aspect::Restriction }, RATE_LIMIT, text);
+}
+
+fn rate(requests: u32, period: Duration, burst: u32) -> String {
+    format!("{requests} in {period:?} with a burst of {burst}")
+}
+
+/// The name of the budget that a filter of a route counts requests against, if it has one.
+pub fn budget(filter: &Filter, route: &Key) -> Option<String> {
+    match filter {
+        Filter::Limits(_) => Some(text::reference(route)),
+        Filter::RateLimit(limit) if limit.count_only => None,
+        Filter::RateLimit(limit) if limit.per_route => Some(format!("{} of {}", limit.id, text::reference(route))),
+        Filter::RateLimit(limit) => Some(limit.id.clone()),
+        _ => None,
     }
 }
 
@@ -92,12 +141,12 @@ fn blocklist(list: &Blocklist, facts: &mut Facts) {
 }
 
 fn client_certificate(table: &Table, check: &ClientCertificateCheck, facts: &mut Facts) {
-    let mode = match check.rules.mode {
-        ClientCertificateMode::Required => "required",
-        ClientCertificateMode::Optional => "valid if present",
-        ClientCertificateMode::OptionalAnyIssuer => "optional",
+    let demands: &[&str] = match check.rules.mode {
+        ClientCertificateMode::Required => &[REQUIRED, VERIFIED],
+        ClientCertificateMode::Optional => &[VERIFIED],
+        ClientCertificateMode::OptionalAnyIssuer => &[],
     };
-    facts.restriction(CERTIFICATE, format!("{mode}, {}", text::authorities(table, std::slice::from_ref(&check.trust))));
+    certificate(demands, text::authorities(table, std::slice::from_ref(&check.trust)), facts);
     facts.restriction("client certificate subject", check.rules.subject.clone().unwrap_or_default());
     let rest = [
         ("depth", Some(check.rules.depth.to_string())),
@@ -120,11 +169,17 @@ pub fn of_service(service: &ServiceParameters, facts: &mut Facts) {
 
 /// Adds the check of client certificates in a listener's handshake.
 pub fn of_listener(table: &Table, clients: &ClientValidation, facts: &mut Facts) {
-    let mode = match clients.mode {
-        ClientValidationMode::AllowValidOnly => "required",
-        ClientValidationMode::AllowInsecureFallback => "optional",
+    let demands: &[&str] = match clients.mode {
+        ClientValidationMode::AllowValidOnly => &[REQUIRED, VERIFIED],
+        ClientValidationMode::AllowInsecureFallback => &[],
     };
-    facts.restriction(CERTIFICATE, format!("{mode}, {}", text::authorities(table, &clients.trust)));
+    certificate(demands, text::authorities(table, &clients.trust), facts);
+}
+
+/// Each demand is a value of its own, so that a weaker mode is a lost restriction.
+fn certificate(demands: &[&str], authorities: String, facts: &mut Facts) {
+    demands.iter().for_each(|demand| facts.restriction(CERTIFICATE, (*demand).to_owned()));
+    facts.restriction("client certificate issuers", authorities);
 }
 
 /// Spells whom an outside host's certificate must be issued by.
@@ -160,11 +215,12 @@ fn token(table: &Table, jwt: &Jwt, facts: &mut Facts) -> String {
     format!("{}{}", text::set(providers), if jwt.optional { "; optional" } else { "" })
 }
 
-fn oidc(table: &Table, login: &Oidc, facts: &mut Facts) {
+fn oidc(config: &Config, login: &Oidc, facts: &mut Facts) {
+    let table = &config.table;
     let who = [
         ("issuer", Some(key_source(table, &login.provider))),
         ("client", Some(login.client_id.clone())),
-        ("secret", login.client_secret.as_ref().map(text::secret)),
+        ("secret", login.client_secret.as_ref().map(|secret| text::secret(config, secret))),
         ("or a token of", login.bearer.as_ref().map(|bearer| token(table, bearer, facts))),
     ];
     facts.restriction("login", options(&who));

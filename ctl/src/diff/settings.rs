@@ -1,20 +1,33 @@
 //! Describes what one request cannot show: timeouts, retries, mirrors, CORS, TLS and the conditions of snippets.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use meshgate_core::snapshot::rules::{Condition, HeaderRule, Statement, Test};
+use meshgate_core::admission::GatewayPlan;
+use meshgate_core::snapshot::rules::{Condition, HeaderRule, Statement, Substitution, Test};
 use meshgate_core::snapshot::{
-    AppProtocol, BackendTarget, BackendTls, Balancing, Cors, ExtendedResource, Extensions, Filter, IngressBehavior,
-    Key, Listener, Parameters, Resource, SessionAffinity, TlsVersions, TrafficSettings,
+    AppProtocol, Authorities, BackendTarget, BackendTls, Balancing, Cors, ExtendedResource, Extensions, Filter,
+    IngressBehavior, Key, LabelRequirement, Listener, Parameters, PodPort, Resource, ServiceSelector, SessionAffinity,
+    TlsVersions, TrafficSettings,
 };
 use meshgate_core::table::{Action, SettingLine, Table};
+use meshgate_core::template::Template;
 
+use super::config::Config;
 use super::outcome::{Aspect, Facts};
 use super::restrictions;
 use super::text::{self, fields, options};
 
 /// The settings of policies that are described through the rule or its filters instead.
-const DESCRIBED: [&str; 8] = [
+const DESCRIBED: [&str; 17] = [
+    "successHeaders",
+    "rewrite",
+    "redirect",
+    "requestHeaders",
+    "responseBody",
+    "maxHeadSize",
+    "refuseTrace",
+    "corsHandling",
+    "backend.unverifiedTLS",
     "timeouts.",
     "retry.",
     "compression.",
@@ -26,7 +39,16 @@ const DESCRIBED: [&str; 8] = [
 ];
 
 /// The setting for what only a class that replaces ingress-nginx does, on all of its hosts.
-pub const NGINX_BEHAVIOR: &str = "X-Accel-Redirect, decoded paths, /healthz, TRACE, no 421";
+pub const NGINX_BEHAVIOR: &str = "X-Accel-Redirect, decoded paths, /healthz, no 421";
+
+/// The restriction that such a class has on all of its hosts.
+pub const TRACE: &str = "TRACE";
+
+const HEAD_SIZE: &str = "request head size";
+
+fn present_size(bytes: usize) -> String {
+    if bytes > 0 { format!("{bytes} bytes") } else { String::new() }
+}
 
 fn present<T: std::fmt::Debug>(value: Option<T>) -> String {
     value.map(|value| fields(&value)).unwrap_or_default()
@@ -57,9 +79,11 @@ pub fn of_rule(action: &Action, merged: &[SettingLine], facts: &mut Facts) {
 }
 
 /// Adds the settings of a rule that depend on whether its class replaces ingress-nginx.
-pub fn of_behavior(action: &Action, replaces_nginx: bool, facts: &mut Facts) {
-    let is_buffered = action.request_buffering().unwrap_or(replaces_nginx);
-    facts.setting("requestBuffering", present(is_buffered.then_some(true)));
+pub fn of_behavior(action: &Action, gateway: Option<&GatewayPlan>, facts: &mut Facts) {
+    facts.setting("requestBuffering", present(action.buffers_requests(gateway).then_some(true)));
+    if action.refuses_trace() || gateway.is_some_and(GatewayPlan::replaces_nginx) {
+        facts.restriction(TRACE, "refused".to_owned());
+    }
     let cookie = action.cookie_format();
     let attributes = [
         ("SameSite", cookie.omits_same_site.then(|| "omitted".to_owned())),
@@ -68,7 +92,7 @@ pub fn of_behavior(action: &Action, replaces_nginx: bool, facts: &mut Facts) {
     if action.session.is_some() {
         facts.setting("session cookie", options(&attributes));
     }
-    if replaces_nginx && action.filters.iter().any(|filter| matches!(filter, Filter::Cors(_))) {
+    if action.has_nginx_cors(gateway) && action.filters.iter().any(|filter| matches!(filter, Filter::Cors(_))) {
         facts.setting("CORS handling", "as in ingress-nginx".to_owned());
     }
 }
@@ -83,7 +107,7 @@ pub fn of_applied(applied: &[&Filter], facts: &mut Facts) {
                 _ = last.insert("compression", present(Some(&how.codings).filter(|it| !it.is_empty())))
             }
             Filter::Balancing(how) => {
-                last.insert("backend.loadBalancing", present(Some(how).filter(|how| **how != Balancing::LeastLoaded)));
+                last.insert("backend.loadBalancing", balancing(how));
             }
             Filter::Failover(when) => _ = last.insert("failover", fields(when)),
             Filter::Fallback(backend) => _ = last.insert("fallback", text::target(&backend.target)),
@@ -98,6 +122,17 @@ pub fn of_applied(applied: &[&Filter], facts: &mut Facts) {
         }
     }
     last.into_iter().for_each(|(name, value)| facts.setting(name, value));
+}
+
+fn balancing(how: &Balancing) -> String {
+    match how {
+        Balancing::LeastLoaded => String::new(),
+        Balancing::RoundRobin => "round robin".to_owned(),
+        Balancing::Hash { key, subset } => {
+            let variables = Vec::from_iter(key.variables().map(|variable| fields(variable)));
+            format!("hash of {}, over subsets of {subset}", variables.join(" and "))
+        }
+    }
 }
 
 fn cors(cors: &Cors) -> String {
@@ -132,13 +167,42 @@ pub fn of_statements(statements: &[&Statement], facts: &mut Facts) {
                 let only = options(&[("statuses", Some(text::set(statuses))), ("types", Some(text::set(types)))]);
                 facts.setting("conditional header", format!("{}: {} for {only}", rule.name, rule.value));
             }
-            Statement::Substitute(_) | Statement::HeadSize(_) => facts.setting("snippet", fields(statement)),
+            Statement::HeadSize(bytes) => facts.setting(HEAD_SIZE, present_size(*bytes)),
             _ => {}
         }
     }
     if conditions.len() > 1 {
         facts.setting("order of conditions", conditions.join(" "));
     }
+}
+
+/// Adds the replacements in the bodies of responses.
+pub fn of_substitutions(statements: &[&Statement], facts: &mut Facts) {
+    let lines = |lines: &[Template]| {
+        Vec::from_iter(lines.iter().map(|line| line.as_literal().unwrap_or(line.as_str()))).join("\n")
+    };
+    let mut replacements = Vec::new();
+    let mut only_first = true;
+    let mut types = BTreeSet::from(["text/html"]);
+    let mut keeps_validators = false;
+    for statement in statements {
+        match statement {
+            Statement::Substitute(Substitution::Replace(text, with)) => {
+                replacements.push(format!("{:?} with {:?}", lines(text), lines(with)));
+            }
+            Statement::Substitute(Substitution::Once(is_on)) => only_first = *is_on,
+            Statement::Substitute(Substitution::Types(names)) => types.extend(names.iter().map(String::as_str)),
+            Statement::Substitute(Substitution::KeepsValidators(is_on)) => keeps_validators = *is_on,
+            _ => {}
+        }
+    }
+    let how = [
+        ("replaces", Some(replacements.join(", "))),
+        ("in", Some(text::set(types))),
+        ("only", only_first.then(|| "the first".to_owned())),
+        ("keeps", keeps_validators.then(|| "validators".to_owned())),
+    ];
+    facts.setting("response body", if replacements.is_empty() { String::new() } else { options(&how) });
 }
 
 fn condition(condition: &Condition) -> String {
@@ -150,15 +214,29 @@ fn condition(condition: &Condition) -> String {
     }
 }
 
+/// What a rule decides about the protocol of its backends.
+#[derive(Clone, Copy, Default)]
+pub struct Spoken {
+    /// It is that of a GRPCRoute.
+    pub is_rpc: bool,
+    /// A port without TLS settings gets TLS too.
+    pub uses_unverified_tls: bool,
+}
+
 /// Adds how a backend is spoken to.
-pub fn of_backend(table: &Table, target: &BackendTarget, is_rpc: bool, facts: &mut Facts) {
+pub fn of_backend(config: &Config, target: &BackendTarget, rule: Spoken, facts: &mut Facts) {
+    let table = &config.table;
+    let unverified = options(&[("with", Some(restrictions::issuers(table, &Authorities::Anybody)))]);
     let mut add = |app, tls: Option<&BackendTls>, proxy_protocol: bool| {
         let protocol = [
-            ("speaks", (is_rpc || app == AppProtocol::H2c).then(|| "HTTP/2".to_owned())),
+            ("speaks", (rule.is_rpc || app == AppProtocol::H2c).then(|| "HTTP/2".to_owned())),
             ("after", proxy_protocol.then(|| "a PROXY header".to_owned())),
         ];
         facts.setting("backend protocol", options(&protocol));
-        let Some(tls) = tls else { return };
+        let Some(tls) = tls else {
+            return facts
+                .setting("backend TLS", if rule.uses_unverified_tls { unverified.clone() } else { String::new() });
+        };
         let settings = [
             ("with", Some(restrictions::issuers(table, &tls.authorities))),
             ("server name", Some(tls.hostname.clone())),
@@ -169,14 +247,30 @@ pub fn of_backend(table: &Table, target: &BackendTarget, is_rpc: bool, facts: &m
     };
     match target {
         BackendTarget::Service { service, port } => {
+            let pods = config.pods.get(service).map(|pods| pods_of(pods, *port)).unwrap_or_default();
             let Some(port) = table.service(service, *port) else { return };
             add(port.app, port.tls.as_deref(), port.proxy_protocol);
             facts.setting("session affinity", present(Some(port.affinity).filter(|it| *it != SessionAffinity::None)));
             facts.setting("retry budget", present(port.retry));
+            facts.add(Aspect::Backend, "pods", pods);
         }
         BackendTarget::External(external) => add(external.app, external.tls.as_ref(), external.proxy_protocol),
         BackendTarget::Invalid { .. } => {}
     }
+}
+
+/// The pods behind a Service's port.
+fn pods_of(pods: &ServiceSelector, port: u16) -> String {
+    let target = pods.target_ports.iter().find(|(own, _)| *own == port).map(|(_, target)| match target {
+        PodPort::Number(number) => number.to_string(),
+        PodPort::Name(name) => name.clone(),
+        other => fields(other),
+    });
+    let labels = pods.labels.requirements.iter().map(|requirement| match requirement {
+        LabelRequirement::In(name, values) => format!("{name}={}", values.join("|")),
+        other => fields(other),
+    });
+    options(&[("labels", Some(text::set(labels))), ("port", target)])
 }
 
 fn secret(certificate: &Key) -> String {
@@ -202,6 +296,7 @@ pub fn of_resource(resource: &ExtendedResource) -> Facts {
     }
     rest.needs.clear();
     rest.log_fields.clear();
+    rest.moved_hosts = None;
     // Requests and `of_behavior` show it.
     rest.ingress = IngressBehavior::default();
     facts.setting("other settings", present(Some(&rest).filter(|rest| **rest != Extensions::default())));
@@ -222,7 +317,8 @@ pub fn of_resource(resource: &ExtendedResource) -> Facts {
     facts.setting("backend client certificate", gateway.client_certificate.as_ref().map(secret).unwrap_or_default());
     // Requests show the filters and the request ID.
     let traffic = traffic.as_deref().cloned().unwrap_or_default();
-    let traffic = TrafficSettings { filters: Vec::new(), omit_request_id: false, ..traffic };
+    facts.setting(HEAD_SIZE, present_size(traffic.head_size));
+    let traffic = TrafficSettings { filters: Vec::new(), omit_request_id: false, head_size: 0, ..traffic };
     facts.setting("class settings", present(Some(traffic).filter(|it| *it != TrafficSettings::default())));
     facts
 }

@@ -106,17 +106,14 @@ impl Wanted {
 }
 
 /// A pod for the default backend of each class, which gets requests only while it has one.
-pub fn default_backend_pods<'r>(
-    resources: impl Iterator<Item = (&'r Key, &'r Resource)>,
-    find: impl Fn(&Key) -> Option<&'r Resource>,
-) -> Vec<(Key, Option<Resource>)> {
-    let rules = resources.flat_map(|(key, resource)| match resource {
+pub fn default_backend_pods(resources: &BTreeMap<&Key, &Resource>) -> Vec<(Key, Resource)> {
+    let rules = resources.iter().flat_map(|(key, resource)| match resource {
         Resource::Route(route) if key.namespace.is_empty() => route.rules.as_slice(),
         _ => &[],
     });
     let slice = |target: &BackendTarget| {
         let BackendTarget::Service { service, .. } = target else { return None };
-        let Resource::Service(declared) = find(service)? else { return None };
+        let Resource::Service(declared) = resources.get(service)? else { return None };
         let pod = Endpoint {
             address: Ipv4Addr::new(192, 0, 2, 1).into(),
             node: None,
@@ -132,7 +129,7 @@ pub fn default_backend_pods<'r>(
         let ports = declared.ports.iter().map(|port| (port.name.clone(), port.port)).collect();
         let slice = EndpointSlice { service: service.clone(), ports, udp: Vec::new(), endpoints: vec![pod] };
         let key = Key::new(Kind::Endpoints, &service.namespace, &format!("{} (assumed)", service.name));
-        Some((key, Some(Resource::Endpoints(slice))))
+        Some((key, Resource::Endpoints(slice)))
     };
     rules.flat_map(|rule| &rule.backends).filter_map(|backend| slice(&backend.target)).collect()
 }

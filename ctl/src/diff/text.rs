@@ -7,6 +7,7 @@ use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::{BackendTarget, Key, Passwords};
 use meshgate_core::table::{Matched, Table};
 
+use super::config::Config;
 use crate::kinds;
 
 /// `httproute/shop/cart`
@@ -52,10 +53,12 @@ pub fn digest(bytes: &[u8]) -> String {
     blake3::hash(bytes).to_hex().chars().take(10).collect()
 }
 
-/// The digest of a Secret's content.
-pub fn secret(value: &Passwords) -> String {
-    let (Passwords::Plain(bytes) | Passwords::Sealed(bytes)) = value;
-    digest(bytes)
+/// The digest of a Secret's content, unless that cannot be compared.
+pub fn secret(config: &Config, value: &Passwords) -> String {
+    match value {
+        Passwords::Plain(bytes) if !config.is_sealed => digest(bytes),
+        _ => "(sealed)".to_owned(),
+    }
 }
 
 /// The digest of the certificates and revocation lists of some trust bundles, wherever they are stored.

@@ -9,8 +9,11 @@ use meshgate_core::snapshot::{
 use meshgate_core::table::{Branch, Trace};
 
 use super::config::Config;
-use super::outcome::{self, Aspect, BACKEND, Ending, Facts, INGRESS_HEADERS, LOCATION, Outcome, PATH, REQUEST_ID};
+use super::outcome::{
+    self, Aspect, BACKEND, Ending, Facts, INGRESS_HEADERS, LOCATION, Outcome, PATH, REMOVED, REQUEST_ID,
+};
 use super::probes::Probe;
+use super::settings::Spoken;
 use super::sites::Site;
 use super::{restrictions, settings, text};
 
@@ -49,11 +52,17 @@ impl<'c> Tracer<'c> {
         }
         let (parts, ()) = request.body(()).ok()?.into_parts();
         let Some(gateway) = gateway else { return Some(site.unserved(probe)) };
+        let sni = site.entrance.tls.then_some(site.name.as_str());
+        let successor = self.config.table.successor_of(gateway, site.entrance.port, &parts, sni);
+        let serving = successor.as_ref().map_or(gateway, |successor| &successor.gateway);
+        let port = successor.as_ref().map_or(site.entrance.port, |successor| successor.port);
         let mut outcome = None;
-        self.config.table.trace(gateway, site.entrance.port, parts, &mut |trace| {
-            outcome = Some(self.describe(site, gateway, trace));
-        });
-        outcome
+        self.config.table.trace(serving, port, parts, &mut |trace| outcome = Some(self.describe(site, serving, trace)));
+        let mut outcome = outcome?;
+        if let Some(service) = self.config.services.get(gateway).filter(|_| outcome.ending != Ending::NoRoute) {
+            restrictions::of_service(service, &mut outcome.facts);
+        }
+        Some(outcome)
     }
 
     fn describe(&self, site: &Site, gateway: &Key, trace: &Trace<'_>) -> Outcome {
@@ -76,13 +85,8 @@ impl<'c> Tracer<'c> {
         }
         // A reply that precedes every check, such as a redirect to HTTPS, is the same for all clients.
         if is_forwarded || is_conditional || trace.branches.iter().any(|branch| branch.is_checked) {
-            for guards in &trace.guards {
-                restrictions::of_filters(table, &guards.filters, guards.access, facts);
-            }
-            restrictions::of_access_block(trace.access, facts);
-        }
-        if let Some(service) = self.config.services.get(gateway) {
-            restrictions::of_service(service, facts);
+            let is_redirect = reply.is_some_and(|reply| reply.status.is_redirection()) && !is_conditional;
+            self.of_guards(trace, is_redirect, facts);
         }
         if let Some(listener) = trace.listener {
             settings::of_listener(table, listener, facts);
@@ -90,16 +94,43 @@ impl<'c> Tracer<'c> {
         if is_forwarded || trace.rule.is_some_and(|rule| rule.request_rules().is_some()) {
             settings::of_statements(&trace.statements, facts);
         }
+        if is_forwarded {
+            settings::of_substitutions(&trace.statements, facts);
+            let filters = trace.guards.iter().flat_map(|guards| &guards.filters);
+            outcome.budgets = filters.filter_map(|filter| restrictions::budget(filter, trace.rule?.route)).collect();
+        }
         if let Some(rule) = trace.rule.filter(|_| is_forwarded || is_conditional) {
             settings::of_rule(rule.action, &trace.settings, facts);
-            settings::of_behavior(rule.action, table.replaces_nginx(gateway), facts);
+            settings::of_behavior(rule.action, table.gateway_plan(gateway, rule.route), facts);
             [gateway, rule.route]
                 .iter()
                 .filter_map(|key| self.resources.get(key))
                 .for_each(|it| facts.merge(it.clone()));
         }
-        let is_rpc = trace.rule.is_some_and(|rule| rule.route.kind == Kind::GrpcRoute);
-        let describe = |branch: &Branch<'_>| (destination(branch), self.of_branch(site, gateway, branch, is_rpc));
+        self.of_branches(site, gateway, trace, facts);
+        outcome
+    }
+
+    fn of_guards(&self, trace: &Trace<'_>, is_redirect: bool, facts: &mut Facts) {
+        // Of its own checks, an Ingress makes only that of the certificate before it redirects.
+        let skips_own = is_redirect && trace.rule.is_some_and(|rule| rule.route.kind == Kind::Ingress);
+        for (index, guards) in trace.guards.iter().enumerate() {
+            let is_skipped = skips_own && index + 1 == trace.guards.len();
+            let filters = guards.filters.iter().copied();
+            let filters =
+                Vec::from_iter(filters.filter(|it| !is_skipped || matches!(it, Filter::ClientCertificate(_))));
+            restrictions::of_filters(self.config, &filters, guards.access, facts);
+        }
+        restrictions::of_access_block(trace.access, facts);
+    }
+
+    fn of_branches(&self, site: &Site, gateway: &Key, trace: &Trace<'_>, facts: &mut Facts) {
+        let is_forwarded = trace.branches.iter().any(|branch| branch.reply.is_none());
+        let spoken = Spoken {
+            is_rpc: trace.rule.is_some_and(|rule| rule.route.kind == Kind::GrpcRoute),
+            uses_unverified_tls: trace.rule.is_some_and(|rule| rule.action.uses_unverified_tls()),
+        };
+        let describe = |branch: &Branch<'_>| (destination(branch), self.of_branch(site, gateway, branch, spoken));
         let mut branches = Vec::from_iter(trace.branches.iter().map(describe));
         let weights = trace.branches.iter().map(|branch| branch.backend.map_or(1, |backend| backend.weight));
         if is_forwarded || branches.len() > 1 {
@@ -117,10 +148,9 @@ impl<'c> Tracer<'c> {
             [(_, only)] => facts.merge(std::mem::take(only)),
             several => facts.merge_backends(several),
         }
-        outcome
     }
 
-    fn of_branch(&self, site: &Site, gateway: &Key, branch: &Branch<'_>, is_rpc: bool) -> Facts {
+    fn of_branch(&self, site: &Site, gateway: &Key, branch: &Branch<'_>, spoken: Spoken) -> Facts {
         let mut facts = Facts::default();
         headers(Aspect::ResponseHeader, &branch.response_headers, &mut facts);
         if let Some(reply) = &branch.reply {
@@ -139,13 +169,17 @@ impl<'c> Tracer<'c> {
         let implied = INGRESS_HEADERS.iter().filter(|_| branch.has_ingress_headers);
         for (name, value) in implied.chain(branch.has_request_id.then_some(&REQUEST_ID)) {
             if branch.request_headers.iter().all(|(changed, _)| changed != name) {
-                facts.add(Aspect::RequestHeader, name, value.replace("$scheme", site.entrance.scheme()));
+                facts.add(
+                    Aspect::RequestHeader,
+                    name,
+                    value.replace("$scheme", if branch.is_secure { "https" } else { "http" }),
+                );
             }
         }
         settings::of_applied(&branch.applied, &mut facts);
         if let Some(backend) = branch.backend {
-            restrictions::of_filters(&self.config.table, &Vec::from_iter(&backend.filters), None, &mut facts);
-            settings::of_backend(&self.config.table, &backend.target, is_rpc, &mut facts);
+            restrictions::of_filters(self.config, &Vec::from_iter(&backend.filters), None, &mut facts);
+            settings::of_backend(self.config, &backend.target, spoken, &mut facts);
             self.of_pod_policies(gateway, backend, &mut facts);
         }
         facts
@@ -178,7 +212,7 @@ fn destination(branch: &Branch<'_>) -> String {
 fn headers(aspect: Aspect, changes: &[(String, Vec<String>)], facts: &mut Facts) {
     for (name, values) in changes {
         let value = match values.as_slice() {
-            [] => "(removed)".to_owned(),
+            [] => REMOVED.to_owned(),
             [only] if only.is_empty() => "(empty)".to_owned(),
             _ => values.join(", "),
         };

@@ -14,11 +14,18 @@ use crate::output::migrate::Severity::{Error, Note, Warning};
 use crate::output::migrate::Step;
 
 /// What differs from ingress-nginx on purpose, for every Ingress.
-const DIFFERENCES: [&str; 3] = [
+const DIFFERENCES: [&str; 9] = [
     "every X-Forwarded-* header is removed, such as X-Forwarded-User, unless the client is a trusted proxy. If a proxy \
      in front sets one, add it to trustedProxies",
     "a request body without a length gets a Content-Length only up to 1 GiB, and one with a length is not buffered",
     "the redirect to HTTPS keeps a trailing slash",
+    "the header Forwarded is removed too, unless the client is a trusted proxy",
+    "a trusted proxy's X-Forwarded-Host reaches pods, but does not become Host or the host of a redirect",
+    "a request that matches no path gets 404 or the default backend. ingress-nginx first applies the annotations of \
+     its host's oldest Ingress, so that it may get 308, 401 or 403",
+    "a request goes to the least loaded pod, not to each in turn, unless load-balance is round_robin",
+    "a request that a pod has received is not sent to another after a timeout, unless proxy-next-upstream says so",
+    "a session cookie is Secure also if a trusted proxy terminates TLS, and its session never moves to a new pod",
 ];
 
 /// The user's choices.

@@ -93,6 +93,8 @@ pub struct Uncovered {
 pub enum UncoveredKind {
     /// A file or an object is invalid.
     Unread,
+    /// Neither side serves anything.
+    Empty,
     /// Lines of the access log were skipped.
     Log,
     /// A route is not served, or fails on both sides.

@@ -18,6 +18,7 @@ mod mesh_health;
 pub(crate) mod metrics;
 mod names;
 mod peers;
+mod resources;
 mod routes;
 pub mod service;
 pub(crate) mod socket;

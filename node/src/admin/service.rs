@@ -13,6 +13,7 @@ use meshgate_proto::admin::ambient_server::AmbientServer;
 use meshgate_proto::admin::backends_server::BackendsServer;
 use meshgate_proto::admin::inspect_server::InspectServer;
 use meshgate_proto::admin::nodes_server::NodesServer;
+use meshgate_proto::admin::resources_server::ResourcesServer;
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::handover::Handover;
 use meshgate_wire::admin_messages;
@@ -29,6 +30,7 @@ use super::fan_out::{LEADER_TIMEOUT, ask_leader};
 use super::heads::{Ask, current_members};
 use super::inspect::{InspectService, Inspector};
 use super::leader::{FINDINGS, MAX_WAIT, WAIT, object_ref};
+use super::resources::ResourcesService;
 use super::socket::AdminSocket;
 use super::traffic::{self, LocalTraffic};
 use super::{AdminContext, count, head_to_proto, peers, routes};
@@ -58,7 +60,7 @@ pub(crate) struct AdminApi {
 
 impl AdminApi {
     /// Serves on `listener` and on the admin socket until [`Phase::Cut`], and accepts only while this process is the
-    /// node's active one. Only the socket has the `Traffic` service.
+    /// node's active one. Only the socket has the `Traffic` and `Resources` services.
     pub(crate) async fn serve(self, listener: TcpListener, drain: Drain, handover: Handover) -> anyhow::Result<()> {
         let AdminApi { context, inspector, traffic, socket } = self;
         let peers_up = inspector.state.peers_up.subscribe();
@@ -77,6 +79,7 @@ impl AdminApi {
             .add_service(inspect)
             .add_service(nodes)
             .add_service(traffic)
+            .add_service(ResourcesServer::new(ResourcesService(Arc::clone(&context))))
             .serve_with_incoming_shutdown(socket.incoming(), drain.reached(Phase::Cut));
         tokio::try_join!(on_port, on_socket, calls.map(Ok))?;
         Ok(())

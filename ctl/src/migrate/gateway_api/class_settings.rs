@@ -10,11 +10,12 @@ use meshgate_core::snapshot::{
 use meshgate_core::template::Template;
 use serde_json::{Map, Value, json};
 
-use super::filters::HeaderChanges;
+use super::headers::PolicyHeaders;
 use super::hosts::Class;
 use super::obstacle::{Caveats, Obstacle, unsupported_if};
 use super::policy::{self, PolicySpec, compact, duration};
 use super::source::Source;
+use crate::diff;
 use crate::migrate::inventory::name;
 
 /// The GatewayClass that meshgate installs.
@@ -38,8 +39,8 @@ pub struct ClassSettings {
     pub hsts: Option<String>,
     /// `tls.options` of those listeners.
     pub tls_options: Map<String, Value>,
-    /// The headers of all requests. Only a rule can set them.
-    pub request_headers: HeaderChanges,
+    /// Whether the class replaces ingress-nginx.
+    pub replaces_nginx: bool,
     /// How all hosts differ.
     pub caveats: Caveats,
 }
@@ -65,9 +66,12 @@ impl ClassSettings {
         if let Some(default) = declared.and_then(|spec| spec.get("defaultPolicy")?["name"].as_str()) {
             policy::check_limits_per_route(source, &settings.namespace, default, &mut settings.caveats);
         }
-        if source.compiled.extensions(&class.gateway_key()).is_some_and(|it| it.replaces_nginx) {
+        settings.replaces_nginx = source.compiled.extensions(&class.gateway_key()).is_some_and(|it| it.replaces_nginx);
+        if settings.replaces_nginx {
             settings.policy.insert("requestBuffering".to_owned(), json!(true));
+            settings.policy.insert("refuseTrace".to_owned(), json!(true));
         }
+        settings.policy.extend(request_headers(&gateway.parameters)?.map(|it| ("requestHeaders".to_owned(), it)));
         Ok(settings)
     }
 
@@ -121,10 +125,10 @@ impl ClassSettings {
         let Forwarding { client_header, address_only, hide_chain } = forwarding.clone().unwrap_or_default();
         unsupported_if(client_header.is_some(), "forwarded-for-header")?;
         unsupported_if(address_only, "a proxy that is trusted only with the client's address")?;
+        self.policy.extend((*head_size > 0).then(|| ("maxHeadSize".to_owned(), policy::size(*head_size as u64))));
         let caveats = [
             (hide_chain, "pods get the whole chain of a trusted proxy in X-Forwarded-For"),
             (*keep_underscores, "enable-underscores-in-headers is lost: the peers' configuration decides"),
-            (*head_size > 0, "large-client-header-buffers is lost: the peers' limit for a request head applies"),
             (client_body_timeout.is_some(), "client-body-timeout is lost: the peers' timeout applies"),
         ];
         self.caveats.extend(caveats.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()));
@@ -132,9 +136,7 @@ impl ClassSettings {
             Filter::Block(blocklist) => self.add_blocklist(blocklist),
             Filter::Compress(compression) => self.add_compression(compression),
             Filter::ResponseDefaults(defaults) => self.add_response_headers(defaults),
-            Filter::RequestDefaults(headers) => {
-                headers.iter().try_for_each(|(name, value)| self.request_headers.set(name.as_str(), literal(value)?))
-            }
+            Filter::RequestDefaults(_) => Ok(()),
             _ => Err(Obstacle::no_equivalent("a filter that no key of the ConfigMap has")),
         })
     }
@@ -162,9 +164,9 @@ impl ClassSettings {
 
     fn add_response_headers(&mut self, defaults: &ResponseDefaults) -> Result<(), Obstacle> {
         let ResponseDefaults { hide, hsts, set } = defaults;
-        let mut changes = HeaderChanges::default();
-        hide.iter().try_for_each(|name| changes.set(name.as_str(), ""))?;
-        set.iter().try_for_each(|(name, value)| changes.set(name.as_str(), literal(value)?))?;
+        let mut changes = PolicyHeaders::default();
+        hide.iter().try_for_each(|name| changes.set(name.as_str(), &Template::default()))?;
+        set.iter().try_for_each(|(name, value)| changes.set(name.as_str(), value))?;
         self.policy.extend(changes.manifest().map(|headers| ("responseHeaders".to_owned(), headers)));
         // `add-headers` takes precedence.
         let hsts = hsts.as_ref().filter(|_| !set.iter().any(|(name, _)| name == "strict-transport-security"));
@@ -235,6 +237,16 @@ fn for_gateway(mut spec: Map<String, Value>) -> Map<String, Value> {
     spec
 }
 
-fn literal(value: &Template) -> Result<&str, Obstacle> {
-    value.as_literal().ok_or_else(|| Obstacle::no_equivalent("a header value with variables"))
+/// The headers that every Ingress sets, which pods may trust, and those of `proxy-set-headers`.
+fn request_headers(parameters: &Parameters) -> Result<Option<Value>, Obstacle> {
+    let mut headers = PolicyHeaders::default();
+    for (name, value) in diff::INGRESS_HEADERS {
+        let value = Template::parse(if value == diff::REMOVED { "" } else { value }).map_err(Obstacle)?;
+        headers.set(name, &value)?;
+    }
+    for filter in parameters.traffic.iter().flat_map(|traffic| &traffic.filters) {
+        let Filter::RequestDefaults(defaults) = filter else { continue };
+        defaults.iter().try_for_each(|(name, value)| headers.set(name.as_str(), value))?;
+    }
+    Ok(headers.manifest())
 }

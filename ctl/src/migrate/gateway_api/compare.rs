@@ -75,7 +75,16 @@ fn shared(source: &Source<'_>) -> Vec<Value> {
         })
     };
     let classes = source.assumed.iter().filter(|name| name.kind == ObjectKind::IngressClass).map(class);
-    read.chain(&source.added).cloned().chain(classes).chain(verify::assumed_class(source)).collect()
+    read.chain(&source.added).map(without_moved_hosts).chain(classes).chain(verify::assumed_class(source)).collect()
+}
+
+/// The output is compared with the Ingresses, also where an earlier output serves their hosts already.
+fn without_moved_hosts(manifest: &Value) -> Value {
+    let mut manifest = manifest.clone();
+    if let Some(ingress) = manifest.pointer_mut("/spec/ingress").and_then(Value::as_object_mut) {
+        ingress.remove("movedHosts");
+    }
+    manifest
 }
 
 fn without_hosts(ingress: &Value, is_gone: impl Fn(&HostPattern) -> bool) -> Value {

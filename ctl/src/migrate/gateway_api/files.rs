@@ -35,6 +35,9 @@ pub fn write(folder: &Path, manifests: &[Value], inputs: &[PathBuf]) -> Result<V
     for manifest in manifests {
         files.entry(folder.join(format!("{}.yaml", namespace(manifest)))).or_default().push(manifest.clone());
     }
+    if folder.is_file() {
+        return Err(Failure::Usage(format!("{} is a file; give --write a folder", folder.display())));
+    }
     // Until the folder exists, a path such as `new/..` leads nowhere.
     fs::create_dir_all(folder).map_err(|error| failed(folder, &error))?;
     let mut read = BTreeSet::new();

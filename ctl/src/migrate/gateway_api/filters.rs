@@ -111,13 +111,6 @@ impl Filters {
         let redirect = Some(json!({"scheme": "https", "statusCode": status}));
         Filters { cors: self.cors.clone(), redirect, ..Filters::default() }
     }
-
-    /// Sets the `Host` that the backend gets.
-    pub fn set_host(&mut self, host: &str) -> Result<(), Obstacle> {
-        unsupported_if(host.contains(':'), "an upstream-vhost with a port")?;
-        self.hostname = Some(host.to_ascii_lowercase());
-        Ok(())
-    }
 }
 
 /// Fails if the standard filter would let scripts read more headers.

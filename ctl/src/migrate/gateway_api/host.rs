@@ -11,10 +11,10 @@ use super::hosts::{Class, Host, HostRule};
 use super::obstacle::{Caveats, Obstacle, unsupported_if};
 use super::paths::{NewPath, Path};
 use super::rule::{Action, Entry, RuleConverter};
-use super::source::{Source, ingress_of};
+use super::source::{RewriteStyle, Source, ingress_of};
 
-/// The fields of a RoutePolicy that admit only some clients.
-const ACCESS_FIELDS: [&str; 4] = ["addresses", "basicAuth", "externalAuth", "rateLimits"];
+/// The fields of a RoutePolicy that admit only some requests.
+const ACCESS_FIELDS: [&str; 5] = ["addresses", "maxBodySize", "basicAuth", "externalAuth", "rateLimits"];
 
 /// A converted host.
 pub struct Converted {
@@ -53,33 +53,52 @@ pub fn convert(
         return Err(Kept { ingress: Some(ingress), obstacle });
     }
     check_certificate(source, class, pattern)?;
+    let with = |rewrites| convert_rules(source, class, settings, pattern, host, rewrites);
+    // A prefix may open a restricted path, or rank differently.
+    with(source.rewrites).or_else(|_| with(RewriteStyle::Regex))
+}
+
+fn convert_rules(
+    source: &Source<'_>,
+    class: &Class<'_>,
+    settings: &ClassSettings,
+    pattern: &HostPattern,
+    host: &Host<'_>,
+    rewrites: RewriteStyle,
+) -> Result<Converted, Kept> {
     let mut caveats = settings.caveats.clone();
     let mut ranked = Vec::new();
+    let mut redirects: Vec<Entry> = Vec::new();
     for compiled in &host.rules {
         let Some(name) = ingress_of(compiled.key) else { continue };
         let Some(ingress) = source.ingress(&name) else { continue };
-        let request_headers = &settings.request_headers;
-        let mut converter = RuleConverter { source, name: &name, ingress, request_headers, caveats: &mut caveats };
+        let mut converter =
+            RuleConverter { source, name: &name, ingress, class: settings, rewrites, caveats: &mut caveats };
         for (index, matching) in compiled.rule.matches.iter().enumerate() {
             let entry = converter.convert(*compiled, matching);
             let entry = entry.map_err(|obstacle| Kept { ingress: Some(name.clone()), obstacle })?;
             let rank = precedence(matching, compiled.route.created, compiled.key, compiled.index, index);
             if !matches!(&matching.path, PathMatch::Exact(path) if path == UNMATCHED) {
+                if let Some(redirect) = converter.to_last_slash(*compiled, &matching.path) {
+                    redirects.push(redirect);
+                }
                 ranked.push((rank, entry));
             }
         }
     }
     ranked.sort_by(|a, b| a.0.cmp(&b.0));
     let mut entries = Vec::from_iter(ranked.into_iter().map(|(_, entry)| entry));
+    for redirect in redirects {
+        if entries.iter().all(|entry| entry.path != redirect.path) {
+            entries.insert(0, redirect);
+        }
+    }
     let first = entries.first().ok_or_else(|| Obstacle("no Ingress serves a path on it".to_owned()))?.ingress.clone();
     if !entries.iter().any(|entry| entry.path == Path::root() && entry.headers.is_empty()) {
         entries.extend(unmatched(source, class, pattern, &first)?.map(|action| Entry::catch_all(first, action)));
     }
     check_narrowed(&entries)?;
     let needs_order = keep_precedence(&mut entries)?;
-    if matches!(pattern, HostPattern::WildcardOneLabel(_)) {
-        caveats.insert(format!("{pattern} also matches names with several labels in place of the *"));
-    }
     Ok(Converted { entries, needs_order, caveats })
 }
 

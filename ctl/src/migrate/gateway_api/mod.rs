@@ -8,6 +8,7 @@ mod compare;
 mod files;
 mod filters;
 mod gateway;
+mod headers;
 mod host;
 mod hosts;
 mod layout;
@@ -20,12 +21,13 @@ mod report;
 mod routes;
 mod rule;
 mod source;
+mod statements;
 mod verify;
 
 use std::path::Path;
 
 use self::plan::Plan;
-use self::source::Source;
+use self::source::{RewriteStyle, Source};
 use super::Args;
 use super::cluster::Cluster;
 use super::controller;
@@ -59,7 +61,10 @@ pub async fn run(global: &Global, screen: &Screen, args: Args) -> Result<Outcome
     let only = args.namespace.as_deref().filter(|namespace| !namespace.is_empty());
     let inventory = read(global, &args).await?;
     let controllers = controller::find(&inventory, args.controller_namespace.as_deref());
-    let source = Source::new(&inventory, controllers, &global.system_namespace)?;
+    let mut source = Source::new(&inventory, controllers, &global.system_namespace)?;
+    if args.exact {
+        source.rewrites = RewriteStyle::Regex;
+    }
     let report = convert(&source, &global.system_namespace, only);
     // An empty report would look like a clean one.
     if report.hosts.is_empty() && report.steps.iter().all(|step| step.severity == Severity::Note) {

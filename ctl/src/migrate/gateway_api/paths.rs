@@ -1,17 +1,18 @@
 //! Turns the paths and rewrites of an Ingress into those of an HTTPRoute.
 
+use meshgate_core::sanitize::path::pattern;
 use meshgate_core::snapshot::PathMatch;
 use serde_json::{Value, json};
 
-use super::obstacle::{Caveats, Obstacle};
+use super::obstacle::Obstacle;
 
 /// The characters that have a meaning in a regex.
 const SPECIAL: &str = r"\.+*?()|[]{}^$";
 
-/// The ends of a regex that capture the rest of the path, with the number of that group. Only the first kind matches
-/// the same paths as a prefix does.
+/// The ends of a regex that match whole segments and capture the rest of the path, with the number of that group.
 const SEGMENT_TAILS: [(&str, u8); 2] = [("(/|$)(.*)", 2), ("(?:/|$)(.*)", 1)];
-const OTHER_TAILS: [(&str, u8); 4] = [("/()(.*)", 2), ("/(.*)", 1), ("/?(.*)", 1), ("/(.+)", 1)];
+/// The same for whole regexes that match every path.
+const ROOT_TAILS: [(&str, u8); 3] = [("/()(.*)", 2), ("/(.*)", 1), ("/?(.*)", 1)];
 
 /// The path of an HTTPRoute's match.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,25 +53,30 @@ pub struct Rewritten {
 impl Path {
     /// The match for exactly the same paths.
     pub fn of(path: &PathMatch) -> Result<Self, Obstacle> {
-        if let PathMatch::Exact(text) | PathMatch::Prefix(text) = path
-            && text.contains(['|', '^', '[', '\\', '?', '{'])
-        {
-            return Err(Obstacle(format!("an HTTPRoute cannot have the path {text}; if it is a regex, add use-regex")));
-        }
+        // The CRD allows these characters only in a regex.
+        let needs_regex = |text: &str| text.contains(['|', '^', '[', '\\', '?', '{']);
         Ok(match path {
+            PathMatch::Exact(text) if needs_regex(text) => {
+                Path::Regex { pattern: escape(&pattern(text)), start: pattern(text) }
+            }
+            PathMatch::Prefix(text) if needs_regex(text) => Path::Prefix(pattern(text)).promoted(),
             PathMatch::Exact(path) => Path::Exact(path.clone()),
             PathMatch::Prefix(path) => Path::Prefix(path.clone()),
-            PathMatch::TextPrefix(text) => Path::Regex { pattern: format!("{}.*", escape(text)), start: text.clone() },
+            PathMatch::TextPrefix(text) => {
+                Path::Regex { pattern: format!("{}.*", escape(&pattern(text))), start: pattern(text) }
+            }
             PathMatch::RegexPrefix(regex) => Path::of_regex(regex),
             PathMatch::Regex(_) | PathMatch::Rpc(_) => return Err(Obstacle::no_equivalent("a rule without paths")),
         })
     }
 
     fn of_regex(regex: &str) -> Self {
-        if ["", "/", "/*", "/.*", "/(.*)", "/()(.*)", "/?(.*)"].contains(&regex.trim_end_matches('$')) && regex != "/$"
-        {
-            return Path::root();
-        }
+        let is_root = ["", "/", "/*", "/.*", "/(.*)", "/()(.*)", "/?(.*)"].contains(&regex.trim_end_matches('$'));
+        if is_root && regex != "/$" { Path::root() } else { Path::with_groups(regex) }
+    }
+
+    /// The match for the regex of an Ingress, with the same groups.
+    pub fn with_groups(regex: &str) -> Self {
         let has_alternatives = has_outer_alternatives(regex);
         let pattern = if has_alternatives {
             format!("(?i)(?:{regex}).*")
@@ -129,32 +135,31 @@ impl NewPath {
     }
 }
 
-/// Converts a path together with a `rewrite-target`, in which `$1` to `$9` are the groups of the path's regex.
-pub fn rewrite(path: &PathMatch, target: &str, caveats: &mut Caveats) -> Result<Rewritten, Obstacle> {
-    let no_equivalent = || Obstacle::no_equivalent("a rewrite with regex groups that is no prefix replacement");
+/// Converts a path together with a `rewrite-target`, in which `$1` to `$9` are the groups of the path's regex. Returns
+/// `None` if no standard filter does the same.
+pub fn rewrite(path: &PathMatch, target: &str) -> Option<Rewritten> {
     let regex = if let PathMatch::RegexPrefix(regex) = path { regex.as_str() } else { "" };
-    let groups = regex::Regex::new(regex).map_err(|_| no_equivalent())?.captures_len();
+    let groups = regex::Regex::new(regex).ok()?.captures_len();
     // A group that the regex lacks is empty.
     let target = (groups..10).fold(target.to_owned(), |target, number| target.replace(&format!("${number}"), ""));
     if !target.contains('$') {
-        return Ok(Rewritten { path: Path::of(path)?, new_path: Some(NewPath::Full(target)), is_narrower: false });
+        return Some(Rewritten {
+            path: Path::of(path).ok()?,
+            new_path: Some(NewPath::Full(target)),
+            is_narrower: false,
+        });
     }
     let split = |(tail, group): &(&'static str, u8)| {
-        let prefix = regex.strip_suffix(tail).filter(|it| !it.contains(|c| c != '.' && SPECIAL.contains(c)))?;
+        let prefix = regex.strip_suffix(tail).filter(|it| !it.contains(|c| SPECIAL.contains(c)))?;
         let base = target.strip_suffix(&format!("${group}")).filter(|it| it.ends_with('/') && !it.contains('$'))?;
-        (!prefix.ends_with('/')).then_some((prefix, *tail, base))
+        (!prefix.ends_with('/')).then_some((prefix, base))
     };
-    let (prefix, tail, base) = SEGMENT_TAILS.iter().chain(&OTHER_TAILS).find_map(split).ok_or_else(no_equivalent)?;
+    let of_root = ROOT_TAILS.iter().filter(|(tail, _)| *tail == regex);
+    let (prefix, base) = SEGMENT_TAILS.iter().chain(of_root).find_map(split)?;
     let matched = if prefix.is_empty() { "/" } else { prefix };
-    let is_same_end = SEGMENT_TAILS.iter().any(|(it, _)| *it == tail) || prefix.is_empty() && tail != "/(.+)";
-    if !is_same_end {
-        caveats.insert(format!("{regex} becomes the prefix {matched}, which matches whole segments and {matched}"));
-    }
-    if !prefix.is_empty() {
-        caveats.insert(format!("{regex} becomes the prefix {matched}, which does not ignore case"));
-    }
     let new_path = (!prefix.is_empty() || base != "/").then(|| NewPath::Prefix(base.to_owned()));
-    Ok(Rewritten { path: Path::Prefix(matched.to_owned()), new_path, is_narrower: !prefix.is_empty() })
+    let is_narrower = prefix.contains(|c: char| c.is_ascii_alphabetic());
+    Some(Rewritten { path: Path::Prefix(matched.to_owned()), new_path, is_narrower })
 }
 
 /// A regex for exactly this text.
@@ -200,16 +205,14 @@ mod tests {
 
     #[test]
     fn only_a_rewrite_of_a_prefix_or_to_a_fixed_path_is_converted() {
-        let convert = |regex: &str, target| {
-            let rewritten = rewrite(&PathMatch::RegexPrefix(regex.to_owned()), target, &mut Caveats::new());
-            rewritten.ok().map(|it| it.new_path)
-        };
+        let convert =
+            |regex: &str, target| rewrite(&PathMatch::RegexPrefix(regex.to_owned()), target).map(|it| it.new_path);
         assert_eq!(convert("/api(/|$)(.*)", "/$2"), Some(Some(NewPath::Prefix("/".into()))));
         assert_eq!(convert("/(.*)", "/v1/$1"), Some(Some(NewPath::Prefix("/v1/".into()))));
         assert_eq!(convert("/()(.*)", "/$2"), Some(None));
         assert_eq!(convert("/api", "/x/$2"), Some(Some(NewPath::Full("/x/".into()))));
         assert_eq!(convert("/api(/|$)(.*)", "/$1"), None);
         assert_eq!(convert("/(a|b)/(.*)", "/$2"), None);
-        assert_eq!(convert("/api/(.*)", "/x$1"), None);
+        assert_eq!(convert("/api/(.*)", "/$1"), None);
     }
 }

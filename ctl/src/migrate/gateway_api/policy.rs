@@ -8,7 +8,7 @@ use meshgate_core::snapshot::{
     AuthOptions, Balancing, BasicAuth, ClientLimits, ClientRanges, CookieAttributes, CookieFormat, ErrorBackend,
     ErrorPages, ExternalAuth, Failover, FailoverConditions, SameSite, SessionCookie,
 };
-use meshgate_core::template::Variable;
+use meshgate_core::template::{Template, Variable};
 use serde_json::{Map, Value, json};
 
 use super::obstacle::{Caveats, Obstacle, unsupported_if};
@@ -17,14 +17,6 @@ use crate::migrate::inventory::items;
 
 /// The `spec` of a RoutePolicy, without targets.
 pub type PolicySpec = Map<String, Value>;
-
-/// The headers of `auth-snippet` that an authorization service gets anyway.
-const SENT_ANYWAY: [(&str, &str); 4] = [
-    ("x-forwarded-host", "$http_host"),
-    ("x-forwarded-proto", "$scheme"),
-    ("x-original-method", "$request_method"),
-    ("x-original-url", "$scheme://$http_host$request_uri"),
-];
 
 /// A duration as the Gateway API writes it.
 pub fn duration(span: Duration) -> String {
@@ -79,7 +71,7 @@ pub fn external_auth(source: &Source<'_>, auth: &ExternalAuth, own: &str) -> Res
         redirect,
         set_headers,
         variables: _,
-        always_set_cookie: _,
+        always_set_cookie,
         cache,
         any_of: _,
         rules,
@@ -93,13 +85,17 @@ pub fn external_auth(source: &Source<'_>, auth: &ExternalAuth, own: &str) -> Res
     unsupported_if(redirect.is_some(), "auth-request-redirect")?;
     unsupported_if(cache.is_some(), "auth-cache-key")?;
     unsupported_if(!rules.is_empty() || standard.is_some(), "conditions in auth-snippet")?;
-    let adds_headers = set_headers.iter().any(|(name, value)| !SENT_ANYWAY.contains(&(name, value.as_str())));
-    unsupported_if(adds_headers, "headers that are added to the request for the auth-url")?;
+    let is_unsupported = |(name, value): &(String, Template)| {
+        name == "host" || value.as_literal() == Some("") || !value.reads_only_request()
+    };
+    unsupported_if(set_headers.iter().any(is_unsupported), "these headers of the request for the auth-url")?;
     Ok(compact(json!({
         "backendRef": source.backend_ref(target, own)?,
         "host": Some(host).filter(|host| !host.is_empty()),
         "path": path,
         "responseHeaders": headers,
+        "setHeaders": Vec::from_iter(set_headers.iter().map(|(name, value)| super::headers::header(name, value))),
+        "cookiesOnErrors": (!always_set_cookie).then_some(false),
         "signInURL": sign_in,
     })))
 }
@@ -161,22 +157,33 @@ pub fn session_cookie(cookie: &SessionCookie, format: CookieFormat) -> Option<Va
     Some(attributes).filter(|attributes| *attributes != json!({}))
 }
 
-/// `backend`.
+/// `backend.loadBalancing`.
 pub fn balancing(balancing: &Balancing) -> Result<Value, Obstacle> {
     let (key, subset) = match balancing {
-        Balancing::LeastLoaded => return Ok(json!({"loadBalancing": {"type": "LeastLoaded"}})),
-        Balancing::RoundRobin => return Ok(json!({"loadBalancing": {"type": "RoundRobin"}})),
+        Balancing::LeastLoaded => return Ok(json!({"type": "LeastLoaded"})),
+        Balancing::RoundRobin => return Ok(json!({"type": "RoundRobin"})),
         Balancing::Hash { key, subset } => (key, *subset),
     };
     unsupported_if(subset > 1, "upstream-hash-by-subset")?;
     let key = match Vec::from_iter(key.variables())[..] {
         [Variable::Client] => json!({"type": "Address"}),
+        [Variable::Host] => json!({"type": "Host"}),
+        [Variable::RequestUri] => json!({"type": "URI"}),
         [Variable::Header(name)] => json!({"type": "Header", "name": name.replace('_', "-")}),
         [Variable::Cookie(name)] => json!({"type": "Cookie", "name": name}),
         [Variable::Argument(name)] => json!({"type": "Query", "name": name}),
-        _ => return Err(Obstacle::no_equivalent("a hash key other than one address, header, cookie or parameter")),
+        _ => {
+            return Err(Obstacle::no_equivalent(
+                "a hash key other than one address, host, URI, header, cookie or parameter",
+            ));
+        }
     };
-    Ok(json!({"loadBalancing": {"type": "ConsistentHash", "hashKey": key}}))
+    Ok(json!({"type": "ConsistentHash", "hashKey": key}))
+}
+
+/// Sets one field of `backend`.
+pub fn set_backend(spec: &mut PolicySpec, field: &str, value: Value) {
+    spec.entry("backend").or_insert_with(|| json!({}))[field] = value;
 }
 
 /// `retry`.
@@ -193,9 +200,17 @@ pub fn retry(failover: &Failover, caveats: &mut Caveats) -> Result<Value, Obstac
 }
 
 /// `errorPages`, for a policy in the namespace `own`.
-pub fn error_pages(source: &Source<'_>, errors: &ErrorPages, own: &str) -> Result<Value, Obstacle> {
+pub fn error_pages(
+    source: &Source<'_>,
+    errors: &ErrorPages,
+    own: &str,
+    caveats: &mut Caveats,
+) -> Result<Value, Obstacle> {
     let ErrorPages { codes, intercept, pages } = errors;
-    unsupported_if(pages.target == ErrorBackend::no_target(), "custom-http-errors without a default backend")?;
+    if pages.target == ErrorBackend::no_target() {
+        caveats.insert("the statuses of custom-http-errors keep their number, where they became 404".to_owned());
+        return Ok(json!([{"codes": codes, "interceptBackend": intercept, "bodies": [{"body": "error\n"}]}]));
+    }
     let backend = source.default_backend_ref(&pages.target, own)?;
     Ok(json!([{"codes": codes, "interceptBackend": intercept, "backendRef": backend}]))
 }

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use meshgate_core::intent::{ObjectKind, ObjectRef};
+use meshgate_api::translate::code;
+use meshgate_core::compile::codes;
+use meshgate_core::intent::{Finding, ObjectKind, ObjectRef};
 use meshgate_core::snapshot::Protocol;
 use serde_json::Value;
 
 use super::compare::Comparison;
-use super::hosts::HostId;
+use super::hosts::{Class, HostId};
 use super::objects::Objects;
 use super::plan::Plan;
 use crate::failure::Failure;
@@ -63,6 +65,7 @@ pub fn build(plan: &Plan<'_>, output: &Objects<'_>, comparison: Comparison, only
     };
     let mut steps = plan.source.steps.clone();
     steps.extend(left_out(plan, only));
+    steps.extend(without_effect(plan, only));
     let manifests = output.manifests(|id| selected.contains(id));
     if !manifests.is_empty() {
         steps.extend(advice(plan, &manifests));
@@ -95,11 +98,9 @@ fn left_out(plan: &Plan<'_>, only: Option<&str>) -> Vec<Step> {
 
 /// What the output cannot do by itself.
 fn advice(plan: &Plan<'_>, manifests: &[Value]) -> Vec<Step> {
-    let message = "pods behind a Gateway get X-Forwarded-For and X-Forwarded-Proto, but not X-Real-IP, X-Scheme and \
-                   the other headers of ingress-nginx. A client's own X-Original-Forwarded-For and \
-                   X-Original-Forwarded-Host reach them";
-    let mut steps = vec![Step::new(Severity::Note, "", message)];
+    let mut steps = Vec::new();
     for class in &plan.classes {
+        steps.extend(moving(plan, class, manifests));
         let mut listeners = class.gateway.iter().flat_map(|gateway| &gateway.listeners);
         if listeners.any(|listener| matches!(listener.protocol, Protocol::Tcp | Protocol::Udp)) {
             let message = "its TCP and UDP ports are not converted; keep the class, or write TCPRoutes and UDPRoutes";
@@ -129,6 +130,40 @@ fn advice(plan: &Plan<'_>, manifests: &[Value]) -> Vec<Step> {
         }
     }
     steps
+}
+
+/// Says how the hosts of a class move to its Gateway without a change of DNS.
+fn moving(plan: &Plan<'_>, class: &Class<'_>, manifests: &[Value]) -> Option<Step> {
+    plan.converted.keys().find(|id| id.class == class.name)?;
+    let is_its_gateway =
+        |it: &&Value| it["kind"] == "Gateway" && name(it).starts_with(&format!("{}-gateway", class.name));
+    let gateway = manifests.iter().find(is_its_gateway)?;
+    let parameters = match &class.parameters {
+        Some(parameters) => parameters.to_string(),
+        None => format!("a GatewayParameters in {} that the class names", namespace(gateway)),
+    };
+    let message = format!(
+        "to serve a host from the Gateway at this class's address, add it to spec.ingress.movedHosts: {{gateway: {}, \
+         hosts: [...]}} in {parameters}",
+        name(gateway)
+    );
+    Some(Step::new(Severity::Note, format!("IngressClass {}", class.name), message))
+}
+
+/// The findings about annotations that have no effect, and so are not converted.
+fn without_effect(plan: &Plan<'_>, only: Option<&str>) -> Vec<Step> {
+    let source = plan.source;
+    let of_files = source.inventory.files.iter().flat_map(|files| &files.findings);
+    let is_selected = |it: &ObjectRef| only.is_none_or(|only| *only == *it.namespace);
+    let relevant = |finding: &&Finding| {
+        [code::UNPROTECTED, codes::CANARY_UNUSED.id].contains(&finding.code)
+            && finding.object.as_ref().is_none_or(is_selected)
+    };
+    let step = |finding: &Finding| {
+        let subject = finding.object.as_ref().map_or_else(|| finding.origin.clone(), ToString::to_string);
+        Step::new(Severity::Warning, subject, format!("{} {}", finding.field, finding.message).trim_start())
+    };
+    of_files.chain(&source.compiled.findings).filter(relevant).map(step).collect()
 }
 
 /// Prints the report to standard error, for when the manifests take standard output.

@@ -12,7 +12,7 @@ use super::host::Converted;
 use super::hosts::Class;
 use super::objects::Objects;
 use super::obstacle::{Obstacle, unsupported_if};
-use super::paths::{NewPath, Path};
+use super::paths::{NewPath, Path, escape};
 use super::policy::{PolicySpec, compact};
 use super::rule::{Action, Entry};
 use super::source::Source;
@@ -42,7 +42,8 @@ struct DraftRule {
 /// Sorts the rules of a host into routes.
 pub fn drafts(class: &Class<'_>, host: &HostPattern, converted: &Converted) -> Result<Vec<Draft>, Obstacle> {
     let has_tls = !class.tls_hosts(host).is_empty();
-    let entries = Vec::from_iter(converted.entries.iter().flat_map(by_origin));
+    let mut entries = Vec::from_iter(converted.entries.iter().flat_map(by_origin));
+    entries.iter_mut().for_each(|entry| entry.headers.extend(one_label(host)));
     let mut drafts = Vec::new();
     for ingress in BTreeSet::from_iter(entries.iter().map(|entry| &entry.ingress)) {
         let own = entries.iter().filter(|entry| entry.ingress == *ingress).cloned();
@@ -62,7 +63,9 @@ pub fn drafts(class: &Class<'_>, host: &HostPattern, converted: &Converted) -> R
             continue;
         }
         let mut redirects = Vec::from_iter(secure.iter().map(redirect));
-        if let Some(all) = redirects.iter().find(|entry| entry.path == Path::root() && entry.headers.is_empty())
+        if let Some(all) = redirects
+            .iter()
+            .find(|entry| entry.path == Path::root() && entry.headers == Vec::from_iter(one_label(host)))
             && entries.iter().all(|entry| entry.to_https.is_some() && redirect(entry).action == all.action)
         {
             redirects = vec![all.clone()];
@@ -75,10 +78,21 @@ pub fn drafts(class: &Class<'_>, host: &HostPattern, converted: &Converted) -> R
     Ok(drafts)
 }
 
+/// The condition that keeps the `*` of a host to one label. In an HTTPRoute, it is any number of them.
+fn one_label(host: &HostPattern) -> Option<ValueMatch> {
+    let HostPattern::WildcardOneLabel(parent) = host else { return None };
+    let value = StringMatch::Regex(format!(r"(?i)^[^.]+\.{}\.?(:[0-9]*)?$", escape(parent)));
+    Some(ValueMatch { name: "host".to_owned(), value })
+}
+
 /// Gives the CORS origins with a wildcard a rule of their own, whose match admits only one label.
 fn by_origin(entry: &Entry) -> Vec<Entry> {
     let mut others = entry.clone();
-    let Some(regex) = others.action.filters.cors.as_mut().and_then(take_wildcard_origins) else { return vec![others] };
+    let is_standard = !entry.action.policy.contains_key("corsHandling");
+    let Some(regex) = others.action.filters.cors.as_mut().filter(|_| is_standard).and_then(take_wildcard_origins)
+    else {
+        return vec![others];
+    };
     let mut allowed = entry.clone();
     allowed.headers.push(ValueMatch { name: "origin".to_owned(), value: StringMatch::Regex(regex) });
     vec![allowed, others]
@@ -87,7 +101,9 @@ fn by_origin(entry: &Entry) -> Vec<Entry> {
 /// The rule that redirects the requests of another to HTTPS.
 fn redirect(entry: &Entry) -> Entry {
     let filters = entry.action.filters.to_https(entry.to_https.unwrap_or_default());
-    Entry { action: Action { filters, policy: entry.action.for_redirect(), ..Action::default() }, ..entry.clone() }
+    let mut policy = entry.action.for_redirect();
+    policy.remove("redirect");
+    Entry { action: Action { filters, policy, ..Action::default() }, ..entry.clone() }
 }
 
 /// Limits a rule to clients that use TLS, so that any other value is redirected. The proxy sets the header before it routes.
@@ -174,7 +190,7 @@ impl<'a> RouteWriter<'a> {
         needed: &mut Vec<ObjectRef>,
         out: &mut Objects<'_>,
     ) -> Value {
-        let Action { filters, backends, session, policy, attached } = &rule.action;
+        let Action { filters, backends, session, policy, request_headers: _, attached } = &rule.action;
         let own = (!policy.is_empty()).then(|| self.policy(ingress, policy, out));
         let names = attached.iter().map(String::as_str).chain(own.iter().map(|policy| &*policy.name));
         let kind = ObjectKind::RoutePolicy;
@@ -199,6 +215,8 @@ impl<'a> RouteWriter<'a> {
         let suffix = match Vec::from_iter(spec.keys().map(String::as_str))[..] {
             ["directResponse"] => "-not-found",
             ["responseHeaders"] => "-headers",
+            ["maxHeadSize"] => "-head-size",
+            ["corsHandling"] => "-cors",
             _ => "",
         };
         let wanted = ObjectRef::new(ObjectKind::RoutePolicy, &ingress.namespace, &format!("{}{suffix}", ingress.name));

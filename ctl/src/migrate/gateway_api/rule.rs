@@ -3,21 +3,28 @@
 
 use meshgate_core::intent::{Ingress, ObjectKind, ObjectRef};
 use meshgate_core::sanitize::Cidr;
-use meshgate_core::snapshot::rules::{AfterRewrite, HeaderAction, HeaderRule, Replacement, RequestRules, Statement};
 use meshgate_core::snapshot::{
-    Filter, HeaderModifier, HttpMatch, PathMatch, PathRewrite, Redirect, Rewrite, Rule, Timeouts, ValueMatch,
+    Authorities, BackendTarget, BackendTls, Filter, HeaderModifier, HttpMatch, PathMatch, Rewrite, Rule, Timeouts,
+    ValueMatch,
 };
 use serde_json::{Value, json};
 
+use super::class_settings::ClassSettings;
 use super::filters::{self, Filters, HeaderChanges};
+use super::headers::PolicyHeaders;
 use super::hosts::HostRule;
 use super::obstacle::{Caveats, Obstacle, unsupported_if};
-use super::paths::{self, NewPath, Path};
+use super::paths::{NewPath, Path};
 use super::policy::{self, PolicySpec};
-use super::source::Source;
+use super::source::{RewriteStyle, Source};
 
 /// The settings in which an annotation overrides a RoutePolicy. Between two policies of a rule, it would not.
-const SETTINGS: [&str; 7] = [
+const SETTINGS: [&str; 12] = [
+    "/successHeaders",
+    "/rewrite",
+    "/redirect",
+    "/responseBody",
+    "/maxHeadSize",
     "/requestBuffering",
     "/sessionCookie",
     "/timeouts/send",
@@ -27,7 +34,8 @@ const SETTINGS: [&str; 7] = [
     "/retry",
 ];
 
-const RESPONSE_HEADERS: &str = "responseHeaders";
+/// The fields of a policy that also apply to a redirect.
+const OF_REDIRECTS: [&str; 5] = ["responseHeaders", "successHeaders", "maxHeadSize", "corsHandling", "redirect"];
 
 /// A rule of an HTTPRoute with one match.
 #[derive(Clone, Debug)]
@@ -57,6 +65,8 @@ pub struct Action {
     pub session: Option<Value>,
     /// The RoutePolicy that replaces the annotations.
     pub policy: PolicySpec,
+    /// The `requestHeaders` of that policy, until the rule is complete.
+    pub request_headers: PolicyHeaders,
     /// The names of the existing RoutePolicies that target the Ingress.
     pub attached: Vec<String>,
 }
@@ -64,7 +74,21 @@ pub struct Action {
 impl Action {
     /// The part of its policy that applies to a redirect. An Ingress redirects before it checks access.
     pub fn for_redirect(&self) -> PolicySpec {
-        self.policy.clone().into_iter().filter(|(field, _)| field == RESPONSE_HEADERS).collect()
+        self.policy.clone().into_iter().filter(|(field, _)| OF_REDIRECTS.contains(&field.as_str())).collect()
+    }
+
+    /// Sets the `Host` that the backend gets. The standard filter takes no port.
+    pub fn set_host(&mut self, host: &str) {
+        if host.contains(':') {
+            self.request_headers.set_fixed("host", host);
+        } else {
+            self.filters.hostname = Some(host.to_ascii_lowercase());
+        }
+    }
+
+    /// Whether it redirects all of its requests.
+    pub fn redirects(&self) -> bool {
+        self.filters.redirect.is_some() || self.policy.get("redirect").is_some_and(|it| it["regex"].is_null())
     }
 }
 
@@ -83,8 +107,10 @@ pub struct RuleConverter<'a> {
     pub name: &'a ObjectRef,
     /// The Ingress.
     pub ingress: &'a Ingress,
-    /// The headers that its class sets on all requests.
-    pub request_headers: &'a HeaderChanges,
+    /// The settings of its class.
+    pub class: &'a ClassSettings,
+    /// How its rewrites are written.
+    pub rewrites: RewriteStyle,
     /// The differences so far.
     pub caveats: &'a mut Caveats,
 }
@@ -101,15 +127,16 @@ impl RuleConverter<'_> {
         let mut entry = Entry::catch_all(self.name.clone(), Action::default());
         entry.path = Path::of(path)?;
         entry.headers.clone_from(headers);
-        entry.action.filters.request = self.request_headers.clone();
         for filter in filters {
             self.filter(filter, path, &mut entry)?;
         }
         let action = &mut entry.action;
+        let request_headers = std::mem::take(&mut action.request_headers).manifest();
+        action.policy.extend(request_headers.map(|headers| ("requestHeaders".to_owned(), headers)));
         if let Some(allowed) = filters.iter().find_map(any_of) {
             policy::satisfy_any(&mut action.policy, allowed)?;
         }
-        if action.filters.redirect.is_some() {
+        if action.redirects() {
             action.policy = action.for_redirect();
         } else {
             // The rule for a canary's header also lists the backend that it does not choose.
@@ -122,6 +149,9 @@ impl RuleConverter<'_> {
                 let mut reference = self.source.backend_ref(&backend.target, &self.name.namespace)?;
                 reference["weight"] = json!((backends.len() > 1).then_some(backend.weight));
                 action.backends.push(policy::compact(reference));
+                if self.has_unverified_tls(&backend.target) {
+                    policy::set_backend(&mut action.policy, "unverifiedTLS", json!(true));
+                }
             }
             action.session = session.as_ref().map(filters::session).transpose()?;
             add_timeouts(*timeouts, &mut action.policy)?;
@@ -139,12 +169,23 @@ impl RuleConverter<'_> {
         Ok(entry)
     }
 
+    /// The rule that redirects `/docs` to a declared `/docs/`, as nginx does.
+    pub fn to_last_slash(&self, compiled: HostRule<'_>, path: &PathMatch) -> Option<Entry> {
+        let PathMatch::Prefix(directory) = path else { return None };
+        self.source.compiled.extensions(compiled.key).filter(|it| it.ingress.directories.contains(directory))?;
+        let mut entry = Entry::catch_all(self.name.clone(), Action::default());
+        entry.path = Path::Exact(directory.strip_suffix('/')?.to_owned());
+        entry.action.filters.redirect = Some(json!({"statusCode": 301}));
+        entry.action.filters.new_path = Some(NewPath::Full(directory.clone()));
+        Some(entry)
+    }
+
     fn filter(&mut self, filter: &Filter, path: &PathMatch, entry: &mut Entry) -> Result<(), Obstacle> {
         let own = &*self.name.namespace;
         let (field, value) = match filter {
             Filter::Redirect(redirect) => return self.redirect(redirect, path, entry),
             Filter::Rewrite(Rewrite { hostname, path: new_path }) => {
-                hostname.iter().try_for_each(|host| entry.action.filters.set_host(host))?;
+                hostname.iter().for_each(|host| entry.action.set_host(host));
                 return new_path.iter().try_for_each(|new_path| self.rewrite(new_path, path, entry));
             }
             Filter::RequestHeaders(modifier) => return modify(modifier, &mut entry.action.filters.request),
@@ -152,7 +193,10 @@ impl RuleConverter<'_> {
             Filter::Rules(rules) => return self.statements(rules, path, entry),
             Filter::Cors(cors) => {
                 entry.action.filters.cors = Some(cors.clone());
-                return filters::check_cors(cors);
+                if !self.class.replaces_nginx {
+                    return filters::check_cors(cors);
+                }
+                ("corsHandling", json!("IngressNginx"))
             }
             Filter::BodySize(bytes) => ("maxBodySize", policy::size(*bytes)),
             Filter::Clients(clients) => ("addresses", policy::addresses(clients)),
@@ -161,9 +205,12 @@ impl RuleConverter<'_> {
                 ("basicAuth", policy::basic_auth(auth, self.ingress.options.passwords.as_ref(), own)?)
             }
             Filter::ExternalAuth(auth) => ("externalAuth", policy::external_auth(self.source, auth, own)?),
-            Filter::Balancing(balancing) => ("backend", policy::balancing(balancing)?),
+            Filter::Balancing(balancing) => {
+                policy::set_backend(&mut entry.action.policy, "loadBalancing", policy::balancing(balancing)?);
+                return Ok(());
+            }
             Filter::Failover(failover) => ("retry", policy::retry(failover, self.caveats)?),
-            Filter::ErrorPages(errors) => ("errorPages", policy::error_pages(self.source, errors, own)?),
+            Filter::ErrorPages(errors) => ("errorPages", policy::error_pages(self.source, errors, own, self.caveats)?),
             Filter::ClientCertificate(_) => return Err(Obstacle::no_equivalent("client certificates for one host")),
             Filter::Fallback(_) => return Err(Obstacle::no_equivalent("a default-backend for a Service without pods")),
             Filter::Mirror(_) => return Err(Obstacle::no_equivalent("a mirror with its own host and path")),
@@ -182,6 +229,12 @@ impl RuleConverter<'_> {
         unsupported_if(earlier.is_some(), &format!("two values of {field}"))
     }
 
+    /// Whether `backend-protocol` selects TLS with the defaults of ingress-nginx.
+    fn has_unverified_tls(&self, target: &BackendTarget) -> bool {
+        let BackendTarget::Service { service, port } = target else { return false };
+        self.source.compiled.port(service, *port).and_then(|port| port.tls.as_ref()).is_some_and(is_unverified)
+    }
+
     fn check_settings(&self, existing: &str, spec: &PolicySpec) -> Result<(), Obstacle> {
         let name = ObjectRef::new(ObjectKind::RoutePolicy, &self.name.namespace, existing);
         let theirs = &self.source.manifest(&name)["spec"];
@@ -191,140 +244,6 @@ impl RuleConverter<'_> {
         };
         let field = field.replace('/', ".");
         Err(Obstacle(format!("an annotation or the class overrides spec{field} of {name}; remove one of them")))
-    }
-
-    fn rewrite(&mut self, new_path: &PathRewrite, path: &PathMatch, entry: &mut Entry) -> Result<(), Obstacle> {
-        if entry.action.filters.redirect.is_some() {
-            return Ok(());
-        }
-        entry.action.filters.new_path = match new_path {
-            PathRewrite::Full(full) => Some(NewPath::Full(full.clone())),
-            PathRewrite::Prefix(prefix) => Some(NewPath::Prefix(prefix.clone())),
-            PathRewrite::Template(target) => {
-                let rewritten = paths::rewrite(path, target, self.caveats)?;
-                entry.path = rewritten.path;
-                entry.is_narrower = rewritten.is_narrower;
-                rewritten.new_path
-            }
-        };
-        Ok(())
-    }
-
-    fn redirect(&mut self, redirect: &Redirect, path: &PathMatch, entry: &mut Entry) -> Result<(), Obstacle> {
-        let Redirect { scheme, hostname, path: new_path, port, status, location, unless_tls } = redirect;
-        if *unless_tls {
-            entry.to_https = Some(*status);
-            return Ok(());
-        }
-        if let Some(location) = location {
-            return self.redirect_to(*status, location, path, entry);
-        }
-        entry.action.filters.new_path = None;
-        new_path.iter().try_for_each(|new_path| self.rewrite(new_path, path, entry))?;
-        let redirect = json!({"scheme": scheme, "hostname": hostname, "port": port, "statusCode": status});
-        entry.action.filters.redirect = Some(redirect);
-        Ok(())
-    }
-
-    /// A redirect to a URL, which may end with `$request_uri`.
-    fn redirect_to(&mut self, status: u16, url: &str, path: &PathMatch, entry: &mut Entry) -> Result<(), Obstacle> {
-        let (url, keeps_target) = url.strip_suffix("$request_uri").map_or((url, false), |url| (url, true));
-        let (redirect, new_path) = split_url(status, url)?;
-        unsupported_if(new_path.contains('$') || keeps_target && !new_path.is_empty(), "a redirect with variables")?;
-        unsupported_if(entry.action.filters.redirect.is_some(), "two redirects")?;
-        if !keeps_target {
-            self.caveats.insert(format!("the redirect to {url} keeps the query of the request"));
-        }
-        let new_path = if new_path.is_empty() { "/" } else { new_path };
-        entry.path = Path::of(path)?;
-        entry.action.filters.new_path = (!keeps_target).then(|| NewPath::Full(new_path.to_owned()));
-        entry.action.filters.redirect = Some(redirect);
-        Ok(())
-    }
-
-    /// The statements of snippets, and of annotations with variables. Their redirects precede the one to HTTPS.
-    fn statements(&mut self, rules: &RequestRules, path: &PathMatch, entry: &mut Entry) -> Result<(), Obstacle> {
-        let mut headers = Vec::new();
-        let of_host = rules.host.iter().filter(|statement| is_inherited(statement, &rules.path));
-        for statement in of_host.chain(&rules.path) {
-            let what = match statement {
-                Statement::Header(header) => {
-                    headers.push(header);
-                    continue;
-                }
-                Statement::Redirect(status, url) if rules.path.contains(statement) => {
-                    entry.to_https = None;
-                    self.redirect_to(*status, url.as_str(), path, entry)?;
-                    continue;
-                }
-                Statement::Rewrite(None, target) => {
-                    entry.to_https = None;
-                    self.rewrite_to_url(target, path, entry)?;
-                    continue;
-                }
-                Statement::Redirect(..) => "a redirect with variables",
-                Statement::Set(..) => "variables in snippets and annotations",
-                Statement::If(..) | Statement::Break | Statement::Rewrite(..) => "if and rewrite in a snippet",
-                Statement::Location(..) | Statement::Respond(..) => "location and return in a snippet",
-                Statement::Access(..) | Statement::Methods(_) => "allow, deny and limit_except in a snippet",
-                Statement::HeadSize(_) => "larger request heads for one host",
-                Statement::Substitute(_) => "sub_filter",
-                Statement::Expires(_) | Statement::DefaultType(_) | Statement::AbsoluteRedirects(_) => {
-                    "expires, default_type and absolute_redirect in a snippet"
-                }
-            };
-            return Err(Obstacle::no_equivalent(what));
-        }
-        // nginx hides the backend's headers before it adds any.
-        headers.sort_by_key(|it| it.action != HeaderAction::HideResponse);
-        let mut on_all = HeaderChanges::default();
-        headers.into_iter().try_for_each(|header| self.header(header, &mut entry.action.filters, &mut on_all))?;
-        entry.action.policy.extend(on_all.manifest().map(|changes| (RESPONSE_HEADERS.to_owned(), changes)));
-        Ok(())
-    }
-
-    /// A `rewrite-target` that is a URL.
-    fn rewrite_to_url(&mut self, target: &Replacement, path: &PathMatch, entry: &mut Entry) -> Result<(), Obstacle> {
-        let what = "a rewrite-target with a query or variables";
-        let Replacement { path: url, query: None, keeps_query: true, then: AfterRewrite::Redirect(status) } = target
-        else {
-            return Err(Obstacle::no_equivalent(what));
-        };
-        unsupported_if(entry.action.filters.redirect.is_some(), "two redirects")?;
-        let (redirect, new_path) = split_url(*status, url.as_str())?;
-        let new_path = if new_path.is_empty() { "/" } else { new_path };
-        self.rewrite(&PathRewrite::Template(new_path.to_owned()), path, entry)?;
-        entry.action.filters.redirect = Some(redirect);
-        Ok(())
-    }
-
-    /// `on_all` are the changes that also apply to meshgate's own responses.
-    fn header(
-        &mut self,
-        header: &HeaderRule,
-        filters: &mut Filters,
-        on_all: &mut HeaderChanges,
-    ) -> Result<(), Obstacle> {
-        let HeaderRule { action, name, value, statuses, types } = header;
-        let value = value.as_literal().ok_or_else(|| Obstacle::no_equivalent("a header value with variables"))?;
-        let is_conditional = !types.is_empty() || !statuses.is_empty() && *action != HeaderAction::AddResponse;
-        unsupported_if(is_conditional, "a header for some statuses or media types")?;
-        match action {
-            HeaderAction::SetResponse => on_all.set(name, value),
-            HeaderAction::HideResponse => filters.response.set(name, ""),
-            HeaderAction::AddResponse => {
-                let caveat = if statuses.is_empty() {
-                    "the headers of add_header are not added to meshgate's own error responses"
-                } else {
-                    "the headers of add_header are also added to error responses"
-                };
-                self.caveats.insert(caveat.to_owned());
-                filters.response.add(name, value)
-            }
-            HeaderAction::SetUpstream if name == "host" => filters.set_host(value),
-            HeaderAction::SetUpstream => filters.request.set(name, value),
-            HeaderAction::SetRequest => Err(Obstacle::no_equivalent("a header that is set before access is checked")),
-        }
     }
 }
 
@@ -337,6 +256,11 @@ fn add_timeouts(timeouts: Timeouts, spec: &mut PolicySpec) -> Result<(), Obstacl
         spec.insert("timeouts".to_owned(), policy::compact(timeouts));
     }
     Ok(())
+}
+
+/// Whether `backend.unverifiedTLS` does the same as these settings.
+pub fn is_unverified(tls: &BackendTls) -> bool {
+    tls.authorities == Authorities::Anybody && tls.hostname.is_empty() && tls.client_certificate.is_none()
 }
 
 fn any_of(filter: &Filter) -> Option<&[Cidr]> {
@@ -352,30 +276,4 @@ fn modify(modifier: &HeaderModifier, changes: &mut HeaderChanges) -> Result<(), 
     set.iter().try_for_each(|(name, value)| changes.set(name, value))?;
     add.iter().try_for_each(|(name, value)| changes.add(name, value))?;
     remove.iter().try_for_each(|name| changes.set(name, ""))
-}
-
-/// Whether a statement of the host applies to a path with the statements `inner`.
-fn is_inherited(statement: &Statement, inner: &[Statement]) -> bool {
-    let Statement::Header(header) = statement else { return true };
-    match header.action {
-        HeaderAction::SetResponse | HeaderAction::SetRequest => true,
-        HeaderAction::SetUpstream => false,
-        HeaderAction::AddResponse | HeaderAction::HideResponse => {
-            !inner.iter().any(|it| matches!(it, Statement::Header(own) if own.action == header.action))
-        }
-    }
-}
-
-/// Splits a URL into a `requestRedirect` without a path, and the path.
-fn split_url(status: u16, url: &str) -> Result<(Value, &str), Obstacle> {
-    unsupported_if(url.contains(['?', '#']), "a redirect with a query or a fragment")?;
-    let parts = url.split_once("://").filter(|(scheme, _)| ["http", "https"].contains(scheme));
-    let (scheme, rest) = parts.ok_or_else(|| Obstacle::no_equivalent("a redirect without http or https"))?;
-    let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-    let with_port = authority.split_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
-    let host = Some(with_port.map_or(authority, |(host, _)| host)).filter(|host| *host != "$host");
-    unsupported_if(host.is_some_and(|host| host.contains('$')), "a redirect with variables")?;
-    let hostname = host.map(str::to_ascii_lowercase);
-    let port = with_port.map(|(_, port)| port);
-    Ok((json!({"scheme": scheme, "hostname": hostname, "port": port, "statusCode": status}), path))
 }

@@ -30,8 +30,19 @@ pub struct Source<'a> {
     pub compiled: Compilation,
     /// The Ingresses that meshgate does not serve as their controller does.
     pub blocked: BTreeMap<ObjectRef, Obstacle>,
+    /// The user's choice.
+    pub rewrites: RewriteStyle,
     /// What concerns the input as a whole.
     pub steps: Vec<Step>,
+}
+
+/// How a `rewrite-target` that replaces a prefix is written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum RewriteStyle {
+    /// With the standard filter, whose prefix does not ignore case.
+    Prefix,
+    /// With a regex and a policy.
+    Regex,
 }
 
 /// Compiled objects.
@@ -82,6 +93,7 @@ impl<'a> Source<'a> {
             assumed: BTreeSet::new(),
             compiled: Compilation::of(std::iter::empty()),
             blocked: BTreeMap::new(),
+            rewrites: RewriteStyle::Prefix,
             steps: inventory.steps.clone(),
         };
         let unread = inventory.findings.iter().filter(|finding| finding.object.is_none());

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use meshgate_api::translate::translate;
 use meshgate_core::compile::GATEWAY_CONTROLLER;
 use meshgate_core::intent::{Finding, ObjectKind, ObjectRef, Severity};
-use meshgate_core::snapshot::{AppProtocol, Authorities, BackendTarget, ServicePort};
+use meshgate_core::snapshot::{AppProtocol, BackendTarget, ServicePort};
 use serde_json::{Value, json};
 
 use super::class_settings::DEFAULT_GATEWAY_CLASS;
@@ -14,6 +14,7 @@ use super::hosts::HostId;
 use super::objects::{Objects, is_generated};
 use super::obstacle::Obstacle;
 use super::plan::Plan;
+use super::rule::is_unverified;
 use super::source::{Compilation, Source, ingress_of};
 
 /// The GatewayClass that the output assumes, if the input has none of that name.
@@ -56,7 +57,8 @@ fn invalid(output: &Objects<'_>, findings: &[Finding]) -> BTreeMap<HostId, Kept>
         let Some((name, object)) = finding.object.as_ref().and_then(|it| output.all.get_key_value(it)) else {
             continue;
         };
-        let reason = format!("its {} would be invalid: {}: {}", name.kind.name(), finding.field, finding.message);
+        let problem = format!("{} {}", finding.field, finding.message);
+        let reason = format!("its {} would be invalid: {}", name.kind.name(), problem.trim_start());
         for host in &object.hosts {
             rejected.entry(host.clone()).or_insert_with(|| Obstacle(reason.clone()).into());
         }
@@ -83,13 +85,8 @@ fn with_other_protocol(plan: &Plan<'_>, after: &Compilation) -> BTreeMap<HostId,
 }
 
 fn lost_protocol(before: &ServicePort, after: &ServicePort) -> Option<Obstacle> {
-    if let Some(tls) = before.tls.as_ref().filter(|_| before.tls != after.tls) {
-        return Some(match tls.authorities {
-            Authorities::Anybody => Obstacle::no_equivalent("TLS to pods without verification"),
-            Authorities::System | Authorities::Bundles(_) => {
-                Obstacle("proxy-ssl-* is not converted; first give the Service a BackendTLSPolicy".to_owned())
-            }
-        });
+    if before.tls.as_ref().is_some_and(|tls| before.tls != after.tls && !is_unverified(tls)) {
+        return Some(Obstacle("proxy-ssl-* is not converted; first give the Service a BackendTLSPolicy".to_owned()));
     }
     let reason = "backend-protocol is not converted; first set appProtocol: kubernetes.io/h2c on the Service's port";
     (before.app == AppProtocol::H2c && after.app != before.app).then(|| Obstacle(reason.to_owned()))

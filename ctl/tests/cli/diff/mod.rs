@@ -78,12 +78,18 @@ fn renamed_objects_are_no_difference() {
 fn an_ingress_and_its_conversion_differ_only_in_what_the_class_does() {
     let (code, report) = report(OFFICE_INGRESS, OFFICE_ROUTES);
     let expected = vec![
-        ["request_header", "*", "X-Real-IP, X-Scheme, X-Forwarded-Scheme, X-Request-ID"],
-        ["setting", "*", "X-Accel-Redirect, decoded paths, /healthz, TRACE, no 421"],
+        ["lost_restriction", "*", "TRACE"],
+        ["request_header", "*", "x-forwarded-scheme"],
+        ["request_header", "*", "x-original-forwarded-for"],
+        ["request_header", "*", "x-original-forwarded-host"],
+        ["request_header", "*", "x-real-ip"],
+        ["request_header", "*", "x-request-id"],
+        ["request_header", "*", "x-scheme"],
+        ["setting", "*", "X-Accel-Redirect, decoded paths, /healthz, no 421"],
         ["setting", "office.example", "requestBuffering"],
     ];
     assert_eq!((code, changes(&report), uncovered(&report)), (1, expected, vec![]), "{report:#}");
-    assert_eq!([0, 1, 2].map(|index| &report["changes"][index]["common"]), [true, true, false]);
+    assert_eq!([0, 1, 7, 8].map(|index| &report["changes"][index]["common"]), [true, true, true, false]);
 }
 
 #[test]
@@ -216,12 +222,79 @@ fn control_characters_are_escaped() {
 }
 
 #[test]
-fn a_peer_is_compared_by_its_explanations() {
-    let peer = fake::mesh::fake().serve();
-    let live = format!("live:{}", peer.address);
-    let sides = Sides::new(ROUTES, "");
-    let same = sides.run(&format!("{live} {live}"));
-    assert!(same.code == 0 && same.stdout.contains("a peer does not show certificates"), "{}", same.stdout);
-    let other = sides.run(&format!("live before -f shared --server {}", peer.address));
-    assert!(other.code == 1 && other.stdout.contains("Status on admin.example"), "{}", other.stdout);
+fn two_sides_that_serve_nothing_are_no_success() {
+    let service = "apiVersion: v1\nkind: Service\nmetadata: {name: web}\nspec: {ports: [{port: 80}]}\n";
+    let run = Sides::new("", "").with("only", service).run("only only");
+    assert!(run.code == 1 && run.stdout.contains("nothing was compared"), "{}", run.stdout);
+}
+
+/// A Gateway, routes for `a.example` and `b.example` that name these policies, and `more`.
+fn two_routes(policies: [&str; 2], more: &str) -> String {
+    let route = |(host, policy)| {
+        format!(
+            "---\n{{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {{name: {host}}}, spec: {{\
+             parentRefs: [{{name: web}}], hostnames: [{host}.example], rules: [{{backendRefs: [{{name: web, port: 80}}], \
+             filters: [{{type: ExtensionRef, extensionRef: {{group: meshgate.dev, kind: RoutePolicy, name: {policy}}}}}]}}]}}}}\n"
+        )
+    };
+    let routes: String = ["a", "b"].into_iter().zip(policies).map(route).collect();
+    format!(
+        "{{apiVersion: gateway.networking.k8s.io/v1, kind: GatewayClass, metadata: {{name: ours}}, \
+         spec: {{controllerName: meshgate.dev/gateway-controller}}}}\n---\n\
+         {{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {{name: web}}, \
+         spec: {{gatewayClassName: ours, listeners: [{{name: http, port: 80, protocol: HTTP}}]}}}}\n{routes}{more}"
+    )
+}
+
+fn policy(name: &str, spec: &str) -> String {
+    format!(
+        "---\n{{apiVersion: meshgate.dev/v1alpha1, kind: RoutePolicy, metadata: {{name: {name}}}, spec: {{{spec}}}}}\n"
+    )
+}
+
+fn first_change(before: &str, after: &str) -> [String; 2] {
+    let run = Sides::new("", "").with("before", before).with("after", after).run("before after -o json");
+    let report: Value = serde_json::from_str(&run.stdout).expect(&run.stderr);
+    let [kind, _, subject] = *changes(&report).first().unwrap_or_else(|| panic!("{report:#}"));
+    [kind, subject].map(str::to_owned)
+}
+
+#[test]
+fn a_budget_that_is_split_in_two_is_a_changed_restriction() {
+    let limits = ["one", "two"].map(|name| policy(name, "rateLimits: [{requests: 5}]")).concat();
+    let shared = two_routes(["one", "one"], &limits);
+    assert_eq!(first_change(&shared, &two_routes(["one", "two"], &limits)), ["changed_restriction", "rate limit"]);
+    let renamed = Sides::new("", "").with("before", shared).with("after", two_routes(["two", "two"], &limits));
+    assert_eq!(renamed.run("before after").code, 0);
+}
+
+#[test]
+fn other_pods_behind_the_same_service_are_a_change_of_the_backend() {
+    let with = |app: &str, target: u16| {
+        let service = format!(
+            "---\n{{apiVersion: v1, kind: Service, metadata: {{name: web}}, \
+             spec: {{selector: {{app: {app}}}, ports: [{{port: 80, targetPort: {target}}}]}}}}\n"
+        );
+        two_routes(["p", "p"], &(service + &policy("p", "maxBodySize: 1Mi")))
+    };
+    assert_eq!(first_change(&with("web", 8080), &with("admin", 8080)), ["backend", "pods"]);
+    assert_eq!(first_change(&with("web", 8080), &with("web", 9090)), ["backend", "pods"]);
+}
+
+#[test]
+fn each_change_that_a_policy_makes_to_messages_is_noticed() {
+    let with = |spec: &str| two_routes(["p", "p"], &policy("p", spec));
+    let cases = [
+        ("rewrite: {regex: '^/old/(.*)', to: /new/$1}", ["target", "path"]),
+        ("redirect: {to: 'https://$host$request_uri'}", ["status", "response"]),
+        ("requestHeaders: {set: [{name: x-client, template: $remote_addr}]}", ["request_header", "x-client"]),
+        ("responseHeaders: {set: [{name: x-host, template: $host}]}", ["response_header", "x-host"]),
+        ("responseBody: {replace: [{text: a, with: b}]}", ["setting", "response body"]),
+        ("backend: {unverifiedTLS: true}", ["setting", "backend TLS"]),
+        ("maxHeadSize: 256Ki", ["setting", "request head size"]),
+        ("refuseTrace: true", ["added_restriction", "TRACE"]),
+    ];
+    for (spec, expected) in cases {
+        assert_eq!(first_change(&with("maxBodySize: 1Mi"), &with(&format!("maxBodySize: 1Mi, {spec}"))), expected);
+    }
 }

@@ -91,6 +91,7 @@ fn a_lost_restriction_is_noticed() {
     let redirect = "filters: [{type: RequestRedirect, requestRedirect: {scheme: https, statusCode: 301}}]";
     let edits = [
         ["perPort: [{port: 8443", "perPort: [{port: 9443", LOST, "b2b.example", "client certificate"],
+        ["name: clients}]", "name: clients}], mode: AllowInsecureFallback", LOST, "b2b.example", "client certificate"],
         ["basicAuth: {", "exemptions: [{paths: [{value: /open}]}], basicAuth: {", LOST, "admin.example", "password"],
         ["basicAuth: {", "exemptions: [{methods: [OPTIONS]}], basicAuth: {", LOST, "admin.example", "password"],
         ["jwt: {", "anyOf: [addresses, jwt], addresses: {allow: [10.0.0.0/8]}, jwt: {", LOST, "shop.example", "JWT"],
@@ -111,7 +112,7 @@ fn a_changed_restriction_is_noticed() {
         ["audiences: [shoppers]", "audiences: [all]", CHANGED, "shop.example", "JWT"],
         ["name: login, port", "name: lenient, port", CHANGED, "shop.example", "external authorization"],
         ["requests: 5", "requests: 500", CHANGED, "shop.example", "rate limit"],
-        ["name: clients", "name: anybody", CHANGED, "b2b.example", "client certificate"],
+        ["name: clients", "name: anybody", CHANGED, "b2b.example", "client certificate issuers"],
         [
             "{name: web, sectionName: http}]",
             "{name: web, sectionName: http}, {name: office}]",

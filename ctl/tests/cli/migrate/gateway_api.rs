@@ -234,23 +234,69 @@ fn a_prefix_rewrite_is_a_difference_and_never_opens_a_restricted_path() {
     let report = place.conversion("-f all.json");
     assert_eq!(host(&report, "a.example")["verdict"], "differs");
     assert_eq!(rules(&report, "a")[0]["filters"][1]["urlRewrite"]["path"]["replacePrefixMatch"], "/");
-    assert!(reason(&report, "b.example").contains("restricted path"));
+    assert_eq!(host(&place.conversion("-f all.json --exact"), "a.example")["verdict"], "converted");
+    // `/API` would go to the rule without the restriction.
+    assert_eq!(host(&report, "b.example")["verdict"], "converted");
+    assert_eq!(rules(&report, "b")[0]["matches"][0]["path"]["value"], "(?i)/api(/|$)(.*)");
+    assert_eq!(find(&report, "RoutePolicy", "b")["spec"]["rewrite"], json!({"to": "/$2"}));
 }
 
 #[test]
-fn a_restriction_that_diff_reports_as_lost_keeps_the_host() {
-    // `/API` would go to the rule without a limit.
-    let report = Place::with([
-        on("a.example", "/api(/|$)(.*)", ingress("shop/a", &[("rewrite-target", "/$2")])),
-        on("a.example", "/", ingress("shop/unlimited", &[("proxy-body-size", "0")])),
-    ])
-    .conversion("-f all.json");
-    assert!(reason(&report, "a.example").contains("would lose a restriction"));
+fn a_rewrite_with_groups_converts_without_a_difference() {
+    for (path, target) in [
+        ("/(a|b)/(.*)", "/$2/$1"),
+        ("/(.*)", "/x$1"),
+        ("/api/(.*)", "/$1?from=$host"),
+        ("/old/(.*)", "https://new.example/$1"),
+    ] {
+        let report = Place::with([on("a.example", path, ingress("shop/a", &[("rewrite-target", target)]))]);
+        let report = report.conversion("-f all.json");
+        assert_eq!(host(&report, "a.example")["verdict"], "converted", "{path} to {target}: {report:#}");
+    }
+}
+
+#[test]
+fn a_path_keeps_the_redirect_to_its_last_slash_and_its_literal_characters() {
+    let mut docs = on("a.example", "/docs/", with_tls(ingress("shop/a", &[])));
+    docs["spec"]["rules"][0]["http"]["paths"][0]["pathType"] = json!("ImplementationSpecific");
+    docs["spec"]["tls"][0]["hosts"] = json!(["a.example"]);
+    let report = Place::with([docs, on("b.example", "/a(/|$)", ingress("shop/b", &[]))]).conversion("-f all.json");
+    assert_eq!(report["summary"]["converted"], 2, "{report:#}");
+}
+
+#[test]
+fn the_gateway_keeps_what_the_class_does_to_all_requests() {
+    let report = Place::with([ingress("shop/a", &[])]).conversion("-f all.json");
+    let policy = &find(&report, "RoutePolicy", "meshgate-nginx-gateway")["spec"];
+    assert_eq!(policy["refuseTrace"], true);
+    assert_eq!(policy["requestHeaders"]["remove"], json!(["x-original-forwarded-for", "x-original-forwarded-host"]));
+    assert!(list(&policy["requestHeaders"]["set"]).contains(&json!({"name": "x-real-ip", "template": "$remote_addr"})));
+    assert!(list(&report["diff"]["changes"]).iter().all(|change| change["kind"] != "lost_restriction"), "{report:#}");
+}
+
+#[test]
+fn a_wildcard_host_still_stands_for_one_label() {
+    let report = Place::with([with_tls(on("*.a.example", "/", ingress("shop/a", &[])))]).conversion("-f all.json");
+    assert_eq!(host(&report, "*.a.example")["verdict"], "converted", "{report:#}");
+    assert_eq!(rules(&report, "a")[0]["matches"][0]["headers"][0]["name"], "host");
 }
 
 #[test]
 fn common_annotations_convert_without_a_difference() {
-    let cases: [&[(&str, &str)]; 11] = [
+    let cases: [&[(&str, &str)]; 21] = [
+        &[("upstream-vhost", "web.internal:8080"), ("upstream-hash-by", "$request_uri")],
+        &[("configuration-snippet", "add_header Cache-Control public;"), ("upstream-hash-by", "$arg_ID")],
+        &[("backend-protocol", "HTTPS")],
+        &[("enable-cors", "true"), ("cors-allow-origin", "https://*.shop.example")],
+        &[("permanent-redirect", "https://new.example/docs?from=old#top")],
+        &[("server-snippet", "large_client_header_buffers 4 64k;")],
+        &[("configuration-snippet", "sub_filter '</head>' '<link href=\"/a.css\"></head>'; sub_filter_once off;")],
+        &[("configuration-snippet", "proxy_set_header X-Uri $request_uri; more_set_headers 'X-Host: $host';")],
+        &[("configuration-snippet", "rewrite ^/old/(.*)$ /new/$1 break;")],
+        &[
+            ("auth-url", "http://other.shop.svc.cluster.local/verify"),
+            ("auth-snippet", "proxy_set_header X-Forwarded-Method $request_method;"),
+        ],
         &[("affinity", "cookie"), ("session-cookie-expires", "3600"), ("session-cookie-path", "/cart")],
         &[("affinity", "cookie"), ("session-cookie-samesite", "None"), ("session-cookie-domain", "shop.example")],
         &[("proxy-read-timeout", "30"), ("proxy-send-timeout", "300")],
@@ -270,13 +316,6 @@ fn common_annotations_convert_without_a_difference() {
         different.extend(hosts.map(|host| format!("{annotations:?}: {host}")));
     }
     assert!(different.is_empty(), "{}", different.join("\n"));
-}
-
-#[test]
-fn the_cors_handling_of_nginx_is_a_difference() {
-    let report = Place::with([ingress("shop/a", &[("enable-cors", "true")])]).conversion("-f all.json");
-    let [only] = list(&host(&report, "shop-a.example")["changes"]) else { panic!("{report:#}") };
-    assert!(only.as_str().unwrap().starts_with("CORS handling"), "{only}");
 }
 
 #[test]
@@ -325,10 +364,13 @@ fn a_class_of_meshgate_passes_on_its_default_policy_and_certificate() {
 #[test]
 fn a_cors_wildcard_still_stands_for_one_label() {
     let cors = [("enable-cors", "true"), ("cors-allow-origin", "https://a.example, https://*.a.example")];
-    let report = Place::with([ingress("shop/a", &cors)]).conversion("-f all.json");
+    let mut ours = ingress("shop/a", &cors);
+    ours["spec"]["ingressClassName"] = json!("ours");
+    let class = class("ours", "meshgate.dev/ingress-controller");
+    let report = Place::new(&[class, ours, service("shop/web")]).conversion("-f all.json");
     let [matching, others] = rules(&report, "a") else { panic!("{report:#}") };
     assert_eq!(matching["matches"][0]["headers"][0]["value"], r"(?i)^(https://[^.]+\.a\.example)$");
-    assert_eq!(others["filters"][1]["cors"]["allowOrigins"], json!(["https://a.example"]));
+    assert_eq!(others["filters"][0]["cors"]["allowOrigins"], json!(["https://a.example"]));
 }
 
 #[test]
@@ -343,8 +385,8 @@ fn unmatched_requests_do_not_fall_through_to_a_wildcard() {
 fn a_backend_that_would_change_keeps_its_host() {
     let mut named = ingress("blog/named", &[]);
     named["spec"]["rules"][0]["http"]["paths"][0]["backend"]["service"]["port"] = json!({"name": "http"});
-    let report = Place::with([ingress("shop/tls", &[("backend-protocol", "HTTPS")]), named]).conversion("-f all.json");
-    assert!(reason(&report, "shop-tls.example").contains("TLS to pods"));
+    let report = Place::with([ingress("shop/rpc", &[("backend-protocol", "GRPC")]), named]).conversion("-f all.json");
+    assert!(reason(&report, "shop-rpc.example").contains("appProtocol"));
     assert!(reason(&report, "blog-named.example").contains("add Service blog/web"));
     assert_eq!(report["manifests"], json!([]));
 }
