@@ -243,13 +243,15 @@ spec:
                             - Cookie
                             - Query
                             - Address
+                            - Host
+                            - URI
                             type: string
                         required:
                         - type
                         type: object
                         x-kubernetes-validations:
-                        - message: name must be set for every type but Address
-                          rule: has(self.name) == (self.type != 'Address')
+                        - message: name must be set for the types Header, Cookie and Query, and for no other
+                          rule: has(self.name) == (self.type in ['Header', 'Cookie', 'Query'])
                       type:
                         enum:
                         - LeastLoaded
@@ -1326,7 +1328,9 @@ spec:
                 - to
                 type: object
               refuseTrace:
-                description: Whether requests with the method TRACE get 405.
+                description: >-
+                  Whether requests with the method TRACE get 405. `false` does not lift that of
+                  another policy.
                 type: boolean
               requestBuffering:
                 description: >-

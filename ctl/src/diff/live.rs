@@ -15,7 +15,10 @@ use crate::failure::Failure;
 pub fn peer(mesh: &Mesh, side: &Path) -> Option<Result<Mesh, Failure>> {
     match side.to_str()? {
         "live" => Some(Ok(mesh.clone())),
-        other => other.strip_prefix("live:").map(|address| mesh.at(address)),
+        other => other.strip_prefix("live:").map(|address| {
+            mesh.at(address)
+                .map_err(|_| Failure::Usage(format!("`{other}` is neither live:HOST:PORT nor live:unix:PATH")))
+        }),
     }
 }
 

@@ -10,7 +10,7 @@ use meshgate_core::snapshot::{
     TlsVersions, TrafficSettings,
 };
 use meshgate_core::table::{Action, SettingLine, Table};
-use meshgate_core::template::Template;
+use meshgate_core::template::{Template, Variable};
 
 use super::config::Config;
 use super::outcome::{Aspect, Facts};
@@ -167,6 +167,8 @@ pub fn of_statements(statements: &[&Statement], facts: &mut Facts) {
                 let only = options(&[("statuses", Some(text::set(statuses))), ("types", Some(text::set(types)))]);
                 facts.setting("conditional header", format!("{}: {} for {only}", rule.name, rule.value));
             }
+            Statement::Rewrite(_, to) => of_target(to.query.iter().chain([&to.path]), facts),
+            Statement::Redirect(_, to) => of_target([to].into_iter(), facts),
             Statement::HeadSize(bytes) => facts.setting(HEAD_SIZE, present_size(*bytes)),
             _ => {}
         }
@@ -174,6 +176,15 @@ pub fn of_statements(statements: &[&Statement], facts: &mut Facts) {
     if conditions.len() > 1 {
         facts.setting("order of conditions", conditions.join(" "));
     }
+}
+
+/// Adds a rewritten path or a location if it has variables whose values the requests leave open.
+fn of_target<'t>(parts: impl Iterator<Item = &'t Template>, facts: &mut Facts) {
+    use Variable::{Argument, Authority, Client, Cookie, Header};
+    let is_open = |it: &&Variable| matches!(it, Argument(_) | Authority | Client | Cookie(_) | Header(_));
+    let mut open = Vec::from_iter(parts.flat_map(Template::variables).filter(is_open).map(|it| fields(it)));
+    open.dedup();
+    facts.setting("variables in the target", open.join(", "));
 }
 
 /// Adds the replacements in the bodies of responses.

@@ -46,7 +46,9 @@ impl<'c> Tracer<'c> {
 
     /// What happens to a request at one Gateway of a site. Returns `None` if it is not a valid request.
     pub fn outcome(&self, site: &Site, gateway: Option<&Key>, probe: &Probe) -> Option<Outcome> {
-        let mut request = http::Request::builder().method(probe.method.as_str()).uri(site.url(probe));
+        // Unlike HTTP/1.1, this version needs no `Host` besides the URL.
+        let request = http::Request::builder().version(http::Version::HTTP_2);
+        let mut request = request.method(probe.method.as_str()).uri(site.url(probe));
         for (name, value) in &probe.headers {
             request = request.header(name, value);
         }

@@ -73,6 +73,14 @@ fn a_public_route_is_reported_if_it_reaches_a_protected_path_or_passes_an_identi
 }
 
 #[test]
+fn the_rewrite_of_a_policy_can_lead_to_a_protected_path() {
+    let route = public_route("b.test", REMOVES_USER).replace("filters:", "matches: [{path: {value: /open}}], filters:");
+    assert_eq!(codes(&run("analyze", ANN, &route).stdout), [""; 0]);
+    let rewritten = route + &policy("strip", "public", "rewrite: {regex: '^/open/(.*)', to: /$1}");
+    assert_eq!(codes(&run("analyze", ANN, &rewritten).stdout), ["MG0375"]);
+}
+
+#[test]
 fn a_comparison_that_is_cut_short_is_reported() {
     let protected = (0..300).map(|n| {
         let route = public_route("a.test", "").replace("name: public", &format!("name: r{n}"));

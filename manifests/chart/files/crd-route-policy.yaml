@@ -244,13 +244,15 @@ spec:
                             - Cookie
                             - Query
                             - Address
+                            - Host
+                            - URI
                             type: string
                         required:
                         - type
                         type: object
                         x-kubernetes-validations:
-                        - message: name must be set for every type but Address
-                          rule: has(self.name) == (self.type != 'Address')
+                        - message: name must be set for the types Header, Cookie and Query, and for no other
+                          rule: has(self.name) == (self.type in ['Header', 'Cookie', 'Query'])
                       type:
                         enum:
                         - LeastLoaded
@@ -280,6 +282,11 @@ spec:
                     x-kubernetes-validations:
                     - message: must be at most 1h
                       rule: duration(self) <= duration('1h')
+                  unverifiedTLS:
+                    description: >-
+                      Whether backends get TLS without a check of their certificates. A
+                      BackendTLSPolicy takes precedence.
+                    type: boolean
                 type: object
               basicAuth:
                 description: Requires a user name and a password.
@@ -357,6 +364,12 @@ spec:
                     minItems: 1
                     type: array
                 type: object
+              corsHandling:
+                description: "With IngressNginx, a rule's CORS filter works like the annotation enable-cors: any OPTIONS of an allowed origin gets 204, the backend's other CORS headers are kept, and a * in an origin is one label."
+                enum:
+                - Standard
+                - IngressNginx
+                type: string
               directResponse:
                 description: >-
                   Responds in place of a backend, after all restrictions have admitted the
@@ -592,6 +605,11 @@ spec:
                     required:
                     - ttl
                     type: object
+                  cookiesOnErrors:
+                    description: >-
+                      With ForwardAuth, whether the service's cookies are also set on error
+                      responses. The default is true.
+                    type: boolean
                   host:
                     description: With ForwardAuth, the Host that the service gets. The default is the request's.
                     maxLength: 259
@@ -640,6 +658,34 @@ spec:
                       maxLength: 256
                       minLength: 1
                       type: string
+                    maxItems: 32
+                    type: array
+                  setHeaders:
+                    description: With ForwardAuth, further headers that the service gets.
+                    items:
+                      properties:
+                        name:
+                          maxLength: 256
+                          minLength: 1
+                          type: string
+                        template:
+                          description: >-
+                            A value with variables, such as $remote_addr. If it comes out empty, the header
+                            is removed.
+                          maxLength: 4096
+                          minLength: 1
+                          type: string
+                        value:
+                          description: A fixed value.
+                          maxLength: 4096
+                          minLength: 1
+                          type: string
+                      required:
+                      - name
+                      type: object
+                      x-kubernetes-validations:
+                      - message: exactly one of value and template must be set
+                        rule: has(self.value) != has(self.template)
                     maxItems: 32
                     type: array
                   signInURL:
@@ -872,6 +918,13 @@ spec:
                 type: object
               maxBodySize:
                 description: The largest request body, as a size. Larger requests get 413.
+                minimum: 1
+                pattern: ^[1-9][0-9]{0,9}([KMG]i)?$
+                x-kubernetes-int-or-string: true
+              maxHeadSize:
+                description: >-
+                  Admits request heads up to this size, at most 512Ki, where the peers' own limit
+                  is smaller.
                 minimum: 1
                 pattern: ^[1-9][0-9]{0,9}([KMG]i)?$
                 x-kubernetes-int-or-string: true
@@ -1245,11 +1298,86 @@ spec:
                   type: object
                 maxItems: 16
                 type: array
+              redirect:
+                description: >-
+                  Redirects a request that all restrictions have admitted, unless its rule has a
+                  redirect of its own.
+                properties:
+                  keepQuery:
+                    description: >-
+                      Whether the request's query is appended. The default is true, unless to has
+                      $request_uri.
+                    type: boolean
+                  regex:
+                    description: >-
+                      Only a path in which this regular expression is found is redirected. Without
+                      it, every path is.
+                    maxLength: 1024
+                    minLength: 1
+                    type: string
+                  statusCode:
+                    description: 301, 302, 303, 307 or 308. The default is 302.
+                    maximum: 308
+                    minimum: 301
+                    type: integer
+                  to:
+                    description: A URL or a path, with variables and groups as in rewrite.
+                    maxLength: 2048
+                    minLength: 1
+                    type: string
+                required:
+                - to
+                type: object
+              refuseTrace:
+                description: >-
+                  Whether requests with the method TRACE get 405. `false` does not lift that of
+                  another policy.
+                type: boolean
               requestBuffering:
                 description: >-
                   Whether a request body of unknown length is read first, and sent with a
                   Content-Length. gRPC, upgrades and bodies for HTTP/2 backends are always streamed.
                 type: boolean
+              requestHeaders:
+                description: >-
+                  Headers that are set on the requests to backends, or removed from them. A name
+                  may occur once. Host takes only a fixed value.
+                properties:
+                  remove:
+                    items:
+                      maxLength: 256
+                      minLength: 1
+                      type: string
+                    maxItems: 32
+                    type: array
+                  set:
+                    items:
+                      properties:
+                        name:
+                          maxLength: 256
+                          minLength: 1
+                          type: string
+                        template:
+                          description: >-
+                            A value with variables, such as $remote_addr. If it comes out empty, the header
+                            is removed.
+                          maxLength: 4096
+                          minLength: 1
+                          type: string
+                        value:
+                          description: A fixed value.
+                          maxLength: 4096
+                          minLength: 1
+                          type: string
+                      required:
+                      - name
+                      type: object
+                      x-kubernetes-validations:
+                      - message: exactly one of value and template must be set
+                        rule: has(self.value) != has(self.template)
+                    maxItems: 32
+                    type: array
+                type: object
               require:
                 description: >-
                   Rules on the claims of the token or login that a policy of this or a less
@@ -1295,6 +1423,40 @@ spec:
                   type: object
                 maxItems: 16
                 type: array
+              responseBody:
+                description: Replaces text in the bodies of responses that are not compressed.
+                properties:
+                  onlyFirst:
+                    description: Whether only the first occurrence of each text is replaced.
+                    type: boolean
+                  replace:
+                    items:
+                      properties:
+                        text:
+                          description: The case of its ASCII letters is ignored.
+                          maxLength: 4096
+                          minLength: 1
+                          type: string
+                        with:
+                          maxLength: 4096
+                          type: string
+                      required:
+                      - text
+                      type: object
+                    maxItems: 16
+                    minItems: 1
+                    type: array
+                  types:
+                    description: The media types that are changed besides text/html, or * for all.
+                    items:
+                      maxLength: 256
+                      minLength: 1
+                      type: string
+                    maxItems: 64
+                    type: array
+                required:
+                - replace
+                type: object
               responseHeaders:
                 description: >-
                   Headers that are set on all responses, or removed from them. A name may occur
@@ -1314,14 +1476,24 @@ spec:
                           maxLength: 256
                           minLength: 1
                           type: string
+                        template:
+                          description: >-
+                            A value with variables, such as $remote_addr. If it comes out empty, the header
+                            is removed.
+                          maxLength: 4096
+                          minLength: 1
+                          type: string
                         value:
+                          description: A fixed value.
                           maxLength: 4096
                           minLength: 1
                           type: string
                       required:
                       - name
-                      - value
                       type: object
+                      x-kubernetes-validations:
+                      - message: exactly one of value and template must be set
+                        rule: has(self.value) != has(self.template)
                     maxItems: 32
                     type: array
                 type: object
@@ -1344,6 +1516,31 @@ spec:
                       type: integer
                     type: array
                     x-kubernetes-list-type: set
+                type: object
+              rewrite:
+                description: >-
+                  Changes the path and query that the backend gets, unless the rule changes the
+                  path itself.
+                properties:
+                  keepQuery:
+                    description: Whether the request's query is appended. The default is true.
+                    type: boolean
+                  regex:
+                    description: >-
+                      Only a path in which this regular expression is found is changed. Without it,
+                      every path is.
+                    maxLength: 1024
+                    minLength: 1
+                    type: string
+                  to:
+                    description: >-
+                      The new path, with an optional query. It may have variables, and $1 to $9 for
+                      the groups of regex, or else for those of the rule's own path.
+                    maxLength: 2048
+                    minLength: 1
+                    type: string
+                required:
+                - to
                 type: object
               sessionCookie:
                 description: >-
@@ -1375,6 +1572,36 @@ spec:
                     description: The default is true for clients that use TLS.
                     type: boolean
                 type: object
+              successHeaders:
+                description: >-
+                  Headers that are added to successful responses and to redirects, but not to
+                  errors.
+                items:
+                  properties:
+                    name:
+                      maxLength: 256
+                      minLength: 1
+                      type: string
+                    template:
+                      description: >-
+                        A value with variables, such as $remote_addr. If it comes out empty, the header
+                        is removed.
+                      maxLength: 4096
+                      minLength: 1
+                      type: string
+                    value:
+                      description: A fixed value.
+                      maxLength: 4096
+                      minLength: 1
+                      type: string
+                  required:
+                  - name
+                  type: object
+                  x-kubernetes-validations:
+                  - message: exactly one of value and template must be set
+                    rule: has(self.value) != has(self.template)
+                maxItems: 32
+                type: array
               targetRefs:
                 description: >-
                   The objects that the policy applies to. A policy that only an ExtensionRef

@@ -13,8 +13,8 @@ use crate::filter::MatchedPath;
 use crate::sanitize::Canonical;
 use crate::sanitize::path::{assembled, escaped};
 use crate::sanitize::percent::escape;
-use crate::snapshot::PathMatch;
 use crate::snapshot::rules::{AfterRewrite, Condition, Pattern, Replacement, Statement, Test};
+use crate::snapshot::{Kind, PathMatch};
 use crate::template::{RequestVariables, Template, Variable, Variables};
 
 #[doc(hidden)]
@@ -237,8 +237,8 @@ impl<'t> Evaluation<'t, '_> {
     }
 
     fn new_query(&mut self, to: &Replacement) -> Step<Vec<u8>> {
-        // What the client escaped in its path must not become a separator in the query.
-        let escapes = self.request.canonical.path.contains(['%', '+']);
+        // A part of the path must not become a separator in the query. For nginx, that holds only if the path has escapes.
+        let escapes = self.request.route.kind != Kind::Ingress || self.request.canonical.path.contains(['%', '+']);
         let variables = InQuery(self.variables(), escapes);
         let own = to.query.as_ref().map_or(Some(Vec::new()), |query| query.expand(&variables));
         let mut query = own.ok_or(RuleReply::TOO_COSTLY)?;

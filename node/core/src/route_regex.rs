@@ -89,6 +89,11 @@ impl RouteRegex {
         Groups { text, captures }
     }
 
+    /// The number of its capture groups.
+    pub fn group_count(&self) -> usize {
+        self.suffix.regex.captures_len().saturating_sub(1)
+    }
+
     /// Checks the literal prefix and returns the input for the suffix. The input retains the prefix as context for `^`
     /// and `\b`.
     fn after_prefix<'t>(&self, text: &'t str) -> Option<Input<'t>> {

@@ -1,7 +1,9 @@
 //! The changes that a RoutePolicy makes to URLs, headers and bodies, on a running peer.
 
-use crate::admin::manifest;
-use crate::nginx_class::{Site, assert_has, request};
+use std::io::{BufRead, BufReader};
+
+use crate::admin::{manifest, service};
+use crate::nginx_class::{Site, assert_has, ingress, request};
 use crate::peer::HTTP;
 
 /// A route for `/NAME` and all below it, with a policy that has these fields.
@@ -26,6 +28,8 @@ fn a_policy_rewrites_and_redirects_by_regex() {
     let objects = [
         route("users", TO_APP, r"rewrite: {regex: '^/users/(\d+)/(.*)', to: '/v2/$2?user=$1'}"),
         route("plain", TO_APP, "rewrite: {to: /index.html, keepQuery: false}"),
+        route("find", TO_APP, "rewrite: {regex: '^/find/(.*)', to: '/search?q=$1'}"),
+        route("login", "", "redirect: {to: 'https://login.test/?rd=$escaped_request_uri'}"),
         route("own", &own, "rewrite: {to: /of-policy}"),
         route("docs", "", "redirect: {regex: '^/docs(.*)', to: 'https://docs.test$1', statusCode: 301}"),
         route("office", "", "addresses: {allow: [192.0.2.0/24]}, redirect: {to: 'https://$host$request_uri'}"),
@@ -35,6 +39,9 @@ fn a_policy_rewrites_and_redirects_by_regex() {
     let site = Site::start(153, "", "", objects.concat());
     let get = |target| send(&site, "GET", target, "");
     assert_has(&get("/users/7/cart?page=2"), &["GET /v2/cart?user=7&page=2 "]);
+    assert_has(&get("/users/7/a%0Ab"), &["GET /v2/a%0Ab?user=7 "]);
+    assert_has(&get("/find/a&admin=1"), &["GET /search?q=a%26admin=1 "]);
+    assert_has(&get("/login?a=b"), &["location: https://login.test/?rd=%2Flogin%3Fa%3Db\r\n"]);
     assert_has(&get("/users/ann"), &["GET /users/ann "]);
     assert_has(&get("/plain/x?y=1"), &["GET /index.html "]);
     assert_has(&get("/own"), &["GET /own "]);
@@ -93,4 +100,77 @@ fn a_cors_filter_can_work_like_that_of_nginx() {
     assert_has(&send(&site, "OPTIONS", "/standard", "origin: https://x.b.test\r\n"), &["pod=app"]);
     let is_allowed = |target| send(&site, "GET", target, "origin: https://x.y.b.test\r\n").contains("allow-origin");
     assert_eq!(["/nginx", "/standard"].map(is_allowed), [false, true]);
+}
+
+#[test]
+fn a_route_cannot_lift_the_restrictions_of_its_gateway() {
+    let of_gateway = "spec: {targetRefs: [{kind: Gateway, name: web}], refuseTrace: true, \
+                      apiKeys: {secretRefs: [{name: keys}]}}";
+    let solver = |token: &str, policy| {
+        route(token, TO_APP, policy).map(|it| it.replace("value: /", "value: /.well-known/acme-challenge/"))
+    };
+    let mut objects = [
+        route("traced", TO_APP, "refuseTrace: false"),
+        solver("plain", "timeouts: {idle: 5s}"),
+        solver("diverted", "requestHeaders: {set: [{name: x-original-url, value: /admin}]}"),
+    ]
+    .concat();
+    objects.push(manifest("Secret", "keys", "stringData: {ann: 0123456789abcdef0123456789abcdef}"));
+    let site = Site::start(249, "", "", objects.clone());
+    objects.push(manifest("RoutePolicy", "all", of_gateway));
+    site.declare(objects, "app");
+    site.eventually("keys are required", || send(&site, "GET", "/traced", "").contains("HTTP/1.1 401"));
+    assert_has(&send(&site, "TRACE", "/traced", ""), &["HTTP/1.1 405"]);
+    assert_has(&send(&site, "GET", "/.well-known/acme-challenge/plain", ""), &["HTTP/1.1 200"]);
+    assert_has(&send(&site, "GET", "/.well-known/acme-challenge/diverted", ""), &["HTTP/1.1 401"]);
+}
+
+#[test]
+fn a_rewrite_does_not_lead_out_of_the_exemption_of_a_listener_filter() {
+    let filter = "{type: ExtensionRef, extensionRef: {group: meshgate.dev, kind: RoutePolicy, name: office}}";
+    let listener = format!("{{name: http, port: 18082, protocol: HTTP, filters: {{requests: [{filter}]}}}}");
+    let policy = "spec: {addresses: {allow: [192.0.2.0/24]}, exemptions: [{paths: [{value: /public}]}]}";
+    let rewrite = "rewrite: {regex: '^/public/up/(.*)', to: /$1}";
+    let mut objects = Vec::from(route("public", TO_APP, rewrite).map(|it| it.replace("name: web", "name: guarded")));
+    objects.push(manifest(
+        "Gateway",
+        "guarded",
+        &format!("spec: {{gatewayClassName: meshgate, listeners: [{listener}]}}"),
+    ));
+    objects.push(manifest("RoutePolicy", "office", policy));
+    let site = Site::start(248, "", "", objects);
+    let get = |target| site.send(18082, request("GET", target, "").as_bytes());
+    assert_has(&get("/public/up/public/a"), &["GET /public/a "]);
+    assert_has(&get("/public/up/admin"), &["HTTP/1.1 403", "not_exempt"]);
+}
+
+#[test]
+fn a_policy_adds_to_the_snippets_of_an_ingress_but_does_not_rewrite_it() {
+    let targeting = |name: &str, fields: &str| {
+        manifest("RoutePolicy", name, &format!("spec: {{targetRefs: [{{kind: Ingress, name: {name}}}], {fields}}}"))
+    };
+    let objects = vec![
+        ingress("app", "/", "app", &["server-snippet: 'add_header X-Frame-Options DENY;'"]),
+        targeting("app", "successHeaders: [{name: cache-control, value: public}]"),
+        ingress("solver", "/.well-known/acme-challenge/", "app", &[]),
+        targeting("solver", "rewrite: {regex: '^/.well-known/acme-challenge(/.*)', to: $1}"),
+    ];
+    let site = Site::start(247, "allow-snippet-annotations: 'true', annotations-risk-level: Critical", "", objects);
+    assert_has(&site.get("/", ""), &["x-frame-options: DENY", "cache-control: public"]);
+    assert_has(&site.get("/.well-known/acme-challenge/admin", ""), &["HTTP/1.1 500"]);
+}
+
+#[test]
+fn the_headers_that_a_policy_sets_for_its_auth_service_take_precedence() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let auth = "externalAuth: {protocol: ForwardAuth, backendRef: {name: auth, port: 80}, path: /, \
+                setHeaders: [{name: X-Forwarded-Host, value: fixed.test}]}";
+    let objects = [route("asked", TO_APP, auth), service("auth", listener.local_addr().unwrap())];
+    let site = Site::start(246, "", "", objects.concat());
+    let asked = std::thread::spawn(move || {
+        let lines = BufReader::new(listener.accept().unwrap().0).lines().map_while(Result::ok);
+        Vec::from_iter(lines.take_while(|line| !line.is_empty())).join("\n")
+    });
+    send(&site, "GET", "/asked", "");
+    assert_has(&asked.join().unwrap(), &["x-forwarded-host: fixed.test", "x-forwarded-uri: /asked"]);
 }

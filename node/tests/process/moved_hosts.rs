@@ -1,6 +1,9 @@
 //! A Gateway that serves some hosts at the address of an IngressClass.
 
-use crate::admin::manifest;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpListener;
+
+use crate::admin::{manifest, service};
 use crate::nginx_class::{Site, assert_has, ingress};
 
 fn route(name: &str, host: &str, rule: &str) -> String {
@@ -80,4 +83,44 @@ fn a_missing_gateway_serves_nothing_and_is_reported_until_it_exists() {
     site.declare(all, "app");
     site.eventually("the Gateway serves", || get(&site, "a.test", "/").contains("pod=next"));
     site.eventually("the finding is gone", || !site.finding_codes().contains(&"MG0454".to_owned()));
+}
+
+#[test]
+fn a_moved_host_gets_the_head_size_of_its_route() {
+    let mut all = objects();
+    all.push(manifest("RoutePolicy", "large", "spec: {targetRefs: [{kind: HTTPRoute, name: a}], maxHeadSize: 256Ki}"));
+    let site = Site::start(245, "", "movedHosts: {gateway: web, hosts: [a.test]}", all);
+    assert_has(&site.get("/", &format!("cookie: {}\r\n", "c".repeat(150_000))), &["pod=next"]);
+}
+
+#[test]
+fn an_upgraded_connection_survives_the_move_and_ends_with_a_restriction_of_the_route() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let pod = service("socket", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        let (mut stream, _) = listener.accept().unwrap();
+        BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
+        stream
+            .write_all(b"HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n")
+            .unwrap();
+        let _ = std::io::copy(&mut &stream, &mut &stream);
+    });
+    let mut all =
+        vec![ingress("a", "/", "socket", &[]), route("a", "a.test", "{backendRefs: [{name: next, port: 80}]}")];
+    all.extend(pod);
+    let mut site = Site::start(244, "", "", all.clone());
+    let mut stream = BufReader::new(site.connect(80));
+    let upgrade = "GET / HTTP/1.1\r\nhost: a.test\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n";
+    stream.get_mut().write_all(upgrade.as_bytes()).unwrap();
+    (&mut stream).lines().map_while(Result::ok).find(String::is_empty);
+    let mut echoes = || stream.get_mut().write_all(b"x").is_ok() && stream.read_exact(&mut [0]).is_ok();
+
+    site.add_parameters("movedHosts: {gateway: web, hosts: [a.test]}");
+    site.declare(all.clone(), "app");
+    site.eventually("the host has moved", || get(&site, "a.test", "/").contains("pod=next"));
+    assert!(echoes());
+    let policy = "spec: {targetRefs: [{kind: HTTPRoute, name: a}], addresses: {allow: [192.0.2.0/24]}}";
+    all.push(manifest("RoutePolicy", "office", policy));
+    site.declare(all, "app");
+    site.eventually("the connection ends", || !echoes());
 }

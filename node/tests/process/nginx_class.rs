@@ -95,6 +95,11 @@ impl Site {
         Site { admin, folder, class }
     }
 
+    /// Adds fields to `spec.ingress` of the class's parameters, for the next [`Self::declare`].
+    pub fn add_parameters(&mut self, fields: &str) {
+        self.class[1] = self.class[1].replace("ingress: {", &format!("ingress: {{{fields}, "));
+    }
+
     /// Replaces the objects. The Service `app` gets a new pod with the name `app_pod`.
     pub fn declare(&self, objects: Vec<String>, app_pod: &'static str) {
         declare_with(self.folder.path(), &self.class, objects, app_pod);
@@ -110,7 +115,7 @@ impl Site {
         response.into_inner().findings.into_iter().map(|finding| finding.code).collect()
     }
 
-    fn connect(&self, port: u16) -> TcpStream {
+    pub fn connect(&self, port: u16) -> TcpStream {
         let status = self.admin.runtime.block_on(self.admin.client.clone().get_status(GetStatusRequest {})).unwrap();
         let bound = status.into_inner().bound.into_iter().find(|bound| bound.port == u32::from(port)).unwrap();
         let stream = connect(&bound.address).unwrap();

@@ -164,7 +164,12 @@ pub fn rewrite(path: &PathMatch, target: &str) -> Option<Rewritten> {
 
 /// A regex for exactly this text.
 pub fn escape(text: &str) -> String {
-    regex::escape(text).replace(r"\-", "-")
+    // Clients send these either plain or escaped.
+    let either = |regex: String, byte: &u8| {
+        let plain = format!(r"\{}", char::from(*byte));
+        regex.replace(&plain, &format!("(?:{plain}|%{byte:02X})"))
+    };
+    b"|^[]{}".iter().fold(regex::escape(text).replace(r"\-", "-"), either)
 }
 
 /// Whether a regex may have a `|` outside all groups.

@@ -298,3 +298,41 @@ fn each_change_that_a_policy_makes_to_messages_is_noticed() {
         assert_eq!(first_change(&with("maxBodySize: 1Mi"), &with(&format!("maxBodySize: 1Mi, {spec}"))), expected);
     }
 }
+
+#[test]
+fn variables_that_requests_leave_open_are_compared_by_name() {
+    let with = |spec: String| two_routes(["p", "p"], &policy("p", &spec));
+    let header = |value: &str| format!("requestHeaders: {{set: [{{name: x-a, {value}}}]}}");
+    let target = |to: &str| format!("redirect: {{to: '{to}'}}");
+    for (before, after, subject) in [
+        (target("/$arg_a"), target("/$arg_b"), "variables in the target"),
+        (target("https://$host/"), target("https://$http_host/"), "variables in the target"),
+        (header("template: $host"), header("template: $http_host"), "x-a"),
+        (header("template: $remote_addr"), header("value: $remote_addr"), "x-a"),
+    ] {
+        assert_eq!(first_change(&with(before), &with(after))[1], subject);
+    }
+}
+
+#[test]
+fn a_host_that_moves_to_a_gateway_is_compared_with_its_routes() {
+    let with = |host: &str, hosts: &str| {
+        let ingress = format!(
+            "---\n{{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {{name: app, annotations: \
+             {{nginx.ingress.kubernetes.io/allowlist-source-range: 10.0.0.0/8}}}}, spec: {{ingressClassName: edge, rules: \
+             [{{host: {host}, http: {{paths: [{{path: /, pathType: Prefix, backend: {{service: {{name: web, port: {{number: 80}}}}}}}}]}}}}]}}}}\n\
+             ---\n{{apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {{name: edge}}, spec: {{\
+             controller: meshgate.dev/ingress-controller, parameters: {{apiGroup: meshgate.dev, kind: GatewayParameters, \
+             name: edge, namespace: default, scope: Namespace}}}}}}\n\
+             ---\n{{apiVersion: meshgate.dev/v1alpha1, kind: GatewayParameters, metadata: {{name: edge}}, \
+             spec: {{ingress: {{movedHosts: {{gateway: web, hosts: [{hosts}]}}}}}}}}\n"
+        );
+        two_routes(["p", "p"], &(ingress + &policy("p", "maxBodySize: 1Mi")))
+    };
+    assert_eq!(first_change(&with("a.example", ""), &with("a.example", "a.example"))[0], "lost_restriction");
+    let unserved = with("c.example", "c.example");
+    assert_eq!(first_change(&with("c.example", ""), &unserved)[0], "status");
+    let sides = Sides::new("", "").with("after", unserved);
+    let report: Run = meshctl("analyze -f after").current_dir(sides.0.path()).output().unwrap().into();
+    assert!(report.stdout.contains("has no route for c.example"), "{}", report.stdout);
+}

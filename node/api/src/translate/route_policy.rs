@@ -163,11 +163,12 @@ fn declared(spec: RoutePolicySpec, check: &mut Checker) -> RoutePolicy {
         spec.success_headers.map(|items| changes::success_headers(&items, check));
     check.extensions.settings.response_body = spec.response_body.map(|item| changes::response_body(item, check));
     check.extensions.settings.max_head_size = spec.max_head_size.and_then(|size| changes::head_size(&size, check));
-    check.extensions.settings.refuses_trace = spec.refuse_trace;
+    check.extensions.settings.refuses_trace = spec.refuse_trace.filter(|refuses| *refuses);
     check.extensions.settings.has_nginx_cors =
         check.choice("spec.corsHandling", spec.cors_handling.as_deref(), &types::CORS_HANDLING);
     check.extensions.settings.uses_unverified_tls = spec.backend.unverified_tls;
     let targets = targets::targets(spec.target_refs, check);
+    changes::check_targets(&targets, check);
     let mut filters = limits::filters(spec.addresses, spec.max_body_size.as_ref(), spec.rate_limits, check);
     filters.extend(spec.direct_response.map(|item| responses::direct_response(item, check)));
     filters.extend(spec.external_auth.map(|item| external_auth::filter(item, check)));

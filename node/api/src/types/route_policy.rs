@@ -134,7 +134,7 @@ crd_structs! {
         response_body: Option<ResponseBody>,
         /// Admits request heads up to this size, at most 512Ki, where the peers' own limit is smaller.
         max_head_size: Option<Value> => [minimum(1), number_or("^[1-9][0-9]{0,9}([KMG]i)?$")],
-        /// Whether requests with the method TRACE get 405.
+        /// Whether requests with the method TRACE get 405. `false` does not lift that of another policy.
         refuse_trace: Option<bool>,
         /// With IngressNginx, a rule's CORS filter works like the annotation enable-cors: any OPTIONS of an allowed origin gets 204,
         /// the backend's other CORS headers are kept, and a * in an origin is one label.

@@ -56,6 +56,15 @@ pub(crate) fn is_exempt(access: &AccessRules, matched: &Matched<'_>, request: &d
     covers(&path) && covers(&of_rule) && of_backends.all(|path| path.is_some_and(|path| covers(&path)))
 }
 
+/// Whether a listener filter has exempted a request before routing, and its rule leads out of that exemption.
+pub(super) fn leaves_exemption(matched: &Matched<'_>, request: &dyn Request) -> bool {
+    let canonical = request.canonical();
+    matched.action.policies.iter().flat_map(|policies| policies.access_before_routing()).any(|access| {
+        access.exempts(&canonical.host, &request.parts().method, &canonical.path)
+            && !is_exempt(access, matched, request)
+    })
+}
+
 /// A path after the rewrites among some filters, unless one refuses it.
 pub(crate) fn rewritten(filters: &[Filter], path: String, matched: MatchedPath<'_>) -> Option<String> {
     filters.iter().try_fold(path, |path, filter| match filter {
@@ -85,6 +94,8 @@ pub(super) fn is_challenge(matched: &Matched<'_>, request: &dyn Request) -> bool
     let diverts =
         |filter: &Filter| matches!(filter, Filter::Rewrite(_) | Filter::RequestHeaders(_) | Filter::Mirror(_));
     let is_rewritten = request.evaluated_rules().is_some_and(|rules| rules.path.is_some());
-    let is_unchanged = !is_rewritten && !matched.action.filters.iter().chain(of_backends).any(diverts);
+    let is_unchanged = !is_rewritten
+        && !matched.action.has_headers_of_route_policy()
+        && !matched.action.filters.iter().chain(of_backends).any(diverts);
     is_token && is_declared && is_plain_fetch && is_unchanged && !request.is_from_mesh()
 }

@@ -78,6 +78,8 @@ pub(super) enum Check {
     ReserveHeader(HeaderName),
     /// Skips the policy's remaining steps for the requests that it exempts.
     Exempt,
+    /// Refuses a request that a listener filter has exempted, if the rule rewrites it to a path that is not exempt.
+    StillExempt,
     /// Chooses among the policy's alternative methods.
     AnyOf,
     /// The policy's rules on claims.
@@ -260,6 +262,9 @@ impl Inputs<'_> {
         let Some(policies) = self.policies else { return };
         if self.is_broken {
             steps.push(Owner::Rule, Check::Closed);
+        }
+        if policies.access_before_routing().any(|access| !access.exemptions.is_empty()) {
+            steps.push(Owner::Gateway, Check::StillExempt);
         }
         // No credentials are requested in plain text if the rule leads to HTTPS. Its other replies are protected.
         for (index, filter) in self.filters.iter().enumerate() {

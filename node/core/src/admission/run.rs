@@ -6,7 +6,7 @@ use super::plan::{Check, GatewayPlan, Owner, PLAIN, Stage, Step};
 use super::replies::direct_response;
 use super::{any_of, exemption};
 use crate::credential::Reserved;
-use crate::local_reply::{CLIENT_DENIED, RULE_BROKEN, TRACE_DENIED};
+use crate::local_reply::{CLIENT_DENIED, NOT_EXEMPT, RULE_BROKEN, TRACE_DENIED};
 use crate::snapshot::{AccessMethod, AccessRules, DirectResponse, ErrorPages, Extensions, Filter, PolicyScope};
 use crate::table::{AppliedPolicy, Matched, Table};
 
@@ -214,6 +214,8 @@ impl<'t> Run<'t> {
                 self.exempt = exemption::is_exempt(self.access(step.owner), matched, request).then_some(step.owner);
                 Ok(None)
             }
+            Check::StillExempt if exemption::leaves_exemption(matched, request) => Err(NOT_EXEMPT),
+            Check::StillExempt => Ok(None),
             Check::AnyOf => self.choose_method(step.owner, request),
             Check::Claims => Ok(self.check_claims(step.owner, request)),
             Check::GatewaySteps => {

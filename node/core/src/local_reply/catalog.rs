@@ -147,7 +147,7 @@ pub const TLS_FAILED: LocalReply = LocalReply::error(
     StatusCode::SERVICE_UNAVAILABLE,
     UPSTREAM_TLS_FAILED,
     "the TLS handshake with the backend failed; check that it speaks TLS and that its certificate matches the \
-     BackendTLSPolicy; nothing was sent to the backend",
+     BackendTLSPolicy, if it has one; nothing was sent to the backend",
 );
 
 /// TLS to the backend failed after the request was sent.
@@ -158,7 +158,14 @@ pub const TLS_BROKEN: LocalReply = LocalReply::error(
      received the request, so retry only if the request is idempotent",
 );
 
-/// The method is TRACE, in a class that replaces ingress-nginx.
+/// A listener filter has exempted the request, and its route rewrites it to a path that is not exempt.
+pub const NOT_EXEMPT: LocalReply = LocalReply::error(
+    StatusCode::FORBIDDEN,
+    "not_exempt",
+    "the route rewrites an exempt path to one that is not exempt",
+);
+
+/// The method is TRACE, which the class or a policy refuses.
 pub const TRACE_DENIED: LocalReply =
     LocalReply::error(StatusCode::METHOD_NOT_ALLOWED, "trace_denied", "the method TRACE is not allowed");
 

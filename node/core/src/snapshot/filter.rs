@@ -69,6 +69,15 @@ pub enum Filter {
 
 // A match here has a wildcard arm only if that is safe for any filter, so that a new one must be considered.
 impl Filter {
+    /// Whether it may change the path of a request.
+    pub(crate) fn rewrites_path(&self) -> bool {
+        match self {
+            Filter::Rewrite(rewrite) => rewrite.path.is_some(),
+            Filter::Rules(rules) => rules.host.iter().chain(&rules.path).any(super::rules::Statement::rewrites),
+            _ => false,
+        }
+    }
+
     /// Whether this is an access filter: one that may reject a request before it is forwarded.
     pub fn is_guard(&self) -> bool {
         match self {

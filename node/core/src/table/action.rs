@@ -12,8 +12,8 @@ use super::settings::MergedSettings;
 use crate::admission::{GatewayPlan, Options, Plan};
 use crate::credential::Reserved;
 use crate::snapshot::{
-    AccessRules, Backend, CookieAttributes, CookieFormat, Filter, IngressBehavior, Kind, PathMatch, Retry, Rule,
-    SessionPersistence, Timeouts,
+    AccessRules, Backend, CookieAttributes, CookieFormat, Filter, IngressBehavior, Kind, PathMatch, PolicyScope, Retry,
+    Rule, SessionPersistence, Timeouts,
 };
 
 /// The action of a rule, ready to execute.
@@ -102,6 +102,13 @@ impl Action {
     /// Whether a policy refuses the method TRACE.
     pub fn refuses_trace(&self) -> bool {
         self.settings().is_some_and(|it| it.refuses_trace == Some(true))
+    }
+
+    /// Whether a policy of the route's owner changes request headers.
+    pub(crate) fn has_headers_of_route_policy(&self) -> bool {
+        self.sources().any(|source| {
+            source.applied.scope >= PolicyScope::Route && !source.extensions.settings.request_headers.is_empty()
+        })
     }
 
     fn settings(&self) -> Option<&MergedSettings> {
@@ -241,7 +248,7 @@ impl Action {
         let mut own = self.declared();
         let outer = policies.as_deref();
         let declared = own.filters.take().unwrap_or_else(|| self.filters.clone());
-        let filters = outer.map_or_else(|| declared.clone(), |outer| outer.added.apply(&declared));
+        let filters = outer.map_or_else(|| declared.clone(), |outer| outer.added.apply(&declared, route));
         own.filters = (filters != declared).then_some(declared);
         let merged = outer.map(|outer| outer.merged().with_rule(own.timeouts, own.retry.clone(), &self.filters));
         let timeouts = merged.as_ref().map_or(own.timeouts, |merged| merged.timeouts());

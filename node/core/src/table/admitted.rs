@@ -13,7 +13,7 @@ use super::applied::Source;
 use super::listener_policies::BoundListener;
 use super::path::Candidate;
 use super::route::CompiledRule;
-use super::{Action, Matched, RequestHead, Table};
+use super::{Action, Matched, RequestHead, Successor, Table};
 use crate::admission::{is_denied, method_of};
 use crate::sanitize::{Canonical, Cidr};
 use crate::snapshot::{AccessRules, ClaimRequirement, ClaimRule, ClaimRules, Filter, Jwt, Key, Kind};
@@ -260,6 +260,9 @@ impl Table {
         if of_gateway.is_some_and(|settings| settings.filters.iter().any(blocks)) {
             return true;
         }
+        if let Some(moved) = self.at_successor(traffic) {
+            return self.would_refuse(&moved, refuses_credentials);
+        }
         let bound = self.route_policies.listener(&traffic.gateway, &traffic.listener);
         if !listener_filters(bound).all(|filter| traffic.passes(filter, listener_filters(traffic.bound.as_ref()))) {
             return true;
@@ -277,6 +280,15 @@ impl Table {
                     || refuses_credentials.is_some_and(|refuses| traffic.has_lost_credentials(now, refuses))
             }
         }
+    }
+
+    /// The traffic as if it had arrived at the Gateway that its host has moved to, if that has a rule for it.
+    fn at_successor(&self, traffic: &AdmittedTraffic) -> Option<AdmittedTraffic> {
+        let host = &traffic.request.as_ref()?.host;
+        let Successor { gateway, port } = self.successor(&traffic.gateway, traffic.port, host)?;
+        let listener = SmolStr::new(&self.gateways.get(&gateway)?.listener(port, host)?.listener.name);
+        Some(AdmittedTraffic { gateway, port, listener, ..traffic.clone() })
+            .filter(|it| self.current_rule(it).is_some())
     }
 
     /// Like [`Table::would_refuse`], for a connection or flow of which only the route and the listener are known.

@@ -159,6 +159,11 @@ impl AppliedPolicies {
         self.layers.iter().zip(self.extensions.iter().map(|extensions| &extensions.access))
     }
 
+    /// The access rules of the policies that run as listener filters.
+    pub(crate) fn access_before_routing(&self) -> impl Iterator<Item = &AccessRules> {
+        self.sources.policies.iter().filter(|source| !source.runs).map(|source| &source.extensions.access)
+    }
+
     /// The filters of all layers.
     pub(super) fn filters(&self) -> impl Iterator<Item = &Filter> {
         self.layers.iter().flat_map(|layer| &layer.policy.filters)

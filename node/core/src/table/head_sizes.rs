@@ -9,7 +9,7 @@ use http::{StatusCode, request};
 use super::route::CompiledRoute;
 use super::{RequestHead, Table};
 use crate::sanitize::{self, Canonical, Connection, Refused};
-use crate::snapshot::{Filter, Key};
+use crate::snapshot::{Filter, Key, MovedHosts};
 
 /// For each Gateway, how many attachments of routes ask for each size.
 #[derive(Clone, Debug, Default)]
@@ -41,8 +41,9 @@ fn asked_by(route: &CompiledRoute) -> Option<usize> {
 impl Table {
     /// The size of the largest request head that a connection to the Gateway must read. `usual` is its own limit.
     pub fn largest_head(&self, gateway: &Key, usual: usize) -> usize {
-        let asked = self.head_sizes.0.get(gateway).and_then(BTreeMap::last_key_value);
-        asked.map_or(usual, |(size, _)| usual.max(*size))
+        let successor = self.moved_hosts(gateway).map(MovedHosts::gateway_key);
+        let sizes = [gateway].into_iter().chain(&successor).filter_map(|gateway| self.head_sizes.0.get(gateway));
+        sizes.filter_map(BTreeMap::last_key_value).fold(usual, |largest, (size, _)| largest.max(*size))
     }
 
     /// Like [`sanitize::request`], but a head may be as large as its host allows.

@@ -65,6 +65,21 @@ impl Table {
         (!is_kept).then_some(successor)
     }
 
+    /// Each class with those of its moved hosts for which the Gateway exists, but has no route.
+    pub(crate) fn moved_hosts_without_routes(&self) -> impl Iterator<Item = (&Key, &Key, &str)> {
+        self.gateways().flat_map(move |class| {
+            let moved = self.moved_hosts(class);
+            let hosts = moved.into_iter().flat_map(|moved| &moved.hosts).filter(|host| *host != "*");
+            hosts.filter_map(move |host| {
+                let (gateway, entry) = self.gateways.get_key_value(&moved?.gateway_key())?;
+                let name = host.replace('*', "undeclared");
+                let is_served =
+                    |(port, _)| entry.listener(port, &name).is_some_and(|it| it.hosts.find(&name, Some).is_some());
+                (!entry.binds().any(is_served)).then_some((class, gateway, host.as_str()))
+            })
+        })
+    }
+
     /// Whether a route of the Gateway names the host, so that its `/healthz` is the application's.
     fn names_host(&self, Successor { gateway, port }: &Successor, host: &str) -> bool {
         let listener = self.gateways.get(gateway).and_then(|entry| entry.listener(*port, host));

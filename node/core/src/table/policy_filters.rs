@@ -9,7 +9,7 @@ use crate::route_regex::RegexCache;
 use crate::snapshot::rules::{
     AfterRewrite, HeaderAction, HeaderRule, Pattern, Replacement, RequestRules, SUCCESSES, Statement, Substitution,
 };
-use crate::snapshot::{BodyChanges, Filter, HeaderTemplate, Rewrite, UrlChange};
+use crate::snapshot::{BodyChanges, Filter, HeaderTemplate, Kind, Rewrite, UrlChange};
 use crate::template::Template;
 
 /// What policies add to the filters of each rule that they cover.
@@ -46,11 +46,12 @@ impl PolicyFilters {
     }
 
     /// A rule's filters with those of the policies. Its own redirect or rewrite takes precedence.
-    pub(super) fn apply(&self, own: &[Filter]) -> Box<[Filter]> {
+    pub(super) fn apply(&self, own: &[Filter], route: Kind) -> Box<[Filter]> {
         let redirects = own.iter().any(|filter| matches!(filter, Filter::Redirect(to) if !to.unless_tls));
         let rewrites = own.iter().any(|filter| matches!(filter, Filter::Rewrite(Rewrite { path: Some(_), .. })));
         let redirect = self.redirect.iter().filter(|_| !redirects);
-        let rewrite = self.rewrite.iter().filter(|_| !redirects && !rewrites);
+        // An Ingress exempts some paths from its authentication, and a rewrite could lead from those to any other.
+        let rewrite = self.rewrite.iter().filter(|_| !redirects && !rewrites && route != Kind::Ingress);
         let mut added = self.settings.clone();
         added.path.extend(redirect.chain(rewrite).cloned());
         let mut filters = own.to_vec();
@@ -58,8 +59,7 @@ impl PolicyFilters {
             match filter {
                 Filter::Cors(cors) => cors.narrow_wildcards |= self.has_nginx_cors,
                 Filter::Rules(rules) if added != RequestRules::default() => {
-                    Arc::make_mut(rules).host.append(&mut added.host);
-                    Arc::make_mut(rules).path.append(&mut added.path);
+                    merge(Arc::make_mut(rules), std::mem::take(&mut added));
                 }
                 _ => {}
             }
@@ -67,6 +67,22 @@ impl PolicyFilters {
         filters.extend((added != RequestRules::default()).then(|| Filter::Rules(Arc::new(added))));
         filters.into()
     }
+}
+
+/// Adds statements to those of snippets. A path inherits the host's added headers and replacements only while it has
+/// none, so those are repeated.
+fn merge(rules: &mut RequestRules, added: RequestRules) {
+    let kinds: [fn(&Statement) -> bool; 2] = [
+        |it| matches!(it, Statement::Header(rule) if rule.action == HeaderAction::AddResponse),
+        |it| matches!(it, Statement::Substitute(Substitution::Replace(..))),
+    ];
+    for is_of_kind in kinds {
+        if added.path.iter().any(is_of_kind) && !rules.path.iter().any(is_of_kind) {
+            rules.path.extend(rules.host.iter().filter(|it| is_of_kind(it)).cloned());
+        }
+    }
+    rules.host.extend(added.host);
+    rules.path.extend(added.path);
 }
 
 /// Parses headers. Returns `None` if one is invalid.
@@ -86,7 +102,9 @@ fn url_change(change: &UrlChange) -> Option<Statement> {
         keeps_query: !change.drops_query,
         then: change.status.map_or(AfterRewrite::Break, AfterRewrite::Redirect),
     };
-    let mut statement = Statement::Rewrite(change.regex.clone().map(Pattern::new), replacement);
+    // A decoded path may have a line break, at which `.*` must not end.
+    let pattern = change.regex.as_ref().map(|regex| Pattern::new(format!("(?s){regex}")));
+    let mut statement = Statement::Rewrite(pattern, replacement);
     statement.compile(&RegexCache::default()).ok()?;
     Some(statement)
 }

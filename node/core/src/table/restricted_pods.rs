@@ -237,7 +237,7 @@ impl Table {
                 service_ports(action).filter_map(|(service, port)| by_service.get(&service)?.get(&port)?.get(frontend));
             lists.flatten().copied().collect()
         };
-        let rewrites = matched.own_filters().any(|filter| matches!(filter, Filter::Rewrite(it) if it.path.is_some()));
+        let rewrites = matched.own_filters().any(Filter::rewrites_path);
         let own = if rewrites { BTreeSet::new() } else { reached(matched) };
         let others: BTreeSet<&SocketAddr> = pods.iter().filter(|pod| !own.contains(pod)).collect();
         let keys = self.restricted_pods.index.routes_on.get(frontend).filter(|_| !others.is_empty());

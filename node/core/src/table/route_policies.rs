@@ -42,8 +42,8 @@ pub(super) struct RoutePolicies {
     combinations: SharedMap<Key, Vec<Weak<AppliedPolicies>>>,
     /// The number of backends that ask for each health check.
     health_checks: SharedMap<(Key, u16, HealthCheck), usize>,
-    /// The number of backends that get unverified TLS, by Service and port.
-    unverified_ports: SharedMap<(Key, u16), usize>,
+    /// The same for the backends that get unverified TLS.
+    unverified_checks: SharedMap<(Key, u16, HealthCheck), usize>,
     /// The login of each policy that has one.
     login_policies: SharedMap<Key, Arc<Oidc>>,
     logins: Arc<Logins>,
@@ -98,13 +98,12 @@ impl RoutePolicies {
         });
         self.replace_user(key, &named_before, &named_now);
         for (route, by) in [(now, 1), (before, -1)] {
-            for check in route.into_iter().flat_map(CompiledRoute::all_rules).flat_map(|rule| health_checks(rule)) {
-                count(&mut self.health_checks, &check, by);
-            }
-            let rules = route.into_iter().flat_map(CompiledRoute::all_rules);
-            for backend in rules.filter(|rule| rule.action.uses_unverified_tls()).flat_map(|it| &it.action.backends) {
-                if let BackendTarget::Service { service, port } = &backend.target {
-                    count(&mut self.unverified_ports, &(service.clone(), *port), by);
+            for rule in route.into_iter().flat_map(CompiledRoute::all_rules) {
+                for check in health_checks(rule) {
+                    count(&mut self.health_checks, &check, by);
+                    if rule.action.uses_unverified_tls() {
+                        count(&mut self.unverified_checks, &check, by);
+                    }
                 }
             }
         }
@@ -279,9 +278,9 @@ impl Table {
         self.route_policies.logins.get(gateway).and_then(|paths| paths.get(path)).into_iter().flatten()
     }
 
-    /// Whether a policy has some rule send unverified TLS to a Service's port.
-    pub fn has_unverified_tls(&self, service: &Key, port: u16) -> bool {
-        self.route_policies.unverified_ports.get(&(service.clone(), port)).is_some()
+    /// Whether one of the [health checks](Self::health_checks) belongs to a rule that sends unverified TLS.
+    pub fn checks_with_unverified_tls(&self, check: &(Key, u16, HealthCheck)) -> bool {
+        self.route_policies.unverified_checks.get(check).is_some()
     }
 
     /// The health checks that policies ask for, each with its Service and port; without duplicates, in no order.

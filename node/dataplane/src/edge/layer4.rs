@@ -70,7 +70,8 @@ pub(super) async fn tls(
         Err(_) => return Err(count_failure(worker, "timeout", io::ErrorKind::TimedOut.into())),
     };
     let table = worker.local.table();
-    let met = table.connection(&bound.gateway, bound.port, Some(&name));
+    let is_moved = table.successor(&bound.gateway, bound.port, &name).is_some();
+    let met = table.connection(&bound.gateway, bound.port, Some(&name)).filter(|_| !is_moved);
     // On a class's HTTPS port, the handshake rejects an unknown name with an alert.
     let of_socket = (bound.protocol == Protocol::Https).then_some(Protocol::Https);
     let Some(protocol) = met.map(|met| met.listener.protocol).or(of_socket) else {

@@ -9,7 +9,7 @@ use http::Method;
 use meshgate_core::snapshot::{
     AppProtocol, Attachment, CertificateForwarding, ClientCertificateCheck, ClientCertificateMode,
     ClientCertificateRules, ClientRanges, ClientValidationMode, Filter, Gateway, GatewayAddress, HostPattern, Key,
-    Kind, Listener, Protocol, Resource, Route, RouteHost, Rule, TlsHost, TrustBundle,
+    Kind, Listener, MovedHosts, Protocol, Resource, Route, RouteHost, Rule, TlsHost, TrustBundle,
 };
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, CertifiedIssuer, DistinguishedName, DnType,
@@ -285,6 +285,22 @@ async fn a_host_is_passed_through_beside_terminated_ones_for_allowed_clients() {
     assert!(dial(site.secure, "through.example", &nobody()).await.is_err());
     site.ingress("through.example", &["https"], prefix("/", "s")).await;
     assert_ne!(shown(site.secure, "through.example").await, of_pod);
+    site.mesh.stop().await;
+}
+
+#[tokio::test]
+async fn a_host_that_has_moved_to_a_gateway_is_no_longer_passed_through() {
+    let mut site = Site::start().await;
+    let (pod, _) = tls_pod().await;
+    site.mesh.resources.service("pod", AppProtocol::Http1, &[(pod, None)]);
+    site.ingress("through.example", &["https", TlsHost::PASSTHROUGH], prefix("/", "pod")).await;
+    assert!(dial(site.secure, "through.example", &nobody()).await.is_ok());
+    let mut moved = MovedHosts::default();
+    moved.gateway = "missing".to_owned();
+    moved.hosts.insert("through.example".to_owned());
+    site.mesh.resources.extensions.entry(class()).or_default().moved_hosts = Some(moved);
+    site.mesh.apply().await;
+    assert!(dial(site.secure, "through.example", &nobody()).await.is_err());
     site.mesh.stop().await;
 }
 

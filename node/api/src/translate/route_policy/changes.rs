@@ -2,6 +2,7 @@
 
 use http::header::HOST;
 use http::{HeaderName, HeaderValue};
+use meshgate_core::intent::{ObjectKind, PolicyTarget};
 use meshgate_core::route_regex::{RegexCache, RegexContext};
 use meshgate_core::sanitize::LARGEST_HEAD;
 use meshgate_core::snapshot::{BodyChanges, HeaderTemplate, TextReplacement, UrlChange};
@@ -43,9 +44,19 @@ pub(super) fn rewrite(item: types::Rewrite, check: &mut Checker) -> UrlChange {
     change
 }
 
+/// Rejects a `rewrite` for Ingresses.
+pub(super) fn check_targets(targets: &[PolicyTarget], check: &mut Checker) {
+    let has_ingress = targets.iter().any(|it| it.kind == ObjectKind::Ingress.name())
+        || check.extensions.selectors.iter().any(|it| it.kind() == Some(ObjectKind::Ingress));
+    if has_ingress && check.extensions.settings.rewrite.is_some() {
+        check.refuse(code::CONFLICT, "spec.rewrite", "does not apply to an Ingress; use its rewrite-target annotation");
+    }
+}
+
 pub(super) fn redirect(item: types::Redirect, check: &mut Checker) -> UrlChange {
     check.text("spec.redirect.to", &item.to, &LOCATION);
-    let has_query = Template::parse(&item.to).is_ok_and(|to| to.variables().any(|it| *it == Variable::RequestUri));
+    let includes_query = |it: &Variable| matches!(it, Variable::RequestUri | Variable::EscapedRequestUri);
+    let has_query = Template::parse(&item.to).is_ok_and(|to| to.variables().any(includes_query));
     let keeps_query = item.keep_query.unwrap_or(!has_query);
     if keeps_query && item.to.contains('#') {
         check.refuse(code::CONFLICT, "spec.redirect.to", "has a fragment, so keepQuery must be false");
@@ -61,17 +72,37 @@ pub(super) fn redirect(item: types::Redirect, check: &mut Checker) -> UrlChange 
 }
 
 fn url_change(at: &str, regex: Option<String>, to: String, check: &mut Checker) -> UrlChange {
-    check.optional(&format!("{at}.regex"), regex.as_deref(), &REGEX);
-    if let Some(Err(problem)) = regex.as_deref().map(|it| RegexCache::default().compile(it, RegexContext::Search)) {
-        check.refuse(code::VALUE, &format!("{at}.regex"), format!("is not a valid regular expression: {problem}"));
-    }
+    let groups = regex.as_deref().and_then(|regex| path_regex(&format!("{at}.regex"), regex, check));
+    let field = format!("{at}.to");
     let is_known =
         |it: &Variable| !matches!(it, Variable::Custom(_) | Variable::ResponseHeader(_) | Variable::Group(0));
-    template(&format!("{at}.to"), &to, |template| template.variables().all(is_known), check);
+    let parsed = template(&field, &to, |template| template.variables().all(is_known), check);
+    let is_missing = |number: u8| groups.is_some_and(|groups| usize::from(number) > groups);
+    let missing = parsed.iter().flat_map(Template::variables).find_map(|variable| match variable {
+        Variable::Group(number) if is_missing(*number) => Some(number),
+        _ => None,
+    });
+    if let Some(number) = missing {
+        check.refuse(code::VALUE, &field, format!("has ${number}, but the regex has no such group"));
+    }
+    if to.contains('\\') {
+        check.refuse(code::VALUE, &field, "has a backslash; write a group as $1");
+    }
     let mut change = UrlChange::default();
     change.regex = regex;
     change.to = to;
     change
+}
+
+/// Returns the number of its groups, if it is valid.
+fn path_regex(field: &str, regex: &str, check: &mut Checker) -> Option<usize> {
+    check.text(field, regex, &REGEX);
+    if regex.starts_with("^http") {
+        check.refuse(code::VALUE, field, "never matches: it is searched in the path, which has no scheme or host");
+    }
+    let compiled = RegexCache::default().compile(regex, RegexContext::Search);
+    let refuse = |problem| check.refuse(code::VALUE, field, format!("is not a valid regular expression: {problem}"));
+    compiled.map(|regex| regex.group_count()).map_err(refuse).ok()
 }
 
 fn template(
@@ -114,6 +145,10 @@ pub(super) fn set_headers(at: &str, items: &[TemplatedHeader], check: &mut Check
             Some(host) if is_host => {
                 check.text(&format!("{at}[{i}].value"), host, &fields::HOST);
                 Some(HOST)
+            }
+            None if is_host => {
+                check.refuse(code::VALUE, &format!("{at}[{i}].name"), "Host needs a fixed value, and not a template");
+                None
             }
             _ => fields::writable_header(&format!("{at}[{i}].name"), &item.name, check),
         };

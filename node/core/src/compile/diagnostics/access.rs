@@ -1,11 +1,11 @@
 //! The findings that only a whole routing table shows.
 
 use super::codes;
-use crate::intent::Finding;
+use crate::intent::{Finding, ObjectKind, ObjectRef};
 use crate::table::{BypassKind, Table};
 
 impl Table {
-    /// Warnings about restrictions that clients can get around.
+    /// Warnings about restrictions that clients can get around, and errors for moved hosts that nothing serves.
     pub fn access_findings(&self) -> Vec<Finding> {
         let code = |kind| match kind {
             BypassKind::Path => codes::PATH_UNPROTECTED,
@@ -14,6 +14,18 @@ impl Table {
             BypassKind::NoPod => codes::AUTHORIZATION_UNUSED,
             BypassKind::PodAddress => codes::PODS_NOT_STRICT,
         };
-        self.bypasses().into_iter().map(|it| code(it.kind).at(&it.object, it.field, it.message)).collect()
+        let unserved = self.moved_hosts_without_routes().map(|(class, gateway, host)| {
+            let message = format!("spec.ingress.movedHosts: {gateway} has no route for {host}, so nothing serves it");
+            codes::SUCCESSOR_NOT_FOUND.at(
+                &ObjectRef::new(ObjectKind::IngressClass, "", &class.name),
+                "spec.parameters",
+                message,
+            )
+        });
+        self.bypasses()
+            .into_iter()
+            .map(|it| code(it.kind).at(&it.object, it.field, it.message))
+            .chain(unserved)
+            .collect()
     }
 }

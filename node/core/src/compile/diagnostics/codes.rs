@@ -346,8 +346,9 @@ codes! {
     /// In a class that replaces ingress-nginx, some requests to this Ingress get another response than they did there. The
     /// message says which, and how to get the same.
     DIFFERS_FROM_NGINX = "MG0453", Warning;
-    /// The Gateway in `spec.ingress.movedHosts` of a class's parameters does not exist in their namespace, or has no
-    /// address, so nothing serves those hosts. Create the Gateway, or remove the hosts from the list.
+    /// The Gateway in `spec.ingress.movedHosts` of a class's parameters does not exist in their namespace, has no
+    /// address, or has no route for a listed host, so nothing serves those hosts. Create what is missing, or remove the
+    /// hosts from the list.
     SUCCESSOR_NOT_FOUND = "MG0454", Error;
     /// A key in a controller's ConfigMap has no effect, or not the same as in ingress-nginx. The message says what
     /// happens instead.

@@ -13,8 +13,7 @@ use crate::compile::objects::certificates;
 use crate::compile::world::World;
 use crate::compile::{Finding, codes};
 use crate::intent::{ClientCertificateOptions, Ingress, IngressPath, Meta};
-use crate::snapshot::rules::Statement;
-use crate::snapshot::{ClientCertificateCheck, Filter, HeaderModifier, HostPattern, Rewrite, Rule};
+use crate::snapshot::{ClientCertificateCheck, Filter, HeaderModifier, HostPattern, Rule};
 
 const FIELD: &str = "metadata.annotations[\"nginx.ingress.kubernetes.io/auth-tls-secret\"]";
 
@@ -81,7 +80,7 @@ impl ClientChecks {
                 Some(Some(check)) => {
                     // A rewrite could lead from a challenge path to any other path of the backend.
                     let is_challenge = rule.matches.iter().all(|one| stays_below(&one.path, ACME_CHALLENGE));
-                    let allow_plain = is_challenge && !rule.filters.iter().any(rewrites_path);
+                    let allow_plain = is_challenge && !rule.filters.iter().any(Filter::rewrites_path);
                     let check = ClientCertificateCheck { allow_plain, ..check.clone() };
                     rule.filters.push(Filter::ClientCertificate(Box::new(check)));
                 }
@@ -150,16 +149,6 @@ fn resolve(
             error.last_good.map(|key| *key)
         })?;
     Some(ClientCertificateCheck { trust, rules: options.rules.clone(), allow_plain: false })
-}
-
-fn rewrites_path(filter: &Filter) -> bool {
-    match filter {
-        Filter::Rewrite(Rewrite { path, .. }) => path.is_some(),
-        Filter::Rules(rules) => {
-            rules.host.iter().chain(&rules.path).any(|it| it.any(&|it| matches!(it, Statement::Rewrite(..))))
-        }
-        _ => false,
-    }
 }
 
 /// Tells the pod that the client has no certificate, whatever headers the client sent.

@@ -8,7 +8,8 @@ use crate::compile::ingress_class::paths::host;
 use crate::compile::route::backends;
 use crate::compile::world::World;
 use crate::compile::{Finding, codes};
-use crate::intent::{BackendRef, Ingress, IngressPath, IngressPathType, Meta, ObjectKind, PortRef};
+use crate::intent::{BackendRef, Ingress, IngressOptions, IngressPath, IngressPathType, Meta, ObjectKind, PortRef};
+use crate::snapshot::rules::Statement;
 use crate::snapshot::{AppProtocol, BackendTarget, Filter, HostPattern, IngressBehavior, PodPort};
 use crate::template::Variable;
 
@@ -143,8 +144,8 @@ impl Comparison<'_> {
                  if this is the host's oldest Ingress; for that, add the path /"
             )
         };
-        for name in ["permanent-redirect", "temporal-redirect"].into_iter().filter(|it| options.declared.contains(*it))
-        {
+        if let Some(status) = redirect_status(options) {
+            let name = if matches!(status, 301 | 308) { "permanent-redirect" } else { "temporal-redirect" };
             differences.push((name, unmatched("redirected")));
         }
         if options.upstream.default_backend.is_some() {
@@ -205,4 +206,14 @@ impl Comparison<'_> {
         };
         findings.push(codes::BACKEND_PROTOCOL.at(&self.meta.object, field, message));
     }
+}
+
+/// The status of `permanent-redirect` or `temporal-redirect`.
+fn redirect_status(options: &IngressOptions) -> Option<u16> {
+    let plain =
+        options.filters.iter().find_map(|it| if let Filter::Redirect(to) = it { Some(to.status) } else { None });
+    let mut statements = options.variable_rules.statements.iter();
+    plain.or_else(|| {
+        statements.find_map(|it| if let Statement::Redirect(status, _) = it { Some(*status) } else { None })
+    })
 }

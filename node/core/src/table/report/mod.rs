@@ -7,6 +7,7 @@ mod inventory;
 mod lines;
 mod needs;
 mod policy_report;
+mod rewritten_paths;
 mod served;
 mod trace;
 mod trace_headers;

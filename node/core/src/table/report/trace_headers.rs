@@ -57,7 +57,9 @@ impl Message {
     fn modify(&mut self, modifier: &HeaderModifier) {
         let names = modifier.set.iter().chain(&modifier.add).map(|(name, _)| name).chain(&modifier.remove);
         names.for_each(|name| self.touch(name));
-        modify_headers(modifier, &mut self.headers);
+        let mut marked = modifier.clone();
+        marked.set.iter_mut().chain(&mut marked.add).for_each(|(_, value)| *value = as_text(value));
+        modify_headers(&marked, &mut self.headers);
     }
 
     fn changes(&self) -> Changes {
@@ -65,6 +67,11 @@ impl Message {
         changes.retain(|(name, values)| *values != [placeholder(self.origin, name)]);
         changes
     }
+}
+
+/// Keeps a fixed value from looking like a placeholder.
+fn as_text(value: &str) -> String {
+    value.replace('$', "${literal_dollar}")
 }
 
 fn placeholder(origin: &str, name: &str) -> String {
@@ -92,6 +99,8 @@ impl Variables for Symbolic<'_> {
         let known = self.request.value(variable);
         let name = match variable {
             Variable::Client => "$remote_addr".to_owned(),
+            // Another client may send a port.
+            Variable::Authority => placeholder(FROM_CLIENT, HOST.as_str()),
             Variable::Header(name) if self.changed.touched.iter().any(|touched| touched == name.as_str()) => {
                 return self.changed.headers.get(name).map(HeaderValue::as_bytes).unwrap_or_default().into();
             }
@@ -136,7 +145,11 @@ impl<'a> HeaderTrace<'a> {
     }
 
     fn expand(&self, template: &Template) -> Option<HeaderValue> {
-        template.header_value(&self.symbolic()).filter(|value| !value.is_empty())
+        let value = match template.as_literal() {
+            Some(text) => HeaderValue::try_from(as_text(text)).ok(),
+            None => template.header_value(&self.symbolic()),
+        };
+        value.filter(|value| !value.is_empty())
     }
 
     pub(super) fn set_host(&mut self, host: HeaderValue) {

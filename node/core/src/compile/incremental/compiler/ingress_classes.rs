@@ -139,7 +139,7 @@ impl Compiler {
 fn check_successor(class: &classes::ClassState, allotments: &BTreeMap<Key, Allocation>) -> Option<Finding> {
     let is_served = |gateway: &&Key| allotments.get(gateway).is_some_and(|it| it.address.is_some());
     let gateway = class.successor.as_ref().filter(|gateway| !is_served(gateway))?;
-    let message = format!("spec.ingress.movedHosts: meshgate does not serve {gateway}, so these hosts get 404");
+    let message = format!("spec.ingress.movedHosts: meshgate does not serve {gateway}, so nothing serves these hosts");
     Some(codes::SUCCESSOR_NOT_FOUND.at(&class.meta.object, "spec.parameters", message))
 }
 

@@ -46,9 +46,10 @@ pub(super) async fn run(context: &ProxyContext, of_port: &PortCheck, address: So
     }
 }
 
-fn target(context: &ProxyContext, (service, port, check): &PortCheck, address: SocketAddr) -> Option<Target> {
+fn target(context: &ProxyContext, of_port: &PortCheck, address: SocketAddr) -> Option<Target> {
+    let (service, port, check) = of_port;
     let table = context.table.load();
-    let of_policy = table.has_unverified_tls(service, *port).then(|| &*UNVERIFIED);
+    let of_policy = table.checks_with_unverified_tls(of_port).then(|| &*UNVERIFIED);
     let port = table.service(service, *port)?;
     let tls = match port.tls.as_ref().or(of_policy).filter(|_| check.path.is_some()) {
         // Routes of several Gateways share the probe, so it presents no Gateway's client certificate.
