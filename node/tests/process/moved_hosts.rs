@@ -100,20 +100,20 @@ fn an_upgraded_connection_survives_the_move_and_ends_with_a_restriction_of_the_r
     std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().unwrap();
         BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
-        stream
-            .write_all(b"HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n")
-            .unwrap();
+        stream.write_all(b"HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: echo\r\n\r\n").unwrap();
         let _ = std::io::copy(&mut &stream, &mut &stream);
     });
     let mut all =
-        vec![ingress("a", "/", "socket", &[]), route("a", "a.test", "{backendRefs: [{name: next, port: 80}]}")];
+        vec![ingress("a", "/socket", "socket", &[]), route("a", "a.test", "{backendRefs: [{name: next, port: 80}]}")];
     all.extend(pod);
     let mut site = Site::start(244, "", "", all.clone());
     let mut stream = BufReader::new(site.connect(80));
-    let upgrade = "GET / HTTP/1.1\r\nhost: a.test\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n";
+    let upgrade = "GET /socket HTTP/1.1\r\nhost: a.test\r\nconnection: upgrade\r\nupgrade: echo\r\n\r\n";
     stream.get_mut().write_all(upgrade.as_bytes()).unwrap();
-    (&mut stream).lines().map_while(Result::ok).find(String::is_empty);
+    let head = Vec::from_iter((&mut stream).lines().map_while(Result::ok).take_while(|line| !line.is_empty()));
+    assert_has(&head[0], &["HTTP/1.1 101"]);
     let mut echoes = || stream.get_mut().write_all(b"x").is_ok() && stream.read_exact(&mut [0]).is_ok();
+    assert!(echoes());
 
     site.add_parameters("movedHosts: {gateway: web, hosts: [a.test]}");
     site.declare(all.clone(), "app");
