@@ -4,7 +4,7 @@ use meshgate_core::snapshot::rules::{
     AfterRewrite, HeaderAction, HeaderRule, Pattern, Replacement, RequestRules, Statement, Substitution,
 };
 use meshgate_core::snapshot::{PathMatch, PathRewrite, Redirect};
-use meshgate_core::template::Template;
+use meshgate_core::template::{Template, Variable};
 use serde_json::{Value, json};
 
 use super::headers::{self, PolicyHeaders};
@@ -13,6 +13,8 @@ use super::paths::{self, NewPath, Path};
 use super::policy::{self, compact};
 use super::rule::{Action, Entry, RuleConverter};
 use super::source::RewriteStyle;
+
+const REQUEST_ID: &str = "x-request-id";
 
 /// The changes to response headers that a rule's policy makes.
 #[derive(Default)]
@@ -172,6 +174,11 @@ impl RuleConverter<'_> {
         let HeaderRule { action, name, value, statuses, types } = header;
         let is_conditional = !types.is_empty() || !statuses.is_empty() && *action != HeaderAction::AddResponse;
         unsupported_if(is_conditional, "a header for some statuses or media types")?;
+        let is_request_id = |it: &Variable| matches!(it, Variable::Header(name) if name == REQUEST_ID);
+        if value.variables().any(is_request_id) && (*action != HeaderAction::SetUpstream || name != REQUEST_ID) {
+            self.caveats
+                .insert(format!("{name} is set only if the client sends X-Request-ID: a Gateway generates none"));
+        }
         match (action, value.as_literal()) {
             (HeaderAction::SetResponse, _) => of_policy.response.set(name, value),
             (HeaderAction::HideResponse, _) => rule.filters.response.set(name, ""),

@@ -265,6 +265,13 @@ fn a_path_keeps_the_redirect_to_its_last_slash_and_its_literal_characters() {
 }
 
 #[test]
+fn a_header_with_the_generated_request_id_is_a_difference() {
+    let snippet = [("configuration-snippet", "more_set_headers 'Request-Id: $req_id';")];
+    let report = Place::with([on("a.example", "/", ingress("shop/a", &snippet))]).conversion("-f all.json");
+    assert_eq!(host(&report, "a.example")["verdict"], "differs", "{report:#}");
+}
+
+#[test]
 fn the_gateway_keeps_what_the_class_does_to_all_requests() {
     let report = Place::with([ingress("shop/a", &[])]).conversion("-f all.json");
     let policy = &find(&report, "RoutePolicy", "meshgate-nginx-gateway")["spec"];
