@@ -134,7 +134,7 @@ pub struct Refused {
     pub close: bool,
 }
 
-/// The host that [`request`] will find, unless it is invalid.
+/// The host that [`request()`] will find, unless it is invalid.
 pub(crate) fn host(parts: &request::Parts, tls: bool) -> Option<String> {
     Some(authority::of(parts, tls).ok()?.host)
 }
