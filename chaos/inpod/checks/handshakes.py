@@ -211,6 +211,8 @@ def mixed_service(run: Run) -> None:
     outside.labels[objects.LABEL] = "off"
     service = run.cluster.add_service("vault/migrating", [run.pods["vault/far"], outside])
     run.cluster.apply()
+    # A peer that has just started keeps strict pods inside the mesh, and skips the endpoint. A direct call waits until that ends.
+    run.equal("errors of direct calls", {client.call(source.netns, outside.at("tcp", it), run.timeout).error for it in FAMILIES}, {""})
     with contextlib.ExitStack() as stack:
         opened = [stack.enter_context(run.open(source, service.at("tcp", family))) for family in FAMILIES for _ in range(4)]
         passed = [one for one in opened if one.call().server == outside.key]
