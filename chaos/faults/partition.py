@@ -112,13 +112,13 @@ class BlockUdp(Partition):
             blocked = time.monotonic()
         self.broke(f"dropped all UDP packets between {one.node} and {other.node}", ledger.Allowance(
             f"POSTs (never retried) during the switch to TCP, the first {2 * self.slack:g} s,",
-            lambda request: request.method == "POST" and request.end < blocked + 2 * self.slack))
+            lambda request: request.method == "POST" and request.start < blocked + 2 * self.slack))
         both = [(one, other), (other, one)]
         self.timed("both peers switch the tunnel to TCP", lambda: all(self.way(*pair) == "tcp" for pair in both), 2, since=blocked)
         since = time.monotonic()
         self.timed("requests take that tunnel in both directions", lambda: all(
             self.load.answers(a, f"on-{b.number}", since) and self.load.way(a, f"on-{b.number}") == "tunnel"
-            for a, b in both), 1)
+            for a, b in both), 5)
         time.sleep(3)
         version = self.fleet.edit()
         self.timed("an edit is live on all peers", lambda: all(p.probe() == version for p in self.fleet.peers), 1)

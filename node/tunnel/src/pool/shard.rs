@@ -103,6 +103,12 @@ impl Shard {
     pub(crate) async fn accept_failure(&self, link: &Link) -> TunnelFailureKind {
         TunnelFailureKind::Broken(accept_timeout(&self.ticked, || link.silent()).await.to_owned())
     }
+
+    /// The same for a request. One that may not be repeated elsewhere outlasts the silence of a peer that is only busy.
+    pub(crate) async fn request_failure(&self, link: &Link, method: &http::Method) -> TunnelFailureKind {
+        let gives_up = || link.silent() && method.is_idempotent();
+        TunnelFailureKind::Broken(accept_timeout(&self.ticked, gives_up).await.to_owned())
+    }
 }
 
 #[cfg(test)]

@@ -196,7 +196,7 @@ async fn a_request_that_waits_when_its_peer_dies_can_be_sent_again() {
     let tunnel = mesh.tunnel("a").clone();
     let request = tokio::spawn(async move {
         let body = full("precious");
-        let parts = head("POST", "/echo");
+        let parts = head("PUT", "/echo");
         let failure = tunnel.http(&"b".into(), header(), &parts, body.attempt().unwrap()).await.unwrap_err();
         assert!(!failure.accepted && !failure.certainly_unsent(), "{failure:?}");
         text(tunnel.http(&"c".into(), header(), &parts, body.attempt().unwrap()).await.unwrap()).await

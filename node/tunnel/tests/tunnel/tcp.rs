@@ -186,3 +186,21 @@ async fn strangers_get_nothing_over_tcp() {
     assert!(failed.expect("refused").certainly_unsent());
     assert_eq!(mesh.node("a").host.connects.load(Ordering::SeqCst), 0);
 }
+
+#[tokio::test]
+async fn a_post_outlasts_the_silence_at_which_a_get_is_given_up() {
+    let mesh = Mesh::of(&["a", "b"]).await;
+    let relay = Relay::before(mesh.node("b").listen, true).await;
+    mesh.introduce(&[("b", relay.address)]);
+    let send = async |method| {
+        let body = crate::full("");
+        mesh.tunnel("a").http(&"b".into(), header(), &head(method, "/echo"), body.attempt().unwrap()).await.map(drop)
+    };
+    send("POST").await.unwrap();
+    relay.pass_udp(false, false);
+    let get = async {
+        assert!(send("GET").await.is_err());
+        relay.pass_udp(true, true);
+    };
+    tokio::join!(send("POST"), get).0.unwrap();
+}
