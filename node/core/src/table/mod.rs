@@ -90,6 +90,7 @@ pub use report::{
 pub use report::{Branch, Guards, ServedMatch, Trace};
 pub use restricted_pods::ProducerRule;
 use route::CompiledRoute;
+pub use route_policies::PortCheck;
 use service::Services;
 use service_gateways::GatewaysByService;
 pub use settings::{MergedSettings, SettingLine};

@@ -3,7 +3,7 @@
 //! Policies are combined when the table is built, never for a request. A change to a policy binds only the listeners
 //! and routes that it covers again.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, LazyLock, Weak};
 
 use super::applied::{AppliedPolicies, AppliedPolicy, Source, Sources};
@@ -41,14 +41,26 @@ pub(super) struct RoutePolicies {
     /// The combinations that rules can share, by their most specific policy.
     combinations: SharedMap<Key, Vec<Weak<AppliedPolicies>>>,
     /// The number of backends that ask for each health check.
-    health_checks: SharedMap<(Key, u16, HealthCheck), usize>,
-    /// The same for the backends that get unverified TLS.
-    unverified_checks: SharedMap<(Key, u16, HealthCheck), usize>,
+    health_checks: SharedMap<PortCheck, usize>,
     /// The login of each policy that has one.
     login_policies: SharedMap<Key, Arc<Oidc>>,
     logins: Arc<Logins>,
     /// A login or one of its users changed in this update.
     logins_are_stale: bool,
+}
+
+/// A health check that at least one rule has for a port of a Service.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct PortCheck {
+    /// The Service.
+    pub service: Key,
+    /// Its port.
+    pub port: u16,
+    /// The check.
+    pub check: HealthCheck,
+    /// Whether the rule sends TLS even if the port has no TLS settings.
+    pub uses_unverified_tls: bool,
 }
 
 impl AppliedPolicy {
@@ -101,9 +113,6 @@ impl RoutePolicies {
             for rule in route.into_iter().flat_map(CompiledRoute::all_rules) {
                 for check in health_checks(rule) {
                     count(&mut self.health_checks, &check, by);
-                    if rule.action.uses_unverified_tls() {
-                        count(&mut self.unverified_checks, &check, by);
-                    }
                 }
             }
         }
@@ -207,10 +216,15 @@ fn policy_of(login: &Oidc) -> Option<Key> {
 }
 
 /// The health check of a rule, with each Service port that it applies to.
-fn health_checks(rule: &CompiledRule) -> impl Iterator<Item = (Key, u16, HealthCheck)> {
+fn health_checks(rule: &CompiledRule) -> impl Iterator<Item = PortCheck> {
     let check = rule.action.policies.as_ref().and_then(|policies| policies.backend.health_check.as_ref()?.as_ref());
     rule.action.backends.iter().filter_map(move |backend| match (&backend.target, check) {
-        (BackendTarget::Service { service, port }, Some(check)) => Some((service.clone(), *port, check.clone())),
+        (BackendTarget::Service { service, port }, Some(check)) => Some(PortCheck {
+            service: service.clone(),
+            port: *port,
+            check: check.clone(),
+            uses_unverified_tls: rule.action.uses_unverified_tls(),
+        }),
         _ => None,
     })
 }
@@ -278,13 +292,15 @@ impl Table {
         self.route_policies.logins.get(gateway).and_then(|paths| paths.get(path)).into_iter().flatten()
     }
 
-    /// Whether one of the [health checks](Self::health_checks) belongs to a rule that sends unverified TLS.
-    pub fn checks_with_unverified_tls(&self, check: &(Key, u16, HealthCheck)) -> bool {
-        self.route_policies.unverified_checks.get(check).is_some()
+    /// The health checks that need probes of their own, in no order.
+    pub fn port_checks(&self) -> impl Iterator<Item = &PortCheck> {
+        self.route_policies.health_checks.iter().map(|(check, _)| check)
     }
 
     /// The health checks that policies ask for, each with its Service and port; without duplicates, in no order.
     pub fn health_checks(&self) -> Vec<(Key, u16, HealthCheck)> {
-        self.route_policies.health_checks.iter().map(|(check, _)| check.clone()).collect()
+        let distinct: HashSet<_> =
+            self.port_checks().map(|it| (it.service.clone(), it.port, it.check.clone())).collect();
+        distinct.into_iter().collect()
     }
 }

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use meshgate_core::snapshot::{
-    AppProtocol, BackendSettings, Balancing, ClientRanges, Filter, HealthCheck, HostPattern, Key, Kind, PolicySettings,
-    Protocol, RateLimit, RateLimitKey, Resource, Retry, RetryConstraint, RoutePolicy, Rule,
+    AppProtocol, BackendSettings, Balancing, ClientRanges, Extensions, Filter, HealthCheck, HostPattern, Key, Kind,
+    PolicySettings, Protocol, RateLimit, RateLimitKey, Resource, Retry, RetryConstraint, RoutePolicy, Rule,
 };
 use meshgate_core::template::Template;
 use meshgate_dataplane::proxy::run_health_checks;
@@ -19,7 +19,7 @@ use crate::flaky_backend::{Act, Shaky};
 use crate::http::one_with;
 use crate::layer4::{self, Echo, exchanged, listening, stream_route};
 use crate::mesh::{Direct, Mesh, Options};
-use crate::resources::{prefix, service_key};
+use crate::resources::{prefix, route_policy_key, service_key};
 use crate::route_policies::{restricting, send, with_settings};
 use crate::{tls, tls_routes, tunnel, udp};
 
@@ -304,4 +304,20 @@ async fn passed_through_tls_enforces_addresses_and_closes_for_other_restrictions
         }
         mesh.stop().await;
     }
+}
+
+#[tokio::test]
+async fn unverified_tls_of_one_rule_does_not_fail_the_same_check_of_another() {
+    let pod = Backend::start("a").await;
+    let routes = ["plain", "tls"].map(|name| (name, checked(Some("/"), 299)));
+    let (mut mesh, address) = start(Options::default(), &[(pod.address, None)], &routes).await;
+    let mut extensions = Extensions::default();
+    extensions.settings.uses_unverified_tls = Some(true);
+    mesh.resources.extensions.insert(route_policy_key("tls"), extensions);
+    change(&mut mesh, &route_policy_key("tls"), |_| ());
+    mesh.apply().await;
+    until("the check with TLS fails", || is_unhealthy(&mesh, pod.address)).await;
+    assert_eq!(count(address, "/plain", 200).await, 10);
+    assert!(mesh.metrics().contains("meshgate_health_checks_ignored_total 0"));
+    mesh.stop().await;
 }

@@ -61,7 +61,6 @@ pub(super) async fn to_backend(
     // After the body hooks, so that a mirrored copy does not ask for an upgrade.
     upgrade::prepare_request(canonical, parts, can_upgrade);
     let timeouts = if rpc { grpc::timeouts(action.timeouts(), &parts.headers) } else { action.timeouts() };
-    let settings = action.policies.as_ref().map(|policies| &policies.backend);
     let admitted = Admitted { matched, canonical, by_producers: &passed, credentials: &request.identity.credentials };
     let plan = Forward {
         context,
@@ -80,7 +79,7 @@ pub(super) async fn to_backend(
         backend: choice.target,
         sticky,
         strategy: request.upstream.strategy,
-        backend_policy: settings.map(|settings| BackendPolicy::new(context, settings, (choice.target, port))),
+        backend_policy: BackendPolicy::of(context, action, choice.target, port),
         intercepted: errors.map_or(&[][..], |errors| errors.codes.as_slice()),
         expected_status: None,
         response_hooks: request.hooks.upstream_response(),

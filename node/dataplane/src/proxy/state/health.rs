@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use meshgate_core::snapshot::{HealthCheck, Key};
-use meshgate_core::table::{Endpoint, Table};
+use meshgate_core::table::{Action, Endpoint, PortCheck, Table};
 use meshgate_identity::NodeName;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
@@ -38,13 +38,9 @@ const REPORT_VERSION: u8 = 1;
 /// A digest of a Service port, a check and an endpoint. It is the same on every peer.
 pub(crate) type ProbeId = [u8; 16];
 
-/// A Service, its port, and a check that at least one route has for it.
-pub(crate) type PortCheck = (Key, u16, HealthCheck);
-
 /// The endpoints that fail one check of a Service's port.
 struct Unhealthy {
-    port: u16,
-    check: HealthCheck,
+    of: PortCheck,
     /// Sorted, and not empty.
     addresses: Arc<[SocketAddr]>,
 }
@@ -104,17 +100,20 @@ impl Health {
     pub fn is_unhealthy(&self, service: &Key, port: u16, address: SocketAddr) -> bool {
         let all = self.0.unhealthy.load();
         let mut checks = all.get(service).into_iter().flatten();
-        checks.any(|known| known.port == port && known.addresses.binary_search(&address).is_ok())
+        checks.any(|known| known.of.port == port && known.addresses.binary_search(&address).is_ok())
     }
 
     pub(crate) fn metrics(&self) -> &HealthMetrics {
         &self.0.metrics
     }
 
-    /// The sorted addresses that fail this check, if there are any.
-    pub(crate) fn unhealthy(&self, service: &Key, port: u16, check: &HealthCheck) -> Option<Arc<[SocketAddr]>> {
+    /// The sorted addresses that fail the check of a rule, if there are any.
+    pub(crate) fn unhealthy(&self, service: &Key, port: u16, rule: &Action) -> Option<Arc<[SocketAddr]>> {
+        let check = rule.policies.as_ref()?.backend.health_check.as_ref()?.as_ref()?;
         let all = self.0.unhealthy.load();
-        let known = all.get(service)?.iter().find(|known| known.port == port && known.check == *check)?;
+        let known = all.get(service)?.iter().find(|Unhealthy { of, .. }| {
+            of.port == port && of.check == *check && of.uses_unverified_tls == rule.uses_unverified_tls()
+        })?;
         Some(Arc::clone(&known.addresses))
     }
 
@@ -141,7 +140,7 @@ impl Health {
     pub(crate) fn rebuild(&self, table: &Table, checks: &[PortCheck], own: &NodeName) {
         let mut all: HashMap<Key, Vec<Unhealthy>> = HashMap::new();
         let reports = self.0.reports.lock();
-        for of_port @ (service, port, check) in checks.iter().filter(|_| !reports.is_empty()) {
+        for of_port @ PortCheck { service, port, .. } in checks.iter().filter(|_| !reports.is_empty()) {
             let fails = |endpoint: &&Endpoint| {
                 let report = reports.get(endpoint.node.as_deref().unwrap_or(&own.0));
                 report.is_some_and(|report| report.failing.contains(&probe_id(of_port, endpoint)))
@@ -149,8 +148,8 @@ impl Health {
             let endpoints = table.service(service, *port).into_iter().flat_map(|port| &port.endpoints);
             let addresses: BTreeSet<SocketAddr> = endpoints.filter(fails).map(|endpoint| endpoint.address).collect();
             if !addresses.is_empty() {
-                let (port, check, addresses) = (*port, check.clone(), addresses.into_iter().collect());
-                all.entry(service.clone()).or_default().push(Unhealthy { port, check, addresses });
+                let addresses = addresses.into_iter().collect();
+                all.entry(service.clone()).or_default().push(Unhealthy { of: of_port.clone(), addresses });
             }
         }
         drop(reports);
@@ -161,7 +160,7 @@ impl Health {
     fn update_gauge(&self, all: &HashMap<Key, Vec<Unhealthy>>) {
         let mut by_backend: HashMap<String, BTreeSet<SocketAddr>> = HashMap::new();
         for (service, known) in all.iter().flat_map(|(service, checks)| checks.iter().map(move |it| (service, it))) {
-            let backend = format!("{}/{}:{}", service.namespace, service.name, known.port);
+            let backend = format!("{}/{}:{}", service.namespace, service.name, known.of.port);
             by_backend.entry(backend).or_default().extend(known.addresses.iter());
         }
         let gauges = &self.0.metrics.unhealthy;
@@ -174,7 +173,8 @@ impl Health {
 }
 
 /// The ID of a probe. It covers the pod's name, so a new pod that reuses an address starts as healthy.
-pub(crate) fn probe_id((service, port, check): &PortCheck, endpoint: &Endpoint) -> ProbeId {
+pub(crate) fn probe_id(of_port: &PortCheck, endpoint: &Endpoint) -> ProbeId {
+    let PortCheck { service, port, check, uses_unverified_tls, .. } = of_port;
     let HealthCheck { path, host, statuses, interval, timeout, unhealthy_after, healthy_after } = check;
     let (path, host) = (path.as_deref().unwrap_or_default(), host.as_deref().unwrap_or_default());
     let mut hasher = blake3::Hasher::new();
@@ -186,6 +186,9 @@ pub(crate) fn probe_id((service, port, check): &PortCheck, endpoint: &Endpoint) 
     let statuses = statuses.iter().flat_map(|range| [*range.start(), *range.end()]).map(u128::from);
     for number in times.into_iter().chain(numbers).chain(statuses) {
         hasher.update(&number.to_be_bytes());
+    }
+    if *uses_unverified_tls {
+        hasher.update(b"tls");
     }
     hasher.finalize().as_bytes().first_chunk().copied().unwrap_or_default()
 }

@@ -7,7 +7,7 @@ use std::time::UNIX_EPOCH;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use meshgate_core::balance::Balancer;
 use meshgate_core::snapshot::{BackendSettings, BackendTarget};
-use meshgate_core::table::ServicePort;
+use meshgate_core::table::{Action, ServicePort};
 
 use crate::proxy::local_reply::LocalReply;
 use crate::proxy::state::context::ProxyContext;
@@ -20,22 +20,25 @@ pub(crate) struct BackendPolicy<'a> {
 }
 
 impl<'a> BackendPolicy<'a> {
-    /// Looks up the endpoints of the backend that fail the health check.
-    pub(crate) fn new(
+    /// Looks up the endpoints of the backend that fail the health check. `None` if the rule has no policies.
+    #[inline]
+    pub(crate) fn of(
         context: &ProxyContext,
-        settings: &'a BackendSettings,
-        (target, endpoints): (&BackendTarget, &ServicePort),
-    ) -> Self {
+        rule: &'a Action,
+        target: &BackendTarget,
+        endpoints: &ServicePort,
+    ) -> Option<Self> {
+        let settings = &rule.policies.as_ref()?.backend;
         let health = &context.policies.health;
-        let unhealthy = match (&settings.health_check, target) {
-            (Some(Some(check)), BackendTarget::Service { service, port }) => health.unhealthy(service, *port, check),
+        let unhealthy = match target {
+            BackendTarget::Service { service, port } => health.unhealthy(service, *port, rule),
             _ => None,
         };
         let policy = BackendPolicy { settings, unhealthy };
         if policy.unhealthy.is_some() && policy.balancer(context).are_all_unhealthy(endpoints) {
             health.metrics().ignored.inc();
         }
-        policy
+        Some(policy)
     }
 
     /// The balancer for these settings.

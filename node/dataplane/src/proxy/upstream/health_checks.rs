@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use meshgate_core::snapshot::HealthCheck;
-use meshgate_core::table::{Endpoint, Table};
+use meshgate_core::table::{Endpoint, PortCheck, Table};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
 use crate::proxy::state::context::ProxyContext;
-use crate::proxy::state::health::{MAX_PROBES, PortCheck, ProbeId, encode_report, probe_id};
+use crate::proxy::state::health::{MAX_PROBES, ProbeId, encode_report, probe_id};
 use crate::proxy::state::peer_calls::{self, Topic};
 use probe::Outcome;
 
@@ -116,7 +116,7 @@ impl Schedule<'_> {
         let (table, health) = (self.context.table.load_full(), &self.context.policies.health);
         let is_new = !self.table.as_ref().is_some_and(|known| Arc::ptr_eq(known, &table));
         if is_new {
-            self.checks = table.health_checks();
+            self.checks = table.port_checks().cloned().collect();
             self.plan(&table, now);
         }
         let all = self.probes.iter().filter(|(_, probe)| probe.status.is_failing);
@@ -134,7 +134,7 @@ impl Schedule<'_> {
     /// Replaces the probes by those that the table asks for. Those that stay keep their state.
     fn plan(&mut self, table: &Table, now: Instant) {
         let mut wanted = Vec::new();
-        for check @ (service, port, _) in &self.checks {
+        for check @ PortCheck { service, port, .. } in &self.checks {
             let is_own = |endpoint: &&Endpoint| {
                 let pod = || table.workload(endpoint.address.ip());
                 // A probe passes no policy, so an EndpointSlice must not aim it at a pod of another namespace.
@@ -152,7 +152,7 @@ impl Schedule<'_> {
         let mut before = std::mem::take(&mut self.probes);
         for (id, (check, endpoint)) in fair_share(wanted, MAX_PROBES) {
             let probe = before.remove(&id).unwrap_or_else(|| {
-                let due = Some(now + check.2.interval.min(FIRST_PROBE_SPREAD).mul_f64(rand::random()));
+                let due = Some(now + check.check.interval.min(FIRST_PROBE_SPREAD).mul_f64(rand::random()));
                 Probe { check, endpoint: endpoint.clone(), due, status: Status::default() }
             });
             self.probes.insert(id, probe);
@@ -168,7 +168,8 @@ impl Schedule<'_> {
     fn record(&mut self, id: &ProbeId, started: Instant, outcome: Outcome) {
         self.context.policies.health.metrics().count_probe(outcome.label());
         let Some(probe) = self.probes.get_mut(id) else { return };
-        let ((service, port, check), endpoint) = (&*probe.check, probe.endpoint.address);
+        let PortCheck { service, port, check, .. } = &*probe.check;
+        let endpoint = probe.endpoint.address;
         // The probe starts at the first tick after that, so this is the nearest tick.
         probe.due = started.checked_add(check.interval.saturating_sub(TICK / 2));
         if matches!(outcome, Outcome::NotMade) || !probe.status.record(matches!(outcome, Outcome::Passed), check) {

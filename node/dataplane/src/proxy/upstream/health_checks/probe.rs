@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 
 use http::{Request, header};
 use meshgate_core::snapshot::HealthCheck;
+use meshgate_core::table::PortCheck;
 
 use crate::proxy::state::context::ProxyContext;
-use crate::proxy::state::health::PortCheck;
 use crate::proxy::transport::inside::Inside;
 use crate::proxy::transport::pool::{self, Target};
 use crate::proxy::transport::proxy_protocol::ProxiedAddresses;
@@ -37,7 +37,7 @@ impl Outcome {
 /// Probes an endpoint within the check's timeout.
 pub(super) async fn run(context: &ProxyContext, of_port: &PortCheck, address: SocketAddr) -> Outcome {
     let Some(target) = target(context, of_port, address) else { return Outcome::NotMade };
-    let (_, _, check) = of_port;
+    let check = &of_port.check;
     match tokio::time::timeout(check.timeout, send(context, check, &target)).await {
         Ok(Ok(())) => Outcome::Passed,
         Ok(Err(error)) if is_overload(&error) => Outcome::NotMade,
@@ -47,9 +47,9 @@ pub(super) async fn run(context: &ProxyContext, of_port: &PortCheck, address: So
 }
 
 fn target(context: &ProxyContext, of_port: &PortCheck, address: SocketAddr) -> Option<Target> {
-    let (service, port, check) = of_port;
+    let PortCheck { service, port, check, .. } = of_port;
     let table = context.table.load();
-    let of_policy = table.checks_with_unverified_tls(of_port).then(|| &*UNVERIFIED);
+    let of_policy = of_port.uses_unverified_tls.then(|| &*UNVERIFIED);
     let port = table.service(service, *port)?;
     let tls = match port.tls.as_ref().or(of_policy).filter(|_| check.path.is_some()) {
         // Routes of several Gateways share the probe, so it presents no Gateway's client certificate.
