@@ -53,7 +53,7 @@ impl Manifests {
         let mut compiled: Vec<_> = compiler.apply(objects).findings.into_iter().flat_map(|(_, found)| found).collect();
         let resources = compiler.resources().iter().map(|(key, resource)| (key.clone(), Some(resource.clone())));
         let (table, _) = Table::default().update_extended(SnapshotId::default(), &compiler.with_extensions(resources));
-        compiled.extend(table.access_findings());
+        compiled.extend(table.findings());
         read.locate(&mut compiled);
         let findings = compiled.iter().chain(&read.findings).map(Finding::from).collect();
         Ok(Manifests { summary: read.summary, findings, unread, table })

@@ -4,7 +4,6 @@
 //! can serve ([`leader`]) are forwarded to it over the replication service, and calls about the whole mesh
 //! ask every peer in the same way.
 
-mod access_findings;
 pub(crate) mod ambient;
 mod backends;
 mod certificates;
@@ -22,6 +21,7 @@ mod resources;
 mod routes;
 pub mod service;
 pub(crate) mod socket;
+mod table_findings;
 #[cfg(test)]
 mod testing;
 pub(crate) mod traffic;

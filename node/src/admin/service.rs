@@ -23,7 +23,6 @@ use tonic::transport::Server;
 use tonic::transport::server::{Router, TcpIncoming};
 use tonic::{Request, Response, Status};
 
-use super::access_findings::AccessFindings;
 use super::ambient::AmbientService;
 use super::backends::BackendsService;
 use super::fan_out::{LEADER_TIMEOUT, ask_leader};
@@ -32,6 +31,7 @@ use super::inspect::{InspectService, Inspector};
 use super::leader::{FINDINGS, MAX_WAIT, WAIT, object_ref};
 use super::resources::ResourcesService;
 use super::socket::AdminSocket;
+use super::table_findings::TableFindings;
 use super::traffic::{self, LocalTraffic};
 use super::{AdminContext, count, head_to_proto, peers, routes};
 
@@ -91,7 +91,7 @@ fn router(context: &Arc<AdminContext>) -> Router {
     Server::builder()
         .concurrency_limit_per_connection(MAX_CALLS)
         .add_service(
-            AdminServer::new(Service { context: Arc::clone(context), access_findings: AccessFindings::default() })
+            AdminServer::new(Service { context: Arc::clone(context), table_findings: TableFindings::default() })
                 .max_encoding_message_size(MAX_MESSAGE),
         )
         .add_service(BackendsServer::new(BackendsService(Arc::clone(context))).max_encoding_message_size(MAX_MESSAGE))
@@ -102,7 +102,7 @@ fn router(context: &Arc<AdminContext>) -> Router {
 
 struct Service {
     context: Arc<AdminContext>,
-    access_findings: AccessFindings,
+    table_findings: TableFindings,
 }
 
 impl Service {
@@ -208,7 +208,7 @@ impl Admin for Service {
             None => ask_leader(&self.context, FINDINGS, request.encode_to_vec(), LEADER_TIMEOUT).await?,
         };
         let applied = self.context.applied.borrow().clone();
-        let of_table = applied.map(|applied| self.access_findings.of(&applied.table)).unwrap_or_default();
+        let of_table = applied.map(|applied| self.table_findings.of(&applied.table)).unwrap_or_default();
         response.findings.extend(super::leader::in_namespace(&of_table, &request.namespace));
         Ok(Response::new(response))
     }
@@ -220,7 +220,7 @@ impl Admin for Service {
         let claim = context.leader_claim();
         let not_ready = context.readiness.not_ready();
         let alive = context.members.borrow().nodes().filter(|member| member.alive).count();
-        let of_table = || applied.as_ref().map_or(0, |applied| self.access_findings.of(&applied.table).len());
+        let of_table = || applied.as_ref().map_or(0, |applied| self.table_findings.of(&applied.table).len());
         let findings = self.context.leader_service().map_or(0, |side| side.leader.book().findings_count() + of_table());
         Ok(Response::new(pb::GetStatusResponse {
             node: context.node.to_string(),

@@ -212,7 +212,7 @@ impl Installation {
     fn findings(&self) -> BTreeSet<String> {
         let mut findings = self.running.as_ref().unwrap().leader.book().findings();
         // The public route lets clients send the header that names an API key's owner, which says nothing about paths.
-        findings.extend(self.table().access_findings().into_iter().filter(|finding| finding.code != "MG0376"));
+        findings.extend(self.table().findings().into_iter().filter(|finding| finding.code != "MG0376"));
         findings.iter().map(|finding| format!("{} {}", finding.code, finding.message)).collect()
     }
 

@@ -6,10 +6,9 @@ use super::gateway::GatewayEntry;
 use super::ingress_hosts::is_class;
 use super::nginx::HEALTH_PATH;
 use super::{Decision, RequestHead, Table};
+use crate::admission::CHALLENGES;
 use crate::sanitize::{self, path::normalise};
 use crate::snapshot::{HostPattern, Key, MovedHosts, PathMatch, Protocol};
-
-const ACME_CHALLENGE: &str = "/.well-known/acme-challenge/";
 
 /// The Gateway that serves a host in place of a class.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,7 +52,7 @@ impl Table {
         self.moved_hosts(class)?;
         let host = sanitize::host(parts, sni.is_some())?;
         let successor = self.successor(class, port, &host)?;
-        let sent = Some(parts.uri.path()).filter(|path| *path == HEALTH_PATH || path.starts_with(ACME_CHALLENGE));
+        let sent = Some(parts.uri.path()).filter(|path| *path == HEALTH_PATH || path.starts_with(CHALLENGES));
         let Some(path) = sent.and_then(|path| normalise(path).ok()) else { return Some(successor) };
         let headers = &HeaderMap::new();
         let head =
@@ -106,5 +105,5 @@ fn is_moved(moved: &MovedHosts, class: &GatewayEntry, host: &str) -> bool {
 
 fn is_challenge(path: &PathMatch) -> bool {
     matches!(path, PathMatch::Exact(text) | PathMatch::Prefix(text) | PathMatch::TextPrefix(text)
-        if text.starts_with(ACME_CHALLENGE))
+        if text.starts_with(CHALLENGES))
 }

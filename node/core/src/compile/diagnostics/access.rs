@@ -6,7 +6,7 @@ use crate::table::{BypassKind, Table};
 
 impl Table {
     /// Warnings about restrictions that clients can get around, and errors for moved hosts that nothing serves.
-    pub fn access_findings(&self) -> Vec<Finding> {
+    pub fn findings(&self) -> Vec<Finding> {
         let code = |kind| match kind {
             BypassKind::Path => codes::PATH_UNPROTECTED,
             BypassKind::IdentityHeader => codes::IDENTITY_FORGEABLE,

@@ -10,7 +10,7 @@ use crate::compile::{Finding, codes};
 use crate::htpasswd;
 use crate::intent::{BasicAuthOptions, IngressOptions, ObjectKind, ObjectRef};
 use crate::snapshot::rules::Statement;
-use crate::snapshot::{BasicAuth, ClientRanges, Filter, Passwords, PathMatch, Rewrite};
+use crate::snapshot::{BasicAuth, ClientRanges, Filter, Passwords, PathMatch};
 
 /// The default of `no-auth-locations`.
 pub(super) const ACME_CHALLENGE: &str = "/.well-known/acme-challenge";
@@ -72,7 +72,7 @@ pub(super) fn on_path(options: &IngressOptions, path: &PathMatch, mut filters: V
         return filters;
     }
     // A rewrite could lead from an exempt path to any other path of the backend.
-    let rewrites = filters.iter().any(|filter| matches!(filter, Filter::Rewrite(Rewrite { path: Some(_), .. })));
+    let rewrites = filters.iter().any(Filter::rewrites_path);
     let by_snippet = options.location_snippet.iter().any(Statement::rewrites);
     let rewrites = rewrites || by_snippet || options.variable_rules.rewrite_target.is_some();
     let is_exempt = match &options.access.exempt {

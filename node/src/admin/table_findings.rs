@@ -1,4 +1,4 @@
-//! The findings about ways around a restriction. They take a look at all routes, so they are kept until the table changes.
+//! The findings of the routing table. They take a look at all routes, so they are kept until the table changes.
 
 use std::sync::{Arc, Weak};
 
@@ -7,13 +7,13 @@ use meshgate_core::table::Table;
 use parking_lot::Mutex;
 
 #[derive(Default)]
-pub(super) struct AccessFindings(Mutex<(Weak<Table>, Arc<[Finding]>)>);
+pub(super) struct TableFindings(Mutex<(Weak<Table>, Arc<[Finding]>)>);
 
-impl AccessFindings {
+impl TableFindings {
     pub(super) fn of(&self, table: &Arc<Table>) -> Arc<[Finding]> {
         let (known, findings) = &mut *self.0.lock();
         if !std::ptr::eq(known.as_ptr(), Arc::as_ptr(table)) {
-            *findings = table.access_findings().into();
+            *findings = table.findings().into();
             *known = Arc::downgrade(table);
         }
         Arc::clone(findings)
