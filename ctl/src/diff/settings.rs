@@ -18,7 +18,8 @@ use super::restrictions;
 use super::text::{self, fields, options};
 
 /// The settings of policies that are described through the rule or its filters instead.
-const DESCRIBED: [&str; 17] = [
+const DESCRIBED: [&str; 18] = [
+    "hideErrors",
     "successHeaders",
     "rewrite",
     "redirect",

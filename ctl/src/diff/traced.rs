@@ -160,7 +160,8 @@ impl<'c> Tracer<'c> {
             let origin =
                 if location.starts_with('/') && !location.starts_with("//") { site.origin() } else { String::new() };
             facts.add(Aspect::Target, LOCATION, format!("{origin}{location}"));
-            facts.setting("response body", branch.body.as_deref().map(text::digest).unwrap_or_default());
+            let configured = branch.body.as_deref().filter(|body| !body.is_empty());
+            facts.setting("response body", configured.map(text::digest).unwrap_or_default());
             let cors = branch.applied.iter().copied().filter(|filter| matches!(filter, Filter::Cors(_)));
             // Scripts can read a direct response. The redirect to HTTPS often has a route of its own.
             settings::of_applied(&Vec::from_iter(cors.filter(|_| location.is_empty())), &mut facts);

@@ -699,6 +699,27 @@ spec:
                 required:
                 - backendRef
                 type: object
+              hideErrors:
+                description: >-
+                  Replaces error responses with a 404 that has neither their headers nor their
+                  body.
+                properties:
+                  codes:
+                    description: Statuses from 400 to 599, and ranges such as 500-599.
+                    items:
+                      maximum: 599
+                      minimum: 400
+                      pattern: ^[45][0-9]{2}(-[45][0-9]{2})?$
+                      x-kubernetes-int-or-string: true
+                    maxItems: 32
+                    minItems: 1
+                    type: array
+                  interceptBackend:
+                    description: Whether the responses of backends are replaced too, and not only meshgate's own.
+                    type: boolean
+                required:
+                - codes
+                type: object
               jwt:
                 description: >-
                   Requires a JSON Web Token. Beside oidc, it decides only about requests that

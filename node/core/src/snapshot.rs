@@ -75,7 +75,7 @@ pub use key::{Key, Kind, Root};
 pub use key_set::{KeySet, KeySource, LoginEndpoints};
 pub use labels::{LabelRequirement, LabelSelector, Labels};
 pub use mesh::{Frontend, NamedPort, Workload};
-pub use message_changes::{BodyChanges, HeaderTemplate, TextReplacement, UrlChange};
+pub use message_changes::{BodyChanges, HeaderTemplate, HiddenErrors, TextReplacement, UrlChange};
 pub use moved_hosts::MovedHosts;
 pub use policy::{
     AuthorizationPolicy, AuthorizationRule, AuthorizationSource, AuthorizationTarget, HttpAttributes, NetworkPeer,

@@ -174,3 +174,37 @@ fn the_headers_that_a_policy_sets_for_its_auth_service_take_precedence() {
     send(&site, "GET", "/asked", "");
     assert_has(&asked.join().unwrap(), &["x-forwarded-host: fixed.test", "x-forwarded-uri: /asked"]);
 }
+
+#[test]
+fn hidden_errors_become_404_and_others_stay() {
+    let policy = "hideErrors: {codes: ['401-403']}, maxBodySize: 1";
+    let objects = [
+        route("open", TO_APP, policy),
+        route("office", TO_APP, &format!("{policy}, addresses: {{allow: [192.0.2.0/24]}}")),
+    ];
+    let site = Site::start(181, "", "", objects.concat());
+    assert_has(&send(&site, "GET", "/office", ""), &["HTTP/1.1 404"]);
+    assert_has(&send(&site, "GET", "/open", ""), &["HTTP/1.1 200"]);
+    assert_has(&send(&site, "POST", "/open", "content-length: 2\r\n"), &["HTTP/1.1 413"]);
+}
+
+/// This is what a `location` with `deny all` is converted to.
+#[test]
+fn no_spelling_of_a_path_gets_past_its_direct_response() {
+    let all = route("all", TO_APP, "timeouts: {idle: 5s}").map(|it| it.replace("value: /all", "value: /"));
+    let closed = route("closed", "", "directResponse: {status: 403}")
+        .map(|it| it.replace("value: /closed", "type: RegularExpression, value: '/a/metrics.*'"));
+    let site = Site::start(182, "", "", [all, closed].concat());
+    assert_has(&send(&site, "GET", "/a/other", ""), &["pod=app"]);
+    for target in [
+        "/a/metrics",
+        "//a//metrics",
+        "/a/%6Detrics",
+        "/a%2Fmetrics",
+        "/%2Fa/metrics",
+        "/b%2F..%2Fa/metrics",
+        "/a/metrics%0A",
+    ] {
+        assert_has(&send(&site, "GET", target, ""), &["HTTP/1.1 40"]);
+    }
+}

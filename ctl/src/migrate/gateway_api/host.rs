@@ -69,14 +69,20 @@ fn convert_rules(
     let mut caveats = settings.caveats.clone();
     let mut ranked = Vec::new();
     let mut redirects: Vec<Entry> = Vec::new();
+    let mut locations = Vec::new();
     for compiled in &host.rules {
         let Some(name) = ingress_of(compiled.key) else { continue };
         let Some(ingress) = source.ingress(&name) else { continue };
         let mut converter =
             RuleConverter { source, name: &name, ingress, class: settings, rewrites, caveats: &mut caveats };
+        let kept = |obstacle| Kept { ingress: Some(name.clone()), obstacle };
+        // All rules of a host have the same ones.
+        let own_locations = converter.locations(host, *compiled).map_err(kept)?;
+        if locations.is_empty() {
+            locations = own_locations;
+        }
         for (index, matching) in compiled.rule.matches.iter().enumerate() {
-            let entry = converter.convert(*compiled, matching);
-            let entry = entry.map_err(|obstacle| Kept { ingress: Some(name.clone()), obstacle })?;
+            let entry = converter.convert(*compiled, matching).map_err(kept)?;
             let rank = precedence(matching, compiled.route.created, compiled.key, compiled.index, index);
             if !matches!(&matching.path, PathMatch::Exact(path) if path == UNMATCHED) {
                 if let Some(redirect) = converter.to_last_slash(*compiled, &matching.path) {
@@ -87,7 +93,8 @@ fn convert_rules(
         }
     }
     ranked.sort_by(|a, b| a.0.cmp(&b.0));
-    let mut entries = Vec::from_iter(ranked.into_iter().map(|(_, entry)| entry));
+    let mut entries = locations;
+    entries.extend(ranked.into_iter().map(|(_, entry)| entry));
     for redirect in redirects {
         if entries.iter().all(|entry| entry.path != redirect.path) {
             entries.insert(0, redirect);

@@ -12,6 +12,7 @@ mod headers;
 mod host;
 mod hosts;
 mod layout;
+mod locations;
 mod objects;
 mod obstacle;
 mod paths;

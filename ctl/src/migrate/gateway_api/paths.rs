@@ -77,13 +77,23 @@ impl Path {
 
     /// The match for the regex of an Ingress, with the same groups.
     pub fn with_groups(regex: &str) -> Self {
+        Path::starting_with("(?i)", regex)
+    }
+
+    /// The same for the regex of a snippet, if it matches only at the start of a path.
+    pub fn of_anchored(regex: &str) -> Option<Self> {
+        let rest = regex.strip_prefix('^').filter(|rest| !has_outer_alternatives(rest))?;
+        Some(Path::starting_with("", rest))
+    }
+
+    fn starting_with(flags: &str, regex: &str) -> Self {
         let has_alternatives = has_outer_alternatives(regex);
         let pattern = if has_alternatives {
-            format!("(?i)(?:{regex}).*")
+            format!("{flags}(?:{regex}).*")
         } else if (regex.ends_with(".*") || regex.ends_with("(.*)")) && !regex.ends_with(r"\.*") {
-            format!("(?i){regex}")
+            format!("{flags}{regex}")
         } else {
-            format!("(?i){regex}.*")
+            format!("{flags}{regex}.*")
         };
         let mut start: String = regex.chars().take_while(|c| !has_alternatives && !SPECIAL.contains(*c)).collect();
         if regex[start.len()..].starts_with(['?', '*', '{']) {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use meshgate_core::intent::{BasicAuthOptions, ObjectKind, ObjectRef};
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::{
-    AuthOptions, Balancing, BasicAuth, ClientLimits, ClientRanges, CookieAttributes, CookieFormat, ErrorBackend,
-    ErrorPages, ExternalAuth, Failover, FailoverConditions, SameSite, SessionCookie,
+    AuthOptions, Balancing, BasicAuth, ClientLimits, ClientRanges, CookieAttributes, CookieFormat, ErrorPages,
+    ExternalAuth, Failover, FailoverConditions, SameSite, SessionCookie,
 };
 use meshgate_core::template::{Template, Variable};
 use serde_json::{Map, Value, json};
@@ -200,17 +200,8 @@ pub fn retry(failover: &Failover, caveats: &mut Caveats) -> Result<Value, Obstac
 }
 
 /// `errorPages`, for a policy in the namespace `own`.
-pub fn error_pages(
-    source: &Source<'_>,
-    errors: &ErrorPages,
-    own: &str,
-    caveats: &mut Caveats,
-) -> Result<Value, Obstacle> {
+pub fn error_pages(source: &Source<'_>, errors: &ErrorPages, own: &str) -> Result<Value, Obstacle> {
     let ErrorPages { codes, intercept, pages } = errors;
-    if pages.target == ErrorBackend::no_target() {
-        caveats.insert("the statuses of custom-http-errors keep their number, where they became 404".to_owned());
-        return Ok(json!([{"codes": codes, "interceptBackend": intercept, "bodies": [{"body": "error\n"}]}]));
-    }
     let backend = source.default_backend_ref(&pages.target, own)?;
     Ok(json!([{"codes": codes, "interceptBackend": intercept, "backendRef": backend}]))
 }

@@ -4,8 +4,8 @@
 use meshgate_core::intent::{Ingress, ObjectKind, ObjectRef};
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::{
-    Authorities, BackendTarget, BackendTls, Filter, HeaderModifier, HttpMatch, PathMatch, Rewrite, Rule, Timeouts,
-    ValueMatch,
+    Authorities, BackendTarget, BackendTls, ErrorBackend, Filter, HeaderModifier, HttpMatch, PathMatch, Rewrite, Rule,
+    Timeouts, ValueMatch,
 };
 use serde_json::{Value, json};
 
@@ -19,7 +19,8 @@ use super::policy::{self, PolicySpec};
 use super::source::{RewriteStyle, Source};
 
 /// The settings in which an annotation overrides a RoutePolicy. Between two policies of a rule, it would not.
-const SETTINGS: [&str; 12] = [
+const SETTINGS: [&str; 13] = [
+    "/hideErrors",
     "/successHeaders",
     "/rewrite",
     "/redirect",
@@ -210,7 +211,10 @@ impl RuleConverter<'_> {
                 return Ok(());
             }
             Filter::Failover(failover) => ("retry", policy::retry(failover, self.caveats)?),
-            Filter::ErrorPages(errors) => ("errorPages", policy::error_pages(self.source, errors, own, self.caveats)?),
+            Filter::ErrorPages(errors) if errors.pages.target == ErrorBackend::no_target() => {
+                ("hideErrors", json!({"codes": errors.codes, "interceptBackend": errors.intercept}))
+            }
+            Filter::ErrorPages(errors) => ("errorPages", policy::error_pages(self.source, errors, own)?),
             Filter::ClientCertificate(_) => return Err(Obstacle::no_equivalent("client certificates for one host")),
             Filter::Fallback(_) => return Err(Obstacle::no_equivalent("a default-backend for a Service without pods")),
             Filter::Mirror(_) => return Err(Obstacle::no_equivalent("a mirror with its own host and path")),

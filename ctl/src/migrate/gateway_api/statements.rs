@@ -108,6 +108,10 @@ impl RuleConverter<'_> {
                 Statement::Rewrite(pattern, target) if is_own => {
                     self.url_change(pattern.as_ref(), target, path, entry)?
                 }
+                // These become rules of their own.
+                Statement::Location(..)
+                | Statement::Rewrite(Some(_), Replacement { then: AfterRewrite::Redirect(_), .. })
+                    if !is_own => {}
                 Statement::Redirect(..) | Statement::Rewrite(..) => {
                     return unsupported("return and rewrite in a server-snippet");
                 }
@@ -145,8 +149,8 @@ impl RuleConverter<'_> {
         path: &PathMatch,
         entry: &mut Entry,
     ) -> Result<(), Obstacle> {
-        let Replacement { path: url, query, keeps_query, then } = target;
-        let to = query.as_ref().map_or_else(|| url.to_string(), |query| format!("{url}?{query}"));
+        let Replacement { keeps_query, then, .. } = target;
+        let to = url_of(target);
         let regex = pattern.map(|pattern| &pattern.source);
         let mut change = json!({"regex": regex, "to": to, "keepQuery": (!keeps_query).then_some(false)});
         let status = match then {
@@ -211,6 +215,11 @@ impl RuleConverter<'_> {
             }
         }
     }
+}
+
+/// The path or URL of a rewrite, with its query.
+pub(super) fn url_of(Replacement { path, query, .. }: &Replacement) -> String {
+    query.as_ref().map_or_else(|| path.to_string(), |query| format!("{path}?{query}"))
 }
 
 /// Sets the `rewrite` or `redirect` of the rule's policy. Without a regex of its own, it reads the groups of the path.

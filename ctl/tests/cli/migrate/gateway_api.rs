@@ -496,3 +496,35 @@ fn a_cluster_is_read_without_secrets_and_hidden_policies_keep_every_host() {
     place.write("routepolicies.error", FORBIDDEN);
     assert!(reason(&place.conversion(""), "shop-a.example").contains("RoutePolicy"));
 }
+
+#[test]
+fn a_location_that_only_replies_becomes_a_rule() {
+    let with = |name: &str, path, snippet| {
+        on(&format!("{name}.test"), path, ingress(&format!("shop/{name}"), &[("server-snippet", snippet)]))
+    };
+    let report = Place::with([
+        with("deny", "/", "location ^~ /admin { deny all; } location = /metrics { return 404; }"),
+        with("regex", "/", r"location ~* /\.git { deny all; }"),
+        with("moved", "/", "location = / { return 302 https://b.test/start; }"),
+        with("docs", "/", "rewrite ^/docs(/|$)(.*) https://b.test/manual/$2 redirect;"),
+        with("below", "/admin/public", "location /admin { deny all; }"),
+        with("office", "/", "location /admin { allow 10.0.0.0/8; deny all; }"),
+    ])
+    .conversion("-f all.json");
+    for name in ["deny.test", "regex.test", "moved.test", "docs.test"] {
+        assert_eq!(host(&report, name)["verdict"], "converted", "{:#}", host(&report, name));
+    }
+    assert_eq!(rules(&report, "regex")[0]["matches"][0]["path"]["value"], r"(?i).*/\.git.*");
+    assert!(reason(&report, "below.test").contains("overlaps"));
+    assert!(reason(&report, "office.test").contains("does more than"));
+}
+
+#[test]
+fn errors_without_a_page_are_still_hidden() {
+    let report = Place::with([ingress("shop/a", &[("custom-http-errors", "403,500")])]).conversion("-f all.json");
+    assert_eq!(host(&report, "shop-a.example")["verdict"], "converted", "{report:#}");
+    assert_eq!(
+        find(&report, "RoutePolicy", "a")["spec"]["hideErrors"],
+        json!({"codes": [403, 500], "interceptBackend": true})
+    );
+}

@@ -50,11 +50,12 @@ const CONDITIONS: [&str; 10] =
     ["allow", "deny", "audiences", "require", "values", "prefixes", "suffixes", "hosts", "paths", "methods"];
 
 /// The other fields of `spec`.
-const SETTINGS: [&str; 14] = [
+const SETTINGS: [&str; 15] = [
     "targetRefs",
     "targetSelectors",
     "compression",
     "errorPages",
+    "hideErrors",
     "requestBuffering",
     "sessionCookie",
     "timeouts",
@@ -167,6 +168,7 @@ fn declared(spec: RoutePolicySpec, check: &mut Checker) -> RoutePolicy {
     check.extensions.settings.has_nginx_cors =
         check.choice("spec.corsHandling", spec.cors_handling.as_deref(), &types::CORS_HANDLING);
     check.extensions.settings.uses_unverified_tls = spec.backend.unverified_tls;
+    check.extensions.settings.hidden_errors = spec.hide_errors.map(|item| responses::hidden_errors(&item, check));
     let targets = targets::targets(spec.target_refs, check);
     changes::check_targets(&targets, check);
     let mut filters = limits::filters(spec.addresses, spec.max_body_size.as_ref(), spec.rate_limits, check);

@@ -45,6 +45,8 @@ pub(crate) const MAX_HOST: usize = 259;
 pub(crate) const MAX_INLINE: usize = 64 * 1024;
 pub(crate) const MIN_STATUS: u16 = 200;
 pub(crate) const MIN_ERROR_STATUS: u16 = 400;
+#[cfg(test)]
+const ERROR_STATUSES: &str = "^[45][0-9]{2}(-[45][0-9]{2})?$";
 pub(crate) const MAX_STATUS: u16 = 599;
 /// For `requests` and `burst`.
 pub(crate) const REQUESTS: RangeInclusive<u32> = 1..=1_000_000_000;
@@ -143,6 +145,8 @@ crd_structs! {
         compression: Option<Compression>,
         /// Replaces the bodies of error responses. The first page that covers a response is used.
         error_pages: Vec<ErrorPage> => [max_items(MAX_ERROR_PAGES)],
+        /// Replaces error responses with a 404 that has neither their headers nor their body.
+        hide_errors: Option<HiddenErrors>,
         /// Whether a request body of unknown length is read first, and sent with a Content-Length. gRPC, upgrades and bodies
         /// for HTTP/2 backends are always streamed.
         request_buffering: Option<bool>,
@@ -261,7 +265,7 @@ crd_structs! {
         codes: Vec<Value> => [
             some_items(MAX_STATUSES),
             each(status_from(MIN_ERROR_STATUS)),
-            each(number_or("^[45][0-9]{2}(-[45][0-9]{2})?$")),
+            each(number_or(ERROR_STATUSES)),
         ],
         /// Whether the responses of backends are replaced too, and not only meshgate's own.
         intercept_backend: bool,
@@ -273,6 +277,17 @@ crd_structs! {
         required(&["codes"]),
         rule("has(self.bodies) != has(self.backendRef)", "exactly one of bodies and backendRef must be set"),
     ]
+
+    struct HiddenErrors {
+        /// Statuses from 400 to 599, and ranges such as 500-599.
+        codes: Vec<Value> => [
+            some_items(MAX_STATUSES),
+            each(status_from(MIN_ERROR_STATUS)),
+            each(number_or(ERROR_STATUSES)),
+        ],
+        /// Whether the responses of backends are replaced too, and not only meshgate's own.
+        intercept_backend: bool,
+    } => [required(&["codes"])]
 
     struct PageBody {
         /// The default is text/plain; charset=utf-8.

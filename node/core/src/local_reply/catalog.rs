@@ -115,8 +115,8 @@ pub const ADDRESS_REFUSED: LocalReply = LocalReply::error(
 pub const NO_ERROR_PAGE: LocalReply = LocalReply::error(
     StatusCode::NOT_FOUND,
     "no_error_page",
-    "the request failed with a status in the route's custom-http-errors, and no default backend has a ready endpoint \
-     to serve the page; the backend may have received the request",
+    "the request failed with a status in the route's hideErrors, or in its custom-http-errors while no default backend has \
+     a ready endpoint to serve the page; the backend may have received the request",
 );
 
 /// Every endpoint is at its limit of concurrent requests.

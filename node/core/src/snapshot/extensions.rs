@@ -7,7 +7,7 @@ use std::sync::{Arc, LazyLock};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    AccessRules, BodyChanges, HeaderTemplate, IngressBehavior, Key, Kind, MovedHosts, OutboundExclusion,
+    AccessRules, BodyChanges, HeaderTemplate, HiddenErrors, IngressBehavior, Key, Kind, MovedHosts, OutboundExclusion,
     ProviderEndpoints, Resource, ServiceExposure, ServiceSelector, UrlChange, feature,
 };
 use crate::sanitize::Cidr;
@@ -93,14 +93,17 @@ pub struct ExtendedSettings {
     pub has_nginx_cors: Option<bool>,
     /// `backend.unverifiedTLS`.
     pub uses_unverified_tls: Option<bool>,
+    /// `hideErrors`.
+    pub hidden_errors: Option<HiddenErrors>,
 }
 
 impl ExtendedSettings {
-    /// Whether a peer that ignored them would send a backend what it must not get.
+    /// Whether a peer that ignored them would send a backend or a client what it must not get.
     pub fn are_binding(&self) -> bool {
         self.rewrite.is_some()
             || self.redirect.is_some()
             || !self.request_headers.is_empty()
+            || self.hidden_errors.is_some()
             || self.refuses_trace == Some(true)
             || self.uses_unverified_tls == Some(true)
     }

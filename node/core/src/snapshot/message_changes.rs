@@ -50,6 +50,23 @@ pub struct TextReplacement {
     pub with: String,
 }
 
+/// Error responses that are replaced by a plain 404.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct HiddenErrors {
+    /// Their statuses.
+    pub codes: Vec<u16>,
+    /// Whether the responses of backends are replaced too, and not only local replies.
+    pub intercept: bool,
+}
+
+impl HiddenErrors {
+    /// The setting from its parts.
+    pub fn new(codes: Vec<u16>, intercept: bool) -> Self {
+        HiddenErrors { codes, intercept }
+    }
+}
+
 impl HeaderTemplate {
     /// A header from its parts.
     pub fn new(name: String, template: String) -> Self {

@@ -9,7 +9,9 @@ use crate::route_regex::RegexCache;
 use crate::snapshot::rules::{
     AfterRewrite, HeaderAction, HeaderRule, Pattern, Replacement, RequestRules, SUCCESSES, Statement, Substitution,
 };
-use crate::snapshot::{BodyChanges, Filter, HeaderTemplate, Kind, Rewrite, UrlChange};
+use crate::snapshot::{
+    BodyChanges, ErrorBackend, ErrorPages, Filter, HeaderTemplate, HiddenErrors, Kind, Rewrite, UrlChange,
+};
 use crate::template::Template;
 
 /// What policies add to the filters of each rule that they cover.
@@ -20,6 +22,7 @@ pub(super) struct PolicyFilters {
     /// The statements that hold wherever they stand.
     settings: RequestRules,
     has_nginx_cors: bool,
+    hidden_errors: Option<Filter>,
 }
 
 impl PolicyFilters {
@@ -42,10 +45,11 @@ impl PolicyFilters {
                 is_optional: false,
             },
             has_nginx_cors: merged.has_nginx_cors == Some(true),
+            hidden_errors: merged.hidden_errors.as_ref().map(pages_without_backend),
         })
     }
 
-    /// A rule's filters with those of the policies. Its own redirect or rewrite takes precedence.
+    /// A rule's filters with those of the policies. Its own redirect, rewrite or error pages take precedence.
     pub(super) fn apply(&self, own: &[Filter], route: Kind) -> Box<[Filter]> {
         let redirects = own.iter().any(|filter| matches!(filter, Filter::Redirect(to) if !to.unless_tls));
         let rewrites = own.iter().any(|filter| matches!(filter, Filter::Rewrite(Rewrite { path: Some(_), .. })));
@@ -65,6 +69,8 @@ impl PolicyFilters {
             }
         }
         filters.extend((added != RequestRules::default()).then(|| Filter::Rules(Arc::new(added))));
+        let has_pages = own.iter().any(|filter| matches!(filter, Filter::ErrorPages(_)));
+        filters.extend(self.hidden_errors.clone().filter(|_| !has_pages));
         filters.into()
     }
 }
@@ -83,6 +89,13 @@ fn merge(rules: &mut RequestRules, added: RequestRules) {
     }
     rules.host.extend(added.host);
     rules.path.extend(added.path);
+}
+
+/// An error that lacks its page becomes a 404.
+fn pages_without_backend(errors: &HiddenErrors) -> Filter {
+    let pages =
+        ErrorBackend { target: ErrorBackend::no_target(), service_name: String::new(), service_port: String::new() };
+    Filter::ErrorPages(Box::new(ErrorPages { codes: errors.codes.clone(), intercept: errors.intercept, pages }))
 }
 
 /// Parses headers. Returns `None` if one is invalid.

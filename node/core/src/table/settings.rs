@@ -7,8 +7,8 @@ use http::{HeaderName, HeaderValue};
 
 use super::setting_text::{balancing, duration, header_value, health_check, list, size};
 use crate::snapshot::{
-    Balancing, BodyChanges, Coding, CookieAttributes, ExtendedSettings, Filter, HeaderTemplate, HealthCheck, Key,
-    PolicySettings, Retry, RetrySettings, Timeouts, UrlChange,
+    Balancing, BodyChanges, Coding, CookieAttributes, ExtendedSettings, Filter, HeaderTemplate, HealthCheck,
+    HiddenErrors, Key, PolicySettings, Retry, RetrySettings, Timeouts, UrlChange,
 };
 
 /// The default of `retry.attempts`, as for an HTTPRoute.
@@ -55,6 +55,7 @@ settings! {
     "redirect" => redirect: UrlChange = extended.redirect, plain;
     "successHeaders" => success_headers: Vec<HeaderTemplate> = extended.success_headers, header_names;
     "responseBody" => response_body: BodyChanges = extended.response_body, plain;
+    "hideErrors" => hidden_errors: HiddenErrors = extended.hidden_errors, |errors| list(errors.codes);
     "maxHeadSize" => max_head_size: u64 = extended.max_head_size, size;
     "refuseTrace" => refuses_trace: bool = extended.refuses_trace, plain;
     "corsHandling" => has_nginx_cors: bool = extended.has_nginx_cors, cors_handling;

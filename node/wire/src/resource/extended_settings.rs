@@ -1,6 +1,8 @@
 //! The settings of a RoutePolicy that travel as extensions.
 
-use meshgate_core::snapshot::{BodyChanges, ExtendedSettings, HeaderTemplate, TextReplacement, UrlChange};
+use meshgate_core::snapshot::{
+    BodyChanges, ExtendedSettings, HeaderTemplate, HiddenErrors, TextReplacement, UrlChange,
+};
 use prost::Message;
 
 use super::cookie_attributes::{self, CookieMessage};
@@ -31,6 +33,16 @@ pub(super) struct SettingsMessage {
     uses_unverified_tls: Option<bool>,
     #[prost(message, optional, tag = "12")]
     success_headers: Option<HeadersMessage>,
+    #[prost(message, optional, tag = "13")]
+    hidden_errors: Option<ErrorsMessage>,
+}
+
+#[derive(Message)]
+struct ErrorsMessage {
+    #[prost(uint32, repeated, tag = "1")]
+    codes: Vec<u32>,
+    #[prost(bool, tag = "2")]
+    intercept: bool,
 }
 
 #[derive(Message)]
@@ -105,6 +117,9 @@ pub(super) fn encode(settings: ExtendedSettings) -> SettingsMessage {
         refuses_trace: settings.refuses_trace,
         has_nginx_cors: settings.has_nginx_cors,
         uses_unverified_tls: settings.uses_unverified_tls,
+        hidden_errors: settings
+            .hidden_errors
+            .map(|it| ErrorsMessage { codes: it.codes.into_iter().map(u32::from).collect(), intercept: it.intercept }),
     }
 }
 
@@ -123,6 +138,9 @@ pub(super) fn decode(message: SettingsMessage) -> ExtendedSettings {
     settings.refuses_trace = message.refuses_trace;
     settings.has_nginx_cors = message.has_nginx_cors;
     settings.uses_unverified_tls = message.uses_unverified_tls;
+    settings.hidden_errors = message.hidden_errors.map(|it| {
+        HiddenErrors::new(it.codes.into_iter().filter_map(|code| code.try_into().ok()).collect(), it.intercept)
+    });
     settings
 }
 

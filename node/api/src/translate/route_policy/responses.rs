@@ -1,11 +1,12 @@
-//! The `directResponse`, `errorPages` and `compression` of a RoutePolicy.
+//! The `directResponse`, `errorPages`, `hideErrors` and `compression` of a RoutePolicy.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use http::header::CONTENT_TYPE;
 use http::{HeaderName, HeaderValue};
 use meshgate_core::intent::BackendRef;
-use meshgate_core::snapshot::{CompressionSettings, DirectResponse, ErrorPage, Filter, PageContent};
+use meshgate_core::snapshot::{CompressionSettings, DirectResponse, ErrorPage, Filter, HiddenErrors, PageContent};
 
 use super::fields;
 use crate::translate::check::Checker;
@@ -82,6 +83,12 @@ fn error_page(at: &str, item: types::ErrorPage, check: &mut Checker) -> (ErrorPa
     let content = PageContent::Inline(item.bodies.into_iter().enumerate().filter_map(body).collect());
     let backend = item.backend_ref.map(|backend| fields::backend(&format!("{at}.backendRef"), backend, check));
     (ErrorPage { codes, intercept: item.intercept_backend, content }, backend)
+}
+
+pub(super) fn hidden_errors(item: &types::HiddenErrors, check: &mut Checker) -> HiddenErrors {
+    let ranges = fields::statuses("spec.hideErrors.codes", &item.codes, types::MIN_ERROR_STATUS, check);
+    let codes = BTreeSet::from_iter(ranges.into_iter().flatten());
+    HiddenErrors::new(codes.into_iter().collect(), item.intercept_backend)
 }
 
 pub(super) fn compression(item: types::Compression, check: &mut Checker) -> CompressionSettings {
