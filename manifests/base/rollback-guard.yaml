@@ -52,10 +52,12 @@ spec:
     - apiGroups: [meshgate.dev]
       apiVersions: ["*"]
       operations: [CREATE, UPDATE]
-      resources: [routepolicies, gatewayparameters]
+      resources: [routepolicies, gatewayparameters, authorizationpolicies]
   matchConditions:
   - name: has-new-fields
-    expression: has(object.spec) && (has(object.spec.targetSelectors) || has(object.spec.trustedHops))
+    expression: >-
+      has(object.spec) && (has(object.spec.targetSelectors) || has(object.spec.trustedHops) || has(object.spec.nodeSelector) ||
+      has(object.spec.networkPolicy) || has(object.spec.action) && object.spec.action == 'DENY')
   # Undoing a failed rollback applies the same objects again while 0.2.0 runs.
   - name: changes-spec
     expression: oldObject == null || !has(oldObject.spec) || !has(object.spec) || object.spec != oldObject.spec
@@ -70,8 +72,8 @@ spec:
   validations:
   - expression: "params.status.phase in ['Succeeded', 'Failed'] || variables.hasFlag && !variables.refusesFlag"
     messageExpression: >-
-      'targetSelectors and trustedHops need meshgate 0.3.0 or later, but the reconciler ' + params.metadata.name +
-      ' is older or lacks the flag --min-version. Finish the upgrade, and apply this again'
+      'DENY, nodeSelector, networkPolicy, targetSelectors and trustedHops need meshgate 0.3.0 or later, but the reconciler ' +
+      params.metadata.name + ' is older or lacks the flag --min-version. Finish the upgrade, and apply this again'
 ---
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding

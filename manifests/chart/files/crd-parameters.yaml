@@ -315,6 +315,44 @@ spec:
                 type: array
                 maxItems: 64
                 items: {type: string, maxLength: 49}
+              nodeSelector:
+                description: >-
+                  Limits the Gateway to the nodes with these labels. Only they listen, and hold its keys. A node must match
+                  the selectors of both the Gateway and its class.
+                type: object
+                x-kubernetes-map-type: atomic
+                properties:
+                  matchLabels:
+                    description: Labels that a node must have.
+                    type: object
+                    additionalProperties: {type: string}
+                  matchExpressions:
+                    description: Further conditions on labels, as in any label selector.
+                    type: array
+                    maxItems: 32
+                    items:
+                      type: object
+                      required: [key, operator]
+                      properties:
+                        key: {type: string}
+                        operator: {type: string, enum: [In, NotIn, Exists, DoesNotExist]}
+                        values:
+                          type: array
+                          items: {type: string}
+              networkPolicy:
+                description: >-
+                  Applies the ingress rules of NetworkPolicies to the Gateway's traffic, as if it came from a pod with these
+                  labels. The class's value takes precedence over a Gateway's own.
+                type: object
+                properties:
+                  namespaceLabels:
+                    description: The labels of that pod's namespace, with its name in kubernetes.io/metadata.name.
+                    type: object
+                    additionalProperties: {type: string}
+                  podLabels:
+                    description: The labels of that pod.
+                    type: object
+                    additionalProperties: {type: string}
               trustedHops:
                 description: >-
                   The number of proxies in front of the Gateway that add to X-Forwarded-For. The client is that many entries

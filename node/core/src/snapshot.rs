@@ -33,6 +33,7 @@ mod labels;
 mod mesh;
 mod message_changes;
 mod moved_hosts;
+mod network_identity;
 mod policy;
 mod policy_binding;
 mod rate_limit;
@@ -77,6 +78,7 @@ pub use labels::{LabelRequirement, LabelSelector, Labels};
 pub use mesh::{Frontend, NamedPort, Workload};
 pub use message_changes::{BodyChanges, HeaderTemplate, HiddenErrors, TextReplacement, UrlChange};
 pub use moved_hosts::MovedHosts;
+pub use network_identity::NetworkIdentity;
 pub use policy::{
     AuthorizationPolicy, AuthorizationRule, AuthorizationSource, AuthorizationTarget, HttpAttributes, NetworkPeer,
     NetworkPolicy, NetworkPort, NetworkRule, PathRange,

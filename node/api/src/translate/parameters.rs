@@ -29,6 +29,7 @@ pub(super) fn take_extensions(mut value: serde_json::Value, check: &mut Checker)
     take_tls_offloaded(&mut value, check);
     take_log_fields(&mut value, check);
     super::moved_hosts::take(&mut value, check);
+    super::confinement::take(&mut value, check);
     take_trusted_hops(value, check)
 }
 

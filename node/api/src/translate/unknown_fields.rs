@@ -60,7 +60,7 @@ const INGRESS: Narrowing = &[
 ];
 
 const PARAMETERS: Narrowing = &[
-    ("spec", &["service", "proxyProtocol", "defaultPolicy"]),
+    ("spec", &["service", "proxyProtocol", "defaultPolicy", "nodeSelector", "networkPolicy"]),
     ("spec.service", &["type", "loadBalancerSourceRanges", "annotations"]),
 ];
 

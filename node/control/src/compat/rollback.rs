@@ -98,12 +98,13 @@ impl NewRestrictions {
 }
 
 fn is_extended(object: &Object) -> bool {
-    if !matches!(object.spec, Spec::RoutePolicy(_) | Spec::GatewayParameters(_)) {
+    if !matches!(object.spec, Spec::RoutePolicy(_) | Spec::GatewayParameters(_) | Spec::AuthorizationPolicy(_)) {
         return false;
     }
     let extensions = object.meta.extensions();
     !extensions.needs.is_empty()
         || extensions.trusted_hops.is_some()
+        || extensions.confines_gateways()
         || !extensions.selectors.is_empty() && restricts(object)
 }
 

@@ -2,7 +2,8 @@
 //!
 //! Such a class is still served, so losing the policy would open every route that it protects. The compiler gets
 //! placeholder parameters that carry only the policy's name, until they exist again or no class names them. The
-//! names are published, so that the next leader can do the same. A new class whose parameters were never read is closed.
+//! names are published, so that the next leader can do the same. A new class whose parameters were never read is closed,
+//! and so is one whose parameters had a `nodeSelector` or a `networkPolicy`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -158,9 +159,11 @@ impl DefaultPolicies {
             }
             self.substituted.remove(name);
             let before = self.current.remove(name).flatten();
-            if let Some(Spec::GatewayParameters(parameters)) = now.as_ref().map(|now| &now.spec) {
+            if let Some(Object { meta, spec: Spec::GatewayParameters(parameters) }) = now {
                 self.lost.remove(name);
-                self.current.insert(name.clone(), parameters.default_policy.clone());
+                let closed =
+                    meta.extensions().confines_gateways().then(|| GatewayParameters::UNKNOWN_POLICY.to_owned());
+                self.current.insert(name.clone(), closed.or_else(|| parameters.default_policy.clone()));
             } else {
                 self.lost.extend(before.map(|policy| (name.clone(), policy)));
             }

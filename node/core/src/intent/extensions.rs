@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{BackendRef, Meta, ObjectKind, ObjectReference, PortRef};
 use crate::snapshot::{
-    AccessRules, ExtendedSettings, IngressBehavior, LabelSelector, MovedHosts, OutboundExclusion, ServiceExposure,
-    ServiceSelector, feature,
+    AccessRules, ExtendedSettings, IngressBehavior, LabelSelector, MovedHosts, NetworkIdentity, OutboundExclusion,
+    ServiceExposure, ServiceSelector, feature,
 };
 
 /// Because of the `=`, this is no valid Kubernetes label, and [`Labels`](crate::snapshot::Labels) leaves it out.
@@ -48,6 +48,10 @@ pub struct ObjectExtensions {
     pub is_tls_offloaded: bool,
     /// For GatewayParameters: `ingress.movedHosts`.
     pub moved_hosts: Option<MovedHosts>,
+    /// For GatewayParameters: `nodeSelector`.
+    pub node_selector: Option<LabelSelector>,
+    /// For GatewayParameters: `networkPolicy`.
+    pub network_identity: Option<NetworkIdentity>,
     /// For an Ingress: what its annotations say.
     pub ingress: IngressBehavior,
     /// For a Service.
@@ -63,6 +67,11 @@ pub struct ObjectExtensions {
 }
 
 impl ObjectExtensions {
+    /// Whether these GatewayParameters limit where their Gateways run, or which pods they reach.
+    pub fn confines_gateways(&self) -> bool {
+        self.node_selector.is_some() || self.network_identity.is_some()
+    }
+
     /// The Secret with a login's client ID, and the authorization service.
     pub(super) fn references(self) -> (Option<ObjectReference>, Option<BackendRef>) {
         (self.client_id.map(|entry| entry.secret()), self.auth_backend.map(BackendRef::from))
