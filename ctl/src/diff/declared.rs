@@ -8,7 +8,7 @@ use meshgate_core::table::ServedMatch;
 use super::changes::Changes;
 use super::config::Config;
 use super::outcome::{self, Aspect, BACKEND, Facts};
-use super::{restrictions, settings, text};
+use super::{authorization, restrictions, settings, text};
 use crate::output::diff::ALL_HOSTS;
 
 /// Facts by host and by what they are about, such as `TCP port 5432`.
@@ -47,7 +47,7 @@ pub fn of(config: &Config, served: &[ServedMatch<'_>]) -> Declared {
             restrictions::of_filters(config, &Vec::from_iter(&layer.policy.filters), Some(access), facts);
         }
         restrictions::of_filters(config, &Vec::from_iter(&action.filters), None, facts);
-        let denial = table.judge_entering(one.gateway, one.listener.port).of_bytes().err();
+        let denial = table.authorize_entering(one.gateway, one.listener.port).of_bytes().denial;
         facts.restriction("refusal", denial.map(|denial| denial.name().to_owned()).unwrap_or_default());
         facts.restriction("refusal", if action.broken { "the rule is closed".to_owned() } else { String::new() });
         settings::of_listener(table, one.listener, facts);
@@ -55,15 +55,26 @@ pub fn of(config: &Config, served: &[ServedMatch<'_>]) -> Declared {
         config.resources.get(one.gateway).into_iter().for_each(|gateway| facts.merge(settings::of_resource(gateway)));
     }
     for (key, resource) in &config.resources {
-        let (name, policy) = match &**resource.resource() {
-            Resource::AuthorizationPolicy(it) if !it.audit && matches!(it.target, AuthorizationTarget::Pods(_)) => {
-                ("AuthorizationPolicies", text::fields(it))
+        let mut facts = Facts::default();
+        let mut targets = "pods";
+        match &**resource.resource() {
+            Resource::AuthorizationPolicy(policy) => {
+                authorization::of_policy(resource, &mut facts);
+                if matches!(policy.target, AuthorizationTarget::Gateways(_)) {
+                    targets = "Gateways";
+                }
             }
-            Resource::NetworkPolicy(policy) if !policy.audit => ("NetworkPolicies", text::fields(policy)),
-            _ => continue,
-        };
-        let pods = declared.entry((ALL_HOSTS.to_owned(), format!("the pods in {}", key.namespace))).or_default();
-        pods.restriction(name, policy);
+            Resource::NetworkPolicy(policy) if !policy.audit => {
+                facts.restriction("NetworkPolicies", text::fields(policy))
+            }
+            _ => {}
+        }
+        if !facts.0.is_empty() {
+            declared
+                .entry((ALL_HOSTS.to_owned(), format!("the {targets} in {}", key.namespace)))
+                .or_default()
+                .merge(facts);
+        }
     }
     declared
 }

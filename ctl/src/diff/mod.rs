@@ -5,6 +5,7 @@
 //! differences. Other subcommands use [`compare`] and [`print()`].
 
 mod access_log;
+mod authorization;
 mod changes;
 mod config;
 mod declared;

@@ -7,7 +7,7 @@ use meshgate_core::snapshot::{
     Filter, Frontend, HostPattern, HttpMatch, Key, Parameters, PathMatch, PathRange, Protocol, Resource, StringMatch,
     TlsHost,
 };
-use meshgate_core::table::{DEFAULT_BACKEND_HOST, PolicyVerdict, ServedMatch};
+use meshgate_core::table::{DEFAULT_BACKEND_HOST, ServedMatch};
 
 use super::config::Config;
 use super::text;
@@ -174,12 +174,9 @@ fn add_policies(config: &Config, served: &ServedMatch<'_>, offer: &mut Offer) {
             .extend(exemption.exact_paths.iter().chain(&exemption.path_prefixes).cloned().map(PathMatch::Prefix));
         offer.methods.extend(exemption.methods.iter().cloned());
     }
-    let PolicyVerdict::Requests(allowed) = config.table.judge_entering(served.gateway, served.listener.port) else {
-        return;
-    };
-    for http in allowed.iter() {
-        offer.methods.extend(http.methods.iter().cloned());
-        offer.paths.extend(http.paths.iter().filter_map(|range| match range {
+    for (http, _) in config.table.authorize_entering(served.gateway, served.listener.port).conditions() {
+        offer.methods.extend(http.methods.iter().chain(&http.not_methods).cloned());
+        offer.paths.extend(http.paths.iter().chain(&http.not_paths).filter_map(|range| match range {
             PathRange::Exact(path) | PathRange::Prefix(path) => Some(PathMatch::Prefix(path.clone())),
             PathRange::Unknown => None,
         }));

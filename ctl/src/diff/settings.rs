@@ -307,6 +307,11 @@ pub fn of_resource(resource: &ExtendedResource) -> Facts {
         facts.setting(NGINX_BEHAVIOR, "as in ingress-nginx".to_owned());
     }
     rest.needs.clear();
+    if let Some(identity) = rest.network_identity.take() {
+        let [namespace, pod] = [identity.namespace_labels, identity.pod_labels]
+            .map(|labels| text::set(labels.iter().map(|(name, value)| format!("{name}={value}"))));
+        facts.restriction("networkPolicy", format!("as a pod with [{pod}] in a namespace with [{namespace}]"));
+    }
     rest.log_fields.clear();
     rest.moved_hosts = None;
     // Requests and `of_behavior` show it.

@@ -3,9 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use meshgate_core::snapshot::rules::Statement;
-use meshgate_core::snapshot::{
-    AuthorizationPolicy, AuthorizationSource, AuthorizationTarget, Backend, BackendTarget, Filter, Key, Kind, Resource,
-};
+use meshgate_core::snapshot::{Backend, BackendTarget, ExtendedResource, Filter, Key, Kind, Resource};
 use meshgate_core::table::{Branch, Trace};
 
 use super::config::Config;
@@ -15,7 +13,7 @@ use super::outcome::{
 use super::probes::Probe;
 use super::settings::Spoken;
 use super::sites::Site;
-use super::{restrictions, settings, text};
+use super::{authorization, restrictions, settings, text};
 
 /// Traces requests on one side.
 pub struct Tracer<'c> {
@@ -23,7 +21,7 @@ pub struct Tracer<'c> {
     /// The settings of the Gateways and routes that have any.
     resources: HashMap<&'c Key, Facts>,
     /// The enforced AuthorizationPolicies for pods, by namespace.
-    pod_policies: BTreeMap<&'c str, Vec<&'c AuthorizationPolicy>>,
+    pod_policies: BTreeMap<&'c str, Vec<&'c ExtendedResource>>,
 }
 
 impl<'c> Tracer<'c> {
@@ -36,7 +34,7 @@ impl<'c> Tracer<'c> {
                     tracer.resources.insert(key, settings::of_resource(resource));
                 }
                 Resource::AuthorizationPolicy(policy) if !policy.audit => {
-                    tracer.pod_policies.entry(&key.namespace).or_default().push(policy);
+                    tracer.pod_policies.entry(&key.namespace).or_default().push(resource);
                 }
                 _ => {}
             }
@@ -191,16 +189,8 @@ impl<'c> Tracer<'c> {
     /// A policy that names Gateways treats a route differently once another Gateway serves it.
     fn of_pod_policies(&self, gateway: &Key, backend: &Backend, facts: &mut Facts) {
         let BackendTarget::Service { service, .. } = &backend.target else { return };
-        let is_named = |source: &AuthorizationSource| {
-            matches!(source, AuthorizationSource::Gateway(namespace, name)
-                if **namespace == *gateway.namespace && name.as_ref().is_none_or(|name| **name == *gateway.name))
-        };
         for policy in self.pod_policies.get(&*service.namespace).into_iter().flatten() {
-            let AuthorizationTarget::Pods(pods) = &policy.target else { continue };
-            for rule in policy.rules.iter().filter(|rule| rule.sources.iter().flatten().any(is_named)) {
-                let access = format!("{pods:?} on ports {:?} for {:?}", rule.ports, rule.http);
-                facts.setting("pods that admit the Gateway", access);
-            }
+            authorization::of_gateway(gateway, policy, facts);
         }
     }
 }

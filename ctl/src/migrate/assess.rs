@@ -12,7 +12,7 @@ use super::arguments::ANNOTATIONS_PREFIX;
 use super::controller::Controller;
 use super::generate::{self, Options, Permissions, Replacement};
 use super::inventory::{self, Inventory, entries, name, namespace, text};
-use super::{network_policies, service, stand_ins};
+use super::{service, stand_ins};
 use crate::failure::Failure;
 use crate::human;
 use crate::output::migrate::Severity::{Error, Note, Warning};
@@ -168,7 +168,6 @@ impl Trial {
         let own = self.own_objects(new);
         let mut steps = new.steps.clone();
         steps.extend(own.iter().flat_map(|object| self.of(object)).map(|finding| Step::of(finding, None)));
-        steps.extend(network_policies::steps(inventory, old));
         let classes = generate::also_served(inventory, old);
         for class in classes.iter().map(|class| ObjectRef::new(ObjectKind::IngressClass, "", class)) {
             let message = "does not exist, so meshgate does not serve the Ingresses whose annotation names it; create \

@@ -46,6 +46,9 @@ impl Cluster {
     pub async fn read(&self) -> Result<Inventory, Failure> {
         let mut inventory = Inventory::default();
         self.read_kinds(&KINDS, &mut inventory).await?;
+        if inventory.all("NetworkPolicy").next().is_some() {
+            self.get("namespaces", &[]).await?.into_iter().flatten().for_each(|manifest| inventory.add(manifest));
+        }
         Ok(inventory)
     }
 

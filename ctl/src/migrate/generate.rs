@@ -74,6 +74,9 @@ pub fn replacement(
         spec["accessLogFields"] = fields.into();
     }
     let mut out = generator.out;
+    if let Some(identity) = super::network_policies::identity(inventory, controller, &mut out.steps) {
+        spec["networkPolicy"] = identity;
+    }
     let services = service::find(inventory, controller);
     spec["service"] = service::parameters(controller, &services, &mut out.steps);
     out.steps.extend(services.first().into_iter().flat_map(|it| service::opened_ports(inventory, controller, it)));

@@ -1,39 +1,65 @@
-//! Finds the NetworkPolicies that admit a controller's pods, and so may keep meshgate's requests out.
+//! Keeps the meaning of the NetworkPolicies that were written for a controller's pods.
 
-use serde_json::Value;
+use meshgate_core::snapshot::NetworkIdentity;
+use serde_json::{Value, json};
 
 use super::controller::Controller;
 use super::inventory::{Inventory, entries, items, name, namespace, text};
 use crate::output::migrate::{Severity, Step};
 
-/// A step for each policy that names the controller as a source.
-pub fn steps(inventory: &Inventory, controller: &Controller) -> Vec<Step> {
-    let admits = |policy: &&Value| {
-        let mut sources = items(&policy["spec"]["ingress"]).iter().flat_map(|rule| items(&rule["from"]));
-        sources.any(|source| names_controller(source, &controller.workload))
-    };
-    let message = "admits the pods of ingress-nginx, but meshgate's requests come from the addresses of the nodes; \
-                   check that it admits those too";
-    let step = |policy: &Value| {
-        Step::new(Severity::Warning, format!("NetworkPolicy {}/{}", namespace(policy), name(policy)), message)
-    };
-    inventory.all("NetworkPolicy").filter(admits).map(step).collect()
+const FIELD: &str = "spec.networkPolicy";
+
+/// `spec.networkPolicy` of the class, if there are NetworkPolicies and they see the controller as a pod.
+pub fn identity(inventory: &Inventory, controller: &Controller, steps: &mut Vec<Step>) -> Option<Value> {
+    inventory.all("NetworkPolicy").next()?;
+    let template = &controller.workload["spec"]["template"];
+    if template.is_null() || template["spec"]["hostNetwork"] == true {
+        let cause = if template.is_null() { "was not found" } else { "runs in the host network" };
+        let message = format!(
+            "is not set, because the controller {cause}; NetworkPolicies will not apply to the traffic of Ingresses"
+        );
+        steps.push(Step::new(Severity::Warning, FIELD, message));
+        return None;
+    }
+    let home = namespace(&controller.workload);
+    let read = inventory.all("Namespace").find(|it| name(it) == home);
+    let mut labels = read.and_then(|it| it["metadata"]["labels"].as_object()).cloned().unwrap_or_default();
+    labels.insert(NetworkIdentity::NAMESPACE_NAME.to_owned(), home.into());
+    let message = "has the labels of the controller, so NetworkPolicies admit and refuse meshgate as they did its pods. \
+                   meshgate enforces them even if your pod network does not";
+    steps.push(Step::new(Severity::Note, FIELD, message));
+    for policy in inventory.all("NetworkPolicy") {
+        let problem = if read.is_none() && sources(policy).any(needs_namespace_labels) {
+            format!(
+                "selects namespaces by label, and the Namespace {home} was not read; add its labels to {FIELD}.namespaceLabels"
+            )
+        } else if sources(policy).any(|it| it["ipBlock"]["cidr"].as_str().is_some_and(|range| !range.ends_with("/0"))) {
+            "has an ipBlock; if that admits the controller's pods, it must now admit the addresses of the nodes"
+                .to_owned()
+        } else if namespace(policy) == home && items(&policy["spec"]["policyTypes"]).contains(&json!("Egress")) {
+            "may restrict the controller's egress, but only ingress rules apply to meshgate's Gateways".to_owned()
+        } else {
+            continue;
+        };
+        steps.push(Step::new(
+            Severity::Warning,
+            format!("NetworkPolicy {}/{}", namespace(policy), name(policy)),
+            problem,
+        ));
+    }
+    Some(
+        json!({"namespaceLabels": labels, "podLabels": template["metadata"]["labels"].as_object().cloned().unwrap_or_default()}),
+    )
 }
 
-/// Namespaces are not read, so this goes by the values in the selectors.
-fn names_controller(source: &Value, workload: &Value) -> bool {
-    let labels = &workload["spec"]["template"]["metadata"]["labels"];
-    let mut wanted = entries(&source["podSelector"]["matchLabels"]).peekable();
-    let selects_pods = wanted.peek().is_some() && wanted.all(|(key, value)| labels[key.as_str()] == *value);
-    let is_home = |value: &str| value == "ingress-nginx" || !workload.is_null() && value == namespace(workload);
-    selects_pods
-        || values(&source["namespaceSelector"]).any(is_home)
-        || values(&source["podSelector"]).any(|value| value == "ingress-nginx")
+fn sources(policy: &Value) -> impl Iterator<Item = &Value> {
+    items(&policy["spec"]["ingress"]).iter().flat_map(|rule| items(&rule["from"]))
 }
 
-/// The label values that a selector asks for.
-fn values(selector: &Value) -> impl Iterator<Item = &str> {
-    let expressions = items(&selector["matchExpressions"]).iter().filter(|it| it["operator"] == "In");
-    let listed = expressions.flat_map(|expression| items(&expression["values"]));
-    entries(&selector["matchLabels"]).map(|(_, value)| value).chain(listed).map(text)
+/// Whether a source selects namespaces by more than their name.
+fn needs_namespace_labels(source: &Value) -> bool {
+    let selector = &source["namespaceSelector"];
+    let of_expressions = items(&selector["matchExpressions"]).iter().map(|it| text(&it["key"]));
+    let mut keys = entries(&selector["matchLabels"]).map(|(key, _)| key.as_str()).chain(of_expressions);
+    keys.any(|key| key != NetworkIdentity::NAMESPACE_NAME)
 }

@@ -28,9 +28,9 @@ spec:
     schema:
       openAPIV3Schema:
         description: >-
-          Allows requests to pods or Gateways in the policy's namespace. Once any policy targets a pod or Gateway, it
-          accepts only requests that a rule of one of those policies allows. Policies apply only to traffic that passes
-          through meshgate: requests through Gateways, and connections from pods to Services that have routes.
+          Allows or denies traffic to pods or Gateways in the policy's namespace. A DENY takes precedence. Once an ALLOW
+          targets a pod or Gateway, it accepts only what a rule of such a policy matches. Policies apply only to traffic that
+          passes through meshgate: through Gateways, to Services that have routes, and between pods of the ambient mesh.
         type: object
         required: [spec]
         properties:
@@ -88,10 +88,10 @@ spec:
               action:
                 description: The action for requests that match a rule.
                 type: string
-                enum: [ALLOW]
+                enum: [ALLOW, DENY]
                 default: ALLOW
               rules:
-                description: A request is allowed if it matches any rule. Without rules, nothing is allowed.
+                description: The action applies to traffic that meets all conditions of any rule. An ALLOW without rules allows nothing.
                 type: array
                 maxItems: 64
                 items:
@@ -99,7 +99,7 @@ spec:
                   properties:
                     sources:
                       description: >-
-                        The allowed clients. If omitted, any client matches; an empty list matches none. Must be omitted
+                        The clients. If omitted, any client matches; an empty list matches none. Must be omitted
                         if the policy targets Gateways, because their clients have no identity.
                       type: array
                       maxItems: 64
@@ -107,11 +107,14 @@ spec:
                         type: object
                         required: [type]
                         properties:
-                          type: {type: string, enum: [ServiceAccount, Gateway]}
+                          type: {type: string, enum: [ServiceAccount, Gateway, IngressClass]}
                           serviceAccount:
                             type: object
                             required: [name]
                             properties:
+                              allNamespaces:
+                                description: Matches in every namespace. Omit namespace then.
+                                type: boolean
                               namespace:
                                 description: Namespace of the service account. Defaults to the policy's namespace.
                                 type: string
@@ -126,6 +129,9 @@ spec:
                             type: object
                             required: [name]
                             properties:
+                              allNamespaces:
+                                description: Matches in every namespace. Omit namespace then.
+                                type: boolean
                               namespace:
                                 description: Namespace of the Gateway. Defaults to the policy's namespace.
                                 type: string
@@ -136,9 +142,78 @@ spec:
                                 type: string
                                 minLength: 1
                                 maxLength: 253
+                          ingressClass:
+                            type: object
+                            required: [name]
+                            properties:
+                              name:
+                                description: Name of meshgate's IngressClass, or * for all.
+                                type: string
+                                minLength: 1
+                                maxLength: 253
                         x-kubernetes-validations:
-                        - rule: "self.type == 'Gateway' ? has(self.gateway) && !has(self.serviceAccount) : has(self.serviceAccount) && !has(self.gateway)"
-                          message: a source must set the field that its type names (serviceAccount or gateway), and not the other
+                        - rule: >-
+                            has(self.serviceAccount) == (self.type == 'ServiceAccount') && has(self.gateway) == (self.type == 'Gateway') &&
+                            has(self.ingressClass) == (self.type == 'IngressClass')
+                          message: a source must set the field that its type names, and no other
+                    notSources:
+                      description: The clients that are left out. A client without an identity is never among them.
+                      type: array
+                      minItems: 1
+                      maxItems: 64
+                      items:
+                        type: object
+                        required: [type]
+                        properties:
+                          type: {type: string, enum: [ServiceAccount, Gateway, IngressClass]}
+                          serviceAccount:
+                            type: object
+                            required: [name]
+                            properties:
+                              allNamespaces:
+                                description: Matches in every namespace. Omit namespace then.
+                                type: boolean
+                              namespace:
+                                description: Namespace of the service account. Defaults to the policy's namespace.
+                                type: string
+                                minLength: 1
+                                maxLength: 63
+                              name:
+                                description: Name of the service account, or * for all in the namespace.
+                                type: string
+                                minLength: 1
+                                maxLength: 253
+                          gateway:
+                            type: object
+                            required: [name]
+                            properties:
+                              allNamespaces:
+                                description: Matches in every namespace. Omit namespace then.
+                                type: boolean
+                              namespace:
+                                description: Namespace of the Gateway. Defaults to the policy's namespace.
+                                type: string
+                                minLength: 1
+                                maxLength: 63
+                              name:
+                                description: Name of the Gateway, or * for all in the namespace.
+                                type: string
+                                minLength: 1
+                                maxLength: 253
+                          ingressClass:
+                            type: object
+                            required: [name]
+                            properties:
+                              name:
+                                description: Name of meshgate's IngressClass, or * for all.
+                                type: string
+                                minLength: 1
+                                maxLength: 253
+                        x-kubernetes-validations:
+                        - rule: >-
+                            has(self.serviceAccount) == (self.type == 'ServiceAccount') && has(self.gateway) == (self.type == 'Gateway') &&
+                            has(self.ingressClass) == (self.type == 'IngressClass')
+                          message: a source must set the field that its type names, and no other
                     networkAttributes:
                       type: object
                       properties:
@@ -147,13 +222,23 @@ spec:
                           type: array
                           maxItems: 64
                           items: {type: integer, format: int32, minimum: 1, maximum: 65535}
+                        notPorts:
+                          description: The ports that are left out.
+                          type: array
+                          maxItems: 64
+                          items: {type: integer, format: int32, minimum: 1, maximum: 65535}
                     httpAttributes:
                       description: >-
-                        Conditions on the HTTP request. If set, the rule allows only HTTP requests, including gRPC calls
-                        (method POST, path /package.Service/Method).
+                        Conditions on the HTTP request. A gRPC call has the method POST and the path /package.Service/Method.
+                        Traffic that is not read as HTTP never matches in an ALLOW, and always in a DENY.
                       type: object
                       properties:
                         methods:
+                          type: array
+                          maxItems: 9
+                          items: {type: string, enum: [GET, HEAD, POST, PUT, DELETE, CONNECT, OPTIONS, TRACE, PATCH]}
+                        notMethods:
+                          description: The methods that are left out.
                           type: array
                           maxItems: 9
                           items: {type: string, enum: [GET, HEAD, POST, PUT, DELETE, CONNECT, OPTIONS, TRACE, PATCH]}
@@ -167,9 +252,53 @@ spec:
                             properties:
                               type: {type: string, enum: [PathPrefix, Exact], default: PathPrefix}
                               value: {type: string, minLength: 1, maxLength: 1024, pattern: "^/"}
+                        notPaths:
+                          description: The paths that are left out.
+                          type: array
+                          maxItems: 64
+                          items:
+                            type: object
+                            required: [value]
+                            properties:
+                              type: {type: string, enum: [PathPrefix, Exact], default: PathPrefix}
+                              value: {type: string, minLength: 1, maxLength: 1024, pattern: "^/"}
+                        headers:
+                          description: Request headers, all of which must match.
+                          type: array
+                          maxItems: 64
+                          items:
+                            type: object
+                            required: [name]
+                            properties:
+                              name: {description: Any header but Host and those that describe the connection., type: string, minLength: 1, maxLength: 256}
+                              value: {description: Its exact value., type: string, minLength: 1, maxLength: 4096}
+                              present: {description: Whether the request has it., type: boolean}
+                            x-kubernetes-validations:
+                            - rule: has(self.value) != has(self.present)
+                              message: exactly one of value and present must be set
+                        notHeaders:
+                          description: Request headers, none of which may match.
+                          type: array
+                          maxItems: 64
+                          items:
+                            type: object
+                            required: [name]
+                            properties:
+                              name: {description: Any header but Host and those that describe the connection., type: string, minLength: 1, maxLength: 256}
+                              value: {description: Its exact value., type: string, minLength: 1, maxLength: 4096}
+                              present: {description: Whether the request has it., type: boolean}
+                            x-kubernetes-validations:
+                            - rule: has(self.value) != has(self.present)
+                              message: exactly one of value and present must be set
             x-kubernetes-validations:
-            - rule: "!has(self.rules) || self.targetRefs.all(target, target.kind == 'Pod') || self.rules.all(rule, !has(rule.sources))"
-              message: rules for Gateways must not set sources, because their clients have no identity
+            - rule: "!has(self.rules) || self.targetRefs.all(target, target.kind == 'Pod') || self.rules.all(rule, !has(rule.sources) && !has(rule.notSources))"
+              message: rules for Gateways must not set sources or notSources, because their clients have no identity
+            - rule: "self.action != 'DENY' || has(self.rules) && self.rules.size() > 0"
+              message: a DENY needs at least one rule; the rule {} denies everything
+            - rule: >-
+                self.action != 'DENY' || !has(self.rules) || self.rules.all(rule, !has(rule.httpAttributes) ||
+                has(rule.networkAttributes) && has(rule.networkAttributes.ports) && rule.networkAttributes.ports.size() > 0)
+              message: a DENY with httpAttributes must name ports in networkAttributes.ports
           status:
             type: object
             properties:

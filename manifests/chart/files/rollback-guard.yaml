@@ -16,14 +16,16 @@ spec:
       apiVersions: [v1]
       operations: [UPDATE]
       resources: [customresourcedefinitions]
-      resourceNames: [routepolicies.meshgate.dev, gatewayparameters.meshgate.dev]
+      resourceNames: [routepolicies.meshgate.dev, gatewayparameters.meshgate.dev, authorizationpolicies.meshgate.dev]
   variables:
   - name: oldFields
     expression: oldObject.spec.versions[0].schema.openAPIV3Schema.properties.spec.properties
   - name: fields
     expression: object.spec.versions[0].schema.openAPIV3Schema.properties.spec.properties
   validations:
-  - expression: "['externalAuth', 'trustedHops'].all(field, field in variables.fields || !(field in variables.oldFields))"
+  - expression: >-
+      ['externalAuth', 'trustedHops'].all(field, field in variables.fields || !(field in variables.oldFields)) &&
+      (!('action' in variables.oldFields) || !('DENY' in variables.oldFields.action.enum) || 'DENY' in variables.fields.action.enum)
     message: >-
       this CRD lacks fields that restrict access to routes, so it could open them. To roll back, follow "From and to 0.2.0" in
       docs/guides/upgrade.md

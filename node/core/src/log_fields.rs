@@ -4,8 +4,8 @@ use http::HeaderName;
 use http::header::{AUTHORIZATION, COOKIE, PROXY_AUTHORIZATION};
 
 /// The fields that a line has by default.
-pub const DEFAULT_FIELDS: &str = "ts kind level status reason decision policy node reporter method host path user_agent \
-    protocol tls_version sni trace_id span_id src_ip src_pod src_workload client_cert gateway listener route rule \
+pub const DEFAULT_FIELDS: &str = "ts kind level status reason decision policy policy_name node reporter method host path \
+    user_agent protocol tls_version sni trace_id span_id src_ip src_pod src_workload client_cert gateway listener route rule \
     backend epoch rev dst dst_pod dst_workload dst_node via retries tunnel req_bytes resp_bytes dur_us ttfb_us \
     upstream_us proxy_us";
 

@@ -14,6 +14,7 @@ mod access;
 mod access_rules;
 mod auth;
 mod authentication;
+mod authorization_rules;
 mod backend_settings;
 mod blocklist;
 mod client_certificate;
@@ -38,6 +39,7 @@ mod policy;
 mod policy_binding;
 mod rate_limit;
 mod references;
+mod request_match;
 mod responses;
 mod route;
 mod route_policy;
@@ -58,6 +60,8 @@ pub use access::{BasicAuth, ClientLimits, ClientRanges, ExternalAuth, Passwords}
 pub use access_rules::{AccessMethod, AccessRules, ClaimRule, Exemption, LoginOptions, ProviderEndpoints};
 pub use auth::{AuthCache, AuthOptions, AuthProtocol, LocalHost, StandardAuth};
 pub use authentication::{ApiKeys, ClaimRequirement, ClaimRules, CredentialSource, Jwt, JwtKeys, JwtProvider, Oidc};
+pub(crate) use authorization_rules::Principal;
+pub use authorization_rules::{AuthorizationRules, SourceMatch, TrafficRule};
 pub use backend_settings::{BackendSettings, HealthCheck};
 pub use blocklist::{Blocklist, ValuePatterns};
 pub use client_certificate::{
@@ -85,6 +89,8 @@ pub use policy::{
 };
 pub use policy_binding::{PolicyBinding, PolicyScope};
 pub use rate_limit::{RateLimit, RateLimitKey};
+pub(crate) use request_match::Readings;
+pub use request_match::{HeaderCondition, InspectedRequest, RequestMatch};
 pub use responses::{DirectResponse, ErrorPage, PageContent};
 pub use route::{
     Attachment, Backend, BackendTarget, HttpMatch, PathMatch, Retry, Route, RouteHost, RpcMatch, Rule, SameSite,

@@ -3,6 +3,8 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test may end at once")]
 
+#[path = "prop/authorization.rs"]
+mod authorization;
 #[path = "prop/generate.rs"]
 mod generate;
 #[path = "prop/mesh.rs"]

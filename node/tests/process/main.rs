@@ -9,6 +9,7 @@ mod admission;
 #[allow(dead_code, reason = "this binary uses a part")]
 #[path = "../../control/tests/kube/server.rs"]
 mod api_server;
+mod authorization;
 mod build;
 mod conditions;
 mod demo;

@@ -26,6 +26,11 @@ impl Tunnel {
         self.shared.peers.get(node).is_some_and(|peer| peer.has_usable(Class::Http))
     }
 
+    /// The address that a node announces for its tunnel.
+    pub fn address_of(&self, node: &NodeName) -> Option<std::net::IpAddr> {
+        self.shared.config.peers.borrow().get(node).map(std::net::SocketAddr::ip)
+    }
+
     /// Statistics of the connections to a node, or `None` if there are none.
     pub fn stats(&self, node: &NodeName) -> Option<TunnelStats> {
         self.shared.peers.get(node)?.stats(self.shared.gso.load(Ordering::Relaxed))

@@ -145,3 +145,24 @@ fn a_change_of_an_ingress_is_noticed() {
     ];
     assert_each_noticed(INGRESSES, &edits);
 }
+
+#[test]
+fn a_lost_deny_or_network_identity_is_noticed() {
+    let deny = |target: &str| {
+        let rule = "{networkAttributes: {ports: [80]}, httpAttributes: {headers: [{name: x-debug, present: true}]}}";
+        let spec = format!("{{action: DENY, targetRefs: [{target}], rules: [{rule}]}}");
+        format!(
+            "{}\n{{apiVersion: meshgate.dev/v1alpha1, kind: AuthorizationPolicy, metadata: {{name: debug}}, spec: {spec}}}\n",
+            ROUTES.trim_end()
+        )
+    };
+    assert_noticed(&deny("{kind: Pod, selector: {}}"), ROUTES, [LOST, "*", "DENY rules of the pods in default"]);
+    assert_noticed(&deny("{kind: Gateway, name: web}"), ROUTES, [LOST, "*", "DENY rules of the Gateways in default"]);
+
+    let own =
+        "infrastructure: {parametersRef: {group: meshgate.dev, kind: GatewayParameters, name: own}}, gatewayClassName";
+    let parameters = "{apiVersion: meshgate.dev/v1alpha1, kind: GatewayParameters, metadata: {name: own}, spec: {networkPolicy: {}}}";
+    let (_, report) =
+        report(&format!("{}\n{parameters}\n", ROUTES.trim_end().replace("gatewayClassName", own)), ROUTES);
+    assert!(changes(&report).contains(&[LOST, "shop.example", "networkPolicy"]), "{report:#}");
+}

@@ -301,7 +301,7 @@ fn an_annotation_that_the_controller_ignored_is_reported() {
 }
 
 #[test]
-fn network_policies_that_admit_the_controller_are_reported() {
+fn network_policies_keep_their_meaning_in_the_new_class() {
     let policy = |path, source: Value| {
         let spec = json!({"podSelector": {}, "ingress": [{"from": [source]}]});
         object("networking.k8s.io/v1", "NetworkPolicy", path, spec)
@@ -309,11 +309,21 @@ fn network_policies_that_admit_the_controller_are_reported() {
     let more = [
         policy("shop/home", json!({"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "edge"}}})),
         policy("shop/pods", json!({"namespaceSelector": {}, "podSelector": {"matchLabels": {"app": "nginx"}}})),
-        policy("shop/other", json!({"podSelector": {"matchLabels": {"app": "cart"}}})),
+        policy("shop/other", json!({"namespaceSelector": {"matchLabels": {"role": "edge"}}})),
         ingress("shop/a", &[]),
     ];
-    let report = Place::new(&installation("", more)).report("-f all.json");
-    assert_eq!(subjects(&report["controllers"][0], "warning"), ["NetworkPolicy shop/home", "NetworkPolicy shop/pods"]);
+    let report = Place::new(&installation("", more.clone())).report("-f all.json");
+    assert_eq!(subjects(&report["controllers"][0], "warning"), ["NetworkPolicy shop/other"]);
+
+    let home =
+        json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "edge", "labels": {"role": "edge"}}});
+    let report = Place::new(&installation("", more.into_iter().chain([home]))).report("-f all.json");
+    assert!(subjects(&report["controllers"][0], "warning").is_empty());
+    let namespace = json!({"kubernetes.io/metadata.name": "edge", "role": "edge"});
+    assert_eq!(
+        parameters(&report)["networkPolicy"],
+        json!({"namespaceLabels": namespace, "podLabels": {"app": "nginx"}})
+    );
 }
 
 #[test]

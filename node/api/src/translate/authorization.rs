@@ -1,71 +1,114 @@
-//! Translates meshgate's AuthorizationPolicy. A policy that cannot be enforced as written fails closed and allows
-//! nothing.
+//! Translates meshgate's AuthorizationPolicy. A policy that cannot be enforced as written fails closed: an ALLOW allows
+//! nothing, and a DENY denies everything.
 
-use std::sync::Arc;
+mod rule;
 
 use meshgate_core::intent::AuthorizationPolicy;
-use meshgate_core::sanitize::path::pattern as canonical;
-use meshgate_core::snapshot::{
-    self, AuthorizationRule, AuthorizationSource, AuthorizationTarget, HttpAttributes, LabelSelector, PathRange,
-};
+use meshgate_core::snapshot::{self, AuthorizationRules, AuthorizationTarget, LabelSelector, TrafficRule, feature};
 use serde_json::Value;
 
-use super::check::{Checker, quote};
+use self::rule::RuleReader;
+use super::check::Checker;
 use super::gateway::selector;
-use super::matches::METHODS;
 use super::mesh_annotations::{is_audited, unless_audited};
 use super::network_policy::reject_unknown_fields;
-use super::{code, decode, pattern};
-use crate::types::{
-    self, AuthorizationAction, AuthorizationHttpAttributes, AuthorizationNetworkAttributes, AuthorizationPathType,
-    AuthorizationSourceName, AuthorizationSourceType, AuthorizationTargetKind, AuthorizationTargetReference,
-    GATEWAY_GROUP,
-};
+use super::{code, decode};
+use crate::types::{self, AuthorizationAction, AuthorizationTargetKind, AuthorizationTargetReference, GATEWAY_GROUP};
 
-/// The wildcard name, which matches every name in a namespace.
-const ALL: &str = "*";
+const ALLOW: &str = "ALLOW";
+const DENY: &str = "DENY";
 
 pub(super) fn policy(value: Value, check: &mut Checker) -> AuthorizationPolicy {
-    let own = check.object.as_ref().map(|object| Arc::clone(&object.namespace)).unwrap_or_default();
     let audit = is_audited(&value, check);
-    let read = decode::<types::AuthorizationPolicy>(value, check);
-    let mut policy = match read {
-        Some(object) => declared(&own, object.spec, check),
-        None => snapshot::AuthorizationPolicy {
-            target: AuthorizationTarget::Pods(LabelSelector::default()),
-            rules: Vec::new(),
-            audit: false,
-        },
-    };
-    policy.audit = audit;
+    let may_deny = may_deny(&value);
+    let gateways = intended_gateways(&value);
+    let mut target = AuthorizationTarget::Pods(LabelSelector::default());
+    let mut rules = AuthorizationRules::default();
+    if let Some(mut object) = decode::<types::AuthorizationPolicy>(value, check) {
+        target = self::target(std::mem::take(&mut object.spec.target_refs), check);
+        rules = declared(object.spec, &target, check);
+    }
     let broken = std::mem::take(&mut check.refused).then(|| {
-        policy.rules.clear();
+        rules = AuthorizationRules::new(may_deny, Vec::from_iter(may_deny.then(TrafficRule::default)));
+        if !gateways.is_empty() {
+            target = AuthorizationTarget::Gateways(gateways);
+        }
         let why = check.errors();
-        let when = unless_audited(audit);
-        let message = format!("cannot be enforced as written, so it allows no traffic to its targets{when}");
+        let effect = if may_deny { "denies all" } else { "allows no" };
+        let message =
+            format!("cannot be enforced as written, so it {effect} traffic to its targets{}", unless_audited(audit));
         check.error(code::DENIES, "", message);
         why
     });
-    AuthorizationPolicy { policy, broken }
+    let released = rules.released();
+    if released.is_none() {
+        check.extensions.needs.insert(feature::AUTHORIZATION_RULES);
+        check.extensions.authorization = Some(rules);
+    }
+    AuthorizationPolicy {
+        policy: snapshot::AuthorizationPolicy { target, rules: released.unwrap_or_default(), audit },
+        broken,
+    }
 }
 
-fn declared(own: &str, spec: types::AuthorizationPolicySpec, check: &mut Checker) -> snapshot::AuthorizationPolicy {
+/// Whether an invalid policy may be meant to deny, even if its action is misspelt or misplaced.
+fn may_deny(value: &Value) -> bool {
+    let is = |value: &Value, action| value.as_str().is_some_and(|text| text.eq_ignore_ascii_case(action));
+    match value {
+        Value::Object(fields) => fields.iter().any(|(name, field)| match name.as_str() {
+            "action" => !is(field, ALLOW),
+            "name" | "namespace" | "value" | "values" | "labels" | "annotations" | "matchLabels" | "status" => false,
+            _ => may_deny(field),
+        }),
+        Value::Array(items) => items.iter().any(may_deny),
+        other => is(other, DENY),
+    }
+}
+
+/// The Gateways that an invalid policy names, wherever its `targetRefs` stand. Empty if it selects pods too.
+fn intended_gateways(value: &Value) -> Vec<String> {
+    fn collect<'v>(value: &'v Value, found: &mut Vec<&'v Value>) {
+        let inner =
+            value.as_array().into_iter().flatten().chain(value.as_object().into_iter().flat_map(|it| it.values()));
+        for item in inner.filter(|item| item["uid"].is_null()) {
+            found.extend(Some(item).filter(|item| item["kind"].is_string()));
+            collect(item, found);
+        }
+    }
+    let mut targets = Vec::new();
+    collect(value, &mut targets);
+    let name = |target: &&Value| {
+        target["name"]
+            .as_str()
+            .filter(|_| target["kind"].as_str().is_some_and(|kind| kind.eq_ignore_ascii_case("Gateway")))
+            .map(str::to_owned)
+    };
+    if targets.iter().any(|target| target["kind"] == "Pod") {
+        Vec::new()
+    } else {
+        targets.iter().filter_map(name).collect()
+    }
+}
+
+fn declared(
+    spec: types::AuthorizationPolicySpec,
+    target: &AuthorizationTarget,
+    check: &mut Checker,
+) -> AuthorizationRules {
     reject_unknown_fields("spec", &spec.rest, check);
-    if let AuthorizationAction::Unsupported(other) = &spec.action {
-        check.unknown_value("spec.action", other, AuthorizationAction::KNOWN);
+    let denies = spec.action != AuthorizationAction::ALLOW;
+    if let AuthorizationAction::Unsupported(other) = &spec.action
+        && other != DENY
+    {
+        check.unknown_value("spec.action", other, &[ALLOW, DENY]);
+    }
+    if denies && spec.rules.is_empty() {
+        check.refuse(code::REQUIRED, "spec.rules", "is required with DENY; the rule {} denies everything");
     }
     check.count("spec.rules", spec.rules.len(), 0, 64);
-    let target = target(spec.target_refs, check);
-    let mut rules = Vec::with_capacity(spec.rules.len());
-    for (i, item) in spec.rules.into_iter().enumerate() {
-        let at = format!("spec.rules[{i}]");
-        if item.sources.is_some() && matches!(target, AuthorizationTarget::Gateways(_)) {
-            let message = "must be omitted for a Gateway target, because its clients have no mesh identity";
-            check.refuse(code::CONFLICT, &format!("{at}.sources"), message);
-        }
-        rules.push(rule(own, &at, item, check));
-    }
-    snapshot::AuthorizationPolicy { target, rules, audit: false }
+    let mut reader = RuleReader { denies, is_for_gateways: matches!(target, AuthorizationTarget::Gateways(_)), check };
+    let rules = spec.rules.into_iter().enumerate().map(|(i, item)| reader.rule(&format!("spec.rules[{i}]"), item));
+    AuthorizationRules::new(denies, rules.collect())
 }
 
 /// Translates `targetRefs`. If no target is usable, the policy applies to all pods in its namespace.
@@ -107,82 +150,4 @@ fn target(refs: Vec<AuthorizationTargetReference>, check: &mut Checker) -> Autho
         true => AuthorizationTarget::Pods(LabelSelector::default()),
         false => AuthorizationTarget::Gateways(gateways),
     }
-}
-
-fn rule(own: &str, at: &str, rule: types::AuthorizationRule, check: &mut Checker) -> AuthorizationRule {
-    reject_unknown_fields(at, &rule.rest, check);
-    let sources = rule.sources.map(|sources| {
-        check.count(&format!("{at}.sources"), sources.len(), 0, 64);
-        let sources = sources.into_iter().enumerate();
-        sources.map(|(i, item)| source(own, &format!("{at}.sources[{i}]"), item, check)).collect()
-    });
-    let AuthorizationNetworkAttributes { ports, rest } = rule.network_attributes.unwrap_or_default();
-    let field = format!("{at}.networkAttributes");
-    reject_unknown_fields(&field, &rest, check);
-    let ports = ports.into_iter().enumerate();
-    AuthorizationRule {
-        sources,
-        ports: ports.map(|(i, port)| check.port(&format!("{field}.ports[{i}]"), port)).collect(),
-        http: rule.http_attributes.map(|http| Arc::new(self::http(&format!("{at}.httpAttributes"), http, check))),
-    }
-}
-
-fn source(own: &str, at: &str, source: types::AuthorizationSource, check: &mut Checker) -> AuthorizationSource {
-    reject_unknown_fields(at, &source.rest, check);
-    let mut named = |field: &str, of: AuthorizationSourceName| {
-        let at = format!("{at}.{field}");
-        reject_unknown_fields(&at, &of.rest, check);
-        let name = of.name.unwrap_or_default();
-        if name != ALL {
-            check.text(&format!("{at}.name"), &name, &pattern::SUBDOMAIN);
-        }
-        (of.namespace.unwrap_or_else(|| own.to_owned()), (name != ALL).then_some(name))
-    };
-    let (field, other) = match (source.kind, source.service_account, source.gateway) {
-        (Some(AuthorizationSourceType::ServiceAccount), Some(of), None) => {
-            let (namespace, name) = named("serviceAccount", of);
-            return AuthorizationSource::ServiceAccount(namespace, name);
-        }
-        (Some(AuthorizationSourceType::Gateway), None, Some(of)) => {
-            let (namespace, name) = named("gateway", of);
-            return AuthorizationSource::Gateway(namespace, name);
-        }
-        (Some(AuthorizationSourceType::ServiceAccount), ..) => ("serviceAccount", "gateway"),
-        (Some(AuthorizationSourceType::Gateway), ..) => ("gateway", "serviceAccount"),
-        (Some(AuthorizationSourceType::Unsupported(other)), ..) => {
-            check.unknown_value(&format!("{at}.type"), &other, AuthorizationSourceType::KNOWN);
-            return AuthorizationSource::Unknown;
-        }
-        (None, ..) => {
-            check.refuse(code::REQUIRED, &format!("{at}.type"), "is required: ServiceAccount or Gateway");
-            return AuthorizationSource::Unknown;
-        }
-    };
-    check.refuse(code::CONFLICT, at, format!("this type requires {field} and does not allow {other}"));
-    AuthorizationSource::Unknown
-}
-
-fn http(at: &str, http: AuthorizationHttpAttributes, check: &mut Checker) -> HttpAttributes {
-    reject_unknown_fields(at, &http.rest, check);
-    for (i, method) in http.methods.iter().enumerate().filter(|(_, method)| !METHODS.contains(&method.as_str())) {
-        check.unknown_value(&format!("{at}.methods[{i}]"), method, &METHODS);
-    }
-    let mut paths = Vec::with_capacity(http.paths.len());
-    for (i, path) in http.paths.into_iter().enumerate() {
-        let at = format!("{at}.paths[{i}]");
-        reject_unknown_fields(&at, &path.rest, check);
-        let value = path.value.unwrap_or_default();
-        if let Some(problem) = pattern::path_problem(&value) {
-            check.refuse(code::VALUE, &format!("{at}.value"), format!("{} {problem}", quote(&value)));
-        }
-        paths.push(match path.kind {
-            AuthorizationPathType::PathPrefix => PathRange::Prefix(canonical(&value)),
-            AuthorizationPathType::Exact => PathRange::Exact(canonical(&value)),
-            AuthorizationPathType::Unsupported(other) => {
-                check.unknown_value(&format!("{at}.type"), &other, AuthorizationPathType::KNOWN);
-                PathRange::Unknown
-            }
-        });
-    }
-    HttpAttributes { methods: http.methods, paths }
 }

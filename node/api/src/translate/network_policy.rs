@@ -18,7 +18,8 @@ use super::{code, decode, spelling};
 /// The fields of NetworkPolicy and AuthorizationPolicy, for suggestions.
 const POLICY_FIELDS: &str = "podSelector policyTypes ingress egress from to ports namespaceSelector ipBlock cidr except \
     protocol port endPort targetRefs action rules group kind name selector sources networkAttributes httpAttributes \
-    type serviceAccount gateway namespace methods paths value";
+    type serviceAccount gateway namespace methods paths value notSources notPorts notMethods notPaths headers \
+    notHeaders allNamespaces ingressClass";
 
 /// Unknown fields. They cannot be ignored, because they might narrow what the known fields allow.
 pub(super) type UnknownFields = BTreeMap<String, Value>;

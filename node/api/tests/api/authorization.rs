@@ -170,7 +170,19 @@ fn an_authorization_policy_that_can_t_be_enforced_denies_and_says_so() {
             json!({"targetRefs": [{"kind": "Gateway", "name": "a"}], "rules": [{"sources": []}]}),
             "spec.rules[0].sources",
         ),
-        (json!({"targetRefs": [pods], "action": "DENY"}), "spec.action"),
+        (json!({"targetRefs": [pods], "action": "CUSTOM", "rules": [{}]}), "spec.action"),
+        (json!({"targetRefs": [pods], "action": "DENY"}), "spec.rules"),
+        (
+            json!({"targetRefs": [pods], "action": "DENY", "rules": [{"httpAttributes": {}}]}),
+            "spec.rules[0].networkAttributes.ports",
+        ),
+        (rule(json!({"notSources": null})), "spec.rules[0].notSources"),
+        (rule(json!({"notSources": [starred()]})), "spec.rules[0].notSources[0].serviceAccount.namespace"),
+        (rule(json!({"httpAttributes": {"headers": [{"name": "a"}]}})), "spec.rules[0].httpAttributes.headers[0]"),
+        (
+            rule(json!({"httpAttributes": {"notHeaders": [{"name": "Host", "value": "a"}]}})),
+            "spec.rules[0].httpAttributes.notHeaders[0].name",
+        ),
         (rule(json!({"source": []})), "spec.rules[0].source"),
         (rule(json!({"sources": [{"type": "SPIFFE"}]})), "spec.rules[0].sources[0].type"),
         (rule(json!({"sources": [{"type": "Gateway"}]})), "spec.rules[0].sources[0]"),
@@ -182,4 +194,23 @@ fn an_authorization_policy_that_can_t_be_enforced_denies_and_says_so() {
         assert!(policy.broken.is_some_and(|why| why.contains(expected)), "{spec}");
         assert!(found[0].ends_with(&format!(" {expected}")) && found[1..] == ["MG0016 "], "{spec}: {found:?}");
     }
+}
+
+fn starred() -> Value {
+    json!({"type": "ServiceAccount", "serviceAccount": {"namespace": "*", "name": "*"}})
+}
+
+#[test]
+fn a_star_as_the_namespace_still_admits_nobody_and_gets_a_finding() {
+    let (policy, found) =
+        authorization(json!({"targetRefs": [{"kind": "Pod", "selector": {}}], "rules": [{"sources": [starred()]}]}));
+    assert_eq!(policy.policy.rules[0].sources, Some(vec![AuthorizationSource::ServiceAccount("*".into(), None)]));
+    assert!(policy.broken.is_none() && found[0].ends_with("serviceAccount.namespace"), "{found:?}");
+}
+
+#[test]
+fn a_policy_with_a_wrong_type_still_closes_its_gateway() {
+    let (policy, _) = authorization(json!({"targetRefs": [{"kind": "Gateway", "name": "a"}], "rules": "all"}));
+    assert_eq!(policy.policy.target, AuthorizationTarget::Gateways(vec!["a".into()]));
+    assert!(policy.broken.is_some());
 }

@@ -71,11 +71,12 @@ impl WatchedKind {
             ObjectKind::ReferenceGrant
             | ObjectKind::IngressClass
             | ObjectKind::Namespace
+            | ObjectKind::NetworkPolicy
             | ObjectKind::ExperimentalListenerSet
             | ObjectKind::GatewayParameters => WatchPolicy::Nothing,
             ObjectKind::Service | ObjectKind::EndpointSlice => WatchPolicy::Own,
             ObjectKind::Secret | ObjectKind::ConfigMap => WatchPolicy::Referenced,
-            ObjectKind::Pod | ObjectKind::NetworkPolicy => WatchPolicy::Meshed,
+            ObjectKind::Pod => WatchPolicy::Meshed,
         };
         Self { kind, plural: kind.plural(), keep }
     }

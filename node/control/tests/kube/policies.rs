@@ -35,7 +35,10 @@ async fn policies_are_read_and_what_they_may_not_say_is_refused_at_once() {
         (json!({"targetRefs": [{"kind": "Pod"}]}), "kind Pod needs a selector"),
         (json!({"targetRefs": [pods[0], gateway[0]]}), "must be the only entry"),
         (json!({"targetRefs": gateway, "rules": [rule]}), "must not set sources"),
-        (json!({"targetRefs": pods, "action": "DENY"}), "spec.action"),
+        (json!({"targetRefs": pods, "action": "CUSTOM"}), "spec.action"),
+        (json!({"targetRefs": pods, "action": "DENY"}), "at least one rule"),
+        (json!({"targetRefs": pods, "action": "DENY", "rules": [{"httpAttributes": http}]}), "must name ports"),
+        (json!({"targetRefs": gateway, "rules": [{"notSources": sources}]}), "must not set sources"),
         (json!({"targetRefs": pods, "rules": [{"sources": [{"type": "Gateway"}]}]}), "that its type names"),
         (json!({"targetRefs": pods, "rules": [{"httpAttributes": {"paths": [{"value": "a"}]}}]}), "paths[0].value"),
     ] {
@@ -46,7 +49,6 @@ async fn policies_are_read_and_what_they_may_not_say_is_refused_at_once() {
     seen.until("the policy", |seen| seen.has(ObjectKind::AuthorizationPolicy, "good"));
     let read = &seen.objects[&ObjectRef::new(ObjectKind::AuthorizationPolicy, &objects.namespace, "good")].spec;
     assert!(matches!(read, Spec::AuthorizationPolicy(policy) if policy.broken.is_none()), "{read:?}");
-    // From now on it matters who is who.
     seen.until("NetworkPolicies", |seen| seen.has(ObjectKind::NetworkPolicy, "deny"));
     let status = json!({"status": {"conditions": [{
         "type": "Accepted", "status": "True", "reason": "Accepted", "message": "", "observedGeneration": 1,

@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{BackendRef, Meta, ObjectKind, ObjectReference, PortRef};
 use crate::snapshot::{
-    AccessRules, ExtendedSettings, IngressBehavior, LabelSelector, MovedHosts, NetworkIdentity, OutboundExclusion,
-    ServiceExposure, ServiceSelector, feature,
+    AccessRules, AuthorizationRules, ExtendedSettings, IngressBehavior, LabelSelector, MovedHosts, NetworkIdentity,
+    OutboundExclusion, ServiceExposure, ServiceSelector, feature,
 };
 
 /// Because of the `=`, this is no valid Kubernetes label, and [`Labels`](crate::snapshot::Labels) leaves it out.
@@ -38,6 +38,8 @@ pub struct ObjectExtensions {
     pub password_key: Option<String>,
     /// For a RoutePolicy: whether the URL of its login's provider is that of a key set.
     pub skips_discovery: bool,
+    /// For an AuthorizationPolicy, in place of its own rules.
+    pub authorization: Option<AuthorizationRules>,
     /// For a route: it stands in for a rejected one, and is served only if it is closed or a policy restricts it.
     pub is_stand_in: bool,
     /// For GatewayParameters: `trustedHops`.

@@ -26,6 +26,7 @@ impl Object {
     pub fn concerns_pods(&self, mesh: bool) -> bool {
         match &self.spec {
             Spec::AuthorizationPolicy(_) => true,
+            Spec::GatewayParameters(_) => self.meta.extensions().network_identity.is_some(),
             Spec::XBackend(backend) => matches!(backend.destination, XBackendDestination::Pods(_)),
             _ => mesh && self.is_for_mesh(),
         }

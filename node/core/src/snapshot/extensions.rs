@@ -22,6 +22,10 @@ pub struct Extensions {
     pub settings: ExtendedSettings,
     /// For [`Kind::RoutePolicy`].
     pub access: AccessRules,
+    /// For [`Kind::AuthorizationPolicy`], in place of its own rules.
+    pub authorization: Option<super::AuthorizationRules>,
+    /// For [`Kind::Gateway`], if NetworkPolicies apply to its traffic.
+    pub network_identity: Option<super::NetworkIdentity>,
     /// For [`Kind::KeySet`]: the endpoints that [`LoginEndpoints`](super::LoginEndpoints) lacks.
     pub endpoints: ProviderEndpoints,
     /// For [`Kind::Gateway`]: the position of the client in `X-Forwarded-For`, from 1 for the last entry.
@@ -181,6 +185,13 @@ impl ExtendedResource {
     /// The extensions, unless they are empty.
     pub fn extensions(&self) -> Option<&Arc<Extensions>> {
         self.extensions.as_ref()
+    }
+
+    /// The rules of an AuthorizationPolicy, whichever part has them.
+    pub fn authorization_rules(&self) -> Option<super::AuthorizationRules> {
+        let Resource::AuthorizationPolicy(policy) = &*self.resource else { return None };
+        let own = || super::AuthorizationRules::new(false, policy.rules.iter().map(Into::into).collect());
+        Some(self.extensions.as_ref().and_then(|it| it.authorization.clone()).unwrap_or_else(own))
     }
 
     /// The resource for a reader that gets no extensions. If they have a restriction, a route or policy is closed.

@@ -47,6 +47,10 @@ features! {
     FOREIGN_POLICIES = 67;
     /// The [binding settings](super::ExtendedSettings::are_binding) of a RoutePolicy.
     BINDING_SETTINGS = 68;
+    /// DENY and the other [rules](super::AuthorizationRules) that released AuthorizationPolicies lack.
+    AUTHORIZATION_RULES = 69;
+    /// NetworkPolicies for the traffic of the route's Gateway.
+    NETWORK_IDENTITY = 70;
 }
 
 /// Whether a policy with these needs cannot be enforced on connections. Settings do not apply to those.

@@ -1,10 +1,9 @@
-//! NetworkPolicies and AuthorizationPolicies in the form that peers evaluate ([`crate::table::Table::judge`]).
+//! NetworkPolicies and AuthorizationPolicies in the form that peers evaluate ([`crate::table::Table::authorize`]).
 
 use std::sync::Arc;
 
 use super::{LabelSelector, Transport};
 use crate::sanitize::Cidr;
-use crate::sanitize::path::{hides_dots, readings};
 
 /// A NetworkPolicy (`networking.k8s.io/v1`). Its namespace is that of its key.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -114,7 +113,7 @@ pub struct HttpAttributes {
 }
 
 /// A set of paths.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum PathRange {
     /// Exactly this path.
     Exact(String),
@@ -122,29 +121,6 @@ pub enum PathRange {
     Prefix(String),
     /// A kind of match that this version does not know. It matches nothing.
     Unknown,
-}
-
-impl HttpAttributes {
-    /// Whether a request matches. `path` is normalised and has no query. If it hides dot segments, every path that
-    /// they may lead to must match too.
-    pub fn hold_for(&self, method: &str, path: &str) -> bool {
-        (self.methods.is_empty() || self.methods.iter().any(|known| known == method))
-            && (self.paths.is_empty()
-                || self.covers(path) && (!hides_dots(path) || readings(path).iter().all(|path| self.covers(path))))
-    }
-
-    fn covers(&self, path: &str) -> bool {
-        let below = |prefix: &str| {
-            let rest = path.strip_prefix(prefix.trim_end_matches('/'));
-            rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-        };
-        let holds = |range: &PathRange| match range {
-            PathRange::Exact(exact) => path == exact,
-            PathRange::Prefix(prefix) => below(prefix),
-            PathRange::Unknown => false,
-        };
-        self.paths.iter().any(holds)
-    }
 }
 
 #[cfg(test)]

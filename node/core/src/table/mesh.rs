@@ -7,12 +7,13 @@ use std::sync::Arc;
 
 use super::address_claims::AddressClaims;
 use super::path::Candidate;
-use super::policy::Policies;
+use super::policy_set::Policies;
 use super::route::{CompileContext, CompiledRoute};
 use super::shared::SharedMap;
 use super::{Bind, OwnedMatch, Table};
 use crate::snapshot::{
-    AddressScope, BackendTarget, Frontend, HostPattern, Key, Kind, Resource, Route, Rule, Transport, Workload,
+    AddressScope, BackendTarget, ExtendedResource, Frontend, HostPattern, Key, Kind, NetworkIdentity, Resource, Route,
+    Rule, Transport, Workload,
 };
 
 /// The cluster IPs and TCP ports whose connections the mesh serves instead of kube-proxy; sorted, without duplicates.
@@ -34,6 +35,8 @@ pub(super) struct Mesh {
     pub(super) policies: Policies,
     /// All policies, including those in audit mode.
     pub(super) audited: Policies,
+    /// By Gateway.
+    pub(super) network_identities: SharedMap<Key, Arc<NetworkIdentity>>,
     /// The [`Kind::NamespaceMesh`] resources, by namespace.
     pub(super) namespaces: SharedMap<Arc<str>, Arc<Resource>>,
 }
@@ -108,8 +111,8 @@ impl Mesh {
     }
 
     /// Adds, replaces or removes a policy or the labels of a namespace.
-    pub(super) fn put_policy(&mut self, key: &Key, resource: Option<&Arc<Resource>>) {
-        let is_enforced = |resource: &&Arc<Resource>| match &***resource {
+    pub(super) fn put_policy(&mut self, key: &Key, resource: Option<&ExtendedResource>) {
+        let is_enforced = |resource: &&ExtendedResource| match &**resource.resource() {
             Resource::NetworkPolicy(policy) => !policy.audit,
             Resource::AuthorizationPolicy(policy) => !policy.audit,
             _ => true,

@@ -25,9 +25,11 @@ mod mismatch;
 mod moved_hosts;
 mod nginx;
 mod path;
+mod permission;
 mod pods;
 mod policy;
 mod policy_filters;
+mod policy_set;
 mod query;
 mod report;
 mod restricted_pods;
@@ -81,6 +83,7 @@ pub use mesh::{CapturedAddresses, PodRecord, PodSet};
 pub use mismatch::Mismatch;
 #[doc(hidden)]
 pub use moved_hosts::Successor;
+pub use permission::{Permission, Ruling};
 pub use policy::{Flow, Origin};
 pub(crate) use report::BypassKind;
 pub use report::{

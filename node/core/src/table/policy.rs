@@ -1,20 +1,18 @@
 //! Evaluates NetworkPolicies and AuthorizationPolicies for connections to pods and Gateways.
 //!
-//! NetworkPolicies apply only to connections captured on their way to a Service, because the pod network enforces them
-//! for all others. AuthorizationPolicies apply to all traffic that passes through meshgate.
+//! NetworkPolicies apply to captured connections, and to Gateways that have a network identity. The pod network enforces
+//! them for all others. AuthorizationPolicies apply to all traffic that passes through meshgate.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use smallvec::SmallVec;
 
-use super::shared::SharedMap;
+use super::permission::{Permission, Ruling};
+use super::policy_set::{ConnectionSide, DialledPort, KeyedWorkload, Policies, PolicyCounts, Target};
 use super::verdict::{Denial, PolicyVerdict};
 use super::{Endpoint, Table};
-use crate::snapshot::{
-    AuthorizationPolicy, AuthorizationSource, AuthorizationTarget, ForeignPolicy, HttpAttributes, Key, Kind,
-    LabelSelector, Labels, NetworkPeer, NetworkPolicy, NetworkPort, NetworkRule, Resource, Transport, Workload,
-};
+use crate::snapshot::{ForeignPolicy, Key, Principal, Transport, Workload};
 
 /// The source of a connection to a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,59 +41,6 @@ pub struct Flow<'a> {
     pub to_own_node: bool,
 }
 
-/// All policies, and the labels of namespaces.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Policies {
-    namespaces: SharedMap<Arc<str>, Arc<Resource>>,
-    by_namespace: SharedMap<Arc<str>, Arc<NamespacePolicies>>,
-    counts: PolicyCounts,
-    /// Replaced whenever an input of policy evaluation changes.
-    stamp: Arc<()>,
-}
-
-/// The policies of a namespace, by key.
-type NamespacePolicies = Vec<(Key, Arc<Resource>)>;
-
-/// The number of policies of each kind.
-#[derive(Clone, Copy, Debug, Default)]
-struct PolicyCounts {
-    network: usize,
-    /// NetworkPolicies that restrict egress.
-    egress: usize,
-    authorization: usize,
-}
-
-impl PolicyCounts {
-    fn of(resource: &Resource) -> Self {
-        match resource {
-            Resource::NetworkPolicy(policy) => {
-                PolicyCounts { network: 1, egress: usize::from(policy.egress.is_some()), authorization: 0 }
-            }
-            Resource::AuthorizationPolicy(_) => PolicyCounts { authorization: 1, ..PolicyCounts::default() },
-            _ => PolicyCounts::default(),
-        }
-    }
-
-    /// Returns these counts plus `more` and minus `less`.
-    fn change(self, more: PolicyCounts, less: PolicyCounts) -> Self {
-        PolicyCounts {
-            network: self.network + more.network - less.network,
-            egress: self.egress + more.egress - less.egress,
-            authorization: self.authorization + more.authorization - less.authorization,
-        }
-    }
-}
-
-/// One side of a connection.
-#[derive(Clone, Copy)]
-struct ConnectionSide<'t> {
-    address: IpAddr,
-    /// `None` if the address is not that of a known pod.
-    pod: Option<KeyedWorkload<'t>>,
-}
-
-type KeyedWorkload<'t> = (&'t Key, &'t Workload);
-
 /// The destination behind a dialled address. Controller-managed EndpointSlices name their pods and hand-written ones do
 /// not, which distinguishes a pod that is not yet published from an endpoint that is not a pod.
 #[derive(Clone, Copy)]
@@ -110,194 +55,24 @@ enum Destination<'t> {
     Other,
 }
 
-impl Policies {
-    /// Invalidates cached verdicts after a pod, namespace or policy changed.
-    pub(super) fn invalidate(&mut self) {
-        self.stamp = Arc::default();
-    }
-
-    /// Adds, replaces or removes a namespace or policy.
-    pub(super) fn put(&mut self, key: &Key, resource: Option<&Arc<Resource>>) {
-        self.invalidate();
-        if key.kind == Kind::Namespace {
-            match resource {
-                Some(labels) => self.namespaces.insert(Arc::clone(&key.name), Arc::clone(labels)),
-                None => self.namespaces.remove(&key.name),
-            };
-            return;
-        }
-        let Some(policies) = self.by_namespace.get_or_default(&key.namespace) else { return };
-        let policies = Arc::make_mut(policies);
-        let at = policies.binary_search_by(|(known, _)| known.cmp(key));
-        let before = match (at, resource) {
-            (Ok(at), None) => Some(policies.remove(at).1),
-            (Ok(at), Some(resource)) => {
-                policies.get_mut(at).map(|(_, known)| std::mem::replace(known, Arc::clone(resource)))
-            }
-            (Err(at), Some(resource)) => {
-                policies.insert(at, (key.clone(), Arc::clone(resource)));
-                None
-            }
-            (Err(_), None) => None,
-        };
-        if policies.is_empty() {
-            self.by_namespace.remove(&key.namespace);
-        }
-        let counts = |resource: Option<&Arc<Resource>>| resource.map(|one| PolicyCounts::of(one)).unwrap_or_default();
-        self.counts = self.counts.change(counts(resource), counts(before.as_ref()));
-    }
-
-    fn of<'t>(&'t self, namespace: &str) -> impl Iterator<Item = &'t Resource> {
-        self.by_namespace.get(namespace).into_iter().flat_map(|all| all.iter()).map(|(_, resource)| &**resource)
-    }
-
-    fn network<'t>(&'t self, namespace: &str) -> impl Iterator<Item = &'t NetworkPolicy> {
-        self.of(namespace).filter_map(|resource| match resource {
-            Resource::NetworkPolicy(policy) => Some(policy),
-            _ => None,
-        })
-    }
-
-    fn authorization<'t>(&'t self, namespace: &str) -> impl Iterator<Item = &'t AuthorizationPolicy> {
-        self.of(namespace).filter_map(|resource| match resource {
-            Resource::AuthorizationPolicy(policy) => Some(policy),
-            _ => None,
-        })
-    }
-
-    /// The selector of each AuthorizationPolicy for pods.
-    pub(super) fn pod_selectors(&self) -> impl Iterator<Item = (&Key, &LabelSelector)> {
-        self.by_namespace.values().flat_map(|policies| policies.iter()).filter_map(
-            |(key, resource)| match &**resource {
-                Resource::AuthorizationPolicy(AuthorizationPolicy {
-                    target: AuthorizationTarget::Pods(pods), ..
-                }) => Some((key, pods)),
-                _ => None,
-            },
-        )
-    }
-
-    /// Whether the NetworkPolicies that select a pod allow a connection with `other`. `rules` returns a policy's rules
-    /// for the direction in question; `to` is the destination.
-    fn allow<'t>(
-        &'t self,
-        (pod, workload): KeyedWorkload<'_>,
-        other: ConnectionSide<'_>,
-        (to, port): (ConnectionSide<'_>, (Transport, u16)),
-        rules: impl Fn(&'t NetworkPolicy) -> Option<&'t [NetworkRule]>,
-    ) -> bool {
-        let for_pod = self.network(&pod.namespace).filter(|policy| policy.pods.selects(&workload.labels));
-        let mut all = for_pod.filter_map(rules).peekable();
-        let peer = |peer: &NetworkPeer| self.is_peer(&pod.namespace, peer, other);
-        let holds = |rule: &NetworkRule| {
-            (rule.peers.is_empty() || rule.peers.iter().any(peer))
-                && (rule.ports.is_empty() || rule.ports.iter().any(|known| is_port(known, to, port)))
-        };
-        // A pod that no policy selects is unrestricted.
-        all.peek().is_none() || all.any(|rules| rules.iter().any(holds))
-    }
-
-    fn is_peer(&self, namespace: &str, peer: &NetworkPeer, party: ConnectionSide<'_>) -> bool {
-        match peer {
-            NetworkPeer::Pods { namespaces, pods } => party.pod.is_some_and(|(pod, workload)| {
-                let there = match namespaces {
-                    None => *pod.namespace == *namespace,
-                    Some(selector) => self.selects_namespace(selector, &pod.namespace),
-                };
-                there && pods.selects(&workload.labels)
-            }),
-            NetworkPeer::Addresses { range, except } => {
-                range.contains(party.address) && !except.iter().any(|range| range.contains(party.address))
-            }
-            NetworkPeer::Unknown => false,
-        }
-    }
-
-    /// Whether any policy could restrict inbound traffic to a pod in the namespace. NetworkPolicies count only if
-    /// `network` is set.
-    fn may_select_pods(&self, namespace: &str, network: bool) -> bool {
-        self.of(namespace).any(|resource| match resource {
-            Resource::NetworkPolicy(policy) => network && policy.ingress.is_some(),
-            Resource::AuthorizationPolicy(policy) => matches!(policy.target, AuthorizationTarget::Pods(_)),
-            _ => false,
-        })
-    }
-
-    fn selects_namespace(&self, selector: &crate::snapshot::LabelSelector, namespace: &str) -> bool {
-        match self.namespaces.get(namespace).map(|resource| &**resource) {
-            Some(Resource::Namespace(labels)) => selector.selects_namespace(|name| labels.get(name)),
-            _ => selector.selects(&Labels::default()),
-        }
-    }
-
-    fn authorize_entering(&self, gateway: &Key, port: u16) -> PolicyVerdict {
-        let is_target = |target: &AuthorizationTarget| match target {
-            AuthorizationTarget::Pods(_) => false,
-            AuthorizationTarget::Gateways(names) => names.iter().any(|name| **name == *gateway.name),
-        };
-        self.authorize(&gateway.namespace, is_target, |_| false, port)
-    }
-
-    /// Whether a rule allows all traffic of a client that it lists among its sources.
-    fn names_client(
-        &self,
-        namespace: &str,
-        is_target: impl Fn(&AuthorizationTarget) -> bool,
-        is_source: impl Fn(&AuthorizationSource) -> bool,
-        port: u16,
-    ) -> bool {
-        let rules = self.authorization(namespace).filter(|policy| is_target(&policy.target)).flat_map(|it| &it.rules);
-        let mut for_all_traffic =
-            rules.filter(|rule| rule.http.is_none() && (rule.ports.is_empty() || rule.ports.contains(&port)));
-        for_all_traffic.any(|rule| rule.sources.iter().flatten().any(&is_source))
-    }
-
-    /// Evaluates the AuthorizationPolicies of a namespace for one source, target and port.
-    fn authorize(
-        &self,
-        namespace: &str,
-        is_target: impl Fn(&AuthorizationTarget) -> bool,
-        is_source: impl Fn(&AuthorizationSource) -> bool,
-        port: u16,
-    ) -> PolicyVerdict {
-        let (mut targeted, mut requests) = (false, Vec::new());
-        for policy in self.authorization(namespace).filter(|policy| is_target(&policy.target)) {
-            targeted = true;
-            let rules = policy.rules.iter().filter(|rule| rule.ports.is_empty() || rule.ports.contains(&port));
-            for rule in rules.filter(|rule| rule.sources.as_ref().is_none_or(|any| any.iter().any(&is_source))) {
-                match &rule.http {
-                    None => return PolicyVerdict::Allowed,
-                    Some(http) => requests.push(Arc::clone(http)),
-                }
-            }
-        }
-        match (targeted, requests.is_empty()) {
-            (false, _) => PolicyVerdict::Allowed,
-            (true, true) => PolicyVerdict::Denied(Denial::Authorization),
-            (true, false) => PolicyVerdict::Requests(requests.into()),
-        }
-    }
-}
-
-fn is_port(known: &NetworkPort, to: ConnectionSide<'_>, (transport, port): (Transport, u16)) -> bool {
-    match known {
-        NetworkPort::Numbers(of, first, last) => *of == transport && (*first..=*last).contains(&port),
-        NetworkPort::Named(of, name) => {
-            let named = |workload: &Workload| {
-                workload.ports.iter().any(|known| (known.transport, known.port) == (*of, port) && known.name == *name)
-            };
-            *of == transport && to.pod.is_some_and(|(_, workload)| named(workload))
-        }
-        NetworkPort::Unknown => false,
-    }
-}
-
 impl Table {
-    /// Whether [`Table::judge`] could deny anything, for captured traffic or (if `captured` is false) for Gateway
+    /// Whether [`Table::authorize`] could deny anything, for captured traffic or (if `captured` is false) for Gateway
     /// traffic.
     pub fn has_policies(&self, captured: bool) -> bool {
         let PolicyCounts { network, authorization, .. } = self.mesh.policies.counts;
-        authorization > 0 || captured && (network > 0 || !self.restricted_pods.is_empty())
+        authorization > 0
+            || network > 0 && (captured || self.has_network_identities())
+            || captured && !self.restricted_pods.is_empty()
+    }
+
+    /// Whether NetworkPolicies apply to the traffic of any Gateway.
+    pub fn has_network_identities(&self) -> bool {
+        !self.mesh.network_identities.is_empty()
+    }
+
+    /// Whether any policy has a condition on headers, even if only in audit mode.
+    pub fn has_header_policies(&self) -> bool {
+        self.mesh.audited.counts.headers > 0
     }
 
     /// A token for caching verdicts: two tables that share this allocation reach the same verdicts.
@@ -306,8 +81,19 @@ impl Table {
     }
 
     /// Evaluates egress and ingress policies for a connection to a pod. Policies in audit mode are ignored.
+    /// `gateway_node` is the address of the node that sends a Gateway's traffic. Without it, only `0.0.0.0/0` matches.
+    pub fn authorize(&self, flow: &Flow<'_>, gateway_node: Option<IpAddr>) -> Permission {
+        self.evaluate(&self.mesh.policies, flow, gateway_node)
+    }
+
+    /// The same if the policies in audit mode were enforced too.
+    pub fn authorize_audited(&self, flow: &Flow<'_>, gateway_node: Option<IpAddr>) -> Permission {
+        self.evaluate(&self.mesh.audited, flow, gateway_node)
+    }
+
+    /// Like [`Table::authorize`], but denies whatever the result cannot describe.
     pub fn judge(&self, flow: &Flow<'_>) -> PolicyVerdict {
-        self.judge_by(&self.mesh.policies, flow)
+        self.authorize(flow, None).released()
     }
 
     /// Whether any policy is in audit mode.
@@ -318,17 +104,22 @@ impl Table {
 
     /// The verdict that [`Table::judge`] would reach if the policies in audit mode were enforced too.
     pub fn audit(&self, flow: &Flow<'_>) -> PolicyVerdict {
-        self.judge_by(&self.mesh.audited, flow)
+        self.authorize_audited(flow, None).released()
     }
 
-    fn judge_by(&self, policies: &Policies, flow: &Flow<'_>) -> PolicyVerdict {
+    fn evaluate(&self, policies: &Policies, flow: &Flow<'_>, gateway_node: Option<IpAddr>) -> Permission {
+        // The sending peer knows which Gateway it is. The receiver admits what any one of them may send.
+        if let Origin::Gateways(all @ [_, _, ..]) = flow.origin {
+            let of_one = |one| self.evaluate(policies, &Flow { origin: Origin::Gateways(one), ..*flow }, gateway_node);
+            return Permission::any(all.chunks(1).map(of_one).collect());
+        }
         let client = match flow.origin {
             Origin::Client(address) => self.workload(address),
             _ => None,
         };
         let evaluate = |called| match self.evaluate_egress(policies, flow, client, called) {
-            Err(denial) => PolicyVerdict::Denied(denial),
-            Ok(()) => self.evaluate_ingress(policies, flow, client, called),
+            Err(ruling) => ruling.into(),
+            Ok(()) => self.evaluate_ingress(policies, flow, client, gateway_node, called),
         };
         if let Some(pod) = self.workload(flow.to.ip()) {
             return evaluate(Destination::Pod(pod));
@@ -342,7 +133,8 @@ impl Table {
         let runs_there = |called: &Destination<'_>| matches!(called, Destination::HostNetwork((_, pod)) if flow.node == Some(&pod.node));
         let known = named.iter().any(runs_there);
         let counted = named.into_iter().filter(|called| !known || runs_there(called));
-        counted.map(evaluate).reduce(PolicyVerdict::and).unwrap_or_else(|| evaluate(Destination::Other))
+        let all = Vec::from_iter(counted.map(evaluate));
+        if all.is_empty() { evaluate(Destination::Other) } else { Permission::all(all) }
     }
 
     /// Whether the pod at this address is outside the mesh, in a namespace with policies that only the pod network enforces.
@@ -384,7 +176,7 @@ impl Table {
         flow: &Flow<'_>,
         client: Option<KeyedWorkload<'_>>,
         called: Destination<'_>,
-    ) -> Result<(), Denial> {
+    ) -> Result<(), Ruling> {
         if policies.counts.egress == 0 || !matches!(flow.origin, Origin::Client(_)) {
             return Ok(());
         }
@@ -395,15 +187,15 @@ impl Table {
             Destination::Pod(pod) => (Some(pod).filter(has), !has(&pod)),
             called => (None, matches!(called, Destination::New(_))),
         };
-        let to = ConnectionSide { address: flow.to.ip(), pod };
+        let to = ConnectionSide { address: flow.to.ip(), pod, gateway: None };
         // A pod may always reach itself and its own node.
         let itself = to.pod.is_some_and(|(pod, _)| pod == client.0);
         let node = to.pod.is_none() && !is_new && flow.to_own_node && flow.node == Some(client.1.node.as_str());
-        let port = (flow.transport, flow.to.port());
-        match itself || node || policies.allow(client, to, (to, port), |policy| policy.egress.as_deref()) {
-            true => Ok(()),
-            false if is_new => Err(Denial::UnknownPod),
-            false => Err(Denial::Egress),
+        let isolating = policies.isolating(client, to, flow.port_of(pod), |policy| policy.egress.as_deref());
+        match isolating.filter(|_| !itself && !node) {
+            None => Ok(()),
+            Some(_) if is_new => Err(Denial::UnknownPod.into()),
+            Some(policy) => Err(Ruling::by(policy, Some(Denial::Egress))),
         }
     }
 
@@ -413,49 +205,53 @@ impl Table {
         policies: &Policies,
         flow: &Flow<'_>,
         client_pod: Option<KeyedWorkload<'_>>,
+        gateway_node: Option<IpAddr>,
         called: Destination<'_>,
-    ) -> PolicyVerdict {
+    ) -> Permission {
         let runs_on = match called {
             Destination::Pod((_, pod)) | Destination::HostNetwork((_, pod)) => Some(pod.node.as_str()),
             Destination::New(_) | Destination::Other => flow.node,
         };
         let client = match flow.origin {
-            Origin::Client(address) => Some(ConnectionSide { address, pod: client_pod }),
+            Origin::Client(address) => Some(ConnectionSide { address, pod: client_pod, gateway: None }),
             // A node may always reach its own pods.
-            Origin::Node(node, address) => (runs_on != Some(node)).then_some(ConnectionSide { address, pod: None }),
-            Origin::Gateways(_) => None,
+            Origin::Node(node, address) => {
+                (runs_on != Some(node)).then_some(ConnectionSide { address, pod: None, gateway: None })
+            }
+            Origin::Gateways(all) => {
+                all.first().and_then(|gateway| self.mesh.network_identities.get(gateway)).map(|identity| {
+                    ConnectionSide {
+                        address: gateway_node.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
+                        pod: None,
+                        gateway: Some(identity),
+                    }
+                })
+            }
         };
         let (pod, client) = match called {
             Destination::Pod(pod) => (pod, client),
             Destination::HostNetwork(pod) => (pod, None),
             Destination::New(namespace) if policies.may_select_pods(namespace, client.is_some()) => {
-                return PolicyVerdict::Denied(Denial::UnknownPod);
+                return Ruling::from(Denial::UnknownPod).into();
             }
-            Destination::New(_) | Destination::Other => return PolicyVerdict::Allowed,
+            Destination::New(_) | Destination::Other => return Permission::default(),
         };
-        if let Some(client) = client {
-            let to = (ConnectionSide { address: flow.to.ip(), pod: Some(pod) }, (flow.transport, flow.to.port()));
-            let itself = client.pod.is_some_and(|(client, _)| client == pod.0);
-            if !itself && !policies.allow(pod, client, to, |policy| policy.ingress.as_deref()) {
-                return PolicyVerdict::Denied(Denial::Ingress);
-            }
+        if let Some(client) = client.filter(|client| client.pod.is_none_or(|(client, _)| client != pod.0))
+            && let Some(policy) =
+                policies.isolating(pod, client, flow.port_of(Some(pod)), |policy| policy.ingress.as_deref())
+        {
+            return Ruling::by(policy, Some(Denial::Ingress)).into();
         }
-        let is_target = |target: &AuthorizationTarget| match target {
-            AuthorizationTarget::Pods(selector) => selector.selects(&pod.1.labels),
-            AuthorizationTarget::Gateways(_) => false,
-        };
-        let is_source = |source: &AuthorizationSource| is_source(source, flow.origin, client_pod);
-        let verdict = policies.authorize(&pod.0.namespace, is_target, is_source, flow.to.port());
-        if verdict == PolicyVerdict::Allowed
+        let principal = principal(flow.origin, client_pod);
+        let permission = policies.authorize(Target::Pod(pod), principal, flow.to.port());
+        if permission.allows_all()
             && self.bypasses_service_routes(flow, pod.0)
-            && !policies.names_client(&pod.0.namespace, is_target, is_source, flow.to.port())
+            && !policies.names_client(Target::Pod(pod), principal, flow.to.port())
         {
             // Requests pass, because the client's peer has run the restrictions for them.
-            return PolicyVerdict::Requests(
-                [Arc::new(HttpAttributes { methods: Vec::new(), paths: Vec::new() })].into(),
-            );
+            return permission.for_requests();
         }
-        verdict
+        permission
     }
 
     /// Whether a connection that is not read as HTTP would get around the restrictions of a Service's routes.
@@ -470,29 +266,43 @@ impl Table {
 
     /// Whether an enforced AuthorizationPolicy selects a pod.
     pub(super) fn has_authorization_policy(&self, pod: &Key, workload: &Workload) -> bool {
-        let mut all = self.mesh.policies.authorization(&pod.namespace);
-        all.any(|policy| matches!(&policy.target, AuthorizationTarget::Pods(selector) if selector.selects(&workload.labels)))
+        self.mesh.policies.protects(Target::Pod((pod, workload)))
     }
 
     /// Evaluates the policies that target a Gateway, whose clients have no identity. `port` is the listener's port.
+    pub fn authorize_entering(&self, gateway: &Key, port: u16) -> Permission {
+        self.mesh.policies.authorize(Target::Gateway(gateway), Principal::Anonymous, port)
+    }
+
+    /// The same if the policies in audit mode were enforced too.
+    pub fn authorize_entering_audited(&self, gateway: &Key, port: u16) -> Permission {
+        self.mesh.audited.authorize(Target::Gateway(gateway), Principal::Anonymous, port)
+    }
+
+    /// Like [`Table::authorize_entering`], but denies whatever the result cannot describe.
     pub fn judge_entering(&self, gateway: &Key, port: u16) -> PolicyVerdict {
-        self.mesh.policies.authorize_entering(gateway, port)
+        self.authorize_entering(gateway, port).released()
     }
 
     /// The verdict that [`Table::judge_entering`] would reach if the policies in audit mode were enforced too.
     pub fn audit_entering(&self, gateway: &Key, port: u16) -> PolicyVerdict {
-        self.mesh.audited.authorize_entering(gateway, port)
+        self.authorize_entering_audited(gateway, port).released()
     }
 }
 
-fn is_source(source: &AuthorizationSource, origin: Origin<'_>, client: Option<KeyedWorkload<'_>>) -> bool {
-    let named = |known: &Option<String>, name: &str| known.as_deref().is_none_or(|known| known == name);
-    match (source, origin) {
-        (AuthorizationSource::ServiceAccount(namespace, account), Origin::Client(_)) => client
-            .is_some_and(|(pod, workload)| *pod.namespace == **namespace && named(account, &workload.service_account)),
-        (AuthorizationSource::Gateway(namespace, name), Origin::Gateways(any)) => {
-            any.iter().any(|gateway| *gateway.namespace == **namespace && named(name, &gateway.name))
+impl Flow<'_> {
+    fn port_of<'t>(&self, pod: Option<KeyedWorkload<'t>>) -> DialledPort<'t> {
+        DialledPort { transport: self.transport, number: self.to.port(), pod: pod.map(|(_, workload)| workload) }
+    }
+}
+
+fn principal<'a>(origin: Origin<'a>, client: Option<KeyedWorkload<'a>>) -> Principal<'a> {
+    match (origin, client) {
+        (Origin::Client(_), Some((pod, workload))) => {
+            Principal::Account { namespace: &pod.namespace, name: &workload.service_account }
         }
-        _ => false,
+        (Origin::Client(_), None) => Principal::UnknownPod,
+        (Origin::Gateways([gateway]), _) => Principal::Gateway(gateway),
+        (Origin::Gateways(_) | Origin::Node(..), _) => Principal::Anonymous,
     }
 }

@@ -7,7 +7,7 @@ use super::{Decision, Matched, RequestHead, Table};
 use crate::credential::RedactedRequest;
 use crate::evaluate::{self, Plan, RuleReply, Site};
 use crate::snapshot::rules::{Condition, RequestRules, UNMATCHED};
-use crate::snapshot::{Filter, HostPattern, Key, Kind, PathMatch, Rule};
+use crate::snapshot::{Filter, HostPattern, InspectedRequest, Key, Kind, PathMatch, Rule};
 use crate::template::RequestVariables;
 
 impl Candidate {
@@ -111,8 +111,9 @@ impl Table {
     ) -> Option<(Matched<'t>, Plan<'t>)> {
         let mut serving = holder;
         let mut route = |path: &str| {
-            let verdict = self.judge_entering(gateway, port);
-            verdict.of_request(head.method.as_str(), path).map_err(|denial| RuleReply::new(403, denial.name()))?;
+            let rewritten = InspectedRequest::new(head.method.as_str(), path, Some(head.headers));
+            let result = self.authorize_entering(gateway, port).of_request(rewritten).result();
+            result.map_err(|denial| RuleReply::new(403, denial.name()))?;
             match self.decide(gateway, port, &RequestHead { path, ..*head }) {
                 Decision::Rule(matched) if matched.route.namespace != holder.route.namespace => Ok(Site::NONE),
                 Decision::Rule(matched) if matched.action.broken => Err(RuleReply::BROKEN),

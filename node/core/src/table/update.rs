@@ -54,7 +54,7 @@ fn update(old: &Table, head: SnapshotId, changes: &[ExtendedChange]) -> Table {
             (Kind::Namespace, Some(Resource::Namespace(_)) | None)
             | (Kind::NetworkPolicy, Some(Resource::NetworkPolicy(_)) | None)
             | (Kind::AuthorizationPolicy, Some(Resource::AuthorizationPolicy(_)) | None) => {
-                next.mesh.put_policy(key, resource);
+                next.mesh.put_policy(key, extended.as_ref());
             }
             (Kind::NamespaceMesh, Some(Resource::NamespaceMesh(_)) | None) => {
                 next.mesh.namespaces.set(Arc::clone(&key.name), resource.cloned());
@@ -125,6 +125,10 @@ impl Table {
     }
 
     fn put_extensions(&mut self, key: &Key, extensions: Option<&Arc<Extensions>>) {
+        if key.kind == Kind::Gateway {
+            let identity = extensions.and_then(|it| it.network_identity.clone());
+            self.mesh.network_identities.set(key.clone(), identity.map(Arc::new));
+        }
         match key.kind {
             Kind::Service | Kind::Workload => self.exposed.put(key, extensions),
             Kind::ADDRESS_PLAN => self.address_plan.put(key, extensions),

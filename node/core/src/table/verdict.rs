@@ -75,6 +75,17 @@ impl PolicyVerdict {
         }
     }
 
+    /// The union of two verdicts.
+    pub(super) fn or(self, other: PolicyVerdict) -> PolicyVerdict {
+        match (self, other) {
+            (PolicyVerdict::Allowed, _) | (_, PolicyVerdict::Allowed) => PolicyVerdict::Allowed,
+            (PolicyVerdict::Denied(_), other) | (other, PolicyVerdict::Denied(_)) => other,
+            (PolicyVerdict::Requests(any), PolicyVerdict::Requests(others)) => PolicyVerdict::Requests(
+                any.iter().chain(others.iter().filter(|it| !any.contains(it))).cloned().collect(),
+            ),
+        }
+    }
+
     /// Applies the verdict to a request. `path` is normalised and has no query.
     ///
     /// # Errors

@@ -121,7 +121,11 @@ fn some_class_parameters(bits: &mut Bits) -> Object {
     if bits.maybe() {
         let mut parameters = GatewayParameters { full_header_match: Some(bits.maybe()), ..Default::default() };
         parameters.external.enabled = bits.maybe();
-        return object(ObjectKind::GatewayParameters, "a/gateways", Spec::GatewayParameters(parameters));
+        let mut object = object(ObjectKind::GatewayParameters, "a/gateways", Spec::GatewayParameters(parameters));
+        let mut extensions = object.meta.extensions();
+        extensions.network_identity = bits.maybe().then(Default::default);
+        object.meta.set_extensions(&extensions);
+        return object;
     }
     let mut class = gateway_class("meshgate");
     if let Spec::GatewayClass(spec) = &mut class.spec {

@@ -2,9 +2,11 @@
 
 use std::net::IpAddr;
 
-use meshgate_core::compile::{Allocations, MESH_CONTROLLER, Settings};
+use meshgate_core::compile::{Allocations, Compiler, MESH_CONTROLLER, Settings};
 use meshgate_core::intent::*;
-use meshgate_core::snapshot::{Frontend, GatewayAddress, Kind, Labels, Resource, Workload};
+use meshgate_core::snapshot::{
+    AuthorizationRules, Frontend, GatewayAddress, Key, Kind, Labels, Resource, Workload, feature,
+};
 
 use crate::fixtures::*;
 
@@ -281,4 +283,30 @@ fn an_authorization_policy_reports_a_gateway_that_does_not_exist() {
     assert_eq!(world.findings(), [""; 0]);
     world.apply(vec![gone(&target)]);
     assert_eq!(world.findings(), missing);
+}
+
+#[test]
+fn a_reader_without_extensions_gets_no_allow_beside_a_deny() {
+    let allow = |name| {
+        let mut object = authorization(name, &[], None);
+        let Spec::AuthorizationPolicy(declared) = &mut object.spec else { unreachable!() };
+        declared.policy.rules.push(Default::default());
+        put(object)
+    };
+    let mut deny = authorization("shop/deny", &[], None);
+    let mut extensions = deny.meta.extensions();
+    extensions.needs.insert(feature::AUTHORIZATION_RULES);
+    extensions.authorization = Some(AuthorizationRules::new(true, vec![Default::default()]));
+    deny.meta.set_extensions(&extensions);
+    let mut compiler = Compiler::new(Default::default(), Default::default());
+    let mut open_after = |changes| {
+        compiler.apply(changes);
+        ["shop", "other"].map(|namespace| {
+            let resource = compiler.resources().get(&Key::new(Kind::AuthorizationPolicy, namespace, "allow"));
+            matches!(resource, Some(Resource::AuthorizationPolicy(policy)) if !policy.rules.is_empty())
+        })
+    };
+    assert_eq!(open_after(vec![allow("shop/allow"), allow("other/allow")]), [true, true]);
+    assert_eq!(open_after(vec![put(deny.clone())]), [false, true]);
+    assert_eq!(open_after(vec![gone(&deny)]), [true, true]);
 }

@@ -9,6 +9,7 @@ use meshgate_proto::snapshot as pb;
 use prost::Message;
 
 use super::access_rules::{self, AccessMessage, EndpointsMessage, unless_empty};
+use super::authorization_rules::{self, IdentityMessage, RulesMessage};
 use super::exposure::{self, ExposureMessage};
 use super::extended_settings::{self, SettingsMessage};
 use super::ingress_behavior::{self, BehaviorMessage};
@@ -68,6 +69,10 @@ struct ExtensionsMessage {
     ranges: Vec<String>,
     #[prost(string, repeated, tag = "21")]
     contested: Vec<String>,
+    #[prost(message, optional, tag = "22")]
+    authorization: Option<RulesMessage>,
+    #[prost(message, optional, tag = "23")]
+    network_identity: Option<IdentityMessage>,
 }
 
 #[derive(Message)]
@@ -97,6 +102,8 @@ pub(super) fn append(resource: &[u8], extensions: &Extensions) -> Bytes {
         needs: needs.clone(),
         settings: unless_empty(extended_settings::encode(extensions.settings.clone())),
         access: unless_empty(access_rules::encode(&extensions.access)),
+        authorization: extensions.authorization.as_ref().map(authorization_rules::encode),
+        network_identity: extensions.network_identity.clone().map(authorization_rules::encode_identity),
         endpoints: unless_empty((&extensions.endpoints).into()),
         trusted_hops: extensions.trusted_hops,
         log_fields: extensions.log_fields.clone(),
@@ -125,6 +132,8 @@ pub(super) fn read(value: &[u8]) -> Decoded<Extensions> {
     extensions.needs.extend(message.needs);
     extensions.settings = extended_settings::decode(message.settings.unwrap_or_default());
     extensions.access = access_rules::decode(message.access.unwrap_or_default());
+    extensions.authorization = message.authorization.map(authorization_rules::decode).transpose()?;
+    extensions.network_identity = message.network_identity.map(authorization_rules::decode_identity);
     extensions.endpoints = message.endpoints.unwrap_or_default().into();
     extensions.trusted_hops = message.trusted_hops;
     extensions.log_fields = message.log_fields;

@@ -3,6 +3,7 @@
 mod access_rules;
 mod auth;
 mod authentication;
+mod authorization_rules;
 mod client_certificate;
 mod compat;
 mod cookie_attributes;

@@ -7,6 +7,7 @@ use meshgate_core::snapshot::{
     NamedPort, NetworkPeer, NetworkPolicy, NetworkPort, NetworkRule, PathRange, Transport,
 };
 use meshgate_proto::snapshot as pb;
+use meshgate_proto::snapshot::path_range::Range;
 use pb::authorization_policy::Target;
 
 use super::decode::check_needs;
@@ -131,7 +132,6 @@ pub(super) fn authorization_to_proto(policy: &AuthorizationPolicy) -> pb::Author
 
 fn authorization_rule_to_proto(rule: &AuthorizationRule) -> pb::AuthorizationRule {
     use pb::authorization_source::Source;
-    use pb::path_range::Range;
     let named = |namespace: &String, name: &Option<String>| pb::NameInNamespace {
         namespace: namespace.clone(),
         name: name.clone(),
@@ -145,13 +145,6 @@ fn authorization_rule_to_proto(rule: &AuthorizationRule) -> pb::AuthorizationRul
             AuthorizationSource::Unknown => None,
         },
     };
-    let path = |path: &PathRange| pb::PathRange {
-        range: match path {
-            PathRange::Exact(path) => Some(Range::Exact(path.clone())),
-            PathRange::Prefix(path) => Some(Range::Prefix(path.clone())),
-            PathRange::Unknown => None,
-        },
-    };
     pb::AuthorizationRule {
         sources: rule
             .sources
@@ -160,8 +153,26 @@ fn authorization_rule_to_proto(rule: &AuthorizationRule) -> pb::AuthorizationRul
         ports: rule.ports.iter().map(|port| u32::from(*port)).collect(),
         http: rule.http.as_ref().map(|http| pb::HttpAttributes {
             methods: http.methods.clone(),
-            paths: http.paths.iter().map(path).collect(),
+            paths: http.paths.iter().map(path_range_to_proto).collect(),
         }),
+    }
+}
+
+pub(super) fn path_range_to_proto(path: &PathRange) -> pb::PathRange {
+    pb::PathRange {
+        range: match path {
+            PathRange::Exact(path) => Some(Range::Exact(path.clone())),
+            PathRange::Prefix(path) => Some(Range::Prefix(path.clone())),
+            PathRange::Unknown => None,
+        },
+    }
+}
+
+pub(super) fn path_range(message: pb::PathRange) -> PathRange {
+    match message.range {
+        Some(Range::Exact(path)) => PathRange::Exact(path),
+        Some(Range::Prefix(path)) => PathRange::Prefix(path),
+        None => PathRange::Unknown,
     }
 }
 
@@ -180,19 +191,16 @@ pub(super) fn authorization(message: pb::AuthorizationPolicy) -> Decoded<Authori
 
 fn authorization_rule(message: pb::AuthorizationRule) -> Decoded<AuthorizationRule> {
     use pb::authorization_source::Source;
-    use pb::path_range::Range;
     let source = |message: pb::AuthorizationSource| match message.source {
         Some(Source::ServiceAccount(of)) => AuthorizationSource::ServiceAccount(of.namespace, of.name),
         Some(Source::Gateway(of)) => AuthorizationSource::Gateway(of.namespace, of.name),
         None => AuthorizationSource::Unknown,
     };
-    let path = |message: pb::PathRange| match message.range {
-        Some(Range::Exact(path)) => PathRange::Exact(path),
-        Some(Range::Prefix(path)) => PathRange::Prefix(path),
-        None => PathRange::Unknown,
-    };
     let http = |message: pb::HttpAttributes| {
-        Arc::new(HttpAttributes { methods: message.methods, paths: message.paths.into_iter().map(path).collect() })
+        Arc::new(HttpAttributes {
+            methods: message.methods,
+            paths: message.paths.into_iter().map(path_range).collect(),
+        })
     };
     Ok(AuthorizationRule {
         sources: message.sources.map(|all| all.sources.into_iter().map(source).collect()),

@@ -8,7 +8,7 @@ use meshgate_core::intent::{Finding, Object, ObjectKind, ObjectRef, Spec};
 use meshgate_core::snapshot::AuthorizationTarget;
 
 use super::{Cache, CacheState};
-use crate::kubernetes::kinds::{KINDS, WatchPolicy, is_meshed};
+use crate::kubernetes::kinds::is_meshed;
 
 impl Cache {
     /// Sets whether the ambient mesh is enabled.
@@ -44,7 +44,7 @@ impl CacheState {
         self.ambient
     }
 
-    /// Whether pods and NetworkPolicies must be watched.
+    /// Whether pods must be watched.
     pub(super) fn needs_pods(&self) -> bool {
         self.ambient || !self.meshing.is_empty()
     }
@@ -91,8 +91,7 @@ impl CacheState {
     /// and a policy for pods would make every pod in its namespace unreachable.
     fn may_capture(&self) -> bool {
         let read = |kind: &ObjectKind| self.kinds.get(kind).is_some_and(|progress| progress.round > 0);
-        let meshed = || KINDS.iter().filter(|watched| watched.keep == WatchPolicy::Meshed);
-        !self.needs_pods() || meshed().all(|watched| read(&watched.kind))
+        !self.needs_pods() || [ObjectKind::Pod, ObjectKind::NetworkPolicy].iter().all(read)
     }
 
     /// Takes the changes that need not wait.

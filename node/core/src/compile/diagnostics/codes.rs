@@ -182,6 +182,9 @@ codes! {
     /// The selector of an AuthorizationPolicy matches no pod, so the policy protects nothing at present. Correct the
     /// selector, or move the policy to the pods' namespace. Files for a cluster usually have no Pods, and can ignore this.
     AUTHORIZATION_UNUSED = "MG0356", Warning;
+    /// A NetworkPolicy isolates pods to which a Gateway or an Ingress leads, but it does not apply to that traffic. Set
+    /// `spec.networkPolicy` in the GatewayParameters of the class.
+    NETWORK_POLICY_BYPASSED = "MG0357", Warning;
     /// A BackendTLSPolicy targets a Service or port name that does not exist. Create it or correct `targetRefs`.
     POLICY_TARGET_NOT_FOUND = "MG0359", Error;
     /// The label `meshgate.dev/mesh` of a namespace or pod has an unknown value, so `strict` applies. Use `permissive`,

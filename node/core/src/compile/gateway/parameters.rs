@@ -4,7 +4,7 @@ use crate::compile::objects::attached;
 use crate::compile::objects::store::Objects;
 use crate::compile::{Finding, codes};
 use crate::intent::{Gateway, GatewayParameters, Meta, Object, ObjectKind, ObjectRef, ObjectReference, Spec};
-use crate::snapshot::{ExternalAccess, Key, MovedHosts};
+use crate::snapshot::{ExternalAccess, Key, MovedHosts, NetworkIdentity};
 
 /// Resolves a reference from the namespace `own`.
 ///
@@ -83,6 +83,11 @@ fn objects_of<'a>(objects: &'a Objects, gateway: &Key) -> impl Iterator<Item = &
 pub(crate) fn trusted_hops(objects: &Objects, gateway: &Key) -> Option<u32> {
     let has_proxies = |object: &&Object| matches!(&object.spec, Spec::GatewayParameters(it) if it.parameters.trusted_proxies.is_some());
     objects_of(objects, gateway).find(has_proxies)?.meta.extensions().trusted_hops
+}
+
+/// The `networkPolicy` of a Gateway or an IngressClass. A Gateway cannot replace that of its class.
+pub(crate) fn network_identity(objects: &Objects, gateway: &Key) -> Option<NetworkIdentity> {
+    objects_of(objects, gateway).filter_map(|object| object.meta.extensions().network_identity).last()
 }
 
 /// The `accessLogFields` of a Gateway or an IngressClass.

@@ -1,10 +1,12 @@
 //! The [`Compiler`]: stores all objects and their compiled resources, and recompiles only what a change affects.
 
+mod authorization;
 mod extended;
 mod full;
 mod ingress_classes;
 mod ingresses;
 mod mesh;
+mod network_policies;
 mod policies;
 pub(crate) mod serving;
 mod shared;
@@ -73,6 +75,7 @@ pub struct Compiler {
     frontends: Frontends,
     /// The features in use that need pod information.
     mesh_features: MeshFeatures,
+    network_identities: network_policies::NetworkIdentities,
     enrollments: Enrollments,
     reports: Reports,
     attached: AttachedRoutes,
@@ -123,6 +126,7 @@ impl Compiler {
             shadows: ShadowIndex::default(),
             ancestors: ServiceAncestors::default(),
             frontends: Frontends::default(),
+            network_identities: Default::default(),
             mesh_features: MeshFeatures::default(),
             reports: Reports::default(),
             attached: AttachedRoutes::default(),
@@ -201,8 +205,9 @@ impl Compiler {
             }
             self.count_routes();
         }
-        self.compile_mesh(last, &mut delta);
         self.extend_gateways(is_shared || dirty.all, &mut delta);
+        self.report_network_policies(last.iter().chain(&alone), dirty.all, &delta);
+        self.compile_mesh(last, &mut delta);
         for key in delta.extended {
             delta.resources.entry(key).or_insert_with_key(|key| self.resources.get(key).cloned());
         }

@@ -63,7 +63,7 @@ fn pairs(route: Option<&Route>) -> BTreeSet<(&Key, &Key)> {
     services.into_iter().flat_map(|service| gateways.iter().map(move |gateway| (service, *gateway))).collect()
 }
 
-fn services(route: &Route) -> impl Iterator<Item = &Key> {
+pub(crate) fn services(route: &Route) -> impl Iterator<Item = &Key> {
     let targets = route.rules.iter().flat_map(|rule| {
         let filters = rule.backends.iter().flat_map(|backend: &Backend| &backend.filters).chain(&rule.filters);
         filters.filter_map(Filter::target).chain(rule.backends.iter().map(|backend| &backend.target))

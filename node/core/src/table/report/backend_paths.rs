@@ -9,7 +9,7 @@ use crate::snapshot::{BackendTarget, Filter, HostPattern, Key, Kind, MeshMode};
 use crate::table::admitted::satisfying_ranges;
 use crate::table::gateway::ListenerEntry;
 use crate::table::path::Candidate;
-use crate::table::{Action, PolicyVerdict, Table};
+use crate::table::{Action, Table};
 
 /// One way to a Service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -136,7 +136,7 @@ impl Table {
         }
         let mut all = Vec::new();
         all.extend(listener.clients.as_ref().map(|_| "client certificate".to_owned()));
-        if self.judge_entering(placement.gateway, listener.port) != PolicyVerdict::Allowed {
+        if !self.authorize_entering(placement.gateway, listener.port).allows_all() {
             all.push("AuthorizationPolicy of the Gateway".to_owned());
         }
         let describe = |filter: &Filter| {

@@ -300,7 +300,8 @@ impl Table {
         };
         let matched = selected.matched;
         let routed = self.routed(gateway, port, sent, received, selected);
-        let served = self.served((gateway, port), &matched, tried, routed.forecast());
+        let mut served = self.served((gateway, port), &matched, tried, routed.forecast());
+        served.policies.policies.extend(routed.deciding.take());
         Some(RouteExplanation { rejected: routed.unrouted.and(served.forecast.reply), ..served })
     }
 
@@ -353,6 +354,7 @@ impl Table {
             tls: sent.tls,
             before_routing: self.before_routing(gateway, port, &received.canonical.host).unwrap_or_default(),
             unrouted: selected.unrouted,
+            deciding: Default::default(),
         }
     }
 

@@ -11,8 +11,10 @@ use crate::admission::{ErrorResponse, Need, Page, Phase, Progress, Request, Run,
 use crate::evaluate::Plan;
 use crate::local_reply::{self, LocalReply};
 use crate::sanitize::Canonical;
-use crate::snapshot::{Authorities, Backend, BackendTarget, ExternalTarget, Key, Kind, Transport};
-use crate::table::{AppliedPolicy, Denial, Endpoint, Flow, Matched, Origin, RequestHead, ServicePort, Table};
+use crate::snapshot::{Authorities, Backend, BackendTarget, ExternalTarget, InspectedRequest, Key, Kind, Transport};
+use crate::table::{
+    AppliedPolicy, Denial, Endpoint, Flow, Matched, Origin, PolicyLine, RequestHead, Ruling, ServicePort, Table,
+};
 
 /// The status and reason of a local reply.
 pub type Reply = (u16, &'static str);
@@ -62,6 +64,8 @@ pub(super) struct RoutedRequest<'a> {
     pub(super) before_routing: Vec<Matched<'a>>,
     /// The reply of the table, if `matched` is the listener's rule for requests without a route.
     pub(super) unrouted: Option<LocalReply>,
+    /// The AuthorizationPolicies and NetworkPolicies that have decided about it.
+    pub(super) deciding: std::cell::RefCell<Vec<PolicyLine>>,
 }
 
 impl Forecast {
@@ -112,7 +116,7 @@ impl RoutedRequest<'_> {
         Forecast { reply, possible: prediction.possible }
     }
 
-    fn authorize(&self, endpoint: &Endpoint, path: &str) -> Result<(), Denial> {
+    fn authorize(&self, endpoint: &Endpoint, path: &str, headers: &HeaderMap) -> Result<(), Denial> {
         if !self.table.has_policies(self.is_captured()) {
             return Ok(());
         }
@@ -122,7 +126,23 @@ impl RoutedRequest<'_> {
         };
         let (to, node) = (endpoint.address, endpoint.node.as_deref());
         let flow = Flow { origin, to, transport: Transport::Tcp, node, to_own_node: false };
-        self.table.judge(&flow).of_request(self.parts.method.as_str(), path)
+        let sent = InspectedRequest::new(self.parts.method.as_str(), path, Some(headers));
+        self.record("pod", self.table.authorize(&flow, None).of_request(sent))
+    }
+
+    /// Notes which policy has made a decision, and returns that decision.
+    pub(super) fn record(&self, scope: &'static str, ruling: &Ruling) -> Result<(), Denial> {
+        let effect = if ruling.denial.is_some() { "denies this request" } else { "allows this request" };
+        let line = |policy: &Key| PolicyLine {
+            object: policy.clone(),
+            scope,
+            restrictions: vec![effect.to_owned()],
+            problem: None,
+        };
+        let mut known = self.deciding.borrow_mut();
+        let new = ruling.policy.as_deref().map(line).filter(|line| !known.contains(line));
+        known.extend(new);
+        ruling.result()
     }
 
     pub(super) fn is_captured(&self) -> bool {
@@ -333,6 +353,7 @@ impl<'a> Prediction<'a> {
                 plan: None,
                 before_routing: Vec::new(),
                 unrouted: None,
+                deciding: Default::default(),
             };
             let mut prediction = request.prediction();
             prediction.passed = own.action.policies.as_ref().map_or(&[], |policies| &policies.layers);
@@ -353,7 +374,11 @@ impl<'a> Prediction<'a> {
         if port.endpoints.is_empty() {
             return Err(local_reply::NO_ENDPOINTS);
         }
-        let denials: Vec<_> = port.endpoints.iter().filter_map(|to| request.authorize(to, &self.path).err()).collect();
+        let denials: Vec<_> = port
+            .endpoints
+            .iter()
+            .filter_map(|to| request.authorize(to, &self.path, &self.parts.headers).err())
+            .collect();
         // The proxy waits for an unknown pod, so that denial outlasts the others.
         let Some(denial) = denials.iter().find(|denial| **denial == Denial::UnknownPod).or(denials.first()) else {
             return Ok(());

@@ -9,7 +9,8 @@ use crate::admission::{Need, denied, invalid_certificate, missing_certificate};
 use crate::filter::{apply_rewrite, modify_headers};
 use crate::local_reply::{self, LocalReply};
 use crate::snapshot::{
-    BackendTarget, ClientCertificateCheck, ClientCertificateMode, ExternalAuth, Filter, Jwt, JwtKeys, Key,
+    BackendTarget, ClientCertificateCheck, ClientCertificateMode, ExternalAuth, Filter, InspectedRequest, Jwt, JwtKeys,
+    Key,
 };
 
 impl Prediction<'_> {
@@ -20,9 +21,13 @@ impl Prediction<'_> {
             Need::Address { refusal, condition } => self.may_get(*refusal, condition),
             Need::Authorization if request.is_captured() => {}
             Need::Authorization => {
-                let verdict = request.table.judge_entering(request.gateway, request.port);
-                let verdict = verdict.of_request(self.parts.method.as_str(), &request.canonical.path);
-                verdict.map_err(|denial| denied(denial.name()))?;
+                let sent = InspectedRequest::new(
+                    self.parts.method.as_str(),
+                    &request.canonical.path,
+                    Some(&self.parts.headers),
+                );
+                let permission = request.table.authorize_entering(request.gateway, request.port);
+                request.record("gateway", permission.of_request(sent)).map_err(|denial| denied(denial.name()))?;
             }
             Need::ClientCertificate(check) if request.tls => self.client_certificate(check),
             Need::ClientBudget(_, status) => {

@@ -21,12 +21,12 @@ pub struct PolicyReport {
     pub settings: Vec<SettingLine>,
 }
 
-/// A RoutePolicy, or an `ExternalAuth` filter of a listener.
+/// A RoutePolicy, an `ExternalAuth` filter of a listener, or another policy that decides about a request.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PolicyLine {
     /// The policy, or the Gateway of the filter.
     pub object: Key,
-    /// What it is attached to: `listener filter`, `default`, `gateway`, `listener set`, `listener`, `route` or `rule`.
+    /// What it is attached to: `listener filter`, `default`, `gateway`, `listener set`, `listener`, `route`, `rule` or `pod`.
     pub scope: &'static str,
     /// A summary of each restriction, in the order in which they run.
     pub restrictions: Vec<String>,

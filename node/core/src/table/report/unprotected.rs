@@ -7,9 +7,11 @@ use http::Method;
 
 use super::backend_paths::Placement;
 use crate::intent::{ObjectKind, ObjectRef};
-use crate::snapshot::{ClientValidationMode, Filter, Frontend, Key, Kind, LabelSelector, MeshMode, PathMatch};
+use crate::snapshot::{
+    ClientValidationMode, Filter, Frontend, InspectedRequest, Key, Kind, LabelSelector, MeshMode, PathMatch,
+};
 use crate::table::applied::Source;
-use crate::table::{Action, PolicyVerdict, Table};
+use crate::table::{Action, Table};
 
 /// The most protected matches of one Service's port that are compared with its open ones.
 const MAX_COMPARED: usize = 256;
@@ -172,14 +174,14 @@ impl Table {
 
     /// Whether the AuthorizationPolicies of a match's Gateway allow a path. Without a method, any will do.
     fn lets_enter(&self, placement: &Placement<'_>, method: Option<&Method>, path: &str) -> bool {
-        match self.judge_entering(placement.gateway, placement.listener.listener.port) {
-            PolicyVerdict::Allowed => true,
-            PolicyVerdict::Requests(any) => any.iter().any(|http| {
-                let allowed = http.methods.first().map_or("GET", String::as_str);
-                http.hold_for(method.map_or(allowed, Method::as_str), path)
-            }),
-            PolicyVerdict::Denied(_) => false,
-        }
+        let permission = self.authorize_entering(placement.gateway, placement.listener.listener.port);
+        let conditions = permission.conditions();
+        let listed = conditions.iter().flat_map(|(http, _)| http.methods.iter().chain(&http.not_methods));
+        let methods = listed.map(String::as_str).chain(["GET", "POST"]);
+        let headers = http::HeaderMap::new();
+        let mut requests =
+            methods.map(|any| InspectedRequest::new(method.map_or(any, Method::as_str), path, Some(&headers)));
+        requests.any(|request| permission.of_request(request).denial.is_none())
     }
 
     fn identity_headers_of<'a>(&'a self, placement: &'a Placement<'_>) -> impl Iterator<Item = String> {

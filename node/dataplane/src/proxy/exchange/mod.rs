@@ -16,10 +16,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use http::{Method, StatusCode, Version, header, request};
 use meshgate_core::balance::EndpointState;
-use meshgate_core::snapshot::Backend;
+use meshgate_core::snapshot::{Backend, Key};
 use meshgate_core::table::{Action, Endpoint, Matched, OwnedMatch, Table};
 use meshgate_tunnel::StreamIdCell;
 
+use super::reason::{DENIED_BY_PEER, REVOKED};
 use super::state::context::{ConnectionInfo, LocalState, ProxyContext};
 use super::state::limits::ConcurrencyPermit;
 use super::telemetry::access_log::{BodyBytes, LogOutcome, MAX_TEXT, Record, pod_of, reporter, text, timestamp, trace};
@@ -60,6 +61,8 @@ pub(crate) struct Exchange {
     backend: Option<usize>,
     /// The endpoint of the latest attempt.
     endpoint: Option<IpAddr>,
+    /// The policy that has decided about it. Set only if it is logged or watched.
+    policy: Option<Arc<Key>>,
     /// Request body bytes read so far. `None` for a request without a body.
     read: Option<BodyBytes>,
     /// Counts the request against the client's concurrency limit, if there is one.
@@ -127,6 +130,7 @@ impl Exchange {
             sent_bytes: 0,
             backend: None,
             endpoint: None,
+            policy: None,
             read: None,
             permit: None,
             span: span.map(Box::new),
@@ -285,10 +289,20 @@ impl Exchange {
     pub(crate) fn record_response(&mut self, status: StatusCode, reason: &'static str, failed: bool) {
         self.status = Some(status);
         self.reason = reason;
+        // This peer's policies have allowed these.
+        self.policy.take_if(|_| matches!(reason, DENIED_BY_PEER | REVOKED));
         self.failed = failed;
         // A backend's response is sent as soon as it arrives, so the last clock reading is still current.
         self.responded = if reason == OK { self.now } else { self.tick() };
         // If the body is dropped before its end, `Exchange::record_client_gone` changes the reason.
+    }
+
+    /// Records the policy that has made the latest decision, if `find` returns one.
+    #[inline]
+    pub(crate) fn record_policy(&mut self, find: impl FnOnce() -> Option<Arc<Key>>) {
+        if self.record.is_some() || self.watched.is_some() {
+            self.policy = find().or(self.policy.take());
+        }
     }
 
     /// Counts the recorded response by workload, if it tells an enrolled pod that a policy denies its request.
@@ -391,7 +405,7 @@ impl Exchange {
             record.upstream_us = self.upstream / 1_000;
             record.retries = self.retries;
             record.via = self.via.map(Via::name);
-            self.local.context().access_log.write_selected(record, self.selection.take());
+            self.local.context().access_log.write_selected(record, self.policy.take(), self.selection.take());
         }
     }
 }

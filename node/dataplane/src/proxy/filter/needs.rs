@@ -75,7 +75,9 @@ fn apply<'a>(filter: &'a Filter, request: &mut FilteredRequest<'a>) -> Result<()
 /// Checks the Gateway's AuthorizationPolicies.
 pub(super) fn authorize(request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
     let Routed { connection, view, canonical, .. } = request.routed;
-    connection.authorize_gateway(&view.table, &request.parts.method, &canonical.path).map_err(|denial| {
+    let ruling = connection.authorize_gateway(&view.table, request.parts, &canonical.path);
+    request.gateway_policy = ruling.policy;
+    ruling.denial.map_or(Ok(()), Err).map_err(|denial| {
         request.is_denied_by_gateway = true;
         local_reply::denied(denial.name())
     })

@@ -73,6 +73,8 @@ pub(crate) struct FilteredRequest<'a> {
     pub relays_denial: bool,
     /// An AuthorizationPolicy of the Gateway has denied the request.
     pub is_denied_by_gateway: bool,
+    /// The Gateway's AuthorizationPolicy that has decided about it.
+    pub gateway_policy: Option<Arc<Key>>,
     /// What the steps so far have decided.
     pub progress: Progress<'a>,
     /// For a subrequest, the policies that have admitted the client's request already.
@@ -111,6 +113,7 @@ impl<'a> FilteredRequest<'a> {
             identity: Identity::default(),
             relays_denial: false,
             is_denied_by_gateway: false,
+            gateway_policy: None,
             progress: Progress::default(),
             passed_policies: &[],
             uses_fallback: false,

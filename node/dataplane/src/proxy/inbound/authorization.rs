@@ -12,12 +12,13 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
 use meshgate_core::snapshot::{Frontend, Transport};
-use meshgate_core::table::{Flow, PolicyVerdict, Table};
+use meshgate_core::table::{Flow, Permission, Table};
 use meshgate_http::{Body, BodyError};
 use meshgate_tunnel::Revoked;
 
 use super::source::Source;
-use crate::proxy::policy::authorization::{ActiveStream, Initiator, Leg, Permits, PolicyRequest, VerdictCache};
+use crate::proxy::policy::authorization::{ActiveStream, Initiator, Leg, PolicyRequest, VerdictCache};
+use crate::proxy::policy::permits::Permits;
 use crate::proxy::policy::revocation::RevocationWatch;
 use crate::proxy::state::context::ProxyContext;
 
@@ -47,7 +48,10 @@ impl InboundStream<'_> {
         let Source::Node(peer) = self.source else { return Initiator::Pod(self.client) };
         let gateways = table.gateways_to(&context.node.0, self.to, self.transport);
         match table.workload(self.client) {
-            _ if !gateways.is_empty() => Initiator::Gateways(gateways),
+            _ if !gateways.is_empty() => Initiator::Gateways(
+                gateways,
+                table.has_network_identities().then(|| context.remote.address_of(peer)).flatten(),
+            ),
             // The sending node did not know the pod yet, so it did not name it.
             Some((_, pod)) if *pod.node == *peer.0 => Initiator::Pod(self.client),
             _ => Initiator::Node(Arc::clone(&peer.0), self.client),
@@ -65,8 +69,12 @@ impl InboundStream<'_> {
     ) -> ActiveStream {
         let InboundStream { client, to, transport, .. } = *self;
         let (gateway, port, node) = (Frontend::all(), to.port(), Some(Arc::clone(&context.node.0)));
-        let gateways = initiator.filter(|initiator| matches!(initiator, Initiator::Gateways(_)));
-        let far = gateways.or_else(|| Some(self.initiator(context, &context.table.load())));
+        let gateways = initiator.filter(|initiator| matches!(initiator, Initiator::Gateways(..)));
+        let mut far = gateways.or_else(|| Some(self.initiator(context, &context.table.load())));
+        // NetworkPolicies may come to apply later.
+        if let (Some(Initiator::Gateways(_, address @ None)), Source::Node(peer)) = (&mut far, self.source) {
+            *address = context.remote.address_of(peer);
+        }
         ActiveStream {
             gateway,
             port,
@@ -89,14 +97,19 @@ impl InboundAuthorizer {
         context: &ProxyContext,
         table: &Table,
         stream: &InboundStream<'_>,
-    ) -> (PolicyVerdict, Option<Initiator>) {
+    ) -> (Permission, Option<Initiator>) {
         if !table.has_policies(true) {
-            return (PolicyVerdict::Allowed, None);
+            return (Permission::default(), None);
         }
         let (initiator, to, transport) = (stream.initiator(context, table), stream.to, stream.transport);
         let flow = Flow { origin: initiator.origin(), to, transport, node: Some(&context.node.0), to_own_node: false };
         let key = (initiator.clone(), to, transport);
-        let verdict = self.verdicts.with_verdict(table, key, || table.judge(&flow), PolicyVerdict::clone);
+        let verdict = self.verdicts.with_verdict(
+            table,
+            key,
+            || table.authorize(&flow, initiator.gateway_node()),
+            Permission::clone,
+        );
         (verdict, Some(initiator))
     }
 }

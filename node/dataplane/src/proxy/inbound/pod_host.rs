@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use meshgate_core::snapshot::{AppProtocol, MeshMode, SnapshotId, Transport};
-use meshgate_core::table::{Denial, LocalEndpointState as Known, PolicyVerdict, Table};
+use meshgate_core::table::{Denial, LocalEndpointState as Known, Permission, Table};
 use meshgate_http::relay::{Flow, Interruptions, PodStream, ResetOnDrop, SocketFlow};
 use meshgate_identity::{Account, NodeName};
 use meshgate_runtime::future::boxed;
@@ -190,7 +190,7 @@ impl Host {
         let source = self.source(peer, header, Transport::Udp).await?;
         self.find_endpoint(header, |host, header| host.look_up_udp(&source, header)).await?;
         let (verdict, opener) = self.authorize(&source, header, Transport::Udp).await?;
-        verdict.of_bytes().map_err(|denial| deny_stream(header, denial))?;
+        verdict.of_bytes().result().map_err(|denial| deny_stream(header, denial))?;
         let inside = self.inside(&source, header, Transport::Udp);
         let is_inside = inside.is_some();
         Ok(self.admit(inside, &inbound_stream(&source, header, Transport::Udp), opener, is_inside))
@@ -216,17 +216,17 @@ impl Host {
         source: &Source,
         header: &StreamHeader,
         transport: Transport,
-    ) -> Result<(PolicyVerdict, Option<Initiator>), StreamRefusal> {
+    ) -> Result<(Permission, Option<Initiator>), StreamRefusal> {
         let stream = inbound_stream(source, header, transport);
         let authorize = || self.authorizer.authorize(&self.context, &self.table_for(&stream), &stream);
         let (mut verdict, mut opener) = authorize();
-        if matches!(verdict, PolicyVerdict::Denied(_)) && self.context.table.load().head() < header.chosen_by {
+        if verdict.denial().is_some() && self.context.table.load().head() < header.chosen_by {
             self.catch_up(header.chosen_by).await;
             (verdict, opener) = authorize();
         }
-        match verdict {
-            PolicyVerdict::Denied(denial) => Err(deny_stream(header, denial)),
-            verdict => Ok((verdict, opener)),
+        match verdict.denial() {
+            Some(denial) => Err(deny_stream(header, denial)),
+            None => Ok((verdict, opener)),
         }
     }
 
@@ -354,7 +354,7 @@ impl InboundConnector for PodHost {
             let source = host.source(&peer, &header, Transport::Tcp).await?;
             let target = Target { inside: host.inside(&source, &header, Transport::Tcp), ..target };
             let (verdict, opener) = host.authorize(&source, &header, Transport::Tcp).await?;
-            verdict.of_bytes().map_err(|denial| deny_stream(&header, denial))?;
+            verdict.of_bytes().result().map_err(|denial| deny_stream(&header, denial))?;
             let pod = connect(&target, host.context.source).await.map_err(|error| host.tcp_refusal(&header, &error))?;
             Ok(host.admit(pod, &inbound_stream(&source, &header, Transport::Tcp), opener, target.inside.is_some()))
         };

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::header::{TRANSFER_ENCODING, UPGRADE};
-use http::{Method, Request, Response, Uri, Version, request};
+use http::{Request, Response, Version, request};
 use http_body::Body as _;
 use http_body_util::{BodyExt, Full};
 use meshgate_core::sanitize::path::{is_spelling_of, normalise_with};
+use meshgate_core::snapshot::InspectedRequest;
 use meshgate_core::snapshot::Transport;
-use meshgate_core::table::{Denial, PolicyVerdict};
+use meshgate_core::table::{Denial, Permission};
 use meshgate_http::h1::Interim;
 use meshgate_http::relay::Upgraded;
 use meshgate_http::replay::Replay;
@@ -25,7 +26,7 @@ use super::authorization::{InboundStream, RevocableBody};
 use super::pod_host::Host;
 use super::source::Source;
 use crate::proxy::local_reply;
-use crate::proxy::policy::authorization::{Initiator, PolicyRequest};
+use crate::proxy::policy::authorization::{Initiator, PolicyRequest, SavedHeaders};
 use crate::proxy::policy::revocation::{RevocationWatch, may_be_long_lived, while_allowed};
 use crate::proxy::state::context::ProxyContext;
 use crate::proxy::transport::fault::Fault;
@@ -45,7 +46,7 @@ pub(super) struct Connected {
     pub target: Target,
     pub lease: Checkout,
     /// Which requests policies allow.
-    pub verdict: PolicyVerdict,
+    pub verdict: Permission,
     /// The initiator, if there were policies when the stream opened.
     pub initiator: Option<Initiator>,
     pub source: Source,
@@ -66,7 +67,8 @@ impl Connected {
     async fn send_upgrade(self: Box<Self>, request: Request<Body>) -> Result<Response<Body>, BodyError> {
         let (host, source, client, to) = (self.host.clone(), self.source.clone(), self.client, self.target.address);
         let opener = self.initiator.clone();
-        let described = PolicyRequest::inbound(request.method(), request.uri());
+        let headers = SavedHeaders::if_needed(&host.context.table.load(), request.headers());
+        let described = PolicyRequest::inbound(request.method(), request.uri(), headers);
         let mut response = self.exchange(request).await?;
         if let Some(upgraded) = response.extensions_mut().remove::<Upgraded>() {
             let stream = InboundStream { source: &source, client, to, transport: Transport::Tcp };
@@ -87,12 +89,13 @@ impl Connected {
             return Ok(denied_response(denial.name()));
         }
         let (context, to) = (&host.context, target.address);
-        let describe = move |context: &ProxyContext, source: &Source, (method, uri): (&Method, &Uri)| {
+        let describe = move |context: &ProxyContext, source: &Source, request: PolicyRequest| {
             let stream = InboundStream { source, client, to, transport: Transport::Tcp };
-            stream.describe(context, opener.clone(), Some(PolicyRequest::inbound(method, uri)))
+            stream.describe(context, opener.clone(), Some(request))
         };
+        let save_headers = || SavedHeaders::if_needed(&context.table.load(), &parts.headers);
         let permit = || {
-            let active = describe(context, &source, (&parts.method, &parts.uri));
+            let active = describe(context, &source, PolicyRequest::inbound(&parts.method, &parts.uri, save_headers()));
             host.authorizer.permits.grant(active, context, CancellationToken::new())
         };
         let result = {
@@ -104,8 +107,11 @@ impl Connected {
         if response.body().is_end_stream() || !may_be_long_lived(response.body().size_hint().exact()) {
             return Ok(response);
         }
+        let headers = save_headers();
         let request::Parts { method, uri, .. } = parts;
-        let revocation = RevocationWatch::new(&host.timer, move |context| describe(context, &source, (&method, &uri)));
+        let revocation = RevocationWatch::new(&host.timer, move |context| {
+            describe(context, &source, PolicyRequest::inbound(&method, &uri, headers))
+        });
         let (authorizer, context) = (Arc::clone(&host.authorizer), Arc::clone(context));
         Ok(response.map(|body| RevocableBody { body, revocation, authorizer, context }.boxed_unsync()))
     }
@@ -159,17 +165,17 @@ fn denied_response(reason: &'static str) -> Response<Body> {
 /// Checks a request against the verdict. The sending peer may be compromised. So if rules inspect requests, the path
 /// may differ from its normal form only in escapes, and an `h2c` upgrade is denied because the requests after it
 /// would not be inspected.
-fn authorize_request(verdict: &PolicyVerdict, parts: &request::Parts) -> Result<(), Denial> {
+fn authorize_request(verdict: &Permission, parts: &request::Parts) -> Result<(), Denial> {
     let (method, path) = (parts.method.as_str(), parts.uri.path());
-    if !matches!(verdict, PolicyVerdict::Requests(_)) {
-        return verdict.of_request(method, path);
+    if !verdict.depends_on_request() {
+        return verdict.denial().map_or(Ok(()), Err);
     }
     // Peers of the first release leave some characters unescaped, such as braces.
     let normal = normalise_with(path, true).ok().filter(|normal| is_spelling_of(path.as_bytes(), normal));
     let mut protocols = parts.headers.get_all(UPGRADE).iter().flat_map(|line| line.as_bytes().split(|b| *b == b','));
     match normal {
         Some(normal) if !protocols.any(|protocol| protocol.trim_ascii().eq_ignore_ascii_case(b"h2c")) => {
-            verdict.of_request(method, &normal)
+            verdict.of_request(InspectedRequest::new(method, &normal, Some(&parts.headers))).result()
         }
         _ => Err(Denial::Authorization),
     }

@@ -21,7 +21,8 @@ use super::session::{Layer4Session, SessionInfo};
 use crate::proxy::exchange::InFlight;
 use crate::proxy::local_reply::LocalReply;
 use crate::proxy::policy::admitted::PassedRules;
-use crate::proxy::policy::authorization::{ActiveStream, Leg, Permit};
+use crate::proxy::policy::authorization::{ActiveStream, Leg};
+use crate::proxy::policy::permits::Permit;
 use crate::proxy::reason::{DENIED_BY_PEER, LOW_MEMORY, STRICT_NO_TUNNEL};
 use crate::proxy::state::view::View;
 use crate::proxy::telemetry::backend_log::BackendId;
@@ -208,16 +209,18 @@ impl Layer4Session {
     }
 
     /// Checks that policies and mesh modes let the client reach a candidate, and if so, counts the pick.
-    fn authorize(&self, next: &Candidate, table: &Table) -> Result<(), AttemptError> {
+    fn authorize(&mut self, next: &Candidate, table: &Table) -> Result<(), AttemptError> {
         if self.awaits_pod_of(&next.endpoint, table) {
             return Err(AttemptError::UnknownPod);
         }
         if self.has_lost_address(table) {
             return Err(Denial::UnknownClient.into());
         }
-        let context = self.local.context();
         let stream = self.describe(next);
-        stream.authorize(context, table)?;
+        let ruling = stream.authorize(self.local.context(), table);
+        self.record_policy(ruling.policy.clone());
+        ruling.result()?;
+        let context = self.local.context();
         if !stream.suits_modes(context, table) {
             return Err(AttemptError::Denied(STRICT_NO_TUNNEL));
         }

@@ -21,7 +21,8 @@ use tokio::sync::mpsc;
 
 use super::connect::{Candidate, ConnectError, Search, tunnel_error};
 use super::session::Layer4Session;
-use crate::proxy::policy::authorization::{Leg, Permit};
+use crate::proxy::policy::authorization::Leg;
+use crate::proxy::policy::permits::Permit;
 use crate::proxy::reason::{HANDED_OVER, REVOKED};
 use crate::proxy::telemetry::metrics::{OK, Via};
 use crate::proxy::transport::inside::{dial_udp_from, enter_udp};

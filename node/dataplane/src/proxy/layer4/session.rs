@@ -101,6 +101,8 @@ struct SessionStats {
     rule: Option<OwnedMatch>,
     backend: String,
     backend_index: Option<usize>,
+    /// The policy that has decided about the latest attempt.
+    policy: Option<Arc<Key>>,
     via: Option<Via>,
     dst: Option<SocketAddr>,
     pod: Option<Arc<str>>,
@@ -275,6 +277,10 @@ impl Layer4Session {
         self.stats.node.clone_from(&endpoint.node);
     }
 
+    pub(super) fn record_policy(&mut self, policy: Option<Arc<Key>>) {
+        self.stats.policy = policy;
+    }
+
     /// The slot in which the tunnel reports its stream ID, if the access log needs it.
     pub(super) fn carriage(&self) -> Option<StreamIdCell> {
         self.stats.carriage.clone()
@@ -337,6 +343,7 @@ impl SessionStats {
             rule: None,
             backend: String::new(),
             backend_index: None,
+            policy: None,
             via: None,
             dst: None,
             pod: None,
@@ -352,7 +359,11 @@ impl SessionStats {
         self.observe(local, info, if self.connected == 0 { Stage::NeverOpened } else { Stage::Closed });
         let gateway = gateway_name(&info.gateway);
         if context.access_log.on() {
-            context.access_log.write(Box::new(self.record(local, info, gateway.clone())));
+            context.access_log.write_selected(
+                Box::new(self.record(local, info, gateway.clone())),
+                self.policy.take(),
+                None,
+            );
         }
         let (route, backend) = (std::mem::take(&mut self.route), std::mem::take(&mut self.backend));
         let labels = StreamLabels { gateway, route, backend, protocol: protocol_label(info.protocol) };

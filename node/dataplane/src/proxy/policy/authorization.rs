@@ -7,12 +7,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Method, Uri, request};
-use meshgate_core::snapshot::{Key, MeshMode, Transport};
-use meshgate_core::table::{Denial, Endpoint, Flow, Origin, PolicyVerdict, Table};
-use meshgate_http::relay::{Interruption, Interruptions};
+use http::{HeaderMap, HeaderValue, Method, Uri, request};
+use meshgate_core::snapshot::{InspectedRequest, Key, MeshMode, Transport};
+use meshgate_core::table::{Denial, Endpoint, Flow, Origin, Permission, Ruling, Table};
 use parking_lot::Mutex;
-use tokio_util::sync::CancellationToken;
 
 use super::admitted::PassedRules;
 use crate::proxy::origin::is_captured;
@@ -37,7 +35,7 @@ pub(crate) type ConnectionVerdicts = VerdictCache<(Option<SocketAddr>, bool)>;
 #[derive(Debug)]
 struct CachedVerdicts<K> {
     policies: Arc<()>,
-    verdicts: HashMap<K, PolicyVerdict>,
+    verdicts: HashMap<K, Permission>,
 }
 
 /// The most verdicts in one cache.
@@ -54,8 +52,8 @@ impl<K: Eq + Hash> VerdictCache<K> {
         &self,
         table: &Table,
         key: K,
-        evaluate: impl FnOnce() -> PolicyVerdict,
-        then: impl FnOnce(&PolicyVerdict) -> T,
+        evaluate: impl FnOnce() -> Permission,
+        then: impl FnOnce(&Permission) -> T,
     ) -> T {
         let mut cache = self.0.lock();
         if !Arc::ptr_eq(&cache.policies, table.judges_by()) || cache.verdicts.len() >= MAX_CACHED_VERDICTS {
@@ -67,7 +65,7 @@ impl<K: Eq + Hash> VerdictCache<K> {
         let verdict = evaluate();
         let result = then(&verdict);
         // Do not cache this verdict: it also depends on EndpointSlices, which can change while policies do not.
-        if verdict != PolicyVerdict::Denied(Denial::UnknownPod) {
+        if verdict.denial() != Some(Denial::UnknownPod) {
             cache.verdicts.insert(key, verdict);
         }
         result
@@ -100,8 +98,8 @@ fn origin<'a>(context: &'a ProxyContext, table: &Table, gateway: &'a Key, client
 }
 
 /// The verdict of the policies for a Gateway, if those in audit mode were enforced too.
-fn audit_entering(table: &Table, gateway: &Key, port: u16) -> PolicyVerdict {
-    if is_captured(gateway) { PolicyVerdict::Allowed } else { table.audit_entering(gateway, port) }
+fn audit_entering(table: &Table, gateway: &Key, port: u16) -> Permission {
+    if is_captured(gateway) { Permission::default() } else { table.authorize_entering_audited(gateway, port) }
 }
 
 /// Logs and counts allowed traffic that policies in audit mode would deny.
@@ -112,16 +110,33 @@ fn report_audit(context: &ProxyContext, table: &Table, (client, to): (IpAddr, So
 }
 
 impl ConnectionInfo {
-    /// Checks that policies let a request enter the Gateway. `path` is the path before any rewrite.
-    ///
-    /// # Errors
-    /// Returns the denial.
-    pub(crate) fn authorize_gateway(&self, table: &Table, method: &Method, path: &str) -> Result<(), Denial> {
-        if is_captured(&self.gateway) || !table.has_policies(false) {
-            return Ok(());
+    /// Decides whether a request may enter the Gateway. `path` is the path before any rewrite.
+    #[inline]
+    pub(crate) fn authorize_gateway(&self, table: &Table, parts: &mut request::Parts, path: &str) -> Ruling {
+        if is_captured(&self.gateway) {
+            return Ruling::default();
         }
-        let evaluate = || table.judge_entering(&self.gateway, self.port);
-        self.verdicts.with_verdict(table, (None, false), evaluate, |verdict| verdict.of_request(method.as_str(), path))
+        if table.has_header_policies() {
+            self.save_headers(table, parts);
+        }
+        if !table.has_policies(false) {
+            return Ruling::default();
+        }
+        let request = InspectedRequest::new(parts.method.as_str(), path, Some(&parts.headers));
+        let evaluate = || table.authorize_entering(&self.gateway, self.port);
+        self.verdicts.with_verdict(table, (None, false), evaluate, |verdict| verdict.of_request(request).clone())
+    }
+
+    /// Keeps the headers for later checks of the Gateway's policies, because filters may change them.
+    fn save_headers(&self, table: &Table, parts: &mut request::Parts) {
+        let enforced = || table.authorize_entering(&self.gateway, self.port);
+        let audited = || table.authorize_entering_audited(&self.gateway, self.port);
+        let are_read = self.verdicts.with_verdict(table, (None, false), enforced, Permission::reads_headers)
+            || table.has_audit_policies()
+                && self.verdicts.with_verdict(table, (None, true), audited, Permission::reads_headers);
+        if are_read {
+            parts.extensions.get_or_insert_with(|| SavedHeaders::of(&parts.headers));
+        }
     }
 }
 
@@ -137,30 +152,90 @@ impl RequestOrigin<'_> {
         endpoint: &Endpoint,
         (parts, original_path): (&request::Parts, &str),
     ) -> Result<(), Denial> {
-        let flow = || {
-            let origin = origin(context, table, self.gateway, self.client.ip());
-            flow(context, table, origin, (endpoint.address, Transport::Tcp), endpoint.node.as_deref())
-        };
-        let of_request = |verdict: &PolicyVerdict| verdict.of_request(parts.method.as_str(), parts.uri.path());
-        if table.has_policies(is_captured(self.gateway)) {
-            self.verdicts.with_verdict(table, (Some(endpoint.address), false), || table.judge(&flow()), of_request)?;
-        }
+        self.ruling(context, table, endpoint, parts).result()?;
         if table.has_audit_policies() {
-            let enters =
-                audit_entering(table, self.gateway, self.port()).of_request(parts.method.as_str(), original_path);
-            let key = (Some(endpoint.address), true);
-            let would =
-                enters.and_then(|()| self.verdicts.with_verdict(table, key, || table.audit(&flow()), of_request));
+            let headers = parts.extensions.get::<SavedHeaders>().map_or(&parts.headers, SavedHeaders::get);
+            let original = InspectedRequest::new(parts.method.as_str(), original_path, Some(headers));
+            let enters = audit_entering(table, self.gateway, self.port()).of_request(original).result();
+            let evaluate = || table.authorize_audited(&self.flow(context, table, endpoint), context.source);
+            let decide = |verdict: &Permission| verdict.of_request(as_sent(parts)).result();
+            let would = enters
+                .and_then(|()| self.verdicts.with_verdict(table, (Some(endpoint.address), true), evaluate, decide));
             report_audit(context, table, (self.client.ip(), endpoint.address), would);
         }
         Ok(())
+    }
+
+    /// What the enforced policies decide about that request.
+    #[inline]
+    pub(crate) fn ruling(
+        &self,
+        context: &ProxyContext,
+        table: &Table,
+        endpoint: &Endpoint,
+        parts: &request::Parts,
+    ) -> Ruling {
+        if !table.has_policies(is_captured(self.gateway)) {
+            return Ruling::default();
+        }
+        let evaluate = || table.authorize(&self.flow(context, table, endpoint), context.source);
+        let decide = |verdict: &Permission| verdict.of_request(as_sent(parts)).clone();
+        self.verdicts.with_verdict(table, (Some(endpoint.address), false), evaluate, decide)
+    }
+
+    fn flow<'f>(&'f self, context: &'f ProxyContext, table: &Table, endpoint: &'f Endpoint) -> Flow<'f> {
+        let origin = origin(context, table, self.gateway, self.client.ip());
+        flow(context, table, origin, (endpoint.address, Transport::Tcp), endpoint.node.as_deref())
+    }
+}
+
+fn as_sent(parts: &request::Parts) -> InspectedRequest<'_> {
+    InspectedRequest::new(parts.method.as_str(), parts.uri.path(), Some(&parts.headers))
+}
+
+/// A copy of a request's headers, which does not keep the connection's buffer.
+#[derive(Clone, Debug)]
+pub(crate) struct SavedHeaders(Arc<HeaderMap>);
+
+impl SavedHeaders {
+    fn of(headers: &HeaderMap) -> Self {
+        let copy = |value: &HeaderValue| HeaderValue::from_bytes(value.as_bytes()).unwrap_or_else(|_| value.clone());
+        SavedHeaders(Arc::new(headers.iter().map(|(name, value)| (name.clone(), copy(value))).collect()))
+    }
+
+    /// Copies them only if some policy has a condition on headers.
+    pub(crate) fn if_needed(table: &Table, headers: &HeaderMap) -> Option<Self> {
+        table.has_header_policies().then(|| SavedHeaders::of(headers))
+    }
+
+    fn get(&self) -> &HeaderMap {
+        &self.0
     }
 }
 
 impl PolicyRequest {
     /// Describes a request from another node. Only that node knows the path before rewrites, so it is left empty.
-    pub(crate) fn inbound(method: &Method, uri: &Uri) -> Self {
-        PolicyRequest { method: method.clone(), original_path: String::new(), sent_path: uri.path().to_owned() }
+    pub(crate) fn inbound(method: &Method, uri: &Uri, sent_headers: Option<SavedHeaders>) -> Self {
+        let sent_path = uri.path().to_owned();
+        PolicyRequest {
+            method: method.clone(),
+            original_path: String::new(),
+            sent_path,
+            original_headers: None,
+            sent_headers,
+        }
+    }
+
+    fn original(&self) -> InspectedRequest<'_> {
+        InspectedRequest::new(
+            self.method.as_str(),
+            &self.original_path,
+            self.original_headers.as_ref().map(SavedHeaders::get),
+        )
+    }
+
+    fn sent(&self) -> InspectedRequest<'_> {
+        InspectedRequest::new(self.method.as_str(), &self.sent_path, self.sent_headers.as_ref().map(SavedHeaders::get))
     }
 }
 
@@ -211,30 +286,33 @@ pub(crate) struct PolicyRequest {
     pub original_path: String,
     /// The path that was sent to the pod.
     pub sent_path: String,
+    /// The headers before any change, if a policy of the Gateway has read them.
+    pub original_headers: Option<SavedHeaders>,
+    /// The headers that were sent to the pod, if there was any policy for headers.
+    pub sent_headers: Option<SavedHeaders>,
 }
 
 impl ActiveStream {
-    /// Checks the traffic against the policies of `table`.
-    ///
-    /// # Errors
-    /// Returns the denial.
-    pub(crate) fn authorize(&self, context: &ProxyContext, table: &Table) -> Result<(), Denial> {
+    /// What the policies of `table` decide about the traffic.
+    pub(crate) fn authorize(&self, context: &ProxyContext, table: &Table) -> Ruling {
         if !table.has_policies(is_captured(&self.gateway)) || self.leaves_the_mesh(table) {
-            return Ok(());
+            return Ruling::default();
         }
         let of_here = || origin(context, table, &self.gateway, self.client);
         let origin = self.initiator.as_ref().map_or_else(of_here, Initiator::origin);
-        let reaches = table.judge(&flow(context, table, origin, (self.to, self.transport), self.node.as_deref()));
-        let enters = match is_captured(&self.gateway) {
-            true => PolicyVerdict::Allowed,
-            false => table.judge_entering(&self.gateway, self.port),
+        let gateway_node = self.initiator.as_ref().map_or(context.source, Initiator::gateway_node);
+        let reaches = table
+            .authorize(&flow(context, table, origin, (self.to, self.transport), self.node.as_deref()), gateway_node);
+        let enters = if is_captured(&self.gateway) {
+            Permission::default()
+        } else {
+            table.authorize_entering(&self.gateway, self.port)
         };
         match &self.request {
-            Some(PolicyRequest { method, original_path, sent_path: sent }) => {
-                enters.of_request(method.as_str(), original_path)?;
-                reaches.of_request(method.as_str(), sent)
+            Some(request) => {
+                enters.of_request(request.original()).clone().followed_by(reaches.of_request(request.sent()).clone())
             }
-            None => enters.of_bytes().and_then(|()| reaches.of_bytes()),
+            None => enters.of_bytes().clone().followed_by(reaches.of_bytes().clone()),
         }
     }
 
@@ -242,8 +320,12 @@ impl ActiveStream {
     pub(crate) fn audit(&self, context: &ProxyContext, table: &Table) {
         if table.has_audit_policies() && !self.leaves_the_mesh(table) {
             let origin = origin(context, table, &self.gateway, self.client);
-            let verdict = table.audit(&flow(context, table, origin, (self.to, self.transport), self.node.as_deref()));
-            let would = audit_entering(table, &self.gateway, self.port).of_bytes().and_then(|()| verdict.of_bytes());
+            let verdict = table.authorize_audited(
+                &flow(context, table, origin, (self.to, self.transport), self.node.as_deref()),
+                context.source,
+            );
+            let would =
+                audit_entering(table, &self.gateway, self.port).of_bytes().result().and(verdict.of_bytes().result());
             report_audit(context, table, (self.client, self.to), would);
         }
     }
@@ -274,7 +356,7 @@ impl ActiveStream {
 
     /// Why the traffic must end, if it must. An unknown pod does not revoke what was already allowed; the traffic is
     /// checked again once the pod is known.
-    fn revocation_reason(&self, context: &ProxyContext, view: &View) -> Option<&'static str> {
+    pub(super) fn revocation_reason(&self, context: &ProxyContext, view: &View) -> Option<&'static str> {
         if !self.suits_modes(context, &view.table) {
             return Some("mesh_mode_changed");
         }
@@ -284,175 +366,10 @@ impl ActiveStream {
         self.denial(context, view).map(Denial::name)
     }
 
-    fn denial(&self, context: &ProxyContext, view: &View) -> Option<Denial> {
-        let denial = self.authorize(context, &view.table).err().filter(|denial| *denial != Denial::UnknownPod);
+    pub(super) fn denial(&self, context: &ProxyContext, view: &View) -> Option<Denial> {
+        let denial = self.authorize(context, &view.table).denial.filter(|denial| *denial != Denial::UnknownPod);
         let mesh_pod = is_captured(&self.gateway).then_some(self.to);
         denial.or_else(|| self.passed.are_outdated(context, view, mesh_pod).then_some(Denial::Authorization))
-    }
-}
-
-/// The long-lived traffic of one thread, which is revoked when policies deny it. Clones share the same set.
-#[derive(Clone, Default)]
-pub(crate) struct Permits(Arc<Mutex<PermitSet>>);
-
-#[derive(Default)]
-struct PermitSet {
-    /// Identifies the policies that all entries were last checked against.
-    policies: Arc<()>,
-    last_id: u64,
-    all: HashMap<u64, Granted>,
-}
-
-struct Granted {
-    stream: ActiveStream,
-    /// The pods that had the two addresses at first.
-    client: Option<Key>,
-    server: Option<Key>,
-    /// Cancelled when the traffic must end for any reason.
-    revoked: CancellationToken,
-    /// Cancelled if that reason is not the departure of a pod.
-    denied: CancellationToken,
-    /// Cancelled when the table has lost the server's pod.
-    unlisted: CancellationToken,
-    server_left: bool,
-}
-
-impl Granted {
-    /// Revokes the traffic if it must end. Policies cannot match a pod that is gone, so their verdict is then no denial.
-    fn check(&mut self, context: &ProxyContext, view: &View) {
-        let table = &*view.table;
-        let ActiveStream { client, to, leg, .. } = self.stream;
-        let is_gone = |pod: &Option<Key>, address| pod.is_some() && pod.as_ref() != pod_at(table, address);
-        if is_gone(&self.server, to.ip()) {
-            self.unlisted.cancel();
-        }
-        let Some(reason) = self.stream.revocation_reason(context, view) else { return };
-        tracing::debug!(%client, %to, reason, "policy now denies this connection; closing it");
-        let has_left_mesh = leg == Leg::IntoPod && self.stream.denial(context, view).is_none();
-        if has_left_mesh || is_gone(&self.server, to.ip()) {
-            self.server_left = true;
-        } else if !is_gone(&self.client, client) {
-            self.denied.cancel();
-        }
-        self.revoked.cancel();
-    }
-
-    /// Whether this peer's socket is inside the server's pod, if that is one of this node's.
-    fn is_inside_server(&self, table: &Table) -> bool {
-        let enters = || self.client.is_some() || table.mesh_mode(self.stream.to.ip()) == MeshMode::Strict;
-        self.stream.leg == Leg::IntoPod || self.stream.request.is_some() && enters()
-    }
-}
-
-fn pod_at(table: &Table, address: IpAddr) -> Option<&Key> {
-    table.workload(address).map(|(pod, _)| pod)
-}
-
-/// Keeps one entry in [`Permits`] until it is dropped.
-pub(crate) struct Permit {
-    permits: Permits,
-    id: u64,
-    revoked: CancellationToken,
-}
-
-impl Permits {
-    /// Registers allowed traffic. `revoked` is cancelled when policies deny it.
-    pub(crate) fn grant(&self, stream: ActiveStream, context: &ProxyContext, revoked: CancellationToken) -> Permit {
-        self.grant_as_of(&context.table.load(), stream, context, revoked)
-    }
-
-    /// Like [`Permits::grant`], for traffic between the pods that `table` has at the two addresses.
-    pub(crate) fn grant_as_of(
-        &self,
-        table: &Table,
-        stream: ActiveStream,
-        context: &ProxyContext,
-        revoked: CancellationToken,
-    ) -> Permit {
-        let mut open = self.0.lock();
-        let is_from_pod = is_captured(&stream.gateway) && matches!(stream.initiator, None | Some(Initiator::Pod(_)));
-        let mut granted = Granted {
-            client: pod_at(table, stream.client).filter(|_| is_from_pod).cloned(),
-            server: pod_at(table, stream.to.ip()).cloned(),
-            stream,
-            revoked: revoked.clone(),
-            denied: CancellationToken::new(),
-            unlisted: CancellationToken::new(),
-            server_left: false,
-        };
-        // Policies may have changed since the first check, and `Permits::revoke_denied` would have missed this entry.
-        granted.check(context, &View::new(context.table.load_full()));
-        open.last_id += 1;
-        let id = open.last_id;
-        open.all.insert(id, granted);
-        Permit { permits: self.clone(), id, revoked }
-    }
-
-    /// Revokes everything that the current policies deny.
-    pub(crate) fn revoke_denied(&self, context: &ProxyContext) {
-        let mut open = self.0.lock();
-        if open.all.is_empty() {
-            return;
-        }
-        let table = context.table.load();
-        if Arc::ptr_eq(&open.policies, table.judges_by()) {
-            return;
-        }
-        open.policies = Arc::clone(table.judges_by());
-        let view = View::new(Arc::clone(&table));
-        open.all.values_mut().for_each(|granted| granted.check(context, &view));
-    }
-}
-
-impl Permit {
-    /// The events that end a relayed connection. They keep the permit. If the owner of the token that was given to
-    /// [`Permits::grant`] cancels it, the client has left.
-    pub(crate) fn into_interruptions(self, context: &ProxyContext) -> Interruptions {
-        let mut interruptions = Interruptions::default();
-        let open = self.permits.0.lock();
-        let Some(granted) = open.all.get(&self.id) else { return interruptions };
-        let denied = granted.denied.clone();
-        let is_remote = granted.stream.node.as_ref().is_some_and(|node| *node != context.node.0);
-        interruptions.on(is_remote.then(|| granted.unlisted.clone()), Interruption::PodUnlisted);
-        let server =
-            context.pods.get(granted.stream.to.ip()).filter(|_| granted.is_inside_server(&context.table.load()));
-        drop(open);
-        interruptions.on(server.map(|pod| pod.ended.clone()), Interruption::PodLeft);
-        let permit = Arc::new(self);
-        // A denial can follow a departure.
-        for token in [permit.revoked.clone(), denied] {
-            let permit = Arc::clone(&permit);
-            interruptions.add(async move {
-                token.cancelled().await;
-                permit.interruption()
-            });
-        }
-        interruptions
-    }
-
-    fn interruption(&self) -> Interruption {
-        let open = self.permits.0.lock();
-        match open.all.get(&self.id).filter(|granted| !granted.denied.is_cancelled()) {
-            None => Interruption::Denied,
-            Some(granted) if granted.server_left => Interruption::PodLeft,
-            Some(_) => Interruption::ClientLeft,
-        }
-    }
-
-    /// It is cancelled by a denial, but not when one of the pods leaves.
-    pub(crate) fn denial(&self) -> CancellationToken {
-        self.permits.0.lock().all.get(&self.id).map(|granted| granted.denied.clone()).unwrap_or_default()
-    }
-
-    /// Resolves when policies deny the traffic.
-    pub(crate) async fn revoked(&self) {
-        self.revoked.cancelled().await;
-    }
-}
-
-impl Drop for Permit {
-    fn drop(&mut self) {
-        self.permits.0.lock().all.remove(&self.id);
     }
 }
 
@@ -463,8 +380,8 @@ pub(crate) enum Initiator {
     Pod(IpAddr),
     /// A client with this address in the named node's network.
     Node(Arc<str>, IpAddr),
-    /// A client of one of these Gateways.
-    Gateways(Vec<Key>),
+    /// A client of one of these Gateways, on the node with this address.
+    Gateways(Vec<Key>, Option<IpAddr>),
 }
 
 impl Initiator {
@@ -473,7 +390,12 @@ impl Initiator {
         match self {
             Initiator::Pod(address) => Origin::Client(*address),
             Initiator::Node(node, address) => Origin::Node(node, *address),
-            Initiator::Gateways(any) => Origin::Gateways(any),
+            Initiator::Gateways(any, _) => Origin::Gateways(any),
         }
+    }
+
+    /// The address of the node that sends a Gateway's traffic.
+    pub(crate) fn gateway_node(&self) -> Option<IpAddr> {
+        if let Initiator::Gateways(_, node) = self { *node } else { None }
     }
 }

@@ -2,4 +2,5 @@
 
 pub(crate) mod admitted;
 pub(crate) mod authorization;
+pub(crate) mod permits;
 pub(crate) mod revocation;

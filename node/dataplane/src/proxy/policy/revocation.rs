@@ -11,7 +11,8 @@ use futures_util::future::BoxFuture;
 use meshgate_runtime::timer::{CoarseTimer, Deadline};
 use tokio_util::sync::CancellationToken;
 
-use super::authorization::{ActiveStream, Permit, Permits};
+use super::authorization::ActiveStream;
+use super::permits::{Permit, Permits};
 use crate::proxy::state::context::ProxyContext;
 
 /// How long a request or response runs before it is registered for revocation.

@@ -99,7 +99,7 @@ pub(super) async fn reject(
 async fn respond(
     request: &mut FilteredRequest<'_>,
     unrouted: Unrouted,
-    exchange: Box<Exchange>,
+    mut exchange: Box<Exchange>,
 ) -> Response<ResponseBody> {
     let routed = request.routed;
     let reply = match unrouted {
@@ -110,5 +110,6 @@ async fn respond(
             reply
         }
     };
+    exchange.record_policy(|| request.gateway_policy.take());
     routed::complete(request, send_local_reply(routed.local.context(), exchange, &reply)).await
 }

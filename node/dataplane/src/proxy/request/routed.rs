@@ -27,6 +27,7 @@ pub(super) async fn serve(
     coop::yield_once().await;
     let admitted = filter::admit(request).await;
     exchange.record_request_id(&request.parts.headers);
+    exchange.record_policy(|| request.gateway_policy.take());
     let response = match admitted {
         Ok(()) => dispatch::to_backend(request, interim, exchange).await,
         Err(reply) if request.is_denied_by_gateway && matched.action.policies.is_none() => {

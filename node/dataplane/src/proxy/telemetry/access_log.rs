@@ -51,9 +51,13 @@ pub struct AccessLog {
 }
 
 /// A line that waits for the writer.
-#[derive(Debug)]
+#[derive(Debug, Serialize)]
 struct Line {
+    #[serde(flatten)]
     record: Box<Record>,
+    /// The policy that has decided, as `namespace/name`.
+    policy_name: Option<String>,
+    #[serde(skip)]
     selection: Option<Box<Selection>>,
 }
 
@@ -249,13 +253,19 @@ impl AccessLog {
 
     /// Queues a line, or drops it if the queue is full.
     pub fn write(&self, record: Box<Record>) {
-        self.write_selected(record, None);
+        self.write_selected(record, None, None);
     }
 
-    /// The same with only some fields.
-    pub(crate) fn write_selected(&self, record: Box<Record>, selection: Option<Box<Selection>>) {
+    /// The same with the policy that has decided, and perhaps only some fields.
+    pub(crate) fn write_selected(
+        &self,
+        record: Box<Record>,
+        policy: Option<Arc<Key>>,
+        selection: Option<Box<Selection>>,
+    ) {
+        let policy_name = policy.map(|policy| format!("{}/{}", policy.namespace, policy.name));
         if let Some(queue) = &self.queue
-            && queue.try_send(Line { record, selection }).is_err()
+            && queue.try_send(Line { record, policy_name, selection }).is_err()
         {
             self.dropped.fetch_add(1, Ordering::Relaxed);
         }
@@ -300,8 +310,8 @@ impl AccessLogWriter {
     }
 }
 
-fn write_line(output: &mut impl Write, Line { record, selection }: &Line) {
-    let json = selection.as_ref().map_or_else(|| serde_json::to_string(record), |selection| selection.to_json(record));
+fn write_line(output: &mut impl Write, line: &Line) {
+    let json = line.selection.as_ref().map_or_else(|| serde_json::to_string(line), |selection| selection.to_json(line));
     if let Ok(json) = json {
         // JSON allows some characters in a string that a terminal or log viewer would act on.
         let _ = output.write_all((escape_controls(json, r"\u") + "\n").as_bytes());

@@ -43,6 +43,11 @@ pub trait Remote: Send + Sync + 'static {
         Box::pin(async { Err(RemoteError::Unreachable("this tunnel carries requests only".into())) })
     }
 
+    /// The address of a node.
+    fn address_of(&self, _: &NodeName) -> Option<std::net::IpAddr> {
+        None
+    }
+
     /// Continues a connection that an earlier process of this node has opened.
     fn adopt_end(&self, _: &Saved) -> Option<BoxedEnd> {
         None
@@ -108,6 +113,10 @@ impl Remote for Tunnel {
         header: StreamHeader,
     ) -> BoxFuture<'a, Result<Box<dyn Flow>, RemoteError>> {
         Box::pin(async move { Tunnel::flow(self, node, header).await.map_err(RemoteError::from) })
+    }
+
+    fn address_of(&self, node: &NodeName) -> Option<std::net::IpAddr> {
+        Tunnel::address_of(self, node)
     }
 
     fn adopt_end(&self, saved: &Saved) -> Option<BoxedEnd> {

@@ -23,7 +23,8 @@ use tokio_util::sync::CancellationToken;
 use crate::proxy::exchange::response_body::BodySource;
 use crate::proxy::origin::is_captured;
 use crate::proxy::policy::admitted::Admitted;
-use crate::proxy::policy::authorization::{ActiveStream, Leg, Permit, PolicyRequest};
+use crate::proxy::policy::authorization::{ActiveStream, Leg, PolicyRequest, SavedHeaders};
+use crate::proxy::policy::permits::Permit;
 use crate::proxy::policy::revocation::{REGISTRATION_DELAY, before_deadline};
 use crate::proxy::reason::{DENIED_BY_PEER, STRICT_NO_TUNNEL};
 use crate::proxy::state::context::LocalState;
@@ -268,6 +269,8 @@ impl<'a> Sender<'a> {
                 method: parts.method.clone(),
                 original_path: self.original_path.to_owned(),
                 sent_path: parts.uri.path().to_owned(),
+                original_headers: parts.extensions.get().cloned(),
+                sent_headers: SavedHeaders::if_needed(self.table, &parts.headers),
             }),
             leg: self.leg(endpoint, via),
             passed: origin.passed_rules(self.table, self.admitted, parts),

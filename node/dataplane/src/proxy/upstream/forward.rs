@@ -10,8 +10,8 @@ use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Version, header, request, response};
 use meshgate_core::balance::Strategy;
 use meshgate_core::sanitize;
-use meshgate_core::snapshot::{BackendTarget, Kind, Timeouts};
-use meshgate_core::table::ServicePort;
+use meshgate_core::snapshot::{BackendTarget, Key, Kind, Timeouts};
+use meshgate_core::table::{Endpoint, ServicePort};
 use meshgate_http::replay::Replay;
 
 use super::attempt::{Attempt, AttemptError, Sender};
@@ -127,6 +127,7 @@ async fn attempt_loop(
             Next::Send(attempt, in_flight) => {
                 let Some(body) = forward.body.attempt() else { break attempts.give_up(&plan) };
                 exchange.record_attempt(attempt.endpoint, attempt.via);
+                exchange.record_policy(|| forward.deciding_policy(attempt.endpoint));
                 let timeouts = forward.attempt_timeouts(&exchange);
                 let sending = pin!(forward.sender.send(attempt, exchange.carriage(), forward.parts, body));
                 let permit = || forward.sender.permit((attempt.endpoint, attempt.via), forward.parts);
@@ -165,6 +166,10 @@ async fn attempt_loop(
 }
 
 impl Forward<'_> {
+    fn deciding_policy(&self, endpoint: &Endpoint) -> Option<Arc<Key>> {
+        self.sender.connection.origin().ruling(self.context, self.sender.table, endpoint, self.parts).policy
+    }
+
     fn plan(&self, exchange: &Exchange) -> Plan<'_> {
         let mut plan =
             Plan::for_request(&self.sender, self.backend, self.port, self.parts, &self.body, exchange.started());

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use super::{Compiler, Delta};
 use crate::compile::objects::convert;
-use crate::compile::policy::authorization::{self, Coverage};
+use crate::compile::policy::authorization::Coverage;
 use crate::compile::{ForeignPolicies, ObjectChange};
-use crate::intent::{Finding, Object, ObjectKind, ObjectRef, Spec};
+use crate::intent::{Object, ObjectKind, ObjectRef, Spec};
 use crate::snapshot::{BackendTarget, Extensions, Key, Kind, Resource, Route, feature};
 
 /// The kinds whose resources or statuses depend on [`MeshFeatures`].
@@ -21,6 +21,8 @@ pub(super) struct MeshFeatures {
     coverage: Coverage,
     /// There are AuthorizationPolicies.
     authorizes: bool,
+    /// NetworkPolicies apply to the traffic of some Gateway.
+    has_network_identities: bool,
 }
 
 impl MeshFeatures {
@@ -28,8 +30,12 @@ impl MeshFeatures {
         self.coverage != Coverage::Gateways
     }
 
+    fn network_policies(self) -> bool {
+        self.captures() || self.has_network_identities
+    }
+
     fn pods(self) -> bool {
-        self.captures() || self.authorizes
+        self.network_policies() || self.authorizes
     }
 }
 
@@ -83,12 +89,14 @@ impl Compiler {
             self.enrollments.note_labels(&object.meta);
         }
         let authorizes = objects.of(ObjectKind::AuthorizationPolicy).next().is_some();
-        let now = MeshFeatures { coverage: self.coverage(), authorizes };
+        let has_network_identities = !self.network_identities.gateways.is_empty();
+        let now = MeshFeatures { coverage: self.coverage(), authorizes, has_network_identities };
         let before = std::mem::replace(&mut self.mesh_features, now);
         let is_outdated = self.enrollments.take_outdated();
         let differs = |kind: &ObjectKind| match kind {
             ObjectKind::Pod => is_outdated || before.pods() != now.pods(),
             ObjectKind::Namespace => is_outdated || before.captures() != now.captures(),
+            ObjectKind::NetworkPolicy => before.network_policies() != now.network_policies(),
             _ => before.coverage != now.coverage,
         };
         for kind in OF_MESH.into_iter().filter(differs) {
@@ -101,33 +109,35 @@ impl Compiler {
         for name in &changed {
             match name.kind {
                 ObjectKind::Pod => self.compile_pod(name, delta),
-                _ => self.compile_policy(name, delta),
+                ObjectKind::NetworkPolicy => self.compile_network_policy(name, delta),
+                _ => {}
             }
         }
+        self.compile_authorization(&changed, delta);
         for (name, mesh) in self.enrollments.take_changes() {
             self.put(delta, Key::new(Kind::NamespaceMesh, "", &name), mesh.map(Resource::NamespaceMesh));
         }
         self.update_route_needs(delta);
     }
 
-    /// Closes a Service's route on peers that would take its enrolled clients past a policy of the pod network.
+    /// Closes a route on peers that would take its clients past a policy of the pod network, or past a NetworkPolicy.
     fn update_route_needs(&mut self, delta: &mut Delta) {
-        let keys: Vec<&Key> = match self.enrollments.take_routes_outdated() {
-            true => self.units.keys().collect(),
-            false => delta.before.keys().collect(),
-        };
+        let is_outdated =
+            self.enrollments.take_routes_outdated() | std::mem::take(&mut self.network_identities.has_changed);
+        let keys: Vec<&Key> = if is_outdated { self.resources.keys().collect() } else { delta.before.keys().collect() };
         let updates = keys.into_iter().filter_map(|key| {
             let route = super::route(self.resources.get(key)?)?;
-            let is_needed = self.may_bypass_policy(route);
-            (is_needed != route.needs.contains(&feature::FOREIGN_POLICIES)).then(|| {
-                let mut route = route.clone();
-                route.needs.retain(|need| *need != feature::FOREIGN_POLICIES);
-                route.needs.extend(is_needed.then_some(feature::FOREIGN_POLICIES));
-                (key.clone(), Resource::Route(route))
-            })
+            let has_identity =
+                route.attachments.iter().any(|to| self.network_identities.gateways.contains(&to.gateway));
+            let mut needs = route.needs.clone();
+            needs.retain(|need| ![feature::FOREIGN_POLICIES, feature::NETWORK_IDENTITY].contains(need));
+            needs.extend(self.may_bypass_policy(route).then_some(feature::FOREIGN_POLICIES));
+            needs.extend(has_identity.then_some(feature::NETWORK_IDENTITY));
+            (needs != route.needs).then(|| (key.clone(), Resource::Route(Route { needs, ..route.clone() })))
         });
         for (key, route) in updates.collect::<Vec<_>>() {
-            self.put(delta, key, Some(route));
+            self.put(delta, key.clone(), Some(route));
+            self.extend_ingress(&key, delta);
         }
     }
 
@@ -168,37 +178,17 @@ impl Compiler {
         self.put_for_ambient(delta, key(Kind::Workload, name), resource.zip(extensions));
     }
 
-    /// Compiles a NetworkPolicy or an AuthorizationPolicy.
-    fn compile_policy(&mut self, name: &ObjectRef, delta: &mut Delta) {
-        let object = self.world.objects.get(name.kind, &name.namespace, &name.name);
-        let resource = object.and_then(|object| match &object.spec {
-            Spec::NetworkPolicy(policy) if self.mesh_features.captures() => {
+    fn compile_network_policy(&mut self, name: &ObjectRef, delta: &mut Delta) {
+        let resource = match self.world.objects.named(name).map(|object| &object.spec) {
+            Some(Spec::NetworkPolicy(policy)) if self.mesh_features.network_policies() => {
                 Some(Resource::NetworkPolicy(policy.clone()))
             }
-            Spec::AuthorizationPolicy(policy) => Some(Resource::AuthorizationPolicy(policy.policy.clone())),
             _ => None,
-        });
-        if name.kind == ObjectKind::NetworkPolicy {
-            self.put(delta, key(Kind::NetworkPolicy, name), resource);
-        } else {
-            self.put(delta, key(Kind::AuthorizationPolicy, name), resource);
-            self.report_policy(name);
-        }
-    }
-
-    /// Records the status and findings of an AuthorizationPolicy.
-    fn report_policy(&mut self, name: &ObjectRef) {
-        let object = self.world.objects.get(name.kind, &name.namespace, &name.name);
-        let said = object.and_then(|object| authorization::evaluate(&self.world.objects, object, self.coverage()));
-        let (status, finding) = said.unzip();
-        let findings: Vec<Finding> = finding.flatten().into_iter().collect();
-        self.findings.remove(name);
-        self.findings.extend((!findings.is_empty()).then(|| (name.clone(), findings.clone())));
-        self.reports.set_findings(name, findings);
-        self.set_status(name, status);
+        };
+        self.put(delta, key(Kind::NetworkPolicy, name), resource);
     }
 }
 
-fn key(kind: Kind, name: &ObjectRef) -> Key {
+pub(super) fn key(kind: Kind, name: &ObjectRef) -> Key {
     Key { kind, namespace: Arc::clone(&name.namespace), name: Arc::clone(&name.name) }
 }

@@ -43,7 +43,7 @@ impl Host {
         }
         let gateways: Vec<SavedKey> = serde_json::from_slice(&description).unwrap_or_default();
         let is_of_gateway = matches!(source, Source::Node(_)) && !gateways.is_empty();
-        let initiator = is_of_gateway.then(|| Initiator::Gateways(gateways.into_iter().map(Key::from).collect()));
+        let initiator = is_of_gateway.then(|| Initiator::Gateways(gateways.into_iter().map(Key::from).collect(), None));
         Ok(self.admit((), &inbound_stream(&source, &header, transport), initiator, is_inside))
     }
 

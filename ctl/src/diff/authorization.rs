@@ -1,0 +1,89 @@
+//! Describes AuthorizationPolicies by their rules, where requests do not show their effect.
+
+use meshgate_core::snapshot::{
+    AuthorizationTarget, ExtendedResource, HeaderCondition, Key, PathRange, Resource, SourceMatch, TrafficRule,
+};
+
+use super::outcome::Facts;
+use super::text::{self, options};
+
+/// Adds the rules of an enforced policy for pods, or of one for Gateways that has a condition on headers.
+pub fn of_policy(resource: &ExtendedResource, facts: &mut Facts) {
+    let Resource::AuthorizationPolicy(declared) = &**resource.resource() else { return };
+    let Some(policy) = resource.authorization_rules().filter(|_| !declared.audit) else { return };
+    let target = match &declared.target {
+        AuthorizationTarget::Pods(pods) if pods.requirements.is_empty() => "all pods".to_owned(),
+        AuthorizationTarget::Pods(pods) => format!("pods with {}", text::fields(&pods.requirements)),
+        AuthorizationTarget::Gateways(names)
+            if policy.rules.iter().flat_map(|it| &it.http).any(|it| it.reads_headers()) =>
+        {
+            text::set(names)
+        }
+        AuthorizationTarget::Gateways(_) => return,
+    };
+    if policy.denies {
+        policy.rules.iter().for_each(|it| facts.restriction("DENY rules", format!("{target}: {}", rule(it))));
+    } else {
+        facts.restriction(
+            "AuthorizationPolicies",
+            format!("{target} allow [{}]", text::set(policy.rules.iter().map(rule))),
+        );
+    }
+}
+
+/// Adds the rules of an enforced policy for pods that name a Gateway.
+pub fn of_gateway(gateway: &Key, resource: &ExtendedResource, facts: &mut Facts) {
+    let Resource::AuthorizationPolicy(declared) = &**resource.resource() else { return };
+    let Some(policy) = resource.authorization_rules() else { return };
+    let names = |sources: &[SourceMatch]| sources.iter().any(|source| source.names_gateway(gateway));
+    for it in &policy.rules {
+        let is_excepted = names(&it.not_sources);
+        if is_excepted || names(it.sources.as_deref().unwrap_or_default()) {
+            let traffic = format!("{} ({})", text::fields(&declared.target), conditions(it));
+            if policy.denies == is_excepted {
+                facts.setting("pods that admit the Gateway", traffic);
+            } else {
+                facts.restriction("pods that refuse the Gateway", traffic);
+            }
+        }
+    }
+}
+
+fn rule(rule: &TrafficRule) -> String {
+    let source = |it: &SourceMatch| {
+        let [namespace, name] = [&it.namespace, &it.name].map(|part| part.as_deref().unwrap_or("(all)"));
+        format!("{} {namespace}/{name}", if it.is_gateway { "Gateway" } else { "ServiceAccount" })
+    };
+    let clients =
+        rule.sources.as_ref().map_or("any client".to_owned(), |all| format!("[{}]", text::set(all.iter().map(source))));
+    let all = [
+        ("from", Some(clients)),
+        ("except", Some(text::set(rule.not_sources.iter().map(source)))),
+        ("with", Some(conditions(rule))),
+    ];
+    format!("({})", options(&all))
+}
+
+fn conditions(rule: &TrafficRule) -> String {
+    let path = |range: &PathRange| match range {
+        PathRange::Exact(path) => format!("={path}"),
+        PathRange::Prefix(path) => path.clone(),
+        PathRange::Unknown => "unknown".to_owned(),
+    };
+    // A value may be a credential.
+    let header = |it: &HeaderCondition| {
+        it.value.as_ref().map_or(it.name.clone(), |value| format!("{}={}", it.name, text::digest(value.as_bytes())))
+    };
+    let http = rule.http.as_deref();
+    options(&[
+        ("ports", Some(text::set(&rule.ports))),
+        ("notPorts", Some(text::set(&rule.not_ports))),
+        ("protocol", http.map(|_| "HTTP".to_owned())),
+        ("methods", http.map(|it| text::set(&it.methods))),
+        ("notMethods", http.map(|it| text::set(&it.not_methods))),
+        ("paths", http.map(|it| text::set(it.paths.iter().map(path)))),
+        ("notPaths", http.map(|it| text::set(it.not_paths.iter().map(path)))),
+        ("headers", http.map(|it| text::set(it.headers.iter().map(header)))),
+        ("notHeaders", http.map(|it| text::set(it.not_headers.iter().map(header)))),
+    ])
+}

@@ -1,0 +1,98 @@
+//! Tracks the Gateways to whose traffic NetworkPolicies apply, and reports the policies that the others get past.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::{Compiler, Delta};
+use crate::compile::codes;
+use crate::compile::gateway::parameters;
+use crate::compile::policy::ancestors;
+use crate::intent::{Finding, Object, ObjectKind, ObjectRef, Spec};
+use crate::snapshot::{Key, Kind, LabelRequirement, Labels, NetworkIdentity, NetworkRule};
+
+/// The Gateways that have a network identity.
+#[derive(Debug, Default)]
+pub(super) struct NetworkIdentities {
+    pub(super) gateways: BTreeSet<Key>,
+    /// Whether the set has changed in this compilation.
+    pub(super) has_changed: bool,
+}
+
+impl Compiler {
+    /// Records whether a Gateway has an identity, and returns it.
+    pub(super) fn update_network_identity(&mut self, gateway: &Key) -> Option<NetworkIdentity> {
+        let identity =
+            parameters::network_identity(&self.world.objects, gateway).filter(|_| self.resources.contains_key(gateway));
+        let NetworkIdentities { gateways, has_changed } = &mut self.network_identities;
+        *has_changed |= if identity.is_some() { gateways.insert(gateway.clone()) } else { gateways.remove(gateway) };
+        identity
+    }
+
+    /// Updates the findings of the NetworkPolicies that changed objects and routes may affect, or of `all`.
+    pub(super) fn report_network_policies<'n>(
+        &mut self,
+        changed: impl Iterator<Item = &'n ObjectRef>,
+        all: bool,
+        delta: &Delta,
+    ) {
+        let mut namespaces: BTreeSet<Arc<str>> = BTreeSet::new();
+        for name in changed.filter(|name| matches!(name.kind, ObjectKind::NetworkPolicy | ObjectKind::Service)) {
+            namespaces.insert(Arc::clone(&name.namespace));
+            if name.kind == ObjectKind::NetworkPolicy {
+                self.reports.set_findings(name, Vec::new());
+            }
+        }
+        let objects = &self.world.objects;
+        if all || self.network_identities.has_changed {
+            namespaces.extend(objects.of(ObjectKind::NetworkPolicy).map(|it| Arc::clone(&it.meta.object.namespace)));
+        } else {
+            let routes = delta.before.values().chain(delta.resources.values()).flatten().filter_map(super::route);
+            namespaces.extend(routes.flat_map(ancestors::services).map(|service| Arc::clone(&service.namespace)));
+        }
+        for namespace in namespaces {
+            let policies = Vec::from_iter(objects.in_namespace(ObjectKind::NetworkPolicy, &namespace));
+            if policies.is_empty() {
+                continue;
+            }
+            let finding = objects
+                .in_namespace(ObjectKind::Service, &namespace)
+                .find_map(|service| self.bypass(service, &policies));
+            for policy in policies {
+                let own = finding.iter().filter(|(name, _)| **name == policy.meta.object);
+                self.reports.set_findings(&policy.meta.object, own.map(|(_, finding)| finding.clone()).collect());
+            }
+        }
+    }
+
+    /// The first policy that isolates a Service's pods, with its finding, if a Gateway without an identity leads there.
+    fn bypass<'p>(&self, service: &Object, policies: &[&'p Object]) -> Option<(&'p ObjectRef, Finding)> {
+        let name = &service.meta.object;
+        let key = Key::new(Kind::Service, &name.namespace, &name.name);
+        let gateway = self.ancestors.of(&key).find(|gateway| !self.network_identities.gateways.contains(gateway))?;
+        let labels = pod_labels(service)?;
+        let isolating = Vec::from_iter(
+            policies.iter().filter_map(|policy| Some((&policy.meta.object, ingress_rules(policy, &labels)?))),
+        );
+        let admits_anyone = isolating.iter().flat_map(|(_, rules)| *rules).any(|rule| rule.peers.is_empty());
+        let (policy, _) = isolating.first().filter(|_| !admits_anyone)?;
+        let kind = if gateway.namespace.is_empty() { ObjectKind::IngressClass } else { ObjectKind::Gateway };
+        let gateway = ObjectRef::new(kind, &gateway.namespace, &gateway.name);
+        let message = format!(
+            "isolates the pods of {name}, but {gateway} reaches them all the same; to apply NetworkPolicies to its traffic, \
+             set spec.networkPolicy in the GatewayParameters of the class"
+        );
+        Some((policy, codes::NETWORK_POLICY_BYPASSED.at(policy, "spec.ingress", message)))
+    }
+}
+
+/// The labels that all pods of a Service have.
+fn pod_labels(service: &Object) -> Option<Labels> {
+    let requirements = service.meta.extensions().pods?.labels.requirements.into_iter();
+    let label = |it| if let LabelRequirement::In(name, mut values) = it { Some((name, values.pop()?)) } else { None };
+    Some(requirements.filter_map(label).collect())
+}
+
+fn ingress_rules<'p>(policy: &'p Object, pod: &Labels) -> Option<&'p [NetworkRule]> {
+    let Spec::NetworkPolicy(policy) = &policy.spec else { return None };
+    policy.ingress.as_deref().filter(|_| !policy.audit && policy.pods.selects(pod))
+}

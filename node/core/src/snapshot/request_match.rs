@@ -1,0 +1,163 @@
+//! The conditions of an AuthorizationPolicy on HTTP requests.
+//!
+//! Backends differ in how they read a path or a repeated header. A rule that allows must hold for every reading, and
+//! one that denies for any. A negated condition needs the opposite of its rule.
+
+use http::HeaderMap;
+use serde::{Deserialize, Serialize};
+
+use super::{HttpAttributes, PathRange};
+use crate::sanitize::path::{hides_dots, readings};
+
+/// For which readings of ambiguous traffic a condition must hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Readings {
+    All,
+    Any,
+}
+
+impl Readings {
+    pub(crate) fn negated(self) -> Readings {
+        match self {
+            Readings::All => Readings::Any,
+            Readings::Any => Readings::All,
+        }
+    }
+}
+
+/// What policies inspect of a request.
+#[derive(Clone, Copy, Debug)]
+pub struct InspectedRequest<'a> {
+    method: &'a str,
+    path: &'a str,
+    headers: Option<&'a HeaderMap>,
+}
+
+impl<'a> InspectedRequest<'a> {
+    /// `path` is normalized and has no query. Headers that are not known may be any.
+    pub fn new(method: &'a str, path: &'a str, headers: Option<&'a HeaderMap>) -> Self {
+        InspectedRequest { method, path, headers }
+    }
+}
+
+/// `httpAttributes`. An empty list is no condition.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct RequestMatch {
+    /// One must match.
+    pub methods: Vec<String>,
+    /// None may match.
+    pub not_methods: Vec<String>,
+    /// One must match.
+    pub paths: Vec<PathRange>,
+    /// None may match.
+    pub not_paths: Vec<PathRange>,
+    /// All must match.
+    pub headers: Vec<HeaderCondition>,
+    /// None may match.
+    pub not_headers: Vec<HeaderCondition>,
+}
+
+/// A request header that is present.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct HeaderCondition {
+    /// Its name, in lower case.
+    pub name: String,
+    /// Its value; `None` is any.
+    pub value: Option<String>,
+}
+
+impl RequestMatch {
+    /// Whether it has a condition on headers.
+    pub fn reads_headers(&self) -> bool {
+        !self.headers.is_empty() || !self.not_headers.is_empty()
+    }
+
+    pub(crate) fn matches(&self, request: InspectedRequest<'_>, which: Readings) -> bool {
+        let InspectedRequest { method, path, headers } = request;
+        (self.methods.is_empty() || has_method(&self.methods, method, which))
+            && !has_method(&self.not_methods, method, which.negated())
+            && (self.paths.is_empty() || has_path(&self.paths, path, which))
+            && (self.not_paths.is_empty() || !has_path(&self.not_paths, path, which.negated()))
+            && self.headers.iter().all(|header| header.matches(headers, which))
+            && !self.not_headers.iter().any(|header| header.matches(headers, which.negated()))
+    }
+
+    /// The same conditions in the released form, if that can have them.
+    pub(crate) fn released(&self) -> Option<HttpAttributes> {
+        let released = HttpAttributes { methods: self.methods.clone(), paths: self.paths.clone() };
+        (RequestMatch::from(&released) == *self).then_some(released)
+    }
+}
+
+impl From<&HttpAttributes> for RequestMatch {
+    fn from(HttpAttributes { methods, paths }: &HttpAttributes) -> Self {
+        RequestMatch { methods: methods.clone(), paths: paths.clone(), ..RequestMatch::default() }
+    }
+}
+
+impl HttpAttributes {
+    /// Whether a request matches. `path` is normalized and has no query. If it hides dot segments, every path that
+    /// they may lead to must match too.
+    pub fn hold_for(&self, method: &str, path: &str) -> bool {
+        (self.methods.is_empty() || has_method(&self.methods, method, Readings::All))
+            && (self.paths.is_empty() || has_path(&self.paths, path, Readings::All))
+    }
+}
+
+fn has_method(methods: &[String], method: &str, which: Readings) -> bool {
+    methods.iter().any(|known| known == method || which == Readings::Any && known.eq_ignore_ascii_case(method))
+}
+
+fn has_path(ranges: &[PathRange], path: &str, which: Readings) -> bool {
+    let covered = |path: &str| ranges.iter().any(|range| covers(range, path, which));
+    match which {
+        // Only dot segments can lead out of a range.
+        Readings::All => covered(path) && (!hides_dots(path) || readings(path).iter().all(|path| covered(path))),
+        Readings::Any => covered(path) || readings(path).iter().any(|path| covered(path)),
+    }
+}
+
+/// Common frameworks ignore the case of a path, and a slash at its end.
+fn covers(range: &PathRange, path: &str, which: Readings) -> bool {
+    let is_lenient = which == Readings::Any;
+    let after = |start: &str| {
+        let start = start.trim_end_matches('/');
+        let (own, rest) = path.split_at_checked(start.len())?;
+        (own == start || is_lenient && own.eq_ignore_ascii_case(start)).then_some(rest)
+    };
+    match range {
+        PathRange::Exact(exact) => path == exact || is_lenient && matches!(after(exact), Some("" | "/")),
+        PathRange::Prefix(prefix) => after(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')),
+        PathRange::Unknown => is_lenient,
+    }
+}
+
+impl HeaderCondition {
+    /// A condition from its parts.
+    pub fn new(name: String, value: Option<String>) -> Self {
+        HeaderCondition { name, value }
+    }
+
+    fn matches(&self, headers: Option<&HeaderMap>, which: Readings) -> bool {
+        let Some(headers) = headers else { return which == Readings::Any };
+        // CGI and its descendants read `X_User` and `X.User` as `X-User`.
+        let fold = |byte: u8| if byte.is_ascii_alphanumeric() { byte } else { b'-' };
+        let alike = headers.iter().filter(|(name, _)| name.as_str().bytes().map(fold).eq(self.name.bytes().map(fold)));
+        let mut lines = alike.map(|(_, line)| line.as_bytes());
+        let is_value = |text: &[u8]| self.value.as_ref().is_none_or(|value| value.as_bytes() == text.trim_ascii());
+        match which {
+            Readings::All => headers.contains_key(&self.name) && lines.all(is_value),
+            Readings::Any => {
+                let items = Vec::from_iter(lines.flat_map(list_items));
+                let mut wanted = self.value.iter().flat_map(|value| list_items(value.as_bytes()));
+                !items.is_empty() && wanted.all(|item| items.iter().any(|sent| sent.eq_ignore_ascii_case(item)))
+            }
+        }
+    }
+}
+
+fn list_items(line: &[u8]) -> impl Iterator<Item = &[u8]> {
+    line.split(|byte| *byte == b',').map(<[u8]>::trim_ascii)
+}

@@ -1,0 +1,253 @@
+//! The NetworkPolicies and AuthorizationPolicies of all namespaces, and what those of one pod or Gateway say.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use super::permission::{Cases, Permission, Ruling};
+use super::shared::SharedMap;
+use super::verdict::Denial;
+use crate::snapshot::{
+    AuthorizationPolicy, AuthorizationRules, AuthorizationTarget, ExtendedResource, Key, Kind, LabelSelector, Labels,
+    NetworkIdentity, NetworkPeer, NetworkPolicy, NetworkPort, NetworkRule, Principal, Resource, Transport, Workload,
+};
+
+/// All policies, and the labels of namespaces.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Policies {
+    namespaces: SharedMap<Arc<str>, Arc<Resource>>,
+    /// Sorted by key.
+    by_namespace: SharedMap<Arc<str>, Arc<Vec<Arc<Policy>>>>,
+    pub(super) counts: PolicyCounts,
+    /// Replaced whenever an input of policy evaluation changes.
+    pub(super) stamp: Arc<()>,
+}
+
+#[derive(Debug)]
+struct Policy {
+    key: Arc<Key>,
+    resource: Arc<Resource>,
+    /// Empty for a NetworkPolicy.
+    rules: AuthorizationRules,
+}
+
+/// The number of policies of each kind.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct PolicyCounts {
+    pub(super) network: isize,
+    /// NetworkPolicies that restrict egress.
+    pub(super) egress: isize,
+    pub(super) authorization: isize,
+    /// AuthorizationPolicies with a condition on headers.
+    pub(super) headers: isize,
+}
+
+impl PolicyCounts {
+    fn add(&mut self, policy: &Policy, by: isize) {
+        if let Resource::NetworkPolicy(policy) = &*policy.resource {
+            self.network += by;
+            self.egress += by * isize::from(policy.egress.is_some());
+        } else {
+            let reads_headers = policy.rules.rules.iter().flat_map(|rule| &rule.http).any(|http| http.reads_headers());
+            self.authorization += by;
+            self.headers += by * isize::from(reads_headers);
+        }
+    }
+}
+
+pub(super) type KeyedWorkload<'t> = (&'t Key, &'t Workload);
+
+/// The other side of a pod's connection.
+#[derive(Clone, Copy)]
+pub(super) struct ConnectionSide<'t> {
+    pub(super) address: IpAddr,
+    /// `None` if the address is not that of a known pod.
+    pub(super) pod: Option<KeyedWorkload<'t>>,
+    /// The pod that a Gateway counts as.
+    pub(super) gateway: Option<&'t NetworkIdentity>,
+}
+
+/// The port that a connection goes to.
+#[derive(Clone, Copy)]
+pub(super) struct DialledPort<'t> {
+    pub(super) transport: Transport,
+    pub(super) number: u16,
+    /// The pod that may have a name for it.
+    pub(super) pod: Option<&'t Workload>,
+}
+
+/// What AuthorizationPolicies protect.
+#[derive(Clone, Copy)]
+pub(super) enum Target<'t> {
+    Pod(KeyedWorkload<'t>),
+    Gateway(&'t Key),
+}
+
+impl Policies {
+    /// Invalidates cached verdicts after a pod, namespace or policy changed.
+    pub(super) fn invalidate(&mut self) {
+        self.stamp = Arc::default();
+    }
+
+    /// Adds, replaces or removes a namespace or policy.
+    pub(super) fn put(&mut self, key: &Key, resource: Option<&ExtendedResource>) {
+        self.invalidate();
+        if key.kind == Kind::Namespace {
+            self.namespaces.set(Arc::clone(&key.name), resource.map(ExtendedResource::resource).cloned());
+            return;
+        }
+        let Some(policies) = self.by_namespace.get_or_default(&key.namespace) else { return };
+        let policies = Arc::make_mut(policies);
+        let at = policies.partition_point(|known| *known.key < *key);
+        if policies.get(at).is_some_and(|known| *known.key == *key) {
+            self.counts.add(&policies.remove(at), -1);
+        }
+        if let Some(resource) = resource {
+            let rules = resource.authorization_rules().unwrap_or_default();
+            let policy = Policy { key: Arc::new(key.clone()), resource: Arc::clone(resource.resource()), rules };
+            self.counts.add(&policy, 1);
+            policies.insert(at, Arc::new(policy));
+        }
+        if policies.is_empty() {
+            self.by_namespace.remove(&key.namespace);
+        }
+    }
+
+    fn of<'t>(&'t self, namespace: &str) -> impl Iterator<Item = &'t Arc<Policy>> + use<'t> {
+        self.by_namespace.get(namespace).into_iter().flat_map(|all| all.iter())
+    }
+
+    /// The selector of each AuthorizationPolicy for pods.
+    pub(super) fn pod_selectors(&self) -> impl Iterator<Item = (&Key, &LabelSelector)> {
+        self.by_namespace.values().flat_map(|policies| policies.iter()).filter_map(|policy| match &*policy.resource {
+            Resource::AuthorizationPolicy(AuthorizationPolicy { target: AuthorizationTarget::Pods(pods), .. }) => {
+                Some((&*policy.key, pods))
+            }
+            _ => None,
+        })
+    }
+
+    /// Whether any policy could restrict inbound traffic to a pod in the namespace. NetworkPolicies count only if
+    /// `network` is set.
+    pub(super) fn may_select_pods(&self, namespace: &str, network: bool) -> bool {
+        self.of(namespace).any(|policy| match &*policy.resource {
+            Resource::NetworkPolicy(policy) => network && policy.ingress.is_some(),
+            Resource::AuthorizationPolicy(policy) => matches!(policy.target, AuthorizationTarget::Pods(_)),
+            _ => false,
+        })
+    }
+
+    /// The first of the NetworkPolicies that select a pod, unless one allows its connection with `other`. `rules` returns
+    /// a policy's rules for the direction in question.
+    pub(super) fn isolating<'t>(
+        &'t self,
+        (pod, workload): KeyedWorkload<'_>,
+        other: ConnectionSide<'_>,
+        port: DialledPort<'_>,
+        rules: impl Fn(&'t NetworkPolicy) -> Option<&'t [NetworkRule]>,
+    ) -> Option<&'t Arc<Key>> {
+        let allows = |rule: &NetworkRule| {
+            (rule.peers.is_empty() || rule.peers.iter().any(|peer| self.is_peer(&pod.namespace, peer, other)))
+                && (rule.ports.is_empty() || rule.ports.iter().any(|known| port.matches(known)))
+        };
+        let mut first = None;
+        for policy in self.of(&pod.namespace) {
+            let Resource::NetworkPolicy(network) = &*policy.resource else { continue };
+            let Some(rules) = rules(network).filter(|_| network.pods.selects(&workload.labels)) else { continue };
+            if rules.iter().any(allows) {
+                return None;
+            }
+            first = first.or(Some(&policy.key));
+        }
+        first
+    }
+
+    fn is_peer(&self, namespace: &str, peer: &NetworkPeer, party: ConnectionSide<'_>) -> bool {
+        match peer {
+            NetworkPeer::Pods { namespaces, pods } => {
+                let is_selected = |(pod, workload): KeyedWorkload<'_>| {
+                    let is_there = match namespaces {
+                        None => *pod.namespace == *namespace,
+                        Some(selector) => self.selects_namespace(selector, &pod.namespace),
+                    };
+                    is_there && pods.selects(&workload.labels)
+                };
+                party.pod.is_some_and(is_selected)
+                    || party.gateway.is_some_and(|it| it.is_selected(namespace, namespaces.as_ref(), pods))
+            }
+            NetworkPeer::Addresses { range, except } => {
+                range.contains(party.address) && !except.iter().any(|range| range.contains(party.address))
+            }
+            NetworkPeer::Unknown => false,
+        }
+    }
+
+    fn selects_namespace(&self, selector: &LabelSelector, namespace: &str) -> bool {
+        match self.namespaces.get(namespace).map(|resource| &**resource) {
+            Some(Resource::Namespace(labels)) => selector.selects_namespace(|name| labels.get(name)),
+            _ => selector.selects(&Labels::default()),
+        }
+    }
+
+    /// The AuthorizationPolicies of a target that deny, or those that allow.
+    fn targeting(&self, target: Target<'_>, denies: bool) -> impl Iterator<Item = &Arc<Policy>> {
+        let (Target::Pod((key, _)) | Target::Gateway(key)) = target;
+        self.of(&key.namespace).filter(move |policy| {
+            let Resource::AuthorizationPolicy(declared) = &*policy.resource else { return false };
+            policy.rules.denies == denies
+                && match (&declared.target, target) {
+                    (AuthorizationTarget::Pods(selector), Target::Pod((_, pod))) => selector.selects(&pod.labels),
+                    (AuthorizationTarget::Gateways(names), Target::Gateway(_)) => {
+                        names.iter().any(|name| **name == *key.name)
+                    }
+                    _ => false,
+                }
+        })
+    }
+
+    /// Whether any AuthorizationPolicy has this target.
+    pub(super) fn protects(&self, target: Target<'_>) -> bool {
+        self.targeting(target, false).chain(self.targeting(target, true)).next().is_some()
+    }
+
+    /// Whether a rule allows all traffic of a client that it lists among its sources.
+    pub(super) fn names_client(&self, target: Target<'_>, client: Principal<'_>, port: u16) -> bool {
+        let mut rules = self.targeting(target, false).flat_map(|policy| policy.rules.matching(client, port));
+        rules.any(|rule| rule.http.is_none() && rule.sources.is_some())
+    }
+
+    /// Evaluates the AuthorizationPolicies for one target, client and port.
+    pub(super) fn authorize(&self, target: Target<'_>, client: Principal<'_>, port: u16) -> Permission {
+        let denied_by = |policy: &Arc<Policy>| Ruling::by(&policy.key, Some(Denial::Authorization));
+        let mut requests = Vec::new();
+        let mut other_requests = self.targeting(target, false).next().map(denied_by).unwrap_or_default();
+        'policies: for policy in self.targeting(target, true).chain(self.targeting(target, false)) {
+            for rule in policy.rules.matching(client, port) {
+                let ruling = if policy.rules.denies { denied_by(policy) } else { Ruling::by(&policy.key, None) };
+                let Some(http) = &rule.http else {
+                    other_requests = ruling;
+                    break 'policies;
+                };
+                requests.push((Arc::clone(http), ruling));
+            }
+        }
+        // The last cases are of no use while they decide as the rest is decided.
+        while requests.pop_if(|(_, ruling)| ruling.denial == other_requests.denial).is_some() {}
+        let Some((_, first)) = requests.first() else { return other_requests.into() };
+        let bytes = Ruling { denial: Some(Denial::Authorization), ..first.clone() };
+        Permission::by_request(Cases { requests, other_requests, bytes })
+    }
+}
+
+impl DialledPort<'_> {
+    fn matches(self, known: &NetworkPort) -> bool {
+        match known {
+            NetworkPort::Numbers(of, first, last) => *of == self.transport && (*first..=*last).contains(&self.number),
+            NetworkPort::Named(of, name) => {
+                let mut ports = self.pod.into_iter().flat_map(|pod| &pod.ports);
+                *of == self.transport
+                    && ports.any(|it| it.transport == *of && it.port == self.number && it.name == *name)
+            }
+            NetworkPort::Unknown => false,
+        }
+    }
+}

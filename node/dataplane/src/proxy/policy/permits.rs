@@ -1,0 +1,181 @@
+//! The long-lived traffic of a thread, which is checked again whenever policies change.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use meshgate_core::snapshot::{Key, MeshMode};
+use meshgate_core::table::Table;
+use meshgate_http::relay::{Interruption, Interruptions};
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+
+use super::authorization::{ActiveStream, Initiator, Leg};
+use crate::proxy::origin::is_captured;
+use crate::proxy::state::context::ProxyContext;
+use crate::proxy::state::view::View;
+
+/// The long-lived traffic of one thread, which is revoked when policies deny it. Clones share the same set.
+#[derive(Clone, Default)]
+pub(crate) struct Permits(Arc<Mutex<PermitSet>>);
+
+#[derive(Default)]
+struct PermitSet {
+    /// Identifies the policies that all entries were last checked against.
+    policies: Arc<()>,
+    last_id: u64,
+    all: HashMap<u64, Granted>,
+}
+
+struct Granted {
+    stream: ActiveStream,
+    /// The pods that had the two addresses at first.
+    client: Option<Key>,
+    server: Option<Key>,
+    /// Cancelled when the traffic must end for any reason.
+    revoked: CancellationToken,
+    /// Cancelled if that reason is not the departure of a pod.
+    denied: CancellationToken,
+    /// Cancelled when the table has lost the server's pod.
+    unlisted: CancellationToken,
+    server_left: bool,
+}
+
+impl Granted {
+    /// Revokes the traffic if it must end. Policies cannot match a pod that is gone, so their verdict is then no denial.
+    fn check(&mut self, context: &ProxyContext, view: &View) {
+        let table = &*view.table;
+        let ActiveStream { client, to, leg, .. } = self.stream;
+        let is_gone = |pod: &Option<Key>, address| pod.is_some() && pod.as_ref() != pod_at(table, address);
+        if is_gone(&self.server, to.ip()) {
+            self.unlisted.cancel();
+        }
+        let Some(reason) = self.stream.revocation_reason(context, view) else { return };
+        tracing::debug!(%client, %to, reason, "policy now denies this connection; closing it");
+        let has_left_mesh = leg == Leg::IntoPod && self.stream.denial(context, view).is_none();
+        if has_left_mesh || is_gone(&self.server, to.ip()) {
+            self.server_left = true;
+        } else if !is_gone(&self.client, client) {
+            self.denied.cancel();
+        }
+        self.revoked.cancel();
+    }
+
+    /// Whether this peer's socket is inside the server's pod, if that is one of this node's.
+    fn is_inside_server(&self, table: &Table) -> bool {
+        let enters = || self.client.is_some() || table.mesh_mode(self.stream.to.ip()) == MeshMode::Strict;
+        self.stream.leg == Leg::IntoPod || self.stream.request.is_some() && enters()
+    }
+}
+
+fn pod_at(table: &Table, address: IpAddr) -> Option<&Key> {
+    table.workload(address).map(|(pod, _)| pod)
+}
+
+/// Keeps one entry in [`Permits`] until it is dropped.
+pub(crate) struct Permit {
+    permits: Permits,
+    id: u64,
+    revoked: CancellationToken,
+}
+
+impl Permits {
+    /// Registers allowed traffic. `revoked` is cancelled when policies deny it.
+    pub(crate) fn grant(&self, stream: ActiveStream, context: &ProxyContext, revoked: CancellationToken) -> Permit {
+        self.grant_as_of(&context.table.load(), stream, context, revoked)
+    }
+
+    /// Like [`Permits::grant`], for traffic between the pods that `table` has at the two addresses.
+    pub(crate) fn grant_as_of(
+        &self,
+        table: &Table,
+        stream: ActiveStream,
+        context: &ProxyContext,
+        revoked: CancellationToken,
+    ) -> Permit {
+        let mut open = self.0.lock();
+        let is_from_pod = is_captured(&stream.gateway) && matches!(stream.initiator, None | Some(Initiator::Pod(_)));
+        let mut granted = Granted {
+            client: pod_at(table, stream.client).filter(|_| is_from_pod).cloned(),
+            server: pod_at(table, stream.to.ip()).cloned(),
+            stream,
+            revoked: revoked.clone(),
+            denied: CancellationToken::new(),
+            unlisted: CancellationToken::new(),
+            server_left: false,
+        };
+        // Policies may have changed since the first check, and `Permits::revoke_denied` would have missed this entry.
+        granted.check(context, &View::new(context.table.load_full()));
+        open.last_id += 1;
+        let id = open.last_id;
+        open.all.insert(id, granted);
+        Permit { permits: self.clone(), id, revoked }
+    }
+
+    /// Revokes everything that the current policies deny.
+    pub(crate) fn revoke_denied(&self, context: &ProxyContext) {
+        let mut open = self.0.lock();
+        if open.all.is_empty() {
+            return;
+        }
+        let table = context.table.load();
+        if Arc::ptr_eq(&open.policies, table.judges_by()) {
+            return;
+        }
+        open.policies = Arc::clone(table.judges_by());
+        let view = View::new(Arc::clone(&table));
+        open.all.values_mut().for_each(|granted| granted.check(context, &view));
+    }
+}
+
+impl Permit {
+    /// The events that end a relayed connection. They keep the permit. If the owner of the token that was given to
+    /// [`Permits::grant`] cancels it, the client has left.
+    pub(crate) fn into_interruptions(self, context: &ProxyContext) -> Interruptions {
+        let mut interruptions = Interruptions::default();
+        let open = self.permits.0.lock();
+        let Some(granted) = open.all.get(&self.id) else { return interruptions };
+        let denied = granted.denied.clone();
+        let is_remote = granted.stream.node.as_ref().is_some_and(|node| *node != context.node.0);
+        interruptions.on(is_remote.then(|| granted.unlisted.clone()), Interruption::PodUnlisted);
+        let server =
+            context.pods.get(granted.stream.to.ip()).filter(|_| granted.is_inside_server(&context.table.load()));
+        drop(open);
+        interruptions.on(server.map(|pod| pod.ended.clone()), Interruption::PodLeft);
+        let permit = Arc::new(self);
+        // A denial can follow a departure.
+        for token in [permit.revoked.clone(), denied] {
+            let permit = Arc::clone(&permit);
+            interruptions.add(async move {
+                token.cancelled().await;
+                permit.interruption()
+            });
+        }
+        interruptions
+    }
+
+    fn interruption(&self) -> Interruption {
+        let open = self.permits.0.lock();
+        match open.all.get(&self.id).filter(|granted| !granted.denied.is_cancelled()) {
+            None => Interruption::Denied,
+            Some(granted) if granted.server_left => Interruption::PodLeft,
+            Some(_) => Interruption::ClientLeft,
+        }
+    }
+
+    /// It is cancelled by a denial, but not when one of the pods leaves.
+    pub(crate) fn denial(&self) -> CancellationToken {
+        self.permits.0.lock().all.get(&self.id).map(|granted| granted.denied.clone()).unwrap_or_default()
+    }
+
+    /// Resolves when policies deny the traffic.
+    pub(crate) async fn revoked(&self) {
+        self.revoked.cancelled().await;
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        self.permits.0.lock().all.remove(&self.id);
+    }
+}

@@ -1,0 +1,143 @@
+//! The rules of an AuthorizationPolicy that travel as extensions, and a Gateway's network identity.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use meshgate_core::snapshot::{
+    AuthorizationRules, HeaderCondition, NetworkIdentity, RequestMatch, SourceMatch, TrafficRule,
+};
+use meshgate_proto::snapshot as pb;
+use prost::Message;
+
+use super::policy::{path_range, path_range_to_proto};
+use super::value::{Decoded, all, port};
+
+#[derive(Message)]
+pub(super) struct RulesMessage {
+    #[prost(bool, tag = "1")]
+    denies: bool,
+    #[prost(message, repeated, tag = "2")]
+    rules: Vec<RuleMessage>,
+}
+
+#[derive(Message)]
+struct RuleMessage {
+    #[prost(bool, tag = "1")]
+    has_sources: bool,
+    #[prost(message, repeated, tag = "2")]
+    sources: Vec<SourceMessage>,
+    #[prost(message, repeated, tag = "3")]
+    not_sources: Vec<SourceMessage>,
+    #[prost(uint32, repeated, tag = "4")]
+    ports: Vec<u32>,
+    #[prost(uint32, repeated, tag = "5")]
+    not_ports: Vec<u32>,
+    #[prost(message, optional, tag = "6")]
+    http: Option<RequestMessage>,
+}
+
+#[derive(Message)]
+struct SourceMessage {
+    #[prost(bool, tag = "1")]
+    is_gateway: bool,
+    #[prost(string, optional, tag = "2")]
+    namespace: Option<String>,
+    #[prost(string, optional, tag = "3")]
+    name: Option<String>,
+}
+
+#[derive(Message)]
+struct RequestMessage {
+    #[prost(string, repeated, tag = "1")]
+    methods: Vec<String>,
+    #[prost(string, repeated, tag = "2")]
+    not_methods: Vec<String>,
+    #[prost(message, repeated, tag = "3")]
+    paths: Vec<pb::PathRange>,
+    #[prost(message, repeated, tag = "4")]
+    not_paths: Vec<pb::PathRange>,
+    #[prost(message, repeated, tag = "5")]
+    headers: Vec<HeaderMessage>,
+    #[prost(message, repeated, tag = "6")]
+    not_headers: Vec<HeaderMessage>,
+}
+
+#[derive(Message)]
+struct HeaderMessage {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(string, optional, tag = "2")]
+    value: Option<String>,
+}
+
+#[derive(Message)]
+pub(super) struct IdentityMessage {
+    #[prost(btree_map = "string, string", tag = "1")]
+    namespace_labels: BTreeMap<String, String>,
+    #[prost(btree_map = "string, string", tag = "2")]
+    pod_labels: BTreeMap<String, String>,
+}
+
+pub(super) fn encode(policy: &AuthorizationRules) -> RulesMessage {
+    let source = |it: &SourceMatch| SourceMessage {
+        is_gateway: it.is_gateway,
+        namespace: it.namespace.clone(),
+        name: it.name.clone(),
+    };
+    let header = |it: &HeaderCondition| HeaderMessage { name: it.name.clone(), value: it.value.clone() };
+    let request = |it: &RequestMatch| RequestMessage {
+        methods: it.methods.clone(),
+        not_methods: it.not_methods.clone(),
+        paths: it.paths.iter().map(path_range_to_proto).collect(),
+        not_paths: it.not_paths.iter().map(path_range_to_proto).collect(),
+        headers: it.headers.iter().map(header).collect(),
+        not_headers: it.not_headers.iter().map(header).collect(),
+    };
+    let rule = |it: &TrafficRule| RuleMessage {
+        has_sources: it.sources.is_some(),
+        sources: it.sources.iter().flatten().map(source).collect(),
+        not_sources: it.not_sources.iter().map(source).collect(),
+        ports: it.ports.iter().copied().map(u32::from).collect(),
+        not_ports: it.not_ports.iter().copied().map(u32::from).collect(),
+        http: it.http.as_deref().map(request),
+    };
+    RulesMessage { denies: policy.denies, rules: policy.rules.iter().map(rule).collect() }
+}
+
+pub(super) fn decode(message: RulesMessage) -> Decoded<AuthorizationRules> {
+    Ok(AuthorizationRules::new(message.denies, all(message.rules, decode_rule)?))
+}
+
+fn decode_rule(message: RuleMessage) -> Decoded<TrafficRule> {
+    let source = |it: SourceMessage| SourceMatch::new(it.is_gateway, it.namespace, it.name);
+    let mut rule = TrafficRule::default();
+    rule.sources = message.has_sources.then(|| message.sources.into_iter().map(source).collect());
+    rule.not_sources = message.not_sources.into_iter().map(source).collect();
+    rule.ports = all(message.ports, port)?;
+    rule.not_ports = all(message.not_ports, port)?;
+    rule.http = message.http.map(|http| Arc::new(decode_request(http)));
+    Ok(rule)
+}
+
+fn decode_request(message: RequestMessage) -> RequestMatch {
+    let header = |it: HeaderMessage| HeaderCondition::new(it.name, it.value);
+    let mut http = RequestMatch::default();
+    http.methods = message.methods;
+    http.not_methods = message.not_methods;
+    http.paths = message.paths.into_iter().map(path_range).collect();
+    http.not_paths = message.not_paths.into_iter().map(path_range).collect();
+    http.headers = message.headers.into_iter().map(header).collect();
+    http.not_headers = message.not_headers.into_iter().map(header).collect();
+    http
+}
+
+pub(super) fn encode_identity(identity: NetworkIdentity) -> IdentityMessage {
+    IdentityMessage { namespace_labels: identity.namespace_labels, pod_labels: identity.pod_labels }
+}
+
+pub(super) fn decode_identity(message: IdentityMessage) -> NetworkIdentity {
+    let mut identity = NetworkIdentity::default();
+    identity.namespace_labels = message.namespace_labels;
+    identity.pod_labels = message.pod_labels;
+    identity
+}
