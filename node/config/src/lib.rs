@@ -79,8 +79,8 @@ pub struct Config {
     /// keepalived addresses. They are bound even while the node does not have them, so all nodes can share one list.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub extra_addresses: Vec<IpAddr>,
-    /// Zone of the node, used for Services that prefer nearby endpoints. If unset, it is taken from the endpoints on
-    /// this node.
+    /// Zone of the node, used for Services that prefer nearby endpoints. If unset, it is taken from the Node's label
+    /// `topology.kubernetes.io/zone`, or else from the endpoints on this node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<String>,
     /// Directory of Kubernetes manifests to serve. Selects directory mode. Only reconcilers read it.

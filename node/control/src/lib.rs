@@ -15,6 +15,7 @@ pub mod key_sets;
 pub mod kubernetes;
 mod last_good;
 pub mod lease_file;
+mod node_labels;
 mod private_keys;
 mod publish;
 mod quota;
@@ -25,6 +26,7 @@ mod session;
 pub mod source;
 pub mod status_store;
 mod unwind_safe;
+mod zones;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -20,13 +20,14 @@ use super::elect::Term;
 use super::private_keys::PrivateKeys;
 use super::publish::{Publisher, Resources};
 use super::source::Source;
-use super::{LeaderState, ReadNow, Reading, ReconcileConfig, ready_since, secrets};
+use super::{LeaderState, ReadNow, Reading, ReconcileConfig, ready_since, secrets, zones};
 use crate::allocations::{held_allocations, merge_allocations, was_for_older_peers};
 use crate::claims::{Inbox, Ledger, Progress};
 use crate::compat::rollback::NewRestrictions;
 use crate::fault_log::log_findings;
 use crate::key_sets::{KeySetChanges, KeySetPublisher};
 use crate::last_good::LastGood;
+use crate::node_labels::NodeLabels;
 use crate::status_store::{PassRecord, StatusStore};
 
 /// Pause after an error.
@@ -81,6 +82,7 @@ pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut LeaderState
         publisher,
         compiler,
         private_keys: PrivateKeys::default(),
+        node_labels: NodeLabels::default(),
         key_sets,
         restrictions: NewRestrictions::default(),
         inbox: &desk.claims,
@@ -194,6 +196,7 @@ struct LeaderSession<'a> {
     publisher: Publisher<'a>,
     compiler: Compiler,
     private_keys: PrivateKeys,
+    node_labels: NodeLabels,
     key_sets: KeySetPublisher<'a>,
     restrictions: NewRestrictions,
     inbox: &'a Inbox,
@@ -328,6 +331,9 @@ impl LeaderSession<'_> {
         }
         let quiet = quiet && self.pending.is_empty();
         self.pending.extend(resources);
+        if let Some(nodes) = self.node_labels.take_change() {
+            zones::update(nodes, self.publisher.snapshot(), &mut self.pending);
+        }
         let mut keys: BTreeSet<Key> = self.pending.keys().cloned().collect();
         let published = if quiet { Ok(Vec::new()) } else { self.publish() };
         match &published {
@@ -339,6 +345,7 @@ impl LeaderSession<'_> {
         let fault = published.as_ref().err().filter(|_| self.term.holds());
         let mut unsent: Vec<Finding> = self.publisher.refused().collect();
         source.locate(&mut unsent);
+        unsent.extend(self.node_labels.problem());
         let new = self.store.enter(PassRecord {
             head: self.publisher.head(),
             read_at,
@@ -371,7 +378,8 @@ impl LeaderSession<'_> {
     /// Tells the compiler what it needs besides the objects. Returns whether that requires a new pass.
     fn update_surroundings(&mut self, source: &dyn Source) -> bool {
         let has_other_policies = self.compiler.set_foreign_policies(source.foreign_policies());
-        self.update_older_peers() || has_other_policies
+        let has_other_nodes = self.node_labels.refresh(&self.config.source);
+        self.update_older_peers() || has_other_policies || has_other_nodes
     }
 
     /// Tells the compiler whether there are older peers. Returns whether that requires a new pass.
@@ -453,7 +461,7 @@ impl LeaderSession<'_> {
         let held = |key: &Key| {
             compiled.contains_key(key)
                 || self.last_good.has(key)
-                || matches!(key.kind, Kind::KeySet | Kind::CLASS_DEFAULTS)
+                || matches!(key.kind, Kind::KeySet | Kind::CLASS_DEFAULTS | Kind::NODE)
                 || key.kind == Kind::ADDRESS_PLAN && self.claims.is_some()
         };
         let published = self.publisher.snapshot().iter();

@@ -14,7 +14,7 @@ mod index;
 mod kinds;
 pub mod lease;
 mod nodes;
-mod observed_node;
+pub(crate) mod observed_node;
 mod own_objects;
 mod ranges;
 mod raw;

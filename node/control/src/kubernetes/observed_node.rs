@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use meshgate_core::sanitize::Cidr;
+use meshgate_core::snapshot::Labels;
 use serde_json::{Value, json};
 
 use super::raw::Raw;
@@ -34,10 +35,11 @@ pub struct TaintedNode {
 }
 
 /// The Nodes by name; `None` until they have been read.
-pub(super) type ObservedNodes = Option<Arc<BTreeMap<String, ObservedNode>>>;
+pub(crate) type ObservedNodes = Option<Arc<BTreeMap<String, ObservedNode>>>;
 
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct ObservedNode {
+pub(crate) struct ObservedNode {
+    pub labels: Labels,
     /// The ranges from which its pods get their addresses.
     pub pod_ranges: Vec<Cidr>,
     /// Its addresses of the type `ExternalIP`.
@@ -51,7 +53,9 @@ pub(super) struct ObservedNode {
 
 impl ObservedNode {
     pub(super) fn new(node: &Raw) -> Self {
+        let labels = node.value["metadata"]["labels"].as_object().into_iter().flatten();
         ObservedNode {
+            labels: labels.filter_map(|(name, value)| Some((name, value.as_str()?))).collect(),
             pod_ranges: cidrs(node, "podCIDRs"),
             external: external_addresses(node),
             is_excluded: !node.value["metadata"]["labels"][EXCLUDED].is_null(),

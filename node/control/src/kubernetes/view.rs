@@ -146,7 +146,7 @@ impl ObjectsView {
     }
 
     /// The Nodes as they are now.
-    pub(super) fn nodes(&self) -> ObservedNodes {
+    pub(crate) fn nodes(&self) -> ObservedNodes {
         self.nodes.borrow().clone()
     }
 

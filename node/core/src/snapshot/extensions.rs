@@ -46,6 +46,8 @@ pub struct Extensions {
     pub foreign_policy: ForeignPolicy,
     /// For [`Kind::CLASS_DEFAULTS`]: one entry for each class that has a default policy.
     pub class_defaults: Vec<ClassDefault>,
+    /// For [`Kind::NODE`].
+    pub zone: Option<Arc<str>>,
     /// For [`Kind::ADDRESS_PLAN`]: the ranges from which a node's pods, or Services, get their addresses.
     pub ranges: Vec<Cidr>,
     /// For [`Kind::ADDRESS_PLAN`]: addresses that the node claims for enrolled pods, contrary to what is published.
@@ -133,10 +135,12 @@ impl Kind {
     pub const CLASS_DEFAULTS: Kind = Kind::Other(37);
     /// A resource for each node, by its name, and one without a name for Services. See [`Extensions::ranges`].
     pub const ADDRESS_PLAN: Kind = Kind::Other(38);
+    /// A resource for each node that has a [zone](Extensions::zone), by its name.
+    pub const NODE: Kind = Kind::Other(39);
 
     /// Whether this version can read resources of this kind.
     pub fn is_known(self) -> bool {
-        !matches!(self, Kind::Other(_)) || matches!(self, Kind::CLASS_DEFAULTS | Kind::ADDRESS_PLAN)
+        !matches!(self, Kind::Other(_)) || matches!(self, Kind::CLASS_DEFAULTS | Kind::ADDRESS_PLAN | Kind::NODE)
     }
 }
 

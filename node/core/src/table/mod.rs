@@ -46,6 +46,7 @@ mod tls;
 mod topology;
 mod update;
 mod verdict;
+mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -479,11 +480,6 @@ impl Table {
             .listed_by(node, endpoint)
             .flat_map(|service| self.gateways_by_service.to(service));
         leading.collect::<BTreeSet<_>>().into_iter().cloned().collect()
-    }
-
-    /// This peer's zone, as configured or as the endpoints on its node name it.
-    pub fn zone(&self) -> Option<&str> {
-        self.services.zone()
     }
 
     fn services_by(&self, transport: Transport) -> &Services {

@@ -28,6 +28,8 @@ pub(super) struct Services {
     /// The number of addresses on nodes that have each IP. Only outside hosts need it, so it is built on first use and
     /// kept up to date from then on.
     node_ips: OnceLock<SharedMap<IpAddr, u32>>,
+    /// The zones in the labels of Nodes.
+    pub(super) node_zones: SharedMap<Arc<str>, Arc<str>>,
     /// The configured location of this peer.
     configured: Arc<Locality>,
     /// The effective location: the zone may be inferred from the endpoints on this node.
@@ -258,7 +260,13 @@ impl Services {
         self.effective.zone.as_deref()
     }
 
-    /// Infers the zone from the endpoints on this node, unless it is configured. In the rare case that the zone
+    pub(super) fn set_node_zone(&mut self, node: &Arc<str>, zone: Option<Arc<str>>) {
+        self.node_zones.set(Arc::clone(node), zone);
+        self.zone_is_stale |= self.is_own(node);
+        self.infer_zone();
+    }
+
+    /// Takes the zone from this node's label or endpoints, unless it is configured. In the rare case that the zone
     /// changes, all Services are rebuilt. Returns the number of endpoints visited.
     fn infer_zone(&mut self) -> usize {
         let doubt = std::mem::take(&mut self.zone_is_stale);
@@ -272,7 +280,7 @@ impl Services {
         listed.filter_map(|listed| listed.zone.as_ref()).for_each(|zone| *named.entry(zone).or_default() += 1);
         // Ties go to the first zone by name, so that the result is deterministic.
         let most = named.into_iter().max_by(|(a, m), (b, n)| m.cmp(n).then_with(|| b.cmp(a)));
-        let zone = most.map(|(zone, _)| Arc::clone(zone));
+        let zone = self.node_zones.get(node).or(most.map(|(zone, _)| zone)).cloned();
         if zone == self.effective.zone {
             return seen;
         }

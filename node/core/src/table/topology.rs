@@ -18,7 +18,7 @@ use crate::snapshot::{Service, TrafficDistribution};
 pub struct Locality {
     /// Its node.
     pub node: Option<Arc<str>>,
-    /// Its zone. If unset, it is inferred from the endpoints on the node.
+    /// Its zone. If unset, it is taken from the Node's label or the endpoints on the node.
     pub zone: Option<Arc<str>>,
 }
 

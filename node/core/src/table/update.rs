@@ -127,6 +127,11 @@ impl Table {
     fn put_extensions(&mut self, key: &Key, extensions: Option<&Arc<Extensions>>) {
         match key.kind {
             Kind::Service | Kind::Workload => self.exposed.put(key, extensions),
+            Kind::NODE => {
+                let zone = extensions.and_then(|it| it.zone.clone());
+                self.services.set_node_zone(&key.name, zone.clone());
+                self.datagrams.set_node_zone(&key.name, zone);
+            }
             Kind::ADDRESS_PLAN => self.address_plan.put(key, extensions),
             Kind::Gateway => drop(self.gateway_extensions.set(key.clone(), extensions.cloned())),
             Kind::KeySet => drop(self.route_policies.key_set_extensions.set(key.clone(), extensions.cloned())),
@@ -146,8 +151,8 @@ impl Table {
 
     /// Applies changes to Services and slices. Returns whether any cluster IP changed.
     fn update_services(&mut self, old: &Table, changed: &[(&Key, Option<&Arc<Resource>>)]) -> bool {
-        let (datagrams, of_udp) = old.datagrams.update(changed.iter().copied());
-        let (services, of_tcp) = old.services.update(changed.iter().copied());
+        let (datagrams, of_udp) = self.datagrams.update(changed.iter().copied());
+        let (services, of_tcp) = self.services.update(changed.iter().copied());
         (self.datagrams, self.services) = (datagrams, services);
         self.touched += of_udp + of_tcp;
         let mut readdressed = false;

@@ -68,6 +68,8 @@ struct ExtensionsMessage {
     ranges: Vec<String>,
     #[prost(string, repeated, tag = "21")]
     contested: Vec<String>,
+    #[prost(string, optional, tag = "26")]
+    zone: Option<String>,
 }
 
 #[derive(Message)]
@@ -101,6 +103,7 @@ pub(super) fn append(resource: &[u8], extensions: &Extensions) -> Bytes {
         trusted_hops: extensions.trusted_hops,
         log_fields: extensions.log_fields.clone(),
         replaces_nginx: extensions.replaces_nginx,
+        zone: extensions.zone.as_deref().map(str::to_owned),
         moved_hosts: extensions.moved_hosts.clone().map(encode_moved_hosts),
         ingress: unless_empty(ingress_behavior::encode(&extensions.ingress)),
         class_defaults: extensions.class_defaults.iter().map(encode_class_default).collect(),
@@ -129,6 +132,7 @@ pub(super) fn read(value: &[u8]) -> Decoded<Extensions> {
     extensions.trusted_hops = message.trusted_hops;
     extensions.log_fields = message.log_fields;
     extensions.replaces_nginx = message.replaces_nginx;
+    extensions.zone = message.zone.map(Into::into);
     extensions.moved_hosts = message.moved_hosts.map(decode_moved_hosts);
     extensions.ingress = ingress_behavior::decode(message.ingress.unwrap_or_default());
     extensions.class_defaults = all(message.class_defaults, decode_class_default)?;

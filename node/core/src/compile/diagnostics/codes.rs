@@ -22,11 +22,16 @@ pub struct Code {
 impl Code {
     /// Creates a finding with this code for a field of an object.
     pub(crate) fn at(&self, object: &ObjectRef, field: impl Into<String>, message: impl Into<String>) -> Finding {
+        Finding { object: Some(object.clone()), field: field.into(), ..self.finding(message) }
+    }
+
+    /// Creates a finding with this code that concerns no object.
+    pub fn finding(&self, message: impl Into<String>) -> Finding {
         Finding {
             code: self.id,
             severity: self.severity,
-            object: Some(object.clone()),
-            field: field.into(),
+            object: None,
+            field: String::new(),
             message: message.into(),
             origin: String::new(),
         }
@@ -113,6 +118,9 @@ codes! {
     /// A listener uses an unsupported field or value, so it is not served. Remove or change the setting that the
     /// message names.
     LISTENER_UNSUPPORTED = "MG0212", Error;
+    /// The file `node-labels` of a source directory cannot be read, so the previous labels stay in use. Write one line
+    /// `NODE LABEL=VALUE...` for each node.
+    NODE_LABELS_INVALID = "MG0213", Error;
     /// A Gateway requests an address of an unsupported type, so it is not served. Use the type `IPAddress`.
     ADDRESS_UNSUPPORTED = "MG0220", Error;
     /// A Gateway requests a hostname, a malformed IP address, or an address that is taken or outside the pool. Request
