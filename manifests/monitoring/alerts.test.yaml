@@ -300,6 +300,26 @@ tests:
     exp_samples:
     - {labels: '{alertname="MeshgatePersistFailing"}', value: 1}
 
+- name: a node selector matches no node
+  interval: 1m
+  input_series:
+  - *a
+  - {series: 'meshgate_findings{instance="a:15020",code="MG0214",severity="error"}', values: 1x3 stale}
+  alert_rule_test:
+  - alertname: MeshgateGatewayWithoutNodes
+    eval_time: 2m
+    exp_alerts:
+    - exp_labels: {severity: critical}
+      exp_annotations:
+        summary: No node serves a Gateway
+        description: No node matches the nodeSelector of 1 Gateway(s), or their parameters are missing. Run `meshctl analyze`.
+        runbook_url: docs/guides/troubleshooting.md#meshgategatewaywithoutnodes
+  promql_expr_test:
+  - expr: *fired
+    eval_time: 1h
+    exp_samples:
+    - {labels: '{alertname="MeshgateGatewayWithoutNodes"}', value: 1}
+
 - name: an error stays, another is fixed quickly, and a warning is silent
   interval: 1m
   input_series:

@@ -98,6 +98,15 @@ groups:
       description: '{{ $labels.node }} cannot write to its state directory. Check the disk of that node.'
       runbook_url: docs/guides/troubleshooting.md#meshgatepersistfailing
 
+  - alert: MeshgateGatewayWithoutNodes
+    expr: max(meshgate_findings{code="MG0214"}) > 0
+    for: 1m
+    labels: {severity: critical}
+    annotations:
+      summary: No node serves a Gateway
+      description: No node matches the nodeSelector of {{ $value }} Gateway(s), or their parameters are missing. Run `meshctl analyze`.
+      runbook_url: docs/guides/troubleshooting.md#meshgategatewaywithoutnodes
+
   - alert: MeshgateConfigErrors
     expr: max by (code) (meshgate_findings{severity="error"}) > 0
     for: 5m

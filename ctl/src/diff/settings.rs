@@ -306,6 +306,7 @@ pub fn of_resource(resource: &ExtendedResource) -> Facts {
     if std::mem::take(&mut rest.replaces_nginx) {
         facts.setting(NGINX_BEHAVIOR, "as in ingress-nginx".to_owned());
     }
+    facts.restriction("node selector", rest.node_selector.take().map(|it| it.to_string()).unwrap_or_default());
     rest.needs.clear();
     rest.log_fields.clear();
     rest.moved_hosts = None;

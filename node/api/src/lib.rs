@@ -10,4 +10,5 @@ pub mod translate;
 pub mod types;
 
 pub use source::{Batch, Changes, Directory, PrivateKeyChange, SourceError, Waker, Watcher, load_directory};
+pub use translate::duration::parse as parse_duration;
 pub use translate::{PrivateKey, Translated, translate};

@@ -16,18 +16,20 @@ pub mod kubernetes;
 mod last_good;
 pub mod lease_file;
 mod node_labels;
+mod node_sets;
+mod placement;
 mod private_keys;
 mod publish;
 mod quota;
 mod ready_since;
 mod references;
-mod secrets;
 mod session;
 pub mod source;
 pub mod status_store;
 mod unwind_safe;
 mod zones;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -48,6 +50,7 @@ use self::claims::Inbox;
 pub use self::claims::Progress;
 use self::elect::Term;
 use self::key_sets::{KeySetChannels, KeySetFetcher, ProviderResolver};
+pub use self::node_sets::SealingKeySource;
 use self::source::{Nodes, SourceConfig, Wake};
 
 /// Timeout for a requested read of the source.
@@ -70,6 +73,10 @@ pub trait ReplicaView: Send + Sync {
     /// Whether some peer is too old to support TLS hosts as separate resources.
     fn has_older_peers(&self) -> bool {
         false
+    }
+    /// The names of the peers that lack a feature.
+    fn peers_without(&self, _feature: u32) -> BTreeSet<String> {
+        BTreeSet::new()
     }
 }
 
@@ -227,6 +234,7 @@ struct LeaderState {
     waiting: mpsc::Receiver<ReadNow>,
     waker: SharedWaker,
     failures: LogThrottle,
+    key_source: Option<SealingKeySource>,
     claims: Arc<Inbox>,
     key_sets: Arc<KeySetChannels>,
 }
@@ -234,6 +242,16 @@ struct LeaderState {
 /// Creates a reconciler. Returns its handle and the future that runs it.
 pub fn start(
     config: ReconcileConfig,
+    terms: watch::Receiver<Option<Term>>,
+    drain: Drain,
+) -> (LeaderHandle, impl Future<Output = anyhow::Result<()>> + Send) {
+    start_with_keys(config, None, terms, drain)
+}
+
+/// Like [`start`]. Without a `key_source`, Gateways with a node selector have no sessions and no secrets.
+pub fn start_with_keys(
+    config: ReconcileConfig,
+    key_source: Option<SealingKeySource>,
     terms: watch::Receiver<Option<Term>>,
     drain: Drain,
 ) -> (LeaderHandle, impl Future<Output = anyhow::Result<()>> + Send) {
@@ -251,9 +269,29 @@ pub fn start(
         key_sets: Arc::clone(&key_sets),
     };
     let claims = Arc::clone(&handle.claims);
-    let state =
-        LeaderState { last_rev: 0, claims, store: book, waiting, waker, failures: LogThrottle::new(), key_sets };
-    (handle, run(config, state, terms, drain))
+    let state = LeaderState {
+        last_rev: 0,
+        claims,
+        store: book,
+        waiting,
+        waker,
+        failures: LogThrottle::new(),
+        key_source,
+        key_sets,
+    };
+    let running = async move {
+        let Some(keys) = state.key_source.clone() else { return run(config, state, terms, drain).await };
+        // A leader without a snapshot would otherwise seal with keys that have been replaced.
+        tokio::select! {
+            () = keys.refresh() => {}
+            () = drain.reached(Phase::Draining) => return Ok(()),
+        }
+        tokio::select! {
+            ended = run(config, state, terms, drain) => ended,
+            () = keys.follow() => Ok(()),
+        }
+    };
+    (handle, running)
 }
 
 /// Runs a session for every term, until the process drains.

@@ -49,6 +49,11 @@ impl NodeLabels {
         std::mem::take(&mut self.has_changed).then_some(self.labels.as_ref()?)
     }
 
+    /// `None` until they have been read.
+    pub(crate) fn all(&self) -> Option<&LabelsByNode> {
+        self.labels.as_ref()
+    }
+
     /// Why the file is not in use.
     pub(crate) fn problem(&self) -> Option<Finding> {
         self.problem.clone()

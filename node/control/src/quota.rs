@@ -124,6 +124,7 @@ impl QuotaClass {
             | Kind::RoutePolicy
             | Kind::CLASS_DEFAULTS
             | Kind::ADDRESS_PLAN
+            | Kind::NODE_SET
             | Kind::Namespace
             | Kind::NamespaceMesh => QuotaClass::Policy,
             Kind::Workload | Kind::Endpoints | Kind::KeySet => QuotaClass::Existing,

@@ -10,7 +10,6 @@ use meshgate_core::compile::{AmbientMode, Compiled, Compiler};
 use meshgate_core::intent::{Finding, ObjectKind, ObjectRef};
 use meshgate_core::replica::first_rev;
 use meshgate_core::snapshot::{ExtendedChange, Key, Kind, SnapshotId};
-use meshgate_identity::{PASSWORDS, Seal};
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::throttle::LogThrottle;
 use tokio::sync::{mpsc, watch};
@@ -20,14 +19,14 @@ use super::elect::Term;
 use super::private_keys::PrivateKeys;
 use super::publish::{Publisher, Resources};
 use super::source::Source;
-use super::{LeaderState, ReadNow, Reading, ReconcileConfig, ready_since, secrets, zones};
+use super::{LeaderState, ReadNow, Reading, ReconcileConfig, ready_since};
 use crate::allocations::{held_allocations, merge_allocations, was_for_older_peers};
 use crate::claims::{Inbox, Ledger, Progress};
-use crate::compat::rollback::NewRestrictions;
+use crate::compat::rollback::{Marker, NewRestrictions};
 use crate::fault_log::log_findings;
 use crate::key_sets::{KeySetChanges, KeySetPublisher};
 use crate::last_good::LastGood;
-use crate::node_labels::NodeLabels;
+use crate::node_sets::NodeSets;
 use crate::status_store::{PassRecord, StatusStore};
 
 /// Pause after an error.
@@ -74,6 +73,7 @@ pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut LeaderState
     let claims = (config.settings.ambient != AmbientMode::Disabled).then(|| Ledger::resume(&batch.changes, &held.1));
     let older_until = was_for_older_peers(&held.1).then(|| Instant::now() + DISCOVERY_TIME);
     let key_sets = KeySetPublisher::new(&desk.key_sets, term.epoch, &held.1);
+    let node_sets = NodeSets::resume(config, desk.key_source.clone(), &held.1);
     let publisher = Publisher::new(&config.mesh_id, signer.as_ref(), SnapshotId { epoch: term.epoch, rev }, held);
     let mut session = LeaderSession {
         config,
@@ -82,7 +82,7 @@ pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut LeaderState
         publisher,
         compiler,
         private_keys: PrivateKeys::default(),
-        node_labels: NodeLabels::default(),
+        node_sets,
         key_sets,
         restrictions: NewRestrictions::default(),
         inbox: &desk.claims,
@@ -196,7 +196,7 @@ struct LeaderSession<'a> {
     publisher: Publisher<'a>,
     compiler: Compiler,
     private_keys: PrivateKeys,
-    node_labels: NodeLabels,
+    node_sets: NodeSets<'a>,
     key_sets: KeySetPublisher<'a>,
     restrictions: NewRestrictions,
     inbox: &'a Inbox,
@@ -280,11 +280,10 @@ impl LeaderSession<'_> {
     }
 
     fn reading(&self, object: Option<&ObjectRef>) -> Reading {
-        Reading {
-            head: self.publisher.head(),
-            not_served: object.and_then(|object| self.compiler.why_not_served(object)),
-            sockets: object.map(|object| self.compiler.sockets_of(object)).unwrap_or_default(),
-        }
+        let sockets = object.map(|object| self.compiler.sockets_of(object)).unwrap_or_default();
+        let not_served = object.and_then(|object| self.compiler.why_not_served(object));
+        let not_served = not_served.or_else(|| self.node_sets.why_not_served(&sockets));
+        Reading { head: self.publisher.head(), not_served, sockets }
     }
 
     /// Compiles and publishes one batch. Records the result even if publishing fails, because the compiler reports each
@@ -293,7 +292,7 @@ impl LeaderSession<'_> {
         self.trouble.0.clear();
         let Batch { mut changes, keys, findings: of_source, moved, refused, refusals, .. } = batch;
         let freed = self.last_good.release(&refused, &mut changes);
-        self.term.set_marker(self.restrictions.update(&changes, &refused));
+        let marker = self.restrictions.update(&changes, &refused);
         self.update_claims();
         let address_plan = self.claims.as_mut().map(|claims| claims.apply(&mut changes));
         self.pending.extend(address_plan.into_iter().flatten());
@@ -310,7 +309,7 @@ impl LeaderSession<'_> {
         let name = |pairs: Vec<&(ObjectRef, _)>| pairs.into_iter().map(|(object, _)| object.clone()).collect();
         let (gone, appeared) = (name(gone), name(appeared));
         let retained_targets = self.last_good.policy_targets(&changes);
-        let Compiled { resources, findings, statuses } = self.compiler.apply_all(changes, refusals);
+        let Compiled { resources, findings, mut statuses } = self.compiler.apply_all(changes, refusals);
         if self.first || resources.iter().any(|(key, _)| key.kind == Kind::NamespaceMesh) {
             source.record_enrolled(self.compiler.enrolled_namespaces());
         }
@@ -322,18 +321,16 @@ impl LeaderSession<'_> {
         let compiled = self.compiler.resources();
         let freed = freed.iter().map(|key| (key.clone(), compiled.get(key).cloned()));
         resources.extend(self.compiler.with_extensions(freed));
-        secrets::seal(&mut resources, self.seal().as_ref());
         ready_since::stamp(&mut resources, self.publisher.snapshot(), ready_since::now());
         resources.extend(key_sets);
         resources.extend(self.last_good.take_class_defaults());
         if self.first {
             resources.extend(self.left_over());
         }
-        let quiet = quiet && self.pending.is_empty();
         self.pending.extend(resources);
-        if let Some(nodes) = self.node_labels.take_change() {
-            zones::update(nodes, self.publisher.snapshot(), &mut self.pending);
-        }
+        self.node_sets.complete(&mut self.pending, self.publisher.snapshot());
+        self.term.set_marker(if self.node_sets.excludes_older_leaders() { Marker::AccessRules } else { marker });
+        let quiet = quiet && self.pending.is_empty();
         let mut keys: BTreeSet<Key> = self.pending.keys().cloned().collect();
         let published = if quiet { Ok(Vec::new()) } else { self.publish() };
         match &published {
@@ -345,7 +342,7 @@ impl LeaderSession<'_> {
         let fault = published.as_ref().err().filter(|_| self.term.holds());
         let mut unsent: Vec<Finding> = self.publisher.refused().collect();
         source.locate(&mut unsent);
-        unsent.extend(self.node_labels.problem());
+        log_findings(&self.node_sets.report(self.store, &mut statuses));
         let new = self.store.enter(PassRecord {
             head: self.publisher.head(),
             read_at,
@@ -378,7 +375,7 @@ impl LeaderSession<'_> {
     /// Tells the compiler what it needs besides the objects. Returns whether that requires a new pass.
     fn update_surroundings(&mut self, source: &dyn Source) -> bool {
         let has_other_policies = self.compiler.set_foreign_policies(source.foreign_policies());
-        let has_other_nodes = self.node_labels.refresh(&self.config.source);
+        let has_other_nodes = self.node_sets.refresh();
         self.update_older_peers() || has_other_policies || has_other_nodes
     }
 
@@ -394,12 +391,6 @@ impl LeaderSession<'_> {
             }
         }
         self.compiler.serve_older_peers(why.is_some())
-    }
-
-    /// The key that encrypts the secrets in resources.
-    fn seal(&self) -> Option<Seal> {
-        let key = self.config.keys.der(&self.config.settings.sealing_key?)?;
-        Seal::new(PASSWORDS, key.secret_der())
     }
 
     /// Adds source locations to new findings, and updates those of earlier findings whose objects have moved.
@@ -447,6 +438,7 @@ impl LeaderSession<'_> {
             return Err(anyhow!("the term of epoch {} ended before head {head} was sent", self.term.epoch));
         }
         self.store.record_publication(head, &changed);
+        self.node_sets.record_commit(self.store, head, &changed);
         self.config.commits.blocking_send(commit).map_err(|_| anyhow!("this peer's replica is gone"))?;
         self.pending.clear();
         self.key_sets.follow(&changed, self.publisher.snapshot(), head, first);
@@ -461,7 +453,7 @@ impl LeaderSession<'_> {
         let held = |key: &Key| {
             compiled.contains_key(key)
                 || self.last_good.has(key)
-                || matches!(key.kind, Kind::KeySet | Kind::CLASS_DEFAULTS | Kind::NODE)
+                || matches!(key.kind, Kind::KeySet | Kind::CLASS_DEFAULTS | Kind::NODE | Kind::NODE_SET)
                 || key.kind == Kind::ADDRESS_PLAN && self.claims.is_some()
         };
         let published = self.publisher.snapshot().iter();

@@ -13,6 +13,8 @@ use meshgate_core::snapshot::{Key, Kind, SnapshotId};
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
+use crate::placement::Placements;
+
 /// Code of the finding about a pod that is captured, but does not behave quite as it would without the mesh.
 pub const POD_LIMITED: &str = "MG0507";
 
@@ -63,6 +65,9 @@ struct Contents {
     source: Arc<Vec<Finding>>,
     /// Findings about resources that cannot be published.
     refused: Vec<Finding>,
+    /// Findings about node sets and their keys.
+    of_nodes: Vec<Finding>,
+    placements: Placements,
     /// The finding that the source cannot be read, or that publishing failed.
     source_error: Option<Finding>,
     /// Findings about pods that their nodes fail to capture.
@@ -81,7 +86,7 @@ struct Contents {
 impl Contents {
     /// The findings that are not indexed by object. There are usually few.
     fn others(&self) -> impl Iterator<Item = &Finding> {
-        self.source.iter().chain(&self.refused).chain(&self.source_error)
+        self.source.iter().chain(&self.refused).chain(&self.of_nodes).chain(&self.source_error)
     }
 }
 
@@ -161,6 +166,19 @@ impl StatusStore {
             pages.publications.pop_front();
         }
         pages.publications.push_back(Publication { head, at, time, changed: named, changed_total: changed.len() });
+    }
+
+    pub(crate) fn set_placements(&self, placements: Placements) {
+        self.contents.write().placements = placements;
+    }
+
+    /// Replaces the findings about node sets. Returns those that are new.
+    pub(crate) fn set_node_findings(&self, findings: Vec<Finding>) -> Vec<Finding> {
+        let mut contents = self.contents.write();
+        let mut new = Vec::new();
+        note_new(&contents.of_nodes, &findings, &mut new);
+        contents.of_nodes = findings;
+        new
     }
 
     /// Records a pass. Returns the findings that are new, ignoring changes of location.
@@ -247,6 +265,10 @@ impl StatusReader {
     /// Epoch of the term and when it began (Unix time in milliseconds).
     pub fn term(&self) -> (u64, u64) {
         self.read(|pages| (pages.epoch, pages.since_ms))
+    }
+
+    pub(crate) fn placements(&self) -> Placements {
+        self.read(|pages| pages.placements.clone())
     }
 
     /// The head published last.

@@ -13,11 +13,11 @@ use bytes::Bytes;
 use meshgate_api::Batch;
 use meshgate_control::elect::{self, FileCandidate, KnownEpochs};
 use meshgate_control::source::SourceConfig;
-use meshgate_control::{LeaderHandle, ReconcileConfig, ReplicaView, start};
+use meshgate_control::{LeaderHandle, ReconcileConfig, ReplicaView, SealingKeySource, start_with_keys};
 use meshgate_core::compile::Settings;
 use meshgate_core::intent::{ObjectKind, ObjectRef};
 use meshgate_core::snapshot::{Key, Kind, Resource, SnapshotId};
-use meshgate_identity::{InstanceId, KeyStore};
+use meshgate_identity::{InstanceId, KeyStore, RunDir};
 use meshgate_runtime::drain::{self, DrainControl, Phase};
 use meshgate_testkit::manifests::gateway;
 use meshgate_testkit::poll::eventually;
@@ -59,6 +59,9 @@ impl ReplicaView for Applied {
     }
     fn newest(&self) -> SnapshotId {
         self.head()
+    }
+    fn peers_without(&self, _: u32) -> std::collections::BTreeSet<String> {
+        self.has_older_peers().then(|| "node-old".to_owned()).into_iter().collect()
     }
     fn has_older_peers(&self) -> bool {
         self.1.load(Ordering::Relaxed)
@@ -132,7 +135,8 @@ fn moody_reconciler(folder: &Path, instance: u64, applied: &Applied, refuses: &A
         keys: Arc::new(KeyStore::in_folder(folder.join("keys")).unwrap()),
         commits: sender,
     };
-    let (leader, leading) = start(config, terms, drain.clone());
+    let key_source = SealingKeySource::in_folder(&RunDir::open(folder.join("ca")).unwrap());
+    let (leader, leading) = start_with_keys(config, Some(key_source), terms, drain.clone());
     let tasks = vec![tokio::spawn(elect::run(candidate, terms_sender, drain)), tokio::spawn(leading)];
     Running { leader, commits, control, tasks }
 }
@@ -502,5 +506,7 @@ mod class_defaults;
 mod extensions;
 #[path = "reconcile/mistakes.rs"]
 mod mistakes;
+#[path = "reconcile/node_sets.rs"]
+mod node_sets;
 #[path = "reconcile/worlds.rs"]
 mod worlds;

@@ -34,6 +34,7 @@ mod mesh;
 mod message_changes;
 mod moved_hosts;
 mod network_identity;
+mod node_set;
 mod policy;
 mod policy_binding;
 mod rate_limit;
@@ -79,6 +80,7 @@ pub use mesh::{Frontend, NamedPort, Workload};
 pub use message_changes::{BodyChanges, HeaderTemplate, HiddenErrors, TextReplacement, UrlChange};
 pub use moved_hosts::MovedHosts;
 pub use network_identity::NetworkIdentity;
+pub use node_set::{KeyGenerations, NodeSelector, NodeSet};
 pub use policy::{
     AuthorizationPolicy, AuthorizationRule, AuthorizationSource, AuthorizationTarget, HttpAttributes, NetworkPeer,
     NetworkPolicy, NetworkPort, NetworkRule, PathRange,

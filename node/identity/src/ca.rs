@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use rcgen::{CertificateSigningRequestParams, ExtendedKeyUsagePurpose, KeyPair};
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::authority::{self, Authority, Leaf, NODE_LIFE, node_usages};
 use super::x509::{certificates, pem};
@@ -136,11 +136,12 @@ impl MeshCa {
     /// Derives the key that seals session tokens. It has the form of a private key because private keys are already
     /// distributed to all peers. Every reconciler derives the same one, so sessions survive a change of leader.
     pub fn sealing_key(&self) -> PrivateKeyDer<'static> {
-        // PKCS#8 around an ed25519 key (RFC 8410 7).
-        const WRAPPING: [u8; 16] =
-            [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
-        let seed = blake3::derive_key("meshgate 2026-12 session key", self.first.secret());
-        PrivatePkcs8KeyDer::from([&WRAPPING[..], &seed].concat()).into()
+        super::sealing_keys::private_key(blake3::derive_key("meshgate 2026-12 session key", self.first.secret()))
+    }
+
+    /// Derives the secret behind the sealing keys of node sets and of later generations.
+    pub fn sealing_root(&self) -> super::SealingRoot {
+        super::SealingRoot::new(self.first.secret())
     }
 
     pub(super) fn authority(&self) -> Arc<Authority> {

@@ -112,6 +112,15 @@ impl KeyStore {
         Ok(hash)
     }
 
+    /// Adds a key that this process has derived as the leader, and [gives it out](Self::give_out). Returns its hash.
+    pub fn publish(&self, key: PrivateKeyDer<'_>) -> Result<KeyHash, IdentityError> {
+        let (hash, entry) = Entry::new(&key)?;
+        self.give_out(&[hash], &[]);
+        // Peers need the key even if this one's folder is full.
+        self.insert(hash, key).or_else(|_| self.put(hash, entry))?;
+        Ok(hash)
+    }
+
     /// The key, ready to sign.
     pub fn get(&self, hash: &KeyHash) -> Option<Arc<dyn SigningKey>> {
         self.read(|keys| keys.get(hash).map(|entry| entry.signing.clone()))

@@ -9,7 +9,7 @@
 //! - This process's certificates: `node`, `leader` and `workloads`.
 //! - Verifying: `trust`, `proof` and `snapshot_signing`.
 //! - TLS between peers: `tls` and `mesh_tls`.
-//! - Listeners and their clients: `keys`, `client_certificate` and `seal`.
+//! - Listeners and their clients: `keys`, `client_certificate`, `seal` and `sealing_keys`.
 //! - The tokens of clients: [`jwks`] and [`jwt`].
 //! - Inspection: `summary`.
 
@@ -36,6 +36,7 @@ mod proof;
 mod rotation;
 mod run_dir;
 mod seal;
+mod sealing_keys;
 mod snapshot_signing;
 mod spiffe;
 mod summary;
@@ -59,6 +60,7 @@ pub use proof::ProofError;
 pub use rotation::{Authorities, StepError, TrustReport};
 pub use run_dir::RunDir;
 pub use seal::{PASSWORDS, Seal};
+pub use sealing_keys::{SealingRoot, open_secret};
 pub use snapshot_signing::{EpochSigner, MeshVerifier};
 pub use spiffe::{Role, SpiffeId};
 pub use summary::CertificateSummary;

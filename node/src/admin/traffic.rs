@@ -3,6 +3,7 @@
 //! A call watches every gateway ([`peers`]), including this one ([`local`]), and merges what they send into one view
 //! ([`tap`] or [`top`]). Calls run apart from their viewers, so a viewer that stops reading only loses responses.
 
+mod hidden;
 mod local;
 mod peers;
 mod tap;
@@ -127,9 +128,11 @@ impl Traffic for TrafficService {
         TapFilter::parse(&filter).map_err(Status::invalid_argument)?;
         let only = (!filter.node.is_empty()).then(|| self.gateway(&filter.node)).transpose()?;
         let gateways = if only.is_some() { 1 } else { self.context.members.borrow().nodes().count() };
+        let hidden = hidden::HiddenGateways::new(&self.context, &filter.gateway)?;
         let rate = tap::total_rate(max_rate);
         let wanted = pb::TapRequest { filter: Some(filter), max_rate: tap::peer_rate(rate, gateways) };
-        self.start(tap::Tap::new(rate), watch_request::View::Tap(wanted), only)
+        let responses = self.start(tap::Tap::new(rate), watch_request::View::Tap(wanted), only)?;
+        Ok(responses.map(|responses| hidden.report_in(responses)))
     }
 
     async fn top(&self, request: Request<pb::TopRequest>) -> Result<Response<Self::TopStream>, Status> {

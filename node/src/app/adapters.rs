@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -12,6 +13,7 @@ use meshgate_control::ReplicaView;
 use meshgate_control::kubernetes::status::{PeerAck, PeerAcks, Peers};
 use meshgate_control::source::Nodes;
 use meshgate_core::snapshot::{Key, SnapshotId, feature};
+use meshgate_core::table::Table;
 use meshgate_dataplane::proxy::{ProxyContext, Totals};
 use meshgate_dataplane::{capture, edge};
 use meshgate_identity::{KeyStore, MeshTls, NodeName};
@@ -84,12 +86,33 @@ impl Peers for StatusPeers {
     }
 }
 
-/// Serves private keys to peers. Every peer serves every listener, so any authenticated peer may have them.
-pub(super) struct StoredKeys(pub Arc<KeyStore>);
+/// Serves private keys to the peers that the current table entitles to them.
+pub(super) struct StoredKeys {
+    keys: Arc<KeyStore>,
+    table: OnceLock<Arc<ArcSwap<Table>>>,
+}
+
+impl StoredKeys {
+    /// It serves no key until it [follows](Self::follow) a table.
+    pub(super) fn new(keys: &Arc<KeyStore>) -> Arc<Self> {
+        Arc::new(StoredKeys { keys: Arc::clone(keys), table: OnceLock::new() })
+    }
+
+    pub(super) fn follow(&self, table: &Arc<ArcSwap<Table>>) {
+        self.table.get_or_init(|| Arc::clone(table));
+    }
+}
 
 impl KeyLookup for StoredKeys {
-    fn lookup(&self, _: &NodeName, hash: &[u8; 32]) -> Option<Bytes> {
-        self.0.der(hash).map(|der| Bytes::copy_from_slice(der.secret_der()))
+    fn lookup(&self, peer: &NodeName, hash: &[u8; 32]) -> Option<Bytes> {
+        let key = self.keys.der(hash)?;
+        if !self.table.get()?.load().may_hold_key(&peer.0, hash) {
+            meshgate_runtime::warn_throttled!(
+                "refused a private key to node {peer}, which serves nothing that uses it"
+            );
+            return None;
+        }
+        Some(Bytes::copy_from_slice(key.secret_der()))
     }
 }
 
@@ -184,12 +207,17 @@ impl ReplicaView for LocalReplicaView {
         views::newest(&self.members.borrow()).max(self.head())
     }
 
+    fn has_older_peers(&self) -> bool {
+        !self.peers_without(feature::TLS_HOSTS).is_empty()
+    }
+
     /// Counts peers that drain while their replacement runs, and dead gateways that have none yet. Dead reconcilers do
     /// not count, because their replacements have other names.
-    fn has_older_peers(&self) -> bool {
+    fn peers_without(&self, feature: u32) -> BTreeSet<String> {
         let members = self.members.borrow();
         let gateways = members.nodes().filter(|member| member.facts.roles.gateway);
-        members.alive().chain(gateways).any(|member| !members.supports(member, feature::TLS_HOSTS))
+        let older = members.alive().chain(gateways).filter(|member| !members.supports(member, feature));
+        older.map(|member| member.facts.node.to_string()).collect()
     }
 }
 

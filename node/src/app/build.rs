@@ -8,9 +8,8 @@ use anyhow::Context;
 use arc_swap::ArcSwap;
 use meshgate_ambient::peer::CapturedPods;
 use meshgate_config::{Config, Role};
-use meshgate_control;
 use meshgate_control::elect::KnownEpochs;
-use meshgate_control::{LeaderHandle, ReconcileConfig};
+use meshgate_control::{LeaderHandle, ReconcileConfig, start_with_keys};
 use meshgate_core::compile::Settings;
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_core::table::{Locality, Table};
@@ -364,6 +363,7 @@ impl<'a> Base<'a> {
         let forward = wiring::LateForward::default();
         let verifier = Arc::new(MeshVerifier::new(self.member.identity.trust().clone()));
         let address = self.config.at(self.config.ports.sync);
+        let stored_keys = adapters::StoredKeys::new(&self.keys);
         let config = ReplicaConfig {
             node: self.node.clone(),
             place: Locality { node: Some(Arc::clone(&self.node.0)), zone: self.config.zone.as_deref().map(Arc::from) },
@@ -380,7 +380,7 @@ impl<'a> Base<'a> {
                 sync_address: address,
                 handover: self.handover.clone(),
             }),
-            key_lookup: Arc::new(adapters::StoredKeys(Arc::clone(&self.keys))),
+            key_lookup: stored_keys.clone(),
             forward: Arc::new(forward.clone()),
             dialer,
             view,
@@ -388,6 +388,7 @@ impl<'a> Base<'a> {
         };
         let (replica, parts) =
             self.telemetry.register(|registry| replicate::start_shared(config, registry, self.handover.clone()));
+        stored_keys.follow(&replica.table);
         let incoming = TcpListener::from_std(wiring::listen(&self.handover, address, "replication")?)?;
         tasks.spawn_ok("replica", parts.replica.run(self.drain.clone()));
         tasks.spawn_ok("sync client", parts.client.run(self.drain.clone()));
@@ -482,7 +483,7 @@ impl<'a> Base<'a> {
             keys: Arc::clone(&self.keys),
             commits: replica.commits.clone(),
         };
-        let (leader, leading) = meshgate_control::start(config, terms, self.drain.clone());
+        let (leader, leading) = start_with_keys(config, self.member.issuer.key_source(), terms, self.drain.clone());
         tasks.spawn("reconciler", leading);
         let fetcher = self.telemetry.register(|registry| leader.key_set_fetcher(resolver, registry));
         tasks.spawn_ok("key sets", fetcher.run(self.drain.clone()));

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use meshgate_config::{Config, Kubernetes, Role};
+use meshgate_control::SealingKeySource;
 use meshgate_control::kubernetes::bootstrap::Bootstrap;
 use meshgate_identity::{InstanceId, MeshCa, NodeCredentials, NodeIdentity, NodeName, RunDir, TrustFile};
 use tracing::{info, warn};
@@ -35,6 +36,17 @@ pub(super) enum Issuer {
     Cluster(MeshCa, Bootstrap),
     /// A reconciler's join server.
     Reconciler(Box<Renewal>),
+}
+
+impl Issuer {
+    /// Where sealing keys come from, if this process holds the CA.
+    pub(super) fn key_source(&self) -> Option<SealingKeySource> {
+        match self {
+            Issuer::Shared(run) => Some(SealingKeySource::in_folder(run)),
+            Issuer::Cluster(ca, api) => Some(SealingKeySource::in_cluster(ca, api.clone())),
+            Issuer::Reconciler(_) => None,
+        }
+    }
 }
 
 impl Enrollment {

@@ -40,7 +40,8 @@ pub(super) fn owners(members: &Members) -> Owners {
         facts.roles.gateway && members.supports(member, feature::PEER_CALLS) && facts.ready && !facts.draining
     };
     let (live, lost): (Vec<_>, Vec<_>) = members.nodes().filter(can_own).partition(|member| member.alive);
-    Owners::new(live.into_iter().map(|member| member.facts.node.clone()), lost.len())
+    let name = |member: &Member| member.facts.node.clone();
+    Owners::with_lost(live.into_iter().map(name), lost.into_iter().map(name).collect())
 }
 
 /// The standby: the longest-running reconciler other than the leader.

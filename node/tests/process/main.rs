@@ -12,6 +12,7 @@ mod api_server;
 mod build;
 mod conditions;
 mod demo;
+mod edge_nodes;
 mod explain;
 mod health_checks;
 mod inspect;

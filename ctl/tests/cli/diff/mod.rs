@@ -260,6 +260,21 @@ fn first_change(before: &str, after: &str) -> [String; 2] {
 }
 
 #[test]
+fn a_removed_or_changed_node_selector_is_a_restriction() {
+    let with = |labels: &str| {
+        let parameters = format!(
+            "---\n{{apiVersion: meshgate.dev/v1alpha1, kind: GatewayParameters, metadata: {{name: nodes}}, \
+             spec: {{nodeSelector: {{matchLabels: {{{labels}}}}}}}}}\n"
+        );
+        let named = "infrastructure: {parametersRef: {group: meshgate.dev, kind: GatewayParameters, name: nodes}}";
+        two_routes(["p", "p"], &(parameters + &policy("p", "maxBodySize: 1Mi")))
+            .replace("gatewayClassName", &format!("{named}, gatewayClassName"))
+    };
+    assert_eq!(first_change(&with("edge: a"), &with("")), ["lost_restriction", "node selector"]);
+    assert_eq!(first_change(&with("edge: a"), &with("edge: b")), ["changed_restriction", "node selector"]);
+}
+
+#[test]
 fn a_budget_that_is_split_in_two_is_a_changed_restriction() {
     let limits = ["one", "two"].map(|name| policy(name, "rateLimits: [{requests: 5}]")).concat();
     let shared = two_routes(["one", "one"], &limits);

@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::check::{Checker, quote};
 use super::code;
 
-/// Parses a duration. Returns `None` if the format is invalid.
-fn parse(text: &str) -> Option<Duration> {
+/// Parses a duration such as `1h30m`. Returns `None` if the format is invalid.
+pub fn parse(text: &str) -> Option<Duration> {
     let mut rest = text;
     let mut total = Duration::ZERO;
     for _ in 0..4 {

@@ -13,7 +13,7 @@ mod check;
 mod config_map;
 mod confinement;
 mod cors;
-mod duration;
+pub(crate) mod duration;
 mod exposure;
 mod external_auth;
 mod filters;

@@ -94,6 +94,12 @@ impl Bootstrap {
         kept.map(drop).with_context(|| format!("Secret {}/{AUTHORITIES_SECRET}", self.namespace))
     }
 
+    /// Reads an annotation of [`CA_SECRET`].
+    pub(crate) async fn ca_annotation(&self, name: &str) -> anyhow::Result<Option<String>> {
+        let api: Api<Secret> = Api::namespaced(self.client.clone(), &self.namespace);
+        Ok(api.get(CA_SECRET).await?.annotations().get(name).cloned())
+    }
+
     /// Reads the trust ConfigMap; `None` if it does not exist.
     ///
     /// # Errors

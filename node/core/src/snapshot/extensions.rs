@@ -48,6 +48,10 @@ pub struct Extensions {
     pub class_defaults: Vec<ClassDefault>,
     /// For [`Kind::NODE`].
     pub zone: Option<Arc<str>>,
+    /// For [`Kind::Gateway`]: the nodes that serve it, unless all do.
+    pub node_selector: Option<super::NodeSelector>,
+    /// For [`Kind::NODE_SET`].
+    pub node_set: Option<Arc<super::NodeSet>>,
     /// For [`Kind::ADDRESS_PLAN`]: the ranges from which a node's pods, or Services, get their addresses.
     pub ranges: Vec<Cidr>,
     /// For [`Kind::ADDRESS_PLAN`]: addresses that the node claims for enrolled pods, contrary to what is published.
@@ -137,10 +141,13 @@ impl Kind {
     pub const ADDRESS_PLAN: Kind = Kind::Other(38);
     /// A resource for each node that has a [zone](Extensions::zone), by its name.
     pub const NODE: Kind = Kind::Other(39);
+    /// A resource for each node selector in use, by a hash of it. See [`Extensions::node_set`].
+    pub const NODE_SET: Kind = Kind::Other(40);
 
     /// Whether this version can read resources of this kind.
     pub fn is_known(self) -> bool {
-        !matches!(self, Kind::Other(_)) || matches!(self, Kind::CLASS_DEFAULTS | Kind::ADDRESS_PLAN | Kind::NODE)
+        !matches!(self, Kind::Other(_))
+            || matches!(self, Kind::CLASS_DEFAULTS | Kind::ADDRESS_PLAN | Kind::NODE | Kind::NODE_SET)
     }
 }
 

@@ -47,6 +47,8 @@ features! {
     FOREIGN_POLICIES = 67;
     /// The [binding settings](super::ExtendedSettings::are_binding) of a RoutePolicy.
     BINDING_SETTINGS = 68;
+    /// The `nodeSelector` of the route's Gateway, and generations of sealing keys.
+    NODE_SETS = 71;
 }
 
 /// Whether a policy with these needs cannot be enforced on connections. Settings do not apply to those.

@@ -5,6 +5,9 @@ use std::collections::{BTreeSet, HashMap};
 use std::hash::Hash;
 use std::sync::Arc;
 
+use smallvec::SmallVec;
+
+use super::node_sets::NodeSets;
 use super::shared::SharedMap;
 use super::{Bind, Text};
 use crate::snapshot::{
@@ -25,19 +28,25 @@ pub struct ListenerRequirements {
     hosts: SharedMap<Key, TlsHostIndex>,
     /// The client certificates for backends, by the resource that has the TLS settings.
     backends: SharedMap<Key, Arc<[Key]>>,
-    /// The reference count of each certificate and trust bundle.
-    references: SharedMap<Key, usize>,
+    /// The users of each certificate and trust bundle.
+    references: SharedMap<Key, Users>,
     /// The referenced certificates and trust bundles that exist.
     referred: Certificates,
-    /// The number of referenced certificates per public key hash.
-    keys: SharedMap<[u8; 32], usize>,
+    /// The users of each private key, by its public key hash.
+    keys: SharedMap<[u8; 32], Users>,
+    pub(super) node_sets: Arc<NodeSets>,
 }
+
+/// Gateways, each with the number of its references. [`Gateway::all`] is the user of certificates for backends, which
+/// the pod's node presents.
+type Users = SmallVec<[(Key, isize); 1]>;
 
 /// The TLS listeners and references that a Gateway declares itself.
 #[derive(Debug)]
 struct GatewayTlsNeeds {
     /// The listeners that terminate TLS.
     listeners: Vec<Arc<Listener>>,
+    /// Those of its listeners.
     references: Vec<Key>,
 }
 
@@ -59,6 +68,13 @@ type TlsHostIndex = SharedMap<Text, HostClaims>;
 type HostClaims = Arc<[(Arc<str>, Arc<Listener>)]>;
 
 impl ListenerRequirements {
+    /// No requirements, for a peer on this node.
+    pub(super) fn on(node: Option<Arc<str>>) -> Self {
+        let mut empty = ListenerRequirements::default();
+        Arc::make_mut(&mut empty.node_sets).own = node;
+        empty
+    }
+
     /// The TLS-terminating listeners, with their Gateways, that are missing or different in `other`. Each TLS host
     /// counts as a listener.
     pub fn listeners_unlike(&self, other: &ListenerRequirements) -> Vec<(&Key, &Arc<Listener>)> {
@@ -76,29 +92,51 @@ impl ListenerRequirements {
         found
     }
 
-    /// The referenced certificates and trust bundles that are missing or different in `other`.
+    /// The referenced certificates and trust bundles that are missing, different or unused in `other`.
     pub fn referred_unlike(&self, other: &ListenerRequirements) -> Vec<&Key> {
-        self.referred.diff(&other.referred, Arc::ptr_eq).into_iter().map(|(key, _)| key).collect()
+        let changed = self.referred.diff(&other.referred, Arc::ptr_eq).into_iter().map(|(key, _)| key);
+        let is_same =
+            |key: &&Key| self.referred.get(*key).zip(other.referred.get(*key)).is_some_and(|(a, b)| Arc::ptr_eq(a, b));
+        changed.chain(self.used_unlike(other, |it| &it.references).into_iter().filter(is_same)).collect()
     }
 
     /// Public key hashes of the private keys that `self` needs and `other` does not.
     pub fn keys_unlike(&self, other: &ListenerRequirements) -> BTreeSet<[u8; 32]> {
-        self.keys.diff(&other.keys, |_, _| true).into_iter().map(|(hash, _)| *hash).collect()
+        self.used_unlike(other, |it| &it.keys).into_iter().copied().collect()
     }
 
-    /// Whether no Gateway changed between the two.
+    /// The entries of an index that this node uses in `self` and not in `other`.
+    fn used_unlike<K: Hash + Eq + Clone>(&self, other: &Self, index: fn(&Self) -> &SharedMap<K, Users>) -> Vec<&K> {
+        let mut found = if Arc::ptr_eq(&self.node_sets, &other.node_sets) {
+            index(self).diff(index(other), |a, b| a == b)
+        } else {
+            index(self).iter().collect()
+        };
+        found.retain(|&(key, users)| self.serves_any(Some(users)) && !other.serves_any(index(other).get(key)));
+        found.into_iter().map(|(key, _)| key).collect()
+    }
+
+    fn serves_any(&self, users: Option<&Users>) -> bool {
+        users.into_iter().flatten().any(|(gateway, _)| self.node_sets.serves(gateway))
+    }
+
+    pub(super) fn users_of_key(&self, hash: &[u8; 32]) -> impl Iterator<Item = &Key> {
+        self.keys.get(hash).into_iter().flatten().map(|(gateway, _)| gateway)
+    }
+
+    /// Whether no Gateway or node set changed between the two.
     pub fn has_gateways_of(&self, other: &ListenerRequirements) -> bool {
-        self.gateways.same(&other.gateways)
+        self.gateways.same(&other.gateways) && Arc::ptr_eq(&self.node_sets, &other.node_sets)
     }
 
     /// Whether the private key with this public key hash is needed.
     pub fn needs_key(&self, hash: &[u8; 32]) -> bool {
-        self.keys.get(hash).is_some()
+        self.serves_any(self.keys.get(hash))
     }
 
-    /// Returns a certificate if it exists and is referenced.
+    /// Returns a certificate if it exists and this node uses it.
     pub fn certificate(&self, key: &Key) -> Option<&Certificate> {
-        as_certificate(self.referred.get(key)?)
+        as_certificate(self.referred.get(key)?).filter(|_| self.serves_any(self.references.get(key)))
     }
 
     /// All referenced certificates, in no particular order.
@@ -122,7 +160,7 @@ impl ListenerRequirements {
         let versions = self.host_versions(key);
         let now = gateway.map(|gateway| {
             let listeners = gateway.listeners.iter().filter(|listener| listener.protocol.ends_tls());
-            let references = gateway.references().cloned().collect();
+            let references = gateway.listeners.iter().flat_map(Listener::references).cloned().collect();
             Arc::new(GatewayTlsNeeds { listeners: listeners.cloned().map(Arc::new).collect(), references })
         });
         let before = self.gateways.set(key.clone(), now.clone());
@@ -130,7 +168,7 @@ impl ListenerRequirements {
             self.update_host_versions(key);
         }
         let [before, now] = [&before, &now].map(|one| one.as_ref().map_or(&[][..], |one| &one.references));
-        self.refer(before, now, here);
+        self.refer(key, before, now, here);
     }
 
     /// The TLS versions of a Gateway's TLS hosts: those of the listener that they share.
@@ -169,9 +207,9 @@ impl ListenerRequirements {
             claims.insert(at, (Arc::clone(&key.namespace), Arc::new(listener)));
         }
         hosts.set(end, (!claims.is_empty()).then(|| claims.into()));
-        self.hosts.set(gateway, (!hosts.is_empty()).then_some(hosts));
+        self.hosts.set(gateway.clone(), (!hosts.is_empty()).then_some(hosts));
         let before = before.first().map_or(&[][..], |(_, listener)| &listener.certificates);
-        self.refer(before, host.map_or(&[], |host| &host.certificates), here);
+        self.refer(&gateway, before, host.map_or(&[], |host| &host.certificates), here);
     }
 
     /// Records the client certificates for the backends of a resource. Nothing is copied unless they changed.
@@ -186,14 +224,15 @@ impl ListenerRequirements {
                     BackendTarget::External(target) => presented(target.tls.as_ref()),
                     _ => None,
                 });
-                outside.collect()
+                let own = if let Resource::Gateway(it) = other { it.client_certificate.clone() } else { None };
+                outside.chain(own).collect()
             }
             None => Vec::new(),
         };
         if this.backends.get(key).map_or(&[][..], |before| &before[..]) != now.as_slice() {
             let this = Arc::make_mut(this);
             let before = this.backends.set(key.clone(), (!now.is_empty()).then(|| now.as_slice().into()));
-            this.refer(before.as_deref().unwrap_or_default(), &now, here);
+            this.refer(&Gateway::all(), before.as_deref().unwrap_or_default(), &now, here);
         }
     }
 
@@ -204,18 +243,39 @@ impl ListenerRequirements {
         let before = self.referred.set(key.clone(), now.cloned());
         for (resource, by) in [(now, 1), (before.as_ref(), -1)] {
             if let Some(certificate) = resource.and_then(|resource| as_certificate(resource)) {
-                count(&mut self.keys, &certificate.key_hash, by);
+                for (user, references) in self.references.get(key).into_iter().flatten() {
+                    count_user(&mut self.keys, &certificate.key_hash, user, by * *references);
+                }
             }
         }
     }
 
-    fn refer(&mut self, before: &[Key], now: &[Key], here: &Certificates) {
+    fn refer(&mut self, user: &Key, before: &[Key], now: &[Key], here: &Certificates) {
         for (key, by) in now.iter().map(|key| (key, 1)).chain(before.iter().map(|key| (key, -1))) {
-            if count(&mut self.references, key, by) {
+            if let Some(certificate) = self.referred.get(key).and_then(|resource| as_certificate(resource)) {
+                count_user(&mut self.keys, &certificate.key_hash, user, by);
+            }
+            if count_user(&mut self.references, key, user, by) {
                 self.refresh(key, here);
             }
         }
     }
+}
+
+/// Adjusts the references of one user. Returns true if there was no user or is none now.
+fn count_user<K: Hash + Eq + Clone>(index: &mut SharedMap<K, Users>, key: &K, user: &Key, by: isize) -> bool {
+    let Some(users) = index.get_or_default(key) else { return false };
+    let was_unused = users.is_empty();
+    match users.iter_mut().find(|(known, _)| known == user) {
+        Some((_, references)) => *references += by,
+        None => users.push((user.clone(), by)),
+    }
+    users.retain(|(_, references)| *references > 0);
+    let is_unused = users.is_empty();
+    if is_unused {
+        index.remove(key);
+    }
+    was_unused || is_unused
 }
 
 /// Adjusts a reference count. Returns true if the count was zero or is now zero.

@@ -16,6 +16,7 @@ mod head_sizes;
 mod host;
 mod ingress_hosts;
 mod ingress_sessions;
+mod key_scope;
 mod layer4;
 mod listener_policies;
 mod listening;
@@ -24,6 +25,7 @@ mod mesh;
 mod mismatch;
 mod moved_hosts;
 mod nginx;
+mod node_sets;
 mod path;
 mod pods;
 mod policy;
@@ -305,8 +307,8 @@ impl Default for Table {
 impl Table {
     /// An empty table for the peer at `place`. Tables derived from it inherit that location.
     pub fn at(place: Locality) -> Self {
-        let (head, held, gateways, routes, leads, certificates, listening, mesh, expressions, touched) =
-            Default::default();
+        let (head, held, gateways, routes, leads, certificates, mesh, expressions, touched) = Default::default();
+        let listening = Arc::new(ListenerRequirements::on(place.node.clone()));
         let (services, datagrams) = (Services::at(place.clone()), Services::of_udp(place));
         Table {
             head,
@@ -355,7 +357,7 @@ impl Table {
         self.head
     }
 
-    /// The sockets to bind, sorted, without duplicates.
+    /// The sockets of all Gateways, sorted, without duplicates. A peer binds those that it [serves](Self::serves).
     pub fn binds(&self) -> Vec<Bind> {
         self.listening.binds.to_vec()
     }

@@ -10,6 +10,9 @@ use crate::admission::CHALLENGES;
 use crate::sanitize::{self, path::normalise};
 use crate::snapshot::{HostPattern, Key, MovedHosts, PathMatch, Protocol};
 
+/// The successor's port on a node outside its set. No listener has it, so the host is not served there.
+const NO_PORT: u16 = 0;
+
 /// The Gateway that serves a host in place of a class.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -42,6 +45,7 @@ impl Table {
         };
         // Where both listen on the nodes' own addresses, they cannot have the same ports.
         let port = if ports().any(|theirs| theirs == port) { port } else { ports().min().unwrap_or(port) };
+        let port = if self.serves(class) && !self.serves(&gateway) { NO_PORT } else { port };
         matches!(protocol, Protocol::Http | Protocol::Https).then_some(Successor { gateway, port })
     }
 

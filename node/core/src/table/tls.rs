@@ -54,13 +54,14 @@ impl Table {
         self.listening.certificates()
     }
 
-    /// Public key hashes of the private keys that a peer needs: those of [`Table::certificates`], and the key that
-    /// seals session tokens.
+    /// Public key hashes of the private keys that a peer needs: those of the [certificates](Table::certificates) that
+    /// its node uses, and its sealing keys.
     pub fn needed_keys(&self) -> impl Iterator<Item = [u8; 32]> {
-        self.certificates().map(|(_, certificate)| certificate.key_hash).chain(self.sealing_key())
+        let all = self.certificates().map(|(_, certificate)| certificate.key_hash);
+        all.filter(|hash| self.listening.needs_key(hash)).chain(self.sealing_keys())
     }
 
-    /// The hash of the key that seals session tokens.
+    /// The hash of the sealing key that all nodes share.
     pub fn sealing_key(&self) -> Option<[u8; 32]> {
         self.certificate_by_key(&session::sealing_key()).map(|certificate| certificate.key_hash)
     }

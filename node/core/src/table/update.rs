@@ -133,7 +133,11 @@ impl Table {
                 self.datagrams.set_node_zone(&key.name, zone);
             }
             Kind::ADDRESS_PLAN => self.address_plan.put(key, extensions),
-            Kind::Gateway => drop(self.gateway_extensions.set(key.clone(), extensions.cloned())),
+            Kind::NODE_SET => self.node_sets_mut().put_set(key, extensions.and_then(|it| it.node_set.as_ref())),
+            Kind::Gateway => {
+                self.put_node_selector(key, extensions.and_then(|it| it.node_selector.as_ref()));
+                self.gateway_extensions.set(key.clone(), extensions.cloned());
+            }
             Kind::KeySet => drop(self.route_policies.key_set_extensions.set(key.clone(), extensions.cloned())),
             _ => {}
         }

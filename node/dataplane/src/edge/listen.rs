@@ -160,7 +160,7 @@ impl Listeners {
     fn wanted(&self, table: &Table, errors: &mut Vec<BindError>) -> Vec<SocketKey> {
         let mut wanted = Vec::new();
         let binds = table.binds();
-        for bind in &binds {
+        for bind in binds.iter().filter(|bind| table.serves(&bind.gateway)) {
             let transport = bind.protocol.transport();
             let addresses = self.addresses(table, bind, transport);
             if addresses.is_empty() {

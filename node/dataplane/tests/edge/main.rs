@@ -47,6 +47,7 @@ mod mesh;
 mod mirror;
 mod namespace;
 mod nginx;
+mod node_sets;
 mod oidc;
 mod paths;
 mod pod_faults;

@@ -28,6 +28,7 @@ use crate::flaky_backend::{Act, Shaky};
 use crate::http::one_with;
 use crate::jwt::{self, Signer, events, jwks, now, received, refusal, requirement, sleep_until, to_headers};
 use crate::mesh::{Mesh, Options, context};
+use crate::node_sets::{confine, two_generations};
 use crate::resources::{Resources, prefix, service_key};
 use crate::route_policies::{restricting, send};
 use crate::wire::Wire;
@@ -536,4 +537,25 @@ async fn an_issuer_for_many_tenants_must_agree_with_the_tokens_tenant() {
         assert_eq!(response.status == 302, is_admitted, "{claims}: {}", response.text());
         assert_eq!(browser.request(shop.address, PAGE).await.status == 200, is_admitted, "{claims}");
     }
+}
+
+#[tokio::test]
+async fn a_login_is_valid_only_with_a_key_that_the_node_set_accepts() {
+    let mut shop = Shop::start().await;
+    let [old, new] = two_generations(&shop.mesh);
+    let mut with_shared_key = shop.log_in().await;
+    confine(&mut shop.mesh.resources, &[old]);
+    shop.mesh.apply().await;
+    assert!(location(&with_shared_key.open(shop.address, PAGE).await).contains("/authorize"));
+
+    let mut earlier = shop.log_in().await;
+    confine(&mut shop.mesh.resources, &[new, old]);
+    shop.mesh.apply().await;
+    assert_eq!(earlier.open(shop.address, PAGE).await.status, 200);
+
+    let mut later = shop.log_in().await;
+    confine(&mut shop.mesh.resources, &[new]);
+    shop.mesh.apply().await;
+    assert!(location(&earlier.open(shop.address, PAGE).await).contains("/authorize"));
+    assert_eq!(later.open(shop.address, PAGE).await.status, 200);
 }

@@ -17,6 +17,7 @@ use crate::client::{Answer, Client};
 use crate::flaky_backend::refusing;
 use crate::http::one_with;
 use crate::mesh::{Mesh, Options};
+use crate::node_sets::{confine, two_generations};
 use crate::resources::rule;
 use crate::tunnel::{Wire, host_of};
 
@@ -195,4 +196,22 @@ async fn sessions_lead_to_pods_of_other_nodes_even_past_an_ending_peer() {
     }
     wire.cut().await;
     mesh.stop().await;
+}
+
+#[tokio::test]
+async fn a_cookie_moves_to_the_new_key_during_a_grace_period() {
+    let pod = Backend::start("0").await;
+    let (mut mesh, address) =
+        peer(&ca(), Options::default(), sticky(by_cookie(), &[("a", 1)]), &[("a", &[&pod])]).await;
+    let [old, new] = two_generations(&mesh);
+    let mut cookie_after = async |keys: &[[u8; 32]], sent: &str| {
+        confine(&mut mesh.resources, keys);
+        mesh.apply().await;
+        cookie(&ask(&mut Client::h1(address).await, ("cookie", sent)).await)
+    };
+    let first = cookie_after(&[old], "theme=dark").await;
+    assert_eq!(cookie_after(&[old, new], &first).await, "");
+    let second = cookie_after(&[new, old], &first).await;
+    assert_eq!(cookie_after(&[new], &second).await, "");
+    assert_ne!(cookie_after(&[new], &first).await, "");
 }

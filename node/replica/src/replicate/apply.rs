@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use http::{HeaderMap, Method};
 use meshgate_core::snapshot::{ExtendedChange, HostPattern, Key, Kind, PathMatch, Protocol, Resource, SnapshotId};
 use meshgate_core::table::{HeldResource, RequestHead, Table};
-use meshgate_wire::{LeafChange, decode, decode_extended, leaf_hash};
+use meshgate_wire::{LeafChange, decode_extended, leaf_hash};
 
 use super::store::ResourceFingerprint;
 
@@ -25,16 +25,6 @@ pub(super) struct PreparedTable {
     pub(super) table: Table,
     /// The changed resources that were held back.
     pub(super) held: Vec<HeldResource>,
-}
-
-/// Hashes of private keys that changed certificates need.
-pub(super) fn key_hashes(changes: &[LeafChange]) -> Vec<[u8; 32]> {
-    let certificates = changes.iter().filter(|change| change.key.kind == Kind::Certificate);
-    let hashes = certificates.filter_map(|change| match decode(change.key.kind, change.value.as_ref()?) {
-        Ok(Resource::Certificate(certificate)) => Some(certificate.key_hash),
-        _ => None,
-    });
-    BTreeSet::from_iter(hashes).into_iter().collect()
 }
 
 /// The key and content hash of each added or changed resource, for the crash marker.

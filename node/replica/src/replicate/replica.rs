@@ -189,10 +189,11 @@ impl Replica {
         self.outlets.fence.send_if_modified(|now| std::mem::replace(now, fence) != fence);
     }
 
-    /// Fetches private keys, builds the table and swaps it in. Returns false if building panicked.
+    /// Builds the table, fetches its private keys and swaps it in. Returns false if building panicked.
     async fn apply(&mut self, work: &mut PendingApply) -> bool {
-        self.ensure_keys(apply::key_hashes(&work.changes), work.offer.source.as_ref()).await;
         let Some(built) = self.build(work).await else { return false };
+        let added = built.table.keys_added_since(&self.outlets.table.load());
+        self.ensure_keys(added, work.offer.source.as_ref()).await;
         self.note_held(&work.changes, built.held.into_iter());
         let Offer { head, origin, received, .. } = &work.offer;
         self.publish(head.clone(), work.snapshot.clone(), built.table, *origin, *received);
@@ -316,8 +317,9 @@ impl Replica {
         if let Some(applied) = &self.current
             && !self.missing_keys.is_empty()
         {
-            let (listening, sealing) = (applied.table.listening(), applied.table.sealing_key());
-            self.missing_keys.retain(|hash| listening.needs_key(hash) || sealing == Some(*hash));
+            let listening = applied.table.listening();
+            let sealing = applied.table.sealing_keys();
+            self.missing_keys.retain(|hash| listening.needs_key(hash) || sealing.contains(hash));
             self.missing_keys.sort_unstable();
             self.missing_keys.dedup();
         }

@@ -164,7 +164,7 @@ impl Replica {
             built.table = with.table;
         }
         // The task fetches these later, so that startup does not wait for them.
-        self.missing_keys = apply::key_hashes(&changes);
+        self.missing_keys = built.table.needed_keys().collect();
         self.note_held(&changes, built.held.into_iter());
         let stored = Some((head.id(), snapshot.roots()));
         self.rules = Rules::start(stored, self.rules.held().fence, Snapshot::default().roots());

@@ -26,13 +26,14 @@ pub(super) async fn list(
     let applied = service.state.context.configured()?;
     let is_wanted = |key: &&Key| request.namespace.is_empty() || *key.namespace == *request.namespace;
     let keys: BTreeSet<&Key> = applied.table.gateways().filter(is_wanted).collect();
-    let mut gateways: Vec<_> = keys.into_iter().map(|key| (key.to_string(), describe(&applied.table, key))).collect();
+    let mut gateways: Vec<_> = keys.into_iter().map(|key| (key, describe(&applied.table, key))).collect();
 
     let (mut budget, mut missing) = (Budget(MAX_RESPONSE_BYTES), Vec::new());
     let mut reports =
         service.fan_out.ask_each::<pb::GetStatusResponse>(service.state.gateways(), NODE_SOCKETS, Bytes::new());
     while let Some((node, report)) = reports.next().await {
-        if let Err(error) = report.and_then(|report| merge(&mut gateways, &node, &report.bound, &mut budget)) {
+        let served = gateways.iter_mut().filter(|(key, _)| applied.table.is_served_by(key, &node.0));
+        if let Err(error) = report.and_then(|report| merge(served, &node, &report.bound, &mut budget)) {
             missing.push(error.of(&node));
         }
     }
@@ -67,9 +68,9 @@ fn describe(table: &Table, key: &Key) -> pb::GatewayInfo {
     }
 }
 
-/// Adds a node's sockets to the listeners. Each Gateway comes with the name that `bound` has for it.
-fn merge(
-    gateways: &mut [(String, pb::GatewayInfo)],
+/// Adds a node's sockets to the listeners of the Gateways that it serves.
+fn merge<'a, 'k: 'a>(
+    gateways: impl Iterator<Item = &'a mut (&'k Key, pb::GatewayInfo)>,
     node: &NodeName,
     bound: &[pb::Bound],
     budget: &mut Budget,
@@ -79,7 +80,8 @@ fn merge(
         by_port.entry((&socket.gateway, socket.port)).or_default().push(socket);
     }
     let mut added = Vec::new();
-    for (name, gateway) in gateways {
+    for (key, gateway) in gateways {
+        let name = key.to_string();
         for listener in &mut gateway.listeners {
             let on_port = by_port.get(&(name.as_str(), listener.port)).map(Vec::as_slice).unwrap_or_default();
             added.push((sockets(node, &listener.protocol, on_port), listener));

@@ -60,7 +60,7 @@ impl TrafficSource for LocalTraffic {
         let (view, responses) = match request.view {
             Some(View::Tap(tap)) => {
                 let filter = TapFilter::parse(&tap.filter.unwrap_or_default()).map_err(Status::invalid_argument)?;
-                ("tap", self.watch.tap(filter, tap.max_rate).map(events))
+                ("tap", self.watch.tap(filter.for_viewer(&asker.0), tap.max_rate).map(events))
             }
             Some(View::Top(top)) => ("top", self.watch.top(&top).map(reports)),
             None => return Err(Status::unimplemented("this peer does not know the requested view")),

@@ -12,6 +12,7 @@ use super::access_rules::{self, AccessMessage, EndpointsMessage, unless_empty};
 use super::exposure::{self, ExposureMessage};
 use super::extended_settings::{self, SettingsMessage};
 use super::ingress_behavior::{self, BehaviorMessage};
+use super::node_set::{self, NodeSetMessage};
 use super::service_selector::{self, SelectorMessage};
 use super::value::{DecodeError, Decoded, all, key};
 use crate::commit::key_to_proto;
@@ -70,6 +71,10 @@ struct ExtensionsMessage {
     contested: Vec<String>,
     #[prost(string, optional, tag = "26")]
     zone: Option<String>,
+    #[prost(message, optional, tag = "27")]
+    node_selector: Option<pb::LabelSelector>,
+    #[prost(message, optional, tag = "28")]
+    node_set: Option<NodeSetMessage>,
 }
 
 #[derive(Message)]
@@ -103,6 +108,8 @@ pub(super) fn append(resource: &[u8], extensions: &Extensions) -> Bytes {
         trusted_hops: extensions.trusted_hops,
         log_fields: extensions.log_fields.clone(),
         replaces_nginx: extensions.replaces_nginx,
+        node_selector: extensions.node_selector.as_ref().map(node_set::encode_selector),
+        node_set: extensions.node_set.as_deref().map(node_set::encode),
         zone: extensions.zone.as_deref().map(str::to_owned),
         moved_hosts: extensions.moved_hosts.clone().map(encode_moved_hosts),
         ingress: unless_empty(ingress_behavior::encode(&extensions.ingress)),
@@ -132,6 +139,8 @@ pub(super) fn read(value: &[u8]) -> Decoded<Extensions> {
     extensions.trusted_hops = message.trusted_hops;
     extensions.log_fields = message.log_fields;
     extensions.replaces_nginx = message.replaces_nginx;
+    extensions.node_selector = message.node_selector.map(node_set::decode_selector).transpose()?;
+    extensions.node_set = message.node_set.map(node_set::decode).transpose()?;
     extensions.zone = message.zone.map(Into::into);
     extensions.moved_hosts = message.moved_hosts.map(decode_moved_hosts);
     extensions.ingress = ingress_behavior::decode(message.ingress.unwrap_or_default());

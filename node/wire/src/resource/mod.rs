@@ -18,6 +18,7 @@ mod external;
 mod filter;
 mod ingress_behavior;
 mod labels;
+mod node_set;
 mod policy;
 mod policy_settings;
 mod route_policy;

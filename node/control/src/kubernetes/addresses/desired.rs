@@ -11,6 +11,7 @@ use meshgate_core::snapshot::Key;
 
 use super::{AddressOptions, PublishedGateway, names};
 use crate::kubernetes::view::ObservedObject;
+use crate::placement::Placement;
 
 /// The existing Services and EndpointSlices that meshgate manages.
 pub(super) type ExistingObjects = BTreeMap<ObjectRef, Arc<ObservedObject>>;
@@ -22,6 +23,8 @@ pub(super) struct ServiceRequest {
     pub(super) key: Key,
     /// Its published address and ports.
     pub(super) gateway: PublishedGateway,
+    /// Its nodes, if it has a node selector.
+    pub(super) placement: Option<Placement>,
     /// `metadata.uid` of the Gateway; `None` for that of an IngressClass.
     pub(super) uid: Option<String>,
     /// `spec.infrastructure`.

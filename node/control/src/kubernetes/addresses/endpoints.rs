@@ -8,6 +8,7 @@ use meshgate_core::snapshot::Key;
 
 use super::cluster::{Leaving, PodRef};
 use super::{PublishedGateway, ServingPeer};
+use crate::placement::Placement;
 
 /// How long an endpoint on a node that is being removed is still published as serving. Load balancers that poll need
 /// that time, because kube-proxy drops their connections afterwards.
@@ -79,6 +80,16 @@ pub(super) fn node_endpoints(
     let mut endpoints: Vec<NodeEndpoint> = heard.chain(lost).collect();
     endpoints.sort();
     endpoints
+}
+
+/// Keeps the endpoints on the members of a node set. A former member stays, out of rotation, while it drains.
+pub(super) fn confine(endpoints: &mut Vec<NodeEndpoint>, placement: &Placement, before: &[NodeEndpoint]) {
+    endpoints.retain_mut(|endpoint| {
+        let Some(node) = endpoint.node.as_ref().filter(|node| !placement.members.contains(*node)) else { return true };
+        endpoint.ready = false;
+        (placement.all_others_drain || placement.draining.contains(node))
+            && before.iter().any(|it| it.node == endpoint.node)
+    });
 }
 
 /// Marks the endpoints on `closing` nodes as accepting no connections.

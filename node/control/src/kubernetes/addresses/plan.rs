@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::cluster::{Leaving, PodRef};
 use super::desired::{ExistingObjects, ServiceRequest};
-use super::endpoints::{NodeEndpoint, close, leaving_as_written, node_endpoints, withdraw};
+use super::endpoints::{NodeEndpoint, close, confine, leaving_as_written, node_endpoints, withdraw};
 use super::{AddressOptions, ServingPeer, names, ownership, service};
 use crate::kubernetes::view::{MANAGED_BY, ObservedObject};
 
@@ -152,6 +152,9 @@ fn wanted_slices(
             before.filter(|(port, _)| *port == Some(target)).map(|(_, endpoints)| endpoints).unwrap_or_default();
         let mut now = node_endpoints(peers, (&request.key, &request.gateway), target, &before, settled, running);
         close(&mut now, closing);
+        if let Some(placement) = &request.placement {
+            confine(&mut now, placement, &before);
+        }
         if let GatewayAddress::Fixed(ips) = &request.gateway.address {
             // Every node serves these addresses, but they are useless if no node listens.
             let somebody = !now.is_empty() || !before.is_empty() && !settled;

@@ -67,6 +67,7 @@ fn nodes(
 fn request(name: &str, ports: &[u16]) -> ServiceRequest {
     let target = |port: &u16| TargetPort { port: *port, transport: Transport::Tcp, target: 20_000 + port };
     ServiceRequest {
+        placement: None,
         key: Key::new(Kind::Gateway, "shop", name),
         gateway: PublishedGateway {
             address: GatewayAddress::Node(ports.iter().map(target).collect()),

@@ -175,6 +175,7 @@ impl ServiceWriter {
 
     /// The published Gateways, with their Service settings.
     fn service_requests(&self, scene: &PublishedState) -> Vec<ServiceRequest> {
+        let placements = self.leader.book().placements();
         let request = |(key, gateway): (&Key, &super::PublishedGateway)| {
             let of_class = key.namespace.is_empty();
             let object = names::object(key);
@@ -187,8 +188,10 @@ impl ServiceWriter {
             let known = asks.as_ref().is_some_and(|asks| !asks.unsettled);
             let ServiceRequirements { infrastructure, service, addresses, reach, unsettled: _ } =
                 asks.unwrap_or_default();
-            let (key, gateway) = (key.clone(), gateway.clone());
-            Some(ServiceRequest { key, gateway, uid, infrastructure, service, addresses, reach, known })
+            let placement = placements.gateways.get(key).cloned();
+            let key = key.clone();
+            let gateway = super::PublishedGateway { since: gateway.since.max(placements.since), ..gateway.clone() };
+            Some(ServiceRequest { key, gateway, placement, uid, infrastructure, service, addresses, reach, known })
         };
         scene.gateways.iter().filter_map(request).collect()
     }

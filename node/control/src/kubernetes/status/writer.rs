@@ -309,15 +309,22 @@ impl<'a> StatusTerm<'a> {
             return StatusVerdict::Say(Programmed { refused: true, pending: Some(why), ..Programmed::default() });
         }
         // Publishing failed and will be retried.
-        let Some(changed) = book.published(key) else { return StatusVerdict::Wait(now + COLLECT) };
+        let Some(mut changed) = book.published(key) else { return StatusVerdict::Wait(now + COLLECT) };
         // A Gateway is not programmed until its addresses are determined.
         let addressed = |key| self.writer.addresses.borrow().contains_key(key);
         if !status.gateway.as_ref().is_none_or(addressed) && now < changed.read_at + ADDRESSES {
             return StatusVerdict::Wait(now + COLLECT);
         }
+        let placements = book.placements();
+        let placement = placements.gateways.get(key);
+        // A new member must also have acknowledged its set.
+        changed.head = placement.map_or(changed.head, |_| changed.head.max(placements.since));
+        let ack_of = |node: &String| Some((node.clone(), self.peers.get(node)?.clone()));
+        let members: Option<PeerAcks> = placement.map(|it| it.members.iter().filter_map(ack_of).collect());
+        let peers = members.as_ref().unwrap_or(&self.peers);
         match reported_live(object.kind, present, status.generation) {
-            Some(told) => verdict(&self.peers, key, changed, told, self.began, now),
-            None => brief(verdict(&self.peers, key, changed, false, self.began, now), changed, now),
+            Some(told) => verdict(peers, key, changed, told, self.began, now),
+            None => brief(verdict(peers, key, changed, false, self.began, now), changed, now),
         }
     }
 

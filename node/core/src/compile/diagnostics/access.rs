@@ -26,6 +26,7 @@ impl Table {
             .into_iter()
             .map(|it| code(it.kind).at(&it.object, it.field, it.message))
             .chain(unserved)
+            .chain(self.gateways().flat_map(|gateway| super::node_sets::findings(self, gateway)))
             .collect()
     }
 }

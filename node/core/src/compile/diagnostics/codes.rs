@@ -113,7 +113,7 @@ codes! {
     AUTHORITY_NOT_PERMITTED = "MG0210", Error;
     /// A Gateway, GatewayClass or IngressClass refers to parameters that are missing, invalid or of an unsupported
     /// kind. Refer to a valid GatewayParameters object. Until then such a Gateway is not served, and such a class is
-    /// served with only its last `defaultPolicy`. A new class responds with 500.
+    /// served with only its last `defaultPolicy`. No node serves a new class, or one that had a `nodeSelector`.
     PARAMETERS_UNKNOWN = "MG0211", Error;
     /// A listener uses an unsupported field or value, so it is not served. Remove or change the setting that the
     /// message names.
@@ -121,6 +121,20 @@ codes! {
     /// The file `node-labels` of a source directory cannot be read, so the previous labels stay in use. Write one line
     /// `NODE LABEL=VALUE...` for each node.
     NODE_LABELS_INVALID = "MG0213", Error;
+    /// No node matches the `nodeSelector` of a Gateway and that of its class, so nothing serves it. Label a node or
+    /// correct the GatewayParameters.
+    NO_NODE_SELECTED = "MG0214", Error;
+    /// A `nodeSelector` uses a label that a kubelet may set on its own Node, so a compromised node could join the set
+    /// and get its keys. Use a label with the prefix `node-restriction.kubernetes.io/`.
+    NODE_LABEL_UNPROTECTED = "MG0215", Warning;
+    /// Peers of an older version run beside a `nodeSelector` or a grace period of keys. They give the keys that they hold
+    /// to any node, close the routes of Gateways that have a selector, and accept only the newest key. Upgrade them.
+    KEYS_UNSCOPED = "MG0216", Error;
+    /// An IngressClass has moved hosts to a Gateway that some of the class's nodes do not serve, so those hosts fail
+    /// there. Give the class the Gateway's `nodeSelector`, or a narrower one.
+    SUCCESSOR_ON_OTHER_NODES = "MG0217", Error;
+    /// The requested key generation is invalid, so the previous keys stay in use. Write `NAME` or `NAME,grace=DURATION`.
+    KEY_GENERATION_INVALID = "MG0218", Error;
     /// A Gateway requests an address of an unsupported type, so it is not served. Use the type `IPAddress`.
     ADDRESS_UNSUPPORTED = "MG0220", Error;
     /// A Gateway requests a hostname, a malformed IP address, or an address that is taken or outside the pool. Request

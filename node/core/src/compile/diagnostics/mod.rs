@@ -2,5 +2,6 @@
 
 mod access;
 pub mod codes;
+mod node_sets;
 pub(crate) mod reports;
 pub(crate) mod status;

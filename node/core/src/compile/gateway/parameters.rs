@@ -4,7 +4,7 @@ use crate::compile::objects::attached;
 use crate::compile::objects::store::Objects;
 use crate::compile::{Finding, codes};
 use crate::intent::{Gateway, GatewayParameters, Meta, Object, ObjectKind, ObjectRef, ObjectReference, Spec};
-use crate::snapshot::{ExternalAccess, Key, MovedHosts};
+use crate::snapshot::{ExternalAccess, Key, MovedHosts, NodeSelector};
 
 /// Resolves a reference from the namespace `own`.
 ///
@@ -68,15 +68,37 @@ pub(crate) fn default_policy(objects: &Objects, object: &Object) -> Option<(Obje
     Some((policy, finding))
 }
 
-/// The GatewayParameters of a Gateway or an IngressClass, the most specific first.
-fn objects_of<'a>(objects: &'a Objects, gateway: &Key) -> impl Iterator<Item = &'a Object> + use<'a> {
+/// A Gateway and its class, or an IngressClass.
+fn holders<'a>(objects: &'a Objects, gateway: &Key) -> impl Iterator<Item = &'a Object> + use<'a> {
     let own = objects.get(ObjectKind::Gateway, &gateway.namespace, &gateway.name);
     let class = match own.map(|object| &object.spec) {
         Some(Spec::Gateway(declared)) => objects.get(ObjectKind::GatewayClass, "", &declared.class),
         _ => objects.get(ObjectKind::IngressClass, &gateway.namespace, &gateway.name),
     };
+    own.into_iter().chain(class)
+}
+
+/// The nodes that both a Gateway and its class select, unless that is all of them.
+pub(crate) fn node_selector(objects: &Objects, gateway: &Key) -> Option<NodeSelector> {
+    let named =
+        |holder: &Object| objects.named(&reference(holder)?.intended_parameters(&holder.meta.object.namespace)?);
+    let is_unknown = |it: &GatewayParameters| {
+        it.is_placeholder && it.default_policy.as_deref() == Some(GatewayParameters::UNKNOWN_POLICY)
+    };
+    let mut requirements = Vec::new();
+    for object in holders(objects, gateway).filter_map(named) {
+        if matches!(&object.spec, Spec::GatewayParameters(it) if is_unknown(it)) {
+            return Some(NodeSelector::unknown());
+        }
+        requirements.extend(object.meta.extensions().node_selector.into_iter().flat_map(|it| it.requirements));
+    }
+    (!requirements.is_empty()).then(|| NodeSelector::new(requirements))
+}
+
+/// The GatewayParameters of a Gateway or an IngressClass, the most specific first.
+fn objects_of<'a>(objects: &'a Objects, gateway: &Key) -> impl Iterator<Item = &'a Object> + use<'a> {
     let named = |holder: &Object| objects.named(&reference(holder)?.gateway_parameters(&holder.meta.object.namespace)?);
-    own.into_iter().chain(class).filter_map(named)
+    holders(objects, gateway).filter_map(named)
 }
 
 /// The `trustedHops` of a Gateway or an IngressClass. They come from the same parameters as its `trustedProxies`.

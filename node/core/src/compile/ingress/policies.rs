@@ -31,6 +31,7 @@ pub(super) fn apply(
     route.policies = own.bindings;
     route.needs.extend(effect.restricts.then_some(feature::ROUTE_POLICIES));
     route.needs.extend(class.counts_hops.then_some(feature::TRUSTED_HOPS));
+    route.needs.extend(class.selects_nodes.then_some(feature::NODE_SETS));
     let passes_through = route.attachments.iter().any(|attachment| attachment.listener == TlsHost::PASSTHROUGH);
     let Some((reason, message)) = bindings::problem(&effect, passes_through) else { return };
     let conditions = unit.status.iter_mut().flat_map(|status| &mut status.conditions);

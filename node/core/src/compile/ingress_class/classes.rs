@@ -44,6 +44,8 @@ pub(crate) struct ClassState {
     pub(crate) trusts_proxies: bool,
     /// Whether it finds its clients' addresses by `trustedHops`.
     pub(crate) counts_hops: bool,
+    /// Its parameters have a `nodeSelector`.
+    pub(crate) selects_nodes: bool,
     /// Whether its load balancer terminates TLS, so that port 443 takes plain HTTP.
     pub(crate) is_tls_offloaded: bool,
     /// Whether it stands in for another controller, as a class does that `meshctl migrate` has written.
@@ -255,6 +257,7 @@ impl ClassState {
         let tls = TlsHosts::new(default.map(|(secret, _)| certificate_key(secret)));
         let adopts = |class: &Object| matches!(&class.spec, Spec::IngressClass(class) if !class.also.is_empty());
         ClassState {
+            selects_nodes: parameters::node_selector(objects, &gateway_key(meta)).is_some(),
             counts_hops: parameters::trusted_hops(objects, &gateway_key(meta)).is_some(),
             is_tls_offloaded: parameters::is_tls_offloaded(objects, &gateway_key(meta)),
             is_migrated: parameters.config_map.is_some() || objects.named(&meta.object).is_some_and(adopts),

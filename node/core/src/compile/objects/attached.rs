@@ -16,6 +16,8 @@ pub(crate) struct PolicyEffect {
     pub(crate) restricts: bool,
     /// The Gateway finds its clients' addresses by `trustedHops`.
     pub(crate) counts_hops: bool,
+    /// The Gateway has a `nodeSelector`.
+    pub(crate) selects_nodes: bool,
     /// They respond in place of a backend.
     pub(crate) responds: bool,
     /// A policy with a restriction that can be enforced only on HTTP requests.
@@ -34,6 +36,7 @@ impl PolicyEffect {
     pub(crate) fn add(&mut self, other: PolicyEffect) {
         self.restricts |= other.restricts;
         self.counts_hops |= other.counts_hops;
+        self.selects_nodes |= other.selects_nodes;
         self.responds |= other.responds;
         self.needs_http = self.needs_http.take().or(other.needs_http);
         self.problem = self.problem.take().or(other.problem);

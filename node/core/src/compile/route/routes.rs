@@ -100,6 +100,7 @@ pub(crate) fn compile(
     let restricted = policies.effect.restricts || parents.effects.iter().any(|effect| effect.restricts);
     let needs = sessions.then_some(feature::SESSION_PERSISTENCE).into_iter().chain(forwards);
     let counts_hops = parents.effects.iter().any(|effect| effect.counts_hops) && !key(&meta.object).kind.is_layer4();
+    let needs = needs.chain(parents.effects.iter().any(|it| it.selects_nodes).then_some(feature::NODE_SETS));
     let needs = needs.chain(restricted.then_some(feature::ROUTE_POLICIES));
     let needs = needs.chain(counts_hops.then_some(feature::TRUSTED_HOPS)).collect();
     let is_stand_in = meta.extensions().is_stand_in;

@@ -21,9 +21,13 @@ const RESET: HeaderName = HeaderName::from_static("x-ratelimit-reset");
 struct WaitLeft(Duration);
 
 pub(super) async fn charge(limit: &RateLimit, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
-    let (local, key) = (request.routed.local, key_of(limit, request));
+    let Routed { local, connection, view, .. } = request.routed;
+    let nodes = view.table.node_set(&connection.gateway).map(|set| &**set);
+    let key = key_of(limit, request);
+    // Each node set has its own budget, even where two have the same owner.
+    let key = nodes.map_or(key, |set| stable_hash(&[&key.to_be_bytes(), set.selector.id().as_bytes()]));
     let mut wait = request.parts.extensions.get::<WaitLeft>().map_or(MAX_WAIT, |left| left.0);
-    let verdict = rate_limits::charge(local.context(), limit, key, &mut wait).await;
+    let verdict = rate_limits::charge(local.context(), limit, nodes, key, &mut wait).await;
     if wait < MAX_WAIT {
         request.parts.extensions.insert(WaitLeft(wait));
     }

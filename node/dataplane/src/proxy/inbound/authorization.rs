@@ -45,7 +45,8 @@ pub(crate) struct InboundAuthorizer {
 impl InboundStream<'_> {
     fn initiator(&self, context: &ProxyContext, table: &Table) -> Initiator {
         let Source::Node(peer) = self.source else { return Initiator::Pod(self.client) };
-        let gateways = table.gateways_to(&context.node.0, self.to, self.transport);
+        let mut gateways = table.gateways_to(&context.node.0, self.to, self.transport);
+        gateways.retain(|gateway| table.is_served_by(gateway, &peer.0));
         match table.workload(self.client) {
             _ if !gateways.is_empty() => Initiator::Gateways(gateways),
             // The sending node did not know the pod yet, so it did not name it.

@@ -114,7 +114,7 @@ fn sticky_session<'a>(routed: &Routed<'a>, parts: &request::Parts) -> Option<Sti
         routed.gateway_plan.filter(|it| it.replaces_nginx()).and_then(|_| routed.view.table.session_of_backend(action))
     };
     let rule = action.session.as_deref().or_else(of_backend)?;
-    let seal = routed.view.seal(routed.local.context().keys.as_deref())?;
+    let seal = routed.view.seal(routed.local.context().keys.as_deref(), &routed.connection.gateway)?;
     let mut sticky = StickySession::new(rule, seal, &parts.headers, routed.connection.is_secure(&parts.headers));
     sticky.writer = action.session.is_some().then_some(action);
     Some(sticky)

@@ -14,7 +14,7 @@ use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, HeaderValue, header};
 use md5::{Digest as _, Md5};
 use meshgate_core::htpasswd::{self, Scheme};
-use meshgate_identity::{PASSWORDS, Seal};
+use meshgate_identity::open_secret;
 use parking_lot::Mutex;
 use quick_cache::unsync::Cache;
 use sha_crypt::{PasswordVerifier as _, ShaCrypt};
@@ -57,8 +57,7 @@ pub(crate) struct Users {
 impl Users {
     /// Decrypts and parses a file. Returns `None` if the key does not decrypt it.
     pub(crate) fn open(sealed: &[u8], private: &[u8]) -> Option<Self> {
-        let mut bytes = sealed.to_vec();
-        let file = Seal::new(PASSWORDS, private)?.open("", &mut bytes)?;
+        let file = &open_secret(sealed, private)?;
         let mut by_name = HashMap::new();
         for (name, hash) in htpasswd::users(file) {
             by_name.entry(name.into()).or_insert_with(|| Arc::new(User { name: name.into(), hash: hash.into() }));
@@ -241,6 +240,8 @@ fn apr1(password: &[u8], salt: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use meshgate_identity::{PASSWORDS, Seal};
+
     use super::*;
 
     async fn is_valid(cache: &CredentialCache, users: &Users, headers: &HeaderMap) -> Option<bool> {

@@ -10,6 +10,7 @@ pub(crate) mod context;
 pub(crate) mod credentials;
 pub(crate) mod external_hosts;
 pub(crate) mod health;
+pub(crate) mod keyring;
 pub(crate) mod limits;
 pub(crate) mod logins;
 pub(crate) mod mirrors;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
 use bytes::Bytes;
+use meshgate_core::snapshot::NodeSet;
 use meshgate_identity::NodeName;
 use meshgate_runtime::timer::within;
 use prometheus_client::metrics::counter::Counter;
@@ -67,6 +68,8 @@ pub struct Owners {
     /// Sorted by name, each with the hash of its name.
     live: Vec<(NodeName, u64)>,
     lost: usize,
+    /// The names of the lost ones, as far as they are known.
+    lost_nodes: Vec<NodeName>,
 }
 
 impl Owners {
@@ -79,7 +82,21 @@ impl Owners {
         };
         let mut live: Vec<_> = live.into_iter().map(with_hash).collect();
         live.sort_unstable();
-        Owners { live, lost }
+        Owners { live, lost, lost_nodes: Vec::new() }
+    }
+
+    /// Like [`Self::new`], so that a lost peer counts only for the node sets that have it.
+    pub fn with_lost(live: impl IntoIterator<Item = NodeName>, lost_nodes: Vec<NodeName>) -> Owners {
+        let owners = Owners::new(live, lost_nodes.len());
+        Owners { lost_nodes, ..owners }
+    }
+
+    /// Those that are members of a set.
+    fn among(&self, set: &NodeSet) -> Owners {
+        let find = |member: &String| self.live.binary_search_by(|(node, _)| (*node.0).cmp(member.as_str())).ok();
+        let live = set.members.iter().filter_map(find).map(|at| self.live[at].clone()).collect();
+        let lost = self.lost_nodes.iter().filter(|node| set.members.contains(&*node.0)).count();
+        Owners { live, lost, lost_nodes: Vec::new() }
     }
 
     /// The number of live peers, which is at least this one, and the number of lost ones.
@@ -122,7 +139,7 @@ impl PeerCalls {
 
     /// Whether the node's peer is alive and serves calls.
     pub fn is_owner_candidate(&self, node: &NodeName) -> bool {
-        self.owners().live.binary_search_by(|(live, _)| live.cmp(node)).is_ok()
+        self.owners(None).live.binary_search_by(|(live, _)| live.cmp(node)).is_ok()
     }
 
     /// Registers the counter of calls.
@@ -130,14 +147,17 @@ impl PeerCalls {
         registry.register("meshgate_peer_calls", "Calls to other peers, by topic and result", self.calls.clone());
     }
 
-    pub(super) fn owners(&self) -> Guard<Arc<Owners>> {
-        self.owners.load()
+    /// The owners in a node set, or all.
+    pub(super) fn owners(&self, nodes: Option<&NodeSet>) -> Guard<Arc<Owners>> {
+        let all = self.owners.load();
+        let Some(set) = nodes else { return all };
+        Guard::from_inner(Arc::new(all.among(set)))
     }
 }
 
 /// The live peer that owns `key`, or `None` if that is this peer, `own`.
-pub(crate) fn owner(calls: &PeerCalls, own: &NodeName, key: &[u8]) -> Option<NodeName> {
-    let owners = calls.owners();
+pub(crate) fn owner(calls: &PeerCalls, nodes: Option<&NodeSet>, own: &NodeName, key: &[u8]) -> Option<NodeName> {
+    let owners = calls.owners(nodes);
     let [owner, _] = owners.ranked(stable_hash(&[key]));
     owner.filter(|owner| *owner != own).cloned()
 }

@@ -13,7 +13,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use meshgate_core::snapshot::RateLimit;
+use meshgate_core::snapshot::{NodeSet, RateLimit};
 use meshgate_identity::NodeName;
 use meshgate_runtime::timer::within;
 use parking_lot::{Mutex, RwLock};
@@ -142,10 +142,17 @@ impl Limit {
         self.with(context, key, |shard, now| shard.borrowed.get_mut(key)?.decide(now))
     }
 
-    /// Decides a request against the budget of all peers.
-    async fn charge_shared(&self, context: &ProxyContext, key: u64, rate: Rate, wait: &mut Duration) -> Verdict {
+    /// Decides a request against the budget of all peers, or of those in `nodes`.
+    async fn charge_shared(
+        &self,
+        context: &ProxyContext,
+        nodes: Option<&NodeSet>,
+        key: u64,
+        rate: Rate,
+        wait: &mut Duration,
+    ) -> Verdict {
         let (lenders, [whole, half, share]) = {
-            let owners = context.policies.peer_calls.owners();
+            let owners = context.policies.peer_calls.owners(nodes);
             let (ranked, (live, lost)) = (owners.ranked(key), owners.counts());
             (ranked.map(|node| node.unwrap_or(&context.node).clone()), rate.budgets(live, lost))
         };
@@ -221,14 +228,20 @@ impl Limit {
 
 /// Charges one request to `key` of a limit, and counts the result. `key` must be a hash that includes the limit's ID.
 /// Waits for other peers for at most `wait`, and subtracts the time that it took.
-pub(crate) async fn charge(context: &ProxyContext, config: &RateLimit, key: u64, wait: &mut Duration) -> Verdict {
+pub(crate) async fn charge(
+    context: &ProxyContext,
+    config: &RateLimit,
+    nodes: Option<&NodeSet>,
+    key: u64,
+    wait: &mut Duration,
+) -> Verdict {
     let (limits, now) = (&context.policies.rate_limits, context.clock.now());
     let limit = limits.limit(stable_hash(&[config.id.as_bytes()]), now);
     let interval = config.period.as_nanos() / u128::from(config.requests.max(1));
     let rate = Rate::new(u64::try_from(interval).unwrap_or(u64::MAX), config.burst);
     let verdict = match config.per_peer {
         true => limit.charge_owned(context, key, rate),
-        false => limit.charge_shared(context, key, rate, wait).await,
+        false => limit.charge_shared(context, nodes, key, rate, wait).await,
     };
     limit.keep_until(context.clock.now().saturating_add(verdict.full_in));
     let results = limit.results.get_or_init(|| limits.metrics.results(&config.id));

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 
 use super::authentication::ViewCache;
 use super::credentials::Users;
+use super::keyring::with_any_key;
 use super::session::TokenCipher;
 use crate::proxy::telemetry::metrics::RuleMetrics;
 use crate::proxy::transport::tls::{UpstreamTls, UpstreamTlsConfig};
@@ -28,6 +29,8 @@ pub(crate) struct View {
     users: Mutex<HashMap<usize, Arc<Users>>>,
     /// The cipher for session tokens, once its key is available.
     seal: OnceLock<Arc<TokenCipher>>,
+    /// In its place if the table has node sets, by Gateway.
+    seals: Mutex<HashMap<Key, Arc<TokenCipher>>>,
 }
 
 /// The upstream TLS configuration for one Gateway.
@@ -44,7 +47,7 @@ impl View {
     /// A view with empty caches.
     pub(crate) fn new(table: Arc<Table>) -> Self {
         let (authentication, unrouted, tls, users, seal) = Default::default();
-        View { table, authentication, unrouted, tls, users, seal }
+        View { table, authentication, unrouted, tls, users, seal, seals: Mutex::default() }
     }
 
     /// The TLS configuration for a Gateway's connections to a port's pods. Returns `None` if none is usable.
@@ -75,20 +78,31 @@ impl View {
         if let Some(known) = self.users.lock().get(&address) {
             return Some(Arc::clone(known));
         }
-        let key = keys?.der(&self.table.sealing_key()?)?;
-        let users = Arc::new(Users::open(sealed, key.secret_der())?);
+        let users = Arc::new(with_any_key(&self.table, keys, |key| Users::open(sealed, key))?);
         self.users.lock().insert(address, Arc::clone(&users));
         Some(users)
     }
 
-    /// The cipher for session tokens. Returns `None` while its key is unavailable.
-    pub(crate) fn seal(&self, keys: Option<&KeyStore>) -> Option<Arc<TokenCipher>> {
+    /// The cipher for a Gateway's sessions. Returns `None` while its key is unavailable.
+    pub(crate) fn seal(&self, keys: Option<&KeyStore>, gateway: &Key) -> Option<Arc<TokenCipher>> {
         if let Some(seal) = self.seal.get() {
             return Some(Arc::clone(seal));
         }
-        let key = keys?.der(&self.table.sealing_key()?)?;
-        let seal = Arc::new(TokenCipher::new(key.secret_der())?);
-        Some(Arc::clone(self.seal.get_or_init(|| seal)))
+        let known = self.seals.lock().get(gateway).cloned();
+        known.or_else(|| self.new_seal(keys?, gateway))
+    }
+
+    fn new_seal(&self, keys: &KeyStore, gateway: &Key) -> Option<Arc<TokenCipher>> {
+        let held = Vec::from_iter(self.table.session_keys(gateway).iter().map(|hash| keys.der(hash)));
+        // No other key may seal in place of the first.
+        held.first()?.as_ref()?;
+        let seal = Arc::new(TokenCipher::new(&Vec::from_iter(held.iter().flatten().map(|key| key.secret_der())))?);
+        if !self.table.has_node_sets() {
+            self.seal.get_or_init(|| Arc::clone(&seal));
+        } else if held.iter().all(Option::is_some) {
+            self.seals.lock().insert(gateway.clone(), Arc::clone(&seal));
+        }
+        Some(seal)
     }
 
     /// The counters for a Gateway's requests that match no rule.

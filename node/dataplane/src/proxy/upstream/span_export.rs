@@ -12,11 +12,11 @@ use http_body_util::Full;
 use meshgate_core::snapshot::{BackendTarget, Key, SecretValue};
 use meshgate_core::table::Table;
 use meshgate_http::replay::Replay;
-use meshgate_identity::{PASSWORDS, Seal};
 
 use super::retry::Purpose;
 use super::subrequest::{self, SendOptions, Subrequest, SubrequestError};
 use crate::proxy::state::context::{ConnectionInfo, LocalState, ProxyContext};
+use crate::proxy::state::keyring::decrypt;
 use crate::proxy::state::request_origin::GatewayOrigin;
 use crate::proxy::telemetry::mesh_metrics::gateway_name;
 use crate::proxy::telemetry::spans::{Batch, EXPORT_TIMEOUT, Span};
@@ -125,14 +125,12 @@ async fn send(local: &Arc<LocalState>, gateway: &Key, batch: Batch) -> Result<()
 
 /// Decrypts `tracing.provider.headers`.
 fn open_headers(context: &ProxyContext, table: &Table, sealed: &SecretValue) -> Option<HeaderMap> {
-    let SecretValue::Sealed(sealed) = sealed else { return None };
-    let (key, mut bytes) = (context.keys.as_ref()?.der(&table.sealing_key()?)?, sealed.to_vec());
-    let lines = Seal::new(PASSWORDS, key.secret_der())?.open("", &mut bytes)?;
+    let lines = decrypt(table, context.keys.as_deref(), sealed)?;
     let parse = |line: &str| {
         let (name, value) = line.split_once(':')?;
         let mut value = HeaderValue::try_from(value).ok()?;
         value.set_sensitive(true);
         Some((HeaderName::try_from(name).ok()?, value))
     };
-    Some(std::str::from_utf8(lines).ok()?.lines().filter_map(parse).collect())
+    Some(lines.lines().filter_map(parse).collect())
 }

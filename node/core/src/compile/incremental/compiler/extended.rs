@@ -30,8 +30,15 @@ impl Compiler {
             let replaces_nginx = self.world.classes.get(&key).is_some_and(|class| class.is_migrated);
             let log_fields = parameters::log_fields(&self.world.objects, &key);
             let moved_hosts = parameters::moved_hosts(&self.world.objects, &key);
-            let extensions =
-                Extensions { trusted_hops, log_fields, replaces_nginx, moved_hosts, ..Extensions::default() };
+            let node_selector = parameters::node_selector(&self.world.objects, &key);
+            let extensions = Extensions {
+                trusted_hops,
+                log_fields,
+                replaces_nginx,
+                moved_hosts,
+                node_selector,
+                ..Extensions::default()
+            };
             self.extend(delta, &key, extensions);
         }
     }

@@ -35,6 +35,7 @@ pub(crate) fn apply(world: &World, output: &mut Output) {
         }
         shared.extend(attached::route_policies(objects, &name, None).into_iter().map(|it| (it, PolicyScope::Gateway)));
         let counts_hops = parameters::trusted_hops(objects, key).is_some();
+        let selects_nodes = parameters::node_selector(objects, key).is_some();
         for listener in &mut gateway.listeners {
             let owner = match listener.name.split('/').collect::<Vec<_>>()[..] {
                 [namespace, set, _] => ObjectRef::new(ObjectKind::ListenerSet, namespace, set),
@@ -47,7 +48,7 @@ pub(crate) fn apply(world: &World, output: &mut Output) {
                 section: &section,
                 findings: &mut output.findings,
                 policies: ListenerPolicies::default(),
-                effect: PolicyEffect { counts_hops, ..PolicyEffect::default() },
+                effect: PolicyEffect { counts_hops, selects_nodes, ..PolicyEffect::default() },
                 unresolved: None,
             };
             compiler.filters(&access);

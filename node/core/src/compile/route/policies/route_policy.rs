@@ -121,6 +121,7 @@ pub(super) fn compile(inputs: Inputs<'_>, meta: &Meta, policy: &intent::RoutePol
         needs_http: needs_http.then(|| name.clone()),
         problem,
         counts_hops: false,
+        selects_nodes: false,
     });
     output.resources.push((attached::policy_key(name), Resource::RoutePolicy(Arc::new(compiled))));
     output

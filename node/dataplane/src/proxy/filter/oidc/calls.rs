@@ -67,7 +67,8 @@ async fn call(site: &Site, url: &str, request: request::Builder, body: String) -
     let source = &site.oidc.provider;
     let view = site.local.view();
     let secrets = view.authentication.login(&view.table, site.local.context().keys.as_deref(), &site.oidc);
-    let secrets = secrets.ok_or("the client's secret is unavailable")?;
+    // The key may have changed since the request began.
+    let secrets = secrets.unwrap_or_else(|| Arc::clone(&site.secrets));
     let target = source.target(&url).ok_or("its URL is not allowed")?;
     let request = request
         .uri(url.query().map_or_else(|| url.path().to_owned(), |query| format!("{}?{query}", url.path())))

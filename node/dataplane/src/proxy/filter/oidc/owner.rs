@@ -40,7 +40,9 @@ pub(super) struct Owner<'s> {
 impl<'s> Owner<'s> {
     pub(super) fn of(site: &'s Site, id: RecordId) -> Self {
         let context = site.local.context();
-        Owner { site, id, node: peer_calls::owner(&context.policies.peer_calls, &context.node, &id) }
+        let view = site.local.view();
+        let nodes = view.table.node_set(&site.connection.gateway).map(|set| &**set);
+        Owner { site, id, node: peer_calls::owner(&context.policies.peer_calls, nodes, &context.node, &id) }
     }
 
     /// Sends a call to the owner. After a failure, this peer serves it and all later ones.

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::proxy::local_reply::{self, LocalReply};
 use crate::proxy::state::authentication::{Authentication, LoginSecrets, RecordId, unix_time};
 use crate::proxy::state::context::{ConnectionInfo, LocalState};
+use crate::proxy::state::session::TokenCipher;
 use crate::proxy::state::view::View;
 
 /// What the `state` parameter carries from the start of a login to its callback.
@@ -65,6 +66,7 @@ pub(super) struct Site {
     pub local: Arc<LocalState>,
     pub connection: Arc<ConnectionInfo>,
     pub secrets: Arc<LoginSecrets>,
+    cipher: Arc<TokenCipher>,
     pub host: String,
     /// The scheme, host and port that the browser uses.
     pub origin: String,
@@ -76,7 +78,7 @@ pub(super) struct Site {
 }
 
 impl Site {
-    /// Fails while this peer lacks the key that all peers share.
+    /// Fails while this peer lacks the Gateway's sealing key.
     pub(super) fn new(
         oidc: &Arc<Oidc>,
         (local, connection, view): (&Arc<LocalState>, &Arc<ConnectionInfo>, &View),
@@ -91,6 +93,7 @@ impl Site {
             local: Arc::clone(local),
             connection: Arc::clone(connection),
             secrets: secrets.ok_or(local_reply::RULE_BROKEN)?,
+            cipher: view.seal(local.context().keys.as_deref(), &connection.gateway).ok_or(local_reply::RULE_BROKEN)?,
             host: public
                 .as_ref()
                 .map_or(canonical.host.as_str(), |public| public.host().trim_end_matches('.'))
@@ -200,12 +203,11 @@ impl Site {
     }
 
     fn seal(&self, label: &str, value: &impl Serialize) -> Option<String> {
-        Some(URL_SAFE_NO_PAD.encode(self.secrets.seal.seal(label, serde_json::to_vec(value).ok()?)?))
+        self.cipher.logins.seal(label, serde_json::to_vec(value).ok()?)
     }
 
     fn open<T: DeserializeOwned>(&self, label: &str, sealed: &[u8]) -> Option<T> {
-        let mut bytes = URL_SAFE_NO_PAD.decode(sealed).ok()?;
-        serde_json::from_slice(self.secrets.seal.open(label, &mut bytes)?).ok()
+        Some(self.cipher.logins.open(label, sealed, |bytes| serde_json::from_slice(bytes).ok())?.value)
     }
 }
 

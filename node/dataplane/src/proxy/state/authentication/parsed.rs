@@ -4,16 +4,14 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
 use aws_lc_rs::digest::{SHA256, digest};
-use meshgate_core::snapshot::{ApiKeys, BackendTls, Extensions, Jwt, JwtKeys, Oidc, SecretValue};
+use meshgate_core::snapshot::{ApiKeys, BackendTls, Extensions, Jwt, JwtKeys, Oidc};
 use meshgate_core::table::Table;
+use meshgate_identity::KeyStore;
 use meshgate_identity::jwks::PublicKeys;
-use meshgate_identity::{KeyStore, PASSWORDS, Seal};
 use parking_lot::Mutex;
 
 use super::tokens::TokenDigest;
-
-/// The key derivation context for login states and sessions.
-const LOGINS: &str = "meshgate 2026-12 OIDC logins";
+use crate::proxy::state::keyring::decrypt;
 
 /// What is derived from the filters of one table.
 #[derive(Default)]
@@ -60,31 +58,23 @@ impl ViewCache {
         filter: &Arc<ApiKeys>,
     ) -> Option<Arc<ApiClients>> {
         self.clients.get(filter).or_else(|| {
-            let lines = decrypt(&filter.digests, keys?.der(&table.sealing_key()?)?.secret_der())?;
+            let lines = decrypt(table, keys, &filter.digests)?;
             Some(self.clients.insert(filter, ApiClients::parse(&lines)))
         })
     }
 
-    /// The secrets of an OIDC filter. Returns `None` while the key that all peers share is unavailable.
+    /// The secrets of an OIDC filter. Returns `None` while the key that decrypts them is unavailable.
     pub(crate) fn login(&self, table: &Table, keys: Option<&KeyStore>, oidc: &Arc<Oidc>) -> Option<Arc<LoginSecrets>> {
         self.logins.get(oidc).or_else(|| {
-            let key = keys?.der(&table.sealing_key()?)?;
             let client_secret = match &oidc.client_secret {
-                Some(secret) => Some(decrypt(secret, key.secret_der())?),
+                Some(secret) => Some(decrypt(table, keys, secret)?),
                 None => None,
             };
-            let seal = Seal::new(LOGINS, key.secret_der())?;
             let extensions = Arc::clone(table.login_extensions(oidc));
-            let secrets = LoginSecrets { seal, client_secret, extensions, tls: OnceLock::new() };
+            let secrets = LoginSecrets { client_secret, extensions, tls: OnceLock::new() };
             Some(self.logins.insert(oidc, secrets))
         })
     }
-}
-
-fn decrypt(secret: &SecretValue, private: &[u8]) -> Option<String> {
-    let SecretValue::Sealed(sealed) = secret else { return None };
-    let mut bytes = sealed.clone();
-    String::from_utf8(Seal::new(PASSWORDS, private)?.open("", &mut bytes)?.to_vec()).ok()
 }
 
 /// The keys of a JWT filter.
@@ -152,8 +142,6 @@ impl ApiClients {
 
 /// What an OIDC filter needs besides its settings.
 pub(crate) struct LoginSecrets {
-    /// Encrypts login states and sessions.
-    pub seal: Seal,
     pub client_secret: Option<String>,
     /// Those of its policy.
     pub extensions: Arc<Extensions>,

@@ -16,6 +16,8 @@ const MAX_CONDITION: usize = 1_024;
 /// A valid `TrafficFilter`, without its `node`. The default matches everything.
 #[derive(Clone, Debug, Default)]
 pub struct TapFilter {
+    /// The node that asks.
+    viewer: Option<String>,
     status: Option<RangeInclusive<u16>>,
     namespace: Option<String>,
     /// The route's namespace, if it is given, and its name.
@@ -60,6 +62,7 @@ impl TapFilter {
         let gateway =
             |text: &str| text.split_once('/').map(|(namespace, name)| (namespace.to_owned(), name.to_owned()));
         Ok(TapFilter {
+            viewer: None,
             route_kind: condition("route kind", &filter.route_kind, |kind| Some(kind.to_owned()), "a kind")?,
             rule: filter.rule.map(|rule| rule as usize),
             gateway: condition("gateway", &filter.gateway, gateway, "NAMESPACE/NAME")?,
@@ -71,6 +74,12 @@ impl TapFilter {
             source: condition("source", &filter.source, party, parties)?,
             destination: condition("destination", &filter.destination, party, parties)?,
         })
+    }
+
+    /// Leaves out the traffic of Gateways that the viewer's node does not serve.
+    #[must_use]
+    pub fn for_viewer(self, node: &str) -> Self {
+        TapFilter { viewer: Some(node.to_owned()), ..self }
     }
 
     /// Whether all conditions hold. The cheapest are tested first.
@@ -88,6 +97,7 @@ impl TapFilter {
             && self.route_kind.as_ref().is_none_or(|kind| seen.route().is_some_and(|route| route.kind.name() == kind))
             && self.rule.is_none_or(|index| seen.rule.is_some_and(|rule| rule.matched().rule() == index))
             && self.gateway.as_ref().is_none_or(is_gateway)
+            && self.viewer.as_ref().is_none_or(|node| table.is_served_by(seen.gateway, node))
             && self.host.as_ref().is_none_or(|host| host.matches(seen.host))
             && self.path.as_ref().is_none_or(|prefix| seen.path.starts_with(prefix.as_str()))
             && self.source.as_ref().is_none_or(|source| source.has_address(seen.client, table))

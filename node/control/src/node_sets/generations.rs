@@ -1,0 +1,133 @@
+//! Moves the mesh to the generation of sealing keys that the operator asks for.
+//!
+//! The new keys first only open, so that every peer has them before any seals with them. They are not published while
+//! a node drains that had left its set before the request, because the request may be meant to shut that node out.
+
+use std::time::{Duration, Instant};
+
+use meshgate_api::parse_duration;
+use meshgate_core::compile::codes;
+use meshgate_core::intent::Finding;
+use meshgate_core::snapshot::KeyGenerations;
+use tracing::info;
+
+use super::key_source::SealingKeySource;
+use crate::ready_since::now as unix_time;
+
+/// How long new keys only open.
+const DISTRIBUTION_TIME: Duration = Duration::from_secs(3);
+/// The most earlier generations that still open. An invalid cookie is tried with each.
+const MAX_RETIRED: usize = 4;
+const MAX_NAME_BYTES: usize = 63;
+
+struct Request<'a> {
+    name: &'a str,
+    grace: Duration,
+}
+
+fn parse(text: &str) -> Option<Request<'_>> {
+    let (name, grace) = text.split_once(",grace=").unwrap_or((text, "0s"));
+    let is_valid = (1..=MAX_NAME_BYTES).contains(&name.len())
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:+".contains(&byte));
+    is_valid.then_some(Request { name, grace: parse_duration(grace)? })
+}
+
+/// The generation that will seal next.
+struct Next {
+    name: String,
+    not_before: Instant,
+    published_at: Option<Instant>,
+}
+
+pub(super) struct Generations {
+    source: Option<SealingKeySource>,
+    began: Instant,
+    /// The text of the request that was last acted on.
+    seen: String,
+    next: Option<Next>,
+    pub state: KeyGenerations,
+}
+
+impl Generations {
+    /// `published` is `None` in a mesh without any snapshot, which starts with the requested generation.
+    pub(super) fn resume(source: Option<SealingKeySource>, published: Option<KeyGenerations>) -> Self {
+        let state = published.unwrap_or_else(|| {
+            let text = source.as_ref().and_then(SealingKeySource::requested).map(|it| it.text).unwrap_or_default();
+            let mut state = KeyGenerations::default();
+            state.current = parse(&text).map(|request| request.name.to_owned()).unwrap_or_default();
+            state
+        });
+        Generations { source, began: Instant::now(), seen: String::new(), next: None, state }
+    }
+
+    /// A request from before this term may be older than what the previous leader published, so it is ignored.
+    fn requested(&self) -> String {
+        let requested = self.source.as_ref().and_then(SealingKeySource::requested);
+        requested.filter(|it| it.read_at >= self.began).map(|it| it.text).unwrap_or_default()
+    }
+
+    /// Whether [`Self::update`] may have something to do.
+    pub(super) fn is_changing(&self) -> bool {
+        self.next.is_some()
+            || self.requested() != self.seen
+            || self.state.retired.values().any(|end| *end <= unix_time())
+    }
+
+    /// Whether the mesh has left its first generation, or is about to.
+    pub(super) fn has_rotated(&self) -> bool {
+        self.next.is_some() || !self.state.current.is_empty()
+    }
+
+    /// Takes the next step. `drained_at` is when all former members will have stopped serving.
+    pub(super) fn update(&mut self, drained_at: Option<Instant>) {
+        let text = self.requested();
+        let request = parse(&text);
+        self.next.take_if(|next| request.as_ref().is_none_or(|request| request.name != next.name));
+        if let Some(Request { name, grace }) = request {
+            if name != self.state.current {
+                self.advance(name, drained_at);
+            }
+            if name == self.state.current {
+                let latest = unix_time() + grace.as_secs();
+                self.state.retired.values_mut().for_each(|end| *end = latest.min(*end));
+            }
+        }
+        self.state.retired.retain(|_, end| *end > unix_time());
+        self.seen = text;
+    }
+
+    fn advance(&mut self, name: &str, drained_at: Option<Instant>) {
+        let now = Instant::now();
+        let not_before = drained_at.unwrap_or(now);
+        let next = self.next.get_or_insert_with(|| Next { name: name.to_owned(), not_before, published_at: None });
+        // The margin covers the time since the drains were checked.
+        let is_drained = drained_at.is_none() || now > next.not_before + DISTRIBUTION_TIME;
+        if !is_drained || next.published_at.get_or_insert(now).elapsed() < DISTRIBUTION_TIME {
+            return;
+        }
+        self.next = None;
+        let retired = &mut self.state.retired;
+        retired.remove(name);
+        let oldest = retired.iter().min_by_key(|(_, end)| **end).map(|(name, _)| name.clone());
+        if let Some(oldest) = oldest.filter(|_| retired.len() >= MAX_RETIRED) {
+            retired.remove(&oldest);
+        }
+        retired.insert(std::mem::replace(&mut self.state.current, name.to_owned()), u64::MAX);
+        info!(generation = name, "sealing with a new generation of keys");
+    }
+
+    /// The generations whose keys peers get, beginning with the one that seals.
+    pub(super) fn in_use(&self) -> impl Iterator<Item = &String> {
+        let next = self.next.iter().filter(|next| next.published_at.is_some()).map(|next| &next.name);
+        [&self.state.current].into_iter().chain(next).chain(self.state.retired.keys())
+    }
+
+    pub(super) fn problem(&self) -> Option<Finding> {
+        let source = self.source.as_ref().filter(|_| !self.seen.is_empty() && parse(&self.seen).is_none())?;
+        Some(codes::KEY_GENERATION_INVALID.finding(format!(
+            "{} is invalid, so the previous keys stay in use; expected a name of up to {MAX_NAME_BYTES} letters, digits \
+             or -_.:+ with an optional grace period, as in 2027-01,grace=24h",
+            source.name()
+        )))
+    }
+}
