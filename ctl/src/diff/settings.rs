@@ -6,8 +6,8 @@ use meshgate_core::admission::GatewayPlan;
 use meshgate_core::snapshot::rules::{Condition, HeaderRule, Statement, Substitution, Test};
 use meshgate_core::snapshot::{
     AppProtocol, Authorities, BackendTarget, BackendTls, Balancing, Cors, ExtendedResource, Extensions, Filter,
-    IngressBehavior, Key, LabelRequirement, Listener, Parameters, PodPort, Resource, ServiceSelector, SessionAffinity,
-    TlsVersions, TrafficSettings,
+    IngressBehavior, Key, LabelRequirement, Listener, NodeSelector, Parameters, PodPort, Resource, ServiceSelector,
+    SessionAffinity, TlsVersions, TrafficSettings,
 };
 use meshgate_core::table::{Action, SettingLine, Table};
 use meshgate_core::template::{Template, Variable};
@@ -298,6 +298,11 @@ pub fn of_listener(table: &Table, listener: &Listener, facts: &mut Facts) {
     }
 }
 
+/// Adds the nodes that hold a Gateway's keys. They matter even where no request is forwarded.
+pub fn of_nodes(selector: Option<&NodeSelector>, facts: &mut Facts) {
+    facts.restriction("node selector", selector.map(ToString::to_string).unwrap_or_default());
+}
+
 /// The settings of a Gateway or route that are in none of its rules. Those of logs and traces are left out.
 pub fn of_resource(resource: &ExtendedResource) -> Facts {
     let mut facts = Facts::default();
@@ -306,7 +311,7 @@ pub fn of_resource(resource: &ExtendedResource) -> Facts {
     if std::mem::take(&mut rest.replaces_nginx) {
         facts.setting(NGINX_BEHAVIOR, "as in ingress-nginx".to_owned());
     }
-    facts.restriction("node selector", rest.node_selector.take().map(|it| it.to_string()).unwrap_or_default());
+    of_nodes(rest.node_selector.take().as_ref(), &mut facts);
     rest.needs.clear();
     rest.log_fields.clear();
     rest.moved_hosts = None;

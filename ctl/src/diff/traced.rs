@@ -90,6 +90,7 @@ impl<'c> Tracer<'c> {
             let is_redirect = reply.is_some_and(|reply| reply.status.is_redirection()) && !is_conditional;
             self.of_guards(trace, is_redirect, facts);
         }
+        settings::of_nodes(table.node_selector(gateway), facts);
         if let Some(listener) = trace.listener {
             settings::of_listener(table, listener, facts);
         }
