@@ -13,6 +13,7 @@ mod authorization;
 mod build;
 mod conditions;
 mod demo;
+mod edge_nodes;
 mod explain;
 mod health_checks;
 mod inspect;

@@ -51,6 +51,8 @@ features! {
     AUTHORIZATION_RULES = 69;
     /// NetworkPolicies for the traffic of the route's Gateway.
     NETWORK_IDENTITY = 70;
+    /// The `nodeSelector` of the route's Gateway, and generations of sealing keys.
+    NODE_SETS = 71;
 }
 
 /// Whether a policy with these needs cannot be enforced on connections. Settings do not apply to those.

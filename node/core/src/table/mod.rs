@@ -16,6 +16,7 @@ mod head_sizes;
 mod host;
 mod ingress_hosts;
 mod ingress_sessions;
+mod key_scope;
 mod layer4;
 mod listener_policies;
 mod listening;
@@ -24,6 +25,7 @@ mod mesh;
 mod mismatch;
 mod moved_hosts;
 mod nginx;
+mod node_sets;
 mod path;
 mod permission;
 mod pods;
@@ -48,6 +50,7 @@ mod tls;
 mod topology;
 mod update;
 mod verdict;
+mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -307,8 +310,8 @@ impl Default for Table {
 impl Table {
     /// An empty table for the peer at `place`. Tables derived from it inherit that location.
     pub fn at(place: Locality) -> Self {
-        let (head, held, gateways, routes, leads, certificates, listening, mesh, expressions, touched) =
-            Default::default();
+        let (head, held, gateways, routes, leads, certificates, mesh, expressions, touched) = Default::default();
+        let listening = Arc::new(ListenerRequirements::on(place.node.clone()));
         let (services, datagrams) = (Services::at(place.clone()), Services::of_udp(place));
         Table {
             head,
@@ -357,7 +360,7 @@ impl Table {
         self.head
     }
 
-    /// The sockets to bind, sorted, without duplicates.
+    /// The sockets of all Gateways, sorted, without duplicates. A peer binds those that it [serves](Self::serves).
     pub fn binds(&self) -> Vec<Bind> {
         self.listening.binds.to_vec()
     }
@@ -482,11 +485,6 @@ impl Table {
             .listed_by(node, endpoint)
             .flat_map(|service| self.gateways_by_service.to(service));
         leading.collect::<BTreeSet<_>>().into_iter().cloned().collect()
-    }
-
-    /// This peer's zone, as configured or as the endpoints on its node name it.
-    pub fn zone(&self) -> Option<&str> {
-        self.services.zone()
     }
 
     fn services_by(&self, transport: Transport) -> &Services {

@@ -131,8 +131,17 @@ impl Table {
         }
         match key.kind {
             Kind::Service | Kind::Workload => self.exposed.put(key, extensions),
+            Kind::NODE => {
+                let zone = extensions.and_then(|it| it.zone.clone());
+                self.services.set_node_zone(&key.name, zone.clone());
+                self.datagrams.set_node_zone(&key.name, zone);
+            }
             Kind::ADDRESS_PLAN => self.address_plan.put(key, extensions),
-            Kind::Gateway => drop(self.gateway_extensions.set(key.clone(), extensions.cloned())),
+            Kind::NODE_SET => self.node_sets_mut().put_set(key, extensions.and_then(|it| it.node_set.as_ref())),
+            Kind::Gateway => {
+                self.put_node_selector(key, extensions.and_then(|it| it.node_selector.as_ref()));
+                self.gateway_extensions.set(key.clone(), extensions.cloned());
+            }
             Kind::KeySet => drop(self.route_policies.key_set_extensions.set(key.clone(), extensions.cloned())),
             _ => {}
         }
@@ -150,8 +159,8 @@ impl Table {
 
     /// Applies changes to Services and slices. Returns whether any cluster IP changed.
     fn update_services(&mut self, old: &Table, changed: &[(&Key, Option<&Arc<Resource>>)]) -> bool {
-        let (datagrams, of_udp) = old.datagrams.update(changed.iter().copied());
-        let (services, of_tcp) = old.services.update(changed.iter().copied());
+        let (datagrams, of_udp) = self.datagrams.update(changed.iter().copied());
+        let (services, of_tcp) = self.services.update(changed.iter().copied());
         (self.datagrams, self.services) = (datagrams, services);
         self.touched += of_udp + of_tcp;
         let mut readdressed = false;

@@ -31,12 +31,14 @@ impl Compiler {
             let log_fields = parameters::log_fields(&self.world.objects, &key);
             let moved_hosts = parameters::moved_hosts(&self.world.objects, &key);
             let network_identity = self.update_network_identity(&key);
+            let node_selector = parameters::node_selector(&self.world.objects, &key);
             let extensions = Extensions {
-                network_identity,
                 trusted_hops,
                 log_fields,
                 replaces_nginx,
                 moved_hosts,
+                network_identity,
+                node_selector,
                 ..Extensions::default()
             };
             self.extend(delta, &key, extensions);
