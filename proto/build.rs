@@ -1,5 +1,20 @@
 //! Compiles the .proto files without protoc: protox parses, tonic-prost-build generates.
 
+/// The messages that can still get fields. All others are frozen.
+const NON_EXHAUSTIVE: &[&str] = &[
+    "admin.v1.BackendPath",
+    "admin.v1.ExplainBackendRequest",
+    "admin.v1.ExplainBackendResponse",
+    "admin.v1.ListCallersRequest",
+    "admin.v1.ListCallersResponse",
+    "admin.v1.ListNodesRequest",
+    "admin.v1.ListNodesResponse",
+    "admin.v1.ListResourcesRequest",
+    "admin.v1.NodeStatus",
+    "admin.v1.PlaintextCaller",
+    "admin.v1.PodCallers",
+];
+
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files = [
         "proto/envoy/ext_authz.proto",
@@ -18,11 +33,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     // The dashboard sends admin messages to its page as JSON.
     let json = "#[derive(serde::Serialize)] #[serde(rename_all = \"camelCase\")]";
     let mut builder = tonic_prost_build::configure().bytes(".").message_attribute(".meshgate.admin.v1", json);
-    let of_backends = ["ExplainBackendRequest", "ExplainBackendResponse", "BackendPath"];
-    for message in
-        of_backends.into_iter().chain(["ListNodesRequest", "ListNodesResponse", "NodeStatus", "ListResourcesRequest"])
-    {
-        builder = builder.message_attribute(format!(".meshgate.admin.v1.{message}"), "#[non_exhaustive]");
+    for message in NON_EXHAUSTIVE {
+        builder = builder.message_attribute(format!(".meshgate.{message}"), "#[non_exhaustive]");
     }
     builder.compile_fds(descriptors)?;
     Ok(())

@@ -42,6 +42,7 @@ class Cluster:
         self.files = MeshFolder(folder, folder / "meshgate")
         # The version that upgrades start from.
         self.old_program: Path | None = None
+        self.meshctl: Path | None = None
         for shared in self.files.folders.values():
             os.chown(shared, USER, USER)
         self.nodes = one, two = Node(folder, 1), Node(folder, 2)

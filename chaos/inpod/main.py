@@ -20,7 +20,7 @@ from testkit.process import raise_open_files
 PROGRAMS = {**dict.fromkeys(("unshare", "nsenter", "setpriv", "prlimit"), "util-linux"), "ip": "iproute2", "nft": "nftables"}
 # The modules of `checks`, in the order in which they run.
 TOPICS = ("enrollment", "starting", "applications", "handshakes", "interfaces", "datagrams", "last_datagrams", "policies",
-          "destinations", "endings", "outages", "migration", "limits", "shares", "kills", "versions", "memory")
+          "plaintext", "destinations", "endings", "outages", "migration", "limits", "shares", "kills", "versions", "memory")
 
 
 def arguments() -> argparse.Namespace:
@@ -30,7 +30,7 @@ def arguments() -> argparse.Namespace:
         epilog="Needs root, iproute2, nftables and util-linux. Processes inherit MESHGATE_LOG.",
     )
     parser.add_argument("names", nargs="*", metavar="NAME", help="checks to run [default: all]")
-    parser.add_argument("--bin", type=Path, metavar="FILE", help="the meshgate binary")
+    parser.add_argument("--bin", type=Path, metavar="FILE", help="the meshgate binary; some checks need meshctl beside it")
     parser.add_argument("--old-bin", type=Path, metavar="FILE", help="an earlier release, for helpers-first and peers-first")
     parser.add_argument("--list", action="store_true", help="list the checks and exit")
     parser.add_argument("--short", action="store_true", help="run only the checks that CI runs")
@@ -81,6 +81,8 @@ def inside(options: argparse.Namespace) -> int:
     namespaces.prepare_isolated(options.inside, options.bin)
     raise_open_files()
     cluster = Cluster(options.inside, options.slack)
+    if (meshctl := options.bin.with_name("meshctl")).is_file():
+        cluster.meshctl = meshctl.resolve()
     if options.old_bin:
         cluster.old_program = options.inside / "old" / "meshgate"
         cluster.old_program.parent.mkdir()

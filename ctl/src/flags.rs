@@ -62,7 +62,7 @@ pub enum Color {
 }
 
 /// Parses durations such as `30s`, `1m30s` and `500ms`.
-fn parse_duration(text: &str) -> Result<Duration, String> {
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let help = || format!("`{text}` is not a duration; try 30s, 500ms or 1m30s");
     let duration: jiff::SignedDuration = text.parse().map_err(|_| help())?;
     Duration::try_from(duration).map_err(|_| help())

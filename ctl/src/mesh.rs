@@ -1,5 +1,9 @@
 //! `meshctl mesh`: lists the pods that are labeled for the ambient mesh, and whether their traffic is protected.
 
+mod plaintext;
+
+use std::time::Duration;
+
 use meshgate_proto::admin::ambient_client::AmbientClient;
 use meshgate_proto::admin::nodes_client::NodesClient;
 use meshgate_proto::admin::{ListNodesRequest, ListNodesResponse, ListPodsRequest};
@@ -27,6 +31,12 @@ pub struct Args {
     /// Show pods in all namespaces (the default)
     #[arg(short = 'A', long, conflicts_with = "namespace")]
     all_namespaces: bool,
+    /// List each plain-text caller of permissive pods, and exit with 1 if strict mode may refuse one
+    #[arg(long)]
+    plaintext: bool,
+    /// Count only the plain-text callers of this last period, and open connections [default: 24h, the longest]
+    #[arg(long, value_name = "DURATION", value_parser = plaintext::parse_since)]
+    since: Option<Duration>,
     #[command(flatten)]
     watch: Watch,
 }
@@ -34,13 +44,27 @@ pub struct Args {
 /// Prints the labeled pods. It is a finding if any of them is not known to be captured, or if strict pods could start
 /// unprotected.
 pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
-    let request = ListPodsRequest { namespace: args.namespace.unwrap_or_default() };
-    let list = async |channel: Channel| {
+    let namespace = args.namespace.unwrap_or_default();
+    let pods = async || list(mesh, &namespace, args.since).await;
+    if args.plaintext {
+        listing::show(screen, args.watch, async || pods().await.map(plaintext::Callers)).await
+    } else {
+        listing::show(screen, args.watch, pods).await
+    }
+}
+
+/// The labeled pods of a namespace, or of all if it is empty, with their plain-text callers of the last `since`.
+pub async fn list(mesh: &Mesh, namespace: &str, since: Option<Duration>) -> Result<MeshPods, Failure> {
+    let ask = async |channel: Channel| {
         let mut ambient = AmbientClient::new(channel.clone()).max_decoding_message_size(MAX_RESPONSE_SIZE);
-        let (pods, nodes) = tokio::try_join!(ambient.list_pods(request.clone()), list_nodes(channel))?;
-        Ok(Response::new(MeshPods::from(pods.into_inner()).with_nodes(nodes)))
+        let (pods, nodes, callers) = tokio::try_join!(
+            ambient.list_pods(ListPodsRequest { namespace: namespace.to_owned() }),
+            list_nodes(channel.clone()),
+            plaintext::list(channel, namespace, since),
+        )?;
+        Ok(Response::new(MeshPods::from(pods.into_inner()).with_nodes(nodes).with_callers(callers)))
     };
-    listing::show(screen, args.watch, async || mesh.call_channel(RESPONSE_TIMEOUT, &list).await).await
+    mesh.call_channel(RESPONSE_TIMEOUT, ask).await
 }
 
 /// An older peer lists none.
@@ -64,10 +88,12 @@ impl Listing for MeshPods {
             let (name, count) = (&node.node, node.fallbacks);
             format!("{name}: unencrypted connections while no peer was serving: {count}. ENCRYPTED leaves them out.")
         });
+        let has_callers = self.pods.iter().any(|pod| pod.plaintext.is_some());
+        let last: &[&'static str] = if has_callers { &["PLAINTEXT-FROM", "PROBLEM"] } else { &["PROBLEM"] };
         View {
-            table: Table::new(&[&COLUMNS[..], more, &["PROBLEM"][..]].concat()),
-            rows: self.pods.iter().map(|pod| row(pod, screen.is_wide())).collect(),
-            notes: unprotected.chain(notes).collect(),
+            table: Table::new(&[&COLUMNS[..], more, last].concat()),
+            rows: self.pods.iter().map(|pod| row(pod, screen.is_wide(), has_callers)).collect(),
+            notes: unprotected.chain(notes).chain(plaintext::warnings(self)).collect(),
         }
     }
 
@@ -93,7 +119,7 @@ fn unprotected_notes(nodes: &[UnprotectedNode]) -> impl Iterator<Item = String> 
     others.into_iter().map(note).chain(after_reboot)
 }
 
-fn row(pod: &MeshPod, wide: bool) -> Row {
+fn row(pod: &MeshPod, wide: bool, has_callers: bool) -> Row {
     let capture = match pod.capture.as_str() {
         "captured" if pod.problem.is_none() => Tint::Good,
         "captured" | "unknown" => Tint::Warn,
@@ -110,6 +136,7 @@ fn row(pod: &MeshPod, wide: bool) -> Row {
         let account = kinds::reference("ServiceAccount", &pod.namespace, &pod.service_account);
         cells.extend([plain(account), plain(pod.protected.to_string()), plain(pod.plain.to_string())]);
     }
+    cells.extend(has_callers.then(|| pod.plaintext.as_ref().map_or_else(|| plain(""), plaintext::summary)));
     cells.push(plain(pod.problem.as_deref().unwrap_or_default()));
     Row::new(name.clone(), name, cells)
 }

@@ -44,7 +44,7 @@ use crate::missing::Missing;
 pub use check::{Finding, Findings, Leader, ObjectRef, PeerDigest, Verification, WaitReport};
 pub use explain::{Explained, Explanation, PossibleReply, Tried};
 pub use inventory::{Certificate, Certificates, Endpoint, Endpoints, Gateway, Gateways, Listener, Load};
-pub use mesh::{MeshPod, MeshPods, UnprotectedNode};
+pub use mesh::{MeshPod, MeshPods, Plaintext, PlaintextCaller, UnprotectedNode};
 pub use plugin::PluginState;
 pub use status::{Bound, Build, PeerVersion, Status, Version};
 pub use traffic::{Stats, TapEvent, Top, TopRow};

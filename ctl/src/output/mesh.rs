@@ -42,6 +42,24 @@ impl MeshPods {
         });
         MeshPods { unprotected_nodes: unprotected.collect(), ..self }
     }
+
+    /// Adds the callers of permissive pods. `None` is the response of an older peer.
+    pub fn with_callers(mut self, response: Option<proto::ListCallersResponse>) -> Self {
+        let problem = if response.is_some() { "its mode is changing" } else { "the peer runs an older version" };
+        let reported = response.unwrap_or_default().pods.into_iter();
+        let mut reported: HashMap<_, _> =
+            reported.map(|pod| ((pod.namespace.clone(), pod.name.clone()), pod)).collect();
+        for pod in self.pods.iter_mut().filter(|pod| pod.mode == "permissive") {
+            pod.plaintext = Some(match reported.remove(&(pod.namespace.clone(), pod.name.clone())) {
+                Some(found) => Plaintext {
+                    callers: found.callers.into_iter().map(Into::into).collect(),
+                    problem: some(found.problem),
+                },
+                None => Plaintext { callers: Vec::new(), problem: Some(problem.to_owned()) },
+            });
+        }
+        self
+    }
 }
 
 /// A labeled pod.
@@ -68,6 +86,58 @@ pub struct MeshPod {
     /// The protected share over all pods of its workload, rounded down. `null` if they sent nothing, or if this pod is
     /// not `captured`.
     pub encrypted_percent: Option<u8>,
+    /// Who calls it in plain text. `null` unless it is permissive.
+    pub plaintext: Option<Plaintext>,
+}
+
+/// The plain-text callers of a permissive pod.
+#[derive(Debug, PartialEq, Serialize)]
+pub struct Plaintext {
+    /// One for each address, protocol and port.
+    pub callers: Vec<PlaintextCaller>,
+    /// Why there may be others.
+    pub problem: Option<String>,
+}
+
+impl Plaintext {
+    /// Whether a strict pod is known to accept all callers.
+    pub fn is_ready_for_strict(&self) -> bool {
+        self.problem.is_none() && !self.callers.iter().any(PlaintextCaller::is_refused)
+    }
+}
+
+/// An address that has called one port in plain text.
+#[derive(Debug, PartialEq, Serialize)]
+pub struct PlaintextCaller {
+    /// The address as the pod sees it.
+    pub address: String,
+    /// `pod/namespace/name` or `node/name`.
+    pub name: Option<String>,
+    /// `TCP` or `UDP`.
+    pub protocol: String,
+    /// The pod's port.
+    pub port: u32,
+    /// The time since it last connected or sent a datagram; 0 while it has a connection.
+    pub age_seconds: u64,
+    /// Its open TCP connections.
+    pub open_connections: u32,
+    /// `refused`, `exempt`, `gateway` or `probe`.
+    pub if_strict: String,
+}
+
+impl PlaintextCaller {
+    /// Whether a strict pod would refuse it.
+    pub fn is_refused(&self) -> bool {
+        self.if_strict == "refused"
+    }
+}
+
+impl From<proto::PlaintextCaller> for PlaintextCaller {
+    fn from(caller: proto::PlaintextCaller) -> Self {
+        let proto::PlaintextCaller { address, name, protocol, port, age_seconds, open_connections, if_strict, .. } =
+            caller;
+        Self { address, name: some(name), protocol, port, age_seconds, open_connections, if_strict }
+    }
 }
 
 impl MeshPod {
@@ -110,6 +180,7 @@ impl From<proto::ListPodsResponse> for MeshPods {
                 protected: pod.protected,
                 plain: pod.plain,
                 encrypted_percent: None,
+                plaintext: None,
             };
             if pod.is_captured() {
                 pod.encrypted_percent = percent.and_then(|percent| u8::try_from(percent).ok());

@@ -10,7 +10,7 @@ use meshgate_core::snapshot::MeshMode;
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
-use crate::network::{Exclusion, NodeRules, PodRules, SocketKind};
+use crate::network::{Exclusion, NodeRules, PlaintextCallers, PodRules, SocketKind};
 use crate::node_status::NodeStatus;
 
 /// The inode number of a network namespace. It is unique while the namespace exists.
@@ -39,6 +39,8 @@ pub(crate) enum Request {
         #[serde(default)]
         details: CniDetails,
     },
+    /// Asks who calls a permissive pod in plain text. On success, [`Response::Callers`] takes the place of `Done`.
+    Callers { id: u64, pod: String, netns: NamespaceId },
     /// Lets sandboxes start.
     Start(Startable),
     #[serde(other)]
@@ -112,6 +114,7 @@ pub(crate) enum Response {
         problem: Option<String>,
     },
     Report(Report),
+    Callers(PlaintextCallers),
     /// Takes the place of a report until the helper has applied a state.
     NoState,
     #[serde(other)]

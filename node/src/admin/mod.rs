@@ -35,6 +35,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures_util::future::BoxFuture;
+use meshgate_ambient::peer::CapturedPods;
 use meshgate_control::LeaderHandle;
 use meshgate_core::snapshot::{Key, SnapshotId};
 use meshgate_core::table::Sender;
@@ -69,6 +70,10 @@ pub trait DataPlaneInfo: Send + Sync {
     /// This node and its enrolled pods. Empty without the ambient mesh.
     fn enrolled_pods(&self) -> pb::ListPodsResponse {
         pb::ListPodsResponse::default()
+    }
+    /// The pods that are captured on this node.
+    fn captured_pods(&self) -> CapturedPods {
+        CapturedPods::default()
     }
     /// What the helper says about this node. Empty without the ambient mesh.
     fn node_status(&self) -> pb::NodeStatus {

@@ -13,6 +13,7 @@ use meshgate_proto::admin::ambient_server::AmbientServer;
 use meshgate_proto::admin::backends_server::BackendsServer;
 use meshgate_proto::admin::inspect_server::InspectServer;
 use meshgate_proto::admin::nodes_server::NodesServer;
+use meshgate_proto::admin::plaintext_server::PlaintextServer;
 use meshgate_proto::admin::resources_server::ResourcesServer;
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::handover::Handover;
@@ -66,6 +67,7 @@ impl AdminApi {
         let peers_up = inspector.state.peers_up.subscribe();
         let service = Arc::new(InspectService::new(inspector, socket.clone()));
         let nodes = NodesServer::from_arc(Arc::clone(&service)).max_encoding_message_size(MAX_MESSAGE);
+        let plaintext = PlaintextServer::from_arc(Arc::clone(&service)).max_encoding_message_size(MAX_MESSAGE);
         let inspect = InspectServer::from_arc(service).max_encoding_message_size(MAX_MESSAGE);
         let (traffic, calls) = traffic::service(Arc::clone(&context), traffic, peers_up);
 
@@ -73,11 +75,13 @@ impl AdminApi {
         let on_port = router(&context)
             .add_service(inspect.clone())
             .add_service(nodes.clone())
+            .add_service(plaintext.clone())
             .add_service(traffic::refused())
             .serve_with_incoming_shutdown(futures_util::stream::unfold((), accept), drain.reached(Phase::Cut));
         let on_socket = router(&context)
             .add_service(inspect)
             .add_service(nodes)
+            .add_service(plaintext)
             .add_service(traffic)
             .add_service(ResourcesServer::new(ResourcesService(Arc::clone(&context))))
             .serve_with_incoming_shutdown(socket.incoming(), drain.reached(Phase::Cut));

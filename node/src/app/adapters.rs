@@ -8,6 +8,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use meshgate_ambient::peer::CapturedPods;
 use meshgate_control::ReplicaView;
 use meshgate_control::kubernetes::status::{PeerAck, PeerAcks, Peers};
 use meshgate_control::source::Nodes;
@@ -263,6 +264,10 @@ impl DataPlaneInfo for DataPath {
 
     fn enrolled_pods(&self) -> pb::ListPodsResponse {
         pod_report::enrolled_pods(&self.proxy.pods, &self.proxy.metrics)
+    }
+
+    fn captured_pods(&self) -> CapturedPods {
+        self.proxy.pods.clone()
     }
 
     fn node_status(&self) -> pb::NodeStatus {

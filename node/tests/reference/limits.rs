@@ -272,6 +272,7 @@ const CONSTANTS: &[(&str, Unit, &str, &str)] = &[
     ("Taps that watch one peer", count, "dataplane/src/proxy/telemetry/watch/interest.rs", "MAX_SESSIONS"),
     ("Events a second of one tap", count, "dataplane/src/proxy/telemetry/watch/tap.rs", "MAX_TAP_RATE"),
     ("Rows of one table of top", count, "dataplane/src/proxy/telemetry/watch/top.rs", "MAX_GROUPS"),
+    ("Plain-text callers of one pod", count, "ambient/src/network/rules/callers.rs", "MAX_CALLERS"),
     ("Silence of a watched peer", time, "src/admin/traffic/peers.rs", "STALL_TIMEOUT"),
     ("Edits in the dashboard", count, "src/admin/edits.rs", "MAX_LISTED_EDITS"),
     ("Connections to the dashboard", count, "../ctl/dashboard/src/lib.rs", "MAX_CONNECTIONS"),

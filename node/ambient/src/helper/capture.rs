@@ -283,7 +283,7 @@ fn check_routes(addresses: &[IpAddr], others: &[IpAddr]) -> io::Result<()> {
 
 /// The address from which this namespace reaches a pod. On the node, the kubelet's probes come from it, and it is often
 /// that of a bridge. No packet is sent.
-fn source_towards(pod: IpAddr) -> io::Result<IpAddr> {
+pub(super) fn source_towards(pod: IpAddr) -> io::Result<IpAddr> {
     let any: IpAddr = if pod.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0))?;
     socket.connect((pod, PORT))?;

@@ -18,9 +18,10 @@ use serde::Deserialize;
 use socket2::{Domain, SockAddr, Socket, Type};
 use tracing::{debug, warn};
 
+use super::capture::source_towards;
 use super::shared::{Command, Shared};
 use crate::frame::{Frame, FrameReader, FrameWriter};
-use crate::network;
+use crate::network::{self, PlaintextCallers};
 use crate::protocol::{CniDetails, NamespaceId, Report, Request, Response, Wanted};
 
 /// Connections of root, and as many of the peer's user.
@@ -153,6 +154,10 @@ impl Client {
             Ok(Request::Heartbeat) => self.shared.heartbeat(self.number),
             Ok(Request::Leaving) => self.shared.leave(self.number),
             Ok(Request::Open { id, pod, netns, what }) => self.open(id, &pod, netns, what)?,
+            Ok(Request::Callers { id, pod, netns }) => match self.callers(&pod, netns) {
+                Ok(callers) => self.send(&Response::Callers(callers), &[])?,
+                Err(error) => self.done(id, Some(error.to_string()))?,
+            },
             Ok(Request::Start(sandboxes)) => self.shared.set_startable(self.number, Some(sandboxes)),
             Ok(Request::Prepare { id, namespace, name, netns, details }) => {
                 self.done(id, self.prepare(namespace, name, netns, details).err())?;
@@ -194,6 +199,16 @@ impl Client {
                 }
             }
         }
+    }
+
+    fn callers(&self, pod: &str, netns: NamespaceId) -> io::Result<PlaintextCallers> {
+        let unknown = || io::Error::other(format!("pod {pod} is not enrolled"));
+        let enrolled = self.shared.enrolled(pod, netns).ok_or_else(unknown)?;
+        let state = self.shared.state().ok_or_else(unknown)?;
+        let addresses = &state.pods.get(pod).ok_or_else(unknown)?.addresses;
+        let mut of_node = state.node.node_addresses.clone();
+        of_node.extend(addresses.iter().filter_map(|address| source_towards(*address).ok()));
+        enrolled.namespace.enter(|| network::plaintext_callers(addresses, &of_node))
     }
 
     fn prepare(&self, namespace: String, name: String, netns: NamespaceId, details: CniDetails) -> Result<(), String> {

@@ -3,6 +3,8 @@
 //! Attributes are written by their numbers in `linux/netfilter/nf_tables.h`, because `netlink_bindings` lacks some of
 //! these expressions and numbers the attributes of others wrongly.
 
+mod caller;
+
 use std::ffi::CStr;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;

@@ -54,22 +54,24 @@ pub struct Set {
     /// In bytes. Each part of a concatenation is padded to a multiple of 4.
     key_length: u32,
     flags: u32,
+    /// The most elements. `None` leaves that to the kernel.
+    size: Option<u32>,
 }
 
 impl Set {
     /// A set of `ipv4_addr . inet_service`.
     pub const fn ipv4_and_port(name: &'static CStr, id: u32) -> Set {
-        Set { name, id, key_type: (7 << 6) | 13, key_length: 8, flags: 0 }
+        Set { name, id, key_type: (7 << 6) | 13, key_length: 8, flags: 0, size: None }
     }
 
     /// A set of `ipv6_addr . inet_service`.
     pub const fn ipv6_and_port(name: &'static CStr, id: u32) -> Set {
-        Set { name, id, key_type: (8 << 6) | 13, key_length: 20, flags: 0 }
+        Set { name, id, key_type: (8 << 6) | 13, key_length: 20, flags: 0, size: None }
     }
 
     /// A set of `nf_proto` whose elements have a timeout.
     pub const fn expiring_families(name: &'static CStr, id: u32) -> Set {
-        Set { name, id, key_type: 2, key_length: 1, flags: SetFlags::Timeout as u32 }
+        Set { name, id, key_type: 2, key_length: 1, flags: SetFlags::Timeout as u32, size: None }
     }
 
     /// The same, for a set that rules fill.
@@ -80,6 +82,16 @@ impl Set {
     /// Such a set of conntrack IDs. `nft` has no name for their type, so it lists them as marks.
     pub(crate) const fn recent_flows(name: &'static CStr, id: u32) -> Set {
         Set { key_type: 19, key_length: 4, ..Set::recent_families(name, id) }
+    }
+
+    /// Such a set of `ipv4_addr . inet_proto . inet_service`.
+    pub(crate) const fn recent_ipv4_callers(name: &'static CStr, id: u32, size: u32) -> Set {
+        Set { key_type: (7 << 12) | (12 << 6) | 13, key_length: 12, size: Some(size), ..Set::recent_families(name, id) }
+    }
+
+    /// The same with `ipv6_addr`.
+    pub(crate) const fn recent_ipv6_callers(name: &'static CStr, id: u32, size: u32) -> Set {
+        Set { key_type: (8 << 12) | (12 << 6) | 13, key_length: 24, size: Some(size), ..Set::recent_families(name, id) }
     }
 }
 
@@ -176,6 +188,42 @@ pub fn counted_packets(table: &CStr, chain: &CStr) -> io::Result<u64> {
     Ok(sum)
 }
 
+/// Whether a chain exists and has a rule.
+pub(crate) fn has_rules(table: &CStr, chain: &CStr) -> io::Result<bool> {
+    let mut request = Request::new().op_getrule_dump(INET);
+    request.encode().push_table(table).push_chain(chain);
+    let mut found = false;
+    dump(Some(NETFILTER), &request, |_| found = true)?;
+    Ok(found)
+}
+
+/// An element of a set with timeouts.
+pub(crate) struct Element {
+    pub key: Vec<u8>,
+    pub expires_in: Duration,
+}
+
+/// Reads a set with timeouts.
+pub(crate) fn elements(table: &CStr, set: &Set) -> io::Result<Vec<Element>> {
+    const NFTA_SET_ELEM_LIST_ELEMENTS: u16 = 3;
+    const NFTA_SET_ELEM_KEY: u16 = 1;
+    const NFTA_SET_ELEM_EXPIRATION: u16 = 5;
+    const NFTA_DATA_VALUE: u16 = 1;
+    let parse = |element: &[u8]| {
+        let key = find_attr(find_attr(element, NFTA_SET_ELEM_KEY)?, NFTA_DATA_VALUE)?.to_vec();
+        let millis = u64::from_be_bytes(*find_attr(element, NFTA_SET_ELEM_EXPIRATION)?.first_chunk()?);
+        Some(Element { key, expires_in: Duration::from_millis(millis) })
+    };
+    let mut request = Request::new().op_getsetelem_dump(INET);
+    request.encode().push_table(table).push_set(set.name);
+    let mut found = Vec::new();
+    dump(Some(NETFILTER), &request, |reply| {
+        let list = reply.get(Nfgenmsg::len()..).and_then(|reply| find_attr(reply, NFTA_SET_ELEM_LIST_ELEMENTS));
+        found.extend(IterableChunks::new(list.unwrap_or_default()).filter_map(|(_, element)| parse(element)));
+    })?;
+    Ok(found)
+}
+
 impl Batch {
     /// Adds the table.
     pub fn add_table(&mut self) {
@@ -233,9 +281,14 @@ impl Batch {
 
     /// Adds a set.
     pub fn add_set(&mut self, set: &Set) {
+        const NFTA_SET_DESC: u16 = 9;
+        const NFTA_SET_DESC_SIZE: u16 = 1;
         let mut request = self.messages.request().set_create().op_newset_do(INET);
         let named = request.encode().push_table(self.table).push_name(set.name).push_id(set.id);
-        named.push_flags(set.flags).push_key_type(set.key_type).push_key_len(set.key_length);
+        let mut typed = named.push_flags(set.flags).push_key_type(set.key_type).push_key_len(set.key_length);
+        if let Some(size) = set.size {
+            Nested(NFTA_SET_DESC, &[Number(NFTA_SET_DESC_SIZE, size)]).encode(typed.as_vec_mut());
+        }
     }
 
     /// Deletes all elements of a set.

@@ -1,13 +1,15 @@
 //! Lists where a pod's open TCP connections go.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
 
 use super::outbound::{Ends, Outbound};
 use super::sockets::PORT;
 use crate::cni::plugin::teardown::{socket_address, socket_table};
 
 /// States in `/proc/net/tcp`.
+const ESTABLISHED: &str = "01";
 const SYN_SENT: &str = "02";
 const TIME_WAIT: &str = "06";
 const LISTEN: &str = "0A";
@@ -16,9 +18,11 @@ const LISTEN: &str = "0A";
 const MAX_DESTINATIONS: usize = 10_000;
 
 struct Entry {
-    local_port: u16,
+    local: SocketAddr,
     remote: SocketAddr,
     state: State,
+    /// Neither end has begun to close it.
+    is_established: bool,
 }
 
 #[derive(PartialEq, Eq)]
@@ -45,11 +49,10 @@ pub(super) struct Connections {
 
 /// `outbound` has the connections that an earlier call found to be the pod's own, and is brought up to date.
 pub(super) fn list(outbound: &mut Outbound) -> Connections {
-    let entries =
-        Vec::from_iter(["tcp", "tcp6"].map(socket_table).iter().flat_map(|table| table.lines()).filter_map(parse));
+    let entries = entries();
     let in_state = |state| entries.iter().filter(move |it| it.state == state);
-    let listening = BTreeSet::from_iter(in_state(State::Listening).map(|it| it.local_port));
-    let is_served = |entry: &Entry| listening.contains(&entry.local_port);
+    let listening = BTreeSet::from_iter(in_state(State::Listening).map(|it| it.local.port()));
+    let is_served = |entry: &Entry| listening.contains(&entry.local.port());
     outbound.update(in_state(State::Connected).filter(|it| !is_served(it)).map(ends).collect());
     let accepted = remote_ends(in_state(State::Connected).filter(|it| !outbound.contains(&ends(it))));
     let is_dialled = |entry: &&Entry| match entry.state {
@@ -61,12 +64,37 @@ pub(super) fn list(outbound: &mut Outbound) -> Connections {
     // The rules know a connection only by its remote end, so one that has both directions is ended.
     let dialled = entries.iter().filter(is_dialled).filter(|it| accepted.binary_search(&it.remote).is_err());
     let all = remote_ends(in_state(State::Connecting).chain(in_state(State::Connected)));
-    let has_sockets = entries.iter().any(|it| it.local_port != PORT);
+    let has_sockets = entries.iter().any(|it| it.local.port() != PORT);
     Connections { all, dialled: remote_ends(dialled), accepted, has_sockets }
 }
 
+/// The open connections that the pod's servers have accepted at `addresses`, other than from the peer.
+pub(super) fn accepted_in_plain_text(addresses: &[IpAddr]) -> io::Result<BTreeSet<Ends>> {
+    let read = || {
+        let entries = entries();
+        // An enrolled pod has at least the peer's listener.
+        if entries.is_empty() {
+            return Err(io::Error::other("cannot read the pod's sockets from /proc"));
+        }
+        let listening =
+            BTreeSet::from_iter(entries.iter().filter(|it| it.state == State::Listening).map(|it| it.local.port()));
+        // Both sockets of a meshed connection are in the pod.
+        let inside = BTreeSet::from_iter(entries.iter().filter(|it| it.state != State::Closed).map(|it| it.local));
+        let served =
+            entries.iter().filter(|it| addresses.contains(&it.local.ip()) && listening.contains(&it.local.port()));
+        Ok(BTreeSet::from_iter(served.filter(|it| it.is_established && !inside.contains(&it.remote)).map(ends)))
+    };
+    let first = read()?;
+    // A reading is not atomic, so it can have only one socket of a connection that opens or closes meanwhile.
+    Ok(if first.is_empty() { first } else { &first & &read()? })
+}
+
+fn entries() -> Vec<Entry> {
+    ["tcp", "tcp6"].map(socket_table).iter().flat_map(|table| table.lines()).filter_map(parse).collect()
+}
+
 fn ends(entry: &Entry) -> Ends {
-    Ends { local_port: entry.local_port, remote: entry.remote }
+    Ends { local_port: entry.local.port(), remote: entry.remote }
 }
 
 fn remote_ends<'e>(entries: impl Iterator<Item = &'e Entry>) -> Vec<SocketAddr> {
@@ -75,13 +103,14 @@ fn remote_ends<'e>(entries: impl Iterator<Item = &'e Entry>) -> Vec<SocketAddr> 
 
 fn parse(line: &str) -> Option<Entry> {
     let mut fields = line.split_whitespace().skip(1);
-    let local_port = socket_address(fields.next()?)?.port();
+    let local = socket_address(fields.next()?)?;
     let remote = socket_address(fields.next()?)?;
-    let state = match fields.next()? {
+    let code = fields.next()?;
+    let state = match code {
         LISTEN => State::Listening,
         SYN_SENT => State::Connecting,
         TIME_WAIT => State::Closed,
         _ => State::Connected,
     };
-    Some(Entry { local_port, remote, state })
+    Some(Entry { local, remote, state, is_established: code == ESTABLISHED })
 }

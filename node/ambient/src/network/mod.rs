@@ -4,6 +4,7 @@
 //! docs/design/ambient-rules.md lists the rules and gives the reason for each chain.
 
 mod attachment;
+mod callers;
 mod connections;
 mod datagram;
 mod ingress;
@@ -25,6 +26,8 @@ mod tests;
 use std::io;
 use std::net::IpAddr;
 
+pub(crate) use callers::plaintext_callers;
+pub use callers::{PlaintextCaller, PlaintextCallers};
 pub use datagram::{FlowEnds, is_flush_query};
 pub(crate) use interface::addresses_of;
 pub(crate) use outbound::Outbound;
@@ -102,7 +105,9 @@ fn write_rules(settings: &Settings, alive: bool, open: &Connections) -> io::Resu
     for log in [true, false] {
         for timeouts in [true, false] {
             let queue = settings.queue.filter(|_| log);
-            match commit(&Ruleset { settings, queue, has_timeouts: timeouts, open }.replace(alive)) {
+            let rules =
+                Ruleset { settings, queue, has_timeouts: timeouts, records_callers: !settings.pod.strict, open };
+            match commit_rules(rules, alive) {
                 Err(error) if is_unsupported(&error) => rejection = error,
                 committed => return committed.map(|()| KernelFeatures { log, timeouts }),
             }
@@ -113,6 +118,14 @@ fn write_rules(settings: &Settings, alive: bool, open: &Connections) -> io::Resu
         rejection.kind(),
         format!("the kernel rejected the nftables rules; it needs {needs}: {rejection}"),
     ))
+}
+
+/// A pod is enrolled even if the kernel cannot record its callers.
+fn commit_rules(rules: Ruleset<'_>, alive: bool) -> io::Result<()> {
+    match commit(&rules.replace(alive)) {
+        Err(_) if rules.records_callers => commit(&Ruleset { records_callers: false, ..rules }.replace(alive)),
+        committed => committed,
+    }
 }
 
 /// Reads how the pod with these addresses is attached, and prepares its interface for that.

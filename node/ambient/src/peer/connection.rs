@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::convert::Infallible;
 use std::io::{self, ErrorKind};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -77,6 +77,8 @@ pub(super) struct Channels {
 /// Asks the helper for sockets.
 #[derive(Clone, Debug)]
 pub(super) struct Opener {
+    /// The helper's socket.
+    pub path: Arc<Path>,
     requests: mpsc::Sender<Open>,
     spares: Arc<SpareSockets>,
 }
@@ -150,7 +152,7 @@ impl Connection {
         let outgoing =
             Outgoing { startable: startable.subscribe(), state: state.1, accepting: accepting.1, opens: opens.1 };
         let spares = Arc::default();
-        let opener = Opener { requests: opens.0, spares: Arc::clone(&spares) };
+        let opener = Opener { path: socket.as_path().into(), requests: opens.0, spares: Arc::clone(&spares) };
         let channels = Channels { state: state.0, accepting: accepting.0, helper: helper.1, opener, startable };
         (Connection { socket, outgoing, helper: helper.0, spares }, channels)
     }
@@ -238,7 +240,7 @@ async fn receive(stream: &UnixStream, pending: &Pending, helper: &watch::Sender<
             }
             Response::Report(report) => announce(helper, Helper::Reported(Arc::new(report))),
             Response::NoState => announce(helper, Helper::Awaited),
-            Response::Unknown => {}
+            Response::Callers(_) | Response::Unknown => {}
         }
     }
 }

@@ -4,6 +4,7 @@
 //! [`Follower`] keeps the helper and the pods in step with the table.
 
 mod affinity;
+mod callers;
 mod connection;
 mod desired;
 mod follower;

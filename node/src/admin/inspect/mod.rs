@@ -1,4 +1,4 @@
-//! The admin API's `Inspect` and `Nodes` services, and the reports on its own node that each peer contributes to them.
+//! The admin API's `Inspect`, `Nodes` and `Plaintext` services, and each peer's reports on its own node for them.
 //!
 //! A module for each call has both sides: `report` runs on every node, and the called peer merges the results.
 
@@ -7,6 +7,7 @@ mod diagnostics;
 mod endpoints;
 mod gateways;
 mod nodes;
+mod plaintext;
 mod state;
 mod tunnels;
 
@@ -27,6 +28,7 @@ use super::socket::AdminSocket;
 pub(crate) use state::{Inspector, NodeState};
 
 /// The names of forwarded calls. Older peers have none of them.
+const NODE_CALLERS: &str = "node_callers";
 const NODE_CERTIFICATES: &str = "node_certificates";
 const NODE_DIAGNOSTICS: &str = "node_diagnostics";
 const NODE_LOADS: &str = "node_loads";
@@ -46,6 +48,7 @@ impl ForwardHandler for NodeReporter {
     fn forward(&self, peer: &NodeName, method: &str, body: Bytes) -> BoxFuture<'static, Result<Bytes, ForwardError>> {
         let inspector = Arc::clone(&self.inspector);
         match method {
+            NODE_CALLERS => Box::pin(report(inspector, body, plaintext::report)),
             NODE_CERTIFICATES => Box::pin(report(inspector, body, certificates::report)),
             NODE_DIAGNOSTICS => Box::pin(report(inspector, body, diagnostics::report)),
             NODE_LOADS => Box::pin(report(inspector, body, endpoints::report)),

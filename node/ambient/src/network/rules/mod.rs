@@ -1,5 +1,6 @@
 //! Encodes a pod's rules as nftables transactions, without I/O.
 
+pub(super) mod callers;
 mod guests;
 mod incoming;
 mod outgoing;
@@ -48,6 +49,8 @@ pub(super) struct Ruleset<'s> {
     pub queue: Option<u16>,
     /// Whether the kernel can give a connection conntrack timeouts of its own.
     pub has_timeouts: bool,
+    /// Whether plain-text callers are recorded.
+    pub records_callers: bool,
     /// The TCP connections that a strict pod has open.
     pub open: &'s Connections,
 }
@@ -82,7 +85,7 @@ impl Ruleset<'_> {
     /// packet could pass the new one before the commit and the old one after it, both empty.
     pub(super) fn replace(&self, alive: bool) -> Vec<u8> {
         let mut chains = vec![Chain::new(REFUSE, refuse(self))];
-        for part in [outgoing::chains, incoming::chains, tcp::chains, udp::chains, guests::chains] {
+        for part in [outgoing::chains, incoming::chains, tcp::chains, udp::chains, guests::chains, callers::chains] {
             chains.extend(part(self));
         }
         transaction(TABLE, |batch| {
@@ -94,6 +97,7 @@ impl Ruleset<'_> {
             }
             tcp::add_objects(self, batch);
             udp::add_objects(self, batch);
+            callers::add_objects(self, batch);
             for Chain { name, base, .. } in &chains {
                 match base {
                     Some(base) => batch.add_base_chain(name, base.kind, base.hook, base.priority),
