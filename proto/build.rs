@@ -3,6 +3,7 @@
 /// The messages that can still get fields. All others are frozen.
 const NON_EXHAUSTIVE: &[&str] = &[
     "admin.v1.BackendPath",
+    "admin.v1.DetailedTapResponse",
     "admin.v1.ExplainBackendRequest",
     "admin.v1.ExplainBackendResponse",
     "admin.v1.ListCallersRequest",
@@ -13,6 +14,9 @@ const NON_EXHAUSTIVE: &[&str] = &[
     "admin.v1.NodeStatus",
     "admin.v1.PlaintextCaller",
     "admin.v1.PodCallers",
+    "admin.v1.TapEventDetails",
+    "observe.v1.DetailedWatchRequest",
+    "observe.v1.DetailedWatchResponse",
 ];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {

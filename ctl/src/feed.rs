@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
-use futures_util::FutureExt;
+use futures_util::stream::BoxStream;
+use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use meshgate_proto::admin::traffic_client::TrafficClient;
-use meshgate_proto::admin::{TapRequest, TapResponse, TopRequest, TopResponse};
+use meshgate_proto::admin::traffic_details_client::TrafficDetailsClient;
+use meshgate_proto::admin::{DetailedTapResponse, TapRequest, TopRequest, TopResponse};
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
-use tonic::{Response, Status, Streaming};
+use tonic::{Code, Status};
 
 use crate::connect::{MAX_RESPONSE_SIZE, Mesh, failure_of};
 use crate::failure::Failure;
@@ -25,22 +27,37 @@ pub trait Call: Clone {
     type Message;
 
     /// Makes the call.
-    async fn open(self, client: TrafficClient<Channel>) -> Result<Response<Streaming<Self::Message>>, Status>;
+    async fn open(self, channel: Channel) -> Result<Messages<Self::Message>, Status>;
+}
+
+type Messages<T> = BoxStream<'static, Result<T, Status>>;
+
+fn traffic(channel: Channel) -> TrafficClient<Channel> {
+    TrafficClient::new(channel).max_decoding_message_size(MAX_RESPONSE_SIZE)
+}
+
+fn details(channel: Channel) -> TrafficDetailsClient<Channel> {
+    TrafficDetailsClient::new(channel).max_decoding_message_size(MAX_RESPONSE_SIZE)
 }
 
 impl Call for TapRequest {
-    type Message = TapResponse;
+    type Message = DetailedTapResponse;
 
-    async fn open(self, mut client: TrafficClient<Channel>) -> Result<Response<Streaming<TapResponse>>, Status> {
-        client.tap(self).await
+    async fn open(self, channel: Channel) -> Result<Messages<DetailedTapResponse>, Status> {
+        match details(channel.clone()).tap(self.clone()).await {
+            Err(status) if status.code() == Code::Unimplemented => {
+                Ok(traffic(channel).tap(self).await?.into_inner().map_ok(Into::into).boxed())
+            }
+            response => Ok(response?.into_inner().boxed()),
+        }
     }
 }
 
 impl Call for TopRequest {
     type Message = TopResponse;
 
-    async fn open(self, mut client: TrafficClient<Channel>) -> Result<Response<Streaming<TopResponse>>, Status> {
-        client.top(self).await
+    async fn open(self, channel: Channel) -> Result<Messages<TopResponse>, Status> {
+        Ok(traffic(channel).top(self).await?.into_inner().boxed())
     }
 }
 
@@ -56,7 +73,7 @@ pub enum Update<T> {
 pub struct Feed<'a, C: Call> {
     mesh: &'a Mesh,
     call: C,
-    stream: Option<Streaming<C::Message>>,
+    stream: Option<Messages<C::Message>>,
     /// A message has arrived, so the request is valid and permitted.
     has_worked: bool,
 }
@@ -89,13 +106,9 @@ impl<'a, C: Call> Feed<'a, C> {
     pub async fn try_next(&mut self) -> Result<C::Message, Failure> {
         let mut stream = match self.stream.take() {
             Some(stream) => stream,
-            None => {
-                let client = TrafficClient::new(self.mesh.socket_channel().await?);
-                let opening = self.call.clone().open(client.max_decoding_message_size(MAX_RESPONSE_SIZE));
-                in_time(opening).await?.into_inner()
-            }
+            None => in_time(self.call.clone().open(self.mesh.socket_channel().await?)).await?,
         };
-        let message = in_time(stream.message()).await?;
+        let message = in_time(stream.try_next()).await?;
         let message = message.ok_or_else(|| failure_of(SERVER, &Status::unavailable("the peer ended the stream")))?;
         (self.stream, self.has_worked) = (Some(stream), true);
         Ok(message)
@@ -104,7 +117,7 @@ impl<'a, C: Call> Feed<'a, C> {
     /// The newest message that has arrived already, if there is any.
     pub fn skip_to_latest(&mut self) -> Option<C::Message> {
         let stream = self.stream.as_mut()?;
-        std::iter::from_fn(|| stream.message().now_or_never()?.ok()?).last()
+        std::iter::from_fn(|| stream.try_next().now_or_never()?.ok()?).last()
     }
 }
 

@@ -147,7 +147,7 @@ async fn follow(mut feed: Feed<'_, TapRequest>, screen: &Screen, args: &Args) ->
     let mut left = args.count.and_then(|count| usize::try_from(count).ok()).unwrap_or(usize::MAX);
     let (mut listening, mut dropped) = (false, Dropped::default());
     while left > 0 && !screen.is_closed() {
-        let response = match feed.next().await? {
+        let detailed = match feed.next().await? {
             Update::Message(response) => response,
             Update::Lost(warning) => {
                 note(&warning);
@@ -155,12 +155,14 @@ async fn follow(mut feed: Feed<'_, TapRequest>, screen: &Screen, args: &Args) ->
                 continue;
             }
         };
+        let response = detailed.base.unwrap_or_default();
+        let mut details = detailed.details.into_iter();
         if !std::mem::replace(&mut listening, true) {
             note(&format!("Listening on {}. Press Ctrl-C to stop.", human::count(response.nodes as usize, "node")));
         }
         missing.report(&Missing::all(response.missing));
-        let events = response.events.into_iter().map(TapEvent::from).filter(|event| args.admits(event));
-        let events = Vec::from_iter(events.take(left));
+        let events = response.events.into_iter().map(|event| TapEvent::new(event, details.next().unwrap_or_default()));
+        let events = Vec::from_iter(events.filter(|event| args.admits(event)).take(left));
         left -= events.len();
         lines.print(&events)?;
         dropped.add(response.dropped);
@@ -287,10 +289,11 @@ fn destination_pod(event: &TapEvent) -> Option<String> {
     Some(kinds::reference("Pod", namespace.unwrap_or_default(), pod.rsplit('/').next().unwrap_or(pod)))
 }
 
-/// `GET shop.example/cart` or `TCP`, followed by the reason if that is not `ok`.
+/// `GET shop.example/cart` or `TCP`, followed by the reason if that is not `ok`, and by the policy that decided.
 fn request(event: &TapEvent) -> String {
     let verb = event.method.clone().unwrap_or_else(|| event.kind.to_ascii_uppercase());
     let target = String::from_iter([&event.host, &event.path].into_iter().flatten().map(String::as_str));
     let reason = if matches!(event.reason.as_str(), "ok" | "") { String::new() } else { format!("({})", event.reason) };
-    Vec::from_iter([verb, target, reason].into_iter().filter(|part| !part.is_empty())).join(" ")
+    let policy = event.policy_name.as_ref().map(|name| format!("policy={name}")).unwrap_or_default();
+    Vec::from_iter([verb, target, reason, policy].into_iter().filter(|part| !part.is_empty())).join(" ")
 }

@@ -1,6 +1,7 @@
 //! The generated protocol buffer types and RPC stubs. The .proto files document their meaning and invariants.
 
 mod compat;
+mod detailed;
 
 pub use generated::admin::v1 as admin;
 pub use generated::join::v1 as join;

@@ -175,10 +175,13 @@ pub struct TapEvent {
     pub dst_node: Option<String>,
     /// `local`, `tunnel`, `direct`, `fallback`
     pub via: Option<String>,
+    /// The policy that allowed or denied it.
+    pub policy_name: Option<String>,
 }
 
-impl From<proto::TapEvent> for TapEvent {
-    fn from(event: proto::TapEvent) -> Self {
+impl TapEvent {
+    /// Joins the two messages of an event.
+    pub fn new(event: proto::TapEvent, details: proto::TapEventDetails) -> Self {
         Self {
             time: Timestamp::from_microsecond((event.ts * 1e6).round() as i64).ok(),
             kind: event.kind,
@@ -209,6 +212,7 @@ impl From<proto::TapEvent> for TapEvent {
             dst_workload: some(event.dst_workload),
             dst_node: some(event.dst_node),
             via: some(event.via),
+            policy_name: some(details.policy_name),
         }
     }
 }

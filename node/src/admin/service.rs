@@ -15,6 +15,8 @@ use meshgate_proto::admin::inspect_server::InspectServer;
 use meshgate_proto::admin::nodes_server::NodesServer;
 use meshgate_proto::admin::plaintext_server::PlaintextServer;
 use meshgate_proto::admin::resources_server::ResourcesServer;
+use meshgate_proto::admin::traffic_details_server::TrafficDetailsServer;
+use meshgate_proto::admin::traffic_server::TrafficServer;
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::handover::Handover;
 use meshgate_wire::admin_messages;
@@ -61,7 +63,7 @@ pub(crate) struct AdminApi {
 
 impl AdminApi {
     /// Serves on `listener` and on the admin socket until [`Phase::Cut`], and accepts only while this process is the
-    /// node's active one. Only the socket has the `Traffic` and `Resources` services.
+    /// node's active one. Only the socket has the `Traffic`, `TrafficDetails` and `Resources` services.
     pub(crate) async fn serve(self, listener: TcpListener, drain: Drain, handover: Handover) -> anyhow::Result<()> {
         let AdminApi { context, inspector, traffic, socket } = self;
         let peers_up = inspector.state.peers_up.subscribe();
@@ -82,7 +84,8 @@ impl AdminApi {
             .add_service(inspect)
             .add_service(nodes)
             .add_service(plaintext)
-            .add_service(traffic)
+            .add_service(TrafficServer::from_arc(Arc::clone(&traffic)))
+            .add_service(TrafficDetailsServer::from_arc(traffic))
             .add_service(ResourcesServer::new(ResourcesService(Arc::clone(&context))))
             .serve_with_incoming_shutdown(socket.incoming(), drain.reached(Phase::Cut));
         tokio::try_join!(on_port, on_socket, calls.map(Ok))?;

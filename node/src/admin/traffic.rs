@@ -13,12 +13,13 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
-use futures_util::{FutureExt, StreamExt};
+use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use meshgate_dataplane::proxy::watch::TapFilter;
 use meshgate_identity::NodeName;
 use meshgate_proto::admin as pb;
+use meshgate_proto::admin::traffic_details_server::TrafficDetails;
 use meshgate_proto::admin::traffic_server::{Traffic, TrafficServer};
-use meshgate_proto::observe::watch_request;
+use meshgate_proto::observe::{DetailedWatchRequest, WatchRequest, watch_request};
 use meshgate_runtime::drain::Phase;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -40,7 +41,7 @@ pub(crate) fn service(
     context: Arc<AdminContext>,
     local: LocalTraffic,
     peers_up: watch::Receiver<PeersUp>,
-) -> (TrafficServer<TrafficService>, impl Future<Output = ()> + Send + 'static) {
+) -> (Arc<TrafficService>, impl Future<Output = ()> + Send + 'static) {
     let (calls, started) = mpsc::channel::<BoxFuture<'static, ()>>(MAX_CALLS);
     let drain = local.drain.clone();
     let running = ReceiverStream::new(started).for_each_concurrent(None, std::convert::identity).boxed();
@@ -51,7 +52,7 @@ pub(crate) fn service(
         }
     };
     let service = TrafficService { context, local, peers_up, calls, permits: Arc::new(Semaphore::new(MAX_CALLS)) };
-    (TrafficServer::new(service), running)
+    (Arc::new(service), running)
 }
 
 /// Creates the service for the loopback port, which any process on the node can reach.
@@ -73,7 +74,7 @@ impl TrafficService {
     fn start<V: View>(
         &self,
         view: V,
-        wanted: watch_request::View,
+        wanted: DetailedWatchRequest,
         only: Option<NodeName>,
     ) -> Result<Response<Responses<V::Response>>, Status> {
         let stopped = || Status::unavailable("this peer is stopping or was replaced; run the command again");
@@ -122,6 +123,22 @@ impl Traffic for TrafficService {
     type TopStream = Responses<pb::TopResponse>;
 
     async fn tap(&self, request: Request<pb::TapRequest>) -> Result<Response<Self::TapStream>, Status> {
+        let detailed = TrafficDetails::tap(self, request).await?;
+        Ok(detailed.map(|responses| responses.map_ok(|response| response.base.unwrap_or_default()).boxed()))
+    }
+
+    async fn top(&self, request: Request<pb::TopRequest>) -> Result<Response<Self::TopStream>, Status> {
+        let request = request.into_inner();
+        let view = top::Top::new(request.window_seconds).map_err(Status::invalid_argument)?;
+        self.start(view, WatchRequest { view: Some(watch_request::View::Top(request)) }.into(), None)
+    }
+}
+
+#[tonic::async_trait]
+impl TrafficDetails for TrafficService {
+    type TapStream = Responses<pb::DetailedTapResponse>;
+
+    async fn tap(&self, request: Request<pb::TapRequest>) -> Result<Response<Self::TapStream>, Status> {
         let pb::TapRequest { filter, max_rate } = request.into_inner();
         let filter = filter.unwrap_or_default();
         TapFilter::parse(&filter).map_err(Status::invalid_argument)?;
@@ -129,13 +146,7 @@ impl Traffic for TrafficService {
         let gateways = if only.is_some() { 1 } else { self.context.members.borrow().nodes().count() };
         let rate = tap::total_rate(max_rate);
         let wanted = pb::TapRequest { filter: Some(filter), max_rate: tap::peer_rate(rate, gateways) };
-        self.start(tap::Tap::new(rate), watch_request::View::Tap(wanted), only)
-    }
-
-    async fn top(&self, request: Request<pb::TopRequest>) -> Result<Response<Self::TopStream>, Status> {
-        let request = request.into_inner();
-        let view = top::Top::new(request.window_seconds).map_err(Status::invalid_argument)?;
-        self.start(view, watch_request::View::Top(request), None)
+        self.start(tap::Tap::new(rate), WatchRequest { view: Some(watch_request::View::Tap(wanted)) }.into(), only)
     }
 }
 

@@ -30,7 +30,7 @@ pub use acks::{Ack, Follower, FollowerMap, Followers};
 pub use client::ClientTask;
 pub use expected::RequiredAcks;
 pub use issue::{ISSUE, MAX_ISSUED, decode_issue, encode_issue};
-pub use observe::{MAX_WATCH_MESSAGE, TrafficSource, WatchStream};
+pub use observe::{DetailedWatchStream, MAX_WATCH_MESSAGE, TrafficSource, WatchStream};
 pub use rpc::MeshRpcClient;
 pub use server::ServerTask;
 pub use start::{Handles, ReplicaTask, Tasks, start, start_shared};

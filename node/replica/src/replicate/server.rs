@@ -73,6 +73,7 @@ impl ServerTask {
             .http2_keepalive_interval(Some(PING_EVERY))
             .http2_keepalive_timeout(Some(PING_EVERY))
             .add_service(service)
+            .add_optional_service(traffic.clone().map(observe::details_server))
             .add_optional_service(traffic.map(observe::server))
             .serve_with_incoming_shutdown(incoming, ended.clone().cancelled_owned());
         let ending = async {

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
 use meshgate_dataplane::proxy::TrafficWatch;
 use meshgate_dataplane::proxy::watch::{TapFilter, TapSession, TopSession};
 use meshgate_identity::NodeName;
 use meshgate_proto::observe::watch_request::View;
-use meshgate_proto::observe::{WatchRequest, WatchResponse};
-use meshgate_replica::replicate::{MAX_WATCH_MESSAGE, TrafficSource, WatchStream};
+use meshgate_proto::observe::{DetailedWatchRequest, DetailedWatchResponse, WatchRequest};
+use meshgate_replica::replicate::{DetailedWatchStream, MAX_WATCH_MESSAGE, TrafficSource, WatchStream};
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::handover::Handover;
 use prost::Message;
@@ -57,7 +57,11 @@ impl LocalTraffic {
 
 impl TrafficSource for LocalTraffic {
     fn open(&self, asker: &NodeName, request: WatchRequest) -> Result<WatchStream, Status> {
-        let (view, responses) = match request.view {
+        Ok(self.open_detailed(asker, request.into())?.map_ok(|response| response.base.unwrap_or_default()).boxed())
+    }
+
+    fn open_detailed(&self, asker: &NodeName, request: DetailedWatchRequest) -> Result<DetailedWatchStream, Status> {
+        let (view, responses) = match request.base.and_then(|base| base.view) {
             Some(View::Tap(tap)) => {
                 let filter = TapFilter::parse(&tap.filter.unwrap_or_default()).map_err(Status::invalid_argument)?;
                 ("tap", self.watch.tap(filter, tap.max_rate).map(events))
@@ -68,7 +72,7 @@ impl TrafficSource for LocalTraffic {
         let responses = responses.ok_or_else(|| Status::resource_exhausted("too many open watches"))?;
         info!(view, "a viewer on node {asker} started to watch this node's traffic");
         let responses = responses.flat_map(|response| stream::iter(split(response)));
-        Ok(stream::iter([WatchResponse::default()]).chain(responses).map(Ok).take_until(self.ended()).boxed())
+        Ok(stream::iter([DetailedWatchResponse::default()]).chain(responses).map(Ok).take_until(self.ended()).boxed())
     }
 }
 
@@ -78,49 +82,54 @@ fn every(period: Duration) -> Interval {
     ticks
 }
 
-fn events(session: TapSession) -> BoxStream<'static, WatchResponse> {
+fn events(session: TapSession) -> BoxStream<'static, DetailedWatchResponse> {
     let next = |(mut session, mut ticks): (TapSession, Interval)| async move {
         let since = Instant::now();
         loop {
             ticks.tick().await;
-            let (events, dropped) = session.take();
-            if !events.is_empty() || dropped > 0 || since.elapsed() + TAP_INTERVAL >= REPORT_INTERVAL {
-                return Some((WatchResponse { events, dropped, ..WatchResponse::default() }, (session, ticks)));
+            let response = session.take_detailed();
+            let has_events = response.base.as_ref().is_some_and(|base| !base.events.is_empty() || base.dropped > 0);
+            if has_events || since.elapsed() + TAP_INTERVAL >= REPORT_INTERVAL {
+                return Some((response, (session, ticks)));
             }
         }
     };
     stream::unfold((session, every(TAP_INTERVAL)), next).boxed()
 }
 
-fn reports(session: TopSession) -> BoxStream<'static, WatchResponse> {
+fn reports(session: TopSession) -> BoxStream<'static, DetailedWatchResponse> {
     let next = |(mut session, mut ticks): (TopSession, Interval)| async move {
         ticks.tick().await;
         // Naming tens of thousands of rows would hold up replication, whose threads serve this stream.
         let (report, session) = spawn_blocking(move || (session.take(), session)).await.ok()?;
-        Some((report, (session, ticks)))
+        Some((report.into(), (session, ticks)))
     };
     stream::unfold((session, every(REPORT_INTERVAL)), next).boxed()
 }
 
-/// Spreads the events and rows of a response over messages that another peer accepts.
-fn split(mut part: WatchResponse) -> Vec<WatchResponse> {
-    let (events, rows) = (std::mem::take(&mut part.events), std::mem::take(&mut part.rows));
-    let (mut parts, mut bytes) = (Vec::new(), 0);
+/// Spreads the lists of a response over messages that another peer accepts.
+fn split(mut part: DetailedWatchResponse) -> Vec<DetailedWatchResponse> {
+    let base = part.base.get_or_insert_default();
+    let events = std::mem::take(&mut base.events);
+    let rows = std::mem::take(&mut base.rows);
+    let mut parts = Vec::new();
+    let mut bytes = 0;
     // The other half is more than enough for the framing and the total.
-    let mut reserve = |part: &mut WatchResponse, needed: usize| {
+    let mut reserve = |part: &mut DetailedWatchResponse, needed: usize| {
         bytes += needed;
         if bytes > MAX_WATCH_MESSAGE / 2 {
             parts.push(std::mem::take(part));
             bytes = needed;
         }
     };
-    for event in events {
-        reserve(&mut part, event.encoded_len());
-        part.events.push(event);
+    for (event, details) in events.into_iter().zip(std::mem::take(&mut part.details)) {
+        reserve(&mut part, event.encoded_len() + details.encoded_len());
+        part.base.get_or_insert_default().events.push(event);
+        part.details.push(details);
     }
     for row in rows {
         reserve(&mut part, row.encoded_len());
-        part.rows.push(row);
+        part.base.get_or_insert_default().rows.push(row);
     }
     parts.push(part);
     parts
@@ -128,7 +137,7 @@ fn split(mut part: WatchResponse) -> Vec<WatchResponse> {
 
 #[cfg(test)]
 mod tests {
-    use meshgate_proto::observe::{Counts, Row};
+    use meshgate_proto::observe::{Counts, Row, WatchResponse};
     use meshgate_runtime::drain;
 
     use super::*;
@@ -138,8 +147,9 @@ mod tests {
         let row = |index| Row { names: vec![format!("{index:0100}")], ..Row::default() };
         let rows: Vec<Row> = (0..10_000).map(row).collect();
         let total = Some(Counts::default());
-        let parts = split(WatchResponse { total, rows: rows.clone(), ..WatchResponse::default() });
+        let parts = split(WatchResponse { total, rows: rows.clone(), ..WatchResponse::default() }.into());
         assert!(parts.iter().all(|part| part.encoded_len() <= MAX_WATCH_MESSAGE));
+        let parts = Vec::from_iter(parts.into_iter().map(|part| part.base.unwrap()));
         assert!(parts[0].total.is_some() && parts[1..].iter().all(|part| part.total.is_none()));
         assert_eq!(parts.into_iter().flat_map(|part| part.rows).collect::<Vec<_>>(), rows);
     }

@@ -9,9 +9,9 @@ use futures_util::stream::{self, BoxStream, SelectAll};
 use futures_util::{Stream, StreamExt, TryStreamExt};
 use meshgate_identity::NodeName;
 use meshgate_proto::admin as pb;
-use meshgate_proto::observe::{WatchRequest, WatchResponse, watch_request};
+use meshgate_proto::observe::{DetailedWatchRequest, DetailedWatchResponse};
 use meshgate_replica::gossip::{Member, Members};
-use meshgate_replica::replicate::{MeshRpcClient, TrafficSource, WatchStream};
+use meshgate_replica::replicate::{DetailedWatchStream, MeshRpcClient, TrafficSource};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Status};
@@ -27,7 +27,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(4);
 const OLDER_RETRY: Duration = Duration::from_secs(10);
 
 /// A response, or the problem that ended the watch.
-type Update = Result<WatchResponse, NodeError>;
+type Update = Result<DetailedWatchResponse, NodeError>;
 
 /// The watches of one call.
 pub(super) struct Peers {
@@ -36,7 +36,7 @@ pub(super) struct Peers {
     /// Remembers dead gateways for longer than gossip does.
     peers_up: watch::Receiver<PeersUp>,
     caller: MeshRpcClient,
-    request: WatchRequest,
+    request: DetailedWatchRequest,
     only: Option<NodeName>,
     nodes: BTreeMap<NodeName, Peer>,
     updates: SelectAll<BoxStream<'static, (NodeName, Update)>>,
@@ -58,10 +58,9 @@ impl Peers {
         members: watch::Receiver<Arc<Members>>,
         peers_up: watch::Receiver<PeersUp>,
         caller: MeshRpcClient,
-        wanted: watch_request::View,
+        request: DetailedWatchRequest,
         only: Option<NodeName>,
     ) -> Self {
-        let request = WatchRequest { view: Some(wanted) };
         Peers { local, members, peers_up, caller, request, only, nodes: BTreeMap::new(), updates: SelectAll::new() }
     }
 
@@ -103,17 +102,17 @@ impl Peers {
         }
     }
 
-    fn open(&self, node: &NodeName, address: SocketAddr) -> WatchStream {
+    fn open(&self, node: &NodeName, address: SocketAddr) -> DetailedWatchStream {
         let request = self.request.clone();
         if *node == self.local.node {
-            return stream::iter([self.local.open(node, request)]).try_flatten().boxed();
+            return stream::iter([self.local.open_detailed(node, request)]).try_flatten().boxed();
         }
         let (caller, node) = (self.caller.clone(), node.clone());
-        stream::once(async move { caller.watch(&node, address, request).await }).try_flatten().boxed()
+        stream::once(async move { caller.watch_detailed(&node, address, request).await }).try_flatten().boxed()
     }
 
     /// Waits for an update from any peer, and returns it if it is a response. Cancellation is safe.
-    pub(super) async fn next(&mut self) -> Option<(NodeName, WatchResponse)> {
+    pub(super) async fn next(&mut self) -> Option<(NodeName, DetailedWatchResponse)> {
         let Some((node, update)) = self.updates.next().await else { return std::future::pending().await };
         let peer = self.nodes.get_mut(&node)?;
         (peer.starting, peer.problem) = (false, update.as_ref().err().cloned());
@@ -139,8 +138,8 @@ impl Peers {
 }
 
 /// Passes on a peer's responses. The last item is always the problem that ended them.
-fn updates(responses: WatchStream) -> impl Stream<Item = Update> + Send + 'static {
-    stream::unfold(Some(responses), |responses: Option<WatchStream>| async move {
+fn updates(responses: DetailedWatchStream) -> impl Stream<Item = Update> + Send + 'static {
+    stream::unfold(Some(responses), |responses: Option<DetailedWatchStream>| async move {
         let mut responses = responses?;
         let problem = match timeout(STALL_TIMEOUT, responses.next()).await {
             Ok(Some(Ok(response))) => return Some((Ok(response), Some(responses))),

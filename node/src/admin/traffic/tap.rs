@@ -6,7 +6,7 @@ use meshgate_dataplane::proxy::Clock;
 use meshgate_dataplane::proxy::watch::{MAX_TAP_RATE, RateLimit};
 use meshgate_identity::NodeName;
 use meshgate_proto::admin as pb;
-use meshgate_proto::observe::WatchResponse;
+use meshgate_proto::observe::DetailedWatchResponse;
 use prost::Message;
 use tokio::sync::mpsc;
 
@@ -38,12 +38,17 @@ pub(super) fn peer_rate(total: u32, peers: usize) -> u32 {
     total.min(u32::try_from(MAX_INCOMING_RATE / peers.max(1)).unwrap_or(total))
 }
 
+struct Event {
+    base: pb::TapEvent,
+    details: pb::TapEventDetails,
+}
+
 /// The view of one tap.
 pub(super) struct Tap {
     clock: Clock,
     limit: RateLimit,
     /// Events with their position in the peer's response, and a random number that breaks ties between peers.
-    pending: Vec<((usize, u32), pb::TapEvent)>,
+    pending: Vec<((usize, u32), Event)>,
     dropped: u64,
     /// Ticks until a response is due even without events.
     due_in: u128,
@@ -60,39 +65,43 @@ impl Tap {
 
     /// The pending events that the rate limit allows, oldest first. Peers take turns, so that a busy one does not hide
     /// a quiet one.
-    fn admit(&mut self) -> Vec<pb::TapEvent> {
+    fn admit(&mut self) -> Vec<Event> {
         let (now, offered) = (self.clock.now(), self.pending.len());
         self.pending.sort_by_key(|(turn, _)| *turn);
         let admitted = self.pending.drain(..).take_while(|_| self.limit.take(now));
-        let mut events: Vec<pb::TapEvent> = admitted.map(|(_, event)| event).collect();
+        let mut events: Vec<Event> = admitted.map(|(_, event)| event).collect();
         self.drop_events(offered - events.len());
-        events.sort_by(|a, b| a.ts.total_cmp(&b.ts));
+        events.sort_by(|a, b| a.base.ts.total_cmp(&b.base.ts));
         events
     }
 }
 
 impl View for Tap {
-    type Response = pb::TapResponse;
+    type Response = pb::DetailedTapResponse;
 
     const FIRST_TICK: Duration = Duration::ZERO;
     const TICK: Duration = TAP_INTERVAL;
     const QUEUE: usize = 16;
 
-    fn accept(&mut self, node: &NodeName, response: WatchResponse) {
+    fn accept(&mut self, node: &NodeName, response: impl Into<DetailedWatchResponse>) {
+        let DetailedWatchResponse { base, details, .. } = response.into();
+        let response = base.unwrap_or_default();
+        let mut details = details.into_iter();
         self.dropped = self.dropped.saturating_add(response.dropped);
         let tie = rand::random();
         for (position, mut event) in response.events.into_iter().enumerate() {
-            if self.pending.len() >= MAX_PENDING || event.encoded_len() > MAX_EVENT_BYTES {
+            let details = details.next().unwrap_or_default();
+            if self.pending.len() >= MAX_PENDING || event.encoded_len() + details.encoded_len() > MAX_EVENT_BYTES {
                 self.drop_events(1);
                 continue;
             }
             // A peer reports only its own traffic.
             event.node = node.to_string();
-            self.pending.push(((position, tie), event));
+            self.pending.push(((position, tie), Event { base: event, details }));
         }
     }
 
-    fn tick(&mut self, coverage: Coverage, viewer: &mpsc::Sender<pb::TapResponse>) {
+    fn tick(&mut self, coverage: Coverage, viewer: &mpsc::Sender<pb::DetailedTapResponse>) {
         let events = self.admit();
         self.due_in = self.due_in.saturating_sub(1);
         if events.is_empty() && self.due_in > 0 {
@@ -100,13 +109,19 @@ impl View for Tap {
         }
         let Ok(permit) = viewer.try_reserve() else { return self.drop_events(events.len()) };
         let (missing, nodes) = coverage;
-        permit.send(pb::TapResponse { events, dropped: std::mem::take(&mut self.dropped), missing, nodes });
+        let (events, details) = events.into_iter().map(|event| (event.base, event.details)).unzip();
+        let dropped = std::mem::take(&mut self.dropped);
+        let mut response = pb::DetailedTapResponse::from(pb::TapResponse { events, dropped, missing, nodes });
+        response.details = details;
+        permit.send(response);
         self.due_in = IDLE_TICKS;
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use meshgate_proto::observe::WatchResponse;
+
     use super::*;
 
     fn events(count: usize) -> WatchResponse {
@@ -120,7 +135,7 @@ mod tests {
         tap.accept(&"busy".into(), WatchResponse { dropped: 7, ..events(50) });
         tap.accept(&"quiet".into(), events(2));
         tap.tick(Coverage::default(), &viewer);
-        let response = responses.try_recv().unwrap();
+        let response = responses.try_recv().unwrap().base.unwrap();
         let from = |node: &str| response.events.iter().filter(|event| event.node == node).count();
         assert_eq!((from("busy"), from("quiet"), response.dropped), (8, 2, 49));
     }
@@ -132,9 +147,12 @@ mod tests {
             tap.accept(&"n1".into(), events(5));
             tap.tick(Coverage::default(), &viewer);
         }
-        assert_eq!(responses.try_recv().unwrap().events.len(), 5);
+        assert_eq!(responses.try_recv().unwrap().base.unwrap().events.len(), 5);
         (0..IDLE_TICKS).for_each(|_| tap.tick(Coverage::default(), &viewer));
-        assert_eq!(responses.try_recv().unwrap(), pb::TapResponse { dropped: 10, ..pb::TapResponse::default() });
+        assert_eq!(
+            responses.try_recv().unwrap().base.unwrap(),
+            pb::TapResponse { dropped: 10, ..pb::TapResponse::default() }
+        );
     }
 
     #[test]

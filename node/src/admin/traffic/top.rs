@@ -6,7 +6,7 @@ use std::time::Duration;
 use meshgate_dataplane::proxy::watch::{Counts, GROUPINGS, MAX_GROUPS};
 use meshgate_identity::NodeName;
 use meshgate_proto::admin as pb;
-use meshgate_proto::observe::{Grouping, Row, WatchResponse};
+use meshgate_proto::observe::{DetailedWatchResponse, Grouping, Row};
 use tokio::sync::mpsc;
 
 use super::local::REPORT_INTERVAL;
@@ -161,7 +161,8 @@ impl View for Top {
     const TICK: Duration = REPORT_INTERVAL;
     const QUEUE: usize = 2;
 
-    fn accept(&mut self, node: &NodeName, response: WatchResponse) {
+    fn accept(&mut self, node: &NodeName, response: impl Into<DetailedWatchResponse>) {
+        let response = response.into().base.unwrap_or_default();
         let mut second = self.latest.get(node).copied();
         if let Some(total) = &response.total {
             // If a peer reports just around the tick, two reports can arrive in one second. The later one is kept for
@@ -192,6 +193,8 @@ impl View for Top {
 
 #[cfg(test)]
 mod tests {
+    use meshgate_proto::observe::WatchResponse;
+
     use super::*;
 
     fn row(grouping: Grouping, names: &[&str], requests: u64) -> Row {

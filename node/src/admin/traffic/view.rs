@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meshgate_identity::NodeName;
 use meshgate_proto::admin as pb;
-use meshgate_proto::observe::WatchResponse;
+use meshgate_proto::observe::DetailedWatchResponse;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, interval_at, timeout};
@@ -31,7 +31,7 @@ pub(super) trait View: Send + 'static {
     const QUEUE: usize;
 
     /// Takes a peer's response, whose contents are not validated yet.
-    fn accept(&mut self, node: &NodeName, response: WatchResponse);
+    fn accept(&mut self, node: &NodeName, response: impl Into<DetailedWatchResponse>);
 
     /// Sends a response if one is due and the viewer's queue is not full.
     fn tick(&mut self, coverage: Coverage, viewer: &mpsc::Sender<Self::Response>);

@@ -70,6 +70,7 @@ impl Watched {
             path: &self.path,
             status,
             reason: end.reason,
+            policy: exchange.policy.as_deref(),
             failed: end.failed || status >= 500,
             duration: end.duration,
             first_byte: end.first_byte,

@@ -394,6 +394,7 @@ impl SessionStats {
             path: "",
             status: 0,
             reason,
+            policy: self.policy.as_deref(),
             failed: !BENIGN_REASONS.contains(&reason),
             duration: now.saturating_sub(self.started),
             first_byte: self.connected.saturating_sub(self.started),

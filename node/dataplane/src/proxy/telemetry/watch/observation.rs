@@ -45,6 +45,8 @@ pub(crate) struct Observation<'a> {
     pub path: &'a str,
     pub status: u16,
     pub reason: &'static str,
+    /// The policy that allowed or denied it.
+    pub policy: Option<&'a Key>,
     /// Whether it counts as an error.
     pub failed: bool,
     pub duration: u64,
@@ -86,6 +88,13 @@ impl Observation<'_> {
 
     pub(super) fn service(&self) -> Option<&Key> {
         service_of(self.gateway, backend_of(self.rule, self.backend))
+    }
+
+    /// The fields that the frozen event lacks.
+    pub(super) fn details(&self) -> pb::TapEventDetails {
+        let mut details = pb::TapEventDetails::default();
+        details.policy_name = self.policy.map(|key| format!("{}/{}", key.namespace, key.name)).unwrap_or_default();
+        details
     }
 
     /// Builds the event for a tap.

@@ -7,6 +7,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use arc_swap::ArcSwap;
 use meshgate_core::table::Table;
 use meshgate_proto::admin as pb;
+use meshgate_proto::observe::{DetailedWatchResponse, WatchResponse};
 use parking_lot::Mutex;
 
 use super::filter::TapFilter;
@@ -52,10 +53,15 @@ pub(super) struct Taps {
     changing: Mutex<()>,
 }
 
+struct Event {
+    base: pb::TapEvent,
+    details: pb::TapEventDetails,
+}
+
 struct Tap {
     filter: TapFilter,
     limit: RateLimit,
-    queue: SyncSender<Box<pb::TapEvent>>,
+    queue: SyncSender<Box<Event>>,
     dropped: AtomicU64,
 }
 
@@ -81,9 +87,10 @@ impl Taps {
 
     /// Queues an event for each tap that wants it. The filter comes first, so that other traffic uses up no tokens.
     pub(super) fn offer(&self, seen: &Observation<'_>, node: &str, table: &Table) {
+        let event = || Box::new(Event { base: seen.event(node, table), details: seen.details() });
         let open = self.open.load();
         for tap in open.iter().filter(|tap| tap.filter.matches(seen, table)) {
-            if !tap.limit.take(seen.now) || tap.queue.try_send(Box::new(seen.event(node, table))).is_err() {
+            if !tap.limit.take(seen.now) || tap.queue.try_send(event()).is_err() {
                 tap.dropped.fetch_add(1, Ordering::Relaxed);
             }
         }
@@ -95,15 +102,24 @@ pub struct TapSession {
     taps: Arc<Taps>,
     interest: Arc<SharedInterest>,
     tap: Arc<Tap>,
-    events: Receiver<Box<pb::TapEvent>>,
+    events: Receiver<Box<Event>>,
 }
 
 impl TapSession {
     /// Takes the queued events, and the number that were dropped since the last call. The caller polls, so that a
     /// request never has to wake it.
     pub fn take(&mut self) -> (Vec<pb::TapEvent>, u64) {
-        let events = self.events.try_iter().take(QUEUE).map(|event| *event).collect();
-        (events, self.tap.dropped.swap(0, Ordering::Relaxed))
+        let taken = self.take_detailed().base.unwrap_or_default();
+        (taken.events, taken.dropped)
+    }
+
+    /// Like [`TapSession::take`], with the details of each event.
+    pub fn take_detailed(&mut self) -> DetailedWatchResponse {
+        let (events, details) = self.events.try_iter().take(QUEUE).map(|event| (event.base, event.details)).unzip();
+        let dropped = self.tap.dropped.swap(0, Ordering::Relaxed);
+        let mut response = DetailedWatchResponse::from(WatchResponse { events, dropped, ..WatchResponse::default() });
+        response.details = details;
+        response
     }
 }
 

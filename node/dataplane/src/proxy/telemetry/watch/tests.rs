@@ -106,6 +106,7 @@ impl Fixture {
             path: "/cart/items",
             status: 503,
             reason: "ok",
+            policy: None,
             failed: true,
             duration: 2_000_000,
             first_byte: 1_000_000,

@@ -1,0 +1,22 @@
+//! Converts frozen messages to those that contain them.
+
+use crate::admin::{DetailedTapResponse, TapResponse};
+use crate::observe::{DetailedWatchRequest, DetailedWatchResponse, WatchRequest, WatchResponse};
+
+impl From<TapResponse> for DetailedTapResponse {
+    fn from(base: TapResponse) -> Self {
+        Self { base: Some(base), ..Self::default() }
+    }
+}
+
+impl From<WatchRequest> for DetailedWatchRequest {
+    fn from(base: WatchRequest) -> Self {
+        Self { base: Some(base), ..Self::default() }
+    }
+}
+
+impl From<WatchResponse> for DetailedWatchResponse {
+    fn from(base: WatchResponse) -> Self {
+        Self { base: Some(base), ..Self::default() }
+    }
+}
