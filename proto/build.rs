@@ -12,9 +12,12 @@ const NON_EXHAUSTIVE: &[&str] = &[
     "admin.v1.ListNodesResponse",
     "admin.v1.ListResourcesRequest",
     "admin.v1.NodeStatus",
+    "admin.v1.ObservedCall",
     "admin.v1.PlaintextCaller",
     "admin.v1.PodCallers",
     "admin.v1.TapEventDetails",
+    "admin.v1.WatchCallsRequest",
+    "admin.v1.WatchCallsResponse",
     "observe.v1.DetailedWatchRequest",
     "observe.v1.DetailedWatchResponse",
 ];

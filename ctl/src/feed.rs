@@ -6,7 +6,9 @@ use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use meshgate_proto::admin::traffic_client::TrafficClient;
 use meshgate_proto::admin::traffic_details_client::TrafficDetailsClient;
-use meshgate_proto::admin::{DetailedTapResponse, TapRequest, TopRequest, TopResponse};
+use meshgate_proto::admin::{
+    DetailedTapResponse, TapRequest, TopRequest, TopResponse, WatchCallsRequest, WatchCallsResponse,
+};
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -58,6 +60,14 @@ impl Call for TopRequest {
 
     async fn open(self, channel: Channel) -> Result<Messages<TopResponse>, Status> {
         Ok(traffic(channel).top(self).await?.into_inner().boxed())
+    }
+}
+
+impl Call for WatchCallsRequest {
+    type Message = WatchCallsResponse;
+
+    async fn open(self, channel: Channel) -> Result<Messages<WatchCallsResponse>, Status> {
+        Ok(details(channel).watch_calls(self).await?.into_inner().boxed())
     }
 }
 

@@ -30,6 +30,7 @@ mod migrate;
 mod missing;
 mod output;
 mod peers;
+mod policy;
 mod port_forward;
 mod program;
 mod relay;
@@ -108,6 +109,7 @@ fn run(cli: Cli) -> Result<Outcome, Failure> {
             Verb::Diff(args) => diff::run(&mesh, &screen, args).await,
             Verb::Peers(watch) => peers::run(&mesh, &screen, watch).await,
             Verb::Mesh(args) => mesh::run(&mesh, &screen, args).await,
+            Verb::Policy(args) => policy::run(&mesh, &screen, args).await,
             Verb::Verify => verify::run(&mesh, &screen).await,
             Verb::Leader => leader::run(&mesh, &screen).await,
             Verb::Wait(args) => wait::run(&mesh, &screen, args, cli.global.timeout).await,

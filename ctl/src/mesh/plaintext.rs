@@ -106,9 +106,7 @@ impl Listing for Callers {
     }
 
     fn outcome(&self) -> Outcome {
-        let is_ready =
-            |pod: &MeshPod| pod.is_captured() && pod.plaintext.as_ref().is_none_or(Plaintext::is_ready_for_strict);
-        Outcome::finding_if(self.0.pods.is_empty() || !self.0.pods.iter().all(is_ready))
+        Outcome::finding_if(self.0.pods.is_empty() || !self.0.pods.iter().all(MeshPod::is_ready_for_strict))
     }
 }
 

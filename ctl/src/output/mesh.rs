@@ -141,6 +141,11 @@ impl From<proto::PlaintextCaller> for PlaintextCaller {
 }
 
 impl MeshPod {
+    /// Whether it is captured, and known to have no caller that a strict pod refuses.
+    pub fn is_ready_for_strict(&self) -> bool {
+        self.is_captured() && self.plaintext.as_ref().is_none_or(Plaintext::is_ready_for_strict)
+    }
+
     /// Whether its own node confirms that capture is in place.
     pub fn is_captured(&self) -> bool {
         self.capture == "captured"

@@ -1,8 +1,9 @@
-//! The `Traffic` service behind `meshctl tap` and `meshctl top`.
+//! The `Traffic` and `TrafficDetails` services behind `meshctl tap`, `top` and `policy suggest`.
 //!
 //! A call watches every gateway ([`peers`]), including this one ([`local`]), and merges what they send into one view
-//! ([`tap`] or [`top`]). Calls run apart from their viewers, so a viewer that stops reading only loses responses.
+//! ([`tap`], [`top`] or [`calls`]). Calls run apart from their viewers, so one that stops reading only loses responses.
 
+mod calls;
 mod local;
 mod peers;
 mod tap;
@@ -137,6 +138,23 @@ impl Traffic for TrafficService {
 #[tonic::async_trait]
 impl TrafficDetails for TrafficService {
     type TapStream = Responses<pb::DetailedTapResponse>;
+    type WatchCallsStream = Responses<pb::WatchCallsResponse>;
+
+    async fn watch_calls(
+        &self,
+        request: Request<pb::WatchCallsRequest>,
+    ) -> Result<Response<Self::WatchCallsStream>, Status> {
+        let request = request.into_inner();
+        if !self.context.configured()?.table.population().iter().any(|(pod, _)| *pod.namespace == *request.namespace) {
+            return Err(Status::invalid_argument(format!(
+                "invalid namespace {:?}: the mesh knows no pod there; check its name and its label meshgate.dev/mesh",
+                shortened(&request.namespace)
+            )));
+        }
+        let mut wanted = DetailedWatchRequest::default();
+        wanted.calls = Some(request);
+        self.start(calls::Calls::default(), wanted, None)
+    }
 
     async fn tap(&self, request: Request<pb::TapRequest>) -> Result<Response<Self::TapStream>, Status> {
         let pb::TapRequest { filter, max_rate } = request.into_inner();

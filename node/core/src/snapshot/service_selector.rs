@@ -30,6 +30,11 @@ impl ServiceSelector {
         ServiceSelector { labels, target_ports }
     }
 
+    /// Whether any TCP port of the Service leads to this port of a selected pod.
+    pub fn leads_to(&self, pod: &Workload, port: u16) -> bool {
+        self.target_ports.iter().any(|(service_port, _)| self.port_of(pod, *service_port) == Some(port))
+    }
+
     /// The port of a selected pod to which a TCP port of the Service leads.
     pub(crate) fn port_of(&self, pod: &Workload, service_port: u16) -> Option<u16> {
         match &self.target_ports.iter().find(|(port, _)| *port == service_port)?.1 {

@@ -8,7 +8,7 @@ use ipnet::IpNet;
 use super::Table;
 use super::address_claims::AddressClaims;
 use super::shared::SharedMap;
-use crate::snapshot::{Extensions, ForeignPolicy, Key, OutboundExclusion, ServiceExposure, Transport};
+use crate::snapshot::{Extensions, ForeignPolicy, Key, OutboundExclusion, ServiceExposure, ServiceSelector, Transport};
 
 /// A Service's claim to a destination. The oldest comes first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +35,11 @@ impl Exposed {
     /// The extensions of a Service or pod.
     pub(super) fn extensions_of(&self, key: &Key) -> Option<&Extensions> {
         self.extensions.get(key).map(Arc::as_ref)
+    }
+
+    /// The Services that have a selector.
+    pub(super) fn selectors(&self) -> impl Iterator<Item = (&Key, &ServiceSelector)> {
+        self.extensions.iter().filter_map(|(key, extensions)| Some((key, extensions.pods.as_ref()?)))
     }
 
     pub(super) fn foreign_policy(&self, pod: &Key) -> ForeignPolicy {

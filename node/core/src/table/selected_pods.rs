@@ -46,6 +46,11 @@ impl Table {
         found
     }
 
+    /// The selectors of a namespace's Services. They are published only with the ambient mesh. It scans all Services.
+    pub fn service_selectors(&self, namespace: &str) -> Vec<(&Key, &ServiceSelector)> {
+        self.exposed.selectors().filter(|(service, _)| *service.namespace == *namespace).collect()
+    }
+
     fn selector_of(&self, service: &Key) -> Option<&ServiceSelector> {
         self.exposed.extensions_of(service)?.pods.as_ref()
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
 use meshgate_dataplane::proxy::TrafficWatch;
-use meshgate_dataplane::proxy::watch::{TapFilter, TapSession, TopSession};
+use meshgate_dataplane::proxy::watch::{TapFilter, TapSession};
 use meshgate_identity::NodeName;
 use meshgate_proto::observe::watch_request::View;
 use meshgate_proto::observe::{DetailedWatchRequest, DetailedWatchResponse, WatchRequest};
@@ -66,8 +66,12 @@ impl TrafficSource for LocalTraffic {
                 let filter = TapFilter::parse(&tap.filter.unwrap_or_default()).map_err(Status::invalid_argument)?;
                 ("tap", self.watch.tap(filter, tap.max_rate).map(events))
             }
-            Some(View::Top(top)) => ("top", self.watch.top(&top).map(reports)),
-            None => return Err(Status::unimplemented("this peer does not know the requested view")),
+            Some(View::Top(top)) => ("top", self.watch.top(&top).map(|mut top| reports(move || top.take().into()))),
+            None => {
+                let unknown = || Status::unimplemented("this peer does not know the requested view");
+                let session = self.watch.calls(&request.calls.ok_or_else(unknown)?.namespace);
+                ("calls", session.map(|mut calls| reports(move || calls.take())))
+            }
         };
         let responses = responses.ok_or_else(|| Status::resource_exhausted("too many open watches"))?;
         info!(view, "a viewer on node {asker} started to watch this node's traffic");
@@ -97,14 +101,18 @@ fn events(session: TapSession) -> BoxStream<'static, DetailedWatchResponse> {
     stream::unfold((session, every(TAP_INTERVAL)), next).boxed()
 }
 
-fn reports(session: TopSession) -> BoxStream<'static, DetailedWatchResponse> {
-    let next = |(mut session, mut ticks): (TopSession, Interval)| async move {
+/// The result of `take`, once a second.
+fn reports<F>(take: F) -> BoxStream<'static, DetailedWatchResponse>
+where
+    F: FnMut() -> DetailedWatchResponse + Send + 'static,
+{
+    let next = |(mut take, mut ticks): (F, Interval)| async move {
         ticks.tick().await;
         // Naming tens of thousands of rows would hold up replication, whose threads serve this stream.
-        let (report, session) = spawn_blocking(move || (session.take(), session)).await.ok()?;
-        Some((report.into(), (session, ticks)))
+        let (report, take) = spawn_blocking(move || (take(), take)).await.ok()?;
+        Some((report, (take, ticks)))
     };
-    stream::unfold((session, every(REPORT_INTERVAL)), next).boxed()
+    stream::unfold((take, every(REPORT_INTERVAL)), next).boxed()
 }
 
 /// Spreads the lists of a response over messages that another peer accepts.
@@ -130,6 +138,10 @@ fn split(mut part: DetailedWatchResponse) -> Vec<DetailedWatchResponse> {
     for row in rows {
         reserve(&mut part, row.encoded_len());
         part.base.get_or_insert_default().rows.push(row);
+    }
+    for call in std::mem::take(&mut part.calls) {
+        reserve(&mut part, call.encoded_len());
+        part.calls.push(call);
     }
     parts.push(part);
     parts

@@ -21,7 +21,7 @@ use crate::admin::fan_out::NodeError;
 use crate::admin::mesh_health::{PeersUp, has_left};
 
 /// A peer that sends nothing for this long is missing. It should send something every second.
-const STALL_TIMEOUT: Duration = Duration::from_secs(4);
+pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// How long to wait before asking a peer of an older version again.
 const OLDER_RETRY: Duration = Duration::from_secs(10);

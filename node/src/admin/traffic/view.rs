@@ -29,6 +29,8 @@ pub(super) trait View: Send + 'static {
     const TICK: Duration;
     /// The most responses that wait for the viewer.
     const QUEUE: usize;
+    /// Whether it also takes what peers send before all of them watch.
+    const IS_LOSSLESS: bool = false;
 
     /// Takes a peer's response, whose contents are not validated yet.
     fn accept(&mut self, node: &NodeName, response: impl Into<DetailedWatchResponse>);
@@ -40,10 +42,12 @@ pub(super) trait View: Send + 'static {
 /// Runs until the viewer leaves.
 pub(super) async fn run<V: View>(mut view: V, mut peers: Peers, viewer: mpsc::Sender<V::Response>) {
     peers.refresh();
-    // Responses are discarded until all peers watch, so that the view starts at one moment for all of them.
+    // Tap and top discard responses until all peers watch, so that they start at one moment for all of them.
     let starting = async {
         while peers.is_starting() {
-            peers.next().await;
+            if let Some((node, response)) = peers.next().await.filter(|_| V::IS_LOSSLESS) {
+                view.accept(&node, response);
+            }
         }
     };
     // After a timeout, the first response names the peers that are late.

@@ -1,5 +1,7 @@
 //! The long-lived traffic of a thread, which is checked again whenever policies change.
 
+mod open_calls;
+
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;

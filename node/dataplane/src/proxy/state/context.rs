@@ -172,7 +172,7 @@ impl LocalState {
             mirrors: Mirrors::default(),
             credentials: CredentialCache::default(),
             tokens: TokenCache::default(),
-            permits: Permits::default(),
+            permits: Permits::watched(&context),
             recorder: context.watch.recorder(&context.node.0, &context.table),
             view: Mutex::new(Arc::new(View::new(context.table.load_full()))),
             removed: Mutex::default(),

@@ -31,6 +31,7 @@ use crate::proxy::state::context::LocalState;
 use crate::proxy::state::plain_text::allows_plain_text;
 use crate::proxy::state::request_origin::{AsOrigin, RequestOrigin};
 use crate::proxy::telemetry::metrics::Via;
+use crate::proxy::telemetry::watch::{Call, CallProtocol};
 use crate::proxy::transport::fault::Fault;
 use crate::proxy::transport::inside::Inside;
 use crate::proxy::transport::pool::login::{asks_for_login, logs_in};
@@ -216,6 +217,11 @@ impl<'a> Sender<'a> {
         let origin = self.connection.origin();
         origin.authorize_endpoint(self.local.context(), self.table, endpoint, (parts, self.original_path))?;
         origin.check_producers(self.table, endpoint.address, self.admitted)?;
+        if self.local.recorder.interest().calls() {
+            let protocol = CallProtocol::Http;
+            let call = Call { gateway: origin.gateway, client: origin.client.ip(), to: endpoint.address, protocol };
+            self.local.recorder.record_call(call, self.table);
+        }
         let has_credentials = logs_in(&parts.headers);
         let attempted = match (attempt.via, &endpoint.node) {
             (Via::Tunnel, Some(node)) => {

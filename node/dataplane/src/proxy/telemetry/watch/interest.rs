@@ -2,12 +2,13 @@
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
-/// The most taps, and the most top sessions, that may be open on one peer.
+/// The most sessions of each kind that may be open on one peer.
 pub(super) const MAX_SESSIONS: usize = 16;
 
 /// The bits of [`Interest`].
 pub(super) const TAP: u8 = 1;
 pub(super) const TOP: u8 = 2;
+pub(super) const CALLS: u8 = 4;
 
 /// The kinds of session that are open.
 #[derive(Clone, Copy, Debug)]
@@ -20,6 +21,10 @@ impl Interest {
 
     pub(crate) fn tap(self) -> bool {
         self.0 & TAP != 0
+    }
+
+    pub(crate) fn calls(self) -> bool {
+        self.0 & CALLS != 0
     }
 
     pub(super) fn top(self) -> bool {
@@ -37,7 +42,7 @@ impl SharedInterest {
         Interest(self.0.load(Ordering::Relaxed))
     }
 
-    /// Sets or clears [`TAP`] or [`TOP`]. The caller holds the lock on the sessions of that kind.
+    /// Sets or clears one of the bits. The caller holds the lock on the sessions of that kind.
     pub(super) fn set(&self, bit: u8, open: bool) {
         match open {
             true => self.0.fetch_or(bit, Ordering::Relaxed),

@@ -1,22 +1,28 @@
-//! Live views of this peer's traffic: single events for `meshctl tap`, and counts for `meshctl top`.
+//! Live views of this peer's traffic: single events for `meshctl tap`, counts for `meshctl top`, and distinct calls for
+//! `meshctl policy suggest`.
 //!
 //! While no session is open, a request only loads one atomic. Otherwise it describes itself as an `Observation` of
 //! borrowed values. Names are formatted only for events that pass a filter and its rate limit, and for counts when a
 //! session collects them.
 
+mod calls;
 mod counts;
 mod filter;
 mod interest;
 mod observation;
+mod pod_group;
 mod tap;
 mod top;
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
+use meshgate_core::snapshot::Protocol;
 use meshgate_core::table::Table;
 use meshgate_proto::admin as pb;
 
+pub use calls::CallsSession;
+pub(crate) use calls::{Call, CallProtocol, OpenCalls};
 pub use counts::Counts;
 pub use filter::TapFilter;
 pub(crate) use interest::Interest;
@@ -31,6 +37,7 @@ pub struct TrafficWatch {
     interest: Arc<SharedInterest>,
     taps: Arc<tap::Taps>,
     tops: Arc<top::Tops>,
+    calls: Arc<calls::Calls>,
 }
 
 impl TrafficWatch {
@@ -42,6 +49,16 @@ impl TrafficWatch {
     /// Starts to count traffic in the requested groupings. Returns `None` if too many such sessions are open.
     pub fn top(&self, request: &pb::TopRequest) -> Option<TopSession> {
         self.tops.open(&self.interest, request)
+    }
+
+    /// Starts to collect who calls the pods of a namespace. Returns `None` if too many such sessions are open.
+    pub fn calls(&self, namespace: &str) -> Option<CallsSession> {
+        self.calls.open(&self.interest, namespace)
+    }
+
+    /// Registers the long-lived traffic of one worker thread.
+    pub(crate) fn add_open_calls(&self, open: Weak<dyn OpenCalls>, table: &Arc<ArcSwap<Table>>) {
+        self.calls.add_thread(open, table);
     }
 
     /// Creates the recorder of one worker thread.
@@ -62,11 +79,21 @@ impl Recorder {
         self.watch.interest.load()
     }
 
+    /// Notes a call that policies have allowed.
+    #[cold]
+    pub(crate) fn record_call(&self, call: Call<'_>, table: &Table) {
+        self.watch.calls.offer(call, table);
+    }
+
     /// Counts the traffic for top, and offers it to the taps if `tappable` is set.
     pub(crate) fn record(&self, seen: &Observation<'_>, tappable: bool) {
         let (interest, table) = (self.interest(), self.shard.table.load());
         if let Some(nanos) = seen.latency().filter(|_| interest.top()) {
             self.shard.count(seen, nanos, &table);
+        }
+        if let Some(to) = seen.endpoint.filter(|_| interest.calls() && seen.stage == Stage::Opened) {
+            let protocol = if seen.protocol == Protocol::Udp.name() { CallProtocol::Udp } else { CallProtocol::Tcp };
+            self.record_call(Call { gateway: seen.gateway, client: seen.client, to, protocol }, &table);
         }
         if tappable && interest.tap() {
             self.watch.taps.offer(seen, &self.shard.node, &table);
