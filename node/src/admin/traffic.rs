@@ -1,9 +1,10 @@
-//! The `Traffic` service behind `meshctl tap` and `meshctl top`.
+//! The `Traffic` and `TrafficDetails` services behind `meshctl tap`, `top` and `policy suggest`.
 //!
 //! A call watches every gateway ([`peers`]), including this one ([`local`]), and merges what they send into one view
-//! ([`tap`] or [`top`]). Calls run apart from their viewers, so a viewer that stops reading only loses responses.
+//! ([`tap`], [`top`] or [`calls`]). Calls run apart from their viewers, so one that stops reading only loses responses.
 
 mod hidden;
+mod calls;
 mod local;
 mod peers;
 mod tap;
@@ -14,12 +15,13 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
-use futures_util::{FutureExt, StreamExt};
+use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use meshgate_dataplane::proxy::watch::TapFilter;
 use meshgate_identity::NodeName;
 use meshgate_proto::admin as pb;
+use meshgate_proto::admin::traffic_details_server::TrafficDetails;
 use meshgate_proto::admin::traffic_server::{Traffic, TrafficServer};
-use meshgate_proto::observe::watch_request;
+use meshgate_proto::observe::{DetailedWatchRequest, WatchRequest, watch_request};
 use meshgate_runtime::drain::Phase;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -41,7 +43,7 @@ pub(crate) fn service(
     context: Arc<AdminContext>,
     local: LocalTraffic,
     peers_up: watch::Receiver<PeersUp>,
-) -> (TrafficServer<TrafficService>, impl Future<Output = ()> + Send + 'static) {
+) -> (Arc<TrafficService>, impl Future<Output = ()> + Send + 'static) {
     let (calls, started) = mpsc::channel::<BoxFuture<'static, ()>>(MAX_CALLS);
     let drain = local.drain.clone();
     let running = ReceiverStream::new(started).for_each_concurrent(None, std::convert::identity).boxed();
@@ -52,7 +54,7 @@ pub(crate) fn service(
         }
     };
     let service = TrafficService { context, local, peers_up, calls, permits: Arc::new(Semaphore::new(MAX_CALLS)) };
-    (TrafficServer::new(service), running)
+    (Arc::new(service), running)
 }
 
 /// Creates the service for the loopback port, which any process on the node can reach.
@@ -74,7 +76,7 @@ impl TrafficService {
     fn start<V: View>(
         &self,
         view: V,
-        wanted: watch_request::View,
+        wanted: DetailedWatchRequest,
         only: Option<NodeName>,
     ) -> Result<Response<Responses<V::Response>>, Status> {
         let stopped = || Status::unavailable("this peer is stopping or was replaced; run the command again");
@@ -123,6 +125,39 @@ impl Traffic for TrafficService {
     type TopStream = Responses<pb::TopResponse>;
 
     async fn tap(&self, request: Request<pb::TapRequest>) -> Result<Response<Self::TapStream>, Status> {
+        let detailed = TrafficDetails::tap(self, request).await?;
+        Ok(detailed.map(|responses| responses.map_ok(|response| response.base.unwrap_or_default()).boxed()))
+    }
+
+    async fn top(&self, request: Request<pb::TopRequest>) -> Result<Response<Self::TopStream>, Status> {
+        let request = request.into_inner();
+        let view = top::Top::new(request.window_seconds).map_err(Status::invalid_argument)?;
+        self.start(view, WatchRequest { view: Some(watch_request::View::Top(request)) }.into(), None)
+    }
+}
+
+#[tonic::async_trait]
+impl TrafficDetails for TrafficService {
+    type TapStream = Responses<pb::DetailedTapResponse>;
+    type WatchCallsStream = Responses<pb::WatchCallsResponse>;
+
+    async fn watch_calls(
+        &self,
+        request: Request<pb::WatchCallsRequest>,
+    ) -> Result<Response<Self::WatchCallsStream>, Status> {
+        let request = request.into_inner();
+        if !self.context.configured()?.table.population().iter().any(|(pod, _)| *pod.namespace == *request.namespace) {
+            return Err(Status::invalid_argument(format!(
+                "invalid namespace {:?}: the mesh knows no pod there; check its name and its label meshgate.dev/mesh",
+                shortened(&request.namespace)
+            )));
+        }
+        let mut wanted = DetailedWatchRequest::default();
+        wanted.calls = Some(request);
+        self.start(calls::Calls::default(), wanted, None)
+    }
+
+    async fn tap(&self, request: Request<pb::TapRequest>) -> Result<Response<Self::TapStream>, Status> {
         let pb::TapRequest { filter, max_rate } = request.into_inner();
         let filter = filter.unwrap_or_default();
         TapFilter::parse(&filter).map_err(Status::invalid_argument)?;
@@ -131,14 +166,9 @@ impl Traffic for TrafficService {
         let hidden = hidden::HiddenGateways::new(&self.context, &filter.gateway)?;
         let rate = tap::total_rate(max_rate);
         let wanted = pb::TapRequest { filter: Some(filter), max_rate: tap::peer_rate(rate, gateways) };
-        let responses = self.start(tap::Tap::new(rate), watch_request::View::Tap(wanted), only)?;
+        let wanted = WatchRequest { view: Some(watch_request::View::Tap(wanted)) };
+        let responses = self.start(tap::Tap::new(rate), wanted.into(), only)?;
         Ok(responses.map(|responses| hidden.report_in(responses)))
-    }
-
-    async fn top(&self, request: Request<pb::TopRequest>) -> Result<Response<Self::TopStream>, Status> {
-        let request = request.into_inner();
-        let view = top::Top::new(request.window_seconds).map_err(Status::invalid_argument)?;
-        self.start(view, watch_request::View::Top(request), None)
     }
 }
 

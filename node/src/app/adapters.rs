@@ -9,6 +9,7 @@ use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use meshgate_ambient::peer::CapturedPods;
 use meshgate_control::ReplicaView;
 use meshgate_control::kubernetes::status::{PeerAck, PeerAcks, Peers};
 use meshgate_control::source::Nodes;
@@ -291,6 +292,10 @@ impl DataPlaneInfo for DataPath {
 
     fn enrolled_pods(&self) -> pb::ListPodsResponse {
         pod_report::enrolled_pods(&self.proxy.pods, &self.proxy.metrics)
+    }
+
+    fn captured_pods(&self) -> CapturedPods {
+        self.proxy.pods.clone()
     }
 
     fn node_status(&self) -> pb::NodeStatus {
