@@ -52,6 +52,7 @@ class Cluster:
         self.wire = Wire([one.netns, two.netns] if capture else [])
         self.version, self.numbers = 0, itertools.count(10)
         self.modes = dict(MODES)
+        self.namespace_labels: dict[str, Object] = {}
         self.pods: dict[str, Pod] = {}
         self.services: dict[str, Service] = {}
         self.policies: list[Object] = []
@@ -93,7 +94,7 @@ class Cluster:
     def publish(self) -> None:
         """Writes all objects as one file, so that they change together."""
         self.version += 1
-        items = [objects.namespace(name, mode) for name, mode in self.modes.items()]
+        items = [objects.namespace(name, mode, self.namespace_labels.get(name)) for name, mode in self.modes.items()]
         items += [objects.pod(pod) for pod in self.pods.values()]
         items += [item for service in self.services.values() for item in service.objects()]
         items += [*self.policies, *objects.gateway(self.version)]
@@ -177,6 +178,7 @@ class Cluster:
             pod.labels.pop(LABEL, None)
         self.services = {key: service for key, service in self.services.items() if key in self.standard[1]}
         self.modes, self.policies = dict(MODES), []
+        self.namespace_labels = {}
         if not self.version:
             self.publish()
         for process in self.processes():

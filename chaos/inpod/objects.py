@@ -15,8 +15,8 @@ SERVICE_PORTS: dict[Protocol, int] = {"http": 80, "tcp": 700, "udp": 530}
 NODE_PORT = 30081
 
 
-def namespace(name: str, mode: str | None) -> Object:
-    return make("v1", "Namespace", name, {"labels": {"team": name, **({LABEL: mode} if mode else {})}})
+def namespace(name: str, mode: str | None, labels: Object | None = None) -> Object:
+    return make("v1", "Namespace", name, {"labels": {"team": name, **({LABEL: mode} if mode else {}), **(labels or {})}})
 
 
 def pod(of: Pod) -> Object:

@@ -81,8 +81,14 @@ impl Selector {
         Ok(Self { kind, namespace: namespace.map(str::to_owned), name: name.to_owned(), number })
     }
 
-    /// Parses a route of any kind, or an Ingress.
+    /// Parses a route of any kind, an Ingress, or an implicit route such as `service/shop/cart:80`.
     pub fn route(text: &str) -> Result<Self, String> {
+        if let ["service", namespace, name] = text.split('/').collect::<Vec<_>>()[..]
+            && name.contains(':')
+        {
+            let name = name.trim_end_matches("#0").to_owned();
+            return Ok(Self { kind: Some("Service"), namespace: Some(namespace.to_owned()), name, number: None });
+        }
         Self::parse(text, &["HTTPRoute", "GRPCRoute", "TLSRoute", "TCPRoute", "UDPRoute", "Ingress"])
     }
 

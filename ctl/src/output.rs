@@ -148,7 +148,7 @@ pub struct Route {
     pub addresses: Vec<String>,
     /// The kind of the parent: `Gateway` or `Service`.
     pub gateway_kind: String,
-    /// If set, the route applies only to clients in this namespace.
+    /// If set, the route applies only to clients in this namespace. An implicit route has `enrolled pods`.
     pub clients: Option<String>,
     /// `backends` as tables show it, with namespaces unless the peer is too old to send them.
     #[serde(skip)]

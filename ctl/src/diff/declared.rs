@@ -68,6 +68,16 @@ pub fn of(config: &Config, served: &[ServedMatch<'_>]) -> Declared {
     declared
 }
 
+/// Adds the ports of Services that these implicit routes serve.
+pub fn add_implicit_routes(served: &[ServedMatch<'_>], declared: &mut Declared) {
+    for one in served {
+        let Some(frontend) = Frontend::of(one.gateway) else { continue };
+        let host = format!("{}.{}.svc", frontend.service, frontend.namespace);
+        let facts = declared.entry((host, format!("HTTP port {}", one.listener.port))).or_default();
+        facts.setting("implicit route", "for enrolled pods".to_owned());
+    }
+}
+
 /// Records the differences.
 pub fn compare(before: &Declared, after: &Declared, changes: &mut Changes) {
     let none = Facts::default();

@@ -34,6 +34,10 @@ pub fn compare(before: &Config, after: &Config, log: &AccessLog) -> Diff {
 }
 
 fn inventory(config: &Config) -> (Offers, Declared) {
-    let served = config.table.served_matches();
-    (Offers::of(config, &served), declared::of(config, &served))
+    let mut served = config.table.served_matches();
+    // An implicit route leads every request where it would go anyway.
+    let implicit = Vec::from_iter(served.extract_if(.., |one| one.gateway.is_implicit_frontend()));
+    let mut declared = declared::of(config, &served);
+    declared::add_implicit_routes(&implicit, &mut declared);
+    (Offers::of(config, &served), declared)
 }

@@ -60,6 +60,15 @@ fn equal_configurations_have_no_difference() {
 }
 
 #[test]
+fn an_implicit_route_is_one_change_of_its_service() {
+    let before = "{apiVersion: v1, kind: Namespace, metadata: {name: default, labels: {meshgate.dev/http: enabled}}}
+{apiVersion: v1, kind: Service, metadata: {name: cart, labels: {}}, spec: {ports: [{name: grpc, port: 80}]}}";
+    let (code, report) = report(before, &replaced(before, "labels: {}", "labels: {meshgate.dev/http: disabled}"));
+    assert_eq!(changes(&report), [["setting", "cart.default.svc", "implicit route of HTTP port 80"]], "{report:#}");
+    assert_eq!(code, 1);
+}
+
+#[test]
 fn renamed_objects_are_no_difference() {
     let renamed = ROUTES
         .replace("{name: web", "{name: front")

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use meshgate_core::intent::{Finding, Meta, ObjectKind, ObjectRef, Severity};
+use meshgate_core::snapshot::Frontend;
 use serde_json::Value;
 
 use super::check::{Checker, quote};
@@ -133,7 +134,7 @@ pub(super) fn read(value: &Value, kind: ObjectKind, check: &mut Checker) -> Opti
     Some(Meta { object, generation, created, labels })
 }
 
-/// The labels of an object, if its kind can be selected by them.
+/// The labels of an object, if its kind can be selected by them. A Service keeps the one that meshgate reads.
 pub(super) fn labels(value: &Value, object: &ObjectRef) -> BTreeMap<String, String> {
     let mut labels = BTreeMap::new();
     if matches!(object.kind, ObjectKind::Namespace | ObjectKind::Pod)
@@ -141,6 +142,11 @@ pub(super) fn labels(value: &Value, object: &ObjectRef) -> BTreeMap<String, Stri
     {
         let declared = value["metadata"]["labels"].as_object().into_iter().flatten();
         labels.extend(declared.filter_map(|(name, value)| Some((name.clone(), value.as_str()?.to_owned()))));
+    }
+    if object.kind == ObjectKind::Service
+        && let Some(label) = value["metadata"]["labels"][Frontend::HTTP_LABEL].as_str()
+    {
+        labels.insert(Frontend::HTTP_LABEL.to_owned(), label.to_owned());
     }
     if object.kind == ObjectKind::Namespace {
         labels.insert("kubernetes.io/metadata.name".to_owned(), object.name.to_string());

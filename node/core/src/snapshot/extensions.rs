@@ -38,6 +38,8 @@ pub struct Extensions {
     pub exposure: ServiceExposure,
     /// For [`Kind::Service`], if it has a selector.
     pub pods: Option<ServiceSelector>,
+    /// For [`Kind::Service`]: the ports that get an [implicit route](Kind::IMPLICIT_ROUTE).
+    pub http_ports: BTreeSet<u16>,
     /// For [`Kind::Workload`]: the destinations that are not captured in the pod.
     pub excluded: Vec<OutboundExclusion>,
     /// For the [`Kind::Workload`] of a host-network pod: its addresses, which are its node's.

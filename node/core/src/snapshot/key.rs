@@ -138,7 +138,7 @@ impl Kind {
             Kind::Gateway => "Gateway",
             Kind::HttpRoute => "HTTPRoute",
             Kind::Ingress => "Ingress",
-            Kind::Service => "Service",
+            Kind::Service | Kind::IMPLICIT_ROUTE => "Service",
             Kind::Certificate => "Secret",
             Kind::Endpoints => "EndpointSlice",
             Kind::TrustBundle => "TrustBundle",

@@ -3,7 +3,27 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use super::{Key, Kind, Labels, PodMesh, Transport};
+use super::{
+    Attachment, Gateway, GatewayAddress, HostPattern, Key, Kind, Labels, Listener, ListenerPolicies, Parameters,
+    PodMesh, Protocol, Resource, RouteHost, TlsVersions, Transport,
+};
+
+/// Takes the place of the routes' namespace in the frontend of implicit routes. No namespace can have this name.
+const ENROLLED_PODS: &str = "enrolled pods";
+
+impl Kind {
+    /// The route of a Service's HTTP port that has no declared one, named `service:port`. It is never published: each
+    /// table derives it from the Service.
+    pub const IMPLICIT_ROUTE: Kind = Kind::Other(43);
+}
+
+impl Key {
+    /// Whether this is the [`Kind::Frontend`] of a Service's implicit routes.
+    #[inline]
+    pub fn is_implicit_frontend(&self) -> bool {
+        self.kind == Kind::Frontend && &*self.namespace == ENROLLED_PODS
+    }
+}
 
 /// The parsed key of a [`Kind::Frontend`]: a Service with routes, and the clients to which those routes apply.
 ///
@@ -20,6 +40,14 @@ pub struct Frontend<'k> {
 }
 
 impl<'k> Frontend<'k> {
+    /// The label of namespaces and Services that turns implicit routes on or off.
+    pub const HTTP_LABEL: &'static str = "meshgate.dev/http";
+
+    /// The frontend of a Service's implicit routes.
+    pub(crate) fn implicit(service: &'k Key) -> Self {
+        Frontend { namespace: &service.namespace, service: &service.name, routes: ENROLLED_PODS }
+    }
+
     /// Parses a key; `None` for a key of another kind.
     pub fn of(key: &'k Key) -> Option<Self> {
         let (namespace, service) = key.name.split_once('/').filter(|_| key.kind == Kind::Frontend)?;
@@ -36,7 +64,35 @@ impl<'k> Frontend<'k> {
         Key::new(Kind::Frontend, self.routes, &format!("{}/{}", self.namespace, self.service))
     }
 
-    /// The namespace of the clients that it applies to; `None` if it applies to all.
+    /// The resource of a frontend that has routes on these ports.
+    pub(crate) fn resource(ports: impl Iterator<Item = u16>) -> Resource {
+        let listener = |port: u16| Listener {
+            name: port.to_string(),
+            port,
+            protocol: Protocol::Http,
+            hostname: HostPattern::Any,
+            certificates: Vec::new(),
+            versions: TlsVersions::default(),
+            clients: None,
+            policies: ListenerPolicies::default(),
+        };
+        Resource::Gateway(Gateway {
+            // No object provides a generation, so the snapshot counts one.
+            generation: 0,
+            address: GatewayAddress::Captured,
+            listeners: ports.map(listener).collect(),
+            tls_hosts: false,
+            client_certificate: None,
+            parameters: Parameters::default(),
+        })
+    }
+
+    /// Attaches a route to a port. Hostnames are ignored for a Service parent (GEP-1294, "`hostnames` field").
+    pub(crate) fn attachment(self, port: u16) -> Attachment {
+        Attachment { gateway: self.key(), listener: port.to_string(), hosts: vec![RouteHost::named(HostPattern::Any)] }
+    }
+
+    /// The namespace of the clients that it applies to, or `enrolled pods`; `None` if it applies to all.
     pub fn clients(self) -> Option<&'k str> {
         (self.routes != self.namespace).then_some(self.routes)
     }

@@ -75,7 +75,8 @@ impl Table {
     pub fn with_assumed_pod(&self, namespace: &str, account: &str) -> (Table, IpAddr) {
         let (addresses, service_account) = (vec![ASSUMED_ADDRESS], account.to_owned());
         // The newest pod owns an address.
-        let pod = Workload { addresses, service_account, created: Some(i64::MAX), ..Workload::default() };
+        let mut pod = Workload { addresses, service_account, created: Some(i64::MAX), ..Workload::default() };
+        pod.mesh.mode = self.starting_mode(namespace, "");
         let change = (Key::new(Kind::Workload, namespace, "(assumed)"), Some(Arc::new(Resource::Workload(pod))));
         (self.update(self.head, &[change]).0, ASSUMED_ADDRESS)
     }

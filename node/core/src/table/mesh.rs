@@ -212,24 +212,40 @@ impl Table {
     }
 
     /// The frontend that serves a client's connection to a captured port. Routes in the client's namespace (consumer
-    /// routes) take precedence over those in the Service's. Returns `None` if no routes apply any more.
+    /// routes) take precedence over those in the Service's, and both over an implicit route. Returns `None` if no
+    /// routes apply any more.
     pub fn frontend(&self, to: SocketAddr, client: IpAddr) -> Option<Bind> {
-        self.frontend_of(to, self.workload(client).map(|(pod, _)| &*pod.namespace))
+        self.frontend_for_client(self.mesh.services.get(to.ip())?, to.port(), client)
     }
 
-    /// Like [`Table::frontend`], given the client's namespace; `None` means that the client is not a pod.
+    pub(super) fn frontend_for_client(&self, service: &Key, port: u16, client: IpAddr) -> Option<Bind> {
+        let declared = self.frontend_of_service(service, port, self.workload(client).map(|(pod, _)| &*pod.namespace));
+        declared.or_else(|| {
+            self.bind_of(Frontend::implicit(service), port).filter(|_| self.mesh_mode(client).is_enrolled())
+        })
+    }
+
+    /// The frontend for enrolled clients to which no declared route applies.
+    pub fn implicit_frontend(&self, to: SocketAddr) -> Option<Bind> {
+        self.bind_of(Frontend::implicit(self.mesh.services.get(to.ip())?), to.port())
+    }
+
+    /// The frontend of declared routes, given the client's namespace; `None` means that the client is not a pod.
     pub fn frontend_of(&self, to: SocketAddr, clients: Option<&str>) -> Option<Bind> {
         self.frontend_of_service(self.mesh.services.get(to.ip())?, to.port(), clients)
     }
 
-    pub(super) fn frontend_of_service(&self, service: &Key, dialled: u16, clients: Option<&str>) -> Option<Bind> {
+    fn frontend_of_service(&self, service: &Key, dialled: u16, clients: Option<&str>) -> Option<Bind> {
         let of = |routes: &str| {
-            let frontend = Frontend { namespace: &service.namespace, service: &service.name, routes };
-            let (key, entry) = self.gateways.get_key_value(&frontend.key())?;
-            let (port, protocol) = entry.binds().find(|(port, _)| *port == dialled)?;
-            Some(Bind { gateway: key.clone(), port, protocol })
+            self.bind_of(Frontend { namespace: &service.namespace, service: &service.name, routes }, dialled)
         };
         clients.and_then(of).or_else(|| of(&service.namespace))
+    }
+
+    fn bind_of(&self, frontend: Frontend<'_>, dialled: u16) -> Option<Bind> {
+        let (key, entry) = self.gateways.get_key_value(&frontend.key())?;
+        let (port, protocol) = entry.binds().find(|(port, _)| *port == dialled)?;
+        Some(Bind { gateway: key.clone(), port, protocol })
     }
 
     /// Whether a [`Kind::Frontend`] still serves a port.
@@ -247,7 +263,8 @@ impl Table {
             of(namespace) || clients.is_some_and(of)
         };
         let listed = || self.services.listed_by(node, address);
-        listed().find(has_routes).or_else(|| listed().next())
+        let has_implicit = |service: &&Key| self.gateways.get(&Frontend::implicit(service).key()).is_some();
+        listed().find(has_routes).or_else(|| listed().find(has_implicit)).or_else(|| listed().next())
     }
 
     /// A passthrough rule for requests to a Service that no longer has routes. Returns `None` if no Service has the
@@ -285,9 +302,10 @@ impl Table {
         PodSet(self.mesh.workloads.clone())
     }
 
-    /// The cluster IPs and ports of all Service ports that have routes.
+    /// The cluster IPs and ports of all Service ports that have declared routes.
     pub(super) fn ports_to_capture(&self) -> Vec<SocketAddr> {
-        let frontends = self.gateways.iter().filter_map(|(key, entry)| Some((Frontend::of(key)?, entry)));
+        let declared = self.gateways.iter().filter(|(key, _)| !key.is_implicit_frontend());
+        let frontends = declared.filter_map(|(key, entry)| Some((Frontend::of(key)?, entry)));
         let places = frontends.flat_map(|(frontend, entry)| {
             let service = Key::new(Kind::Service, frontend.namespace, frontend.service);
             let addresses = self.services.cluster_ips(&service);

@@ -1,5 +1,7 @@
 //! Incremental table updates. The next table shares everything that did not change.
 
+mod implicit_routes;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -15,7 +17,13 @@ use crate::snapshot::{
 /// The kinds whose resource is a route.
 macro_rules! route {
     () => {
-        Kind::HttpRoute | Kind::GrpcRoute | Kind::Ingress | Kind::TlsRoute | Kind::TcpRoute | Kind::UdpRoute
+        Kind::HttpRoute
+            | Kind::GrpcRoute
+            | Kind::Ingress
+            | Kind::TlsRoute
+            | Kind::TcpRoute
+            | Kind::UdpRoute
+            | Kind::IMPLICIT_ROUTE
     };
 }
 
@@ -108,7 +116,10 @@ fn has_restriction((_, now): &ChangedRoute) -> bool {
 impl Table {
     /// Like [`Table::update`], for resources with their extensions.
     pub fn update_extended(&self, head: SnapshotId, changes: &[ExtendedChange]) -> (Self, Vec<HeldResource>) {
-        let next = update(self, head, changes);
+        let next = match implicit_routes::derive(self, changes).as_slice() {
+            [] => update(self, head, changes),
+            derived => update(self, head, &[changes, derived].concat()),
+        };
         let held = next.held.values().cloned().collect();
         (next, held)
     }

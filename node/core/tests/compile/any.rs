@@ -228,6 +228,12 @@ fn some_service(bits: &mut Bits) -> Object {
             service.ports.push(ServicePort { protocol: "UDP".into(), ..service.ports[0].clone() });
         }
     }
+    with_http_label(object, bits)
+}
+
+fn with_http_label(mut object: Object, bits: &mut Bits) -> Object {
+    let value = [None, None, Some("enabled"), Some("enabled"), Some("disabled"), Some("yes")][bits.below(6)];
+    object.meta.labels.extend(value.map(|value| ("meshgate.dev/http".to_owned(), value.to_owned())));
     object
 }
 
@@ -270,6 +276,9 @@ pub const OF_INGRESS_POLICIES: &[u8] = &[4, 5, 7, 20, 26, 30, 30, 33, 37, 37, 37
 pub const OF_EXPERIMENTAL: &[u8] =
     &[4, 5, 7, 13, 23, 25, 27, 27, 27, 28, 29, 30, 31, 32, 32, 32, 33, 33, 34, 34, 35, 36];
 
+/// Mostly Services, their namespaces, and what gives their ports TLS or a route.
+pub const OF_SERVICES: &[u8] = &[1, 2, 4, 5, 5, 5, 5, 9, 9, 9, 12, 13];
+
 /// Some object of a kind.
 pub fn some_object(kind: u8, bits: u64) -> Object {
     let bits = &mut Bits(bits);
@@ -287,7 +296,7 @@ pub fn some_object(kind: u8, bits: u64) -> Object {
             let from = format!("{kinds} {}", bits.one(&NAMESPACES));
             grant(&name(bits, &["g"]), &from, bits.one(&["Secret", "Service web"]))
         }
-        9 => namespace(bits.one(&NAMESPACES), [&[("team", "red")][..], &[]][bits.below(2)]),
+        9 => with_http_label(namespace(bits.one(&NAMESPACES), [&[("team", "red")][..], &[]][bits.below(2)]), bits),
         10 => ingress_class(bits.one(&CLASSES), bits.maybe()),
         11 => some_listener_set(bits),
         12 => some_policy(bits),

@@ -8,7 +8,8 @@ use meshgate_core::snapshot::{AppProtocol, ExtendedResource, Key};
 use proptest::prelude::*;
 
 use crate::any::{
-    KINDS, OF_CLASSES, OF_EXPERIMENTAL, OF_GATEWAYS, OF_INGRESS_POLICIES, OF_INGRESSES, OF_ROUTE_POLICIES, some_object,
+    KINDS, OF_CLASSES, OF_EXPERIMENTAL, OF_GATEWAYS, OF_INGRESS_POLICIES, OF_INGRESSES, OF_ROUTE_POLICIES, OF_SERVICES,
+    some_object,
 };
 use crate::fixtures::*;
 use crate::policy_fixtures::{basic_auth, password_secret, route_policy};
@@ -74,8 +75,8 @@ fn with_extensions(world: &World) -> BTreeMap<Key, ExtendedResource> {
 }
 
 proptest! {
-    // As many as usual for each of the seven kinds of steps.
-    #![proptest_config(ProptestConfig::with_cases(7 * ProptestConfig::default().cases))]
+    // As many as usual for each of the eight kinds of steps.
+    #![proptest_config(ProptestConfig::with_cases(8 * ProptestConfig::default().cases))]
 
     #[test]
     fn steps_lead_where_a_start_from_scratch_leads(
@@ -87,6 +88,7 @@ proptest! {
             steps(prop::sample::select(OF_ROUTE_POLICIES)),
             steps(prop::sample::select(OF_INGRESS_POLICIES)),
             steps(prop::sample::select(OF_EXPERIMENTAL)),
+            steps(prop::sample::select(OF_SERVICES)),
         ]
     ) {
         let mut world = World::of([]);

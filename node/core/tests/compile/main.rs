@@ -12,6 +12,7 @@ mod experimental;
 mod fixtures;
 mod gateways;
 mod grpc;
+mod implicit_routes;
 mod incremental;
 mod ingress;
 mod layer4;

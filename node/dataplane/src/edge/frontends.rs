@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use meshgate_core::snapshot::SnapshotId;
-use meshgate_core::table::Table;
+use meshgate_core::table::{Bind, Table};
 use meshgate_http::h1::Closing;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
@@ -30,8 +30,22 @@ struct FrontendState {
     closed: bool,
 }
 
-/// A connection's original destination, and the client's namespace if the client is a pod.
-type FrontendKey = (SocketAddr, Option<Arc<str>>);
+/// What decides the frontend of a connection.
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct FrontendKey {
+    /// The original destination.
+    to: SocketAddr,
+    /// The client's namespace, if it is a pod.
+    namespace: Option<Arc<str>>,
+    is_enrolled: bool,
+}
+
+impl FrontendKey {
+    fn frontend_in(&self, table: &Table) -> Option<Bind> {
+        let declared = table.frontend_of(self.to, self.namespace.as_deref());
+        declared.or_else(|| table.implicit_frontend(self.to).filter(|_| self.is_enrolled))
+    }
+}
 
 impl Frontends {
     /// Returns the frontend for a connection according to the current table, or `None` if no routes apply to it.
@@ -39,10 +53,10 @@ impl Frontends {
         let mut open = self.lock();
         // Load the table under the lock, so that it is at least as new as the last one that `follow` saw.
         let table = table.load();
-        let clients = table.workload(client).map(|(pod, _)| Arc::clone(&pod.namespace));
-        let bind = table.frontend_of(to, clients.as_deref())?;
-        let way = (to, clients);
-        if let Some(bound) = open.by_key.get(&way).filter(|bound| bound.gateway == bind.gateway) {
+        let namespace = table.workload(client).map(|(pod, _)| Arc::clone(&pod.namespace));
+        let key = FrontendKey { to, namespace, is_enrolled: table.mesh_mode(client).is_enrolled() };
+        let bind = key.frontend_in(&table)?;
+        if let Some(bound) = open.by_key.get(&key).filter(|bound| bound.gateway == bind.gateway) {
             return Some(Arc::clone(bound));
         }
         let bound = BoundSocket {
@@ -58,7 +72,7 @@ impl Frontends {
         if open.closed {
             bound.closing.close();
         }
-        if let Some(before) = open.by_key.insert(way, Arc::clone(&bound)) {
+        if let Some(before) = open.by_key.insert(key, Arc::clone(&bound)) {
             before.closing.close();
         }
         Some(bound)
@@ -66,8 +80,8 @@ impl Frontends {
 
     /// Gracefully closes connections whose clients now get a different frontend, or none.
     pub(super) fn follow(&self, table: &Table) {
-        self.lock().by_key.retain(|(to, clients), bound| {
-            let bind = table.frontend_of(*to, clients.as_deref());
+        self.lock().by_key.retain(|key, bound| {
+            let bind = key.frontend_in(table);
             let same = bind.is_some_and(|bind| bind.gateway == bound.gateway);
             if !same {
                 bound.closing.close();

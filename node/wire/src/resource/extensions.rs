@@ -58,6 +58,8 @@ struct ExtensionsMessage {
     host_addresses: Vec<String>,
     #[prost(message, optional, tag = "13")]
     pods: Option<SelectorMessage>,
+    #[prost(uint32, repeated, tag = "37")]
+    http_ports: Vec<u32>,
     #[prost(bool, tag = "14")]
     has_foreign_policy: bool,
     #[prost(bool, tag = "15")]
@@ -106,6 +108,7 @@ pub(super) fn append(resource: &[u8], extensions: &Extensions) -> Bytes {
         class_defaults: extensions.class_defaults.iter().map(encode_class_default).collect(),
         exposure: unless_empty(exposure::encode(&extensions.exposure)),
         pods: extensions.pods.as_ref().map(service_selector::encode),
+        http_ports: extensions.http_ports.iter().copied().map(u32::from).collect(),
         excluded: exposure::texts(&extensions.excluded),
         host_addresses: exposure::texts(&extensions.host_addresses),
         has_foreign_policy: extensions.foreign_policy == ForeignPolicy::Present,
@@ -134,6 +137,7 @@ pub(super) fn read(value: &[u8]) -> Decoded<Extensions> {
     extensions.class_defaults = all(message.class_defaults, decode_class_default)?;
     extensions.exposure = exposure::decode(message.exposure.unwrap_or_default())?;
     extensions.pods = message.pods.map(service_selector::decode).transpose()?;
+    extensions.http_ports = message.http_ports.into_iter().filter_map(|port| port.try_into().ok()).collect();
     // An entry in the notation of a later version excludes nothing.
     extensions.excluded = message.excluded.iter().filter_map(|entry| entry.parse().ok()).collect();
     extensions.host_addresses = exposure::addresses(message.host_addresses)?;

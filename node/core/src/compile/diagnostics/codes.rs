@@ -164,6 +164,12 @@ codes! {
     /// A Service cannot be the parent of this route. Use an HTTPRoute or GRPCRoute, and a Service that is neither
     /// headless nor of type ExternalName.
     SERVICE_PARENT = "MG0320", Error;
+    /// The label `meshgate.dev/http` of a namespace or Service has an unknown value, so `disabled` applies. Use
+    /// `enabled` or `disabled`.
+    HTTP_LABEL_UNKNOWN = "MG0321", Error;
+    /// The label `meshgate.dev/http: enabled` has no effect, because the ambient mesh is not enabled, or because the
+    /// labeled Service can have no implicit route. Correct the cause that the message gives, or remove the label.
+    HTTP_LABEL_UNUSED = "MG0322", Warning;
     /// An older BackendTLSPolicy has the same target and takes precedence. Change the target of one policy, or merge
     /// the two.
     POLICY_CONFLICT = "MG0351", Error;

@@ -30,6 +30,7 @@ use crate::compile::policy::ancestors::ServiceAncestors;
 use crate::compile::policy::enrollment::Enrollments;
 use crate::compile::policy::xbackend;
 use crate::compile::route::frontends::Frontends;
+use crate::compile::route::implicit;
 use crate::compile::route::policies::Inputs;
 use crate::compile::route::routes::{self, RouteOutput};
 use crate::compile::route::shadowing::ShadowIndex;
@@ -290,7 +291,12 @@ impl Compiler {
             Spec::EndpointSlice(slice) => convert::slice(&object.meta, slice),
             _ => None,
         });
-        let extensions = object.map(|object| convert::service_extensions(&object.meta));
+        let extensions =
+            object.map(|object| convert::service_extensions(&object.meta, implicit::ports(&self.world, object)));
+        if kind == Kind::Service {
+            let finding = object.and_then(|object| implicit::finding(&self.world, self.settings.ambient, object));
+            self.reports.set_findings(name, Vec::from_iter(finding));
+        }
         self.put_for_ambient(delta, key, resource.zip(extensions));
     }
 

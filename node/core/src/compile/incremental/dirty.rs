@@ -18,7 +18,7 @@ use crate::compile::ingress_class::paths::host;
 use crate::compile::objects::convert;
 use crate::compile::objects::grants::selected;
 use crate::compile::objects::store::Objects;
-use crate::compile::route::{policies, routes};
+use crate::compile::route::{implicit, policies, routes};
 use crate::compile::world::World;
 use crate::intent::{GrantFrom, GrantTo, Object, ObjectKind, ObjectRef, Spec};
 use crate::snapshot::{Key, Kind};
@@ -97,6 +97,9 @@ impl Dirty {
                     routes::KINDS.into_iter().for_each(|kind| self.mark(in_it(kind)));
                 }
                 self.mark(in_it(ObjectKind::ListenerSet));
+                if old.is_some_and(implicit::is_enabled) != new.is_some_and(implicit::is_enabled) {
+                    self.standalone.extend(in_it(ObjectKind::Service).cloned());
+                }
                 self.standalone.insert(name);
             }
             ObjectKind::Ingress => self.ingress(objects, &mut world.classes, name, (old, new)),

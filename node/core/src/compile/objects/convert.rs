@@ -1,5 +1,7 @@
 //! Converts the objects that map directly to a resource: Services, EndpointSlices, Pods and certificates.
 
+use std::collections::BTreeSet;
+
 use crate::intent::{Certificate, EndpointSlice, Meta, ObjectExtensions, ObjectKind, Pod, Service, ServicePort};
 use crate::snapshot::{self, AppProtocol, BackendTls, Extensions, Key, Kind, Resource, ServiceExposure};
 
@@ -33,12 +35,12 @@ pub(crate) fn service(
 }
 
 /// What the ambient mesh needs to know about a Service.
-pub(crate) fn service_extensions(meta: &Meta) -> Extensions {
+pub(crate) fn service_extensions(meta: &Meta, http_ports: BTreeSet<u16>) -> Extensions {
     let ObjectExtensions { mut exposure, pods, .. } = meta.extensions();
     if exposure != ServiceExposure::default() {
         exposure.created = meta.created;
     }
-    Extensions { exposure, pods, ..Extensions::default() }
+    Extensions { exposure, pods, http_ports, ..Extensions::default() }
 }
 
 /// What the ambient mesh needs to know about a pod.

@@ -3,9 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::snapshot::{
-    Gateway, GatewayAddress, HostPattern, Key, Kind, Listener, ListenerPolicies, Protocol, Resource, Route, TlsVersions,
-};
+use crate::snapshot::{Frontend, Key, Kind, Resource, Route};
 
 /// Route counts by frontend and port.
 #[derive(Debug, Default)]
@@ -48,7 +46,7 @@ impl Frontends {
     /// Returns the frontends that changed since the last call.
     pub(crate) fn take_changes(&mut self) -> Vec<(Key, Option<Resource>)> {
         let now = |key: Key| {
-            let resource = self.ports.get(&key).map(resource);
+            let resource = self.ports.get(&key).map(|ports| Frontend::resource(ports.keys().copied()));
             (key, resource)
         };
         std::mem::take(&mut self.stale).into_iter().map(now).collect()
@@ -60,29 +58,4 @@ fn frontend_ports(route: Option<&Route>) -> BTreeSet<(&Key, u16)> {
     let attachments = route.into_iter().flat_map(|route| &route.attachments);
     let here = attachments.filter(|attachment| attachment.gateway.kind == Kind::Frontend);
     here.filter_map(|attachment| Some((&attachment.gateway, attachment.listener.parse().ok()?))).collect()
-}
-
-fn resource(ports: &BTreeMap<u16, u32>) -> Resource {
-    let listener = |port: &u16| Listener {
-        name: port.to_string(),
-        port: *port,
-        protocol: Protocol::Http,
-        hostname: HostPattern::Any,
-        certificates: Vec::new(),
-        versions: TlsVersions::default(),
-        clients: None,
-        policies: ListenerPolicies::default(),
-    };
-    let listeners = ports.keys().map(listener).collect();
-    // No object provides a generation, so the snapshot counts one.
-    let generation = 0;
-    let (client_certificate, parameters) = Default::default();
-    Resource::Gateway(Gateway {
-        generation,
-        address: GatewayAddress::Captured,
-        listeners,
-        tls_hosts: false,
-        client_certificate,
-        parameters,
-    })
 }

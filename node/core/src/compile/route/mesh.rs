@@ -8,7 +8,7 @@ use crate::compile::codes::{self, Code};
 use crate::compile::objects::convert::{app_protocol, is_plaintext_http, is_tls};
 use crate::compile::objects::store::Objects;
 use crate::intent::{Meta, Object, ObjectKind, ObjectRef, ParentRef, Service, ServicePort};
-use crate::snapshot::{AppProtocol, Attachment, Frontend, HostPattern, RouteHost};
+use crate::snapshot::{AppProtocol, Frontend};
 
 fn service(meta: &Meta, reference: &ParentRef) -> ObjectRef {
     let namespace = reference.namespace.as_deref().unwrap_or(&meta.object.namespace);
@@ -61,15 +61,8 @@ pub(crate) fn attach(objects: &Objects, meta: &Meta, reference: &ParentRef, inde
 }
 
 fn take(object: &ObjectRef, meta: &Meta, ports: &[&ServicePort]) -> AttachResult {
-    let (namespace, service, routes) = (&*object.namespace, &*object.name, &*meta.object.namespace);
-    let gateway = Frontend { namespace, service, routes }.key();
-    // A route's hostnames are ignored for a Service parent (GEP-1294, "`hostnames` field").
-    let hosts = vec![RouteHost::named(HostPattern::Any)];
-    let attachment = |port: &&ServicePort| Attachment {
-        gateway: gateway.clone(),
-        listener: port.port.to_string(),
-        hosts: hosts.clone(),
-    };
+    let frontend = Frontend { namespace: &object.namespace, service: &object.name, routes: &meta.object.namespace };
+    let attachment = |port: &&ServicePort| frontend.attachment(port.port);
     AttachResult::Taken { attachments: ports.iter().map(attachment).collect(), places: Vec::new() }
 }
 

@@ -3,6 +3,7 @@
 pub(crate) mod backends;
 mod external_names;
 pub(crate) mod frontends;
+pub(crate) mod implicit;
 pub(crate) mod mesh;
 pub(crate) mod parents;
 pub(crate) mod policies;

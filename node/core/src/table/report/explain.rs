@@ -214,7 +214,7 @@ impl Table {
         if let Some(client) = sent.sender.address {
             let (port, clients) = (sent.default_port(), self.workload(client).map(|(pod, _)| &*pod.namespace));
             if let Some(service) = self.service_named(&sent.server, port, clients) {
-                let bind = self.frontend_of_service(&service, port, clients);
+                let bind = self.frontend_for_client(&service, port, client);
                 let frontend = bind.and_then(|bind| self.gateways.get_key_value(&bind.gateway));
                 (gateways, asked) = (frontend.map(|(key, _)| key).into_iter().collect(), Some(port));
             }

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use crate::snapshot::{Backend, BackendTarget, Filter, HostPattern, Key, PathMatch, StringMatch, Timeouts};
+use crate::snapshot::{Backend, BackendTarget, Filter, HostPattern, Key, Kind, PathMatch, StringMatch, Timeouts};
 use crate::table::gateway::ListenerEntry;
 use crate::table::path::Candidate;
 use crate::table::route::{CompiledMatch, CompiledRule, Value};
@@ -106,6 +106,7 @@ fn backends(backends: &[Backend], name: fn(&BackendTarget) -> String) -> String 
 fn policies(rule: &CompiledRule, name: fn(&BackendTarget) -> String) -> String {
     let action = &rule.action;
     let mut parts: Vec<String> = action.all_filters().map(|filter| filter.summary(name)).collect();
+    parts.extend((rule.route.kind == Kind::IMPLICIT_ROUTE).then(|| "implicit route".to_owned()));
     let settings = action.policies.iter().flat_map(|policies| &policies.settings);
     let is_off = |filter: &&Filter| matches!(filter, Filter::Compress(it) if it.codings.is_empty());
     parts.extend(settings.filter(|filter| !is_off(filter)).map(|filter| filter.summary(name)));

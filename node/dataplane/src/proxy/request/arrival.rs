@@ -60,8 +60,9 @@ impl<'a> Arrival<'a> {
             matched,
             canonical,
             gateway_plan: view.table.gateway_plan(&connection.gateway, matched.route),
-            // Without a route, a pod is assumed to speak HTTP/2 if its client does.
-            rpc: matched.route.kind == Kind::GrpcRoute || passing.is_some() && version == Version::HTTP_2,
+            // Without a declared route, a pod is assumed to speak HTTP/2 if its client does.
+            rpc: matched.route.kind == Kind::GrpcRoute
+                || version == Version::HTTP_2 && (passing.is_some() || connection.gateway.is_implicit_frontend()),
             declared_length,
         }
     }

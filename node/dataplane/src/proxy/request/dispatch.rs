@@ -47,12 +47,12 @@ pub(super) async fn to_backend(
     };
     let port = &*destination;
     let errors = request.progress.error_pages().filter(|errors| errors.intercept);
-    let app = port.spoken(rpc);
+    let app = upstream_protocol(&request.routed, port);
     let is_buffered = match buffering::apply(request, app).await {
         Ok(is_buffered) => is_buffered,
         Err(reply) => return send_local_reply(context, exchange, &reply),
     };
-    let (web, body) = translate_grpc_web(app, request.take_body(), request.parts);
+    let (web, body) = translate_grpc_web(app, request);
     let parts = &mut *request.parts;
     // Extended CONNECT, which carries an upgrade to an HTTP/2 pod, has no place for a body.
     let can_upgrade = app == AppProtocol::Http1 || body.is_end_stream();
@@ -93,15 +93,22 @@ pub(super) async fn to_backend(
     if let Some(web) = web { web.translate_response(response) } else { response }
 }
 
-/// A pod that speaks HTTP/1.1 gets gRPC-Web untranslated: it may understand that, but cannot speak gRPC.
-fn translate_grpc_web(
-    app: AppProtocol,
-    body: ClientBody,
-    parts: &mut request::Parts,
-) -> (Option<grpc::GrpcWeb>, ClientBody) {
-    let web = if app == AppProtocol::H2c { grpc::GrpcWeb::of(&parts.headers) } else { None };
+/// An implicit route keeps the client's version, whatever the port declares.
+fn upstream_protocol(routed: &Routed<'_>, port: &ServicePort) -> AppProtocol {
+    match port.spoken(routed.rpc) {
+        AppProtocol::H2c if !routed.rpc && routed.connection.gateway.is_implicit_frontend() => AppProtocol::Http1,
+        protocol => protocol,
+    }
+}
+
+/// A pod that speaks HTTP/1.1 gets gRPC-Web untranslated: it may understand that, but cannot speak gRPC. An implicit
+/// route translates nothing.
+fn translate_grpc_web(app: AppProtocol, request: &mut FilteredRequest<'_>) -> (Option<grpc::GrpcWeb>, ClientBody) {
+    let translates = app == AppProtocol::H2c && !request.routed.connection.gateway.is_implicit_frontend();
+    let web = if translates { grpc::GrpcWeb::of(&request.parts.headers) } else { None };
+    let body = request.take_body();
     match web {
-        Some(protocol) => (web, protocol.translate_request(parts, body)),
+        Some(protocol) => (web, protocol.translate_request(request.parts, body)),
         None => (None, body),
     }
 }

@@ -199,8 +199,9 @@ impl<'a> Sender<'a> {
     /// The ways that this client's requests can take.
     pub(crate) fn peers(&self) -> Peers<'a> {
         let RequestOrigin { gateway, client, .. } = self.connection.origin();
-        let is_enrolled = is_captured(gateway) && self.table.mesh_mode(client.ip()).is_enrolled();
-        Peers { for_enrolled_client: is_enrolled.then_some(self.table), ..Peers::of(self.local.context()) }
+        let is_implicit = gateway.is_implicit_frontend();
+        let is_enrolled = is_implicit || is_captured(gateway) && self.table.mesh_mode(client.ip()).is_enrolled();
+        Peers { for_enrolled_client: is_enrolled.then_some(self.table), is_implicit, ..Peers::of(self.local.context()) }
     }
 
     /// Sends a request. `stream_id` receives the ID of the tunnel stream.

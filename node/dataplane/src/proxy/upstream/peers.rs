@@ -13,16 +13,21 @@ pub(crate) struct Peers<'a> {
     pub expected: &'a ExpectedPeers,
     /// The table, if the client is an enrolled pod.
     pub for_enrolled_client: Option<&'a Table>,
+    /// Whether that client uses an implicit route, which leaves all that is outside the mesh to the pod network.
+    pub is_implicit: bool,
 }
 
 impl<'a> Peers<'a> {
     pub(crate) fn of(context: &'a ProxyContext) -> Self {
-        Peers { own: &context.node, expected: &context.expected, for_enrolled_client: None }
+        Peers { own: &context.node, expected: &context.expected, for_enrolled_client: None, is_implicit: false }
     }
 
     /// Whether an endpoint is dialled from inside the client. The pod network's policies would admit a node.
     pub(crate) fn dials_from_client(self, endpoint: &Endpoint) -> bool {
-        self.for_enrolled_client.is_some_and(|table| table.may_have_foreign_policy(endpoint))
+        self.for_enrolled_client.is_some_and(|table| {
+            self.is_implicit && !table.mesh_mode(endpoint.address.ip()).is_enrolled()
+                || table.may_have_foreign_policy(endpoint)
+        })
     }
 
     /// Whether an endpoint is on this node.

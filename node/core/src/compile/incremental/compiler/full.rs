@@ -157,8 +157,9 @@ impl Compiler {
         let units: BTreeSet<Key> = self.units.keys().cloned().collect();
         let of_units: BTreeSet<ObjectRef> = units.iter().filter_map(made_from).collect();
         let known = self.reports.objects().chain(self.findings.keys());
-        // Pods and namespaces are not part of a full compilation.
-        let known = known.filter(|object| !matches!(object.kind, ObjectKind::Pod | ObjectKind::Namespace));
+        // Pods, namespaces and Services are not part of a full compilation.
+        let known = known
+            .filter(|object| !matches!(object.kind, ObjectKind::Pod | ObjectKind::Namespace | ObjectKind::Service));
         let is_reported = |object: &ObjectRef| policies::KINDS.contains(&object.kind);
         let known = known.filter(|object| !is_reported(object));
         let others: BTreeSet<ObjectRef> = known.filter(|object| !of_units.contains(*object)).cloned().collect();

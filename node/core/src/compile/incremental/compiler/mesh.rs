@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::{Compiler, Delta};
 use crate::compile::objects::convert;
 use crate::compile::policy::authorization::{self, Coverage};
+use crate::compile::route::implicit;
 use crate::compile::{ForeignPolicies, ObjectChange};
 use crate::intent::{Finding, Object, ObjectKind, ObjectRef, Spec};
 use crate::snapshot::{BackendTarget, Extensions, Key, Kind, Resource, Route, feature};
@@ -144,7 +145,8 @@ impl Compiler {
     fn compile_namespace(&mut self, name: &ObjectRef, changed: &mut BTreeSet<ObjectRef>, delta: &mut Delta) {
         let objects = &self.world.objects;
         let object = objects.get(name.kind, &name.namespace, &name.name);
-        let (findings, affects_pods) = self.enrollments.put_namespace(&name.name, object);
+        let (mut findings, affects_pods) = self.enrollments.put_namespace(&name.name, object);
+        findings.extend(object.and_then(|object| implicit::finding(&self.world, self.settings.ambient, object)));
         if affects_pods {
             changed.extend(objects.in_namespace(ObjectKind::Pod, &name.name).map(|pod| pod.meta.object.clone()));
         }

@@ -20,8 +20,15 @@ use prometheus_client::registry::Registry;
 pub(crate) const OTHER: &str = "other";
 
 /// The kinds that a `route` label may name.
-const ROUTES: [Kind; 6] =
-    [Kind::HttpRoute, Kind::GrpcRoute, Kind::Ingress, Kind::TlsRoute, Kind::TcpRoute, Kind::UdpRoute];
+const ROUTES: [Kind; 7] = [
+    Kind::HttpRoute,
+    Kind::GrpcRoute,
+    Kind::Ingress,
+    Kind::TlsRoute,
+    Kind::TcpRoute,
+    Kind::UdpRoute,
+    Kind::IMPLICIT_ROUTE,
+];
 
 /// A label set that names Kubernetes objects.
 pub(crate) trait Labels: Clone + Eq + Hash {

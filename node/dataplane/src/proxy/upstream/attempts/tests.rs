@@ -68,7 +68,7 @@ impl Fixture {
     fn plan(&self, purpose: Purpose) -> Plan<'_> {
         Plan {
             metrics: &self.metrics,
-            peers: Peers { own: &self.node, expected: &self.expected, for_enrolled_client: None },
+            peers: Peers { own: &self.node, expected: &self.expected, for_enrolled_client: None, is_implicit: false },
             table: SnapshotId { epoch: 1, rev: 1 },
             port: &self.port,
             backend: None,
