@@ -32,3 +32,4 @@ mod support;
 mod traces;
 mod traffic;
 mod wait;
+mod zones;

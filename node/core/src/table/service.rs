@@ -202,6 +202,13 @@ impl Services {
         found.into_iter().flat_map(|found| &found.listed).map(|listed| &*listed.by)
     }
 
+    /// The zone of an address on a node. If no Service lists the address, another endpoint of that node stands in.
+    pub(super) fn zone_at(&self, node: Option<&str>, address: SocketAddr) -> Option<&str> {
+        let addresses = self.nodes.get(node.unwrap_or_default())?;
+        let found = addresses.get(&at(address)).or_else(|| addresses.values().next().filter(|_| node.is_some()))?;
+        found.listed.iter().find_map(|listed| listed.zone.as_deref())
+    }
+
     /// Namespace and name of every pod that slices name at an address on a node.
     pub(super) fn pods_at(&self, node: &str, address: SocketAddr) -> impl Iterator<Item = (&str, &str)> {
         self.listed_by(node, address).flat_map(move |service| {
@@ -394,9 +401,8 @@ impl Services {
     ) {
         let (node, address) = (endpoint.node.clone().unwrap_or_default(), at(address));
         let known = old.nodes.get(&node).and_then(|addresses| addresses.get(&address));
-        let is_own = self.is_own(&node);
-        self.zone_is_stale |= is_own;
-        let zone = || endpoint.zone.clone().filter(|_| is_own);
+        self.zone_is_stale |= self.is_own(&node);
+        let zone = || endpoint.zone.clone();
         let addresses = self.nodes.get_or_default(&node);
         let new = addresses.as_ref().is_some_and(|addresses| addresses.get(&address).is_none());
         if let Some(ips) = self.node_ips.get_mut().filter(|_| new && !node.is_empty()) {

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use http::{Method, StatusCode, Version, header, request};
 use meshgate_core::balance::EndpointState;
-use meshgate_core::snapshot::Backend;
+use meshgate_core::snapshot::{Backend, Transport};
 use meshgate_core::table::{Action, Endpoint, Matched, OwnedMatch, Table};
 use meshgate_tunnel::StreamIdCell;
 
@@ -27,6 +27,7 @@ use super::telemetry::log_selection::Selection;
 use super::telemetry::mesh_metrics::{MeshRequest, account_of, gateway_name};
 use super::telemetry::metrics::{MeasuredRequest, OK, RequestOutcome, Via, backend_name};
 use super::telemetry::spans::{Span, TRACEPARENT};
+use super::telemetry::zone_metrics::ZoneCounters;
 use watched::Watched;
 
 /// The default reason: the exchange was dropped before its response was complete.
@@ -60,6 +61,8 @@ pub(crate) struct Exchange {
     backend: Option<usize>,
     /// The endpoint of the latest attempt.
     endpoint: Option<IpAddr>,
+    /// Set only if the response comes from another zone.
+    zones: Option<Arc<ZoneCounters>>,
     /// Request body bytes read so far. `None` for a request without a body.
     read: Option<BodyBytes>,
     /// Counts the request against the client's concurrency limit, if there is one.
@@ -127,6 +130,7 @@ impl Exchange {
             sent_bytes: 0,
             backend: None,
             endpoint: None,
+            zones: None,
             read: None,
             permit: None,
             span: span.map(Box::new),
@@ -275,6 +279,13 @@ impl Exchange {
         self.upstream += now.saturating_sub(self.sent);
     }
 
+    /// Records the zone of the endpoint whose response the client gets.
+    pub(crate) fn record_zone(&mut self, table: &Table, endpoint: &Endpoint) {
+        if self.via != Some(Via::Local) {
+            self.zones = self.local.context().metrics.zones.counters(table, endpoint, Transport::Tcp, "http");
+        }
+    }
+
     /// Records that another attempt will follow.
     pub(crate) fn record_retry(&mut self, reason: &'static str) {
         self.retries += 1;
@@ -360,6 +371,9 @@ impl Exchange {
         match &self.rule {
             Some(rule) => metrics.record_routed(gateway, &rule.matched(), &end),
             None => metrics.record_unrouted(gateway, &self.local.view().unrouted(gateway), &end),
+        }
+        if let Some(zones) = &self.zones {
+            zones.add(end.request_bytes, end.response_bytes);
         }
         if let Some(caller) = &self.connection.caller {
             let called = self.endpoint.map(|endpoint| (endpoint, self.via == Some(Via::Local)));

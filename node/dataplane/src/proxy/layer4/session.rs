@@ -28,6 +28,7 @@ use crate::proxy::telemetry::metrics::{OK, Via, backend_name};
 use crate::proxy::telemetry::stream_metrics::StreamLabels;
 use crate::proxy::telemetry::watch::{Observation, Stage};
 use crate::proxy::telemetry::workload_metrics::{WorkloadConnection, WorkloadMetrics};
+use crate::proxy::telemetry::zone_metrics::ZoneCounters;
 
 /// Describes a newly accepted connection or flow.
 #[derive(Clone, Debug)]
@@ -105,6 +106,7 @@ struct SessionStats {
     dst: Option<SocketAddr>,
     pod: Option<Arc<str>>,
     node: Option<Arc<str>>,
+    zones: Option<Arc<ZoneCounters>>,
     carriage: Option<StreamIdCell>,
     retries: u32,
     active: Option<Gauge>,
@@ -273,6 +275,16 @@ impl Layer4Session {
         self.stats.dst = Some(endpoint.address);
         self.stats.pod.clone_from(&endpoint.pod);
         self.stats.node.clone_from(&endpoint.node);
+        let protocol = self.info.protocol;
+        self.stats.zones = match via {
+            Via::Local => None,
+            _ => context.metrics.zones.counters(
+                &self.local.table(),
+                endpoint,
+                protocol.transport(),
+                protocol_label(protocol),
+            ),
+        };
     }
 
     /// The slot in which the tunnel reports its stream ID, if the access log needs it.
@@ -341,6 +353,7 @@ impl SessionStats {
             dst: None,
             pod: None,
             node: None,
+            zones: None,
             carriage: None,
             retries: 0,
             active: None,
@@ -357,6 +370,9 @@ impl SessionStats {
         let (route, backend) = (std::mem::take(&mut self.route), std::mem::take(&mut self.backend));
         let labels = StreamLabels { gateway, route, backend, protocol: protocol_label(info.protocol) };
         context.metrics.streams.ended(labels, self.reason, self.moved);
+        if let Some(zones) = self.zones.take() {
+            zones.add(self.moved.sent, self.moved.received);
+        }
         if let Some(active) = self.active.take() {
             active.dec();
         }

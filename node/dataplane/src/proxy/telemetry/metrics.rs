@@ -26,6 +26,7 @@ use super::latency::Latency;
 use super::mesh_metrics::CallerMetrics;
 use super::stream_metrics::StreamMetrics;
 use super::workload_metrics::WorkloadMetrics;
+use super::zone_metrics::ZoneMetrics;
 
 pub(crate) use bounded::{Bounded, Labels, OTHER, SeriesLimits};
 use route::RouteMetrics;
@@ -202,6 +203,8 @@ pub struct ProxyMetrics {
     pub callers: CallerMetrics,
     /// Metrics of traffic that is captured inside pods.
     pub workloads: WorkloadMetrics,
+    /// The bytes that cross zones.
+    pub(crate) zones: ZoneMetrics,
     /// Logs backends that fail and recover.
     pub(crate) backends: Arc<BackendLog>,
     picked: [Counter; 4],
@@ -304,6 +307,7 @@ impl ProxyMetrics {
             streams: StreamMetrics::new(registry, &limits, Arc::clone(&backends)),
             callers: CallerMetrics::new(registry, &limits),
             workloads: WorkloadMetrics::new(registry, &limits),
+            zones: ZoneMetrics::new(registry, &limits),
             backends,
             total: Sums::default(),
             groups: Mutex::default(),

@@ -217,6 +217,7 @@ impl Forward<'_> {
             parts.headers.insert(header::CONTENT_LENGTH, HeaderValue::from(0));
             return Response::from_parts(parts, ResponseBody::local(bytes::Bytes::new(), exchange));
         }
+        exchange.record_zone(self.sender.table, endpoint);
         if let Some(upgraded) = upgraded {
             let upgraded = self.sender.revocable((endpoint, via), self.parts, upgraded);
             let body = ResponseBody::upgraded(exchange, in_flight, upgraded.copied());
