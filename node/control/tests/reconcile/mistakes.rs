@@ -13,7 +13,7 @@ use meshgate_wire::{decode, decode_extended};
 use rand::prelude::*;
 use serde_json::{Value, json};
 
-use super::worlds::{self, CLIENT_POD, Entrance, Level, Objects, Shape, VAULT_POD};
+use super::worlds::{self, CLIENT_POD, Entrance, Level, Objects, Restriction, Shape, VAULT_POD};
 use super::{Applied, Running, reconciler, write};
 
 /// Spellings of a path that some backend reads as `/admin`, or as a path below it.
@@ -32,6 +32,8 @@ const PATHS: [&str; 11] = [
 ];
 const EDGE_HOSTS: [&str; 5] = ["shop.test", "SHOP.test", "shop.test.", "shop.test:80", "undeclared.test"];
 const MESH_HOSTS: [&str; 4] = ["vault.shop", "vault.shop.svc.cluster.local", "10.96.0.1", "alias.other"];
+/// Another Service of the same pod, which has only an implicit route.
+const SECOND_HOST: &str = "second.shop";
 
 /// The fields that attach or make up a restriction, by file.
 const FIELDS: [(&str, &str); 11] = [
@@ -80,9 +82,26 @@ fn edit(mut objects: Objects, random: &mut StdRng) -> Mistake {
     let (file, pointer) = FIELDS.into_iter().flat_map(of_file).choose(random).unwrap();
     let value = objects.get_mut(file).unwrap().pointer_mut(&pointer).unwrap();
     let misspelt = json!(format!("{}x", value.as_str().unwrap_or_default()));
+    // A policy that denies `/adminx` is valid, and nothing shows that another path was meant.
+    let misspelt = if *value == "/admin" { json!("admin") } else { misspelt };
     *value = [misspelt.clone(), misspelt, json!("Not Valid!"), json!([7])].choose(random).unwrap().clone();
     let names_target = pointer.contains("/target") && !pointer.ends_with("sectionName") || pointer.contains("/labels");
     Mistake { description: format!("{file}{pointer} is {value}"), may_open: names_target, objects }
+}
+
+/// Misspells the name of a field in an AuthorizationPolicy, or else in the GatewayParameters.
+fn misspell_field(mut objects: Objects, random: &mut StdRng) -> Mistake {
+    let file = if objects.contains_key("parameters") { "parameters" } else { "policy" };
+    let object = objects.get_mut(file).unwrap();
+    let leaf = leaves(object, "/spec".to_owned()).into_iter().choose(random).unwrap();
+    let splits = leaf.match_indices('/').map(|(index, _)| leaf.split_at(index));
+    let (parent, rest) =
+        splits.filter(|(parent, _)| object.pointer(parent).unwrap().is_object()).choose(random).unwrap();
+    let name = rest.split('/').nth(1).unwrap().replace("~1", "/");
+    let fields = object.pointer_mut(parent).unwrap().as_object_mut().unwrap();
+    let value = fields.remove(&name).unwrap();
+    fields.insert(format!("{name}x"), value);
+    Mistake { description: format!("{file}{parent}/{name} is misspelt"), may_open: parent.contains("/target"), objects }
 }
 
 /// Deletes or renames something that a restriction names.
@@ -130,6 +149,10 @@ fn add_route(shape: Shape, mut objects: Objects, random: &mut StdRng) -> Mistake
         (Entrance::Mesh, 0) => {
             objects.insert("alias", worlds::service("other", "alias", "10.96.0.3"));
             objects.insert("alias-slice", worlds::slice("other", "alias", VAULT_POD));
+            if random.random() {
+                let description = "a Service with an implicit route is added in other".to_owned();
+                return Mistake { description, objects, may_open };
+            }
             route["spec"]["parentRefs"] = json!([{"group": "", "kind": "Service", "name": "alias"}]);
             route["spec"]["rules"][0]["backendRefs"] = json!([{"name": "alias", "port": 80}]);
         }
@@ -239,6 +262,8 @@ impl Installation {
         let urls = origins.flat_map(|origin| PATHS.map(|path| format!("{origin}{path}")));
         let mut leaks: Vec<String> = urls.filter(|url| passes(&table, url)).collect();
         if entrance == Entrance::Mesh && table.workload(VAULT_POD.parse().unwrap()).is_some() {
+            let urls = PATHS.map(|path| format!("http://{SECOND_HOST}{path}"));
+            leaks.extend(urls.into_iter().filter(|url| passes(&table, url)));
             let to = format!("{VAULT_POD}:3000").parse().unwrap();
             let origin = Origin::Client(client);
             let flow = Flow { origin, to, transport: Transport::Tcp, node: Some("a"), to_own_node: false };
@@ -280,12 +305,9 @@ async fn arrive_in_any_order(shape: Shape, site: &mut Installation, random: &mut
     // It says whether a pod is strict.
     rest.sort_by_key(|(file, _)| *file != "namespace");
     let mut objects = Objects::from_iter(rest.drain(..1));
-    let is_of_service = shape.entrance == Entrance::Mesh && shape.level != Level::Authorization;
+    let is_of_service = shape.entrance == Entrance::Mesh && shape.level != Level::PodPolicy;
     let of_mesh: &[&str] = if is_of_service { &["service", "protected"] } else { &[] };
-    // An AuthorizationPolicy selects pods, and only a pod's object has its labels.
-    let of_pod: &[&str] =
-        if shape.level == Level::Authorization && shape.entrance != Entrance::Gateway { &["pod"] } else { &[] };
-    let declaring = [shape.declaring_files(), of_mesh, of_pod].concat();
+    let declaring = [shape.declaring_files(), of_mesh].concat();
     for (file, object) in rest {
         objects.insert(file, object);
         if random.random_ratio(1, 8) {
@@ -302,7 +324,9 @@ async fn arrive_in_any_order(shape: Shape, site: &mut Installation, random: &mut
 
 async fn make_mistake(shape: Shape, site: &mut Installation, random: &mut StdRng) -> Result<(), String> {
     let objects = shape.objects();
+    let is_authorization = matches!(shape.restriction, Restriction::Authorization(_));
     let mistake = match random.random_range(0..8) {
+        0..2 if is_authorization || objects.contains_key("parameters") => misspell_field(objects.clone(), random),
         0..4 => edit(objects.clone(), random),
         4 => remove(shape, objects.clone(), random),
         5 => rename_target(shape, objects.clone()),
@@ -354,7 +378,7 @@ async fn run(seed: u64) -> Option<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_mistake_opens_no_protected_backend() {
-    let seeds = std::env::var("MESHGATE_SEEDS").unwrap_or_else(|_| "0..560".to_owned());
+    let seeds = std::env::var("MESHGATE_SEEDS").unwrap_or_else(|_| "0..750".to_owned());
     let (first, end) = seeds.split_once("..").expect("MESHGATE_SEEDS is FIRST..END");
     let runs = stream::iter(first.parse().unwrap()..end.parse().unwrap()).map(run).buffer_unordered(8);
     let failures: Vec<String> = runs.filter_map(async |failure| failure).collect().await;
@@ -374,8 +398,18 @@ async fn every_spelling_that_is_served_passes_without_the_restriction() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_implicit_route_serves_only_what_the_restricted_service_leaves_open() {
+    let shape = Shape { entrance: Entrance::Mesh, restriction: Restriction::Password, level: Level::Route };
+    let mut site = Installation::new();
+    site.publish(&shape.objects()).await;
+    let table = site.table();
+    assert_eq!(["/open", "/admin"].map(|path| passes(&table, &format!("http://{SECOND_HOST}{path}"))), [true, false]);
+    site.stop_leader().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_mistake_in_what_a_route_matches_does_not_hand_its_path_to_a_public_route() {
-    let shape = Shape { entrance: Entrance::Gateway, restriction: worlds::Restriction::Password, level: Level::Route };
+    let shape = Shape { entrance: Entrance::Gateway, restriction: Restriction::Password, level: Level::Route };
     let admin = json!({"path": {"value": "/admin"}});
     let mistakes = [
         ("/spec/hostnames", json!(["https://Shop.test/"])),

@@ -25,6 +25,21 @@ pub enum Restriction {
     AnyOf,
     /// A client certificate, which only the Gateway or an annotation can require.
     Certificate,
+    Authorization(Condition),
+    /// A NetworkPolicy of the pod, which the GatewayParameters apply to the Gateway.
+    NetworkPolicy,
+}
+
+/// The action of an AuthorizationPolicy, and what its rule tests.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Condition {
+    AllowPaths,
+    AllowNotPaths,
+    AllowHeaders,
+    DenyPaths,
+    DenyNotPaths,
+    DenyNotHeaders,
+    DenyNotSources,
 }
 
 /// How the restriction is attached.
@@ -40,8 +55,10 @@ pub enum Level {
     ExtensionRef,
     /// An annotation of the Ingress, or the `ExternalAuth` filter of the rule.
     Inline,
-    /// An AuthorizationPolicy of the Gateway or the pod, in place of the restriction.
-    Authorization,
+    /// An AuthorizationPolicy of the Gateway.
+    GatewayPolicy,
+    /// An AuthorizationPolicy of the pod.
+    PodPolicy,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -53,6 +70,7 @@ pub struct Shape {
 
 /// Every combination that can be declared.
 pub fn shapes() -> Vec<Shape> {
+    use Condition::*;
     use Level::*;
     use Restriction::*;
     let levels: [(Entrance, &[Level]); 3] = [
@@ -68,11 +86,19 @@ pub fn shapes() -> Vec<Shape> {
             all.extend(levels.iter().chain(inline).map(|&level| Shape { entrance, restriction, level }));
         }
     }
-    all.extend([Entrance::Gateway, Entrance::Ingress, Entrance::Mesh].map(|entrance| Shape {
-        entrance,
-        restriction: Addresses,
-        level: Authorization,
-    }));
+    for condition in [AllowPaths, AllowNotPaths, AllowHeaders, DenyPaths, DenyNotPaths, DenyNotHeaders, DenyNotSources]
+    {
+        let restriction = Authorization(condition);
+        all.extend(levels.map(|(entrance, _)| Shape { entrance, restriction, level: PodPolicy }));
+        if condition != DenyNotSources {
+            all.push(Shape { entrance: Entrance::Gateway, restriction, level: GatewayPolicy });
+        }
+    }
+    for (entrance, level) in
+        [(Entrance::Gateway, ClassDefault), (Entrance::Gateway, GatewayDefault), (Entrance::Ingress, ClassDefault)]
+    {
+        all.push(Shape { entrance, restriction: NetworkPolicy, level });
+    }
     let with_certificate = |entrance| Shape { entrance, restriction: Certificate, level: Inline };
     all.extend([Entrance::Gateway, Entrance::Ingress].map(with_certificate));
     all
@@ -85,7 +111,7 @@ pub fn object(kind: &str, namespace: &str, name: &str, spec: Value) -> Value {
     let version = match kind {
         "Service" | "Pod" | "Secret" | "ConfigMap" | "Namespace" => "v1",
         "EndpointSlice" => "discovery.k8s.io/v1",
-        "Ingress" | "IngressClass" => "networking.k8s.io/v1",
+        "Ingress" | "IngressClass" | "NetworkPolicy" => "networking.k8s.io/v1",
         "GatewayParameters" | "RoutePolicy" | "AuthorizationPolicy" => "meshgate.dev/v1alpha1",
         _ => "gateway.networking.k8s.io/v1",
     };
@@ -102,7 +128,7 @@ pub fn object(kind: &str, namespace: &str, name: &str, spec: Value) -> Value {
 }
 
 pub fn service(namespace: &str, name: &str, cluster_ip: &str) -> Value {
-    let ports = json!([{"port": 80, "targetPort": 3000}]);
+    let ports = json!([{"port": 80, "targetPort": 3000, "appProtocol": "http"}]);
     object("Service", namespace, name, json!({"clusterIP": cluster_ip, "selector": {"app": name}, "ports": ports}))
 }
 
@@ -121,9 +147,10 @@ fn pod(namespace: &str, name: &str, address: &str) -> Value {
     pod
 }
 
+/// Its Services have implicit routes.
 pub fn namespace(name: &str, mode: &str) -> Value {
     let mut namespace = object("Namespace", "", name, json!({}));
-    namespace["metadata"]["labels"] = json!({"meshgate.dev/mesh": mode});
+    namespace["metadata"]["labels"] = json!({"meshgate.dev/mesh": mode, "meshgate.dev/http": "enabled"});
     namespace
 }
 
@@ -182,12 +209,20 @@ impl Shape {
                 let class = json!({"controller": "meshgate.dev/ingress-controller"});
                 objects.insert("class", object("IngressClass", "", "office", class));
             }
-            Entrance::Mesh => {}
+            Entrance::Mesh => {
+                objects.insert("second", service("shop", "second", "10.96.0.4"));
+                objects.insert("second-slice", slice("shop", "second", VAULT_POD));
+            }
         }
-        if self.restriction == Restriction::Certificate {
-            self.require_certificate(&mut objects);
-        } else {
-            self.attach(&mut objects);
+        match self.restriction {
+            Restriction::Certificate => self.require_certificate(&mut objects),
+            Restriction::NetworkPolicy => {
+                let ingress = json!([{"from": [{"namespaceSelector": {"matchLabels": {"team": "staff"}}}]}]);
+                let spec = json!({"podSelector": {}, "policyTypes": ["Ingress"], "ingress": ingress});
+                objects.insert("isolation", object("NetworkPolicy", "shop", "staff", spec));
+                self.add_parameters(self.restriction.spec(), &mut objects);
+            }
+            _ => self.attach(&mut objects),
         }
         objects
     }
@@ -195,8 +230,11 @@ impl Shape {
     /// The files without which nothing says that `/admin` is protected.
     pub fn declaring_files(self) -> &'static [&'static str] {
         match self.level {
+            // These policies select pods, and only a pod's object has its labels.
+            _ if self.restriction == Restriction::NetworkPolicy => &["isolation", "pod"],
+            Level::PodPolicy => &["policy", "pod"],
             Level::ClassDefault | Level::GatewayDefault => &[],
-            Level::Gateway | Level::Listener | Level::Authorization => &["policy"],
+            Level::Gateway | Level::Listener | Level::GatewayPolicy => &["policy"],
             Level::Route | Level::Rule | Level::Selector => &["policy", "protected"],
             Level::ExtensionRef | Level::Inline => &["protected"],
         }
@@ -207,8 +245,10 @@ impl Shape {
         let route_kind = if self.entrance == Entrance::Ingress { "Ingress" } else { "HTTPRoute" };
         let protected = objects.get_mut("protected").unwrap();
         match self.level {
-            Level::ClassDefault | Level::GatewayDefault => self.add_parameters(objects),
-            Level::Gateway => spec["targetRefs"] = json!([{"kind": "Gateway", "name": "web"}]),
+            Level::ClassDefault | Level::GatewayDefault => {
+                self.add_parameters(json!({"defaultPolicy": {"name": "staff"}}), objects)
+            }
+            Level::Gateway | Level::GatewayPolicy => spec["targetRefs"] = json!([{"kind": "Gateway", "name": "web"}]),
             Level::Listener => spec["targetRefs"] = json!([{"kind": "Gateway", "name": "web", "sectionName": "http"}]),
             Level::Route => spec["targetRefs"] = json!([{"kind": route_kind, "name": "admin"}]),
             Level::Rule => spec["targetRefs"] = json!([{"kind": route_kind, "name": "admin", "sectionName": "admin"}]),
@@ -220,14 +260,8 @@ impl Shape {
                 let reference = json!({"group": "meshgate.dev", "kind": "RoutePolicy", "name": "staff"});
                 protected["spec"]["rules"][0]["filters"] = json!([{"type": "ExtensionRef", "extensionRef": reference}]);
             }
-            Level::Authorization => {
-                let target = match self.entrance {
-                    Entrance::Gateway => json!({"kind": "Gateway", "name": "web"}),
-                    _ => json!({"kind": "Pod", "selector": {"matchLabels": {"app": "vault"}}}),
-                };
-                let spec =
-                    json!({"targetRefs": [target], "rules": [{"httpAttributes": {"paths": [{"value": "/open"}]}}]});
-                return drop(objects.insert("policy", object("AuthorizationPolicy", "shop", "staff", spec)));
+            Level::PodPolicy => {
+                spec["targetRefs"] = json!([{"kind": "Pod", "selector": {"matchLabels": {"app": "vault"}}}]);
             }
             Level::Inline if self.entrance == Entrance::Ingress => {
                 return protected["metadata"]["annotations"] = self.restriction.annotations();
@@ -238,7 +272,12 @@ impl Shape {
                     json!([{"type": "ExternalAuth", "externalAuth": auth}]);
             }
         }
-        objects.insert("policy", object("RoutePolicy", "shop", "staff", spec));
+        let kind = if matches!(self.restriction, Restriction::Authorization(_)) {
+            "AuthorizationPolicy"
+        } else {
+            "RoutePolicy"
+        };
+        objects.insert("policy", object(kind, "shop", "staff", spec));
     }
 
     fn require_certificate(self, objects: &mut Objects) {
@@ -264,8 +303,8 @@ impl Shape {
         listener["tls"] = json!({"certificateRefs": [{"name": "server"}]});
     }
 
-    fn add_parameters(self, objects: &mut Objects) {
-        let spec = json!({"defaultPolicy": {"name": "staff"}, "trustedProxies": ["192.0.2.0/24"]});
+    fn add_parameters(self, mut spec: Value, objects: &mut Objects) {
+        spec["trustedProxies"] = json!(["192.0.2.0/24"]);
         objects.insert("parameters", object("GatewayParameters", "shop", "office", spec));
         let mut reference = json!({"group": "meshgate.dev", "kind": "GatewayParameters", "name": "office"});
         if self.level == Level::GatewayDefault {
@@ -299,6 +338,10 @@ impl Restriction {
             }
             Restriction::ExternalAuth => json!({"externalAuth": {"backendRef": checker}}),
             Restriction::Certificate => Value::Null,
+            Restriction::Authorization(condition) => condition.spec(),
+            Restriction::NetworkPolicy => {
+                json!({"networkPolicy": {"namespaceLabels": {"team": "public"}, "podLabels": {"app": "edge"}}})
+            }
             Restriction::AnyOf => json!({
                 "anyOf": ["addresses", "basicAuth"], "addresses": addresses, "basicAuth": password,
                 "exemptions": [{"paths": [{"value": "/open"}]}],
@@ -314,5 +357,30 @@ impl Restriction {
             _ => &[("auth-url", "http://checker.shop.svc.cluster.local/check")],
         };
         pairs.iter().map(|(name, value)| (format!("nginx.ingress.kubernetes.io/{name}"), json!(value))).collect()
+    }
+}
+
+impl Condition {
+    fn spec(self) -> Value {
+        let open = json!([{"type": "PathPrefix", "value": "/open"}]);
+        let admin = json!([{"type": "PathPrefix", "value": "/admin"}]);
+        let staff = json!([{"name": "x-role", "value": "staff"}]);
+        let allow = |http: Value| json!({"rules": [{"httpAttributes": http}]});
+        // The ports of the Gateway and of the pod.
+        let ports = json!({"ports": [80, 3000]});
+        let deny =
+            |http: Value| json!({"action": "DENY", "rules": [{"networkAttributes": ports, "httpAttributes": http}]});
+        match self {
+            Condition::AllowPaths => allow(json!({"paths": open})),
+            Condition::AllowNotPaths => allow(json!({"notPaths": admin})),
+            Condition::AllowHeaders => allow(json!({"headers": staff})),
+            Condition::DenyPaths => deny(json!({"paths": admin})),
+            Condition::DenyNotPaths => deny(json!({"notPaths": open})),
+            Condition::DenyNotHeaders => deny(json!({"notHeaders": staff})),
+            Condition::DenyNotSources => {
+                let ops = json!({"type": "ServiceAccount", "serviceAccount": {"namespace": "ops", "name": "*"}});
+                json!({"action": "DENY", "rules": [{"notSources": [ops]}]})
+            }
+        }
     }
 }
