@@ -34,3 +34,4 @@ mod support;
 mod traces;
 mod traffic;
 mod wait;
+mod zones;

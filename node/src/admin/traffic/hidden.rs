@@ -10,7 +10,7 @@ use tonic::Status;
 
 use crate::admin::AdminContext;
 
-type Responses = BoxStream<'static, Result<pb::TapResponse, Status>>;
+type Responses = BoxStream<'static, Result<pb::DetailedTapResponse, Status>>;
 
 pub(super) struct HiddenGateways {
     context: Arc<AdminContext>,
@@ -29,10 +29,10 @@ impl HiddenGateways {
     }
 
     pub(super) fn report_in(self, responses: Responses) -> Responses {
-        let report = move |mut response: pb::TapResponse| {
+        let report = move |mut response: pb::DetailedTapResponse| {
             let missing =
                 self.problem().map(|problem| pb::MissingNode { node: self.context.node.to_string(), problem });
-            response.missing.extend(missing);
+            response.base.get_or_insert_default().missing.extend(missing);
             response
         };
         responses.map_ok(report).boxed()
