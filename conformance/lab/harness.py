@@ -61,6 +61,17 @@ def install(lab: Lab, programs: pathlib.Path | None, *components: str) -> None:
     lab.settled()
 
 
+@contextlib.contextmanager
+def cert_manager_crds(lab: Lab) -> Iterator[None]:
+    crds = lab.bin.parent / "crds/cert-manager.yaml"
+    lab.kubectl("apply", "--server-side", "-f", crds)
+    try:
+        lab.kubectl("wait", "--for=condition=Established", "-f", crds, "--timeout=60s")
+        yield
+    finally:
+        lab.kubectl("delete", "-f", crds, "--timeout=120s")
+
+
 def host_address(lab: Lab) -> str:
     """This machine's address in the nodes' network."""
     return lab.control.removesuffix(".1") + ".254"

@@ -5,6 +5,7 @@ mod certificates;
 mod clocks;
 pub mod cluster;
 mod crds;
+mod issuer;
 mod members;
 mod nodes;
 pub mod peer;
@@ -97,6 +98,7 @@ async fn cluster_checks(cluster: Option<&Cluster>, peer: Option<&Peer>) -> Vec<C
     checks.extend(placement);
     checks.extend(addresses);
     checks.push(pod_network);
+    checks.push(issuer::check(cluster).await);
     checks
 }
 

@@ -135,6 +135,11 @@ rules:
   resources: [secrets]
   resourceNames: [meshgate-ca-rotation]
   verbs: [get, update]
+# The condition of an outside issuer.
+- apiGroups: [""]
+  resources: [services/status]
+  resourceNames: [meshgate-reconciler]
+  verbs: [patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

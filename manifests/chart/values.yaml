@@ -29,6 +29,10 @@ ports:
   admin: 15000
   metrics: 15020
 
+# A TLS Secret in meshgate's namespace with your own CA, which then issues the mesh's certificates. If empty, the mesh
+# generates a CA. See docs/guides/issuer.md.
+issuerSecret: ""
+
 # HTTP/3 on the UDP port of each HTTPS listener. `parameters.http3: false`, which some presets set, keeps it from a class.
 http3:
   enabled: false

@@ -517,6 +517,39 @@ tests:
     eval_time: 1h
     exp_samples: []
 
+- name: a short-lived issuer is silent until its renewal is rejected and overdue
+  interval: 1m
+  input_series:
+  - *a
+  - {series: 'meshgate_certificate_expiry_timestamp_seconds{instance="a:15020",kind="mesh_ca",name="0a1b"}', values: 90000x60}
+  - {series: 'meshgate_issuer_lifetime_left_ratio{instance="a:15020"}', values: 0.3x29 0.2x30}
+  - {series: 'meshgate_issuer_invalid{instance="a:15020",reason="NotCA"}', values: _x20 1x40}
+  alert_rule_test:
+  - {alertname: MeshgateIssuerInvalid, eval_time: 22m, exp_alerts: []}
+  - {alertname: MeshgateIssuerExpiring, eval_time: 29m, exp_alerts: []}
+  - alertname: MeshgateIssuerInvalid
+    eval_time: 40m
+    exp_alerts:
+    - exp_labels: {severity: warning, reason: NotCA}
+      exp_annotations:
+        summary: meshgate cannot use its issuer's Secret
+        description: The Secret is rejected as NotCA. Run `meshctl doctor`.
+        runbook_url: docs/guides/troubleshooting.md#meshgateissuerinvalid
+  - alertname: MeshgateIssuerExpiring
+    eval_time: 40m
+    exp_alerts:
+    - exp_labels: {severity: critical}
+      exp_annotations:
+        summary: The mesh's issuer has not been renewed
+        description: The signing CA has 20% of its lifetime left. Run `meshctl doctor`.
+        runbook_url: docs/guides/troubleshooting.md#meshgateissuerexpiring
+  promql_expr_test:
+  - expr: *fired
+    eval_time: 1h
+    exp_samples:
+    - {labels: '{alertname="MeshgateIssuerInvalid"}', value: 1}
+    - {labels: '{alertname="MeshgateIssuerExpiring"}', value: 1}
+
 - name: renewal is unavailable on one node, refused on another, and overdue on a third
   interval: 1m
   input_series:

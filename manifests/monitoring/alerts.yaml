@@ -187,12 +187,14 @@ groups:
       runbook_url: docs/guides/troubleshooting.md#meshgatetunnelloss
 
   # Node and workload certificates last a day, and MeshgateRenewalFailing covers them. Peers ignore the expiry of the
-  # leader's.
+  # leader's. An outside issuer may be short-lived, and has its own alert.
   - record: meshgate:certificate_remaining:seconds
     expr: min by (kind, name) (meshgate_certificate_expiry_timestamp_seconds{kind!~"node|workload|leader"}) - time()
 
   - alert: MeshgateCertificateExpiring
-    expr: meshgate:certificate_remaining:seconds > 0 < 14 * 86400
+    expr: |
+      meshgate:certificate_remaining:seconds > 0 < 14 * 86400
+      unless (meshgate:certificate_remaining:seconds{kind="mesh_ca"} and on () meshgate_issuer_lifetime_left_ratio)
     for: 5m
     labels: {severity: warning}
     annotations:
@@ -208,6 +210,25 @@ groups:
       summary: A certificate has expired
       description: The {{ $labels.kind }} certificate {{ $labels.name }} has expired. Run `meshctl certs`.
       runbook_url: docs/guides/troubleshooting.md#meshgatecertificateexpired
+
+  - alert: MeshgateIssuerInvalid
+    expr: max by (reason) (meshgate_issuer_invalid) == 1
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: meshgate cannot use its issuer's Secret
+      description: The Secret is rejected as {{ $labels.reason }}. Run `meshctl doctor`.
+      runbook_url: docs/guides/troubleshooting.md#meshgateissuerinvalid
+
+  # By default, cert-manager renews when a third is left.
+  - alert: MeshgateIssuerExpiring
+    expr: min(meshgate_issuer_lifetime_left_ratio) < 0.25
+    for: 5m
+    labels: {severity: critical}
+    annotations:
+      summary: The mesh's issuer has not been renewed
+      description: The signing CA has {{ $value | humanizePercentage }} of its lifetime left. Run `meshctl doctor`.
+      runbook_url: docs/guides/troubleshooting.md#meshgateissuerexpiring
 
   # Peers renew with at least 12 hours left, and retry every minute.
   - alert: MeshgateRenewalFailing

@@ -101,6 +101,11 @@ class Peers(unittest.TestCase):
         for key in (GATEWAY, RECONCILER):
             self.assertEqual(objects[key]["spec"]["template"]["metadata"]["annotations"], {"meshgate.dev/admin-port": "9000"})
 
+    def test_only_reconcilers_get_the_issuer(self) -> None:
+        objects = chart("--set=issuerSecret=company")
+        self.assertEqual(config(objects, "reconciler.yaml", RECONCILER)["kubernetes"]["issuerSecret"], "company")
+        self.assertNotIn("issuerSecret", config(objects, "gateway.yaml", GATEWAY)["kubernetes"])
+
     def test_one_switch_turns_on_http3_for_all_peers(self) -> None:
         for key in ("http3.enabled", "gateway.config.http3", "reconciler.config.http3"):
             objects = chart(f"--set={key}=true")

@@ -323,6 +323,7 @@ def values() -> Schema:
         # Peers may lack the capability for lower ports.
         "ports": fields(dict.fromkeys(configuration("ports")["properties"], integer(1024, 65535))),
         "http3": switch,
+        "issuerSecret": OPTIONAL_NAME | {"not": {"enum": ["meshgate-ca", "meshgate-ca-rotation"]}},
         "parameters": parameters,
         "extraGatewayClasses": array(fields(extra_class, "name")),
         "extraIngressClasses": array(fields(extra_class | {"default": BOOLEAN}, "name")),

@@ -159,6 +159,7 @@ impl Run {
         options.accepted_policies = self.accepted_policies;
         options.release_memory = Some(|| allocator::mi_collect(true));
         options.exclude_outbound = loaded.exclude_outbound;
+        options.issuer_secret = loaded.issuer_secret;
         app::run_with(loaded.config, options)
     }
 }

@@ -70,7 +70,7 @@ fn remedy(kind: &str) -> Remedy {
             "Peers renew these at half of their lifetime, so renewal is failing or a clock is wrong. Read the node's \
              log, and check that a reconciler runs and is reachable on TCP port 15445.",
         ),
-        "mesh_ca" => ("mesh CA", "Rotate the mesh CA, as the TLS guide describes."),
+        "mesh_ca" => ("mesh CA", "Rotate the mesh CA, as the TLS guide describes, or renew its issuer's Secret."),
         "client_ca" | "backend_ca" => ("CA certificate", "Replace the CA in the ConfigMap or Secret that holds it."),
         _ => (
             "certificate",

@@ -37,6 +37,7 @@ const OWN_NAMESPACE: &[Rule] = &[
     (&["patch"], "", "configmaps", "meshgate-trust"),
     (&["create"], "", "secrets", ""),
     (&["update"], "", "secrets", "meshgate-ca-rotation"),
+    (&["patch"], "", "services/status", "meshgate-reconciler"),
 ];
 
 /// What only some admission plugins ask for.

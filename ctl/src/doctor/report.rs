@@ -37,6 +37,7 @@ pub(super) const CLOCKS: Topic = Topic("clocks", "Mesh", "clocks");
 pub(super) const CLASSES: Topic = Topic("classes", "Configuration", "classes");
 pub(super) const FINDINGS: Topic = Topic("findings", "Configuration", "findings");
 pub(super) const CERTIFICATES: Topic = Topic("certificates", "Configuration", "certificates");
+pub(super) const ISSUER: Topic = Topic("issuer", "Configuration", "the mesh's issuer");
 pub(super) const ADDRESSES: Topic = Topic("addresses", "Network", "Gateway addresses");
 pub(super) const LOAD_BALANCERS: Topic = Topic("load-balancers", "Network", "load balancers");
 pub(super) const POD_NETWORK: Topic = Topic("pod-network", "Network", "the pod network");
@@ -47,7 +48,7 @@ pub(super) const KERNEL: Topic = Topic("kernel", "Nodes", "the kernel");
 pub(super) const CNI_PLUGIN: Topic = Topic("cni-plugin", "Nodes", "the CNI plugin");
 
 pub(super) const NEED_CLUSTER: &[Topic] =
-    &[GATEWAY_CRDS, OWN_CRDS, PERMISSIONS, WORKLOADS, NODES, CLASSES, ADDRESSES, LOAD_BALANCERS, POD_NETWORK];
+    &[GATEWAY_CRDS, OWN_CRDS, PERMISSIONS, WORKLOADS, NODES, CLASSES, ADDRESSES, LOAD_BALANCERS, POD_NETWORK, ISSUER];
 pub(super) const NEED_PEER: &[Topic] = &[
     PEERS,
     LEADER,

@@ -129,6 +129,10 @@ rules:
   resources: [secrets]
   resourceNames: [meshgate-ca-rotation]
   verbs: [get, update]
+- apiGroups: [""]
+  resources: [services/status]
+  resourceNames: [meshgate-reconciler]
+  verbs: [patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

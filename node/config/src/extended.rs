@@ -7,6 +7,7 @@ use meshgate_core::snapshot::OutboundExclusion;
 use serde::Deserialize;
 
 use crate::ambient::AmbientSection;
+use crate::kubernetes::KubernetesSection;
 use crate::{Config, Overrides};
 
 /// A peer's whole configuration.
@@ -17,12 +18,15 @@ pub struct ExtendedConfig {
     pub config: Config,
     /// `ambient.excludeOutbound`.
     pub exclude_outbound: Vec<OutboundExclusion>,
+    /// `kubernetes.issuerSecret`.
+    pub issuer_secret: Option<String>,
 }
 
 /// The sections that have further keys.
 #[derive(Deserialize)]
 struct Sections {
     ambient: Option<AmbientSection>,
+    kubernetes: Option<KubernetesSection>,
 }
 
 impl ExtendedConfig {
@@ -40,7 +44,11 @@ impl ExtendedConfig {
     fn parse(text: &str, overrides: Overrides) -> anyhow::Result<Self> {
         let config = Config::parse(text, overrides)?;
         let sections: Sections = serde_saphyr::from_str(text)?;
-        Ok(ExtendedConfig { config, exclude_outbound: sections.ambient.unwrap_or_default().exclusions()? })
+        Ok(ExtendedConfig {
+            config,
+            exclude_outbound: sections.ambient.unwrap_or_default().exclusions()?,
+            issuer_secret: sections.kubernetes.map_or(Ok(None), KubernetesSection::issuer_secret)?,
+        })
     }
 }
 

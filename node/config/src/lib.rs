@@ -17,6 +17,7 @@ mod addresses;
 mod ambient;
 mod capture;
 mod extended;
+mod kubernetes;
 mod lease;
 mod listen;
 mod paths;
@@ -27,6 +28,7 @@ pub use addresses::{GatewayAddresses, NodeAddresses, Publish, ServiceType};
 pub use ambient::Ambient;
 pub use capture::Capture;
 pub use extended::ExtendedConfig;
+pub use kubernetes::Kubernetes;
 pub use lease::Lease;
 pub use listen::Listen;
 pub use paths::AccessLogOutput;
@@ -198,48 +200,6 @@ pub struct Overrides {
     pub accept_bypassed_policies: bool,
 }
 
-/// Settings for running on a cluster. Only reconcilers contact the API server.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-pub struct Kubernetes {
-    /// Namespace that meshgate runs in. It holds the Lease, the epoch, the CA and the trust ConfigMap.
-    #[serde(default = "system_namespace")]
-    pub namespace: String,
-    /// Kubeconfig file with which a reconciler reaches the API server. If unset, it uses its pod's service account.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub kubeconfig: Option<PathBuf>,
-    /// Directory where the trust ConfigMap is mounted, with the mesh ID and root certificates. Reconcilers do not use
-    /// it.
-    #[serde(default = "trust_folder")]
-    pub trust: PathBuf,
-    /// File with the projected service account token that a node presents to join the mesh.
-    #[serde(default = "join_token")]
-    pub token: PathBuf,
-    /// Address of the reconcilers' join server. If unset, it is the address of the Service `meshgate-reconciler`, taken
-    /// from the environment variables that the kubelet sets.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub join: Option<SocketAddr>,
-    /// How Gateways get addresses.
-    #[serde(default)]
-    pub gateway_addresses: GatewayAddresses,
-    /// The addresses in the status of Gateways and Ingresses that are reached at the nodes.
-    #[serde(default)]
-    pub publish: Publish,
-    /// Timings of the leader election.
-    #[serde(default)]
-    pub lease: Lease,
-    /// Serves routes whose parent is a Service. `false` leaves those routes to another mesh.
-    #[serde(default = "our_mesh")]
-    pub mesh: bool,
-    /// Lets the label `meshgate.dev/mesh` enroll pods in the ambient mesh. Only reconcilers use it.
-    #[serde(default)]
-    pub ambient: bool,
-    /// Enrolls pods even if the cluster has policies that only its pod network enforces, such as CiliumNetworkPolicies.
-    /// Those do not apply between enrolled pods.
-    #[serde(default)]
-    pub accept_bypassed_policies: bool,
-}
-
 /// The ports that a peer listens on, apart from those of Gateways.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
@@ -271,22 +231,6 @@ fn both_roles() -> Vec<Role> {
     vec![Role::Gateway, Role::Reconciler]
 }
 
-fn our_mesh() -> bool {
-    true
-}
-
-fn system_namespace() -> String {
-    "meshgate-system".to_owned()
-}
-
-fn trust_folder() -> PathBuf {
-    "/etc/meshgate/trust".into()
-}
-
-fn join_token() -> PathBuf {
-    "/var/run/secrets/meshgate/token".into()
-}
-
 fn access_log_off() -> String {
     "off".to_owned()
 }
@@ -316,12 +260,13 @@ impl Config {
     /// # Errors
     /// The file is unreadable or invalid. The message names the file and the key.
     pub fn load(path: &Path, overrides: Overrides) -> anyhow::Result<Self> {
-        let ExtendedConfig { config, exclude_outbound } = ExtendedConfig::load(path, overrides)?;
+        let ExtendedConfig { config, exclude_outbound, issuer_secret } = ExtendedConfig::load(path, overrides)?;
         let path = path.display();
         ensure!(
             exclude_outbound.is_empty(),
             "configuration {path}: ambient.excludeOutbound: needs `ExtendedConfig::load`"
         );
+        ensure!(issuer_secret.is_none(), "configuration {path}: kubernetes.issuerSecret: needs `ExtendedConfig::load`");
         Ok(config)
     }
 

@@ -24,6 +24,7 @@ mod secrets;
 mod session;
 pub mod source;
 pub mod status_store;
+mod trust;
 mod unwind_safe;
 
 use std::sync::Arc;
@@ -47,6 +48,7 @@ pub use self::claims::Progress;
 use self::elect::Term;
 use self::key_sets::{KeySetChannels, KeySetFetcher, ProviderResolver};
 use self::source::{Nodes, SourceConfig, Wake};
+use self::trust::TrustInputs;
 
 /// Timeout for a requested read of the source.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
@@ -124,6 +126,7 @@ pub struct LeaderHandle {
     waker: SharedWaker,
     terms: watch::Receiver<Option<Term>>,
     book: StatusReader,
+    trust: Arc<TrustInputs>,
     claims: Arc<Inbox>,
     key_sets: Arc<KeySetChannels>,
 }
@@ -225,6 +228,7 @@ struct LeaderState {
     waiting: mpsc::Receiver<ReadNow>,
     waker: SharedWaker,
     failures: LogThrottle,
+    trust: Arc<TrustInputs>,
     claims: Arc<Inbox>,
     key_sets: Arc<KeySetChannels>,
 }
@@ -245,12 +249,14 @@ pub fn start(
         waker: Arc::clone(&waker),
         terms: terms.clone(),
         book: book.reader(),
+        trust: Arc::default(),
         claims: Arc::default(),
         key_sets: Arc::clone(&key_sets),
     };
     let claims = Arc::clone(&handle.claims);
+    let trust = Arc::clone(&handle.trust);
     let state =
-        LeaderState { last_rev: 0, claims, store: book, waiting, waker, failures: LogThrottle::new(), key_sets };
+        LeaderState { last_rev: 0, claims, store: book, waiting, waker, failures: LogThrottle::new(), trust, key_sets };
     (handle, run(config, state, terms, drain))
 }
 

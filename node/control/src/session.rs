@@ -28,6 +28,7 @@ use crate::fault_log::log_findings;
 use crate::key_sets::{KeySetChanges, KeySetPublisher};
 use crate::last_good::LastGood;
 use crate::status_store::{PassRecord, StatusStore};
+use crate::trust::TrustInputs;
 
 /// Pause after an error.
 pub(super) const AFTER_FAULT: Duration = Duration::from_millis(200);
@@ -83,6 +84,7 @@ pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut LeaderState
         private_keys: PrivateKeys::default(),
         key_sets,
         restrictions: NewRestrictions::default(),
+        trust: &desk.trust,
         inbox: &desk.claims,
         claims,
         first: true,
@@ -196,6 +198,7 @@ struct LeaderSession<'a> {
     private_keys: PrivateKeys,
     key_sets: KeySetPublisher<'a>,
     restrictions: NewRestrictions,
+    trust: &'a TrustInputs,
     inbox: &'a Inbox,
     /// `None` without the ambient mesh.
     claims: Option<Ledger>,
@@ -290,7 +293,7 @@ impl LeaderSession<'_> {
         self.trouble.0.clear();
         let Batch { mut changes, keys, findings: of_source, moved, refused, refusals, .. } = batch;
         let freed = self.last_good.release(&refused, &mut changes);
-        self.term.set_marker(self.restrictions.update(&changes, &refused));
+        self.term.set_marker(self.trust.marker(self.restrictions.update(&changes, &refused)));
         self.update_claims();
         let address_plan = self.claims.as_mut().map(|claims| claims.apply(&mut changes));
         self.pending.extend(address_plan.into_iter().flatten());

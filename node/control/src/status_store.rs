@@ -1,7 +1,7 @@
 //! The leader's in-memory record of objects, findings, statuses and when each resource was published.
 //!
-//! The leader session writes it, except for what nodes report about their pods. The admin API and the Kubernetes
-//! writers read it.
+//! The leader session writes it, except for what nodes report about their pods and the findings about trust. The admin
+//! API and the Kubernetes writers read it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -67,6 +67,8 @@ struct Contents {
     source_error: Option<Finding>,
     /// Findings about pods that their nodes fail to capture.
     uncaptured: Vec<Finding>,
+    /// Findings about the mesh's trust, by code. They outlast a session.
+    trust: BTreeMap<&'static str, Finding>,
     statuses: HashMap<ObjectRef, Arc<ObjectStatus>>,
     /// Objects whose status changed since they were last taken; `None` if there is no subscriber.
     changed_statuses: Option<BTreeSet<ObjectRef>>,
@@ -81,7 +83,7 @@ struct Contents {
 impl Contents {
     /// The findings that are not indexed by object. There are usually few.
     fn others(&self) -> impl Iterator<Item = &Finding> {
-        self.source.iter().chain(&self.refused).chain(&self.source_error)
+        self.source.iter().chain(&self.refused).chain(&self.source_error).chain(self.trust.values())
     }
 }
 
@@ -134,7 +136,8 @@ impl StatusStore {
     pub fn begin(&self, epoch: u64, since_ms: u64) {
         let mut pages = self.contents.write();
         let status_news = pages.changed_statuses.is_some().then(BTreeSet::new);
-        *pages = Contents { epoch, since_ms, changed_statuses: status_news, ..Contents::default() };
+        let trust = std::mem::take(&mut pages.trust);
+        *pages = Contents { epoch, since_ms, trust, changed_statuses: status_news, ..Contents::default() };
     }
 
     /// Records that the source cannot be read. The next pass clears the finding.
@@ -325,6 +328,15 @@ impl StatusReader {
     /// Replaces [`StatusReader::uncaptured_pods`].
     pub fn set_uncaptured_pods(&self, findings: Vec<Finding>) {
         self.contents.write().uncaptured = findings;
+    }
+
+    /// Sets or clears a finding about the mesh's trust, which belongs to no object of the source.
+    pub fn set_trust_finding(&self, code: &'static str, severity: Severity, message: Option<String>) {
+        let finding =
+            |message| Finding { code, severity, object: None, field: String::new(), message, origin: String::new() };
+        let mut contents = self.contents.write();
+        contents.trust.remove(code);
+        contents.trust.extend(message.map(|message| (code, finding(message))));
     }
 
     /// The conditions of an object.

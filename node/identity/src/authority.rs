@@ -8,6 +8,7 @@ use rcgen::{
 };
 use rustls_pki_types::CertificateDer;
 
+use super::x509::validity;
 use super::{IdentityError, SpiffeId};
 
 /// How long the CA's own certificate is valid.
@@ -29,6 +30,7 @@ pub(super) fn node_usages() -> Vec<ExtendedKeyUsagePurpose> {
 pub(super) struct Authority {
     certificate: CertificateDer<'static>,
     issuer: Issuer<'static, KeyPair>,
+    not_after: SystemTime,
 }
 
 /// The contents of a leaf certificate, apart from its key.
@@ -42,7 +44,8 @@ impl Authority {
     /// Takes a CA's certificate and key.
     pub(super) fn new(certificate: CertificateDer<'static>, key: KeyPair) -> Result<Self, IdentityError> {
         let issuer = Issuer::from_ca_cert_der(&certificate, key).map_err(issue)?;
-        Ok(Authority { certificate, issuer })
+        let (_, not_after) = validity(&certificate)?;
+        Ok(Authority { certificate, issuer, not_after })
     }
 
     /// The CA's certificate.
@@ -55,15 +58,16 @@ impl Authority {
         self.issuer.key().serialized_der()
     }
 
-    /// Issues a certificate and returns it with its expiry time.
+    /// Issues a certificate and returns it with its expiry time. That is no later than the CA's own, because peers do
+    /// not check the expiry of a trust anchor.
     pub(super) fn issue(
         &self,
         leaf: Leaf<'_>,
         key: &impl PublicKeyData,
     ) -> Result<(CertificateDer<'static>, SystemTime), IdentityError> {
         let now = SystemTime::now();
-        let not_after = now + leaf.life;
-        let mut params = params(&leaf.id.to_string(), now - BACKDATED, not_after);
+        let not_after = self.not_after.min(now + leaf.life);
+        let mut params = params(&leaf.id.to_string(), now.min(not_after) - BACKDATED, not_after);
         let uri = leaf.id.to_string().try_into().map_err(issue)?;
         params.subject_alt_names = vec![SanType::URI(uri)];
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];

@@ -4,7 +4,7 @@
 //! # Modules
 //!
 //! - Names: `names`, `account` and `spiffe`.
-//! - Issuing: `ca`, `authority`, `rotation`, and `run_dir` for directory mode.
+//! - Issuing: `ca`, `authority`, `issuer`, `rotation`, and `run_dir` for directory mode.
 //! - Joining on Kubernetes: [`mod@join`], `join_tls` and `joined`.
 //! - This process's certificates: `node`, `leader` and `workloads`.
 //! - Verifying: `trust`, `proof` and `snapshot_signing`.
@@ -22,6 +22,7 @@ mod client_certificate;
 mod compat;
 mod error;
 mod files;
+mod issuer;
 pub mod join;
 mod join_tls;
 mod joined;
@@ -48,6 +49,7 @@ pub use account::Account;
 pub use ca::{CaFiles, MeshCa};
 pub use client_certificate::ClientCertificate;
 pub use error::IdentityError;
+pub use issuer::{IssuerError, IssuerFault};
 pub use join_tls::JoinTls;
 pub use joined::{NodeCredentials, NodeKey, TrustFile, addresses};
 pub use keys::{KeyHash, KeyStore};
@@ -56,7 +58,7 @@ pub use mesh_tls::{MeshTls, SYNC_ALPN};
 pub use names::{InstanceId, NodeName};
 pub use node::NodeIdentity;
 pub use proof::ProofError;
-pub use rotation::{Authorities, StepError, TrustReport};
+pub use rotation::{Authorities, OutsideIssuer, StepError, TrustReport};
 pub use run_dir::RunDir;
 pub use seal::{PASSWORDS, Seal};
 pub use snapshot_signing::{EpochSigner, MeshVerifier};

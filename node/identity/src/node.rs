@@ -127,6 +127,12 @@ impl NodeIdentity {
         self.0.current.load().spent(SystemTime::now())
     }
 
+    /// Whether to renew: the CA has changed, or this `fraction` of the lifetime has passed and a new certificate would
+    /// last longer.
+    pub fn is_due(&self, fraction: f64) -> bool {
+        self.0.current.load().is_aged(self.trust(), fraction, SystemTime::now()) || !self.is_current()
+    }
+
     /// Issues a new certificate now. Fails unless this node holds the CA.
     pub fn renew(&self) -> Result<(), IdentityError> {
         let ca = self.0.ca.as_ref().ok_or_else(|| IdentityError::Issue("this node does not hold the CA".into()))?;
@@ -147,7 +153,7 @@ impl NodeIdentity {
                 () = drain.reached(Phase::Cut) => return,
                 () = tokio::time::sleep(RENEW_CHECK) => {}
             }
-            if self.spent() < 0.5 && self.is_current() {
+            if !self.is_due(0.5) {
                 continue;
             }
             match self.renew() {
@@ -170,9 +176,14 @@ impl LoadedCertificate {
         signed.map(|signature| signature.as_ref().to_vec()).map_err(|_| IdentityError::Key("signing failed".into()))
     }
 
+    /// Whether `fraction` of the lifetime has passed, unless a renewal would be capped at the same expiry.
+    pub(super) fn is_aged(&self, trust: &Trust, fraction: f64, now: SystemTime) -> bool {
+        self.spent(now) >= fraction && (now < self.issued || !trust.signs_until(self.not_after))
+    }
+
     /// The elapsed fraction of the lifetime, which is 1 at expiry. It is also 1 if the certificate is not valid yet,
     /// which happens when a clock that was ahead has been corrected.
-    pub(super) fn spent(&self, now: SystemTime) -> f64 {
+    fn spent(&self, now: SystemTime) -> f64 {
         let life = self.not_after.duration_since(self.issued).unwrap_or_default();
         let gone = now.duration_since(self.issued).map_err(|ahead| ahead.duration());
         match gone {

@@ -3,12 +3,14 @@
 //! A rotation has three steps: every peer trusts the new CA as well, then the new CA starts signing, then the old CA is
 //! no longer trusted. Each step starts only when every peer has completed the previous one, so no handshake fails.
 
+use std::time::{Duration, SystemTime};
+
 use serde::{Deserialize, Serialize};
 
-use super::IdentityError;
 use super::authority;
 use super::ca::CaFiles;
-use super::x509::{certificates, fingerprint, pem};
+use super::x509::{certificates, fingerprint, pem, validity};
+use super::{EXPIRED_GRACE, IdentityError};
 
 /// A CA's key and certificate, as stored.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -18,6 +20,17 @@ pub(crate) struct StoredAuthority {
     /// Its certificate (PEM).
     pub(super) certificate: String,
 }
+
+impl StoredAuthority {
+    fn has_been_expired_for(&self, duration: Duration) -> bool {
+        let period = certificates(&self.certificate).ok().and_then(|all| validity(all.first()?).ok());
+        period.is_some_and(|(_, not_after)| not_after + duration <= SystemTime::now())
+    }
+}
+
+/// A CA that can issue the mesh's certificates. Its own certificate is the trust anchor, not the root above it.
+#[derive(Clone)]
+pub struct OutsideIssuer(pub(super) StoredAuthority);
 
 /// The stored rotation state of a mesh. It holds private keys, so only reconcilers may read it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -48,6 +61,16 @@ impl Authorities {
     pub fn first(files: &CaFiles) -> Self {
         let signing = StoredAuthority { key: files.key.clone(), certificate: files.certificate.clone() };
         Authorities { mesh_id: files.mesh_id.clone(), signing, next: None, before: None, word: String::new() }
+    }
+
+    /// The state of a mesh that starts with an outside issuer, and so never trusts its first CA.
+    pub fn of_issuer(files: &CaFiles, issuer: &OutsideIssuer) -> Self {
+        Authorities { signing: issuer.0.clone(), ..Self::first(files) }
+    }
+
+    /// Whether the issuer signs, and no other CA is trusted.
+    pub fn has_adopted(&self, issuer: &OutsideIssuer) -> bool {
+        self.signing.certificate == issuer.0.certificate && self.next.is_none() && self.before.is_none()
     }
 
     /// The mesh ID.
@@ -94,6 +117,37 @@ impl Authorities {
             true => Ok(Some((after, message))),
             false => Err(StepError::Waits { what, nodes: missing }),
         }
+    }
+
+    /// Like [`Authorities::step`] for a mesh with an outside issuer, which is `None` while it is invalid. It never
+    /// generates a CA. An issuer that changes during a rotation is adopted by the next one.
+    ///
+    /// # Errors
+    /// [`StepError::Waits`] names the peers that have not completed the current step.
+    pub fn step_towards(
+        &self,
+        issuer: Option<&OutsideIssuer>,
+        trigger: Option<&str>,
+        peers: &[(String, TrustReport<'_>)],
+    ) -> Result<Option<(Self, &'static str)>, StepError> {
+        // Recorded, or it would take effect once the issuer is no longer configured.
+        if let Some(trigger) = trigger.filter(|trigger| *trigger != self.word) {
+            let after = Authorities { word: trigger.to_owned(), ..self.clone() };
+            return Ok(Some((after, "CA rotation request ignored: renew the issuer's Secret instead")));
+        }
+        if self.next.as_ref().is_some_and(|next| next.has_been_expired_for(Duration::ZERO)) {
+            let after = Authorities { next: None, ..self.clone() };
+            return Ok(Some((after, "CA rotation abandoned: the new CA has expired")));
+        }
+        if self.next.is_some() || self.before.is_some() {
+            // After the grace period, no peer's report can be verified.
+            let peers = if self.signing.has_been_expired_for(EXPIRED_GRACE) { &[] } else { peers };
+            return self.step(None, peers);
+        }
+        Ok(issuer.filter(|issuer| !self.has_adopted(issuer)).map(|issuer| {
+            let after = Authorities { next: Some(issuer.0.clone()), ..self.clone() };
+            (after, "CA rotation started: waiting for every peer to trust the new issuer")
+        }))
     }
 
     /// All trusted CA certificates (PEM), with the signing CA first.

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -43,6 +43,7 @@ struct Roots {
     anchors: Vec<TrustAnchor<'static>>,
     digests: Vec<String>,
     certificates: Vec<CertificateDer<'static>>,
+    expiries: Vec<SystemTime>,
     /// Caches, by certificate digest, whether the signing CA issued a certificate.
     current: Mutex<HashMap<blake3::Hash, bool>>,
 }
@@ -54,7 +55,14 @@ impl Roots {
         let anchors = anchors.map_err(|error| IdentityError::Untrusted(format!("root certificate: {error}")))?;
         let digests = roots.iter().map(|root| fingerprint(root)).collect();
         let certificates = roots.iter().map(|root| root.clone().into_owned()).collect();
-        Ok(Roots { anchors, digests, certificates, current: Mutex::default() })
+        let expiries = roots.iter().map(|root| validity(root).map_or(UNIX_EPOCH, |(_, end)| end)).collect();
+        Ok(Roots { anchors, digests, certificates, expiries, current: Mutex::default() })
+    }
+
+    /// Whether a certificate ends with a CA that the signing CA outlasts. After a renewal that keeps the key and the
+    /// subject, nothing else tells the two CAs' certificates apart.
+    fn ends_with_earlier_ca(&self, certificate: &[u8]) -> bool {
+        validity(certificate).is_ok_and(|(_, end)| self.expiries.contains(&end) && Some(&end) < self.expiries.first())
     }
 }
 
@@ -94,7 +102,22 @@ impl Trust {
             known.clear();
         }
         let signs = roots.anchors.get(..1).unwrap_or_default();
-        *known.entry(digest).or_insert_with(|| self.signed_by(certificate, signs))
+        *known
+            .entry(digest)
+            .or_insert_with(|| self.signed_by(certificate, signs) && !roots.ends_with_earlier_ca(certificate))
+    }
+
+    /// Whether the signing CA expires at this time.
+    pub(super) fn signs_until(&self, time: SystemTime) -> bool {
+        self.roots.load().expiries.first() == Some(&time)
+    }
+
+    /// The part of the signing CA's lifetime that is left, from 1 to 0.
+    pub fn lifetime_left(&self) -> f64 {
+        let roots = self.roots.load();
+        let Some((start, end)) = roots.certificates.first().and_then(|root| validity(root).ok()) else { return 0.0 };
+        let seconds_from = |time| end.duration_since(time).unwrap_or_default().as_secs_f64();
+        (seconds_from(SystemTime::now()) / seconds_from(start).max(1.0)).min(1.0)
     }
 
     /// Whether any trusted root issued a certificate. Expiry is ignored.
@@ -163,36 +186,34 @@ impl Trust {
         }
     }
 
-    /// Verifies that a chain leads to a root. The identity in it is not checked.
+    /// Verifies that a root issued the first certificate itself, so that no CA below an outside issuer is trusted. The
+    /// identity in it is not checked.
     pub(super) fn verified(
         &self,
         chain: &[CertificateDer<'_>],
         usage: KeyUsage,
         now: UnixTime,
     ) -> Result<(), webpki::Error> {
-        let (leaf, intermediates) = chain.split_first().ok_or(webpki::Error::BadDer)?;
-        match self.chain(leaf, intermediates, usage, now) {
+        let leaf = chain.first().ok_or(webpki::Error::BadDer)?;
+        match self.chain(leaf, usage, now) {
             Err(webpki::Error::CertExpired { not_after, .. }) if self.within_grace(not_after, now) => {
-                self.chain(leaf, intermediates, usage, not_after)
+                self.chain(leaf, usage, not_after)
             }
             other => other,
         }
     }
 
+    /// Certificates that expire with their CA cannot be renewed, and replacing the CA needs a working mesh. So they
+    /// always have the grace period.
     pub(super) fn within_grace(&self, not_after: UnixTime, now: UnixTime) -> bool {
-        self.accept_expired.load(Ordering::Relaxed)
+        let end = UNIX_EPOCH + Duration::from_secs(not_after.as_secs());
+        (self.accept_expired.load(Ordering::Relaxed) || self.roots.load().expiries.contains(&end))
             && now.as_secs() <= not_after.as_secs().saturating_add(EXPIRED_GRACE.as_secs())
     }
 
-    fn chain(
-        &self,
-        leaf: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        usage: KeyUsage,
-        now: UnixTime,
-    ) -> Result<(), webpki::Error> {
+    fn chain(&self, leaf: &CertificateDer<'_>, usage: KeyUsage, now: UnixTime) -> Result<(), webpki::Error> {
         let leaf = EndEntityCert::try_from(leaf)?;
-        leaf.verify_for_usage(ALGORITHMS, &self.roots.load().anchors, intermediates, now, usage, None, None)?;
+        leaf.verify_for_usage(ALGORITHMS, &self.roots.load().anchors, &[], now, usage, None, None)?;
         Ok(())
     }
 
@@ -226,7 +247,7 @@ impl Trust {
         let issued = u64::try_from(parsed.validity().not_before.timestamp()).map_err(|_| bad())?;
         let issued = UnixTime::since_unix_epoch(Duration::from_secs(issued));
         let certificate = CertificateDer::from(certificate_der);
-        self.chain(&certificate, &[], KeyUsage::required(LEADER_USAGE), issued).map_err(untrusted)?;
+        self.chain(&certificate, KeyUsage::required(LEADER_USAGE), issued).map_err(untrusted)?;
         let id = SpiffeId::of_certificate(certificate_der)?;
         let Role::Leader { node, epoch } = id.role.clone() else {
             return Err(IdentityError::Untrusted(format!("{id} is not a leader")));

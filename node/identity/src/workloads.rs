@@ -181,7 +181,8 @@ impl Workloads {
     /// been rotated.
     pub fn lacking(&self, accounts: &BTreeSet<Account>) -> Vec<Account> {
         let (held, now) = (self.0.held.borrow(), SystemTime::now());
-        let fresh = |one: &Arc<WorkloadCertificate>| one.current.spent(now) < 0.5 && self.is_current(one);
+        let fresh =
+            |one: &Arc<WorkloadCertificate>| !one.current.is_aged(&self.0.trust, 0.5, now) && self.is_current(one);
         accounts.iter().filter(|account| !held.get(*account).is_some_and(fresh)).cloned().collect()
     }
 

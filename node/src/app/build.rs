@@ -32,7 +32,6 @@ use super::discovery::TrustSource;
 use super::enrollment::{self, Enrollment, Issuer};
 use super::peer_directory::PeerPublisher;
 use super::renew::{Renewal, RenewalAlarm};
-use super::rotation::{Rotation, RotationStore};
 use super::takeover::Takeover;
 use super::workloads::{Certifier, IssuingHandler, WorkloadCertifier};
 use super::{
@@ -65,7 +64,7 @@ pub(super) struct Base<'a> {
     pub config: &'a Config,
     pub options: &'a RunOptions,
     pub node: NodeName,
-    member: Enrollment,
+    pub member: Enrollment,
     workloads: Workloads,
     pub keys: Arc<KeyStore>,
     pub telemetry: Telemetry,
@@ -82,7 +81,7 @@ pub(super) async fn build(
     drain: &Drain,
     tasks: &mut Tasks,
 ) -> anyhow::Result<Threads> {
-    let member = Enrollment::enter(config).await?;
+    let member = Enrollment::enter(config, options).await?;
     let takeover = Takeover::join(config, options).await?;
     let base = Base::new(config, options, member, drain, takeover.handover.clone())?;
     let (head_sender, head) = watch::channel(SnapshotId::default());
@@ -216,29 +215,11 @@ impl<'a> Base<'a> {
     }
 
     /// The mesh's CA, where this process holds it.
-    fn ca(&self) -> Option<MeshCa> {
+    pub(super) fn ca(&self) -> Option<MeshCa> {
         match &self.member.issuer {
             Issuer::Shared(run) => Some(AsRef::<MeshCa>::as_ref(run).clone()),
             Issuer::Cluster(ca, _) => Some(ca.clone()),
             Issuer::Reconciler(_) => None,
-        }
-    }
-
-    /// Starts following CA rotations, if this process holds the CA.
-    fn follow_authorities(
-        &self,
-        leader: Option<LeaderHandle>,
-        members: watch::Receiver<Arc<Members>>,
-        tasks: &mut Tasks,
-    ) {
-        let store = match &self.member.issuer {
-            Issuer::Shared(run) => RotationStore::Folder(run.clone()),
-            Issuer::Cluster(_, api) => RotationStore::Cluster(api.clone()),
-            Issuer::Reconciler(_) => return,
-        };
-        if let Some(ca) = self.ca() {
-            let rotation = Rotation { ca, store, leader, members };
-            tasks.spawn_ok("authorities", rotation.run(self.drain.clone()));
         }
     }
 
@@ -483,6 +464,7 @@ impl<'a> Base<'a> {
             commits: replica.commits.clone(),
         };
         let (leader, leading) = meshgate_control::start(config, terms, self.drain.clone());
+        leader.set_has_outside_issuer(self.options.issuer_secret.is_some());
         tasks.spawn("reconciler", leading);
         let fetcher = self.telemetry.register(|registry| leader.key_set_fetcher(resolver, registry));
         tasks.spawn_ok("key sets", fetcher.run(self.drain.clone()));

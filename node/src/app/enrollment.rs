@@ -8,10 +8,11 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use meshgate_config::{Config, Kubernetes, Role};
 use meshgate_control::kubernetes::bootstrap::Bootstrap;
-use meshgate_identity::{InstanceId, MeshCa, NodeCredentials, NodeIdentity, NodeName, RunDir, TrustFile};
+use meshgate_identity::{InstanceId, IssuerError, MeshCa, NodeCredentials, NodeIdentity, NodeName, RunDir, TrustFile};
 use tracing::{info, warn};
 
 use super::renew::{Joiner, Renewal};
+use super::{RunOptions, issuer};
 
 /// The retry interval while waiting, and the interval of the log message about it.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -39,11 +40,14 @@ pub(super) enum Issuer {
 
 impl Enrollment {
     /// Waits until the process has an identity, and logs what it is waiting for.
-    pub(super) async fn enter(config: &Config) -> anyhow::Result<Self> {
+    pub(super) async fn enter(config: &Config, options: &RunOptions) -> anyhow::Result<Self> {
         let node = NodeName::from(config.node.as_str());
         match &config.kubernetes {
             None => Self::of_run_folder(config, node),
-            Some(kubernetes) if config.has(Role::Reconciler) => Self::of_cluster(config, kubernetes, node).await,
+            Some(kubernetes) if config.has(Role::Reconciler) => {
+                let api = Bootstrap::connect(kubernetes).await?.with_issuer(options.issuer_secret.clone());
+                Self::of_cluster(config, api, node).await
+            }
             Some(kubernetes) => Self::by_joining(config, kubernetes, node).await,
         }
     }
@@ -56,12 +60,12 @@ impl Enrollment {
         Ok(Enrollment { identity, reset_secret, seeds, issuer: Issuer::Shared(run) })
     }
 
-    async fn of_cluster(config: &Config, kubernetes: &Kubernetes, node: NodeName) -> anyhow::Result<Self> {
-        let api = Bootstrap::connect(kubernetes).await?;
+    async fn of_cluster(config: &Config, api: Bootstrap, node: NodeName) -> anyhow::Result<Self> {
         let mut patience = RetryLog::default();
         let ca = loop {
             match api.mesh_ca().await {
                 Ok(ca) => break ca,
+                Err(error) if error.is::<IssuerError>() => issuer::wait_for_first(config, &api).await?,
                 Err(error) => patience.wait(&format!("waiting for the API server: {error:#}")).await,
             }
         };

@@ -8,6 +8,7 @@ mod candidate;
 mod data_plane;
 mod discovery;
 mod enrollment;
+mod issuer;
 mod key_sets;
 mod new_pods;
 mod node_metadata;
@@ -70,6 +71,8 @@ pub struct RunOptions {
     pub no_crash_protection: bool,
     /// The policies of the pod network that the ambient mesh may bypass.
     pub accepted_policies: Vec<meshgate_control::kubernetes::PolicyName>,
+    /// The Secret from which a reconciler takes the mesh's CA.
+    pub issuer_secret: Option<String>,
 }
 
 /// Runs a peer until SIGTERM, SIGINT or, if `with_parent` is set, the end of standard input.

@@ -195,7 +195,7 @@ impl Renewal {
         let (mut not_before, mut failing) = (Instant::now(), false);
         loop {
             self.follow_trust();
-            let due = self.identity.spent() >= self.renew_at || !self.identity.is_current();
+            let due = self.identity.is_due(self.renew_at);
             if due && Instant::now() >= not_before {
                 match self.renew(&members).await {
                     Ok(()) => {

@@ -8,11 +8,17 @@ use std::time::Duration;
 
 use meshgate_control::LeaderHandle;
 use meshgate_control::kubernetes::bootstrap::{AuthoritiesVersion, Bootstrap};
-use meshgate_identity::{Authorities, MeshCa, RunDir, StepError, TrustReport};
+use meshgate_control::kubernetes::issuer::IssuerState;
+use meshgate_identity::{Authorities, MeshCa, OutsideIssuer, RunDir, StepError, TrustReport};
 use meshgate_replica::gossip::Members;
 use meshgate_runtime::drain::{Drain, Phase};
 use tokio::sync::watch;
 use tracing::{debug, info};
+
+use super::Tasks;
+use super::build::Base;
+use super::enrollment::Issuer;
+use super::issuer::{IssuerMonitor, set_condition};
 
 /// Poll interval of the stored state: in directory mode, and on Kubernetes.
 const POLL_INTERVALS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
@@ -62,17 +68,44 @@ impl RotationStore {
     }
 }
 
+impl Base<'_> {
+    /// Starts following CA rotations, if this process holds the CA.
+    pub(super) fn follow_authorities(
+        &self,
+        leader: Option<LeaderHandle>,
+        members: watch::Receiver<Arc<Members>>,
+        tasks: &mut Tasks,
+    ) {
+        let store = match &self.member.issuer {
+            Issuer::Shared(run) => RotationStore::Folder(run.clone()),
+            Issuer::Cluster(_, api) => RotationStore::Cluster(api.clone()),
+            Issuer::Reconciler(_) => return,
+        };
+        if let Some(ca) = self.ca() {
+            let issuer = match (&store, &self.options.issuer_secret) {
+                (RotationStore::Cluster(api), Some(_)) => Some(IssuerMonitor::new(api.clone(), &ca, &self.telemetry)),
+                _ => None,
+            };
+            let rotation = Rotation { ca, store, issuer, is_condition_removed: false, leader, members };
+            tasks.spawn_ok("authorities", rotation.run(self.drain.clone()));
+        }
+    }
+}
+
 /// Follows and drives CA rotations.
 pub(super) struct Rotation {
     pub ca: MeshCa,
     pub store: RotationStore,
+    /// `None` if the mesh generates its CAs.
+    issuer: Option<IssuerMonitor>,
+    is_condition_removed: bool,
     pub leader: Option<LeaderHandle>,
     pub members: watch::Receiver<Arc<Members>>,
 }
 
 impl Rotation {
     /// Runs until the process drains.
-    pub(super) async fn run(self, drain: Drain) {
+    pub(super) async fn run(mut self, drain: Drain) {
         let mut waits = String::new();
         loop {
             tokio::select! {
@@ -92,9 +125,24 @@ impl Rotation {
         }
     }
 
+    /// Reports how far a valid issuer is adopted, or removes the condition of one that is no longer configured.
+    async fn update_condition(&mut self, authorities: &Authorities, issuer: Option<&OutsideIssuer>) {
+        let RotationStore::Cluster(api) = &self.store else { return };
+        if let Some(issuer) = issuer {
+            let state = if authorities.has_adopted(issuer) { IssuerState::InUse } else { IssuerState::Rotating };
+            set_condition(api, Some(state)).await;
+        } else if self.issuer.is_none() && !self.is_condition_removed {
+            self.is_condition_removed = set_condition(api, None).await;
+        }
+    }
+
     /// Applies the stored state and, on the leader, takes the next step. Returns what that step is waiting for, if
     /// anything.
-    async fn poll(&self) -> anyhow::Result<String> {
+    async fn poll(&mut self) -> anyhow::Result<String> {
+        let issuer = match &self.issuer {
+            Some(monitor) => monitor.read(&self.ca, self.leader.as_ref()).await?,
+            None => None,
+        };
         let read = self.store.read(&self.ca).await?;
         if self.ca.follow(&read.authorities)? {
             info!(roots = ?self.ca.trust().roots(), "rotating the mesh's CA: updated the trusted roots");
@@ -102,6 +150,7 @@ impl Rotation {
         if self.leader.as_ref().is_none_or(|leader| leader.term().is_none()) {
             return Ok(String::new());
         }
+        self.update_condition(&read.authorities, issuer.as_ref()).await;
         let step = {
             let members = self.members.borrow();
             // Wait for dead gateways, whose nodes come back, but not for dead reconciler pods.
@@ -112,7 +161,11 @@ impl Rotation {
                     (facts.node.to_string(), TrustReport { roots: &facts.authorities, settled: facts.settled })
                 })
                 .collect();
-            read.authorities.step(read.request.as_deref(), &peers)
+            if self.issuer.is_some() {
+                read.authorities.step_towards(issuer.as_ref(), read.request.as_deref(), &peers)
+            } else {
+                read.authorities.step(read.request.as_deref(), &peers)
+            }
         };
         match step {
             Ok(None) => {}

@@ -7,6 +7,7 @@
 mod capture;
 mod handover;
 mod identity;
+mod issuer;
 mod join;
 mod roles;
 #[path = "../support/mod.rs"]

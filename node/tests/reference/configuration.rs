@@ -106,7 +106,7 @@ fn the_page_matches_the_keys_flags_and_variables() {
         ("top level", "struct Config {", ""),
         ("ports", "struct Ports {", "/ports"),
         ("listen", "struct Listen {", "/listen"),
-        ("kubernetes", "struct Kubernetes {", "/kubernetes"),
+        ("kubernetes", "struct KubernetesSection {", "/kubernetes"),
         ("publish", "struct Publish {", "/kubernetes/publish"),
         ("lease", "struct Lease {", "/kubernetes/lease"),
         ("capture", "struct Capture {", "/capture"),

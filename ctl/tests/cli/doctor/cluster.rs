@@ -161,6 +161,16 @@ fn a_dead_gateway_is_no_problem_once_its_node_is_deleted() {
 }
 
 #[test]
+fn a_rejected_issuer_fails_with_its_reason() {
+    let mut site = Site::new();
+    let condition = json!({"type": "IssuerReady", "status": "False", "reason": "Expired", "message": "tls.crt"});
+    site.list("services")[0]["status"]["conditions"] = json!([condition]);
+    let report = site.doctor();
+    assert_eq!(report.problems(), ["issuer failed"]);
+    assert_eq!(report.details("issuer"), ["Expired: tls.crt"]);
+}
+
+#[test]
 fn ciliums_socket_load_balancer_hides_services_from_the_ambient_mesh() {
     let mut site = Site::new();
     let data = json!({"kube-proxy-replacement": "true"});

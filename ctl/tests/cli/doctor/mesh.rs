@@ -10,8 +10,8 @@ fn a_healthy_installation_has_one_line_for_each_check() {
     let run = Site::new().run("doctor");
     assert_eq!(run.code, 0, "{}", run.stdout);
     assert!(run.stdout.starts_with("Cluster\n  ok       the API server responds\n"), "{}", run.stdout);
-    assert!(run.stdout.ends_with("\n23 ok, 0 warnings, 0 failed, 0 skipped\n"), "{}", run.stdout);
-    assert_eq!(run.stdout.lines().count(), 23 + 5 * 2 + 1, "{}", run.stdout);
+    assert!(run.stdout.ends_with("\n24 ok, 0 warnings, 0 failed, 0 skipped\n"), "{}", run.stdout);
+    assert_eq!(run.stdout.lines().count(), 24 + 5 * 2 + 1, "{}", run.stdout);
 }
 
 #[test]

@@ -287,7 +287,7 @@ impl From<Run> for Report {
         let checks = report["checks"].as_array().unwrap().clone();
         let has_failed = checks.iter().any(|check| check["status"] == "failed");
         assert_eq!((run.code, &report["ok"]), (i32::from(has_failed), &json!(!has_failed)));
-        assert_eq!(checks.len(), 23, "every check is always listed");
+        assert_eq!(checks.len(), 24, "every check is always listed");
         for check in checks.iter().filter(|check| check["status"] == "failed" || check["status"] == "warning") {
             assert_ne!(check["advice"], json!([]), "{check}");
         }

@@ -19,7 +19,7 @@ use super::tokens::{self, TokenError};
 
 /// The Secret with the CA.
 pub const CA_SECRET: &str = "meshgate-ca";
-/// The Secret with the mesh's CAs. It exists after the first rotation.
+/// The Secret with the mesh's CAs. It exists after the first rotation, or with an outside issuer.
 pub const AUTHORITIES_SECRET: &str = "meshgate-ca-rotation";
 /// The annotation on [`CA_SECRET`] that requests a CA rotation when it is set to a new value.
 pub const ROTATE: &str = "meshgate.dev/rotate";
@@ -39,8 +39,9 @@ pub struct AuthoritiesVersion(Option<String>);
 /// A client for the bootstrap objects. Cheap to clone.
 #[derive(Clone)]
 pub struct Bootstrap {
-    client: Client,
-    namespace: String,
+    pub(super) client: Client,
+    pub(super) namespace: String,
+    pub(super) issuer_secret: Option<String>,
 }
 
 impl Bootstrap {
@@ -50,7 +51,7 @@ impl Bootstrap {
     /// The kubeconfig or the in-cluster configuration is unusable.
     pub async fn connect(kubernetes: &Kubernetes) -> anyhow::Result<Self> {
         let client = client::requests(kubernetes).await?;
-        Ok(Bootstrap { client, namespace: kubernetes.namespace.clone() })
+        Ok(Bootstrap { client, namespace: kubernetes.namespace.clone(), issuer_secret: None })
     }
 
     /// Reads the mesh's CA, or creates it if there is none. If several reconcilers race, one wins.
@@ -58,7 +59,7 @@ impl Bootstrap {
     /// # Errors
     /// The request fails, or a Secret's content is invalid.
     pub async fn mesh_ca(&self) -> anyhow::Result<MeshCa> {
-        mesh_ca(&self.client, &self.namespace).await
+        mesh_ca(self).await
     }
 
     /// Reads the stored CAs, the value of the [`ROTATE`] annotation, and the version to pass to [`Bootstrap::keep`].
@@ -74,7 +75,7 @@ impl Bootstrap {
         let files = read_secret(&secret)?;
         ensure!(files.mesh_id == mesh_id, "the cluster now belongs to mesh {}", files.mesh_id);
         let word = secret.annotations().get(ROTATE).cloned();
-        let (authorities, at) = rotated(&api, &files).await?;
+        let (authorities, at) = current(self, &api, &files).await?;
         Ok((authorities, word, at))
     }
 
@@ -136,7 +137,8 @@ impl Bootstrap {
     }
 }
 
-async fn mesh_ca(client: &Client, namespace: &str) -> anyhow::Result<MeshCa> {
+async fn mesh_ca(bootstrap: &Bootstrap) -> anyhow::Result<MeshCa> {
+    let Bootstrap { client, namespace, .. } = bootstrap;
     let api: Api<Secret> = Api::namespaced(client.clone(), namespace);
     let at = || format!("Secret {namespace}/{CA_SECRET}");
     let secret = match api.get_opt(CA_SECRET).await.with_context(at)? {
@@ -153,11 +155,30 @@ async fn mesh_ca(client: &Client, namespace: &str) -> anyhow::Result<MeshCa> {
     };
     let files = read_secret(&secret).with_context(at)?;
     let ca = MeshCa::open(&files, &files.certificate, &at())?;
-    ca.follow(&rotated(&api, &files).await?.0)?;
+    ca.follow(&current(bootstrap, &api, &files).await?.0)?;
     Ok(ca)
 }
 
-/// The current CAs of a mesh whose first CA is `files`.
+/// The current CAs. With an outside issuer, the self-signed first CA is among them only if the mesh already uses it.
+async fn current(
+    bootstrap: &Bootstrap,
+    api: &Api<Secret>,
+    files: &CaFiles,
+) -> anyhow::Result<(Authorities, AuthoritiesVersion)> {
+    let (stored, at) = rotated(api, files).await?;
+    let uses_first = |trust: TrustFile| trust.roots.starts_with(&files.certificate);
+    if bootstrap.issuer_secret.is_none()
+        || stored != Authorities::first(files)
+        || bootstrap.trust().await?.is_some_and(uses_first)
+    {
+        return Ok((stored, at));
+    }
+    let issuer = bootstrap.issuer(&files.mesh_id).await??;
+    bootstrap.keep(&Authorities::of_issuer(files, &issuer), at).await?;
+    rotated(api, files).await
+}
+
+/// The stored CAs of a mesh whose first CA is `files`.
 async fn rotated(api: &Api<Secret>, files: &CaFiles) -> anyhow::Result<(Authorities, AuthoritiesVersion)> {
     let at = || format!("Secret {AUTHORITIES_SECRET}");
     let Some(secret) = api.get_opt(AUTHORITIES_SECRET).await.with_context(at)? else {

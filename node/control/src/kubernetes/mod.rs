@@ -11,6 +11,7 @@ pub mod daemonset;
 pub mod events;
 mod foreign_policies;
 mod index;
+pub mod issuer;
 mod kinds;
 pub mod lease;
 mod nodes;

@@ -1,0 +1,142 @@
+//! The `kubernetes` section.
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use anyhow::ensure;
+use serde::{Deserialize, Serialize};
+
+use crate::{GatewayAddresses, Lease, Publish};
+
+/// The longest name of a Secret.
+const MAX_SECRET_NAME: usize = 253;
+
+/// Settings for running on a cluster. Only reconcilers contact the API server.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", from = "KubernetesSection")]
+pub struct Kubernetes {
+    /// Namespace that meshgate runs in.
+    pub namespace: String,
+    /// Kubeconfig file with which a reconciler reaches the API server.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kubeconfig: Option<PathBuf>,
+    /// Directory where the trust ConfigMap is mounted, with the mesh ID and root certificates.
+    pub trust: PathBuf,
+    /// File with the projected service account token that a node presents to join the mesh.
+    pub token: PathBuf,
+    /// Address of the reconcilers' join server.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub join: Option<SocketAddr>,
+    /// How Gateways get addresses.
+    pub gateway_addresses: GatewayAddresses,
+    /// The addresses in the status of Gateways and Ingresses that are reached at the nodes.
+    pub publish: Publish,
+    /// Timings of the leader election.
+    pub lease: Lease,
+    /// Serves routes whose parent is a Service.
+    pub mesh: bool,
+    /// Lets the label `meshgate.dev/mesh` enroll pods in the ambient mesh.
+    pub ambient: bool,
+    /// Enrolls pods even if the cluster has policies that only its pod network enforces, such as CiliumNetworkPolicies.
+    pub accept_bypassed_policies: bool,
+}
+
+/// The section as it is written, with the keys that [`Kubernetes`] has no field for.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub(super) struct KubernetesSection {
+    /// Namespace that meshgate runs in. It holds the Lease, the epoch, the CA and the trust ConfigMap.
+    #[serde(default = "system_namespace")]
+    namespace: String,
+    /// Kubeconfig file with which a reconciler reaches the API server. If unset, it uses its pod's service account.
+    #[serde(default)]
+    kubeconfig: Option<PathBuf>,
+    /// Directory where the trust ConfigMap is mounted, with the mesh ID and root certificates. Reconcilers do not use
+    /// it.
+    #[serde(default = "trust_folder")]
+    trust: PathBuf,
+    /// File with the projected service account token that a node presents to join the mesh.
+    #[serde(default = "join_token")]
+    token: PathBuf,
+    /// Address of the reconcilers' join server. If unset, it is the address of the Service `meshgate-reconciler`, taken
+    /// from the environment variables that the kubelet sets.
+    #[serde(default)]
+    join: Option<SocketAddr>,
+    /// How Gateways get addresses.
+    #[serde(default)]
+    gateway_addresses: GatewayAddresses,
+    /// The addresses in the status of Gateways and Ingresses that are reached at the nodes.
+    #[serde(default)]
+    publish: Publish,
+    /// Timings of the leader election.
+    #[serde(default)]
+    lease: Lease,
+    /// Serves routes whose parent is a Service. `false` leaves those routes to another mesh.
+    #[serde(default = "our_mesh")]
+    mesh: bool,
+    /// Lets the label `meshgate.dev/mesh` enroll pods in the ambient mesh. Only reconcilers use it.
+    #[serde(default)]
+    ambient: bool,
+    /// Enrolls pods even if the cluster has policies that only its pod network enforces, such as CiliumNetworkPolicies.
+    /// Those do not apply between enrolled pods.
+    #[serde(default)]
+    accept_bypassed_policies: bool,
+    /// Name of a TLS Secret in `namespace` with [your own CA](../guides/issuer.md), which then issues the mesh's
+    /// certificates. If unset, the mesh generates a CA. Only reconcilers use it.
+    #[serde(default)]
+    issuer_secret: Option<String>,
+}
+
+impl From<KubernetesSection> for Kubernetes {
+    fn from(section: KubernetesSection) -> Self {
+        Kubernetes {
+            namespace: section.namespace,
+            kubeconfig: section.kubeconfig,
+            trust: section.trust,
+            token: section.token,
+            join: section.join,
+            gateway_addresses: section.gateway_addresses,
+            publish: section.publish,
+            lease: section.lease,
+            mesh: section.mesh,
+            ambient: section.ambient,
+            accept_bypassed_policies: section.accept_bypassed_policies,
+        }
+    }
+}
+
+impl KubernetesSection {
+    pub(super) fn issuer_secret(self) -> anyhow::Result<Option<String>> {
+        let Some(name) = self.issuer_secret else { return Ok(None) };
+        let is_label = |label: &str| {
+            !label.is_empty()
+                && label.trim_matches('-') == label
+                && label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+        };
+        ensure!(
+            name.len() <= MAX_SECRET_NAME && name.split('.').all(is_label),
+            "kubernetes.issuerSecret: {name:?} is not the name of a Secret; give it without a namespace"
+        );
+        ensure!(
+            !["meshgate-ca", "meshgate-ca-rotation"].contains(&name.as_str()),
+            "kubernetes.issuerSecret: meshgate writes the Secret {name} itself; choose another name"
+        );
+        Ok(Some(name))
+    }
+}
+
+fn our_mesh() -> bool {
+    true
+}
+
+fn system_namespace() -> String {
+    "meshgate-system".to_owned()
+}
+
+fn trust_folder() -> PathBuf {
+    "/etc/meshgate/trust".into()
+}
+
+fn join_token() -> PathBuf {
+    "/var/run/secrets/meshgate/token".into()
+}
