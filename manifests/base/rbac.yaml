@@ -110,7 +110,7 @@ subjects:
   name: meshgate-reconciler
   namespace: meshgate-system
 ---
-# meshgate's own objects: the Lease, the epoch, the CA and the trust bundle.
+# meshgate's own objects: the Lease, the epoch, the record of Nodes, the CA and the trust bundle.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -128,7 +128,7 @@ rules:
   verbs: [create]
 - apiGroups: [""]
   resources: [configmaps]
-  resourceNames: [meshgate-epoch, meshgate-trust]
+  resourceNames: [meshgate-epoch, meshgate-nodes, meshgate-trust]
   verbs: [get, patch, update]
 # CA rotation.
 - apiGroups: [""]

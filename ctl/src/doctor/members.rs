@@ -14,6 +14,8 @@ use crate::{human, kinds};
 /// How long a peer may take to reach the newest revision. It covers an edit in flight and the delay of gossip.
 const CATCH_UP: Duration = Duration::from_secs(3);
 const OWN_VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The warnings that say that a removed node may keep its access.
+const REMOVAL_CODES: [&str; 2] = ["MG0509", "MG0510"];
 
 pub(super) fn ready(peer: &Peer) -> Check {
     let line = |member: &proto::Peer| match peer.status.not_ready_reason.as_str() {
@@ -173,5 +175,7 @@ pub(super) async fn findings(peer: &Peer) -> Check {
         format!("the configuration has {}", human::count(errors.len(), "error")),
         errors,
         "Correct these objects. `meshctl analyze` lists all findings, and the manual's finding codes give the remedies.",
-    )
+    ).problem(Status::Warning, "removed nodes may keep their access",
+findings.iter().filter(|finding| REMOVAL_CODES.contains(&finding.code.as_str())).map(line).collect(),
+"Finish the upgrade of all peers, and of the reconcilers' Role.")
 }

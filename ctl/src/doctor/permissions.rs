@@ -34,6 +34,7 @@ const OWN_NAMESPACE: &[Rule] = &[
     (&["get", "update"], "coordination.k8s.io", "leases", "meshgate-leader"),
     (&["create"], "", "configmaps", ""),
     (&["update"], "", "configmaps", "meshgate-epoch"),
+    (&["patch"], "", "configmaps", "meshgate-nodes"),
     (&["patch"], "", "configmaps", "meshgate-trust"),
     (&["create"], "", "secrets", ""),
     (&["update"], "", "secrets", "meshgate-ca-rotation"),

@@ -123,7 +123,7 @@ rules:
   verbs: [create]
 - apiGroups: [""]
   resources: [configmaps]
-  resourceNames: [meshgate-epoch, meshgate-trust]
+  resourceNames: [meshgate-epoch, meshgate-nodes, meshgate-trust]
   verbs: [get, patch, update]
 - apiGroups: [""]
   resources: [secrets]

@@ -122,6 +122,7 @@ impl QuotaClass {
             Kind::NetworkPolicy
             | Kind::AuthorizationPolicy
             | Kind::RoutePolicy
+            | Kind::REMOVED_NODES
             | Kind::CLASS_DEFAULTS
             | Kind::ADDRESS_PLAN
             | Kind::Namespace

@@ -238,7 +238,11 @@ impl LeaderSession<'_> {
             let batch = if !asked.is_empty() || read_last.elapsed() >= RESCAN_INTERVAL {
                 read_last = read_at;
                 source.read(!asked.is_empty())
-            } else if changed || self.key_sets.has_changes() || self.update_claims() || self.update_surroundings(source)
+            } else if changed
+                || self.trust.has_changes()
+                || self.key_sets.has_changes()
+                || self.update_claims()
+                || self.update_surroundings(source)
             {
                 source.read_changes()
             } else {
@@ -294,6 +298,7 @@ impl LeaderSession<'_> {
         let Batch { mut changes, keys, findings: of_source, moved, refused, refusals, .. } = batch;
         let freed = self.last_good.release(&refused, &mut changes);
         self.term.set_marker(self.trust.marker(self.restrictions.update(&changes, &refused)));
+        self.pending.extend(self.trust.take_removed(self.publisher.snapshot(), self.first));
         self.update_claims();
         let address_plan = self.claims.as_mut().map(|claims| claims.apply(&mut changes));
         self.pending.extend(address_plan.into_iter().flatten());
@@ -456,7 +461,7 @@ impl LeaderSession<'_> {
         let held = |key: &Key| {
             compiled.contains_key(key)
                 || self.last_good.has(key)
-                || matches!(key.kind, Kind::KeySet | Kind::CLASS_DEFAULTS)
+                || matches!(key.kind, Kind::KeySet | Kind::CLASS_DEFAULTS | Kind::REMOVED_NODES)
                 || key.kind == Kind::ADDRESS_PLAN && self.claims.is_some()
         };
         let published = self.publisher.snapshot().iter();

@@ -1,6 +1,11 @@
 //! What the leader session must know about the mesh's trust, which does not come from the source.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
+
+use meshgate_core::snapshot::{ExtendedChange, ExtendedResource, Extensions, RemovedNode, Resource};
+use meshgate_identity::RemovedNodes;
+use meshgate_wire::Snapshot;
 
 use crate::LeaderHandle;
 use crate::compat::rollback::Marker;
@@ -9,6 +14,8 @@ use crate::compat::rollback::Marker;
 #[derive(Default)]
 pub(crate) struct TrustInputs {
     has_outside_issuer: AtomicBool,
+    removed: RemovedNodes,
+    has_changes: AtomicBool,
 }
 
 impl TrustInputs {
@@ -16,9 +23,38 @@ impl TrustInputs {
     pub(crate) fn marker(&self, of_objects: Marker) -> Marker {
         if self.has_outside_issuer.load(Ordering::Relaxed) { Marker::AccessRules } else { of_objects }
     }
+
+    /// Whether there are removals to publish.
+    pub(crate) fn has_changes(&self) -> bool {
+        self.has_changes.load(Ordering::Relaxed)
+    }
+
+    /// The resources with the removed nodes, if they have changed or this `is_first` in a session. The records of
+    /// earlier leaders stay until they lapse.
+    pub(crate) fn take_removed(&self, published: &Snapshot, is_first: bool) -> Vec<ExtendedChange> {
+        if !self.has_changes.swap(false, Ordering::AcqRel) && !is_first {
+            return Vec::new();
+        }
+        self.removed.add_published(published);
+        let mut shards = BTreeMap::new();
+        shards.extend(
+            RemovedNode::keys().filter(|key| published.get(key).is_some()).map(|key| (key, None::<Extensions>)),
+        );
+        for node in self.removed.all() {
+            shards.entry(node.key()).or_default().get_or_insert_default().removed_nodes.push(node);
+        }
+        let resource = |extensions| ExtendedResource::new(Resource::Unknown, extensions);
+        shards.into_iter().map(|(key, extensions)| (key, extensions.map(resource))).collect()
+    }
 }
 
 impl LeaderHandle {
+    /// Has these removals published, now or when this process leads.
+    pub fn publish_removed(&self, removed: &RemovedNodes) {
+        self.trust.removed.add(removed.all());
+        self.trust.has_changes.store(true, Ordering::Release);
+    }
+
     /// With an outside issuer, keeps released versions from leading. They would not follow its renewals, and would
     /// rotate to a self-signed CA on request.
     pub fn set_has_outside_issuer(&self, has_issuer: bool) {

@@ -38,6 +38,7 @@ mod policy;
 mod policy_binding;
 mod rate_limit;
 mod references;
+mod removed_node;
 mod responses;
 mod route;
 mod route_policy;
@@ -85,6 +86,7 @@ pub use policy::{
 };
 pub use policy_binding::{PolicyBinding, PolicyScope};
 pub use rate_limit::{RateLimit, RateLimitKey};
+pub use removed_node::RemovedNode;
 pub use responses::{DirectResponse, ErrorPage, PageContent};
 pub use route::{
     Attachment, Backend, BackendTarget, HttpMatch, PathMatch, Retry, Route, RouteHost, RpcMatch, Rule, SameSite,

@@ -38,6 +38,8 @@ pub(super) struct Leaf<'a> {
     pub id: &'a SpiffeId,
     pub usages: Vec<ExtendedKeyUsagePurpose>,
     pub life: Duration,
+    /// The UID of the Node that a node certificate is for. It is the subject's organizational unit.
+    pub node_uid: Option<&'a str>,
 }
 
 impl Authority {
@@ -68,6 +70,9 @@ impl Authority {
         let now = SystemTime::now();
         let not_after = self.not_after.min(now + leaf.life);
         let mut params = params(&leaf.id.to_string(), now.min(not_after) - BACKDATED, not_after);
+        if let Some(uid) = leaf.node_uid {
+            params.distinguished_name.push(DnType::OrganizationalUnitName, uid);
+        }
         let uri = leaf.id.to_string().try_into().map_err(issue)?;
         params.subject_alt_names = vec![SanType::URI(uri)];
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];

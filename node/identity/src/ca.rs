@@ -100,8 +100,18 @@ impl MeshCa {
     /// Issues a node certificate for a signing request (PKCS#10, DER). The request's signature is verified, and only
     /// its public key is used.
     pub fn sign_request(&self, node: &NodeName, csr: &[u8]) -> Result<CertificateDer<'static>, IdentityError> {
+        self.sign_node(node, None, csr)
+    }
+
+    /// Like [`MeshCa::sign_request`], and binds the certificate to one of the Nodes that have had this name.
+    pub fn sign_node(
+        &self,
+        node: &NodeName,
+        node_uid: Option<&str>,
+        csr: &[u8],
+    ) -> Result<CertificateDer<'static>, IdentityError> {
         let id = SpiffeId::node(&self.mesh_id, node)?;
-        self.certify(csr, Leaf { id: &id, usages: node_usages(), life: NODE_LIFE })
+        self.certify(csr, Leaf { id: &id, usages: node_usages(), life: NODE_LIFE, node_uid })
     }
 
     /// Issues a workload certificate for a signing request. A node uses it to act for the service account's pods.
@@ -112,7 +122,7 @@ impl MeshCa {
         life: Duration,
     ) -> Result<CertificateDer<'static>, IdentityError> {
         let id = SpiffeId::workload(&self.mesh_id, account)?;
-        self.certify(csr, Leaf { id: &id, usages: vec![ExtendedKeyUsagePurpose::ClientAuth], life })
+        self.certify(csr, Leaf { id: &id, usages: vec![ExtendedKeyUsagePurpose::ClientAuth], life, node_uid: None })
     }
 
     fn certify(&self, csr: &[u8], leaf: Leaf<'_>) -> Result<CertificateDer<'static>, IdentityError> {

@@ -76,7 +76,7 @@ impl ReconcilerCertResolver {
         }
         let pair = new_key()?;
         let id = SpiffeId::reconciler(self.ca.mesh_id(), &self.node)?;
-        let leaf = Leaf { id: &id, usages: vec![ExtendedKeyUsagePurpose::ServerAuth], life: NODE_LIFE };
+        let leaf = Leaf { id: &id, usages: vec![ExtendedKeyUsagePurpose::ServerAuth], life: NODE_LIFE, node_uid: None };
         let (certificate, not_after) = self.ca.authority().issue(leaf, &pair)?;
         let certified = Arc::new(CertifiedKey::new(vec![certificate], signing_key(&pair)?));
         *current = Some((Arc::clone(&certified), not_after.min(SystemTime::now() + NODE_LIFE / 2)));

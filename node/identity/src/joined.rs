@@ -50,6 +50,9 @@ pub struct NodeCredentials {
     /// The UID of the service account with which the node joined.
     #[serde(default)]
     account: String,
+    /// The UID of the Node that the token named.
+    #[serde(default)]
+    node_uid: Option<String>,
 }
 
 impl NodeCredentials {
@@ -71,20 +74,31 @@ impl NodeCredentials {
             key: key.0.serialize_pem(),
             reset_secret: before.map_or_else(secret, |before| before.reset_secret.clone()),
             account: String::new(),
+            node_uid: None,
         };
         joined.trust()?.peer_node(&[joined.certificate()?])?;
         Ok(joined)
     }
 
-    /// Records the service account of the token with which the node joined.
+    /// Records the service account and the Node of the token with which the node joined.
     pub fn by_token(self, token: &str) -> Self {
-        NodeCredentials { account: account_uid(token).unwrap_or_default(), ..self }
+        NodeCredentials {
+            account: claimed_uid(token, "serviceaccount").unwrap_or_default(),
+            node_uid: claimed_uid(token, "node"),
+            ..self
+        }
     }
 
     /// Whether these credentials were obtained by the installation to which `token` belongs. A service account that was
     /// deleted and recreated counts as a different one. Returns true if the token names no account.
     pub fn is_by_account_of(&self, token: &str) -> bool {
-        account_uid(token).is_none_or(|account| account == self.account)
+        claimed_uid(token, "serviceaccount").is_none_or(|account| account == self.account)
+    }
+
+    /// Whether `token` names the same Node as the one that obtained these credentials. A Node that was deleted and
+    /// registered again counts as a different one.
+    pub fn is_for_node_of(&self, token: &str) -> bool {
+        claimed_uid(token, "node") == self.node_uid
     }
 
     /// Returns a copy that trusts the roots of `trust`.
@@ -159,11 +173,11 @@ impl std::fmt::Debug for NodeCredentials {
     }
 }
 
-/// Reads the service account UID from a token. The token is this process's own, so it is not verified.
-fn account_uid(token: &str) -> Option<String> {
+/// Reads an object's UID from a token. The token is this process's own, so it is not verified.
+fn claimed_uid(token: &str, object: &str) -> Option<String> {
     let claims = URL_SAFE_NO_PAD.decode(token.split('.').nth(1)?).ok()?;
     let claims: serde_json::Value = serde_json::from_slice(&claims).ok()?;
-    claims.pointer("/kubernetes.io/serviceaccount/uid")?.as_str().map(str::to_owned)
+    claims.pointer(&format!("/kubernetes.io/{object}/uid"))?.as_str().map(str::to_owned)
 }
 
 /// The public trust bundle of a mesh, as mounted from the trust ConfigMap.

@@ -26,7 +26,8 @@ impl LeaderKey {
         let issue = |error: rcgen::Error| IdentityError::Issue(error.to_string());
         let pair = KeyPair::generate_for(&rcgen::PKCS_ED25519).map_err(issue)?;
         let id = SpiffeId::leader(ca.mesh_id(), node, epoch)?;
-        let leaf = Leaf { id: &id, usages: vec![ExtendedKeyUsagePurpose::CodeSigning], life: LEADER_LIFE };
+        let leaf =
+            Leaf { id: &id, usages: vec![ExtendedKeyUsagePurpose::CodeSigning], life: LEADER_LIFE, node_uid: None };
         let (certificate, _) = ca.authority().issue(leaf, &pair)?;
         let key =
             Ed25519KeyPair::from_pkcs8(pair.serialized_der()).map_err(|error| IdentityError::Key(error.to_string()))?;

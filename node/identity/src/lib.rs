@@ -7,8 +7,8 @@
 //! - Issuing: `ca`, `authority`, `issuer`, `rotation`, and `run_dir` for directory mode.
 //! - Joining on Kubernetes: [`mod@join`], `join_tls` and `joined`.
 //! - This process's certificates: `node`, `leader` and `workloads`.
-//! - Verifying: `trust`, `proof` and `snapshot_signing`.
-//! - TLS between peers: `tls` and `mesh_tls`.
+//! - Verifying: `trust`, `removed`, `proof` and `snapshot_signing`.
+//! - TLS between peers: `tls`, `mesh_tls` and `revocable`.
 //! - Listeners and their clients: `keys`, `client_certificate` and `seal`.
 //! - The tokens of clients: [`jwks`] and [`jwt`].
 //! - Inspection: `summary`.
@@ -34,6 +34,8 @@ mod mesh_tls;
 mod names;
 mod node;
 mod proof;
+mod removed;
+mod revocable;
 mod rotation;
 mod run_dir;
 mod seal;
@@ -58,6 +60,8 @@ pub use mesh_tls::{MeshTls, SYNC_ALPN};
 pub use names::{InstanceId, NodeName};
 pub use node::NodeIdentity;
 pub use proof::ProofError;
+pub use removed::RemovedNodes;
+pub use revocable::RevocableStream;
 pub use rotation::{Authorities, OutsideIssuer, StepError, TrustReport};
 pub use run_dir::RunDir;
 pub use seal::{PASSWORDS, Seal};

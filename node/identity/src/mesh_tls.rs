@@ -8,7 +8,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-use super::{IdentityError, NodeIdentity, NodeName};
+use super::{IdentityError, NodeIdentity, NodeName, RevocableStream};
 
 /// ALPN protocol of replication connections.
 pub const SYNC_ALPN: &[u8] = b"meshgate-sync/1";
@@ -60,6 +60,11 @@ impl MeshTls {
         let name = ServerName::IpAddress(address.ip().into());
         let stream = with_timeout(TlsConnector::from(config).connect(name, stream)).await?;
         self.named(stream.into())
+    }
+
+    /// Makes a stream's reads and writes fail once the peer's node is removed.
+    pub fn revocable(&self, stream: TlsStream<TcpStream>) -> RevocableStream {
+        RevocableStream::new(stream, self.identity.trust().removed())
     }
 
     fn named(&self, stream: TlsStream<TcpStream>) -> Result<(TlsStream<TcpStream>, NodeName), IdentityError> {

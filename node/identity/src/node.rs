@@ -133,6 +133,11 @@ impl NodeIdentity {
         self.0.current.load().is_aged(self.trust(), fraction, SystemTime::now()) || !self.is_current()
     }
 
+    /// Whether this process knows that the certificate's Node was deleted.
+    pub fn is_revoked(&self) -> bool {
+        self.trust().removed().revokes(&self.certificate_der())
+    }
+
     /// Issues a new certificate now. Fails unless this node holds the CA.
     pub fn renew(&self) -> Result<(), IdentityError> {
         let ca = self.0.ca.as_ref().ok_or_else(|| IdentityError::Issue("this node does not hold the CA".into()))?;
@@ -153,7 +158,7 @@ impl NodeIdentity {
                 () = drain.reached(Phase::Cut) => return,
                 () = tokio::time::sleep(RENEW_CHECK) => {}
             }
-            if !self.is_due(0.5) {
+            if !self.is_due(0.5) && !self.is_revoked() {
                 continue;
             }
             match self.renew() {
@@ -206,7 +211,7 @@ impl fmt::Debug for NodeIdentity {
 fn issue(ca: &MeshCa, node: &NodeName) -> Result<LoadedCertificate, IdentityError> {
     let pair = new_key()?;
     let id = SpiffeId::node(ca.mesh_id(), node)?;
-    let leaf = Leaf { id: &id, usages: node_usages(), life: NODE_LIFE };
+    let leaf = Leaf { id: &id, usages: node_usages(), life: NODE_LIFE, node_uid: None };
     let (certificate, not_after) = ca.authority().issue(leaf, &pair)?;
     current(certificate, &pair, SystemTime::now(), not_after)
 }

@@ -13,7 +13,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::spiffe::Role;
 use super::x509::{fingerprint, validity};
-use super::{IdentityError, NodeName, SpiffeId};
+use super::{IdentityError, NodeName, RemovedNodes, SpiffeId};
 
 /// How long expired certificates are accepted while [`Trust::accept_expired`] is on. No node can renew while all
 /// reconcilers are unreachable, and that must not break the mesh.
@@ -29,12 +29,13 @@ const LEADER_USAGE: &[u8] = &[0x2b, 0x06, 0x01, 0x05, 0x05, 0x07, 0x03, 0x03];
 pub(super) static ALGORITHMS: &[&dyn SignatureVerificationAlgorithm] =
     &[webpki::aws_lc_rs::ECDSA_P256_SHA256, webpki::aws_lc_rs::ECDSA_P384_SHA384];
 
-/// The trusted roots of one mesh. Cheap to clone; clones share the roots and the setting for expired certificates.
+/// The trusted roots of one mesh. Cheap to clone; clones share all state.
 #[derive(Clone, Debug)]
 pub struct Trust {
     mesh_id: Arc<str>,
     roots: Arc<ArcSwap<Roots>>,
     accept_expired: Arc<AtomicBool>,
+    removed: RemovedNodes,
 }
 
 /// The trusted roots. The first is the signing CA, and others are trusted during a rotation.
@@ -70,7 +71,7 @@ impl Trust {
     /// Trusts these roots, for identities of this mesh only.
     pub fn new(mesh_id: &str, roots: &[CertificateDer<'_>]) -> Result<Self, IdentityError> {
         let roots = Arc::new(ArcSwap::from_pointee(Roots::new(roots)?));
-        Ok(Trust { mesh_id: mesh_id.into(), roots, accept_expired: Arc::default() })
+        Ok(Trust { mesh_id: mesh_id.into(), roots, accept_expired: Arc::default(), removed: RemovedNodes::default() })
     }
 
     /// Replaces the roots. Returns whether they changed.
@@ -134,6 +135,11 @@ impl Trust {
         usages.into_iter().any(|usage| leaf.verify_for_usage(ALGORITHMS, roots, &[], issued, usage, None, None).is_ok())
     }
 
+    /// The nodes whose certificates are refused.
+    pub fn removed(&self) -> &RemovedNodes {
+        &self.removed
+    }
+
     /// The mesh ID.
     pub fn mesh_id(&self) -> &str {
         &self.mesh_id
@@ -158,6 +164,9 @@ impl Trust {
         now: UnixTime,
     ) -> Result<NodeName, IdentityError> {
         match self.verified_id(chain, usage, now)? {
+            id if chain.first().is_some_and(|leaf| self.removed.revokes(leaf)) => {
+                Err(IdentityError::Untrusted(format!("{id} was removed from the cluster")))
+            }
             SpiffeId { role: Role::Node(node), .. } => Ok(node),
             id => Err(IdentityError::Untrusted(format!("{id} is not a node of mesh {}", self.mesh_id))),
         }

@@ -40,7 +40,7 @@ impl Dialer for SyncDialer {
         let (tls, node, from) = (self.tls.clone(), node.clone(), self.from);
         Box::pin(async move {
             let (stream, _) = tls.dial(Some(&node), address, Some(from)).await.map_err(io::Error::other)?;
-            Ok(Box::new(stream) as BoxedIo)
+            Ok(Box::new(tls.revocable(stream)) as BoxedIo)
         })
     }
 }

@@ -264,6 +264,7 @@ impl<'a> Base<'a> {
     ) -> anyhow::Result<()> {
         let (identity, members) = (&self.member.identity, cluster.members());
         self.follow_authorities(leader.clone(), members.clone(), tasks);
+        self.follow_removals(replica.applied.clone(), leader.clone(), members.clone(), tasks);
         if let Some(kubernetes) = &self.config.kubernetes {
             let about = match &self.member.issuer {
                 Issuer::Cluster(_, api) => TrustSource::Api(api.clone()),

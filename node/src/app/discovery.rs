@@ -81,7 +81,11 @@ struct ApiServerReviewer {
 #[async_trait]
 impl Reviewer for ApiServerReviewer {
     async fn review(&self, token: &str) -> Result<NodeName, JoinError> {
-        let known = self.api.node_of(token).await;
+        Ok(self.review_with_uid(token).await?.0)
+    }
+
+    async fn review_with_uid(&self, token: &str) -> Result<(NodeName, Option<String>), JoinError> {
+        let known = self.api.admit_node(token).await.map(|(node, uid)| (node, Some(uid)));
         match &known {
             Err(TokenError::Unavailable(why)) => self.alarm.raise(why),
             _ => self.alarm.begin_recovery(),

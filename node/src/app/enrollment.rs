@@ -42,14 +42,18 @@ impl Enrollment {
     /// Waits until the process has an identity, and logs what it is waiting for.
     pub(super) async fn enter(config: &Config, options: &RunOptions) -> anyhow::Result<Self> {
         let node = NodeName::from(config.node.as_str());
-        match &config.kubernetes {
+        let member = match &config.kubernetes {
             None => Self::of_run_folder(config, node),
             Some(kubernetes) if config.has(Role::Reconciler) => {
                 let api = Bootstrap::connect(kubernetes).await?.with_issuer(options.issuer_secret.clone());
                 Self::of_cluster(config, api, node).await
             }
             Some(kubernetes) => Self::by_joining(config, kubernetes, node).await,
+        }?;
+        if let Err(error) = member.identity.trust().removed().load(&config.run) {
+            warn!("cannot read the saved list of removed nodes; waiting for the snapshot's: {error}");
         }
+        Ok(member)
     }
 
     fn of_run_folder(config: &Config, node: NodeName) -> anyhow::Result<Self> {
@@ -69,6 +73,10 @@ impl Enrollment {
                 Err(error) => patience.wait(&format!("waiting for the API server: {error:#}")).await,
             }
         };
+        // A new pod has no snapshot, and must not get its first one from a removed node.
+        while let Err(error) = api.load_removed(ca.trust().removed()).await {
+            patience.wait(&format!("waiting for the API server: {error:#}")).await;
+        }
         let identity = NodeIdentity::issue(&ca, node.clone(), InstanceId::random())?;
         let reset_secret = ca.reset_secret(&node);
         // The ConfigMap has the addresses of existing peers. A new mesh has none.

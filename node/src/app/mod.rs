@@ -18,6 +18,7 @@ mod pod_failures;
 mod pod_report;
 mod published_state;
 mod ready;
+mod removal;
 mod renew;
 mod rotation;
 mod shutdown;

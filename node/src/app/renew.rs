@@ -23,6 +23,8 @@ use tracing::{error, info, warn};
 const CHECK: Duration = Duration::from_secs(2);
 /// Delay before retrying a failed renewal.
 const RETRY: Duration = Duration::from_secs(60);
+/// Time between attempts to join again after the node's Node was deleted.
+const REJOIN_PAUSE: Duration = Duration::from_secs(10);
 /// How long expired certificates are still accepted after renewal recovers. This gives the other nodes time to retry,
 /// and the kubelet time to replace expired tokens.
 const RECOVERY: Duration = Duration::from_secs(300);
@@ -177,11 +179,12 @@ pub(super) struct Renewal {
     joiner: Joiner,
     joined: NodeCredentials,
     renew_at: f64,
+    rejoin_at: Instant,
 }
 
 impl Renewal {
     pub(super) fn new(identity: NodeIdentity, joiner: Joiner, joined: NodeCredentials) -> Self {
-        Renewal { identity, joiner, joined, renew_at: renew_at() }
+        Renewal { identity, joiner, joined, renew_at: renew_at(), rejoin_at: Instant::now() }
     }
 
     /// Runs until [`Phase::Cut`].
@@ -195,6 +198,7 @@ impl Renewal {
         let (mut not_before, mut failing) = (Instant::now(), false);
         loop {
             self.follow_trust();
+            self.rejoin_if_removed(&members).await;
             let due = self.identity.is_due(self.renew_at);
             if due && Instant::now() >= not_before {
                 match self.renew(&members).await {
@@ -222,6 +226,21 @@ impl Renewal {
                 () = tokio::time::sleep(CHECK) => {}
             }
         }
+    }
+
+    /// Joins again if the certificate is for a Node that is gone. No peer tells a removed node so, but the kubelet's
+    /// next token names the new Node.
+    async fn rejoin_if_removed(&mut self, members: &watch::Receiver<Arc<Members>>) {
+        let has_new_node =
+            || std::fs::read_to_string(&self.joiner.token).is_ok_and(|token| !self.joined.is_for_node_of(&token));
+        if Instant::now() < self.rejoin_at || !(self.identity.is_revoked() || has_new_node()) {
+            return;
+        }
+        match self.renew(members).await {
+            Ok(()) => info!(node = %self.identity.node(), "joined again, with a certificate for the current Node"),
+            Err(error) => meshgate_runtime::warn_throttled!("no certificate for the current Node; retrying: {error}"),
+        }
+        self.rejoin_at = Instant::now() + REJOIN_PAUSE;
     }
 
     /// Adopts the roots in the mounted trust ConfigMap, which change during a CA rotation.

@@ -239,7 +239,7 @@ pub(super) fn accept(
                 let _seat = seat;
                 match tls.accept(stream).await {
                     // Err: the server is gone.
-                    Ok((stream, node)) => drop(ready.send((Box::new(stream) as BoxedIo, node)).await),
+                    Ok((stream, node)) => drop(ready.send((Box::new(tls.revocable(stream)) as BoxedIo, node)).await),
                     Err(error) => debug!(%from, "a replication connection was refused: {error}"),
                 }
             });

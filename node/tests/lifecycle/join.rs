@@ -45,7 +45,7 @@ struct Reconciler {
     serving: JoinHandle<()>,
 }
 
-fn new_ca() -> MeshCa {
+pub fn new_ca() -> MeshCa {
     let files = CaFiles::generate().unwrap();
     MeshCa::open(&files, &files.certificate, "test").unwrap()
 }
@@ -61,7 +61,7 @@ async fn reconciler(ca: MeshCa) -> Reconciler {
     Reconciler { ca, address, control, serving }
 }
 
-fn trust_of(ca: &MeshCa) -> TrustFile {
+pub fn trust_of(ca: &MeshCa) -> TrustFile {
     let roots = ca.roots().iter().map(pem).collect();
     TrustFile { mesh_id: ca.mesh_id().to_owned(), roots, join: Vec::new(), seeds: Vec::new() }
 }

@@ -18,6 +18,7 @@ use tokio::time::{Instant, timeout};
 use crate::liveness::{LivenessMonitor, SILENT_TICKS, TICK};
 use crate::metrics::TunnelMetrics;
 use crate::pool::dialler::Dialler;
+use crate::revocation::close_when_revoked;
 use crate::socket::endpoint::{CONTROL_ALPN, Underlay};
 use crate::socket::tcp::Carrier;
 use crate::socket::window::Window;
@@ -136,7 +137,12 @@ async fn connect_and_send(
         return;
     };
     metrics.dialled(if carrier.is_none() { "gossip" } else { "gossip_tcp" });
-    let sending = send_all(&connection, me, messages, &metrics);
+    let sending = async {
+        tokio::select! {
+            () = send_all(&connection, me, messages, &metrics) => {}
+            () = close_when_revoked(connection.clone(), dialler.config.identity.trust().clone()) => {}
+        }
+    };
     match carrier {
         None => sending.await,
         // On timeout the connection is dropped, and the next message dials again.

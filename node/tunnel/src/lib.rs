@@ -39,6 +39,7 @@ mod principals;
 mod probe;
 mod protocol;
 mod resume;
+mod revocation;
 mod runner;
 mod shared;
 mod socket;

@@ -89,6 +89,16 @@ fn a_clock_is_compared_with_the_other_nodes() {
 }
 
 #[test]
+fn peers_that_accept_removed_nodes_are_a_warning() {
+    let mut site = Site::new();
+    let mut finding = fake::mesh::findings().findings.remove(0);
+    finding.code = "MG0510".into();
+    finding.severity = "warning".into();
+    site.admin.findings.findings = vec![finding];
+    assert_eq!(site.doctor().problems(), ["findings warning"]);
+}
+
+#[test]
 fn errors_and_unbound_listeners_stay_text() {
     let mut site = Site::new();
     site.admin.findings = fake::mesh::findings();

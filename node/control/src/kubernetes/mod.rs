@@ -14,6 +14,7 @@ mod index;
 pub mod issuer;
 mod kinds;
 pub mod lease;
+pub mod node_registry;
 mod nodes;
 mod observed_node;
 mod own_objects;

@@ -38,6 +38,7 @@ pub(super) type ObservedNodes = Option<Arc<BTreeMap<String, ObservedNode>>>;
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct ObservedNode {
+    pub uid: String,
     /// The ranges from which its pods get their addresses.
     pub pod_ranges: Vec<Cidr>,
     /// Its addresses of the type `ExternalIP`.
@@ -52,6 +53,7 @@ pub(super) struct ObservedNode {
 impl ObservedNode {
     pub(super) fn new(node: &Raw) -> Self {
         ObservedNode {
+            uid: node.value["metadata"]["uid"].as_str().unwrap_or_default().to_owned(),
             pod_ranges: cidrs(node, "podCIDRs"),
             external: external_addresses(node),
             is_excluded: !node.value["metadata"]["labels"][EXCLUDED].is_null(),

@@ -11,6 +11,8 @@ pub const AUDIENCE: &str = "meshgate";
 pub const SERVICE_ACCOUNT: &str = "meshgate-gateway";
 /// The user info key for the node on which a token's pod runs (Kubernetes 1.30 and later).
 const NODE_NAME: &str = "authentication.kubernetes.io/node-name";
+/// The key for the UID that this node's Node had when the token was issued.
+const NODE_UID: &str = "authentication.kubernetes.io/node-uid";
 
 /// Why a token did not identify a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,6 +28,15 @@ pub enum TokenError {
 /// # Errors
 /// The token is not a gateway's, or the request fails.
 pub async fn node_of(client: &Client, namespace: &str, token: &str) -> Result<NodeName, TokenError> {
+    Ok(review(client, namespace, token).await?.0)
+}
+
+/// Also returns the UID of the Node, if the token has it. The API server does not check that the Node still exists.
+pub(super) async fn review(
+    client: &Client,
+    namespace: &str,
+    token: &str,
+) -> Result<(NodeName, Option<String>), TokenError> {
     let spec = TokenReviewSpec { token: Some(token.to_owned()), audiences: Some(vec![AUDIENCE.to_owned()]) };
     let review = TokenReview { spec, ..TokenReview::default() };
     let asked = Api::<TokenReview>::all(client.clone()).create(&PostParams::default(), &review).await;
@@ -44,7 +55,9 @@ pub async fn node_of(client: &Client, namespace: &str, token: &str) -> Result<No
     if !status.audiences.unwrap_or_default().iter().any(|audience| audience == AUDIENCE) {
         return Err(TokenError::Refused(format!("the token is not for audience `{AUDIENCE}`")));
     }
-    named(&status.user.unwrap_or_default(), namespace).map_err(TokenError::Refused)
+    let user = status.user.unwrap_or_default();
+    let node = named(&user, namespace).map_err(TokenError::Refused)?;
+    Ok((node, user.extra.and_then(|mut extra| extra.remove(NODE_UID)?.pop())))
 }
 
 fn named(user: &UserInfo, namespace: &str) -> Result<NodeName, String> {

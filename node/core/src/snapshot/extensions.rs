@@ -46,6 +46,8 @@ pub struct Extensions {
     pub foreign_policy: ForeignPolicy,
     /// For [`Kind::CLASS_DEFAULTS`]: one entry for each class that has a default policy.
     pub class_defaults: Vec<ClassDefault>,
+    /// For [`Kind::REMOVED_NODES`].
+    pub removed_nodes: Vec<super::RemovedNode>,
     /// For [`Kind::ADDRESS_PLAN`]: the ranges from which a node's pods, or Services, get their addresses.
     pub ranges: Vec<Cidr>,
     /// For [`Kind::ADDRESS_PLAN`]: addresses that the node claims for enrolled pods, contrary to what is published.
@@ -136,7 +138,8 @@ impl Kind {
 
     /// Whether this version can read resources of this kind.
     pub fn is_known(self) -> bool {
-        !matches!(self, Kind::Other(_)) || matches!(self, Kind::CLASS_DEFAULTS | Kind::ADDRESS_PLAN)
+        !matches!(self, Kind::Other(_))
+            || matches!(self, Kind::CLASS_DEFAULTS | Kind::ADDRESS_PLAN | Kind::REMOVED_NODES)
     }
 }
 

@@ -47,6 +47,8 @@ features! {
     FOREIGN_POLICIES = 67;
     /// The [binding settings](super::ExtendedSettings::are_binding) of a RoutePolicy.
     BINDING_SETTINGS = 68;
+    /// Refusing the certificates of [removed nodes](super::RemovedNode).
+    REMOVED_NODES = 75;
 }
 
 /// Whether a policy with these needs cannot be enforced on connections. Settings do not apply to those.

@@ -36,6 +36,11 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 pub trait Reviewer: Send + Sync {
     /// Returns the node on which the token's pod runs.
     async fn review(&self, token: &str) -> Result<NodeName, JoinError>;
+
+    /// Also returns the UID of that node's Node, if it is known.
+    async fn review_with_uid(&self, token: &str) -> Result<(NodeName, Option<String>), JoinError> {
+        Ok((self.review(token).await?, None))
+    }
 }
 
 /// The reason why a node could not join.

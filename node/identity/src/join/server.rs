@@ -84,10 +84,10 @@ impl JoinService {
         let busy = |_| JoinError::Unavailable(format!("the token review timed out after {REVIEW_TIMEOUT:?}"));
         let reviewed = timeout(REVIEW_TIMEOUT, async {
             let _permit = inner.reviews.acquire().await;
-            inner.reviewer.review(&request.token).await
+            inner.reviewer.review_with_uid(&request.token).await
         });
-        let node = reviewed.await.map_err(busy)??;
-        let certificate = inner.ca.sign_request(&node, &request.csr);
+        let (node, uid) = reviewed.await.map_err(busy)??;
+        let certificate = inner.ca.sign_node(&node, uid.as_deref(), &request.csr);
         let certificate = certificate.map_err(|error| JoinError::Refused(error.to_string()))?;
         info!(%node, instance = %InstanceId(request.instance), "a node joined");
         Ok(pb::JoinResponse {

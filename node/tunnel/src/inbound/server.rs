@@ -7,8 +7,7 @@ use meshgate_identity::{NodeIdentity, NodeName, Trust};
 use meshgate_runtime::future::boxed;
 use meshgate_runtime::timer;
 use quinn::crypto::rustls::HandshakeData;
-use quinn::{Connection, Endpoint, Incoming, ServerConfig, VarInt};
-use rustls_pki_types::CertificateDer;
+use quinn::{Connection, Endpoint, Incoming, ServerConfig};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -17,6 +16,7 @@ use crate::inbound::{InboundConnection, StreamServer};
 use crate::pool::retire;
 use crate::principals::VerifiedPrincipals;
 use crate::protocol::flow::Flows;
+use crate::revocation::{CLOSE_REFUSED, close_when_revoked, peer_chain};
 use crate::socket::cid_filter::requested_window;
 use crate::socket::congestion::backlog_of;
 use crate::socket::endpoint;
@@ -32,7 +32,6 @@ const MAX_CONNECTION_TASKS: usize = 2 * MAX_STREAMS as usize;
 pub(crate) const MAX_CONNECTIONS: usize = 4096;
 /// Interval of the check for expired workload certificates of peers.
 const EXPIRY_CHECK: Duration = Duration::from_secs(5);
-const CLOSE_REFUSED: VarInt = VarInt::from_u32(1);
 
 /// The context of an inbound connection's task.
 #[derive(Clone)]
@@ -94,6 +93,9 @@ impl ConnectionServer {
             connection.close(CLOSE_REFUSED, b"identity");
             return;
         };
+        // A separate task, so that accepting a stream does not poll it. It ends with this one.
+        let mut revocation = JoinSet::new();
+        revocation.spawn(close_when_revoked(connection.clone(), self.trust.clone()));
         if control {
             let handover = self.streams.handover.clone();
             // Gossip is for the active process. The sender dials again, and reaches that one.
@@ -163,7 +165,7 @@ impl ConnectionServer {
 
     /// Returns the peer's authenticated node name, and whether the connection is for gossip.
     fn authenticate(&self, connection: &Connection) -> Option<(NodeName, bool)> {
-        let chain = connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?;
+        let chain = peer_chain(connection)?;
         let node = self.trust.peer_node(&chain).ok()?;
         let data = connection.handshake_data()?.downcast::<HandshakeData>().ok()?;
         Some((node, data.protocol.as_deref() == Some(endpoint::CONTROL_ALPN)))

@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use crate::metrics::PeerFailure;
 use crate::pool::class::Class;
 use crate::pool::peers::{Peer, Reader};
+use crate::revocation::close_when_revoked;
 use crate::socket::endpoint::{self, CONNECT_TIMEOUT, SERVER_NAME, Underlay};
 use crate::socket::tcp::{self, Carrier};
 use crate::socket::window::Window;
@@ -72,6 +73,9 @@ impl Dialler {
         drop(peer);
         let received = async {
             if let Some(connection) = dialled {
+                // A separate task, so that receiving a datagram does not poll it.
+                let mut revocation = JoinSet::new();
+                revocation.spawn(close_when_revoked(connection.clone(), self.config.identity.trust().clone()));
                 reader.run(connection).await;
             }
         };

@@ -4,7 +4,7 @@
 //! generated types are public and could get no further field after a release.
 
 use bytes::Bytes;
-use meshgate_core::snapshot::{ClassDefault, Extensions, ForeignPolicy, MovedHosts};
+use meshgate_core::snapshot::{ClassDefault, Extensions, ForeignPolicy, MovedHosts, RemovedNode};
 use meshgate_proto::snapshot as pb;
 use prost::Message;
 
@@ -68,6 +68,8 @@ struct ExtensionsMessage {
     ranges: Vec<String>,
     #[prost(string, repeated, tag = "21")]
     contested: Vec<String>,
+    #[prost(message, repeated, tag = "34")]
+    removed_nodes: Vec<RemovedNodeMessage>,
 }
 
 #[derive(Message)]
@@ -90,6 +92,16 @@ struct ClassDefaultMessage {
     policy: Option<pb::Key>,
 }
 
+#[derive(Message)]
+struct RemovedNodeMessage {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(string, tag = "2")]
+    uid: String,
+    #[prost(uint64, tag = "3")]
+    removed_at: u64,
+}
+
 /// Appends extensions to an encoded resource. Their needs also join the resource's own, which released peers check.
 pub(super) fn append(resource: &[u8], extensions: &Extensions) -> Bytes {
     let needs: Vec<u32> = extensions.needs.iter().copied().collect();
@@ -104,6 +116,7 @@ pub(super) fn append(resource: &[u8], extensions: &Extensions) -> Bytes {
         moved_hosts: extensions.moved_hosts.clone().map(encode_moved_hosts),
         ingress: unless_empty(ingress_behavior::encode(&extensions.ingress)),
         class_defaults: extensions.class_defaults.iter().map(encode_class_default).collect(),
+        removed_nodes: extensions.removed_nodes.iter().map(encode_removed_node).collect(),
         exposure: unless_empty(exposure::encode(&extensions.exposure)),
         pods: extensions.pods.as_ref().map(service_selector::encode),
         excluded: exposure::texts(&extensions.excluded),
@@ -132,6 +145,8 @@ pub(super) fn read(value: &[u8]) -> Decoded<Extensions> {
     extensions.moved_hosts = message.moved_hosts.map(decode_moved_hosts);
     extensions.ingress = ingress_behavior::decode(message.ingress.unwrap_or_default());
     extensions.class_defaults = all(message.class_defaults, decode_class_default)?;
+    extensions.removed_nodes =
+        message.removed_nodes.iter().map(|node| RemovedNode::new(&node.name, &node.uid, node.removed_at)).collect();
     extensions.exposure = exposure::decode(message.exposure.unwrap_or_default())?;
     extensions.pods = message.pods.map(service_selector::decode).transpose()?;
     // An entry in the notation of a later version excludes nothing.
@@ -157,6 +172,10 @@ fn decode_moved_hosts(message: MovedHostsMessage) -> MovedHosts {
     moved.gateway = message.gateway;
     moved.hosts = message.hosts.into_iter().collect();
     moved
+}
+
+fn encode_removed_node(node: &RemovedNode) -> RemovedNodeMessage {
+    RemovedNodeMessage { name: node.name.clone(), uid: node.uid.clone(), removed_at: node.removed_at }
 }
 
 fn encode_class_default(default: &ClassDefault) -> ClassDefaultMessage {
