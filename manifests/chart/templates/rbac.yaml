@@ -123,12 +123,16 @@ rules:
   verbs: [create]
 - apiGroups: [""]
   resources: [configmaps]
-  resourceNames: [meshgate-epoch, meshgate-trust]
+  resourceNames: [meshgate-epoch, meshgate-nodes, meshgate-trust]
   verbs: [get, patch, update]
 - apiGroups: [""]
   resources: [secrets]
   resourceNames: [meshgate-ca-rotation]
   verbs: [get, update]
+- apiGroups: [""]
+  resources: [services/status]
+  resourceNames: [meshgate-reconciler]
+  verbs: [patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding

@@ -26,6 +26,7 @@ mod references;
 mod session;
 pub mod source;
 pub mod status_store;
+mod trust;
 mod unwind_safe;
 mod zones;
 
@@ -52,6 +53,7 @@ use self::elect::Term;
 use self::key_sets::{KeySetChannels, KeySetFetcher, ProviderResolver};
 pub use self::node_sets::SealingKeySource;
 use self::source::{Nodes, SourceConfig, Wake};
+use self::trust::TrustInputs;
 
 /// Timeout for a requested read of the source.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
@@ -133,6 +135,7 @@ pub struct LeaderHandle {
     waker: SharedWaker,
     terms: watch::Receiver<Option<Term>>,
     book: StatusReader,
+    trust: Arc<TrustInputs>,
     claims: Arc<Inbox>,
     key_sets: Arc<KeySetChannels>,
 }
@@ -235,6 +238,7 @@ struct LeaderState {
     waker: SharedWaker,
     failures: LogThrottle,
     key_source: Option<SealingKeySource>,
+    trust: Arc<TrustInputs>,
     claims: Arc<Inbox>,
     key_sets: Arc<KeySetChannels>,
 }
@@ -265,6 +269,7 @@ pub fn start_with_keys(
         waker: Arc::clone(&waker),
         terms: terms.clone(),
         book: book.reader(),
+        trust: Arc::default(),
         claims: Arc::default(),
         key_sets: Arc::clone(&key_sets),
     };
@@ -277,6 +282,7 @@ pub fn start_with_keys(
         waker,
         failures: LogThrottle::new(),
         key_source,
+        trust: Arc::clone(&handle.trust),
         key_sets,
     };
     let running = async move {

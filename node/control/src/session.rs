@@ -28,6 +28,7 @@ use crate::key_sets::{KeySetChanges, KeySetPublisher};
 use crate::last_good::LastGood;
 use crate::node_sets::NodeSets;
 use crate::status_store::{PassRecord, StatusStore};
+use crate::trust::TrustInputs;
 
 /// Pause after an error.
 pub(super) const AFTER_FAULT: Duration = Duration::from_millis(200);
@@ -85,6 +86,7 @@ pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut LeaderState
         node_sets,
         key_sets,
         restrictions: NewRestrictions::default(),
+        trust: &desk.trust,
         inbox: &desk.claims,
         claims,
         first: true,
@@ -199,6 +201,7 @@ struct LeaderSession<'a> {
     node_sets: NodeSets<'a>,
     key_sets: KeySetPublisher<'a>,
     restrictions: NewRestrictions,
+    trust: &'a TrustInputs,
     inbox: &'a Inbox,
     /// `None` without the ambient mesh.
     claims: Option<Ledger>,
@@ -238,7 +241,11 @@ impl LeaderSession<'_> {
             let batch = if !asked.is_empty() || read_last.elapsed() >= RESCAN_INTERVAL {
                 read_last = read_at;
                 source.read(!asked.is_empty())
-            } else if changed || self.key_sets.has_changes() || self.update_claims() || self.update_surroundings(source)
+            } else if changed
+                || self.trust.has_changes()
+                || self.key_sets.has_changes()
+                || self.update_claims()
+                || self.update_surroundings(source)
             {
                 source.read_changes()
             } else {
@@ -292,7 +299,8 @@ impl LeaderSession<'_> {
         self.trouble.0.clear();
         let Batch { mut changes, keys, findings: of_source, moved, refused, refusals, .. } = batch;
         let freed = self.last_good.release(&refused, &mut changes);
-        let marker = self.restrictions.update(&changes, &refused);
+        let marker = self.trust.marker(self.restrictions.update(&changes, &refused));
+        self.pending.extend(self.trust.take_removed(self.publisher.snapshot(), self.first));
         self.update_claims();
         let address_plan = self.claims.as_mut().map(|claims| claims.apply(&mut changes));
         self.pending.extend(address_plan.into_iter().flatten());
@@ -453,7 +461,10 @@ impl LeaderSession<'_> {
         let held = |key: &Key| {
             compiled.contains_key(key)
                 || self.last_good.has(key)
-                || matches!(key.kind, Kind::KeySet | Kind::CLASS_DEFAULTS | Kind::NODE | Kind::NODE_SET)
+                || matches!(
+                    key.kind,
+                    Kind::KeySet | Kind::CLASS_DEFAULTS | Kind::NODE | Kind::NODE_SET | Kind::REMOVED_NODES
+                )
                 || key.kind == Kind::ADDRESS_PLAN && self.claims.is_some()
         };
         let published = self.publisher.snapshot().iter();

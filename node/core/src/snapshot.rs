@@ -40,6 +40,7 @@ mod policy;
 mod policy_binding;
 mod rate_limit;
 mod references;
+mod removed_node;
 mod request_match;
 mod responses;
 mod route;
@@ -91,6 +92,7 @@ pub use policy::{
 };
 pub use policy_binding::{PolicyBinding, PolicyScope};
 pub use rate_limit::{RateLimit, RateLimitKey};
+pub use removed_node::RemovedNode;
 pub(crate) use request_match::Readings;
 pub use request_match::{HeaderCondition, InspectedRequest, RequestMatch};
 pub use responses::{DirectResponse, ErrorPage, PageContent};

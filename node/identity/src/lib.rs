@@ -4,11 +4,11 @@
 //! # Modules
 //!
 //! - Names: `names`, `account` and `spiffe`.
-//! - Issuing: `ca`, `authority`, `rotation`, and `run_dir` for directory mode.
+//! - Issuing: `ca`, `authority`, `issuer`, `rotation`, and `run_dir` for directory mode.
 //! - Joining on Kubernetes: [`mod@join`], `join_tls` and `joined`.
 //! - This process's certificates: `node`, `leader` and `workloads`.
-//! - Verifying: `trust`, `proof` and `snapshot_signing`.
-//! - TLS between peers: `tls` and `mesh_tls`.
+//! - Verifying: `trust`, `removed`, `proof` and `snapshot_signing`.
+//! - TLS between peers: `tls`, `mesh_tls` and `revocable`.
 //! - Listeners and their clients: `keys`, `client_certificate`, `seal` and `sealing_keys`.
 //! - The tokens of clients: [`jwks`] and [`jwt`].
 //! - Inspection: `summary`.
@@ -22,6 +22,7 @@ mod client_certificate;
 mod compat;
 mod error;
 mod files;
+mod issuer;
 pub mod join;
 mod join_tls;
 mod joined;
@@ -33,6 +34,8 @@ mod mesh_tls;
 mod names;
 mod node;
 mod proof;
+mod removed;
+mod revocable;
 mod rotation;
 mod run_dir;
 mod seal;
@@ -49,6 +52,7 @@ pub use account::Account;
 pub use ca::{CaFiles, MeshCa};
 pub use client_certificate::ClientCertificate;
 pub use error::IdentityError;
+pub use issuer::{IssuerError, IssuerFault};
 pub use join_tls::JoinTls;
 pub use joined::{NodeCredentials, NodeKey, TrustFile, addresses};
 pub use keys::{KeyHash, KeyStore};
@@ -57,7 +61,9 @@ pub use mesh_tls::{MeshTls, SYNC_ALPN};
 pub use names::{InstanceId, NodeName};
 pub use node::NodeIdentity;
 pub use proof::ProofError;
-pub use rotation::{Authorities, StepError, TrustReport};
+pub use removed::RemovedNodes;
+pub use revocable::RevocableStream;
+pub use rotation::{Authorities, OutsideIssuer, StepError, TrustReport};
 pub use run_dir::RunDir;
 pub use seal::{PASSWORDS, Seal};
 pub use sealing_keys::{SealingRoot, open_secret};

@@ -3,8 +3,8 @@
 //! A call watches every gateway ([`peers`]), including this one ([`local`]), and merges what they send into one view
 //! ([`tap`], [`top`] or [`calls`]). Calls run apart from their viewers, so one that stops reading only loses responses.
 
-mod hidden;
 mod calls;
+mod hidden;
 mod local;
 mod peers;
 mod tap;

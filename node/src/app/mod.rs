@@ -8,6 +8,7 @@ mod candidate;
 mod data_plane;
 mod discovery;
 mod enrollment;
+mod issuer;
 mod key_sets;
 mod new_pods;
 mod node_metadata;
@@ -17,6 +18,7 @@ mod pod_failures;
 mod pod_report;
 mod published_state;
 mod ready;
+mod removal;
 mod renew;
 mod rotation;
 mod shutdown;
@@ -70,6 +72,8 @@ pub struct RunOptions {
     pub no_crash_protection: bool,
     /// The policies of the pod network that the ambient mesh may bypass.
     pub accepted_policies: Vec<meshgate_control::kubernetes::PolicyName>,
+    /// The Secret from which a reconciler takes the mesh's CA.
+    pub issuer_secret: Option<String>,
 }
 
 /// Runs a peer until SIGTERM, SIGINT or, if `with_parent` is set, the end of standard input.

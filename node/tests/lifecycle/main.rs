@@ -7,7 +7,9 @@
 mod capture;
 mod handover;
 mod identity;
+mod issuer;
 mod join;
+mod removal;
 mod roles;
 #[path = "../support/mod.rs"]
 mod support;

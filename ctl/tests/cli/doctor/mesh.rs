@@ -10,8 +10,8 @@ fn a_healthy_installation_has_one_line_for_each_check() {
     let run = Site::new().run("doctor");
     assert_eq!(run.code, 0, "{}", run.stdout);
     assert!(run.stdout.starts_with("Cluster\n  ok       the API server responds\n"), "{}", run.stdout);
-    assert!(run.stdout.ends_with("\n23 ok, 0 warnings, 0 failed, 0 skipped\n"), "{}", run.stdout);
-    assert_eq!(run.stdout.lines().count(), 23 + 5 * 2 + 1, "{}", run.stdout);
+    assert!(run.stdout.ends_with("\n24 ok, 0 warnings, 0 failed, 0 skipped\n"), "{}", run.stdout);
+    assert_eq!(run.stdout.lines().count(), 24 + 5 * 2 + 1, "{}", run.stdout);
 }
 
 #[test]
@@ -86,6 +86,16 @@ fn a_clock_is_compared_with_the_other_nodes() {
     let report = site.doctor();
     assert_eq!(report.problems(), [""; 0]);
     assert_eq!(report.details("clocks"), ["this machine is 3h behind the nodes"]);
+}
+
+#[test]
+fn peers_that_accept_removed_nodes_are_a_warning() {
+    let mut site = Site::new();
+    let mut finding = fake::mesh::findings().findings.remove(0);
+    finding.code = "MG0510".into();
+    finding.severity = "warning".into();
+    site.admin.findings.findings = vec![finding];
+    assert_eq!(site.doctor().problems(), ["findings warning"]);
 }
 
 #[test]

@@ -40,6 +40,7 @@ pub(crate) type ObservedNodes = Option<Arc<BTreeMap<String, ObservedNode>>>;
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ObservedNode {
     pub labels: Labels,
+    pub uid: String,
     /// The ranges from which its pods get their addresses.
     pub pod_ranges: Vec<Cidr>,
     /// Its addresses of the type `ExternalIP`.
@@ -56,6 +57,7 @@ impl ObservedNode {
         let labels = node.value["metadata"]["labels"].as_object().into_iter().flatten();
         ObservedNode {
             labels: labels.filter_map(|(name, value)| Some((name, value.as_str()?))).collect(),
+            uid: node.value["metadata"]["uid"].as_str().unwrap_or_default().to_owned(),
             pod_ranges: cidrs(node, "podCIDRs"),
             external: external_addresses(node),
             is_excluded: !node.value["metadata"]["labels"][EXCLUDED].is_null(),

@@ -58,6 +58,8 @@ pub struct Extensions {
     pub node_selector: Option<super::NodeSelector>,
     /// For [`Kind::NODE_SET`].
     pub node_set: Option<Arc<super::NodeSet>>,
+    /// For [`Kind::REMOVED_NODES`].
+    pub removed_nodes: Vec<super::RemovedNode>,
     /// For [`Kind::ADDRESS_PLAN`]: the ranges from which a node's pods, or Services, get their addresses.
     pub ranges: Vec<Cidr>,
     /// For [`Kind::ADDRESS_PLAN`]: addresses that the node claims for enrolled pods, contrary to what is published.
@@ -153,7 +155,10 @@ impl Kind {
     /// Whether this version can read resources of this kind.
     pub fn is_known(self) -> bool {
         !matches!(self, Kind::Other(_))
-            || matches!(self, Kind::CLASS_DEFAULTS | Kind::ADDRESS_PLAN | Kind::NODE | Kind::NODE_SET)
+            || matches!(
+                self,
+                Kind::CLASS_DEFAULTS | Kind::ADDRESS_PLAN | Kind::NODE | Kind::NODE_SET | Kind::REMOVED_NODES
+            )
     }
 }
 

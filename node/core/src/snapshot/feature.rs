@@ -53,6 +53,8 @@ features! {
     NETWORK_IDENTITY = 70;
     /// The `nodeSelector` of the route's Gateway, and generations of sealing keys.
     NODE_SETS = 71;
+    /// Refusing the certificates of [removed nodes](super::RemovedNode).
+    REMOVED_NODES = 75;
 }
 
 /// Whether a policy with these needs cannot be enforced on connections. Settings do not apply to those.
