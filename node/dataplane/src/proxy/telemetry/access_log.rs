@@ -401,7 +401,7 @@ mod tests {
         for path in [('\0'..='\u{3000}').collect::<String>(), "\x7f".to_owned()] {
             let mut output = Vec::new();
             let record = Box::new(Record { path: path.clone(), ..*record() });
-            write_line(&mut output, &Line { record, selection: None });
+            write_line(&mut output, &Line { record, selection: None, policy_name: None });
             let line = String::from_utf8(output).unwrap();
             assert!(!line.strip_suffix('\n').unwrap().chars().any(needs_escape));
             assert_eq!(serde_json::from_str::<serde_json::Value>(&line).unwrap()["path"], path);
