@@ -204,10 +204,9 @@ impl Services {
         found.into_iter().flat_map(|found| &found.listed).map(|listed| &*listed.by)
     }
 
-    /// The zone of an address on a node. If no Service lists the address, another endpoint of that node stands in.
+    /// The zone of an address on a node.
     pub(super) fn zone_at(&self, node: Option<&str>, address: SocketAddr) -> Option<&str> {
-        let addresses = self.nodes.get(node.unwrap_or_default())?;
-        let found = addresses.get(&at(address)).or_else(|| addresses.values().next().filter(|_| node.is_some()))?;
+        let found = self.nodes.get(node.unwrap_or_default())?.get(&at(address))?;
         found.listed.iter().find_map(|listed| listed.zone.as_deref())
     }
 

@@ -11,8 +11,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::pods::SliceEndpoint;
-use super::{Endpoint, Table};
-use crate::snapshot::{Service, TrafficDistribution, Transport};
+use crate::snapshot::{Service, TrafficDistribution};
 
 /// The location of a peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,14 +20,6 @@ pub struct Locality {
     pub node: Option<Arc<str>>,
     /// Its zone. If unset, it is taken from the Node's label or the endpoints on the node.
     pub zone: Option<Arc<str>>,
-}
-
-impl Table {
-    /// The zone of an endpoint, as EndpointSlices name it.
-    pub fn zone_of_endpoint(&self, endpoint: &Endpoint, transport: Transport) -> Option<&str> {
-        let zone = |transport| self.services_by(transport).zone_at(endpoint.node.as_deref(), endpoint.address);
-        zone(transport).or_else(|| zone(Transport::Tcp))
-    }
 }
 
 /// A Service's topology preference.
