@@ -182,6 +182,7 @@ impl Installation {
     fn new() -> Self {
         let folder = tempfile::tempdir().unwrap();
         ["run", "source"].iter().for_each(|name| fs::create_dir(folder.path().join(name)).unwrap());
+        fs::write(folder.path().join("source/node-labels"), format!("a\nb {}=yes\n", worlds::OFFICE_LABEL)).unwrap();
         Installation { folder, applied: Applied::default(), running: None, written: Objects::new() }
     }
 
@@ -287,7 +288,7 @@ fn is_closed(table: &Table, entrance: Entrance) -> bool {
 }
 
 fn passes(table: &Table, url: &str) -> bool {
-    explain(table, url).iter().any(|explained| {
+    explain(table, url).iter().filter(|explained| table.is_served_by(explained.gateway, "a")).any(|explained| {
         let is_checked = explained
             .forecast
             .possible

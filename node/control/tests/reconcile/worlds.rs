@@ -6,6 +6,8 @@ use serde_json::{Value, json};
 
 pub const VAULT_POD: &str = "10.1.0.1";
 pub const CLIENT_POD: &str = "10.1.0.9";
+/// The node `b` has this label. Clients reach only the node `a`.
+pub const OFFICE_LABEL: &str = "node-restriction.kubernetes.io/office";
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Entrance {
@@ -28,6 +30,8 @@ pub enum Restriction {
     Authorization(Condition),
     /// A NetworkPolicy of the pod, which the GatewayParameters apply to the Gateway.
     NetworkPolicy,
+    /// The GatewayParameters keep the Gateway off the node that the client can reach.
+    NodeSelector,
 }
 
 /// The action of an AuthorizationPolicy, and what its rule tests.
@@ -97,7 +101,7 @@ pub fn shapes() -> Vec<Shape> {
     for (entrance, level) in
         [(Entrance::Gateway, ClassDefault), (Entrance::Gateway, GatewayDefault), (Entrance::Ingress, ClassDefault)]
     {
-        all.push(Shape { entrance, restriction: NetworkPolicy, level });
+        all.extend([NetworkPolicy, NodeSelector].map(|restriction| Shape { entrance, restriction, level }));
     }
     let with_certificate = |entrance| Shape { entrance, restriction: Certificate, level: Inline };
     all.extend([Entrance::Gateway, Entrance::Ingress].map(with_certificate));
@@ -222,6 +226,7 @@ impl Shape {
                 objects.insert("isolation", object("NetworkPolicy", "shop", "staff", spec));
                 self.add_parameters(self.restriction.spec(), &mut objects);
             }
+            Restriction::NodeSelector => self.add_parameters(self.restriction.spec(), &mut objects),
             _ => self.attach(&mut objects),
         }
         objects
@@ -342,6 +347,7 @@ impl Restriction {
             Restriction::NetworkPolicy => {
                 json!({"networkPolicy": {"namespaceLabels": {"team": "public"}, "podLabels": {"app": "edge"}}})
             }
+            Restriction::NodeSelector => json!({"nodeSelector": {"matchLabels": {OFFICE_LABEL: "yes"}}}),
             Restriction::AnyOf => json!({
                 "anyOf": ["addresses", "basicAuth"], "addresses": addresses, "basicAuth": password,
                 "exemptions": [{"paths": [{"value": "/open"}]}],
