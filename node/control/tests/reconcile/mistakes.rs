@@ -52,7 +52,7 @@ const FIELDS: [(&str, &str); 11] = [
 
 /// The findings which say that something is open: a policy whose target is invalid or missing, an unprotected way, a pod
 /// that is not strict.
-const OPEN: [&str; 7] = ["MG0010", "MG0012", "MG0382", "MG0388", "MG0356", "MG0375", "MG0377"];
+const OPEN: [&str; 8] = ["MG0010", "MG0012", "MG0355", "MG0382", "MG0388", "MG0356", "MG0375", "MG0377"];
 
 /// The objects after a mistake.
 struct Mistake {
