@@ -2,6 +2,7 @@
 
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use meshgate_identity::{MeshTls, NodeName};
 use quinn::{ClientConfig, Connection, Endpoint};
@@ -11,7 +12,7 @@ use tokio::time::timeout;
 use crate::metrics::PeerFailure;
 use crate::pool::class::Class;
 use crate::pool::peers::{Peer, Reader};
-use crate::revocation::close_when_revoked;
+use crate::revocation::{close_when_revoked, confirm_accepted, was_refused};
 use crate::socket::endpoint::{self, CONNECT_TIMEOUT, SERVER_NAME, Underlay};
 use crate::socket::tcp::{self, Carrier};
 use crate::socket::window::Window;
@@ -51,11 +52,10 @@ impl Dialler {
 
     /// Adds a connection to the peer's pool, and reads it until it ends.
     async fn connect(self, peer: Arc<Peer>, (class, window): (Class, Window), below: Underlay, metrics: TunnelMetrics) {
-        let (connection, carrier) =
-            match self.dial(Some(&peer.node), peer.address, endpoint::HTTP_ALPN, below, window).await {
-                Ok((connection, carrier)) => (Ok(connection), carrier),
-                Err(error) => (Err(error), None),
-            };
+        let (connection, carrier) = match self.dial_peer(&peer, below, window).await {
+            Ok((connection, carrier)) => (Ok(connection), carrier),
+            Err(error) => (Err(error), None),
+        };
         metrics.dialled(match (&connection, below) {
             (Ok(_), Underlay::Udp) => "ok",
             (Ok(_), Underlay::Tcp) => "tcp",
@@ -70,19 +70,37 @@ impl Dialler {
         if dialled.is_none() && peer.unreachable().is_some() {
             metrics.peer_failed(&peer.node, PeerFailure::Dial);
         }
+        let has_refused = Arc::clone(&peer.has_refused);
         drop(peer);
         let received = async {
             if let Some(connection) = dialled {
                 // A separate task, so that receiving a datagram does not poll it.
                 let mut revocation = JoinSet::new();
                 revocation.spawn(close_when_revoked(connection.clone(), self.config.identity.trust().clone()));
-                reader.run(connection).await;
+                reader.run(connection.clone()).await;
+                has_refused.fetch_or(was_refused(&connection), Ordering::Relaxed);
             }
         };
         match carrier {
             Some(carrier) => drop(tokio::join!(received, carrier.carry())),
             None => received.await,
         }
+    }
+
+    /// Dials for the pool. Over TCP, the outer TLS reports a refusal before the dial ends.
+    async fn dial_peer(
+        &self,
+        peer: &Peer,
+        below: Underlay,
+        window: Window,
+    ) -> Result<(Connection, Option<Carrier>), String> {
+        let (connection, carrier) =
+            self.dial(Some(&peer.node), peer.address, endpoint::HTTP_ALPN, below, window).await?;
+        if below == Underlay::Udp && peer.has_refused.load(Ordering::Relaxed) {
+            confirm_accepted(&connection).await?;
+            peer.has_refused.store(false, Ordering::Relaxed);
+        }
+        Ok((connection, carrier))
     }
 
     /// Connects to `node`, or to any mesh node at the address if `node` is `None`. A connection over TCP lives only as

@@ -65,6 +65,8 @@ pub(crate) struct Peer {
     /// Incremented when a dial succeeds or fails.
     pub dialled: watch::Sender<u64>,
     pub presence: LastProbe,
+    /// Whether it has refused this node's certificate, and accepted no connection since.
+    pub has_refused: Arc<AtomicBool>,
     demand: Demand,
     udp: Dialling,
     tcp: Dialling,
@@ -163,6 +165,7 @@ impl Peer {
             links: ArcSwap::default(),
             dialled: watch::channel(0).0,
             presence: LastProbe::default(),
+            has_refused: Arc::default(),
             demand: Demand::default(),
             udp: Dialling::default(),
             tcp: Dialling::default(),
