@@ -52,7 +52,7 @@ mod update;
 mod verdict;
 mod zones;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -476,15 +476,6 @@ impl Table {
     /// The state of an endpoint on `node` that another peer wants to reach.
     pub fn hosted(&self, node: &str, address: SocketAddr) -> LocalEndpointState {
         self.services.hosted(node, address)
-    }
-
-    /// The Gateways whose routes reach any Service that lists this endpoint; sorted.
-    pub fn gateways_to(&self, node: &str, endpoint: SocketAddr, transport: Transport) -> Vec<Key> {
-        let leading = self
-            .services_by(transport)
-            .listed_by(node, endpoint)
-            .flat_map(|service| self.gateways_by_service.to(service));
-        leading.collect::<BTreeSet<_>>().into_iter().cloned().collect()
     }
 
     fn services_by(&self, transport: Transport) -> &Services {

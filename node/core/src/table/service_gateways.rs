@@ -1,13 +1,26 @@
 //! A reverse index from each Service to the Gateways whose routes reach it.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 
 use smallvec::SmallVec;
 
+use super::Table;
 use super::listener_policies::BoundGateway;
 use super::route::CompiledRoute;
 use super::shared::SharedMap;
-use crate::snapshot::{BackendTarget, Key, Kind};
+use crate::snapshot::{BackendTarget, Key, Kind, Transport};
+
+impl Table {
+    /// The Gateways whose routes reach any Service that lists this endpoint; sorted.
+    pub fn gateways_to(&self, node: &str, endpoint: SocketAddr, transport: Transport) -> Vec<Key> {
+        let leading = self
+            .services_by(transport)
+            .listed_by(node, endpoint)
+            .flat_map(|service| self.gateways_by_service.to(service));
+        leading.collect::<BTreeSet<_>>().into_iter().cloned().collect()
+    }
+}
 
 /// Maps a Service to its Gateways, sorted, each with the number of routes that connect the two.
 #[derive(Clone, Debug, Default)]

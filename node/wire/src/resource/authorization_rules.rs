@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meshgate_core::snapshot::{
-    AuthorizationRules, HeaderCondition, NetworkIdentity, RequestMatch, SourceMatch, TrafficRule,
+    AuthorizationRules, HeaderCondition, NetworkIdentity, PathRange, RequestMatch, SourceMatch, TrafficRule,
 };
 use meshgate_proto::snapshot as pb;
+use meshgate_proto::snapshot::path_range::Range;
 use prost::Message;
 
-use super::policy::{path_range, path_range_to_proto};
 use super::value::{Decoded, all, port};
 
 #[derive(Message)]
@@ -140,4 +140,22 @@ pub(super) fn decode_identity(message: IdentityMessage) -> NetworkIdentity {
     identity.namespace_labels = message.namespace_labels;
     identity.pod_labels = message.pod_labels;
     identity
+}
+
+pub(super) fn path_range_to_proto(path: &PathRange) -> pb::PathRange {
+    pb::PathRange {
+        range: match path {
+            PathRange::Exact(path) => Some(Range::Exact(path.clone())),
+            PathRange::Prefix(path) => Some(Range::Prefix(path.clone())),
+            PathRange::Unknown => None,
+        },
+    }
+}
+
+pub(super) fn path_range(message: pb::PathRange) -> PathRange {
+    match message.range {
+        Some(Range::Exact(path)) => PathRange::Exact(path),
+        Some(Range::Prefix(path)) => PathRange::Prefix(path),
+        None => PathRange::Unknown,
+    }
 }

@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use meshgate_core::snapshot::{
     AuthorizationPolicy, AuthorizationRule, AuthorizationSource, AuthorizationTarget, HttpAttributes, Labels,
-    NamedPort, NetworkPeer, NetworkPolicy, NetworkPort, NetworkRule, PathRange, Transport,
+    NamedPort, NetworkPeer, NetworkPolicy, NetworkPort, NetworkRule, Transport,
 };
 use meshgate_proto::snapshot as pb;
-use meshgate_proto::snapshot::path_range::Range;
 use pb::authorization_policy::Target;
 
+use super::authorization_rules::{path_range, path_range_to_proto};
 use super::decode::check_needs;
 use super::labels::{selector, selector_to_proto};
 use super::value::{Decoded, all, malformed, port};
@@ -155,24 +155,6 @@ fn authorization_rule_to_proto(rule: &AuthorizationRule) -> pb::AuthorizationRul
             methods: http.methods.clone(),
             paths: http.paths.iter().map(path_range_to_proto).collect(),
         }),
-    }
-}
-
-pub(super) fn path_range_to_proto(path: &PathRange) -> pb::PathRange {
-    pb::PathRange {
-        range: match path {
-            PathRange::Exact(path) => Some(Range::Exact(path.clone())),
-            PathRange::Prefix(path) => Some(Range::Prefix(path.clone())),
-            PathRange::Unknown => None,
-        },
-    }
-}
-
-pub(super) fn path_range(message: pb::PathRange) -> PathRange {
-    match message.range {
-        Some(Range::Exact(path)) => PathRange::Exact(path),
-        Some(Range::Prefix(path)) => PathRange::Prefix(path),
-        None => PathRange::Unknown,
     }
 }
 
