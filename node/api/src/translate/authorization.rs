@@ -4,7 +4,9 @@
 mod rule;
 
 use meshgate_core::intent::AuthorizationPolicy;
-use meshgate_core::snapshot::{self, AuthorizationRules, AuthorizationTarget, LabelSelector, TrafficRule, feature};
+use meshgate_core::snapshot::{
+    self, AuthorizationRules, AuthorizationTarget, LabelRequirement, LabelSelector, TrafficRule, feature,
+};
 use serde_json::Value;
 
 use self::rule::RuleReader;
@@ -28,6 +30,9 @@ pub(super) fn policy(value: Value, check: &mut Checker) -> AuthorizationPolicy {
         target = self::target(std::mem::take(&mut object.spec.target_refs), check);
         rules = declared(object.spec, &target, check);
     }
+    if may_deny && let AuthorizationTarget::Pods(pods) = &mut target {
+        check.refused |= pods.requirements.extract_if(.., |it| selects_nothing(it)).count() > 0;
+    }
     let broken = std::mem::take(&mut check.refused).then(|| {
         rules = AuthorizationRules::new(may_deny, Vec::from_iter(may_deny.then(TrafficRule::default)));
         if !gateways.is_empty() {
@@ -48,6 +53,15 @@ pub(super) fn policy(value: Value, check: &mut Checker) -> AuthorizationPolicy {
     AuthorizationPolicy {
         policy: snapshot::AuthorizationPolicy { target, rules: released.unwrap_or_default(), audit },
         broken,
+    }
+}
+
+/// Whether a requirement is invalid in such a way that no pod meets it.
+fn selects_nothing(requirement: &LabelRequirement) -> bool {
+    match requirement {
+        LabelRequirement::In(key, values) => key.is_empty() || values.is_empty(),
+        LabelRequirement::Exists(key) => key.is_empty(),
+        _ => false,
     }
 }
 

@@ -214,3 +214,12 @@ fn a_policy_with_a_wrong_type_still_closes_its_gateway() {
     assert_eq!(policy.policy.target, AuthorizationTarget::Gateways(vec!["a".into()]));
     assert!(policy.broken.is_some());
 }
+
+#[test]
+fn a_deny_with_an_invalid_selector_covers_the_pods_that_its_valid_part_selects() {
+    let selector = json!({"matchLabels": {"app": "db"}, "matchExpressions": [{"key": "tier", "operator": "In"}]});
+    let (policy, _) =
+        authorization(json!({"targetRefs": [{"kind": "Pod", "selector": selector}], "action": "DENY", "rules": [{}]}));
+    assert_eq!(policy.policy.target, AuthorizationTarget::Pods(labelled("app", "db")));
+    assert!(policy.broken.is_some_and(|why| why.contains("matchExpressions[0].values")));
+}
