@@ -47,6 +47,10 @@ impl RuleConverter<'_> {
             };
             let overlaps = !is_first || entries.iter().any(|other| other.path.may_overlap(&entry.path));
             unsupported_if(overlaps, "a location or rewrite that overlaps with another path")?;
+            // The router itself keeps other spellings from getting past a direct response.
+            if !entry.action.policy.contains_key("directResponse") {
+                entry.path = with_any_slashes(entry.path, matches!(statement, Statement::Location(..)));
+            }
             entry.action.attached = compiled.route.policies.iter().map(|it| it.policy.name.to_string()).collect();
             entries.push(entry);
         }
@@ -99,6 +103,20 @@ fn path_of(location: &LocationMatch) -> Option<Path> {
             let start = anchored.map(|_| text.clone()).unwrap_or_default();
             (is_plain(&text) && escape(&text) == escaped).then_some(Path::Regex { pattern, start })
         }
+    }
+}
+
+/// nginx decodes and merges slashes before it matches, but an HTTPRoute does not. In a regex that is not `is_literal`, only
+/// the slashes of its literal start are replaced.
+fn with_any_slashes(path: Path, is_literal: bool) -> Path {
+    const SLASHES: &str = "(?:/|%2F)+";
+    match path {
+        Path::Exact(start) if start != "/" => Path::Regex { pattern: escape(&start).replace('/', SLASHES), start },
+        Path::Regex { pattern, start } => {
+            let count = if is_literal { usize::MAX } else { start.matches('/').count() };
+            Path::Regex { pattern: pattern.replacen('/', SLASHES, count), start }
+        }
+        other => other,
     }
 }
 

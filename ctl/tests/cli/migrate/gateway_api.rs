@@ -515,6 +515,7 @@ fn a_location_that_only_replies_becomes_a_rule() {
         assert_eq!(host(&report, name)["verdict"], "converted", "{:#}", host(&report, name));
     }
     assert_eq!(rules(&report, "regex")[0]["matches"][0]["path"]["value"], r"(?i).*/\.git.*");
+    assert_eq!(rules(&report, "docs")[0]["matches"][0]["path"]["value"], "(?:/|%2F)+docs(/|$)(.*)");
     assert!(reason(&report, "below.test").contains("overlaps"));
     assert!(reason(&report, "office.test").contains("does more than"));
 }
