@@ -96,7 +96,7 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
         screen.write(&policies.iter().map(yaml).collect::<Result<Vec<_>, _>>()?.join("---\n"))?;
     }
     if let Some(bypass) = bypass(mesh, &namespace, duration).await {
-        note(&format!("warning: calls that bypass meshgate have no rule, and {bypass}"));
+        observed.warn(format!("warning: calls that bypass meshgate have no rule, and {bypass}"));
     }
     Ok(Outcome::finding_if(!observed.warnings.is_empty()))
 }

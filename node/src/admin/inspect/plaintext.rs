@@ -26,6 +26,11 @@ fn is_selected(request: &pb::ListCallersRequest, key: &Key, pod: &Workload) -> b
     pod.mesh.mode == MeshMode::Permissive && (request.namespace.is_empty() || *key.namespace == *request.namespace)
 }
 
+fn existed(pod: &Workload, seconds_ago: u64) -> bool {
+    let then = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().saturating_sub(seconds_ago);
+    pod.created.is_none_or(|created| created <= then.cast_signed())
+}
+
 fn without_callers(pod: &Key, problem: &str) -> pb::PodCallers {
     let mut entry = pb::PodCallers::default();
     entry.namespace = pod.namespace.to_string();
@@ -48,8 +53,7 @@ pub(super) fn report(inspector: &Inspector, request: &pb::ListCallersRequest) ->
     let population = applied.table.population();
     for (key, workload) in population.on(&context.node.0).filter(|(key, pod)| is_selected(request, key, pod)) {
         let entry = if started.elapsed() < READ_TIMEOUT {
-            LocalPod { table: &applied.table, key, workload }
-                .callers(&captured, request.since_seconds.unwrap_or(u64::MAX))
+            LocalPod { table: &applied.table, key, workload }.callers(&captured, request.since_seconds)
         } else {
             without_callers(key, "its node ran out of time; ask for one namespace")
         };
@@ -66,15 +70,22 @@ struct LocalPod<'t> {
 }
 
 impl LocalPod<'_> {
-    fn callers(&self, captured: &CapturedPods, max_age: u64) -> pb::PodCallers {
+    fn callers(&self, captured: &CapturedPods, period: Option<u64>) -> pb::PodCallers {
         let pod = self.workload.addresses.iter().find_map(|address| captured.get(*address));
         let found = match pod.filter(|pod| pod.key == *self.key).map(|pod| pod.plaintext_callers()) {
             Some(Ok(found)) => found,
             Some(Err(error)) => return without_callers(self.key, &error.to_string()),
             None => return without_callers(self.key, NOT_ENROLLED),
         };
-        let is_full = found.overflow_age.is_some_and(|age| age <= max_age);
-        let mut entry = without_callers(self.key, if is_full { "its list of callers is full" } else { "" });
+        let max_age = period.unwrap_or(u64::MAX);
+        let problem = if found.overflow_age.is_some_and(|age| age <= max_age) {
+            "its list of callers is full"
+        } else if period.is_some_and(|period| !existed(self.workload, period)) {
+            "it is younger than the period"
+        } else {
+            ""
+        };
+        let mut entry = without_callers(self.key, problem);
         entry.callers = found.callers.iter().filter(|it| it.age <= max_age).map(|it| self.describe(it)).collect();
         entry
     }
@@ -96,11 +107,8 @@ impl LocalPod<'_> {
             return Some(format!("node/{}", self.workload.node));
         }
         let (key, pod) = self.table.workload(caller.address)?;
-        let called = SystemTime::UNIX_EPOCH.elapsed().ok()?.as_secs().saturating_sub(caller.age);
         // The address may have passed to this pod since.
-        pod.created
-            .is_none_or(|created| created <= called.cast_signed())
-            .then(|| format!("pod/{}/{}", key.namespace, key.name))
+        existed(pod, caller.age).then(|| format!("pod/{}/{}", key.namespace, key.name))
     }
 
     /// The kubelet and this peer call from the node's address, so only the port tells them from other programs there.
