@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use k8s_openapi::api::core::v1::{ConfigMap, Node};
 use kube::Api;
-use kube::api::{Patch, PatchParams, PostParams};
+use kube::api::{ObjectMeta, Patch, PatchParams, PostParams};
 use meshgate_core::intent::Severity;
 use meshgate_core::snapshot::RemovedNode;
 use meshgate_identity::{NodeName, RemovedNodes};
@@ -48,8 +48,8 @@ impl Bootstrap {
     /// The token is not that of a gateway on an existing Node, or a request fails.
     pub async fn admit_node(&self, token: &str) -> Result<(NodeName, String), TokenError> {
         let (node, claimed) = tokens::review(&self.client, &self.namespace, token).await?;
-        let uid = self.node_uid(&node.0).await.map_err(|error| TokenError::Unavailable(format!("{error:#}")))?;
-        let uid = uid.ok_or_else(|| TokenError::Refused(format!("the Node {node} does not exist")))?;
+        let found = self.node_metadata(&node.0).await.map_err(|error| TokenError::Unavailable(format!("{error:#}")))?;
+        let uid = found.uid.ok_or_else(|| TokenError::Refused(format!("the Node {node} does not exist")))?;
         if claimed.is_some_and(|claimed| claimed != uid) {
             return Err(TokenError::Refused(format!(
                 "the token is for an earlier Node {node}; wait until the kubelet renews it, or delete the gateway's pod"
@@ -72,10 +72,10 @@ impl Bootstrap {
         Ok(())
     }
 
-    /// A consistent read, unlike a watch, which may lag.
-    async fn node_uid(&self, name: &str) -> anyhow::Result<Option<String>> {
+    /// A consistent read, unlike a watch, which may lag. It is empty if the Node does not exist.
+    async fn node_metadata(&self, name: &str) -> anyhow::Result<ObjectMeta> {
         let node = Api::<Node>::all(self.client.clone()).get_metadata_opt(name).await;
-        Ok(node.with_context(|| format!("cannot read the Node {name}"))?.and_then(|node| node.metadata.uid))
+        Ok(node.with_context(|| format!("cannot read the Node {name}"))?.map(|node| node.metadata).unwrap_or_default())
     }
 
     async fn read_nodes(&self) -> anyhow::Result<Entries> {
@@ -158,9 +158,14 @@ impl Registry {
         let unseen = self.present.iter().filter(|(uid, name)| nodes.get(*name).is_none_or(|node| node.uid != **uid));
         let unseen: Entries = unseen.take(MAX_LOOKUPS).map(|(uid, name)| (uid.clone(), name.clone())).collect();
         for (uid, name) in unseen {
-            if self.api.node_uid(&name).await?.as_ref() != Some(&uid) {
+            let found = self.api.node_metadata(&name).await?;
+            if found.uid.as_ref() != Some(&uid) {
                 info!(node = name, uid, "a Node was deleted; its certificates are now refused");
-                self.removed.add_deleted(&name, &uid);
+                // A certificate without a UID is revoked by its date, and that of a later Node must stay valid.
+                match found.creation_timestamp.and_then(|time| u64::try_from(time.0.as_second()).ok()) {
+                    Some(replaced_at) => self.removed.add([RemovedNode::new(&name, &uid, replaced_at)]),
+                    None => self.removed.add_deleted(&name, &uid),
+                }
                 self.present.remove(&uid);
                 has_changed = true;
             }
