@@ -41,9 +41,11 @@ impl Host {
         if is_inside && self.context.pods.get(header.endpoint.ip()).is_none() {
             return Err(StreamRefusal::NotHere);
         }
-        let gateways: Vec<SavedKey> = serde_json::from_slice(&description).unwrap_or_default();
+        let saved: Vec<SavedKey> = serde_json::from_slice(&description).unwrap_or_default();
+        let mut gateways = Vec::from_iter(saved.into_iter().map(Key::from));
+        gateways.retain(|gateway| self.context.table.load().is_served_by(gateway, &peer.0));
         let is_of_gateway = matches!(source, Source::Node(_)) && !gateways.is_empty();
-        let initiator = is_of_gateway.then(|| Initiator::Gateways(gateways.into_iter().map(Key::from).collect(), None));
+        let initiator = is_of_gateway.then_some(Initiator::Gateways(gateways, None));
         Ok(self.admit((), &inbound_stream(&source, &header, transport), initiator, is_inside))
     }
 
