@@ -82,7 +82,10 @@ impl Mesh {
 
     /// Through the tunnel, and on the pod's node.
     fn statuses(&self, port: u16, path: &str, headers: &str) -> [u16; 2] {
-        let status = |peer: &Peer| exchange(connect(&peer.at(port))?, path, headers)?.split(' ').nth(1)?.parse().ok();
+        // Each Gateway has its own loopback address.
+        let address =
+            |peer: &Peer| if port == CONFINED { peer.at(port).replace(".1.1:", ".2.1:") } else { peer.at(port) };
+        let status = |peer: &Peer| exchange(connect(&address(peer))?, path, headers)?.split(' ').nth(1)?.parse().ok();
         [&self.sender, &self.host.peer].map(|peer| status(peer).unwrap_or_default())
     }
 
@@ -191,7 +194,7 @@ fn network_policies_apply_to_a_gateway_with_labels() {
         manifest("NetworkPolicy", "app", &format!("spec: {{podSelector: {{}}, ingress: [{{from: [{source}]}}]}}"))
     };
     let nginx = "{namespaceSelector: {matchLabels: {role: edge}}, podSelector: {matchLabels: {app: nginx}}}";
-    mesh.apply(&[admitting(nginx)]);
+    mesh.apply(&[admitting(nginx).replace("ingress: [", "ingress: [{ports: [{port: 9}]}, ")]);
     mesh.sender.eventually("the way past the policy is reported", || mesh.has_finding("MG0357"));
     assert_eq!(mesh.statuses(HTTP, "/", ""), [200; 2]);
 
@@ -223,5 +226,5 @@ fn network_policies_apply_to_a_gateway_with_labels() {
     assert_eq!(mesh.logged("/refused")["policy_name"], "default/app");
 
     mesh.apply(&[admitting(nginx)]);
-    mesh.until(CONFINED, "/", [500; 2]);
+    mesh.sender.eventually("without its parameters the class is closed", || mesh.statuses(CONFINED, "/", "") == [0; 2]);
 }

@@ -80,13 +80,11 @@ fn holders<'a>(objects: &'a Objects, gateway: &Key) -> impl Iterator<Item = &'a 
 
 /// The nodes that both a Gateway and its class select, unless that is all of them.
 pub(crate) fn node_selector(objects: &Objects, gateway: &Key) -> Option<NodeSelector> {
-    let named =
-        |holder: &Object| objects.named(&reference(holder)?.intended_parameters(&holder.meta.object.namespace)?);
     let is_unknown = |it: &GatewayParameters| {
         it.is_placeholder && it.default_policy.as_deref() == Some(GatewayParameters::UNKNOWN_POLICY)
     };
     let mut requirements = Vec::new();
-    for object in holders(objects, gateway).filter_map(named) {
+    for object in intended_for(objects, gateway) {
         if matches!(&object.spec, Spec::GatewayParameters(it) if is_unknown(it)) {
             return Some(NodeSelector::unknown());
         }
@@ -101,6 +99,13 @@ fn objects_of<'a>(objects: &'a Objects, gateway: &Key) -> impl Iterator<Item = &
     holders(objects, gateway).filter_map(named)
 }
 
+/// The same for restrictions, which a wrong group or kind in a reference must not drop.
+fn intended_for<'a>(objects: &'a Objects, gateway: &Key) -> impl Iterator<Item = &'a Object> + use<'a> {
+    let named =
+        |holder: &Object| objects.named(&reference(holder)?.intended_parameters(&holder.meta.object.namespace)?);
+    holders(objects, gateway).filter_map(named)
+}
+
 /// The `trustedHops` of a Gateway or an IngressClass. They come from the same parameters as its `trustedProxies`.
 pub(crate) fn trusted_hops(objects: &Objects, gateway: &Key) -> Option<u32> {
     let has_proxies = |object: &&Object| matches!(&object.spec, Spec::GatewayParameters(it) if it.parameters.trusted_proxies.is_some());
@@ -109,7 +114,7 @@ pub(crate) fn trusted_hops(objects: &Objects, gateway: &Key) -> Option<u32> {
 
 /// The `networkPolicy` of a Gateway or an IngressClass. A Gateway cannot replace that of its class.
 pub(crate) fn network_identity(objects: &Objects, gateway: &Key) -> Option<NetworkIdentity> {
-    objects_of(objects, gateway).filter_map(|object| object.meta.extensions().network_identity).last()
+    intended_for(objects, gateway).filter_map(|object| object.meta.extensions().network_identity).last()
 }
 
 /// The `accessLogFields` of a Gateway or an IngressClass.

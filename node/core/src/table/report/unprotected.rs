@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use http::Method;
+use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
 use super::backend_paths::Placement;
 use crate::intent::{ObjectKind, ObjectRef};
 use crate::snapshot::{
-    ClientValidationMode, Filter, Frontend, InspectedRequest, Key, Kind, LabelSelector, MeshMode, PathMatch,
+    ClientValidationMode, Filter, Frontend, HeaderCondition, InspectedRequest, Key, Kind, LabelSelector, MeshMode,
+    PathMatch,
 };
 use crate::table::applied::Source;
 use crate::table::{Action, Table};
@@ -178,10 +179,15 @@ impl Table {
         let conditions = permission.conditions();
         let listed = conditions.iter().flat_map(|(http, _)| http.methods.iter().chain(&http.not_methods));
         let methods = listed.map(String::as_str).chain(["GET", "POST"]);
-        let headers = http::HeaderMap::new();
-        let mut requests =
-            methods.map(|any| InspectedRequest::new(method.map_or(any, Method::as_str), path, Some(&headers)));
-        requests.any(|request| permission.of_request(request).denial.is_none())
+        // A client can send the headers that an ALLOW asks for, or that exempt it from a DENY.
+        let named =
+            conditions.iter().flat_map(|(http, _)| [&http.headers, &http.not_headers]).filter(|it| !it.is_empty());
+        named.map(|it| headers_that_meet(it)).chain([HeaderMap::new()]).any(|headers| {
+            let mut requests = methods
+                .clone()
+                .map(|any| InspectedRequest::new(method.map_or(any, Method::as_str), path, Some(&headers)));
+            requests.any(|request| permission.of_request(request).denial.is_none())
+        })
     }
 
     fn identity_headers_of<'a>(&'a self, placement: &'a Placement<'_>) -> impl Iterator<Item = String> {
@@ -311,6 +317,13 @@ impl Placement<'_> {
             message,
         })
     }
+}
+
+fn headers_that_meet(conditions: &[HeaderCondition]) -> HeaderMap {
+    let header = |it: &HeaderCondition| {
+        HeaderName::try_from(&it.name).ok().zip(HeaderValue::from_str(it.value.as_deref().unwrap_or_default()).ok())
+    };
+    conditions.iter().filter_map(header).collect()
 }
 
 /// The lower-case names of the headers in which a rule tells its backend who the client is.

@@ -8,7 +8,9 @@ use crate::compile::codes;
 use crate::compile::gateway::parameters;
 use crate::compile::policy::ancestors;
 use crate::intent::{Finding, Object, ObjectKind, ObjectRef, Spec};
-use crate::snapshot::{Key, Kind, LabelRequirement, Labels, NetworkIdentity, NetworkRule};
+use crate::snapshot::{
+    Key, Kind, LabelRequirement, Labels, NetworkIdentity, NetworkPort, NetworkRule, PodPort, ServiceSelector,
+};
 
 /// The Gateways that have a network identity.
 #[derive(Debug, Default)]
@@ -69,11 +71,14 @@ impl Compiler {
         let name = &service.meta.object;
         let key = Key::new(Kind::Service, &name.namespace, &name.name);
         let gateway = self.ancestors.of(&key).find(|gateway| !self.network_identities.gateways.contains(gateway))?;
-        let labels = pod_labels(service)?;
+        let pods = service.meta.extensions().pods?;
+        let labels = pod_labels(&pods);
         let isolating = Vec::from_iter(
             policies.iter().filter_map(|policy| Some((&policy.meta.object, ingress_rules(policy, &labels)?))),
         );
-        let admits_anyone = isolating.iter().flat_map(|(_, rules)| *rules).any(|rule| rule.peers.is_empty());
+        let open = Vec::from_iter(isolating.iter().flat_map(|(_, rules)| *rules).filter(|rule| rule.peers.is_empty()));
+        let admits_anyone =
+            !open.is_empty() && pods.target_ports.iter().all(|(_, port)| open.iter().any(|rule| may_cover(rule, port)));
         let (policy, _) = isolating.first().filter(|_| !admits_anyone)?;
         let kind = if gateway.namespace.is_empty() { ObjectKind::IngressClass } else { ObjectKind::Gateway };
         let gateway = ObjectRef::new(kind, &gateway.namespace, &gateway.name);
@@ -86,10 +91,20 @@ impl Compiler {
 }
 
 /// The labels that all pods of a Service have.
-fn pod_labels(service: &Object) -> Option<Labels> {
-    let requirements = service.meta.extensions().pods?.labels.requirements.into_iter();
+fn pod_labels(pods: &ServiceSelector) -> Labels {
+    let requirements = pods.labels.requirements.iter().cloned();
     let label = |it| if let LabelRequirement::In(name, mut values) = it { Some((name, values.pop()?)) } else { None };
-    Some(requirements.filter_map(label).collect())
+    requirements.filter_map(label).collect()
+}
+
+/// A name and a number may be the same port, which only a pod could tell.
+fn may_cover(rule: &NetworkRule, port: &PodPort) -> bool {
+    let may_match = |listed: &NetworkPort| match (listed, port) {
+        (NetworkPort::Numbers(_, first, last), PodPort::Number(number)) => (first..=last).contains(&number),
+        (NetworkPort::Named(_, listed), PodPort::Name(name)) => **listed == **name,
+        _ => *listed != NetworkPort::Unknown,
+    };
+    rule.ports.is_empty() || rule.ports.iter().any(may_match)
 }
 
 fn ingress_rules<'p>(policy: &'p Object, pod: &Labels) -> Option<&'p [NetworkRule]> {
