@@ -221,6 +221,26 @@ class Values(unittest.TestCase):
         self.assertFalse({one["kind"] for one in objects.values()} & {"GatewayClass", "IngressClass", "CustomResourceDefinition"})
 
 
+class ApiAccess(unittest.TestCase):
+    def verbs(self, objects, spec):
+        """What the roles of a pod's service account allow."""
+        account = spec["serviceAccountName"]
+        roles = [one["roleRef"] for one in objects.values() if any(it["name"] == account for it in one.get("subjects", []))]
+        return {verb for role in roles for rule in objects[f"{role['kind']}/{role['name']}"]["rules"] for verb in rule["verbs"]}
+
+    def test_the_gateway_has_no_access_to_the_api(self) -> None:
+        objects = chart(values=COMPONENTS["ambient"])
+        spec = pod(objects)
+        self.assertEqual(self.verbs(objects, spec), set())
+        self.assertIs(spec["automountServiceAccountToken"], False)
+        sources = [it for volume in spec["volumes"] for it in volume.get("projected", {}).get("sources", [])]
+        self.assertEqual([it["serviceAccountToken"]["audience"] for it in sources if "serviceAccountToken" in it], ["meshgate"])
+
+    def test_the_helper_only_reads(self) -> None:
+        objects = chart(values=COMPONENTS["ambient"])
+        self.assertEqual(self.verbs(objects, pod(objects, HELPER)), {"get"})
+
+
 class Ambient(unittest.TestCase):
     def test_the_gateway_gains_no_privilege(self) -> None:
         for others in ((), ("mesh",)):

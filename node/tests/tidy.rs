@@ -409,3 +409,15 @@ fn nothing_names_a_machine() {
     }
     assert!(wrong.is_empty(), "paths of one machine:\n{}", wrong.join("\n"));
 }
+
+#[test]
+fn each_security_guarantee_names_a_test_that_exists() {
+    let page = fs::read_to_string(root().join("docs/security.md")).expect("the page exists");
+    let (_, table) = page.split_once("| Cannot | Test |\n").expect("it has the table");
+    for row in table.lines().skip(1) {
+        let name = row.rsplit('|').nth(1).and_then(|cell| cell.split('`').nth(1)).expect("each row names a test");
+        let mut grep = Command::new("grep");
+        grep.args(["-rqE", &format!(r"(fn|def) {name}\("), "node", "chaos", "manifests", "conformance/lab"]);
+        assert!(grep.current_dir(root()).status().expect("grep runs").success(), "no test is called {name}");
+    }
+}
