@@ -1,7 +1,8 @@
-//! Describes AuthorizationPolicies by their rules, where requests do not show their effect.
+//! Describes AuthorizationPolicies and NetworkPolicies by their rules, where requests do not show their effect.
 
 use meshgate_core::snapshot::{
-    AuthorizationTarget, ExtendedResource, HeaderCondition, Key, PathRange, Resource, SourceMatch, TrafficRule,
+    AuthorizationTarget, ExtendedResource, HeaderCondition, Key, LabelSelector, NetworkPeer, NetworkPolicy,
+    NetworkPort, NetworkRule, NodeSelector, PathRange, Resource, SourceMatch, TrafficRule,
 };
 
 use super::outcome::Facts;
@@ -12,8 +13,7 @@ pub fn of_policy(resource: &ExtendedResource, facts: &mut Facts) {
     let Resource::AuthorizationPolicy(declared) = &**resource.resource() else { return };
     let Some(policy) = resource.authorization_rules().filter(|_| !declared.audit) else { return };
     let target = match &declared.target {
-        AuthorizationTarget::Pods(pods) if pods.requirements.is_empty() => "all pods".to_owned(),
-        AuthorizationTarget::Pods(pods) => format!("pods with {}", text::fields(&pods.requirements)),
+        AuthorizationTarget::Pods(pods) => selected("pods", pods),
         AuthorizationTarget::Gateways(names)
             if policy.rules.iter().flat_map(|it| &it.http).any(|it| it.reads_headers()) =>
         {
@@ -35,17 +35,53 @@ pub fn of_policy(resource: &ExtendedResource, facts: &mut Facts) {
 pub fn of_gateway(gateway: &Key, resource: &ExtendedResource, facts: &mut Facts) {
     let Resource::AuthorizationPolicy(declared) = &**resource.resource() else { return };
     let Some(policy) = resource.authorization_rules() else { return };
+    let AuthorizationTarget::Pods(pods) = &declared.target else { return };
     let names = |sources: &[SourceMatch]| sources.iter().any(|source| source.names_gateway(gateway));
     for it in &policy.rules {
         let is_excepted = names(&it.not_sources);
         if is_excepted || names(it.sources.as_deref().unwrap_or_default()) {
-            let traffic = format!("{} ({})", text::fields(&declared.target), conditions(it));
+            let traffic = format!("{} ({})", selected("pods", pods), conditions(it));
             if policy.denies == is_excepted {
                 facts.setting("pods that admit the Gateway", traffic);
             } else {
                 facts.restriction("pods that refuse the Gateway", traffic);
             }
         }
+    }
+}
+
+/// The pods and rules of a NetworkPolicy.
+pub fn network_policy(policy: &NetworkPolicy) -> String {
+    let rules = |rules: &Vec<NetworkRule>| format!("[{}]", text::set(rules.iter().map(network_rule)));
+    let directions = [("ingress", policy.ingress.as_ref().map(rules)), ("egress", policy.egress.as_ref().map(rules))];
+    format!("{} allow {}", selected("pods", &policy.pods), options(&directions))
+}
+
+fn network_rule(rule: &NetworkRule) -> String {
+    let peer = |peer: &NetworkPeer| match peer {
+        NetworkPeer::Pods { namespaces: None, pods } => selected("pods", pods),
+        NetworkPeer::Pods { namespaces: Some(all), pods } => {
+            format!("{} in {}", selected("pods", pods), selected("namespaces", all))
+        }
+        NetworkPeer::Addresses { range, except } if except.is_empty() => range.to_string(),
+        NetworkPeer::Addresses { range, except } => format!("{range} except [{}]", text::set(except)),
+        NetworkPeer::Unknown => "unknown".to_owned(),
+    };
+    let port = |port: &NetworkPort| match port {
+        NetworkPort::Numbers(transport, first, last) if first == last => format!("{first}/{transport:?}"),
+        NetworkPort::Numbers(transport, first, last) => format!("{first}-{last}/{transport:?}"),
+        NetworkPort::Named(transport, name) => format!("{name}/{transport:?}"),
+        NetworkPort::Unknown => "unknown".to_owned(),
+    };
+    let peers = if rule.peers.is_empty() { "anyone".to_owned() } else { text::set(rule.peers.iter().map(peer)) };
+    format!("({})", options(&[("with", Some(peers)), ("ports", Some(text::set(rule.ports.iter().map(port))))]))
+}
+
+fn selected(what: &str, selector: &LabelSelector) -> String {
+    if selector.requirements.is_empty() {
+        format!("all {what}")
+    } else {
+        format!("{what} with {}", NodeSelector::new(selector.requirements.clone()))
     }
 }
 

@@ -65,7 +65,7 @@ pub fn of(config: &Config, served: &[ServedMatch<'_>]) -> Declared {
                 }
             }
             Resource::NetworkPolicy(policy) if !policy.audit => {
-                facts.restriction("NetworkPolicies", text::fields(policy))
+                facts.restriction("NetworkPolicies", authorization::network_policy(policy))
             }
             _ => {}
         }

@@ -141,6 +141,15 @@ fn a_deny_wins_and_is_named() {
     let explained = format!("{:?}", mesh.host.runtime.block_on(mesh.host.client.clone().explain(request)).unwrap());
     assert!(explained.contains("authorizationpolicy/default/admin") && explained.contains("denies"), "{explained}");
 
+    assert!(!mesh.has_finding("MG0358"));
+    let for_gateway = deny.replace("kind: Pod, selector: {}", "kind: Gateway, name: web");
+    for wrong_port in [deny.replace(&mesh.pod.port().to_string(), "80"), for_gateway] {
+        mesh.apply(&[wrong_port]);
+        mesh.sender.eventually("the port is reported", || mesh.has_finding("MG0358"));
+        mesh.apply(std::slice::from_ref(&deny));
+        mesh.sender.eventually("the finding ends", || !mesh.has_finding("MG0358"));
+    }
+
     for (right, wrong) in [
         ("notPaths", "noPaths"),
         ("DENY", "Deny"),

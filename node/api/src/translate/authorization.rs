@@ -40,8 +40,10 @@ pub(super) fn policy(value: Value, check: &mut Checker) -> AuthorizationPolicy {
         }
         let why = check.errors();
         let effect = if may_deny { "denies all" } else { "allows no" };
+        let is_for_all = target == AuthorizationTarget::Pods(LabelSelector::default());
+        let scope = if is_for_all { "the pods of its namespace" } else { "its targets" };
         let message =
-            format!("cannot be enforced as written, so it {effect} traffic to its targets{}", unless_audited(audit));
+            format!("cannot be enforced as written, so it {effect} traffic to {scope}{}", unless_audited(audit));
         check.error(code::DENIES, "", message);
         why
     });

@@ -167,7 +167,8 @@ fn judge(field: &UnknownField<'_>, check: &mut Checker) {
         check.misspelt_namespace |= narrows(meant) && (parent.as_str(), meant) == ("metadata", "namespace");
         (narrows(meant), format!("did you mean `{meant}`?"))
     } else if let Some((meant, place)) = synonym.or_else(similar).or_else(nested) {
-        (true, format!("`{meant}` belongs in {place}"))
+        let is_in_place = place == parent && !has_key(&siblings[*name], meant) && !known.contains(&meant);
+        (true, if is_in_place { format!("did you mean `{meant}`?") } else { format!("`{meant}` belongs in {place}") })
     } else if let Some(emptied) = emptied {
         (true, format!("indent it under `{emptied}`"))
     } else if name.contains('/') && (narrows("annotations") || narrows("labels")) {

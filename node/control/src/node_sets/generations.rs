@@ -126,7 +126,7 @@ impl Generations {
         let source = self.source.as_ref().filter(|_| !self.seen.is_empty() && parse(&self.seen).is_none())?;
         Some(codes::KEY_GENERATION_INVALID.finding(format!(
             "{} is invalid, so the previous keys stay in use; expected a name of up to {MAX_NAME_BYTES} letters, digits \
-             or -_.:+ with an optional grace period, as in 2027-01,grace=24h",
+             or -_.:+ with an optional grace period in h, m or s, as in 2027-01,grace=24h",
             source.name()
         )))
     }

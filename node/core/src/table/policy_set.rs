@@ -30,6 +30,13 @@ struct Policy {
     rules: AuthorizationRules,
 }
 
+/// One AuthorizationPolicy.
+pub(super) struct Authorization<'t> {
+    pub(super) key: &'t Key,
+    pub(super) target: &'t AuthorizationTarget,
+    pub(super) rules: &'t AuthorizationRules,
+}
+
 /// The number of policies of each kind.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PolicyCounts {
@@ -116,11 +123,11 @@ impl Policies {
         self.by_namespace.get(namespace).into_iter().flat_map(|all| all.iter())
     }
 
-    /// The selector of each AuthorizationPolicy for pods.
-    pub(super) fn pod_selectors(&self) -> impl Iterator<Item = (&Key, &LabelSelector)> {
+    /// All AuthorizationPolicies.
+    pub(super) fn authorizations(&self) -> impl Iterator<Item = Authorization<'_>> {
         self.by_namespace.values().flat_map(|policies| policies.iter()).filter_map(|policy| match &*policy.resource {
-            Resource::AuthorizationPolicy(AuthorizationPolicy { target: AuthorizationTarget::Pods(pods), .. }) => {
-                Some((&*policy.key, pods))
+            Resource::AuthorizationPolicy(AuthorizationPolicy { target, .. }) => {
+                Some(Authorization { key: &policy.key, target, rules: &policy.rules })
             }
             _ => None,
         })

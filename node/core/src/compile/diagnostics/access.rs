@@ -12,6 +12,7 @@ impl Table {
             BypassKind::IdentityHeader => codes::IDENTITY_FORGEABLE,
             BypassKind::NoClaims => codes::CLAIMS_UNVERIFIED,
             BypassKind::NoPod => codes::AUTHORIZATION_UNUSED,
+            BypassKind::WrongPort => codes::DENY_PORT_UNUSED,
             BypassKind::PodAddress => codes::PODS_NOT_STRICT,
         };
         let unserved = self.moved_hosts_without_routes().map(|(class, gateway, host)| {

@@ -213,6 +213,9 @@ codes! {
     /// A NetworkPolicy isolates pods to which a Gateway or an Ingress leads, but it does not apply to that traffic. Set
     /// `spec.networkPolicy` in the GatewayParameters of the class.
     NETWORK_POLICY_BYPASSED = "MG0357", Warning;
+    /// A rule of a DENY names a port that its traffic does not use. For a Gateway, name the listener's port. For pods, name the
+    /// Service's `targetPort`.
+    DENY_PORT_UNUSED = "MG0358", Warning;
     /// A BackendTLSPolicy targets a Service or port name that does not exist. Create it or correct `targetRefs`.
     POLICY_TARGET_NOT_FOUND = "MG0359", Error;
     /// The label `meshgate.dev/mesh` of a namespace or pod has an unknown value, so `strict` applies. Use `permissive`,
@@ -238,8 +241,8 @@ codes! {
     /// One route tells a Service who the client is in a header, and another lets clients send that header themselves.
     /// Remove the header on the other route with a `RequestHeaderModifier`.
     IDENTITY_FORGEABLE = "MG0376", Warning;
-    /// A route of a Service has a restriction, but not all of the Service's pods are strict, so a client outside the mesh
-    /// can reach them at their addresses. Label their namespace `meshgate.dev/mesh: strict`.
+    /// A route of a Service has a restriction, but not all of the Service's pods are strict, or an AuthorizationPolicy selects
+    /// permissive pods. A client outside the mesh can reach them at their addresses. Label their namespace `meshgate.dev/mesh: strict`.
     PODS_NOT_STRICT = "MG0377", Warning;
     /// A RoutePolicy has `require`, but no policy at its level or a less specific one has `jwt` or `oidc`, so every request
     /// gets 403. Add such a policy.

@@ -56,7 +56,7 @@ pub(crate) fn policy_key(policy: &ObjectRef) -> Key {
 /// The message for a RoutePolicy that is named but missing.
 pub(crate) fn not_found(policy: &ObjectRef) -> String {
     if *policy.name == *GatewayParameters::UNKNOWN_POLICY {
-        return "the class's GatewayParameters are missing or invalid and may have a restriction, so requests get 500; \
+        return "the class's GatewayParameters are missing or invalid and may have a restriction, so the class is closed; \
                 correct them or the reference"
             .to_owned();
     }

@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 
 use super::lines::line;
 use super::policy_report::{access_rules, restriction};
-use crate::snapshot::{BackendTarget, Filter, HostPattern, Key, Kind, MeshMode};
+use crate::snapshot::{BackendTarget, Filter, HostPattern, Key, Kind, MeshMode, Transport};
 use crate::table::admitted::satisfying_ranges;
 use crate::table::gateway::ListenerEntry;
 use crate::table::path::Candidate;
-use crate::table::{Action, Table};
+use crate::table::{Action, Denial, Flow, Origin, Table};
 
 /// One way to a Service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -100,6 +100,7 @@ impl Table {
         let line = line(placement.gateway, placement.listener, &placement.host, placement.candidate);
         let host = if placement.gateway.kind == Kind::Frontend { String::new() } else { line.host.to_string() };
         let mut restrictions = self.restrictions_at(placement);
+        restrictions.extend(self.restriction_by_pods(placement.gateway, service, port).map(str::to_owned));
         if self.has_producer_rules(
             placement.gateway,
             line.port,
@@ -119,6 +120,25 @@ impl Table {
             port: own_port,
             restrictions,
         }
+    }
+
+    /// The kind of policy by which all pods of a Service's port limit the traffic of a Gateway or a mesh route.
+    fn restriction_by_pods(&self, gateway: &Key, service: &Key, port: u16) -> Option<&'static str> {
+        const AUTHORIZATION: &str = "AuthorizationPolicy of the pods";
+        let each = self.services.addresses(service, port).into_iter().map(|(to, node)| {
+            if gateway.kind != Kind::Gateway {
+                let (pod, workload) = self.workload(to.ip())?;
+                return self.has_authorization_policy(pod, workload).then_some(AUTHORIZATION);
+            }
+            let origin = Origin::Gateways(std::slice::from_ref(gateway));
+            let flow = Flow { origin, to, transport: Transport::Tcp, node: node.as_deref(), to_own_node: false };
+            match self.authorize(&flow, None).of_bytes().denial? {
+                Denial::Ingress => Some("NetworkPolicy of the pods"),
+                Denial::Authorization => Some(AUTHORIZATION),
+                _ => None,
+            }
+        });
+        each.collect::<Option<Vec<_>>>()?.pop()
     }
 
     /// The actions that a match's listener applies before routing.

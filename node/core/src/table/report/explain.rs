@@ -276,13 +276,16 @@ impl Table {
         Ok(Received { parts, canonical, trusted })
     }
 
-    /// Returns `None` if no listener on the port matches the host.
+    /// Returns `None` if no listener on the port matches the host, or no node has the Gateway.
     fn explain_at<'t>(
         &'t self,
         (gateway, port): (&'t Key, u16),
         sent: &Sent<'_>,
         received: &Received,
     ) -> Option<RouteExplanation<'t>> {
+        if self.node_set(gateway).is_some_and(|set| set.members.is_empty()) {
+            return None;
+        }
         if let Some(explanation) = self.explain_passthrough((gateway, port), sent) {
             return Some(explanation);
         }

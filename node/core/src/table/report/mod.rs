@@ -3,6 +3,7 @@
 mod backend_paths;
 mod explain;
 mod forecast;
+mod ineffective_policies;
 mod inventory;
 mod lines;
 mod needs;

@@ -8,8 +8,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use super::backend_paths::Placement;
 use crate::intent::{ObjectKind, ObjectRef};
 use crate::snapshot::{
-    ClientValidationMode, Filter, Frontend, HeaderCondition, InspectedRequest, Key, Kind, LabelSelector, MeshMode,
-    PathMatch,
+    ClientValidationMode, Filter, Frontend, HeaderCondition, InspectedRequest, Key, Kind, MeshMode, PathMatch,
 };
 use crate::table::applied::Source;
 use crate::table::{Action, Table};
@@ -34,6 +33,8 @@ pub(crate) enum BypassKind {
     PodAddress,
     /// An AuthorizationPolicy selects no pod.
     NoPod,
+    /// A DENY names a port on which its target gets no traffic.
+    WrongPort,
     /// Nothing verifies the claims that a policy requires. It admits nobody.
     NoClaims,
 }
@@ -63,8 +64,8 @@ impl Table {
     /// At most one of each kind for each rule.
     pub(crate) fn bypasses(&self) -> Vec<Bypass> {
         let mut found = self.pods_that_are_not_strict();
-        found.extend(self.policies_without_pods());
         let placements = self.placements();
+        found.extend(self.ineffective_policies(&placements));
         let mut by_port: BTreeMap<Port<'_>, Approaches<'_, '_>> = BTreeMap::new();
         for placement in placements.iter().filter(|it| !it.action().broken && !it.candidate.rule.route.kind.is_layer4())
         {
@@ -211,29 +212,6 @@ impl Table {
             setter.candidate.rule.route
         );
         open.bypass(BypassKind::IdentityHeader, message)
-    }
-
-    fn policies_without_pods(&self) -> Vec<Bypass> {
-        let mut unused: BTreeMap<&str, BTreeMap<&Key, &LabelSelector>> = BTreeMap::new();
-        for (key, selector) in self.mesh.policies.pod_selectors() {
-            unused.entry(&key.namespace).or_default().insert(key, selector);
-        }
-        for (pod, workload) in self.population().iter() {
-            if let Some(policies) = unused.get_mut(&*pod.namespace) {
-                policies.retain(|_, selector| !selector.selects(&workload.labels));
-            }
-        }
-        let bypass = |key: &Key| {
-            let message =
-                format!("no pod in the namespace {} has these labels, so the policy protects nothing", key.namespace);
-            Some(Bypass {
-                kind: BypassKind::NoPod,
-                object: object_of(key)?,
-                field: "spec.targetRefs".to_owned(),
-                message,
-            })
-        };
-        unused.into_values().flat_map(BTreeMap::into_keys).filter_map(bypass).collect()
     }
 
     fn pods_that_are_not_strict(&self) -> Vec<Bypass> {
