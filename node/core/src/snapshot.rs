@@ -26,6 +26,7 @@ mod extensions;
 mod external;
 pub mod feature;
 mod filter;
+mod frontend;
 mod host;
 mod ingress_behavior;
 mod key;

@@ -290,7 +290,7 @@ const CONSTANTS: &[(&str, Unit, &str, &str)] = &[
     ("Series of mesh requests or bytes", count, "dataplane/src/proxy/telemetry/mesh_metrics.rs", "MAX_SERIES"),
     ("Series of mesh durations", count, "dataplane/src/proxy/telemetry/mesh_metrics.rs", "MAX_DURATIONS"),
     ("Series of streams or their bytes", count, "dataplane/src/proxy/telemetry/stream_metrics.rs", "MAX_SERIES"),
-    ("Series of bytes between zones", count, "dataplane/src/proxy/telemetry/zone_metrics.rs", "MAX_SERIES"),
+    ("Series of bytes between zones", count, "dataplane/src/proxy/telemetry/metrics/zones.rs", "MAX_SERIES"),
     ("Series of workload traffic", count, "dataplane/src/proxy/telemetry/workload_metrics.rs", "MAX_SERIES"),
     ("Audited pairs of workloads", count, "dataplane/src/proxy/telemetry/workload_metrics.rs", "MAX_AUDITED_PAIRS"),
     ("Failing backends with their own warning", count, "dataplane/src/proxy/telemetry/backend_log.rs", "MAX_FAILING"),

@@ -3,10 +3,7 @@
 use std::fmt;
 use std::net::IpAddr;
 
-use super::{
-    Attachment, Gateway, GatewayAddress, HostPattern, Key, Kind, Labels, Listener, ListenerPolicies, Parameters,
-    PodMesh, Protocol, Resource, RouteHost, TlsVersions, Transport,
-};
+use super::{Key, Kind, Labels, PodMesh, Transport};
 
 /// Takes the place of the routes' namespace in the frontend of implicit routes. No namespace can have this name.
 const ENROLLED_PODS: &str = "enrolled pods";
@@ -62,34 +59,6 @@ impl<'k> Frontend<'k> {
     /// The resource key of this frontend.
     pub fn key(self) -> Key {
         Key::new(Kind::Frontend, self.routes, &format!("{}/{}", self.namespace, self.service))
-    }
-
-    /// The resource of a frontend that has routes on these ports.
-    pub(crate) fn resource(ports: impl Iterator<Item = u16>) -> Resource {
-        let listener = |port: u16| Listener {
-            name: port.to_string(),
-            port,
-            protocol: Protocol::Http,
-            hostname: HostPattern::Any,
-            certificates: Vec::new(),
-            versions: TlsVersions::default(),
-            clients: None,
-            policies: ListenerPolicies::default(),
-        };
-        Resource::Gateway(Gateway {
-            // No object provides a generation, so the snapshot counts one.
-            generation: 0,
-            address: GatewayAddress::Captured,
-            listeners: ports.map(listener).collect(),
-            tls_hosts: false,
-            client_certificate: None,
-            parameters: Parameters::default(),
-        })
-    }
-
-    /// Attaches a route to a port. Hostnames are ignored for a Service parent (GEP-1294, "`hostnames` field").
-    pub(crate) fn attachment(self, port: u16) -> Attachment {
-        Attachment { gateway: self.key(), listener: port.to_string(), hosts: vec![RouteHost::named(HostPattern::Any)] }
     }
 
     /// The namespace of the clients that it applies to, or `enrolled pods`; `None` if it applies to all.

@@ -26,9 +26,9 @@ use super::state::limits::ConcurrencyPermit;
 use super::telemetry::access_log::{BodyBytes, LogOutcome, MAX_TEXT, Record, pod_of, reporter, text, timestamp, trace};
 use super::telemetry::log_selection::Selection;
 use super::telemetry::mesh_metrics::{MeshRequest, account_of, gateway_name};
+use super::telemetry::metrics::ZoneCounters;
 use super::telemetry::metrics::{MeasuredRequest, OK, RequestOutcome, Via, backend_name};
 use super::telemetry::spans::{Span, TRACEPARENT};
-use super::telemetry::zone_metrics::ZoneCounters;
 use watched::Watched;
 
 /// The default reason: the exchange was dropped before its response was complete.

@@ -24,11 +24,11 @@ use crate::proxy::state::caller::principal;
 use crate::proxy::state::context::LocalState;
 use crate::proxy::telemetry::access_log::{BodyBytes, LogOutcome, Record, pod_of, reporter, text, timestamp};
 use crate::proxy::telemetry::mesh_metrics::{account_of, gateway_name};
+use crate::proxy::telemetry::metrics::ZoneCounters;
 use crate::proxy::telemetry::metrics::{OK, Via, backend_name};
 use crate::proxy::telemetry::stream_metrics::StreamLabels;
 use crate::proxy::telemetry::watch::{Observation, Stage};
 use crate::proxy::telemetry::workload_metrics::{WorkloadConnection, WorkloadMetrics};
-use crate::proxy::telemetry::zone_metrics::ZoneCounters;
 
 /// Describes a newly accepted connection or flow.
 #[derive(Clone, Debug)]

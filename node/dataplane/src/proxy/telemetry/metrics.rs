@@ -4,6 +4,7 @@
 mod bounded;
 mod route;
 mod rule;
+mod zones;
 
 use std::ops::Deref;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,11 +27,12 @@ use super::latency::Latency;
 use super::mesh_metrics::CallerMetrics;
 use super::stream_metrics::StreamMetrics;
 use super::workload_metrics::WorkloadMetrics;
-use super::zone_metrics::ZoneMetrics;
 
 pub(crate) use bounded::{Bounded, Labels, OTHER, SeriesLimits};
 use route::RouteMetrics;
 pub use rule::RuleMetrics;
+pub(crate) use zones::ZoneCounters;
+use zones::ZoneMetrics;
 
 pub use crate::proxy::reason::OK;
 

@@ -13,4 +13,3 @@ pub(crate) mod spans;
 pub(crate) mod stream_metrics;
 pub mod watch;
 pub(super) mod workload_metrics;
-pub(crate) mod zone_metrics;

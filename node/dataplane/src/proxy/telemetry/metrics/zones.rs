@@ -9,7 +9,7 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 
-use super::metrics::{Bounded, Labels, OTHER, SeriesLimits};
+use super::{Bounded, Labels, OTHER, SeriesLimits};
 
 /// The most label sets. Further ones are counted as `other`.
 const MAX_SERIES: usize = 200;
