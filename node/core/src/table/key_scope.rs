@@ -33,9 +33,10 @@ impl Table {
         self.listening.node_sets.serves(gateway)
     }
 
-    /// Whether a node may have a private key. No node may have one that this table does not know.
+    /// Whether a node may get a private key. No node may get one that this table does not know, and a former member
+    /// drains with the listener keys that it has.
     pub fn may_hold_key(&self, node: &str, hash: &[u8; 32]) -> bool {
-        self.listening.users_of_key(hash).any(|gateway| self.is_served_by(gateway, node))
+        self.listening.users_of_key(hash).any(|gateway| self.listening.node_sets.has_member(gateway, node))
             || self.sealing_key() == Some(*hash)
             || self.listening.node_sets.sets.values().any(|set| set.keys.contains(hash) && set.includes(node))
     }
@@ -73,6 +74,8 @@ impl Table {
     }
 
     pub(super) fn node_sets_mut(&mut self) -> &mut NodeSets {
+        // A node that leaves a set loses its Gateways' rights on open streams too.
+        self.mesh.policies.invalidate();
         Arc::make_mut(&mut Arc::make_mut(&mut self.listening).node_sets)
     }
 }

@@ -98,7 +98,7 @@ pub use restricted_pods::ProducerRule;
 use route::CompiledRoute;
 pub use route_policies::PortCheck;
 use service::Services;
-use service_gateways::GatewaysByService;
+pub use service_gateways::GatewaysByService;
 pub use settings::{MergedSettings, SettingLine};
 use shared::SharedMap;
 pub use spare::DEFAULT_BACKEND_HOST;

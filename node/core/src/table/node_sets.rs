@@ -38,6 +38,12 @@ impl NodeSets {
         self.sets.get(selector).into_iter().chain(self.former_sets(gateway)).any(|set| set.includes(node))
     }
 
+    /// The same without the nodes that drain.
+    pub(super) fn has_member(&self, gateway: &Key, node: &str) -> bool {
+        let Some(selector) = self.selectors.get(gateway) else { return true };
+        self.sets.get(selector).is_some_and(|set| set.members.contains(node))
+    }
+
     pub(super) fn serves(&self, gateway: &Key) -> bool {
         self.own.as_ref().is_none_or(|node| self.is_served_by(gateway, node))
     }

@@ -14,21 +14,44 @@ use crate::snapshot::{BackendTarget, Key, Kind, Transport};
 impl Table {
     /// The Gateways whose routes reach any Service that lists this endpoint; sorted.
     pub fn gateways_to(&self, node: &str, endpoint: SocketAddr, transport: Transport) -> Vec<Key> {
-        let leading = self
-            .services_by(transport)
-            .listed_by(node, endpoint)
-            .flat_map(|service| self.gateways_by_service.to(service));
-        leading.collect::<BTreeSet<_>>().into_iter().cloned().collect()
+        self.gateways_with_former(std::iter::empty(), node, endpoint, transport)
+    }
+
+    /// The same with the Gateways that have led there by a `former` index, and still exist.
+    pub fn gateways_with_former<'i>(
+        &'i self,
+        former: impl Iterator<Item = &'i GatewaysByService> + Clone,
+        node: &str,
+        endpoint: SocketAddr,
+        transport: Transport,
+    ) -> Vec<Key> {
+        let mut leading = BTreeSet::new();
+        for service in self.services_by(transport).listed_by(node, endpoint) {
+            leading.extend(self.gateways_by_service.to(service));
+            let earlier = former.clone().flat_map(|index| index.to(service));
+            leading.extend(earlier.filter(|gateway| self.gateways.get(*gateway).is_some()));
+        }
+        leading.into_iter().cloned().collect()
+    }
+
+    /// Which Gateways lead to each Service.
+    pub fn gateways_by_service(&self) -> &GatewaysByService {
+        &self.gateways_by_service
     }
 }
 
-/// Maps a Service to its Gateways, sorted, each with the number of routes that connect the two.
+/// Maps a Service to its Gateways, sorted, each with the number of routes that connect the two. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(super) struct GatewaysByService(SharedMap<Key, SmallVec<[(Key, usize); 1]>>);
+pub struct GatewaysByService(SharedMap<Key, SmallVec<[(Key, usize); 1]>>);
 
 impl GatewaysByService {
+    /// Whether one is an unchanged clone of the other.
+    pub fn is_same(&self, other: &Self) -> bool {
+        self.0.same(&other.0)
+    }
+
     /// The Gateways from which a request can reach a Service.
-    pub(super) fn to(&self, service: &Key) -> impl Iterator<Item = &Key> {
+    pub(super) fn to<'i>(&'i self, service: &Key) -> impl Iterator<Item = &'i Key> + use<'i> {
         self.0.get(service).into_iter().flatten().map(|(gateway, _)| gateway)
     }
 

@@ -1,13 +1,16 @@
-//! What a node outside the set of a Gateway can do in the tunnel.
+//! Which nodes may speak for a Gateway in the tunnel.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use meshgate_core::snapshot::{
-    AuthorizationPolicy, HostPattern, Key, Kind, LabelRequirement, NodeSelector, NodeSet, Resource,
+    AuthorizationPolicy, HostPattern, Key, Kind, LabelRequirement, NodeSelector, NodeSet, Resource, SnapshotId,
 };
+use meshgate_dataplane::proxy::PodHost;
 use meshgate_identity::{CaFiles, KeyHash, MeshCa};
-use meshgate_tunnel::{InboundConnector, StreamRefusal};
+use meshgate_tunnel::{InboundConnector, StreamHeader, StreamRefusal};
 
+use crate::client::TIMEOUT;
 use crate::identity::{Far, header};
 use crate::layer4::Echo;
 use crate::mesh::Mesh;
@@ -33,20 +36,51 @@ pub fn two_generations(mesh: &Mesh) -> [KeyHash; 2] {
     ["1", "2"].map(|generation| mesh.keys.keep(&root.key("edge", generation)).unwrap())
 }
 
-#[tokio::test]
-async fn only_a_member_speaks_for_a_gateway_in_the_tunnel() {
-    let echo = Echo::start("echo").await;
-    let (mut far, host) = Far::hosting(&echo);
+/// The pod admits only the Gateway that routes to it.
+fn behind_gateway(echo: &Echo) -> (Far, PodHost) {
+    let (mut far, host) = Far::hosting(echo);
     far.resources.pod("echo", "127.0.0.1", "n2", "echo");
     far.resources.put(gateway_key(), Resource::Gateway(blank_gateway()));
     far.resources.route("shop", &[("http", HostPattern::Any)], vec![prefix("/", "a")]);
     let policy = AuthorizationPolicy { target: pods(), rules: vec![from_gateway("web")], audit: false };
     far.resources.put(Key::new(Kind::AuthorizationPolicy, "default", "web"), Resource::AuthorizationPolicy(policy));
     far.apply();
+    (far, host)
+}
+
+#[tokio::test]
+async fn only_a_member_speaks_for_a_gateway_in_the_tunnel() {
+    let echo = Echo::start("echo").await;
+    let (mut far, host) = behind_gateway(&echo);
+    tokio::spawn(host.maintain());
+    let opened = host.connect_tcp(&"n3".into(), header(echo.address, "192.0.2.1:1")).await.unwrap();
     let refusal = async |node: &str| host.connect(&node.into(), header(echo.address, "192.0.2.1:1")).await.err();
     assert!(refusal("n3").await.is_none());
     confine(&mut far.resources, &[]);
     far.apply();
     assert!(refusal("n1").await.is_none());
     assert!(matches!(refusal("n3").await, Some(StreamRefusal::Denied)));
+    let ended = tokio::time::timeout(TIMEOUT, opened.ended.unwrap().cancelled_owned()).await;
+    assert!(ended.is_ok(), "the stream that it opened as a member goes on");
+}
+
+#[tokio::test]
+async fn a_sender_that_has_not_seen_a_route_move_still_speaks_for_its_gateway() {
+    let echo = Echo::start("echo").await;
+    let (mut far, host) = behind_gateway(&echo);
+    tokio::spawn(host.maintain());
+    let is_admitted = async |rev| {
+        let header = StreamHeader { chosen_by: SnapshotId { epoch: 1, rev }, ..header(echo.address, "192.0.2.1:1") };
+        host.connect(&"n1".into(), header).await.is_ok()
+    };
+    tokio::task::yield_now().await;
+    far.resources.route("shop", &[("http", HostPattern::Any)], vec![prefix("/", "b")]);
+    far.apply();
+    tokio::task::yield_now().await;
+    assert!(is_admitted(2).await);
+    assert!(!is_admitted(3).await);
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(11)).await;
+    tokio::time::resume();
+    assert!(!is_admitted(2).await, "an old table gives no lasting right");
 }

@@ -11,11 +11,12 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
-use meshgate_core::snapshot::{Frontend, Transport};
+use meshgate_core::snapshot::{Frontend, SnapshotId, Transport};
 use meshgate_core::table::{Flow, Permission, Table};
 use meshgate_http::{Body, BodyError};
 use meshgate_tunnel::Revoked;
 
+use super::recent_routes::RecentRoutes;
 use super::source::Source;
 use crate::proxy::policy::authorization::{ActiveStream, Initiator, Leg, PolicyRequest, VerdictCache};
 use crate::proxy::policy::permits::Permits;
@@ -41,12 +42,17 @@ pub(crate) struct InboundAuthorizer {
     verdicts: VerdictCache<(Initiator, SocketAddr, Transport)>,
     /// The long-lived streams, which are checked again when policies change.
     pub permits: Permits,
+    pub(super) routes: RecentRoutes,
 }
 
 impl InboundStream<'_> {
-    fn initiator(&self, context: &ProxyContext, table: &Table) -> Initiator {
+    /// `recent` is for a sender whose table is older than this one.
+    fn initiator(&self, context: &ProxyContext, table: &Table, recent: Option<&RecentRoutes>) -> Initiator {
         let Source::Node(peer) = self.source else { return Initiator::Pod(self.client) };
-        let mut gateways = table.gateways_to(&context.node.0, self.to, self.transport);
+        let mut gateways = match recent {
+            Some(recent) => recent.gateways_to(table, &context.node.0, self.to, self.transport),
+            None => table.gateways_to(&context.node.0, self.to, self.transport),
+        };
         gateways.retain(|gateway| table.is_served_by(gateway, &peer.0));
         match table.workload(self.client) {
             _ if !gateways.is_empty() => Initiator::Gateways(
@@ -71,7 +77,7 @@ impl InboundStream<'_> {
         let InboundStream { client, to, transport, .. } = *self;
         let (gateway, port, node) = (Frontend::all(), to.port(), Some(Arc::clone(&context.node.0)));
         let gateways = initiator.filter(|initiator| matches!(initiator, Initiator::Gateways(..)));
-        let mut far = gateways.or_else(|| Some(self.initiator(context, &context.table.load())));
+        let mut far = gateways.or_else(|| Some(self.initiator(context, &context.table.load(), None)));
         // NetworkPolicies may come to apply later.
         if let (Some(Initiator::Gateways(_, address @ None)), Source::Node(peer)) = (&mut far, self.source) {
             *address = context.remote.address_of(peer);
@@ -81,6 +87,7 @@ impl InboundStream<'_> {
             port,
             client,
             initiator: far,
+            sender: if let Source::Node(peer) = self.source { Some(Arc::clone(&peer.0)) } else { None },
             transport,
             to,
             node,
@@ -98,11 +105,13 @@ impl InboundAuthorizer {
         context: &ProxyContext,
         table: &Table,
         stream: &InboundStream<'_>,
+        chosen_by: SnapshotId,
     ) -> (Permission, Option<Initiator>) {
         if !table.has_policies(true) {
             return (Permission::default(), None);
         }
-        let (initiator, to, transport) = (stream.initiator(context, table), stream.to, stream.transport);
+        let initiator = stream.initiator(context, table, (chosen_by < table.head()).then_some(&self.routes));
+        let InboundStream { to, transport, .. } = *stream;
         let flow = Flow { origin: initiator.origin(), to, transport, node: Some(&context.node.0), to_own_node: false };
         let key = (initiator.clone(), to, transport);
         let verdict = self.verdicts.with_verdict(

@@ -4,4 +4,5 @@ pub(crate) mod authorization;
 pub(crate) mod metrics;
 pub(crate) mod pod_host;
 mod pod_request;
+mod recent_routes;
 pub(crate) mod source;

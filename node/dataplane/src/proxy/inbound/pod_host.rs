@@ -98,6 +98,7 @@ impl PodHost {
             let (mut applied, mut followed) = (host.applied.clone(), true);
             let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
             loop {
+                host.authorizer.routes.follow(&host.context.table.load());
                 tokio::select! {
                     _ = sweep.tick() => host.local.tick(),
                     () = host.timer.due(SWEEP_INTERVAL) => host.timer.tick(),
@@ -218,7 +219,8 @@ impl Host {
         transport: Transport,
     ) -> Result<(Permission, Option<Initiator>), StreamRefusal> {
         let stream = inbound_stream(source, header, transport);
-        let authorize = || self.authorizer.authorize(&self.context, &self.table_for(&stream), &stream);
+        let authorize =
+            || self.authorizer.authorize(&self.context, &self.table_for(&stream), &stream, header.chosen_by);
         let (mut verdict, mut opener) = authorize();
         if verdict.denial().is_some() && self.context.table.load().head() < header.chosen_by {
             self.catch_up(header.chosen_by).await;

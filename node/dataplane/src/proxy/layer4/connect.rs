@@ -237,6 +237,7 @@ impl Layer4Session {
             port: *port,
             client: client.ip(),
             initiator: None,
+            sender: None,
             transport: protocol.transport(),
             to: endpoint.address,
             node: endpoint.node.clone(),

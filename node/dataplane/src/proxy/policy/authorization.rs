@@ -250,6 +250,8 @@ pub(crate) struct ActiveStream {
     pub client: IpAddr,
     /// The initiator, if the traffic came through the tunnel. Only the sending peer knows where it first arrived.
     pub initiator: Option<Initiator>,
+    /// The node that sends it through the tunnel, unless it speaks for a pod.
+    pub sender: Option<Arc<str>>,
     /// TCP or UDP.
     pub transport: Transport,
     /// The destination pod.
@@ -293,13 +295,27 @@ pub(crate) struct PolicyRequest {
 }
 
 impl ActiveStream {
+    /// The initiator, if the sender no longer serves one of the Gateways that it spoke for.
+    fn without_lost_gateways(&self, table: &Table) -> Option<Initiator> {
+        let (Some(Initiator::Gateways(all, address)), Some(sender)) = (&self.initiator, &self.sender) else {
+            return None;
+        };
+        let is_served = |gateway: &&Key| table.is_served_by(gateway, sender);
+        match all.iter().filter(is_served).count() {
+            served if served == all.len() => None,
+            0 => Some(Initiator::Node(Arc::clone(sender), self.client)),
+            _ => Some(Initiator::Gateways(all.iter().filter(is_served).cloned().collect(), *address)),
+        }
+    }
+
     /// What the policies of `table` decide about the traffic.
     pub(crate) fn authorize(&self, context: &ProxyContext, table: &Table) -> Ruling {
         if !table.has_policies(is_captured(&self.gateway)) || self.leaves_the_mesh(table) {
             return Ruling::default();
         }
         let of_here = || origin(context, table, &self.gateway, self.client);
-        let origin = self.initiator.as_ref().map_or_else(of_here, Initiator::origin);
+        let narrowed = self.without_lost_gateways(table);
+        let origin = narrowed.as_ref().or(self.initiator.as_ref()).map_or_else(of_here, Initiator::origin);
         let gateway_node = self.initiator.as_ref().map_or(context.source, Initiator::gateway_node);
         let reaches = table
             .authorize(&flow(context, table, origin, (self.to, self.transport), self.node.as_deref()), gateway_node);

@@ -269,6 +269,7 @@ impl<'a> Sender<'a> {
             port: origin.port(),
             client: origin.client.ip(),
             initiator: None,
+            sender: None,
             transport: Transport::Tcp,
             to: endpoint.address,
             node: endpoint.node.clone(),
