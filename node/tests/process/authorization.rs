@@ -162,6 +162,20 @@ fn a_deny_wins_and_is_named() {
         mesh.apply(std::slice::from_ref(&deny));
         mesh.until(HTTP, "/", [200; 2]);
     }
+
+    mesh.apply(&[deny.replace("{kind: Pod,", "{kind: Gateway, name: web}, {kind: Pod,")]);
+    mesh.until(HTTP, "/", [403; 2]);
+    assert_eq!(mesh.statuses(HTTP, "/both", ""), [403; 2]);
+    assert!(mesh.logged("/both")["dst"].is_null(), "the Gateway refuses it, before a pod is chosen");
+}
+
+#[test]
+fn a_deny_holds_for_an_endpoint_whose_pod_is_missing() {
+    let mut mesh = Mesh::start(178);
+    mesh.base[1] = mesh.base[1].replace("{nodeName", "{targetRef: {kind: Pod, name: app}, nodeName");
+    mesh.base.remove(2);
+    mesh.apply(&[for_pods("all", "action: DENY, rules: [{}]")]);
+    mesh.until(HTTP, "/", [403; 2]);
 }
 
 #[test]

@@ -23,11 +23,18 @@ const DENY: &str = "DENY";
 pub(super) fn policy(value: Value, check: &mut Checker) -> AuthorizationPolicy {
     let audit = is_audited(&value, check);
     let may_deny = may_deny(&value);
-    let gateways = intended_gateways(&value);
+    let intended = IntendedTargets::of(&value);
     let mut target = AuthorizationTarget::Pods(LabelSelector::default());
     let mut rules = AuthorizationRules::default();
     if let Some(mut object) = decode::<types::AuthorizationPolicy>(value, check) {
+        let has_several = object.spec.target_refs.len() > 1;
         target = self::target(std::mem::take(&mut object.spec.target_refs), check);
+        if may_deny
+            && has_several
+            && let AuthorizationTarget::Pods(pods) = &mut target
+        {
+            *pods = LabelSelector::default();
+        }
         rules = declared(object.spec, &target, check);
     }
     if may_deny && let AuthorizationTarget::Pods(pods) = &mut target {
@@ -35,13 +42,20 @@ pub(super) fn policy(value: Value, check: &mut Checker) -> AuthorizationPolicy {
     }
     let broken = std::mem::take(&mut check.refused).then(|| {
         rules = AuthorizationRules::new(may_deny, Vec::from_iter(may_deny.then(TrafficRule::default)));
-        if !gateways.is_empty() {
-            target = AuthorizationTarget::Gateways(gateways);
+        if !intended.has_pods && !intended.gateways.is_empty() {
+            target = AuthorizationTarget::Gateways(intended.gateways);
+        } else if may_deny && !intended.gateways.is_empty() {
+            target = AuthorizationTarget::Pods(LabelSelector::default());
+            rules.further_gateways = intended.gateways;
         }
         let why = check.errors();
         let effect = if may_deny { "denies all" } else { "allows no" };
         let is_for_all = target == AuthorizationTarget::Pods(LabelSelector::default());
-        let scope = if is_for_all { "the pods of its namespace" } else { "its targets" };
+        let scope = match is_for_all {
+            true if !rules.further_gateways.is_empty() => "its Gateways and the pods of its namespace",
+            true => "the pods of its namespace",
+            false => "its targets",
+        };
         let message =
             format!("cannot be enforced as written, so it {effect} traffic to {scope}{}", unless_audited(audit));
         check.error(code::DENIES, "", message);
@@ -81,28 +95,32 @@ fn may_deny(value: &Value) -> bool {
     }
 }
 
-/// The Gateways that an invalid policy names, wherever its `targetRefs` stand. Empty if it selects pods too.
-fn intended_gateways(value: &Value) -> Vec<String> {
-    fn collect<'v>(value: &'v Value, found: &mut Vec<&'v Value>) {
-        let inner =
-            value.as_array().into_iter().flatten().chain(value.as_object().into_iter().flat_map(|it| it.values()));
-        for item in inner.filter(|item| item["uid"].is_null()) {
-            found.extend(Some(item).filter(|item| item["kind"].is_string()));
-            collect(item, found);
+/// What an invalid policy names, wherever its `targetRefs` stand.
+struct IntendedTargets {
+    gateways: Vec<String>,
+    has_pods: bool,
+}
+
+impl IntendedTargets {
+    fn of(value: &Value) -> Self {
+        let mut targets = Vec::new();
+        collect_references(value, &mut targets);
+        let is_gateway =
+            |target: &&&Value| target["kind"].as_str().is_some_and(|it| it.eq_ignore_ascii_case("Gateway"));
+        let names = targets.iter().filter(is_gateway).filter_map(|target| target["name"].as_str());
+        IntendedTargets {
+            gateways: names.map(str::to_owned).collect(),
+            has_pods: targets.iter().any(|target| target["kind"] == "Pod"),
         }
     }
-    let mut targets = Vec::new();
-    collect(value, &mut targets);
-    let name = |target: &&Value| {
-        target["name"]
-            .as_str()
-            .filter(|_| target["kind"].as_str().is_some_and(|kind| kind.eq_ignore_ascii_case("Gateway")))
-            .map(str::to_owned)
-    };
-    if targets.iter().any(|target| target["kind"] == "Pod") {
-        Vec::new()
-    } else {
-        targets.iter().filter_map(name).collect()
+}
+
+/// Finds the objects that have a `kind`. One with a `uid` is an owner reference.
+fn collect_references<'v>(value: &'v Value, found: &mut Vec<&'v Value>) {
+    let inner = value.as_array().into_iter().flatten().chain(value.as_object().into_iter().flat_map(|it| it.values()));
+    for item in inner.filter(|item| item["uid"].is_null()) {
+        found.extend(Some(item).filter(|item| item["kind"].is_string()));
+        collect_references(item, found);
     }
 }
 

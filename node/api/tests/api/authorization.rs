@@ -223,3 +223,11 @@ fn a_deny_with_an_invalid_selector_covers_the_pods_that_its_valid_part_selects()
     assert_eq!(policy.policy.target, AuthorizationTarget::Pods(labelled("app", "db")));
     assert!(policy.broken.is_some_and(|why| why.contains("matchExpressions[0].values")));
 }
+
+#[test]
+fn a_deny_with_several_selectors_closes_the_pods_of_each() {
+    let pods = |app: &str| json!({"kind": "Pod", "selector": {"matchLabels": {"app": app}}});
+    let (policy, _) = authorization(json!({"action": "DENY", "targetRefs": [pods("a"), pods("b")], "rules": [{}]}));
+    assert_eq!(policy.policy.target, AuthorizationTarget::Pods(Default::default()));
+    assert!(policy.broken.is_some());
+}

@@ -15,6 +15,8 @@ pub struct AuthorizationRules {
     pub denies: bool,
     /// Traffic matches if any rule does.
     pub rules: Vec<TrafficRule>,
+    /// The Gateways that an invalid DENY names beside pods. It applies to them too.
+    pub further_gateways: Vec<String>,
 }
 
 /// One rule. All of its conditions must match, so the default matches everything.
@@ -139,7 +141,7 @@ impl From<&AuthorizationRule> for TrafficRule {
 impl AuthorizationRules {
     /// A policy from its parts.
     pub fn new(denies: bool, rules: Vec<TrafficRule>) -> Self {
-        AuthorizationRules { denies, rules }
+        AuthorizationRules { denies, rules, further_gateways: Vec::new() }
     }
 
     /// The same rules in the released form, if that can have them.

@@ -106,8 +106,11 @@ impl HttpAttributes {
     }
 }
 
+/// Common frameworks run the handler of GET for HEAD.
 fn has_method(methods: &[String], method: &str, which: Readings) -> bool {
-    methods.iter().any(|known| known == method || which == Readings::Any && known.eq_ignore_ascii_case(method))
+    let is_alike =
+        |known: &str| known.eq_ignore_ascii_case(method) || known == "GET" && method.eq_ignore_ascii_case("HEAD");
+    methods.iter().any(|known| known == method || which == Readings::Any && is_alike(known))
 }
 
 fn has_path(ranges: &[PathRange], path: &str, which: Readings) -> bool {
@@ -160,4 +163,16 @@ impl HeaderCondition {
 
 fn list_items(line: &[u8]) -> impl Iterator<Item = &[u8]> {
     line.split(|byte| *byte == b',').map(<[u8]>::trim_ascii)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn denying_get_denies_head_but_allowing_it_does_not_allow_head() {
+        let get = RequestMatch { methods: vec!["GET".to_owned()], ..RequestMatch::default() };
+        let head = InspectedRequest::new("HEAD", "/", None);
+        assert!(get.matches(head, Readings::Any) && !get.matches(head, Readings::All));
+    }
 }

@@ -158,15 +158,33 @@ impl Table {
         })
     }
 
+    /// Whether an endpoint is an enrolled pod, or one that is not published yet and has started enrolled.
+    pub fn is_enrolled_endpoint(&self, endpoint: &Endpoint) -> bool {
+        if let Some((_, pod)) = self.workload(endpoint.address.ip()) {
+            return pod.mesh.mode.is_enrolled();
+        }
+        let node = endpoint.node.as_deref().unwrap_or_default();
+        self.services_by(Transport::Tcp).pods_at(node, endpoint.address).any(|(namespace, name)| {
+            matches!(self.destination(namespace, name), Destination::New(_))
+                && self.starting_mode(namespace, name).is_enrolled()
+        })
+    }
+
     /// Classifies a pod that an EndpointSlice names at an address that no pod owns.
     fn destination<'t>(&'t self, namespace: &'t str, name: &str) -> Destination<'t> {
         match self.workload_named(namespace, name) {
             Some(pod) if pod.1.addresses.is_empty() => Destination::HostNetwork(pod),
             // The address is on a secondary network, or the pod was recreated with the same name and a new address.
             Some(pod) => Destination::Pod(pod),
-            None if self.mesh.has_host_network_pods() => Destination::New(namespace),
+            None if self.lists_every_pod(namespace) => Destination::New(namespace),
             None => Destination::Other,
         }
+    }
+
+    /// Whether the leader is known to publish host-network pods too. A source folder usually has none, but a restriction
+    /// that older leaders lack shows it as well.
+    fn lists_every_pod(&self, namespace: &str) -> bool {
+        self.mesh.has_host_network_pods() || self.has_network_identities() || self.mesh.policies.has_deny(namespace)
     }
 
     /// Evaluates the client's egress policies.

@@ -123,6 +123,10 @@ impl Policies {
         self.by_namespace.get(namespace).into_iter().flat_map(|all| all.iter())
     }
 
+    pub(super) fn has_deny(&self, namespace: &str) -> bool {
+        self.of(namespace).any(|policy| policy.rules.denies)
+    }
+
     /// All AuthorizationPolicies.
     pub(super) fn authorizations(&self) -> impl Iterator<Item = Authorization<'_>> {
         self.by_namespace.values().flat_map(|policies| policies.iter()).filter_map(|policy| match &*policy.resource {
@@ -198,15 +202,15 @@ impl Policies {
     /// The AuthorizationPolicies of a target that deny, or those that allow.
     fn targeting(&self, target: Target<'_>, denies: bool) -> impl Iterator<Item = &Arc<Policy>> {
         let (Target::Pod((key, _)) | Target::Gateway(key)) = target;
+        let is_among = |names: &[String]| names.iter().any(|name| **name == *key.name);
         self.of(&key.namespace).filter(move |policy| {
             let Resource::AuthorizationPolicy(declared) = &*policy.resource else { return false };
             policy.rules.denies == denies
                 && match (&declared.target, target) {
                     (AuthorizationTarget::Pods(selector), Target::Pod((_, pod))) => selector.selects(&pod.labels),
-                    (AuthorizationTarget::Gateways(names), Target::Gateway(_)) => {
-                        names.iter().any(|name| **name == *key.name)
-                    }
-                    _ => false,
+                    (AuthorizationTarget::Gateways(names), Target::Gateway(_)) => is_among(names),
+                    (AuthorizationTarget::Pods(_), Target::Gateway(_)) => is_among(&policy.rules.further_gateways),
+                    (AuthorizationTarget::Gateways(_), Target::Pod(_)) => false,
                 }
         })
     }

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use meshgate_core::compile::{Allocations, AmbientMode, ObjectChange, Settings};
 use meshgate_core::intent::*;
-use meshgate_core::snapshot::{Kind, MeshMode, SnapshotId};
+use meshgate_core::snapshot::{Key, Kind, MeshMode, SnapshotId};
 use meshgate_core::table::Table;
 
 use crate::fixtures::*;
@@ -172,4 +172,16 @@ fn declared_routes_win_on_their_port_and_for_their_clients() {
     assert_eq!(mesh.ports(), [90]);
     mesh.apply(gone(&declared_route("shop/cart")));
     assert_eq!(mesh.frontend(2), IMPLICIT);
+}
+
+#[test]
+fn an_endpoint_whose_pod_is_not_published_yet_has_the_mode_of_its_namespace() {
+    for (mode, is_enrolled) in [("permissive", true), ("off", false)] {
+        let host_network = Pod { host_network: true, node: "n1".into(), ..Pod::default() };
+        let gateway = object(ObjectKind::Pod, "system/gateway", Spec::Pod(host_network));
+        let objects = [namespace("shop", &[(MeshMode::LABEL, mode)]), gateway, service("shop/cart", &["80"])];
+        let mesh = Mesh::of(objects.into_iter().chain([slice("shop/cart-1", Some("cart"), 1)]));
+        let port = mesh.table.service(&Key::new(Kind::Service, "shop", "cart"), 80).unwrap();
+        assert_eq!(mesh.table.is_enrolled_endpoint(port.endpoints.iter().next().unwrap()), is_enrolled, "{mode}");
+    }
 }

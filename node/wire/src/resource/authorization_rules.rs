@@ -18,6 +18,8 @@ pub(super) struct RulesMessage {
     denies: bool,
     #[prost(message, repeated, tag = "2")]
     rules: Vec<RuleMessage>,
+    #[prost(string, repeated, tag = "3")]
+    further_gateways: Vec<String>,
 }
 
 #[derive(Message)]
@@ -101,11 +103,17 @@ pub(super) fn encode(policy: &AuthorizationRules) -> RulesMessage {
         not_ports: it.not_ports.iter().copied().map(u32::from).collect(),
         http: it.http.as_deref().map(request),
     };
-    RulesMessage { denies: policy.denies, rules: policy.rules.iter().map(rule).collect() }
+    RulesMessage {
+        denies: policy.denies,
+        rules: policy.rules.iter().map(rule).collect(),
+        further_gateways: policy.further_gateways.clone(),
+    }
 }
 
 pub(super) fn decode(message: RulesMessage) -> Decoded<AuthorizationRules> {
-    Ok(AuthorizationRules::new(message.denies, all(message.rules, decode_rule)?))
+    let mut policy = AuthorizationRules::new(message.denies, all(message.rules, decode_rule)?);
+    policy.further_gateways = message.further_gateways;
+    Ok(policy)
 }
 
 fn decode_rule(message: RuleMessage) -> Decoded<TrafficRule> {

@@ -132,7 +132,13 @@ impl RoutedRequest<'_> {
 
     /// Notes which policy has made a decision, and returns that decision.
     pub(super) fn record(&self, scope: &'static str, ruling: &Ruling) -> Result<(), Denial> {
-        let effect = if ruling.denial.is_some() { "denies this request" } else { "allows this request" };
+        let effect = match ruling.denial {
+            None => "allows this request",
+            Some(Denial::Ingress) if !self.is_captured() => {
+                "denies this request, unless an ipBlock has the sending node"
+            }
+            Some(_) => "denies this request",
+        };
         let line = |policy: &Key| PolicyLine {
             object: policy.clone(),
             scope,

@@ -68,11 +68,11 @@ impl Table {
         let gateways =
             names.iter().filter_map(|name| self.gateways.get(&Key::new(Kind::Gateway, &policy.key.namespace, name)));
         let listening = BTreeSet::from_iter(gateways.flat_map(|it| it.listeners()).map(|it| it.listener.port));
-        let example = listening.first()?;
+        let known = Vec::from_iter(listening.iter().map(u16::to_string)).join(", ");
         wrong_port(policy, |ports| {
-            let is_unused = !ports.iter().any(|port| listening.contains(port));
+            let is_unused = !listening.is_empty() && !ports.iter().any(|port| listening.contains(port));
             is_unused.then(|| {
-                format!("no listener has one of these ports, so the rule denies nothing; one has port {example}")
+                format!("no listener has one of these ports, so the rule denies nothing; the listeners have {known}")
             })
         })
     }

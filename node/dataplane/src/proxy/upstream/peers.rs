@@ -25,8 +25,7 @@ impl<'a> Peers<'a> {
     /// Whether an endpoint is dialled from inside the client. The pod network's policies would admit a node.
     pub(crate) fn dials_from_client(self, endpoint: &Endpoint) -> bool {
         self.for_enrolled_client.is_some_and(|table| {
-            self.is_implicit && !table.mesh_mode(endpoint.address.ip()).is_enrolled()
-                || table.may_have_foreign_policy(endpoint)
+            self.is_implicit && !table.is_enrolled_endpoint(endpoint) || table.may_have_foreign_policy(endpoint)
         })
     }
 
