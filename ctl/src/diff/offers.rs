@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meshgate_core::snapshot::rules::{LocationMatch, Statement, UNMATCHED};
 use meshgate_core::snapshot::{
-    Filter, Frontend, HostPattern, HttpMatch, Key, Parameters, PathMatch, PathRange, Protocol, Resource, StringMatch,
-    TlsHost,
+    Filter, Frontend, HeaderCondition, HostPattern, HttpMatch, Key, Parameters, PathMatch, PathRange, Protocol,
+    Resource, StringMatch, TlsHost,
 };
 use meshgate_core::table::{DEFAULT_BACKEND_HOST, ServedMatch};
 
@@ -45,6 +45,8 @@ pub struct Offer {
     pub paths: Vec<PathMatch>,
     /// Likewise, methods.
     pub methods: Vec<String>,
+    /// The combinations of headers that its Gateway's AuthorizationPolicies test.
+    pub headers: Vec<Vec<HeaderCondition>>,
     /// Whether it has a redirect that a request skips if a trusted proxy has terminated its TLS.
     pub redirects_unless_tls: bool,
     /// Whether its Gateway names proxies that may report the client's scheme.
@@ -114,6 +116,7 @@ impl Offers {
                 rule: text::rule(&one.rule),
                 paths: Vec::new(),
                 methods: Vec::new(),
+                headers: Vec::new(),
                 redirects_unless_tls: false,
                 trusts_proxies: config.table.parameters(one.gateway).is_some_and(trusts_proxies),
             };
@@ -176,6 +179,7 @@ fn add_policies(config: &Config, served: &ServedMatch<'_>, offer: &mut Offer) {
     }
     for (http, _) in config.table.authorize_entering(served.gateway, served.listener.port).conditions() {
         offer.methods.extend(http.methods.iter().chain(&http.not_methods).cloned());
+        offer.headers.extend([&http.headers, &http.not_headers].into_iter().filter(|it| !it.is_empty()).cloned());
         offer.paths.extend(http.paths.iter().chain(&http.not_paths).filter_map(|range| match range {
             PathRange::Exact(path) | PathRange::Prefix(path) => Some(PathMatch::Prefix(path.clone())),
             PathRange::Unknown => None,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::rc::Rc;
 
-use meshgate_core::snapshot::{HttpMatch, PathMatch, StringMatch};
+use meshgate_core::snapshot::{HeaderCondition, HttpMatch, PathMatch, StringMatch};
 
 use super::offers::Offer;
 use super::samples;
@@ -108,6 +108,7 @@ pub fn of(offers: &[&Offer]) -> Probes {
     if !methods.is_empty() {
         methods.insert(OTHER_METHOD);
     }
+    let admitting = policy_headers(offers);
     let everywhere: BTreeSet<&Extras> = declared.values().flatten().collect();
     let is_small = everywhere.len() * by_path.len() <= MAX_PRODUCT;
     let mut all = BTreeSet::new();
@@ -120,6 +121,7 @@ pub fn of(offers: &[&Offer]) -> Probes {
             tried.extend(own.iter().take(index).map(|second| first.and(second)));
         }
         lacks_pairs |= own.len() > MAX_PAIRED;
+        tried.extend(Vec::from_iter(tried.iter().flat_map(|extras| admitting.iter().map(|it| extras.and(it)))));
         for extras in &tried {
             all.insert(extras.at(path));
             all.extend(methods.iter().filter(|_| extras.method.is_none()).map(|it| extras.with_method(it).at(path)));
@@ -130,6 +132,18 @@ pub fn of(offers: &[&Offer]) -> Probes {
     let has_tls = offers.iter().any(|offer| offer.entrance.tls);
     let is_behind_proxy = offers.iter().any(|offer| offer.redirects_unless_tls && (offer.trusts_proxies || !has_tls));
     Probes { all: all.into(), lacks_pairs, is_behind_proxy }
+}
+
+/// The headers that each condition of an AuthorizationPolicy tests, and all of them together. Without them, a policy may
+/// refuse every request and so hide the routes.
+fn policy_headers(offers: &[&Offer]) -> BTreeSet<Extras> {
+    let header = |it: &HeaderCondition| (it.name.clone(), it.value.clone().unwrap_or_else(|| OTHER.to_owned()));
+    let conditions = offers.iter().flat_map(|offer| &offer.headers);
+    let mut all = BTreeSet::from_iter(
+        conditions.map(|headers| Extras { headers: headers.iter().map(header).collect(), ..Extras::default() }),
+    );
+    all.extend(all.iter().cloned().reduce(|together, next| together.and(&next)));
+    all
 }
 
 /// Requests that meet the conditions of a match, and some that narrowly miss them.

@@ -166,3 +166,24 @@ fn a_lost_deny_or_network_identity_is_noticed() {
         report(&format!("{}\n{parameters}\n", ROUTES.trim_end().replace("gatewayClassName", own)), ROUTES);
     assert!(changes(&report).contains(&[LOST, "shop.example", "networkPolicy"]), "{report:#}");
 }
+
+#[test]
+fn a_policy_that_needs_a_header_hides_no_change() {
+    let header = "[{name: x-ticket, present: true}]";
+    for rules in [
+        format!("rules: [{{httpAttributes: {{headers: {header}}}}}]"),
+        format!(
+            "action: DENY, rules: [{{networkAttributes: {{ports: [80, 443]}}, httpAttributes: {{notHeaders: {header}}}}}]"
+        ),
+    ] {
+        let head = "apiVersion: meshgate.dev/v1alpha1, kind: AuthorizationPolicy, metadata: {name: ticket}";
+        let guarded = format!(
+            "{}\n{{{head}, spec: {{targetRefs: [{{kind: Gateway, name: web}}], {rules}}}}}\n",
+            ROUTES.trim_end()
+        );
+        assert_each_noticed(
+            &guarded,
+            &[["name: cart-next,", "name: cart-other,", "backend", "shop.example", "backend"]],
+        );
+    }
+}
