@@ -34,7 +34,7 @@ pub struct Args {
     /// List each plain-text caller of permissive pods, and exit with 1 if strict mode may refuse one
     #[arg(long)]
     plaintext: bool,
-    /// Count only the plain-text callers of this last period, and open connections [default: 24h, the longest]
+    /// Count only the plain-text callers of this last period, and open connections [default: all that are recorded, for up to 24h]
     #[arg(long, value_name = "DURATION", value_parser = plaintext::parse_since)]
     since: Option<Duration>,
     #[command(flatten)]

@@ -2,14 +2,17 @@
 
 import json
 import socket
+import time
 
 from inpod import client, meshctl, server
 from inpod.check import Run, check, direct
+from inpod.checks.versions import restart
 from inpod.pod import Pod
 
 LISTING = "mesh -n shop --plaintext"
 # More than a pod's set holds.
 MANY_PORTS = range(20000, 21100)
+PERIOD_SECONDS = 5
 
 
 def enroll(run: Run) -> None:
@@ -56,6 +59,19 @@ def plaintext_callers(run: Run) -> None:
     table = meshctl.call(run, "mesh -n shop")
     run.must("the table names the caller on both nodes", table.returncode == 0 and table.stdout.count("pod/legacy/client") == 2, "\n" + table.stdout)
     run.eventually("--since leaves out callers that have stopped", lambda: meshctl.call(run, f"{LISTING} --since 1s").returncode)
+
+
+@check()
+def plaintext_period(run: Run) -> None:
+    """meshctl approves no period that began before the pods were enrolled, also after their rules are written again."""
+    enroll(run)
+    too_long = meshctl.call(run, f"{LISTING} --since 1h")
+    run.must("an hour is not approved", too_long.returncode == 1 and "for the whole period" in too_long.stderr, too_long.stderr.strip())
+    time.sleep(PERIOD_SECONDS + 1)
+    for node in run.cluster.nodes:
+        restart(node.helper, run.cluster.files.program)
+    run.cluster.wait("the helpers respond", lambda: meshctl.call(run, LISTING).returncode)
+    run.equal("exit code for the time since then", meshctl.call(run, f"{LISTING} --since {PERIOD_SECONDS}s").returncode, 0)
 
 
 @check()

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::connections::accepted_in_plain_text;
 use super::rules::TABLE;
-use super::rules::callers::{IPV4, IPV6, OVERFLOW, RECORD, RETENTION};
+use super::rules::callers::{IPV4, IPV6, OVERFLOW, RECORD, RETENTION, STARTED, STARTED_TIMEOUT};
 use crate::netlink::nftables::{Element, elements, has_rules};
 
 /// The most callers of one pod, including those that only its sockets show.
@@ -24,6 +24,8 @@ pub struct PlaintextCallers {
     pub callers: Vec<PlaintextCaller>,
     /// The seconds since a caller was last left out for lack of space.
     pub overflow_age: Option<u64>,
+    /// The seconds since the pod began to record callers.
+    pub recorded_for: u64,
 }
 
 /// An address that has called one port of a pod in plain text.
@@ -72,7 +74,9 @@ pub(crate) fn plaintext_callers(addresses: &[IpAddr], node_addresses: &[IpAddr])
     }
     let overflow_age =
         if callers.len() > MAX_LISTED { Some(0) } else { elements(TABLE, &OVERFLOW)?.iter().map(age).min() };
-    Ok(PlaintextCallers { callers: callers.into_values().take(MAX_LISTED).collect(), overflow_age })
+    let started = elements(TABLE, &STARTED)?;
+    let recorded_for = started.first().map_or(0, |it| STARTED_TIMEOUT.saturating_sub(it.expires_in).as_secs());
+    Ok(PlaintextCallers { callers: callers.into_values().take(MAX_LISTED).collect(), overflow_age, recorded_for })
 }
 
 fn age(element: &Element) -> u64 {

@@ -80,8 +80,8 @@ impl LocalPod<'_> {
         let max_age = period.unwrap_or(u64::MAX);
         let problem = if found.overflow_age.is_some_and(|age| age <= max_age) {
             "its list of callers is full"
-        } else if period.is_some_and(|period| !existed(self.workload, period)) {
-            "it is younger than the period"
+        } else if period.is_some_and(|period| found.recorded_for < period) {
+            "it has not been permissive for the whole period"
         } else {
             ""
         };

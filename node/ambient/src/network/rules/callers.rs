@@ -22,9 +22,17 @@ pub(in crate::network) const IPV6: Set = Set::recent_ipv6_callers(c"callers6", 1
 /// Holds the families whose set had no place for a caller.
 pub(in crate::network) const OVERFLOW: Set = Set::recent_families(c"callers_overflow", 12);
 
+/// Holds one element, whose remaining time tells when the recording began.
+pub(in crate::network) const STARTED: Set = Set::expiring_families(c"callers_started", 13);
+pub(in crate::network) const STARTED_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+
 pub(super) fn add_objects(set: &Ruleset<'_>, batch: &mut Batch) {
+    batch.add_set(&STARTED);
     if set.records_callers {
         [IPV4, IPV6, OVERFLOW].iter().for_each(|set| batch.add_set(set));
+        batch.add_families(&STARTED, [Ipv4Addr::UNSPECIFIED.into()], STARTED_TIMEOUT.as_millis() as u64);
+    } else {
+        batch.flush_set(&STARTED);
     }
 }
 
