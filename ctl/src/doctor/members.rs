@@ -175,7 +175,11 @@ pub(super) async fn findings(peer: &Peer) -> Check {
         format!("the configuration has {}", human::count(errors.len(), "error")),
         errors,
         "Correct these objects. `meshctl analyze` lists all findings, and the manual's finding codes give the remedies.",
-    ).problem(Status::Warning, "removed nodes may keep their access",
-findings.iter().filter(|finding| REMOVAL_CODES.contains(&finding.code.as_str())).map(line).collect(),
-"Finish the upgrade of all peers, and of the reconcilers' Role.")
+    )
+    .problem(
+        Status::Warning,
+        "removed nodes may keep their access",
+        findings.iter().filter(|finding| REMOVAL_CODES.contains(&finding.code.as_str())).map(line).collect(),
+        "Finish the upgrade of all peers, and of the reconcilers' Role.",
+    )
 }

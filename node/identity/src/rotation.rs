@@ -21,11 +21,9 @@ pub(crate) struct StoredAuthority {
     pub(super) certificate: String,
 }
 
-impl StoredAuthority {
-    fn has_been_expired_for(&self, duration: Duration) -> bool {
-        let period = certificates(&self.certificate).ok().and_then(|all| validity(all.first()?).ok());
-        period.is_some_and(|(_, not_after)| not_after + duration <= SystemTime::now())
-    }
+fn has_been_expired_for(certificate: &str, duration: Duration) -> bool {
+    let period = certificates(certificate).ok().and_then(|all| validity(all.first()?).ok());
+    period.is_some_and(|(_, not_after)| not_after + duration <= SystemTime::now())
 }
 
 /// A CA that can issue the mesh's certificates. Its own certificate is the trust anchor, not the root above it.
@@ -71,6 +69,12 @@ impl Authorities {
     /// Whether the issuer signs, and no other CA is trusted.
     pub fn has_adopted(&self, issuer: &OutsideIssuer) -> bool {
         self.signing.certificate == issuer.0.certificate && self.next.is_none() && self.before.is_none()
+    }
+
+    /// Whether a rotation is in progress, and the CA that it replaces has expired.
+    pub fn replaces_expired_ca(&self) -> bool {
+        let replaced = self.before.as_ref().or(self.next.as_ref().map(|_| &self.signing.certificate));
+        replaced.is_some_and(|certificate| has_been_expired_for(certificate, Duration::ZERO))
     }
 
     /// The mesh ID.
@@ -135,13 +139,13 @@ impl Authorities {
             let after = Authorities { word: trigger.to_owned(), ..self.clone() };
             return Ok(Some((after, "CA rotation request ignored: renew the issuer's Secret instead")));
         }
-        if self.next.as_ref().is_some_and(|next| next.has_been_expired_for(Duration::ZERO)) {
+        if self.next.as_ref().is_some_and(|next| has_been_expired_for(&next.certificate, Duration::ZERO)) {
             let after = Authorities { next: None, ..self.clone() };
             return Ok(Some((after, "CA rotation abandoned: the new CA has expired")));
         }
         if self.next.is_some() || self.before.is_some() {
             // After the grace period, no peer's report can be verified.
-            let peers = if self.signing.has_been_expired_for(EXPIRED_GRACE) { &[] } else { peers };
+            let peers = if has_been_expired_for(&self.signing.certificate, EXPIRED_GRACE) { &[] } else { peers };
             return self.step(None, peers);
         }
         Ok(issuer.filter(|issuer| !self.has_adopted(issuer)).map(|issuer| {

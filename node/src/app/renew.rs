@@ -25,6 +25,8 @@ const CHECK: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_secs(60);
 /// Time between attempts to join again after the node's Node was deleted.
 const REJOIN_PAUSE: Duration = Duration::from_secs(10);
+/// How long a node hears no other peer before it joins again, in case they refuse its certificate.
+const ISOLATION_TIME: Duration = Duration::from_secs(60);
 /// How long expired certificates are still accepted after renewal recovers. This gives the other nodes time to retry,
 /// and the kubelet time to replace expired tokens.
 const RECOVERY: Duration = Duration::from_secs(300);
@@ -180,11 +182,20 @@ pub(super) struct Renewal {
     joined: NodeCredentials,
     renew_at: f64,
     rejoin_at: Instant,
+    /// When it last had a live peer, or last tried to join for lack of one.
+    alone_since: Instant,
 }
 
 impl Renewal {
     pub(super) fn new(identity: NodeIdentity, joiner: Joiner, joined: NodeCredentials) -> Self {
-        Renewal { identity, joiner, joined, renew_at: renew_at(), rejoin_at: Instant::now() }
+        Renewal {
+            identity,
+            joiner,
+            joined,
+            renew_at: renew_at(),
+            rejoin_at: Instant::now(),
+            alone_since: Instant::now(),
+        }
     }
 
     /// Runs until [`Phase::Cut`].
@@ -199,6 +210,7 @@ impl Renewal {
         loop {
             self.follow_trust();
             self.rejoin_if_removed(&members).await;
+            self.rejoin_if_isolated(&members).await;
             let due = self.identity.is_due(self.renew_at);
             if due && Instant::now() >= not_before {
                 match self.renew(&members).await {
@@ -241,6 +253,19 @@ impl Renewal {
             Err(error) => meshgate_runtime::warn_throttled!("no certificate for the current Node; retrying: {error}"),
         }
         self.rejoin_at = Instant::now() + REJOIN_PAUSE;
+    }
+
+    /// A restore of etcd brings a deleted Node back with its UID, so nothing else tells the node that it was removed.
+    async fn rejoin_if_isolated(&mut self, members: &watch::Receiver<Arc<Members>>) {
+        if members.borrow().alive().any(|member| member.facts.node != self.joiner.node) {
+            self.alone_since = Instant::now();
+        } else if self.alone_since.elapsed() >= ISOLATION_TIME {
+            match self.renew(members).await {
+                Ok(()) => info!(node = %self.identity.node(), "joined again, because no other peer responds"),
+                Err(error) => tracing::debug!("no other peer responds, and joining again failed: {error}"),
+            }
+            self.alone_since = Instant::now();
+        }
     }
 
     /// Adopts the roots in the mounted trust ConfigMap, which change during a CA rotation.

@@ -4,11 +4,12 @@
 //! once all peers have completed the previous one.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use meshgate_control::LeaderHandle;
 use meshgate_control::kubernetes::bootstrap::{AuthoritiesVersion, Bootstrap};
 use meshgate_control::kubernetes::issuer::IssuerState;
+use meshgate_core::intent::Severity;
 use meshgate_identity::{Authorities, MeshCa, OutsideIssuer, RunDir, StepError, TrustReport};
 use meshgate_replica::gossip::Members;
 use meshgate_runtime::drain::{Drain, Phase};
@@ -22,6 +23,12 @@ use super::issuer::{IssuerMonitor, set_condition};
 
 /// Poll interval of the stored state: in directory mode, and on Kubernetes.
 const POLL_INTERVALS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
+
+/// A step that takes longer has stalled. The kubelet needs a minute or two to update a mounted ConfigMap.
+const STALL_TIME: Duration = Duration::from_secs(600);
+
+/// Code of the finding about a stalled rotation.
+const ROTATION_STALLED: &str = "MG0511";
 
 /// Where the rotation state is stored.
 pub(super) enum RotationStore {
@@ -86,7 +93,8 @@ impl Base<'_> {
                 (RotationStore::Cluster(api), Some(_)) => Some(IssuerMonitor::new(api.clone(), &ca, &self.telemetry)),
                 _ => None,
             };
-            let rotation = Rotation { ca, store, issuer, is_condition_removed: false, leader, members };
+            let rotation =
+                Rotation { ca, store, issuer, is_condition_removed: false, waiting_since: None, leader, members };
             tasks.spawn_ok("authorities", rotation.run(self.drain.clone()));
         }
     }
@@ -99,6 +107,8 @@ pub(super) struct Rotation {
     /// `None` if the mesh generates its CAs.
     issuer: Option<IssuerMonitor>,
     is_condition_removed: bool,
+    /// When the current step first had to wait.
+    waiting_since: Option<Instant>,
     pub leader: Option<LeaderHandle>,
     pub members: watch::Receiver<Arc<Members>>,
 }
@@ -117,11 +127,25 @@ impl Rotation {
                     if now != waits && !now.is_empty() {
                         info!("rotating the mesh's CA: {now}");
                     }
+                    self.report_stall(&now);
                     waits = now;
                 }
                 // The current CA stays in use.
                 Err(error) => debug!("cannot read or update the stored CA state: {error:#}"),
             }
+        }
+    }
+
+    fn has_stalled(&self) -> bool {
+        self.waiting_since.is_some_and(|since| since.elapsed() >= STALL_TIME)
+    }
+
+    /// `waits` says what the current step waits for, if anything.
+    fn report_stall(&mut self, waits: &str) {
+        self.waiting_since = (!waits.is_empty()).then(|| self.waiting_since.unwrap_or_else(Instant::now));
+        if let Some(leader) = &self.leader {
+            let message = self.has_stalled().then(|| format!("the rotation of the mesh's CA has stalled: {waits}"));
+            leader.book().set_trust_finding(ROTATION_STALLED, Severity::Error, message);
         }
     }
 
@@ -155,7 +179,10 @@ impl Rotation {
             let members = self.members.borrow();
             // Wait for dead gateways, whose nodes come back, but not for dead reconciler pods.
             let there = members.nodes().filter(|member| member.alive || member.facts.roles.gateway);
+            // Leaving some peers behind is better than losing all of them at the end of the grace period.
+            let gives_up = self.has_stalled() && read.authorities.replaces_expired_ca();
             let peers: Vec<_> = there
+                .filter(|_| !gives_up)
                 .map(|member| {
                     let facts = &member.facts;
                     (facts.node.to_string(), TrustReport { roots: &facts.authorities, settled: facts.settled })
@@ -170,7 +197,9 @@ impl Rotation {
         match step {
             Ok(None) => {}
             Ok(Some((next, said))) => {
-                self.store.write(&next, read.at).await?;
+                if let Err(error) = self.store.write(&next, read.at).await {
+                    return Ok(format!("cannot store the next step: {error:#}"));
+                }
                 info!("{said}");
                 self.ca.follow(&next)?;
             }

@@ -149,5 +149,8 @@ fn an_issuer_that_expires_in_use_has_a_grace_period_and_can_always_be_replaced()
         let silent = [("n".to_owned(), TrustReport { roots: &[], settled: true })];
         let waits = step(&Authorities::first(&expired), &renewed).step_towards(Some(&renewed), None, &silent).is_err();
         assert_eq!(waits, is_in_grace);
+        let started = step(&Authorities::first(&expired), &renewed);
+        assert!(started.replaces_expired_ca() && step(&started, &renewed).replaces_expired_ca());
+        assert!(!step(&Authorities::first(&fresh()), &renewed).replaces_expired_ca());
     }
 }
