@@ -80,6 +80,10 @@ pub trait ReplicaView: Send + Sync {
     fn peers_without(&self, _feature: u32) -> BTreeSet<String> {
         BTreeSet::new()
     }
+    /// Whether a gateway is known on any of these nodes, even one that is down for now.
+    fn has_gateway_on(&self, _nodes: &BTreeSet<String>) -> bool {
+        true
+    }
 }
 
 /// Makes the signing key of an epoch.

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, ensure};
+use meshgate_api::source::NODE_LABELS_FILE as FILE;
 use meshgate_core::compile::codes;
 use meshgate_core::intent::Finding;
 use meshgate_core::snapshot::Labels;
@@ -14,8 +15,6 @@ use meshgate_core::snapshot::Labels;
 use crate::kubernetes::observed_node::ObservedNodes;
 use crate::source::SourceConfig;
 
-/// The file in a source directory. Each line is `NODE LABEL=VALUE...`.
-const FILE: &str = "node-labels";
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// Labels by node name.
@@ -90,7 +89,7 @@ fn read(path: &Path) -> anyhow::Result<String> {
 
 fn parse(text: &str) -> anyhow::Result<LabelsByNode> {
     let mut nodes = LabelsByNode::new();
-    for (number, line) in (1..).zip(text.lines()) {
+    for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
         let mut words = line.split_whitespace().take_while(|word| !word.starts_with('#'));
         let Some(node) = words.next() else { continue };
         ensure!(!node.contains(['=', ':']), "line {number}: expected a node's name first, found {node:?}");

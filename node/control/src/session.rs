@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow};
 use meshgate_api::Batch;
 use meshgate_core::compile::{AmbientMode, Compiled, Compiler};
-use meshgate_core::intent::{Finding, ObjectKind, ObjectRef};
+use meshgate_core::intent::{Finding, ObjectKind, ObjectRef, Spec};
 use meshgate_core::replica::first_rev;
 use meshgate_core::snapshot::{ExtendedChange, Key, Kind, SnapshotId};
 use meshgate_runtime::drain::{Drain, Phase};
@@ -27,6 +27,7 @@ use crate::fault_log::log_findings;
 use crate::key_sets::{KeySetChanges, KeySetPublisher};
 use crate::last_good::LastGood;
 use crate::node_sets::NodeSets;
+use crate::source::SourceConfig;
 use crate::status_store::{PassRecord, StatusStore};
 use crate::trust::TrustInputs;
 
@@ -39,8 +40,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Interval of full reads, which retry an unreadable source and pick up changes that inotify missed.
 const RESCAN_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long a new leader may take to discover the older peers that the previous leader published for.
-const DISCOVERY_TIME: Duration = Duration::from_secs(10);
+/// How long a new leader may take to discover the other peers.
+pub(crate) const DISCOVERY_TIME: Duration = Duration::from_secs(10);
 
 /// Leads until the term ends or the process drains.
 ///
@@ -62,6 +63,7 @@ pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut LeaderState
     } else if batch.changes.iter().any(|(object, _)| object.kind == ObjectKind::RoutePolicy) {
         catch_up(config, term, CATCH_UP_FOR_KEY_SETS);
     }
+    wait_for_nodes(config, term, &batch);
     let held = config.replica.held();
     let rev = first_rev(held.0, config.replica.newest(), desk.last_rev);
     let allocations = merge_allocations(held_allocations(&held.1), source.allocations());
@@ -179,14 +181,32 @@ const CATCH_UP_FOR_ENROLLMENT: Duration = Duration::from_secs(30);
 /// How much longer it waits if that state may have key sets, whose providers may be down.
 const CATCH_UP_FOR_KEY_SETS: Duration = Duration::from_secs(10);
 
-/// Poll interval during that wait.
+/// How long a new leader waits for the list of Nodes.
+const NODES_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Poll interval during those waits.
 const CATCH_UP_POLL: Duration = Duration::from_millis(5);
 
 /// Waits until the local replica has the newest head that live peers announce, because address allocations and
 /// generations continue from it. The wait is bounded, because announcements are unverified and may be false.
 fn catch_up(config: &ReconcileConfig, term: &Term, within: Duration) {
+    wait_while(term, within, || config.replica.head() < config.replica.newest());
+}
+
+/// Waits for the Nodes if the source has a node selector. A leader without a snapshot would otherwise empty every set.
+fn wait_for_nodes(config: &ReconcileConfig, term: &Term, batch: &Batch) {
+    let mut objects = batch.changes.iter().filter_map(|(_, object)| object.as_ref());
+    if let SourceConfig::Kubernetes(source) = &config.source
+        && objects
+            .any(|it| matches!(it.spec, Spec::GatewayParameters(_)) && it.meta.extensions().node_selector.is_some())
+    {
+        wait_while(term, NODES_TIMEOUT, || source.view().nodes().is_none());
+    }
+}
+
+fn wait_while(term: &Term, within: Duration, is_waiting: impl Fn() -> bool) {
     let give_up = Instant::now() + within;
-    while config.replica.head() < config.replica.newest() && term.holds() && Instant::now() < give_up {
+    while is_waiting() && term.holds() && Instant::now() < give_up {
         std::thread::sleep(CATCH_UP_POLL);
     }
 }
@@ -313,9 +333,8 @@ impl LeaderSession<'_> {
             self.compiler.set_key_problems(problems);
         }
         let quiet = changes.is_empty() && keys.is_empty() && freed.is_empty() && !self.first && !is_outdated;
-        let (gone, appeared): (Vec<_>, Vec<_>) = changes.iter().partition(|(_, object)| object.is_none());
-        let name = |pairs: Vec<&(ObjectRef, _)>| pairs.into_iter().map(|(object, _)| object.clone()).collect();
-        let (gone, appeared) = (name(gone), name(appeared));
+        let gone = changes.iter().filter(|(_, now)| now.is_none()).map(|(name, _)| name.clone()).collect();
+        let appeared = changes.iter().filter(|(_, now)| now.is_some()).map(|(name, _)| name.clone()).collect();
         let retained_targets = self.last_good.policy_targets(&changes);
         let Compiled { resources, findings, mut statuses } = self.compiler.apply_all(changes, refusals);
         if self.first || resources.iter().any(|(key, _)| key.kind == Kind::NamespaceMesh) {

@@ -220,6 +220,10 @@ impl ReplicaView for LocalReplicaView {
         let older = members.alive().chain(gateways).filter(|member| !members.supports(member, feature));
         older.map(|member| member.facts.node.to_string()).collect()
     }
+
+    fn has_gateway_on(&self, nodes: &BTreeSet<String>) -> bool {
+        self.members.borrow().nodes().any(|member| member.facts.roles.gateway && nodes.contains(&*member.facts.node.0))
+    }
 }
 
 /// The admin API's view of a process without the gateway role.

@@ -32,6 +32,7 @@ fn a_node_outside_the_set_has_no_key_and_is_refused_one() {
 
     site.label(&[192]);
     site.eventually("the new member serves", || serves(192) && site.keys(192) == all);
+    assert_ne!(site.given(190, 191, &all), all, "a node that drains gets no listener key");
     site.eventually("the former one erases its keys", || request(191, "").is_empty() && site.keys(191) == shared);
     assert_eq!(site.given(190, 191, &all), shared);
 }
@@ -78,7 +79,10 @@ fn a_gateway_only_narrows_its_class_and_mistakes_are_reported() {
     let mut admin = AdminClient::new(site.admin(196));
     assert_eq!(site.runtime.block_on(admin.wait(route)).unwrap().get_ref().result, "rejected");
 
-    site.write("source/node-labels", &format!("n197 {EDGE}=true team=red\n"));
+    site.write("source/node-labels", &format!("n1 {EDGE}=true team=red\n"));
+    site.wait_for_finding("MG0214", "no gateway runs");
+
+    site.write("source/node-labels", &format!("\u{feff}n197 {EDGE}=true team=red\r\n"));
     site.eventually("the node with both labels serves", || serves(197));
     under_load(197, || {
         site.write("source/node-labels", "n197 team\n");
@@ -110,7 +114,14 @@ fn a_new_selector_and_new_generations_fail_no_request() {
 
         site.write("run/key-generation", "3");
         site.eventually("only the listener's key stays", || site.keys(200).intersection(&both).count() == 1);
+        site.write("run/key-generation", "2");
+        site.wait_for_finding("MG0218", "were replaced");
         assert_eq!(site.given(199, 200, &both).len(), 1);
+
+        site.select("class", "");
+        site.eventually("all nodes serve again", || serves(201));
+        let epoch = std::fs::read_to_string(site.path().join("run/epoch")).unwrap();
+        assert!(epoch.contains("needs-access-rules"), "a released leader would return to the first keys: {epoch}");
     });
 }
 

@@ -85,7 +85,7 @@ pub(super) fn list(root: &Path) -> io::Result<Listing> {
             let path = format!("{directory}{name}");
             match fs::metadata(root.join(&path)) {
                 // The files of a mounted ConfigMap are reached through the symlinks that point into `..data`.
-                _ if name.starts_with("..") => {}
+                _ if name.starts_with("..") || path == super::NODE_LABELS_FILE => {}
                 _ if name.starts_with('.') => listing.skipped.push(path),
                 // Links come last, so that a directory is known by its own name if it has one here.
                 Ok(meta) if meta.is_dir() && is_link => next.push_back((path + "/", identity(&meta))),

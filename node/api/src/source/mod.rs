@@ -31,6 +31,9 @@ pub use self::summary::Summary;
 pub use self::watch::{Changes, Waker, Watcher};
 use crate::translate::PrivateKey;
 
+/// The file beside the manifests that has the labels of nodes. Each line is `NODE LABEL=VALUE...`.
+pub const NODE_LABELS_FILE: &str = "node-labels";
+
 /// Maximum size of a manifest file, in bytes.
 pub const MAX_FILE: u64 = 16 << 20;
 

@@ -163,5 +163,13 @@ mod tests {
             Marker::AccessRules
         );
         assert_eq!(put("RoutePolicy", json!({"targetRefs": targets, "timeouts": {"request": "5s"}})), Marker::None);
+        for confined in [json!({"networkPolicy": {}}), json!({"nodeSelector": {"matchLabels": {"edge": "true"}}})] {
+            assert_eq!(put("GatewayParameters", confined), Marker::AccessRules);
+            assert_eq!(put("GatewayParameters", json!({})), Marker::None);
+        }
+        for (action, marker) in [("ALLOW", Marker::None), ("DENY", Marker::AccessRules)] {
+            let spec = json!({"action": action, "targetRefs": [{"kind": "Pod", "selector": {}}], "rules": [{}]});
+            assert_eq!(put("AuthorizationPolicy", spec), marker);
+        }
     }
 }

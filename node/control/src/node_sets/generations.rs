@@ -18,6 +18,8 @@ use crate::ready_since::now as unix_time;
 const DISTRIBUTION_TIME: Duration = Duration::from_secs(3);
 /// The most earlier generations that still open. An invalid cookie is tried with each.
 const MAX_RETIRED: usize = 4;
+/// The most replaced generations whose names are refused.
+const MAX_REPLACED: usize = 256;
 const MAX_NAME_BYTES: usize = 63;
 
 struct Request<'a> {
@@ -81,7 +83,7 @@ impl Generations {
     /// Takes the next step. `drained_at` is when all former members will have stopped serving.
     pub(super) fn update(&mut self, drained_at: Option<Instant>) {
         let text = self.requested();
-        let request = parse(&text);
+        let request = parse(&text).filter(|request| !self.is_replaced(request));
         self.next.take_if(|next| request.as_ref().is_none_or(|request| request.name != next.name));
         if let Some(Request { name, grace }) = request {
             if name != self.state.current {
@@ -96,6 +98,10 @@ impl Generations {
         self.seen = text;
     }
 
+    fn is_replaced(&self, request: &Request<'_>) -> bool {
+        self.state.replaced.iter().any(|name| name == request.name)
+    }
+
     fn advance(&mut self, name: &str, drained_at: Option<Instant>) {
         let now = Instant::now();
         let not_before = drained_at.unwrap_or(now);
@@ -106,8 +112,11 @@ impl Generations {
             return;
         }
         self.next = None;
+        if self.state.replaced.len() >= MAX_REPLACED {
+            self.state.replaced.remove(0);
+        }
+        self.state.replaced.push(self.state.current.clone());
         let retired = &mut self.state.retired;
-        retired.remove(name);
         let oldest = retired.iter().min_by_key(|(_, end)| **end).map(|(name, _)| name.clone());
         if let Some(oldest) = oldest.filter(|_| retired.len() >= MAX_RETIRED) {
             retired.remove(&oldest);
@@ -123,11 +132,19 @@ impl Generations {
     }
 
     pub(super) fn problem(&self) -> Option<Finding> {
-        let source = self.source.as_ref().filter(|_| !self.seen.is_empty() && parse(&self.seen).is_none())?;
-        Some(codes::KEY_GENERATION_INVALID.finding(format!(
-            "{} is invalid, so the previous keys stay in use; expected a name of up to {MAX_NAME_BYTES} letters, digits \
-             or -_.:+ with an optional grace period in h, m or s, as in 2027-01,grace=24h",
-            source.name()
-        )))
+        let source = self.source.as_ref().filter(|_| !self.seen.is_empty())?.name();
+        let message = match parse(&self.seen) {
+            None => format!(
+                "{source} is invalid, so the previous keys stay in use; expected a name of up to {MAX_NAME_BYTES} letters, \
+                 digits or -_.:+ with an optional grace period in h, m or s, as in 2027-01,grace=24h"
+            ),
+            Some(request) if self.is_replaced(&request) => format!(
+                "{source} names the generation {}, whose keys were replaced, so {} stays in use; restore that name or \
+                 choose a new one",
+                request.name, self.state.current
+            ),
+            Some(_) => return None,
+        };
+        Some(codes::KEY_GENERATION_INVALID.finding(message))
     }
 }

@@ -69,7 +69,8 @@ impl SealingKeySource {
             let read_at = Instant::now();
             match self.read().await {
                 Ok(text) => {
-                    *self.last.lock() = Some(Requested { text: text.trim().to_owned(), read_at });
+                    *self.last.lock() =
+                        Some(Requested { text: text.trim_start_matches('\u{feff}').trim().to_owned(), read_at });
                     return;
                 }
                 Err(error) => meshgate_runtime::warn_throttled!("cannot read {}: {error:#}", self.name()),

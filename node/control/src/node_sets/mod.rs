@@ -31,6 +31,7 @@ use self::unserved::{StatusChanges, Unserved};
 use crate::node_labels::NodeLabels;
 use crate::placement::Placements;
 use crate::publish::Resources;
+use crate::session::DISCOVERY_TIME;
 use crate::source::SourceConfig;
 use crate::status_store::StatusStore;
 use crate::{ReconcileConfig, zones};
@@ -59,6 +60,9 @@ pub(crate) struct NodeSets<'a> {
     sets: BTreeMap<NodeSelector, NodeSet>,
     /// The keys that this term has given out.
     offered: Vec<KeyHash>,
+    /// The sets that have members, but no gateway on any of them.
+    without_gateways: BTreeSet<NodeSelector>,
+    began: Instant,
     /// `None` before the first pass.
     updated_at: Option<Instant>,
 }
@@ -87,6 +91,8 @@ impl<'a> NodeSets<'a> {
             placements: Placements::default(),
             sets,
             offered: Vec::new(),
+            without_gateways: BTreeSet::new(),
+            began: Instant::now(),
             updated_at: None,
         }
     }
@@ -98,8 +104,16 @@ impl<'a> NodeSets<'a> {
 
     fn is_step_due(&self) -> bool {
         self.updated_at.is_none_or(|at| {
-            at.elapsed() >= STEP_INTERVAL && (self.membership.drained_at().is_some() || self.generations.is_changing())
+            at.elapsed() >= STEP_INTERVAL
+                && (self.membership.drained_at().is_some()
+                    || self.generations.is_changing()
+                    || self.find_sets_without_gateways() != self.without_gateways)
         })
+    }
+
+    fn find_sets_without_gateways(&self) -> BTreeSet<NodeSelector> {
+        let sets = self.sets.values().filter(|set| !set.members.is_empty() && self.began.elapsed() >= DISCOVERY_TIME);
+        sets.filter(|set| !self.config.replica.has_gateway_on(&set.members)).map(|set| set.selector.clone()).collect()
     }
 
     /// Whether a leader of an older version would give out keys, or return to replaced ones.
@@ -167,7 +181,8 @@ impl<'a> NodeSets<'a> {
         }
         self.sets = sets;
         self.placements.gateways = Arc::new(self.membership.placements());
-        self.unserved.update(&self.placements.gateways, self.labels.all().is_some());
+        self.without_gateways = self.find_sets_without_gateways();
+        self.unserved.update(&self.placements.gateways, &self.without_gateways, self.labels.all().is_some());
         self.updated_at = Some(Instant::now());
     }
 

@@ -1,6 +1,6 @@
-//! Reports the Gateways whose node set is empty, in findings and conditions.
+//! Reports the Gateways whose node set is empty or has no gateway, in findings and conditions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use meshgate_core::compile::{Condition, ObjectStatus, codes};
@@ -23,12 +23,22 @@ pub(super) struct Unserved {
 }
 
 impl Unserved {
-    pub(super) fn update(&mut self, placements: &BTreeMap<Key, Placement>, are_nodes_known: bool) {
+    pub(super) fn update(
+        &mut self,
+        placements: &BTreeMap<Key, Placement>,
+        without_gateways: &BTreeSet<NodeSelector>,
+        are_nodes_known: bool,
+    ) {
         let cause = |selector: &NodeSelector| {
             if *selector == NodeSelector::unknown() {
                 "the class's GatewayParameters are missing or invalid and may have a spec.nodeSelector, so no node serves \
                  it; correct them or the reference"
                     .to_owned()
+            } else if without_gateways.contains(selector) {
+                format!(
+                    "no gateway runs on the nodes that match spec.nodeSelector ({selector}); let the DaemonSet tolerate \
+                     their taints, or label other nodes"
+                )
             } else if are_nodes_known {
                 format!(
                     "no node matches spec.nodeSelector of its GatewayParameters ({selector}); label a node or correct it"
@@ -37,7 +47,9 @@ impl Unserved {
                 format!("the nodes' labels have not been read, so none matches spec.nodeSelector ({selector})")
             }
         };
-        let empty = placements.iter().filter(|(_, placement)| placement.members.is_empty());
+        let empty = placements
+            .iter()
+            .filter(|(_, placement)| placement.members.is_empty() || without_gateways.contains(&placement.selector));
         let causes = BTreeMap::from_iter(empty.map(|(key, placement)| (key.clone(), cause(&placement.selector))));
         self.has_changed |= causes != self.causes;
         self.causes = causes;

@@ -144,4 +144,6 @@ pub struct KeyGenerations {
     pub current: String,
     /// Earlier ones, each with the Unix time at which its grace period ends.
     pub retired: BTreeMap<String, u64>,
+    /// The latest of those that have been replaced, oldest first. A name always gives the same keys.
+    pub replaced: Vec<String>,
 }

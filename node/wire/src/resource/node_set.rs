@@ -27,6 +27,8 @@ pub(super) struct NodeSetMessage {
     generation: String,
     #[prost(btree_map = "string, uint64", tag = "7")]
     retired: BTreeMap<String, u64>,
+    #[prost(string, repeated, tag = "8")]
+    replaced: Vec<String>,
 }
 
 pub(super) fn encode_selector(nodes: &NodeSelector) -> pb::LabelSelector {
@@ -46,6 +48,7 @@ pub(super) fn encode(set: &NodeSet) -> NodeSetMessage {
         keys: set.keys.iter().map(|hash| hash.to_vec()).collect(),
         generation: set.generations.current.clone(),
         retired: set.generations.retired.clone(),
+        replaced: set.generations.replaced.clone(),
     }
 }
 
@@ -58,5 +61,6 @@ pub(super) fn decode(message: NodeSetMessage) -> Decoded<Arc<NodeSet>> {
     set.keys = all(message.keys, |hash: Vec<u8>| hash.try_into().map_err(|_| malformed("a key hash is not 32 bytes")))?;
     set.generations.current = message.generation;
     set.generations.retired = message.retired;
+    set.generations.replaced = message.replaced;
     Ok(Arc::new(set))
 }

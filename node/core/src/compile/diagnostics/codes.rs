@@ -121,8 +121,8 @@ codes! {
     /// The file `node-labels` of a source directory cannot be read, so the previous labels stay in use. Write one line
     /// `NODE LABEL=VALUE...` for each node.
     NODE_LABELS_INVALID = "MG0213", Error;
-    /// No node matches the `nodeSelector` of a Gateway and that of its class, so nothing serves it. Label a node or
-    /// correct the GatewayParameters.
+    /// No node with a gateway matches the `nodeSelector` of a Gateway and that of its class, so nothing serves it. Label
+    /// such a node or correct the GatewayParameters.
     NO_NODE_SELECTED = "MG0214", Error;
     /// A `nodeSelector` uses a label that a kubelet may set on its own Node, so a compromised node could join the set
     /// and get its keys. Use a label with the prefix `node-restriction.kubernetes.io/`.
@@ -133,7 +133,8 @@ codes! {
     /// An IngressClass has moved hosts to a Gateway that some of the class's nodes do not serve, so those hosts fail
     /// there. Give the class the Gateway's `nodeSelector`, or a narrower one.
     SUCCESSOR_ON_OTHER_NODES = "MG0217", Error;
-    /// The requested key generation is invalid, so the previous keys stay in use. Write `NAME` or `NAME,grace=DURATION`.
+    /// The requested key generation is invalid or was used before, so the previous keys stay in use. Write `NAME` or
+    /// `NAME,grace=DURATION`, with a new name.
     KEY_GENERATION_INVALID = "MG0218", Error;
     /// A Gateway requests an address of an unsupported type, so it is not served. Use the type `IPAddress`.
     ADDRESS_UNSUPPORTED = "MG0220", Error;
