@@ -324,6 +324,11 @@ def shared_pods(run: Run) -> None:
     run.cluster.policies = [keys, policy("private"), rewriting("private", "/admin"), rewriting("admin", "/public"), own_route]
     run.cluster.apply()
     run.equal("the status of a path that only a protected rule leads to", status(services[0].at("http"), "/admin"), "403")
+    spec = {"targetRefs": [{"kind": "HTTPRoute", "name": "admin"}], "rewrite": {"to": "/public"}}
+    by_policy = [route("vault/admin", [parent], [with_prefix("/admin", forward("far", port))]), make(MESHGATE_API, "RoutePolicy", "vault/admin", spec=spec)]
+    run.cluster.policies = [keys, policy("private"), rewriting("private", "/admin"), *by_policy, own_route]
+    run.cluster.apply()
+    run.equal("the same if a policy has the open rule's rewrite", status(services[0].at("http"), "/admin"), "403")
 
 
 @check()

@@ -29,6 +29,10 @@ NEW_RESTRICTIONS: dict[str, tuple[Object, int]] = {
     "idTokenHeader": ({"oidc": {"issuer": "http://id.test", "clientID": "shop", "idTokenHeader": "X-Id-Token"}}, 401),
     "externalAuth": ({"externalAuth": {"backendRef": {"name": "near", "port": 80}}}, 200),
 }
+NEW_PARAMETERS: dict[str, Object] = {
+    "networkPolicy": {"networkPolicy": {"podLabels": {"app": "edge"}}},
+    "trustedHops": {"trustedProxies": ["192.0.2.0/24"], "trustedHops": 2},
+}
 
 
 class Stream:
@@ -176,14 +180,21 @@ def peers_first(run: Run) -> None:
     upgrade_and_roll_back(run, "reconciler", "peer", "helper")
 
 
-def counting_gateway() -> list[Object]:
-    """A second Gateway, which finds its clients by `trustedHops`."""
+def second_gateway(spec: Object) -> list[Object]:
+    """A Gateway with parameters, and a route."""
     parameters = {"group": "meshgate.dev", "kind": "GatewayParameters", "name": "hops"}
     return [
-        make(MESHGATE_API, "GatewayParameters", "vault/hops", spec={"trustedProxies": ["192.0.2.0/24"], "trustedHops": 2}),
+        make(MESHGATE_API, "GatewayParameters", "vault/hops", spec=spec),
         objects.gateway("vault/hops", [objects.listener("http", GATEWAY_PORT)], infrastructure={"parametersRef": parameters}),
         objects.route("vault/hops", "hops", [objects.forward("far", SERVICE_PORTS["http"])]),
     ]
+
+
+def allow_beside_deny(target: Object) -> list[Object]:
+    """Policies under which this version refuses only a port that nothing uses."""
+    rules = {"ALLOW": {}, "DENY": {"networkAttributes": {"ports": [9]}}}
+    return [make(MESHGATE_API, "AuthorizationPolicy", f"vault/{action.lower()}", spec={"action": action, "targetRefs": [target], "rules": [rule]})
+            for action, rule in rules.items()]
 
 
 @check(short=False)
@@ -210,11 +221,17 @@ def new_restrictions(run: Run) -> None:
             cluster.policies = [users, make(MESHGATE_API, "RoutePolicy", "vault/edge", spec={**EDGE_ROUTE, **spec})]
             cluster.apply()
             run.equal(f"statuses of the old and the new peer with {name}", statuses(), [500, status])
-        cluster.policies += counting_gateway()
-        cluster.apply()
+        restricted = cluster.policies
+        for target in ({"kind": "Gateway", "name": "edge"}, {"kind": "Pod", "selector": {}}):
+            cluster.policies = allow_beside_deny(target)
+            cluster.apply()
+            run.equal(f"the old peer's status with an ALLOW beside a DENY for a {target['kind']}", statuses()[0], 403)
         second = [dataclasses.replace(node.gateway, address=f"127.{node.number}.2.1") for node in cluster.nodes]
-        found = [client.get(node.netns, gateway, "/")[0] for node, gateway in zip(cluster.nodes, second, strict=True)]
-        run.equal("statuses of the old and the new peer with trustedHops", found, [500, 200])
+        for name, spec in NEW_PARAMETERS.items():
+            cluster.policies = restricted + second_gateway(spec)
+            cluster.apply()
+            found = [client.get(node.netns, gateway, "/")[0] for node, gateway in zip(cluster.nodes, second, strict=True)]
+            run.equal(f"statuses of the old and the new peer with {name}", found, [500, 200])
         run.eventually("the epoch is marked", lambda: "needs-access-rules" not in epoch.read_text())
         marked = epoch.read_text()
         restart(cluster.reconciler, old)
