@@ -11,11 +11,25 @@ from testkit.tls import Certificate
 # The Services behind the further routes, and the endpoints of each, as in bench/kubernetes.
 SERVICES = 2000
 ENDPOINTS = 10
+POLICIES_PER_NAMESPACE = 10
 
 
 def route(name: str, backend: str, host: str) -> Object:
     """An HTTPRoute that sends everything for a host to one Service."""
     return objects.route(f"bench/{name}", "web", [objects.forward(backend, BACKEND_PORT)], hostnames=[host])
+
+
+def unrelated_policy(index: int) -> Object:
+    """An ALLOW, a DENY for a header or a NetworkPolicy, in one of many other namespaces."""
+    name = f"team{index // POLICIES_PER_NAMESPACE}/p{index}"
+    pods = {"matchLabels": {"app": f"app{index}"}}
+    allow = {"rules": [{"sources": [{"type": "ServiceAccount", "serviceAccount": {"name": "web"}}]}]}
+    deny = {"action": "DENY", "rules": [{"networkAttributes": {"ports": [BACKEND_PORT]},
+                                         "httpAttributes": {"headers": [{"name": "x-debug", "present": True}]}}]}
+    if index % 3 == 2:
+        return objects.make("networking.k8s.io/v1", "NetworkPolicy", name, spec={"podSelector": pods})
+    spec = {"targetRefs": [{"kind": "Pod", "selector": pods}], **(deny if index % 3 else allow)}
+    return objects.make(objects.MESHGATE_API, "AuthorizationPolicy", name, spec=spec)
 
 
 def generate(workload: Workload, node: int, backend: str, certificate: Certificate) -> Iterator[Object]:
@@ -39,3 +53,4 @@ def generate(workload: Workload, node: int, backend: str, certificate: Certifica
         yield from objects.service(f"bench/s{index}", BACKEND_PORT, node_name(node), addresses)
     for index in range(workload.routes):
         yield route(f"r{index}", f"s{index % SERVICES}", host_name(index))
+    yield from map(unrelated_policy, range(workload.policies))

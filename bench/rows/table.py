@@ -108,6 +108,8 @@ ROWS = {
                   AtRest(inspection.scrape), Workload(routes=5000), target=1.0, published=("100 ms", 100), once=True),
     "no-policy": Row("local-128 on a route without a policy, alone and beside a route that has one", PER_REQUEST,
                      policies.without_policy, Workload(), variants={"beside": 1.03}),
+    "local-policies": Row("local-128 beside 1,000 policies in other namespaces", PER_REQUEST, CPU, Workload(policies=1000)),
+    "cross-policies": Row("cross-128 beside 1,000 policies in other namespaces", PER_REQUEST, CPU, Workload(cross=True, policies=1000)),
     "jwt": Row("local-128 with a JWT that the peer has seen before", PER_REQUEST, policies.cached_token, Workload(),
                variants={"unchecked": None, "jwt": 1.2}),
     "limit-even": Row("10 peers share a limit of 1,000 a second, even load", "admitted per second",

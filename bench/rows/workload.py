@@ -62,6 +62,8 @@ class Workload:
     hosts: int = 0
     # Further HTTPRoutes. With any, the gateway and the reconciler are separate processes.
     routes: int = 0
+    # AuthorizationPolicies and NetworkPolicies in other namespaces.
+    policies: int = 0
 
     @property
     def path(self) -> str:
