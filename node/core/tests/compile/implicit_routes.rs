@@ -182,6 +182,6 @@ fn an_endpoint_whose_pod_is_not_published_yet_has_the_mode_of_its_namespace() {
         let objects = [namespace("shop", &[(MeshMode::LABEL, mode)]), gateway, service("shop/cart", &["80"])];
         let mesh = Mesh::of(objects.into_iter().chain([slice("shop/cart-1", Some("cart"), 1)]));
         let port = mesh.table.service(&Key::new(Kind::Service, "shop", "cart"), 80).unwrap();
-        assert_eq!(mesh.table.is_enrolled_endpoint(port.endpoints.iter().next().unwrap()), is_enrolled, "{mode}");
+        assert_eq!(mesh.table.is_enrolled_endpoint(&port.endpoints[0]), is_enrolled, "{mode}");
     }
 }
