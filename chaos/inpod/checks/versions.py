@@ -222,10 +222,13 @@ def new_restrictions(run: Run) -> None:
             cluster.apply()
             run.equal(f"statuses of the old and the new peer with {name}", statuses(), [500, status])
         restricted = cluster.policies
-        for target in ({"kind": "Gateway", "name": "edge"}, {"kind": "Pod", "selector": {}}):
-            cluster.policies = allow_beside_deny(target)
-            cluster.apply()
-            run.equal(f"the old peer's status with an ALLOW beside a DENY for a {target['kind']}", statuses()[0], 403)
+        cluster.policies = allow_beside_deny({"kind": "Gateway", "name": "edge"})
+        # The old peer then also refuses the request for which `apply` would wait.
+        cluster.publish()
+        run.eventually("only the old peer closes a Gateway with an ALLOW beside a DENY", lambda: statuses() != [403, 200])
+        cluster.policies = allow_beside_deny({"kind": "Pod", "selector": {}})
+        cluster.apply()
+        run.equal("statuses of the old and the new peer with both for the pods", statuses(), [403, 200])
         second = [dataclasses.replace(node.gateway, address=f"127.{node.number}.2.1") for node in cluster.nodes]
         for name, spec in NEW_PARAMETERS.items():
             cluster.policies = restricted + second_gateway(spec)
