@@ -306,6 +306,7 @@ tests:
   - *a
   - {series: 'meshgate_findings{instance="a:15020",code="MG0214",severity="error"}', values: 1x3 stale}
   alert_rule_test:
+  - {alertname: MeshgateGatewayWithoutNodes, eval_time: 6m, exp_alerts: []}
   - alertname: MeshgateGatewayWithoutNodes
     eval_time: 2m
     exp_alerts:
