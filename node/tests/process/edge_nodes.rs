@@ -108,13 +108,19 @@ fn a_new_selector_and_new_generations_fail_no_request() {
         drop(leader);
         let leader = site.start(199);
         site.eventually("the new leader publishes", || !leader.logged("published").is_empty());
-        let both = site.keys(200);
-        assert!(both.len() == 5 && both.is_superset(&first));
-        assert_eq!(site.given(199, 200, &both), both);
+        // The leader logs a step before any peer has applied it.
+        let mut both = first.clone();
+        site.eventually("it gives out the keys of both generations", || {
+            both = site.keys(200);
+            both.len() == 5 && both.is_superset(&first) && site.given(199, 200, &both) == both
+        });
 
         site.write("run/key-generation", "3");
         site.eventually("only the listener's key stays", || site.keys(200).intersection(&both).count() == 1);
-        site.write("run/key-generation", "2");
+        let third = site.keys(200);
+        site.write("run/key-generation", "4");
+        site.eventually("the keys are replaced again", || site.keys(200).intersection(&third).count() == 1);
+        site.write("run/key-generation", "3");
         site.wait_for_finding("MG0218", "were replaced");
         assert_eq!(site.given(199, 200, &both).len(), 1);
 

@@ -192,15 +192,22 @@ async fn a_post_outlasts_the_silence_at_which_a_get_is_given_up() {
     let mesh = Mesh::of(&["a", "b"]).await;
     let relay = Relay::before(mesh.node("b").listen, true).await;
     mesh.introduce(&[("b", relay.address)]);
-    let send = async |method| {
+    let is_given_up = async |method| {
         let body = crate::full("");
-        mesh.tunnel("a").http(&"b".into(), header(), &head(method, "/echo"), body.attempt().unwrap()).await.map(drop)
+        let sent = mesh.tunnel("a").http(&"b".into(), header(), &head(method, "/echo"), body.attempt().unwrap()).await;
+        matches!(sent.err().map(|failure| failure.kind), Some(TunnelFailureKind::Broken(why)) if why.contains("not responding"))
     };
-    send("POST").await.unwrap();
-    relay.pass_udp(false, false);
-    let get = async {
-        assert!(send("GET").await.is_err());
+    // A request that takes the TCP fallback meets no silence, so that round shows nothing.
+    for _ in 0..10 {
         relay.pass_udp(true, true);
-    };
-    tokio::join!(send("POST"), get).0.unwrap();
+        eventually("UDP is used", || transport(&mesh) == Some(Transport::Quic)).await;
+        is_given_up("GET").await;
+        relay.pass_udp(false, false);
+        let (post, get) = tokio::join!(is_given_up("POST"), is_given_up("GET"));
+        assert!(!post);
+        if get {
+            return;
+        }
+    }
+    panic!("no GET was given up");
 }
