@@ -15,6 +15,17 @@ use crate::netlink::nftables::transaction;
 /// Lists everything that `apply` changes. The kernel adds the routes of `eth0` in its own time.
 const STATE: &str = "nft list ruleset; ip -4 rule; ip -6 rule; ip route show table all | grep -v eth0";
 
+/// The lines of a listing without the sets and chains for plain-text callers, which stay once a pod has been permissive.
+fn without_callers(listing: &str) -> Vec<&str> {
+    let mut is_inside = false;
+    let is_kept = |line: &&str| {
+        let is_skipped = is_inside || line.contains("caller") && line.ends_with('{');
+        is_inside = is_skipped && *line != "\t}";
+        !is_skipped && !line.is_empty()
+    };
+    listing.lines().filter(is_kept).collect()
+}
+
 fn in_each_family(test: impl Fn(&Lab, Family)) {
     families().into_iter().for_each(|family| test(&Lab::new(), family));
 }
@@ -270,8 +281,11 @@ fn applying_twice_changes_nothing_and_removing_restores_the_namespace() {
         };
         let applied = apply_strict();
         assert_ne!(applied, before);
-        lab.apply(&PodRules::default());
         assert_eq!(apply_strict(), applied);
+        lab.apply(&PodRules::default());
+        let again = apply_strict();
+        assert!(!again.contains("@callers") && !again.contains("goto record_caller"), "{again}");
+        assert_eq!(without_callers(&again), without_callers(&applied));
         let listeners = lab.pod.run(|| listen(&own)).unwrap();
         assert_eq!(listeners.tcp.len(), own.len());
         for at in families().iter().filter(|at| own.contains(&at.pod)) {
