@@ -71,10 +71,14 @@ impl Authorities {
         self.signing.certificate == issuer.0.certificate && self.next.is_none() && self.before.is_none()
     }
 
-    /// Whether a rotation is in progress, and the CA that it replaces has expired.
-    pub fn replaces_expired_ca(&self) -> bool {
-        let replaced = self.before.as_ref().or(self.next.as_ref().map(|_| &self.signing.certificate));
-        replaced.is_some_and(|certificate| has_been_expired_for(certificate, Duration::ZERO))
+    /// Whether the current step should go on without the peers that have not completed it.
+    ///
+    /// Once the old CA has expired, leaving the peers of a stalled step behind is better than losing all peers at the
+    /// end of the grace period. After that period, no peer's report can be verified, so there is nothing to wait for.
+    pub fn should_stop_waiting(&self, has_stalled: bool) -> bool {
+        let old = self.before.as_ref().unwrap_or(&self.signing.certificate);
+        (has_stalled && has_been_expired_for(old, Duration::ZERO))
+            || has_been_expired_for(&self.signing.certificate, EXPIRED_GRACE)
     }
 
     /// The mesh ID.
@@ -144,8 +148,6 @@ impl Authorities {
             return Ok(Some((after, "CA rotation abandoned: the new CA has expired")));
         }
         if self.next.is_some() || self.before.is_some() {
-            // After the grace period, no peer's report can be verified.
-            let peers = if has_been_expired_for(&self.signing.certificate, EXPIRED_GRACE) { &[] } else { peers };
             return self.step(None, peers);
         }
         Ok(issuer.filter(|issuer| !self.has_adopted(issuer)).map(|issuer| {

@@ -1,5 +1,6 @@
 //! Passes the records of removed nodes between the leader, the snapshot, the trust store and the run folder.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -96,9 +97,13 @@ impl Removals {
         let Some(leader) = &self.leader else { return };
         let members = self.members.borrow().clone();
         let older = members.alive().filter(|member| has_removals && !members.supports(member, feature::REMOVED_NODES));
-        let names = Vec::from_iter(older.take(MAX_NAMED).map(|member| &*member.facts.node.0)).join(", ");
+        let nodes = BTreeSet::from_iter(older.map(|member| &*member.facts.node.0));
+        let names = Vec::from_iter(nodes.into_iter().take(MAX_NAMED)).join(", ");
         let message = (!names.is_empty())
             .then(|| format!("peers of an older version accept the certificates of removed nodes, such as: {names}"));
         leader.book().set_trust_finding(REMOVAL_UNENFORCED, Severity::Warning, message);
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -4,7 +4,7 @@
 //! once all peers have completed the previous one.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use meshgate_control::LeaderHandle;
 use meshgate_control::kubernetes::bootstrap::{AuthoritiesVersion, Bootstrap};
@@ -14,7 +14,8 @@ use meshgate_identity::{Authorities, MeshCa, OutsideIssuer, RunDir, StepError, T
 use meshgate_replica::gossip::Members;
 use meshgate_runtime::drain::{Drain, Phase};
 use tokio::sync::watch;
-use tracing::{debug, info};
+use tokio::time::Instant;
+use tracing::{debug, info, warn};
 
 use super::Tasks;
 use super::build::Base;
@@ -122,6 +123,10 @@ impl Rotation {
                 () = tokio::time::sleep(self.store.poll_interval()) => {}
                 () = drain.reached(Phase::Draining) => return,
             }
+            // Not left to the poll, which fails during an outage of the API server. No peer can follow a step then.
+            if !self.is_leader() {
+                self.report_stall("");
+            }
             match self.poll().await {
                 Ok(now) => {
                     if now != waits && !now.is_empty() {
@@ -134,6 +139,10 @@ impl Rotation {
                 Err(error) => debug!("cannot read or update the stored CA state: {error:#}"),
             }
         }
+    }
+
+    fn is_leader(&self) -> bool {
+        self.leader.as_ref().is_some_and(|leader| leader.term().is_some())
     }
 
     fn has_stalled(&self) -> bool {
@@ -171,30 +180,11 @@ impl Rotation {
         if self.ca.follow(&read.authorities)? {
             info!(roots = ?self.ca.trust().roots(), "rotating the mesh's CA: updated the trusted roots");
         }
-        if self.leader.as_ref().is_none_or(|leader| leader.term().is_none()) {
+        if !self.is_leader() {
             return Ok(String::new());
         }
         self.update_condition(&read.authorities, issuer.as_ref()).await;
-        let step = {
-            let members = self.members.borrow();
-            // Wait for dead gateways, whose nodes come back, but not for dead reconciler pods.
-            let there = members.nodes().filter(|member| member.alive || member.facts.roles.gateway);
-            // Leaving some peers behind is better than losing all of them at the end of the grace period.
-            let gives_up = self.has_stalled() && read.authorities.replaces_expired_ca();
-            let peers: Vec<_> = there
-                .filter(|_| !gives_up)
-                .map(|member| {
-                    let facts = &member.facts;
-                    (facts.node.to_string(), TrustReport { roots: &facts.authorities, settled: facts.settled })
-                })
-                .collect();
-            if self.issuer.is_some() {
-                read.authorities.step_towards(issuer.as_ref(), read.request.as_deref(), &peers)
-            } else {
-                read.authorities.step(read.request.as_deref(), &peers)
-            }
-        };
-        match step {
+        match self.next_step(&read, issuer.as_ref()) {
             Ok(None) => {}
             Ok(Some((next, said))) => {
                 if let Err(error) = self.store.write(&next, read.at).await {
@@ -208,4 +198,35 @@ impl Rotation {
         }
         Ok(String::new())
     }
+
+    fn next_step(
+        &self,
+        state: &RotationState,
+        issuer: Option<&OutsideIssuer>,
+    ) -> Result<Option<(Authorities, &'static str)>, StepError> {
+        let step = |peers: &[(String, TrustReport<'_>)]| {
+            if self.issuer.is_some() {
+                state.authorities.step_towards(issuer, state.request.as_deref(), peers)
+            } else {
+                state.authorities.step(state.request.as_deref(), peers)
+            }
+        };
+        let members = self.members.borrow().clone();
+        // Wait for dead gateways, whose nodes come back, but not for dead reconciler pods.
+        let awaited = members.nodes().filter(|member| member.alive || member.facts.roles.gateway);
+        let peers = Vec::from_iter(awaited.map(|member| {
+            let metadata = &member.facts;
+            (metadata.node.to_string(), TrustReport { roots: &metadata.authorities, settled: metadata.settled })
+        }));
+        match step(&peers) {
+            Err(waits @ StepError::Waits { .. }) if state.authorities.should_stop_waiting(self.has_stalled()) => {
+                warn!("rotating the mesh's CA: the old CA has expired; no longer {waits}");
+                step(&[])
+            }
+            result => result,
+        }
+    }
 }
+
+#[cfg(test)]
+pub(super) mod tests;

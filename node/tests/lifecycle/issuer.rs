@@ -2,9 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use meshgate_identity::{
-    Authorities, CaFiles, InstanceId, IssuerFault, MeshCa, NodeIdentity, OutsideIssuer, TrustReport,
-};
+use meshgate_identity::{Authorities, CaFiles, InstanceId, IssuerFault, MeshCa, NodeIdentity, OutsideIssuer};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
@@ -146,11 +144,10 @@ fn an_issuer_that_expires_in_use_has_a_grace_period_and_can_always_be_replaced()
         let expired = files(&profile(-100 * HOUR, -hours * HOUR), &KeyPair::generate().unwrap());
         let ca = open(&expired);
         assert_eq!(ca.trust().peer_node(&[node(&ca).certificate_der()]).is_ok(), is_in_grace);
-        let silent = [("n".to_owned(), TrustReport { roots: &[], settled: true })];
-        let waits = step(&Authorities::first(&expired), &renewed).step_towards(Some(&renewed), None, &silent).is_err();
-        assert_eq!(waits, is_in_grace);
         let started = step(&Authorities::first(&expired), &renewed);
-        assert!(started.replaces_expired_ca() && step(&started, &renewed).replaces_expired_ca());
-        assert!(!step(&Authorities::first(&fresh()), &renewed).replaces_expired_ca());
+        assert_eq!(started.should_stop_waiting(false), !is_in_grace);
+        let switched = step(&started, &renewed);
+        assert!(!switched.should_stop_waiting(false), "peers can report again under the new CA");
+        assert!(started.should_stop_waiting(true) && switched.should_stop_waiting(true));
     }
 }
