@@ -25,7 +25,7 @@ const CHECK: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_secs(60);
 /// Time between attempts to join again after the node's Node was deleted.
 const REJOIN_PAUSE: Duration = Duration::from_secs(10);
-/// How long a node hears no other peer before it joins again, in case they refuse its certificate.
+/// How long a node hears no reconciler before it joins again, in case the mesh refuses its certificate.
 const ISOLATION_TIME: Duration = Duration::from_secs(60);
 /// How long expired certificates are still accepted after renewal recovers. This gives the other nodes time to retry,
 /// and the kubelet time to replace expired tokens.
@@ -182,8 +182,8 @@ pub(super) struct Renewal {
     joined: NodeCredentials,
     renew_at: f64,
     rejoin_at: Instant,
-    /// When it last had a live peer, or last tried to join for lack of one.
-    alone_since: Instant,
+    /// When it last heard a reconciler, or last tried to join again.
+    isolated_since: Instant,
 }
 
 impl Renewal {
@@ -194,7 +194,7 @@ impl Renewal {
             joined,
             renew_at: renew_at(),
             rejoin_at: Instant::now(),
-            alone_since: Instant::now(),
+            isolated_since: Instant::now(),
         }
     }
 
@@ -210,7 +210,6 @@ impl Renewal {
         loop {
             self.follow_trust();
             self.rejoin_if_removed(&members).await;
-            self.rejoin_if_isolated(&members).await;
             let due = self.identity.is_due(self.renew_at);
             if due && Instant::now() >= not_before {
                 match self.renew(&members).await {
@@ -240,32 +239,33 @@ impl Renewal {
         }
     }
 
-    /// Joins again if the certificate is for a Node that is gone. No peer tells a removed node so, but the kubelet's
-    /// next token names the new Node.
+    /// Joins again if the certificate may be for a Node that was deleted.
+    ///
+    /// No peer tells a removed node so, but the kubelet's next token names the new Node. A restore of etcd brings a
+    /// Node back with its UID, and then silence is the only sign. Nodes that were removed together still hear each
+    /// other, so only reconcilers count.
     async fn rejoin_if_removed(&mut self, members: &watch::Receiver<Arc<Members>>) {
-        let has_new_node =
-            || std::fs::read_to_string(&self.joiner.token).is_ok_and(|token| !self.joined.is_for_node_of(&token));
-        if Instant::now() < self.rejoin_at || !(self.identity.is_revoked() || has_new_node()) {
+        if members.borrow().alive().any(|member| member.facts.roles.reconciler) {
+            self.isolated_since = Instant::now();
+        }
+        if Instant::now() < self.rejoin_at {
             return;
         }
+        let has_new_node =
+            std::fs::read_to_string(&self.joiner.token).is_ok_and(|token| !self.joined.is_for_node_of(&token));
+        let reason = if has_new_node || self.identity.is_revoked() {
+            "the certificate is not for the current Node"
+        } else if self.isolated_since.elapsed() >= ISOLATION_TIME {
+            "no reconciler responds to gossip"
+        } else {
+            return;
+        };
         match self.renew(members).await {
-            Ok(()) => info!(node = %self.identity.node(), "joined again, with a certificate for the current Node"),
-            Err(error) => meshgate_runtime::warn_throttled!("no certificate for the current Node; retrying: {error}"),
+            Ok(()) => info!(node = %self.identity.node(), "joined again, because {reason}"),
+            Err(error) => meshgate_runtime::warn_throttled!("{reason}, and joining again failed; retrying: {error}"),
         }
+        self.isolated_since = Instant::now();
         self.rejoin_at = Instant::now() + REJOIN_PAUSE;
-    }
-
-    /// A restore of etcd brings a deleted Node back with its UID, so nothing else tells the node that it was removed.
-    async fn rejoin_if_isolated(&mut self, members: &watch::Receiver<Arc<Members>>) {
-        if members.borrow().alive().any(|member| member.facts.node != self.joiner.node) {
-            self.alone_since = Instant::now();
-        } else if self.alone_since.elapsed() >= ISOLATION_TIME {
-            match self.renew(members).await {
-                Ok(()) => info!(node = %self.identity.node(), "joined again, because no other peer responds"),
-                Err(error) => tracing::debug!("no other peer responds, and joining again failed: {error}"),
-            }
-            self.alone_since = Instant::now();
-        }
     }
 
     /// Adopts the roots in the mounted trust ConfigMap, which change during a CA rotation.
