@@ -280,6 +280,15 @@ fn a_missing_policy_closes_what_names_it() {
 }
 
 #[test]
+fn lost_parameters_are_not_reported_as_a_missing_default_policy() {
+    let default_policy = Some(GatewayParameters::UNKNOWN_POLICY.to_owned());
+    let lost = GatewayParameters { default_policy, is_placeholder: true, ..GatewayParameters::default() };
+    let world = shop([object(ObjectKind::GatewayParameters, "system/class", Spec::GatewayParameters(lost))]);
+    assert_eq!(bound(&world.gateway("shop/g").listeners[0].policies.bindings), ["Default (unknown)"]);
+    assert_eq!(world.findings(), ["MG0211 GatewayClass meshgate spec.parametersRef", "MG0381 HTTPRoute shop/cart "]);
+}
+
+#[test]
 fn a_rule_under_a_direct_response_needs_no_backend() {
     let empty = HttpRule { name: Some("ok".into()), ..rule("/", &[]) };
     let cases = [("HTTPRoute cart/ok", true), ("HTTPRoute cart", true), ("Gateway g", true), ("Gateway g/l", false)];

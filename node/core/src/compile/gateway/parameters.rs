@@ -57,7 +57,9 @@ pub(crate) fn default_policy(objects: &Objects, object: &Object) -> Option<(Obje
     let parameters = reference.intended_parameters(&own.namespace)?;
     let Spec::GatewayParameters(spec) = &objects.named(&parameters)?.spec else { return None };
     let policy = attached::policy_name(&parameters.namespace, spec.default_policy.as_deref()?);
-    let finding = objects.named(&policy).is_none().then(|| {
+    // Nobody has named the policy that closes a class whose parameters are lost, and those have their own finding.
+    let is_missing = !is_unknown(spec) && objects.named(&policy).is_none();
+    let finding = is_missing.then(|| {
         let field = match own.kind {
             ObjectKind::Gateway => "spec.infrastructure.parametersRef",
             ObjectKind::GatewayClass => "spec.parametersRef",
@@ -66,6 +68,11 @@ pub(crate) fn default_policy(objects: &Objects, object: &Object) -> Option<(Obje
         codes::ROUTE_POLICY_NOT_FOUND.at(own, field, format!("spec.defaultPolicy: {}", attached::not_found(&policy)))
     });
     Some((policy, finding))
+}
+
+/// Whether they stand for lost parameters that may have had any restriction.
+fn is_unknown(parameters: &GatewayParameters) -> bool {
+    parameters.is_placeholder && parameters.default_policy.as_deref() == Some(GatewayParameters::UNKNOWN_POLICY)
 }
 
 /// A Gateway and its class, or an IngressClass.
@@ -80,9 +87,6 @@ fn holders<'a>(objects: &'a Objects, gateway: &Key) -> impl Iterator<Item = &'a 
 
 /// The nodes that both a Gateway and its class select, unless that is all of them.
 pub(crate) fn node_selector(objects: &Objects, gateway: &Key) -> Option<NodeSelector> {
-    let is_unknown = |it: &GatewayParameters| {
-        it.is_placeholder && it.default_policy.as_deref() == Some(GatewayParameters::UNKNOWN_POLICY)
-    };
     let mut requirements = Vec::new();
     for object in intended_for(objects, gateway) {
         if matches!(&object.spec, Spec::GatewayParameters(it) if is_unknown(it)) {
