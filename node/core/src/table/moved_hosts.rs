@@ -107,7 +107,7 @@ fn is_moved(moved: &MovedHosts, class: &GatewayEntry, host: &str) -> bool {
     is_covered && !is_declared(HostPattern::Exact(host.to_owned()))
 }
 
-fn is_challenge(path: &PathMatch) -> bool {
+pub(super) fn is_challenge(path: &PathMatch) -> bool {
     matches!(path, PathMatch::Exact(text) | PathMatch::Prefix(text) | PathMatch::TextPrefix(text)
         if text.starts_with(CHALLENGES))
 }

@@ -3,11 +3,13 @@
 use meshgate_core::compile::{AddressMode, INGRESS_CONTROLLER, Settings};
 use meshgate_core::intent::*;
 use meshgate_core::snapshot::{
-    AppProtocol, Authorities, BackendTarget, BackendTls, Filter, HostPattern, Key, Kind, PathMatch, Resource,
+    AppProtocol, Authorities, BackendTarget, BackendTls, Filter, HostPattern, Key, Kind, MovedHosts, PathMatch,
+    Resource, SnapshotId,
 };
+use meshgate_core::table::Table;
 
 use crate::fixtures::*;
-use crate::policy_fixtures::{address_list, route_policy};
+use crate::policy_fixtures::{address_list, parameters, route_policy, with_parameters};
 
 const I: ObjectKind = ObjectKind::Ingress;
 
@@ -470,4 +472,23 @@ fn hosts_without_room_in_a_gateway_stay_resources_whoever_is_older() {
         assert_eq!(tls_hosts(&world).len(), resources);
         assert_eq!(world.attachments(Kind::Ingress, "ns/i").len(), world.gateway("/meshgate").listeners.len());
     }
+}
+
+#[test]
+fn the_list_of_routes_marks_a_moved_host_apart_from_its_challenges() {
+    let mut moved = MovedHosts::default();
+    moved.namespace = "system".into();
+    moved.gateway = "next".into();
+    moved.hosts.insert("a.test".into());
+    let mut settings = parameters("system/class", None, None);
+    let mut extensions = settings.meta.extensions();
+    extensions.moved_hosts = Some(moved);
+    settings.meta.set_extensions(&extensions);
+    let paths = ["a.test /.well-known/acme-challenge/token web:80", "a.test / web:80", "b.test / web:80"];
+    let class = with_parameters(ingress_class("meshgate", true), "system/class");
+    let world = World::of([class, settings, service("shop/web", &["80"]), ingress("shop/all", None, &paths)]);
+    let resources = world.compiler.with_extensions(world.last.resources.clone());
+    let lines = Table::default().update_extended(SnapshotId::default(), &resources).0.lines();
+    let backends = Vec::from_iter(lines.iter().filter(|it| it.port == 80).map(|it| it.qualified_backends.as_str()));
+    assert_eq!(backends, ["service/shop/web:80", "moved to gateway/system/next", "service/shop/web:80"]);
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::snapshot::{Backend, BackendTarget, Filter, HostPattern, Key, Kind, PathMatch, StringMatch, Timeouts};
 use crate::table::gateway::ListenerEntry;
+use crate::table::moved_hosts::is_challenge;
 use crate::table::path::Candidate;
 use crate::table::route::{CompiledMatch, CompiledRule, Value};
 use crate::table::{RouteLine, Table};
@@ -19,7 +20,14 @@ impl Table {
         for (key, gateway) in gateways {
             for entry in gateway.listeners() {
                 for (host, paths) in entry.hosts.sorted() {
-                    lines.extend(paths.sorted().into_iter().map(|candidate| line(key, entry, &host, candidate)));
+                    let successor = self.successor(key, entry.listener.port, &host.to_string());
+                    for candidate in paths.sorted() {
+                        let mut line = line(key, entry, &host, candidate);
+                        if let Some(to) = successor.as_ref().filter(|_| !is_challenge(&candidate.compiled().path)) {
+                            mark_moved(&mut line, &to.gateway);
+                        }
+                        lines.push(line);
+                    }
                 }
             }
         }
@@ -53,6 +61,13 @@ pub(super) fn line(gateway: &Key, entry: &ListenerEntry, host: &HostPattern, can
         qualified_policies: policies(rule, BackendTarget::reference),
         generation: rule.generation,
     }
+}
+
+/// Says that a Gateway serves the line's host, so that its own backends and policies get no request.
+fn mark_moved(line: &mut RouteLine, gateway: &Key) {
+    let mark = format!("moved to gateway/{}/{}", gateway.namespace, gateway.name);
+    line.backends.clone_from(&mark);
+    line.qualified_backends = mark;
 }
 
 fn path(path: &PathMatch) -> String {
