@@ -197,11 +197,7 @@ impl Checker {
 /// Joins the errors among `findings` into one message.
 pub(super) fn errors(findings: &[Finding]) -> String {
     let errors = findings.iter().filter(|finding| finding.severity == Severity::Error);
-    let words = |finding: &Finding| match finding.field.as_str() {
-        "" => finding.message.clone(),
-        field => format!("{field}: {}", finding.message),
-    };
-    errors.map(words).collect::<Vec<_>>().join("; ")
+    errors.map(|finding| finding.describe("")).collect::<Vec<_>>().join("; ")
 }
 
 /// Quotes a value for a message, truncated to 80 characters.

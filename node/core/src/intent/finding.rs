@@ -28,6 +28,16 @@ pub struct Finding {
     pub origin: String,
 }
 
+impl Finding {
+    /// `SUBJECT FIELD: MESSAGE`. The subject and the field may be empty.
+    pub fn describe(&self, subject: &str) -> String {
+        match format!("{subject} {}", self.field).trim() {
+            "" => self.message.clone(),
+            place => format!("{place}: {}", self.message),
+        }
+    }
+}
+
 /// The rejection of an object's current version. Its last known good version, if any, stays in use.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ObjectRejection {

@@ -331,3 +331,11 @@ fn a_listener_that_asks_for_too_much_is_refused_alone() {
     assert_eq!(world.findings(), ["MG0212 Gateway ns/g spec.listeners[0].filters"]);
     assert_eq!(world.gateway("ns/g").listeners.len(), 1);
 }
+
+#[test]
+fn a_finding_without_a_field_has_no_stray_colon() {
+    let mut finding = meshgate_core::compile::codes::NO_NODE_SELECTED.finding("no node");
+    assert_eq!(["", "MG0214"].map(|subject| finding.describe(subject)), ["no node", "MG0214: no node"]);
+    finding.field = "spec".to_owned();
+    assert_eq!(["", "MG0214"].map(|subject| finding.describe(subject)), ["spec: no node", "MG0214 spec: no node"]);
+}
