@@ -23,6 +23,9 @@ use tokio::task::JoinHandle;
 
 use crate::support::MESHGATE;
 
+/// The seed that every join returns. Nothing listens there.
+const SEED: &str = "127.184.0.2:15443";
+
 /// Knows tokens `token-<node>`, also behind what [`by_account`] writes.
 struct ByName;
 
@@ -38,9 +41,9 @@ impl Reviewer for ByName {
     }
 }
 
-struct Reconciler {
+pub struct Reconciler {
     ca: MeshCa,
-    address: SocketAddr,
+    pub address: SocketAddr,
     control: DrainControl,
     serving: JoinHandle<()>,
 }
@@ -50,11 +53,11 @@ pub fn new_ca() -> MeshCa {
     MeshCa::open(&files, &files.certificate, "test").unwrap()
 }
 
-async fn reconciler(ca: MeshCa) -> Reconciler {
+pub async fn reconciler(ca: MeshCa) -> Reconciler {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let (control, drain) = drain::channel();
-    let seeds = || vec!["10.0.0.1:15443".parse().unwrap()];
+    let seeds = || vec![SEED.parse().unwrap()];
     let joining = JoinService::new(ca.clone(), Arc::new(ByName), seeds, &mut Registry::default());
     let tls = JoinTls::server(ca.clone(), "reconciler-0".into()).unwrap();
     let serving = tokio::spawn(serve(listener, tls, joining, drain));
@@ -69,7 +72,7 @@ pub fn trust_of(ca: &MeshCa) -> TrustFile {
 async fn ask(address: SocketAddr, trust: &Trust, token: &str) -> Result<(NodeKey, NodeName, Vec<u8>), JoinError> {
     let key = NodeKey::generate().unwrap();
     let answer = join(address, trust, &key, token, InstanceId(1)).await?;
-    assert_eq!(answer.seeds, ["10.0.0.1:15443".parse().unwrap()]);
+    assert_eq!(answer.seeds, [SEED.parse().unwrap()]);
     Ok((key, answer.node, answer.certificate.to_vec()))
 }
 
@@ -155,15 +158,19 @@ async fn a_token_is_shown_only_to_a_reconciler_of_the_mesh() {
 
 /// A gateway's process on a cluster of which only the mounted folders and the join port are there.
 fn start_gateway(folder: &Path, join: SocketAddr) -> Running {
+    start_gateway_as("n1", "127.184.0.1", folder, join)
+}
+
+pub fn start_gateway_as(node: &str, address: &str, folder: &Path, join: SocketAddr) -> Running {
     let root = folder.display();
     let text = format!(
-        "roles: [gateway]\nrun: {root}/run\nstate: {root}/state\nthreads: 1\n\
+        "roles: [gateway]\nrun: {root}/run\nstate: {root}/state\nthreads: 1\nadminAddress: {address}\n\
          kubernetes: {{trust: {root}/trust, token: {root}/token, join: '{join}'}}\n"
     );
     fs::write(folder.join("gateway.yaml"), text).unwrap();
     let log = fs::File::create(folder.join("log")).unwrap();
     let mut command = peer::command(&[], MESHGATE, &folder.join("gateway.yaml"));
-    Running::start(command.args(["--node=n1", "--address=127.184.0.1"]), log)
+    Running::start(command.args(["--node", node, "--address", address]), log)
 }
 
 async fn logged(folder: &Path, words: &str) {

@@ -9,6 +9,7 @@ mod handover;
 mod identity;
 mod issuer;
 mod join;
+mod rejoin;
 mod removal;
 mod roles;
 #[path = "../support/mod.rs"]

@@ -28,12 +28,15 @@ use crate::support::Process;
 
 const HOUR: u64 = 3600;
 
-/// A node with a trust store of its own.
-fn joined(ca: &MeshCa, name: &str, uid: Option<&str>) -> NodeIdentity {
+pub fn credentials(ca: &MeshCa, name: &str, uid: Option<&str>) -> NodeCredentials {
     let key = NodeKey::generate().unwrap();
     let certificate = ca.sign_node(&name.into(), uid, &key.signing_request().unwrap()).unwrap();
-    let credentials = NodeCredentials::new(&trust_of(ca), &name.into(), &certificate, &key, None).unwrap();
-    NodeIdentity::joined(&credentials, InstanceId::random()).unwrap()
+    NodeCredentials::new(&trust_of(ca), &name.into(), &certificate, &key, None).unwrap()
+}
+
+/// A node with a trust store of its own.
+fn joined(ca: &MeshCa, name: &str, uid: Option<&str>) -> NodeIdentity {
+    NodeIdentity::joined(&credentials(ca, name, uid), InstanceId::random()).unwrap()
 }
 
 #[test]
