@@ -14,6 +14,7 @@ mod limits;
 mod metrics;
 mod page;
 mod peer;
+mod reasons;
 mod source;
 
 #[test]
