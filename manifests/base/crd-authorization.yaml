@@ -53,7 +53,7 @@ spec:
                       description: Empty for pods, gateway.networking.k8s.io for Gateways. Defaults to the group of the kind.
                       type: string
                       maxLength: 253
-                    kind: {type: string, enum: [Pod, Gateway]}
+                    kind: {description: The kind of target., type: string, enum: [Pod, Gateway]}
                     name:
                       description: Name of the Gateway.
                       type: string
@@ -65,17 +65,20 @@ spec:
                       x-kubernetes-map-type: atomic
                       properties:
                         matchLabels:
+                          description: Labels that a pod must have.
                           type: object
                           additionalProperties: {type: string}
                         matchExpressions:
+                          description: Further conditions on labels, as in any label selector.
                           type: array
                           items:
                             type: object
                             required: [key, operator]
                             properties:
-                              key: {type: string}
-                              operator: {type: string, enum: [In, NotIn, Exists, DoesNotExist]}
+                              key: {description: The name of the label., type: string}
+                              operator: {description: How the label is compared., type: string, enum: [In, NotIn, Exists, DoesNotExist]}
                               values:
+                                description: The values for In and NotIn.
                                 type: array
                                 items: {type: string}
                   x-kubernetes-validations:
@@ -106,8 +109,9 @@ spec:
                         type: object
                         required: [type]
                         properties:
-                          type: {type: string, enum: [ServiceAccount, Gateway, IngressClass]}
+                          type: {description: The kind of client., type: string, enum: [ServiceAccount, Gateway, IngressClass]}
                           serviceAccount:
+                            description: Pods that run as this service account.
                             type: object
                             required: [name]
                             properties:
@@ -125,6 +129,7 @@ spec:
                                 minLength: 1
                                 maxLength: 253
                           gateway:
+                            description: Traffic through this Gateway.
                             type: object
                             required: [name]
                             properties:
@@ -142,6 +147,7 @@ spec:
                                 minLength: 1
                                 maxLength: 253
                           ingressClass:
+                            description: Traffic through the Ingresses of this class.
                             type: object
                             required: [name]
                             properties:
@@ -164,8 +170,9 @@ spec:
                         type: object
                         required: [type]
                         properties:
-                          type: {type: string, enum: [ServiceAccount, Gateway, IngressClass]}
+                          type: {description: The kind of client., type: string, enum: [ServiceAccount, Gateway, IngressClass]}
                           serviceAccount:
+                            description: Pods that run as this service account.
                             type: object
                             required: [name]
                             properties:
@@ -183,6 +190,7 @@ spec:
                                 minLength: 1
                                 maxLength: 253
                           gateway:
+                            description: Traffic through this Gateway.
                             type: object
                             required: [name]
                             properties:
@@ -200,6 +208,7 @@ spec:
                                 minLength: 1
                                 maxLength: 253
                           ingressClass:
+                            description: Traffic through the Ingresses of this class.
                             type: object
                             required: [name]
                             properties:
@@ -214,6 +223,7 @@ spec:
                             has(self.ingressClass) == (self.type == 'IngressClass')
                           message: a source must set the field that its type names, and no other
                     networkAttributes:
+                      description: Conditions on the connection.
                       type: object
                       properties:
                         ports:
@@ -233,6 +243,7 @@ spec:
                       type: object
                       properties:
                         methods:
+                          description: Request methods.
                           type: array
                           maxItems: 9
                           items: {type: string, enum: [GET, HEAD, POST, PUT, DELETE, CONNECT, OPTIONS, TRACE, PATCH]}
@@ -249,8 +260,8 @@ spec:
                             type: object
                             required: [value]
                             properties:
-                              type: {type: string, enum: [PathPrefix, Exact], default: PathPrefix}
-                              value: {type: string, minLength: 1, maxLength: 1024, pattern: "^/"}
+                              type: {description: How the path is compared., type: string, enum: [PathPrefix, Exact], default: PathPrefix}
+                              value: {description: The path or prefix., type: string, minLength: 1, maxLength: 1024, pattern: "^/"}
                         notPaths:
                           description: The paths that are left out.
                           type: array
@@ -259,8 +270,8 @@ spec:
                             type: object
                             required: [value]
                             properties:
-                              type: {type: string, enum: [PathPrefix, Exact], default: PathPrefix}
-                              value: {type: string, minLength: 1, maxLength: 1024, pattern: "^/"}
+                              type: {description: How the path is compared., type: string, enum: [PathPrefix, Exact], default: PathPrefix}
+                              value: {description: The path or prefix., type: string, minLength: 1, maxLength: 1024, pattern: "^/"}
                         headers:
                           description: Request headers, all of which must match.
                           type: array

@@ -12,14 +12,17 @@ const MANIFESTS: [(&str, &str); 3] = [
     ("manifests/base/crd-route-policy.yaml", "route-policy.md"),
 ];
 
-/// Schema keywords that constrain a value, with the text before and after their number.
-const BOUNDS: [(&str, &str, &str); 5] = [
-    ("minimum", "At least", ""),
-    ("maximum", "At most", ""),
-    ("minItems", "At least", " item"),
-    ("maxItems", "At most", " item"),
-    ("maxLength", "At most", " character"),
+/// The start of a pattern, and the name that the page has for its values.
+const FORMATS: [(&str, &str); 6] = [
+    ("^([0-9]{1,5}(h|m|s|ms))", "duration"),
+    ("^[0-9]{1,10}([KMG]i)", "size"),
+    ("^[1-9][0-9]{0,9}([KMG]i)", "size"),
+    ("^https?://", "URL"),
+    ("^/", "path"),
+    ("^[A-Z]+$", "uppercase string"),
 ];
+
+const HEADINGS: [&str; 3] = ["Field", "Type", "Description"];
 
 fn text(value: &Value) -> String {
     value.as_str().unwrap_or_default().trim().replace('\n', " ")
@@ -30,6 +33,10 @@ fn list(value: &Value) -> impl Iterator<Item = &Value> {
 }
 
 fn type_name(schema: &Value) -> String {
+    let pattern = text(&schema["pattern"]);
+    if let Some((_, name)) = FORMATS.iter().find(|(start, _)| pattern.starts_with(start)) {
+        return (*name).to_owned();
+    }
     match text(&schema["type"]).as_str() {
         "array" if schema["items"]["x-kubernetes-int-or-string"] == true => "list of integers or strings".to_owned(),
         "" if schema["x-kubernetes-int-or-string"] == true => "integer or string".to_owned(),
@@ -41,7 +48,21 @@ fn type_name(schema: &Value) -> String {
     }
 }
 
-/// The constraints on a value and, if it is a list, on its items.
+fn range(min: &Value, max: &Value) -> Option<String> {
+    match (min.as_u64(), max.as_u64()) {
+        (Some(min), Some(max)) => Some(format!("From {min} to {max}")),
+        (Some(min), None) if min > 0 => Some(format!("At least {min}")),
+        (None, Some(max)) => Some(format!("At most {max}")),
+        _ => None,
+    }
+}
+
+/// The schema of a list's items, or else the schema itself.
+fn item(schema: &Value) -> &Value {
+    schema.get("items").unwrap_or(schema)
+}
+
+/// The constraints on a value, without those on its items.
 fn constraints(schema: &Value) -> Vec<String> {
     let mut sentences = Vec::new();
     if schema["enum"].is_array() {
@@ -50,56 +71,102 @@ fn constraints(schema: &Value) -> Vec<String> {
     if let Some(default) = schema.get("default") {
         sentences.push(format!("Default: `{}`.", default.to_string().trim_matches('"')));
     }
-    for (keyword, before, unit) in BOUNDS {
-        if let Some(bound) = schema[keyword].as_u64() {
-            let plural = if bound == 1 || unit.is_empty() { "" } else { "s" };
-            sentences.push(format!("{before} {bound}{unit}{plural}."));
-        }
-    }
-    if let Some(pattern) = schema["pattern"].as_str() {
-        sentences.push(format!("Must match `{pattern}`."));
-    }
+    sentences.extend(
+        range(&schema["minimum"], &schema["maximum"]).map(|range| format!("Values: {}.", range.to_lowercase())),
+    );
+    sentences.extend(range(&schema["minItems"], &schema["maxItems"]).map(|range| format!("{range} items.")));
     for rule in list(&schema["x-kubernetes-validations"]) {
         sentences.push(format!("Rule: {}.", text(&rule["message"]).trim_end_matches('.')));
-    }
-    let of_items = schema.get("items").map(constraints).unwrap_or_default();
-    if !of_items.is_empty() {
-        sentences.push(format!("**Each item:** {}", of_items.join(" ")));
     }
     sentences
 }
 
-/// Adds a row for the field at `path`, and for every field inside it.
-fn add_rows(path: &str, schema: &Value, required: bool, rows: &mut Vec<[String; 4]>) {
-    let required = required.then(|| "Required.".to_owned());
-    let constraints = Vec::from_iter(required.into_iter().chain(constraints(schema))).join(" ");
-    rows.push([format!("`{path}`"), type_name(schema), text(&schema["description"]), constraints]);
-    let (path, object) = schema.get("items").map_or((path.to_owned(), schema), |items| (format!("{path}[]"), items));
-    let mut fields = Vec::from_iter(object["properties"].as_object().into_iter().flatten());
-    // The order of a JSON map depends on which features of serde_json the build enables.
-    fields.sort_by_key(|(name, _)| *name);
-    for (name, field) in fields {
-        add_rows(&format!("{path}.{name}"), field, requires(object, name), rows);
+/// The field names of an object in alphabetical order, but with `notPaths` after `paths`.
+fn field_names(object: &Value) -> Vec<&String> {
+    let mut names = Vec::from_iter(object["properties"].as_object().into_iter().flat_map(|fields| fields.keys()));
+    names.sort_by_key(|name| (name.trim_start_matches("not").to_lowercase(), name.starts_with("not")));
+    names
+}
+
+/// An object whose fields are on the page already.
+struct Printed<'a> {
+    path: String,
+    object: &'a Value,
+}
+
+impl Printed<'_> {
+    fn has_fields_of(&self, other: &Value) -> bool {
+        ["properties", "required", "x-kubernetes-validations"].iter().all(|key| self.object[key] == other[key])
+    }
+
+    fn link(&self) -> String {
+        let heading = self.path.split(['.', '[']).next().unwrap();
+        format!("[`{}`](#{})", self.path, heading.to_lowercase())
     }
 }
 
-fn requires(object: &Value, field: &str) -> bool {
-    list(&object["required"]).any(|name| name == field)
+/// The row of a field of `parent`, followed by those of the fields inside it. `prefix` is the path up to its name.
+fn rows<'a>(prefix: &str, parent: &'a Value, name: &str, printed: &mut Vec<Printed<'a>>) -> Vec<[String; 3]> {
+    let path = format!("{prefix}{name}");
+    let schema = &parent["properties"][name];
+    let object = item(schema);
+    let is_list = schema["type"] == "array";
+    let mut sentences = vec![text(&schema["description"])];
+    if list(&parent["required"]).any(|required| required == name) {
+        sentences.push("Required.".to_owned());
+    }
+    if is_list {
+        sentences.extend(constraints(schema));
+    }
+    let mut found = Vec::new();
+    if let Some(earlier) = printed.iter().find(|earlier| earlier.has_fields_of(object)) {
+        sentences.push(format!("Same fields as {}.", earlier.link()));
+    } else {
+        sentences.extend(constraints(object));
+        if object["properties"].is_object() {
+            printed.push(Printed { path: path.clone(), object });
+        }
+        let prefix = format!("{path}{}.", if is_list { "[]" } else { "" });
+        for name in field_names(object) {
+            found.extend(rows(&prefix, object, name, printed));
+        }
+    }
+    found.insert(0, [format!("`{path}`"), type_name(schema), sentences.join(" ").trim().to_owned()]);
+    found
+}
+
+/// A table of the simple fields of `spec`, and a section for each field that has fields of its own.
+fn fields(spec: &Value) -> String {
+    let mut printed = Vec::new();
+    let mut simple = Vec::new();
+    let mut sections = String::new();
+    for name in field_names(spec) {
+        let mut inner = rows("", spec, name, &mut printed);
+        let own = inner.remove(0);
+        if inner.is_empty() {
+            simple.push(own);
+        } else {
+            let [_, _, description] = own;
+            sections += &format!("\n### {name}\n\n{description}\n\n{}", table(HEADINGS, inner));
+        }
+    }
+    table(HEADINGS, simple) + &sections
 }
 
 fn section(crd: &Value) -> String {
     let mut section = String::new();
     for version in list(&crd["versions"]) {
         let schema = &version["schema"]["openAPIV3Schema"];
-        let mut rows = Vec::new();
-        add_rows("spec", &schema["properties"]["spec"], requires(schema, "spec"), &mut rows);
+        let spec = &schema["properties"]["spec"];
+        let mut sentences = vec![text(&schema["description"])];
+        sentences.extend(constraints(spec));
         section += &format!(
             "API version: `{}/{}`. Scope: {}.\n\n{}\n\n{}\n",
             text(&crd["group"]),
             text(&version["name"]),
             text(&crd["scope"]),
-            text(&schema["description"]),
-            table(["Field", "Type", "Description", "Constraints"], rows),
+            sentences.join(" "),
+            fields(spec),
         );
     }
     section
