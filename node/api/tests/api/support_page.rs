@@ -1,4 +1,4 @@
-//! Keeps the table of fields in `docs/reference/gateway-api.md` in step with the CRDs and with the reader.
+//! Checks the claim of `docs/reference/gateway-api.md` that meshgate reads every field of the Gateway API.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -14,13 +14,11 @@ fn root() -> PathBuf {
     Path::new(&std::env::var("CARGO_MANIFEST_DIR").unwrap()).join("../..")
 }
 
-/// The fields on the page. A row that starts with "As" stands for all fields below the parent that it names.
+/// The listed fields. A row that starts with "As" stands for all fields below the parent that it names.
 fn listed() -> BTreeSet<Field> {
-    let page = fs::read_to_string(root().join("docs/reference/gateway-api.md")).unwrap().replace('`', "");
-    let table = page.split("\n\n").find(|block| block.starts_with("| Object | Parent | Fields |")).unwrap();
     let mut fields = BTreeSet::<Field>::new();
-    for row in table.lines().skip(2) {
-        let cells: Vec<_> = row.trim_matches('|').split('|').map(str::trim).collect();
+    for row in include_str!("gateway_api_fields.txt").lines().filter(|line| !line.starts_with('#')) {
+        let cells: Vec<_> = row.split('|').map(str::trim).collect();
         let names: Vec<String> = match cells[2].strip_prefix("As ").and_then(|other| other.split_once(' ')) {
             Some((kind, parent)) => {
                 let of_kind = fields.iter().filter(|(other, _)| other == kind);
@@ -58,9 +56,9 @@ fn declared(folder: &Path) -> BTreeSet<Field> {
 }
 
 /// `MESHGATE_GATEWAY_CRDS` can name the folder `config/crd/experimental` of the release that the page describes. The
-/// page must then match it exactly.
+/// list must then match it exactly.
 #[test]
-fn the_page_lists_every_field_of_the_crds() {
+fn the_list_has_every_field_of_the_crds() {
     let listed = listed();
     let (folder, is_exact) = match std::env::var_os("MESHGATE_GATEWAY_CRDS") {
         Some(folder) => (PathBuf::from(folder), true),
@@ -70,12 +68,12 @@ fn the_page_lists_every_field_of_the_crds() {
     // The page names these fields of older releases in its text.
     let is_older = |path: &str| path.contains(".cookieConfig") || path.ends_with(".sessionName");
     let missing: Vec<_> = declared.difference(&listed).filter(|(_, path)| !is_older(path)).collect();
-    assert!(missing.is_empty(), "not on the page: {missing:?}");
+    assert!(missing.is_empty(), "not in the list: {missing:?}");
     assert!(!is_exact || listed == declared, "not in the CRDs: {:?}", listed.difference(&declared));
 }
 
 #[test]
-fn the_reader_knows_every_field_on_the_page() {
+fn the_reader_knows_every_listed_field() {
     let mut listed = Vec::from_iter(listed());
     let misspelt = ("XBackend".to_owned(), "spec.tls.mood".to_owned());
     listed.push(misspelt.clone());
