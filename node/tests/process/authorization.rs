@@ -170,12 +170,16 @@ fn a_deny_wins_and_is_named() {
 }
 
 #[test]
-fn a_deny_holds_for_an_endpoint_whose_pod_is_missing() {
+fn policies_hold_for_an_endpoint_whose_pod_is_missing() {
     let mut mesh = Mesh::start(178);
     mesh.base[1] = mesh.base[1].replace("{nodeName", "{targetRef: {kind: Pod, name: app}, nodeName");
     mesh.base.remove(2);
-    mesh.apply(&[for_pods("all", "action: DENY, rules: [{}]")]);
-    mesh.until(HTTP, "/", [403; 2]);
+    for spec in ["action: DENY, rules: [{}]", "action: ALLOW, rules: []"] {
+        mesh.apply(&[for_pods("all", spec)]);
+        mesh.until(HTTP, "/", [403; 2]);
+        mesh.apply(&[]);
+        mesh.until(HTTP, "/", [200; 2]);
+    }
 }
 
 #[test]

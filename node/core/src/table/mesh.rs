@@ -26,8 +26,6 @@ pub(super) struct Mesh {
     services: AddressClaims<Key>,
     pods: AddressClaims<PodKey>,
     workloads: SharedMap<Key, Arc<Resource>>,
-    /// The number of workloads without an address, which are host-network pods.
-    host_network_pods: usize,
     /// The enrolled pods of each namespace that has any.
     enrolled: SharedMap<Arc<str>, SharedMap<Key, Arc<Resource>>>,
     captured: CapturedAddresses,
@@ -130,11 +128,9 @@ impl Mesh {
         };
         if let Some((pod, workload)) = before.as_deref().and_then(|before| claim(key, before)) {
             self.pods.remove(&pod, &workload.addresses);
-            self.host_network_pods -= usize::from(workload.addresses.is_empty());
         }
         if let Some((pod, workload)) = workload.and_then(|workload| claim(key, workload)) {
             self.pods.add(&pod, &workload.addresses);
-            self.host_network_pods += usize::from(workload.addresses.is_empty());
         }
         self.put_enrolled(key, workload.filter(|it| workload_of(it).is_some_and(|pod| pod.mesh.mode.is_enrolled())));
     }
@@ -154,12 +150,6 @@ impl Mesh {
 
     pub(super) fn enrolled_pod(&self, key: &Key) -> Option<&Workload> {
         workload_of(self.enrolled.get(&key.namespace)?.get(key)?)
-    }
-
-    /// Whether the leader publishes host-network pods. A current leader always does, because meshgate's own pods are
-    /// such pods. An older leader does not, and then they cannot be told apart from pods that are not yet published.
-    pub(super) fn has_host_network_pods(&self) -> bool {
-        self.host_network_pods > 0
     }
 
     /// Sets the addresses to capture, and reuses the old allocation if they are unchanged.

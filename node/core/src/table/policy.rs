@@ -176,15 +176,8 @@ impl Table {
             Some(pod) if pod.1.addresses.is_empty() => Destination::HostNetwork(pod),
             // The address is on a secondary network, or the pod was recreated with the same name and a new address.
             Some(pod) => Destination::Pod(pod),
-            None if self.lists_every_pod(namespace) => Destination::New(namespace),
-            None => Destination::Other,
+            None => Destination::New(namespace),
         }
-    }
-
-    /// Whether the leader is known to publish host-network pods too. A source folder usually has none, but a restriction
-    /// that older leaders lack shows it as well.
-    fn lists_every_pod(&self, namespace: &str) -> bool {
-        self.mesh.has_host_network_pods() || self.has_network_identities() || self.mesh.policies.has_deny(namespace)
     }
 
     /// Evaluates the client's egress policies.

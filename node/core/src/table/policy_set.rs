@@ -123,10 +123,6 @@ impl Policies {
         self.by_namespace.get(namespace).into_iter().flat_map(|all| all.iter())
     }
 
-    pub(super) fn has_deny(&self, namespace: &str) -> bool {
-        self.of(namespace).any(|policy| policy.rules.denies)
-    }
-
     /// All AuthorizationPolicies.
     pub(super) fn authorizations(&self) -> impl Iterator<Item = Authorization<'_>> {
         self.by_namespace.values().flat_map(|policies| policies.iter()).filter_map(|policy| match &*policy.resource {

@@ -177,9 +177,7 @@ fn declared_routes_win_on_their_port_and_for_their_clients() {
 #[test]
 fn an_endpoint_whose_pod_is_not_published_yet_has_the_mode_of_its_namespace() {
     for (mode, is_enrolled) in [("permissive", true), ("off", false)] {
-        let host_network = Pod { host_network: true, node: "n1".into(), ..Pod::default() };
-        let gateway = object(ObjectKind::Pod, "system/gateway", Spec::Pod(host_network));
-        let objects = [namespace("shop", &[(MeshMode::LABEL, mode)]), gateway, service("shop/cart", &["80"])];
+        let objects = [namespace("shop", &[(MeshMode::LABEL, mode)]), service("shop/cart", &["80"])];
         let mesh = Mesh::of(objects.into_iter().chain([slice("shop/cart-1", Some("cart"), 1)]));
         let port = mesh.table.service(&Key::new(Kind::Service, "shop", "cart"), 80).unwrap();
         assert_eq!(mesh.table.is_enrolled_endpoint(&port.endpoints[0]), is_enrolled, "{mode}");
