@@ -27,14 +27,7 @@ pub(super) fn policy(value: Value, check: &mut Checker) -> AuthorizationPolicy {
     let mut target = AuthorizationTarget::Pods(LabelSelector::default());
     let mut rules = AuthorizationRules::default();
     if let Some(mut object) = decode::<types::AuthorizationPolicy>(value, check) {
-        let has_several = object.spec.target_refs.len() > 1;
         target = self::target(std::mem::take(&mut object.spec.target_refs), check);
-        if may_deny
-            && has_several
-            && let AuthorizationTarget::Pods(pods) = &mut target
-        {
-            *pods = LabelSelector::default();
-        }
         rules = declared(object.spec, &target, check);
     }
     if may_deny && let AuthorizationTarget::Pods(pods) = &mut target {
@@ -44,7 +37,7 @@ pub(super) fn policy(value: Value, check: &mut Checker) -> AuthorizationPolicy {
         rules = AuthorizationRules::new(may_deny, Vec::from_iter(may_deny.then(TrafficRule::default)));
         if !intended.has_pods && !intended.gateways.is_empty() {
             target = AuthorizationTarget::Gateways(intended.gateways);
-        } else if may_deny && !intended.gateways.is_empty() {
+        } else if may_deny && (intended.are_several || !intended.gateways.is_empty()) {
             target = AuthorizationTarget::Pods(LabelSelector::default());
             rules.further_gateways = intended.gateways;
         }
@@ -99,6 +92,7 @@ fn may_deny(value: &Value) -> bool {
 struct IntendedTargets {
     gateways: Vec<String>,
     has_pods: bool,
+    are_several: bool,
 }
 
 impl IntendedTargets {
@@ -111,6 +105,7 @@ impl IntendedTargets {
         IntendedTargets {
             gateways: names.map(str::to_owned).collect(),
             has_pods: targets.iter().any(|target| target["kind"] == "Pod"),
+            are_several: value["spec"]["targetRefs"].as_array().is_some_and(|targets| targets.len() > 1),
         }
     }
 }
