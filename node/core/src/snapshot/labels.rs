@@ -1,5 +1,6 @@
 //! Pod and namespace labels, and label selectors.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 /// A set of labels. They are stored as one string to save memory, because every peer holds the labels of all pods.
@@ -60,6 +61,37 @@ pub enum LabelRequirement {
     Exists(String),
     /// The label does not exist.
     DoesNotExist(String),
+}
+
+/// The notation of `kubectl -l`, with the requirements sorted.
+impl fmt::Display for LabelSelector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let requirements = BTreeSet::from_iter(self.requirements.iter().map(requirement_text));
+        f.write_str(&Vec::from_iter(requirements).join(","))
+    }
+}
+
+/// The keys of node sets are derived from this text, so it must never change.
+pub(super) fn requirement_text(requirement: &LabelRequirement) -> String {
+    let with_values = |name: &str, values: &[String], one: &str, many: &str| {
+        let values = Vec::from_iter(BTreeSet::from_iter(values.iter().map(|value| escaped(value))));
+        match values.as_slice() {
+            [value] => format!("{}{one}{value}", escaped(name)),
+            _ => format!("{} {many} ({})", escaped(name), values.join(",")),
+        }
+    };
+    match requirement {
+        LabelRequirement::In(name, values) => with_values(name, values, "=", "in"),
+        LabelRequirement::NotIn(name, values) => with_values(name, values, "!=", "notin"),
+        LabelRequirement::Exists(name) => escaped(name),
+        LabelRequirement::DoesNotExist(name) => format!("!{}", escaped(name)),
+    }
+}
+
+/// Keeps an invalid label from reading as another selector.
+fn escaped(text: &str) -> String {
+    let is_valid = |letter: char| letter.is_ascii_alphanumeric() || "-_./".contains(letter);
+    text.chars().map(|it| if is_valid(it) { it.to_string() } else { it.escape_unicode().to_string() }).collect()
 }
 
 impl LabelSelector {

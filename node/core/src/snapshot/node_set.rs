@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
+use super::labels::requirement_text;
 use super::{Key, LabelRequirement, LabelSelector};
 
 /// Stands for the label in a selector that could not be read. No node can have it.
@@ -22,8 +23,8 @@ impl NodeSelector {
     /// Selects the nodes that meet all `requirements`.
     pub fn new(requirements: impl IntoIterator<Item = LabelRequirement>) -> Self {
         let by_text = BTreeMap::from_iter(requirements.into_iter().map(|it| (requirement_text(&it), it)));
-        let text = Vec::from_iter(by_text.keys().map(String::as_str)).join(",").into();
-        NodeSelector { labels: Arc::new(LabelSelector { requirements: by_text.into_values().collect() }), text }
+        let labels = LabelSelector { requirements: by_text.into_values().collect() };
+        NodeSelector { text: labels.to_string().into(), labels: Arc::new(labels) }
     }
 
     /// Stands for the selector of parameters that cannot be read. It selects no node.
@@ -61,28 +62,6 @@ impl NodeSelector {
         });
         names.filter(|name| *name != UNKNOWN_LABEL && !is_protected(name)).collect()
     }
-}
-
-fn requirement_text(requirement: &LabelRequirement) -> String {
-    let with_values = |name: &str, values: &[String], one: &str, many: &str| {
-        let values = Vec::from_iter(BTreeSet::from_iter(values.iter().map(|value| escaped(value))));
-        match values.as_slice() {
-            [value] => format!("{}{one}{value}", escaped(name)),
-            _ => format!("{} {many} ({})", escaped(name), values.join(",")),
-        }
-    };
-    match requirement {
-        LabelRequirement::In(name, values) => with_values(name, values, "=", "in"),
-        LabelRequirement::NotIn(name, values) => with_values(name, values, "!=", "notin"),
-        LabelRequirement::Exists(name) => escaped(name),
-        LabelRequirement::DoesNotExist(name) => format!("!{}", escaped(name)),
-    }
-}
-
-/// Keeps an invalid label from reading as another selector.
-fn escaped(text: &str) -> String {
-    let is_valid = |letter: char| letter.is_ascii_alphanumeric() || "-_./".contains(letter);
-    text.chars().map(|it| if is_valid(it) { it.to_string() } else { it.escape_unicode().to_string() }).collect()
 }
 
 impl fmt::Display for NodeSelector {
