@@ -205,7 +205,7 @@ def audit(run: Run) -> None:
         run.expect(f"calls to {name} that it would deny", calls, "encrypted")
         run.equal("audited denials", counted() - before, len(calls))
         logged = run.pods["open/client"].node.peer.log.read_text().splitlines()
-        run.equal("it is logged", any("audit mode would deny" in line and name in line for line in logged), True)
+        run.equal("it is logged with the policy", any("audit mode would deny" in line and name in line and "open/test" in line for line in logged), True)
 
 
 @check()

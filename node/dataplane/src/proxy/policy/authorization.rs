@@ -102,13 +102,6 @@ fn audit_entering(table: &Table, gateway: &Key, port: u16) -> Permission {
     if is_captured(gateway) { Permission::default() } else { table.authorize_entering_audited(gateway, port) }
 }
 
-/// Logs and counts allowed traffic that policies in audit mode would deny.
-fn report_audit(context: &ProxyContext, table: &Table, (client, to): (IpAddr, SocketAddr), would: Result<(), Denial>) {
-    if let Some(denial) = would.err().filter(|denial| *denial != Denial::UnknownPod) {
-        context.metrics.workloads.audited(table, (client, to.ip()), to.port(), denial);
-    }
-}
-
 impl ConnectionInfo {
     /// Decides whether a request may enter the Gateway. `path` is the path before any rewrite.
     #[inline]
@@ -156,12 +149,11 @@ impl RequestOrigin<'_> {
         if table.has_audit_policies() {
             let headers = parts.extensions.get::<SavedHeaders>().map_or(&parts.headers, SavedHeaders::get);
             let original = InspectedRequest::new(parts.method.as_str(), original_path, Some(headers));
-            let enters = audit_entering(table, self.gateway, self.port()).of_request(original).result();
+            let enters = audit_entering(table, self.gateway, self.port()).of_request(original).clone();
             let evaluate = || table.authorize_audited(&self.flow(context, table, endpoint), context.source);
-            let decide = |verdict: &Permission| verdict.of_request(as_sent(parts)).result();
-            let would = enters
-                .and_then(|()| self.verdicts.with_verdict(table, (Some(endpoint.address), true), evaluate, decide));
-            report_audit(context, table, (self.client.ip(), endpoint.address), would);
+            let decide = |verdict: &Permission| verdict.of_request(as_sent(parts)).clone();
+            let reaches = self.verdicts.with_verdict(table, (Some(endpoint.address), true), evaluate, decide);
+            context.metrics.workloads.audit(table, self.client.ip(), endpoint.address, &enters.followed_by(reaches));
         }
         Ok(())
     }
@@ -250,7 +242,8 @@ pub(crate) struct ActiveStream {
     pub client: IpAddr,
     /// The initiator, if the traffic came through the tunnel. Only the sending peer knows where it first arrived.
     pub initiator: Option<Initiator>,
-    /// The node that sends it through the tunnel, unless it speaks for a pod.
+    /// The node that sends it through the tunnel, unless it speaks for a pod. It is not part of the initiator, so that
+    /// all nodes of a Gateway share one cached verdict.
     pub sender: Option<Arc<str>>,
     /// TCP or UDP.
     pub transport: Transport,
@@ -340,9 +333,9 @@ impl ActiveStream {
                 &flow(context, table, origin, (self.to, self.transport), self.node.as_deref()),
                 context.source,
             );
-            let would =
-                audit_entering(table, &self.gateway, self.port).of_bytes().result().and(verdict.of_bytes().result());
-            report_audit(context, table, (self.client, self.to), would);
+            let enters = audit_entering(table, &self.gateway, self.port).of_bytes().clone();
+            let ruling = enters.followed_by(verdict.of_bytes().clone());
+            context.metrics.workloads.audit(table, self.client, self.to, &ruling);
         }
     }
 

@@ -1,12 +1,12 @@
 //! Metrics of the connections and flows that are captured inside pods, by source and destination workload.
 
 use std::collections::HashMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use meshgate_core::snapshot::{Key, Transport};
-use meshgate_core::table::{Denial, Table};
+use meshgate_core::table::{Denial, Ruling, Table};
 use meshgate_http::relay::RelayedBytes;
 use meshgate_runtime::throttle::LogThrottle;
 use parking_lot::Mutex;
@@ -214,11 +214,18 @@ impl WorkloadMetrics {
         }
     }
 
-    /// Counts and logs traffic between `ends` to `port` that a policy in audit mode would deny. Each pair of workloads
-    /// has its own throttle, so that a busy pair does not hide the others.
+    /// Counts and logs traffic between `ends` to `port` that a policy in audit mode would deny.
     pub fn audited(&self, table: &Table, ends: (IpAddr, IpAddr), port: u16, denial: Denial) {
-        let (source, destination) = (workload_name(table, ends.0), workload_name(table, ends.1));
-        let labels = DenialLabels { source, destination, reason: denial.name() };
+        self.audit(table, ends.0, SocketAddr::new(ends.1, port), &denial.into());
+    }
+
+    /// Counts and logs allowed traffic if the `ruling` of the policies in audit mode denies it. Each pair of workloads
+    /// has its own throttle, so that a busy pair does not hide the others.
+    pub(crate) fn audit(&self, table: &Table, client: IpAddr, to: SocketAddr, ruling: &Ruling) {
+        let Some(denial) = ruling.denial.filter(|denial| *denial != Denial::UnknownPod) else { return };
+        let reason = denial.name();
+        let source = workload_name(table, client);
+        let labels = DenialLabels { source, destination: workload_name(table, to.ip()), reason };
         self.audited.get(&labels).inc();
         let allowed = {
             let mut logs = self.audit_logs.lock();
@@ -229,9 +236,15 @@ impl WorkloadMetrics {
             }
         };
         if let Some(suppressed) = allowed {
-            let (source, destination) = (pod_name(table, ends.0), pod_name(table, ends.1));
-            let reason = denial.name();
-            tracing::warn!(%source, %destination, port, reason, suppressed, "a policy in audit mode would deny this traffic");
+            tracing::warn!(
+                source = %pod_name(table, client),
+                destination = %pod_name(table, to.ip()),
+                port = to.port(),
+                reason,
+                policy = ruling.policy.as_deref().map(tracing::field::display),
+                suppressed,
+                "a policy in audit mode would deny this traffic"
+            );
         }
     }
 
