@@ -74,6 +74,7 @@ class CutOneWay(Partition):
         epoch = self.head(leader)[0]
         with self.load.between_requests():
             net.cut_one_way(peer, leader)
+            cut = time.monotonic()
         self.broke(f"dropped all packets from {peer.node} to the leader, {leader.node}", ledger.Allowance(
             f"POSTs (never retried) through {peer.node} or {leader.node}, or for a Service with a pod there,",
             lambda request: request.method == "POST" and any(
@@ -82,7 +83,10 @@ class CutOneWay(Partition):
         version = self.fleet.edit()
         self.timed("3 s later, an edit is live on all peers", lambda: all(p.probe() == version for p in self.fleet.peers), 2)
         # A peer that still hears the other notices the cut only after its next retransmission, which is later on a busy machine.
-        self.timed("all clients get responses, with no failure for 0.5 s,", lambda: self.load.clean_for(0.5), 0.5)
+        # A POST that was sent before then waits 5 s for the other peer to accept it.
+        self.eventually("all clients get responses, with no failure for 0.5 s,", lambda: self.load.clean_for(0.5), 6)
+        last = max((failure.start for failure in self.load.failures(cut)), default=cut)
+        self.bound("after the cut, the last request that fails is sent", last - cut, 3)
         with self.load.between_requests():
             net.begin()
             net.cut_one_way(leader, peer)
