@@ -18,6 +18,7 @@ pub struct Relay {
     pub address: SocketAddr,
     to_node: Arc<Direction>,
     from_node: Arc<Direction>,
+    tcp: tokio::task::AbortHandle,
 }
 
 impl Relay {
@@ -37,10 +38,14 @@ impl Relay {
             }
         };
         let address = tcp.local_addr().unwrap();
-        let relay = Relay { address, to_node: Direction::start(delay), from_node: Direction::start(delay) };
-        tokio::spawn(relay_tcp(tcp, node));
+        let tcp = tokio::spawn(relay_tcp(tcp, node)).abort_handle();
+        let relay = Relay { address, to_node: Direction::start(delay), from_node: Direction::start(delay), tcp };
         tokio::spawn(relay_udp(front, node, relay.to_node.clone(), relay.from_node.clone()));
         relay
+    }
+
+    pub fn refuse_tcp(&self) {
+        self.tcp.abort();
     }
 
     pub fn pass_udp(&self, to_node: bool, from_node: bool) {

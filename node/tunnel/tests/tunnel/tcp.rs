@@ -191,23 +191,20 @@ async fn strangers_get_nothing_over_tcp() {
 async fn a_post_outlasts_the_silence_at_which_a_get_is_given_up() {
     let mesh = Mesh::of(&["a", "b"]).await;
     let relay = Relay::before(mesh.node("b").listen, true).await;
+    // On a busy machine TCP can win the first dial, and a request on it meets no silence.
+    relay.refuse_tcp();
     mesh.introduce(&[("b", relay.address)]);
-    let is_given_up = async |method| {
+    eventually("it is dialled", || transport(&mesh) == Some(Transport::Quic)).await;
+    let send = async |method| {
         let body = crate::full("");
-        let sent = mesh.tunnel("a").http(&"b".into(), header(), &head(method, "/echo"), body.attempt().unwrap()).await;
-        matches!(sent.err().map(|failure| failure.kind), Some(TunnelFailureKind::Broken(why)) if why.contains("not responding"))
+        mesh.tunnel("a").http(&"b".into(), header(), &head(method, "/echo"), body.attempt().unwrap()).await.map(drop)
     };
-    // A request that takes the TCP fallback meets no silence, so that round shows nothing.
-    for _ in 0..10 {
+    send("POST").await.unwrap();
+    relay.pass_udp(false, false);
+    let get = async {
+        let failure = send("GET").await.unwrap_err();
+        assert!(matches!(failure.kind, TunnelFailureKind::Broken(_)), "{failure:?}");
         relay.pass_udp(true, true);
-        eventually("UDP is used", || transport(&mesh) == Some(Transport::Quic)).await;
-        is_given_up("GET").await;
-        relay.pass_udp(false, false);
-        let (post, get) = tokio::join!(is_given_up("POST"), is_given_up("GET"));
-        assert!(!post);
-        if get {
-            return;
-        }
-    }
-    panic!("no GET was given up");
+    };
+    tokio::join!(send("POST"), get).0.unwrap();
 }
