@@ -21,8 +21,13 @@ const FILE: &str = "removed-nodes.json";
 /// How far the clocks of two reconcilers may differ, in seconds.
 const CLOCK_SKEW: u64 = BACKDATED.as_secs();
 
+/// For how many seconds after a removal new certificates are revoked too. Clocks differ, and a released reconciler
+/// admits a deleted Node until Kubernetes removes its pod, about a minute later. After that a certificate is valid even
+/// with the same UID, because a restore of etcd can bring a Node back.
+const REVOKED_AFTER_REMOVAL: u64 = CLOCK_SKEW;
+
 /// How long a record is kept, in seconds.
-const RETENTION: u64 = NODE_LIFE.as_secs() + EXPIRED_GRACE.as_secs() + 2 * CLOCK_SKEW;
+const RETENTION: u64 = REVOKED_AFTER_REMOVAL + NODE_LIFE.as_secs() + EXPIRED_GRACE.as_secs() + CLOCK_SKEW;
 
 /// The removed nodes that this process knows of. Clones share them.
 #[derive(Clone, Debug, Default)]
@@ -117,12 +122,11 @@ impl Holder {
         Some(Holder { name, uid, issued_at: not_before + BACKDATED.as_secs() })
     }
 
-    /// A later certificate is valid even with the same UID, because a restore of etcd can bring a Node back.
     fn is_among(&self, all: &BTreeSet<RemovedNode>) -> bool {
         let name = &*self.name.0;
-        all.range(RemovedNode::new(name, "", 0)..).take_while(|node| node.name == name).any(|node| match &self.uid {
-            Some(uid) => *uid == node.uid && self.issued_at <= node.removed_at.saturating_add(CLOCK_SKEW),
-            None => self.issued_at <= node.removed_at,
+        all.range(RemovedNode::new(name, "", 0)..).take_while(|node| node.name == name).any(|node| {
+            self.uid.as_ref().is_none_or(|uid| *uid == node.uid)
+                && self.issued_at <= node.removed_at.saturating_add(REVOKED_AFTER_REMOVAL)
         })
     }
 }

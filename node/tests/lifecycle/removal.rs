@@ -58,6 +58,10 @@ fn a_removal_revokes_only_the_certificates_of_that_node() {
     assert_eq!(Vec::from_iter(ca.trust().removed().all().into_iter().map(|node| node.name)), ["a", "b"]);
     assert!(may_gossip(&joined(&ca, "b", None)), "a released reconciler admitted its successor");
     assert!(may_gossip(&joined(&ca, "b", Some("3"))), "a restore brought it back");
+
+    ca.trust().removed().add([RemovedNode::new("d", "5", now - 90)]);
+    assert!(!may_gossip(&joined(&ca, "d", None)), "a released reconciler admitted it while its pod still existed");
+    assert!(may_gossip(&joined(&ca, "d", Some("6"))));
 }
 
 /// Echoes a call's body, and never responds to an empty one.

@@ -161,7 +161,7 @@ impl Registry {
             let found = self.api.node_metadata(&name).await?;
             if found.uid.as_ref() != Some(&uid) {
                 info!(node = name, uid, "a Node was deleted; its certificates are now refused");
-                // A certificate without a UID is revoked by its date, and that of a later Node must stay valid.
+                // A certificate without a UID is revoked by its date, and a later Node may have had one for hours.
                 match found.creation_timestamp.and_then(|time| u64::try_from(time.0.as_second()).ok()) {
                     Some(replaced_at) => self.removed.add([RemovedNode::new(&name, &uid, replaced_at)]),
                     None => self.removed.add_deleted(&name, &uid),
