@@ -2,32 +2,49 @@
 
 use meshgate_core::snapshot::{
     AuthorizationTarget, ExtendedResource, HeaderCondition, Key, LabelSelector, NetworkPeer, NetworkPolicy,
-    NetworkPort, NetworkRule, NodeSelector, PathRange, Resource, SourceMatch, TrafficRule,
+    NetworkPort, NetworkRule, PathRange, Resource, SourceMatch, TrafficRule,
 };
 
 use super::outcome::Facts;
+use super::spelling::Spell;
 use super::text::{self, options};
 
-/// Adds the rules of an enforced policy for pods, or of one for Gateways that has a condition on headers.
-pub fn of_policy(resource: &ExtendedResource, facts: &mut Facts) {
-    let Resource::AuthorizationPolicy(declared) = &**resource.resource() else { return };
-    let Some(policy) = resource.authorization_rules().filter(|_| !declared.audit) else { return };
-    let target = match &declared.target {
-        AuthorizationTarget::Pods(pods) => selected("pods", pods),
-        AuthorizationTarget::Gateways(names)
-            if policy.rules.iter().flat_map(|it| &it.http).any(|it| it.reads_headers()) =>
-        {
-            text::set(names)
+/// A policy that is compared by its rules: an enforced one for pods, or for Gateways with a condition on headers.
+pub struct DeclaredPolicy<'c> {
+    /// What it applies to.
+    pub target: &'c AuthorizationTarget,
+    /// Whether it is a DENY.
+    pub denies: bool,
+    /// Its rules.
+    pub rules: Vec<TrafficRule>,
+}
+
+impl<'c> DeclaredPolicy<'c> {
+    /// The resource as such a policy, if it is one.
+    pub fn of(resource: &'c ExtendedResource) -> Option<Self> {
+        let Resource::AuthorizationPolicy(declared) = &**resource.resource() else { return None };
+        let policy = resource.authorization_rules().filter(|_| !declared.audit)?;
+        let reads_headers = policy.rules.iter().flat_map(|it| &it.http).any(|it| it.reads_headers());
+        let is_compared = reads_headers || matches!(declared.target, AuthorizationTarget::Pods(_));
+        is_compared.then(|| Self { target: &declared.target, denies: policy.denies, rules: policy.rules.clone() })
+    }
+
+    /// `the pods in shop`
+    pub fn scope(&self, namespace: &str) -> String {
+        match self.target {
+            AuthorizationTarget::Pods(_) => format!("the pods in {namespace}"),
+            AuthorizationTarget::Gateways(_) => format!("the Gateways in {namespace}"),
         }
-        AuthorizationTarget::Gateways(_) => return,
-    };
-    if policy.denies {
-        policy.rules.iter().for_each(|it| facts.restriction("DENY rules", format!("{target}: {}", rule(it))));
-    } else {
-        facts.restriction(
-            "AuthorizationPolicies",
-            format!("{target} allow [{}]", text::set(policy.rules.iter().map(rule))),
-        );
+    }
+
+    /// Its target and rules.
+    pub fn text(&self) -> String {
+        let target = match self.target {
+            AuthorizationTarget::Pods(pods) => selected("pods", pods),
+            AuthorizationTarget::Gateways(names) => text::set(names),
+        };
+        let action = if self.denies { "deny" } else { "allow" };
+        format!("{target} {action} [{}]", text::set(self.rules.iter().map(rule)))
     }
 }
 
@@ -68,9 +85,9 @@ fn network_rule(rule: &NetworkRule) -> String {
         NetworkPeer::Unknown => "unknown".to_owned(),
     };
     let port = |port: &NetworkPort| match port {
-        NetworkPort::Numbers(transport, first, last) if first == last => format!("{first}/{transport:?}"),
-        NetworkPort::Numbers(transport, first, last) => format!("{first}-{last}/{transport:?}"),
-        NetworkPort::Named(transport, name) => format!("{name}/{transport:?}"),
+        NetworkPort::Numbers(transport, first, last) if first == last => format!("{first}/{}", transport.spell()),
+        NetworkPort::Numbers(transport, first, last) => format!("{first}-{last}/{}", transport.spell()),
+        NetworkPort::Named(transport, name) => format!("{name}/{}", transport.spell()),
         NetworkPort::Unknown => "unknown".to_owned(),
     };
     let peers = if rule.peers.is_empty() { "anyone".to_owned() } else { text::set(rule.peers.iter().map(peer)) };
@@ -78,11 +95,7 @@ fn network_rule(rule: &NetworkRule) -> String {
 }
 
 fn selected(what: &str, selector: &LabelSelector) -> String {
-    if selector.requirements.is_empty() {
-        format!("all {what}")
-    } else {
-        format!("{what} with {}", NodeSelector::new(selector.requirements.clone()))
-    }
+    if selector.requirements.is_empty() { format!("all {what}") } else { format!("{what} with {selector}") }
 }
 
 fn rule(rule: &TrafficRule) -> String {

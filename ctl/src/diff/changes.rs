@@ -92,6 +92,11 @@ impl Changes {
         }
     }
 
+    /// Records a change that concerns no particular host, with the values before and after.
+    pub fn add_general(&mut self, kind: ChangeKind, subject: String, values: [Option<String>; 2]) {
+        self.entry(ALL_HOSTS, Difference { kind, subject, values }, [None, None], false);
+    }
+
     fn entry(&mut self, host: &str, difference: Difference, rules: [Option<String>; 2], common: bool) -> &mut Change {
         let Difference { kind, subject, values } = difference;
         // Values that depend on the request must not multiply a change, and neither must rules that share a setting.

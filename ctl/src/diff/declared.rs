@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meshgate_core::snapshot::{AuthorizationTarget, Frontend, Protocol, Resource};
+use meshgate_core::snapshot::{Frontend, Protocol, Resource};
 use meshgate_core::table::ServedMatch;
 
+use super::authorization::DeclaredPolicy;
 use super::changes::Changes;
 use super::config::Config;
 use super::outcome::{self, Aspect, BACKEND, Facts};
@@ -55,25 +56,14 @@ pub fn of(config: &Config, served: &[ServedMatch<'_>]) -> Declared {
         config.resources.get(one.gateway).into_iter().for_each(|gateway| facts.merge(settings::of_resource(gateway)));
     }
     for (key, resource) in &config.resources {
-        let mut facts = Facts::default();
-        let mut targets = "pods";
-        match &**resource.resource() {
-            Resource::AuthorizationPolicy(policy) => {
-                authorization::of_policy(resource, &mut facts);
-                if matches!(policy.target, AuthorizationTarget::Gateways(_)) {
-                    targets = "Gateways";
-                }
-            }
-            Resource::NetworkPolicy(policy) if !policy.audit => {
-                facts.restriction("NetworkPolicies", authorization::network_policy(policy))
-            }
-            _ => {}
-        }
-        if !facts.0.is_empty() {
-            declared
-                .entry((ALL_HOSTS.to_owned(), format!("the {targets} in {}", key.namespace)))
-                .or_default()
-                .merge(facts);
+        let mut add =
+            |scope, name, value| declared.entry((ALL_HOSTS.to_owned(), scope)).or_default().restriction(name, value);
+        if let Some(policy) = DeclaredPolicy::of(resource).filter(|policy| !policy.denies) {
+            add(policy.scope(&key.namespace), "AuthorizationPolicies", policy.text());
+        } else if let Resource::NetworkPolicy(policy) = &**resource.resource()
+            && !policy.audit
+        {
+            add(format!("the pods in {}", key.namespace), "NetworkPolicies", authorization::network_policy(policy));
         }
     }
     declared
@@ -92,7 +82,7 @@ pub fn add_implicit_routes(served: &[ServedMatch<'_>], declared: &mut Declared) 
 /// Records the differences.
 pub fn compare(before: &Declared, after: &Declared, changes: &mut Changes) {
     let none = Facts::default();
-    changes.has_declarations = !before.is_empty() || !after.is_empty();
+    changes.has_declarations |= !before.is_empty() || !after.is_empty();
     for place in before.keys().chain(after.keys()).collect::<BTreeSet<_>>() {
         let [old, new] = [before, after].map(|side| side.get(place).unwrap_or(&none));
         let (host, what) = place;

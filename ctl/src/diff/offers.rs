@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use meshgate_core::snapshot::rules::{LocationMatch, Statement, UNMATCHED};
 use meshgate_core::snapshot::{
     Filter, Frontend, HeaderCondition, HostPattern, HttpMatch, Key, Parameters, PathMatch, PathRange, Protocol,
-    Resource, StringMatch, TlsHost,
+    Resource, StringMatch, TlsHost, ValueMatch,
 };
 use meshgate_core::table::{DEFAULT_BACKEND_HOST, ServedMatch};
 
@@ -89,6 +89,12 @@ pub fn path_regex(path: &PathMatch) -> Option<&str> {
     }
 }
 
+/// The condition that a request's host is exactly one label below `parent`.
+pub fn one_label_below(parent: &str) -> ValueMatch {
+    let value = StringMatch::Regex(format!(r"(?i)^[^.]+\.{}\.?(:[0-9]*)?$", parent.replace('.', r"\.")));
+    ValueMatch { name: "host".to_owned(), value }
+}
+
 /// A host pattern and its matches.
 pub type Level<'o> = (&'o HostPattern, &'o Vec<Offer>);
 
@@ -144,6 +150,10 @@ impl Offers {
     fn add(&mut self, host: HostPattern, mut offer: Offer) {
         if matches!(&offer.conditions.path, PathMatch::Exact(path) if path == UNMATCHED) {
             offer.conditions.path = PathMatch::Prefix("/".to_owned());
+        }
+        // A wildcard is visited with one label and with two, which is all that this condition tells apart.
+        if let Some((_, parent)) = host.to_string().split_once('.') {
+            offer.conditions.headers.retain(|header| *header != one_label_below(parent));
         }
         let is_default = matches!(&host, HostPattern::Exact(name) if name == DEFAULT_BACKEND_HOST);
         self.hosts.entry(if is_default { HostPattern::Any } else { host }).or_default().push(offer);

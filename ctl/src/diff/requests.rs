@@ -4,6 +4,7 @@ use super::access_log::AccessLog;
 use super::changes::Changes;
 use super::config::Config;
 use super::declared::{self, Declared};
+use super::denials;
 use super::offers::Offers;
 use super::sites::Sites;
 use super::traced::Tracer;
@@ -16,6 +17,7 @@ pub fn compare(before: &Config, after: &Config, log: &AccessLog) -> Diff {
     let (old_offers, old_declared) = inventory(before);
     let (new_offers, new_declared) = inventory(after);
     declared::compare(&old_declared, &new_declared, &mut changes);
+    denials::compare(before, after, &mut changes);
     let sites = Sites::of([&old_offers, &new_offers], log);
     let old_tracer = Tracer::new(before);
     let new_tracer = Tracer::new(after);

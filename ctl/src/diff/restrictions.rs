@@ -15,7 +15,8 @@ use meshgate_core::table::Table;
 
 use super::config::Config;
 use super::outcome::{Aspect, Facts};
-use super::text::{self, fields, options};
+use super::spelling::{self, Spell};
+use super::text::{self, options};
 
 const ALLOWED: &str = "allowed addresses";
 const DENIED: &str = "denied addresses";
@@ -70,7 +71,7 @@ fn of_filter(config: &Config, filter: &Filter, facts: &mut Facts) {
         Filter::ApiKeys(keys) => {
             facts.restriction(
                 "API key",
-                format!("keys {} in {}", text::secret(config, &keys.digests), fields(&keys.from)),
+                format!("keys {} in {}", text::secret(config, &keys.digests), keys.from.spell()),
             );
             facts.setting("identity headers", keys.client_header.to_string());
         }
@@ -135,7 +136,7 @@ fn blocklist(list: &Blocklist, facts: &mut Facts) {
     facts.restriction(DENIED, text::ranges(&list.clients));
     for (name, patterns) in [("blocked user agents", &list.user_agents), ("blocked referers", &list.referers)] {
         if *patterns != Default::default() {
-            facts.restriction(name, format!("list {}", text::digest(fields(patterns).as_bytes())));
+            facts.restriction(name, format!("list {}", text::fingerprint(patterns)));
         }
     }
 }
@@ -210,7 +211,7 @@ fn token(table: &Table, jwt: &Jwt, facts: &mut Facts) -> String {
     claims(&jwt.claims, facts);
     facts.setting(
         "token",
-        format!("{}, from {}", if jwt.forward_token { "forwarded" } else { "removed" }, fields(&jwt.from)),
+        format!("{}, from {}", if jwt.forward_token { "forwarded" } else { "removed" }, jwt.from.spell()),
     );
     format!("{}{}", text::set(providers), if jwt.optional { "; optional" } else { "" })
 }
@@ -230,7 +231,7 @@ fn oidc(config: &Config, login: &Oidc, facts: &mut Facts) {
         ("callback", Some(login.callback_path.clone())),
         ("logout", Some(format!("{} to {}", login.logout_path, login.after_logout_path))),
         ("cookie domain", login.cookie_domain.clone()),
-        ("lifetime", Some(fields(&login.session_lifetime))),
+        ("lifetime", Some(login.session_lifetime.spell())),
         ("access token", login.forward_access_token.then(|| "forwarded".to_owned())),
     ];
     facts.setting("login session", options(&how));
@@ -257,16 +258,16 @@ fn of_access_rules(access: &AccessRules, facts: &mut Facts) {
     rest.exemptions.clear();
     rest.any_of.clear();
     if rest != AccessRules::default() {
-        facts.restriction("other access rules", fields(&rest));
+        facts.restriction("other access rules", spelling::serialized(&serde_json::json!(rest)));
     }
 }
 
 fn external_auth(auth: &ExternalAuth, facts: &mut Facts) {
     let service = auth.target.as_ref().map_or_else(|| "the request's host".to_owned(), text::target);
     let path = auth.options.path.as_ref().map_or(auth.path.as_str(), |path| path.as_str());
-    let protocol = auth.options.standard.as_ref().map(|standard| format!(" by {:?}", standard.protocol));
+    let protocol = auth.options.standard.as_ref().map(|standard| format!(" by {}", standard.protocol.spell()));
     let rules = Some(&auth.options.rules).filter(|rules| !rules.is_empty());
-    let rules = rules.map(|rules| format!(" after the snippet {}", text::digest(fields(rules).as_bytes())));
+    let rules = rules.map(|rules| format!(" after the snippet {}", text::fingerprint(rules)));
     let question = format!("{service}{path}{}{}", protocol.unwrap_or_default(), rules.unwrap_or_default());
     facts.restriction("external authorization", question);
     let rest = AuthOptions { path: None, any_of: None, rules: Vec::new(), ..(*auth.options).clone() };
@@ -275,7 +276,7 @@ fn external_auth(auth: &ExternalAuth, facts: &mut Facts) {
         ("method", auth.method.clone().filter(|method| method != "GET")),
         ("response headers", Some(text::names(&auth.headers))),
         ("sign-in", auth.sign_in.clone()),
-        ("with", (rest != AuthOptions::default()).then(|| fields(&rest))),
+        ("with", (rest != AuthOptions::default()).then(|| rest.spell())),
     ];
     facts.setting("authorization request", options(&how));
 }

@@ -6,8 +6,7 @@ use meshgate_core::admission::GatewayPlan;
 use meshgate_core::snapshot::rules::{Condition, HeaderRule, Statement, Substitution, Test};
 use meshgate_core::snapshot::{
     AppProtocol, Authorities, BackendTarget, BackendTls, Balancing, Cors, ExtendedResource, Extensions, Filter,
-    IngressBehavior, Key, LabelRequirement, Listener, NodeSelector, Parameters, PodPort, Resource, ServiceSelector,
-    SessionAffinity, TlsVersions, TrafficSettings,
+    IngressBehavior, Key, Listener, NodeSelector, Parameters, PodPort, Resource, ServiceSelector,
 };
 use meshgate_core::table::{Action, SettingLine, Table};
 use meshgate_core::template::{Template, Variable};
@@ -15,7 +14,8 @@ use meshgate_core::template::{Template, Variable};
 use super::config::Config;
 use super::outcome::{Aspect, Facts};
 use super::restrictions;
-use super::text::{self, fields, options};
+use super::spelling::Spell;
+use super::text::{self, options};
 
 /// The settings of policies that are described through the rule or its filters instead.
 const DESCRIBED: [&str; 18] = [
@@ -51,19 +51,15 @@ fn present_size(bytes: usize) -> String {
     if bytes > 0 { format!("{bytes} bytes") } else { String::new() }
 }
 
-fn present<T: std::fmt::Debug>(value: Option<T>) -> String {
-    value.map(|value| fields(&value)).unwrap_or_default()
-}
-
 /// Adds the settings of a rule that forwards, including those of its policies.
 pub fn of_rule(action: &Action, merged: &[SettingLine], facts: &mut Facts) {
     let timeouts = action.timeouts();
-    facts.setting("timeouts.request", present(timeouts.request));
-    facts.setting("timeouts.backendRequest", present(timeouts.backend_request));
-    facts.setting("timeouts.idle", present(timeouts.idle));
-    facts.setting("timeouts.send", present(timeouts.send.filter(|send| Some(*send) != timeouts.idle)));
-    facts.setting("retry", present(action.retry.as_ref()));
-    facts.setting("session persistence", present(action.effective_session()));
+    facts.setting("timeouts.request", timeouts.request.spell());
+    facts.setting("timeouts.backendRequest", timeouts.backend_request.spell());
+    facts.setting("timeouts.idle", timeouts.idle.spell());
+    facts.setting("timeouts.send", timeouts.send.filter(|send| Some(*send) != timeouts.idle).spell());
+    facts.setting("retry", action.retry.as_deref().spell());
+    facts.setting("session persistence", action.effective_session().as_deref().spell());
     facts.restriction("body size", action.body_limit().map(|bytes| format!("{bytes} bytes")).unwrap_or_default());
     let pages = Vec::from_iter(action.error_pages().map(|pages| {
         let intercept = if pages.intercept { ", also for the backend's errors" } else { "" };
@@ -71,8 +67,8 @@ pub fn of_rule(action: &Action, merged: &[SettingLine], facts: &mut Facts) {
     }));
     facts.setting("error pages", pages.join("; then "));
     if let Some(policies) = &action.policies {
-        facts.setting("error pages", present(Some(&policies.error_pages).filter(|pages| !pages.is_empty())));
-        facts.setting("backend.healthCheck", present(policies.backend.health_check.as_ref().and_then(Option::as_ref)));
+        facts.setting("error pages", policies.error_pages.spell());
+        facts.setting("backend.healthCheck", policies.backend.health_check.spell());
     }
     for line in merged.iter().filter(|line| !DESCRIBED.iter().any(|start| line.name.starts_with(start))) {
         facts.setting(&line.name, line.value.clone());
@@ -81,7 +77,7 @@ pub fn of_rule(action: &Action, merged: &[SettingLine], facts: &mut Facts) {
 
 /// Adds the settings of a rule that depend on whether its class replaces ingress-nginx.
 pub fn of_behavior(action: &Action, gateway: Option<&GatewayPlan>, facts: &mut Facts) {
-    facts.setting("requestBuffering", present(action.buffers_requests(gateway).then_some(true)));
+    facts.setting("requestBuffering", action.buffers_requests(gateway).then_some(true).spell());
     if action.refuses_trace() || gateway.is_some_and(GatewayPlan::replaces_nginx) {
         facts.restriction(TRACE, "refused".to_owned());
     }
@@ -104,19 +100,17 @@ pub fn of_applied(applied: &[&Filter], facts: &mut Facts) {
     let mut last = BTreeMap::new();
     for filter in applied {
         match filter {
-            Filter::Compress(how) => {
-                _ = last.insert("compression", present(Some(&how.codings).filter(|it| !it.is_empty())))
-            }
+            Filter::Compress(how) => _ = last.insert("compression", how.codings.spell()),
             Filter::Balancing(how) => {
                 last.insert("backend.loadBalancing", balancing(how));
             }
-            Filter::Failover(when) => _ = last.insert("failover", fields(when)),
+            Filter::Failover(when) => _ = last.insert("failover", when.spell()),
             Filter::Fallback(backend) => _ = last.insert("fallback", text::target(&backend.target)),
-            Filter::ResponseRewrite(rewrite) => facts.setting("response rewrite", fields(rewrite)),
+            Filter::ResponseRewrite(rewrite) => facts.setting("response rewrite", rewrite.spell()),
             Filter::Cors(config) => facts.add(Aspect::ResponseHeader, "CORS", cors(config)),
             Filter::Mirror(mirror) => {
                 let percent = 100.0 * f64::from(mirror.numerator) / f64::from(mirror.denominator.max(1));
-                let copy = format!("{} {percent}% {}", text::target(&mirror.target), present(mirror.request.as_ref()));
+                let copy = format!("{} {percent}% {}", text::target(&mirror.target), mirror.request.as_deref().spell());
                 facts.setting("mirror", copy.trim_end().to_owned());
             }
             _ => {}
@@ -130,7 +124,7 @@ fn balancing(how: &Balancing) -> String {
         Balancing::LeastLoaded => String::new(),
         Balancing::RoundRobin => "round robin".to_owned(),
         Balancing::Hash { key, subset } => {
-            let variables = Vec::from_iter(key.variables().map(|variable| fields(variable)));
+            let variables = Vec::from_iter(key.variables().map(Spell::spell));
             format!("hash of {}, over subsets of {subset}", variables.join(" and "))
         }
     }
@@ -156,7 +150,7 @@ pub fn of_statements(statements: &[&Statement], facts: &mut Facts) {
     for statement in statements {
         match statement {
             Statement::If(test, block) => {
-                let spelled = format!("if ({}) {{{}}}", condition(test), text::digest(fields(block).as_bytes()));
+                let spelled = format!("if ({}) {{{}}}", condition(test), text::fingerprint(block));
                 conditions.push(spelled.clone());
                 facts.add(
                     if statement.restricts() { Aspect::Restriction } else { Aspect::Setting },
@@ -183,7 +177,7 @@ pub fn of_statements(statements: &[&Statement], facts: &mut Facts) {
 fn of_target<'t>(parts: impl Iterator<Item = &'t Template>, facts: &mut Facts) {
     use Variable::{Argument, Authority, Client, Cookie, Header};
     let is_open = |it: &&Variable| matches!(it, Argument(_) | Authority | Client | Cookie(_) | Header(_));
-    let mut open = Vec::from_iter(parts.flat_map(Template::variables).filter(is_open).map(|it| fields(it)));
+    let mut open = Vec::from_iter(parts.flat_map(Template::variables).filter(is_open).map(Spell::spell));
     open.dedup();
     facts.setting("variables in the target", open.join(", "));
 }
@@ -252,7 +246,7 @@ pub fn of_backend(config: &Config, target: &BackendTarget, rule: Spoken, facts: 
         let settings = [
             ("with", Some(restrictions::issuers(table, &tls.authorities))),
             ("server name", Some(tls.hostname.clone())),
-            ("names", Some(text::set(tls.names.iter().map(|name| fields(name))))),
+            ("names", Some(text::set(tls.names.iter().map(Spell::spell)))),
             ("client certificate", tls.client_certificate.as_ref().map(secret)),
         ];
         facts.setting("backend TLS", options(&settings));
@@ -262,8 +256,8 @@ pub fn of_backend(config: &Config, target: &BackendTarget, rule: Spoken, facts: 
             let pods = config.pods.get(service).map(|pods| pods_of(pods, *port)).unwrap_or_default();
             let Some(port) = table.service(service, *port) else { return };
             add(port.app, port.tls.as_deref(), port.proxy_protocol);
-            facts.setting("session affinity", present(Some(port.affinity).filter(|it| *it != SessionAffinity::None)));
-            facts.setting("retry budget", present(port.retry));
+            facts.setting("session affinity", port.affinity.spell());
+            facts.setting("retry budget", port.retry.spell());
             facts.add(Aspect::Backend, "pods", pods);
         }
         BackendTarget::External(external) => add(external.app, external.tls.as_ref(), external.proxy_protocol),
@@ -276,13 +270,9 @@ fn pods_of(pods: &ServiceSelector, port: u16) -> String {
     let target = pods.target_ports.iter().find(|(own, _)| *own == port).map(|(_, target)| match target {
         PodPort::Number(number) => number.to_string(),
         PodPort::Name(name) => name.clone(),
-        other => fields(other),
+        other => text::fingerprint(other),
     });
-    let labels = pods.labels.requirements.iter().map(|requirement| match requirement {
-        LabelRequirement::In(name, values) => format!("{name}={}", values.join("|")),
-        other => fields(other),
-    });
-    options(&[("labels", Some(text::set(labels))), ("port", target)])
+    options(&[("labels", Some(pods.labels.to_string())), ("port", target)])
 }
 
 fn secret(certificate: &Key) -> String {
@@ -292,7 +282,7 @@ fn secret(certificate: &Key) -> String {
 /// Adds what a client meets in the TLS handshake.
 pub fn of_listener(table: &Table, listener: &Listener, facts: &mut Facts) {
     facts.setting("certificate", text::set(listener.certificates.iter().map(secret)));
-    facts.setting("TLS versions", present(Some(listener.versions).filter(|it| *it != TlsVersions::default())));
+    facts.setting("TLS versions", listener.versions.spell());
     if let Some(clients) = &listener.clients {
         restrictions::of_listener(table, clients, facts);
     }
@@ -307,7 +297,7 @@ pub fn of_nodes(selector: Option<&NodeSelector>, facts: &mut Facts) {
 pub fn of_resource(resource: &ExtendedResource) -> Facts {
     let mut facts = Facts::default();
     let mut rest = resource.extensions().map(|extensions| (**extensions).clone()).unwrap_or_default();
-    facts.setting("trusted hops", present(rest.trusted_hops.take()));
+    facts.setting("trusted hops", rest.trusted_hops.take().spell());
     if std::mem::take(&mut rest.replaces_nginx) {
         facts.setting(NGINX_BEHAVIOR, "as in ingress-nginx".to_owned());
     }
@@ -322,7 +312,9 @@ pub fn of_resource(resource: &ExtendedResource) -> Facts {
     rest.moved_hosts = None;
     // Requests and `of_behavior` show it.
     rest.ingress = IngressBehavior::default();
-    facts.setting("other settings", present(Some(&rest).filter(|rest| **rest != Extensions::default())));
+    if rest != Extensions::default() {
+        facts.setting("other settings", format!("digest {}", text::fingerprint(&rest)));
+    }
     let Resource::Gateway(gateway) = &**resource.resource() else { return facts };
     let Parameters { trusted_proxies, traffic, .. } = &gateway.parameters;
     let parameters = &gateway.parameters;
@@ -330,18 +322,17 @@ pub fn of_resource(resource: &ExtendedResource) -> Facts {
         "trusted proxies",
         trusted_proxies.as_ref().map(|it| format!("[{}]", text::ranges(it))).unwrap_or_default(),
     );
-    facts.setting("header timeout", present(parameters.header_timeout));
-    facts.setting("client idle timeout", present(parameters.idle_timeout));
-    facts.setting("PROXY protocol", present(parameters.proxy_protocol.as_ref()));
-    facts.setting("HTTP/3", present(parameters.http3.filter(|is_on| !is_on)));
-    facts.setting("hidden dot segments", present(parameters.allow_hidden_dot_segments.filter(|is_on| *is_on)));
-    facts.setting("header case", present(parameters.preserve_header_case));
-    facts.setting("forwarded client certificate", present(parameters.forward_client_certificate));
+    facts.setting("header timeout", parameters.header_timeout.spell());
+    facts.setting("client idle timeout", parameters.idle_timeout.spell());
+    facts.setting("PROXY protocol", parameters.proxy_protocol.spell());
+    facts.setting("HTTP/3", parameters.http3.filter(|is_on| !is_on).spell());
+    facts.setting("hidden dot segments", parameters.allow_hidden_dot_segments.filter(|is_on| *is_on).spell());
+    facts.setting("header case", parameters.preserve_header_case.spell());
+    facts.setting("forwarded client certificate", parameters.forward_client_certificate.spell());
     facts.setting("backend client certificate", gateway.client_certificate.as_ref().map(secret).unwrap_or_default());
     // Requests show the filters and the request ID.
     let traffic = traffic.as_deref().cloned().unwrap_or_default();
     facts.setting(HEAD_SIZE, present_size(traffic.head_size));
-    let traffic = TrafficSettings { filters: Vec::new(), omit_request_id: false, head_size: 0, ..traffic };
-    facts.setting("class settings", present(Some(traffic).filter(|it| *it != TrafficSettings::default())));
+    facts.setting("class settings", traffic.spell());
     facts
 }

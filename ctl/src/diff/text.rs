@@ -68,9 +68,9 @@ pub fn authorities(table: &Table, keys: &[Key]) -> String {
     format!("CAs {}", digest(set(all.map(|der| digest(der))).as_bytes()))
 }
 
-/// All fields of a value that has no shorter spelling.
-pub fn fields(value: &dyn Debug) -> String {
-    format!("{value:?}")
+/// Stands for all fields of a value that is too large to spell.
+pub fn fingerprint(value: &dyn Debug) -> String {
+    digest(format!("{value:?}").as_bytes())
 }
 
 /// `name value` for each value that is present and not empty.

@@ -80,8 +80,8 @@ impl<'c> Tracer<'c> {
         let is_conditional =
             !is_forwarded && trace.statements.iter().any(|it| matches!(it, Statement::If(..)) && it.restricts());
         if let Some(rule) = trace.rule.filter(|_| is_conditional) {
-            let all = text::fields(&(&rule.action.filters, &rule.action.backends));
-            facts.setting("filters and backends behind a condition", text::digest(all.as_bytes()));
+            let all = text::fingerprint(&(&rule.action.filters, &rule.action.backends));
+            facts.setting("filters and backends behind a condition", all);
         }
         // A reply that precedes every check, such as a redirect to HTTPS, is the same for all clients.
         if is_forwarded || is_conditional || trace.branches.iter().any(|branch| branch.is_checked) {

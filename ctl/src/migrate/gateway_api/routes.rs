@@ -12,10 +12,11 @@ use super::host::Converted;
 use super::hosts::Class;
 use super::objects::Objects;
 use super::obstacle::{Obstacle, unsupported_if};
-use super::paths::{NewPath, Path, escape};
+use super::paths::{NewPath, Path};
 use super::policy::{PolicySpec, compact};
 use super::rule::{Action, Entry};
 use super::source::Source;
+use crate::diff::one_label_below;
 use crate::migrate::inventory::{entries, text};
 
 /// The CRD's limit for the rules of a route.
@@ -81,8 +82,7 @@ pub fn drafts(class: &Class<'_>, host: &HostPattern, converted: &Converted) -> R
 /// The condition that keeps the `*` of a host to one label. In an HTTPRoute, it is any number of them.
 fn one_label(host: &HostPattern) -> Option<ValueMatch> {
     let HostPattern::WildcardOneLabel(parent) = host else { return None };
-    let value = StringMatch::Regex(format!(r"(?i)^[^.]+\.{}\.?(:[0-9]*)?$", escape(parent)));
-    Some(ValueMatch { name: "host".to_owned(), value })
+    Some(one_label_below(parent))
 }
 
 /// Gives the CORS origins with a wildcard a rule of their own, whose match admits only one label.

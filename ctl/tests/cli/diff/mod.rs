@@ -360,3 +360,33 @@ fn a_host_that_moves_to_a_gateway_is_compared_with_its_routes() {
     let report: Run = meshctl("analyze -f after").current_dir(sides.0.path()).output().unwrap().into();
     assert!(report.stdout.contains("has no route for c.example"), "{}", report.stdout);
 }
+
+#[test]
+fn settings_are_printed_in_plain_words() {
+    let with = |spec: &str| two_routes(["p", "p"], &policy("p", spec));
+    let jwt = "jwt: {providers: [{issuer: 'https://login.example', audiences: [shop]}]}";
+    for (spec, expected) in [
+        ("retry: {attempts: 2, codes: [503], backoff: 100ms}", "attempts 2; codes 503; backoff 100ms"),
+        ("backend: {healthCheck: {path: /up}}", "path /up; statuses 200-"),
+        ("compression: {}", "gzip"),
+        ("externalAuth: {backendRef: {name: login, port: 80}}", "always set cookie true"),
+        (jwt, "from the header authorization"),
+    ] {
+        let run = Sides::new("", "").with("before", with("")).with("after", with(spec)).run("before after");
+        let has_debug_text = ["Some(", "None", " { "].iter().any(|text| run.stdout.contains(text));
+        assert!(run.stdout.contains(expected) && !has_debug_text, "{spec}: {}", run.stdout);
+    }
+}
+
+#[test]
+fn the_condition_that_keeps_a_wildcard_to_one_label_is_covered() {
+    let [ingress, routes] =
+        [OFFICE_INGRESS, OFFICE_ROUTES].map(|side| side.replace("office.example", "'*.my-office.example'"));
+    let with = |regex: &str| {
+        let condition = format!("headers: [{{name: host, type: RegularExpression, value: '{regex}'}}]");
+        report(&ingress, &replaced(&routes, "value: /print}", &format!("value: /print}}, {condition}"))).1
+    };
+    let converted = with(r"(?i)^[^.]+\.my-office\.example\.?(:[0-9]*)?$");
+    assert!(uncovered(&converted).is_empty(), "{converted:#}");
+    assert_eq!(uncovered(&with(r"^[a-z-]+\.my-office\.example$")), [["regex", "*.my-office.example"]]);
+}

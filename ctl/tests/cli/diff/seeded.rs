@@ -168,6 +168,38 @@ fn a_lost_deny_or_network_identity_is_noticed() {
 }
 
 #[test]
+fn a_deny_that_covers_less_is_lost_and_one_that_covers_more_is_added() {
+    let deny = "{apiVersion: meshgate.dev/v1alpha1, kind: AuthorizationPolicy, metadata: {name: admin}, spec: {\
+        action: DENY, targetRefs: [{kind: Pod, selector: {matchLabels: {app: cart}}}], rules: [{\
+        sources: [{type: ServiceAccount, serviceAccount: {name: till}}], networkAttributes: {ports: [80, 90]}, \
+        httpAttributes: {methods: [POST], paths: [{value: /admin}]}}]}}";
+    let added = "added_restriction";
+    let edits = [
+        ["[80, 90]", "[80, 9999]", LOST],
+        ["[80, 90]", "[80, 90, 9999]", added],
+        ["app: cart", "app: cart, tier: old", LOST],
+        ["app: cart", "", added],
+        ["name: till", "name: other", LOST],
+        ["sources: [{type: ServiceAccount, serviceAccount: {name: till}}], ", "", added],
+        ["[POST]", "[PUT]", LOST],
+        ["methods: [POST], ", "", added],
+        ["/admin", "/admin/users", LOST],
+        ["/admin", "/adm", LOST],
+        ["/admin", "/", added],
+        ["paths:", "notPaths: [{value: /admin/open}], paths:", LOST],
+        ["paths:", "headers: [{name: x-debug, present: true}], paths:", LOST],
+    ];
+    assert_each_noticed(
+        deny,
+        &edits.map(|[from, to, kind]| [from, to, kind, "*", "DENY rules of the pods in default"]),
+    );
+
+    let split = [replaced(deny, "80, ", ""), replaced(deny, ", 90", "").replace("name: admin", "name: second")];
+    let (code, report) = report(deny, &split.join("\n"));
+    assert_eq!(code, 0, "{report:#}");
+}
+
+#[test]
 fn a_policy_that_needs_a_header_hides_no_change() {
     let header = "[{name: x-ticket, present: true}]";
     for rules in [

@@ -1,0 +1,113 @@
+//! Compares DENY policies by the traffic that they cover.
+//!
+//! A rule is kept if, on each of its ports, one rule of the other side denies at least as much. Otherwise it counts as
+//! lost, even if several rules together replace it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use meshgate_core::snapshot::{AuthorizationTarget, PathRange, RequestMatch, SourceMatch, TrafficRule};
+
+use super::authorization::DeclaredPolicy;
+use super::changes::Changes;
+use super::config::Config;
+use crate::output::diff::ChangeKind;
+
+/// Records where the second side denies less or more than the first.
+pub fn compare(before: &Config, after: &Config, changes: &mut Changes) {
+    let mut by_scope: BTreeMap<String, [Vec<DeclaredPolicy<'_>>; 2]> = BTreeMap::new();
+    for (side, config) in [before, after].into_iter().enumerate() {
+        for (key, resource) in &config.resources {
+            if let Some(policy) = DeclaredPolicy::of(resource).filter(|policy| policy.denies) {
+                by_scope.entry(policy.scope(&key.namespace)).or_default()[side].push(policy);
+            }
+        }
+    }
+    changes.has_declarations |= !by_scope.is_empty();
+    for (scope, [old, new]) in by_scope {
+        let kind = if !old.iter().all(|policy| is_kept(policy, &new)) {
+            ChangeKind::LostRestriction
+        } else if !new.iter().all(|policy| is_kept(policy, &old)) {
+            ChangeKind::AddedRestriction
+        } else {
+            continue;
+        };
+        let values = [old, new].map(|policies| {
+            let texts = Vec::from_iter(BTreeSet::from_iter(policies.iter().map(DeclaredPolicy::text)));
+            (!texts.is_empty()).then(|| texts.join(" and "))
+        });
+        changes.add_general(kind, format!("DENY rules of {scope}"), values);
+    }
+}
+
+fn is_kept(policy: &DeclaredPolicy<'_>, others: &[DeclaredPolicy<'_>]) -> bool {
+    let rules = others.iter().filter(|other| covers_target(other.target, policy.target)).flat_map(|it| &it.rules);
+    policy.rules.iter().all(|rule| {
+        let mut wider = rules.clone().filter(|it| covers_clients(it, rule) && covers_requests(it, rule));
+        if rule.ports.is_empty() {
+            return wider.any(|it| it.ports.is_empty() && is_subset(&it.not_ports, &rule.not_ports));
+        }
+        rule.ports.iter().all(|port| !has_port(rule, *port) || wider.clone().any(|it| has_port(it, *port)))
+    })
+}
+
+fn has_port(rule: &TrafficRule, port: u16) -> bool {
+    (rule.ports.is_empty() || rule.ports.contains(&port)) && !rule.not_ports.contains(&port)
+}
+
+fn covers_target(wide: &AuthorizationTarget, narrow: &AuthorizationTarget) -> bool {
+    use AuthorizationTarget::{Gateways, Pods};
+    match (wide, narrow) {
+        (Pods(wide), Pods(narrow)) => is_subset(&wide.requirements, &narrow.requirements),
+        (Gateways(wide), Gateways(narrow)) => is_subset(narrow, wide),
+        _ => false,
+    }
+}
+
+fn covers_clients(wide: &TrafficRule, narrow: &TrafficRule) -> bool {
+    let has_sources = match (&wide.sources, &narrow.sources) {
+        (None, _) => true,
+        (Some(_), None) => false,
+        (Some(wide), Some(narrow)) => covers_each(wide, narrow, covers_source),
+    };
+    has_sources && covers_each(&narrow.not_sources, &wide.not_sources, covers_source)
+}
+
+fn covers_source(wide: &SourceMatch, narrow: &SourceMatch) -> bool {
+    // An IngressClass is in no namespace, so "all namespaces" leaves it out.
+    let is_class = narrow.namespace.as_deref() == Some("");
+    wide.is_gateway == narrow.is_gateway
+        && (wide.namespace == narrow.namespace || wide.namespace.is_none() && !is_class)
+        && (wide.name == narrow.name || wide.name.is_none())
+}
+
+fn covers_requests(wide: &TrafficRule, narrow: &TrafficRule) -> bool {
+    let Some(wide) = wide.http.as_deref() else { return true };
+    let Some(RequestMatch { methods, not_methods, paths, not_paths, headers, not_headers, .. }) =
+        narrow.http.as_deref()
+    else {
+        return false;
+    };
+    (wide.methods.is_empty() || !methods.is_empty() && is_subset(methods, &wide.methods))
+        && (wide.paths.is_empty() || !paths.is_empty() && covers_each(&wide.paths, paths, covers_path))
+        && is_subset(&wide.not_methods, not_methods)
+        && covers_each(not_paths, &wide.not_paths, covers_path)
+        && is_subset(&wide.headers, headers)
+        && is_subset(&wide.not_headers, not_headers)
+}
+
+fn covers_path(wide: &PathRange, narrow: &PathRange) -> bool {
+    match (wide, narrow) {
+        (PathRange::Prefix(prefix), PathRange::Prefix(path) | PathRange::Exact(path)) => {
+            path.strip_prefix(prefix.trim_end_matches('/')).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        }
+        _ => wide == narrow,
+    }
+}
+
+fn covers_each<T>(wide: &[T], narrow: &[T], covers: fn(&T, &T) -> bool) -> bool {
+    narrow.iter().all(|narrow| wide.iter().any(|wide| covers(wide, narrow)))
+}
+
+fn is_subset<T: PartialEq>(part: &[T], whole: &[T]) -> bool {
+    part.iter().all(|item| whole.contains(item))
+}
