@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use meshgate_api::source::Summary;
 use meshgate_api::translate::code;
-use meshgate_core::compile::codes::{AUTHORIZATION_UNUSED, CLASS_NOT_FOUND, NO_INGRESS_CLASS};
+use meshgate_core::compile::codes::{AUTHORIZATION_UNUSED, CLASS_NOT_FOUND, NO_INGRESS_CLASS, NO_NODE_SELECTED};
 use meshgate_proto::admin::ListFindingsRequest;
 
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
@@ -43,7 +43,7 @@ pub struct Args {
     watch: Watch,
 }
 
-/// How long `explain` waits for the leader's findings, after it has printed its answer.
+/// How long `explain` waits for the leader's findings.
 const CAVEATS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// The lowest severity that results in exit code 1.
@@ -123,16 +123,30 @@ pub fn print_caveats(manifests: &Manifests) {
     manifests.findings.iter().filter(matters).for_each(print_to_stderr);
 }
 
-/// Prints to stderr the files and objects that the leader could not read. Peers serve without a leader, so it is no
-/// error if none responds.
-pub async fn print_live_caveats(mesh: &Mesh) {
-    // The codes below MG0020 are those of reading.
-    let is_unread = |finding: &&Finding| {
-        let in_file = finding.origin.is_some() && finding.code.as_str() < code::CERTIFICATE;
-        finding.severity == "error" && (in_file || finding.object.kind.is_empty())
-    };
-    let findings = tokio::time::timeout(CAVEATS_TIMEOUT, live(mesh)).await.ok().and_then(Result::ok);
-    findings.unwrap_or_default().iter().filter(is_unread).for_each(print_to_stderr);
+/// The leader's findings about what it could not read, and about Gateways that no node serves.
+pub struct LiveCaveats(Vec<Finding>);
+
+impl LiveCaveats {
+    /// Asks the leader. Peers serve without one, so it is no error if none responds.
+    pub async fn fetch(mesh: &Mesh) -> Self {
+        // The codes below MG0020 are those of reading.
+        let is_unread = |finding: &Finding| {
+            let in_file = finding.origin.is_some() && finding.code.as_str() < code::CERTIFICATE;
+            finding.severity == "error" && (in_file || finding.object.kind.is_empty())
+        };
+        let findings = tokio::time::timeout(CAVEATS_TIMEOUT, live(mesh)).await.ok().and_then(Result::ok);
+        Self(findings.into_iter().flatten().filter(|it| is_unread(it) || it.code == NO_NODE_SELECTED.id).collect())
+    }
+
+    /// The Gateways and classes that no node serves.
+    pub fn unserved(&self) -> Vec<String> {
+        self.0.iter().filter(|finding| finding.code == NO_NODE_SELECTED.id).map(object).collect()
+    }
+
+    /// Prints them to stderr.
+    pub fn print(&self) {
+        self.0.iter().for_each(print_to_stderr);
+    }
 }
 
 fn print_to_stderr(finding: &Finding) {

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use meshgate_proto::admin::{ExplainBackendRequest, ExplainRequest, Header};
 use meshgate_wire::admin_messages;
 
+use crate::analyze::LiveCaveats;
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Format;
@@ -89,16 +90,25 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
         let message = "the peer is too old for --source and --service-account; upgrade it, or use -f";
         return Err(Failure::Usage(message.to_owned()));
     }
-    print(screen, &request, &explanation)?;
-    match manifests {
-        Some(manifests) if !manifests.unread.is_empty() => return Ok(Outcome::Finding),
-        Some(_) => {}
-        None => analyze::print_live_caveats(mesh).await,
+    // The answer waits for the leader only if it needs the findings.
+    let needs_cause = manifests.is_none() && explanation.explained.is_empty();
+    let caveats = if needs_cause { Some(LiveCaveats::fetch(mesh).await) } else { None };
+    print(screen, &request, &explanation, &caveats.as_ref().map(LiveCaveats::unserved).unwrap_or_default())?;
+    match (manifests, caveats) {
+        (Some(manifests), _) if !manifests.unread.is_empty() => return Ok(Outcome::Finding),
+        (Some(_), _) => {}
+        (None, Some(caveats)) => caveats.print(),
+        (None, None) => LiveCaveats::fetch(mesh).await.print(),
     }
     Ok(Outcome::finding_if(!explanation.explained.iter().any(Explained::succeeds)))
 }
 
-fn print(screen: &Screen, request: &ExplainRequest, explanation: &Explanation) -> Result<(), Failure> {
+fn print(
+    screen: &Screen,
+    request: &ExplainRequest,
+    explanation: &Explanation,
+    unserved: &[String],
+) -> Result<(), Failure> {
     let asked = format!("{} {}", request.method, request.url);
     match screen.format {
         Format::Json | Format::Yaml => return screen.document(explanation),
@@ -116,11 +126,7 @@ fn print(screen: &Screen, request: &ExplainRequest, explanation: &Explanation) -
         return screen.lines(&[vec![plain(asked), Cell::new(format!("is rejected: {status} {reason}"), Tint::Bad)]]);
     }
     if explanation.explained.is_empty() {
-        let none = match explanation.client {
-            Some(_) => "reaches no listener or mesh route: none matches this host, scheme, port and client",
-            None => "reaches no listener: none matches this host, scheme and port",
-        };
-        return screen.lines(&[vec![plain(asked), Cell::new(none, Tint::Bad)]]);
+        return screen.lines(&[vec![plain(asked), Cell::new(no_listener(explanation, unserved), Tint::Bad)]]);
     }
     for (number, told) in explanation.explained.iter().enumerate() {
         if number > 0 {
@@ -155,6 +161,18 @@ fn print(screen: &Screen, request: &ExplainRequest, explanation: &Explanation) -
         }
     }
     Ok(())
+}
+
+/// Why a request arrives nowhere. Peers leave out the `unserved` Gateways, whatever their listeners are.
+fn no_listener(explanation: &Explanation, unserved: &[String]) -> String {
+    let none = match Vec::from_iter(unserved.iter().map(String::as_str)).as_slice() {
+        [] => "none".to_owned(),
+        names => format!("no node serves {}, and nothing else", human::some_of(names)),
+    };
+    match explanation.client {
+        Some(_) => format!("reaches no listener or mesh route: {none} matches this host, scheme, port and client"),
+        None => format!("reaches no listener: {none} matches this host, scheme and port"),
+    }
 }
 
 /// `gateway/infra/web, port 80: httproute/shop/cart#0`, with the status before the rule if it is a local reply.

@@ -52,7 +52,7 @@ pub async fn run(
     }
     print(screen, &service, response.paths)?;
     if manifests.is_none() {
-        analyze::print_live_caveats(mesh).await;
+        analyze::LiveCaveats::fetch(mesh).await.print();
     }
     Ok(Outcome::finding_if(manifests.is_some_and(|manifests| !manifests.unread.is_empty())))
 }

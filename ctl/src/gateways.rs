@@ -28,11 +28,13 @@ pub struct Args {
     watch: Watch,
 }
 
-/// Prints one row for each listener. It is a finding if a node could not bind one.
+/// Prints one row for each listener. It is a finding if a node could not bind one, or if none serves a Gateway.
 pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
     let request = ListGatewaysRequest { namespace: args.namespace.unwrap_or_default() };
     let fetch = async || match mesh.inspect(async |mut peer| peer.list_gateways(request.clone()).await).await {
-        Err(Failure::Older(_)) => from_older_peer(mesh, &request.namespace).await.map(Gateways::from),
+        Err(Failure::Older(_)) => {
+            Ok(Gateways { is_of_one_peer: true, ..from_older_peer(mesh, &request.namespace).await?.into() })
+        }
         result => result.map(Gateways::from),
     };
     listing::show(screen, args.watch, fetch).await
@@ -90,6 +92,13 @@ fn count_objects(routes: &[&proto::Route]) -> u32 {
     u32::try_from(objects.len()).unwrap_or(u32::MAX)
 }
 
+impl Gateways {
+    /// Each node that should serve a listener reports a socket or an error for it.
+    fn lacks_nodes(&self, gateway: &Gateway) -> bool {
+        !self.is_of_one_peer && gateway.listeners.iter().any(|listener| listener.sockets.is_empty())
+    }
+}
+
 impl Listing for Gateways {
     fn view(&self, screen: &Screen) -> View {
         let more: &[&'static str] = if screen.is_wide() { &["SOCKETS"] } else { &[] };
@@ -100,6 +109,11 @@ impl Listing for Gateways {
                 let cells = cells(&name, gateway, listener, screen.is_wide());
                 view.rows.push(Row::new(name.clone(), format!("{name} {}", listener.name), cells));
                 view.notes.extend(problems(&name, listener));
+            }
+            if self.lacks_nodes(gateway) {
+                view.notes.push(format!(
+                    "{name}: no node that responded serves it; `meshctl analyze` says if its nodeSelector matches none"
+                ));
             }
             if gateway.listeners.is_empty() {
                 let blanks = std::iter::repeat_n(plain(""), COLUMNS.len() + more.len() - 1);
@@ -122,7 +136,8 @@ impl Listing for Gateways {
 
     fn outcome(&self) -> Outcome {
         let mut sockets = self.gateways.iter().flat_map(|it| &it.listeners).flat_map(|it| &it.sockets);
-        Outcome::finding_if(sockets.any(|socket| socket.error.is_some()))
+        let lacks_nodes = self.gateways.iter().any(|gateway| self.lacks_nodes(gateway));
+        Outcome::finding_if(lacks_nodes || sockets.any(|socket| socket.error.is_some()))
     }
 }
 

@@ -41,8 +41,8 @@ pub struct Args {
     watch: Watch,
 }
 
-/// Prints the labeled pods. It is a finding if any of them is not known to be captured, or if strict pods could start
-/// unprotected.
+/// Prints the labeled pods. It is a finding if any of them is not known to be captured, if strict pods could start
+/// unprotected, or if the given namespace has none.
 pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
     let namespace = args.namespace.unwrap_or_default();
     let pods = async || list(mesh, &namespace, args.since).await;
@@ -64,7 +64,8 @@ pub async fn list(mesh: &Mesh, namespace: &str, since: Option<Duration>) -> Resu
         )?;
         Ok(Response::new(MeshPods::from(pods.into_inner()).with_nodes(nodes).with_callers(callers)))
     };
-    mesh.call_channel(RESPONSE_TIMEOUT, ask).await
+    let pods = mesh.call_channel(RESPONSE_TIMEOUT, ask).await?;
+    Ok(MeshPods { namespace: (!namespace.is_empty()).then(|| namespace.to_owned()), ..pods })
 }
 
 /// An older peer lists none.
@@ -80,8 +81,7 @@ impl Listing for MeshPods {
     fn view(&self, screen: &Screen) -> View {
         let unprotected = unprotected_notes(&self.unprotected_nodes);
         if self.pods.is_empty() {
-            let note = "No pods are enrolled. That takes the ambient mesh, and the label meshgate.dev/mesh.";
-            return View { notes: unprotected.chain([note.to_owned()]).collect(), ..View::default() };
+            return View { notes: unprotected.chain([empty_note(self)]).collect(), ..View::default() };
         }
         let more: &[&'static str] = if screen.is_wide() { &MORE_COLUMNS } else { &[] };
         let notes = self.nodes.iter().filter(|node| node.fallbacks > 0).map(|node| {
@@ -104,8 +104,16 @@ impl Listing for MeshPods {
     fn outcome(&self) -> Outcome {
         let has_strict = self.pods.iter().any(|pod| pod.mode == "strict");
         let is_exposed = has_strict && self.unprotected_nodes.iter().any(|node| node.plugin == PluginState::Missing);
-        Outcome::finding_if(is_exposed || !self.pods.iter().all(MeshPod::is_captured))
+        let is_empty = self.namespace.is_some() && self.pods.is_empty();
+        Outcome::finding_if(is_exposed || is_empty || !self.pods.iter().all(MeshPod::is_captured))
     }
+}
+
+/// A misspelt namespace looks like one without enrolled pods.
+fn empty_note(mesh: &MeshPods) -> String {
+    let place = mesh.namespace.as_ref().map(|name| format!(" in the namespace {}. Check its name", clean(name)));
+    let place = place.unwrap_or_default();
+    format!("No pods are enrolled{place}. Enrollment takes the ambient mesh, and the label meshgate.dev/mesh.")
 }
 
 /// With an older container runtime every node is `chained`, so those share a note.

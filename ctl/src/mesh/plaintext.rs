@@ -92,7 +92,7 @@ impl Listing for Callers {
             view.rows.extend(pod.plaintext.iter().flat_map(|it| &it.callers).map(|caller| row(pod, caller)));
         }
         if pods.is_empty() {
-            view.notes.push("No pods are enrolled, so no callers are recorded.".to_owned());
+            view.notes.push(super::empty_note(&self.0));
         } else if !pods.iter().all(MeshPod::is_captured) {
             view.notes.push("warning: some pods are not captured; `meshctl mesh` lists them".to_owned());
         } else if self.outcome() == Outcome::Success {

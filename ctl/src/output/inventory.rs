@@ -16,6 +16,9 @@ pub struct Gateways {
     pub gateways: Vec<Gateway>,
     /// The peers whose sockets are not listed.
     pub missing: Vec<Missing>,
+    /// Whether they come from an older peer, which lists only its own sockets.
+    #[serde(skip)]
+    pub is_of_one_peer: bool,
 }
 
 /// A Gateway, or the listeners of an IngressClass.
@@ -85,6 +88,7 @@ impl From<proto::ListGatewaysResponse> for Gateways {
         Self {
             head: response.head.map(Head::from),
             gateways: response.gateways.into_iter().map(gateway).collect(),
+            is_of_one_peer: false,
             missing: Missing::all(response.missing),
         }
     }

@@ -19,6 +19,9 @@ pub struct MeshPods {
     pub missing: Vec<Missing>,
     /// The nodes on which the CNI plugin does not protect new pods.
     pub unprotected_nodes: Vec<UnprotectedNode>,
+    /// The value of `-n`.
+    #[serde(skip)]
+    pub namespace: Option<String>,
 }
 
 /// A node on which new pods start unprotected.
@@ -204,6 +207,7 @@ impl From<proto::ListPodsResponse> for MeshPods {
         Self {
             missing: missing.collect(),
             unprotected_nodes: Vec::new(),
+            namespace: None,
             pods: response.pods.into_iter().map(pod).collect(),
             nodes: response.nodes.into_iter().map(node).collect(),
         }

@@ -97,6 +97,23 @@ fn a_leader_that_hangs_does_not_hold_up_the_answer() {
     assert!(asked.lock().unwrap().iter().any(|request| request.starts_with("ListFindingsRequest")));
 }
 
+#[test]
+fn a_gateway_that_no_node_serves_is_named() {
+    let mut peer = fake::Fake::default();
+    peer.findings.findings.push(meshgate_proto::admin::Finding {
+        code: "MG0214".into(),
+        severity: "error".into(),
+        kind: "Gateway".into(),
+        namespace: "infra".into(),
+        name: "edge".into(),
+        message: "no node matches spec.nodeSelector".into(),
+        ..Default::default()
+    });
+    let run = peer.serve().run("explain shop.example");
+    assert!(run.code == 1 && run.stdout.contains("no node serves gateway/infra/edge"), "{}", run.stdout);
+    assert_eq!(run.stderr, "Error MG0214 gateway/infra/edge: no node matches spec.nodeSelector\n");
+}
+
 const POLICIES: &str = "
 {apiVersion: v1, kind: Secret, metadata: {name: keys}, stringData: {till: 0123456789abcdef0123}}
 ---

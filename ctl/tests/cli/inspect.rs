@@ -27,6 +27,14 @@ fn gateways() {
 }
 
 #[test]
+fn a_gateway_that_no_node_serves_is_a_finding() {
+    let mut fake = current();
+    fake.inspection.as_mut().unwrap().gateways.gateways[0].listeners[0].sockets.clear();
+    let run = fake.serve().run("gateways");
+    assert!(run.code == 1 && run.stderr.starts_with("gateway/infra/edge: no node that responded"), "{}", run.stderr);
+}
+
+#[test]
 fn endpoints() {
     let peer = current().serve();
     let run = peer.run("endpoints");

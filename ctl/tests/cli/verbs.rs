@@ -74,6 +74,15 @@ fn mesh_pods() {
 }
 
 #[test]
+fn a_namespace_without_enrolled_pods_is_a_finding() {
+    let peer = Fake::default().serve();
+    for args in ["mesh -n shpo", "mesh -n shpo --plaintext"] {
+        let run = peer.run(args);
+        assert!(run.code == 1 && run.stderr.contains("in the namespace shpo. Check its name."), "{}", run.stderr);
+    }
+}
+
+#[test]
 fn explain() {
     let fake = mesh::fake();
     let asked = fake.asked.clone();
