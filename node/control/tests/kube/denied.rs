@@ -10,7 +10,7 @@ use super::reads::{certificate, gateway, route};
 use super::seen::{Seen, watching};
 use super::server::{Server, UP};
 
-fn rule(groups: &[&str], resources: &[&str], verbs: &[&str]) -> Value {
+pub fn rule(groups: &[&str], resources: &[&str], verbs: &[&str]) -> Value {
     json!({"apiGroups": groups, "resources": resources, "verbs": verbs})
 }
 

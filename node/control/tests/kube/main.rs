@@ -17,6 +17,7 @@ mod election;
 mod enrollment;
 mod faults;
 mod lapse;
+mod nodes;
 mod parameters;
 mod policies;
 mod proxy;
