@@ -3,9 +3,11 @@
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use meshgate_core::snapshot::RemovedNode;
 use meshgate_identity::{MeshCa, NodeCredentials, RemovedNodes, RunDir, TrustFile};
 use meshgate_testkit::peer::Running;
 use meshgate_testkit::poll::{Poller, TIMEOUT};
@@ -94,8 +96,9 @@ async fn restored_nodes_that_hear_only_each_other_join_again() {
     let kept = Gateway::new(folder, run.as_ref(), 215, &[214]);
     let restored = [216, 217].map(|number| Gateway::new(folder, run.as_ref(), number, &[214, 216, 217]));
     let removed = RemovedNodes::default();
-    removed.add_deleted("n216", "first");
-    removed.add_deleted("n217", "first");
+    // A removal also revokes the certificates of the next five minutes, which end now.
+    let removed_at = UNIX_EPOCH.elapsed().unwrap().as_secs() - 300;
+    removed.add(["n216", "n217"].map(|node| RemovedNode::new(node, "first", removed_at)));
     removed.save(run.path()).unwrap();
     let _leader = Process::start(folder, 214, "roles: [reconciler]\n");
     let join = reconciler(run.as_ref().clone()).await;
