@@ -55,6 +55,7 @@ def generated() -> dict[pathlib.Path, str]:
         CHART / "files/crd-route-policy.yaml": header + (MANIFESTS / "base/crd-route-policy.yaml").read_text(),
         CHART / "files/rollback-guard.yaml": header + (MANIFESTS / "base/rollback-guard.yaml").read_text(),
         CHART / "values.schema.json": json.dumps(values_schema.values(), indent=1) + "\n",
+        CHART / "files/address-forms.json": json.dumps(values_schema.address_forms(), indent=1) + "\n",
         **monitoring_files(),
     }
 

@@ -112,6 +112,26 @@ class Checks(unittest.TestCase):
                 self.assertNotEqual(result.returncode, 0)
                 self.assertRegex(result.stderr, r"\b" + r"\b.*\b".join(map(re.escape, words.split())) + r"\b")
 
+    def test_a_malformed_address_names_its_key_and_the_form(self) -> None:
+        for key, form in {
+            "addresses.ranges[0]": "an IP address or a CIDR range",
+            "extraGatewayClasses[0].parameters.proxyProtocol.from[0]": "an IP address or a CIDR range",
+            "parameters.service.loadBalancerIP": "an IP address,",
+            "gateway.config.extraAddresses[0]": "a unicast IP address",
+            "gateway.config.kubernetes.join": "an IP address and a port",
+            "reconciler.config.kubernetes.publish.addresses[0]": "an IP address or a host name",
+            "ambient.excludeOutbound[0]": "a CIDR range, ports or both",
+        }.items():
+            with self.subTest(key):
+                values = {
+                    "addresses": {"mode": "pool", "ranges": ["10.97.1.0/24"]},
+                    "ambient": {"enabled": True},
+                    "extraGatewayClasses": [{"name": "a", "parameters": {"proxyProtocol": {"mode": "Required", "from": ["::1"]}}}],
+                }
+                result = helm(f"--set={key}=10.0.0.1/99", values=values)
+                self.assertIn(f'{key} is "10.0.0.1/99", but must be {form}', result.stderr)
+                self.assertLess(len(result.stderr), 400)
+
     def test_values_at_the_limits_are_accepted(self) -> None:
         ranges = ["0.0.0.0/0", "::/0", "::1", "fd00:1:2:3:4:5:6:7/128", "fd00:1:2:3:4:5:6::", "::ffff:10.0.0.0/104"]
         excluded = ["10.20.128.0/17", "fd00:a:8000::/33", "::/0", "fd00::1", "[fd00::/64]:1-65535/udp", "10.0.0.0/8:53", "53/udp", 65535]

@@ -7,6 +7,7 @@ Only keys that release 0.2.0 had may be required: `helm upgrade --reuse-values` 
 """
 
 import re
+from collections.abc import Iterator
 from typing import Any
 
 import yaml
@@ -50,19 +51,41 @@ _IPV6 = "({})".format("|".join([
 _LABEL = "[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?"
 _PORT = "([1-9][0-9]{0,3}|[1-5][0-9]{4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])"
 _UNSPECIFIED_OR_MULTICAST = r"0\.0\.0\.0$|[0:]+$|2(2[4-9]|3[0-9])\.|[fF]{2}[0-9a-fA-F]{2}:"
-ADDRESS: Schema = {"type": "string", "pattern": rf"^({_IPV4}|{_IPV6})$"}
-RANGE: Schema = {
-    "type": "string",
-    "pattern": rf"^({_IPV4}(/(3[0-2]|[12]?[0-9]))?|{_IPV6}(/(12[0-8]|1[01][0-9]|[1-9]?[0-9]))?)$",
-}
-_RANGE = RANGE["pattern"].strip("^$")
+_ADDRESS = f"{_IPV4}|{_IPV6}"
+_RANGE = f"({_IPV4}(/(3[0-2]|[12]?[0-9]))?|{_IPV6}(/(12[0-8]|1[01][0-9]|[1-9]?[0-9]))?)"
 _PORTS = r"[1-9][0-9]{0,4}(-[1-9][0-9]{0,4})?(/(tcp|udp|TCP|UDP))?"
-EXCLUSION: Schema = {
-    "type": ["string", "integer"],
-    "minimum": 1,
-    "maximum": 65535,
-    "pattern": rf"^({_RANGE}|({_RANGE}:|\[{_RANGE}\]:)?{_PORTS})$",
-}
+
+# Helm's error for a `pattern` quotes it, and those of addresses fill a screen. So the schema only describes these forms,
+# and templates/checks/syntax.yaml checks them. Each description has the patterns of which one must match.
+_FORMS: dict[str, list[dict[str, str]]] = {}
+
+
+def _matching(whole: str, unless_start: str = "") -> dict[str, str]:
+    return {"pattern": f"^({whole})$"} | ({"unless": f"^({unless_start})"} if unless_start else {})
+
+
+def _form(description: str, *alternatives: dict[str, str]) -> Schema:
+    _FORMS[description] = list(alternatives)
+    return {"type": "string", "description": description}
+
+
+ADDRESS = _form("an IP address, such as 192.0.2.1", _matching(_ADDRESS))
+UNICAST_ADDRESS = _form("a unicast IP address, such as 192.0.2.1", _matching(_ADDRESS, _UNSPECIFIED_OR_MULTICAST))
+CAPTURE_ADDRESS = _form(
+    "a unicast IP address that is not loopback, such as 169.254.77.1",
+    _matching(_ADDRESS, rf"{_UNSPECIFIED_OR_MULTICAST}|127\.|[0:]+:0*1$"),
+)
+ADDRESS_OR_HOST = _form(
+    "an IP address or a host name in lower case", _matching(_ADDRESS), _matching(rf"{_LABEL}(\.{_LABEL})*", "[^a-z]*$")
+)
+ADDRESS_AND_PORT = _form(
+    "an IP address and a port, such as 192.0.2.1:443 or [fd00::1]:443", _matching(rf"({_IPV4}|\[{_IPV6}\]):{_PORT}")
+)
+RANGE = _form("an IP address or a CIDR range, such as 10.0.0.0/8", _matching(_RANGE))
+EXCLUSION = _form(
+    "a CIDR range, ports or both, such as 10.20.0.0/16, 8000-8100/tcp or [fd00::/64]:53",
+    _matching(rf"{_RANGE}|({_RANGE}:|\[{_RANGE}\]:)?{_PORTS}"),
+) | {"type": ["string", "integer"], "minimum": 1, "maximum": 65535}
 
 
 def fields(properties: Schema, *required: str) -> Schema:
@@ -100,7 +123,7 @@ TYPES: dict[str, Schema] = {
     "string": STRING,
     "path": STRING,
     "IP address": shared("address"),
-    "IP address and port": {"type": "string", "pattern": rf"^({_IPV4}|\[{_IPV6}\]):{_PORT}$"},
+    "IP address and port": ADDRESS_AND_PORT,
     "list of strings": array(STRING),
     "list of IP addresses": array(shared("address")),
 }
@@ -112,7 +135,7 @@ NARROWER: dict[str, Schema] = {
     "proxyProtocol.from": array(shared("range")),
     "service.loadBalancerSourceRanges": array(shared("range")),
     "service.loadBalancerIP": shared("address"),
-    "extraAddresses": array({"allOf": [shared("address")], "not": {"pattern": f"^({_UNSPECIFIED_OR_MULTICAST})"}}),
+    "extraAddresses": array(UNICAST_ADDRESS),
     "lowPortOffset": integer(0, 65535),
     "maxHeaderBytes": integer(1024, 131072),
     "memoryLimitBytes": {"type": "integer", "if": {"const": 0}, "else": {"minimum": 16 << 20}},
@@ -120,12 +143,8 @@ NARROWER: dict[str, Schema] = {
     "accessLog": {"type": "string", "pattern": r"^\s*([oO][fF]{2}|[sS][tT][dD]([oO][uU][tT]|[eE][rR]{2}))\s*$|/",
                   "not": {"pattern": r"^[~$]|\$[{(]|/\$|://|^syslog:"}},
     "capture.port": integer(1, 65535),
-    "capture.addresses": array(
-        {"allOf": [shared("address")], "not": {"pattern": rf"^({_UNSPECIFIED_OR_MULTICAST}|127\.|[0:]+:0*1$)"}}, minItems=1
-    ),
-    "kubernetes.publish.addresses": array(
-        {"anyOf": [shared("address"), {**NAME, "pattern": rf"^{_LABEL}(\.{_LABEL})*$", "not": {"pattern": "^[^a-z]*$"}}]}
-    ),
+    "capture.addresses": array(CAPTURE_ADDRESS, minItems=1),
+    "kubernetes.publish.addresses": array(ADDRESS_OR_HOST | {"maxLength": 253}),
     "traces.endpoint": {"type": "string", "pattern": r"^https?://[^\s/?#]\S*$"},
     "traces.share": {"type": "number", "minimum": 0, "maximum": 1},
     "kubernetes.lease.durationSeconds": {"type": "integer", "minimum": 2, "maximum": 300},
@@ -338,3 +357,20 @@ def values() -> Schema:
         **fields(required | optional, *required),
         "definitions": {"address": ADDRESS, "range": RANGE, "config": configuration("Top-level keys"), "parameters": strict(spec)},
     }
+
+
+def address_forms() -> list[dict[str, Any]]:
+    """Each form of address, with the keys that must have it. The key of a list stands for its items."""
+    root = values()
+
+    def keys(schema: Schema, form: str, path: str) -> Iterator[str]:
+        if "$ref" in schema:
+            schema = schema | root["definitions"][schema["$ref"].rpartition("/")[2]]
+        if schema.get("description") == form:
+            yield path
+        for name, child in schema.get("properties", {}).items():
+            yield from keys(child, form, f"{path}.{name}".lstrip("."))
+        for child in filter(None, [schema.get("items"), schema.get("then"), *schema.get("allOf", [])]):
+            yield from keys(child, form, path)
+
+    return [{"expected": form, "keys": list(keys(root, form, "")), "anyOf": patterns} for form, patterns in _FORMS.items()]
