@@ -16,7 +16,7 @@ pub(crate) fn log_findings(findings: &[Finding]) {
         *count += 1;
         if *count <= MAX_LOGGED {
             let object = finding.object.as_ref().map(ToString::to_string).unwrap_or_default();
-            warn!(code = finding.code, origin = finding.origin, "{object} {}: {}", finding.field, finding.message);
+            warn!(code = finding.code, origin = finding.origin, "{}", finding.describe(&object));
         }
     }
     for (code, count) in counts.into_iter().filter(|(_, count)| *count > MAX_LOGGED) {

@@ -337,7 +337,7 @@ impl WaitTarget {
 
 fn errors(findings: &[Finding]) -> Vec<String> {
     let errors = findings.iter().filter(|finding| finding.severity == Severity::Error);
-    errors.map(|finding| format!("{} {}: {}", finding.code, finding.field, finding.message)).collect()
+    errors.map(|finding| finding.describe(finding.code)).collect()
 }
 
 /// The errors of all objects. The first [`MAX_REASONS`] are listed and the rest counted.
@@ -345,7 +345,7 @@ fn all_errors(findings: &[Finding]) -> Vec<String> {
     let errors: Vec<&Finding> = findings.iter().filter(|finding| finding.severity == Severity::Error).collect();
     let words = |finding: &&Finding| {
         let object = finding.object.as_ref().map_or_else(|| finding.origin.clone(), ToString::to_string);
-        format!("{} {object} {}: {}", finding.code, finding.field, finding.message)
+        finding.describe(&format!("{} {object}", finding.code))
     };
     let mut reasons: Vec<String> = errors.iter().take(MAX_REASONS).map(words).collect();
     if errors.len() > MAX_REASONS {
