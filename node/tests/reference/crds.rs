@@ -109,6 +109,7 @@ impl Printed<'_> {
 fn rows<'a>(prefix: &str, parent: &'a Value, name: &str, printed: &mut Vec<Printed<'a>>) -> Vec<[String; 3]> {
     let path = format!("{prefix}{name}");
     let schema = &parent["properties"][name];
+    assert!(schema["description"].is_string(), "{path} has no description");
     let object = item(schema);
     let is_list = schema["type"] == "array";
     let mut sentences = vec![text(&schema["description"])];

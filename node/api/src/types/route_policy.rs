@@ -165,7 +165,9 @@ crd_structs! {
     struct Target {
         /// The default is the group of the kind.
         group: Option<String> => [one_of(&[ObjectKind::Gateway.group(), ObjectKind::Ingress.group()])],
+        /// The kind of target.
         kind: Option<String> => [one_of(&TARGET_KINDS.map(ObjectKind::name))],
+        /// Its name.
         name: String => [text(MAX_NAME)],
         /// The name of one listener or rule.
         section_name: Option<String> => [text(MAX_NAME)],
@@ -193,7 +195,9 @@ crd_structs! {
         kind: Option<String> => [one_of(&BACKEND_KINDS.map(ObjectKind::name))],
         /// The default is the policy's. Another one needs a ReferenceGrant.
         namespace: Option<String> => [text(MAX_LABEL)],
+        /// Its name.
         name: String => [text(MAX_NAME)],
+        /// The port of the Service.
         port: Option<i64> => [within(1..=u16::MAX.into())],
     } => [
         required(&["name"]),
@@ -202,7 +206,9 @@ crd_structs! {
     ]
 
     struct Header {
+        /// The name of the header.
         name: String => [text(MAX_HEADER_NAME)],
+        /// Its value.
         value: String => [text(MAX_HEADER_VALUE)],
     } => [required(&["name", "value"])]
 
@@ -230,6 +236,7 @@ crd_structs! {
         /// The default is Address.
         #[serde(rename = "type")]
         kind: Option<String> => [one_of(&RATE_KEYS)],
+        /// The name of the header or claim.
         name: Option<String> => [text(MAX_HEADER_NAME)],
     } => [
         rule("has(self.name) == (has(self.type) && self.type in ['Header', 'Claim'])",
@@ -243,6 +250,7 @@ crd_structs! {
         content_type: Option<String> => [text(MAX_TEXT)],
         /// At most 64 KiB.
         body: String => [max_length(MAX_INLINE)],
+        /// Further headers of the response.
         headers: Vec<Header> => [max_items(MAX_HEADERS)],
     } => [
         rule("!has(self.status) || !(self.status in [204, 205, 304]) || !has(self.body) || self.body == ''",
@@ -337,6 +345,7 @@ crd_structs! {
         /// Whether backends get TLS without a check of their certificates. A BackendTLSPolicy takes precedence.
         #[serde(rename = "unverifiedTLS")]
         unverified_tls: Option<bool>,
+        /// How an endpoint is chosen.
         load_balancing: Option<LoadBalancing>,
         /// The time in which an endpoint that became ready reaches its full share. 0s disables it.
         slow_start: Option<String> => [duration_within(SLOW_START)],
@@ -349,6 +358,7 @@ crd_structs! {
     }
 
     struct LoadBalancing {
+        /// The algorithm.
         #[serde(rename = "type")]
         kind: Option<String> => [one_of(&BALANCING_TYPES)],
         /// Requests with the same key go to the same endpoint.
@@ -360,8 +370,10 @@ crd_structs! {
     ]
 
     struct HashKey {
+        /// The part of the request that is hashed.
         #[serde(rename = "type")]
         kind: Option<String> => [one_of(&HASH_KEYS.map(|(name, _)| name))],
+        /// The name of the header, cookie or query parameter.
         name: Option<String> => [matching(MAX_TEXT, "^[-A-Za-z0-9_.]+$")],
     } => [
         required(&["type"]),

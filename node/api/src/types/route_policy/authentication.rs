@@ -25,12 +25,14 @@ pub(crate) const AUTHORITY_KINDS: [ObjectKind; 2] = [ObjectKind::ConfigMap, Obje
 
 crd_structs! {
     struct SecretRef {
+        /// Its name.
         name: String => [text(MAX_NAME)],
         /// The default is the policy's. Another one needs a ReferenceGrant.
         namespace: Option<String> => [text(MAX_LABEL)],
     } => [required(&["name"])]
 
     struct SecretKeyRef {
+        /// Its name.
         name: String => [text(MAX_NAME)],
         /// The default is the policy's. Another one needs a ReferenceGrant.
         namespace: Option<String> => [text(MAX_LABEL)],
@@ -39,9 +41,11 @@ crd_structs! {
     } => [required(&["name"])]
 
     struct AuthorityRef {
+        /// Empty, for the core API group.
         group: String => [max_length(0)],
         /// The default is ConfigMap.
         kind: String => [one_of(&AUTHORITY_KINDS.map(ObjectKind::name))],
+        /// Its name.
         name: String => [text(MAX_NAME)],
     } => [required(&["name"])]
 
@@ -65,10 +69,13 @@ crd_structs! {
     } => [required(&["secretRefs"])]
 
     struct CredentialSource {
+        /// The name of a header.
         header: Option<String> => [text(MAX_HEADER_NAME)],
         /// The text before the credential in the header. Its case is ignored.
         prefix: Option<String> => [max_length(MAX_PREFIX)],
+        /// The name of a cookie.
         cookie: Option<String> => [text(MAX_HEADER_NAME)],
+        /// The name of a query parameter.
         query: Option<String> => [text(MAX_NAME)],
     } => [
         rule("(has(self.header) ? 1 : 0) + (has(self.cookie) ? 1 : 0) + (has(self.query) ? 1 : 0) == 1",
@@ -133,6 +140,7 @@ crd_structs! {
     struct ClaimHeader {
         /// The name of a claim, or a path such as realm_access.roles.
         claim: String => [text(MAX_TEXT)],
+        /// The name of the header.
         header: String => [text(MAX_HEADER_NAME)],
     } => [required(&["claim", "header"])]
 
@@ -141,10 +149,15 @@ crd_structs! {
         discovery: Option<String> => [matching(MAX_URL, URL)],
         /// The key set, for a provider without discovery. It needs authorization and token too.
         jwks: Option<String> => [matching(MAX_URL, URL)],
+        /// Where the browser logs in.
         authorization: Option<String> => [matching(MAX_URL, URL)],
+        /// Where codes and refresh tokens are exchanged.
         token: Option<String> => [matching(MAX_URL, URL)],
+        /// Where the user's claims are fetched.
         user_info: Option<String> => [matching(MAX_URL, URL)],
+        /// Where the browser logs out.
         end_session: Option<String> => [matching(MAX_URL, URL)],
+        /// Where tokens are revoked.
         revocation: Option<String> => [matching(MAX_URL, URL)],
     }
 
@@ -157,6 +170,7 @@ crd_structs! {
         /// Objects in the policy's namespace whose key ca.crt has the CAs that are trusted for the provider. The
         /// default is the system's CAs.
         ca_certificate_refs: Vec<AuthorityRef> => [max_items(MAX_AUTHORITIES)],
+        /// The client's ID at the provider.
         #[serde(rename = "clientID")]
         client_id: String => [text(MAX_URL)],
         /// An Opaque Secret with the client's ID, in place of clientID. The default key is client-id.

@@ -31,11 +31,14 @@ crd_structs! {
     } => [required(&["to"])]
 
     struct HeaderChanges {
+        /// The headers to set.
         set: Vec<TemplatedHeader> => [max_items(MAX_HEADERS)],
+        /// The names of the headers to remove.
         remove: Vec<String> => [max_items(MAX_HEADERS), each(text(MAX_HEADER_NAME))],
     }
 
     struct TemplatedHeader {
+        /// The name of the header.
         name: String => [text(MAX_HEADER_NAME)],
         /// A fixed value.
         value: Option<String> => [text(MAX_HEADER_VALUE)],
@@ -47,6 +50,7 @@ crd_structs! {
     ]
 
     struct ResponseBody {
+        /// The texts and their replacements.
         replace: Vec<TextReplacement> => [some_items(MAX_REPLACEMENTS)],
         /// Whether only the first occurrence of each text is replaced.
         only_first: bool,
@@ -57,6 +61,7 @@ crd_structs! {
     struct TextReplacement {
         /// The case of its ASCII letters is ignored.
         text: String => [text(MAX_REPLACED_TEXT)],
+        /// The replacement.
         with: String => [max_length(MAX_REPLACED_TEXT)],
     } => [required(&["text"])]
 }
