@@ -100,10 +100,12 @@ spec:
                     items:
                       properties:
                         cookie:
+                          description: The name of a cookie.
                           maxLength: 256
                           minLength: 1
                           type: string
                         header:
+                          description: The name of a header.
                           maxLength: 256
                           minLength: 1
                           type: string
@@ -112,6 +114,7 @@ spec:
                           maxLength: 64
                           type: string
                         query:
+                          description: The name of a query parameter.
                           maxLength: 253
                           minLength: 1
                           type: string
@@ -129,6 +132,7 @@ spec:
                     items:
                       properties:
                         name:
+                          description: Its name.
                           maxLength: 253
                           minLength: 1
                           type: string
@@ -229,15 +233,18 @@ spec:
                     - message: timeout must be more than 0s, and not longer than interval
                       rule: "!has(self.timeout) || duration(self.timeout) > duration('0s') && duration(self.timeout) <= (has(self.interval) ? duration(self.interval) : duration('5s'))"
                   loadBalancing:
+                    description: How an endpoint is chosen.
                     properties:
                       hashKey:
                         description: Requests with the same key go to the same endpoint.
                         properties:
                           name:
+                            description: The name of the header, cookie or query parameter.
                             maxLength: 256
                             pattern: ^[-A-Za-z0-9_.]+$
                             type: string
                           type:
+                            description: The part of the request that is hashed.
                             enum:
                             - Header
                             - Cookie
@@ -253,6 +260,7 @@ spec:
                         - message: name must be set for the types Header, Cookie and Query, and for no other
                           rule: has(self.name) == (self.type in ['Header', 'Cookie', 'Query'])
                       type:
+                        description: The algorithm.
                         enum:
                         - LeastLoaded
                         - RoundRobin
@@ -307,6 +315,7 @@ spec:
                         minLength: 1
                         type: string
                       name:
+                        description: Its name.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -384,13 +393,16 @@ spec:
                     minLength: 1
                     type: string
                   headers:
+                    description: Further headers of the response.
                     items:
                       properties:
                         name:
+                          description: The name of the header.
                           maxLength: 256
                           minLength: 1
                           type: string
                         value:
+                          description: Its value.
                           maxLength: 4096
                           minLength: 1
                           type: string
@@ -429,6 +441,7 @@ spec:
                           - XBackend
                           type: string
                         name:
+                          description: Its name.
                           maxLength: 253
                           minLength: 1
                           type: string
@@ -438,6 +451,7 @@ spec:
                           minLength: 1
                           type: string
                         port:
+                          description: The port of the Service.
                           maximum: 65535
                           minimum: 1
                           type: integer
@@ -524,6 +538,7 @@ spec:
                             - Exact
                             type: string
                           value:
+                            description: The path or prefix.
                             maxLength: 1024
                             pattern: ^/
                             type: string
@@ -556,6 +571,7 @@ spec:
                         - XBackend
                         type: string
                       name:
+                        description: Its name.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -565,6 +581,7 @@ spec:
                         minLength: 1
                         type: string
                       port:
+                        description: The port of the Service.
                         maximum: 65535
                         minimum: 1
                         type: integer
@@ -606,8 +623,9 @@ spec:
                     type: object
                   cookiesOnErrors:
                     description: >-
-                      With ForwardAuth, whether the service's cookies are also set on error
-                      responses. The default is true.
+                      With ForwardAuth, whether the service's cookies are also set on the backend's
+                      errors, and with IngressNginx on refusals too. The default is true, and false with
+                      IngressNginx.
                     type: boolean
                   host:
                     description: With ForwardAuth, the Host that the service gets. The default is the request's.
@@ -631,10 +649,12 @@ spec:
                   protocol:
                     description: >-
                       With ForwardAuth, the default, the service gets a GET for path with the
-                      client's headers and the original URL, and any 2xx admits the request. HTTP and GRPC
-                      work as in the Gateway API's ExternalAuth filter.
+                      client's headers and the original URL, and any 2xx admits the request. IngressNginx
+                      takes the same fields, and works like the annotation auth-url. HTTP and GRPC work as
+                      in the Gateway API's ExternalAuth filter.
                     enum:
                     - ForwardAuth
+                    - IngressNginx
                     - HTTP
                     - GRPC
                     type: string
@@ -664,6 +684,7 @@ spec:
                     items:
                       properties:
                         name:
+                          description: The name of the header.
                           maxLength: 256
                           minLength: 1
                           type: string
@@ -734,6 +755,7 @@ spec:
                           minLength: 1
                           type: string
                         header:
+                          description: The name of the header.
                           maxLength: 256
                           minLength: 1
                           type: string
@@ -753,10 +775,12 @@ spec:
                     items:
                       properties:
                         cookie:
+                          description: The name of a cookie.
                           maxLength: 256
                           minLength: 1
                           type: string
                         header:
+                          description: The name of a header.
                           maxLength: 256
                           minLength: 1
                           type: string
@@ -765,6 +789,7 @@ spec:
                           maxLength: 64
                           type: string
                         query:
+                          description: The name of a query parameter.
                           maxLength: 253
                           minLength: 1
                           type: string
@@ -810,6 +835,7 @@ spec:
                               - XBackend
                               type: string
                             name:
+                              description: Its name.
                               maxLength: 253
                               minLength: 1
                               type: string
@@ -819,6 +845,7 @@ spec:
                               minLength: 1
                               type: string
                             port:
+                              description: The port of the Service.
                               maximum: 65535
                               minimum: 1
                               type: integer
@@ -835,6 +862,7 @@ spec:
                           items:
                             properties:
                               group:
+                                description: Empty, for the core API group.
                                 maxLength: 0
                                 type: string
                               kind:
@@ -844,6 +872,7 @@ spec:
                                 - Secret
                                 type: string
                               name:
+                                description: Its name.
                                 maxLength: 253
                                 minLength: 1
                                 type: string
@@ -974,6 +1003,7 @@ spec:
                         - XBackend
                         type: string
                       name:
+                        description: Its name.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -983,6 +1013,7 @@ spec:
                         minLength: 1
                         type: string
                       port:
+                        description: The port of the Service.
                         maximum: 65535
                         minimum: 1
                         type: integer
@@ -999,6 +1030,7 @@ spec:
                     items:
                       properties:
                         group:
+                          description: Empty, for the core API group.
                           maxLength: 0
                           type: string
                         kind:
@@ -1008,6 +1040,7 @@ spec:
                           - Secret
                           type: string
                         name:
+                          description: Its name.
                           maxLength: 253
                           minLength: 1
                           type: string
@@ -1031,6 +1064,7 @@ spec:
                           minLength: 1
                           type: string
                         header:
+                          description: The name of the header.
                           maxLength: 256
                           minLength: 1
                           type: string
@@ -1041,6 +1075,7 @@ spec:
                     maxItems: 16
                     type: array
                   clientID:
+                    description: The client's ID at the provider.
                     maxLength: 2048
                     minLength: 1
                     type: string
@@ -1055,6 +1090,7 @@ spec:
                         minLength: 1
                         type: string
                       name:
+                        description: Its name.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -1077,6 +1113,7 @@ spec:
                         minLength: 1
                         type: string
                       name:
+                        description: Its name.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -1097,6 +1134,7 @@ spec:
                     description: URLs that replace those of the provider's discovery document.
                     properties:
                       authorization:
+                        description: Where the browser logs in.
                         maxLength: 2048
                         pattern: ^https?://[^\s#@/?]+([/?][^\s#]*)?$
                         type: string
@@ -1108,6 +1146,7 @@ spec:
                         pattern: ^https?://[^\s#@/?]+([/?][^\s#]*)?$
                         type: string
                       endSession:
+                        description: Where the browser logs out.
                         maxLength: 2048
                         pattern: ^https?://[^\s#@/?]+([/?][^\s#]*)?$
                         type: string
@@ -1119,14 +1158,17 @@ spec:
                         pattern: ^https?://[^\s#@/?]+([/?][^\s#]*)?$
                         type: string
                       revocation:
+                        description: Where tokens are revoked.
                         maxLength: 2048
                         pattern: ^https?://[^\s#@/?]+([/?][^\s#]*)?$
                         type: string
                       token:
+                        description: Where codes and refresh tokens are exchanged.
                         maxLength: 2048
                         pattern: ^https?://[^\s#@/?]+([/?][^\s#]*)?$
                         type: string
                       userInfo:
+                        description: Where the user's claims are fetched.
                         maxLength: 2048
                         pattern: ^https?://[^\s#@/?]+([/?][^\s#]*)?$
                         type: string
@@ -1260,6 +1302,7 @@ spec:
                         API key is counted by its address.
                       properties:
                         name:
+                          description: The name of the header or claim.
                           maxLength: 256
                           minLength: 1
                           type: string
@@ -1364,6 +1407,7 @@ spec:
                   may occur once. Host takes only a fixed value.
                 properties:
                   remove:
+                    description: The names of the headers to remove.
                     items:
                       maxLength: 256
                       minLength: 1
@@ -1371,9 +1415,11 @@ spec:
                     maxItems: 32
                     type: array
                   set:
+                    description: The headers to set.
                     items:
                       properties:
                         name:
+                          description: The name of the header.
                           maxLength: 256
                           minLength: 1
                           type: string
@@ -1450,6 +1496,7 @@ spec:
                     description: Whether only the first occurrence of each text is replaced.
                     type: boolean
                   replace:
+                    description: The texts and their replacements.
                     items:
                       properties:
                         text:
@@ -1458,6 +1505,7 @@ spec:
                           minLength: 1
                           type: string
                         with:
+                          description: The replacement.
                           maxLength: 4096
                           type: string
                       required:
@@ -1483,6 +1531,7 @@ spec:
                   once.
                 properties:
                   remove:
+                    description: The names of the headers to remove.
                     items:
                       maxLength: 256
                       minLength: 1
@@ -1490,9 +1539,11 @@ spec:
                     maxItems: 32
                     type: array
                   set:
+                    description: The headers to set.
                     items:
                       properties:
                         name:
+                          description: The name of the header.
                           maxLength: 256
                           minLength: 1
                           type: string
@@ -1599,6 +1650,7 @@ spec:
                 items:
                   properties:
                     name:
+                      description: The name of the header.
                       maxLength: 256
                       minLength: 1
                       type: string
@@ -1635,6 +1687,7 @@ spec:
                       - networking.k8s.io
                       type: string
                     kind:
+                      description: The kind of target.
                       enum:
                       - Gateway
                       - ListenerSet
@@ -1646,6 +1699,7 @@ spec:
                       - Ingress
                       type: string
                     name:
+                      description: Its name.
                       maxLength: 253
                       minLength: 1
                       type: string
@@ -1672,6 +1726,7 @@ spec:
                 items:
                   properties:
                     kind:
+                      description: The kind of the selected objects.
                       enum:
                       - Gateway
                       - ListenerSet
@@ -1687,10 +1742,12 @@ spec:
                       items:
                         properties:
                           key:
+                            description: The name of the label.
                             maxLength: 2048
                             minLength: 1
                             type: string
                           operator:
+                            description: How the label is compared.
                             enum:
                             - In
                             - NotIn
@@ -1698,6 +1755,7 @@ spec:
                             - DoesNotExist
                             type: string
                           values:
+                            description: The values for In and NotIn.
                             items:
                               maxLength: 63
                               type: string

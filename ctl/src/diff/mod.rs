@@ -34,6 +34,7 @@ use self::config::{Config, Input};
 pub use self::offers::one_label_below;
 pub use self::outcome::{INGRESS_HEADERS, REMOVED};
 pub use self::print::print;
+pub use self::restrictions::auth_headers;
 use crate::connect::Mesh;
 use crate::failure::{Failure, Outcome};
 use crate::output::diff::{Diff, UncoveredKind};

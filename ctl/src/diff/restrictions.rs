@@ -1,5 +1,6 @@
 //! Describes restrictions by whom they admit, whether an annotation, a snippet, a policy or a listener declares them.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use meshgate_core::admission::method_of;
@@ -12,6 +13,7 @@ use meshgate_core::snapshot::{
     Key, KeySource, Oidc, RateLimit, RateLimitKey,
 };
 use meshgate_core::table::Table;
+use meshgate_core::template::Template;
 
 use super::config::Config;
 use super::outcome::{Aspect, Facts};
@@ -39,6 +41,10 @@ pub fn of_filters(config: &Config, filters: &[&Filter], access: Option<&AccessRu
         alternatives.restriction(ALLOWED, text::ranges(any_of.unwrap_or_default()));
         let is_alternative = any_of.is_some() || method_of(filter).is_some_and(is_listed);
         of_filter(config, filter, if is_alternative { &mut alternatives } else { facts });
+        if matches!(filter, Filter::ExternalAuth(auth) if auth.options.standard.is_none()) {
+            let is_nginx = access.is_none_or(|access| access.has_nginx_auth);
+            facts.setting("authorization protocol", if is_nginx { "IngressNginx" } else { "ForwardAuth" }.to_owned());
+        }
     }
     // No other method admits a denied address.
     let is_alternative = |(aspect, name): &(Aspect, String)| *aspect == Aspect::Restriction && name != DENIED;
@@ -254,6 +260,8 @@ fn of_access_rules(access: &AccessRules, facts: &mut Facts) {
         facts.restriction(CLAIMS, format!("{claim} [{}] {ends}", text::set(values)).trim_end().to_owned());
     }
     facts.setting("identity headers", rest.user_header.take().unwrap_or_default());
+    // It is described with its filter.
+    rest.has_nginx_auth = false;
     // Requests show these.
     rest.exemptions.clear();
     rest.any_of.clear();
@@ -270,7 +278,8 @@ fn external_auth(auth: &ExternalAuth, facts: &mut Facts) {
     let rules = rules.map(|rules| format!(" after the snippet {}", text::fingerprint(rules)));
     let question = format!("{service}{path}{}{}", protocol.unwrap_or_default(), rules.unwrap_or_default());
     facts.restriction("external authorization", question);
-    let rest = AuthOptions { path: None, any_of: None, rules: Vec::new(), ..(*auth.options).clone() };
+    let set_headers = auth_headers(auth);
+    let rest = AuthOptions { path: None, any_of: None, rules: Vec::new(), set_headers, ..(*auth.options).clone() };
     let how = [
         ("host", Some(auth.host.clone())),
         ("method", auth.method.clone().filter(|method| method != "GET")),
@@ -279,6 +288,14 @@ fn external_auth(auth: &ExternalAuth, facts: &mut Facts) {
         ("with", (rest != AuthOptions::default()).then(|| rest.spell())),
     ];
     facts.setting("authorization request", options(&how));
+}
+
+/// The headers that are configured for an authorization service, by name. `auth-method` implies one.
+pub fn auth_headers(auth: &ExternalAuth) -> Vec<(String, Template)> {
+    let target = auth.method.as_ref().and_then(|_| Template::parse("$request_uri").ok());
+    let mut headers = BTreeMap::from_iter(target.map(|target| ("x-original-uri".to_owned(), target)));
+    headers.extend(auth.options.set_headers.iter().cloned());
+    headers.into_iter().collect()
 }
 
 /// Adds the `allow` and `deny` of a block. The usual orders mean the same as an address list.

@@ -40,7 +40,7 @@ const DESCRIBED: [&str; 18] = [
 ];
 
 /// The setting for what only a class that replaces ingress-nginx does, on all of its hosts.
-pub const NGINX_BEHAVIOR: &str = "X-Accel-Redirect, decoded paths, /healthz, no 421";
+pub const NGINX_BEHAVIOR: &str = "X-Accel-Redirect, decoded paths, merged slashes, /healthz, no 421";
 
 /// The restriction that such a class has on all of its hosts.
 pub const TRACE: &str = "TRACE";

@@ -334,9 +334,10 @@ spec:
                       type: object
                       required: [key, operator]
                       properties:
-                        key: {type: string}
-                        operator: {type: string, enum: [In, NotIn, Exists, DoesNotExist]}
+                        key: {description: The name of the label., type: string}
+                        operator: {description: How the label is compared., type: string, enum: [In, NotIn, Exists, DoesNotExist]}
                         values:
+                          description: The values for In and NotIn.
                           type: array
                           items: {type: string}
               networkPolicy:

@@ -101,10 +101,12 @@ spec:
                     items:
                       properties:
                         cookie:
+                          description: The name of a cookie.
                           maxLength: 256
                           minLength: 1
                           type: string
                         header:
+                          description: The name of a header.
                           maxLength: 256
                           minLength: 1
                           type: string
@@ -113,6 +115,7 @@ spec:
                           maxLength: 64
                           type: string
                         query:
+                          description: The name of a query parameter.
                           maxLength: 253
                           minLength: 1
                           type: string
@@ -130,6 +133,7 @@ spec:
                     items:
                       properties:
                         name:
+                          description: Its name.
                           maxLength: 253
                           minLength: 1
                           type: string
@@ -230,15 +234,18 @@ spec:
                     - message: timeout must be more than 0s, and not longer than interval
                       rule: "!has(self.timeout) || duration(self.timeout) > duration('0s') && duration(self.timeout) <= (has(self.interval) ? duration(self.interval) : duration('5s'))"
                   loadBalancing:
+                    description: How an endpoint is chosen.
                     properties:
                       hashKey:
                         description: Requests with the same key go to the same endpoint.
                         properties:
                           name:
+                            description: The name of the header, cookie or query parameter.
                             maxLength: 256
                             pattern: ^[-A-Za-z0-9_.]+$
                             type: string
                           type:
+                            description: The part of the request that is hashed.
                             enum:
                             - Header
                             - Cookie
@@ -254,6 +261,7 @@ spec:
                         - message: name must be set for the types Header, Cookie and Query, and for no other
                           rule: has(self.name) == (self.type in ['Header', 'Cookie', 'Query'])
                       type:
+                        description: The algorithm.
                         enum:
                         - LeastLoaded
                         - RoundRobin
@@ -308,6 +316,7 @@ spec:
                         minLength: 1
                         type: string
                       name:
+                        description: Its name.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -385,13 +394,16 @@ spec:
                     minLength: 1
                     type: string
                   headers:
+                    description: Further headers of the response.
                     items:
                       properties:
                         name:
+                          description: The name of the header.
                           maxLength: 256
                           minLength: 1
                           type: string
                         value:
+                          description: Its value.
                           maxLength: 4096
                           minLength: 1
                           type: string
@@ -430,6 +442,7 @@ spec:
                           - XBackend
                           type: string
                         name:
+                          description: Its name.
                           maxLength: 253
                           minLength: 1
                           type: string
@@ -439,6 +452,7 @@ spec:
                           minLength: 1
                           type: string
                         port:
+                          description: The port of the Service.
                           maximum: 65535
                           minimum: 1
                           type: integer
@@ -525,6 +539,7 @@ spec:
                             - Exact
                             type: string
                           value:
+                            description: The path or prefix.
                             maxLength: 1024
                             pattern: ^/
                             type: string
@@ -557,6 +572,7 @@ spec:
                         - XBackend
                         type: string
                       name:
+                        description: Its name.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -566,6 +582,7 @@ spec:
                         minLength: 1
                         type: string
                       port:
+                        description: The port of the Service.
                         maximum: 65535
                         minimum: 1
                         type: integer
@@ -607,8 +624,9 @@ spec:
                     type: object
                   cookiesOnErrors:
                     description: >-
-                      With ForwardAuth, whether the service's cookies are also set on error
-                      responses. The default is true.
+                      With ForwardAuth, whether the service's cookies are also set on the backend's
+                      errors, and with IngressNginx on refusals too. The default is true, and false with
+                      IngressNginx.
                     type: boolean
                   host:
                     description: With ForwardAuth, the Host that the service gets. The default is the request's.
@@ -632,10 +650,12 @@ spec:
                   protocol:
                     description: >-
                       With ForwardAuth, the default, the service gets a GET for path with the
-                      client's headers and the original URL, and any 2xx admits the request. HTTP and GRPC
-                      work as in the Gateway API's ExternalAuth filter.
+                      client's headers and the original URL, and any 2xx admits the request. IngressNginx
+                      takes the same fields, and works like the annotation auth-url. HTTP and GRPC work as
+                      in the Gateway API's ExternalAuth filter.
                     enum:
                     - ForwardAuth
+                    - IngressNginx
                     - HTTP
                     - GRPC
                     type: string
@@ -665,6 +685,7 @@ spec:
                     items:
                       properties:
                         name:
+                          description: The name of the header.
                           maxLength: 256
                           minLength: 1
                           type: string
@@ -735,6 +756,7 @@ spec:
                           minLength: 1
                           type: string
                         header:
+                          description: The name of the header.
                           maxLength: 256
                           minLength: 1
                           type: string
@@ -754,10 +776,12 @@ spec:
                     items:
                       properties:
                         cookie:
+                          description: The name of a cookie.
                           maxLength: 256
                           minLength: 1
                           type: string
                         header:
+                          description: The name of a header.
                           maxLength: 256
                           minLength: 1
                           type: string
@@ -766,6 +790,7 @@ spec:
                           maxLength: 64
                           type: string
                         query:
+                          description: The name of a query parameter.
                           maxLength: 253
                           minLength: 1
                           type: string
@@ -811,6 +836,7 @@ spec:
                               - XBackend
                               type: string
                             name:
+                              description: Its name.
                               maxLength: 253
                               minLength: 1
                               type: string
@@ -820,6 +846,7 @@ spec:
                               minLength: 1
                               type: string
                             port:
+                              description: The port of the Service.
                               maximum: 65535
                               minimum: 1
                               type: integer
@@ -836,6 +863,7 @@ spec:
                           items:
                             properties:
                               group:
+                                description: Empty, for the core API group.
                                 maxLength: 0
                                 type: string
                               kind:
@@ -845,6 +873,7 @@ spec:
                                 - Secret
                                 type: string
                               name:
+                                description: Its name.
                                 maxLength: 253
                                 minLength: 1
                                 type: string
@@ -975,6 +1004,7 @@ spec:
                         - XBackend
                         type: string
                       name:
+                        description: Its name.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -984,6 +1014,7 @@ spec:
                         minLength: 1
                         type: string
                       port:
+                        description: The port of the Service.
                         maximum: 65535
                         minimum: 1
                         type: integer
@@ -1000,6 +1031,7 @@ spec:
                     items:
                       properties:
                         group:
+                          description: Empty, for the core API group.
                           maxLength: 0
                           type: string
                         kind:
@@ -1009,6 +1041,7 @@ spec:
                           - Secret
                           type: string
                         name:
+                          description: Its name.
                           maxLength: 253
                           minLength: 1
                           type: string
@@ -1032,6 +1065,7 @@ spec:
                           minLength: 1
                           type: string
                         header:
+                          description: The name of the header.
                           maxLength: 256
                           minLength: 1
                           type: string
@@ -1042,6 +1076,7 @@ spec:
                     maxItems: 16
                     type: array
                   clientID:
+                    description: The client's ID at the provider.
                     maxLength: 2048
                     minLength: 1
                     type: string
@@ -1056,6 +1091,7 @@ spec:
                         minLength: 1
                         type: string
                       name:
+                        description: Its name.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -1078,6 +1114,7 @@ spec:
                         minLength: 1
                         type: string
                       name:
+                        description: Its name.
                         maxLength: 253
                         minLength: 1
                         type: string
@@ -1098,6 +1135,7 @@ spec:
                     description: URLs that replace those of the provider's discovery document.
                     properties:
                       authorization:
+                        description: Where the browser logs in.
                         maxLength: 2048
                         pattern: ^https?://[^\s#@/?]+([/?][^\s#]*)?$
                         type: string
@@ -1109,6 +1147,7 @@ spec:
                         pattern: ^https?://[^\s#@/?]+([/?][^\s#]*)?$
                         type: string
                       endSession:
+                        description: Where the browser logs out.
                         maxLength: 2048
                         pattern: ^https?://[^\s#@/?]+([/?][^\s#]*)?$
                         type: string
@@ -1120,14 +1159,17 @@ spec:
                         pattern: ^https?://[^\s#@/?]+([/?][^\s#]*)?$
                         type: string
                       revocation:
+                        description: Where tokens are revoked.
                         maxLength: 2048
                         pattern: ^https?://[^\s#@/?]+([/?][^\s#]*)?$
                         type: string
                       token:
+                        description: Where codes and refresh tokens are exchanged.
                         maxLength: 2048
                         pattern: ^https?://[^\s#@/?]+([/?][^\s#]*)?$
                         type: string
                       userInfo:
+                        description: Where the user's claims are fetched.
                         maxLength: 2048
                         pattern: ^https?://[^\s#@/?]+([/?][^\s#]*)?$
                         type: string
@@ -1261,6 +1303,7 @@ spec:
                         API key is counted by its address.
                       properties:
                         name:
+                          description: The name of the header or claim.
                           maxLength: 256
                           minLength: 1
                           type: string
@@ -1365,6 +1408,7 @@ spec:
                   may occur once. Host takes only a fixed value.
                 properties:
                   remove:
+                    description: The names of the headers to remove.
                     items:
                       maxLength: 256
                       minLength: 1
@@ -1372,9 +1416,11 @@ spec:
                     maxItems: 32
                     type: array
                   set:
+                    description: The headers to set.
                     items:
                       properties:
                         name:
+                          description: The name of the header.
                           maxLength: 256
                           minLength: 1
                           type: string
@@ -1451,6 +1497,7 @@ spec:
                     description: Whether only the first occurrence of each text is replaced.
                     type: boolean
                   replace:
+                    description: The texts and their replacements.
                     items:
                       properties:
                         text:
@@ -1459,6 +1506,7 @@ spec:
                           minLength: 1
                           type: string
                         with:
+                          description: The replacement.
                           maxLength: 4096
                           type: string
                       required:
@@ -1484,6 +1532,7 @@ spec:
                   once.
                 properties:
                   remove:
+                    description: The names of the headers to remove.
                     items:
                       maxLength: 256
                       minLength: 1
@@ -1491,9 +1540,11 @@ spec:
                     maxItems: 32
                     type: array
                   set:
+                    description: The headers to set.
                     items:
                       properties:
                         name:
+                          description: The name of the header.
                           maxLength: 256
                           minLength: 1
                           type: string
@@ -1600,6 +1651,7 @@ spec:
                 items:
                   properties:
                     name:
+                      description: The name of the header.
                       maxLength: 256
                       minLength: 1
                       type: string
@@ -1636,6 +1688,7 @@ spec:
                       - networking.k8s.io
                       type: string
                     kind:
+                      description: The kind of target.
                       enum:
                       - Gateway
                       - ListenerSet
@@ -1647,6 +1700,7 @@ spec:
                       - Ingress
                       type: string
                     name:
+                      description: Its name.
                       maxLength: 253
                       minLength: 1
                       type: string
@@ -1673,6 +1727,7 @@ spec:
                 items:
                   properties:
                     kind:
+                      description: The kind of the selected objects.
                       enum:
                       - Gateway
                       - ListenerSet
@@ -1688,10 +1743,12 @@ spec:
                       items:
                         properties:
                           key:
+                            description: The name of the label.
                             maxLength: 2048
                             minLength: 1
                             type: string
                           operator:
+                            description: How the label is compared.
                             enum:
                             - In
                             - NotIn
@@ -1699,6 +1756,7 @@ spec:
                             - DoesNotExist
                             type: string
                           values:
+                            description: The values for In and NotIn.
                             items:
                               maxLength: 63
                               type: string

@@ -1,6 +1,6 @@
 //! The changes that a RoutePolicy makes to URLs, headers and bodies, on a running peer.
 
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
 
 use crate::admin::{manifest, service};
 use crate::nginx_class::{Site, assert_has, ingress, request};
@@ -173,6 +173,32 @@ fn the_headers_that_a_policy_sets_for_its_auth_service_take_precedence() {
     });
     send(&site, "GET", "/asked", "");
     assert_has(&asked.join().unwrap(), &["x-forwarded-host: fixed.test", "x-forwarded-uri: /asked"]);
+}
+
+#[test]
+fn with_the_protocol_of_ingress_nginx_a_client_never_sees_the_auth_services_response() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let auth = "externalAuth: {protocol: IngressNginx, backendRef: {name: auth, port: 80}, responseHeaders: [X-User]}";
+    let objects = [route("asked", TO_APP, auth), service("auth", listener.local_addr().unwrap())];
+    let site = Site::start(217, "", "", objects.concat());
+    let respond = move |status| {
+        let mut stream = listener.accept().unwrap().0;
+        let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+        let head = Vec::from_iter(lines.take_while(|line| !line.is_empty())).join("\n");
+        let rest = "x-user: internal\r\nset-cookie: internal=1\r\nconnection: close\r\n\r\ninternal";
+        stream.write_all(format!("HTTP/1.1 {status} X\r\n{rest}").as_bytes()).unwrap();
+        head
+    };
+    let asked = std::thread::spawn(move || [401, 403, 302, 404, 202].map(respond));
+    let forged = "x-forwarded-scheme: forged\r\nx-original-forwarded-for: forged\r\n";
+    for status in [401, 403, 500, 500] {
+        let response = send(&site, "GET", "/asked", forged);
+        assert!(response.starts_with(&format!("HTTP/1.1 {status}")) && !response.contains("internal"), "{response}");
+    }
+    assert_has(&send(&site, "GET", "/asked", ""), &["HTTP/1.1 200", "x-user: internal", "set-cookie: internal=1"]);
+    for head in asked.join().unwrap() {
+        assert!(head.contains("x-sent-from: nginx-ingress-controller") && !head.contains("forged"), "{head}");
+    }
 }
 
 #[test]

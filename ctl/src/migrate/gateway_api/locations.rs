@@ -50,6 +50,9 @@ impl RuleConverter<'_> {
             // The router itself keeps other spellings from getting past a direct response.
             if !entry.action.policy.contains_key("directResponse") {
                 entry.path = with_any_slashes(entry.path, matches!(statement, Statement::Location(..)));
+                if filters.iter().any(|it| matches!(it, Filter::Cors(_))) {
+                    self.caveats.insert("a redirect of the server-snippet gets no CORS headers".to_owned());
+                }
             }
             entry.action.attached = compiled.route.policies.iter().map(|it| it.policy.name.to_string()).collect();
             entries.push(entry);
@@ -65,7 +68,11 @@ impl RuleConverter<'_> {
             [] if !block.is_empty() => 403,
             [Statement::Respond(status @ 400.., body)] if *status != ABORT && body.is_empty() => *status,
             [redirect @ Statement::Redirect(..)] => return self.without_backend(host, Some(redirect)),
-            _ => return Err(Obstacle::no_equivalent("a location that does more than deny all or return")),
+            _ => {
+                return Err(Obstacle::no_equivalent(
+                    "a location that does more than deny all, redirect or return a bare error",
+                ));
+            }
         };
         let has_page =
             filters.iter().any(|it| matches!(it, Filter::ErrorPages(pages) if pages.codes.contains(&status)));

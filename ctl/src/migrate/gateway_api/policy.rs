@@ -69,7 +69,7 @@ pub fn external_auth(source: &Source<'_>, auth: &ExternalAuth, own: &str) -> Res
         tls,
         local,
         redirect,
-        set_headers,
+        set_headers: _,
         variables: _,
         always_set_cookie,
         cache,
@@ -88,14 +88,16 @@ pub fn external_auth(source: &Source<'_>, auth: &ExternalAuth, own: &str) -> Res
     let is_unsupported = |(name, value): &(String, Template)| {
         name == "host" || value.as_literal() == Some("") || !value.reads_only_request()
     };
+    let set_headers = crate::diff::auth_headers(auth);
     unsupported_if(set_headers.iter().any(is_unsupported), "these headers of the request for the auth-url")?;
     Ok(compact(json!({
+        "protocol": "IngressNginx",
         "backendRef": source.backend_ref(target, own)?,
         "host": Some(host).filter(|host| !host.is_empty()),
         "path": path,
         "responseHeaders": headers,
         "setHeaders": Vec::from_iter(set_headers.iter().map(|(name, value)| super::headers::header(name, value))),
-        "cookiesOnErrors": (!always_set_cookie).then_some(false),
+        "cookiesOnErrors": always_set_cookie.then_some(true),
         "signInURL": sign_in,
     })))
 }
@@ -120,7 +122,7 @@ pub fn rate_limits(limits: &ClientLimits, caveats: &mut Caveats) -> Result<Value
     let ClientLimits { per_second, per_minute, burst, concurrent, exempt } = limits;
     unsupported_if(*concurrent > 0, "limit-connections")?;
     unsupported_if(!exempt.is_empty(), "limit-allowlist")?;
-    caveats.insert("a client over the rate limit gets 429, whatever status the class has for that".to_owned());
+    caveats.insert("responses have X-RateLimit-* headers, and a client over the limit always gets 429".to_owned());
     let limit = |(requests, per): (u32, &str)| {
         let burst = requests.saturating_mul((*burst).max(1));
         json!({"requests": requests, "per": per, "burst": burst, "scope": "Peer"})

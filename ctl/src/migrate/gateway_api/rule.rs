@@ -136,6 +136,9 @@ impl RuleConverter<'_> {
         action.policy.extend(request_headers.map(|headers| ("requestHeaders".to_owned(), headers)));
         if let Some(allowed) = filters.iter().find_map(any_of) {
             policy::satisfy_any(&mut action.policy, allowed)?;
+            if action.policy.contains_key("basicAuth") && action.policy.contains_key("externalAuth") {
+                self.caveats.insert("with satisfy: any, no password is asked for, and a wrong one is final".to_owned());
+            }
         }
         if action.redirects() {
             action.policy = action.for_redirect();

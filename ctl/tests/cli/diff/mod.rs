@@ -94,7 +94,7 @@ fn an_ingress_and_its_conversion_differ_only_in_what_the_class_does() {
         ["request_header", "*", "x-real-ip"],
         ["request_header", "*", "x-request-id"],
         ["request_header", "*", "x-scheme"],
-        ["setting", "*", "X-Accel-Redirect, decoded paths, /healthz, no 421"],
+        ["setting", "*", "X-Accel-Redirect, decoded paths, merged slashes, /healthz, no 421"],
         ["setting", "office.example", "requestBuffering"],
     ];
     assert_eq!((code, changes(&report), uncovered(&report)), (1, expected, vec![]), "{report:#}");
@@ -370,6 +370,8 @@ fn settings_are_printed_in_plain_words() {
         ("backend: {healthCheck: {path: /up}}", "path /up; statuses 200-"),
         ("compression: {}", "gzip"),
         ("externalAuth: {backendRef: {name: login, port: 80}}", "always set cookie true"),
+        ("externalAuth: {backendRef: {name: login, port: 80}}", "ForwardAuth"),
+        ("externalAuth: {protocol: IngressNginx, backendRef: {name: login, port: 80}}", "IngressNginx"),
         (jwt, "from the header authorization"),
     ] {
         let run = Sides::new("", "").with("before", with("")).with("after", with(spec)).run("before after");

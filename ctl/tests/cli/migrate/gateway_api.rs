@@ -521,6 +521,28 @@ fn a_location_that_only_replies_becomes_a_rule() {
 }
 
 #[test]
+fn differences_that_diff_cannot_see_are_reported() {
+    let redirect = [("enable-cors", "true"), ("server-snippet", "location /old { return 301 /new; }")];
+    let any_of =
+        [("satisfy", "any"), ("auth-type", "basic"), ("auth-secret", "users"), ("auth-url", "http://other.shop.svc/")];
+    for (annotations, expected) in [(&redirect[..], "no CORS headers"), (&any_of[..], "no password is asked for")] {
+        let report = Place::with([ingress("shop/a", annotations)]).conversion("-f all.json");
+        let host = host(&report, "shop-a.example");
+        assert!(host["verdict"] == "differs" && host.to_string().contains(expected), "{host:#}");
+    }
+}
+
+#[test]
+fn an_auth_url_keeps_its_protocol_and_the_original_uri() {
+    let annotations = [("auth-url", "http://other.shop.svc.cluster.local/check"), ("auth-method", "GET")];
+    let report = Place::with([ingress("shop/a", &annotations)]).conversion("-f all.json");
+    assert_eq!(host(&report, "shop-a.example")["verdict"], "converted", "{report:#}");
+    let auth = &find(&report, "RoutePolicy", "a")["spec"]["externalAuth"];
+    assert_eq!(auth["protocol"], "IngressNginx");
+    assert_eq!(auth["setHeaders"], json!([{"name": "x-original-uri", "template": "$request_uri"}]));
+}
+
+#[test]
 fn errors_without_a_page_are_still_hidden() {
     let report = Place::with([ingress("shop/a", &[("custom-http-errors", "403,500")])]).conversion("-f all.json");
     assert_eq!(host(&report, "shop-a.example")["verdict"], "converted", "{report:#}");

@@ -257,7 +257,8 @@ impl<'t> Run<'t> {
             Filter::ExternalAuth(auth) if self.skips(owner, filter) => return Ok(Some(Need::SkipSubrequest(auth))),
             _ if self.skips(owner, filter) => return Ok(None),
             Filter::ExternalAuth(auth) if is_policy && auth.options.standard.is_none() => {
-                return Ok(Some(Need::ForwardAuth(auth)));
+                let need = if self.access(owner).has_nginx_auth { Need::Subrequest } else { Need::ForwardAuth };
+                return Ok(Some(need(auth)));
             }
             Filter::ResponseDefaults(headers) if owner == Owner::Settings => {
                 return Ok(Some(Need::PolicyHeaders(headers)));

@@ -20,6 +20,8 @@ pub struct AccessRules {
     pub login: LoginOptions,
     /// The names of the key sets whose provider has an `https` URL, but a Service that speaks plain HTTP.
     pub plain_providers: Vec<String>,
+    /// Whether `externalAuth` has the protocol `IngressNginx`, and so works like an Ingress's `auth-url`.
+    pub has_nginx_auth: bool,
 }
 
 impl AccessRules {

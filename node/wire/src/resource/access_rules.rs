@@ -19,6 +19,8 @@ pub(super) struct AccessMessage {
     login: Option<LoginMessage>,
     #[prost(string, repeated, tag = "7")]
     plain_providers: Vec<String>,
+    #[prost(bool, tag = "8")]
+    has_nginx_auth: bool,
 }
 
 #[derive(Message)]
@@ -135,6 +137,7 @@ pub(super) fn encode(access: &AccessRules) -> AccessMessage {
             claims: login.claims.iter().map(Into::into).collect(),
         }),
         plain_providers: access.plain_providers.clone(),
+        has_nginx_auth: access.has_nginx_auth,
     }
 }
 
@@ -148,6 +151,7 @@ pub(super) fn decode(message: AccessMessage) -> AccessRules {
     access.user_header = message.user_header;
     access.login = decode_login(message.login.unwrap_or_default());
     access.plain_providers = message.plain_providers;
+    access.has_nginx_auth = message.has_nginx_auth;
     access
 }
 
@@ -202,6 +206,7 @@ mod tests {
             user_header: text("u"),
             login: Some(login),
             plain_providers: list("p"),
+            has_nginx_auth: true,
         };
         let bytes = message.encode_to_vec();
         assert_eq!(encode(&decode(message)).encode_to_vec(), bytes);

@@ -105,8 +105,9 @@ fn is_declared(spec: &RoutePolicySpec, method: AccessMethod) -> bool {
 /// Reports fields that are valid, but do not work together as they seem to.
 pub(super) fn check_combinations(spec: &RoutePolicySpec, check: &mut Checker) {
     let is_alternative = |field: &str| spec.any_of.iter().flatten().any(|listed| listed == field);
+    let [_, _, http, grpc] = types::AUTH_PROTOCOLS;
     let sets_any_header = spec.external_auth.as_ref().is_some_and(|auth| {
-        auth.response_headers.is_empty() && auth.protocol.as_deref().is_some_and(|it| it != types::AUTH_PROTOCOLS[0])
+        auth.response_headers.is_empty() && auth.protocol.as_deref().is_some_and(|it| it == http || it == grpc)
     });
     if sets_any_header && (is_alternative("externalAuth") || !spec.exemptions.is_empty()) {
         let message = "is required with exemptions or anyOf, or a client that passes without the service could send the headers \

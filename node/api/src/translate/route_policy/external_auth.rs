@@ -18,9 +18,11 @@ const AT: &str = "spec.externalAuth";
 
 /// The filter without its backend, which goes into the extensions.
 pub(super) fn filter(item: types::ExternalAuth, check: &mut Checker) -> Filter {
-    let [forward, http, grpc] = types::AUTH_PROTOCOLS;
-    let protocols = [(forward, None), (http, Some(AuthProtocol::Http)), (grpc, Some(AuthProtocol::Grpc))];
+    let [forward, nginx, http, grpc] = types::AUTH_PROTOCOLS;
+    let protocols =
+        [(forward, None), (nginx, None), (http, Some(AuthProtocol::Http)), (grpc, Some(AuthProtocol::Grpc))];
     let protocol = check.choice(&format!("{AT}.protocol"), item.protocol.as_deref(), &protocols).flatten();
+    check.extensions.access.has_nginx_auth = item.protocol.as_deref() == Some(nginx);
     reject_fields_of_other_protocols(&item, protocol, check);
     let headers = header_names("responseHeaders", &item.response_headers, check);
     let mut auth = match protocol {
@@ -90,7 +92,7 @@ fn forward_auth(item: &types::ExternalAuth, check: &mut Checker) -> ExternalAuth
     let cache = item.cache.as_ref().and_then(|cache| self::cache(cache, check));
     let headers = changes::set_headers(&format!("{AT}.setHeaders"), &item.set_headers, check);
     let set_headers = headers.into_iter().map(|(name, change)| (name.to_string(), change.into_template())).collect();
-    let always_set_cookie = item.cookies_on_errors.unwrap_or(true);
+    let always_set_cookie = item.cookies_on_errors.unwrap_or(!check.extensions.access.has_nginx_auth);
     let options = AuthOptions { cache, set_headers, always_set_cookie, ..AuthOptions::default() };
     ExternalAuth {
         host: item.host.clone().unwrap_or_default(),
@@ -132,6 +134,8 @@ fn header_names(list: &str, names: &[String], check: &mut Checker) -> Vec<String
                 &field,
                 format!("{} is not allowed: a * may only end a response header", quote(name)),
             );
+        } else if start != name && check.extensions.access.has_nginx_auth {
+            check.refuse(code::VALUE, &field, "must have no * with the protocol IngressNginx");
         } else if list == "responseHeaders" {
             fields::writable_header(&field, name, check);
         } else {

@@ -8,7 +8,7 @@ pub(crate) const MAX_EXEMPTIONS: usize = 32;
 /// The most hosts, paths or methods of one exemption, and the most expressions or values in a selector.
 pub(crate) const MAX_CONDITIONS: usize = 32;
 pub(crate) const PATH_TYPES: [&str; 2] = ["PathPrefix", "Exact"];
-pub(crate) const AUTH_PROTOCOLS: [&str; 3] = ["ForwardAuth", "HTTP", "GRPC"];
+pub(crate) const AUTH_PROTOCOLS: [&str; 4] = ["ForwardAuth", "IngressNginx", "HTTP", "GRPC"];
 pub(crate) const AUTH_CACHE_TIME: [&str; 2] = ["1s", "1h"];
 
 #[cfg(test)]
@@ -18,6 +18,7 @@ pub(super) fn access_fields() -> Vec<&'static str> {
 
 crd_structs! {
     struct TargetSelector {
+        /// The kind of the selected objects.
         kind: Option<String> => [one_of(&TARGET_KINDS.map(ObjectKind::name))],
         /// Labels that an object must have. Without any condition, all objects of the kind are selected.
         match_labels: BTreeMap<String, String>,
@@ -26,8 +27,11 @@ crd_structs! {
     } => [required(&["kind"])]
 
     struct LabelExpression {
+        /// The name of the label.
         key: String => [text(MAX_URL)],
+        /// How the label is compared.
         operator: String => [one_of(&["In", "NotIn", "Exists", "DoesNotExist"])],
+        /// The values for In and NotIn.
         values: Vec<String> => [max_items(MAX_CONDITIONS), each(max_length(MAX_LABEL))],
     } => [required(&["key", "operator"])]
 
@@ -44,6 +48,7 @@ crd_structs! {
         /// The default is PathPrefix, which matches whole segments.
         #[serde(rename = "type")]
         kind: Option<String> => [one_of(&PATH_TYPES)],
+        /// The path or prefix.
         value: String => [matching(MAX_PATH, "^/")],
     } => [required(&["value"])]
 
@@ -51,7 +56,8 @@ crd_structs! {
         /// The authorization service.
         backend_ref: BackendRef,
         /// With ForwardAuth, the default, the service gets a GET for path with the client's headers and the original URL,
-        /// and any 2xx admits the request. HTTP and GRPC work as in the Gateway API's ExternalAuth filter.
+        /// and any 2xx admits the request. IngressNginx takes the same fields, and works like the annotation auth-url.
+        /// HTTP and GRPC work as in the Gateway API's ExternalAuth filter.
         protocol: Option<String> => [one_of(&AUTH_PROTOCOLS)],
         /// With ForwardAuth, the path and query to request; the default is /. With HTTP, a prefix for the request's path.
         path: Option<String> => [matching(MAX_PATH, "^/")],
@@ -70,7 +76,8 @@ crd_structs! {
         sign_in_url: Option<String> => [text(MAX_URL)],
         /// With ForwardAuth, further headers that the service gets.
         set_headers: Vec<TemplatedHeader> => [max_items(MAX_HEADERS)],
-        /// With ForwardAuth, whether the service's cookies are also set on error responses. The default is true.
+        /// With ForwardAuth, whether the service's cookies are also set on the backend's errors, and with IngressNginx on
+        /// refusals too. The default is true, and false with IngressNginx.
         cookies_on_errors: Option<bool>,
         /// With ForwardAuth, reuses the service's consent on each peer.
         cache: Option<AuthCache>,

@@ -96,7 +96,7 @@ async fn cached_or_fetched(
     })
 }
 
-/// Gets the verdict for an Ingress's `auth-url`.
+/// Gets the verdict for an Ingress's `auth-url`, or for a policy with the protocol `IngressNginx`.
 async fn check(auth: &ExternalAuth, request: &mut FilteredRequest<'_>) -> Result<Verdict, LocalReply> {
     let response = decide(auth, request).await?;
     request.redact_rule_variables();
@@ -182,10 +182,15 @@ fn pass_cookies(auth: &ExternalAuth, response: &AuthResponse, request: &mut Filt
     });
 }
 
+/// Expands the URL of the sign-in page, which must not learn a credential that is meant for the gateway.
+fn sign_in_location(url: &str, response: &AuthResponse, request: &FilteredRequest<'_>) -> Option<String> {
+    let redacted = request.redact();
+    Template::parse(url).ok()?.location(&AuthVariables::redacted(request, redacted.as_ref(), Some(response)))
+}
+
 /// The redirect to the sign-in page, or else a 401 with all challenges that the client could meet.
 fn unauthenticated(auth: &ExternalAuth, response: &AuthResponse, request: &FilteredRequest<'_>) -> LocalReply {
-    let location = |text: &str| Template::parse(text).ok()?.location(&AuthVariables::new(request, Some(response)));
-    if let Some(location) = auth.sign_in.as_deref().and_then(location) {
+    if let Some(location) = auth.sign_in.as_deref().and_then(|url| sign_in_location(url, response, request)) {
         return LocalReply::redirect(302, &location);
     }
     let basic = request.rule().iter().find_map(|filter| match filter {

@@ -9,8 +9,8 @@ use crate::proxy::state::context::ConnectionInfo;
 const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 const SCHEME: HeaderName = HeaderName::from_static("x-scheme");
 const FORWARDED_SCHEME: HeaderName = HeaderName::from_static("x-forwarded-scheme");
-const ORIGINAL_FOR: HeaderName = HeaderName::from_static("x-original-forwarded-for");
-const ORIGINAL_HOST: HeaderName = HeaderName::from_static("x-original-forwarded-host");
+pub(super) const ORIGINAL_FOR: HeaderName = HeaderName::from_static("x-original-forwarded-for");
+pub(super) const ORIGINAL_HOST: HeaderName = HeaderName::from_static("x-original-forwarded-host");
 
 /// Sets them in the sanitized headers of a request to an Ingress.
 pub(super) fn set(request: &mut FilteredRequest<'_>) {

@@ -6,11 +6,9 @@ use std::time::Instant;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, StatusCode, request};
 use meshgate_core::snapshot::ExternalAuth;
-use meshgate_core::template::Template;
 
-use super::variables::AuthVariables;
 use super::verdict::Verdict;
-use super::{cache_key, head, pass_cookies, standard};
+use super::{cache_key, head, pass_cookies, sign_in_location, standard};
 use crate::proxy::filter::FilteredRequest;
 use crate::proxy::local_reply::{AUTH_SERVICE_FAILED, LocalReply};
 use crate::proxy::state::auth_cache::{AUTH_CACHE, AuthResponse};
@@ -35,9 +33,7 @@ pub(in crate::proxy::filter) async fn forward(
         pass_cookies(auth, &response, request);
         admission(auth, &response.headers)
     } else if let Some(url) = sign_in {
-        let redacted = request.redact();
-        let variables = AuthVariables::redacted(request, redacted.as_ref(), Some(&response));
-        let location = Template::parse(url).ok().and_then(|url| url.location(&variables)).ok_or(AUTH_SERVICE_FAILED)?;
+        let location = sign_in_location(url, &response, request).ok_or(AUTH_SERVICE_FAILED)?;
         pass_cookies(auth, &response, request);
         Verdict::Reply(LocalReply::redirect(302, &location))
     } else if response.status.is_redirection() || response.status.is_client_error() {

@@ -3,11 +3,12 @@
 use http::{HeaderName, HeaderValue, Method, Request, Uri, header, request};
 use meshgate_core::filter::remove_lookalikes;
 use meshgate_core::sanitize::path::normalise;
-use meshgate_core::snapshot::ExternalAuth;
+use meshgate_core::snapshot::{ExternalAuth, Kind};
 use meshgate_core::template::{Template, Variable, Variables};
 
 use super::variables::AuthVariables;
 use crate::proxy::filter::FilteredRequest;
+use crate::proxy::filter::ingress_headers::{ORIGINAL_FOR, ORIGINAL_HOST};
 use crate::proxy::upstream::subrequest::remove_body_headers;
 
 /// Headers in which other proxies describe the request. A service that supports those proxies too may prefer them.
@@ -24,6 +25,11 @@ pub(super) fn build(auth: &ExternalAuth, request: &FilteredRequest<'_>) -> Optio
     let headers = &mut head.headers;
     remove_body_headers(headers);
     OTHER_DESCRIPTIONS.iter().for_each(|name| drop(headers.remove(*name)));
+    // Only an Ingress has replaced the client's values by now.
+    if request.routed.matched.route.kind != Kind::Ingress {
+        headers.remove(ORIGINAL_FOR);
+        headers.remove(ORIGINAL_HOST);
+    }
     remove_lookalikes(headers, |name| {
         ["x-original-", "x-forwarded-", "x-auth-request-", "x-sent-from"].iter().any(|start| name.starts_with(start))
             || options.set_headers.iter().any(|(ours, _)| is_read_as(ours, name))
@@ -41,6 +47,7 @@ pub(super) fn build(auth: &ExternalAuth, request: &FilteredRequest<'_>) -> Optio
     set("x-auth-request-redirect", &variables.target)?;
     set("x-sent-from", "nginx-ingress-controller")?;
     set("x-scheme", &scheme)?;
+    set("x-forwarded-scheme", &scheme)?;
     set("x-real-ip", &client)?;
     // A chain would begin with whatever the client claimed.
     set("x-forwarded-for", &client)?;
