@@ -189,8 +189,10 @@ async fn strangers_get_nothing_over_tcp() {
 
 #[tokio::test]
 async fn a_post_outlasts_the_silence_at_which_a_get_is_given_up() {
-    let mesh = Mesh::of(&["a", "b"]).await;
-    let relay = Relay::before(mesh.node("b").listen, true).await;
+    // It is known only by the relay, or the first request could take a direct connection that is about to be replaced.
+    let mesh = Mesh::of(&["a"]).await;
+    let far = mesh.join("b").await;
+    let relay = Relay::before(far.listen, true).await;
     // On a busy machine TCP can win the first dial, and a request on it meets no silence.
     relay.refuse_tcp();
     mesh.introduce(&[("b", relay.address)]);
