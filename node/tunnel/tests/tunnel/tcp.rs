@@ -199,9 +199,18 @@ async fn a_post_outlasts_the_silence_at_which_a_get_is_given_up() {
     eventually("it is dialled", || transport(&mesh) == Some(Transport::Quic)).await;
     let send = async |method| {
         let body = crate::full("");
-        mesh.tunnel("a").http(&"b".into(), header(), &head(method, "/echo"), body.attempt().unwrap()).await.map(drop)
+        let stream_id = StreamIdCell::default();
+        let header = StreamHeader { carriage: Some(stream_id.clone()), ..header() };
+        let sent = mesh.tunnel("a").http(&"b".into(), header, &head(method, "/echo"), body.attempt().unwrap()).await;
+        sent.map(|_| stream_id.stream().unwrap().connection)
     };
-    send("POST").await.unwrap();
+    // The first requests cause further dials. A connection whose handshake meets the silence does not outlast it.
+    let mut used = Vec::new();
+    while used.len() < 20 || used[used.len() - 20..].iter().any(|connection| Some(connection) != used.last()) {
+        assert!(used.len() < 300, "requests keep changing their connection: {used:?}");
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        used.push(send("POST").await.unwrap());
+    }
     relay.pass_udp(false, false);
     let get = async {
         let failure = send("GET").await.unwrap_err();
