@@ -9,13 +9,19 @@ use crate::proxy::state::context::ConnectionInfo;
 const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 const SCHEME: HeaderName = HeaderName::from_static("x-scheme");
 const FORWARDED_SCHEME: HeaderName = HeaderName::from_static("x-forwarded-scheme");
-pub(super) const ORIGINAL_FOR: HeaderName = HeaderName::from_static("x-original-forwarded-for");
-pub(super) const ORIGINAL_HOST: HeaderName = HeaderName::from_static("x-original-forwarded-host");
+const ORIGINAL_FOR: HeaderName = HeaderName::from_static("x-original-forwarded-for");
+const ORIGINAL_HOST: HeaderName = HeaderName::from_static("x-original-forwarded-host");
 
 /// Sets them in the sanitized headers of a request to an Ingress.
 pub(super) fn set(request: &mut FilteredRequest<'_>) {
     overwrite(request.routed.connection, &mut request.parts.headers);
     request.routed.connection.hide_chain(&mut request.parts.headers);
+}
+
+/// Removes the headers that repeat what a trusted proxy has sent, so that a client cannot forge them.
+pub(super) fn remove_original_forwarded(headers: &mut HeaderMap) {
+    headers.remove(ORIGINAL_FOR);
+    headers.remove(ORIGINAL_HOST);
 }
 
 fn overwrite(connection: &ConnectionInfo, headers: &mut HeaderMap) {
@@ -26,8 +32,7 @@ fn overwrite(connection: &ConnectionInfo, headers: &mut HeaderMap) {
     let scheme = HeaderValue::from_static(connection.scheme(headers));
     headers.insert(SCHEME, scheme.clone());
     headers.insert(FORWARDED_SCHEME, scheme);
-    headers.remove(ORIGINAL_FOR);
-    headers.remove(ORIGINAL_HOST);
+    remove_original_forwarded(headers);
     let mut address = connection.canonical.address().clone();
     if connection.trusted.is_some() {
         address = HeaderValue::try_from(connection.client_address(headers).to_string()).unwrap_or(address);

@@ -8,7 +8,7 @@ use meshgate_core::template::{Template, Variable, Variables};
 
 use super::variables::AuthVariables;
 use crate::proxy::filter::FilteredRequest;
-use crate::proxy::filter::ingress_headers::{ORIGINAL_FOR, ORIGINAL_HOST};
+use crate::proxy::filter::ingress_headers::remove_original_forwarded;
 use crate::proxy::upstream::subrequest::remove_body_headers;
 
 /// Headers in which other proxies describe the request. A service that supports those proxies too may prefer them.
@@ -27,8 +27,7 @@ pub(super) fn build(auth: &ExternalAuth, request: &FilteredRequest<'_>) -> Optio
     OTHER_DESCRIPTIONS.iter().for_each(|name| drop(headers.remove(*name)));
     // Only an Ingress has replaced the client's values by now.
     if request.routed.matched.route.kind != Kind::Ingress {
-        headers.remove(ORIGINAL_FOR);
-        headers.remove(ORIGINAL_HOST);
+        remove_original_forwarded(headers);
     }
     remove_lookalikes(headers, |name| {
         ["x-original-", "x-forwarded-", "x-auth-request-", "x-sent-from"].iter().any(|start| name.starts_with(start))
