@@ -102,6 +102,11 @@ fn audit_entering(table: &Table, gateway: &Key, port: u16) -> Permission {
     if is_captured(gateway) { Permission::default() } else { table.authorize_entering_audited(gateway, port) }
 }
 
+/// Combines the Gateway's ruling with the pod's, which is evaluated only if the Gateway admits the traffic.
+fn gateway_then_pod(enters: Ruling, reaches: impl FnOnce() -> Ruling) -> Ruling {
+    if enters.denial.is_some() { enters } else { enters.followed_by(reaches()) }
+}
+
 impl ConnectionInfo {
     /// Decides whether a request may enter the Gateway. `path` is the path before any rewrite.
     #[inline]
@@ -152,8 +157,9 @@ impl RequestOrigin<'_> {
             let enters = audit_entering(table, self.gateway, self.port()).of_request(original).clone();
             let evaluate = || table.authorize_audited(&self.flow(context, table, endpoint), context.source);
             let decide = |verdict: &Permission| verdict.of_request(as_sent(parts)).clone();
-            let reaches = self.verdicts.with_verdict(table, (Some(endpoint.address), true), evaluate, decide);
-            context.metrics.workloads.audit(table, self.client.ip(), endpoint.address, &enters.followed_by(reaches));
+            let reaches = || self.verdicts.with_verdict(table, (Some(endpoint.address), true), evaluate, decide);
+            let ruling = gateway_then_pod(enters, reaches);
+            context.metrics.workloads.audit(table, self.client.ip(), endpoint.address, &ruling);
         }
         Ok(())
     }
@@ -328,13 +334,12 @@ impl ActiveStream {
     /// Reports a new connection or flow if policies in audit mode would deny it.
     pub(crate) fn audit(&self, context: &ProxyContext, table: &Table) {
         if table.has_audit_policies() && !self.leaves_the_mesh(table) {
-            let origin = origin(context, table, &self.gateway, self.client);
-            let verdict = table.authorize_audited(
-                &flow(context, table, origin, (self.to, self.transport), self.node.as_deref()),
-                context.source,
-            );
             let enters = audit_entering(table, &self.gateway, self.port).of_bytes().clone();
-            let ruling = enters.followed_by(verdict.of_bytes().clone());
+            let ruling = gateway_then_pod(enters, || {
+                let origin = origin(context, table, &self.gateway, self.client);
+                let flow = flow(context, table, origin, (self.to, self.transport), self.node.as_deref());
+                table.authorize_audited(&flow, context.source).of_bytes().clone()
+            });
             context.metrics.workloads.audit(table, self.client, self.to, &ruling);
         }
     }
