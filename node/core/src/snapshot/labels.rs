@@ -63,12 +63,17 @@ pub enum LabelRequirement {
     DoesNotExist(String),
 }
 
-/// The notation of `kubectl -l`, with the requirements sorted.
+/// The notation of `kubectl -l`, with the requirements sorted. The keys of node sets are derived from the same text, so
+/// it must never change.
 impl fmt::Display for LabelSelector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let requirements = BTreeSet::from_iter(self.requirements.iter().map(requirement_text));
-        f.write_str(&Vec::from_iter(requirements).join(","))
+        f.write_str(&selector_text(self.requirements.iter().map(requirement_text).collect()))
     }
+}
+
+/// Joins the texts of a selector's requirements.
+pub(super) fn selector_text(requirements: BTreeSet<String>) -> String {
+    Vec::from_iter(requirements).join(",")
 }
 
 /// The keys of node sets are derived from this text, so it must never change.
@@ -125,6 +130,24 @@ impl LabelSelector {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::snapshot::NodeSelector;
+
+    #[test]
+    fn the_text_from_which_node_sets_derive_their_keys_never_changes() {
+        let values = |text: &str| Vec::from_iter(text.split(' ').map(str::to_owned));
+        let requirements = vec![
+            LabelRequirement::In("zone".into(), values("b a b")),
+            LabelRequirement::NotIn("tier".into(), values("y x")),
+            LabelRequirement::In("pool".into(), values("a,b")),
+            LabelRequirement::NotIn("os".into(), values("windows")),
+            LabelRequirement::Exists("a.test/b-c_d".into()),
+            LabelRequirement::DoesNotExist("spot".into()),
+            LabelRequirement::In("zone".into(), values("a b")),
+        ];
+        let expected = r"!spot,a.test/b-c_d,os!=windows,pool=a\u{2c}b,tier notin (x,y),zone in (a,b)";
+        assert_eq!(NodeSelector::new(requirements.clone()).id(), expected);
+        assert_eq!(LabelSelector { requirements }.to_string(), expected);
+    }
 
     #[test]
     fn labels_are_found_by_name_whatever_their_order() {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use super::labels::requirement_text;
+use super::labels::{requirement_text, selector_text};
 use super::{Key, LabelRequirement, LabelSelector};
 
 /// Stands for the label in a selector that could not be read. No node can have it.
@@ -23,8 +23,8 @@ impl NodeSelector {
     /// Selects the nodes that meet all `requirements`.
     pub fn new(requirements: impl IntoIterator<Item = LabelRequirement>) -> Self {
         let by_text = BTreeMap::from_iter(requirements.into_iter().map(|it| (requirement_text(&it), it)));
-        let labels = LabelSelector { requirements: by_text.into_values().collect() };
-        NodeSelector { text: labels.to_string().into(), labels: Arc::new(labels) }
+        let (texts, requirements): (BTreeSet<_>, Vec<_>) = by_text.into_iter().unzip();
+        NodeSelector { text: selector_text(texts).into(), labels: Arc::new(LabelSelector { requirements }) }
     }
 
     /// Stands for the selector of parameters that cannot be read. It selects no node.
