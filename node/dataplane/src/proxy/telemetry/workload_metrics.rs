@@ -214,11 +214,6 @@ impl WorkloadMetrics {
         }
     }
 
-    /// Counts and logs traffic between `ends` to `port` that a policy in audit mode would deny.
-    pub fn audited(&self, table: &Table, ends: (IpAddr, IpAddr), port: u16, denial: Denial) {
-        self.audit(table, ends.0, SocketAddr::new(ends.1, port), &denial.into());
-    }
-
     /// Counts and logs allowed traffic if the `ruling` of the policies in audit mode denies it. Each pair of workloads
     /// has its own throttle, so that a busy pair does not hide the others.
     pub(crate) fn audit(&self, table: &Table, client: IpAddr, to: SocketAddr, ruling: &Ruling) {
