@@ -103,6 +103,18 @@ fn every_variant_is_valid_and_a_new_restriction_needs_a_peer_that_knows_it() {
 }
 
 #[test]
+fn a_wildcard_response_header_is_refused_with_the_protocol_of_ingress_nginx() {
+    let spec = |protocol: &str| {
+        let backend = json!({"name": "auth", "port": 80});
+        json!({"externalAuth": {"protocol": protocol, "backendRef": backend, "responseHeaders": ["X-User", "X-Id-*"]}})
+    };
+    valid(&spec("ForwardAuth"));
+    let refused = translated(&spec("IngressNginx"));
+    assert!(policy(&refused).broken.is_some(), "{refused:?}");
+    assert_eq!(refused.findings[0].field, "spec.externalAuth.responseHeaders[1]");
+}
+
+#[test]
 fn providers_are_reached_through_their_backend_or_their_cluster_name() {
     let policy = valid(&cases()["complete"]);
     let jwt = policy.jwt.unwrap();

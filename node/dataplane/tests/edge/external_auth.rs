@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use http::Method;
 use meshgate_core::snapshot::{
-    AppProtocol, AuthCache, AuthOptions, BackendTarget, BackendTls, ClientRanges, ExternalAccess, ExternalAuth, Filter,
-    HostPattern, Key, Kind, LocalHost, Rule,
+    AppProtocol, AuthCache, AuthOptions, BackendTarget, BackendTls, BasicAuth, ClientRanges, ExternalAccess,
+    ExternalAuth, Filter, HostPattern, Key, Kind, LocalHost, Passwords, Rule,
 };
 use meshgate_core::snippet::{self, Scope, Variables};
 use meshgate_core::template::Template;
@@ -110,6 +110,27 @@ async fn the_auth_service_s_variables_and_cookies_reach_the_sign_in_page() {
     for (path, status, cookie) in [("/signs", 302, "state=1"), ("/plain", 401, ""), ("/always", 401, "state=1")] {
         let answer = ask(address, path, &[]).await;
         assert_eq!((answer.status.as_u16(), answer.header("set-cookie")), (status, cookie), "{path}");
+    }
+    mesh.stop().await;
+}
+
+#[tokio::test]
+async fn the_sign_in_url_of_an_ingress_holds_no_credential_that_is_meant_for_the_gateway() {
+    let (mut mesh, address, _pods) = start(Vec::new()).await;
+    // htpasswd -nbs bob password
+    let file = "bob:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=\n";
+    let users = Passwords::Sealed(mesh.install_sealing_key().seal("", file.into()).unwrap());
+    let basic = Filter::BasicAuth(BasicAuth { realm: "shop".into(), users, any_of: None });
+    let auth = ExternalAuth { sign_in: Some("/in?sent=$http_authorization".into()), ..gate(AuthOptions::default()) };
+    let both = Rule { filters: vec![basic, Filter::ExternalAuth(auth.clone())], ..prefix("/both", "a") };
+    mesh.resources.route("app", &[("http", HostPattern::Exact("shop.test".into()))], vec![both, guarded("/", auth)]);
+    let route = mesh.resources.all.remove(&route_key("app")).unwrap();
+    mesh.resources.put(Key::new(Kind::Ingress, "default", "app"), (*route).clone());
+    mesh.apply().await;
+    // Only a rule that checks the password withholds it.
+    for (path, location) in [("/both", "/in?sent="), ("/other", "/in?sent=Basic%20Ym9iOnBhc3N3b3Jk")] {
+        let answer = ask(address, path, &[("authorization", "Basic Ym9iOnBhc3N3b3Jk")]).await;
+        assert_eq!((answer.status.as_u16(), answer.header("location")), (302, location), "{path}");
     }
     mesh.stop().await;
 }
