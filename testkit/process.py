@@ -14,6 +14,7 @@ from pathlib import Path
 from testkit import Failure, namespaces
 
 LOG_LINES = 10
+STOP_SECONDS = 30
 
 
 def output(command: Sequence[object], seconds: float = 60) -> str:
@@ -105,9 +106,9 @@ class Process:
         if self.child is not None:
             self.child.send_signal(number)
 
-    def wait(self, seconds: float = 60) -> None:
-        if self.child is not None:
-            self.child.wait(seconds)
+    def wait(self, seconds: float = 60) -> int | None:
+        """Returns the exit code, or None if the program was never started."""
+        return None if self.child is None else self.child.wait(seconds)
 
     def kill(self) -> None:
         self.signal(signal.SIGKILL)
@@ -142,3 +143,18 @@ class Process:
 
     def descriptors(self) -> int:
         return descriptors(self.pid)
+
+
+class ProcessGroup(Process):
+    """A program that starts others. When the context ends, it gets SIGTERM and time to clean up; then its whole group is killed."""
+
+    def __init__(self, command: Sequence[object], log: Path, cwd: Path) -> None:
+        super().__init__(["setsid", "env", "--chdir", cwd, *command], log)
+
+    def __exit__(self, *_: object) -> None:
+        self.signal(signal.SIGTERM)
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            self.wait(STOP_SECONDS)
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(self.pid, signal.SIGKILL)
+        self.wait()
