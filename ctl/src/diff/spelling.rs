@@ -166,29 +166,14 @@ impl Spell for TrafficSettings {
 
 impl Spell for Variable {
     fn spell(&self) -> String {
-        let name = match self {
-            Variable::Scheme => "scheme",
-            Variable::Https => "https",
-            Variable::Host => "host",
-            Variable::Authority => "http_host",
-            Variable::Port => "server_port",
-            Variable::Method => "request_method",
-            Variable::RequestUri => "request_uri",
-            Variable::EscapedRequestUri => "escaped_request_uri",
-            Variable::Path => "uri",
-            Variable::Query => "args",
-            Variable::QueryMark => "is_args",
-            Variable::Client => "remote_addr",
-            Variable::Namespace => "namespace",
-            Variable::RouteName => "ingress_name",
-            Variable::Custom(name) => name,
-            Variable::Group(number) => return format!("${number}"),
-            Variable::Header(name) => return format!("the header {name}"),
-            Variable::Cookie(name) => return format!("the cookie {name}"),
-            Variable::Argument(name) => return format!("the query parameter {name}"),
-            Variable::ResponseHeader(name) => return format!("the response header {name}"),
-        };
-        format!("${name}")
+        match self {
+            Variable::Group(number) => format!("${number}"),
+            Variable::Header(name) => format!("the header {name}"),
+            Variable::Cookie(name) => format!("the cookie {name}"),
+            Variable::Argument(name) => format!("the query parameter {name}"),
+            Variable::ResponseHeader(name) => format!("the response header {name}"),
+            named => format!("${}", named.name().unwrap_or_default()),
+        }
     }
 }
 

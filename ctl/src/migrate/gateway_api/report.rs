@@ -161,7 +161,7 @@ fn without_effect(plan: &Plan<'_>, only: Option<&str>) -> Vec<Step> {
     };
     let step = |finding: &Finding| {
         let subject = finding.object.as_ref().map_or_else(|| finding.origin.clone(), ToString::to_string);
-        Step::new(Severity::Warning, subject, format!("{} {}", finding.field, finding.message).trim_start())
+        Step::new(Severity::Warning, subject, finding.describe(""))
     };
     of_files.chain(&source.compiled.findings).filter(relevant).map(step).collect()
 }

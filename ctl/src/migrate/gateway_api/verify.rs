@@ -57,8 +57,7 @@ fn invalid(output: &Objects<'_>, findings: &[Finding]) -> BTreeMap<HostId, Kept>
         let Some((name, object)) = finding.object.as_ref().and_then(|it| output.all.get_key_value(it)) else {
             continue;
         };
-        let problem = format!("{} {}", finding.field, finding.message);
-        let reason = format!("its {} would be invalid: {}", name.kind.name(), problem.trim_start());
+        let reason = format!("its {} would be invalid: {}", name.kind.name(), finding.describe(""));
         for host in &object.hosts {
             rejected.entry(host.clone()).or_insert_with(|| Obstacle(reason.clone()).into());
         }

@@ -56,26 +56,41 @@ pub enum Variable {
     Custom(String),
 }
 
+/// The names of each variable without a parameter. The usual one comes first.
+static NAMES: [(Variable, &[&str]); 14] = [
+    (Variable::Scheme, &["scheme", "pass_access_scheme"]),
+    (Variable::Https, &["https"]),
+    (Variable::Host, &["host", "server_name"]),
+    (Variable::Authority, &["http_host", "best_http_host"]),
+    (Variable::Port, &["server_port", "pass_server_port", "pass_port"]),
+    (Variable::Method, &["request_method"]),
+    (Variable::RequestUri, &["request_uri"]),
+    (Variable::EscapedRequestUri, &["escaped_request_uri"]),
+    (Variable::Path, &["uri", "document_uri"]),
+    (Variable::Query, &["args", "query_string"]),
+    (Variable::QueryMark, &["is_args"]),
+    (Variable::Client, &["remote_addr", "binary_remote_addr", "the_real_ip"]),
+    (Variable::Namespace, &["namespace"]),
+    (Variable::RouteName, &["ingress_name"]),
+];
+
 impl Variable {
+    /// Its usual name, without the `$`. Returns `None` for a header, cookie, argument or group.
+    pub fn name(&self) -> Option<&str> {
+        match self {
+            Variable::Custom(name) => Some(name),
+            _ => NAMES.iter().find(|(variable, _)| variable == self)?.1.first().copied(),
+        }
+    }
+
     /// The variable with this name, which has no `$`.
     pub fn named(name: &str) -> Self {
         let name = name.to_ascii_lowercase();
         let header = |prefix| name.strip_prefix(prefix).map(|name: &str| name.replace('_', "-"));
+        if let Some((variable, _)) = NAMES.iter().find(|(_, names)| names.contains(&name.as_str())) {
+            return variable.clone();
+        }
         match name.as_str() {
-            "scheme" | "pass_access_scheme" => Variable::Scheme,
-            "https" => Variable::Https,
-            "host" | "server_name" => Variable::Host,
-            "http_host" | "best_http_host" => Variable::Authority,
-            "server_port" | "pass_server_port" | "pass_port" => Variable::Port,
-            "request_method" => Variable::Method,
-            "request_uri" => Variable::RequestUri,
-            "escaped_request_uri" => Variable::EscapedRequestUri,
-            "uri" | "document_uri" => Variable::Path,
-            "args" | "query_string" => Variable::Query,
-            "is_args" => Variable::QueryMark,
-            "remote_addr" | "binary_remote_addr" | "the_real_ip" => Variable::Client,
-            "namespace" => Variable::Namespace,
-            "ingress_name" => Variable::RouteName,
             "req_id" | "request_id" => Variable::Header("x-request-id".to_owned()),
             "proxy_add_x_forwarded_for" | "full_x_forwarded_for" => Variable::Header("x-forwarded-for".to_owned()),
             "content_type" | "content_length" => Variable::Header(name.replace('_', "-")),
