@@ -24,6 +24,9 @@ const ALLOWED: &str = "allowed addresses";
 const DENIED: &str = "denied addresses";
 const CERTIFICATE: &str = "client certificate";
 const RATE_LIMIT: &str = "rate limit";
+const LIMIT_RESPONSE: &str = "rate limit response";
+const PASSWORD: &str = "password";
+const EXTERNAL_AUTH: &str = "external authorization";
 const REQUIRED: &str = "required";
 const VERIFIED: &str = "verified";
 const CLAIMS: &str = "required claims";
@@ -46,6 +49,16 @@ pub fn of_filters(config: &Config, filters: &[&Filter], access: Option<&AccessRu
             facts.setting("authorization protocol", if is_nginx { "IngressNginx" } else { "ForwardAuth" }.to_owned());
         }
     }
+    of_changes_before_authorization(filters, facts);
+    let is_offered = |name: &str| alternatives.0.contains_key(&(Aspect::Restriction, name.to_owned()));
+    if is_offered(PASSWORD) && is_offered(EXTERNAL_AUTH) {
+        // `satisfy: any` tries both methods, but a policy's `anyOf` chooses one by what the request presents.
+        let handling = match access {
+            None => "a password is asked for, and the service decides after a wrong one",
+            Some(_) => "no password is asked for, and a wrong one is final",
+        };
+        facts.setting("password or external authorization", handling.to_owned());
+    }
     // No other method admits a denied address.
     let is_alternative = |(aspect, name): &(Aspect, String)| *aspect == Aspect::Restriction && name != DENIED;
     if alternatives.0.keys().filter(|name| is_alternative(name)).count() > 1 {
@@ -55,7 +68,21 @@ pub fn of_filters(config: &Config, filters: &[&Filter], access: Option<&AccessRu
     }
     facts.merge(alternatives);
     if let Some(access) = access {
-        of_access_rules(access, facts);
+        let login = filters.iter().find_map(|it| if let Filter::Oidc(login) = it { Some(&**login) } else { None });
+        of_access_rules(access, login.map_or("", login_scope), facts);
+    }
+}
+
+/// The service of an `ExternalAuth` filter sees the changes of the filters that are listed before it.
+fn of_changes_before_authorization(filters: &[&Filter], facts: &mut Facts) {
+    let asks = |filter: &&Filter| matches!(filter, Filter::ExternalAuth(auth) if auth.options.standard.is_some());
+    for filter in filters.iter().take(filters.iter().rposition(asks).unwrap_or(0)) {
+        let changed = match filter {
+            Filter::RequestHeaders(_) => "headers",
+            Filter::Rewrite(_) => "URL",
+            _ => continue,
+        };
+        facts.setting("changes before authorization", changed.to_owned());
     }
 }
 
@@ -71,7 +98,7 @@ fn of_filter(config: &Config, filter: &Filter, facts: &mut Facts) {
         Filter::Limits(limits) => client_limits(limits, facts),
         Filter::RateLimit(limit) => rate_limit(limit, facts),
         Filter::BasicAuth(auth) => {
-            facts.restriction("password", format!("users {}", text::secret(config, &auth.users)));
+            facts.restriction(PASSWORD, format!("users {}", text::secret(config, &auth.users)));
             facts.setting("realm", auth.realm.clone());
         }
         Filter::ApiKeys(keys) => {
@@ -102,6 +129,7 @@ fn client_limits(limits: &ClientLimits, facts: &mut Facts) {
     for (requests, seconds) in [(*per_second, 1), (*per_minute, 60)].into_iter().filter(|(requests, _)| *requests > 0) {
         let rate = rate(requests, Duration::from_secs(seconds), requests.saturating_mul((*burst).max(1)));
         facts.restriction(RATE_LIMIT, format!("{rate}, by address, on each peer{exempt}"));
+        facts.setting(LIMIT_RESPONSE, "the status of the class".to_owned());
     }
     if *concurrent > 0 {
         facts.restriction("concurrency limit", format!("{concurrent} by address, on each peer{exempt}"));
@@ -121,6 +149,9 @@ fn rate_limit(limit: &RateLimit, facts: &mut Facts) {
     let routes = if *per_route { ", for each route" } else { "" };
     let text = format!("{}, {key}{peers}{routes}", rate(*requests, *period, *burst));
     facts.add(if *count_only { Aspect::Setting } else { Aspect::Restriction }, RATE_LIMIT, text);
+    if !count_only {
+        facts.setting(LIMIT_RESPONSE, "429, and X-RateLimit-* headers".to_owned());
+    }
 }
 
 fn rate(requests: u32, period: Duration, burst: u32) -> String {
@@ -214,7 +245,7 @@ fn token(table: &Table, jwt: &Jwt, facts: &mut Facts) -> String {
         let audiences = text::set(&provider.audiences);
         options(&[("issuer", Some(provider.issuer.clone())), ("audiences", Some(audiences)), ("keys", Some(keys))])
     });
-    claims(&jwt.claims, facts);
+    claims(&jwt.claims, "", facts);
     facts.setting(
         "token",
         format!("{}, from {}", if jwt.forward_token { "forwarded" } else { "removed" }, jwt.from.spell()),
@@ -231,7 +262,7 @@ fn oidc(config: &Config, login: &Oidc, facts: &mut Facts) {
         ("or a token of", login.bearer.as_ref().map(|bearer| token(table, bearer, facts))),
     ];
     facts.restriction("login", options(&who));
-    claims(&login.claims, facts);
+    claims(&login.claims, login_scope(login), facts);
     let how = [
         ("scopes", Some(text::set(&login.scopes))),
         ("callback", Some(login.callback_path.clone())),
@@ -243,21 +274,27 @@ fn oidc(config: &Config, login: &Oidc, facts: &mut Facts) {
     facts.setting("login session", options(&how));
 }
 
-fn claims(rules: &ClaimRules, facts: &mut Facts) {
+/// The suffix that tells the rules on a login's claims from those on the token that can replace it.
+fn login_scope(login: &Oidc) -> &'static str {
+    if login.bearer.is_some() { " of a login" } else { "" }
+}
+
+fn claims(rules: &ClaimRules, scope: &str, facts: &mut Facts) {
     for required in &rules.require {
-        facts.restriction(CLAIMS, format!("{} [{}]", required.claim, text::set(&required.values)));
+        facts.restriction(CLAIMS, format!("{}{scope} [{}]", required.claim, text::set(&required.values)));
     }
     for (claim, header) in &rules.to_headers {
-        facts.setting("identity headers", format!("{header} from {claim}"));
+        facts.setting("identity headers", format!("{header} from {claim}{scope}"));
     }
 }
 
-fn of_access_rules(access: &AccessRules, facts: &mut Facts) {
+fn of_access_rules(access: &AccessRules, login_scope: &str, facts: &mut Facts) {
     let mut rest = access.clone();
-    let rules = [&mut rest.claims, &mut rest.token_claims, &mut rest.login.claims].into_iter().flat_map(std::mem::take);
-    for ClaimRule { claim, values, prefixes, suffixes, .. } in rules {
+    let general = rest.claims.drain(..).chain(rest.token_claims.drain(..)).map(|rule| (rule, ""));
+    let of_login = rest.login.claims.drain(..).map(|rule| (rule, login_scope));
+    for (ClaimRule { claim, values, prefixes, suffixes, .. }, scope) in general.chain(of_login) {
         let ends = options(&[("prefixes", Some(text::set(prefixes))), ("suffixes", Some(text::set(suffixes)))]);
-        facts.restriction(CLAIMS, format!("{claim} [{}] {ends}", text::set(values)).trim_end().to_owned());
+        facts.restriction(CLAIMS, format!("{claim}{scope} [{}] {ends}", text::set(values)).trim_end().to_owned());
     }
     facts.setting("identity headers", rest.user_header.take().unwrap_or_default());
     // It is described with its filter.
@@ -277,7 +314,7 @@ fn external_auth(auth: &ExternalAuth, facts: &mut Facts) {
     let rules = Some(&auth.options.rules).filter(|rules| !rules.is_empty());
     let rules = rules.map(|rules| format!(" after the snippet {}", text::fingerprint(rules)));
     let question = format!("{service}{path}{}{}", protocol.unwrap_or_default(), rules.unwrap_or_default());
-    facts.restriction("external authorization", question);
+    facts.restriction(EXTERNAL_AUTH, question);
     let set_headers = auth_headers(auth);
     let rest = AuthOptions { path: None, any_of: None, rules: Vec::new(), set_headers, ..(*auth.options).clone() };
     let how = [

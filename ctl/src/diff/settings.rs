@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshgate_core::admission::GatewayPlan;
+use meshgate_core::local_reply::{DIRECT_RESPONSE, LocalReply};
 use meshgate_core::snapshot::rules::{Condition, HeaderRule, Statement, Substitution, Test};
 use meshgate_core::snapshot::{
-    AppProtocol, Authorities, BackendTarget, BackendTls, Balancing, Cors, ExtendedResource, Extensions, Filter,
-    IngressBehavior, Key, Listener, NodeSelector, Parameters, PodPort, Resource, ServiceSelector,
+    AppProtocol, Authorities, BackendTarget, BackendTls, Balancing, Cors, ErrorPages, ExtendedResource, Extensions,
+    Filter, IngressBehavior, Key, Listener, NodeSelector, Parameters, PodPort, Resource, ServiceSelector,
 };
-use meshgate_core::table::{Action, SettingLine, Table};
+use meshgate_core::table::{Action, Branch, SettingLine, Table};
 use meshgate_core::template::{Template, Variable};
 
 use super::config::Config;
@@ -89,9 +90,38 @@ pub fn of_behavior(action: &Action, gateway: Option<&GatewayPlan>, facts: &mut F
     if action.session.is_some() {
         facts.setting("session cookie", options(&attributes));
     }
-    if action.has_nginx_cors(gateway) && action.filters.iter().any(|filter| matches!(filter, Filter::Cors(_))) {
+}
+
+/// Adds how the CORS filters that a request has met treat preflights and the backend's headers.
+pub fn of_cors_handling(action: &Action, gateway: Option<&GatewayPlan>, branches: &[Branch<'_>], facts: &mut Facts) {
+    let mut applied = branches.iter().flat_map(|branch| &branch.applied);
+    if action.has_nginx_cors(gateway) && applied.any(|filter| matches!(filter, Filter::Cors(_))) {
         facts.setting("CORS handling", "as in ingress-nginx".to_owned());
     }
+}
+
+/// Adds what the rule of an Ingress does when its canary has no ready pods. Other routes respond with 503.
+pub fn of_canary(action: &Action, facts: &mut Facts) {
+    if let [main, canary] = action.backends.as_slice()
+        && canary.weight > 0
+        && canary.target != main.target
+        && matches!(canary.target, BackendTarget::Service { .. })
+    {
+        facts.setting("fallback of a canary without ready pods", text::target(&main.target));
+    }
+}
+
+/// Adds the error page that replaces a local reply without a configured body.
+pub fn of_reply(action: &Action, reply: &LocalReply, facts: &mut Facts) {
+    let status = reply.status.as_u16();
+    if status < 400 || reply.reason == DIRECT_RESPONSE {
+        return;
+    }
+    let code = ErrorPages::code(status, reply.reason);
+    let own = action.error_pages().find(|it| it.codes.contains(&code)).map(|it| text::target(&it.pages.target));
+    let mut of_policies = action.policies.iter().flat_map(|policies| policies.error_pages.iter());
+    let of_policy = of_policies.find(|page| page.codes.iter().any(|codes| codes.contains(&status)));
+    facts.setting("error pages", own.unwrap_or_else(|| of_policy.map(|page| &page.content).spell()));
 }
 
 /// Adds the filters that were applied, except those whose effect the request shows.

@@ -108,6 +108,15 @@ impl<'c> Tracer<'c> {
                 .filter_map(|key| self.resources.get(key))
                 .for_each(|it| facts.merge(it.clone()));
         }
+        if let Some(rule) = trace.rule {
+            settings::of_cors_handling(rule.action, table.gateway_plan(gateway, rule.route), &trace.branches, facts);
+            let has_body = trace.branches.iter().flat_map(|branch| &branch.body).any(|body| !body.is_empty());
+            match reply {
+                None if rule.route.kind == Kind::Ingress => settings::of_canary(rule.action, facts),
+                Some(reply) if !is_conditional && !has_body => settings::of_reply(rule.action, reply, facts),
+                _ => {}
+            }
+        }
         self.of_branches(site, gateway, trace, facts);
         outcome
     }
@@ -161,9 +170,13 @@ impl<'c> Tracer<'c> {
             facts.add(Aspect::Target, LOCATION, format!("{origin}{location}"));
             let configured = branch.body.as_deref().filter(|body| !body.is_empty());
             facts.setting("response body", configured.map(text::digest).unwrap_or_default());
-            let cors = branch.applied.iter().copied().filter(|filter| matches!(filter, Filter::Cors(_)));
-            // Scripts can read a direct response. The redirect to HTTPS often has a route of its own.
-            settings::of_applied(&Vec::from_iter(cors.filter(|_| location.is_empty())), &mut facts);
+            // A browser follows a cross-origin redirect, even one to HTTPS, only if it has CORS headers.
+            let of_reply = branch.applied.iter().copied().filter(|filter| match filter {
+                Filter::Cors(_) => true,
+                Filter::Compress(_) => configured.is_some(),
+                _ => false,
+            });
+            settings::of_applied(&Vec::from_iter(of_reply), &mut facts);
             return facts;
         }
         facts.add(Aspect::Target, PATH, branch.target.clone());

@@ -50,9 +50,6 @@ impl RuleConverter<'_> {
             // The router itself keeps other spellings from getting past a direct response.
             if !entry.action.policy.contains_key("directResponse") {
                 entry.path = with_any_slashes(entry.path, matches!(statement, Statement::Location(..)));
-                if filters.iter().any(|it| matches!(it, Filter::Cors(_))) {
-                    self.caveats.insert("a redirect of the server-snippet gets no CORS headers".to_owned());
-                }
             }
             entry.action.attached = compiled.route.policies.iter().map(|it| it.policy.name.to_string()).collect();
             entries.push(entry);

@@ -118,11 +118,10 @@ pub fn satisfy_any(spec: &mut PolicySpec, allowed: &[Cidr]) -> Result<(), Obstac
 }
 
 /// `rateLimits`.
-pub fn rate_limits(limits: &ClientLimits, caveats: &mut Caveats) -> Result<Value, Obstacle> {
+pub fn rate_limits(limits: &ClientLimits) -> Result<Value, Obstacle> {
     let ClientLimits { per_second, per_minute, burst, concurrent, exempt } = limits;
     unsupported_if(*concurrent > 0, "limit-connections")?;
     unsupported_if(!exempt.is_empty(), "limit-allowlist")?;
-    caveats.insert("responses have X-RateLimit-* headers, and a client over the limit always gets 429".to_owned());
     let limit = |(requests, per): (u32, &str)| {
         let burst = requests.saturating_mul((*burst).max(1));
         json!({"requests": requests, "per": per, "burst": burst, "scope": "Peer"})

@@ -136,18 +136,12 @@ impl RuleConverter<'_> {
         action.policy.extend(request_headers.map(|headers| ("requestHeaders".to_owned(), headers)));
         if let Some(allowed) = filters.iter().find_map(any_of) {
             policy::satisfy_any(&mut action.policy, allowed)?;
-            if action.policy.contains_key("basicAuth") && action.policy.contains_key("externalAuth") {
-                self.caveats.insert("with satisfy: any, no password is asked for, and a wrong one is final".to_owned());
-            }
         }
         if action.redirects() {
             action.policy = action.for_redirect();
         } else {
             // The rule for a canary's header also lists the backend that it does not choose.
             let backends = Vec::from_iter(backends.iter().filter(|backend| headers.is_empty() || backend.weight > 0));
-            if backends.len() > 1 {
-                self.caveats.insert("a canary without ready pods takes its share of requests, as 503".to_owned());
-            }
             for backend in &backends {
                 unsupported_if(backend.target.is_no_paths() || !backend.filters.is_empty(), "a rule without paths")?;
                 let mut reference = self.source.backend_ref(&backend.target, &self.name.namespace)?;
@@ -204,7 +198,7 @@ impl RuleConverter<'_> {
             }
             Filter::BodySize(bytes) => ("maxBodySize", policy::size(*bytes)),
             Filter::Clients(clients) => ("addresses", policy::addresses(clients)),
-            Filter::Limits(limits) => ("rateLimits", policy::rate_limits(limits, self.caveats)?),
+            Filter::Limits(limits) => ("rateLimits", policy::rate_limits(limits)?),
             Filter::BasicAuth(auth) => {
                 ("basicAuth", policy::basic_auth(auth, self.ingress.options.passwords.as_ref(), own)?)
             }

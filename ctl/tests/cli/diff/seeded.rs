@@ -219,3 +219,82 @@ fn a_policy_that_needs_a_header_hides_no_change() {
         );
     }
 }
+
+/// Adds a RoutePolicy with these fields for one route.
+fn with_policy(objects: &str, target: &str, fields: &str) -> String {
+    let head = "apiVersion: meshgate.dev/v1alpha1, kind: RoutePolicy, metadata: {name: seeded}";
+    format!("{objects}{{{head}, spec: {{targetRefs: [{{{target}}}], {fields}}}}}\n")
+}
+
+/// The Ingresses, with other annotations on that of `balanced.example`.
+fn annotated(annotations: &[&str]) -> String {
+    let all = annotations.join(", nginx.ingress.kubernetes.io/");
+    replaced(INGRESSES, "force-ssl-redirect: \"true\"", &all)
+}
+
+#[test]
+fn cors_on_a_redirect_is_compared() {
+    let cors = "{type: CORS, cors: {allowOrigins: ['https://app.example']}}";
+    for [route, field, host] in [["old", "hostname", "*.old.example"], ["upgrade", "scheme", "shop.example"]] {
+        let redirect = format!("{{type: RequestRedirect, requestRedirect: {{{field}");
+        let before = replaced(ROUTES, &redirect, &format!("{cors}, {redirect}"));
+        assert_noticed(&before, ROUTES, ["response_header", host, "CORS"]);
+        let after = with_policy(&before, &format!("kind: HTTPRoute, name: {route}"), "corsHandling: IngressNginx");
+        assert_noticed(&before, &after, ["setting", host, "CORS handling"]);
+    }
+}
+
+#[test]
+fn the_way_that_a_password_and_an_authorization_service_combine_is_compared() {
+    let host = "balanced.example";
+    let url = "auth-url: 'http://blog.default.svc/check'";
+    let either = annotated(&["satisfy: any", "auth-type: basic", "auth-secret: users", "auth-realm: Staff", url]);
+    assert_noticed(&replaced(&either, "satisfy: any", "satisfy: all"), &either, [LOST, host, "external authorization"]);
+
+    let fields = "anyOf: [basicAuth, externalAuth], basicAuth: {secretRef: {name: users}, realm: Staff}, \
+        externalAuth: {protocol: IngressNginx, backendRef: {name: blog, port: 80}, host: blog.default.svc, path: /check}";
+    let target = "group: networking.k8s.io, kind: Ingress, name: balanced";
+    let chosen = with_policy(&annotated(&["satisfy: all"]), target, fields);
+    assert_noticed(&either, &chosen, ["setting", host, "password or external authorization"]);
+}
+
+#[test]
+fn the_claims_of_a_login_do_not_hide_those_of_a_token() {
+    for rule in ["values: [staff]", "prefixes: [staff]"] {
+        let require = format!(", require: [{{claim: groups, {rule}}}]");
+        let side = |of_token: &str| {
+            let login = format!("oidc: {{issuer: 'https://login.example', clientID: shop{require}}}");
+            let token =
+                format!("jwt: {{providers: [{{issuer: 'https://login.example', audiences: [shop]}}]{of_token}}}");
+            with_policy(ROUTES, "kind: HTTPRoute, name: orders", &format!("{login}, {token}"))
+        };
+        assert_noticed(&side(&require), &side(""), [LOST, "b2b.example", "required claims"]);
+    }
+}
+
+#[test]
+fn the_order_of_a_header_change_and_an_authorization_is_compared() {
+    let header = "{type: RequestHeaderModifier, requestHeaderModifier: {remove: [Authorization]}}";
+    let auth = "{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: login, port: 80}, http: {}}}";
+    let backend = "backendRefs: [{name: orders";
+    let side = |first, second| replaced(ROUTES, backend, &format!("filters: [{first}, {second}], {backend}"));
+    assert_noticed(
+        &side(header, auth),
+        &side(auth, header),
+        ["setting", "b2b.example", "changes before authorization"],
+    );
+}
+
+#[test]
+fn the_error_page_and_compression_of_a_local_reply_are_compared() {
+    let refusing =
+        annotated(&["configuration-snippet: 'return 403;'", "custom-http-errors: '403'", "default-backend: blog"]);
+    assert_each_noticed(
+        &refusing,
+        &[["backend: blog", "backend: receiver", "setting", "balanced.example", "error pages"]],
+    );
+
+    let fields = "directResponse: {status: 200, body: closed}, compression: {}";
+    let responding = with_policy(ROUTES, "kind: HTTPRoute, name: orders", fields);
+    assert_each_noticed(&responding, &[[", compression: {}", "", "setting", "b2b.example", "compression"]]);
+}

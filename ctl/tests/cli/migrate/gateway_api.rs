@@ -290,7 +290,8 @@ fn a_wildcard_host_still_stands_for_one_label() {
 
 #[test]
 fn common_annotations_convert_without_a_difference() {
-    let cases: [&[(&str, &str)]; 21] = [
+    let cases: [&[(&str, &str)]; 22] = [
+        &[("enable-cors", "true"), ("permanent-redirect", "https://new.example$request_uri")],
         &[("upstream-vhost", "web.internal:8080"), ("upstream-hash-by", "$request_uri")],
         &[("configuration-snippet", "add_header Cache-Control public;"), ("upstream-hash-by", "$arg_ID")],
         &[("backend-protocol", "HTTPS")],
@@ -521,12 +522,20 @@ fn a_location_that_only_replies_becomes_a_rule() {
 }
 
 #[test]
-fn differences_that_diff_cannot_see_are_reported() {
+fn diff_finds_what_a_conversion_cannot_keep() {
     let redirect = [("enable-cors", "true"), ("server-snippet", "location /old { return 301 /new; }")];
     let any_of =
         [("satisfy", "any"), ("auth-type", "basic"), ("auth-secret", "users"), ("auth-url", "http://other.shop.svc/")];
-    for (annotations, expected) in [(&redirect[..], "no CORS headers"), (&any_of[..], "no password is asked for")] {
-        let report = Place::with([ingress("shop/a", annotations)]).conversion("-f all.json");
+    let mut canary = on("shop-a.example", "/", ingress("shop/b", &[("canary", "true"), ("canary-weight", "20")]));
+    canary["spec"]["rules"][0]["http"]["paths"][0]["backend"]["service"]["name"] = json!("other");
+    let cases = [
+        (vec![ingress("shop/a", &redirect)], "CORS: "),
+        (vec![ingress("shop/a", &any_of)], "becomes no password is asked for"),
+        (vec![ingress("shop/a", &[("limit-rps", "5")])], "rate limit response: "),
+        (vec![ingress("shop/a", &[]), canary], "fallback of a canary without ready pods: "),
+    ];
+    for (objects, expected) in cases {
+        let report = Place::with(objects).conversion("-f all.json");
         let host = host(&report, "shop-a.example");
         assert!(host["verdict"] == "differs" && host.to_string().contains(expected), "{host:#}");
     }
