@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::offers::Offers;
 use super::outcome::{Aspect, Ending, Facts, INGRESS_HEADERS, LOCATION, Outcome, REQUEST_ID};
 use super::probes::Probe;
+use super::restrictions::OUTSIDE_ADDRESSES;
 use super::settings::{NGINX_BEHAVIOR, TRACE};
 use super::sites::{Site, Sites};
 use crate::output::diff::{ALL_HOSTS, Change, ChangeKind, Diff, Uncovered, UncoveredKind};
@@ -188,6 +189,8 @@ fn of_facts(before: &Facts, after: &Facts) -> Vec<Difference> {
         let (aspect, subject) = name;
         let kind = match aspect {
             _ if old == new => continue,
+            // Only one side has the outside host, which is a change of its own.
+            _ if subject.starts_with(OUTSIDE_ADDRESSES) && (old.is_empty() || new.is_empty()) => continue,
             Aspect::Restriction if new.is_subset(old) => ChangeKind::LostRestriction,
             Aspect::Restriction if old.is_subset(new) => ChangeKind::AddedRestriction,
             Aspect::Restriction => ChangeKind::ChangedRestriction,

@@ -101,8 +101,8 @@ impl Config {
 
     /// The side of a peer that serves these resources.
     pub fn of_peer(resources: Vec<ExtendedChange>) -> Config {
-        let message = "the content of passwords and keys, the selectors of Services, and the settings of load balancers \
-                       are not compared with a peer";
+        let message = "the content of passwords and keys, the selectors of Services, the labels of pods and \
+                       namespaces, and the settings of load balancers are not compared with a peer";
         let uncovered = vec![Uncovered::new(UncoveredKind::Live, ALL_HOSTS, message.to_owned())];
         Config { is_sealed: true, uncovered, ..Config::of_resources(resources) }
     }

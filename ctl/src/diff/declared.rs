@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meshgate_core::snapshot::{Frontend, Protocol, Resource};
+use meshgate_core::snapshot::{Frontend, Labels, Protocol, Resource};
 use meshgate_core::table::ServedMatch;
 
 use super::authorization::DeclaredPolicy;
@@ -10,7 +10,7 @@ use super::changes::Changes;
 use super::config::Config;
 use super::outcome::{self, Aspect, BACKEND, Facts};
 use super::{authorization, restrictions, settings, text};
-use crate::output::diff::ALL_HOSTS;
+use crate::output::diff::{ALL_HOSTS, ChangeKind};
 
 /// Facts by host and by what they are about, such as `TCP port 5432`.
 pub type Declared = BTreeMap<(String, String), Facts>;
@@ -76,6 +76,35 @@ pub fn add_implicit_routes(served: &[ServedMatch<'_>], declared: &mut Declared) 
         let host = format!("{}.{}.svc", frontend.service, frontend.namespace);
         let facts = declared.entry((host, format!("HTTP port {}", one.listener.port))).or_default();
         facts.setting("implicit route", "for enrolled pods".to_owned());
+    }
+}
+
+/// Records changes to what policies select by, for the pods and namespaces that both sides have.
+pub fn compare_labels(before: &Config, after: &Config, changes: &mut Changes) {
+    let spell =
+        |labels: &Labels| format!("[{}]", text::set(labels.iter().map(|(name, value)| format!("{name}={value}"))));
+    // A cluster adds labels of its own.
+    if before.is_sealed {
+        return;
+    }
+    for (key, old) in &before.resources {
+        let Some(new) = after.resources.get(key) else { continue };
+        let mut add = |subject: String, values: [String; 2]| {
+            if values[0] != values[1] {
+                changes.add_general(ChangeKind::ChangedRestriction, subject, values.map(Some));
+            }
+        };
+        match (&**old.resource(), &**new.resource()) {
+            (Resource::Workload(old), Resource::Workload(new)) => {
+                let pod = format!("pod/{}/{}", key.namespace, key.name);
+                add(format!("labels of {pod}"), [&old.labels, &new.labels].map(spell));
+                add(format!("service account of {pod}"), [old, new].map(|it| it.service_account.clone()));
+            }
+            (Resource::Namespace(old), Resource::Namespace(new)) => {
+                add(format!("labels of namespace/{}", key.name), [old, new].map(spell));
+            }
+            _ => {}
+        }
     }
 }
 

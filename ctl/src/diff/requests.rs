@@ -17,6 +17,7 @@ pub fn compare(before: &Config, after: &Config, log: &AccessLog) -> Diff {
     let (old_offers, old_declared) = inventory(before);
     let (new_offers, new_declared) = inventory(after);
     declared::compare(&old_declared, &new_declared, &mut changes);
+    declared::compare_labels(before, after, &mut changes);
     denials::compare(before, after, &mut changes);
     let sites = Sites::of([&old_offers, &new_offers], log);
     let old_tracer = Tracer::new(before);

@@ -8,17 +8,21 @@ use meshgate_core::intent::{ServiceParameters, ServiceType};
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::rules::Statement;
 use meshgate_core::snapshot::{
-    AccessRules, AuthOptions, Authorities, Blocklist, ClaimRule, ClaimRules, ClientCertificateCheck,
-    ClientCertificateMode, ClientLimits, ClientValidation, ClientValidationMode, ExternalAuth, Filter, Jwt, JwtKeys,
-    Key, KeySource, Oidc, RateLimit, RateLimitKey,
+    AccessRules, AuthOptions, Authorities, BackendTarget, Blocklist, ClaimRule, ClaimRules, ClientCertificateCheck,
+    ClientCertificateMode, ClientLimits, ClientValidation, ClientValidationMode, ExternalAccess, ExternalAuth, Filter,
+    Jwt, JwtKeys, Key, KeySource, Oidc, RateLimit, RateLimitKey,
 };
 use meshgate_core::table::Table;
 use meshgate_core::template::Template;
 
 use super::config::Config;
 use super::outcome::{Aspect, Facts};
+use super::settings;
 use super::spelling::{self, Spell};
 use super::text::{self, options};
+
+/// The restriction on what an outside host may resolve to.
+pub const OUTSIDE_ADDRESSES: &str = "outside addresses";
 
 const ALLOWED: &str = "allowed addresses";
 const DENIED: &str = "denied addresses";
@@ -44,6 +48,7 @@ pub fn of_filters(config: &Config, filters: &[&Filter], access: Option<&AccessRu
         alternatives.restriction(ALLOWED, text::ranges(any_of.unwrap_or_default()));
         let is_alternative = any_of.is_some() || method_of(filter).is_some_and(is_listed);
         of_filter(config, filter, if is_alternative { &mut alternatives } else { facts });
+        consulted(filter).into_iter().for_each(|target| settings::of_auxiliary(config, target, facts));
         if matches!(filter, Filter::ExternalAuth(auth) if auth.options.standard.is_none()) {
             let is_nginx = access.is_none_or(|access| access.has_nginx_auth);
             facts.setting("authorization protocol", if is_nginx { "IngressNginx" } else { "ForwardAuth" }.to_owned());
@@ -71,6 +76,44 @@ pub fn of_filters(config: &Config, filters: &[&Filter], access: Option<&AccessRu
         let login = filters.iter().find_map(|it| if let Filter::Oidc(login) = it { Some(&**login) } else { None });
         of_access_rules(access, login.map_or("", login_scope), facts);
     }
+}
+
+/// The backends that a filter asks for a decision or for keys.
+fn consulted(filter: &Filter) -> Vec<&BackendTarget> {
+    match filter {
+        Filter::ExternalAuth(auth) => auth.target.iter().collect(),
+        Filter::Jwt(jwt) => key_backends(jwt).collect(),
+        Filter::Oidc(login) => {
+            let mut all = Vec::from_iter(&login.provider.backend);
+            if let Some(bearer) = &login.bearer {
+                all.extend(key_backends(bearer));
+            }
+            all
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn key_backends(jwt: &Jwt) -> impl Iterator<Item = &BackendTarget> {
+    jwt.providers.iter().filter_map(|provider| match &provider.keys {
+        JwtKeys::Inline(_) => None,
+        JwtKeys::Remote(source) => source.backend.as_ref(),
+    })
+}
+
+/// Adds the addresses that an outside host may resolve to.
+pub fn of_outside_host(access: &ExternalAccess, facts: &mut Facts) {
+    let ExternalAccess { enabled, allowed_ranges } = access;
+    if !enabled {
+        facts.restriction(OUTSIDE_ADDRESSES, "not private".to_owned());
+    }
+    let exceptions = enabled.then(|| text::ranges(allowed_ranges));
+    facts.restriction(OUTSIDE_ADDRESSES, options(&[("not", Some("restricted".to_owned())), ("except", exceptions)]));
+}
+
+/// Adds the limit on the size of request bodies.
+pub fn of_body_limit(limit: Option<u64>, facts: &mut Facts) {
+    facts.restriction("body size", limit.map(|bytes| format!("{bytes} bytes")).unwrap_or_default());
 }
 
 /// The service of an `ExternalAuth` filter sees the changes of the filters that are listed before it.

@@ -7,7 +7,7 @@ use meshgate_core::local_reply::{DIRECT_RESPONSE, LocalReply};
 use meshgate_core::snapshot::rules::{Condition, HeaderRule, Statement, Substitution, Test};
 use meshgate_core::snapshot::{
     AppProtocol, Authorities, BackendTarget, BackendTls, Balancing, Cors, ErrorPages, ExtendedResource, Extensions,
-    Filter, IngressBehavior, Key, Listener, NodeSelector, Parameters, PodPort, Resource, ServiceSelector,
+    Filter, IngressBehavior, Key, Listener, NodeSelector, PageContent, Parameters, PodPort, Resource, ServiceSelector,
 };
 use meshgate_core::table::{Action, Branch, SettingLine, Table};
 use meshgate_core::template::{Template, Variable};
@@ -53,7 +53,7 @@ fn present_size(bytes: usize) -> String {
 }
 
 /// Adds the settings of a rule that forwards, including those of its policies.
-pub fn of_rule(action: &Action, merged: &[SettingLine], facts: &mut Facts) {
+pub fn of_rule(config: &Config, action: &Action, merged: &[SettingLine], facts: &mut Facts) {
     let timeouts = action.timeouts();
     facts.setting("timeouts.request", timeouts.request.spell());
     facts.setting("timeouts.backendRequest", timeouts.backend_request.spell());
@@ -61,14 +61,16 @@ pub fn of_rule(action: &Action, merged: &[SettingLine], facts: &mut Facts) {
     facts.setting("timeouts.send", timeouts.send.filter(|send| Some(*send) != timeouts.idle).spell());
     facts.setting("retry", action.retry.as_deref().spell());
     facts.setting("session persistence", action.effective_session().as_deref().spell());
-    facts.restriction("body size", action.body_limit().map(|bytes| format!("{bytes} bytes")).unwrap_or_default());
+    restrictions::of_body_limit(action.body_limit(), facts);
     let pages = Vec::from_iter(action.error_pages().map(|pages| {
+        of_auxiliary(config, &pages.pages.target, facts);
         let intercept = if pages.intercept { ", also for the backend's errors" } else { "" };
         format!("{} for {}{intercept}", text::target(&pages.pages.target), text::set(&pages.codes))
     }));
     facts.setting("error pages", pages.join("; then "));
     if let Some(policies) = &action.policies {
         facts.setting("error pages", policies.error_pages.spell());
+        policies.error_pages.iter().for_each(|page| of_page(config, &page.content, facts));
         facts.setting("backend.healthCheck", policies.backend.health_check.spell());
     }
     for line in merged.iter().filter(|line| !DESCRIBED.iter().any(|start| line.name.starts_with(start))) {
@@ -112,20 +114,32 @@ pub fn of_canary(action: &Action, facts: &mut Facts) {
 }
 
 /// Adds the error page that replaces a local reply without a configured body.
-pub fn of_reply(action: &Action, reply: &LocalReply, facts: &mut Facts) {
+pub fn of_reply(config: &Config, action: &Action, reply: &LocalReply, facts: &mut Facts) {
     let status = reply.status.as_u16();
     if status < 400 || reply.reason == DIRECT_RESPONSE {
         return;
     }
     let code = ErrorPages::code(status, reply.reason);
-    let own = action.error_pages().find(|it| it.codes.contains(&code)).map(|it| text::target(&it.pages.target));
+    let own = action.error_pages().find(|it| it.codes.contains(&code));
     let mut of_policies = action.policies.iter().flat_map(|policies| policies.error_pages.iter());
     let of_policy = of_policies.find(|page| page.codes.iter().any(|codes| codes.contains(&status)));
-    facts.setting("error pages", own.unwrap_or_else(|| of_policy.map(|page| &page.content).spell()));
+    if let Some(own) = own {
+        facts.setting("error pages", text::target(&own.pages.target));
+        of_auxiliary(config, &own.pages.target, facts);
+    } else if let Some(page) = of_policy {
+        facts.setting("error pages", page.content.spell());
+        of_page(config, &page.content, facts);
+    }
+}
+
+fn of_page(config: &Config, content: &PageContent, facts: &mut Facts) {
+    if let PageContent::Backend(target) = content {
+        of_auxiliary(config, target, facts);
+    }
 }
 
 /// Adds the filters that were applied, except those whose effect the request shows.
-pub fn of_applied(applied: &[&Filter], facts: &mut Facts) {
+pub fn of_applied(config: &Config, applied: &[&Filter], facts: &mut Facts) {
     // Of these, a later filter replaces an earlier one.
     let mut last = BTreeMap::new();
     for filter in applied {
@@ -135,13 +149,17 @@ pub fn of_applied(applied: &[&Filter], facts: &mut Facts) {
                 last.insert("backend.loadBalancing", balancing(how));
             }
             Filter::Failover(when) => _ = last.insert("failover", when.spell()),
-            Filter::Fallback(backend) => _ = last.insert("fallback", text::target(&backend.target)),
+            Filter::Fallback(backend) => {
+                last.insert("fallback", text::target(&backend.target));
+                of_auxiliary(config, &backend.target, facts);
+            }
             Filter::ResponseRewrite(rewrite) => facts.setting("response rewrite", rewrite.spell()),
             Filter::Cors(config) => facts.add(Aspect::ResponseHeader, "CORS", cors(config)),
             Filter::Mirror(mirror) => {
                 let percent = 100.0 * f64::from(mirror.numerator) / f64::from(mirror.denominator.max(1));
                 let copy = format!("{} {percent}% {}", text::target(&mirror.target), mirror.request.as_deref().spell());
                 facts.setting("mirror", copy.trim_end().to_owned());
+                of_auxiliary(config, &mirror.target, facts);
             }
             _ => {}
         }
@@ -290,8 +308,20 @@ pub fn of_backend(config: &Config, target: &BackendTarget, rule: Spoken, facts: 
             facts.setting("retry budget", port.retry.spell());
             facts.add(Aspect::Backend, "pods", pods);
         }
-        BackendTarget::External(external) => add(external.app, external.tls.as_ref(), external.proxy_protocol),
+        BackendTarget::External(external) => {
+            add(external.app, external.tls.as_ref(), external.proxy_protocol);
+            restrictions::of_outside_host(&external.access, facts);
+        }
         BackendTarget::Invalid { .. } => {}
+    }
+}
+
+/// Likewise for a destination besides the rule's backends, such as a mirror. The facts are named after it.
+pub fn of_auxiliary(config: &Config, target: &BackendTarget, facts: &mut Facts) {
+    let mut own = Facts::default();
+    of_backend(config, target, Spoken::default(), &mut own);
+    for ((aspect, name), values) in own.0 {
+        facts.0.entry((aspect, format!("{name} of {}", text::target(target)))).or_default().extend(values);
     }
 }
 

@@ -101,19 +101,23 @@ impl<'c> Tracer<'c> {
             outcome.budgets = filters.filter_map(|filter| restrictions::budget(filter, trace.rule?.route)).collect();
         }
         if let Some(rule) = trace.rule.filter(|_| is_forwarded || is_conditional) {
-            settings::of_rule(rule.action, &trace.settings, facts);
+            settings::of_rule(self.config, rule.action, &trace.settings, facts);
             settings::of_behavior(rule.action, table.gateway_plan(gateway, rule.route), facts);
             [gateway, rule.route]
                 .iter()
                 .filter_map(|key| self.resources.get(key))
                 .for_each(|it| facts.merge(it.clone()));
+        } else {
+            restrictions::of_body_limit(checked_body_limit(trace), facts);
         }
         if let Some(rule) = trace.rule {
             settings::of_cors_handling(rule.action, table.gateway_plan(gateway, rule.route), &trace.branches, facts);
             let has_body = trace.branches.iter().flat_map(|branch| &branch.body).any(|body| !body.is_empty());
             match reply {
                 None if rule.route.kind == Kind::Ingress => settings::of_canary(rule.action, facts),
-                Some(reply) if !is_conditional && !has_body => settings::of_reply(rule.action, reply, facts),
+                Some(reply) if !is_conditional && !has_body => {
+                    settings::of_reply(self.config, rule.action, reply, facts)
+                }
                 _ => {}
             }
         }
@@ -176,7 +180,7 @@ impl<'c> Tracer<'c> {
                 Filter::Compress(_) => configured.is_some(),
                 _ => false,
             });
-            settings::of_applied(&Vec::from_iter(of_reply), &mut facts);
+            settings::of_applied(self.config, &Vec::from_iter(of_reply), &mut facts);
             return facts;
         }
         facts.add(Aspect::Target, PATH, branch.target.clone());
@@ -191,7 +195,7 @@ impl<'c> Tracer<'c> {
                 );
             }
         }
-        settings::of_applied(&branch.applied, &mut facts);
+        settings::of_applied(self.config, &branch.applied, &mut facts);
         if let Some(backend) = branch.backend {
             restrictions::of_filters(self.config, &Vec::from_iter(&backend.filters), None, &mut facts);
             settings::of_backend(self.config, &backend.target, spoken, &mut facts);
@@ -207,6 +211,12 @@ impl<'c> Tracer<'c> {
             authorization::of_gateway(gateway, policy, facts);
         }
     }
+}
+
+/// The smallest limit that a request's declared length was checked against. A reply may precede some of the rule's.
+fn checked_body_limit(trace: &Trace<'_>) -> Option<u64> {
+    let applied = trace.branches.iter().flat_map(|branch| &branch.applied);
+    applied.filter_map(|filter| if let Filter::BodySize(limit) = filter { Some(*limit) } else { None }).min()
 }
 
 fn destination(branch: &Branch<'_>) -> String {

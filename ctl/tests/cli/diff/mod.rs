@@ -1,5 +1,6 @@
 //! `meshctl diff`.
 
+mod destinations;
 mod objects;
 mod seeded;
 

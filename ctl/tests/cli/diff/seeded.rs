@@ -168,6 +168,19 @@ fn a_lost_deny_or_network_identity_is_noticed() {
 }
 
 #[test]
+fn a_pod_that_leaves_its_policy_is_noticed() {
+    let objects = "{apiVersion: meshgate.dev/v1alpha1, kind: AuthorizationPolicy, metadata: {name: cart}, spec: {\
+        action: DENY, targetRefs: [{kind: Pod, selector: {matchLabels: {app: cart}}}], rules: [{}]}}\n---\n\
+        {apiVersion: v1, kind: Pod, metadata: {name: cart, labels: {app: cart}}, \
+        spec: {nodeName: a, serviceAccountName: till}, status: {phase: Running, podIP: 10.0.0.1}}";
+    let edits = [
+        [" labels: {app: cart}", " labels: {app: other}", CHANGED, "*", "labels of pod/default/cart"],
+        ["till", "admin", CHANGED, "*", "service account of pod/default/cart"],
+    ];
+    assert_each_noticed(objects, &edits);
+}
+
+#[test]
 fn a_deny_that_covers_less_is_lost_and_one_that_covers_more_is_added() {
     let deny = "{apiVersion: meshgate.dev/v1alpha1, kind: AuthorizationPolicy, metadata: {name: admin}, spec: {\
         action: DENY, targetRefs: [{kind: Pod, selector: {matchLabels: {app: cart}}}], rules: [{\
