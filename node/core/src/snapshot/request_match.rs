@@ -9,6 +9,9 @@ use serde::{Deserialize, Serialize};
 use super::{HttpAttributes, PathRange};
 use crate::sanitize::path::{hides_dots, readings};
 
+/// The headers from which common frameworks take a request's method.
+const METHOD_OVERRIDES: [&str; 3] = ["x-http-method-override", "x-http-method", "x-method-override"];
+
 /// For which readings of ambiguous traffic a condition must hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Readings {
@@ -34,7 +37,8 @@ pub struct InspectedRequest<'a> {
 }
 
 impl<'a> InspectedRequest<'a> {
-    /// `path` is normalized and has no query. Headers that are not known may be any.
+    /// `path` is normalized and has no query. Headers that are not known may be any, but do not override the method:
+    /// otherwise a DENY for one method would end every open stream.
     pub fn new(method: &'a str, path: &'a str, headers: Option<&'a HeaderMap>) -> Self {
         InspectedRequest { method, path, headers }
     }
@@ -76,12 +80,27 @@ impl RequestMatch {
 
     pub(crate) fn matches(&self, request: InspectedRequest<'_>, which: Readings) -> bool {
         let InspectedRequest { method, path, headers } = request;
-        (self.methods.is_empty() || has_method(&self.methods, method, which))
-            && !has_method(&self.not_methods, method, which.negated())
+        let is_overridden = || which == Readings::Any && headers.is_some_and(|all| self.matches_override(all));
+        (self.matches_method(method, which) || is_overridden())
             && (self.paths.is_empty() || has_path(&self.paths, path, which))
             && (self.not_paths.is_empty() || !has_path(&self.not_paths, path, which.negated()))
             && self.headers.iter().all(|header| header.matches(headers, which))
             && !self.not_headers.iter().any(|header| header.matches(headers, which.negated()))
+    }
+
+    fn matches_method(&self, method: &str, which: Readings) -> bool {
+        (self.methods.is_empty() || has_method(&self.methods, method, which))
+            && !has_method(&self.not_methods, method, which.negated())
+    }
+
+    /// Whether a header asks the backend for a method that a DENY matches.
+    fn matches_override(&self, headers: &HeaderMap) -> bool {
+        headers
+            .iter()
+            .filter(|(name, _)| METHOD_OVERRIDES.iter().any(|known| is_same_header(name.as_str(), known)))
+            .flat_map(|(_, line)| list_items(line.as_bytes()))
+            .filter(|item| !item.is_empty())
+            .any(|item| self.matches_method(&String::from_utf8_lossy(item).to_ascii_uppercase(), Readings::Any))
     }
 
     /// The same conditions in the released form, if that can have them.
@@ -145,9 +164,7 @@ impl HeaderCondition {
 
     fn matches(&self, headers: Option<&HeaderMap>, which: Readings) -> bool {
         let Some(headers) = headers else { return which == Readings::Any };
-        // CGI and its descendants read `X_User` and `X.User` as `X-User`.
-        let fold = |byte: u8| if byte.is_ascii_alphanumeric() { byte } else { b'-' };
-        let alike = headers.iter().filter(|(name, _)| name.as_str().bytes().map(fold).eq(self.name.bytes().map(fold)));
+        let alike = headers.iter().filter(|(name, _)| is_same_header(name.as_str(), &self.name));
         let mut lines = alike.map(|(_, line)| line.as_bytes());
         let is_value = |text: &[u8]| self.value.as_ref().is_none_or(|value| value.as_bytes() == text.trim_ascii());
         match which {
@@ -161,6 +178,12 @@ impl HeaderCondition {
     }
 }
 
+/// CGI and its descendants read `X_User` and `X.User` as `X-User`.
+fn is_same_header(one: &str, other: &str) -> bool {
+    let fold = |byte: u8| if byte.is_ascii_alphanumeric() { byte } else { b'-' };
+    one.bytes().map(fold).eq(other.bytes().map(fold))
+}
+
 fn list_items(line: &[u8]) -> impl Iterator<Item = &[u8]> {
     line.split(|byte| *byte == b',').map(<[u8]>::trim_ascii)
 }
@@ -168,6 +191,21 @@ fn list_items(line: &[u8]) -> impl Iterator<Item = &[u8]> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_method_override_counts_only_for_a_deny() {
+        let delete = RequestMatch { methods: vec!["DELETE".to_owned()], ..RequestMatch::default() };
+        for name in ["x-http-method-override", "x-http-method", "x-method-override", "x_http_method"] {
+            for (value, is_denied) in [("DELETE", true), ("put, delete", true), ("PUT", false), ("", false)] {
+                let mut headers = HeaderMap::new();
+                headers.insert(name, http::HeaderValue::from_static(value));
+                let post = InspectedRequest::new("POST", "/", Some(&headers));
+                assert_eq!(delete.matches(post, Readings::Any), is_denied, "{name}: {value}");
+                assert!(!delete.matches(post, Readings::All), "{name}: {value}");
+            }
+        }
+        assert!(!delete.matches(InspectedRequest::new("POST", "/", None), Readings::Any));
+    }
 
     #[test]
     fn denying_get_denies_head_but_allowing_it_does_not_allow_head() {

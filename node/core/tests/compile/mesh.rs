@@ -5,7 +5,8 @@ use std::net::IpAddr;
 use meshgate_core::compile::{Allocations, Compiler, MESH_CONTROLLER, Settings};
 use meshgate_core::intent::*;
 use meshgate_core::snapshot::{
-    AuthorizationRules, Frontend, GatewayAddress, Key, Kind, Labels, Resource, Workload, feature,
+    AuthorizationRules, Frontend, GatewayAddress, Key, Kind, Labels, Resource, SourceMatch, TrafficRule, Workload,
+    feature,
 };
 
 use crate::fixtures::*;
@@ -283,6 +284,29 @@ fn an_authorization_policy_reports_a_gateway_that_does_not_exist() {
     assert_eq!(world.findings(), [""; 0]);
     world.apply(vec![gone(&target)]);
     assert_eq!(world.findings(), missing);
+}
+
+#[test]
+fn a_deny_reports_a_source_gateway_that_does_not_exist() {
+    let source = |is_gateway: bool, namespace: &str| {
+        SourceMatch::new(is_gateway, Some(namespace.to_owned()), Some("web".to_owned()))
+    };
+    let mut denied = TrafficRule::default();
+    denied.sources = Some(vec![source(false, "edge"), source(true, ""), source(true, "edge")]);
+    let mut deny = authorization("shop/p", &[], None);
+    let mut extensions = deny.meta.extensions();
+    extensions.needs.insert(feature::AUTHORIZATION_RULES);
+    extensions.authorization = Some(AuthorizationRules::new(true, vec![denied]));
+    deny.meta.set_extensions(&extensions);
+    let mut world = World::of([gateway_class("meshgate"), pod("shop/a", 1), deny]);
+    let unseen = "MG0354 AuthorizationPolicy shop/p spec.targetRefs";
+    let missing = "MG0379 AuthorizationPolicy shop/p spec.rules[0].sources[2].gateway";
+    assert_eq!(world.findings(), [unseen, missing]);
+    let web = gateway("edge/web", vec![listener("l HTTP 80")]);
+    world.apply(vec![put(web.clone())]);
+    assert_eq!(world.findings(), [unseen]);
+    world.apply(vec![gone(&web)]);
+    assert_eq!(world.findings(), [unseen, missing]);
 }
 
 #[test]

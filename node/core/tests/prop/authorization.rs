@@ -109,6 +109,7 @@ struct Traffic {
     port: u16,
     is_http: bool,
     method: &'static str,
+    method_override: Option<&'static str>,
     path: &'static str,
     user: Option<&'static str>,
 }
@@ -117,8 +118,9 @@ prop_compose! {
     fn traffic()(
         client in option::weighted(0.8, 0..PODS.len()), is_gateway in any::<bool>(), port in select(&PORTS),
         is_http in proptest::bool::weighted(0.8), method in select(&METHODS), path in select(&PATHS), user in option::of(select(&NAMES)),
+        method_override in option::weighted(0.3, select(&METHODS)),
     ) -> Traffic {
-        Traffic { client, is_gateway, port, is_http, method, path, user }
+        Traffic { client, is_gateway, port, is_http, method, method_override, path, user }
     }
 }
 
@@ -139,24 +141,30 @@ impl Traffic {
             rule.sources.iter().all(|sources| sources.iter().any(is_client))
                 && !rule.not_sources.iter().any(is_client)
                 && is_listed(&rule.ports, &rule.not_ports, |port| *port == self.port)
-                && rule.http.iter().all(|http| if self.is_http { self.is_request(http) } else { policy.denies })
+                && rule
+                    .http
+                    .iter()
+                    .all(|http| if self.is_http { self.is_request(http, policy.denies) } else { policy.denies })
         })
     }
 
-    fn is_request(&self, http: &RequestMatch) -> bool {
+    fn is_request(&self, http: &RequestMatch, denies: bool) -> bool {
         let is_path = |range: &PathRange| match range {
             PathRange::Prefix(prefix) => prefix == "/" || format!("{}/", self.path).starts_with(&format!("{prefix}/")),
             other => *other == PathRange::Exact(self.path.into()),
         };
         let is_header = |it: &HeaderCondition| self.user.is_some_and(|user| it.value.iter().all(|value| value == user));
-        is_listed(&http.methods, &http.not_methods, |method| method == self.method)
+        let is_method = |sent: &str| is_listed(&http.methods, &http.not_methods, |method| method == sent);
+        (is_method(self.method) || denies && self.method_override.is_some_and(is_method))
             && is_listed(&http.paths, &http.not_paths, is_path)
             && http.headers.iter().all(is_header)
             && !http.not_headers.iter().any(is_header)
     }
 
     fn headers(&self) -> HeaderMap {
-        headers(self.user.map(|user| ("x-user", user)).as_slice())
+        let user = self.user.map(|user| ("x-user", user));
+        let method = self.method_override.map(|method| ("x-http-method-override", method));
+        headers(&Vec::from_iter(user.into_iter().chain(method)))
     }
 }
 
@@ -200,7 +208,7 @@ proptest! {
 
     #[test]
     fn no_other_spelling_of_a_denied_request_is_allowed(policies in vec(policy(), 1..4), sent in traffic()) {
-        let sent = Traffic { client: Some(1), is_gateway: false, is_http: true, path: "/x/y", user: Some("a"), ..sent };
+        let sent = Traffic { client: Some(1), is_gateway: false, is_http: true, method_override: None, path: "/x/y", user: Some("a"), ..sent };
         let permission = table(&policies).authorize(&flow(Origin::Client(address(1)), sent.port), None);
         let spellings = [sent.headers(), headers(&[("x_user", "a")]), headers(&[("x-user", "b, a")]), headers(&[("x-user", "b"), ("x-user", "a")])];
         for headers in spellings.iter().map(Some).chain([None]) {

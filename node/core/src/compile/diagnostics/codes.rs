@@ -210,6 +210,8 @@ codes! {
     AUTHORIZATION_TARGET = "MG0355", Error;
     /// The selector of an AuthorizationPolicy matches no pod, so the policy protects nothing at present. Correct the
     /// selector, or move the policy to the pods' namespace. Files for a cluster usually have no Pods, and can ignore this.
+    /// In a source folder, requests to that namespace's endpoints can still get 403 (`denied_unknown_pod`) until
+    /// their Pods are listed.
     AUTHORIZATION_UNUSED = "MG0356", Warning;
     /// A NetworkPolicy isolates pods to which a Gateway or an Ingress leads, but it does not apply to that traffic. Set
     /// `spec.networkPolicy` in the GatewayParameters of the class.
@@ -248,6 +250,9 @@ codes! {
     /// A RoutePolicy has `require`, but no policy at its level or a less specific one has `jwt` or `oidc`, so every request
     /// gets 403. Add such a policy.
     CLAIMS_UNVERIFIED = "MG0378", Warning;
+    /// A source of a DENY names a Gateway that does not exist, so it denies nothing. Correct the name, or set
+    /// `namespace`, which defaults to the policy's own.
+    DENY_SOURCE_NOT_FOUND = "MG0379", Warning;
     /// An `ExtensionRef` filter or a `defaultPolicy` names a RoutePolicy that does not exist, so the requests that it
     /// would cover get 500. Create the policy in the namespace of the object that names it, or correct the name.
     ROUTE_POLICY_NOT_FOUND = "MG0380", Error;

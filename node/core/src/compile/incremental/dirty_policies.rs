@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::dirty::{Dirty, is_unit, past_aliases};
 use crate::compile::objects::store::Objects;
+use crate::compile::policy::authorization;
 use crate::compile::policy::xbackend;
 use crate::intent::{Object, ObjectKind, ObjectRef, Spec, XBackendDestination};
 
@@ -43,7 +44,9 @@ impl Dirty {
                 self.extensions.extend(backends().map(|backend| &backend.meta.object).chain(rejected).cloned());
             }
             ObjectKind::Gateway if old.is_none() || new.is_none() => {
-                let policies = objects.in_namespace(ObjectKind::AuthorizationPolicy, &name.namespace);
+                let policies = objects
+                    .of(ObjectKind::AuthorizationPolicy)
+                    .filter(|policy| authorization::depends_on(policy, name));
                 self.standalone.extend(policies.map(|policy| policy.meta.object.clone()));
             }
             ObjectKind::RoutePolicy => self.route_policy(objects, name, old),

@@ -29,12 +29,8 @@ pub(crate) enum Coverage {
     EnrolledPods,
 }
 
-/// Returns a policy's status and finding.
-pub(crate) fn evaluate(
-    objects: &Objects,
-    object: &Object,
-    coverage: Coverage,
-) -> Option<(ObjectStatus, Option<Finding>)> {
+/// Returns a policy's status and findings.
+pub(crate) fn evaluate(objects: &Objects, object: &Object, coverage: Coverage) -> Option<(ObjectStatus, Vec<Finding>)> {
     let Object { meta, spec: Spec::AuthorizationPolicy(declared) } = object else { return None };
     let for_pods = matches!(declared.policy.target, AuthorizationTarget::Pods(_));
     let gateways = match &declared.policy.target {
@@ -42,7 +38,7 @@ pub(crate) fn evaluate(
         AuthorizationTarget::Pods(_) => &[],
     };
     let gateways = gateways.iter().map(|name| ObjectRef::new(ObjectKind::Gateway, &meta.object.namespace, name));
-    let missing = gateways.filter(|name| objects.named(name).is_none() && !objects.rejections.contains_key(name));
+    let missing = gateways.filter(|name| is_missing(objects, name));
     let missing = Vec::from_iter(missing.map(|name| name.to_string()));
     let (accepted, finding) = match &declared.broken {
         Some(why) if declared.policy.audit => (
@@ -75,5 +71,45 @@ pub(crate) fn evaluate(
         None => (condition_true("", ACCEPTED, "Accepted"), None),
     };
     let key = Key::new(Kind::AuthorizationPolicy, &meta.object.namespace, &meta.object.name);
-    Some((status(meta, Some(key), vec![accepted]), finding))
+    let mut findings = Vec::from_iter(finding);
+    for DeniedGateway { field, gateway } in denied_gateways(object) {
+        if is_missing(objects, &gateway) {
+            let message =
+                format!("{gateway} does not exist, so this source denies nothing; check its name and namespace");
+            findings.push(codes::DENY_SOURCE_NOT_FOUND.at(&meta.object, field.as_str(), message));
+        }
+    }
+    Some((status(meta, Some(key), vec![accepted]), findings))
+}
+
+fn is_missing(objects: &Objects, name: &ObjectRef) -> bool {
+    objects.named(name).is_none() && !objects.rejections.contains_key(name)
+}
+
+/// Whether the findings of `policy` can change when `gateway` is created or deleted.
+pub(crate) fn depends_on(policy: &Object, gateway: &ObjectRef) -> bool {
+    policy.meta.object.namespace == gateway.namespace || denied_gateways(policy).iter().any(|it| it.gateway == *gateway)
+}
+
+/// A source of a DENY that names exactly one Gateway.
+struct DeniedGateway {
+    field: String,
+    gateway: ObjectRef,
+}
+
+fn denied_gateways(policy: &Object) -> Vec<DeniedGateway> {
+    let mut found = Vec::new();
+    let Some(deny) = policy.meta.extensions().authorization.filter(|rules| rules.denies) else { return found };
+    for (i, rule) in deny.rules.iter().enumerate() {
+        for (j, source) in rule.sources.iter().flatten().enumerate() {
+            let Some(namespace) = source.namespace.as_deref() else { continue };
+            let Some(name) = source.name.as_deref() else { continue };
+            // An IngressClass has the empty namespace.
+            if source.is_gateway && !namespace.is_empty() {
+                let field = format!("spec.rules[{i}].sources[{j}].gateway");
+                found.push(DeniedGateway { field, gateway: ObjectRef::new(ObjectKind::Gateway, namespace, name) });
+            }
+        }
+    }
+    found
 }

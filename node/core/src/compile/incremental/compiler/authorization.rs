@@ -51,8 +51,8 @@ impl Compiler {
     fn report_policy(&mut self, name: &ObjectRef) {
         let object = self.world.objects.get(name.kind, &name.namespace, &name.name);
         let said = object.and_then(|object| authorization::evaluate(&self.world.objects, object, self.coverage()));
-        let (status, finding) = said.unzip();
-        let findings: Vec<Finding> = finding.flatten().into_iter().collect();
+        let (status, findings) = said.unzip();
+        let findings: Vec<Finding> = findings.unwrap_or_default();
         self.findings.remove(name);
         self.findings.extend((!findings.is_empty()).then(|| (name.clone(), findings.clone())));
         self.reports.set_findings(name, findings);
