@@ -81,6 +81,32 @@ fn the_status_depends_on_policies_backends_and_the_client() {
 }
 
 #[test]
+fn a_verdict_that_depends_on_the_address_of_the_node_says_so() {
+    let folder = tempfile::tempdir().unwrap();
+    let class = "gateway-controller, parametersRef: {group: meshgate.dev, kind: GatewayParameters, namespace: default, name: class}";
+    let policy = "---
+{apiVersion: meshgate.dev/v1alpha1, kind: GatewayParameters, metadata: {name: class}, spec: {networkPolicy: {podLabels: {a: b}}}}
+---
+{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: nodes},
+ spec: {podSelector: {}, ingress: [{from: [{ipBlock: {BLOCK}}]}]}}
+";
+    let base = MANIFESTS.replace("gateway-controller", class).replace(", httpAttributes: {methods: [GET]}", "");
+    for (block, caveat) in [
+        ("cidr: 0.0.0.0/0, except: [127.0.0.0/8]", Some("if no ipBlock of networkpolicy/default/nodes admits")),
+        ("cidr: 0.0.0.0/1", Some("if no ipBlock of networkpolicy/default/nodes admits")),
+        ("cidr: 127.0.0.0/8", Some("unless an ipBlock has the sending node")),
+        ("cidr: 0.0.0.0/0", None),
+    ] {
+        std::fs::write(folder.path().join("all.yaml"), format!("---{base}{}", policy.replace("BLOCK", block))).unwrap();
+        let explain = |question: &str| fake::run(&format!("explain -f {} {question}", folder.path().display())).stdout;
+        let request = explain("a.test:8080/");
+        assert_eq!(request.contains(caveat.unwrap_or("ipBlock")), caveat.is_some(), "{block}: {request}");
+        let ways = explain("--backend default/cart");
+        assert_eq!(ways.contains("depending on the node's address"), caveat.is_some(), "{block}: {ways}");
+    }
+}
+
+#[test]
 fn a_peer_that_ignores_the_client_is_not_believed() {
     let run = fake::mesh::fake().serve().run("explain shop.example --source 10.0.0.1");
     assert!(run.code == 2 && run.stderr.contains("too old"), "{}{}", run.stdout, run.stderr);

@@ -123,6 +123,19 @@ impl Policies {
         self.by_namespace.get(namespace).into_iter().flat_map(|all| all.iter())
     }
 
+    /// The sources in the ingress rules of one namespace's NetworkPolicies, or of all.
+    pub(super) fn ingress_peers(&self, namespace: Option<&str>) -> Vec<&NetworkPeer> {
+        let policies: Vec<&Arc<Policy>> = match namespace {
+            Some(namespace) => self.of(namespace).collect(),
+            None => self.by_namespace.values().flat_map(|policies| policies.iter()).collect(),
+        };
+        let rules = policies.into_iter().filter_map(|policy| match &*policy.resource {
+            Resource::NetworkPolicy(network) => network.ingress.as_deref(),
+            _ => None,
+        });
+        rules.flatten().flat_map(|rule| &rule.peers).collect()
+    }
+
     /// All AuthorizationPolicies.
     pub(super) fn authorizations(&self) -> impl Iterator<Item = Authorization<'_>> {
         self.by_namespace.values().flat_map(|policies| policies.iter()).filter_map(|policy| match &*policy.resource {

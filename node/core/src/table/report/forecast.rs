@@ -116,16 +116,20 @@ impl RoutedRequest<'_> {
         Forecast { reply, possible: prediction.possible }
     }
 
-    fn authorize(&self, endpoint: &Endpoint, path: &str, headers: &HeaderMap) -> Result<(), Denial> {
-        if !self.table.has_policies(self.is_captured()) {
-            return Ok(());
-        }
+    fn flow_to<'f>(&'f self, endpoint: &'f Endpoint) -> Flow<'f> {
         let origin = match self.client.filter(|_| self.is_captured()) {
             Some(client) => Origin::Client(client),
             None => Origin::Gateways(std::slice::from_ref(self.gateway)),
         };
         let (to, node) = (endpoint.address, endpoint.node.as_deref());
-        let flow = Flow { origin, to, transport: Transport::Tcp, node, to_own_node: false };
+        Flow { origin, to, transport: Transport::Tcp, node, to_own_node: false }
+    }
+
+    fn authorize(&self, endpoint: &Endpoint, path: &str, headers: &HeaderMap) -> Result<(), Denial> {
+        if !self.table.has_policies(self.is_captured()) {
+            return Ok(());
+        }
+        let flow = self.flow_to(endpoint);
         let sent = InspectedRequest::new(self.parts.method.as_str(), path, Some(headers));
         self.record("pod", self.table.authorize(&flow, None).of_request(sent))
     }
@@ -385,6 +389,16 @@ impl<'a> Prediction<'a> {
             .iter()
             .filter_map(|to| request.authorize(to, &self.path, &self.parts.headers).err())
             .collect();
+        if denials.len() < port.endpoints.len()
+            && let Some(policy) =
+                port.endpoints.iter().find_map(|to| request.table.policy_on_sending_node(&request.flow_to(to)))
+        {
+            let condition = format!(
+                "if no ipBlock of networkpolicy/{}/{} admits the address of the node that the client connects to",
+                policy.namespace, policy.name
+            );
+            self.may_get(denied(Denial::Ingress.name()), condition);
+        }
         // The proxy waits for an unknown pod, so that denial outlasts the others.
         let Some(denial) = denials.iter().find(|denial| **denial == Denial::UnknownPod).or(denials.first()) else {
             return Ok(());

@@ -9,6 +9,7 @@ mod lines;
 mod needs;
 mod policy_report;
 mod rewritten_paths;
+mod sending_node;
 mod served;
 mod trace;
 mod trace_headers;
