@@ -5,7 +5,7 @@ mod site;
 use meshgate_proto::admin::admin_client::AdminClient;
 use meshgate_proto::admin::inspect_client::InspectClient;
 use meshgate_proto::admin::traffic_client::TrafficClient;
-use meshgate_proto::admin::{ListGatewaysRequest, TapRequest, WaitRequest};
+use meshgate_proto::admin::{ListCertificatesRequest, ListGatewaysRequest, TapRequest, WaitRequest};
 
 use self::site::{EDGE, Site, request, serves, under_load};
 use crate::admin::manifest;
@@ -28,6 +28,10 @@ fn a_node_outside_the_set_has_no_key_and_is_refused_one() {
     site.eventually("only the member's socket is listed", || {
         let listed = site.runtime.block_on(inspect.list_gateways(ListGatewaysRequest::default())).unwrap().into_inner();
         matches!(&listed.gateways[0].listeners[0].sockets[..], [only] if only.node == "n191" && only.error.is_empty())
+    });
+    site.eventually("the listener's certificate is listed only on the member", || {
+        let listed = site.runtime.block_on(inspect.list_certificates(ListCertificatesRequest {})).unwrap().into_inner();
+        listed.missing.is_empty() && listed.certificates.iter().any(|it| it.kind == "listener" && it.nodes == ["n191"])
     });
 
     site.label(&[192]);

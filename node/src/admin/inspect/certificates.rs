@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use futures_util::StreamExt;
+use meshgate_core::snapshot::Resource;
+use meshgate_core::table::{CertificateUse, Table};
 use meshgate_identity::NodeName;
 use meshgate_proto::admin as pb;
 use meshgate_proto::replication::{NodeCertificates, NodeCertificatesRequest};
@@ -16,6 +18,7 @@ use super::{
 };
 use crate::admin::certificates::sorted;
 use crate::admin::fan_out::NodeError;
+use crate::admin::names;
 
 /// Distinct certificates by expiry, kind, name and serial number.
 type Listing = BTreeMap<(i64, String, String, String), Entry>;
@@ -28,6 +31,31 @@ struct Entry {
     configured: bool,
 }
 
+/// Which nodes serve each listener certificate. Every node has its public part, but not all may hold its key.
+struct Holders<'t> {
+    table: &'t Table,
+    /// The hash of each certificate's key by the certificate's name; empty if all nodes serve all Gateways.
+    keys: BTreeMap<String, [u8; 32]>,
+}
+
+impl<'t> Holders<'t> {
+    fn new(table: &'t Table) -> Self {
+        let mut keys = BTreeMap::new();
+        if table.has_node_sets() {
+            for ((purpose, key), resource) in table.certificate_uses() {
+                if let (CertificateUse::Listener, Resource::Certificate(certificate)) = (purpose, &**resource) {
+                    keys.insert(names::namespaced(key), certificate.key_hash);
+                }
+            }
+        }
+        Holders { table, keys }
+    }
+
+    fn includes(&self, node: &NodeName, info: &pb::CertificateInfo) -> bool {
+        info.kind != "listener" || self.keys.get(&info.name).is_none_or(|hash| self.table.may_hold_key(&node.0, hash))
+    }
+}
+
 /// This node's certificates.
 pub(super) fn report(inspector: &Inspector, request: &NodeCertificatesRequest) -> NodeCertificates {
     let state = &inspector.state;
@@ -35,7 +63,9 @@ pub(super) fn report(inspector: &Inspector, request: &NodeCertificatesRequest) -
     let applied = state.context.current().filter(|_| state.is_gateway);
     let same_snapshot = applied.as_ref().is_some_and(|applied| applied.head.roots().0.0[..] == request.routes_root[..]);
     if let Some(applied) = applied.filter(|_| !same_snapshot) {
-        all.extend(state.certificates.of_configuration(&applied).iter().cloned());
+        let holders = Holders::new(&applied.table);
+        let configured = state.certificates.of_configuration(&applied);
+        all.extend(configured.iter().filter(|it| holders.includes(&state.context.node, it)).cloned());
     }
     let all = sorted(all).into_iter().map(|certificate| pb::CertificateInfo::clone(&certificate));
     let (certificates, truncated) = Budget(MAX_REPORT_BYTES).fill(all);
@@ -57,16 +87,18 @@ pub(super) async fn list(service: &InspectService) -> pb::ListCertificatesRespon
             missing.push(error.of(&node));
         }
     }
-    if let Some(applied) = applied.filter(|_| !same.is_empty()) {
-        for certificate in state.certificates.of_configuration(&applied).iter() {
+    if let Some(applied) = applied.as_ref().filter(|_| !same.is_empty()) {
+        for certificate in state.certificates.of_configuration(applied).iter() {
             entry(&mut listing, pb::CertificateInfo::clone(certificate)).configured = true;
         }
     }
+    let holders = applied.as_ref().map(|applied| Holders::new(&applied.table));
     let all = listing.into_values().map(|Entry { info, mut nodes, configured }| {
-        nodes.extend(same.iter().filter(|_| configured).cloned());
+        let serves = |node: &&NodeName| configured && holders.as_ref().is_some_and(|it| it.includes(node, &info));
+        nodes.extend(same.iter().filter(serves).cloned());
         pb::CertificateInfo { nodes: nodes.iter().map(ToString::to_string).collect(), ..info }
     });
-    let (certificates, truncated) = Budget(MAX_RESPONSE_BYTES).fill(all);
+    let (certificates, truncated) = Budget(MAX_RESPONSE_BYTES).fill(all.filter(|it| !it.nodes.is_empty()));
     if truncated {
         let problem = format!("has room to list only the {} certificates that expire first", certificates.len());
         missing.push(NodeError::Failed(problem).of(&state.context.node));
