@@ -148,7 +148,8 @@ impl TrafficDetails for TrafficService {
         let request = request.into_inner();
         if !self.context.configured()?.table.population().iter().any(|(pod, _)| *pod.namespace == *request.namespace) {
             return Err(Status::invalid_argument(format!(
-                "invalid namespace {:?}: the mesh knows no pod there; check its name and its label meshgate.dev/mesh",
+                "invalid namespace {:?}: the mesh knows no pod there; check its name, or enroll the namespace with \
+                 the label meshgate.dev/mesh=permissive",
                 shortened(&request.namespace)
             )));
         }
