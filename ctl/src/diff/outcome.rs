@@ -44,6 +44,13 @@ impl Facts {
         }
     }
 
+    /// Likewise, with `of OWNER` after each name.
+    pub fn merge_named(&mut self, owner: &str, other: Facts) {
+        for ((aspect, name), values) in other.0 {
+            self.0.entry((aspect, format!("{name} of {owner}"))).or_default().extend(values);
+        }
+    }
+
     /// Adds the facts of each backend of a rule. A value that not all of them have names its backend.
     pub fn merge_backends(&mut self, backends: &[(String, Facts)]) {
         for (backend, facts) in backends {

@@ -8,7 +8,7 @@ use meshgate_core::intent::{ServiceParameters, ServiceType};
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::rules::Statement;
 use meshgate_core::snapshot::{
-    AccessRules, AuthOptions, Authorities, BackendTarget, Blocklist, ClaimRule, ClaimRules, ClientCertificateCheck,
+    AccessRules, AuthOptions, Authorities, Blocklist, ClaimRule, ClaimRules, ClientCertificateCheck,
     ClientCertificateMode, ClientLimits, ClientValidation, ClientValidationMode, ExternalAccess, ExternalAuth, Filter,
     Jwt, JwtKeys, Key, KeySource, Oidc, RateLimit, RateLimitKey,
 };
@@ -48,7 +48,7 @@ pub fn of_filters(config: &Config, filters: &[&Filter], access: Option<&AccessRu
         alternatives.restriction(ALLOWED, text::ranges(any_of.unwrap_or_default()));
         let is_alternative = any_of.is_some() || method_of(filter).is_some_and(is_listed);
         of_filter(config, filter, if is_alternative { &mut alternatives } else { facts });
-        consulted(filter).into_iter().for_each(|target| settings::of_auxiliary(config, target, facts));
+        of_consulted(config, filter, facts);
         if matches!(filter, Filter::ExternalAuth(auth) if auth.options.standard.is_none()) {
             let is_nginx = access.is_none_or(|access| access.has_nginx_auth);
             facts.setting("authorization protocol", if is_nginx { "IngressNginx" } else { "ForwardAuth" }.to_owned());
@@ -78,27 +78,35 @@ pub fn of_filters(config: &Config, filters: &[&Filter], access: Option<&AccessRu
     }
 }
 
-/// The backends that a filter asks for a decision or for keys.
-fn consulted(filter: &Filter) -> Vec<&BackendTarget> {
+/// Adds the destinations that a filter asks for a decision or for keys.
+fn of_consulted(config: &Config, filter: &Filter, facts: &mut Facts) {
     match filter {
-        Filter::ExternalAuth(auth) => auth.target.iter().collect(),
-        Filter::Jwt(jwt) => key_backends(jwt).collect(),
+        Filter::ExternalAuth(auth) => auth.target.iter().for_each(|it| settings::of_auxiliary(config, it, facts)),
+        Filter::Jwt(jwt) => of_providers(config, jwt, facts),
         Filter::Oidc(login) => {
-            let mut all = Vec::from_iter(&login.provider.backend);
-            if let Some(bearer) = &login.bearer {
-                all.extend(key_backends(bearer));
-            }
-            all
+            of_provider(config, &login.provider, facts);
+            login.bearer.iter().for_each(|bearer| of_providers(config, bearer, facts));
         }
-        _ => Vec::new(),
+        _ => {}
     }
 }
 
-fn key_backends(jwt: &Jwt) -> impl Iterator<Item = &BackendTarget> {
-    jwt.providers.iter().filter_map(|provider| match &provider.keys {
-        JwtKeys::Inline(_) => None,
-        JwtKeys::Remote(source) => source.backend.as_ref(),
-    })
+fn of_providers(config: &Config, jwt: &Jwt, facts: &mut Facts) {
+    for provider in &jwt.providers {
+        if let JwtKeys::Remote(source) = &provider.keys {
+            of_provider(config, source, facts);
+        }
+    }
+}
+
+fn of_provider(config: &Config, source: &KeySource, facts: &mut Facts) {
+    source.backend.iter().for_each(|backend| settings::of_auxiliary(config, backend, facts));
+    // Discovery may name other hosts than the backend's.
+    if source.backend.is_none() || source.discovery {
+        let mut own = Facts::default();
+        of_outside_host(&source.access, &mut own);
+        facts.merge_named(&source.url, own);
+    }
 }
 
 /// Adds the addresses that an outside host may resolve to.

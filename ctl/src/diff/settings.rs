@@ -320,9 +320,7 @@ pub fn of_backend(config: &Config, target: &BackendTarget, rule: Spoken, facts: 
 pub fn of_auxiliary(config: &Config, target: &BackendTarget, facts: &mut Facts) {
     let mut own = Facts::default();
     of_backend(config, target, Spoken::default(), &mut own);
-    for ((aspect, name), values) in own.0 {
-        facts.0.entry((aspect, format!("{name} of {}", text::target(target)))).or_default().extend(values);
-    }
+    facts.merge_named(&text::target(target), own);
 }
 
 /// The pods behind a Service's port.

@@ -64,6 +64,10 @@ fn the_addresses_of_an_outside_host_are_a_restriction() {
     let public = ingress(&["auth-url: 'http://id.corp.example/'"]);
     let private = replaced(&public, "enabled: false", "enabled: true");
     assert_eq!(first_change(&public, &private), ["lost_restriction", "outside addresses of id.corp.example:80"]);
+    let jwt = "targetRefs: [{kind: Ingress, name: app}], jwt: {providers: [{issuer: 'https://id.corp.example', audiences: [a]}]}";
+    let public = ingress(&[]) + &policy("p", jwt);
+    let private = replaced(&public, "enabled: false", "enabled: true");
+    assert_eq!(first_change(&public, &private), ["lost_restriction", "outside addresses of https://id.corp.example"]);
     let outside = "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {type: ExternalName, externalName: far.corp.example, ports: [{port: 80}]}}";
     let before = replaced(&ingress(&[]), "enabled: false", "enabled: true") + &yaml(outside);
     let wider = replaced(&before, "enabled: true", "enabled: true, allowedRanges: [127.0.0.0/8]");
