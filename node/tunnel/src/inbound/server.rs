@@ -20,7 +20,7 @@ use crate::revocation::{CLOSE_REFUSED, close_when_revoked, peer_chain};
 use crate::socket::cid_filter::requested_window;
 use crate::socket::congestion::backlog_of;
 use crate::socket::endpoint;
-use crate::socket::endpoint::{CLOSE_NORMAL, CONNECT_TIMEOUT, Underlay};
+use crate::socket::endpoint::{CLOSE_NORMAL, CONNECT_TIMEOUT, HANDSHAKE_TIMEOUT, Underlay};
 use crate::socket::window::{MAX_LARGE_INBOUND, MAX_STREAMS, Window};
 use crate::{ConnectionName, TunnelError, gossip};
 
@@ -68,7 +68,11 @@ impl ConnectionServer {
             tokio::select! {
                 incoming = endpoint.accept() => match incoming {
                     Some(incoming) if tasks.len() >= limit => incoming.ignore(),
-                    Some(incoming) => drop(tasks.spawn(self.clone().accept(incoming))),
+                    Some(incoming) => {
+                        // Anyone can start a handshake, so the last half of the room is given back sooner.
+                        let within = if tasks.len() < limit / 2 { HANDSHAKE_TIMEOUT } else { CONNECT_TIMEOUT };
+                        tasks.spawn(self.clone().accept(incoming, within));
+                    }
                     None => return,
                 },
                 Some(_) = tasks.join_next(), if !tasks.is_empty() => {}
@@ -76,12 +80,12 @@ impl ConnectionServer {
         }
     }
 
-    async fn accept(self, incoming: Incoming) {
+    async fn accept(self, incoming: Incoming, within: Duration) {
         let wants_large = requested_window(&incoming.orig_dst_cid()) == Window::Large;
         let large = wants_large.then(|| Arc::clone(&self.large_connections).try_acquire_owned().ok()).flatten();
         let accepted = if large.is_some() { incoming.accept_with(Arc::clone(&self.large)) } else { incoming.accept() };
         let Ok(connecting) = accepted else { return };
-        match timeout(CONNECT_TIMEOUT, connecting).await {
+        match timeout(within, connecting).await {
             Ok(Ok(connection)) => self.serve(connection, large.as_ref().map_or(Window::Small, |_| Window::Large)).await,
             Ok(Err(error)) => tracing::debug!(target: LOG, %error, "incoming tunnel refused"),
             Err(_) => tracing::debug!(target: LOG, "incoming tunnel: handshake timed out"),

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use super::server::{ConnectionServer, MAX_CONNECTIONS};
 use crate::TunnelConfig;
 use crate::pool::dialler::Dialler;
-use crate::socket::endpoint::{CLOSE_TIMEOUT, CONNECT_TIMEOUT};
+use crate::socket::endpoint::{CLOSE_TIMEOUT, CONNECT_TIMEOUT, HANDSHAKE_TIMEOUT};
 use crate::socket::tcp::Incoming;
 use crate::socket::window::Window;
 
@@ -94,7 +94,7 @@ pub(crate) async fn serve_passed(
 
 async fn serve(Handshake { incoming, permit }: Handshake, config: Arc<TunnelConfig>, serving: ConnectionServer) {
     let from = incoming.from;
-    let accepted = timeout(CONNECT_TIMEOUT, incoming.connection(&config)).await;
+    let accepted = timeout(HANDSHAKE_TIMEOUT, incoming.connection(&config)).await;
     drop(permit);
     match accepted.unwrap_or_else(|late| Err(late.into())) {
         Ok((connection, mut carrier)) => {

@@ -3,9 +3,10 @@
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use quinn_proto::{FixedLengthConnectionIdParser, PartialDecode};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
@@ -53,6 +54,11 @@ impl Relay {
         self.from_node.max_bytes.store(if from_node { MAX_PACKET } else { 0 }, Ordering::Relaxed);
     }
 
+    /// While set, a dialler can finish its side of a handshake, but the node cannot.
+    pub fn stall_handshakes(&self, is_stalled: bool) {
+        self.to_node.only_initial.store(is_stalled, Ordering::Relaxed);
+    }
+
     /// Drops larger packets on their way to the node.
     pub fn limit_packets(&self, max_bytes: usize) {
         self.to_node.max_bytes.store(max_bytes, Ordering::Relaxed);
@@ -61,6 +67,7 @@ impl Relay {
 
 struct Direction {
     max_bytes: AtomicUsize,
+    only_initial: AtomicBool,
     queue: mpsc::Sender<Packet>,
 }
 
@@ -82,15 +89,24 @@ impl Direction {
                 let _ = packet.socket.send_to(&packet.bytes, packet.to).await;
             }
         });
-        Arc::new(Direction { max_bytes: MAX_PACKET.into(), queue })
+        Arc::new(Direction { max_bytes: MAX_PACKET.into(), only_initial: false.into(), queue })
     }
 
     fn send(&self, bytes: &[u8], socket: &Arc<UdpSocket>, to: SocketAddr) {
+        if self.only_initial.load(Ordering::Relaxed) && !is_one_initial_packet(bytes) {
+            return;
+        }
         if bytes.len() <= self.max_bytes.load(Ordering::Relaxed) {
             let packet = Packet { received: Instant::now(), bytes: bytes.to_vec(), socket: socket.clone(), to };
             let _ = self.queue.try_send(packet);
         }
     }
+}
+
+fn is_one_initial_packet(datagram: &[u8]) -> bool {
+    let decoded = PartialDecode::new(datagram.into(), &FixedLengthConnectionIdParser::new(0), &[1], true);
+    let is_initial = datagram[0] & 0b1011_0000 == 0b1000_0000;
+    is_initial && decoded.is_ok_and(|(_, rest)| rest.is_none())
 }
 
 /// Binds a free port of the node's IP address.

@@ -187,35 +187,47 @@ async fn strangers_get_nothing_over_tcp() {
     assert_eq!(mesh.node("a").host.connects.load(Ordering::SeqCst), 0);
 }
 
-#[tokio::test]
-async fn a_post_outlasts_the_silence_at_which_a_get_is_given_up() {
-    // It is known only by the relay, or the first request could take a direct connection that is about to be replaced.
-    let mesh = Mesh::of(&["a"]).await;
-    let far = mesh.join("b").await;
-    let relay = Relay::before(far.listen, true).await;
+/// Dials a node that is reached only over UDP and through the relay.
+async fn dial_through(mesh: &Mesh, relay: &Relay) {
     // On a busy machine TCP can win the first dial, and a request on it meets no silence.
     relay.refuse_tcp();
     mesh.introduce(&[("b", relay.address)]);
-    eventually("it is dialled", || transport(&mesh) == Some(Transport::Quic)).await;
-    let send = async |method| {
-        let body = crate::full("");
-        let stream_id = StreamIdCell::default();
-        let header = StreamHeader { carriage: Some(stream_id.clone()), ..header() };
-        let sent = mesh.tunnel("a").http(&"b".into(), header, &head(method, "/echo"), body.attempt().unwrap()).await;
-        sent.map(|_| stream_id.stream().unwrap().connection)
-    };
-    // The first requests cause further dials. A connection whose handshake meets the silence does not outlast it.
-    let mut used = Vec::new();
-    while used.len() < 20 || used[used.len() - 20..].iter().any(|connection| Some(connection) != used.last()) {
-        assert!(used.len() < 300, "requests keep changing their connection: {used:?}");
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        used.push(send("POST").await.unwrap());
-    }
+    eventually("it is dialled", || transport(mesh) == Some(Transport::Quic)).await;
+}
+
+async fn send_empty(mesh: &Mesh, method: &'static str) -> Result<(), TunnelFailureKind> {
+    let body = crate::full("");
+    let sent = mesh.tunnel("a").http(&"b".into(), header(), &head(method, "/echo"), body.attempt().unwrap()).await;
+    sent.map(drop).map_err(|failure| failure.kind)
+}
+
+#[tokio::test]
+async fn a_post_outlasts_the_silence_at_which_a_get_is_given_up() {
+    let mesh = Mesh::of(&["a"]).await;
+    let far = mesh.join("b").await;
+    let relay = Relay::before(far.listen, true).await;
+    dial_through(&mesh, &relay).await;
+    send_empty(&mesh, "POST").await.unwrap();
     relay.pass_udp(false, false);
     let get = async {
-        let failure = send("GET").await.unwrap_err();
-        assert!(matches!(failure.kind, TunnelFailureKind::Broken(_)), "{failure:?}");
+        let failure = send_empty(&mesh, "GET").await.unwrap_err();
+        assert!(matches!(failure, TunnelFailureKind::Broken(_)), "{failure:?}");
         relay.pass_udp(true, true);
     };
-    tokio::join!(send("POST"), get).0.unwrap();
+    tokio::join!(send_empty(&mesh, "POST"), get).0.unwrap();
+}
+
+#[tokio::test]
+async fn a_post_outlasts_a_silence_that_begins_within_the_handshake() {
+    let mesh = Mesh::of(&["a"]).await;
+    let far = mesh.join("b").await;
+    let relay = Relay::before(far.listen, true).await;
+    relay.stall_handshakes(true);
+    dial_through(&mesh, &relay).await;
+    let silence = async {
+        // Longer than a dial may take.
+        tokio::time::sleep(Duration::from_millis(1700)).await;
+        relay.stall_handshakes(false);
+    };
+    tokio::join!(send_empty(&mesh, "POST"), silence).0.unwrap();
 }
