@@ -167,9 +167,9 @@ pub(super) enum TrustSource {
     Api(Bootstrap),
 }
 
-/// Contacts the seeds in the trust ConfigMap while this process has no live peer. A process that started together with
-/// the others, or before the ConfigMap existed, knows no seeds. Fails if the cluster has a different mesh because
-/// meshgate was reinstalled; the process must then restart and join that one.
+/// Contacts the seeds in the trust ConfigMap while this process hears no other peer, or no reconciler. A process that
+/// started together with the others knows no seeds, and those of restored nodes may all be gone. Fails if the cluster
+/// has a different mesh because meshgate was reinstalled; the process must then restart and join that one.
 pub(super) async fn discover_peers(
     about: TrustSource,
     (mesh_id, own): (String, NodeName),
@@ -196,10 +196,17 @@ pub(super) async fn discover_peers(
                 )
             }
             Ok(Some(trust)) if alone => trust.seeds.iter().for_each(|seed| cluster.introduce(*seed)),
-            Ok(_) => {}
+            Ok(Some(trust)) => unheard_seeds(trust.seeds, &members.borrow()).for_each(|seed| cluster.introduce(seed)),
+            Ok(None) => {}
             Err(error) => debug!("cannot read the gossip seeds: {error:#}"),
         }
     }
+}
+
+/// The seeds that may lead to a reconciler, while none is alive.
+fn unheard_seeds(seeds: Vec<SocketAddr>, members: &Members) -> impl Iterator<Item = SocketAddr> {
+    let has_reconciler = members.alive().any(|member| member.facts.roles.reconciler);
+    seeds.into_iter().filter(move |seed| !has_reconciler && members.alive().all(|member| member.facts.tunnel != *seed))
 }
 
 /// Saves the peers' addresses to disk, so that a restarted process can find them without the API server.

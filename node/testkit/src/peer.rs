@@ -3,14 +3,27 @@
 //! A peer in directory mode has the loopback addresses `127.NUMBER.*.*`, so tests that run in parallel need different
 //! node numbers.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::{Child, ChildStderr, Command, ExitStatus, Stdio};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::poll::{Poller, TIMEOUT};
+
+/// Reserves a node number for the calling test. Two tests with one number then fail in every run, and not only when
+/// they overlap.
+pub fn reserve(number: u8) {
+    static OWNERS: Mutex<BTreeMap<u8, String>> = Mutex::new(BTreeMap::new());
+    let thread = std::thread::current();
+    // The test's own thread has its path as its name.
+    let Some(test) = thread.name().filter(|name| name.contains("::")) else { return };
+    let owner = OWNERS.lock().unwrap().entry(number).or_insert_with(|| test.to_owned()).clone();
+    assert_eq!(owner, test, "two tests use node number {number}");
+}
 
 /// The configuration of node `n<number>`, with one thread, on the folders `source`, `run` and `<state>` in `folder`.
 pub fn directory_config(folder: &Path, number: u8, state: &str) -> String {

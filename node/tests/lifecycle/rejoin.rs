@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use meshgate_core::snapshot::RemovedNode;
 use meshgate_identity::{MeshCa, NodeCredentials, RemovedNodes, RunDir, TrustFile};
-use meshgate_testkit::peer::Running;
+use meshgate_testkit::peer::{self, Running};
 use meshgate_testkit::poll::{Poller, TIMEOUT};
 
 use crate::join::{new_ca, reconciler, start_gateway_as, trust_of};
@@ -25,6 +25,7 @@ struct Gateway {
 
 impl Gateway {
     fn new(parent: &Path, ca: &MeshCa, number: u8, seeds: &[u8]) -> Self {
+        peer::reserve(number);
         let node = format!("n{number}");
         let folder = parent.join(&node);
         let trust = folder.join("trust");
@@ -114,4 +115,21 @@ async fn restored_nodes_that_hear_only_each_other_join_again() {
     assert_eq!(kept.saved(), kept.first, "a gateway that hears a reconciler keeps its certificate");
     let (_, metrics) = get("127.214.0.1:15020", "/metrics").unwrap();
     assert!(!metrics.contains("MG0510"), "all peers enforce removals");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn gateways_that_hear_only_each_other_contact_new_seeds() {
+    let temporary = tempfile::tempdir().unwrap();
+    let folder = temporary.path();
+    fs::create_dir(folder.join("source")).unwrap();
+    let run = RunDir::open(folder.join("run")).unwrap();
+    let join = reconciler(run.as_ref().clone()).await;
+    let apart = [201, 202].map(|number| Gateway::new(folder, run.as_ref(), number, &[201, 202]));
+    let _running = apart.each_ref().map(|gateway| gateway.start(join.address));
+    let metrics = || get("127.201.0.1:15020", "/metrics").unwrap_or_default().1;
+    apart[0].until("it hears the other", |_| metrics().contains("meshgate_gossip_peers{state=\"alive\"} 2")).await;
+
+    let _leader = Process::start(folder, 203, "roles: [reconciler]\n");
+    fs::write(apart[0].folder.join("trust").join(TrustFile::SEEDS), "127.203.0.1:15443").unwrap();
+    apart[1].until("it has the snapshot", Gateway::is_ready).await;
 }
