@@ -15,10 +15,10 @@ use crate::support::MESHGATE;
 
 /// From the standstill to the end.
 const BOUND: Duration = Duration::from_secs(6);
-/// No node of this number is anywhere else in the tests.
-const FIRST_NUMBER: u8 = 210;
+const FIRST_NUMBER: u8 = 190;
 
 fn start(folder: &Path, number: u8, stall: &str) -> Running {
+    peer::reserve(number);
     std::fs::create_dir_all(folder.join("source")).unwrap();
     let config = folder.join("config.yaml");
     std::fs::write(&config, peer::directory_config(folder, number, "state")).unwrap();
@@ -38,14 +38,14 @@ fn stalled(number: u8, runtime: &str) -> (Option<i32>, String, Duration) {
         }
     }
     // Its log ends when it does.
-    let took = since.expect("it stalls").elapsed();
+    let took = since.unwrap_or_else(|| panic!("{runtime} did not stall: {last}")).elapsed();
     (child.wait().code(), last, took)
 }
 
 #[test]
 fn a_runtime_that_stands_still_ends_the_process() {
     let runtimes = ["control", "tunnel", "admin", "edge-0", "edge-accept"];
-    let numbers = FIRST_NUMBER + 1..;
+    let numbers = (FIRST_NUMBER + 1..).take(runtimes.len()).inspect(|number| peer::reserve(*number));
     let threads: Vec<_> =
         numbers.zip(runtimes).map(|(number, runtime)| thread::spawn(move || stalled(number, runtime))).collect();
     for (runtime, thread) in runtimes.into_iter().zip(threads) {

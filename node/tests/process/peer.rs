@@ -22,6 +22,7 @@ pub struct Peer {
 impl Peer {
     /// Starts node `n<number>` through `wrapper`, with `config` as further lines of its configuration.
     pub fn start(folder: &Path, number: u8, wrapper: &[&str], config: &str) -> Peer {
+        peer::reserve(number);
         let base = peer::directory_config(folder, number, &format!("state-{number}"));
         Peer::with_config(folder, number, wrapper, &format!("{base}accessLog: 'off'\n{config}"))
     }

@@ -24,6 +24,7 @@ impl Process {
 
     /// Like `start`, with further arguments.
     pub fn start_with(folder: &Path, number: u8, config: &str, arguments: &[&str]) -> Process {
+        peer::reserve(number);
         let path = folder.join(format!("{number}.yaml"));
         fs::write(&path, peer::directory_config(folder, number, "state") + config).unwrap();
         let log = peer::shared_log(&folder.join(format!("{number}.log")));
