@@ -14,8 +14,9 @@ use meshgate_proto::admin as pb;
 use meshgate_proto::observe::{DetailedWatchResponse, WatchResponse};
 use parking_lot::{Mutex, RwLock};
 
-use super::interest::{CALLS, MAX_SESSIONS, SharedInterest};
+use super::interest::{CALLS, SharedInterest};
 use super::pod_group::PodGroup;
+use super::sessions::Sessions;
 use super::top::MAX_GROUPS;
 use crate::proxy::origin::is_captured;
 
@@ -87,9 +88,7 @@ impl<'a> Source<'a> {
 /// The open sessions of a peer.
 #[derive(Default)]
 pub(super) struct Calls {
-    sessions: ArcSwap<Vec<Arc<Collector>>>,
-    /// Held while `sessions` is changed.
-    changing: Mutex<()>,
+    sessions: Sessions<Collector, CALLS>,
     threads: Mutex<Vec<Weak<dyn OpenCalls>>>,
     table: OnceLock<Arc<ArcSwap<Table>>>,
 }
@@ -101,15 +100,8 @@ impl Calls {
     }
 
     pub(super) fn open(self: &Arc<Self>, interest: &Arc<SharedInterest>, namespace: &str) -> Option<CallsSession> {
-        let _changing = self.changing.lock();
-        let mut sessions = Vec::clone(&self.sessions.load());
-        if sessions.len() >= MAX_SESSIONS {
-            return None;
-        }
-        let collector = Arc::new(Collector { namespace: namespace.to_owned(), ..Collector::default() });
-        sessions.push(Arc::clone(&collector));
-        self.sessions.store(Arc::new(sessions));
-        interest.set(CALLS, true);
+        let collector = Collector { namespace: namespace.to_owned(), ..Collector::default() };
+        let collector = self.sessions.add(collector, interest)?;
         Some(CallsSession { calls: Arc::clone(self), interest: Arc::clone(interest), collector, rescans: RESCANS })
     }
 
@@ -210,10 +202,6 @@ impl CallsSession {
 
 impl Drop for CallsSession {
     fn drop(&mut self) {
-        let _changing = self.calls.changing.lock();
-        let mut sessions = Vec::clone(&self.calls.sessions.load());
-        sessions.retain(|collector| !Arc::ptr_eq(collector, &self.collector));
-        self.interest.set(CALLS, !sessions.is_empty());
-        self.calls.sessions.store(Arc::new(sessions));
+        self.calls.sessions.remove(&self.collector, &self.interest);
     }
 }

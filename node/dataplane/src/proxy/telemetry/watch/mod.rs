@@ -11,6 +11,7 @@ mod filter;
 mod interest;
 mod observation;
 mod pod_group;
+mod sessions;
 mod tap;
 mod top;
 

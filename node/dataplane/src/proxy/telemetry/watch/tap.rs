@@ -4,15 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
-use arc_swap::ArcSwap;
 use meshgate_core::table::Table;
 use meshgate_proto::admin as pb;
 use meshgate_proto::observe::{DetailedWatchResponse, WatchResponse};
-use parking_lot::Mutex;
 
 use super::filter::TapFilter;
-use super::interest::{MAX_SESSIONS, SharedInterest, TAP};
+use super::interest::{SharedInterest, TAP};
 use super::observation::Observation;
+use super::sessions::Sessions;
 
 /// The most events a second of one tap.
 pub const MAX_TAP_RATE: u32 = 1_000;
@@ -48,9 +47,7 @@ impl RateLimit {
 /// The open taps of a peer.
 #[derive(Default)]
 pub(super) struct Taps {
-    open: ArcSwap<Vec<Arc<Tap>>>,
-    /// Held while `open` is changed.
-    changing: Mutex<()>,
+    open: Sessions<Tap, TAP>,
 }
 
 struct Event {
@@ -72,16 +69,9 @@ impl Taps {
         filter: TapFilter,
         rate: u32,
     ) -> Option<TapSession> {
-        let _changing = self.changing.lock();
-        let mut open = Vec::clone(&self.open.load());
-        if open.len() >= MAX_SESSIONS {
-            return None;
-        }
         let (queue, events) = sync_channel(QUEUE);
-        let tap = Arc::new(Tap { filter, limit: RateLimit::new(rate), queue, dropped: AtomicU64::new(0) });
-        open.push(Arc::clone(&tap));
-        self.open.store(Arc::new(open));
-        interest.set(TAP, true);
+        let tap = Tap { filter, limit: RateLimit::new(rate), queue, dropped: AtomicU64::new(0) };
+        let tap = self.open.add(tap, interest)?;
         Some(TapSession { taps: Arc::clone(self), interest: Arc::clone(interest), tap, events })
     }
 
@@ -125,10 +115,6 @@ impl TapSession {
 
 impl Drop for TapSession {
     fn drop(&mut self) {
-        let _changing = self.taps.changing.lock();
-        let mut open = Vec::clone(&self.taps.open.load());
-        open.retain(|tap| !Arc::ptr_eq(tap, &self.tap));
-        self.interest.set(TAP, !open.is_empty());
-        self.taps.open.store(Arc::new(open));
+        self.taps.open.remove(&self.tap, &self.interest);
     }
 }
