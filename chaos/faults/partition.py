@@ -86,7 +86,7 @@ class CutOneWay(Partition):
         # A POST that was sent before then waits 5 s for the other peer to accept it.
         self.eventually("all clients get responses, with no failure for 0.5 s,", lambda: self.load.clean_for(0.5), 6)
         last = max((failure.start for failure in self.load.failures(cut)), default=cut)
-        self.bound("after the cut, the last request that fails is sent", last - cut, 3)
+        self.bound("after the first 2.5 s of the cut, the last request that fails is sent", max(0, last - cut - 2.5), 0.5)
         with self.load.between_requests():
             net.begin()
             net.cut_one_way(leader, peer)
