@@ -48,9 +48,10 @@ impl Input {
         Ok(input)
     }
 
-    /// Translates manifests. Those of kinds that meshgate does not read are left out.
-    pub fn of_manifests(manifests: &[Value]) -> Self {
+    /// Translates manifests, and adds them to `objects`. Kinds that meshgate does not read are left out.
+    pub fn of_manifests(manifests: &[Value], objects: &[&Object]) -> Self {
         let mut input = Input::default();
+        input.objects.extend(objects.iter().map(|&object| (object.meta.object.clone(), object.clone())));
         for translated in manifests.iter().map(|manifest| translate(manifest.clone(), "")) {
             for finding in translated.findings.iter().filter(|finding| finding.code != code::UNKNOWN_KIND) {
                 input.record(finding, translated.object.is_some());

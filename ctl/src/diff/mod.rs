@@ -27,6 +27,7 @@ mod traced;
 
 use std::path::{Path, PathBuf};
 
+use meshgate_core::intent::Object;
 use serde_json::Value;
 
 use self::access_log::AccessLog;
@@ -62,9 +63,9 @@ pub struct Args {
 }
 
 /// Compares two lists of manifests. Each must be complete, with its classes and Gateways. Services and Secrets that
-/// neither list has are assumed to exist, and compared by name.
-pub fn compare(before: &[Value], after: &[Value]) -> Diff {
-    let [before, after] = Config::pair([Input::of_manifests(before), Input::of_manifests(after)]);
+/// neither list has are assumed to exist, and compared by name. Both sides also have the objects in `shared`.
+pub fn compare(before: &[Value], after: &[Value], shared: &[&Object]) -> Diff {
+    let [before, after] = Config::pair([before, after].map(|side| Input::of_manifests(side, shared)));
     requests::compare(&before, &after, &AccessLog::default())
 }
 
@@ -124,8 +125,8 @@ mod tests {
         let open = ingress("shop.example", json!({}));
         let closed =
             ingress("shop.example", json!({"nginx.ingress.kubernetes.io/allowlist-source-range": "10.0.0.0/8"}));
-        assert_eq!(compare(&closed, &closed).changes, []);
-        let diff = compare(&closed, &open);
+        assert_eq!(compare(&closed, &closed, &[]).changes, []);
+        let diff = compare(&closed, &open, &[]);
         let found = Vec::from_iter(diff.changes.iter().map(|change| (change.kind, change.host.as_str())));
         assert_eq!(found, [(ChangeKind::LostRestriction, "shop.example")]);
     }

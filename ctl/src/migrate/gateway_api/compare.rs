@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meshgate_core::intent::{ObjectKind, ObjectRef};
+use meshgate_core::intent::{ObjectKind, ObjectRef, Spec};
 use meshgate_core::snapshot::HostPattern;
 use serde_json::{Value, json};
 
@@ -32,6 +32,9 @@ pub struct Comparison {
 pub fn compare(plan: &Plan<'_>, output: &Objects<'_>) -> Comparison {
     let source = plan.source;
     let shared = shared(source);
+    // The names in a certificate decide whether it serves a host that `spec.tls` does not list.
+    let read = source.inventory.objects.values();
+    let certificates = Vec::from_iter(read.filter(|object| matches!(object.spec, Spec::Certificate(_))));
     let mut comparison = Comparison::default();
     for class in &plan.classes {
         let generated = output.manifests(|id| id.class == class.name);
@@ -49,7 +52,7 @@ pub fn compare(plan: &Plan<'_>, output: &Objects<'_>) -> Comparison {
         before.extend(all.into_iter().map(|ingress| source.manifest(ingress).clone()));
         let mut after = [shared.clone(), generated].concat();
         after.extend(staying.into_iter().map(|ingress| without_hosts(source.manifest(ingress), is_converted)));
-        comparison.add(plan, class, diff::compare(&before, &after));
+        comparison.add(plan, class, diff::compare(&before, &after, &certificates));
     }
     comparison
 }

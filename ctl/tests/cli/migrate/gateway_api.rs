@@ -560,3 +560,21 @@ fn errors_without_a_page_are_still_hidden() {
         json!({"codes": [403, 500], "interceptBackend": true})
     );
 }
+
+#[test]
+fn an_unlisted_host_is_compared_by_the_names_in_its_certificate() {
+    for (name, listener_sets) in [("shop-a.example", 1), ("other.example", 0)] {
+        let issued = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
+        let secret = json!({
+            "apiVersion": "v1", "kind": "Secret", "type": "kubernetes.io/tls",
+            "metadata": {"namespace": "shop", "name": "cert"},
+            "stringData": {"tls.crt": issued.cert.pem(), "tls.key": issued.signing_key.serialize_pem()},
+        });
+        let mut web = ingress("shop/a", &[]);
+        web["spec"]["tls"] = json!([{"secretName": "cert"}]);
+        let objects = installation("--default-ssl-certificate=edge/all", [service("shop/web"), secret, web]);
+        let report = Place::new(&objects).conversion("-f all.json");
+        assert_eq!(host(&report, "shop-a.example")["verdict"], "converted", "{report:#}");
+        assert_eq!(names(&report, "ListenerSet").len(), listener_sets, "{name}");
+    }
+}
