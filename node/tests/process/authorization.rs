@@ -123,7 +123,7 @@ fn for_pods(name: &str, fields: &str) -> String {
 
 #[test]
 fn a_deny_wins_and_is_named() {
-    let mesh = Mesh::start(183);
+    let mesh = Mesh::start(34);
     let deny = mesh.deny("admin", "{paths: [{value: /admin}], notPaths: [{value: /admin/health}]}");
     let allow = for_pods("all", "rules: [{sources: [{type: Gateway, gateway: {allNamespaces: true, name: '*'}}]}]");
     mesh.apply(&[deny.clone(), allow.clone()]);
@@ -184,7 +184,7 @@ fn policies_hold_for_an_endpoint_whose_pod_is_missing() {
 
 #[test]
 fn a_deny_for_a_header_ends_only_the_streams_that_have_it() {
-    let mesh = Mesh::start(185);
+    let mesh = Mesh::start(36);
     let rules = "rules: [{httpAttributes: {headers: [{name: X-Ticket, present: true}]}}]";
     let ticket = manifest(
         "AuthorizationPolicy",
@@ -216,7 +216,7 @@ fn a_deny_for_a_header_ends_only_the_streams_that_have_it() {
 
 #[test]
 fn network_policies_apply_to_a_gateway_with_labels() {
-    let mut mesh = Mesh::start(187);
+    let mut mesh = Mesh::start(38);
     let admitting = |source: &str| {
         manifest("NetworkPolicy", "app", &format!("spec: {{podSelector: {{}}, ingress: [{{from: [{source}]}}]}}"))
     };
@@ -242,7 +242,7 @@ fn network_policies_apply_to_a_gateway_with_labels() {
     for (source, statuses) in [
         (nginx, [200, 200]),
         ("{namespaceSelector: {}, podSelector: {matchLabels: {app: other}}}", [403, 403]),
-        ("{ipBlock: {cidr: 127.187.0.0/16}}", [200, 403]),
+        ("{ipBlock: {cidr: 127.38.0.0/16}}", [200, 403]),
         ("{podSelector: {}}", [403, 403]),
     ] {
         mesh.apply(&[admitting(source), of_class.clone()]);

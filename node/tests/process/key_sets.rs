@@ -204,9 +204,9 @@ fn a_key_rotation_fails_no_request() {
 
 #[test]
 fn a_wrong_signature_asks_for_the_keys_again() {
-    let (folder, provider) = (tempfile::tempdir().unwrap(), Provider::start("127.27.0.9", None));
+    let (folder, provider) = (tempfile::tempdir().unwrap(), Provider::start("127.33.0.9", None));
     declare_with(folder.path(), &provider, &[protected("cart", &provider.entry(""))]);
-    let peer = start(folder.path(), 27, "");
+    let peer = start(folder.path(), 33, "");
     wait_until_admitted(&peer, "/cart", &provider.token(1));
     let fetches = provider.key_fetches.load(Ordering::SeqCst);
     peer.eventually("the provider is asked for a new key with the old ID", || {

@@ -18,6 +18,12 @@ fn large_request(peer: &Peer) -> TcpStream {
     stream
 }
 
+/// The pod never responds, so whatever has arrived is from the peer.
+fn is_refused(stream: &TcpStream) -> bool {
+    stream.set_nonblocking(true).unwrap();
+    !stream.peek(&mut [0]).is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock)
+}
+
 #[test]
 fn near_its_memory_limit_a_peer_sheds_new_work_and_recovers() {
     let temporary = tempfile::tempdir().unwrap();
@@ -42,7 +48,12 @@ fn near_its_memory_limit_a_peer_sheds_new_work_and_recovers() {
             if peer.metric("meshgate_memory_shedding") == 1 {
                 return holds();
             }
+            let forwarded = pod.connections();
             clients.extend((0..20).map(|_| large_request(&peer)));
+            // Otherwise a slow peer builds up a backlog, which takes the few connections that can still get a 503.
+            peer.eventually("the requests are forwarded or refused", || {
+                pod.connections() >= forwarded + 20 || clients.iter().rev().take(20).any(is_refused)
+            });
             false
         });
     };

@@ -22,13 +22,13 @@ pub struct Peer {
 impl Peer {
     /// Starts node `n<number>` through `wrapper`, with `config` as further lines of its configuration.
     pub fn start(folder: &Path, number: u8, wrapper: &[&str], config: &str) -> Peer {
-        peer::reserve(number);
         let base = peer::directory_config(folder, number, &format!("state-{number}"));
         Peer::with_config(folder, number, wrapper, &format!("{base}accessLog: 'off'\n{config}"))
     }
 
     /// Like `start`, but `config` is the whole configuration.
     pub fn with_config(folder: &Path, number: u8, wrapper: &[&str], config: &str) -> Peer {
+        peer::reserve(number);
         let path = folder.join(format!("{number}.yaml"));
         fs::write(&path, config).unwrap();
         let log = File::create(folder.join(format!("{number}.log"))).unwrap();
