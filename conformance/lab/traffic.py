@@ -5,6 +5,8 @@ import pathlib
 import subprocess
 import sys
 import time
+from collections.abc import Callable
+from typing import Any
 
 from mesh import GATEWAY_API, Client
 
@@ -46,9 +48,8 @@ class Traffic:
                 found[way] = found.get(way, 0) + int(float(line.rsplit(" ", 1)[1]))
         return found
 
-    def holds(self, report, work, new_gateways=False):
-        """Requests while `work()` does what must not fail them. `new_gateways`: it replaces them, so their counters start at 0."""
-        before = dict.fromkeys(self.picks(), 0) if new_gateways else self.picks()
+    def during(self, work: Callable[[], object]) -> dict[str, Any]:
+        """Sends requests while `work()` runs, and returns the results by URL."""
         command = [self.lab.bin / "kubectl", "-n", self.namespace, "exec", "-i", "client", "--", "/web", "load",
                    str(max(1, self.rate // len(self.urls))), *self.urls]
         begun = time.monotonic()
@@ -57,10 +58,17 @@ class Traffic:
             sys.exit("not every URL was answered")
         work()
         took = time.monotonic() - begun
-        said, after = json.loads(load.communicate(timeout=60)[0]), self.picks()
+        said: dict[str, Any] = json.loads(load.communicate(timeout=60)[0])
         # Clients wait for their answers, so a busy machine gets fewer requests than were asked for.
         sent = sum(one["answered"] + one["failed"] for one in said.values())
         print(f"      {sent / took:.0f} requests a second were sent, of {self.rate}, for {took:.0f} s")
+        return said
+
+    def holds(self, report, work, new_gateways=False):
+        """Requests while `work()` does what must not fail them. `new_gateways`: it replaces them, so their counters start at 0."""
+        before = dict.fromkeys(self.picks(), 0) if new_gateways else self.picks()
+        said = self.during(work)
+        after = self.picks()
         for url, one in said.items():
             what = (f"{url}: {one['failed']} of {one['answered'] + one['failed']} requests failed, {len(one['pods'])} pods answered, "
                     f"p50 {one['p50_ms']:.1f} ms, p99 {one['p99_ms']:.1f} ms, slowest {one['slowest_ms']:.0f} ms")
