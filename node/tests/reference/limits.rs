@@ -137,6 +137,7 @@ const CONSTANTS: &[(&str, Unit, &str, &str)] = &[
     ("Followers of one peer", count, "replica/src/replicate/server.rs", "MAX_SESSIONS"),
     ("Silence of a peer in the tunnel", time, "tunnel/src/liveness.rs", "TICK * SILENT_TICKS"),
     ("Connecting to a peer", time, "tunnel/src/socket/endpoint.rs", "CONNECT_TIMEOUT"),
+    ("Handshake of an inbound tunnel connection", time, "tunnel/src/socket/endpoint.rs", "HANDSHAKE_TIMEOUT"),
     ("Inbound tunnel connections", count, "tunnel/src/inbound/server.rs", "MAX_CONNECTIONS"),
     ("Peers that are connected while unused", count, "tunnel/src/pool/peers.rs", "WATCH_ALL"),
     ("Inbound tunnel streams", count, "runtime/src/limits.rs", "MAX_INBOUND_STREAMS"),

@@ -16,6 +16,8 @@ pub(super) const TICK: Duration = Duration::from_millis(250);
 pub(super) const SILENT_TICKS: u32 = 6;
 /// Ticks (5 s) that a stream waits for the receiver to accept or refuse it.
 const ACCEPT_TICKS: u32 = 20;
+/// Ticks (15 s) to which that wait can be extended.
+const MAX_ACCEPT_TICKS: u32 = 60;
 /// Silent ticks after which a fallback connection is prepared. A probe is due every second tick.
 pub(super) const SUSPECT_TICKS: u32 = 3;
 
@@ -61,8 +63,15 @@ pub(super) fn probe_now(connection: &Connection) {
 
 /// Resolves with a reason when the peer goes silent or the accept timeout passes. It counts shared ticks, so requests
 /// need no timer of their own; nearly all are accepted before the first tick.
-pub(super) async fn accept_timeout(ticked: &Notify, silent: impl Fn() -> bool) -> &'static str {
-    for _ in 0..=ACCEPT_TICKS {
+pub(super) async fn accept_timeout(
+    ticked: &Notify,
+    silent: impl Fn() -> bool,
+    is_extended: impl Fn() -> bool,
+) -> &'static str {
+    for tick in 0..=MAX_ACCEPT_TICKS {
+        if tick > ACCEPT_TICKS && !is_extended() {
+            break;
+        }
         if silent() {
             return "the peer is not responding";
         }
@@ -106,7 +115,7 @@ mod tests {
             [(3, "the peer is not responding"), (u32::MAX, "the peer did not accept the stream in time")]
         {
             silent.set(false);
-            let mut given_up = pin!(accept_timeout(&ticked, || silent.get()));
+            let mut given_up = pin!(accept_timeout(&ticked, || silent.get(), || false));
             let mut ticks = 0;
             let said = loop {
                 if let Some(said) = (&mut given_up).now_or_never() {

@@ -10,6 +10,7 @@ use quinn::crypto::rustls::HandshakeData;
 use quinn::{Connection, Endpoint, Incoming, ServerConfig};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
+use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 
 use crate::inbound::{InboundConnection, StreamServer};
@@ -63,15 +64,14 @@ impl ConnectionServer {
 
     /// Accepts and serves connections over UDP, at most `limit` at once, until the endpoint is closed.
     pub(crate) async fn accept_udp(self, endpoint: Endpoint, limit: usize) {
+        let slow_handshakes = Arc::new(Semaphore::new(limit / 2));
         let mut tasks: JoinSet<()> = JoinSet::new();
         loop {
             tokio::select! {
                 incoming = endpoint.accept() => match incoming {
                     Some(incoming) if tasks.len() >= limit => incoming.ignore(),
                     Some(incoming) => {
-                        // Anyone can start a handshake, so the last half of the room is given back sooner.
-                        let within = if tasks.len() < limit / 2 { HANDSHAKE_TIMEOUT } else { CONNECT_TIMEOUT };
-                        tasks.spawn(self.clone().accept(incoming, within));
+                        tasks.spawn(self.clone().accept(incoming, Arc::clone(&slow_handshakes)));
                     }
                     None => return,
                 },
@@ -80,12 +80,12 @@ impl ConnectionServer {
         }
     }
 
-    async fn accept(self, incoming: Incoming, within: Duration) {
+    async fn accept(self, incoming: Incoming, slow_handshakes: Arc<Semaphore>) {
         let wants_large = requested_window(&incoming.orig_dst_cid()) == Window::Large;
         let large = wants_large.then(|| Arc::clone(&self.large_connections).try_acquire_owned().ok()).flatten();
         let accepted = if large.is_some() { incoming.accept_with(Arc::clone(&self.large)) } else { incoming.accept() };
         let Ok(connecting) = accepted else { return };
-        match timeout(within, connecting).await {
+        match finish_handshake(connecting, &slow_handshakes).await {
             Ok(Ok(connection)) => self.serve(connection, large.as_ref().map_or(Window::Small, |_| Window::Large)).await,
             Ok(Err(error)) => tracing::debug!(target: LOG, %error, "incoming tunnel refused"),
             Err(_) => tracing::debug!(target: LOG, "incoming tunnel: handshake timed out"),
@@ -176,11 +176,31 @@ impl ConnectionServer {
     }
 }
 
+/// Anyone can start a handshake, so only those that get a permit of `slow` have the longer timeout.
+async fn finish_handshake<F: Future>(handshake: F, slow: &Semaphore) -> Result<F::Output, Elapsed> {
+    let permit = slow.try_acquire();
+    timeout(if permit.is_ok() { HANDSHAKE_TIMEOUT } else { CONNECT_TIMEOUT }, handshake).await
+}
+
 /// Reaps finished tasks, and waits for one only at the limit. Always waiting would wake the connection's task each time
 /// a stream ends.
 async fn reap_tasks(tasks: &mut JoinSet<()>) {
     while tasks.try_join_next().is_some() {}
     if tasks.len() >= MAX_CONNECTION_TASKS {
         let _ = tasks.join_next().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_unfinished_handshakes_shorten_the_timeout_of_others() {
+        let slow = Semaphore::new(1);
+        let handshake = || finish_handshake(tokio::time::sleep(2 * CONNECT_TIMEOUT), &slow);
+        let (first, beside_it) = tokio::join!(handshake(), handshake());
+        assert!(first.is_ok() && beside_it.is_err());
+        assert!(handshake().await.is_ok());
     }
 }

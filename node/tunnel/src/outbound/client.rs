@@ -67,9 +67,15 @@ impl Tunnel {
             upload.writer.queue_end();
         }
         let login = header.connection.is_some_and(|connection| connection.login);
-        let framing =
-            accepted(shard.request_failure(slot.link(), &head.method), &mut upload, &mut reader, &mut body, login)
-                .await?;
+        let peer = || self.shared.peers.get(node);
+        let framing = accepted(
+            shard.request_failure(slot.link(), &head.method, peer),
+            &mut upload,
+            &mut reader,
+            &mut body,
+            login,
+        )
+        .await?;
         let responded = if upgrades {
             Box::pin(upgrade_response(reader, slot, framing, (upload, body), interim.as_ref())).await
         } else {

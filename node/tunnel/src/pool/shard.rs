@@ -101,13 +101,21 @@ impl Shard {
 
     /// Resolves when the link goes silent or the receiver takes too long to accept a stream.
     pub(crate) async fn accept_failure(&self, link: &Link) -> TunnelFailureKind {
-        TunnelFailureKind::Broken(accept_timeout(&self.ticked, || link.silent()).await.to_owned())
+        TunnelFailureKind::Broken(accept_timeout(&self.ticked, || link.silent(), || false).await.to_owned())
     }
 
     /// The same for a request. One that may not be repeated elsewhere outlasts the silence of a peer that is only busy.
-    pub(crate) async fn request_failure(&self, link: &Link, method: &http::Method) -> TunnelFailureKind {
+    /// It waits even longer while the path works, because QUIC doubles the time between retransmissions.
+    pub(crate) async fn request_failure(
+        &self,
+        link: &Link,
+        method: &http::Method,
+        peer: impl Fn() -> Option<Arc<Peer>>,
+    ) -> TunnelFailureKind {
         let gives_up = || link.silent() && method.is_idempotent();
-        TunnelFailureKind::Broken(accept_timeout(&self.ticked, gives_up).await.to_owned())
+        let path_works = || !link.silent() || peer().is_some_and(|peer| peer.working_underlay() == Some(link.underlay));
+        let is_extended = || !method.is_idempotent() && path_works();
+        TunnelFailureKind::Broken(accept_timeout(&self.ticked, gives_up, is_extended).await.to_owned())
     }
 }
 

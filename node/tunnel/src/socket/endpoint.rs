@@ -36,8 +36,8 @@ pub(crate) const HTTP_ALPN: &[u8] = b"meshgate-http/1";
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// How long the receiver waits for the last packet of a handshake. The dialler does not wait for its arrival and
-/// already sends requests, so this outlasts the dial, the detection of silence, and a stream's wait for acceptance.
-pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(9);
+/// already sends requests, so this is as long as the silence that ends any other connection.
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long closing connections get to send their last packets.
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);

@@ -1,11 +1,12 @@
 //! A relay in front of a node, which passes TCP and can drop or delay UDP packets.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quinn_proto::{FixedLengthConnectionIdParser, PartialDecode};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::mpsc;
@@ -59,6 +60,11 @@ impl Relay {
         self.to_node.only_initial.store(is_stalled, Ordering::Relaxed);
     }
 
+    /// While set, only new connections reach the node.
+    pub fn stall_known_connections(&self, is_stalled: bool) {
+        self.to_node.only_new.store(is_stalled, Ordering::Relaxed);
+    }
+
     /// Drops larger packets on their way to the node.
     pub fn limit_packets(&self, max_bytes: usize) {
         self.to_node.max_bytes.store(max_bytes, Ordering::Relaxed);
@@ -68,6 +74,8 @@ impl Relay {
 struct Direction {
     max_bytes: AtomicUsize,
     only_initial: AtomicBool,
+    only_new: AtomicBool,
+    connection_ids: Mutex<HashSet<Vec<u8>>>,
     queue: mpsc::Sender<Packet>,
 }
 
@@ -89,18 +97,35 @@ impl Direction {
                 let _ = packet.socket.send_to(&packet.bytes, packet.to).await;
             }
         });
-        Arc::new(Direction { max_bytes: MAX_PACKET.into(), only_initial: false.into(), queue })
+        Arc::new(Direction {
+            max_bytes: MAX_PACKET.into(),
+            only_initial: false.into(),
+            only_new: false.into(),
+            connection_ids: Mutex::default(),
+            queue,
+        })
     }
 
     fn send(&self, bytes: &[u8], socket: &Arc<UdpSocket>, to: SocketAddr) {
         if self.only_initial.load(Ordering::Relaxed) && !is_one_initial_packet(bytes) {
             return;
         }
+        if let Some(id) = established_connection_id(bytes) {
+            if !self.only_new.load(Ordering::Relaxed) {
+                self.connection_ids.lock().insert(id.to_vec());
+            } else if self.connection_ids.lock().contains(id) {
+                return;
+            }
+        }
         if bytes.len() <= self.max_bytes.load(Ordering::Relaxed) {
             let packet = Packet { received: Instant::now(), bytes: bytes.to_vec(), socket: socket.clone(), to };
             let _ = self.queue.try_send(packet);
         }
     }
+}
+
+fn established_connection_id(datagram: &[u8]) -> Option<&[u8]> {
+    datagram.get(1..9).filter(|_| datagram[0] & 0b1000_0000 == 0)
 }
 
 fn is_one_initial_packet(datagram: &[u8]) -> bool {

@@ -231,3 +231,18 @@ async fn a_post_outlasts_a_silence_that_begins_within_the_handshake() {
     };
     tokio::join!(send_empty(&mesh, "POST"), silence).0.unwrap();
 }
+
+#[tokio::test]
+async fn a_post_waits_longer_while_other_connections_reach_the_peer() {
+    let mesh = Mesh::of(&["a"]).await;
+    let far = mesh.join("b").await;
+    let relay = Relay::before(far.listen, true).await;
+    dial_through(&mesh, &relay).await;
+    send_empty(&mesh, "POST").await.unwrap();
+    relay.stall_known_connections(true);
+    let silence = async {
+        tokio::time::sleep(Duration::from_secs(6)).await;
+        relay.stall_known_connections(false);
+    };
+    tokio::join!(send_empty(&mesh, "POST"), silence).0.unwrap();
+}
