@@ -47,7 +47,7 @@ impl Mesh {
         let pod = pod(second);
         let [service, slice] = service("app", pod);
         let status = format!("status: {{phase: Running, podIPs: [{{ip: {}}}]}}", pod.ip());
-        let removal = "{type: RequestHeaderModifier, requestHeaderModifier: {remove: [x-ticket]}}";
+        let removal = "{type: RequestHeaderModifier, requestHeaderModifier: {remove: [x-ticket, x-http-method]}}";
         let base = vec![
             service.replace("spec: {", "spec: {selector: {app: a}, "),
             slice.replace("{addresses", &format!("{{nodeName: n{second}, addresses")),
@@ -103,6 +103,28 @@ impl Mesh {
             found.is_some()
         });
         found.unwrap()
+    }
+
+    fn open_stream(&self, headers: &str) -> TcpStream {
+        let mut stream = connect(&self.sender.at(HTTP)).unwrap();
+        write!(stream, "GET /stream HTTP/1.1\r\nhost: a.test\r\n{headers}\r\n\r\n").unwrap();
+        let mut status = [0; 12];
+        stream.read_exact(&mut status).unwrap();
+        assert_eq!(&status, b"HTTP/1.1 200");
+        stream
+    }
+
+    fn assert_only_first_ends(&self, mut denied: TcpStream, allowed: &TcpStream) {
+        let mut received = 0;
+        self.sender.eventually("the denied stream ends", || match denied.read(&mut [0; 4096]) {
+            Ok(bytes) => {
+                received += bytes;
+                bytes == 0
+            }
+            Err(error) => error.kind() == ErrorKind::ConnectionReset,
+        });
+        let more = received + 200;
+        assert_eq!(allowed.take(more as u64).read_to_end(&mut Vec::new()).unwrap(), more);
     }
 
     fn has_finding(&self, code: &str) -> bool {
@@ -193,25 +215,22 @@ fn a_deny_for_a_header_ends_only_the_streams_that_have_it() {
     );
     mesh.apply(std::slice::from_ref(&ticket));
     mesh.until(HTTP, "/", [403; 2]);
-    let [mut ann, bob] = ["ann", "bob"].map(|user| {
-        let mut stream = connect(&mesh.sender.at(HTTP)).unwrap();
-        write!(stream, "GET /stream HTTP/1.1\r\nhost: a.test\r\nx-ticket: 1\r\nx-user: {user}\r\n\r\n").unwrap();
-        let mut status = [0; 12];
-        stream.read_exact(&mut status).unwrap();
-        assert_eq!(&status, b"HTTP/1.1 200");
-        stream
-    });
+    let [ann, bob] = ["ann", "bob"].map(|user| mesh.open_stream(&format!("x-ticket: 1\r\nx-user: {user}")));
     mesh.apply(&[ticket, mesh.deny("ann", "{headers: [{name: x-user, value: ann}]}")]);
-    let mut received = 0;
-    mesh.sender.eventually("ann's stream ends", || match ann.read(&mut [0; 4096]) {
-        Ok(bytes) => {
-            received += bytes;
-            bytes == 0
-        }
-        Err(error) => error.kind() == ErrorKind::ConnectionReset,
-    });
-    let more = received + 200;
-    assert_eq!(bob.take(more as u64).read_to_end(&mut Vec::new()).unwrap(), more);
+    mesh.assert_only_first_ends(ann, &bob);
+}
+
+#[test]
+fn a_deny_for_a_method_ends_the_streams_whose_header_asks_for_it() {
+    let mesh = Mesh::start(44);
+    let passed_on = mesh.open_stream("x-http-method-override: DELETE");
+    let removed_by_the_route = mesh.open_stream("x-http-method: DELETE");
+    mesh.apply(&[mesh.deny("pod", "{methods: [DELETE]}")]);
+    mesh.assert_only_first_ends(passed_on, &removed_by_the_route);
+    let harmless = mesh.open_stream("x-http-method: PUT");
+    let spec = "spec: {targetRefs: [{kind: Gateway, name: web}], action: DENY, rules: [{httpAttributes: {methods: [DELETE]}}]}";
+    mesh.apply(&[manifest("AuthorizationPolicy", "gateway", spec)]);
+    mesh.assert_only_first_ends(removed_by_the_route, &harmless);
 }
 
 #[test]

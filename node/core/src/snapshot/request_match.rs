@@ -3,7 +3,7 @@
 //! Backends differ in how they read a path or a repeated header. A rule that allows must hold for every reading, and
 //! one that denies for any. A negated condition needs the opposite of its rule.
 
-use http::HeaderMap;
+use http::{HeaderMap, HeaderName};
 use serde::{Deserialize, Serialize};
 
 use super::{HttpAttributes, PathRange};
@@ -37,10 +37,15 @@ pub struct InspectedRequest<'a> {
 }
 
 impl<'a> InspectedRequest<'a> {
-    /// `path` is normalized and has no query. Headers that are not known may be any, but do not override the method:
-    /// otherwise a DENY for one method would end every open stream.
+    /// `path` is normalized and has no query. Headers that are not known may be any, except that they must be given if
+    /// they [override the method](Self::overrides_method).
     pub fn new(method: &'a str, path: &'a str, headers: Option<&'a HeaderMap>) -> Self {
         InspectedRequest { method, path, headers }
+    }
+
+    /// Whether one of these headers asks the backend for another method.
+    pub fn overrides_method(headers: &HeaderMap) -> bool {
+        headers.keys().any(is_method_override)
     }
 }
 
@@ -80,8 +85,15 @@ impl RequestMatch {
 
     pub(crate) fn matches(&self, request: InspectedRequest<'_>, which: Readings) -> bool {
         let InspectedRequest { method, path, headers } = request;
-        let is_overridden = || which == Readings::Any && headers.is_some_and(|all| self.matches_override(all));
-        (self.matches_method(method, which) || is_overridden())
+        let mut overrides = headers.into_iter().flat_map(method_overrides);
+        let is_method = self.matches_method(method, which);
+        let is_excluded = |other: String| has_method(&self.not_methods, &other, Readings::Any);
+        let is_method = match which {
+            Readings::Any => is_method || overrides.any(|other| self.matches_method(&other, which)),
+            // `methods` keeps its released meaning.
+            Readings::All => is_method && (self.not_methods.is_empty() || !overrides.any(is_excluded)),
+        };
+        is_method
             && (self.paths.is_empty() || has_path(&self.paths, path, which))
             && (self.not_paths.is_empty() || !has_path(&self.not_paths, path, which.negated()))
             && self.headers.iter().all(|header| header.matches(headers, which))
@@ -91,16 +103,6 @@ impl RequestMatch {
     fn matches_method(&self, method: &str, which: Readings) -> bool {
         (self.methods.is_empty() || has_method(&self.methods, method, which))
             && !has_method(&self.not_methods, method, which.negated())
-    }
-
-    /// Whether a header asks the backend for a method that a DENY matches.
-    fn matches_override(&self, headers: &HeaderMap) -> bool {
-        headers
-            .iter()
-            .filter(|(name, _)| METHOD_OVERRIDES.iter().any(|known| is_same_header(name.as_str(), known)))
-            .flat_map(|(_, line)| list_items(line.as_bytes()))
-            .filter(|item| !item.is_empty())
-            .any(|item| self.matches_method(&String::from_utf8_lossy(item).to_ascii_uppercase(), Readings::Any))
     }
 
     /// The same conditions in the released form, if that can have them.
@@ -123,6 +125,20 @@ impl HttpAttributes {
         (self.methods.is_empty() || has_method(&self.methods, method, Readings::All))
             && (self.paths.is_empty() || has_path(&self.paths, path, Readings::All))
     }
+}
+
+fn is_method_override(name: &HeaderName) -> bool {
+    METHOD_OVERRIDES.iter().any(|known| is_same_header(name.as_str(), known))
+}
+
+/// The methods that headers ask the backend for.
+fn method_overrides(headers: &HeaderMap) -> impl Iterator<Item = String> {
+    headers
+        .iter()
+        .filter(|(name, _)| is_method_override(name))
+        .flat_map(|(_, line)| list_items(line.as_bytes()))
+        .filter(|item| !item.is_empty())
+        .map(|item| String::from_utf8_lossy(item).to_ascii_uppercase())
 }
 
 /// Common frameworks run the handler of GET for HEAD.
@@ -181,7 +197,7 @@ impl HeaderCondition {
 /// CGI and its descendants read `X_User` and `X.User` as `X-User`.
 fn is_same_header(one: &str, other: &str) -> bool {
     let fold = |byte: u8| if byte.is_ascii_alphanumeric() { byte } else { b'-' };
-    one.bytes().map(fold).eq(other.bytes().map(fold))
+    one.len() == other.len() && one.bytes().map(fold).eq(other.bytes().map(fold))
 }
 
 fn list_items(line: &[u8]) -> impl Iterator<Item = &[u8]> {
@@ -193,7 +209,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_method_override_counts_only_for_a_deny() {
+    fn a_method_override_can_only_deny() {
+        let all_but_delete = RequestMatch { not_methods: vec!["DELETE".to_owned()], ..RequestMatch::default() };
         let delete = RequestMatch { methods: vec!["DELETE".to_owned()], ..RequestMatch::default() };
         for name in ["x-http-method-override", "x-http-method", "x-method-override", "x_http_method"] {
             for (value, is_denied) in [("DELETE", true), ("put, delete", true), ("PUT", false), ("", false)] {
@@ -201,6 +218,7 @@ mod tests {
                 headers.insert(name, http::HeaderValue::from_static(value));
                 let post = InspectedRequest::new("POST", "/", Some(&headers));
                 assert_eq!(delete.matches(post, Readings::Any), is_denied, "{name}: {value}");
+                assert_eq!(all_but_delete.matches(post, Readings::All), !is_denied, "{name}: {value}");
                 assert!(!delete.matches(post, Readings::All), "{name}: {value}");
             }
         }

@@ -27,10 +27,14 @@ impl Ruling {
         self.denial.map_or(Ok(()), Err)
     }
 
-    /// The decision about traffic that must also pass a later check.
+    /// The decision about traffic that must also pass a later check, which is not made after a denial.
     #[must_use]
-    pub fn followed_by(self, later: Ruling) -> Ruling {
-        if self.denial.is_some() || later == Ruling::default() { self } else { later }
+    pub fn followed_by(self, check: impl FnOnce() -> Ruling) -> Ruling {
+        if self.denial.is_some() {
+            return self;
+        }
+        let later = check();
+        if later == Ruling::default() { self } else { later }
     }
 }
 

@@ -156,6 +156,7 @@ impl Traffic {
         let is_header = |it: &HeaderCondition| self.user.is_some_and(|user| it.value.iter().all(|value| value == user));
         let is_method = |sent: &str| is_listed(&http.methods, &http.not_methods, |method| method == sent);
         (is_method(self.method) || denies && self.method_override.is_some_and(is_method))
+            && (denies || !http.not_methods.iter().any(|method| Some(method.as_str()) == self.method_override))
             && is_listed(&http.paths, &http.not_paths, is_path)
             && http.headers.iter().all(is_header)
             && !http.not_headers.iter().any(is_header)

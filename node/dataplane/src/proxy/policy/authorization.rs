@@ -102,11 +102,6 @@ fn audit_entering(table: &Table, gateway: &Key, port: u16) -> Permission {
     if is_captured(gateway) { Permission::default() } else { table.authorize_entering_audited(gateway, port) }
 }
 
-/// Combines the Gateway's ruling with the pod's, which is evaluated only if the Gateway admits the traffic.
-fn gateway_then_pod(enters: Ruling, reaches: impl FnOnce() -> Ruling) -> Ruling {
-    if enters.denial.is_some() { enters } else { enters.followed_by(reaches()) }
-}
-
 impl ConnectionInfo {
     /// Decides whether a request may enter the Gateway. `path` is the path before any rewrite.
     #[inline]
@@ -114,8 +109,11 @@ impl ConnectionInfo {
         if is_captured(&self.gateway) {
             return Ruling::default();
         }
-        if table.has_header_policies() {
-            self.save_headers(table, parts);
+        // Filters may change the headers before the Gateway's policies are checked again.
+        if InspectedRequest::overrides_method(&parts.headers)
+            || table.has_header_policies() && self.reads_headers(table)
+        {
+            parts.extensions.get_or_insert_with(|| SavedHeaders::of(&parts.headers));
         }
         if !table.has_policies(false) {
             return Ruling::default();
@@ -125,16 +123,13 @@ impl ConnectionInfo {
         self.verdicts.with_verdict(table, (None, false), evaluate, |verdict| verdict.of_request(request).clone())
     }
 
-    /// Keeps the headers for later checks of the Gateway's policies, because filters may change them.
-    fn save_headers(&self, table: &Table, parts: &mut request::Parts) {
+    /// Whether a policy of the Gateway has a condition on headers.
+    fn reads_headers(&self, table: &Table) -> bool {
         let enforced = || table.authorize_entering(&self.gateway, self.port);
         let audited = || table.authorize_entering_audited(&self.gateway, self.port);
-        let are_read = self.verdicts.with_verdict(table, (None, false), enforced, Permission::reads_headers)
+        self.verdicts.with_verdict(table, (None, false), enforced, Permission::reads_headers)
             || table.has_audit_policies()
-                && self.verdicts.with_verdict(table, (None, true), audited, Permission::reads_headers);
-        if are_read {
-            parts.extensions.get_or_insert_with(|| SavedHeaders::of(&parts.headers));
-        }
+                && self.verdicts.with_verdict(table, (None, true), audited, Permission::reads_headers)
     }
 }
 
@@ -158,7 +153,7 @@ impl RequestOrigin<'_> {
             let evaluate = || table.authorize_audited(&self.flow(context, table, endpoint), context.source);
             let decide = |verdict: &Permission| verdict.of_request(as_sent(parts)).clone();
             let reaches = || self.verdicts.with_verdict(table, (Some(endpoint.address), true), evaluate, decide);
-            let ruling = gateway_then_pod(enters, reaches);
+            let ruling = enters.followed_by(reaches);
             context.metrics.workloads.audit(table, self.client.ip(), endpoint.address, &ruling);
         }
         Ok(())
@@ -201,9 +196,9 @@ impl SavedHeaders {
         SavedHeaders(Arc::new(headers.iter().map(|(name, value)| (name.clone(), copy(value))).collect()))
     }
 
-    /// Copies them only if some policy has a condition on headers.
+    /// Copies them only if some policy has a condition on headers, or a later one on methods would read them.
     pub(crate) fn if_needed(table: &Table, headers: &HeaderMap) -> Option<Self> {
-        table.has_header_policies().then(|| SavedHeaders::of(headers))
+        (table.has_header_policies() || InspectedRequest::overrides_method(headers)).then(|| SavedHeaders::of(headers))
     }
 
     fn get(&self) -> &HeaderMap {
@@ -287,9 +282,9 @@ pub(crate) struct PolicyRequest {
     pub original_path: String,
     /// The path that was sent to the pod.
     pub sent_path: String,
-    /// The headers before any change, if a policy of the Gateway has read them.
+    /// The headers before any change, if a policy of the Gateway has read them or they override the method.
     pub original_headers: Option<SavedHeaders>,
-    /// The headers that were sent to the pod, if there was any policy for headers.
+    /// The headers that were sent to the pod, if there was any policy for headers or they override the method.
     pub sent_headers: Option<SavedHeaders>,
 }
 
@@ -325,9 +320,9 @@ impl ActiveStream {
         };
         match &self.request {
             Some(request) => {
-                enters.of_request(request.original()).clone().followed_by(reaches.of_request(request.sent()).clone())
+                enters.of_request(request.original()).clone().followed_by(|| reaches.of_request(request.sent()).clone())
             }
-            None => enters.of_bytes().clone().followed_by(reaches.of_bytes().clone()),
+            None => enters.of_bytes().clone().followed_by(|| reaches.of_bytes().clone()),
         }
     }
 
@@ -335,7 +330,7 @@ impl ActiveStream {
     pub(crate) fn audit(&self, context: &ProxyContext, table: &Table) {
         if table.has_audit_policies() && !self.leaves_the_mesh(table) {
             let enters = audit_entering(table, &self.gateway, self.port).of_bytes().clone();
-            let ruling = gateway_then_pod(enters, || {
+            let ruling = enters.followed_by(|| {
                 let origin = origin(context, table, &self.gateway, self.client);
                 let flow = flow(context, table, origin, (self.to, self.transport), self.node.as_deref());
                 table.authorize_audited(&flow, context.source).of_bytes().clone()
