@@ -157,6 +157,8 @@ class Pod:
 
     def network_state(self) -> str:
         """Describes everything that enrollment may change."""
+        # The kernel adds an IPv6 address's route only after duplicate address detection.
+        until(f"the addresses of {self.name} are ready", lambda: not self.inspect("ip -6 address show tentative"), 30, 0.2)
         return self.inspect("nft list ruleset; for v in -4 -6; do ip $v rule; ip $v route show table all; done; "
                             "ss -Hlntu | awk '{print $1, $5}' | sort; sysctl net.ipv4.conf net.ipv4.ip_nonlocal_bind net.ipv4.fwmark_reflect")
 
