@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use meshgate_api::source::Offline;
+use meshgate_api::source::{LabelsByNode, NODE_LABELS_FILE, Offline, read_node_labels};
 use meshgate_api::translate::{code, translate};
-use meshgate_core::compile::{Allocations, Compiler, Settings};
+use meshgate_core::compile::{Allocations, Compiler, Settings, codes};
 use meshgate_core::intent::{Finding, Object, ObjectKind, ObjectRef, ServiceParameters, Severity, Spec};
 use meshgate_core::snapshot::{ExtendedChange, ExtendedResource, Key, Kind, Resource, ServiceSelector, SnapshotId};
 use meshgate_core::table::Table;
@@ -27,6 +27,7 @@ pub struct Input {
     unread: Vec<Finding>,
     /// The policies that deny everything because they are invalid, which hides other changes.
     denying: Vec<Finding>,
+    nodes: Option<LabelsByNode>,
 }
 
 impl Input {
@@ -44,6 +45,10 @@ impl Input {
         input.objects.extend(objects.filter_map(|(name, object)| Some((name, object?))));
         for finding in &read.findings {
             input.record(finding, finding.object.as_ref().is_some_and(|name| read.is_valid(name)));
+        }
+        match node_labels(&paths) {
+            Ok(nodes) => input.nodes = nodes,
+            Err(problem) => input.unread.push(codes::NODE_LABELS_INVALID.finding(problem)),
         }
         Ok(input)
     }
@@ -75,6 +80,20 @@ impl Input {
     }
 }
 
+/// The labels in the first folder that lists nodes. Returns `None` if no path is a folder.
+fn node_labels(paths: &[PathBuf]) -> Result<Option<LabelsByNode>, String> {
+    let mut nodes = None;
+    for folder in paths.iter().filter(|path| path.is_dir()) {
+        let file = folder.join(NODE_LABELS_FILE);
+        let labels = read_node_labels(folder).map_err(|error| format!("{}: {error}", file.display()))?;
+        if !labels.is_empty() {
+            return Ok(Some(labels));
+        }
+        nodes = Some(labels);
+    }
+    Ok(nodes)
+}
+
 /// A compiled side.
 pub struct Config {
     /// The routing table that peers would build.
@@ -85,6 +104,10 @@ pub struct Config {
     pub services: BTreeMap<Key, ServiceParameters>,
     /// The pods that each Service selects.
     pub pods: BTreeMap<Key, ServiceSelector>,
+    /// The Pods and Namespaces in its files. Outside the mesh they may have no resource.
+    pub enrollable: BTreeSet<ObjectRef>,
+    /// The labels of nodes, if it can know them.
+    pub nodes: Option<LabelsByNode>,
     /// Whether it is compared with a peer, or is one. A peer's passwords and keys are sealed.
     pub is_sealed: bool,
     /// What is missing from it, or only assumed.
@@ -102,7 +125,7 @@ impl Config {
 
     /// The side of a peer that serves these resources.
     pub fn of_peer(resources: Vec<ExtendedChange>) -> Config {
-        let message = "the content of passwords and keys, the selectors of Services, the labels of pods and \
+        let message = "the content of passwords and keys, the selectors of Services, the labels of nodes, pods and \
                        namespaces, and the settings of load balancers are not compared with a peer";
         let uncovered = vec![Uncovered::new(UncoveredKind::Live, ALL_HOSTS, message.to_owned())];
         Config { is_sealed: true, uncovered, ..Config::of_resources(resources) }
@@ -138,6 +161,8 @@ impl Config {
             resources: resources.into_iter().filter_map(|(key, resource)| Some((key, resource?))).collect(),
             services: BTreeMap::new(),
             pods: BTreeMap::new(),
+            enrollable: BTreeSet::new(),
+            nodes: None,
             is_sealed: false,
             uncovered: Vec::new(),
         }
@@ -157,6 +182,8 @@ impl Config {
         let pods = BTreeMap::from_iter(declared.filter_map(|(name, service)| {
             Some((Key::new(Kind::Service, &name.namespace, &name.name), service.meta.extensions().pods?))
         }));
+        let enrollable = input.objects.keys().filter(|it| matches!(it.kind, ObjectKind::Pod | ObjectKind::Namespace));
+        let enrollable = BTreeSet::from_iter(enrollable.cloned());
 
         let mut compiler = Compiler::new(Settings::default(), Allocations::new());
         let objects = input.objects.into_iter().map(|(name, object)| (name, Some(object)));
@@ -175,7 +202,7 @@ impl Config {
             let message = format!("{side}: no Gateway or class serves {route}; `meshctl analyze -f` says why");
             uncovered.extend(hosts.iter().map(|host| Uncovered::new(UncoveredKind::Unserved, host, message.clone())));
         }
-        Config { services, pods, uncovered, ..config }
+        Config { services, pods, enrollable, nodes: input.nodes, uncovered, ..config }
     }
 }
 
@@ -193,7 +220,8 @@ fn route_hosts(object: &Object) -> Option<(String, BTreeSet<String>)> {
     Some((reference(&object.meta.object), hosts))
 }
 
-fn reference(name: &ObjectRef) -> String {
+/// `pod/shop/cart`
+pub fn reference(name: &ObjectRef) -> String {
     kinds::reference(name.kind.name(), &name.namespace, &name.name)
 }
 

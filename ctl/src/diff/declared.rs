@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meshgate_core::snapshot::{Frontend, Labels, Protocol, Resource};
+use meshgate_core::snapshot::{Frontend, Protocol, Resource};
 use meshgate_core::table::ServedMatch;
 
 use super::authorization::DeclaredPolicy;
@@ -81,8 +81,6 @@ pub fn add_implicit_routes(served: &[ServedMatch<'_>], declared: &mut Declared) 
 
 /// Records changes to what policies select by, for the pods and namespaces that both sides have.
 pub fn compare_labels(before: &Config, after: &Config, changes: &mut Changes) {
-    let spell =
-        |labels: &Labels| format!("[{}]", text::set(labels.iter().map(|(name, value)| format!("{name}={value}"))));
     // A cluster adds labels of its own.
     if before.is_sealed {
         return;
@@ -97,13 +95,29 @@ pub fn compare_labels(before: &Config, after: &Config, changes: &mut Changes) {
         match (&**old.resource(), &**new.resource()) {
             (Resource::Workload(old), Resource::Workload(new)) => {
                 let pod = format!("pod/{}/{}", key.namespace, key.name);
-                add(format!("labels of {pod}"), [&old.labels, &new.labels].map(spell));
+                add(format!("labels of {pod}"), [&old.labels, &new.labels].map(text::labels));
                 add(format!("service account of {pod}"), [old, new].map(|it| it.service_account.clone()));
             }
             (Resource::Namespace(old), Resource::Namespace(new)) => {
-                add(format!("labels of namespace/{}", key.name), [old, new].map(spell));
+                add(format!("labels of namespace/{}", key.name), [old, new].map(text::labels));
             }
             _ => {}
+        }
+    }
+}
+
+/// Records changes to which endpoints a Service prefers. They apply with and without a route.
+pub fn compare_topology(before: &Config, after: &Config, changes: &mut Changes) {
+    for (key, old) in &before.resources {
+        let Some(new) = after.resources.get(key) else { continue };
+        let (Resource::Service(old), Resource::Service(new)) = (&**old.resource(), &**new.resource()) else { continue };
+        let values = [old, new].map(|service| {
+            let scope = if service.internal_local { ", with internalTrafficPolicy Local" } else { "" };
+            Some(format!("{:?}{scope}", service.distribution))
+        });
+        if values[0] != values[1] {
+            let subject = format!("traffic distribution of {}", text::reference(key));
+            changes.add_general(ChangeKind::Setting, subject, values);
         }
     }
 }

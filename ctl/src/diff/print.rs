@@ -42,15 +42,16 @@ pub fn print(screen: &Screen, diff: &Diff) -> Result<(), Failure> {
     screen.lines(&lines)
 }
 
-/// Joins the same change of a header or setting on several rules and hosts, unless `is_wide`.
+/// Joins the same change on several hosts, unless `is_wide`. That of a header or setting is also joined across rules.
 fn grouped(changes: &[Change], is_wide: bool) -> Vec<(&Change, Vec<&str>)> {
     let mut groups: Vec<(&Change, Vec<&str>)> = Vec::new();
     let mut positions = BTreeMap::new();
     for change in changes {
         let mut position = groups.len();
-        if !is_wide && change.kind >= ChangeKind::RequestHeader {
-            position =
-                *positions.entry((change.kind, &change.subject, &change.before, &change.after)).or_insert(position);
+        if !is_wide {
+            let rules = (change.kind < ChangeKind::RequestHeader).then_some([&change.before_rule, &change.after_rule]);
+            let identity = (change.kind, &change.subject, &change.before, &change.after, rules);
+            position = *positions.entry(identity).or_insert(position);
         }
         match groups.get_mut(position) {
             Some((_, hosts)) if hosts.last() == Some(&change.host.as_str()) => {}

@@ -4,10 +4,10 @@ use super::access_log::AccessLog;
 use super::changes::Changes;
 use super::config::Config;
 use super::declared::{self, Declared};
-use super::denials;
 use super::offers::Offers;
 use super::sites::Sites;
 use super::traced::Tracer;
+use super::{denials, enrollment, nodes};
 use crate::output::diff::Diff;
 
 /// Traces the derived requests, and those of the log, on both sides.
@@ -18,7 +18,10 @@ pub fn compare(before: &Config, after: &Config, log: &AccessLog) -> Diff {
     let (new_offers, new_declared) = inventory(after);
     declared::compare(&old_declared, &new_declared, &mut changes);
     declared::compare_labels(before, after, &mut changes);
+    declared::compare_topology(before, after, &mut changes);
     denials::compare(before, after, &mut changes);
+    enrollment::compare(before, after, &mut changes);
+    nodes::compare(before, after, &mut changes);
     let sites = Sites::of([&old_offers, &new_offers], log);
     let old_tracer = Tracer::new(before);
     let new_tracer = Tracer::new(after);

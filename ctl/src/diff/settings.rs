@@ -362,9 +362,9 @@ pub fn of_resource(resource: &ExtendedResource) -> Facts {
     of_nodes(rest.node_selector.take().as_ref(), &mut facts);
     rest.needs.clear();
     if let Some(identity) = rest.network_identity.take() {
-        let [namespace, pod] = [identity.namespace_labels, identity.pod_labels]
-            .map(|labels| text::set(labels.iter().map(|(name, value)| format!("{name}={value}"))));
-        facts.restriction("networkPolicy", format!("as a pod with [{pod}] in a namespace with [{namespace}]"));
+        let namespace = text::labels(&identity.namespace_labels.into_iter().collect());
+        let pod = text::labels(&identity.pod_labels.into_iter().collect());
+        facts.restriction("networkPolicy", format!("as a pod with {pod} in a namespace with {namespace}"));
     }
     rest.log_fields.clear();
     rest.moved_hosts = None;

@@ -165,10 +165,7 @@ impl Sites {
         if old == new || !before.gateways.contains(new) || !after.gateways.contains(old) {
             return;
         }
-        let [from, to] = [old, new].map(|key| match &*key.namespace {
-            "" => format!("ingressclass/{}", key.name),
-            _ => text::reference(key),
-        });
+        let [from, to] = [old, new].map(text::gateway);
         // A class and a Gateway may share their address during a migration.
         if old.namespace.is_empty() == new.namespace.is_empty() {
             self.moves.insert((host.to_owned(), from, to));

@@ -4,7 +4,7 @@ use std::fmt::{Debug, Display};
 
 use ipnet::IpNet;
 use meshgate_core::sanitize::Cidr;
-use meshgate_core::snapshot::{BackendTarget, Key, Passwords};
+use meshgate_core::snapshot::{BackendTarget, Key, Labels, Passwords};
 use meshgate_core::table::{Matched, Table};
 
 use super::config::Config;
@@ -13,6 +13,16 @@ use crate::kinds;
 /// `httproute/shop/cart`
 pub fn reference(key: &Key) -> String {
     kinds::reference(key.kind.name(), &key.namespace, &key.name)
+}
+
+/// `gateway/edge/web` or `ingressclass/public`
+pub fn gateway(key: &Key) -> String {
+    if key.namespace.is_empty() { format!("ingressclass/{}", key.name) } else { reference(key) }
+}
+
+/// `[app=cart, tier=web]`
+pub fn labels(labels: &Labels) -> String {
+    format!("[{}]", set(labels.iter().map(|(name, value)| format!("{name}={value}"))))
 }
 
 /// `httproute/shop/cart#0`

@@ -107,7 +107,7 @@ pub enum UncoveredKind {
     Address,
     /// A peer does not show these settings.
     Live,
-    /// Services or Secrets that the files lack were compared by name.
+    /// Services or Secrets that the files lack were compared by name, or nodes only by their selector.
     Assumed,
 }
 

@@ -1,19 +1,18 @@
 //! Publishes the zone of each node.
 
+use meshgate_api::source::node_zone;
 use meshgate_core::snapshot::{ExtendedResource, Extensions, Key, Kind, Resource};
 use meshgate_wire::{Snapshot, encode_extended};
 
 use crate::node_labels::LabelsByNode;
 use crate::publish::Resources;
 
-const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
-
 /// Adds the zones that differ from the published ones to `pending`.
 pub(crate) fn update(nodes: &LabelsByNode, published: &Snapshot, pending: &mut Resources) {
     pending.retain(|key, _| key.kind != Kind::NODE);
     pending.extend(published.iter().filter(|(key, _)| key.kind == Kind::NODE).map(|(key, _)| (key.clone(), None)));
     for (node, labels) in nodes {
-        let Some(zone) = labels.get(ZONE_LABEL).filter(|zone| !zone.is_empty()) else { continue };
+        let Some(zone) = node_zone(labels) else { continue };
         let mut extensions = Extensions::default();
         extensions.zone = Some(zone.into());
         let resource = ExtendedResource::new(Resource::Unknown, extensions);

@@ -1,6 +1,7 @@
 //! `meshctl diff`.
 
 mod destinations;
+mod labels;
 mod objects;
 mod seeded;
 
@@ -67,6 +68,14 @@ fn an_implicit_route_is_one_change_of_its_service() {
     let (code, report) = report(before, &replaced(before, "labels: {}", "labels: {meshgate.dev/http: disabled}"));
     assert_eq!(changes(&report), [["setting", "cart.default.svc", "implicit route of HTTP port 80"]], "{report:#}");
     assert_eq!(code, 1);
+}
+
+#[test]
+fn a_restriction_that_one_rule_loses_on_several_hosts_is_printed_once() {
+    let before = replaced(ROUTES, "[admin.example]", "[admin.example, staff.example]");
+    let run = Sides::new(&before, &without(&before, "network")).compare("");
+    assert_eq!(run.stdout.matches("Lost restriction").count(), 1, "{}", run.stdout);
+    assert!(run.stdout.contains("on admin.example, staff.example:"), "{}", run.stdout);
 }
 
 #[test]

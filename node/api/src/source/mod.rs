@@ -11,6 +11,7 @@ mod index;
 mod last_good;
 mod lines;
 mod listing;
+mod node_labels;
 mod offline;
 mod review;
 mod split;
@@ -26,6 +27,7 @@ use std::sync::Arc;
 use meshgate_core::intent::{Finding, Object, ObjectRef, ObjectRejection};
 
 pub use self::directory::Directory;
+pub use self::node_labels::{LabelsByNode, node_zone, read_node_labels};
 pub use self::offline::Offline;
 pub use self::summary::Summary;
 pub use self::watch::{Changes, Waker, Watcher};
