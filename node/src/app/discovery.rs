@@ -195,8 +195,10 @@ pub(super) async fn discover_peers(
                     "this process belongs to mesh {mesh_id}, but the cluster now has mesh {now}; restarting to join it"
                 )
             }
-            Ok(Some(trust)) if alone => trust.seeds.iter().for_each(|seed| cluster.introduce(*seed)),
-            Ok(Some(trust)) => unheard_seeds(trust.seeds, &members.borrow()).for_each(|seed| cluster.introduce(seed)),
+            Ok(Some(trust)) => {
+                let seeds = if alone { trust.seeds } else { unheard_seeds(trust.seeds, &members.borrow()).collect() };
+                seeds.into_iter().for_each(|seed| cluster.introduce(seed));
+            }
             Ok(None) => {}
             Err(error) => debug!("cannot read the gossip seeds: {error:#}"),
         }
