@@ -17,7 +17,7 @@ pub fn reference(key: &Key) -> String {
 
 /// `gateway/edge/web` or `ingressclass/public`
 pub fn gateway(key: &Key) -> String {
-    if key.namespace.is_empty() { format!("ingressclass/{}", key.name) } else { reference(key) }
+    kinds::parent(key.kind.name(), &key.namespace, &key.name)
 }
 
 /// `[app=cart, tier=web]`
