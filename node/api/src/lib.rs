@@ -9,6 +9,8 @@ pub mod source;
 pub mod translate;
 pub mod types;
 
-pub use source::{Batch, Changes, Directory, PrivateKeyChange, SourceError, Waker, Watcher, load_directory};
+pub use source::{Batch, Directory, PrivateKeyChange, SourceError, load_directory};
+#[cfg(target_os = "linux")]
+pub use source::{Changes, Waker, Watcher};
 pub use translate::duration::parse as parse_duration;
 pub use translate::{PrivateKey, Translated, translate};

@@ -13,6 +13,7 @@ use super::index::{Files, ObjectIndex};
 use super::last_good::LastGoodStore;
 use super::listing::{self, Content, Identity, ReadError, Stamp};
 use super::review::Review;
+#[cfg(target_os = "linux")]
 use super::watch::{Changes, Watcher};
 use super::{Batch, MAX_OBJECTS, PrivateKeyChange, SourceError, Summary};
 use crate::translate::{PrivateKey, code, unnamed};
@@ -113,6 +114,7 @@ impl Directory {
     }
 
     /// Watches the directory for changes. Call this before the first read, so that no change is missed.
+    #[cfg(target_os = "linux")]
     pub fn watch(&self) -> Result<Watcher, SourceError> {
         Watcher::new(&self.root)
     }
@@ -232,6 +234,7 @@ impl Directory {
     }
 
     /// Reads what a [`Watcher`] reported.
+    #[cfg(target_os = "linux")]
     pub fn read_changes(&mut self, changes: &Changes) -> Result<Batch, SourceError> {
         match changes {
             Changes::Everything => self.read(),

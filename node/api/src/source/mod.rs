@@ -2,7 +2,7 @@
 //!
 //! All calls block, so run them on a dedicated thread. Call [`Directory::open`], then [`Directory::watch`], then
 //! [`Directory::read`]; watching first ensures that no change is missed. After that, loop over [`Watcher::wait`] and
-//! [`Directory::read_changes`].
+//! [`Directory::read_changes`]. Only Linux has the watcher.
 
 mod directory;
 mod document;
@@ -16,6 +16,7 @@ mod offline;
 mod review;
 mod split;
 mod summary;
+#[cfg(target_os = "linux")]
 mod watch;
 mod yaml;
 
@@ -30,6 +31,7 @@ pub use self::directory::Directory;
 pub use self::node_labels::{LabelsByNode, node_zone, read_node_labels};
 pub use self::offline::Offline;
 pub use self::summary::Summary;
+#[cfg(target_os = "linux")]
 pub use self::watch::{Changes, Waker, Watcher};
 use crate::translate::PrivateKey;
 
