@@ -72,7 +72,7 @@ enum Command {
         keep: Vec<String>,
     },
     /// Run three peers and their backends on this machine, without a cluster.
-    Demo(meshgate_demo::Options),
+    Demo(meshgate_demo::Flags),
 }
 
 #[derive(clap::Args)]
@@ -222,7 +222,7 @@ fn main() -> ExitCode {
         Command::LocalRoute { ranges } => {
             meshgate_dataplane::capture::add_local_routes(&ranges).map(|()| ExitCode::SUCCESS)
         }
-        Command::Demo(options) => meshgate_demo::run(options),
+        Command::Demo(flags) => meshgate_demo::run_with(flags),
     };
     result.unwrap_or_else(|error| {
         eprintln!("meshgate: {error:#}");

@@ -22,6 +22,7 @@ mod preflight;
 mod provider;
 mod screen;
 mod suggestions;
+mod traffic;
 mod via;
 mod view;
 
@@ -42,7 +43,7 @@ const THREADS: usize = 2;
 /// How long tasks may take to finish after everything has been stopped.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Flags of `meshgate demo`.
+/// What the demo serves, and whether it checks itself.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Options {
     /// Run automatic checks of routing, live edits and failover, then exit with 0 if all pass or 1 if not.
@@ -53,29 +54,47 @@ pub struct Options {
     pub dir: Option<PathBuf>,
 }
 
+/// Flags of `meshgate demo`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Flags {
+    #[command(flatten)]
+    options: Options,
+    /// Send requests in the background, so that the dashboard has figures.
+    #[arg(long, conflicts_with_all = ["check", "dir"])]
+    traffic: bool,
+}
+
 /// Runs the demo until it is interrupted, or until the checks have finished.
 ///
 /// # Errors
 /// The demo cannot start. Processes and files are cleaned up in any case.
 pub fn run(options: Options) -> anyhow::Result<ExitCode> {
+    run_with(Flags { options, traffic: false })
+}
+
+/// Like [`run`], with all flags of the command line.
+///
+/// # Errors
+/// The demo cannot start.
+pub fn run_with(flags: Flags) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(THREADS)
         .enable_all()
         .build()
         .context("cannot start a runtime")?;
-    let result = runtime.block_on(session(&options));
+    let result = runtime.block_on(session(&flags));
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     result
 }
 
-async fn session(options: &Options) -> anyhow::Result<ExitCode> {
+async fn session(flags: &Flags) -> anyhow::Result<ExitCode> {
     // Install the handlers first, so that Ctrl-C always cleans up.
     let mut signals = Signals::new()?;
-    let layout = Layout::create(options.dir.as_deref())?;
+    let layout = Layout::create(flags.options.dir.as_deref())?;
     let mut stage = Environment::default();
     let outcome = tokio::select! {
-        outcome = start_and_run(options, &layout, &mut stage) => outcome,
-        () = signals.next() => Ok(!options.check),
+        outcome = start_and_run(flags, &layout, &mut stage) => outcome,
+        () = signals.next() => Ok(!flags.options.check),
     };
     stage.stop().await;
     let closed = layout.close();
@@ -85,14 +104,14 @@ async fn session(options: &Options) -> anyhow::Result<ExitCode> {
 }
 
 /// Starts everything, then shows the live screen or runs the checks. Returns false if a check failed.
-async fn start_and_run(options: &Options, layout: &Layout, stage: &mut Environment) -> anyhow::Result<bool> {
+async fn start_and_run(flags: &Flags, layout: &Layout, stage: &mut Environment) -> anyhow::Result<bool> {
     let mut screen = Screen::stdout();
     screen.print(&["meshgate demo: starting node-a, node-b and node-c ...".to_owned()])?;
     let access = stage.start(layout).await?;
     let server = Dashboard::bind(0).await.context("cannot bind a port for the dashboard")?;
     let url = server.url();
     let run = async {
-        if options.check {
+        if flags.options.check {
             check::run(layout, stage, &access, &url, &mut screen).await
         } else {
             live::run(layout, stage, &access, &url, &mut screen).await.map(|()| true)
@@ -100,6 +119,7 @@ async fn start_and_run(options: &Options, layout: &Layout, stage: &mut Environme
     };
     tokio::select! {
         passed = run => passed,
+        never = traffic::run(&access.listeners), if flags.traffic => match never {},
         never = server.serve(dashboard::Peers(&access.admins)) => match never {},
     }
 }

@@ -31,7 +31,9 @@ pub(crate) async fn run<W: Write>(
     let mut current = overview(layout, stage, access, access.listeners.clone()).await?;
     let mut shown_for = None;
     let mut starts = [1; NODES.len()];
-    let mut shown = screen.print(&current.lines(dashboard_url));
+    let first =
+        if screen.is_terminal() { summarize(&current, layout, dashboard_url)? } else { current.lines(dashboard_url) };
+    let mut shown = screen.print(&first);
     while shown.is_ok() {
         let view = poll_status(&access.admins, fleet, stage.echoes.as_ref()).await;
         let mut lines = restarts(fleet, &mut starts);
@@ -44,7 +46,11 @@ pub(crate) async fn run<W: Write>(
         {
             if now.served_lines() != current.served_lines() {
                 lines.extend([String::new(), "The manifests have changed.".to_owned()]);
-                lines.extend(now.served_lines().into_iter().chain([String::new()]));
+                if screen.is_terminal() {
+                    lines.extend(summarize(&now, layout, dashboard_url)?);
+                } else {
+                    lines.extend(now.served_lines().into_iter().chain([String::new()]));
+                }
             }
             (current, shown_for) = (now, Some(state));
         }
@@ -52,6 +58,15 @@ pub(crate) async fn run<W: Write>(
         tokio::time::sleep(REFRESH).await;
     }
     ignore_closed(shown)
+}
+
+/// Saves the whole overview, and returns a summary that names the file.
+fn summarize(overview: &Overview, layout: &Layout, dashboard_url: &str) -> anyhow::Result<Vec<String>> {
+    let path = layout.root().join("overview.txt");
+    // Other users may be able to read the file, so it does not get the dashboard's token.
+    let text = overview.lines("(see the demo's terminal)").join("\n");
+    std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
+    Ok(overview.summary(dashboard_url, &path))
 }
 
 async fn overview(

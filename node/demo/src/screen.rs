@@ -2,7 +2,7 @@
 //! one line is printed for each change.
 
 use std::io::{self, IsTerminal, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use meshgate_proto::admin::Route;
 
@@ -17,6 +17,10 @@ use crate::suggestions::Suggestion;
 pub(crate) const WIDTH: usize = 100;
 /// The most routes of a user's directory that are listed. `meshctl routes` shows all of them.
 const MAX_ROUTES: usize = 20;
+/// The width of the smallest terminal that the summary is made for.
+const SUMMARY_WIDTH: usize = 80;
+/// The lines that the summary has for problems, requests and routes.
+const SUMMARY_ITEMS: usize = 4;
 
 /// The overview: the nodes, the Gateways and what to try.
 #[derive(Clone, Debug)]
@@ -75,6 +79,29 @@ impl Overview {
         lines.push(format!("  logs       {}", self.logs.display()));
         lines.push("  kill -9 the leader's PID to see a failover; the demo restarts a peer that exits".to_owned());
         lines.push(String::new());
+        lines
+    }
+
+    /// What a terminal shows instead of the overview, which is in the file `more`. It fits 80 by 24 with the status.
+    pub(crate) fn summary(&self, dashboard_url: &str, more: &Path) -> Vec<String> {
+        let mut lines = vec!["Three peers are running. Ctrl-C stops them.".to_owned(), String::new(), "TRY".to_owned()];
+        let mut items = Vec::new();
+        if self.suggestions.is_empty() {
+            self.route_lines(&mut items);
+        }
+        let short = self.suggestions.iter().filter(|one| !one.command.contains('\n'));
+        items.extend(short.flat_map(|one| [format!("  # {}", one.what), format!("  {}", one.command)]));
+        let problems = self.listeners.problems().into_iter().map(|problem| format!("  ! {problem}"));
+        lines.extend(problems.chain(items.iter().map(|item| abbreviate(item))).take(SUMMARY_ITEMS));
+        lines.extend([
+            "  meshctl routes     (or: gateways, peers, tap, top, analyze)".to_owned(),
+            String::new(),
+            format!("  dashboard  {dashboard_url}"),
+            format!("  manifests  {}", self.source.display()),
+            format!("  logs       {}", self.logs.display()),
+            format!("  more       cat {}", more.display()),
+            String::new(),
+        ]);
         lines
     }
 
@@ -157,6 +184,11 @@ impl Overview {
     }
 }
 
+/// Ends a line with `…` if it is too wide for the summary.
+fn abbreviate(line: &str) -> String {
+    if line.chars().count() > SUMMARY_WIDTH { cut(line, SUMMARY_WIDTH - 1) + "…" } else { line.to_owned() }
+}
+
 /// Appends words separated by two spaces, wrapping them at [`WIDTH`].
 fn wrap(lines: &mut Vec<String>, first: String, indent: usize, words: &[String]) {
     let mut line = first;
@@ -197,6 +229,11 @@ impl Screen<io::Stdout> {
 impl<W: Write> Screen<W> {
     fn new(out: W, terminal: bool) -> Self {
         Screen { out, terminal, drawn: 0, last: String::new() }
+    }
+
+    /// Whether the output is a terminal.
+    pub(crate) fn is_terminal(&self) -> bool {
+        self.terminal
     }
 
     /// Prints permanent lines.

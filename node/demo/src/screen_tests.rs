@@ -124,6 +124,19 @@ fn no_line_is_wider_than_promised() {
 }
 
 #[test]
+fn the_summary_and_the_status_fit_80_by_24() {
+    let mut scene = scene();
+    scene.suggestions = vec![scene.suggestions[0].clone(); 9];
+    let lines = [scene.summary(URL, Path::new("/tmp/demo/overview.txt")), view().lines()].concat();
+    let text = lines.join("\n");
+    // The command, the line about starting and the cursor take a row each.
+    assert!(lines.len() + 3 <= 24 && lines.iter().all(|line| line.chars().count() <= 80), "{text}");
+    for part in ["curl http://127.1.1.1:8080/", "address in use", URL] {
+        assert!(text.contains(part), "{text}");
+    }
+}
+
+#[test]
 fn a_terminal_is_drawn_over_in_place() {
     let mut screen = Screen::new(Vec::new(), true);
     screen.draw(&view()).unwrap();

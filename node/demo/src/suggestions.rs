@@ -29,7 +29,7 @@ pub(crate) fn all(places: &Listeners, certificate: &Path) -> Vec<Suggestion> {
     [
         plain("plain HTTP: the storefront, through node-a", a, "/"),
         tls(places, certificate),
-        plain("cross-node: node-a forwards the request through the tunnel to cart-b on node-b", a, "/cart/items"),
+        plain("cross-node: node-a forwards it through the tunnel to cart-b on node-b", a, "/cart/items"),
         plain("same node: node-b forwards the request to its own pod; see x-meshgate-via", b, "/cart/items"),
         web(a).map(|address| Suggestion {
             what: "weighted: 80% to checkout on node-c, 20% to checkout-canary on node-a".to_owned(),

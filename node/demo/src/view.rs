@@ -78,11 +78,11 @@ impl Row {
         let pid = pid.map_or_else(|| "-".to_owned(), |pid| pid.to_string());
         let name = self.node.name;
         let Some(status) = self.status.as_ref().filter(|_| self.ready()) else {
-            return format!("  {name:<8}{pid:>8}  {}", self.state());
+            return format!("  {name:<6}{pid:>8}  {}", self.state());
         };
         let head = status.head.unwrap_or_default();
         format!(
-            "  {name:<8}{pid:>8}  {:<6}{:>10}{:>7}{:>8}{:>11}{:>9}{:>9}{:>9}",
+            "  {name:<6}{pid:>8}  {:<5}{:>10}{:>6}{:>7}{:>9}{:>9}{:>9}{:>7}",
             "ready",
             format!("{}/{}", head.epoch, head.rev),
             format!("{}/{}", status.peers_alive, NODES.len()),
@@ -100,7 +100,7 @@ impl View {
     pub(crate) fn lines(&self) -> Vec<String> {
         let mut lines = vec![self.headline()];
         lines.push(format!(
-            "  {:<8}{:>8}  {:<6}{:>10}{:>7}{:>8}{:>11}{:>9}{:>9}{:>9}",
+            "  {:<6}{:>8}  {:<5}{:>10}{:>6}{:>7}{:>9}{:>9}{:>9}{:>7}",
             "NODE", "PID", "STATE", "EPOCH/REV", "PEERS", "ROUTES", "REQUESTS", "LOCAL", "TUNNEL", "FAILED"
         ));
         lines.extend(self.rows.iter().map(Row::line));
@@ -120,11 +120,11 @@ impl View {
         let findings = self.rows.iter().filter_map(|row| row.status.as_ref()).map(|status| status.findings).max();
         let findings = findings.unwrap_or_default();
         format!(
-            "LIVE  leader {}{since}   epoch {}   rev {}   findings {findings}{}",
+            "LIVE  leader {}{since}  epoch {}  rev {}  findings {findings}{}",
             leader.node,
             leader.epoch,
             leader.rev,
-            if findings > 0 { " (see `meshctl analyze`)" } else { "" }
+            if findings > 0 { " (`meshctl analyze`)" } else { "" }
         )
     }
 
@@ -190,11 +190,11 @@ pub(super) mod tests {
     #[test]
     fn the_live_part_is_as_drawn() {
         let expected = "\
-LIVE  leader node-a for 42 s   epoch 3   rev 17   findings 1 (see `meshctl analyze`)
-  NODE         PID  STATE  EPOCH/REV  PEERS  ROUTES   REQUESTS    LOCAL   TUNNEL   FAILED
-  node-a   4194303  ready       3/17    2/3      12    1234567  1000000   234560        7
-  node-b         -  down (signal 9), restarting
-  node-c        77  ready       3/17    2/3      12    1234567  1000000   234560        7
+LIVE  leader node-a for 42 s  epoch 3  rev 17  findings 1 (`meshctl analyze`)
+  NODE       PID  STATE EPOCH/REV PEERS ROUTES REQUESTS    LOCAL   TUNNEL FAILED
+  node-a 4194303  ready      3/17   2/3     12  1234567  1000000   234560      7
+  node-b       -  down (signal 9), restarting
+  node-c      77  ready      3/17   2/3     12  1234567  1000000   234560      7
   echo backends served 1234560 requests; connections refused from other nodes: 0";
         assert_eq!(view().lines().join("\n"), expected);
     }

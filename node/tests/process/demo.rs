@@ -1,7 +1,7 @@
 //! The demo with the user's own folder.
 
 use std::fs::{self, File};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -16,6 +16,23 @@ impl Drop for Demo {
         let _ = kill_process(Pid::from_child(&self.0), Signal::INT);
         let _ = self.0.wait();
     }
+}
+
+#[test]
+#[ignore = "needs root, for a network namespace: the demo has fixed addresses"]
+fn background_traffic_reaches_the_backends() {
+    let folder = tempfile::tempdir().unwrap();
+    let screen = folder.path().join("screen.log");
+    // Only a terminal shows the counters, and `script` provides one.
+    let mut command = Command::new("unshare");
+    let run = format!("ip link set lo up && exec '{}' demo --traffic", env!("CARGO_BIN_EXE_meshgate"));
+    command.args(["--net", "script", "--quiet", "--command", &run, "/dev/null"]).stdin(Stdio::piped());
+    let _demo = Demo(command.stdout(File::create(&screen).unwrap()).spawn().unwrap());
+    eventually(folder.path(), "the backends count requests", || {
+        let text = fs::read_to_string(&screen).unwrap();
+        let counts = text.split("echo backends served ").filter_map(|rest| rest.split(' ').next()?.parse::<u32>().ok());
+        counts.max() > Some(20)
+    });
 }
 
 #[test]
