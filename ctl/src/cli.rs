@@ -43,6 +43,10 @@ pub enum Verb {
     Endpoints(crate::endpoints::Args),
     /// List the certificates of all peers, starting with the one that expires first
     Certs(crate::certs::Args),
+    /// List the policies, their targets, and whether they are in effect
+    Policies(crate::policies::Args),
+    /// Show one object, with its state and findings
+    Describe(crate::describe::Args),
     /// Stream the requests and connections of all nodes as they happen
     Tap(crate::tap::Args),
     /// Show a live table of rate, errors and latency, by route or workload

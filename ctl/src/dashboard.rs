@@ -12,7 +12,7 @@ use tonic::transport::Channel;
 use crate::connect::Mesh;
 use crate::failure::{Failure, Outcome};
 use crate::flags::Format;
-use crate::screen::Screen;
+use crate::screen::{Screen, note};
 
 /// The program that opens a file in the user's browser.
 const OPENER: &str = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
@@ -45,10 +45,10 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
         Format::Json | Format::Yaml => screen.document(&serde_json::json!({ "url": url }))?,
         _ => screen.write(&format!("{url}\n"))?,
     }
-    eprintln!("Serving the dashboard; Ctrl-C stops it. Keep the address private: its token gives access to traffic.");
+    note("Serving the dashboard; Ctrl-C stops it. Keep the address private: its token gives access to traffic.");
     let opened = (!args.no_open).then(|| open_browser(&url));
     if let Some(Err(error)) = &opened {
-        eprintln!("Cannot open a browser with {OPENER}: {error}. Open the address yourself.");
+        note(&format!("Cannot open a browser with {OPENER}: {error}. Open the address yourself."));
     }
     tokio::select! {
         never = dashboard.serve(Peers(mesh)) => match never {},

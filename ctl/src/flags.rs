@@ -61,16 +61,36 @@ pub enum Color {
     Never,
 }
 
-/// Parses durations such as `30s`, `1m30s` and `500ms`.
+/// Parses durations such as `30s`, `1m30s` and `500ms`. A plain number is seconds.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
+    if let Ok(seconds) = text.parse::<u32>() {
+        return Ok(Duration::from_secs(seconds.into()));
+    }
     let help = || format!("`{text}` is not a duration; try 30s, 500ms or 1m30s");
     let duration: jiff::SignedDuration = text.parse().map_err(|_| help())?;
     Duration::try_from(duration).map_err(|_| help())
 }
 
+/// Parses a duration of 1 to `max` whole seconds.
+pub fn parse_seconds(text: &str, max: u32) -> Result<u32, String> {
+    let duration = parse_duration(text)?;
+    match u32::try_from(duration.as_secs()) {
+        Ok(seconds) if (1..=max).contains(&seconds) && duration.subsec_nanos() == 0 => Ok(seconds),
+        _ => Err(format!("use whole seconds from 1s to {max}s")),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn seconds_need_no_unit() {
+        assert_eq!(["5", "5s", "1m"].map(|text| parse_seconds(text, 60)), [Ok(5), Ok(5), Ok(60)]);
+        for wrong in ["0", "61", "1500ms", "-1"] {
+            assert!(parse_seconds(wrong, 60).is_err(), "{wrong}");
+        }
+    }
 
     #[test]
     fn durations() {

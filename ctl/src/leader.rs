@@ -8,7 +8,7 @@ use crate::failure::{Failure, Outcome};
 use crate::flags::Format;
 use crate::human;
 use crate::output::Leader;
-use crate::screen::Screen;
+use crate::screen::{Screen, note};
 use crate::table::{Cell, Table, Tint, plain};
 
 /// Prints the leader. The exit code is 1 if there is none.
@@ -21,7 +21,7 @@ pub async fn run(mesh: &Mesh, screen: &Screen) -> Result<Outcome, Failure> {
         Format::Table | Format::Wide | Format::Markdown => screen.table(&table(&leader))?,
     }
     if leader.node.is_none() {
-        eprintln!("There is no leader. Peers keep serving their current configuration; changes wait for an election.");
+        note("There is no leader. Peers keep serving their current configuration; changes wait for an election.");
     }
     Ok(Outcome::finding_if(leader.node.is_none()))
 }

@@ -167,7 +167,7 @@ impl<L: Listing> Printer<'_, L> {
             return self.screen.continue_table(&table);
         }
         self.screen.table(&table)?;
-        if table.is_shortened() {
+        if self.screen.fitted(&table).is_shortened() {
             note("Values with … are shortened; -o wide shows them in full.");
         }
         Ok(())

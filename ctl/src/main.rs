@@ -2,13 +2,18 @@
 //! server only through kubectl, to find a peer or to read what `migrate`, `doctor` and `bug-report` report on. Each
 //! subcommand has its own file.
 
+// These macros panic if the reader has closed the pipe; `screen` does not.
+#![deny(clippy::print_stderr, clippy::print_stdout)]
+
 mod analyze;
+mod arguments;
 mod bug_report;
 mod certs;
 mod cli;
 mod completion;
 mod connect;
 mod dashboard;
+mod describe;
 mod diff;
 mod doctor;
 mod endpoints;
@@ -30,6 +35,7 @@ mod migrate;
 mod missing;
 mod output;
 mod peers;
+mod policies;
 mod policy;
 mod port_forward;
 mod program;
@@ -45,6 +51,7 @@ mod top;
 mod verify;
 mod version;
 mod wait;
+mod wrap;
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -65,7 +72,9 @@ fn main() -> ExitCode {
         let _ = std::io::stdout().write_all(completion::for_kubectl(&Cli::command(), &words).as_bytes());
         return ExitCode::SUCCESS;
     }
-    let matches = Cli::command().bin_name(program::name()).try_get_matches();
+    let command = Cli::command().bin_name(program::name());
+    let line = arguments::normalize(&command, std::env::args_os());
+    let matches = command.try_get_matches_from(line);
     let cli = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => cli,
         // clap also reports --help and --version as errors; they print to stdout and exit with 0.
@@ -82,7 +91,7 @@ fn main() -> ExitCode {
     match run(cli) {
         Ok(outcome) => outcome.code(),
         Err(failure) => {
-            eprintln!("{failure}");
+            screen::print_failure(&failure);
             failure.code()
         }
     }
@@ -102,6 +111,8 @@ fn run(cli: Cli) -> Result<Outcome, Failure> {
             Verb::Gateways(args) => gateways::run(&mesh, &screen, args).await,
             Verb::Endpoints(args) => endpoints::run(&mesh, &screen, args).await,
             Verb::Certs(args) => certs::run(&mesh, &screen, args).await,
+            Verb::Policies(args) => policies::run(&mesh, &screen, args).await,
+            Verb::Describe(args) => describe::run(&mesh, &screen, args).await,
             Verb::Tap(args) => tap::run(&mesh, &screen, args).await,
             Verb::Top(args) => top::run(&mesh, &screen, args).await,
             Verb::Dashboard(args) => dashboard::run(&mesh, &screen, args).await,

@@ -7,6 +7,7 @@ mod cluster;
 mod controller;
 mod gateway_api;
 mod generate;
+mod inputs;
 mod inventory;
 mod log_format;
 mod network_policies;
@@ -20,6 +21,7 @@ use std::path::{Path, PathBuf};
 use serde_json::Value;
 
 use self::cluster::Cluster;
+use self::inputs::Inputs;
 use self::inventory::Inventory;
 use crate::analyze::FailOn;
 use crate::failure::{Failure, Outcome};
@@ -100,8 +102,11 @@ async fn from_ingress_nginx(global: &Global, screen: &Screen, args: Args) -> Res
     match args.write.as_deref() {
         Some(path) if path == Path::new("-") => {
             screen.write(&yaml(&report.manifests)?)?;
-            eprintln!("{}", print::summary(&report));
-            print::general_problems(&report).for_each(|line| eprintln!("  {line}"));
+            note(&print::summary(&report));
+            print::general_problems(&report).for_each(|line| note(&format!("  {line}")));
+        }
+        Some(path) if Inputs::find(&args.file).contains(path) => {
+            return Err(Failure::Usage(format!("{} is an input; give --write another file", path.display())));
         }
         Some(path) => {
             let failed = |error| Failure::Local(io::Error::other(format!("cannot write {}: {error}", path.display())));
@@ -111,7 +116,7 @@ async fn from_ingress_nginx(global: &Global, screen: &Screen, args: Args) -> Res
         }
         None => {
             print::print(screen, &report)?;
-            eprintln!("Add --write FILE to get the IngressClass and GatewayParameters that this report assumes.");
+            note("Add --write FILE to get the IngressClass and GatewayParameters that this report assumes.");
         }
     }
     Ok(Outcome::finding_if(fails(&report, args.fail_on)))

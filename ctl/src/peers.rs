@@ -27,8 +27,10 @@ impl Listing for Peers {
     fn view(&self, screen: &Screen) -> View {
         let more: &[&'static str] = if screen.is_wide() { &MORE_COLUMNS } else { &[] };
         let now = Timestamp::now();
+        let mut table = Table::new(&[&COLUMNS[..], more].concat());
+        table.hide(&["ROOT", "MTU", "GSO"]);
         View {
-            table: Table::new(&[&COLUMNS[..], more].concat()),
+            table,
             rows: self.peers.iter().map(|peer| row(peer, screen.is_wide(), now)).collect(),
             notes: Vec::new(),
         }

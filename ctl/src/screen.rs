@@ -1,7 +1,9 @@
 //! Writes tables, lines and JSON or YAML documents to stdout, and remarks to stderr.
 
+use std::borrow::Cow;
 use std::cell::Cell as Flag;
 use std::io::{self, IsTerminal, Write};
+use std::os::fd::AsFd;
 
 use meshgate_core::printable::needs_escape;
 use serde::Serialize;
@@ -10,6 +12,7 @@ use crate::failure::Failure;
 use crate::flags::{Color, Format, Global};
 use crate::program;
 use crate::table::{Cell, Table, clean};
+use crate::wrap::wrap;
 
 /// Stdout and its output settings.
 pub struct Screen {
@@ -36,6 +39,16 @@ impl Screen {
     pub fn terminal_size(&self) -> Option<(usize, usize)> {
         let size = rustix::termios::tcgetwinsize(io::stdout()).ok().filter(|_| self.terminal)?;
         (size.ws_col > 0 && size.ws_row > 0).then_some((size.ws_col.into(), size.ws_row.into()))
+    }
+
+    /// The width that output must fit: that of the terminal, if stdout is one and `-o wide` was not given.
+    pub fn fit_width(&self) -> Option<usize> {
+        terminal_width(io::stdout()).filter(|_| !self.is_wide())
+    }
+
+    /// A table as [`Screen::table`] lays it out.
+    pub fn fitted<'a>(&self, table: &'a Table) -> Cow<'a, Table> {
+        self.fit_width().map_or(Cow::Borrowed(table), |width| Cow::Owned(table.for_terminal(width)))
     }
 
     /// Whether `-o json` or `-o yaml` was given.
@@ -68,15 +81,15 @@ impl Screen {
 
     /// Prints a table.
     pub fn table(&self, table: &Table) -> Result<(), Failure> {
-        self.write(&self.render(table))
+        self.write(&self.render(&self.fitted(table)))
     }
 
     /// Prints rows that continue an earlier table.
     pub fn continue_table(&self, table: &Table) -> Result<(), Failure> {
-        self.write(&table.render_rows(self.headers, self.color))
+        self.write(&self.fitted(table).render_rows(self.headers, self.color))
     }
 
-    /// A table as [`Screen::table`] prints it.
+    /// A table with one line for each row.
     pub fn render(&self, table: &Table) -> String {
         table.render(self.headers, self.color)
     }
@@ -89,9 +102,10 @@ impl Screen {
     /// Prints each list of cells as one line, separated by spaces.
     pub fn lines(&self, lines: &[Vec<Cell>]) -> Result<(), Failure> {
         let mut text = String::new();
+        let width = self.fit_width().unwrap_or(usize::MAX);
         for line in lines {
             let words: Vec<String> = line.iter().map(|cell| cell.paint(self.color)).collect();
-            text.push_str(&words.join(" "));
+            text.push_str(&wrap(&words.join(" "), width));
             text.push('\n');
         }
         self.write(&text)
@@ -142,8 +156,23 @@ impl Screen {
 
 /// Prints a line to stderr, escaped, and with the commands in it as the user would type them.
 pub fn note(text: &str) {
+    write_stderr(&clean(&program::hint(text)));
+}
+
+/// Prints an error and its advice to stderr.
+pub fn print_failure(failure: &Failure) {
+    write_stderr(&failure.to_string());
+}
+
+fn write_stderr(text: &str) {
+    let width = terminal_width(io::stderr()).unwrap_or(usize::MAX);
     // If stderr is closed, there is nowhere to report that.
-    let _ = writeln!(io::stderr(), "{}", clean(&program::hint(text)));
+    let _ = writeln!(io::stderr(), "{}", wrap(text, width));
+}
+
+fn terminal_width(stream: impl AsFd) -> Option<usize> {
+    let columns = rustix::termios::tcgetwinsize(stream).ok()?.ws_col;
+    (columns > 0).then_some(usize::from(columns))
 }
 
 fn is_raw_control(c: char) -> bool {

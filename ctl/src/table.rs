@@ -1,11 +1,17 @@
-//! Aligned columns in the style of kubectl. Cells are shortened only in a table that is told to fit a width.
+//! Aligned columns in the style of kubectl. In a table that must fit a width, cells are shortened or wrapped.
 
 use meshgate_core::printable::needs_escape;
+
+use crate::wrap::{split_cell, wrap};
 
 /// Spaces between columns.
 const GAP: usize = 3;
 /// The same in a table that would otherwise not fit.
 const NARROW_GAP: usize = 2;
+/// On a terminal, a column that may be shortened keeps this width as long as others have room to spare.
+const SHORTENED_WIDTH: usize = 12;
+/// The same for a column that wraps. It holds an IPv4 address and port.
+const WRAPPED_WIDTH: usize = 21;
 
 /// The severity of a cell, which selects its color.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,8 +86,14 @@ pub struct Table {
     rows: Vec<Vec<Cell>>,
     /// The widest cell of each column so far, without the headers.
     widths: Vec<usize>,
-    /// The arguments of [`Table::fit`].
-    fit: Option<(usize, Vec<usize>)>,
+    /// The greatest width of the table.
+    limit: Option<usize>,
+    /// See [`Table::fit`].
+    shares: Vec<usize>,
+    /// The headers of the columns that a terminal leaves out.
+    hidden: Vec<&'static str>,
+    /// A cell may take several lines, which would break a script that reads the table.
+    wraps: bool,
     /// Cells are words of a sentence, not columns.
     is_text: bool,
 }
@@ -100,7 +112,38 @@ impl Table {
     /// Limits the table to `width`. The first columns are shortened if necessary, towards widths in the proportion of
     /// `shares`. A column without a share, or with 0, is never shortened.
     pub fn fit(&mut self, width: usize, shares: &[usize]) {
-        self.fit = Some((width, shares.to_vec()));
+        self.limit = Some(width);
+        self.shorten_columns(shares);
+    }
+
+    /// Lets a narrow terminal shorten the columns with a share above 0 instead of wrapping them.
+    pub fn shorten_columns(&mut self, shares: &[usize]) {
+        self.shares = shares.to_vec();
+    }
+
+    /// Leaves these columns out on a terminal, except with `-o wide`.
+    pub fn hide(&mut self, headers: &[&'static str]) {
+        self.hidden.extend_from_slice(headers);
+    }
+
+    /// The table as a terminal of this width shows it.
+    pub fn for_terminal(&self, width: usize) -> Self {
+        Self {
+            headers: self.shown(&self.headers),
+            rows: self.rows.iter().map(|row| self.shown(row)).collect(),
+            widths: self.shown(&self.widths),
+            limit: Some(self.limit.unwrap_or(width).min(width)),
+            shares: self.shown(&self.shares),
+            hidden: Vec::new(),
+            wraps: true,
+            is_text: self.is_text,
+        }
+    }
+
+    /// Takes a value for each column, and returns those of the columns that are not hidden.
+    fn shown<T: Clone>(&self, values: &[T]) -> Vec<T> {
+        let is_shown = |column: usize| self.headers.get(column).is_none_or(|header| !self.hidden.contains(header));
+        values.iter().enumerate().filter(|(column, _)| is_shown(*column)).map(|(_, value)| value.clone()).collect()
     }
 
     /// Adds a row.
@@ -121,7 +164,18 @@ impl Table {
 
     /// Whether [`Table::fit`] shortens any cell.
     pub fn is_shortened(&self) -> bool {
-        self.layout(true).0.iter().zip(&self.widths).any(|(width, needed)| width < needed)
+        let (widths, _) = self.layout(true);
+        let mut cells = self.rows.iter().flat_map(|row| row.iter().zip(&widths).enumerate());
+        cells.any(|(column, (cell, width))| cell.text.chars().count() > *width && self.may_shorten(column, cell))
+    }
+
+    fn share(&self, column: usize) -> usize {
+        self.shares.get(column).copied().unwrap_or_default()
+    }
+
+    /// A warning or failure wraps instead, so that its cause stays readable.
+    fn may_shorten(&self, column: usize, cell: &Cell) -> bool {
+        !self.wraps || (self.share(column) > 0 && matches!(cell.tint, Tint::Plain | Tint::Good))
     }
 
     /// The widths of the columns, and the gap between them.
@@ -131,18 +185,28 @@ impl Table {
             widen(&mut widths, self.headers.iter().map(|header| header.len()));
         }
         let total = |widths: &[usize], gap| widths.iter().sum::<usize>() + gap * widths.len().saturating_sub(1);
-        let Some((limit, shares)) = self.fit.as_ref().filter(|(limit, _)| total(&widths, GAP) > *limit) else {
+        let Some(limit) = self.limit.filter(|limit| !self.is_text && total(&widths, GAP) > *limit) else {
             return (widths, GAP);
         };
-        for _ in *limit..total(&widths, NARROW_GAP) {
-            let columns = widths.iter_mut().zip(shares).zip(&self.headers);
-            let elastic = columns.filter(|((width, share), header)| **share > 0 && **width > header.len());
-            match elastic.map(|(column, _)| column).max_by(|a, b| (*a.0 * b.1).cmp(&(*b.0 * a.1))) {
-                Some((width, _)) => *width -= 1,
-                None => break,
-            }
+        for _ in limit..total(&widths, NARROW_GAP) {
+            let Some(column) = self.column_to_narrow(&widths) else { break };
+            widths[column] -= 1;
         }
         (widths, NARROW_GAP)
+    }
+
+    /// The column that can best spare a character.
+    fn column_to_narrow(&self, widths: &[usize]) -> Option<usize> {
+        let exceeds_header = |column: usize| widths[column] > self.headers.get(column).unwrap_or(&"").len();
+        let columns = (0..widths.len()).filter(|&column| widths[column] > 1);
+        if self.wraps {
+            return columns.max_by_key(|&column| {
+                let enough = if self.share(column) > 0 { SHORTENED_WIDTH } else { WRAPPED_WIDTH };
+                (exceeds_header(column), widths[column] > enough, widths[column])
+            });
+        }
+        let elastic = columns.filter(|&column| self.share(column) > 0 && exceeds_header(column));
+        elastic.max_by(|&a, &b| (widths[a] * self.share(b)).cmp(&(widths[b] * self.share(a))))
     }
 
     /// Pads every column but the last to its widest cell.
@@ -160,17 +224,39 @@ impl Table {
         let (widths, gap) = self.layout(headers);
         let mut out = String::new();
         for line in lines.filter(|line| !line.is_empty()) {
-            for (column, (cell, width)) in line.iter().zip(&widths).enumerate() {
-                let cell = Cell { text: shorten(&cell.text, *width), tint: cell.tint };
-                out.push_str(&cell.paint(color));
-                if column + 1 < line.len() {
-                    let spaces = if self.is_text { 1 } else { width + gap - cell.text.chars().count() };
-                    out.extend(std::iter::repeat_n(' ', spaces));
+            for cells in self.split_row(line, &widths) {
+                for (column, (cell, width)) in cells.iter().zip(&widths).enumerate() {
+                    out.push_str(&cell.paint(color));
+                    if column + 1 < cells.len() {
+                        let spaces = if self.is_text { 1 } else { width + gap - cell.text.chars().count() };
+                        out.extend(std::iter::repeat_n(' ', spaces));
+                    }
                 }
+                out.push('\n');
             }
-            out.push('\n');
         }
-        out
+        match self.limit {
+            Some(limit) if self.is_text && self.wraps => wrap(&out, limit),
+            _ => out,
+        }
+    }
+
+    /// The lines that a row takes, with no cell wider than its column.
+    fn split_row(&self, row: &[Cell], widths: &[usize]) -> Vec<Vec<Cell>> {
+        let mut lines: Vec<Vec<Cell>> = Vec::new();
+        for (column, (cell, &width)) in row.iter().zip(widths).enumerate() {
+            let parts = if self.may_shorten(column, cell) {
+                vec![shorten(&cell.text, width)]
+            } else {
+                split_cell(&cell.text, width)
+            };
+            lines.resize(lines.len().max(parts.len()), Vec::new());
+            for (line, text) in lines.iter_mut().zip(parts) {
+                line.resize(column, Cell { text: String::new(), tint: Tint::Plain });
+                line.push(Cell { text, tint: cell.tint });
+            }
+        }
+        lines
     }
 }
 
@@ -213,6 +299,18 @@ mod tests {
         assert!(table.is_shortened());
         table.fit(1, &[2, 0, 1]);
         assert_eq!(table.render(true, false), "HOST  PORT   PATH\nabc…  65535  /0…9\n");
+    }
+
+    #[test]
+    fn a_terminal_wraps_a_cause_instead_of_shortening_it() {
+        let mut table = Table::new(&["NAME", "MTU", "STATE"]);
+        table.push(vec![plain("web"), plain("1400"), Cell::new("the Secret does not exist", Tint::Bad)]);
+        table.hide(&["MTU"]);
+        table.shorten_columns(&[0, 0, 1]);
+        let narrow = table.for_terminal(20);
+        assert_eq!(narrow.render(true, false), "NAME  STATE\nweb   the Secret\n      does not exist\n");
+        assert!(!narrow.is_shortened());
+        assert_eq!(table.render(false, false), "web   1400   the Secret does not exist\n");
     }
 
     #[test]

@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use crate::failure::Failure;
 use crate::output::migrate::Step;
+use crate::screen::note;
 
 /// Findings that do not concern a migration: ingress-nginx ignores other implementations' policies too, and the
 /// cluster has the classes and endpoints that files lack.
@@ -38,7 +39,7 @@ impl Inventory {
     /// Reads files as `analyze` does.
     pub fn from_files(paths: &[PathBuf]) -> Result<Self, Failure> {
         let (mut read, manifests) = Offline::read_with_manifests(paths).map_err(Failure::Local)?;
-        eprintln!("{}", read.summary);
+        note(&read.summary.to_string());
         let mut inventory = Inventory::default();
         manifests.into_iter().for_each(|manifest| inventory.keep(manifest));
         inventory.objects.extend(read.objects.drain(..).filter_map(|(name, object)| Some((name, object?))));

@@ -13,5 +13,6 @@ mod fake;
 mod files;
 mod inspect;
 mod migrate;
+mod terminal;
 mod verbs;
 mod waiting;

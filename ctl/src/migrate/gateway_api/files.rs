@@ -1,9 +1,8 @@
 //! Writes the output: a file for each namespace, and never over an input or a file that somebody else wrote.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, Metadata};
+use std::fs;
 use std::io::{self, BufRead, BufReader};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use meshgate_api::source::Offline;
@@ -11,23 +10,11 @@ use serde_json::Value;
 
 use super::layout::yaml;
 use crate::failure::Failure;
+use crate::migrate::inputs::Inputs;
 use crate::migrate::inventory::{name, namespace, text};
 
 /// The first line of each file.
 const HEADER: &str = "# Written by `meshctl migrate gateway-api`, which replaces this file while it has this line.";
-
-/// A file, under whichever name.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
-struct FileId {
-    device: u64,
-    inode: u64,
-}
-
-impl FileId {
-    fn of(metadata: &Metadata) -> Self {
-        FileId { device: metadata.dev(), inode: metadata.ino() }
-    }
-}
 
 /// Writes `NAMESPACE.yaml` files into a folder, and returns their paths. It writes none if it may not write one.
 pub fn write(folder: &Path, manifests: &[Value], inputs: &[PathBuf]) -> Result<Vec<PathBuf>, Failure> {
@@ -40,15 +27,11 @@ pub fn write(folder: &Path, manifests: &[Value], inputs: &[PathBuf]) -> Result<V
     }
     // Until the folder exists, a path such as `new/..` leads nowhere.
     fs::create_dir_all(folder).map_err(|error| failed(folder, &error))?;
-    let mut read = BTreeSet::new();
-    for input in inputs {
-        collect(if input == Path::new("-") { Path::new("/dev/stdin") } else { input }, &mut read);
-    }
+    let inputs = Inputs::find(inputs);
     for (path, manifests) in files.iter().filter(|(path, _)| path.symlink_metadata().is_ok()) {
-        let metadata = fs::metadata(path).ok();
-        let problem = if metadata.as_ref().is_some_and(|it| read.contains(&FileId::of(it))) {
+        let problem = if inputs.contains(path) {
             "is an input".to_owned()
-        } else if metadata.is_some_and(|it| it.is_file()) && has_header(path) {
+        } else if path.is_file() && has_header(path) {
             let Some(lost) = first_lost(path, manifests)? else { continue };
             format!("has {lost}, which this run does not generate")
         } else {
@@ -66,14 +49,6 @@ pub fn write(folder: &Path, manifests: &[Value], inputs: &[PathBuf]) -> Result<V
 pub fn outdated(folder: &Path, written: &[PathBuf]) -> BTreeSet<PathBuf> {
     let paths = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
     paths.filter(|path| !written.contains(path) && path.is_file() && has_header(path)).collect()
-}
-
-/// Adds a file, or a folder and all that it leads to.
-fn collect(path: &Path, found: &mut BTreeSet<FileId>) {
-    let Ok(metadata) = fs::metadata(path) else { return };
-    if found.insert(FileId::of(&metadata)) && metadata.is_dir() {
-        fs::read_dir(path).into_iter().flatten().flatten().for_each(|entry| collect(&entry.path(), found));
-    }
 }
 
 /// An object of an earlier run that `manifests` lack. Its Ingress may be gone, so that it alone serves a host.

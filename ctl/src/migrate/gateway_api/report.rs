@@ -18,7 +18,7 @@ use crate::migrate::inventory::{self, items, name, namespace};
 use crate::output::conversion::{Conversion, HostCounts, HostReport, HostVerdict};
 use crate::output::diff::ALL_HOSTS;
 use crate::output::migrate::{Severity, Step};
-use crate::screen::Screen;
+use crate::screen::{Screen, note};
 use crate::table::{Cell, Tint, plain};
 use crate::{diff, human};
 
@@ -169,7 +169,7 @@ fn without_effect(plan: &Plan<'_>, only: Option<&str>) -> Vec<Step> {
 /// Prints the report to standard error, for when the manifests take standard output.
 pub fn print_aside(report: &Conversion) {
     for line in lines(report, Detail::Changes) {
-        eprintln!("{}", Vec::from_iter(line.iter().map(|cell| cell.paint(false))).join(" "));
+        note(&Vec::from_iter(line.iter().map(|cell| cell.paint(false))).join(" "));
     }
 }
 

@@ -1,0 +1,78 @@
+//! Accepts what users of kubectl type out of habit: `-n` or `-A` before the subcommand, `-A` anywhere, and `get`.
+
+use std::ffi::OsString;
+
+use clap::{Arg, Command};
+
+/// Rewrites a command line, which starts with the program's name, into the form that `root` parses.
+pub fn normalize(root: &Command, mut words: impl Iterator<Item = OsString>) -> Vec<OsString> {
+    let mut line = Vec::from_iter(words.next());
+    let mut rest = Vec::new();
+    let mut command = root;
+    while command.has_subcommands() {
+        let Some(word) = words.next() else { break };
+        let text = word.to_string_lossy().into_owned();
+        if is_namespace(&word) || is_all_namespaces(&word) {
+            rest.push(word);
+            if text == "-n" || text == "--namespace" {
+                rest.extend(words.next());
+            }
+        } else if text != "get" {
+            line.push(word);
+            if let Some(subcommand) = command.find_subcommand(&text) {
+                command = subcommand;
+            } else if root.get_arguments().any(|flag| is_followed_by_value(flag, &text)) {
+                line.extend(words.next());
+            }
+        }
+    }
+    rest.extend(words);
+    // Without -n, a subcommand covers all namespaces anyway.
+    if !command.get_arguments().any(|flag| flag.get_short() == Some('A')) && !rest.iter().any(is_namespace) {
+        let mut flags = rest.iter().take_while(|word| *word != "--");
+        if let Some(index) = flags.position(is_all_namespaces) {
+            rest.remove(index);
+        }
+    }
+    line.extend(rest);
+    line
+}
+
+fn is_namespace(word: &OsString) -> bool {
+    let text = word.to_string_lossy();
+    text.starts_with("-n") || word == "--namespace" || text.starts_with("--namespace=")
+}
+
+fn is_all_namespaces(word: &OsString) -> bool {
+    word == "-A" || word == "--all-namespaces"
+}
+
+fn is_followed_by_value(flag: &Arg, word: &str) -> bool {
+    let is_long = flag.get_long().is_some_and(|long| word == format!("--{long}"));
+    let is_short = flag.get_short().is_some_and(|short| word == format!("-{short}"));
+    (is_long || is_short) && flag.get_action().takes_values()
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+    use crate::cli::Cli;
+
+    #[test]
+    fn only_kubectl_habits_are_rewritten() {
+        for [typed, parsed] in [
+            ["m -n shop get routes -w", "m routes -n shop -w"],
+            ["m get --namespace=shop routes", "m routes --namespace=shop"],
+            ["m -n routes --context get gateways", "m --context get gateways -n routes"],
+            ["m -nshop policy suggest", "m policy suggest -nshop"],
+            ["m -A --no-headers routes", "m --no-headers routes -A"],
+            ["m peers -A", "m peers"],
+            ["m explain get -- -A", "m explain get -- -A"],
+        ] {
+            let words = normalize(&Cli::command(), typed.split(' ').map(OsString::from));
+            assert_eq!(words, Vec::from_iter(parsed.split(' ').map(OsString::from)));
+        }
+    }
+}
