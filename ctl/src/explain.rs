@@ -1,19 +1,23 @@
 //! `meshctl explain`: shows the status that a request would get, which route would serve it, why the others would
 //! not, and which policies apply.
 
+mod causes;
+
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+use meshgate_core::table::Sender;
+use meshgate_proto::admin::backends_client::BackendsClient;
 use meshgate_proto::admin::{ExplainBackendRequest, ExplainRequest, Header};
 use meshgate_wire::admin_messages;
 
 use crate::analyze::LiveCaveats;
-use crate::connect::{Mesh, RESPONSE_TIMEOUT};
+use crate::connect::{MAX_RESPONSE_SIZE, Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
 use crate::flags::Format;
 use crate::manifests::Manifests;
-use crate::output::{Explained, Explanation, ObjectName, PossibleReply, Tried};
-use crate::screen::Screen;
+use crate::output::{Explained, Explanation, Finding, ObjectName, PossibleReply, Tried};
+use crate::screen::{Screen, note};
 use crate::table::{Cell, Table, Tint, plain};
 use crate::{analyze, explain_backend, human, kinds};
 
@@ -61,7 +65,7 @@ fn account(text: &str) -> Result<String, String> {
     }
 }
 
-/// Prints how each Gateway handles the request. The exit code is 1 if it fails at all of them.
+/// Prints how each Gateway handles the request. The exit code is 1 if it fails at the one with the most specific host.
 pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
     let manifests = (!args.file.is_empty()).then(|| Manifests::read(&args.file, None)).transpose()?;
     manifests.iter().for_each(analyze::print_caveats);
@@ -80,12 +84,12 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
         source,
         service_account,
     };
-    let answer = match &manifests {
-        Some(manifests) => admin_messages::explain(&manifests.table, &request)
+    let explanation = match &manifests {
+        Some(manifests) => admin_messages::explain_url(&manifests.table, &Sender::default(), &[], &request)
+            .map(Explanation::from)
             .map_err(|error| Failure::Usage(format!("invalid request: {error}")))?,
-        None => mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.explain(request.clone()).await).await?,
+        None => ask_peer(mesh, &request).await?,
     };
-    let explanation = Explanation::from(answer);
     if explanation.client.is_none() && !(request.source.is_empty() && request.service_account.is_empty()) {
         let message = "the peer is too old for --source and --service-account; upgrade it, or use -f";
         return Err(Failure::Usage(message.to_owned()));
@@ -94,13 +98,49 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
     let needs_cause = manifests.is_none() && explanation.explained.is_empty();
     let caveats = if needs_cause { Some(LiveCaveats::fetch(mesh).await) } else { None };
     print(screen, &request, &explanation, &caveats.as_ref().map(LiveCaveats::unserved).unwrap_or_default())?;
-    match (manifests, caveats) {
-        (Some(manifests), _) if !manifests.unread.is_empty() => return Ok(Outcome::Finding),
-        (Some(_), _) => {}
-        (None, Some(caveats)) => caveats.print(),
-        (None, None) => LiveCaveats::fetch(mesh).await.print(),
+    let leading = explanation.explained.first();
+    let has_own_route = leading.and_then(taken).is_some_and(|tried| tried.route.host != "*");
+    let print_causes = |findings: &[Finding]| {
+        if !has_own_route && explanation.refused.is_none() {
+            causes::print(&causes::among(findings, &request.url));
+        }
+    };
+    if let Some(manifests) = &manifests {
+        print_causes(&manifests.findings);
+    } else {
+        let caveats = match caveats {
+            Some(caveats) => caveats,
+            None => LiveCaveats::fetch(mesh).await,
+        };
+        caveats.print();
+        print_causes(caveats.findings());
     }
-    Ok(Outcome::finding_if(!explanation.explained.iter().any(Explained::succeeds)))
+    let is_incomplete = manifests.is_some_and(|manifests| !manifests.unread.is_empty());
+    Ok(Outcome::finding_if(is_incomplete || !leading.is_some_and(Explained::succeeds)))
+}
+
+/// Falls back to `Admin.Explain` for a peer without `ExplainUrl`, and says what is then missing.
+async fn ask_peer(mesh: &Mesh, request: &ExplainRequest) -> Result<Explanation, Failure> {
+    let client = |channel| BackendsClient::new(channel).max_decoding_message_size(MAX_RESPONSE_SIZE);
+    match mesh.call_channel(RESPONSE_TIMEOUT, async |channel| client(channel).explain_url(request.clone()).await).await
+    {
+        Err(Failure::Older(_)) => {}
+        result => return result.map(Explanation::from),
+    }
+    let mut response = mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.explain(request.clone()).await).await?;
+    response.explained.sort_by_cached_key(admin_messages::relevance);
+    let explanation = Explanation::from(response);
+    let has_target = |told: &Explained| {
+        matches!(told.status, Some(300..400))
+            || taken(told).is_some_and(|tried| tried.route.policies_text.contains("rewrite"))
+    };
+    let has_port = request.url.parse::<http::Uri>().is_ok_and(|url| url.port().is_some());
+    if explanation.explained.iter().any(has_target) {
+        note("The peer is too old to show where a redirect or rewrite leads; upgrade it, or use -f.");
+    } else if has_port && explanation.explained.is_empty() && explanation.refused.is_none() {
+        note("The peer is too old to look up bound ports; use the port that the listener declares.");
+    }
+    Ok(explanation)
 }
 
 fn print(
@@ -128,37 +168,50 @@ fn print(
     if explanation.explained.is_empty() {
         return screen.lines(&[vec![plain(asked), Cell::new(no_listener(explanation, unserved), Tint::Bad)]]);
     }
-    for (number, told) in explanation.explained.iter().enumerate() {
+    // Scripts and -o wide get every Gateway in full.
+    let count = if screen.fit_width().is_some() { 1 } else { explanation.explained.len() };
+    let (in_full, others) = explanation.explained.split_at(count);
+    for (number, told) in in_full.iter().enumerate() {
         if number > 0 {
             screen.lines(&[Vec::new()])?;
         }
-        screen.lines(&[headline(told)])?;
-        screen.lines(&told.possible.iter().map(possible).collect::<Vec<_>>())?;
-        // Hide rules with another path by default, because a host may have thousands.
-        let (shown, other_paths): (Vec<_>, Vec<_>) =
-            told.tried.iter().partition(|tried| screen.is_wide() || tried.lacks.as_deref() != Some("path"));
-        if !shown.is_empty() {
-            screen.table(&matches(&shown))?;
-        }
-        if !told.policies.is_empty() {
-            screen.lines(&[Vec::new()])?;
-            screen.table(&policies(told))?;
-        }
-        if !told.settings.is_empty() {
-            screen.lines(&[Vec::new()])?;
-            screen.table(&settings(told))?;
-        }
-        if !told.endpoints.is_empty() {
-            screen.lines(&[Vec::new()])?;
-            screen.table(&endpoints(told))?;
-        }
-        if !other_paths.is_empty() {
-            let have = if other_paths.len() == 1 { "has" } else { "have" };
-            eprintln!(
-                "{} for this host {have} a different path; use -o wide to show them.",
-                human::count(other_paths.len(), "other rule")
-            );
-        }
+        print_in_full(screen, told)?;
+    }
+    if !others.is_empty() {
+        screen.lines(&[Vec::new(), vec![plain("At other listeners (-o wide shows them in full):")]])?;
+        screen.lines(&Vec::from_iter(others.iter().map(headline)))?;
+    }
+    Ok(())
+}
+
+fn print_in_full(screen: &Screen, told: &Explained) -> Result<(), Failure> {
+    screen.lines(&[headline(told)])?;
+    screen.lines(&details(told))?;
+    screen.lines(&told.possible.iter().map(possible).collect::<Vec<_>>())?;
+    // Hide rules with another path by default, because a host may have thousands.
+    let (shown, other_paths): (Vec<_>, Vec<_>) =
+        told.tried.iter().partition(|tried| screen.is_wide() || tried.lacks.as_deref() != Some("path"));
+    if !shown.is_empty() {
+        screen.table(&matches(&shown))?;
+    }
+    if !told.policies.is_empty() {
+        screen.lines(&[Vec::new()])?;
+        screen.table(&policies(told))?;
+    }
+    if !told.settings.is_empty() {
+        screen.lines(&[Vec::new()])?;
+        screen.table(&settings(told))?;
+    }
+    if !told.endpoints.is_empty() {
+        screen.lines(&[Vec::new()])?;
+        screen.table(&endpoints(told))?;
+    }
+    if !other_paths.is_empty() {
+        let have = if other_paths.len() == 1 { "has" } else { "have" };
+        note(&format!(
+            "{} for this host {have} a different path; use -o wide to show them.",
+            human::count(other_paths.len(), "other rule")
+        ));
     }
     Ok(())
 }
@@ -193,6 +246,16 @@ fn headline(told: &Explained) -> Vec<Cell> {
     vec![gateway, Cell::new(answer, tint)]
 }
 
+/// The lines below the headline, such as `  Location: https://shop.example/`.
+fn details(told: &Explained) -> Vec<Vec<Cell>> {
+    let unbound =
+        told.bind_error.iter().map(|error| Cell::new(format!("  but the peer does not listen: {error}"), Tint::Bad));
+    let location = told.location.iter().map(|location| plain(format!("  Location: {location}")));
+    let rewrites =
+        told.rewrites.iter().map(|to| plain(format!("  rewritten for {}: {}{}", to.backend, to.host, to.path)));
+    unbound.chain(location).chain(rewrites).map(|cell| vec![cell]).collect()
+}
+
 /// `  or 503 no_endpoints if the backend service/shop/cart-v2:80 is chosen (10% of requests)`
 fn possible(PossibleReply { status, reason, condition, percent }: &PossibleReply) -> Vec<Cell> {
     let share = percent.map(|percent| format!(" ({}% of requests)", (percent * 100.0).ceil() / 100.0));
@@ -202,6 +265,8 @@ fn possible(PossibleReply { status, reason, condition, percent }: &PossibleReply
 
 fn matches(shown: &[&Tried]) -> Table {
     let mut table = Table::new(&["TRIED", "HOST", "PATH", "MATCH", "RULE", "BACKENDS", "POLICIES"]);
+    // The verdict names the condition that fails.
+    table.hide(&["MATCH"]);
     for tried in shown {
         let verdict = match (tried.verdict.as_str(), &tried.lacks) {
             ("taken", _) => Cell::new("taken", Tint::Good),

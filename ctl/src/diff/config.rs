@@ -17,6 +17,10 @@ use crate::output::diff::{ALL_HOSTS, Uncovered, UncoveredKind};
 use crate::screen::note;
 use crate::{kinds, manifests};
 
+/// The Secret and its annotation that name the generation of the sealing keys.
+const CA_SECRET: &str = "meshgate-ca";
+const KEY_GENERATION: &str = "meshgate.dev/key-generation";
+
 /// The objects of one side.
 #[derive(Default)]
 pub struct Input {
@@ -28,18 +32,21 @@ pub struct Input {
     /// The policies that deny everything because they are invalid, which hides other changes.
     denying: Vec<Finding>,
     nodes: Option<LabelsByNode>,
+    key_generation: Option<String>,
 }
 
 impl Input {
     /// Reads `path` and `shared`. The Ingresses of `ingress_class` count as served.
     pub fn read(path: &Path, shared: &[PathBuf], ingress_class: Option<&str>) -> Result<Self, Failure> {
         let paths = [&[path.to_owned()], shared].concat();
-        let mut read = Offline::read(&paths, ingress_class.map(str::to_owned)).map_err(Failure::Local)?;
+        let (mut read, key_generation) =
+            Offline::read_with_secret_annotation(&paths, ingress_class.map(str::to_owned), CA_SECRET, KEY_GENERATION)
+                .map_err(Failure::Local)?;
         note(&format!("{}: {}", path.display(), read.summary));
         if read.summary.objects == 0 && read.findings.is_empty() {
             return Err(Failure::Usage(format!("{} has no Kubernetes objects", path.display())));
         }
-        let mut input = Input::default();
+        let mut input = Input { key_generation, ..Input::default() };
         let class = ingress_class.map(|name| manifests::adopted(&Settings::default(), name.to_owned()));
         let objects = class.into_iter().flatten().chain(std::mem::take(&mut read.objects));
         input.objects.extend(objects.filter_map(|(name, object)| Some((name, object?))));
@@ -108,6 +115,8 @@ pub struct Config {
     pub enrollable: BTreeSet<ObjectRef>,
     /// The labels of nodes, if it can know them.
     pub nodes: Option<LabelsByNode>,
+    /// The generation of sealing keys that its files ask for.
+    pub key_generation: Option<String>,
     /// Whether it is compared with a peer, or is one. A peer's passwords and keys are sealed.
     pub is_sealed: bool,
     /// What is missing from it, or only assumed.
@@ -163,6 +172,7 @@ impl Config {
             pods: BTreeMap::new(),
             enrollable: BTreeSet::new(),
             nodes: None,
+            key_generation: None,
             is_sealed: false,
             uncovered: Vec::new(),
         }
@@ -202,7 +212,15 @@ impl Config {
             let message = format!("{side}: no Gateway or class serves {route}; `meshctl analyze -f` says why");
             uncovered.extend(hosts.iter().map(|host| Uncovered::new(UncoveredKind::Unserved, host, message.clone())));
         }
-        Config { services, pods, enrollable, nodes: input.nodes, uncovered, ..config }
+        Config {
+            services,
+            pods,
+            enrollable,
+            nodes: input.nodes,
+            key_generation: input.key_generation,
+            uncovered,
+            ..config
+        }
     }
 }
 

@@ -122,6 +122,14 @@ pub fn compare_topology(before: &Config, after: &Config, changes: &mut Changes) 
     }
 }
 
+/// Records a change of the sealing keys, which ends sessions and logins at once or after a grace period.
+pub fn compare_key_generation(before: &Config, after: &Config, changes: &mut Changes) {
+    if before.key_generation != after.key_generation {
+        let values = [before, after].map(|side| side.key_generation.clone());
+        changes.add_general(ChangeKind::Setting, "key generation of sessions and logins".to_owned(), values);
+    }
+}
+
 /// Records the differences.
 pub fn compare(before: &Declared, after: &Declared, changes: &mut Changes) {
     let none = Facts::default();

@@ -12,7 +12,12 @@ use crate::output::diff::{ALL_HOSTS, ChangeKind, Uncovered, UncoveredKind};
 
 /// Records the differences, or that the nodes of a Gateway are not known.
 pub fn compare(before: &Config, after: &Config, changes: &mut Changes) {
-    let known = before.nodes.as_ref().zip(after.nodes.as_ref()).filter(|(old, new)| !old.is_empty() || !new.is_empty());
+    let has_labels = [before, after].iter().any(|side| side.nodes.as_ref().is_some_and(|nodes| !nodes.is_empty()));
+    // Manifests without the file change no node's labels.
+    if !has_labels && !before.is_sealed {
+        return;
+    }
+    let known = before.nodes.as_ref().zip(after.nodes.as_ref());
     for key in after.resources.keys().filter(|key| key.kind == Kind::Gateway) {
         let Some(selector) = after.table.node_selector(key).filter(|it| !it.is_all()) else { continue };
         let subject = format!("nodes of {}", text::gateway(key));

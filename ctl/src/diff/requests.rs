@@ -19,6 +19,7 @@ pub fn compare(before: &Config, after: &Config, log: &AccessLog) -> Diff {
     declared::compare(&old_declared, &new_declared, &mut changes);
     declared::compare_labels(before, after, &mut changes);
     declared::compare_topology(before, after, &mut changes);
+    declared::compare_key_generation(before, after, &mut changes);
     denials::compare(before, after, &mut changes);
     enrollment::compare(before, after, &mut changes);
     nodes::compare(before, after, &mut changes);

@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshgate_core::admission::GatewayPlan;
-use meshgate_core::local_reply::{DIRECT_RESPONSE, LocalReply};
 use meshgate_core::snapshot::rules::{Condition, HeaderRule, Statement, Substitution, Test};
 use meshgate_core::snapshot::{
-    AppProtocol, Authorities, BackendTarget, BackendTls, Balancing, Cors, ErrorPages, ExtendedResource, Extensions,
-    Filter, IngressBehavior, Key, Listener, NodeSelector, PageContent, Parameters, PodPort, Resource, ServiceSelector,
+    AppProtocol, Authorities, BackendTarget, BackendTls, Balancing, Cors, ExtendedResource, Extensions, Filter,
+    IngressBehavior, Key, Listener, NodeSelector, PageContent, Parameters, PodPort, Resource, ServiceSelector,
 };
 use meshgate_core::table::{Action, Branch, SettingLine, Table};
 use meshgate_core::template::{Template, Variable};
@@ -104,31 +103,23 @@ pub fn of_cors_handling(action: &Action, gateway: Option<&GatewayPlan>, branches
 
 /// Adds what the rule of an Ingress does when its canary has no ready pods. Other routes respond with 503.
 pub fn of_canary(action: &Action, facts: &mut Facts) {
-    if let [main, canary] = action.backends.as_slice()
+    if let Some(main) = action.canary_fallback()
+        && let Some(canary) = action.backends.last()
         && canary.weight > 0
         && canary.target != main.target
-        && matches!(canary.target, BackendTarget::Service { .. })
     {
         facts.setting("fallback of a canary without ready pods", text::target(&main.target));
     }
 }
 
-/// Adds the error page that replaces a local reply without a configured body.
-pub fn of_reply(config: &Config, action: &Action, reply: &LocalReply, facts: &mut Facts) {
-    let status = reply.status.as_u16();
-    if status < 400 || reply.reason == DIRECT_RESPONSE {
-        return;
-    }
-    let code = ErrorPages::code(status, reply.reason);
-    let own = action.error_pages().find(|it| it.codes.contains(&code));
-    let mut of_policies = action.policies.iter().flat_map(|policies| policies.error_pages.iter());
-    let of_policy = of_policies.find(|page| page.codes.iter().any(|codes| codes.contains(&status)));
-    if let Some(own) = own {
-        facts.setting("error pages", text::target(&own.pages.target));
-        of_auxiliary(config, &own.pages.target, facts);
-    } else if let Some(page) = of_policy {
-        facts.setting("error pages", page.content.spell());
-        of_page(config, &page.content, facts);
+/// Adds the error page that replaces a local reply.
+pub fn of_reply(config: &Config, branch: &Branch<'_>, facts: &mut Facts) {
+    if let Some(target) = branch.error_backend {
+        facts.setting("error pages", text::target(target));
+        of_auxiliary(config, target, facts);
+    } else if let Some(content) = branch.error_page {
+        facts.setting("error pages", content.spell());
+        of_page(config, content, facts);
     }
 }
 

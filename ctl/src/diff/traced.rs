@@ -112,13 +112,10 @@ impl<'c> Tracer<'c> {
         }
         if let Some(rule) = trace.rule {
             settings::of_cors_handling(rule.action, table.gateway_plan(gateway, rule.route), &trace.branches, facts);
-            let has_body = trace.branches.iter().flat_map(|branch| &branch.body).any(|body| !body.is_empty());
-            match reply {
-                None if rule.route.kind == Kind::Ingress => settings::of_canary(rule.action, facts),
-                Some(reply) if !is_conditional && !has_body => {
-                    settings::of_reply(self.config, rule.action, reply, facts)
-                }
-                _ => {}
+            if is_forwarded {
+                settings::of_canary(rule.action, facts);
+            } else if let Some(branch) = trace.branches.first().filter(|_| !is_conditional) {
+                settings::of_reply(self.config, branch, facts);
             }
         }
         self.of_branches(site, gateway, trace, facts);

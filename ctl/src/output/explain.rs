@@ -14,7 +14,7 @@ pub struct Explanation {
     pub refused: Option<u32>,
     /// The reason for that rejection.
     pub reason: Option<String>,
-    /// One entry for each Gateway port that has a listener for the host.
+    /// One entry for each Gateway port that has a listener for the host, the most specific host first.
     pub explained: Vec<Explained>,
     /// The client that was assumed, if a source or service account is given.
     pub client: Option<String>,
@@ -43,6 +43,15 @@ pub struct Explained {
     pub policies: Vec<AppliedPolicy>,
     /// The settings that result from them.
     pub settings: Vec<AppliedSetting>,
+    /// The `Location` of a redirect.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub location: Option<String>,
+    /// The `backend`, `host` and `path` of each rewrite.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub rewrites: Vec<proto::RewrittenRequest>,
+    /// Why the peer does not listen on the port.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bind_error: Option<String>,
 }
 
 /// A RoutePolicy, or an `ExternalAuth` filter of a listener.
@@ -75,7 +84,8 @@ impl Explained {
     /// Whether the request is forwarded or gets a local reply that is no error, whichever backend is chosen.
     pub fn succeeds(&self) -> bool {
         let shares = self.possible.iter().filter(|reply| reply.percent.is_some());
-        self.status.into_iter().chain(shares.map(|reply| reply.status)).all(|status| status < 400)
+        self.bind_error.is_none()
+            && self.status.into_iter().chain(shares.map(|reply| reply.status)).all(|status| status < 400)
     }
 
     /// Whether the request is rejected before any rule handles it, even if one matches.
@@ -136,6 +146,18 @@ impl From<proto::ExplainResponse> for Explanation {
     }
 }
 
+impl From<proto::ExplainUrlResponse> for Explanation {
+    fn from(detailed: proto::ExplainUrlResponse) -> Self {
+        let mut explanation = Self::from(detailed.response.unwrap_or_default());
+        for (explained, details) in explanation.explained.iter_mut().zip(detailed.details) {
+            explained.location = some(details.location);
+            explained.rewrites = details.rewrites;
+            explained.bind_error = some(details.bind_error);
+        }
+        explanation
+    }
+}
+
 impl From<proto::Explained> for Explained {
     fn from(explained: proto::Explained) -> Self {
         let applied = explained.applied.unwrap_or_default();
@@ -162,6 +184,9 @@ impl From<proto::Explained> for Explained {
             gateway_kind: some(explained.gateway_kind).unwrap_or_else(|| "Gateway".to_owned()),
             policies: applied.policies.into_iter().map(policy).collect(),
             settings: applied.settings.into_iter().map(setting).collect(),
+            location: None,
+            rewrites: Vec::new(),
+            bind_error: None,
         }
     }
 }

@@ -177,3 +177,53 @@ fn policies_are_listed_with_the_source_of_each_setting() {
     assert_eq!(explained["settings"][1]["overrides"][0], "routepolicy/default/edge");
     assert!(!json.contains("0123456789abcdef") && !json.contains("till"), "{json}");
 }
+
+const OWN_HOST: &str = "
+{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: zone},
+ spec: {gatewayClassName: ours, listeners: [{name: http, port: 8082, protocol: HTTP},
+  {name: https, port: 8443, protocol: HTTPS, tls: {certificateRefs: [{name: deleted}]}}]}}
+---
+{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: own},
+ spec: {parentRefs: [{name: zone}], hostnames: [own.test], rules: [
+  {backendRefs: [{name: none, port: 80}]},
+  {matches: [{path: {value: /moved}}], filters: [{type: RequestRedirect, requestRedirect: {hostname: new.test}}]},
+  {matches: [{path: {value: /v1}}], backendRefs: [{name: empty, port: 80}], filters: [{type: URLRewrite,
+   urlRewrite: {hostname: inner.test, path: {type: ReplacePrefixMatch, replacePrefixMatch: /v2}}}]}]}}
+---
+{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: stray},
+ spec: {parentRefs: [{name: zone, sectionName: typo}], hostnames: [stray.test]}}
+";
+
+fn explain_own_host(question: &str) -> fake::Run {
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("all.yaml"), format!("---{MANIFESTS}---{OWN_HOST}")).unwrap();
+    fake::run(&format!("explain -f {} {question}", folder.path().display()))
+}
+
+#[test]
+fn the_most_specific_host_leads_and_decides_the_exit_code() {
+    let run = explain_own_host("own.test/");
+    assert!(run.stdout.starts_with("gateway/default/zone, port 8082: 500"), "{}", run.stdout);
+    assert!(run.stdout.contains("web, port 8080: httproute/default/shop#0"), "{}", run.stdout);
+    assert_eq!(run.code, 1);
+    assert_eq!(explain_own_host("other.test/").code, 0);
+}
+
+#[test]
+fn redirects_and_rewrites_show_their_result() {
+    for (url, line) in [
+        ("own.test/moved?a=1", "  Location: http://new.test:8082/moved?a=1"),
+        ("own.test/v1/x?a=1", "  rewritten for service/default/empty:80: inner.test/v2/x?a=1"),
+    ] {
+        assert_eq!(explain_own_host(url).stdout.lines().nth(1), Some(line));
+    }
+    assert!(!explain_own_host("other.test/?a=1").stdout.contains("rewritten"));
+}
+
+#[test]
+fn the_finding_of_an_unserved_listener_or_route_is_named() {
+    assert!(explain_own_host("https://own.test:8443/").stderr.contains("MG0103 gateway/default/zone"));
+    let stray = explain_own_host("stray.test/").stderr;
+    assert!(stray.contains("MG0301 httproute/default/stray") && !stray.contains("MG0103"), "{stray}");
+    assert!(!explain_own_host("own.test/moved").stderr.contains("MG0301"));
+}

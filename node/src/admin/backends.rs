@@ -1,4 +1,4 @@
-//! The `Backends` service, which `meshctl explain --backend` calls.
+//! The `Backends` service, which `meshctl explain` calls.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use meshgate_proto::admin::backends_server::Backends;
 use meshgate_wire::admin_messages;
 use tonic::{Request, Response, Status};
 
-use super::AdminContext;
+use super::{AdminContext, head_to_proto};
 
 pub(super) struct BackendsService(pub(super) Arc<AdminContext>);
 
@@ -21,4 +21,24 @@ impl Backends for BackendsService {
             self.0.applied.borrow().clone().ok_or_else(|| Status::unavailable("this peer has no configuration yet"))?;
         Ok(Response::new(admin_messages::explain_backend(&applied.table, request.get_ref())))
     }
+
+    async fn explain_url(
+        &self,
+        request: Request<pb::ExplainRequest>,
+    ) -> Result<Response<pb::ExplainUrlResponse>, Status> {
+        explain_url(&self.0, request.get_ref()).map(Response::new)
+    }
+}
+
+/// Explains a request with this peer's table, settings and sockets.
+pub(super) fn explain_url(
+    context: &AdminContext,
+    request: &pb::ExplainRequest,
+) -> Result<pb::ExplainUrlResponse, Status> {
+    let applied = context.configured()?;
+    let mut detailed =
+        admin_messages::explain_url(&applied.table, &context.sender, &context.surroundings.bound(), request)
+            .map_err(|error| Status::invalid_argument(format!("invalid request: {error}")))?;
+    detailed.response.get_or_insert_default().head = Some(head_to_proto(applied.id()));
+    Ok(detailed)
 }

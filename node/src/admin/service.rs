@@ -27,7 +27,7 @@ use tonic::transport::server::{Router, TcpIncoming};
 use tonic::{Request, Response, Status};
 
 use super::ambient::AmbientService;
-use super::backends::BackendsService;
+use super::backends::{BackendsService, explain_url};
 use super::fan_out::{LEADER_TIMEOUT, ask_leader};
 use super::heads::{Ask, current_members};
 use super::inspect::{InspectService, Inspector};
@@ -167,10 +167,7 @@ impl Admin for Service {
     }
 
     async fn explain(&self, request: Request<pb::ExplainRequest>) -> Result<Response<pb::ExplainResponse>, Status> {
-        let applied = self.context.configured()?;
-        let explained = admin_messages::explain_with(&applied.table, &self.context.sender, request.get_ref())
-            .map_err(|error| Status::invalid_argument(format!("invalid request: {error}")))?;
-        Ok(Response::new(pb::ExplainResponse { head: Some(head_to_proto(applied.id())), ..explained }))
+        Ok(Response::new(explain_url(&self.context, request.get_ref())?.response.unwrap_or_default()))
     }
 
     async fn list_peers(&self, _: Request<pb::ListPeersRequest>) -> Result<Response<pb::ListPeersResponse>, Status> {

@@ -293,4 +293,16 @@ fn explain_gives_the_status_that_the_client_gets() {
     assert!(replies.split(", ").all(|reply| certain.contains(reply)), "{certain:?}");
     // A login always names the redirect that a browser would get, too.
     assert!(possible.contains("401 login_required"), "{possible:?}");
+    peer.runtime.block_on(assert_bound_port_is_explained(&peer));
+}
+
+/// A URL with the port that a listener is bound on leads to that listener.
+async fn assert_bound_port_is_explained(peer: &Administered) {
+    let mut client = peer.client.clone();
+    let bound = client.get_status(GetStatusRequest {}).await.unwrap().into_inner().bound;
+    let address = &bound.iter().find(|bound| bound.port == 80).unwrap().address;
+    assert!(address.ends_with(":18080"), "{address}");
+    let request = ExplainRequest { method: "GET".into(), url: format!("http://{address}/"), ..Default::default() };
+    let explained = client.explain(request).await.unwrap().into_inner().explained;
+    assert!(explained.iter().any(|it| it.port == 80), "{explained:?}");
 }

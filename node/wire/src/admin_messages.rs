@@ -1,12 +1,14 @@
 //! Converts table queries to admin API messages. Peers use it to respond to `meshctl`, which also uses it offline.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use http::{Request, request};
 use meshgate_core::sanitize::path::escaped;
-use meshgate_core::snapshot::{Frontend, Key, Kind};
-use meshgate_core::table::{MatchOutcome, PolicyReport, RouteExplanation, RouteLine, Sender, Table};
+use meshgate_core::snapshot::{Frontend, HostPattern, Key, Kind};
+use meshgate_core::table::{
+    DetailedExplanation, MatchOutcome, PolicyReport, RouteExplanation, RouteLine, Sender, Table,
+};
 use meshgate_proto::admin as pb;
 
 /// The kind, namespace and name of a route's parent: a Gateway or a Service.
@@ -101,7 +103,9 @@ fn applied(report: PolicyReport) -> Option<pb::AppliedPolicies> {
 /// The method, URL or a header is invalid.
 pub fn explain(table: &Table, request: &pb::ExplainRequest) -> Result<pb::ExplainResponse, http::Error> {
     let client = Client::of(table, request).unwrap_or_default();
-    Ok(explain_for(table, &Sender::default(), client, parts(request)?, &request.gateway))
+    Ok(explain_for(table, &Sender::default(), &[], client, parts(request)?, &request.gateway)
+        .response
+        .unwrap_or_default())
 }
 
 /// Explains how a request would be handled. `peer` has the peer's settings; the client is described in `request`.
@@ -109,8 +113,31 @@ pub fn explain(table: &Table, request: &pb::ExplainRequest) -> Result<pb::Explai
 /// # Errors
 /// The method, the URL, a header or the client is invalid.
 pub fn explain_with(table: &Table, peer: &Sender, request: &pb::ExplainRequest) -> Result<pb::ExplainResponse, String> {
+    Ok(explain_url(table, peer, &[], request)?.response.unwrap_or_default())
+}
+
+/// Like [`explain_with`], with the results of redirects and rewrites. The URL may have the port of one of `sockets`.
+///
+/// # Errors
+/// The method, the URL, a header or the client is invalid.
+pub fn explain_url(
+    table: &Table,
+    peer: &Sender,
+    sockets: &[pb::Bound],
+    request: &pb::ExplainRequest,
+) -> Result<pb::ExplainUrlResponse, String> {
     let parts = parts(request).map_err(|error| error.to_string())?;
-    Ok(explain_for(table, peer, Client::of(table, request)?, parts, &request.gateway))
+    Ok(explain_for(table, peer, sockets, Client::of(table, request)?, parts, &request.gateway))
+}
+
+/// A sort key that puts first the Gateway with the most specific host, then one with a matching rule, then one at
+/// which the request succeeds.
+pub fn relevance(explained: &pb::Explained) -> impl Ord + use<> {
+    let routes = explained.tried.iter().filter_map(|tried| tried.route.as_ref());
+    let host = routes.map(|route| HostPattern::of_ingress(&route.host).specificity()).min();
+    let is_unmatched = explained.tried.iter().all(|tried| tried.verdict != "taken");
+    let partly_fails = explained.possible.iter().any(|reply| reply.percent > 0.0 && reply.status >= 400);
+    (host.unwrap_or(HostPattern::Any.specificity()), is_unmatched, explained.status >= 400, partly_fails)
 }
 
 /// Lists every way to a Service.
@@ -133,20 +160,55 @@ pub fn explain_backend(table: &Table, request: &pb::ExplainBackendRequest) -> pb
 fn explain_for(
     table: &Table,
     peer: &Sender,
+    sockets: &[pb::Bound],
     client: Client,
     parts: request::Parts,
     gateway: &str,
-) -> pb::ExplainResponse {
+) -> pb::ExplainUrlResponse {
     let sender = Sender { address: client.address, ..peer.clone() };
     let mut response = pb::ExplainResponse { client: client.description, ..pb::ExplainResponse::default() };
-    match client.table.as_ref().unwrap_or(table).explain_from(&sender, parts, |key| is_meant(key, gateway)) {
-        Ok(explained) => response.explained = explained.into_iter().map(explanation_to_proto).collect(),
+    let mut detailed = pb::ExplainUrlResponse::default();
+    let asked = parts.uri.port_u16();
+    let is_asked = |socket: &pb::Bound| socket.address.parse::<SocketAddr>().is_ok_and(|it| Some(it.port()) == asked);
+    let is_bound = |key: &Key, port: u16| sockets_of(sockets, key, port).into_iter().any(is_asked);
+    let table = client.table.as_ref().unwrap_or(table);
+    match table.explain_in_detail(&sender, parts, |key| is_meant(key, gateway), is_bound) {
+        Ok(explained) => {
+            let mut all = Vec::from_iter(
+                explained.into_iter().map(|one| (details(&one, sockets), explanation_to_proto(one.route))),
+            );
+            all.sort_by_cached_key(|(_, explained)| relevance(explained));
+            (detailed.details, response.explained) = all.into_iter().unzip();
+        }
         Err(refused) => {
             response.refused = refused.status.as_u16().into();
             refused.reason.clone_into(&mut response.reason);
         }
     }
-    response
+    detailed.response = Some(response);
+    detailed
+}
+
+fn sockets_of<'s>(sockets: &'s [pb::Bound], gateway: &Key, port: u16) -> Vec<&'s pb::Bound> {
+    let gateway = gateway.to_string();
+    sockets.iter().filter(|socket| socket.port == u32::from(port) && socket.gateway == gateway).collect()
+}
+
+fn details(explained: &DetailedExplanation<'_>, sockets: &[pb::Bound]) -> pb::ExplainedDetails {
+    let mut details = pb::ExplainedDetails::default();
+    details.location = explained.location.clone().unwrap_or_default();
+    for rewrite in &explained.rewrites {
+        let mut message = pb::RewrittenRequest::default();
+        message.backend.clone_from(&rewrite.backend);
+        message.host.clone_from(&rewrite.host);
+        message.path.clone_from(&rewrite.path);
+        details.rewrites.push(message);
+    }
+    let own = sockets_of(sockets, explained.route.gateway, explained.route.port);
+    if let Some(failed) = own.first().filter(|_| own.iter().all(|socket| !socket.error.is_empty())) {
+        details.bind_error.clone_from(&failed.error);
+    }
+    details
 }
 
 /// The client of an explained request.

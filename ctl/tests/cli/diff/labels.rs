@@ -82,3 +82,35 @@ fn leaving_the_mesh_or_exempting_a_port_changes_a_restriction() {
     let (_, exempt) = report(strict, &replaced(strict, "{}", "{meshgate.dev/plain-ports: '80'}"));
     assert_eq!(changes(&exempt), [["changed_restriction", "*", "enrollment of pod/default/cart"]]);
 }
+
+#[test]
+fn an_unchanged_selector_passes_strict_without_node_labels() {
+    for sides in ["before after", "old new", "old after"] {
+        let run = folders("", "").run(&format!("{sides} --strict"));
+        assert_eq!(run.code, 0, "{sides}: {}", run.stdout);
+    }
+}
+
+#[test]
+fn a_local_traffic_policy_is_a_setting() {
+    let (_, report) = report(SITE, &replaced(SITE, "clusterIP:", "internalTrafficPolicy: Local, clusterIP:"));
+    assert_eq!(changes(&report), [["setting", "*", "traffic distribution of service/default/cart"]]);
+}
+
+#[test]
+fn excluding_a_destination_changes_a_restriction() {
+    let pod = "{apiVersion: v1, kind: Namespace, metadata: {name: default, labels: {meshgate.dev/mesh: permissive}}}
+{apiVersion: v1, kind: Pod, metadata: {name: cart, annotations: {}}, spec: {nodeName: a}, status: {phase: Running, podIP: 10.1.1.1}}";
+    let (_, report) = report(pod, &replaced(pod, "{}", "{meshgate.dev/exclude-outbound: 192.0.2.0/24}"));
+    assert_eq!(changes(&report), [["changed_restriction", "*", "enrollment of pod/default/cart"]]);
+}
+
+#[test]
+fn a_new_key_generation_is_a_setting() {
+    let secret = "{apiVersion: v1, kind: Secret, metadata: {name: meshgate-ca, annotations: {meshgate.dev/key-generation: first}}}";
+    let before = [SITE, secret].concat();
+    assert_eq!(report(&before, &before).0, 0);
+    let (code, report) = report(&before, &replaced(&before, "first", "second"));
+    assert_eq!(changes(&report), [["setting", "*", "key generation of sessions and logins"]]);
+    assert_eq!(code, 1);
+}

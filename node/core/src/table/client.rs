@@ -93,3 +93,14 @@ impl Table {
         Some(Key::new(Kind::Service, namespace, name)).filter(|service| self.knows(service))
     }
 }
+
+/// The port that the client most likely dialled. If a proxy in front changed the scheme, that is the scheme's default
+/// port, not the listener's.
+#[inline]
+pub fn public_port(listener_port: u16, has_tls: bool, is_secure: bool) -> u16 {
+    match (has_tls, is_secure) {
+        (false, true) => 443,
+        (true, false) => 80,
+        _ => listener_port,
+    }
+}

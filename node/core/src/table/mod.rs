@@ -75,7 +75,7 @@ pub use admitted::AdmittedTraffic;
 pub use ambient::CaptureScope;
 pub use applied::{AppliedPolicies, AppliedPolicy};
 pub use capture_plan::CapturePlan;
-pub use client::{forwarded_tls, trusted_ranges};
+pub use client::{forwarded_tls, public_port, trusted_ranges};
 use gateway::{GatewayEntry, ListenerEntry};
 pub use layer4::Layer4Match;
 use listening::Certificates;
@@ -93,7 +93,7 @@ pub use report::{
     BackendPath, CertificateUse, Forecast, MatchOutcome, PolicyLine, PolicyReport, PossibleReply, Reply,
     RouteExplanation, Sender, ServingEndpoint,
 };
-pub use report::{Branch, Guards, ServedMatch, Trace};
+pub use report::{Branch, DetailedExplanation, Guards, RewrittenRequest, ServedMatch, Trace};
 pub use restricted_pods::ProducerRule;
 use route::CompiledRoute;
 pub use route_policies::PortCheck;

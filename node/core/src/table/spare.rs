@@ -20,6 +20,13 @@ impl Action {
             _ => None,
         })
     }
+
+    /// The backend that gets the requests of an Ingress's canary, the last backend, while that has no ready pods.
+    #[inline]
+    pub fn canary_fallback(&self) -> Option<&Backend> {
+        let [main, canary] = self.backends.as_slice() else { return None };
+        (self.ingress.has_canary && matches!(canary.target, BackendTarget::Service { .. })).then_some(main)
+    }
 }
 
 impl Table {
@@ -32,9 +39,8 @@ impl Table {
     /// The first backend of a rule, if `chosen` is a canary without ready pods.
     #[inline]
     pub fn instead_of_canary<'t>(&self, action: &'t Action, chosen: &Backend) -> Option<&'t Backend> {
-        let [main, canary] = action.backends.as_slice() else { return None };
-        let is_service = action.ingress.has_canary && matches!(canary.target, BackendTarget::Service { .. });
-        (is_service && std::ptr::eq(canary, chosen) && self.available(&canary.target).is_none()).then_some(main)
+        let main = action.canary_fallback()?;
+        (std::ptr::eq(action.backends.last()?, chosen) && self.available(&chosen.target).is_none()).then_some(main)
     }
 
     /// Where the requests for a backend go, which may be the rule's fallback. A host outside the cluster has no port.

@@ -11,6 +11,7 @@ use http::{HeaderValue, StatusCode, Uri, Version, request};
 
 use super::forecast::{Forecast, Reply, RoutedRequest, summary};
 use super::lines::line;
+use super::targets::DetailedExplanation;
 use crate::evaluate::Plan;
 use crate::local_reply::{CLIENT_DENIED, LocalReply};
 use crate::sanitize::{self, Canonical, Cidr, Connection, Refused};
@@ -190,8 +191,24 @@ impl Table {
         parts: request::Parts,
         wanted: impl Fn(&Key) -> bool,
     ) -> Result<Vec<RouteExplanation<'_>>, Refused> {
+        let explained = self.explain_in_detail(sender, parts, wanted, |_, _| false)?;
+        Ok(explained.into_iter().map(|detailed| detailed.route).collect())
+    }
+
+    /// Like [`Table::explain_from`], with the results of redirects and rewrites. `is_bound` tells whether a Gateway's
+    /// declared port is bound on the port of the URL.
+    ///
+    /// # Errors
+    /// The request is invalid, so every Gateway rejects it before routing ([`sanitize::request`]).
+    pub fn explain_in_detail(
+        &self,
+        sender: &Sender,
+        parts: request::Parts,
+        wanted: impl Fn(&Key) -> bool,
+        is_bound: impl Fn(&Key, u16) -> bool,
+    ) -> Result<Vec<DetailedExplanation<'_>>, Refused> {
         let sent = Sent::new(parts, sender);
-        let entrances = self.entrances(&sent).into_iter().filter(|(gateway, _)| wanted(gateway));
+        let entrances = self.entrances(&sent, is_bound).into_iter().filter(|(gateway, _)| wanted(gateway));
         let serving = BTreeSet::from_iter(entrances.filter_map(|(gateway, port)| self.serving(gateway, port, &sent)));
         let received: Vec<_> = serving
             .into_iter()
@@ -202,13 +219,16 @@ impl Table {
         }
         let explained = received.into_iter().filter_map(|(gateway, port, received)| match received {
             Ok(received) => self.explain_at((gateway, port), &sent, &received),
-            Err(refused) => Some(rejection((gateway, port), (refused.status.as_u16(), refused.reason), Vec::new())),
+            Err(refused) => {
+                let reply = (refused.status.as_u16(), refused.reason);
+                Some(DetailedExplanation::plain(rejection((gateway, port), reply, Vec::new())))
+            }
         });
         Ok(explained.collect())
     }
 
     /// The Gateways or the Service frontend at which the request could arrive, each with a port; sorted.
-    fn entrances(&self, sent: &Sent<'_>) -> Vec<(&Key, u16)> {
+    fn entrances(&self, sent: &Sent<'_>, is_bound: impl Fn(&Key, u16) -> bool) -> Vec<(&Key, u16)> {
         let mut asked = sent.port;
         let mut gateways: Vec<&Key> = self.gateways().collect();
         if let Some(client) = sent.sender.address {
@@ -221,7 +241,7 @@ impl Table {
         }
         gateways.sort_unstable();
         let ports = gateways.into_iter().flat_map(|key| self.ports(key, sent.tls).map(move |port| (key, port)));
-        ports.filter(|(_, port)| asked.is_none_or(|asked| asked == *port)).collect()
+        ports.filter(|(gateway, port)| asked.is_none_or(|asked| asked == *port || is_bound(gateway, *port))).collect()
     }
 
     /// The Gateway and port that serve a request which arrives at these. Returns `None` if a successor is missing.
@@ -282,12 +302,12 @@ impl Table {
         (gateway, port): (&'t Key, u16),
         sent: &Sent<'_>,
         received: &Received,
-    ) -> Option<RouteExplanation<'t>> {
+    ) -> Option<DetailedExplanation<'t>> {
         if self.node_set(gateway).is_some_and(|set| set.members.is_empty()) {
             return None;
         }
         if let Some(explanation) = self.explain_passthrough((gateway, port), sent) {
-            return Some(explanation);
+            return Some(DetailedExplanation::plain(explanation));
         }
         let (entry, _) = self.select_listener(gateway, port, &received.canonical.host)?;
         let head = received.head(sent, entry);
@@ -297,15 +317,17 @@ impl Table {
             Err(reply) if reply.status == StatusCode::NOT_FOUND => {
                 let forecast = Forecast::unrouted(self, gateway, received.client(sent, gateway), head.headers);
                 let rejected = rejection((gateway, port), forecast.reply.unwrap_or(summary(reply)), tried);
-                return Some(RouteExplanation { forecast, ..rejected });
+                return Some(DetailedExplanation::plain(RouteExplanation { forecast, ..rejected }));
             }
-            Err(reply) => return Some(rejection((gateway, port), summary(reply), tried)),
+            Err(reply) => return Some(DetailedExplanation::plain(rejection((gateway, port), summary(reply), tried))),
         };
         let matched = selected.matched;
         let routed = self.routed(gateway, port, sent, received, selected);
         let mut served = self.served((gateway, port), &matched, tried, routed.forecast());
         served.policies.policies.extend(routed.deciding.take());
-        Some(RouteExplanation { rejected: routed.unrouted.and(served.forecast.reply), ..served })
+        served.rejected = routed.unrouted.as_ref().and(served.forecast.reply);
+        let trace = routed.trace(received.variables(sent, gateway, port, matched.route));
+        Some(DetailedExplanation::traced(served, &received.canonical, &trace.branches))
     }
 
     /// Routes a request and runs its request rules. The error is the reply to a request that has no rule at all.

@@ -14,6 +14,7 @@ use crate::sanitize::Canonical;
 use crate::snapshot::{Authorities, Backend, BackendTarget, ExternalTarget, InspectedRequest, Key, Kind, Transport};
 use crate::table::{
     AppliedPolicy, Denial, Endpoint, Flow, Matched, Origin, PolicyLine, RequestHead, Ruling, ServicePort, Table,
+    public_port,
 };
 
 /// The status and reason of a local reply.
@@ -174,7 +175,7 @@ pub(super) struct Prediction<'a> {
     pub(super) may_have_claims: bool,
     /// The result of the request rules, once the request is routed.
     rules: Option<&'a Plan<'a>>,
-    progress: Progress<'a>,
+    pub(super) progress: Progress<'a>,
     /// The policies that have admitted the request on another rule.
     passed: &'a [AppliedPolicy],
     possible: Vec<PossibleReply>,
@@ -210,7 +211,7 @@ impl Request for Prediction<'_> {
     }
 
     fn public_port(&self) -> u16 {
-        self.request.port
+        public_port(self.request.port, self.request.tls, self.request.secure)
     }
 
     fn declared_length(&self) -> u64 {
@@ -235,11 +236,15 @@ impl<'a> Prediction<'a> {
         }
     }
 
+    /// The error page for a reply of the current step.
+    pub(super) fn page(&self, reply: &LocalReply) -> Option<Page<'a>> {
+        let response = ErrorResponse::Local(reply.reason);
+        self.progress.page(self.request.matched.action, self, reply.status.as_u16(), response)
+    }
+
     /// Whether an error backend's response replaces a reply of the current step.
     fn asks_error_backend(&self, reply: &LocalReply) -> bool {
-        let response = ErrorResponse::Local(reply.reason);
-        let page = self.progress.page(self.request.matched.action, self, reply.status.as_u16(), response);
-        matches!(page, Some(Page::Response(_)))
+        matches!(self.page(reply), Some(Page::Response(_)))
     }
 
     fn has_error_backend(&self) -> bool {

@@ -1,4 +1,4 @@
-//! Follows a request through the admission plan to each of its backends, for `meshctl diff`.
+//! Follows a request through the admission plan to each of its backends, for `meshctl diff` and `explain`.
 //!
 //! The client is assumed to pass every check of its address or credentials, and every backend to have a pod. The trace
 //! lists those checks instead, so that it shows both who is admitted and what happens then.
@@ -9,10 +9,10 @@ use http::request;
 use super::explain::{Sender, Sent};
 use super::forecast::{Prediction, RoutedRequest};
 use super::trace_headers::HeaderTrace;
-use crate::admission::{Need, Phase, is_exempt};
+use crate::admission::{Need, Page, Phase, is_exempt};
 use crate::local_reply::{self, LocalReply};
 use crate::snapshot::rules::Statement;
-use crate::snapshot::{AccessRules, Backend, BackendTarget, Filter, Key, Listener};
+use crate::snapshot::{AccessRules, Backend, BackendTarget, Filter, Key, Listener, PageContent};
 use crate::table::{Matched, SettingLine, Table, forwarded_tls};
 use crate::template::RequestVariables;
 
@@ -59,6 +59,10 @@ pub struct Branch<'a> {
     pub reply: Option<LocalReply>,
     /// The body of that reply, if the configuration sets one.
     pub body: Option<Vec<u8>>,
+    /// The Ingress's error backend whose response replaces that reply.
+    pub error_backend: Option<&'a BackendTarget>,
+    /// The page of a policy that replaces its body.
+    pub error_page: Option<&'a PageContent>,
     /// Whether the request has met a check of its address or credentials.
     pub is_checked: bool,
     /// The path and query that the backend gets.
@@ -111,7 +115,7 @@ impl Table {
 }
 
 impl<'a> RoutedRequest<'a> {
-    fn trace(&'a self, variables: RequestVariables<'a>) -> Trace<'a> {
+    pub(super) fn trace(&'a self, variables: RequestVariables<'a>) -> Trace<'a> {
         let plan = self.plan.as_ref();
         let action = self.matched.action;
         let mut prediction = self.prediction();
@@ -227,13 +231,19 @@ impl<'a> Tracer<'a> {
         Ok(())
     }
 
-    fn finish(self, prediction: &Prediction<'_>, reply: Option<LocalReply>) -> Branch<'a> {
+    fn finish(mut self, prediction: &Prediction<'a>, reply: Option<LocalReply>) -> Branch<'a> {
+        match reply.as_ref().and_then(|reply| prediction.page(reply)) {
+            Some(Page::Response(_)) => {
+                self.branch.error_backend = prediction.progress.error_pages().map(|errors| &errors.pages.target);
+            }
+            Some(Page::Body(page)) => self.branch.error_page = Some(&page.content),
+            None => {}
+        }
         let request = prediction.request;
         let rewritten = request.plan.as_ref().and_then(|plan| plan.query.as_deref());
-        let query = rewritten.or(request.canonical.query.as_deref()).filter(|query| !query.is_empty());
         let own_headers = |reply: &LocalReply| reply.headers.as_deref().cloned().unwrap_or_default();
         Branch {
-            target: query.map_or_else(|| prediction.path.clone(), |query| format!("{}?{query}", prediction.path)),
+            target: target(&prediction.path, rewritten.or(request.canonical.query.as_deref())),
             request_headers: self.headers.of_request(),
             response_headers: match &reply {
                 Some(reply) => self.headers.of_reply(reply.status.as_u16(), own_headers(reply)),
@@ -245,6 +255,11 @@ impl<'a> Tracer<'a> {
             ..self.branch
         }
     }
+}
+
+/// Joins a path and a query.
+pub(super) fn target(path: &str, query: Option<&str>) -> String {
+    query.filter(|query| !query.is_empty()).map_or_else(|| path.to_owned(), |query| format!("{path}?{query}"))
 }
 
 /// Whether a step refuses a request only because it has no credentials.
