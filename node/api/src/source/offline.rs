@@ -48,6 +48,27 @@ impl Offline {
         Ok((read, manifests))
     }
 
+    /// Like [`Self::read`], and also returns an annotation of the Secret with this name, in any namespace.
+    ///
+    /// # Errors
+    /// A path does not exist, or is a folder that cannot be listed.
+    pub fn read_with_secret_annotation(
+        paths: &[PathBuf],
+        ingress_class: Option<String>,
+        secret: &str,
+        annotation: &str,
+    ) -> io::Result<(Self, Option<String>)> {
+        let mut value = None;
+        let read = Self::read_each(paths, ingress_class, |text| {
+            if value.is_none() && text.contains(annotation) {
+                value = document::manifests(text)
+                    .filter(|it| it["kind"] == "Secret" && it["metadata"]["name"] == secret)
+                    .find_map(|it| it["metadata"]["annotations"][annotation].as_str().map(str::to_owned));
+            }
+        })?;
+        Ok((read, value))
+    }
+
     /// Calls `each` with the text of every file.
     fn read_each(paths: &[PathBuf], ingress_class: Option<String>, mut each: impl FnMut(&str)) -> io::Result<Self> {
         let mut directory = Directory::detached(Review { ingress_class });
