@@ -22,7 +22,7 @@ use super::handshake::accept_tls;
 use super::sniff::sniff;
 use super::worker::Worker;
 use super::{http2, layer4, proxy_protocol};
-use crate::proxy::{Caller, ClientBody, ConnectionInfo, ResponseBody, handle, refuse};
+use crate::proxy::{Caller, ClientBody, ConnectionInfo, ResponseBody, handle, refuse, refuse_input};
 
 /// Serves a connection until it ends.
 pub(super) async fn serve(worker: Arc<Worker>, accepted: Accepted) {
@@ -245,6 +245,10 @@ impl h1::Service for ProxyService {
 
     fn refuse(&self, refused: h1::Refused) -> Response<ResponseBody> {
         refuse(&self.worker.local, &self.info, refused)
+    }
+
+    fn refuse_input(&self, refused: h1::Refused, input: &[u8]) -> Response<ResponseBody> {
+        refuse_input(&self.worker.local, &self.info, refused, input)
     }
 
     fn leaves(&self) -> bool {

@@ -45,6 +45,7 @@ pub(crate) use layer4::{
 };
 pub use layer4::{Layer4Session, SessionInfo};
 pub use policy::authorization::UNKNOWN_POD_GRACE;
+pub(crate) use request::refuse_input;
 pub use request::{handle, refuse};
 pub use state::authentication::Authentication;
 pub use state::caller::Caller;

@@ -28,6 +28,7 @@ use crate::flaky_backend::{Act, Shaky};
 use crate::interim::Hinting;
 use crate::log::{Log, lines};
 use crate::mesh::Options;
+use crate::rejected::{next_event, tap};
 use crate::stream::settled;
 use crate::tls::{client, connect as over_tcp, two_hosts};
 use crate::tls_clients::{Authority, start, trust};
@@ -320,4 +321,15 @@ async fn the_connection_window_grows_after_a_large_upload() {
     }
     mesh.drain.advance(Phase::Cut);
     mesh.ended().await;
+}
+
+#[tokio::test]
+async fn a_tap_shows_the_target_of_a_rejected_request() {
+    let a = Backend::start("a").await;
+    let (mesh, address, _) = two_hosts(options(EdgeConfig::default()), &a).await;
+    let mut tap = tap(&mesh, "a.example");
+    let mut client = H3::connect(address, "a.example").await.unwrap();
+    client.send(Method::DELETE, "https://a.example/100%?secret", Bytes::new()).await;
+    assert_eq!(next_event(&mut tap).await, "400 DELETE a.example/100%");
+    mesh.stop().await;
 }

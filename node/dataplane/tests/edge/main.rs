@@ -54,6 +54,7 @@ mod pod_faults;
 mod policy;
 mod proxy_protocol;
 mod rate_limits;
+mod rejected;
 mod resources;
 mod responses;
 mod retries;

@@ -116,6 +116,7 @@ async fn each_attempt_has_its_time_and_all_have_the_requests() {
     let started = Instant::now();
     let answer = ask(address, Method::GET, 0).await;
     assert_eq!(answer.status, 504, "{}", answer.text());
+    assert!(answer.header("x-meshgate-attempts").parse::<u32>().unwrap() > 1);
     // Where no pause fits any more, the answer comes at once.
     assert!((700..5_000).contains(&started.elapsed().as_millis()), "{:?}", started.elapsed());
     assert!(shaky.requests() > 4, "{}", shaky.requests());

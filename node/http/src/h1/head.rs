@@ -58,7 +58,7 @@ impl Scan {
 /// of its header names.
 ///
 /// # Errors
-/// The input does not begin with a request.
+/// The input does not begin with a request. It then still begins with the rejected head.
 pub(super) fn take_request(
     scan: &mut Scan,
     input: &mut BytesMut,
@@ -78,11 +78,18 @@ pub(super) fn take_request(
     let Some(end) = end else { return check_incomplete(allowed, max_head).map(|()| None) };
     *scan = Scan::default();
     let head = input.split_to(end).freeze();
-    let mut parts = request(&head)?;
+    let mut parts = request(&head).inspect_err(|_| put_back(&head, input))?;
     if keep_case {
         parts.extensions.insert(HeaderCase::of(&head));
     }
     Ok(Some(parts))
+}
+
+/// What followed the head is dropped, because the connection closes.
+#[cold]
+fn put_back(head: &[u8], input: &mut BytesMut) {
+    input.clear();
+    input.extend_from_slice(head);
 }
 
 /// Rejects an incomplete head that can no longer become a valid request.

@@ -37,6 +37,11 @@ pub trait Service: Sync {
     /// Builds the response to a rejected request head.
     fn refuse(&self, refused: Refused) -> Response<Self::Body>;
 
+    /// Like [`Service::refuse`], with the bytes that have arrived. They begin with the head, which may be incomplete.
+    fn refuse_input(&self, refused: Refused, _input: &[u8]) -> Response<Self::Body> {
+        self.refuse(refused)
+    }
+
     /// Returns whether to close the connection after the response that is about to be written.
     fn leaves(&self) -> bool;
 }

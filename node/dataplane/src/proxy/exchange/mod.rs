@@ -5,6 +5,7 @@ pub(crate) mod client_body;
 pub(crate) mod compressor;
 pub(crate) mod editor;
 pub(crate) mod grpc;
+pub(crate) mod rejected;
 pub(crate) mod reply;
 pub mod response_body;
 pub(crate) mod tee;

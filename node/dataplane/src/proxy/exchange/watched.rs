@@ -17,7 +17,8 @@ pub(super) struct Watched {
     /// A tap is open, and the Gateway has not turned off its access log. Otherwise the request is only counted.
     tappable: bool,
     client: IpAddr,
-    method: Method,
+    /// `None` if the head was too malformed to tell.
+    pub(super) method: Option<Method>,
     host: String,
     path: String,
     endpoint: Option<SocketAddr>,
@@ -30,7 +31,7 @@ impl Watched {
         Watched {
             tappable: interest.tap() && connection.logged,
             client: connection.client_address(&parts.headers),
-            method: parts.method.clone(),
+            method: Some(parts.method.clone()),
             host: String::new(),
             path: String::new(),
             endpoint: None,
@@ -65,7 +66,7 @@ impl Watched {
             port: exchange.connection.port,
             rule: exchange.rule.as_ref(),
             backend: end.backend,
-            method: self.method.as_str(),
+            method: self.method.as_ref().map_or("", Method::as_str),
             host: &self.host,
             path: &self.path,
             status,

@@ -26,6 +26,7 @@ use self::accel_redirect::OriginalHead;
 use self::arrival::Arrival;
 use self::listener::Unrouted;
 use super::exchange::client_body::ClientBody;
+use super::exchange::rejected::RejectedHead;
 use super::exchange::reply::send_local_reply;
 use super::exchange::response_body::ResponseBody;
 use super::exchange::{Exchange, grpc};
@@ -81,7 +82,10 @@ async fn serve(
     exchange.select_log_fields(&view.table, &parts.headers);
     let canonical = match sanitized(&view.table, &connection, &mut parts) {
         Ok(canonical) => canonical,
-        Err(refused) => return send_local_reply(context, exchange, &local_reply::refused(refused)),
+        Err(refused) => {
+            exchange.record_rejected(&view.table, || RejectedHead::of_parts(&parts));
+            return send_local_reply(context, exchange, &local_reply::refused(refused));
+        }
     };
     exchange.record_target(&canonical.host, &canonical.path, &view.table);
     let arrival = Arrival {
@@ -153,10 +157,18 @@ pub fn refuse(
     connection: &Arc<ConnectionInfo>,
     refused: h1::Refused,
 ) -> Response<ResponseBody> {
+    refuse_input(local, connection, refused, &[])
+}
+
+/// Like [`refuse`], and records what the client's `input` tells about the request.
+pub(crate) fn refuse_input(
+    local: &Arc<LocalState>,
+    connection: &Arc<ConnectionInfo>,
+    refused: h1::Refused,
+    input: &[u8],
+) -> Response<ResponseBody> {
     let (parts, ()) = Request::new(()).into_parts();
-    send_local_reply(
-        local.context(),
-        Exchange::begin(local, connection, &parts, None),
-        &local_reply::malformed(refused),
-    )
+    let mut exchange = Exchange::begin(local, connection, &parts, None);
+    exchange.record_rejected(&local.view().table, || RejectedHead::of_input(input));
+    send_local_reply(local.context(), exchange, &local_reply::malformed(refused))
 }

@@ -273,10 +273,6 @@ impl ConnectionInfo {
     /// The port that the client most likely dialled. If a proxy in front changed the scheme, that is the scheme's
     /// default port, not the listener's.
     pub(crate) fn public_port(&self, headers: &HeaderMap) -> u16 {
-        match self.is_secure(headers) {
-            secure if secure == self.tls => self.canonical.port(),
-            true => 443,
-            false => 80,
-        }
+        meshgate_core::table::public_port(self.canonical.port(), self.tls, self.is_secure(headers))
     }
 }

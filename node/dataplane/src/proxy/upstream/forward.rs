@@ -105,7 +105,7 @@ fn continue_with<'f>(
     Box::pin(async move {
         let Ok(port) = Destination::find(forward.context, &view.table, forward.backend).await else {
             let failure = attempts.give_up(&forward.plan(&exchange));
-            return send_local_reply(forward.context, exchange, &failure.reply());
+            return forward.fail(exchange, &failure.reply(), attempts.count());
         };
         let mut newer = forward.clone();
         newer.port = &port;
@@ -162,10 +162,20 @@ async fn attempt_loop(
         }
         now = forward.context.clock.now();
     };
-    send_local_reply(forward.context, exchange, &failure.reply())
+    forward.fail(exchange, &failure.reply(), attempts.count())
 }
 
 impl Forward<'_> {
+    /// Ends the request with a local reply after `attempts` attempts.
+    #[cold]
+    fn fail(&self, exchange: Box<Exchange>, reply: &LocalReply, attempts: u32) -> Response<ResponseBody> {
+        let mut response = send_local_reply(self.context, exchange, reply);
+        if self.context.debug_headers {
+            response.headers_mut().insert(ATTEMPTS, HeaderValue::from(attempts));
+        }
+        response
+    }
+
     fn deciding_policy(&self, endpoint: &Endpoint) -> Option<Arc<Key>> {
         self.sender.connection.origin().ruling(self.context, self.sender.table, endpoint, self.parts).policy
     }
@@ -199,11 +209,11 @@ impl Forward<'_> {
         }
         let upgraded = match upgrade::validate_response(self.parts, &mut parts) {
             Ok(upgraded) => upgraded,
-            Err(refused) => return send_local_reply(self.context, exchange, &refused),
+            Err(refused) => return self.fail(exchange, &refused, attempts),
         };
         if let Err(refused) = sanitize::response_within(&mut parts, self.context.max_header_bytes) {
             Fault::InvalidResponse.log(endpoint.address, &refused.reason);
-            return send_local_reply(self.context, exchange, &local_reply::RESPONSE_REFUSED);
+            return self.fail(exchange, &local_reply::RESPONSE_REFUSED, attempts);
         }
         self.response_hooks.iter().for_each(|hook| hook(&mut parts.headers));
         if let Some(sticky) = &self.sticky {

@@ -57,7 +57,7 @@ where
 {
     /// Responds to a rejected request head and closes the connection.
     pub(super) async fn refuse(&mut self, refused: Refused) -> io::Result<()> {
-        let response = self.service.refuse(refused);
+        let response = self.service.refuse_input(refused, &self.shared.lock().input);
         let mut wire = ResponseContext { method: Method::GET, version: Version::HTTP_11, keep: false };
         self.write(response, &mut wire).await?;
         self.end(true).await
