@@ -3,9 +3,11 @@
 /// The messages that can still get fields. All others are frozen.
 const NON_EXHAUSTIVE: &[&str] = &[
     "admin.v1.BackendPath",
+    "admin.v1.BackendTraffic",
     "admin.v1.DescribeObjectRequest",
     "admin.v1.DescribeObjectResponse",
     "admin.v1.DetailedTapResponse",
+    "admin.v1.DetailedTopResponse",
     "admin.v1.ExplainBackendRequest",
     "admin.v1.ExplainBackendResponse",
     "admin.v1.ExplainUrlResponse",
@@ -27,6 +29,7 @@ const NON_EXHAUSTIVE: &[&str] = &[
     "admin.v1.PolicyInfo",
     "admin.v1.RewrittenRequest",
     "admin.v1.TapEventDetails",
+    "admin.v1.TrafficOutcomes",
     "admin.v1.WatchCallsRequest",
     "admin.v1.WatchCallsResponse",
     "observe.v1.DetailedWatchRequest",

@@ -7,7 +7,8 @@ use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use meshgate_proto::admin::traffic_client::TrafficClient;
 use meshgate_proto::admin::traffic_details_client::TrafficDetailsClient;
 use meshgate_proto::admin::{
-    DetailedTapResponse, TapRequest, TopRequest, TopResponse, WatchCallsRequest, WatchCallsResponse,
+    DetailedTapResponse, DetailedTopResponse, TapRequest, TopRequest, TopResponse, WatchCallsRequest,
+    WatchCallsResponse,
 };
 use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
@@ -56,10 +57,15 @@ impl Call for TapRequest {
 }
 
 impl Call for TopRequest {
-    type Message = TopResponse;
+    type Message = DetailedTopResponse;
 
-    async fn open(self, channel: Channel) -> Result<Messages<TopResponse>, Status> {
-        Ok(traffic(channel).top(self).await?.into_inner().boxed())
+    async fn open(self, channel: Channel) -> Result<Messages<DetailedTopResponse>, Status> {
+        match details(channel.clone()).top(self).await {
+            Err(status) if status.code() == Code::Unimplemented => {
+                Ok(traffic(channel).top(self).await?.into_inner().map_ok(Into::into).boxed())
+            }
+            response => Ok(response?.into_inner().boxed()),
+        }
     }
 }
 
@@ -123,21 +129,26 @@ impl<'a, C: Call> Feed<'a, C> {
         (self.stream, self.has_worked) = (Some(stream), true);
         Ok(message)
     }
-
-    /// The newest message that has arrived already, if there is any.
-    pub fn skip_to_latest(&mut self) -> Option<C::Message> {
-        let stream = self.stream.as_mut()?;
-        std::iter::from_fn(|| stream.try_next().now_or_never()?.ok()?).last()
-    }
 }
 
 impl Feed<'_, TopRequest> {
+    /// The newest report that has arrived already, if there is any.
+    pub fn skip_to_latest(&mut self) -> Option<TopResponse> {
+        let stream = self.stream.as_mut()?;
+        std::iter::from_fn(|| stream.try_next().now_or_never()?.ok()?).last()?.base
+    }
+
     /// The first report that covers the whole window of the request.
     pub async fn full_window(&mut self) -> Result<TopResponse, Failure> {
+        Ok(self.full_window_detailed().await?.base.unwrap_or_default())
+    }
+
+    /// The same with details.
+    pub async fn full_window_detailed(&mut self) -> Result<DetailedTopResponse, Failure> {
         let mut report = self.try_next().await?;
         // Each report adds a second.
         for _ in 1..self.call.window_seconds {
-            if report.seconds.round() >= f64::from(self.call.window_seconds) {
+            if report.base.as_ref().is_some_and(|base| base.seconds.round() >= f64::from(self.call.window_seconds)) {
                 break;
             }
             report = self.try_next().await?;

@@ -1,12 +1,14 @@
 //! `meshctl tap`: streams the requests and connections of all nodes as they happen.
 
+mod fitted;
+
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use jiff::tz::TimeZone;
-use meshgate_proto::admin::{TapRequest, TrafficFilter};
+use meshgate_proto::admin::{ListRoutesRequest, Route, TapRequest, TrafficFilter};
 
-use crate::connect::Mesh;
+use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
 use crate::feed::{Feed, Update};
 use crate::human;
@@ -15,7 +17,7 @@ use crate::kinds::{self, Selector};
 use crate::missing::{Missing, MissingReporter};
 use crate::output::TapEvent;
 use crate::screen::{Screen, note};
-use crate::table::{Cell, Table, Tint, plain};
+use crate::table::{Cell, Table, Tint, clean, plain, shorten};
 
 const COLUMNS: [&str; 6] = ["TIME", "STATUS", "DURATION", "SOURCE", "ROUTE", "DESTINATION"];
 const MORE_COLUMNS: [&str; 10] =
@@ -138,10 +140,32 @@ impl Args {
 /// Prints events until interrupted, or until `--count` is reached.
 pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
     screen.refuse_names("tap")?;
-    until_interrupted(follow(Feed::new(mesh, args.request()), screen, &args)).await
+    until_interrupted(follow(mesh, screen, &args)).await
 }
 
-async fn follow(mut feed: Feed<'_, TapRequest>, screen: &Screen, args: &Args) -> Result<Outcome, Failure> {
+/// Tells the user if no such route is served. The tap goes on, because the route may be about to be created.
+async fn check_route(mesh: &Mesh, wanted: &Selector, namespace: Option<&String>) {
+    let request = ListRoutesRequest { name: wanted.name.clone(), ..ListRoutesRequest::default() };
+    let listed = mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.list_routes(request.clone()).await).await;
+    let is_wanted = |route: &Route| {
+        route.name == wanted.name
+            && wanted.namespace.iter().chain(namespace).all(|namespace| route.namespace == *namespace)
+            && wanted.kind.is_none_or(|kind| route.kind == kind)
+            && wanted.number.is_none_or(|rule| route.rule == rule)
+    };
+    if listed.is_ok_and(|listed| !listed.routes.iter().any(is_wanted)) {
+        let rule = wanted.number.map(|rule| format!("#{rule}")).unwrap_or_default();
+        let name = clean(&wanted.filter());
+        let place = namespace.map(|namespace| format!(" in the namespace {}", clean(namespace))).unwrap_or_default();
+        let kind = wanted.kind.unwrap_or("route");
+        note(&format!("note: no {kind} {name}{rule} is served{place}; `meshctl routes` lists those that are"));
+    }
+}
+
+async fn follow(mesh: &Mesh, screen: &Screen, args: &Args) -> Result<Outcome, Failure> {
+    let mut feed = Feed::new(mesh, args.request());
+    // The implicit route of a Service is not a declared object.
+    let mut unchecked = args.route.as_ref().filter(|route| route.kind != Some("Service"));
     let mut lines = Lines::new(screen);
     let mut missing = MissingReporter::default();
     let mut left = args.count.and_then(|count| usize::try_from(count).ok()).unwrap_or(usize::MAX);
@@ -159,6 +183,9 @@ async fn follow(mut feed: Feed<'_, TapRequest>, screen: &Screen, args: &Args) ->
         let mut details = detailed.details.into_iter();
         if !std::mem::replace(&mut listening, true) {
             note(&format!("Listening on {}. Press Ctrl-C to stop.", human::count(response.nodes as usize, "node")));
+        }
+        if let Some(route) = unchecked.take() {
+            check_route(mesh, route, args.namespace.as_ref()).await;
         }
         missing.report(&Missing::all(response.missing));
         let events = response.events.into_iter().map(|event| TapEvent::new(event, details.next().unwrap_or_default()));
@@ -202,7 +229,7 @@ impl Drop for Dropped {
     }
 }
 
-/// Prints events as one table whose columns only grow.
+/// Prints events as one table. Its columns are fixed on a terminal, and otherwise only grow.
 struct Lines<'a> {
     screen: &'a Screen,
     table: Table,
@@ -221,6 +248,14 @@ impl<'a> Lines<'a> {
         if events.is_empty() || self.screen.is_document() {
             return events.iter().try_for_each(|event| self.screen.record(event));
         }
+        if let Some(width) = self.screen.fit_width() {
+            let layout = fitted::Layout::new(width);
+            if !std::mem::replace(&mut self.has_begun, true) && self.screen.has_headers() {
+                self.screen.write(&layout.header())?;
+            }
+            let lines = events.iter().map(|event| layout.line(event, &self.zone, |cell| self.screen.paint(cell)));
+            return self.screen.write(&String::from_iter(lines));
+        }
         self.table.clear();
         for event in events {
             self.table.push(row(event, self.screen.is_wide(), &self.zone));
@@ -236,23 +271,39 @@ fn row(event: &TapEvent, wide: bool, zone: &TimeZone) -> Vec<Cell> {
     let text = |text: &Option<String>| plain(text.as_deref().unwrap_or_default());
     let micros = |us: u64| plain(human::millis(us as f64 / 1000.0));
     let time = event.time.map(|time| time.to_zoned(zone.clone()).strftime("%H:%M:%S%.3f").to_string());
-    let pod = |pod: &String| format!("pod/{pod}");
-    let backend = event.backend.as_ref().map(|backend| format!("service/{backend}"));
+    let backend = backend(event);
     let mut cells = vec![
         text(&time),
         status(event),
-        micros(if event.phase == "open" { event.ttfb_us } else { event.dur_us }),
-        plain(event.src_pod.as_ref().map_or_else(|| event.src_ip.clone(), pod)),
+        plain(duration(event)),
+        plain(client(event)),
         plain(route(event)),
-        text(&destination_pod(event).or(event.dst.clone()).or(backend.clone())),
+        plain(destination(event)),
     ];
     if wide {
         cells.extend([plain(&event.node), plain(gateway(event)), text(&backend), text(&event.dst), text(&event.via)]);
         cells.extend([text(&event.protocol), micros(event.ttfb_us)]);
         cells.extend([event.req_bytes, event.resp_bytes, event.retries.into()].map(|n| plain(n.to_string())));
     }
-    cells.push(plain(request(event)));
+    cells.push(plain(request(event, usize::MAX)));
     cells
+}
+
+fn duration(event: &TapEvent) -> String {
+    let micros = if event.phase == "open" { event.ttfb_us } else { event.dur_us };
+    human::millis(micros as f64 / 1000.0)
+}
+
+fn client(event: &TapEvent) -> String {
+    event.src_pod.as_ref().map_or_else(|| event.src_ip.clone(), |pod| format!("pod/{pod}"))
+}
+
+fn backend(event: &TapEvent) -> Option<String> {
+    event.backend.as_ref().map(|backend| format!("service/{backend}"))
+}
+
+fn destination(event: &TapEvent) -> String {
+    destination_pod(event).or_else(|| event.dst.clone()).or_else(|| backend(event)).unwrap_or_default()
 }
 
 /// The HTTP status, or `open`, `closed` or `failed` for a connection.
@@ -290,10 +341,17 @@ fn destination_pod(event: &TapEvent) -> Option<String> {
 }
 
 /// `GET shop.example/cart` or `TCP`, followed by the reason if that is not `ok`, and by the policy that decided.
-fn request(event: &TapEvent) -> String {
+/// To fit `width`, the target is shortened first, so that the reason stays in view.
+fn request(event: &TapEvent, width: usize) -> String {
+    const MIN_TARGET: usize = 8;
     let verb = event.method.clone().unwrap_or_else(|| event.kind.to_ascii_uppercase());
     let target = String::from_iter([&event.host, &event.path].into_iter().flatten().map(String::as_str));
     let reason = if matches!(event.reason.as_str(), "ok" | "") { String::new() } else { format!("({})", event.reason) };
     let policy = event.policy_name.as_ref().map(|name| format!("policy={name}")).unwrap_or_default();
-    Vec::from_iter([verb, target, reason, policy].into_iter().filter(|part| !part.is_empty())).join(" ")
+    let join = |target: &str| {
+        let parts = [verb.as_str(), target, reason.as_str(), policy.as_str()];
+        clean(&Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(" "))
+    };
+    let room = width.saturating_sub(join("").chars().count() + 1).max(MIN_TARGET);
+    shorten(&join(&shorten(&clean(&target), room)), width)
 }

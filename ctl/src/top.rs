@@ -1,12 +1,12 @@
 //! `meshctl top`: a live table of the rate, errors and latency of all nodes' traffic.
 
 use clap::ValueEnum;
-use meshgate_proto::admin::{TopRequest, TopResponse};
+use meshgate_proto::admin::{DetailedTopResponse, TopRequest};
 
 use crate::connect::Mesh;
 use crate::failure::{Failure, Outcome};
 use crate::feed::{Feed, Update};
-use crate::flags::Format;
+use crate::flags::{Format, parse_seconds};
 use crate::interrupt::until_interrupted;
 use crate::missing::{Missing, MissingReporter, warnings};
 use crate::output::{Stats, Top, TopRow};
@@ -20,8 +20,9 @@ const WINDOW: u32 = 10;
 /// The same for a single report, which the user waits for.
 pub const SAMPLE_WINDOW: u32 = 3;
 /// The longest window that peers support.
-const MAX_WINDOW: i64 = 60;
+const MAX_WINDOW: u32 = 60;
 const TRUNCATED: &str = "warning: there are too many rows, so some traffic is only in the total";
+const OLDER: &str = "warning: a peer runs an older version, which does not count refused requests";
 
 /// Flags of `meshctl top`.
 #[derive(clap::Args)]
@@ -35,8 +36,8 @@ pub struct Args {
     /// What to show first
     #[arg(long, value_enum, default_value_t = Order::Rate)]
     sort: Order,
-    /// The time that the figures cover, at most 60 [default: 10, or 3 with --once]
-    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(1..=MAX_WINDOW))]
+    /// The time that the figures cover, at most 1m [default: 10s, or 3s with --once]
+    #[arg(long, value_name = "DURATION", value_parser = |text: &str| parse_seconds(text, MAX_WINDOW))]
     window: Option<u32>,
     /// Measure for one window, print the result and exit
     #[arg(long)]
@@ -77,7 +78,7 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
     };
     let mut feed = Feed::new(mesh, request);
     if args.once {
-        let top = document(feed.full_window().await?, &args);
+        let top = document(feed.full_window_detailed().await?, &args);
         if screen.is_document() {
             screen.document(&top)?;
         } else {
@@ -92,7 +93,7 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
     }
 }
 
-fn document(report: TopResponse, args: &Args) -> Top {
+fn document(report: DetailedTopResponse, args: &Args) -> Top {
     let mut top = Top::from(report);
     if let Some(namespace) = &args.namespace {
         top.rows.retain(|row| names(row).any(|name| kinds::namespace_of(name) == Some(namespace)));
@@ -179,6 +180,7 @@ fn frame(screen: &Screen, top: &Top, by: Grouping, (width, height): (usize, usiz
     let line = |text: &str, tint| screen.paint(&Cell::new(shorten(text, width), tint));
     let mut lines = vec![line(&summary(top), Tint::Plain)];
     lines.extend(problems(&top.missing, top.truncated).map(|warning| line(&warning, Tint::Warn)));
+    lines.extend(top.refused.is_none().then(|| line(OLDER, Tint::Warn)));
     lines.push(String::new());
     // The header and the footer take a line each.
     let shown = top.rows.len().min(height.saturating_sub(lines.len() + 2));
@@ -206,7 +208,11 @@ fn summary(top: &Top) -> String {
             format!("{rate} rps, {errors} errors, p99 {}", human::millis(total.p99_ms))
         }
     };
-    format!("Last {:.0}s on {}: {figures}", top.seconds, human::count(top.nodes as usize, "node"))
+    let refused = match top.refused {
+        Some(refused @ 1..) => format!(", {} refused", human::percent(top.total.percent(refused))),
+        _ => String::new(),
+    };
+    format!("Last {:.0}s on {}: {figures}{refused}", top.seconds, human::count(top.nodes as usize, "node"))
 }
 
 fn table(rows: &[TopRow], by: Grouping, wide: bool, width: Option<usize>) -> Table {
@@ -215,7 +221,8 @@ fn table(rows: &[TopRow], by: Grouping, wide: bool, width: Option<usize>) -> Tab
         Grouping::Workloads => &["WORKLOAD"],
         Grouping::Calls => &["SOURCE", "DESTINATION"],
     };
-    let mut table = Table::new(&[subject, Stats::columns(wide)].concat());
+    // REFUSED comes last, because scripts know the other columns by their position.
+    let mut table = Table::new(&[subject, Stats::columns(wide), &["REFUSED"][..]].concat());
     if let Some(width) = width.filter(|_| !wide) {
         table.fit(width, &vec![1; subject.len()]);
     }
@@ -227,6 +234,11 @@ fn table(rows: &[TopRow], by: Grouping, wide: bool, width: Option<usize>) -> Tab
             Grouping::Calls => vec![name(&row.source), name(&row.destination)],
         };
         cells.extend(row.stats.cells(wide));
+        cells.push(match row.refused {
+            Some(0) => plain(human::percent(0.0)),
+            Some(refused) => Cell::new(human::percent(row.stats.percent(refused)), Tint::Warn),
+            None => plain("?"),
+        });
         table.push(cells);
     }
     table

@@ -36,7 +36,12 @@ impl From<proto::TrafficStats> for Stats {
 impl Stats {
     /// The share of errors; 0 without traffic.
     pub fn error_percent(&self) -> f64 {
-        100.0 * self.errors as f64 / self.count.max(1) as f64
+        self.percent(self.errors)
+    }
+
+    /// The share that `part` has of the traffic.
+    pub fn percent(&self, part: u64) -> f64 {
+        100.0 * part as f64 / self.count.max(1) as f64
     }
 
     /// The headers of [`Stats::cells`].
@@ -67,6 +72,8 @@ pub struct Top {
     pub nodes: u32,
     /// All traffic, whatever `-n` says.
     pub total: Stats,
+    /// How much of it meshgate refused; `null` if an older peer counted some of it.
+    pub refused: Option<u64>,
     /// What had traffic, in the order of `--sort`.
     pub rows: Vec<TopRow>,
     /// A limit on rows was reached, so some traffic is only in `total`.
@@ -86,27 +93,39 @@ pub struct TopRow {
     pub destination: Option<String>,
     /// The figures.
     pub stats: Stats,
+    /// How many meshgate itself refused, as with 401, 403 or 429; `null` if an older peer counted some of the traffic.
+    pub refused: Option<u64>,
 }
 
-impl From<proto::TopResponse> for Top {
-    fn from(report: proto::TopResponse) -> Self {
+/// The number of refusals, if the outcomes cover all of the traffic.
+fn refused(stats: Stats, outcomes: Option<&proto::TrafficOutcomes>) -> Option<u64> {
+    outcomes.filter(|outcomes| outcomes.known >= stats.count).map(|outcomes| outcomes.refused)
+}
+
+impl From<proto::DetailedTopResponse> for Top {
+    fn from(detailed: proto::DetailedTopResponse) -> Self {
+        let report = detailed.base.unwrap_or_default();
+        let of_calls = [detailed.workloads, detailed.calls].concat();
         let stats = |stats: Option<proto::TrafficStats>| stats.map(Stats::from).unwrap_or_default();
-        let routes = report.routes.into_iter().map(|row| TopRow {
+        let routes = report.routes.into_iter().enumerate().map(|(index, row)| TopRow {
             route: (!row.name.is_empty()).then(|| kinds::reference(&row.kind, &row.namespace, &row.name)),
             source: None,
             destination: None,
             stats: stats(row.stats),
+            refused: refused(stats(row.stats), detailed.routes.get(index)),
         });
-        let calls = report.workloads.into_iter().chain(report.calls).map(|row| TopRow {
+        let calls = report.workloads.into_iter().chain(report.calls).enumerate().map(|(index, row)| TopRow {
             route: None,
             source: some(row.source.replacen("gateway//", "ingressclass/", 1)),
             destination: some(row.destination),
             stats: stats(row.stats),
+            refused: refused(stats(row.stats), of_calls.get(index)),
         });
         Self {
             seconds: report.seconds,
             nodes: report.nodes,
             total: stats(report.total),
+            refused: refused(stats(report.total), detailed.total.as_ref()),
             rows: routes.chain(calls).collect(),
             truncated: report.truncated,
             missing: Missing::all(report.missing),
@@ -137,7 +156,7 @@ pub struct TapEvent {
     pub rule: Option<u32>,
     /// The chosen Service, as `namespace/name:port`.
     pub backend: Option<String>,
-    /// The HTTP method.
+    /// The HTTP method; `null` if the request was too malformed to tell.
     pub method: Option<String>,
     /// The requested host, or a connection's server name.
     pub host: Option<String>,

@@ -116,17 +116,17 @@ fn top() {
     let run = peer.run("top --once");
     let expected = [
         "Last 10s on 2 nodes: 25 rps, 4% errors, p99 20ms",
-        "ROUTE RPS ERRORS P50 P99",
-        "httproute/shop/cart 20 2.5% 1ms 20ms",
-        "<no-route> 5 10% 1ms 20ms",
+        "ROUTE RPS ERRORS P50 P99 REFUSED",
+        "httproute/shop/cart 20 2.5% 1ms 20ms ?",
+        "<no-route> 5 10% 1ms 20ms ?",
     ];
     assert_eq!(squeezed(&run.stdout), expected);
     assert_eq!((run.code, run.stderr.as_str()), (0, PARTIAL));
     let rows = |args: &str| squeezed(&peer.run(&format!("top --once --no-headers {args}")).stdout);
     assert_eq!(rows("--sort errors"), [expected[3], expected[2]]);
     assert_eq!(rows("-n shop"), [expected[2]]);
-    assert_eq!(rows("workloads -o wide"), ["serviceaccount/shop/cart 20 2.5% 1ms 5ms 20ms 200"]);
-    assert_eq!(rows("calls"), ["gateway/infra/edge serviceaccount/shop/cart 20 2.5% 1ms 20ms"]);
+    assert_eq!(rows("workloads -o wide"), ["serviceaccount/shop/cart 20 2.5% 1ms 5ms 20ms 200 ?"]);
+    assert_eq!(rows("calls"), ["gateway/infra/edge serviceaccount/shop/cart 20 2.5% 1ms 20ms ?"]);
 
     let mut piped = Running::start(meshctl(&format!("--server {} top", peer.address)));
     let lines = Vec::from_iter((0..10).map(|_| piped.line()));
@@ -152,6 +152,21 @@ TIME           STATUS   DURATION   SOURCE            ROUTE                   DES
         let event: Value = serde_json::from_str(&peer.run(&format!("tap -c 1 -o json {filter}")).stdout).unwrap();
         assert_eq!(event["kind"], kind);
     }
+}
+
+#[test]
+fn the_window_of_top_is_a_duration_or_seconds() {
+    let peer = current().serve_with_socket();
+    for (window, code) in [("5s", 0), ("5", 0), ("0s", 2), ("2m", 2), ("1500ms", 2), ("soon", 2)] {
+        assert_eq!(peer.run(&format!("top --once --window {window}")).code, code, "{window}");
+    }
+}
+
+#[test]
+fn tap_notes_a_route_that_is_not_served() {
+    let peer = current().serve_with_socket();
+    assert!(peer.run("tap -c 1 --route shop/crat").stderr.contains("note: no route shop/crat is served"));
+    assert!(!peer.run("tap -c 1 --route shop/cart").stderr.contains("note:"));
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! ([`tap`], [`top`] or [`calls`]). Calls run apart from their viewers, so one that stops reading only loses responses.
 
 mod calls;
+mod deleted;
 mod hidden;
 mod local;
 mod peers;
@@ -85,8 +86,7 @@ impl TrafficService {
                 "this peer already serves {MAX_CALLS} viewers of tap, top or the dashboard; close one or use another peer"
             ))
         })?;
-        let (members, caller) = (self.context.members.clone(), self.context.caller.clone());
-        let peers = Peers::new(self.local.clone(), members, self.peers_up.clone(), caller, wanted, only);
+        let peers = Peers::new(self.local.clone(), Arc::clone(&self.context), self.peers_up.clone(), wanted, only);
         let (viewer, responses) = mpsc::channel(V::QUEUE);
         let (watching, ended) = (view::run(view, peers, viewer), self.local.ended());
         let call = async move {
@@ -98,6 +98,17 @@ impl TrafficService {
         };
         self.calls.try_send(call.boxed()).map_err(|_| stopped())?;
         Ok(Response::new(ReceiverStream::new(responses).map(Ok).chain(stream::iter([Err(stopped())])).boxed()))
+    }
+
+    fn start_top(
+        &self,
+        request: pb::TopRequest,
+        backends: bool,
+    ) -> Result<Response<Responses<pb::DetailedTopResponse>>, Status> {
+        let view = top::Top::new(request.window_seconds).map_err(Status::invalid_argument)?;
+        let mut wanted = DetailedWatchRequest::from(WatchRequest { view: Some(watch_request::View::Top(request)) });
+        wanted.backends = backends;
+        self.start(view, wanted, None)
     }
 
     /// The gateway that a filter names.
@@ -130,16 +141,21 @@ impl Traffic for TrafficService {
     }
 
     async fn top(&self, request: Request<pb::TopRequest>) -> Result<Response<Self::TopStream>, Status> {
-        let request = request.into_inner();
-        let view = top::Top::new(request.window_seconds).map_err(Status::invalid_argument)?;
-        self.start(view, WatchRequest { view: Some(watch_request::View::Top(request)) }.into(), None)
+        let detailed = self.start_top(request.into_inner(), false)?;
+        Ok(detailed.map(|responses| responses.map_ok(|response| response.base.unwrap_or_default()).boxed()))
     }
 }
 
 #[tonic::async_trait]
 impl TrafficDetails for TrafficService {
     type TapStream = Responses<pb::DetailedTapResponse>;
+    type TopStream = Responses<pb::DetailedTopResponse>;
     type WatchCallsStream = Responses<pb::WatchCallsResponse>;
+
+    async fn top(&self, request: Request<pb::TopRequest>) -> Result<Response<Self::TopStream>, Status> {
+        let request = request.into_inner();
+        self.start_top(request, request.rules)
+    }
 
     async fn watch_calls(
         &self,

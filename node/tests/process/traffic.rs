@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use meshgate_proto::admin::traffic_client::TrafficClient;
+use meshgate_proto::admin::traffic_details_client::TrafficDetailsClient;
 use meshgate_proto::admin::{TapEvent, TapRequest, TapResponse, TopRequest, TopResponse, TrafficFilter};
 use rustix::process::Signal;
 use tokio::runtime::Runtime;
@@ -199,6 +200,27 @@ fn one_peer_streams_the_requests_and_connections_of_all() {
     assert!(!mesh.log(60).contains("started to watch"), "a reconciler is not asked");
 }
 
+/// Sends a good, a failing and a refused request to both gateways, and asks the first for the details.
+fn check_outcomes_and_backends(mesh: &Mesh, gateways: [u8; 2]) {
+    let endpoint = Endpoint::from_shared(format!("unix://{}", mesh.socket(gateways[0]).display())).unwrap();
+    let mut client = TrafficDetailsClient::new(mesh.runtime.block_on(endpoint.connect()).unwrap());
+    let request = TopRequest { window_seconds: 60, rules: true, ..TopRequest::default() };
+    let mut top = mesh.runtime.block_on(client.top(request)).unwrap().into_inner();
+    mesh.read_until(&mut top, |response| response.base.as_ref().unwrap().nodes == 2);
+    for number in gateways {
+        assert_eq!(["/", "/broken", "/100%"].map(|path| status(number, path).unwrap()), [200, 500, 400]);
+    }
+    let report =
+        mesh.read_until(&mut top, |response| response.rules.iter().map(|outcomes| outcomes.known).sum::<u64>() >= 6);
+    let total = report.total.unwrap();
+    assert_eq!([total.successes, total.client_errors, total.server_errors, total.refused], [2; 4]);
+    let rules = report.base.as_ref().unwrap().rules.iter().zip(&report.rules);
+    let refused = Vec::from_iter(rules.map(|(rule, outcomes)| (&*rule.name, outcomes.refused)));
+    assert_eq!(refused, [("", 2), ("broken", 0), ("http", 0)]);
+    let backend = report.backends.iter().find(|row| row.backend == "default/http:80").unwrap();
+    assert_eq!(backend.outcomes.unwrap().successes, 2);
+}
+
 #[test]
 fn top_sums_all_peers_and_reports_those_that_stall_or_die() {
     let mesh = Mesh::new(63);
@@ -219,6 +241,8 @@ fn top_sums_all_peers_and_reports_those_that_stall_or_die() {
     assert_eq!(calls.collect::<Vec<_>>(), [("gateway/default/web", "service/default/http", 3)]);
     let total = report.total.unwrap();
     assert!(total.p50_ms > 0.0 && total.rate == 5.0 / report.seconds, "{report:?}");
+
+    check_outcomes_and_backends(&mesh, [64, 65]);
 
     second.signal(Signal::STOP);
     let report = mesh.read_until(&mut top, |response| !response.missing.is_empty());

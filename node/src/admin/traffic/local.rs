@@ -66,7 +66,10 @@ impl TrafficSource for LocalTraffic {
                 let filter = TapFilter::parse(&tap.filter.unwrap_or_default()).map_err(Status::invalid_argument)?;
                 ("tap", self.watch.tap(filter.for_viewer(&asker.0), tap.max_rate).map(events))
             }
-            Some(View::Top(top)) => ("top", self.watch.top(&top).map(|mut top| reports(move || top.take().into()))),
+            Some(View::Top(top)) => {
+                let session = self.watch.top_detailed(&top, request.backends);
+                ("top", session.map(|mut top| reports(move || top.take_detailed())))
+            }
             None => {
                 let unknown = || Status::unimplemented("this peer does not know the requested view");
                 let session = self.watch.calls(&request.calls.ok_or_else(unknown)?.namespace);
@@ -135,8 +138,11 @@ fn split(mut part: DetailedWatchResponse) -> Vec<DetailedWatchResponse> {
         part.base.get_or_insert_default().events.push(event);
         part.details.push(details);
     }
+    let mut outcomes = std::mem::take(&mut part.outcomes).into_iter();
     for row in rows {
-        reserve(&mut part, row.encoded_len());
+        let of_row = outcomes.next().unwrap_or_default();
+        reserve(&mut part, row.encoded_len() + of_row.encoded_len());
+        part.outcomes.push(of_row);
         part.base.get_or_insert_default().rows.push(row);
     }
     for call in std::mem::take(&mut part.calls) {

@@ -10,13 +10,15 @@ use futures_util::{Stream, StreamExt, TryStreamExt};
 use meshgate_identity::NodeName;
 use meshgate_proto::admin as pb;
 use meshgate_proto::observe::{DetailedWatchRequest, DetailedWatchResponse};
-use meshgate_replica::gossip::{Member, Members};
-use meshgate_replica::replicate::{DetailedWatchStream, MeshRpcClient, TrafficSource};
+use meshgate_replica::gossip::Member;
+use meshgate_replica::replicate::{DetailedWatchStream, TrafficSource};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Status};
 
+use super::deleted::DeletedNodes;
 use super::local::LocalTraffic;
+use crate::admin::AdminContext;
 use crate::admin::fan_out::NodeError;
 use crate::admin::mesh_health::{PeersUp, has_left};
 
@@ -32,10 +34,9 @@ type Update = Result<DetailedWatchResponse, NodeError>;
 /// The watches of one call.
 pub(super) struct Peers {
     local: LocalTraffic,
-    members: watch::Receiver<Arc<Members>>,
+    context: Arc<AdminContext>,
     /// Remembers dead gateways for longer than gossip does.
     peers_up: watch::Receiver<PeersUp>,
-    caller: MeshRpcClient,
     request: DetailedWatchRequest,
     only: Option<NodeName>,
     nodes: BTreeMap<NodeName, Peer>,
@@ -55,18 +56,17 @@ impl Peers {
     /// Prepares to ask all gateways, or `only` one. [`Peers::refresh`] starts the watches.
     pub(super) fn new(
         local: LocalTraffic,
-        members: watch::Receiver<Arc<Members>>,
+        context: Arc<AdminContext>,
         peers_up: watch::Receiver<PeersUp>,
-        caller: MeshRpcClient,
         request: DetailedWatchRequest,
         only: Option<NodeName>,
     ) -> Self {
-        Peers { local, members, peers_up, caller, request, only, nodes: BTreeMap::new(), updates: SelectAll::new() }
+        Peers { local, context, peers_up, request, only, nodes: BTreeMap::new(), updates: SelectAll::new() }
     }
 
-    /// Asks new members, retries missing ones and forgets those that have left.
+    /// Asks new members, retries missing ones and forgets those that have left or were deleted.
     pub(super) fn refresh(&mut self) {
-        let (members, now) = (Arc::clone(&self.members.borrow()), Instant::now());
+        let (members, now) = (Arc::clone(&self.context.members.borrow()), Instant::now());
         let only = self.only.clone();
         let is_wanted = |member: &Member| {
             let facts = &member.facts;
@@ -100,6 +100,10 @@ impl Peers {
             let (node, responses) = (node.clone(), self.open(node, member.facts.sync));
             self.updates.push(updates(responses).map(move |update| (node.clone(), update)).boxed());
         }
+        if only.is_none() && self.nodes.values().any(|peer| peer.retry_at.is_some()) {
+            let deleted = DeletedNodes::of(&self.context);
+            self.nodes.retain(|node, peer| peer.retry_at.is_none() || !deleted.explain(node, members.node(node)));
+        }
     }
 
     fn open(&self, node: &NodeName, address: SocketAddr) -> DetailedWatchStream {
@@ -107,7 +111,7 @@ impl Peers {
         if *node == self.local.node {
             return stream::iter([self.local.open_detailed(node, request)]).try_flatten().boxed();
         }
-        let (caller, node) = (self.caller.clone(), node.clone());
+        let (caller, node) = (self.context.caller.clone(), node.clone());
         stream::once(async move { caller.watch_detailed(&node, address, request).await }).try_flatten().boxed()
     }
 

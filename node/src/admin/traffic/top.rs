@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use meshgate_dataplane::proxy::watch::{Counts, GROUPINGS, MAX_GROUPS};
+use meshgate_dataplane::proxy::watch::{BACKEND_GROUPING, Counts, GROUPINGS, MAX_GROUPS};
 use meshgate_identity::NodeName;
 use meshgate_proto::admin as pb;
-use meshgate_proto::observe::{DetailedWatchResponse, Grouping, Row};
+use meshgate_proto::observe::{self, DetailedWatchResponse, Grouping, Row};
 use tokio::sync::mpsc;
 
 use super::local::REPORT_INTERVAL;
@@ -17,10 +17,10 @@ const DEFAULT_WINDOW: u32 = 10;
 const MAX_WINDOW: u32 = 60;
 
 /// The most memory that the histograms of one call may use.
-const MAX_WINDOW_BYTES: usize = 32 * 1024 * 1024;
+const MAX_WINDOW_BYTES: usize = 64 * 1024 * 1024;
 
 /// The most names in a row from a peer, and the most bytes in them together.
-const MAX_NAMES: usize = 4;
+const MAX_NAMES: usize = 5;
 const MAX_NAME_BYTES: usize = 1_024;
 
 /// The counts of one row, by the number of their second.
@@ -47,13 +47,30 @@ impl Series {
     }
 
     /// The figures up to the second `last`, which cover `seconds`.
-    fn stats(&self, last: u64, seconds: f64) -> pb::TrafficStats {
+    fn stats(&self, last: u64, seconds: f64) -> Figures {
         let mut sum = Counts::default();
         self.0.iter().filter(|(second, _)| *second <= last).for_each(|(_, counts)| sum.merge(counts));
         let [p50_ms, p95_ms, p99_ms] = [0.5, 0.95, 0.99].map(|share| sum.percentile_ms(share));
         let count = sum.count();
-        pb::TrafficStats { count, errors: sum.errors(), rate: count as f64 / seconds, p50_ms, p95_ms, p99_ms }
+        let stats =
+            pb::TrafficStats { count, errors: sum.errors(), rate: count as f64 / seconds, p50_ms, p95_ms, p99_ms };
+        Figures { stats, outcomes: sum.outcomes() }
     }
+}
+
+/// The sum of a series.
+struct Figures {
+    stats: pb::TrafficStats,
+    outcomes: pb::TrafficOutcomes,
+}
+
+/// Joins what a peer has sent about one row. A peer of 0.2.0 sends no outcomes.
+fn counts_of(message: &observe::Counts, outcomes: Option<&pb::TrafficOutcomes>) -> Counts {
+    let mut counts = Counts::from(message);
+    if let Some(outcomes) = outcomes {
+        counts.add_outcomes(outcomes);
+    }
+    counts
 }
 
 /// The view of one top.
@@ -64,8 +81,8 @@ pub(super) struct Top {
     /// The second that each peer's latest report was counted in.
     latest: HashMap<NodeName, u64>,
     total: Series,
-    /// Indexed by [`Grouping`].
-    groups: [HashMap<Vec<String>, Series>; GROUPINGS],
+    /// Indexed by [`Grouping`] and [`BACKEND_GROUPING`].
+    groups: [HashMap<Vec<String>, Series>; GROUPINGS + 1],
     bytes: usize,
     /// The last second in which a row was left out.
     truncated: Option<u64>,
@@ -83,7 +100,12 @@ impl Top {
     }
 
     /// Returns false if the row had to be left out.
-    fn add_row(&mut self, second: u64, Row { grouping, names, counts }: Row) -> bool {
+    fn add_row(
+        &mut self,
+        second: u64,
+        Row { grouping, names, counts }: Row,
+        outcomes: Option<&pb::TrafficOutcomes>,
+    ) -> bool {
         let groups = usize::try_from(grouping).ok().and_then(|index| self.groups.get_mut(index));
         let (Some(groups), Some(counts)) = (groups, counts) else { return false };
         let fits = names.len() <= MAX_NAMES
@@ -91,7 +113,7 @@ impl Top {
             && self.bytes < MAX_WINDOW_BYTES
             && (groups.len() < MAX_GROUPS || groups.contains_key(&names));
         if fits {
-            self.bytes += groups.entry(names).or_default().add(second, Counts::from(&counts));
+            self.bytes += groups.entry(names).or_default().add(second, counts_of(&counts, outcomes));
         }
         fits
     }
@@ -115,46 +137,68 @@ impl Top {
         (self.current + 1).min(self.window) as f64
     }
 
-    /// The rows of a grouping that had traffic, the busiest first.
-    fn rows<T>(&self, grouping: Grouping, convert: fn(&[String], pb::TrafficStats) -> Option<T>) -> Vec<T> {
-        let groups = self.groups.get(grouping as usize).into_iter().flatten();
+    /// The rows of a grouping that had traffic, the busiest first. Adds the outcomes of each to `outcomes`.
+    fn rows<T>(
+        &self,
+        grouping: impl Into<i32>,
+        convert: fn(&[String], &Figures) -> Option<T>,
+        outcomes: &mut Vec<pb::TrafficOutcomes>,
+    ) -> Vec<T> {
+        let grouping: i32 = grouping.into();
+        let groups = usize::try_from(grouping).ok().and_then(|index| self.groups.get(index)).into_iter().flatten();
         let rows = groups.map(|(names, series)| (names, series.stats(self.current, self.seconds())));
-        let mut rows: Vec<_> = rows.filter(|(_, stats)| stats.count > 0).collect();
-        rows.sort_unstable_by(|a, b| b.1.count.cmp(&a.1.count).then_with(|| a.0.cmp(b.0)));
-        rows.into_iter().filter_map(|(names, stats)| convert(names, stats)).collect()
+        let mut rows: Vec<_> = rows.filter(|(_, figures)| figures.stats.count > 0).collect();
+        rows.sort_unstable_by(|a, b| b.1.stats.count.cmp(&a.1.stats.count).then_with(|| a.0.cmp(b.0)));
+        rows.into_iter()
+            .filter_map(|(names, figures)| convert(names, &figures).inspect(|_| outcomes.push(figures.outcomes)))
+            .collect()
     }
 
-    fn report(&self, (missing, nodes): Coverage) -> pb::TopResponse {
-        pb::TopResponse {
+    fn report(&self, (missing, nodes): Coverage) -> pb::DetailedTopResponse {
+        let total = self.total.stats(self.current, self.seconds());
+        let mut report = pb::DetailedTopResponse::default();
+        report.total = Some(total.outcomes);
+        report.backends = self.rows(BACKEND_GROUPING, backend, &mut Vec::new());
+        report.base = Some(pb::TopResponse {
             seconds: self.seconds(),
-            total: Some(self.total.stats(self.current, self.seconds())),
-            routes: self.rows(Grouping::Routes, route),
-            rules: self.rows(Grouping::Rules, route),
-            workloads: self.rows(Grouping::Workloads, call),
-            calls: self.rows(Grouping::Calls, call),
-            links: self.rows(Grouping::Links, call),
+            total: Some(total.stats),
+            routes: self.rows(Grouping::Routes, route, &mut report.routes),
+            rules: self.rows(Grouping::Rules, route, &mut report.rules),
+            workloads: self.rows(Grouping::Workloads, call, &mut report.workloads),
+            calls: self.rows(Grouping::Calls, call, &mut report.calls),
+            links: self.rows(Grouping::Links, call, &mut Vec::new()),
             missing,
             nodes,
             truncated: self.truncated.is_some(),
-        }
+        });
+        report
     }
 }
 
-fn route(names: &[String], stats: pb::TrafficStats) -> Option<pb::RouteTraffic> {
+fn backend(names: &[String], figures: &Figures) -> Option<pb::BackendTraffic> {
+    let (backend, rule) = names.split_last()?;
+    let mut row = pb::BackendTraffic::default();
+    row.rule = Some(route(rule, figures)?);
+    row.backend.clone_from(backend);
+    row.outcomes = Some(figures.outcomes);
+    Some(row)
+}
+
+fn route(names: &[String], figures: &Figures) -> Option<pb::RouteTraffic> {
     let [kind, namespace, name, rule @ ..] = names else { return None };
     let rule = rule.first().map_or(Ok(0), |rule| rule.parse::<u32>()).ok()?;
     let (kind, namespace, name) = (kind.clone(), namespace.clone(), name.clone());
-    Some(pb::RouteTraffic { kind, namespace, name, rule, stats: Some(stats) })
+    Some(pb::RouteTraffic { kind, namespace, name, rule, stats: Some(figures.stats) })
 }
 
-fn call(names: &[String], stats: pb::TrafficStats) -> Option<pb::CallTraffic> {
+fn call(names: &[String], figures: &Figures) -> Option<pb::CallTraffic> {
     let (destination, source) = names.split_last()?;
     let source = source.first().cloned().unwrap_or_default();
-    Some(pb::CallTraffic { source, destination: destination.clone(), stats: Some(stats) })
+    Some(pb::CallTraffic { source, destination: destination.clone(), stats: Some(figures.stats) })
 }
 
 impl View for Top {
-    type Response = pb::TopResponse;
+    type Response = pb::DetailedTopResponse;
 
     /// A little more than a second, so that the peers' first reports have arrived.
     const FIRST_TICK: Duration = Duration::from_millis(1_200);
@@ -162,27 +206,28 @@ impl View for Top {
     const QUEUE: usize = 2;
 
     fn accept(&mut self, node: &NodeName, response: impl Into<DetailedWatchResponse>) {
-        let response = response.into().base.unwrap_or_default();
+        let detailed: DetailedWatchResponse = response.into();
+        let response = detailed.base.unwrap_or_default();
         let mut second = self.latest.get(node).copied();
         if let Some(total) = &response.total {
             // If a peer reports just around the tick, two reports can arrive in one second. The later one is kept for
             // the next second, or else the rate would jump.
             let next = second.map_or(0, |second| second + 1).clamp(self.current, self.current + 1);
             self.latest.insert(node.clone(), next);
-            self.total.add(next, Counts::from(total));
+            self.total.add(next, counts_of(total, detailed.total.as_ref()));
             second = Some(next);
         }
         let Some(second) = second else { return };
         let mut complete = !response.truncated;
-        for row in response.rows {
-            complete &= self.add_row(second, row);
+        for (index, row) in response.rows.into_iter().enumerate() {
+            complete &= self.add_row(second, row, detailed.outcomes.get(index));
         }
         if !complete {
             self.truncated = self.truncated.max(Some(second));
         }
     }
 
-    fn tick(&mut self, coverage: Coverage, viewer: &mpsc::Sender<pb::TopResponse>) {
+    fn tick(&mut self, coverage: Coverage, viewer: &mpsc::Sender<pb::DetailedTopResponse>) {
         self.expire();
         if let Ok(permit) = viewer.try_reserve() {
             permit.send(self.report(coverage));
@@ -213,7 +258,7 @@ mod tests {
     fn tick(top: &mut Top) -> pb::TopResponse {
         let (viewer, mut responses) = mpsc::channel(1);
         top.tick(Coverage::default(), &viewer);
-        responses.try_recv().unwrap()
+        responses.try_recv().unwrap().base.unwrap()
     }
 
     fn rates(response: &pb::TopResponse) -> Vec<(&str, f64)> {

@@ -1,5 +1,6 @@
 //! A small histogram of durations that can be merged across threads, peers and seconds.
 
+use meshgate_proto::admin::TrafficOutcomes;
 use meshgate_proto::observe as pb;
 
 /// The number of requests by duration, and how many of them failed.
@@ -11,6 +12,7 @@ pub struct Counts {
     /// Pairs of bucket and count, sorted by bucket.
     buckets: Vec<(u8, u32)>,
     errors: u64,
+    outcomes: TrafficOutcomes,
 }
 
 fn bucket_of(micros: u64) -> u8 {
@@ -45,6 +47,27 @@ impl Counts {
     pub fn merge(&mut self, other: &Counts) {
         other.buckets.iter().for_each(|(bucket, count)| self.add(*bucket, *count));
         self.errors = self.errors.saturating_add(other.errors);
+        self.add_outcomes(&other.outcomes);
+    }
+
+    /// Adds what became of requests that are counted already.
+    pub fn add_outcomes(&mut self, more: &TrafficOutcomes) {
+        let sum = &mut self.outcomes;
+        sum.known = sum.known.saturating_add(more.known);
+        sum.successes = sum.successes.saturating_add(more.successes);
+        sum.redirects = sum.redirects.saturating_add(more.redirects);
+        sum.client_errors = sum.client_errors.saturating_add(more.client_errors);
+        sum.server_errors = sum.server_errors.saturating_add(more.server_errors);
+        sum.refused = sum.refused.saturating_add(more.refused);
+        sum.denied = sum.denied.saturating_add(more.denied);
+        sum.tunneled = sum.tunneled.saturating_add(more.tunneled);
+        sum.local = sum.local.saturating_add(more.local);
+        sum.direct = sum.direct.saturating_add(more.direct);
+    }
+
+    /// What became of the requests.
+    pub fn outcomes(&self) -> TrafficOutcomes {
+        self.outcomes
     }
 
     /// The number of requests.
@@ -129,7 +152,7 @@ mod tests {
     fn a_malformed_message_gives_consistent_counts() {
         let message = pb::Counts { buckets: vec![9, 70_000, 9, 1, 5], counts: vec![1, 2, 3, 0], errors: u64::MAX };
         let counts = Counts::from(&message);
-        assert_eq!(counts, Counts { buckets: vec![(9, 4), (255, 2)], errors: 6 });
+        assert_eq!(counts, Counts { buckets: vec![(9, 4), (255, 2)], errors: 6, ..Counts::default() });
         assert!(counts.percentile_ms(0.99).is_finite());
     }
 }

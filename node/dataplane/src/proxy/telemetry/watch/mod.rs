@@ -30,7 +30,7 @@ pub(crate) use interest::Interest;
 use interest::SharedInterest;
 pub(crate) use observation::{Observation, Stage};
 pub use tap::{MAX_TAP_RATE, RateLimit, TapSession};
-pub use top::{GROUPINGS, MAX_GROUPS, TopSession};
+pub use top::{BACKEND_GROUPING, GROUPINGS, MAX_GROUPS, TopSession};
 
 /// The open sessions of a peer. Clones share them.
 #[derive(Clone, Default)]
@@ -49,7 +49,12 @@ impl TrafficWatch {
 
     /// Starts to count traffic in the requested groupings. Returns `None` if too many such sessions are open.
     pub fn top(&self, request: &pb::TopRequest) -> Option<TopSession> {
-        self.tops.open(&self.interest, request)
+        self.top_detailed(request, false)
+    }
+
+    /// Like [`TrafficWatch::top`]. With `backends`, it also counts in [`BACKEND_GROUPING`].
+    pub fn top_detailed(&self, request: &pb::TopRequest, backends: bool) -> Option<TopSession> {
+        self.tops.open(&self.interest, request, backends)
     }
 
     /// Starts to collect who calls the pods of a namespace. Returns `None` if too many such sessions are open.

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use meshgate_core::snapshot::{Backend, BackendTarget, Key, Kind};
-use meshgate_core::table::{OwnedMatch, Table};
+use meshgate_core::table::{Denial, OwnedMatch, Table};
 use meshgate_proto::admin as pb;
 
+use crate::proxy::reason::{DENIED_BY_PEER, DIRECT_RESPONSE};
 use crate::proxy::telemetry::access_log::{pod_of, reporter, text, timestamp};
 use crate::proxy::telemetry::mesh_metrics::{account_of, gateway_name};
 use crate::proxy::telemetry::metrics::{Via, backend_name};
@@ -80,6 +81,29 @@ impl Observation<'_> {
     /// The duration that top counts. `None` for the end of a connection that was counted when it opened.
     pub(super) fn latency(&self) -> Option<u64> {
         (self.stage != Stage::Closed).then_some(self.duration)
+    }
+
+    /// What top counts besides the duration.
+    pub(super) fn outcomes(&self) -> pb::TrafficOutcomes {
+        let denied = self.reason == DENIED_BY_PEER || Denial::named(self.reason).is_some();
+        let is_client_error = (400..500).contains(&self.status);
+        // A connection has no status, and that of a limit can be configured.
+        let refused = denied
+            || matches!(self.reason, "client_denied" | "client_limited" | "rate_limited")
+            || is_client_error && self.via.is_none() && self.reason != DIRECT_RESPONSE;
+        let via = self.via.filter(|_| !refused);
+        let mut outcomes = pb::TrafficOutcomes::default();
+        outcomes.known = 1;
+        outcomes.successes = u64::from((100..300).contains(&self.status));
+        outcomes.redirects = u64::from((300..400).contains(&self.status));
+        outcomes.client_errors = u64::from(is_client_error);
+        outcomes.server_errors = u64::from(self.status >= 500);
+        outcomes.refused = u64::from(refused);
+        outcomes.denied = u64::from(denied);
+        outcomes.tunneled = u64::from(via == Some(Via::Tunnel));
+        outcomes.local = u64::from(via == Some(Via::Local));
+        outcomes.direct = u64::from(matches!(via, Some(Via::Direct | Via::Fallback)));
+        outcomes
     }
 
     pub(super) fn route(&self) -> Option<&Key> {

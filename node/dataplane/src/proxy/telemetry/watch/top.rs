@@ -18,6 +18,7 @@ use super::interest::{MAX_SESSIONS, SharedInterest, TOP};
 use super::observation::{Observation, backend_of, service_of};
 use crate::proxy::origin::is_captured;
 use crate::proxy::telemetry::mesh_metrics::account;
+use crate::proxy::telemetry::metrics::backend_name;
 
 type HashMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::RandomState>;
 
@@ -29,6 +30,9 @@ pub const MAX_GROUPS: usize = 10_000;
 
 /// The number of values of [`Grouping`].
 pub const GROUPINGS: usize = 5;
+
+/// The grouping by rule and backend, which the frozen [`Grouping`] lacks.
+pub const BACKEND_GROUPING: i32 = 5;
 
 /// One thread's counts.
 pub(super) struct Shard {
@@ -77,6 +81,7 @@ impl Shard {
             endpoint: endpoint.filter(|address| seen.endpoint_node.is_some() || is_pod(address)),
         };
         if by_key.len() >= MAX_THREAD_ROWS && !by_key.contains_key(&key) {
+            overflow.add_outcomes(&seen.outcomes());
             return overflow.observe(nanos, seen.failed);
         }
         let row = by_key.entry(key).or_insert_with(|| Row {
@@ -86,14 +91,15 @@ impl Shard {
             counts: Counts::default(),
         });
         row.counts.observe(nanos, seen.failed);
+        row.counts.add_outcomes(&seen.outcomes());
     }
 }
 
 /// The names of a row. The buffers are reused for the next one.
 #[derive(Default)]
 struct Names {
-    /// Kind, namespace, name and rule. The first three are empty without a route.
-    rule: [String; 4],
+    /// Kind, namespace, name, rule and backend. The first three are empty without a route.
+    rule: [String; 5],
     /// Source and destination. The latter is empty if the proxy replied before it chose a backend.
     call: [String; 2],
     /// This node and the endpoint's, which may be empty.
@@ -113,7 +119,8 @@ fn set(text: &mut String, parts: &[&str]) {
 
 impl Names {
     fn resolve(&mut self, key: &RowKey, row: &Row, node: &str, table: &Table) {
-        let Names { rule: [kind, namespace, name, number], call: [source, destination], link: [from, to] } = self;
+        let Names { rule: [kind, namespace, name, number, chosen], call: [source, destination], link: [from, to] } =
+            self;
         let matched = row.rule.as_ref().map(OwnedMatch::matched);
         let route = matched.as_ref().map(|matched| matched.route);
         set(kind, &[route.map_or("", |route| route.kind.name())]);
@@ -132,6 +139,7 @@ impl Names {
         }
         let pod = key.endpoint.and_then(|address| table.workload(address));
         let backend = backend_of(row.rule.as_ref(), key.backend);
+        *chosen = backend.map(backend_name).unwrap_or_default();
         match (pod, backend.map(|backend| &backend.target), service_of(gateway, backend)) {
             (Some((pod, workload)), ..) => {
                 set(destination, &["serviceaccount", &pod.namespace, &workload.service_account]);
@@ -147,10 +155,13 @@ impl Names {
     }
 
     /// The row's names in a grouping, or `None` if it has no place there.
-    fn within(&self, grouping: Grouping) -> Option<&[String]> {
-        match grouping {
+    fn within(&self, grouping: i32) -> Option<&[String]> {
+        if grouping == BACKEND_GROUPING {
+            return (!self.rule[4].is_empty()).then_some(&self.rule[..]);
+        }
+        match Grouping::try_from(grouping).ok()? {
             Grouping::Routes => Some(&self.rule[..3]),
-            Grouping::Rules => Some(&self.rule[..]),
+            Grouping::Rules => Some(&self.rule[..4]),
             Grouping::Workloads | Grouping::Calls if self.call[1].is_empty() => None,
             Grouping::Workloads => Some(&self.call[1..]),
             Grouping::Calls => Some(&self.call[..]),
@@ -163,7 +174,7 @@ impl Names {
 #[derive(Default)]
 struct Pending {
     total: Counts,
-    groups: Vec<(Grouping, HashMap<Vec<String>, Counts>)>,
+    groups: Vec<(i32, HashMap<Vec<String>, Counts>)>,
     truncated: bool,
 }
 
@@ -226,6 +237,7 @@ impl Tops {
         self: &Arc<Self>,
         interest: &Arc<SharedInterest>,
         request: &admin::TopRequest,
+        backends: bool,
     ) -> Option<TopSession> {
         let mut state = self.0.lock();
         if state.sessions.len() >= MAX_SESSIONS {
@@ -241,7 +253,8 @@ impl Tops {
             (Grouping::Links, request.links),
         ];
         let wanted = wanted.into_iter().filter(|(_, wanted)| *wanted);
-        let groups = wanted.map(|(grouping, _)| (grouping, HashMap::default())).collect();
+        let wanted = wanted.map(|(grouping, _)| i32::from(grouping)).chain(backends.then_some(BACKEND_GROUPING));
+        let groups = wanted.map(|grouping| (grouping, HashMap::default())).collect();
         state.last_id += 1;
         let id = state.last_id;
         state.sessions.insert(id, Pending { groups, ..Pending::default() });
@@ -260,19 +273,27 @@ pub struct TopSession {
 impl TopSession {
     /// Takes the counts since the last call.
     pub fn take(&mut self) -> observe::WatchResponse {
+        self.take_detailed().base.unwrap_or_default()
+    }
+
+    /// Like [`TopSession::take`], with the outcomes.
+    pub fn take_detailed(&mut self) -> observe::DetailedWatchResponse {
         let mut state = self.tops.0.lock();
         state.collect();
-        let mut report = observe::WatchResponse::default();
-        let Some(pending) = state.sessions.get_mut(&self.id) else { return report };
+        let mut detailed = observe::DetailedWatchResponse::default();
+        let Some(pending) = state.sessions.get_mut(&self.id) else { return detailed };
+        detailed.total = Some(pending.total.outcomes());
+        let report = detailed.base.get_or_insert_default();
         report.total = Some((&std::mem::take(&mut pending.total)).into());
         report.truncated = std::mem::take(&mut pending.truncated);
         for (grouping, groups) in &mut pending.groups {
-            let grouping = i32::from(*grouping);
+            let grouping = *grouping;
             for (names, counts) in groups.drain() {
                 report.rows.push(observe::Row { grouping, names, counts: Some((&counts).into()) });
+                detailed.outcomes.push(counts.outcomes());
             }
         }
-        report
+        detailed
     }
 }
 
