@@ -1,11 +1,17 @@
 //! `meshctl analyze`: lists the findings of a running mesh or of manifests in files.
 
+pub mod not_in_effect;
+
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use meshgate_api::source::Summary;
 use meshgate_api::translate::code;
 use meshgate_core::compile::codes::{AUTHORIZATION_UNUSED, CLASS_NOT_FOUND, NO_INGRESS_CLASS, NO_NODE_SELECTED};
-use meshgate_proto::admin::ListFindingsRequest;
+use meshgate_proto::admin::objects_client::ObjectsClient;
+use meshgate_proto::admin::{ListFindingsRequest, ListObjectsRequest};
+use tonic::Response;
+use tonic::transport::Channel;
 
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
@@ -43,8 +49,8 @@ pub struct Args {
     watch: Watch,
 }
 
-/// How long `explain` waits for the leader's findings.
-const CAVEATS_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
+/// How long other subcommands wait for the leader's findings.
+const LEADER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// The lowest severity that results in exit code 1.
 #[derive(Clone, Copy, PartialEq, clap::ValueEnum)]
@@ -64,6 +70,9 @@ struct Report {
     read: Option<Summary>,
     #[serde(skip)]
     fail_on: FailOn,
+    /// Says that `-n` may be misspelt.
+    #[serde(skip)]
+    namespace_note: Option<String>,
 }
 
 /// Prints the findings, errors first.
@@ -72,26 +81,49 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
 }
 
 async fn report(mesh: &Mesh, args: &Args) -> Result<Report, Failure> {
+    let mut known = None;
+    let mut namespace_note = None;
     let (mut findings, read) = if args.file.is_empty() {
         (live(mesh).await?, None)
     } else {
-        let Manifests { findings, summary, .. } = Manifests::read(&args.file, args.ingress_class.clone())?;
+        let Manifests { findings, summary, namespaces, .. } = Manifests::read(&args.file, args.ingress_class.clone())?;
+        known = Some(namespaces);
         (findings, Some(summary))
     };
     if let Some(namespace) = args.namespace.as_ref().filter(|namespace| !namespace.is_empty()) {
         findings.retain(|finding| concerns(finding, namespace));
+        if findings.iter().all(|finding| finding.object.namespace != *namespace) {
+            let known = if args.file.is_empty() { live_namespaces(mesh).await } else { known };
+            namespace_note = match known {
+                Some(known) if known.contains(namespace) => None,
+                Some(_) => Some(format!("No object is known in the namespace {namespace}; check its spelling.")),
+                None => Some(format!("This peer cannot tell whether the namespace {namespace} exists.")),
+            };
+        }
     }
     findings.retain(|it| it.severity == "error" || !args.ignore.iter().any(|code| code.eq_ignore_ascii_case(&it.code)));
     sort(&mut findings);
-    Ok(Report { found: Findings { findings }, read, fail_on: args.fail_on })
+    Ok(Report { found: Findings { findings }, read, fail_on: args.fail_on, namespace_note })
 }
 
-/// Whether a finding may be about a namespace. An error without an object, or in a misspelt field near the top, may be
-/// about any.
+/// The namespaces that the leader knows; `None` if it or the peer cannot list objects.
+async fn live_namespaces(mesh: &Mesh) -> Option<BTreeSet<String>> {
+    let call = mesh.call_channel(RESPONSE_TIMEOUT, async |channel: Channel| {
+        let mut request = ListObjectsRequest::default();
+        request.kind.push_str("Namespace");
+        Ok(Response::new(ObjectsClient::new(channel).list_objects(request).await.ok()))
+    });
+    let response = call.await.ok().flatten()?.into_inner();
+    Some(response.objects.iter().map(|it| it.trim_start_matches("namespace/").to_owned()).collect())
+}
+
+/// Whether a finding may be about a namespace. An error without an object, of a file, or in a misspelt field near the
+/// top, may be about any.
 fn concerns(finding: &Finding, namespace: &str) -> bool {
     let (object, field) = (&finding.object, finding.field.as_deref().unwrap_or_default());
+    let is_of_file = [code::FILE, code::SYNTAX, code::CUT_OFF].contains(&finding.code.as_str());
     object.namespace == namespace
-        || (object.kind.is_empty() && finding.severity == "error")
+        || ((object.kind.is_empty() || is_of_file) && finding.severity == "error")
         || (object.kind == "Namespace" && object.name == namespace)
         || (finding.code == code::UNKNOWN_FIELD
             && !field.starts_with("spec.")
@@ -134,7 +166,7 @@ impl LiveCaveats {
             let in_file = finding.origin.is_some() && finding.code.as_str() < code::CERTIFICATE;
             finding.severity == "error" && (in_file || finding.object.kind.is_empty())
         };
-        let findings = tokio::time::timeout(CAVEATS_TIMEOUT, live(mesh)).await.ok().and_then(Result::ok);
+        let findings = not_in_effect::leader_findings(mesh).await;
         Self(findings.into_iter().flatten().filter(|it| is_unread(it) || it.code == NO_NODE_SELECTED.id).collect())
     }
 
@@ -180,6 +212,7 @@ impl Listing for Report {
             let warnings = findings.len() - errors;
             view.notes.push(format!("{}, {}.", human::count(errors, "error"), human::count(warnings, "warning")));
         }
+        view.notes.extend(self.namespace_note.clone());
         view
     }
 
@@ -195,7 +228,7 @@ impl Listing for Report {
 }
 
 /// The reference to a finding's object; empty if it has none.
-fn object(Finding { object, .. }: &Finding) -> String {
+pub fn object(Finding { object, .. }: &Finding) -> String {
     if object.kind.is_empty() { String::new() } else { kinds::reference(&object.kind, &object.namespace, &object.name) }
 }
 

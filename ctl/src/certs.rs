@@ -5,6 +5,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use meshgate_proto::admin::{self as proto, ListCertificatesRequest, ListPeersRequest};
 
+use crate::analyze::not_in_effect::{Checked, Subject, leader_findings};
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
 use crate::listing::{self, Listing, Row, View, Watch};
@@ -18,6 +19,10 @@ const COLUMNS: [&str; 5] = ["KIND", "NAME", "EXPIRES-IN", "NOT-AFTER", "NODES"];
 const MORE_COLUMNS: [&str; 5] = ["NOT-BEFORE", "SERIAL", "SUBJECT", "ISSUER", "NAMES"];
 const KINDS: [&str; 8] =
     ["node", "leader", "mesh_ca", "workload", "listener", "client_ca", "backend_ca", "backend_client"];
+/// The kinds that the mesh issues itself, so that no manifest declares them.
+const ISSUED_KINDS: [&str; 4] = ["node", "leader", "mesh_ca", "workload"];
+/// A terminal of fewer columns has no room for NOT-AFTER.
+const FULL_WIDTH: usize = 100;
 /// A certificate is highlighted if less than this is left, and also less than a sixth of its lifetime.
 const EXPIRES_SOON: Duration = Duration::from_secs(14 * 86_400);
 
@@ -31,7 +36,7 @@ pub struct Args {
     watch: Watch,
 }
 
-/// Prints the certificates, starting with the one that expires first. It is a finding if one has expired.
+/// Prints the certificates, starting with the one that expires first. It is a finding if one is expired or unusable.
 pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
     let fetch = async || {
         let asked = mesh.inspect(async |mut peer| peer.list_certificates(ListCertificatesRequest {}).await).await;
@@ -40,7 +45,8 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
             result => result?,
         };
         response.certificates.retain(|it| args.kind.as_ref().is_none_or(|kind| *kind == it.kind));
-        Ok(Certificates::from(response))
+        let checked = Checked::new(Certificates::from(response), Subject::Certificates, leader_findings(mesh).await);
+        Ok(checked.filter(|_| args.kind.as_deref().is_none_or(|kind| !ISSUED_KINDS.contains(&kind))))
     };
     listing::show(screen, args.watch, fetch).await
 }
@@ -70,8 +76,12 @@ impl Listing for Certificates {
     fn view(&self, screen: &Screen) -> View {
         let more: &[&'static str] = if screen.is_wide() { &MORE_COLUMNS } else { &[] };
         let now = Timestamp::now();
+        let mut table = Table::new(&[&COLUMNS[..], more].concat());
+        if screen.fit_width().is_some_and(|width| width < FULL_WIDTH) {
+            table.hide(&["NOT-AFTER"]);
+        }
         View {
-            table: Table::new(&[&COLUMNS[..], more].concat()),
+            table,
             rows: self.certificates.iter().map(|certificate| row(certificate, screen.is_wide(), now)).collect(),
             notes: Vec::from_iter(self.certificates.is_empty().then(|| "No certificates.".to_owned())),
         }

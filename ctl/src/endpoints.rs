@@ -2,13 +2,14 @@
 
 use meshgate_proto::admin::ListEndpointsRequest;
 
+use crate::analyze::not_in_effect::{Checked, Subject, leader_findings};
 use crate::connect::Mesh;
 use crate::failure::{Failure, Outcome};
 use crate::human;
 use crate::kinds::{self, Selector};
 use crate::listing::{self, Listing, Row, View, Watch};
 use crate::missing::Missing;
-use crate::output::{Endpoint, Endpoints, Load};
+use crate::output::{Endpoint, Endpoints, Finding, Load};
 use crate::screen::Screen;
 use crate::table::{Cell, Table, Tint, plain};
 
@@ -41,7 +42,7 @@ pub struct Args {
     watch: Watch,
 }
 
-/// Prints the endpoints. It is a finding if a Service or route was named and nothing is known of it.
+/// Prints the endpoints. It is a finding if a backend is unusable, or if nothing is known of a named Service or route.
 pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
     let request = request(&args)?;
     let port = args.service.as_ref().and_then(|service| service.number).map(|port| format!(":{port}"));
@@ -52,10 +53,23 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
         response.endpoints.retain(|endpoint| is_wanted(&endpoint.backend));
         response.empty_backends.retain(is_wanted);
         is_empty = response.endpoints.is_empty() && response.empty_backends.is_empty();
-        Ok(Endpoints::from(response))
+        let checked = Checked::new(Endpoints::from(response), Subject::Backends, leader_findings(mesh).await);
+        Ok(checked.filter(|finding| is_selected(finding, &request)))
     };
-    listing::show(screen, args.watch, fetch).await?;
+    if listing::show(screen, args.watch, fetch).await? == Outcome::Finding {
+        return Ok(Outcome::Finding);
+    }
     Ok(Outcome::finding_if(is_empty && !args.watch.watch && (args.service.is_some() || args.route.is_some())))
+}
+
+/// Whether a finding passes the filters. That of a route names the Service only in its message, as `namespace/name`.
+fn is_selected(finding: &Finding, request: &ListEndpointsRequest) -> bool {
+    let allows = |filter: &str, value: &str| filter.is_empty() || filter == value;
+    let own = format!("{}/{}", finding.object.namespace, finding.object.name);
+    let words = finding.message.split([' ', ',', ';', ':']).chain([own.as_str()]);
+    let mut names = words.filter_map(|word| word.split_once('/'));
+    allows(&request.route, &own)
+        && names.any(|(namespace, name)| allows(&request.namespace, namespace) && allows(&request.service, name))
 }
 
 fn request(args: &Args) -> Result<ListEndpointsRequest, Failure> {
@@ -81,6 +95,11 @@ impl Listing for Endpoints {
         let wide = screen.is_wide();
         let columns = [&COLUMNS[..], if wide { &MORE_COLUMNS[..] } else { &[] }].concat();
         let mut view = View { table: Table::new(&columns), ..View::default() };
+        match screen.fit_width() {
+            Some(..100) => view.table.hide(&["POD", "IN-FLIGHT", "LATENCY"]),
+            Some(100..135) => view.table.hide(&["POD"]),
+            _ => {}
+        }
         for endpoint in &self.endpoints {
             if wide && !endpoint.loads.is_empty() {
                 view.rows.extend(endpoint.loads.chunks(1).map(|load| row(endpoint, load, true)));

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meshgate_proto::admin::{self as proto, GetStatusRequest, ListGatewaysRequest, ListRoutesRequest};
 
+use crate::analyze::not_in_effect::{Checked, Subject, leader_findings};
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
 use crate::listing::{self, Listing, Row, View, Watch};
@@ -14,6 +15,8 @@ use crate::table::{Cell, Table, Tint, plain};
 use crate::{human, kinds};
 
 const COLUMNS: [&str; 8] = ["GATEWAY", "LISTENER", "PROTOCOL", "PORT", "HOSTNAME", "ROUTES", "BOUND", "ADDRESSES"];
+/// A terminal of fewer columns has no room for PROTOCOL.
+const FULL_WIDTH: usize = 100;
 
 /// Flags of `meshctl gateways`.
 #[derive(clap::Args)]
@@ -28,14 +31,18 @@ pub struct Args {
     watch: Watch,
 }
 
-/// Prints one row for each listener. It is a finding if a node could not bind one, or if none serves a Gateway.
+/// Prints one row for each listener. It is a finding if one is not served as declared on all of its nodes.
 pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
     let request = ListGatewaysRequest { namespace: args.namespace.unwrap_or_default() };
-    let fetch = async || match mesh.inspect(async |mut peer| peer.list_gateways(request.clone()).await).await {
+    let list = async || match mesh.inspect(async |mut peer| peer.list_gateways(request.clone()).await).await {
         Err(Failure::Older(_)) => {
             Ok(Gateways { is_of_one_peer: true, ..from_older_peer(mesh, &request.namespace).await?.into() })
         }
         result => result.map(Gateways::from),
+    };
+    let fetch = async || {
+        let gateways = list().await?;
+        Ok(Checked::new(gateways, Subject::Gateways, leader_findings(mesh).await).in_namespace(&request.namespace))
     };
     listing::show(screen, args.watch, fetch).await
 }
@@ -103,6 +110,9 @@ impl Listing for Gateways {
     fn view(&self, screen: &Screen) -> View {
         let more: &[&'static str] = if screen.is_wide() { &["SOCKETS"] } else { &[] };
         let mut view = View { table: Table::new(&[&COLUMNS[..], more].concat()), ..View::default() };
+        if screen.fit_width().is_some_and(|width| width < FULL_WIDTH) {
+            view.table.hide(&["PROTOCOL"]);
+        }
         for gateway in &self.gateways {
             let name = kinds::reference(&gateway.kind, &gateway.namespace, &gateway.name);
             for listener in &gateway.listeners {
@@ -141,18 +151,25 @@ impl Listing for Gateways {
     }
 }
 
+/// The code of the finding that keeps all nodes from serving a listener. Peers report it as a socket without a node.
+fn rejection(listener: &Listener) -> Option<&str> {
+    listener.sockets.iter().find(|socket| socket.node.is_empty())?.error.as_deref()?.split(':').next()
+}
+
 fn cells(name: &str, gateway: &Gateway, listener: &Listener, wide: bool) -> Vec<Cell> {
     let nodes = BTreeSet::from_iter(listener.sockets.iter().map(|it| &it.node)).len();
     let failed = BTreeSet::from_iter(listener.sockets.iter().filter(|it| it.error.is_some()).map(|it| &it.node)).len();
     let tint = if failed > 0 || nodes == 0 { Tint::Bad } else { Tint::Good };
+    let rejection = rejection(listener);
+    let bound = rejection.map_or_else(|| format!("{}/{nodes}", nodes - failed), str::to_owned);
     let mut cells = vec![
         plain(name),
         plain(&listener.name),
         plain(&listener.protocol),
         plain(listener.port.to_string()),
-        plain(listener.hostname.as_deref().unwrap_or("*")),
+        plain(listener.hostname.as_deref().unwrap_or(if rejection.is_some() { "" } else { "*" })),
         plain(listener.routes.to_string()),
-        Cell::new(format!("{}/{nodes}", nodes - failed), tint),
+        Cell::new(bound, tint),
         plain(gateway.addresses.join(",")),
     ];
     if wide {
@@ -166,7 +183,7 @@ fn cells(name: &str, gateway: &Gateway, listener: &Listener, wide: bool) -> Vec<
 /// One line for each distinct reason why a listener is not bound.
 fn problems(gateway: &str, listener: &Listener) -> Vec<String> {
     let mut by_error: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for socket in &listener.sockets {
+    for socket in listener.sockets.iter().filter(|socket| !socket.node.is_empty()) {
         if let Some(error) = &socket.error {
             by_error.entry(error).or_default().push(&socket.node);
         }

@@ -1,10 +1,11 @@
 //! `meshctl routes`: lists the routes in a peer's routing table, and with `--stats` their traffic on all nodes.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 
 use meshgate_proto::admin::{ListRoutesRequest, TopRequest, TopResponse};
 
+use crate::analyze::not_in_effect::{Checked, Subject, leader_findings};
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
 use crate::feed::Feed;
@@ -21,7 +22,7 @@ const WIDE_COLUMNS: [&str; 9] =
     ["BACKENDS", "POLICIES", "REV", "LIVE", "GATEWAY", "LISTENER", "PROTOCOL", "ADDRESSES", "GENERATION"];
 /// The shares of the width that `COLUMNS` and BACKENDS get if they do not fit. RULE is the one to copy from.
 const SHARES: [usize; 6] = [4, 0, 3, 2, 11, 5];
-/// The default table fits this many columns, or the terminal if that is wider.
+/// The default table fits this many columns if it is not printed to a terminal.
 const WIDTH: usize = 120;
 /// With `--watch`, the time after which figures that were not available are asked for again.
 const STATS_RETRY: Duration = Duration::from_secs(5);
@@ -65,9 +66,27 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
         if let Some(meter) = &mut meter {
             meter.add_figures(&mut routes).await;
         }
-        Ok(routes)
+        check(mesh, routes, &request).await
     };
     listing::show(screen, args.watch, fetch).await
+}
+
+/// Adds what is not in effect. The hosts and parents of a rejected route are unknown, so `--host` and `--gateway` leave
+/// out only the findings of routes that are served elsewhere.
+async fn check(mesh: &Mesh, routes: Routes, request: &ListRoutesRequest) -> Result<Checked<Routes>, Failure> {
+    let checked = Checked::new(routes, Subject::Routes, leader_findings(mesh).await).in_namespace(&request.namespace);
+    if !checked.has_findings() || (request.host.is_empty() && request.gateway.is_empty()) {
+        return Ok(checked);
+    }
+    let all =
+        mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.list_routes(ListRoutesRequest::default()).await).await?;
+    let names = |routes: &Routes| BTreeSet::from_iter(routes.routes.iter().map(|it| reference(&it.route)));
+    let elsewhere = &names(&Routes::from(all)) - &names(&checked.listing);
+    Ok(checked.filter(|finding| !elsewhere.contains(&crate::analyze::object(finding))))
+}
+
+fn reference(route: &Route) -> String {
+    kinds::reference(&route.kind, &route.namespace, &route.name)
 }
 
 /// Measures the traffic of the rules.
@@ -121,7 +140,7 @@ impl Listing for Routes {
         let figures = if self.wants_stats { Stats::columns(wide) } else { &[] };
         let mut table = Table::new(&[&COLUMNS[..], details, figures].concat());
         if !wide {
-            let width = screen.terminal_size().map_or(WIDTH, |(width, _)| width.max(WIDTH));
+            let width = screen.terminal_size().map_or(WIDTH, |(width, _)| width);
             table.fit(width, if self.wants_stats { &SHARES[..COLUMNS.len()] } else { &SHARES });
         }
         let hint = if self.is_filtered { " match; try without --host, -n and --gateway" } else { "" };
@@ -130,7 +149,15 @@ impl Listing for Routes {
             let (live, expected) = (self.live, self.expected);
             notes.push(format!("Only {live} of {expected} peers serve this revision; `meshctl peers` shows which."));
         }
-        View { table, rows: self.routes.iter().map(|route| row(self, route, wide)).collect(), notes }
+        if self.routes.iter().all(|it| it.route.matches.is_none()) {
+            table.hide(&["MATCH"]);
+        }
+        let rows = if screen.fit_width().is_some() {
+            merged_rows(self)
+        } else {
+            self.routes.iter().map(|it| row(self, it, &it.route.port.to_string(), wide)).collect()
+        };
+        View { table, rows, notes }
     }
 
     fn missing(&self) -> &[Missing] {
@@ -138,12 +165,28 @@ impl Listing for Routes {
     }
 }
 
-fn row(routes: &Routes, ListedRoute { route, stats }: &ListedRoute, wide: bool) -> Row {
+/// One row for the entries that differ only in their listener, in the place of the first.
+fn merged_rows(routes: &Routes) -> Vec<Row> {
+    let key = |it: &Route| {
+        format!("{:?}", (&it.host, &it.path, &it.matches, reference(it), it.rule, gateway(it), &it.backends_text))
+    };
+    let mut ports: HashMap<String, BTreeSet<u32>> = HashMap::new();
+    for listed in &routes.routes {
+        ports.entry(key(&listed.route)).or_default().insert(listed.route.port);
+    }
+    let rows = routes.routes.iter().filter_map(|listed| {
+        let own = ports.remove(&key(&listed.route))?;
+        Some(row(routes, listed, &Vec::from_iter(own.iter().map(u32::to_string)).join(","), false))
+    });
+    rows.collect()
+}
+
+fn row(routes: &Routes, ListedRoute { route, stats }: &ListedRoute, ports: &str, wide: bool) -> Row {
     let text = |text: &Option<String>| plain(text.as_deref().unwrap_or_default());
-    let name = kinds::reference(&route.kind, &route.namespace, &route.name);
+    let name = reference(route);
     let mut cells = vec![
         plain(host(route)),
-        plain(route.port.to_string()),
+        plain(ports),
         plain(&route.path),
         text(&route.matches),
         plain(format!("{name}#{}", route.rule)),

@@ -4,28 +4,37 @@ use std::time::Duration;
 
 use meshgate_proto::admin::GetStatusRequest;
 
+use crate::analyze::not_in_effect::{Checked, Subject, leader_findings};
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
 use crate::output::{self, Bound, Status};
-use crate::screen::Screen;
+use crate::screen::{Screen, note};
 use crate::table::{Cell, Table, Tint, plain};
 use crate::{human, kinds};
 
-/// Prints the status of the queried peer. The exit code is 1 if it is not ready.
+/// Prints the status of the queried peer. The exit code is 1 if it is not ready, or if something is not in effect.
 pub async fn run(mesh: &Mesh, screen: &Screen) -> Result<Outcome, Failure> {
     screen.refuse_names("status")?;
     let answer = mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.get_status(GetStatusRequest {}).await).await?;
-    let status = Status::from(answer);
+    let mut status = Status::from(answer);
+    let findings = leader_findings(mesh).await;
+    // A peer that does not lead counts none.
+    let count = findings.as_ref().map_or(0, Vec::len);
+    status.findings = status.findings.max(u32::try_from(count).unwrap_or(u32::MAX));
+    let checked = Checked::new(status, Subject::Everything, findings);
+    let status = &checked.listing;
     if screen.is_document() {
-        screen.document(&status)?;
+        screen.document(&checked)?;
     } else {
-        screen.table(&summary(&status))?;
+        screen.table(&summary(status))?;
         if !status.bound.is_empty() {
             screen.lines(&[Vec::new()])?;
             screen.table(&sockets(&status.bound))?;
         }
+        checked.notes().iter().for_each(|text| note(text));
     }
-    Ok(Outcome::finding_if(!status.ready))
+    let is_unbound = status.bound.iter().any(|socket| socket.error.is_some());
+    Ok(Outcome::finding_if(!status.ready || is_unbound || checked.has_findings()))
 }
 
 /// A two-column table of names and values.

@@ -141,6 +141,10 @@ pub(super) async fn listeners(peer: &Peer) -> Check {
         let parent = kinds::reference(&gateway.kind, &gateway.namespace, &gateway.name);
         for listener in &gateway.listeners {
             let subject = format!("{}, listener {} (port {})", parent, listener.name, listener.port);
+            if let Some(rejection) = listener.sockets.iter().find(|socket| socket.node.is_empty()) {
+                unserved.push(format!("{subject}: {}", kinds::respell(&rejection.error)));
+                continue;
+            }
             let mut nodes_by_error: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
             for socket in listener.sockets.iter().filter(|socket| !socket.error.is_empty()) {
                 nodes_by_error.entry(&socket.error).or_default().push(&socket.node);
@@ -163,7 +167,7 @@ pub(super) async fn listeners(peer: &Peer) -> Check {
             Status::Failed,
             "listeners are not open on any node",
             unserved,
-            "Check that the gateways run, and that `meshctl analyze` reports no missing address or port for them.",
+            "Check that the gateways run, and that `meshctl analyze` reports no error for them.",
         )
         .without(&response.missing)
 }

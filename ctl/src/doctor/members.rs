@@ -163,7 +163,8 @@ pub(super) async fn findings(peer: &Peer) -> Check {
         let object = kinds::reference(&finding.kind, &finding.namespace, &finding.name);
         let parts = [finding.code.as_str(), object.trim_matches('/'), finding.field.as_str()];
         let subject = Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(" ");
-        format!("{subject}: {}", kinds::respell(&finding.message))
+        let origin = if finding.origin.is_empty() { String::new() } else { format!(" ({})", finding.origin) };
+        format!("{subject}: {}{origin}", kinds::respell(&finding.message))
     };
     let errors: Vec<_> = findings.iter().filter(|finding| finding.severity == "error").map(line).collect();
     let warnings = match findings.len() - errors.len() {

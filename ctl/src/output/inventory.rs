@@ -58,7 +58,7 @@ pub struct Listener {
 /// A listener's socket on one node.
 #[derive(Debug, PartialEq, Serialize)]
 pub struct Socket {
-    /// The node.
+    /// The node. Empty if a finding keeps all nodes from serving the listener; `error` then starts with its code.
     pub node: String,
     /// `ip:port`
     pub address: Option<String>,

@@ -38,8 +38,15 @@ fn routes() {
     assert_eq!(peer.run("routes -o name -A").stdout, "httproute/shop/cart\ningress/shop/all\nhttproute/shop/split\n");
 
     assert_eq!(peer.run("routes --host a.example -n shop --gateway infra/edge").code, 0);
-    let question = asked.lock().unwrap().last().unwrap().clone();
+    let question = asked.lock().unwrap().join("\n");
     assert!(question.contains(r#"host: "a.example", namespace: "shop", gateway: "infra/edge""#), "{question}");
+}
+
+#[test]
+fn a_listing_works_without_a_leader_and_says_what_it_lacks() {
+    let run = Fake { silent_leader: true, ..mesh::fake() }.serve().run("routes");
+    assert!(run.code == 0 && run.stdout.contains("httproute/shop/cart"), "{}", run.stdout);
+    assert!(run.stderr.contains("rejected objects are not shown"), "{}", run.stderr);
 }
 
 #[test]
@@ -287,9 +294,10 @@ fn status() {
         "gateway/infra/edge   443    HTTPS      127.1.0.2:10443   yes",
         "gateway/infra/edge   80     HTTP       127.1.0.2:10443   no: address in use",
     ]);
-    assert_eq!((run.code, run.stdout), (0, expected));
+    assert_eq!((run.code, run.stdout), (1, expected));
 
     let mut fake = mesh::fake();
+    fake.status.bound.clear();
     fake.status.ready = false;
     fake.status.not_ready_reason = "no snapshot yet".into();
     let run = fake.serve().run("status");

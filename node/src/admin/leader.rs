@@ -19,6 +19,7 @@ use meshgate_replica::replicate::{BindError, Follower, Followers, ForwardError, 
 use prost::Message;
 use tokio::sync::watch;
 
+use super::inspect::unserved::{self, UNSERVED};
 use super::{count, head_to_proto};
 
 #[doc(hidden)]
@@ -62,10 +63,11 @@ impl ForwardHandler for LeaderService {
         Box::pin(async move {
             let invalid = |error: prost::DecodeError| ForwardError::Invalid(error.to_string());
             match method.as_str() {
-                WAIT | FINDINGS if side.leader.term().is_none() => {
+                WAIT | UNSERVED | FINDINGS if side.leader.term().is_none() => {
                     Err(ForwardError::Unavailable("this peer is not the leader".to_owned()))
                 }
                 WAIT => Ok(side.wait(pb::WaitRequest::decode(body).map_err(invalid)?).await.encode_to_vec().into()),
+                UNSERVED => Ok(side.unserved().encode_to_vec().into()),
                 FINDINGS => {
                     let request = pb::ListFindingsRequest::decode(body).map_err(invalid)?;
                     Ok(side.findings(&request).encode_to_vec().into())
@@ -82,7 +84,7 @@ pub struct NeverLeads;
 impl ForwardHandler for NeverLeads {
     fn forward(&self, _: &NodeName, method: &str, _: Bytes) -> BoxFuture<'static, Result<Bytes, ForwardError>> {
         Box::pin(std::future::ready(Err(match method {
-            WAIT | FINDINGS | ISSUE => ForwardError::Unavailable("this peer is not a reconciler".to_owned()),
+            WAIT | UNSERVED | FINDINGS | ISSUE => ForwardError::Unavailable("this peer is not a reconciler".to_owned()),
             _ => ForwardError::UnknownMethod(method.to_owned()),
         })))
     }
@@ -100,6 +102,11 @@ impl LeaderService {
         let mut findings = self.leader.book().findings();
         findings.extend(self.uncaptured());
         pb::ListFindingsResponse { findings: in_namespace(&findings, &request.namespace).collect() }
+    }
+
+    /// The Gateways and listeners that errors may keep from being served.
+    pub(super) fn unserved(&self) -> pb::ListGatewaysResponse {
+        unserved::report(self.leader.book())
     }
 
     /// How many findings there are of each code and severity.
@@ -337,7 +344,13 @@ impl WaitTarget {
 
 fn errors(findings: &[Finding]) -> Vec<String> {
     let errors = findings.iter().filter(|finding| finding.severity == Severity::Error);
-    errors.map(|finding| finding.describe(finding.code)).collect()
+    errors.map(|finding| finding.describe(finding.code) + &place(finding)).collect()
+}
+
+/// The file and line of an object's error that names no field, such as a syntax error.
+fn place(finding: &Finding) -> String {
+    let is_needed = finding.object.is_some() && finding.field.is_empty() && !finding.origin.is_empty();
+    if is_needed { format!(" ({})", finding.origin) } else { String::new() }
 }
 
 /// The errors of all objects. The first [`MAX_REASONS`] are listed and the rest counted.
@@ -345,7 +358,7 @@ fn all_errors(findings: &[Finding]) -> Vec<String> {
     let errors: Vec<&Finding> = findings.iter().filter(|finding| finding.severity == Severity::Error).collect();
     let words = |finding: &&Finding| {
         let object = finding.object.as_ref().map_or_else(|| finding.origin.clone(), ToString::to_string);
-        finding.describe(&format!("{} {object}", finding.code))
+        finding.describe(&format!("{} {object}", finding.code)) + &place(finding)
     };
     let mut reasons: Vec<String> = errors.iter().take(MAX_REASONS).map(words).collect();
     if errors.len() > MAX_REASONS {

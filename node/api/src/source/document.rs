@@ -223,7 +223,7 @@ fn value(text: &str, format: Format) -> Result<Value, ParseError> {
     let failed = |line: usize, message: String| ParseError {
         line: line.saturating_sub(1),
         code: code::SYNTAX,
-        message: without_position(&message),
+        message: in_plain_words(&without_position(&message)),
     };
     let json = || serde_json::from_str::<Value>(text).map_err(|error| failed(error.line(), error.to_string()));
     if format == Format::Json {
@@ -236,6 +236,27 @@ fn value(text: &str, format: Format) -> Result<Value, ParseError> {
             failed(error.location().map_or(0, |at| usize::try_from(at.line()).unwrap_or(0)), error.to_string())
         })
     })
+}
+
+/// Replaces the messages that name a parser's types and options. An error within an alias is available only as text.
+fn in_plain_words(message: &str) -> String {
+    const TOO_DEEP: &str = "the document is nested too deeply";
+    const TOO_MANY_ALIASES: &str =
+        "the document has too many anchors or aliases, or they repeat too much; write the values out";
+    const PLAIN: [(&str, &str); 8] = [
+        ("budget breached: Depth", TOO_DEEP),
+        ("recursion limit exceeded", TOO_DEEP),
+        ("budget breached: Alias", TOO_MANY_ALIASES),
+        ("budget breached: Anchors", TOO_MANY_ALIASES),
+        ("alias replay", TOO_MANY_ALIASES),
+        ("alias expansion", TOO_MANY_ALIASES),
+        ("budget breached: Documents", "another document starts here; put `---` on a line of its own before it"),
+        ("budget breached", "the document is too large, counting what its aliases repeat; split it"),
+    ];
+    match PLAIN.iter().find(|(internal, _)| message.contains(*internal)) {
+        Some((_, plain)) => (*plain).to_owned(),
+        None => message.replace(", set DuplicateKeyPolicy in Options if acceptable", "; remove one of the two"),
+    }
 }
 
 /// Strips the position from a parser message, because it is relative to the document and not the file.
@@ -281,7 +302,8 @@ mod tests {
 
     #[test]
     fn duplicate_keys_are_refused() {
-        assert!(value("a: 1\na: 2\n", Format::Yaml).is_err());
+        let message = value("a: 1\na: 2\n", Format::Yaml).err().unwrap().message;
+        assert_eq!(message, "duplicate mapping key: a; remove one of the two");
     }
 
     #[test]
@@ -297,6 +319,7 @@ mod tests {
             let alias = format!("*a{}, ", i - 1).repeat(10);
             text += &format!("a{i}: &a{i} [{}]\n", alias.trim_end_matches(", "));
         }
-        assert!(value(&text, Format::Yaml).is_err());
+        let message = value(&text, Format::Yaml).err().unwrap().message;
+        assert!(message.starts_with("the document "), "{message}");
     }
 }

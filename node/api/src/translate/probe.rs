@@ -43,6 +43,11 @@ impl Failure {
             "a boolean" => Some("true or false"),
             "i64" => Some("a whole number without quotes"),
             "i32" => Some("a whole number of at most 32 bits, without quotes"),
+            "u8" => Some("a whole number from 0 to 255, without quotes"),
+            "u16" => Some("a whole number from 0 to 65535, without quotes"),
+            "u32" => Some("a whole number from 0 to 4294967295, without quotes"),
+            "u64" | "usize" => Some("a whole number that is not negative, without quotes"),
+            "f32" | "f64" => Some("a number without quotes"),
             other => (other == "a map" || other.starts_with("struct ")).then_some("a mapping"),
         }
     }

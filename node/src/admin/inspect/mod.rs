@@ -10,6 +10,7 @@ mod nodes;
 mod plaintext;
 mod state;
 mod tunnels;
+pub(super) mod unserved;
 
 use std::sync::Arc;
 
@@ -23,6 +24,7 @@ use prost::Message;
 use tonic::{Request, Response, Status};
 
 use super::fan_out::{FanOut, LEADER_TIMEOUT, ask_leader};
+use super::objects;
 use super::socket::AdminSocket;
 
 pub(crate) use state::{Inspector, NodeState};
@@ -47,7 +49,11 @@ pub(crate) struct NodeReporter {
 impl ForwardHandler for NodeReporter {
     fn forward(&self, peer: &NodeName, method: &str, body: Bytes) -> BoxFuture<'static, Result<Bytes, ForwardError>> {
         let inspector = Arc::clone(&self.inspector);
+        let context = || Arc::clone(&self.inspector.state.context);
         match method {
+            objects::DESCRIBE => Box::pin(objects::respond(context(), body, objects::describe)),
+            objects::NAMES => Box::pin(objects::respond(context(), body, objects::names)),
+            objects::POLICIES => Box::pin(objects::respond(context(), body, objects::policies)),
             NODE_CALLERS => Box::pin(report(inspector, body, plaintext::report)),
             NODE_CERTIFICATES => Box::pin(report(inspector, body, certificates::report)),
             NODE_DIAGNOSTICS => Box::pin(report(inspector, body, diagnostics::report)),
