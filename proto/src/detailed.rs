@@ -1,10 +1,16 @@
 //! Converts frozen messages to those that contain them.
 
-use crate::admin::{DetailedTapResponse, TapResponse};
+use crate::admin::{DetailedTapResponse, DetailedTopResponse, TapResponse, TopResponse};
 use crate::observe::{DetailedWatchRequest, DetailedWatchResponse, WatchRequest, WatchResponse};
 
 impl From<TapResponse> for DetailedTapResponse {
     fn from(base: TapResponse) -> Self {
+        Self { base: Some(base), ..Self::default() }
+    }
+}
+
+impl From<TopResponse> for DetailedTopResponse {
+    fn from(base: TopResponse) -> Self {
         Self { base: Some(base), ..Self::default() }
     }
 }
