@@ -19,6 +19,21 @@ pub struct Object {
 impl Object {
     /// Parses `kind/name` or `kind/namespace/name`. `namespace` is the value of `-n`.
     pub fn parse(text: &str, namespace: Option<&str>) -> Result<Self, Failure> {
+        // A ConfigMap cannot be named; wait for the object that refers to it.
+        Self::parse_among(text, namespace, |kind| *kind != ObjectKind::ConfigMap && kind.is_supported())
+    }
+
+    /// Like [`Object::parse`], also for the kinds that meshgate reads but does not serve.
+    pub fn parse_any(text: &str, namespace: Option<&str>) -> Result<Self, Failure> {
+        Self::parse_among(text, namespace, |_| true)
+    }
+
+    /// Whether these parts name this object.
+    pub fn is(&self, kind: &str, namespace: &str, name: &str) -> bool {
+        self.kind == kind && self.namespace == namespace && self.name == name
+    }
+
+    fn parse_among(text: &str, namespace: Option<&str>, is_allowed: fn(&ObjectKind) -> bool) -> Result<Self, Failure> {
         let wrong = || {
             Failure::Usage(format!(
                 "`{text}` is not an object reference; try httproute/NAME or httproute/NAMESPACE/NAME"
@@ -33,8 +48,9 @@ impl Object {
             [kind, inner, name] => (kind, Some(inner), name),
             _ => return Err(wrong()),
         };
-        let (kind, namespaced) = resolve(kind)?;
-        let namespace = match (namespaced, inner, namespace) {
+        let resolved = resolve(kind, is_allowed)?;
+        let kind = resolved.name();
+        let namespace = match (resolved.is_namespaced(), inner, namespace) {
             (false, None, _) => "",
             (false, Some(_), _) => {
                 return Err(Failure::Usage(format!("{kind} is cluster-scoped and takes no namespace: `{text}`")));
@@ -66,7 +82,7 @@ impl Selector {
     pub fn parse(text: &str, kinds: &[&str]) -> Result<Self, String> {
         let wrong =
             || format!("expected NAME, NAMESPACE/NAME or KIND/NAMESPACE/NAME, for the kind {}", kinds.join(" or "));
-        let known = |kind: &str| resolve(kind).ok().map(|(kind, _)| kind).filter(|kind| kinds.contains(kind));
+        let known = |kind: &str| find(kind).map(ObjectKind::name).filter(|kind| kinds.contains(kind));
         let (text, number) = split_number(text);
         let (kind, namespace, name) = match text.split('/').collect::<Vec<_>>()[..] {
             [name] => (None, None, name),
@@ -114,15 +130,21 @@ fn split_number(text: &str) -> (&str, Option<u32>) {
     split.unwrap_or((text, None))
 }
 
-/// Resolves a kind, plural or short name to the manifest's `kind` and whether it is namespaced.
-fn resolve(text: &str) -> Result<(&'static str, bool), Failure> {
-    // A ConfigMap cannot be named; wait for the object that refers to it.
-    let kinds = || ObjectKind::ALL.iter().filter(|&&kind| kind != ObjectKind::ConfigMap && kind.is_supported());
+/// The kind with this name, plural or short name.
+pub fn find(text: &str) -> Option<ObjectKind> {
     let bare = text.split('.').next().unwrap_or(text);
     let matches = |name: &&str| name.eq_ignore_ascii_case(bare);
-    let found = kinds().find(|kind| [kind.name(), kind.plural()].iter().chain(kind.short_names()).any(matches));
-    found.map(|kind| (kind.name(), kind.is_namespaced())).ok_or_else(|| {
-        let known: Vec<String> = kinds().map(|kind| kind.name().to_ascii_lowercase()).collect();
+    ObjectKind::ALL
+        .iter()
+        .copied()
+        .find(|kind| [kind.name(), kind.plural()].iter().chain(kind.short_names()).any(matches))
+}
+
+/// Like [`find`], with an error that lists the kinds that are allowed.
+fn resolve(text: &str, is_allowed: fn(&ObjectKind) -> bool) -> Result<ObjectKind, Failure> {
+    find(text).filter(is_allowed).ok_or_else(|| {
+        let allowed = ObjectKind::ALL.iter().copied().filter(is_allowed);
+        let known: Vec<String> = allowed.map(|kind| kind.name().to_ascii_lowercase()).collect();
         Failure::Usage(format!("`{text}` is not a supported kind; supported kinds: {}", known.join(", ")))
     })
 }
@@ -141,6 +163,11 @@ pub fn parent(kind: &str, namespace: &str, name: &str) -> String {
 /// The namespace in a [`reference()`].
 pub fn namespace_of(reference: &str) -> Option<&str> {
     reference.split_once('/')?.1.split_once('/').map(|(namespace, _)| namespace)
+}
+
+/// The name in a [`reference()`].
+pub fn name_of(reference: &str) -> &str {
+    reference.rsplit_once('/').map_or(reference, |(_, name)| name)
 }
 
 /// Rewrites each `HTTPRoute shop/cart` in a message, which is how peers name an object, as a [`reference()`].

@@ -16,6 +16,7 @@ pub mod leader;
 mod mesh_health;
 pub(crate) mod metrics;
 mod names;
+mod objects;
 mod peers;
 mod resources;
 mod routes;

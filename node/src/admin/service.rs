@@ -13,6 +13,7 @@ use meshgate_proto::admin::ambient_server::AmbientServer;
 use meshgate_proto::admin::backends_server::BackendsServer;
 use meshgate_proto::admin::inspect_server::InspectServer;
 use meshgate_proto::admin::nodes_server::NodesServer;
+use meshgate_proto::admin::objects_server::ObjectsServer;
 use meshgate_proto::admin::plaintext_server::PlaintextServer;
 use meshgate_proto::admin::resources_server::ResourcesServer;
 use meshgate_proto::admin::traffic_details_server::TrafficDetailsServer;
@@ -32,6 +33,7 @@ use super::fan_out::{LEADER_TIMEOUT, ask_leader};
 use super::heads::{Ask, current_members};
 use super::inspect::{InspectService, Inspector};
 use super::leader::{FINDINGS, MAX_WAIT, WAIT, object_ref};
+use super::objects::ObjectsService;
 use super::resources::ResourcesService;
 use super::socket::AdminSocket;
 use super::table_findings::TableFindings;
@@ -100,6 +102,9 @@ fn router(context: &Arc<AdminContext>) -> Router {
         .add_service(
             AdminServer::new(Service { context: Arc::clone(context), table_findings: TableFindings::default() })
                 .max_encoding_message_size(MAX_MESSAGE),
+        )
+        .add_service(
+            ObjectsServer::new(ObjectsService::new(Arc::clone(context))).max_encoding_message_size(MAX_MESSAGE),
         )
         .add_service(BackendsServer::new(BackendsService(Arc::clone(context))).max_encoding_message_size(MAX_MESSAGE))
         .add_service(

@@ -1,0 +1,200 @@
+//! `meshctl describe`: shows one object, with the rows that the listings have for it.
+
+pub mod client;
+
+use meshgate_api::nearest_name;
+use meshgate_proto::admin::{
+    DescribeObjectRequest, DescribeObjectResponse, ListEndpointsRequest, ListFindingsRequest, ListGatewaysRequest,
+    ListRoutesRequest, ObjectDetail,
+};
+use serde::Serialize;
+
+use crate::connect::{Mesh, RESPONSE_TIMEOUT};
+use crate::failure::{Failure, Outcome};
+use crate::kinds::{self, Object};
+use crate::listing::Listing;
+use crate::missing::MissingReporter;
+use crate::output::{Endpoints, Finding, Gateways, ObjectRef, Routes};
+use crate::policies::{Policies, REJECTED, finding_text, state_cell};
+use crate::screen::{Screen, note};
+use crate::table::plain;
+
+const MAX_SIMILAR_NAMES: usize = 5;
+
+/// Flags of `meshctl describe`.
+#[derive(clap::Args)]
+pub struct Args {
+    /// The object, as KIND/NAMESPACE/NAME or KIND/NAME, or only its kind if NAME follows
+    object: String,
+    /// The name after a kind, as NAME or NAMESPACE/NAME
+    name: Option<String>,
+    /// Namespace of the object [default: default]
+    #[arg(short = 'n', long)]
+    namespace: Option<String>,
+}
+
+/// The document of `meshctl describe`. Its last three fields are the documents of those subcommands, limited to the
+/// object, or `null` if they do not cover its kind.
+#[derive(Serialize)]
+struct Description {
+    object: ObjectRef,
+    /// `active`, `inactive` or `rejected`; `unknown` if an older peer cannot tell.
+    state: String,
+    reason: Option<String>,
+    findings: Vec<Finding>,
+    details: Vec<ObjectDetail>,
+    #[serde(flatten)]
+    policies: Policies,
+    gateways: Option<Gateways>,
+    routes: Option<Routes>,
+    endpoints: Option<Endpoints>,
+}
+
+/// Prints the object. It is a finding if it is unknown, if it or one of its policies is rejected, or if a listener is
+/// not bound.
+pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
+    screen.refuse_names("describe")?;
+    let text = args.name.as_ref().map_or_else(|| args.object.clone(), |name| format!("{}/{name}", args.object));
+    let object = Object::parse_any(&text, args.namespace.as_deref())?;
+    let mut request = DescribeObjectRequest::default();
+    request.kind = object.kind.to_owned();
+    request.namespace.clone_from(&object.namespace);
+    request.name.clone_from(&object.name);
+    let response = match client::call(mesh, async |mut peer| peer.describe_object(request.clone()).await).await {
+        Err(Failure::Older(_)) => from_older_peer(mesh, &object).await?,
+        result => result?,
+    };
+    if response.state == "not_found" {
+        report_not_found(mesh, &object).await;
+        return Ok(Outcome::Finding);
+    }
+    let description = Description {
+        state: response.state,
+        reason: (!response.reason.is_empty()).then_some(response.reason),
+        findings: response.findings.into_iter().map(Finding::from).collect(),
+        details: response.details,
+        policies: response.policies.into(),
+        gateways: or_warn("listeners", gateways(mesh, &object).await),
+        routes: or_warn("rules", routes(mesh, &object).await),
+        endpoints: or_warn("endpoints", endpoints(mesh, &object).await),
+        object: ObjectRef { kind: object.kind.to_owned(), namespace: object.namespace, name: object.name },
+    };
+    if screen.is_document() {
+        screen.document(&description)?;
+    } else {
+        print(screen, &description)?;
+    }
+    let is_unbound = description.gateways.as_ref().is_some_and(|it| it.outcome() == Outcome::Finding);
+    Ok(if is_unbound || description.state == REJECTED { Outcome::Finding } else { description.policies.outcome() })
+}
+
+async fn from_older_peer(mesh: &Mesh, object: &Object) -> Result<DescribeObjectResponse, Failure> {
+    let request = ListFindingsRequest { namespace: object.namespace.clone() };
+    let listed = mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.list_findings(request.clone()).await).await?;
+    let mut response = DescribeObjectResponse::default();
+    response.findings.extend(listed.findings.into_iter().filter(|it| object.is(&it.kind, &it.namespace, &it.name)));
+    let has_error = response.findings.iter().any(|finding| finding.severity == "error");
+    response.state = if has_error { REJECTED } else { "unknown" }.to_owned();
+    note("warning: the peer or its leader runs an older version, which cannot tell an object's state or policies");
+    Ok(response)
+}
+
+async fn report_not_found(mesh: &Mesh, object: &Object) {
+    note(&format!("error: {} was not found", kinds::reference(object.kind, &object.namespace, &object.name)));
+    let mut similar = client::references(mesh, object.kind, "").await.unwrap_or_default();
+    similar.retain(|known| nearest_name(&object.name, [kinds::name_of(known)]).is_some());
+    similar.sort_by_key(|known| kinds::name_of(known) != object.name);
+    similar.truncate(MAX_SIMILAR_NAMES);
+    if !similar.is_empty() {
+        note(&format!("Did you mean {}?", similar.join(" or ")));
+    }
+    if matches!(object.kind, "Secret" | "ConfigMap" | "Pod") {
+        note("meshgate may not read an object of this kind unless its configuration needs it.");
+    }
+}
+
+/// The rest of a description is still useful if one part is not available.
+fn or_warn<T>(part: &str, result: Result<Option<T>, Failure>) -> Option<T> {
+    result.inspect_err(|failure| note(&format!("warning: the {part} are left out: {}", failure.summary()))).ok()?
+}
+
+fn has_listeners(object: &Object) -> bool {
+    matches!(object.kind, "Gateway" | "IngressClass")
+}
+
+fn has_rules(object: &Object) -> bool {
+    object.kind.ends_with("Route") || object.kind == "Ingress"
+}
+
+async fn gateways(mesh: &Mesh, object: &Object) -> Result<Option<Gateways>, Failure> {
+    if !has_listeners(object) {
+        return Ok(None);
+    }
+    let request = ListGatewaysRequest { namespace: object.namespace.clone() };
+    let mut listed = mesh.inspect(async |mut peer| peer.list_gateways(request.clone()).await).await?;
+    listed.gateways.retain(|it| object.is(&it.kind, &it.namespace, &it.name));
+    Ok(Some(listed.into()))
+}
+
+async fn routes(mesh: &Mesh, object: &Object) -> Result<Option<Routes>, Failure> {
+    let mut request = ListRoutesRequest::default();
+    if has_rules(object) {
+        request.namespace.clone_from(&object.namespace);
+    } else if has_listeners(object) || object.kind == "Service" {
+        request.gateway = format!("{}/{}", object.namespace, object.name);
+    } else {
+        return Ok(None);
+    }
+    let mut listed = mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.list_routes(request.clone()).await).await?;
+    if has_rules(object) {
+        listed.routes.retain(|it| object.is(&it.kind, &it.namespace, &it.name));
+    } else {
+        // A Gateway and a Service can have the same name.
+        listed.routes.retain(|it| (it.gateway_kind == "Service") == (object.kind == "Service"));
+    }
+    Ok(Some(listed.into()))
+}
+
+async fn endpoints(mesh: &Mesh, object: &Object) -> Result<Option<Endpoints>, Failure> {
+    let mut request = ListEndpointsRequest::default();
+    if has_rules(object) {
+        request.route = format!("{}/{}", object.namespace, object.name);
+    } else if object.kind == "Service" {
+        request.namespace.clone_from(&object.namespace);
+        request.service.clone_from(&object.name);
+    } else {
+        return Ok(None);
+    }
+    Ok(Some(mesh.inspect(async |mut peer| peer.list_endpoints(request.clone()).await).await?.into()))
+}
+
+fn print(screen: &Screen, description: &Description) -> Result<(), Failure> {
+    let object = &description.object;
+    let reference = kinds::reference(&object.kind, &object.namespace, &object.name);
+    let line = |name: &str, value: &str| vec![plain(format!("  {name}: {value}"))];
+    let mut lines = vec![vec![plain(format!("{reference}:")), state_cell(&description.state)]];
+    lines.extend(description.reason.iter().map(|reason| line("Reason", &kinds::respell(reason))));
+    lines.extend(description.findings.iter().map(|finding| line("Finding", &finding_text(finding))));
+    lines.extend(description.details.iter().map(|detail| line(&detail.name, &kinds::respell(&detail.value))));
+    screen.lines(&lines)?;
+    print_section(screen, "Listeners", description.gateways.as_ref())?;
+    print_section(screen, "Rules", description.routes.as_ref())?;
+    print_section(screen, "Endpoints", description.endpoints.as_ref())?;
+    print_section(screen, "Policies", Some(&description.policies))
+}
+
+fn print_section(screen: &Screen, title: &str, listing: Option<&impl Listing>) -> Result<(), Failure> {
+    let Some(listing) = listing else { return Ok(()) };
+    let mut view = listing.view(screen);
+    if view.rows.is_empty() {
+        return Ok(());
+    }
+    for row in view.rows {
+        view.table.push(row.cells);
+    }
+    screen.write(&format!("\n{title}:\n"))?;
+    screen.table(&view.table)?;
+    view.notes.iter().for_each(|text| note(text));
+    MissingReporter::default().report(listing.missing());
+    Ok(())
+}

@@ -1,0 +1,229 @@
+//! Says what each policy does and what it applies to, for `meshctl policies` and `meshctl describe`.
+
+use std::collections::BTreeSet;
+
+use super::{Compiler, route};
+use crate::compile::gateway::parameters;
+use crate::compile::objects::attached;
+use crate::compile::route::routes;
+use crate::intent::{Object, ObjectKind, ObjectRef, PolicyTarget, Spec};
+use crate::snapshot::{AuthorizationTarget, Key, Kind, LabelSelector, Listener, Resource};
+
+/// A policy of any kind. It has no secret.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PolicySummary {
+    /// The objects that it names or that name it, or its pod selector.
+    pub targets: Vec<String>,
+    /// What it does, in a few words each.
+    pub effects: Vec<String>,
+    /// The pods that its selector matches; `None` without a selector, or if meshgate does not enforce it.
+    pub pods: Option<usize>,
+    /// Why it has no effect.
+    pub why_inactive: Option<String>,
+}
+
+impl PolicySummary {
+    /// The kinds that are policies.
+    pub fn kinds() -> impl Iterator<Item = ObjectKind> {
+        ObjectKind::ALL.iter().copied().filter(|kind| kind.name().ends_with("Policy"))
+    }
+}
+
+impl Compiler {
+    /// Summarizes a policy. The summary is empty if nothing of the policy could be read.
+    pub fn policy_summary(&self, name: &ObjectRef) -> PolicySummary {
+        let Some(policy) = self.declared(name) else { return PolicySummary::default() };
+        let mut summary = PolicySummary {
+            targets: targets(policy).iter().map(|target| target_text(target, &name.namespace)).collect(),
+            effects: effects(policy),
+            pods: None,
+            why_inactive: self.why_not_served(name).or_else(|| self.refusal(name, "")),
+        };
+        summary.targets.extend(self.world.objects.policy_links.of(name).map(ObjectRef::reference));
+        if let Some(selector) = pod_selector(policy) {
+            let is_for_all = selector.requirements.is_empty();
+            summary.targets.push(if is_for_all { "all pods".to_owned() } else { format!("pods {selector}") });
+            // Pods are not watched for a policy that is left to the pod network.
+            if self.why_not_served(name).is_none() {
+                summary.pods = Some(self.pods_matching(&name.namespace, selector).len());
+            }
+            if summary.pods == Some(0) && summary.why_inactive.is_none() {
+                summary.why_inactive = Some("its selector matches no pod".to_owned());
+            }
+        } else if name.kind == ObjectKind::AuthorizationPolicy {
+            let gateways = targets(policy).into_iter().filter_map(|target| target.object(&name.namespace));
+            let reasons: Option<Vec<String>> = gateways.map(|gateway| self.missing_or_unserved(&gateway)).collect();
+            summary.why_inactive = reasons.map(|reasons| reasons.join("; "));
+        }
+        if name.kind == ObjectKind::RoutePolicy
+            && matches!(self.resources.get(&attached::policy_key(name)), Some(Resource::RoutePolicy(it)) if it.broken)
+        {
+            summary.effects = vec!["closes its targets".to_owned()];
+        }
+        summary
+    }
+
+    /// The policies that apply to an object, also through its Gateways, its backends and their pods.
+    pub fn policies_for(&self, name: &ObjectRef) -> BTreeSet<ObjectRef> {
+        if PolicySummary::kinds().any(|kind| kind == name.kind) {
+            return BTreeSet::from([name.clone()]);
+        }
+        let all = PolicySummary::kinds().flat_map(|kind| self.declared_names(kind));
+        if name.kind == ObjectKind::Namespace {
+            return all.filter(|policy| policy.namespace == name.name).cloned().collect();
+        }
+        let Some(object) = self.declared(name) else { return BTreeSet::new() };
+        let related = self.related_objects(object);
+        let pods = Vec::from_iter(related.iter().flat_map(|name| self.pods_behind(name)));
+        let applies = |policy: &&Object| {
+            let namespace = &policy.meta.object.namespace;
+            let covers = |target: &PolicyTarget| {
+                // The bindings tell whether a policy for one listener applies to a route.
+                let is_for_listener = policy.meta.object.kind == ObjectKind::RoutePolicy && target.section.is_some();
+                target.object(namespace).is_some_and(|it| it == *name || !is_for_listener && related.contains(&it))
+            };
+            let mut pods = pods.iter().filter(|pod| pod.meta.object.namespace == *namespace);
+            targets(policy).iter().any(covers)
+                || pod_selector(policy).is_some_and(|selector| pods.any(|pod| selects(selector, pod)))
+        };
+        let targeting = all.filter_map(|name| self.declared(name)).filter(applies);
+        let mut found = BTreeSet::from_iter(targeting.map(|policy| policy.meta.object.clone()));
+        found.extend(object.policy_links());
+        found.extend(parameters::default_policy(&self.world.objects, object).map(|(policy, _)| policy));
+        found.extend(self.bound_policies(name).iter().map(|key| attached::policy_name(&key.namespace, &key.name)));
+        found.retain(|policy| self.declared(policy).is_some());
+        found
+    }
+
+    /// The object itself, its Gateways and its backends.
+    fn related_objects(&self, object: &Object) -> BTreeSet<ObjectRef> {
+        let name = &object.meta.object;
+        let gateways = self.sockets_of(name).into_iter().map(|it| it.gateway).filter(|key| key.kind == Kind::Gateway);
+        let gateways = gateways.map(|key| ObjectRef::new(ObjectKind::Gateway, &key.namespace, &key.name));
+        let backends = if has_rules(name) { object.refers_to() } else { Vec::new() };
+        gateways.chain(backends).chain([name.clone()]).collect()
+    }
+
+    /// The RoutePolicies that a served Gateway or route is bound to.
+    fn bound_policies(&self, name: &ObjectRef) -> Vec<&Key> {
+        if name.kind == ObjectKind::Gateway {
+            let listeners = self.served_listeners(&Key::new(Kind::Gateway, &name.namespace, &name.name));
+            return listeners.iter().flat_map(|listener| listener.policies.policies()).collect();
+        }
+        let compiled = self.resources.get(&routes::key(name)).and_then(route).filter(|_| has_rules(name));
+        let Some(compiled) = compiled else { return Vec::new() };
+        let mut keys = Vec::from_iter(compiled.policies.iter().map(|binding| &binding.policy));
+        for attachment in &compiled.attachments {
+            let own = self.served_listeners(&attachment.gateway).iter().filter(|it| it.name == attachment.listener);
+            keys.extend(own.flat_map(|listener| listener.policies.policies()));
+        }
+        keys
+    }
+
+    fn served_listeners(&self, gateway: &Key) -> &[Listener] {
+        match self.resources.get(gateway) {
+            Some(Resource::Gateway(gateway)) => gateway.listeners.as_slice(),
+            _ => &[],
+        }
+    }
+
+    /// A pod itself, or the pods that a Service selects.
+    fn pods_behind(&self, name: &ObjectRef) -> Vec<&Object> {
+        let Some(object) = self.declared(name) else { return Vec::new() };
+        if name.kind == ObjectKind::Pod {
+            return vec![object];
+        }
+        object.meta.extensions().pods.map(|pods| self.pods_matching(&name.namespace, &pods.labels)).unwrap_or_default()
+    }
+
+    fn pods_matching(&self, namespace: &str, selector: &LabelSelector) -> Vec<&Object> {
+        self.world.objects.in_namespace(ObjectKind::Pod, namespace).filter(|pod| selects(selector, pod)).collect()
+    }
+}
+
+fn has_rules(name: &ObjectRef) -> bool {
+    name.kind.is_route() || name.kind == ObjectKind::Ingress
+}
+
+fn selects(selector: &LabelSelector, pod: &Object) -> bool {
+    matches!(&pod.spec, Spec::Pod(pod) if !pod.ended && !pod.host_network)
+        && selector.selects_by(|name| pod.meta.labels.get(name).map(String::as_str))
+}
+
+fn pod_selector(policy: &Object) -> Option<&LabelSelector> {
+    match &policy.spec {
+        Spec::NetworkPolicy(policy) => Some(&policy.pods),
+        Spec::AuthorizationPolicy(declared) => match &declared.policy.target {
+            AuthorizationTarget::Pods(selector) => Some(selector),
+            AuthorizationTarget::Gateways(_) => None,
+        },
+        _ => None,
+    }
+}
+
+fn targets(policy: &Object) -> Vec<PolicyTarget> {
+    let gateway = |name| PolicyTarget {
+        group: ObjectKind::Gateway.group().to_owned(),
+        kind: ObjectKind::Gateway.name().to_owned(),
+        name,
+        section: None,
+    };
+    match &policy.spec {
+        Spec::BackendTlsPolicy(policy) => policy.targets.clone(),
+        Spec::AuthorizationPolicy(declared) => {
+            let names = match &declared.policy.target {
+                AuthorizationTarget::Gateways(names) => names.clone(),
+                AuthorizationTarget::Pods(_) => {
+                    policy.meta.extensions().authorization.unwrap_or_default().further_gateways
+                }
+            };
+            names.into_iter().map(gateway).collect()
+        }
+        other => other.targets().to_vec(),
+    }
+}
+
+fn target_text(target: &PolicyTarget, namespace: &str) -> String {
+    let section = target.section.as_ref().map(|section| format!("#{section}")).unwrap_or_default();
+    format!("{}/{namespace}/{}{section}", target.kind.to_ascii_lowercase(), target.name)
+}
+
+fn effects(object: &Object) -> Vec<String> {
+    let note = |applies: bool, text: &str| applies.then(|| text.to_owned());
+    let effects = match &object.spec {
+        Spec::RoutePolicy(policy) => {
+            return policy.effects(&attached::policy_key(&object.meta.object), &object.meta.extensions());
+        }
+        Spec::AuthorizationPolicy(declared) => {
+            let effect = match object.meta.extensions().authorization {
+                Some(full) if full.denies && declared.broken.is_some() => "deny: everything".to_owned(),
+                Some(full) => rule_count(if full.denies { "deny" } else { "allow" }, full.rules.len()),
+                None => rule_count("allow", declared.policy.rules.len()),
+            };
+            vec![Some(effect), note(declared.policy.audit, "audit only")]
+        }
+        Spec::NetworkPolicy(policy) => vec![
+            policy.ingress.as_ref().map(|rules| rule_count("allow ingress", rules.len())),
+            policy.egress.as_ref().map(|rules| rule_count("allow egress", rules.len())),
+            note(policy.audit, "audit only"),
+        ],
+        Spec::BackendTlsPolicy(policy) => vec![Some(format!("TLS to {}", policy.hostname))],
+        Spec::BackendTrafficPolicy(policy) => {
+            vec![note(policy.retry.is_some(), "retryConstraint"), note(policy.session.is_some(), "sessionPersistence")]
+        }
+        Spec::TelemetryPolicy(policy) => {
+            vec![Some(if policy.tracing.enabled == Some(false) { "tracing: off" } else { "tracing" }.to_owned())]
+        }
+        _ => Vec::new(),
+    };
+    effects.into_iter().flatten().collect()
+}
+
+fn rule_count(action: &str, rules: usize) -> String {
+    match rules {
+        0 => format!("{action}: nothing"),
+        1 => format!("{action}: 1 rule"),
+        _ => format!("{action}: {rules} rules"),
+    }
+}
