@@ -13,4 +13,5 @@ pub use source::{Batch, Directory, PrivateKeyChange, SourceError, load_directory
 #[cfg(target_os = "linux")]
 pub use source::{Changes, Waker, Watcher};
 pub use translate::duration::parse as parse_duration;
+pub use translate::spelling::nearest as nearest_name;
 pub use translate::{PrivateKey, Translated, translate};

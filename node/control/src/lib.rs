@@ -20,6 +20,7 @@ mod node_sets;
 mod placement;
 mod private_keys;
 mod publish;
+mod query;
 mod quota;
 mod ready_since;
 mod references;
@@ -52,6 +53,8 @@ pub use self::claims::Progress;
 use self::elect::Term;
 use self::key_sets::{KeySetChannels, KeySetFetcher, ProviderResolver};
 pub use self::node_sets::SealingKeySource;
+pub use self::query::LeaderView;
+use self::query::Query;
 use self::source::{Nodes, SourceConfig, Wake};
 use self::trust::TrustInputs;
 
@@ -133,6 +136,7 @@ type SharedWaker = Arc<Mutex<Option<Wake>>>;
 #[derive(Clone)]
 pub struct LeaderHandle {
     requests: mpsc::Sender<ReadNow>,
+    queries: mpsc::Sender<Query>,
     /// Limits concurrent callers of [`LeaderHandle::read_now`].
     permits: Arc<Semaphore>,
     source: SourceConfig,
@@ -239,6 +243,7 @@ struct LeaderState {
     last_rev: u64,
     store: StatusStore,
     waiting: mpsc::Receiver<ReadNow>,
+    queries: mpsc::Receiver<Query>,
     waker: SharedWaker,
     failures: LogThrottle,
     key_source: Option<SealingKeySource>,
@@ -265,9 +270,11 @@ pub fn start_with_keys(
 ) -> (LeaderHandle, impl Future<Output = anyhow::Result<()>> + Send) {
     let book = StatusStore::default();
     let (requests, waiting) = mpsc::channel(READ_REQUESTS);
+    let (queries, pending_queries) = mpsc::channel(READ_REQUESTS);
     let (waker, key_sets) = (SharedWaker::default(), Arc::default());
     let handle = LeaderHandle {
         requests,
+        queries,
         permits: Arc::new(Semaphore::new(READ_REQUESTS)),
         source: config.source.clone(),
         waker: Arc::clone(&waker),
@@ -283,6 +290,7 @@ pub fn start_with_keys(
         claims,
         store: book,
         waiting,
+        queries: pending_queries,
         waker,
         failures: LogThrottle::new(),
         key_source,

@@ -23,6 +23,7 @@ mod message_changes;
 mod moved_hosts;
 mod namespace;
 mod nginx_class;
+mod objects;
 mod open_files;
 mod peer;
 mod policy_secrets;

@@ -40,7 +40,7 @@ mod route;
 mod route_policy;
 mod secret;
 mod session;
-mod spelling;
+pub(crate) mod spelling;
 pub(crate) mod stand_in;
 mod stream;
 mod strict;

@@ -1,7 +1,7 @@
 //! Finds the name that a misspelt one stands for.
 
 /// The most similar of `known`, if one is close. An abbreviation or a longer form counts, as `host` for `hostnames`.
-pub(super) fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+pub fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let name = plain(name);
     let distance = |candidate: &str| {
         let candidate = plain(candidate);

@@ -37,6 +37,8 @@ pub use diagnostics::status::{Condition, ListenerStatus, ObjectStatus, ParentSta
 pub use gateway::features;
 pub use gateway::listeners::served_name;
 pub use incremental::compiler::Compiler;
+pub use incremental::compiler::details::ObjectDetail;
+pub use incremental::compiler::policy_summary::PolicySummary;
 pub use incremental::compiler::serving::RouteSocket;
 pub use ingress_class::older_peers::is_for_older_peers;
 pub use objects::certificates::restore_certificates;

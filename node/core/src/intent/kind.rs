@@ -72,7 +72,7 @@ kinds! {
     Service: "Service", CORE, ["v1"], "services", ["svc"], Namespaced;
     EndpointSlice: "EndpointSlice", DISCOVERY, ["v1"], "endpointslices", [], Namespaced;
     Secret: "Secret", CORE, ["v1"], "secrets", [], Namespaced;
-    ConfigMap: "ConfigMap", CORE, ["v1"], "configmaps", [], Namespaced;
+    ConfigMap: "ConfigMap", CORE, ["v1"], "configmaps", ["cm"], Namespaced;
     Namespace: "Namespace", CORE, ["v1"], "namespaces", ["ns"], Cluster;
     GatewayParameters: "GatewayParameters", MESHGATE, ["v1alpha1"], "gatewayparameters", [], Namespaced;
     Pod: "Pod", CORE, ["v1"], "pods", ["po"], Namespaced;

@@ -1,6 +1,7 @@
 //! The [`Compiler`]: stores all objects and their compiled resources, and recompiles only what a change affects.
 
 mod authorization;
+pub(crate) mod details;
 mod extended;
 mod full;
 mod ingress_classes;
@@ -8,6 +9,7 @@ mod ingresses;
 mod mesh;
 mod network_policies;
 mod policies;
+pub(crate) mod policy_summary;
 pub(crate) mod serving;
 mod shared;
 

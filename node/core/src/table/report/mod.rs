@@ -7,6 +7,7 @@ mod ineffective_policies;
 mod inventory;
 mod lines;
 mod needs;
+mod policy_effects;
 mod policy_report;
 mod rewritten_paths;
 mod sending_node;

@@ -94,14 +94,14 @@ impl Compiler {
     }
 
     /// The first condition that says why an object, or its listener or parent `scope`, is not served.
-    fn refusal(&self, name: &ObjectRef, scope: &str) -> Option<String> {
+    pub(super) fn refusal(&self, name: &ObjectRef, scope: &str) -> Option<String> {
         let mut conditions = self.reports.status(name)?.conditions.iter().filter(|it| it.scope == scope && !it.status);
         let found = conditions.find(|condition| matches!(condition.kind, ACCEPTED | PROGRAMMED))?;
         Some(format!("{} ({})", found.message, found.reason))
     }
 
     /// Why a class or parent does not serve the objects that name it.
-    fn missing_or_unserved(&self, name: &ObjectRef) -> Option<String> {
+    pub(super) fn missing_or_unserved(&self, name: &ObjectRef) -> Option<String> {
         match self.world.objects.get(name.kind, &name.namespace, &name.name).map(|object| &object.spec) {
             None => Some(format!("{name} does not exist")),
             Some(Spec::GatewayClass(_)) => self.why_not_served(name),
