@@ -9,6 +9,9 @@ export class ApiError extends Error {
   }
 }
 
+/** Whether a request failed because the peer does not have the call. @param {unknown} error */
+export const isOlderPeer = (error) => error instanceof ApiError && error.status === 501;
+
 let token = "";
 
 /** Moves the token from the address to the browser's storage, where a reload and other tabs find it. */
@@ -16,7 +19,7 @@ export function takeToken() {
   const given = /^#token=([0-9a-f]+)$/.exec(location.hash)?.[1];
   if (given) {
     token = given;
-    history.replaceState(null, "", "#/routes");
+    history.replaceState(null, "", "#/overview");
   }
   try {
     if (given) localStorage.setItem("token", given);
@@ -42,10 +45,13 @@ export const get = async (name, signal, params = []) => (await request(name, sig
 
 /**
  * Passes each message of a stream to `receive`. Streams have no regular end, so this always throws in the end.
- * @type {<K extends "top" | "tap">(name: K, signal: AbortSignal, params: Params, receive: (message: Api[K]) => void) => Promise<void>}
+ * @type {<K extends keyof Streams>(name: K, signal: AbortSignal, params: Params, receive: (message: Streams[K]) => void) => Promise<void>}
  */
 export const stream = async (name, signal, params, receive) => {
-  const { body } = await request(name, signal, params);
+  const { body } = await request(`${name}-details`, signal, params).catch((error) => {
+    if (!isOlderPeer(error)) throw error;
+    return request(name, signal, params);
+  });
   const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
   let partial = "";
   for (;;) {
@@ -56,7 +62,7 @@ export const stream = async (name, signal, params, receive) => {
     for (const line of lines) {
       const message = JSON.parse(line);
       if (message.error) throw new ApiError(502, message.error);
-      receive(message);
+      receive(message.base ? message : { base: message });
     }
   }
 };

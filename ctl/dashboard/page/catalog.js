@@ -1,19 +1,19 @@
 // The routes and their findings, shared by the list and the page of one route.
 
 import { get } from "./api.js";
-import { backends, compare, distinct, groupBy, host, reference, revision } from "./format.js";
-import { mesh, poll } from "./live.js";
+import { backends, compare, distinct, groupBy, host, namespaceOf, parent, reference, revisionKey } from "./format.js";
+import { mesh, watchHealth } from "./health.js";
+import { poll } from "./live.js";
 
 const ROUTES_POLL_MS = 1000;
-/** A rejected edit changes the findings but not the revision, so they are polled. */
-const FINDINGS_POLL_MS = 4000;
 
 /**
  * @typedef {object} RouteObject
  * @property {string} name Such as `httproute/shop/cart`.
+ * @property {string} namespace
  * @property {Route[]} lines One for each match on each listener; none if the route is not served.
  * @property {Finding[]} findings
- * @property {string} text What the filter searches, in lower case.
+ * @property {string} text What the filter searches.
  */
 
 /** @type {Map<string, Route[]> | undefined} */
@@ -24,6 +24,8 @@ let findings = [];
 let fetchedAt = [];
 /** @type {RouteObject[] | undefined} */
 let objects;
+/** @type {string[]} */
+export let routeNamespaces = [];
 
 /** Calls `changed` with all routes in the order of their names. @type {(signal: AbortSignal, changed: (routes: RouteObject[]) => void) => void} */
 export function watchRoutes(signal, changed) {
@@ -32,16 +34,17 @@ export function watchRoutes(signal, changed) {
   };
   if (objects) changed(objects);
   poll("the routes", ROUTES_POLL_MS, signal, async (active) => {
-    const current = revision(mesh.status?.head ?? null);
+    const current = revisionKey(mesh.status?.head ?? null);
     if (fetchedAt.includes(current)) return;
     const { head, routes } = await get("routes", active);
     served = groupBy(routes, reference);
-    fetchedAt = [current, revision(head)];
+    routeNamespaces = distinct(routes.map((route) => route.namespace));
+    fetchedAt = [current, revisionKey(head)];
     rebuild();
   });
-  poll("the findings", FINDINGS_POLL_MS, signal, async (active) => {
-    const latest = (await get("findings", active)).findings;
-    if (JSON.stringify(latest) === JSON.stringify(findings)) return;
+  watchHealth(signal, () => {
+    const latest = mesh.findings?.findings ?? findings;
+    if (latest === findings) return;
     findings = latest;
     rebuild();
   });
@@ -52,7 +55,7 @@ function combine(routes, all) {
   const byRoute = groupBy(all.filter(({ kind }) => kind.endsWith("Route") || kind === "Ingress"), reference);
   return distinct([...routes.keys(), ...byRoute.keys()]).sort(compare).map((name) => {
     const lines = routes.get(name) ?? [];
-    const text = [name, ...lines.map((line) => `${host(line)}${line.path} ${backends(line)}`)].join(" ").toLowerCase();
-    return { name, lines, findings: byRoute.get(name) ?? [], text };
+    const text = [name, ...lines.map((line) => `${host(line)}${line.path} ${backends(line)} ${parent(line)}(${line.listener})`)].join(" ");
+    return { name, namespace: namespaceOf(name), lines, findings: byRoute.get(name) ?? [], text };
   });
 }

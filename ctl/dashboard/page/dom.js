@@ -26,6 +26,9 @@ export const h = (tag, attributes = {}, ...children) => fill(document.createElem
 export const svg = (tag, attributes = {}, ...children) =>
   fill(document.createElementNS("http://www.w3.org/2000/svg", tag), attributes, children);
 
+/** Whether the layout for phones in narrow.css applies. */
+export const isNarrow = () => matchMedia("(width < 700px)").matches;
+
 /** An element of index.html. @param {string} selector */
 export const find = (selector) => /** @type {HTMLElement} */ (document.querySelector(selector));
 

@@ -26,8 +26,14 @@ export function qualified(kind, name, namespace = "") {
   return name && namespace ? reference({ kind, namespace, name }) : name;
 }
 
+/** The namespace in a reference, or an empty string. @param {string} object */
+export const namespaceOf = (object) => /^[a-z]+\/([^/]+)\//.exec(object)?.[1] ?? "";
+
+/** Identifies a revision, as in an address. @param {Head | null} head */
+export const revisionKey = (head) => (head ? `${head.epoch}/${head.rev}` : "none");
+
 /** @param {Head | null} head */
-export const revision = (head) => (head ? `${head.epoch}/${head.rev}` : "none");
+export const revision = (head) => (head ? `${head.rev} (epoch ${head.epoch})` : "none");
 
 const WHOLE = new Intl.NumberFormat("en-US", { maximumFractionDigits: 0 });
 
@@ -48,6 +54,12 @@ export const errorShare = (stats) => (stats?.count ? stats.errors / stats.count 
 
 /** A share that is not zero never looks like zero. @param {number} share */
 export const percent = (share) => (share > 0 && share < 0.001 ? "<0.1%" : `${share ? decimal(share * 100) : 0}%`);
+
+/** A span of time, rounded down to one unit. @param {number} seconds */
+export function age(seconds) {
+  const [unit, length] = Object.entries({ day: 86400, hour: 3600, minute: 60 }).find(([, length]) => seconds >= 2 * length) ?? ["second", 1];
+  return count(Math.floor(seconds / length), unit);
+}
 
 /** The local time of day. @param {number} unixMs */
 export const clock = (unixMs) => new Date(unixMs).toTimeString().slice(0, 8);

@@ -7,12 +7,11 @@ import { reportMissing, warn } from "./banners.js";
 const RETRY_MS = 1000;
 const MAX_RETRY_MS = 15000;
 
-/** What the header has last loaded. Views read it instead of asking again. */
-export const mesh = { status: /** @type {Status | undefined} */ (undefined), peers: /** @type {Peer[]} */ ([]) };
-
 const activity = new EventTarget();
 let paused = false;
 document.addEventListener("visibilitychange", () => activity.dispatchEvent(new Event("change")));
+
+export const isPaused = () => paused;
 
 /** @param {boolean} value */
 export function setPaused(value) {
@@ -22,7 +21,7 @@ export function setPaused(value) {
 }
 
 /** Starts `run` whenever the page becomes active. @type {(signal: AbortSignal, run: (active: AbortSignal) => Promise<void>) => void} */
-function whileActive(signal, run) {
+export function whileActive(signal, run) {
   let current = new AbortController();
   const restart = () => {
     current.abort();
@@ -53,7 +52,7 @@ export function poll(subject, ms, signal, load) {
 
 /**
  * Keeps a stream open until `signal` is aborted. `failed` is told of each failure, and of whether it is final.
- * @type {<K extends "top" | "tap">(name: K, signal: AbortSignal, params: Params, receive: (message: Api[K]) => void,
+ * @type {<K extends keyof Streams>(name: K, signal: AbortSignal, params: Params, receive: (message: Streams[K]) => void,
  *   failed: (problem: string, final: boolean) => void) => Promise<void>}
  */
 export const follow = async (name, signal, params, receive, failed) => {
@@ -62,7 +61,7 @@ export const follow = async (name, signal, params, receive, failed) => {
     try {
       await stream(name, signal, params, (message) => {
         wait = RETRY_MS;
-        reportMissing(name, message.missing);
+        reportMissing(name, message.base.missing);
         receive(message);
       });
     } catch (error) {
@@ -76,23 +75,3 @@ export const follow = async (name, signal, params, receive, failed) => {
     wait = Math.min(wait * 2, MAX_RETRY_MS);
   }
 };
-
-/**
- * Reports live traffic by the given groupings every second, and `undefined` when it becomes unavailable.
- * @type {(signal: AbortSignal, groupings: string[], receive: (top: Top | undefined) => void) => void}
- */
-export function watchTraffic(signal, groupings, receive) {
-  /** @type {Params} */
-  const params = groupings.map((grouping) => ["by", grouping]);
-  /** @param {Top} top */
-  const received = (top) => {
-    warn("top", top.truncated ? "There is more traffic than can be listed; some of it is only in the totals." : "");
-    receive(top);
-  };
-  /** @param {string} problem */
-  const failed = (problem) => {
-    warn("top", `Live traffic is not available: ${problem}`);
-    receive(undefined);
-  };
-  whileActive(signal, (active) => follow("top", active, params, received, failed));
-}

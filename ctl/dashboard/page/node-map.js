@@ -1,6 +1,6 @@
 // Draws nodes on a circle, with a line for the tunnels between each pair.
 
-import { h, svg } from "./dom.js";
+import { h, isNarrow, svg } from "./dom.js";
 import { count, decimal, groupBy, shorten } from "./format.js";
 
 /** @typedef {TunnelInfo & { stats: Stats | null }} Link */
@@ -24,7 +24,7 @@ export const nodeTone = ({ state }) => (state === "serving" ? "good" : state ===
 /** @type {(peers: Peer[], links: Link[], chosen: string) => Child} */
 export function nodeMap(peers, links, chosen) {
   const roomy = peers.length <= MAX_ROOMY_NODES;
-  const radius = roomy ? 135 : Math.max(150, peers.length * 3.4);
+  const radius = roomy ? (isNarrow() ? 100 : 135) : Math.max(150, peers.length * 3.4);
   const places = new Map(peers.map((peer, index) => {
     const degrees = (index * 360) / peers.length - 90;
     const angle = (degrees * Math.PI) / 180;
@@ -48,7 +48,8 @@ export function nodeMap(peers, links, chosen) {
   const nodes = peers.map((peer) => node(peer, place(peer.node), roomy, peer.node === chosen));
   const margin = roomy ? 58 : 125;
   const bottom = roomy ? Math.max(0, ...[...places.values()].map(({ y }) => y)) : radius;
-  const [width, height] = [2 * (radius + 125), radius + bottom + 2 * margin];
+  const width = 2 * (radius + (roomy && isNarrow() ? 78 : 125));
+  const height = radius + bottom + 2 * margin;
   const label = `Map of ${count(peers.length, "node")}. The tables of nodes and tunnels have the same data.`;
   return [
     svg("svg", { class: !roomy && !chosen && "crowded", role: "img", "aria-label": label, width, height, viewBox: `${-width / 2} ${-radius - margin} ${width} ${height}` }, lines, labels, nodes),

@@ -3,11 +3,14 @@
 import { get } from "./api.js";
 import { reportMissing } from "./banners.js";
 import { h, patch } from "./dom.js";
+import { trafficColumns } from "./figures.js";
 import { compare, duration, percent, revision, whole } from "./format.js";
-import { mesh, poll, watchTraffic } from "./live.js";
+import { mesh, watchHealth } from "./health.js";
+import { poll } from "./live.js";
 import { MAP_LEGEND, nodeMap, nodeTone } from "./node-map.js";
-import { badge, card, heading, legend, muted, picker, trafficColumns } from "./parts.js";
+import { badge, card, heading, legend, muted, picker } from "./parts.js";
 import { Table } from "./table.js";
+import { watchTraffic } from "./traffic.js";
 
 /** @import { Link } from "./node-map.js" */
 
@@ -24,7 +27,7 @@ export function nodesView(root, signal) {
   const [nodeTable, tunnelTable] = [nodesTable(), tunnelsTable()];
   const choice = picker("Node", diagram, render);
   function render() {
-    const peers = mesh.peers.toSorted((a, b) => compare(a.node, b.node));
+    const peers = (mesh.peers?.peers ?? []).toSorted((a, b) => compare(a.node, b.node));
     const chosen = choice.offer(peers.map((peer) => peer.node));
     const stats = new Map(traffic.map((call) => [`${call.source} ${call.destination}`, call.stats]));
     const links = tunnels
@@ -39,7 +42,7 @@ export function nodesView(root, signal) {
     h("div", { class: "split" }, card("Map", diagram, legend(MAP_LEGEND)), card("Nodes", nodeTable.element)),
     card("Tunnels", tunnelTable.element),
   );
-  render();
+  watchHealth(signal, render);
   poll("the tunnels", TUNNELS_POLL_MS, signal, async (active) => {
     try {
       const response = await get("tunnels", active);
@@ -55,7 +58,7 @@ export function nodesView(root, signal) {
   });
 }
 
-function nodesTable() {
+export function nodesTable() {
   /** @type {Column<Peer>[]} */
   const columns = [
     { title: "Node", cell: (peer) => [peer.node, peer.leader && [" ", badge("leader", "accent")]], sort: (peer) => peer.node },
@@ -86,7 +89,7 @@ function tunnelsTable() {
     measured("RTT", (tunnel) => tunnel.rttMs, duration),
     measured("Loss", (tunnel) => tunnel.lossPercent / 100, percent),
     measured("MTU", (tunnel) => tunnel.mtu, whole),
-    ...trafficColumns((/** @type {Link} */ link) => link.stats),
+    ...trafficColumns((/** @type {Link} */ link) => link.stats, { outcomes: false }),
   ];
   return new Table("Tunnels", columns, (link) => `${link.from} ${link.to}`, "From");
 }

@@ -1,10 +1,11 @@
 // Small parts that several views share.
 
+import { href, nameParam, param, setParams } from "./address.js";
 import { h, patch } from "./dom.js";
-import { decimal, duration, errorShare, percent } from "./format.js";
+import { distinct, whole } from "./format.js";
+import { Table } from "./table.js";
 
-/** From this share of errors on, traffic is marked as failing rather than degraded. */
-const FAILING_SHARE = 0.05;
+const MAX_STACKED = 6;
 
 /** @type {(title: string, summary: Child, ...controls: Child[]) => HTMLElement} */
 export const heading = (title, summary, ...controls) =>
@@ -22,55 +23,64 @@ export const muted = (text) => h("span", { class: "muted" }, text);
 /** A path, address or other literal value. @param {string} text */
 export const code = (text) => (text ? h("code", {}, text) : muted("–"));
 
-/** @param {string} name A reference such as `httproute/shop/cart`. */
-export const routeLink = (name) => h("a", { href: `#/routes/${encodeURI(name)}` }, name);
+/** A link to the view that covers an object, or else its name. @param {string} name Such as `httproute/shop/cart#rule`. */
+export function objectLink(name) {
+  const [object] = name.split("#");
+  const kind = /^(\w+)\//.exec(object)?.[1] ?? "";
+  if (kind.endsWith("route") || kind === "ingress") return h("a", { href: href("routes", object) }, name);
+  const view = kind.endsWith("policy") ? "policies" : (kind === "gateway" || kind === "ingressclass") && "gateways";
+  return view ? h("a", { href: href(view, "", [["namespace", ""], ["filter", object]]) }, name) : name;
+}
+
+/** The first few texts, each on a line. @type {(texts: string[], show?: (text: string) => Child) => Child} */
+export function stacked(texts, show = code) {
+  const all = distinct(texts);
+  const more = all.length > MAX_STACKED && muted(`and ${whole(all.length - MAX_STACKED)} more`);
+  return [all.slice(0, MAX_STACKED).map((text) => h("div", {}, show(text))), more];
+}
 
 /** @type {(label: string, control: HTMLElement) => HTMLElement} */
 export const field = (label, control) => h("label", { class: "field" }, h("span", {}, label), control);
 
-/** @type {(name: string, placeholder: string) => HTMLInputElement} */
-export const input = (name, placeholder) => h("input", { name, placeholder, autocomplete: "off", spellcheck: "false" });
+/** It starts with the value that the address has for `name`. @type {(name: string, placeholder: string) => HTMLInputElement} */
+export const input = (name, placeholder) => h("input", { name, placeholder, value: param(name), autocomplete: "off", spellcheck: "false" });
 
-/** @param {Stats | null | undefined} stats */
-export const tone = (stats) => (errorShare(stats) >= FAILING_SHARE ? "bad" : stats?.errors ? "warn" : "");
-
-/** @type {(label: string, value: string, tone?: string) => HTMLElement} */
-export const tile = (label, value, tone = "") => h("div", { class: "tile" }, h("dt", {}, label), h("dd", { class: tone }, value));
-
-/** `stats` is `undefined` if traffic is unknown, and `null` if there is none. @param {Stats | null | undefined} stats */
-export const trafficTiles = (stats) => [
-  tile("Requests per second", stats === undefined ? "–" : decimal(stats?.rate ?? 0)),
-  tile("Errors", stats?.count ? percent(errorShare(stats)) : "–", tone(stats)),
-  tile("Median latency", stats?.count ? duration(stats.p50Ms) : "–"),
-  tile("P99 latency", stats?.count ? duration(stats.p99Ms) : "–"),
-];
-
-/** @type {<Row>(of: (row: Row) => Stats | null | undefined) => Column<Row>[]} */
-export const trafficColumns = (of) => {
-  /** @type {(title: string, value: (stats: Stats) => number, show: (value: number, stats: Stats) => Child) => Column<Parameters<typeof of>[0]>} */
-  const column = (title, value, show) => ({
-    title,
-    numeric: true,
-    cell(row) {
-      const stats = of(row);
-      return stats?.count ? show(value(stats), stats) : muted("–");
-    },
-    sort(row) {
-      const stats = of(row);
-      return stats?.count ? value(stats) : -1;
-    },
+/** A search field whose text is kept in the address. @param {string} placeholder @param {() => void} changed */
+export function filterBox(placeholder, changed) {
+  const control = input("filter", placeholder);
+  const read = () => control.value.toLowerCase().split(/\s+/).filter(Boolean);
+  let words = read();
+  control.type = "search";
+  control.setAttribute("aria-keyshortcuts", "/");
+  control.addEventListener("input", () => {
+    words = read();
+    changed();
+    setParams([["filter", control.value]]);
   });
-  return [
-    column("Req/s", (stats) => stats.rate, decimal),
-    column("Errors", errorShare, (share, stats) => (share ? badge(percent(share), tone(stats)) : "0%")),
-    column("P50", (stats) => stats.p50Ms, duration),
-    column("P99", (stats) => stats.p99Ms, duration),
-  ];
-};
+  return { element: field("Filter", control), matches: (/** @type {string} */ text) => words.every((word) => text.toLowerCase().includes(word)) };
+}
 
-/** @type {(entries: [string, string][]) => HTMLElement} Pairs of a line's class and its meaning. */
+/** @type {(label: string, value: Child, tone?: string, note?: Child) => HTMLElement} */
+export const tile = (label, value, tone = "", note = "") =>
+  h("div", { class: "tile" }, h("dt", {}, label), h("dd", { class: tone }, value, h("small", {}, note)));
+
+/** @param {string} severity */
+export const severityTone = (severity) => (severity === "error" || severity === "failing" ? "bad" : "warn");
+
+/** @param {string} label */
+export function problemsTable(label) {
+  /** @type {Column<Problem>[]} */
+  const columns = [
+    { title: "Severity", cell: ({ severity, code }) => badge(`${severity} ${code}`.trim(), severityTone(severity)) },
+    { title: "Object", cell: ({ object }) => objectLink(object) || muted("–") },
+    { title: "Message", cell: ({ message, place }) => [message, place && h("div", { class: "muted" }, code(place))], style: "message" },
+  ];
+  return new Table(label, columns, (problem) => `${problem.code} ${problem.object} ${problem.place}`);
+}
+
+/** @type {(entries: [string | SVGElement, string][]) => HTMLElement} Pairs of a line's class or a symbol, and its meaning. */
 export const legend = (entries) =>
-  h("ul", { class: "legend" }, entries.map(([style, meaning]) => h("li", {}, h("span", { class: `swatch ${style}` }), meaning)));
+  h("ul", { class: "legend" }, entries.map(([style, meaning]) => h("li", {}, typeof style === "string" ? h("span", { class: `swatch ${style}` }) : style, meaning)));
 
 /**
  * The choice of one item of a diagram: by a list for the keyboard, or by a click on an element with `data-name`.
@@ -80,17 +90,22 @@ export const legend = (entries) =>
  */
 export function picker(label, diagram, changed) {
   const select = h("select", {}, h("option", { value: "" }, "All"));
-  select.addEventListener("change", changed);
+  const key = label.toLowerCase();
+  /** @param {string} name */
+  const choose = (name) => {
+    setParams([[key, name]]);
+    changed();
+  };
+  select.addEventListener("change", () => choose(select.value));
   diagram.addEventListener("click", ({ target }) => {
     const name = (target instanceof Element && target.closest("[data-name]")?.getAttribute("data-name")) || "";
-    select.value = name === select.value ? "" : name;
-    changed();
+    choose(name === select.value ? "" : name);
   });
   return {
     element: field(label, select),
     /** Updates the list, and returns the chosen name or an empty string. @param {string[]} names */
     offer(names) {
-      const chosen = select.value;
+      const chosen = nameParam(key);
       const all = ["", ...names, ...(chosen && !names.includes(chosen) ? [chosen] : [])];
       patch(select, all.map((name) => h("option", { value: name, "data-key": name }, name || "All")));
       if (select.value !== chosen) select.value = chosen;

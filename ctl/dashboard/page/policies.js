@@ -1,12 +1,12 @@
 // The RoutePolicies that cover a rule, and where each of its settings comes from.
 
 import { h } from "./dom.js";
-import { badge, code, muted } from "./parts.js";
+import { badge, code, muted, objectLink } from "./parts.js";
 import { Table } from "./table.js";
 
 /** @type {Column<AppliedPolicy>[]} */
 const POLICY_COLUMNS = [
-  { title: "Policy", cell: (policy) => policy.object },
+  { title: "Policy", cell: (policy) => objectLink(policy.object) },
   { title: "Scope", cell: (policy) => policy.scope },
   { title: "Restrictions, in the order in which they run", cell: restrictions },
 ];

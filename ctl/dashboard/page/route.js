@@ -1,14 +1,19 @@
 // One route: its rules and policies, its backends with their endpoints, and its findings.
 
+import { href } from "./address.js";
 import { get } from "./api.js";
 import { reportMissing } from "./banners.js";
 import { watchRoutes } from "./catalog.js";
 import { h, patch } from "./dom.js";
-import { backends, compare, distinct, duration, groupBy, host, parent, policies, qualified, reference, some, whole } from "./format.js";
-import { poll, watchTraffic } from "./live.js";
-import { badge, card, code, muted, trafficColumns, trafficTiles } from "./parts.js";
+import { trafficColumns, trafficTiles } from "./figures.js";
+import { backends, compare, distinct, duration, groupBy, host, parent, percent, policies, qualified, reference, some, whole } from "./format.js";
+import { emptyText, watchHealth } from "./health.js";
+import { poll } from "./live.js";
+import { badge, card, code, muted, problemsTable, stacked } from "./parts.js";
 import { policyTables } from "./policies.js";
+import { fromFinding } from "./problems.js";
 import { Table } from "./table.js";
+import { sum, watchTraffic } from "./traffic.js";
 
 const ENDPOINTS_POLL_MS = 2000;
 const POLICIES_POLL_MS = 500;
@@ -30,31 +35,37 @@ export function routeView(root, signal, name) {
   /** @type {Route[] | undefined} */
   let lines;
   const endpoints = endpointsTable();
-  const findings = findingsTable();
-  const tap = h("a", { class: "button", href: `#/tap/${encodeURI(namespaced)}` }, "Tap this route");
+  const split = backendsTable();
+  /** @type {Finding[]} */
+  let ownFindings = [];
+  const findings = problemsTable("Findings");
+  const tap = h("a", { class: "button", href: href("tap", "", [["namespace", ""], ["route", namespaced]]) }, "Tap this route");
   root.append(
-    h("div", { class: "heading" }, h("div", {}, h("a", { href: "#/routes" }, "← All routes"), title, summary), tap),
+    h("div", { class: "heading" }, h("div", {}, h("a", { href: href("routes") }, "← All routes"), title, summary), tap),
     tiles,
     card("Rules and policies", ruleTable.element),
     policyCards(signal, name, () => lines),
-    card("Backends", endpoints.element),
+    card("Traffic by backend", split.element),
+    card("Endpoints", endpoints.element),
     card("Findings", findings.element),
   );
   const render = () => {
-    patch(tiles, trafficTiles(top && (top.routes.find(own)?.stats ?? null)));
+    patch(tiles, trafficTiles(top && (top.routes.find(own)?.stats ?? null), name));
     ruleTable.update(rules, "No rule is served.");
+    split.update(withShares(top?.backends.filter(own) ?? []), "No traffic to a backend was reported.");
+    findings.update(ownFindings.map(fromFinding), emptyText("findings", "No findings."));
   };
-  render();
+  watchHealth(signal, render);
   watchRoutes(signal, (routes) => {
     const route = routes.find((route) => route.name === name);
     lines = route?.lines;
     rules = [...groupBy(lines ?? [], (line) => String(line.rule)).values()].sort(([a], [b]) => a.rule - b.rule);
     patch(title, route?.name ?? "No such route");
     patch(summary, route ? attachments(route.lines) : "It may have been deleted.");
-    findings.update(route?.findings ?? [], "No findings.");
+    ownFindings = route?.findings ?? [];
     render();
   });
-  watchTraffic(signal, ["routes", "rules"], (latest) => {
+  watchTraffic(signal, ["rules"], (latest) => {
     top = latest;
     render();
   });
@@ -107,12 +118,6 @@ function attachments(lines) {
 
 /** @type {(traffic: (rule: number) => Stats | null | undefined) => Table<Route[]>} */
 function rulesTable(traffic) {
-  /** @type {(texts: string[]) => Child} */
-  const stacked = (texts) => {
-    const all = distinct(texts);
-    const more = all.length > MAX_LISTED && muted(`and ${whole(all.length - MAX_LISTED)} more`);
-    return [all.slice(0, MAX_LISTED).map((text) => h("div", {}, code(text))), more];
-  };
   /** @type {Column<Route[]>[]} */
   const columns = [
     { title: "Rule", cell: ([first]) => [`#${first.rule} `, muted(first.ruleName)] },
@@ -150,12 +155,19 @@ function endpointsTable() {
   return new Table("Endpoints", columns, (endpoint) => `${endpoint.backend} ${endpoint.address}`);
 }
 
-function findingsTable() {
-  /** @type {Column<Finding>[]} */
+/** Adds each backend's share of its rule's traffic. @param {BackendTraffic[]} rows */
+function withShares(rows) {
+  const sorted = rows.toSorted((a, b) => a.rule - b.rule || compare(a.backend, b.backend));
+  return sorted.map((row) => ({ ...row, share: (row.stats?.count ?? 0) / (sum(rows.filter(({ rule }) => rule === row.rule)).count || 1) }));
+}
+
+function backendsTable() {
+  /** @type {Column<BackendTraffic & { share: number }>[]} */
   const columns = [
-    { title: "Finding", cell: ({ severity, code }) => badge(`${severity} ${code}`, severity === "error" ? "bad" : "warn") },
-    { title: "Field", cell: (finding) => code(finding.field) },
-    { title: "Message", cell: (finding) => finding.message },
+    { title: "Backend", cell: (row) => qualified("service", row.backend) },
+    { title: "Rule", cell: (row) => `#${row.rule}` },
+    { title: "Share", numeric: true, cell: (row) => percent(row.share) },
+    ...trafficColumns((/** @type {BackendTraffic} */ row) => row.stats),
   ];
-  return new Table("Findings", columns, (finding) => `${finding.code} ${finding.field}`);
+  return new Table("Backends", columns, (row) => `${row.rule} ${row.backend}`);
 }

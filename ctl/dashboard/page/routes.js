@@ -1,34 +1,29 @@
 // The list of routes, with live rate, errors and latency.
 
+import { address, isSelected } from "./address.js";
 import { watchRoutes } from "./catalog.js";
 import { h, patch } from "./dom.js";
-import { count, distinct, host, reference, some, whole } from "./format.js";
-import { watchTraffic } from "./live.js";
-import { badge, card, code, field, heading, input, routeLink, tile, trafficColumns, trafficTiles } from "./parts.js";
+import { totalTiles, trafficColumns } from "./figures.js";
+import { count, decimal, distinct, host, reference, some, whole } from "./format.js";
+import { sparkline } from "./history.js";
+import { badge, card, code, filterBox, heading, objectLink, tile } from "./parts.js";
 import { Table } from "./table.js";
+import { watchTraffic } from "./traffic.js";
 
 /** @import { RouteObject } from "./catalog.js" */
 
-/** @type {Map<string, Stats | null>} */
-let traffic = new Map();
-
-// The filter and the table outlive the view, so that they are unchanged after a look at one route.
-const filter = input("filter", "Name, host, path or backend");
-filter.type = "search";
-filter.setAttribute("aria-keyshortcuts", "/");
-
-/** @type {Table<RouteObject>} */
-const table = new Table(
-  "Routes",
-  [
-    { title: "Route", cell: (route) => [routeLink(route.name), state(route)], sort: (route) => route.name },
-    { title: "Hosts", cell: (route) => code(some(distinct(route.lines.map(host)), 1)) },
-    { title: "Paths", cell: (route) => code(some(distinct(route.lines.map((line) => line.path)).filter(Boolean), 2)) },
-    ...trafficColumns((/** @type {RouteObject} */ route) => traffic.get(route.name)),
-  ],
-  (route) => route.name,
-  "Req/s",
-);
+/** @param {(route: RouteObject) => Stats | null | undefined} traffic */
+function routesTable(traffic) {
+  /** @type {Column<RouteObject>[]} */
+  const columns = [
+    { title: "Route", cell: (route) => [objectLink(route.name), state(route)], sort: (route) => route.name },
+    { title: "Hosts", cell: (route) => code(some(distinct(route.lines.map(host)), 1)), style: "wide-only" },
+    { title: "Paths", cell: (route) => code(some(distinct(route.lines.map((line) => line.path)).filter(Boolean), 1)), style: "wide-only" },
+    { title: "Trend", cell: (route) => sparkline(route.name), style: "trend" },
+    ...trafficColumns(traffic),
+  ];
+  return new Table("Routes", columns, (route) => route.name, "Req/s");
+}
 
 /** @param {RouteObject} route */
 function state({ lines, findings }) {
@@ -43,32 +38,29 @@ export function routesView(root, signal) {
   let routes;
   /** @type {Top | undefined} */
   let top;
-  traffic = new Map();
+  /** @type {Map<string, Stats | null>} */
+  let traffic = new Map();
+  const table = routesTable((route) => traffic.get(route.name));
   const tiles = h("dl", { class: "tiles" });
-  const render = () => {
-    const words = filter.value.toLowerCase().split(/\s+/);
-    const matching = routes?.filter((route) => words.every((word) => route.text.includes(word)));
-    const total = routes ? whole(routes.length) : "–";
-    const unrouted = traffic.get("");
-    patch(
-      tiles,
-      tile("Routes", matching && matching.length !== routes?.length ? `${whole(matching.length)} of ${total}` : total),
-      trafficTiles(top?.total),
-      tile("Matched no route", top ? `${unrouted?.rate.toFixed(1) ?? 0}/s` : "–"),
-    );
-    if (matching) table.update(matching, routes?.length ? "No route matches the filter." : "There are no routes.");
-  };
-  root.append(heading("Routes", "Traffic on all nodes over the last 10 seconds.", field("Filter", filter)), tiles, card("", table.element));
-  render();
-  filter.addEventListener("input", () => {
+  const filter = filterBox("Name, host, path, backend or Gateway", () => {
     render();
     table.rewind();
-  }, { signal });
+  });
+  function render() {
+    const matching = routes?.filter((route) => isSelected(route.namespace) && filter.matches(route.text));
+    const total = routes ? whole(routes.length) : "–";
+    const unrouted = top && !address.namespace && `${decimal(traffic.get("")?.rate ?? 0)}/s match none`;
+    const shown = matching && matching.length !== routes?.length ? `${whole(matching.length)} of ${total}` : total;
+    patch(tiles, tile("Routes", shown, "", unrouted), totalTiles(top));
+    if (matching) table.update(matching, routes?.length ? "No route matches the filter and the namespace." : "There are no routes.");
+  }
+  root.append(heading("Routes", "Traffic on all nodes over the last 10 seconds.", filter.element), tiles, card("", table.element));
+  render();
   watchRoutes(signal, (latest) => {
     routes = latest;
     render();
   });
-  watchTraffic(signal, ["routes"], (latest) => {
+  watchTraffic(signal, [], (latest) => {
     top = latest;
     traffic = new Map(top?.routes.map((route) => [reference(route), route.stats]));
     render();

@@ -1,5 +1,6 @@
 // A sortable table that renders one page of its rows.
 
+import { param, setParams } from "./address.js";
 import { h, patch } from "./dom.js";
 import { compare, whole } from "./format.js";
 
@@ -11,6 +12,7 @@ export class Table {
   #rows = [];
   #empty = "Loading…";
   #page = 0;
+  #pageRows = PAGE_ROWS;
   #descending = false;
   #head = h("tr");
   #body = h("tbody");
@@ -21,6 +23,8 @@ export class Table {
   #columns;
   #key;
   #sorted;
+  /** The parameter of the address that has the order, such as `-Errors`. */
+  #sortParam;
 
   /**
    * @param {string} label The accessible name.
@@ -31,8 +35,11 @@ export class Table {
   constructor(label, columns, key, sortBy) {
     this.#columns = columns;
     this.#key = key;
-    this.#sorted = columns.find((column) => column.title === sortBy);
-    this.#descending = Boolean(this.#sorted?.numeric);
+    this.#sortParam = `sort-${label.toLowerCase()}`;
+    const order = param(this.#sortParam);
+    const chosen = columns.find((column) => column.sort && column.title === order.replace(/^-/, ""));
+    this.#sorted = chosen ?? columns.find((column) => column.title === sortBy);
+    this.#descending = chosen ? order.startsWith("-") : Boolean(this.#sorted?.numeric);
     const table = h("table", { "aria-label": label }, h("thead", {}, this.#head), this.#body);
     this.element = h("div", {}, h("div", { class: "scroll" }, table), this.#pager);
     this.#head.addEventListener("click", ({ target }) => {
@@ -56,6 +63,12 @@ export class Table {
     return this;
   }
 
+  /** @param {number} rows The length of a page. */
+  paged(rows) {
+    this.#pageRows = rows;
+    return this;
+  }
+
   /** Goes to the first page, as after a change of filter. */
   rewind() {
     this.#turnTo(0);
@@ -66,6 +79,7 @@ export class Table {
     if (!column.sort) return;
     this.#descending = column === this.#sorted ? !this.#descending : Boolean(column.numeric);
     this.#sorted = column;
+    setParams([[this.#sortParam, `${this.#descending ? "-" : ""}${column.title}`]]);
     this.#rows = this.#sort(this.#rows);
     this.rewind();
   }
@@ -89,10 +103,10 @@ export class Table {
 
   #render() {
     const total = this.#rows.length;
-    const lastPage = Math.max(0, Math.ceil(total / PAGE_ROWS) - 1);
+    const lastPage = Math.max(0, Math.ceil(total / this.#pageRows) - 1);
     this.#page = Math.max(0, Math.min(this.#page, lastPage));
-    const first = this.#page * PAGE_ROWS;
-    const shown = this.#rows.slice(first, first + PAGE_ROWS);
+    const first = this.#page * this.#pageRows;
+    const shown = this.#rows.slice(first, first + this.#pageRows);
     const empty = !total && h("tr", {}, h("td", { class: "empty", colspan: this.#columns.length }, this.#empty));
     patch(this.#head, this.#columns.map((column) => this.#heading(column)));
     patch(this.#body, shown.map((row) => this.#row(row)), empty);
@@ -112,7 +126,11 @@ export class Table {
 
   /** @param {Row} row */
   #row(row) {
-    const cells = this.#columns.map((column) => h("td", { class: column.numeric && "number" }, column.cell(row)));
+    const cells = this.#columns.map((column) => {
+      const cell = h("td", { class: column.numeric ? "number" : column.style, "data-label": column.title }, column.cell(row));
+      cell.classList.toggle("blank", ["", "–"].includes(cell.textContent.trim()));
+      return cell;
+    });
     return h("tr", { "data-key": this.#key(row) }, cells);
   }
 }

@@ -1,13 +1,14 @@
 // Requests and connections as they happen. The stream is open only from Start until Stop, or until the view is left.
 
+import { address, setParams } from "./address.js";
 import { reportMissing, warn } from "./banners.js";
 import { h, patch } from "./dom.js";
 import { clock, count, duration, qualified, whole } from "./format.js";
 import { follow } from "./live.js";
-import { badge, card, code, field, heading, input, muted, routeLink } from "./parts.js";
+import { badge, card, code, field, heading, input, muted, objectLink } from "./parts.js";
 import { Table } from "./table.js";
 
-/** @typedef {TapEvent & { id: number }} Row */
+/** @typedef {TapEvent & { id: number, policyName?: string }} Row */
 
 /** Older events are discarded. */
 const MAX_EVENTS = 500;
@@ -24,12 +25,48 @@ const FILTERS = [
 const COLUMNS = [
   { title: "Time", cell: (event) => clock(event.ts * 1000) },
   { title: "Result", cell: outcome },
-  { title: "Request", cell: (event) => code(`${event.method || event.kind.toUpperCase()} ${event.host}${event.path}`) },
-  { title: "Route", cell: (event) => (event.route && event.routeKind ? routeLink(`${event.routeKind.toLowerCase()}/${event.route}`) : muted(event.route || "–")) },
-  { title: "Source", cell: (event) => [qualified("pod", event.srcPod) || event.srcIp, " ", muted(`via ${event.node}`)] },
-  { title: "Destination", cell: (event) => [destinationPod(event) || event.dst || muted("–"), " ", event.dstNode && muted(`on ${event.dstNode}`)] },
+  { title: "Request", cell: (event) => h("button", { type: "button", value: event.id, title: "Show details" }, code(request(event))), style: "request" },
+  { title: "Route", cell: (event) => (event.route && event.routeKind ? objectLink(`${event.routeKind.toLowerCase()}/${event.route}`) : muted(event.route || "–")) },
+  { title: "Source", cell: (event) => [qualified("pod", event.srcPod) || event.srcIp, " ", h("small", {}, `via ${event.node}`)] },
+  { title: "Destination", cell: (event) => [destinationPod(event) || event.dst || muted("–"), " ", event.dstNode && h("small", {}, `on ${event.dstNode}`)] },
   { title: "Duration", numeric: true, cell: (event) => duration(event.durUs / 1000) },
 ];
+
+/** A rejected request can lack its method. @param {Row} event */
+const request = ({ kind, method, host, path }) => `${method || (kind === "http" ? "?" : kind.toUpperCase())} ${host}${path}`;
+
+/** All that is known of one event. @param {Row} event */
+function details(event) {
+  const values = {
+    Request: code(request(event)),
+    ...Object.fromEntries(COLUMNS.filter((column) => column.title !== "Request").map((column) => [column.title, column.cell(event)])),
+    Policy: event.policyName,
+    Gateway: event.gateway,
+    Protocol: event.protocol,
+    Backend: qualified("service", event.backend),
+    Endpoint: event.dst,
+    Via: event.via,
+    Retries: whole(event.retries),
+    Bytes: `${whole(event.reqBytes)} from the client, ${whole(event.respBytes)} to it`,
+  };
+  return Object.entries(values).map(([name, value]) => value && [h("dt", { class: "muted" }, name), h("dd", {}, value)]);
+}
+
+/** A side panel that opens when a request in `table` is pressed. @type {(table: HTMLElement, rows: () => Row[]) => HTMLElement} */
+function detailsPanel(table, rows) {
+  const list = h("dl");
+  const close = h("button", { type: "button" }, "Close");
+  const panel = h("dialog", { "aria-label": "Event" }, close, list);
+  close.addEventListener("click", () => panel.close());
+  table.addEventListener("click", ({ target }) => {
+    const id = target instanceof Element && target.closest("button")?.value;
+    const event = rows().find((row) => String(row.id) === id);
+    if (!event) return;
+    patch(list, details(event));
+    panel.showModal();
+  });
+  return panel;
+}
 
 /** @param {Row} event */
 function destinationPod({ dstPod, dstWorkload, backend }) {
@@ -38,7 +75,7 @@ function destinationPod({ dstPod, dstWorkload, backend }) {
 
 /** @param {Row} event */
 function outcome({ kind, phase, status, reason }) {
-  const why = reason !== "ok" && [" ", muted(reason)];
+  const why = reason !== "ok" && [" ", h("small", {}, reason)];
   if (kind !== "http") return [badge(phase === "open" ? "open" : "closed"), why];
   const tone = status >= 500 ? "bad" : status >= 400 || !status ? "warn" : "good";
   return [badge(status ? String(status) : "no response", tone), why];
@@ -52,7 +89,7 @@ export function tapView(root, signal, route) {
   let rows = [];
   let [received, dropped] = [0, 0];
   const inputs = FILTERS.map(([name, , example]) => input(name, example));
-  inputs[0].value = route;
+  inputs[0].value ||= route;
   const submit = h("button", { class: "primary" }, "Start");
   const stopButton = h("button", { type: "button" }, "Stop");
   const form = h("form", { class: "tap" }, inputs.map((control, index) => field(FILTERS[index][1], control)), submit, stopButton);
@@ -75,9 +112,9 @@ export function tapView(root, signal, route) {
     warn("tap", "");
     render("stopped");
   }
-  /** @param {Api["tap"]} message */
-  function receive(message) {
-    rows = [...message.events.map((event) => ({ ...event, id: received++ })).reverse(), ...rows].slice(0, MAX_EVENTS);
+  /** @param {Streams["tap"]} message */
+  function receive({ base: message, details }) {
+    rows = [...message.events.map((event, index) => ({ ...event, ...details?.[index], id: received++ })).reverse(), ...rows].slice(0, MAX_EVENTS);
     dropped += message.dropped;
     warn("tap", "");
     render(`watching ${count(message.nodes, "node")}`, "good");
@@ -96,10 +133,16 @@ export function tapView(root, signal, route) {
     [rows, received, dropped] = [[], 0, 0];
     render("connecting");
     table.rewind();
-    void follow("tap", running.signal, inputs.map((control) => [control.name, control.value.trim()]), receive, failed);
+    /** @type {Params} */
+    const filters = inputs.map((control) => [control.name, control.value.trim()]);
+    // The route is among the filters from here on.
+    address.argument = "";
+    setParams(filters);
+    void follow("tap", running.signal, [...filters, ["namespace", address.namespace]], receive, failed);
   });
   stopButton.addEventListener("click", stop);
   signal.addEventListener("abort", stop);
   root.append(heading("Tap", "Requests and connections on all nodes as they happen, the newest first."), card("", form), card(["Events ", state, " ", totals], table.element));
+  root.append(detailsPanel(table.element, () => rows));
   render("stopped");
 }

@@ -9,8 +9,13 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use meshgate_proto::admin as pb;
 use meshgate_proto::admin::admin_client::AdminClient;
+use meshgate_proto::admin::ambient_client::AmbientClient;
+use meshgate_proto::admin::backends_client::BackendsClient;
 use meshgate_proto::admin::inspect_client::InspectClient;
+use meshgate_proto::admin::nodes_client::NodesClient;
+use meshgate_proto::admin::objects_client::ObjectsClient;
 use meshgate_proto::admin::traffic_client::TrafficClient;
+use meshgate_proto::admin::traffic_details_client::TrafficDetailsClient;
 use serde::Serialize;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -58,12 +63,35 @@ impl<C: Connector> Api<C> {
                 let request = explain_request(&query)?;
                 self.call(async |peer| admin(peer).explain(request.clone()).await).await
             }
+            "explain-details" => {
+                let request = explain_request(&query)?;
+                self.call(async |peer| backends(peer).explain_url(request.clone()).await).await
+            }
             "endpoints" => {
                 let request = pb::ListEndpointsRequest { route: query.get("route"), ..Default::default() };
                 self.call(async |peer| inspect(peer).list_endpoints(request.clone()).await).await
             }
             "tunnels" => self.call(async |peer| inspect(peer).list_tunnels(pb::ListTunnelsRequest {}).await).await,
             "edits" => self.call(async |peer| inspect(peer).list_edits(pb::ListEditsRequest {}).await).await,
+            "verify" => self.call(async |peer| admin(peer).verify(pb::VerifyRequest {}).await).await,
+            "gateways" => {
+                self.call(async |peer| inspect(peer).list_gateways(pb::ListGatewaysRequest::default()).await).await
+            }
+            "certificates" => {
+                self.call(async |peer| inspect(peer).list_certificates(pb::ListCertificatesRequest {}).await).await
+            }
+            "policies" => {
+                self.call(async |peer| objects(peer).list_policies(pb::ListPoliciesRequest::default()).await).await
+            }
+            "namespaces" => {
+                let mut request = pb::ListObjectsRequest::default();
+                "Namespace".clone_into(&mut request.kind);
+                self.call(async |peer| objects(peer).list_objects(request.clone()).await).await
+            }
+            "pods" => self.call(async |peer| ambient(peer).list_pods(pb::ListPodsRequest::default()).await).await,
+            "nodes" => self.call(async |peer| nodes(peer).list_nodes(pb::ListNodesRequest::default()).await).await,
+            "top-details" => self.stream(async |peer| details(peer).top(top_request(&query)).await).await,
+            "tap-details" => self.stream(async |peer| details(peer).tap(tap_request(&query)).await).await,
             "top" => self.stream(async |peer| traffic(peer).top(top_request(&query)).await).await,
             "tap" => self.stream(async |peer| traffic(peer).tap(tap_request(&query)).await).await,
             _ => Err(Problem::new(StatusCode::NOT_FOUND, "not found")),
@@ -115,6 +143,26 @@ fn traffic(channel: Channel) -> TrafficClient<Channel> {
     TrafficClient::new(channel).max_decoding_message_size(MAX_MESSAGE_SIZE)
 }
 
+fn details(channel: Channel) -> TrafficDetailsClient<Channel> {
+    TrafficDetailsClient::new(channel).max_decoding_message_size(MAX_MESSAGE_SIZE)
+}
+
+fn backends(channel: Channel) -> BackendsClient<Channel> {
+    BackendsClient::new(channel).max_decoding_message_size(MAX_MESSAGE_SIZE)
+}
+
+fn objects(channel: Channel) -> ObjectsClient<Channel> {
+    ObjectsClient::new(channel).max_decoding_message_size(MAX_MESSAGE_SIZE)
+}
+
+fn ambient(channel: Channel) -> AmbientClient<Channel> {
+    AmbientClient::new(channel).max_decoding_message_size(MAX_MESSAGE_SIZE)
+}
+
+fn nodes(channel: Channel) -> NodesClient<Channel> {
+    NodesClient::new(channel).max_decoding_message_size(MAX_MESSAGE_SIZE)
+}
+
 fn explain_request(query: &Query) -> Result<pb::ExplainRequest, Problem> {
     let header = |line: &str| match line.split_once(':') {
         Some((name, value)) => Ok(pb::Header { name: name.trim().to_owned(), value: value.trim().to_owned() }),
@@ -149,6 +197,7 @@ fn tap_request(query: &Query) -> pb::TapRequest {
         status: query.get("status"),
         source: query.get("source"),
         destination: query.get("destination"),
+        namespace: query.get("namespace"),
         ..Default::default()
     };
     pb::TapRequest { filter: Some(filter), ..Default::default() }

@@ -1,0 +1,105 @@
+// Decides what is wrong with the mesh.
+
+import { age, distinct, groupBy, namespaceOf, reference, some } from "./format.js";
+
+const DAY = 86400;
+/** The notice before a certificate expires, in seconds. It is at most a sixth of the lifetime, as in `meshctl doctor`. */
+const NOTICE = 14 * DAY;
+const CA_NOTICE = 90 * DAY;
+
+/** @type {(severity: string, object: string, message: string) => Problem} */
+export const problem = (severity, object, message) => ({ severity, object, message, namespace: namespaceOf(object), code: "", place: "" });
+
+/** @type {(finding: Finding) => Problem} */
+export const fromFinding = (finding) => ({
+  ...finding,
+  object: reference(finding),
+  place: [finding.field, finding.origin].filter(Boolean).join(" in "),
+});
+
+/** @param {{ severity: string }} problem */
+export const isError = ({ severity }) => severity === "error";
+
+/** @param {Problem[]} problems */
+export const errorsFirst = (problems) => problems.toSorted((a, b) => Number(isError(b)) - Number(isError(a)));
+
+/** @param {Mesh} mesh */
+export function findProblems(mesh) {
+  const certificates = mesh.certificates?.certificates ?? [];
+  const findings = mesh.findings?.findings ?? [];
+  const errorCodes = distinct(findings.filter(isError).map((finding) => finding.code));
+  return errorsFirst([
+    ...peerProblems(mesh),
+    ...(mesh.gateways?.gateways ?? []).flatMap((gateway) => gateway.listeners.flatMap((listener) => {
+      const fault = listenerFault(listener);
+      // A listener that was rejected has a finding, which must not count twice.
+      const hasFinding = isRejected(listener) && errorCodes.some((code) => fault.includes(code));
+      return fault && !hasFinding ? [problem("error", reference(gateway), `The listener ${listener.name} is ${fault}`)] : [];
+    })),
+    ...certificates.flatMap((certificate) => {
+      const { severity, text } = validity(certificate, certificates);
+      return severity ? [problem(severity, certificateObject(certificate), `The ${certificate.kind} certificate ${text}`)] : [];
+    }),
+    ...findings.map(fromFinding),
+    ...ambientProblems(mesh),
+  ]);
+}
+
+/** @param {Mesh} mesh */
+function* peerProblems({ status, peers, verify }) {
+  if (status && !status.leader) yield problem("error", "", "The mesh has no leader, so edits have no effect");
+  for (const { node, state } of peers?.peers ?? []) {
+    if (state !== "serving") yield problem(state === "unreachable" ? "error" : "warning", `peer/${node}`, `The peer is ${state}`);
+  }
+  const versions = distinct((peers?.peers ?? []).filter((peer) => peer.state !== "unreachable").map((peer) => peer.version));
+  if (versions.length > 1) yield problem("warning", "", `The peers run different builds: ${some(versions, 3)}`);
+  if (verify?.problem) yield problem("error", "", `The configuration cannot be verified: ${verify.problem}`);
+  for (const { node, verdict, held } of verify?.peers ?? []) {
+    if (verdict === "divergent") yield problem("error", `peer/${node}`, "The peer serves other content under the same revision");
+    if (held.length) yield problem("error", `peer/${node}`, `The peer could not apply ${some(held, 3)}`);
+  }
+}
+
+/** @param {Mesh} mesh */
+function* ambientProblems({ pods, nodes }) {
+  for (const pod of pods?.pods ?? []) {
+    const object = `pod/${pod.namespace}/${pod.name}`;
+    if (pod.capture === "unknown") yield problem("warning", object, `The pod may be outside the mesh: ${pod.problem}`);
+    else if (pod.capture !== "captured") yield problem("error", object, `The pod is outside the mesh: ${pod.problem}`);
+  }
+  for (const { node, plugin, pluginDetail, kernelProblem } of nodes?.nodes ?? []) {
+    if (kernelProblem) yield problem("error", `peer/${node}`, `No pod can be captured: ${kernelProblem}`);
+    if (plugin === "missing") yield problem("error", `peer/${node}`, `New pods start unprotected: ${pluginDetail}`);
+  }
+}
+
+/** @param {{ sockets: Socket[] }} listener */
+const isRejected = ({ sockets }) => sockets[0]?.node === "";
+
+/** Why a listener does not work everywhere, or an empty string. @param {Listener} listener */
+export function listenerFault({ sockets }) {
+  if (!sockets.length) return "not served by any node that responded";
+  if (isRejected({ sockets })) return `not served: ${sockets[0].error}`;
+  const byError = groupBy(sockets.filter((socket) => socket.error), (socket) => socket.error);
+  return some([...byError].map(([error, failed]) => `not bound on ${some(distinct(failed.map((socket) => socket.node)), 3)}: ${error}`), 2);
+}
+
+/** The object that a certificate belongs to or comes from. @param {Certificate} certificate */
+export function certificateObject({ kind, name }) {
+  const owner = { node: "peer", leader: "peer", workload: "serviceaccount", listener: "secret", backend_client: "secret" }[kind];
+  return owner ? `${owner}/${name}` : name;
+}
+
+/** The severity is empty if the certificate needs no attention. @type {(certificate: Certificate, all: Certificate[]) => { severity: string, text: string }} */
+export function validity({ kind, name, notBefore, notAfter }, all) {
+  const now = Date.now() / 1000;
+  if (kind === "leader") return { severity: "", text: "valid for the leader's term" };
+  if (notBefore <= now && now < notAfter) {
+    const notice = Math.min(kind === "mesh_ca" ? CA_NOTICE : NOTICE, (notAfter - notBefore) / 6);
+    return { severity: notAfter - now < notice ? "warning" : "", text: `expires in ${age(notAfter - now)}` };
+  }
+  // A bundle still works for the clients of its other CAs.
+  const hasValidSibling = kind.endsWith("_ca") && all.some((it) => it.kind === kind && it.name === name && it.notBefore <= now && now < it.notAfter);
+  const text = notAfter <= now ? `expired ${age(now - notAfter)} ago` : `is not valid for another ${age(notBefore - now)}`;
+  return { severity: hasValidSibling ? "warning" : "error", text };
+}
