@@ -155,19 +155,18 @@ pub fn print_caveats(manifests: &Manifests) {
     manifests.findings.iter().filter(matters).for_each(print_to_stderr);
 }
 
-/// The leader's findings about what it could not read, and about Gateways that no node serves.
+/// The leader's findings, as `explain` uses them.
 pub struct LiveCaveats(Vec<Finding>);
 
 impl LiveCaveats {
     /// Asks the leader. Peers serve without one, so it is no error if none responds.
     pub async fn fetch(mesh: &Mesh) -> Self {
-        // The codes below MG0020 are those of reading.
-        let is_unread = |finding: &Finding| {
-            let in_file = finding.origin.is_some() && finding.code.as_str() < code::CERTIFICATE;
-            finding.severity == "error" && (in_file || finding.object.kind.is_empty())
-        };
-        let findings = not_in_effect::leader_findings(mesh).await;
-        Self(findings.into_iter().flatten().filter(|it| is_unread(it) || it.code == NO_NODE_SELECTED.id).collect())
+        Self(not_in_effect::leader_findings(mesh).await.unwrap_or_default())
+    }
+
+    /// All of the leader's findings.
+    pub fn findings(&self) -> &[Finding] {
+        &self.0
     }
 
     /// The Gateways and classes that no node serves.
@@ -175,9 +174,14 @@ impl LiveCaveats {
         self.0.iter().filter(|finding| finding.code == NO_NODE_SELECTED.id).map(object).collect()
     }
 
-    /// Prints them to stderr.
+    /// Prints to stderr those about what the leader could not read, and about Gateways that no node serves.
     pub fn print(&self) {
-        self.0.iter().for_each(print_to_stderr);
+        // The codes below MG0020 are those of reading.
+        let is_unread = |finding: &Finding| {
+            let in_file = finding.origin.is_some() && finding.code.as_str() < code::CERTIFICATE;
+            finding.severity == "error" && (in_file || finding.object.kind.is_empty())
+        };
+        self.0.iter().filter(|it| is_unread(it) || it.code == NO_NODE_SELECTED.id).for_each(print_to_stderr);
     }
 }
 
@@ -185,7 +189,8 @@ fn print_to_stderr(finding: &Finding) {
     note(&sentence(finding));
 }
 
-fn sentence(finding: &Finding) -> String {
+/// A finding as one line without color.
+pub fn sentence(finding: &Finding) -> String {
     Vec::from_iter(line(finding).iter().map(|cell| cell.paint(false))).join(" ")
 }
 

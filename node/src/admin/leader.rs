@@ -367,6 +367,16 @@ fn all_errors(findings: &[Finding]) -> Vec<String> {
     reasons
 }
 
+/// Adds to a finished wait the errors among `findings`: those of the object, or all if there is none.
+pub(super) fn reject_for(response: &mut pb::WaitResponse, findings: &[Finding], object: Option<&ObjectRef>) {
+    let own = findings.iter().filter(|finding| object.is_none() || finding.object.as_ref() == object);
+    let reasons = all_errors(&Vec::from_iter(own.cloned()));
+    if !reasons.is_empty() && matches!(response.result.as_str(), "live" | "rejected") {
+        response.result = "rejected".to_owned();
+        response.reasons.extend(reasons);
+    }
+}
+
 fn result(result: &str) -> pb::WaitResponse {
     pb::WaitResponse { result: result.to_owned(), ..pb::WaitResponse::default() }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use meshgate_control::status_store::resource_key;
+use meshgate_core::intent::ObjectKind;
 use meshgate_core::snapshot::{Key, Resource, SnapshotId};
 use meshgate_proto::admin as pb;
 use meshgate_proto::admin::admin_server::{Admin, AdminServer};
@@ -195,8 +196,14 @@ impl Admin for Service {
 
     async fn wait(&self, request: Request<pb::WaitRequest>) -> Result<Response<pb::WaitResponse>, Status> {
         let request = request.into_inner();
-        let key = object_ref(&request).as_ref().and_then(resource_key);
+        let object = object_ref(&request);
+        let key = object.as_ref().and_then(resource_key);
+        // The table's findings take a look at all routes, and its errors are only about IngressClasses.
+        let checks_table = !request.deleted && object.as_ref().is_none_or(|it| it.kind == ObjectKind::IngressClass);
         let numbered = |mut response: pb::WaitResponse| {
+            if checks_table && let Some(applied) = self.context.current() {
+                super::leader::reject_for(&mut response, &self.table_findings.of(&applied.table), object.as_ref());
+            }
             response.generation = key.as_ref().map_or(0, |key| self.generation(key));
             Response::new(response)
         };
