@@ -41,7 +41,7 @@ pub(crate) struct Link {
     pub proven: ProvenAccounts,
     pub(super) class: Class,
     pub(super) window: Window,
-    pub(super) underlay: Underlay,
+    pub underlay: Underlay,
     pub(super) streams: AtomicUsize,
     /// `None` with small windows.
     pub(super) large: Option<LargeBudget>,
