@@ -39,7 +39,7 @@ function showCount() {
   const link = find("#problems");
   link.className = `badge ${errors ? "bad" : warnings || (isPartial && !health.isLoading) ? "warn" : ""}`;
   link.title = health.gaps.join("\n");
-  const more = isPartial ? " or more" : warnings > 0 && `, ${count(warnings, "warning")}`;
+  const more = isPartial ? " or more" : !errors && warnings > 0 && `, ${count(warnings, "warning")}`;
   patch(link, isPartial && !errors ? "Errors unknown" : [count(errors, "error"), h("span", { class: "wide-only" }, more)]);
   document.title = `${errors ? `(${errors}) ` : ""}${find("nav [aria-current=page]").textContent} · meshgate`;
 }

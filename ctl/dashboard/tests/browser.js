@@ -8,6 +8,8 @@ import { chromium } from "playwright-core";
 import { LIMIT_MS, eventually } from "./mesh.js";
 
 const FLAGS = ["--disable-gpu", "--disable-quic", "--disable-background-networking", "--disable-component-update"];
+const DESKTOP = { width: 1280, height: 800 };
+const PHONE = { width: 390, height: 844 };
 
 export const launch = () => chromium.launch({ executablePath: process.env.CHROMIUM, args: FLAGS });
 
@@ -21,7 +23,7 @@ export class Tab {
 
   static async open(browser, url) {
     const tab = new Tab();
-    const page = (tab.page = await browser.newPage({ viewport: { width: 1280, height: 800 } }));
+    const page = (tab.page = await browser.newPage({ viewport: DESKTOP }));
     page.setDefaultTimeout(LIMIT_MS);
     page.on("request", (request) => {
       tab.requests.push(request.url());
@@ -40,6 +42,11 @@ export class Tab {
   async go(view) {
     await this.page.getByRole("navigation").getByRole("link", { name: view }).click();
     await this.page.getByRole("heading", { level: 1, name: view, exact: true }).waitFor();
+  }
+
+  /** Follows a link such as `#/routes`. */
+  visit(fragment) {
+    return this.page.goto(new URL(fragment, this.page.url()).href);
   }
 
   /** The rows of a table, each as its cells joined by ` | `. */
@@ -63,7 +70,7 @@ export class Tab {
   }
 
   calls(name) {
-    return this.requests.filter((url) => url.includes(`/api/${name}?`)).length;
+    return this.requests.filter((url) => new RegExp(`/api/${name}\\b`).test(url)).length;
   }
 
   /** Waits until the page has gone through some rounds of live updates. */
@@ -85,19 +92,66 @@ export class Tab {
     assert.fail(`Tab does not reach ${wanted}`);
   }
 
-  /** Checks the contrast of all text in both color schemes, and that nothing is wider than the window. */
+  /** Checks the contrast of all text in both color schemes, and the layout on a desktop and a phone. */
   async isReadable(name) {
     const backgrounds = new Set();
     for (const colorScheme of ["dark", "light"]) {
       await this.page.emulateMedia({ colorScheme });
       assert.deepEqual(await this.page.evaluate(faintTexts), [], `low contrast in ${colorScheme}`);
       backgrounds.add(await this.page.evaluate(() => getComputedStyle(document.body).backgroundColor));
-      const folder = process.env.SCREENSHOTS;
-      if (folder) await this.page.screenshot({ path: path.join(folder, `${name}-${colorScheme}.png`) });
+      await this.#screenshot(`${name}-${colorScheme}`);
     }
     assert.equal(backgrounds.size, 2, "the schemes look the same");
     assert.ok(await this.page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), "too wide");
+    await this.page.setViewportSize(PHONE);
+    try {
+      // Diagrams adapt at their next update.
+      if (await this.page.locator(".diagram").count()) await this.rounds(2);
+      await this.#screenshot(`${name}-narrow`);
+      assert.deepEqual(await this.page.evaluate(phoneFaults), []);
+    } finally {
+      await this.page.setViewportSize(DESKTOP);
+    }
   }
+
+  async #screenshot(name) {
+    const folder = process.env.SCREENSHOTS;
+    if (folder) await this.page.screenshot({ path: path.join(folder, `${name}.png`) });
+  }
+}
+
+/** Opens a tab in which some API responses are replaced, for meshes that the demo cannot form. */
+export async function withResponses({ browser, dashboard }, responses) {
+  const tab = await Tab.open(browser, "about:blank");
+  await tab.page.addInitScript((responses) => {
+    const real = fetch;
+    window.fetch = async (url, options) => {
+      const [status, message] = responses[/api\/([\w-]+)/.exec(url)[1]] ?? [];
+      if (!status) return real(url, options);
+      const start = (body) => {
+        const send = () => body.enqueue(new TextEncoder().encode(`${JSON.stringify(message)}\n`));
+        send();
+        if (status !== 200 || !url.includes("/top")) return body.close();
+        const timer = setInterval(send, 1000);
+        options.signal.addEventListener("abort", () => clearInterval(timer));
+      };
+      return new Response(new ReadableStream({ start }), { status });
+    };
+  }, responses);
+  await tab.page.goto(dashboard.url);
+  return tab;
+}
+
+/** Runs in the page. Lists what a phone's user cannot see or read. */
+function phoneFaults() {
+  const texts = (selector, isFaulty) =>
+    [...document.querySelectorAll(selector)].filter((element) => element.textContent && isFaulty(element.getBoundingClientRect())).map((element) => element.textContent);
+  return [
+    ...texts("header", (box) => box.height > innerHeight / 10),
+    ...texts("td, .tile, #problems", (box) => box.right > innerWidth),
+    ...texts(".diagram text", (box) => box.height < 8),
+    ...(document.documentElement.scrollWidth > innerWidth ? ["too wide"] : []),
+  ];
 }
 
 /** Runs in the page. Lists the texts whose contrast is below WCAG's 4.5:1. */

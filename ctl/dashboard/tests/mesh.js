@@ -71,7 +71,16 @@ export class Mesh {
     this.demo = this.#run("meshgate", ["demo"]);
     this.demoUrl = await this.demo.printed(ADDRESS);
     this.source = await this.demo.printed(/manifests {2}(\S+) /);
-    // The Service `broken` has an endpoint on which nothing listens, and `absent` does not exist.
+    const paths = ["/cart/items", "/", "/cart/items", "/checkout", "/broken"];
+    let sent = 0;
+    this.#timer = setInterval(() => {
+      sent++;
+      request(`http://127.${1 + (sent % 3)}.1.1:8080${paths[sent % paths.length]}`, { headers: { host: "shop.example" } }).catch(() => {});
+    }, 140);
+  }
+
+  /** The Service `broken` has an endpoint on which nothing listens, and `absent` does not exist. */
+  addFaultyRoutes() {
     this.put("80-test.yaml", [
       route("broken", "/broken", "broken"),
       route("dangling", "/dangling", "absent"),
@@ -85,12 +94,6 @@ export class Mesh {
         endpoints: [{ addresses: ["127.1.0.99"], nodeName: "node-a", targetRef: { kind: "Pod", name: "broken-a" } }],
       },
     ]);
-    const paths = ["/cart/items", "/", "/cart/items", "/checkout", "/broken"];
-    let sent = 0;
-    this.#timer = setInterval(() => {
-      sent++;
-      request(`http://127.${1 + (sent % 3)}.1.1:8080${paths[sent % paths.length]}`, { headers: { host: "shop.example" } }).catch(() => {});
-    }, 140);
   }
 
   #run(name, args, env) {
@@ -107,10 +110,18 @@ export class Mesh {
     return { program, url, origin: new URL(url).origin, token: url.split("=")[1] };
   }
 
-  /** Writes a file of manifests at once. */
   put(name, objects) {
+    this.write(name, objects.map((object) => JSON.stringify(object)).join("\n---\n"));
+  }
+
+  remove(name) {
+    fs.rmSync(path.join(this.source, name), { force: true });
+  }
+
+  /** Writes a file of manifests at once. */
+  write(name, text) {
     const aside = path.join(this.source, "..", name);
-    fs.writeFileSync(aside, objects.map((object) => JSON.stringify(object)).join("\n---\n"));
+    fs.writeFileSync(aside, text);
     fs.renameSync(aside, path.join(this.source, name));
   }
 
@@ -149,3 +160,9 @@ export const route = (name, match, service = "cart") => ({
     rules: [{ matches: [typeof match === "string" ? { path: { value: match } } : match], backendRefs: [{ name: service, port: 80 }] }],
   },
 });
+
+/** A policy named `NAMESPACE/NAME`. */
+export function policy(kind, namespaced, spec) {
+  const [namespace, name] = namespaced.split("/");
+  return { apiVersion: "meshgate.dev/v1alpha1", kind, metadata: { name, namespace }, spec };
+}

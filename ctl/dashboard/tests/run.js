@@ -1,9 +1,11 @@
 // Runs the browser tests in order, in one tab and against one demo. Start it through .ci/dashboard.
 
 import { Tab, launch } from "./browser.js";
+import health from "./health.js";
 import { Mesh } from "./mesh.js";
 import safety from "./safety.js";
 import scale from "./scale.js";
+import traffic from "./traffic.js";
 import views from "./views.js";
 
 const mesh = new Mesh(process.argv[2]);
@@ -13,7 +15,7 @@ try {
   await mesh.start();
   const dashboard = await mesh.dashboard();
   const tab = await Tab.open(browser, dashboard.url);
-  for (const [name, test] of Object.entries({ ...views, ...safety, ...scale })) {
+  for (const [name, test] of Object.entries({ ...health, ...views, ...traffic, ...safety, ...scale })) {
     const start = Date.now();
     try {
       await test({ mesh, dashboard, browser, tab });

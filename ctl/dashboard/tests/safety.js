@@ -29,6 +29,19 @@ export default {
     await tab.page.getByRole("link", { name: "odd-backend" }).click();
     await tab.hasRow("Findings", /<img src=x onerror=alert\(1\)>\\u\{202e\}/);
     await isAllText(tab);
+    await tab.go("Overview");
+    await tab.hasRow("Problems", /<img src=x/);
+    await isAllText(tab);
+  },
+
+  async "markup and controls in the address stay text"({ tab }) {
+    for (const text of [`${MARKUP}\u202e`, MARKUP]) {
+      await tab.visit(`#/workloads/%zz?${new URLSearchParams({ namespace: text, workload: text, "sort-calls": text })}`);
+      await tab.rounds(2);
+      await isAllText(tab);
+    }
+    await tab.shows("#banners", /No object is known in the namespace <img/);
+    await tab.page.getByLabel("Namespace").selectOption("");
   },
 
   async "markup and controls in a request's path stay text"({ tab, mesh }) {
@@ -57,7 +70,7 @@ export default {
   },
 
   async "without the token there is no data"({ dashboard, browser }) {
-    for (const name of ["status", "routes", "top", "tap"]) {
+    for (const name of ["status", "routes", "policies", "top", "tap", "tap-details"]) {
       for (const headers of [{}, { authorization: `Bearer ${"0".repeat(32)}` }]) {
         assert.equal((await request(`${dashboard.origin}/api/${name}`, { headers })).status, 401);
       }
@@ -96,7 +109,7 @@ export default {
       assert.ok(!file.includes(token));
       assert.equal(fs.statSync(file).mode & 0o777, 0o600);
       const opened = await Tab.open(browser, `file://${file}`);
-      await opened.hasRow("Routes", /shop\/cart/);
+      await opened.hasRow("Listeners", /edge\/web/);
       assert.ok(!opened.page.url().includes(token));
       assert.equal(await program.stop(), 0);
       assert.ok(!fs.existsSync(file));

@@ -2,27 +2,8 @@
 
 import assert from "node:assert/strict";
 
-import { Tab } from "./browser.js";
+import { Tab, withResponses } from "./browser.js";
 import { eventually, route } from "./mesh.js";
-
-/** Opens a tab in which some API responses are replaced, for meshes that the demo cannot form. */
-async function withResponses({ browser, dashboard }, responses) {
-  const tab = await Tab.open(browser, dashboard.url);
-  await tab.page.addInitScript((responses) => {
-    const real = fetch;
-    window.fetch = async (url, options) => {
-      const [status, message] = responses[/api\/(\w+)/.exec(url)[1]] ?? [];
-      if (!status) return real(url, options);
-      const start = (body) => {
-        body.enqueue(new TextEncoder().encode(`${JSON.stringify(message)}\n`));
-        if (status !== 200 || !url.includes("/top")) body.close();
-      };
-      return new Response(new ReadableStream({ start }), { status });
-    };
-  }, responses);
-  await tab.page.reload();
-  return tab;
-}
 
 export default {
   async "50 nodes and 50 workloads stay readable (simulated responses)"(context) {
@@ -37,7 +18,7 @@ export default {
     const calls = range.map((n) => ({ source: workload(Math.floor(n / 4)), destination: workload((n + 1) % 50), stats: stats(n) }));
     const missing = [{ node: node(9), problem: "runs an older version" }];
     const top = { total: null, routes: [], rules: [], links, calls, missing };
-    const tab = await withResponses(context, { peers: [200, { peers }], tunnels: [200, { tunnels, missing }], top: [200, top] });
+    const tab = await withResponses(context, { peers: [200, { peers }], tunnels: [200, { tunnels, missing }], "top-details": [200, { base: top }] });
     await tab.go("Nodes");
     await tab.shows(".pager", /1–50 of 2,450/);
     await eventually(async () => assert.equal(await tab.page.locator("svg .node").count(), 50));
@@ -57,7 +38,8 @@ export default {
   },
 
   async "without the admin socket, routes are listed and a banner says why traffic is not (simulated response)"(context) {
-    const tab = await withResponses(context, { top: [503, { error: "cannot reach the admin socket" }] });
+    const tab = await withResponses(context, { "top-details": [503, { error: "cannot reach the admin socket" }] });
+    await tab.go("Routes");
     await tab.shows("#banners", /Live traffic is not available: cannot reach the admin socket/);
     await tab.hasRow("Routes", /^httproute\/shop\/cart .* \| –$/);
     await tab.page.close();
@@ -76,6 +58,9 @@ export default {
       await each.hasRow("Tunnels", /^node-c \| node-b \| QUIC \| .* m?s$/);
     }
     await tab.isReadable("killed");
+    await tab.go("Overview");
+    await tab.hasRow("Problems", /^error \| peer\/node-a \| The peer is unreachable/);
+    await tab.isReadable("overview-killed");
     assert.deepEqual(demo.errors, []);
     await demo.page.close();
   },

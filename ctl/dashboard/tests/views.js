@@ -2,11 +2,12 @@
 
 import assert from "node:assert/strict";
 
-import { eventually, route } from "./mesh.js";
+import { eventually, policy, route } from "./mesh.js";
 
 export default {
   async "routes show rate, errors and latency"({ tab }) {
-    await tab.hasRow("Routes", /^httproute\/shop\/cart \| shop.example \| .*\/cart.* \| [\d.]+ \| [\d.]+% \| [\d.]+ m?s \| [\d.]+ m?s$/);
+    await tab.go("Routes");
+    await tab.hasRow("Routes", /^httproute\/shop\/cart \| shop.example \| .*\/cart.* \| [\d.]+ \| [\d.]+% \| 0% \| .* \| [\d.]+ m?s \| [\d.]+ m?s$/);
     await tab.hasRow("Routes", /^httproute\/shop\/broken .* \| 100% \|/);
     await tab.hasRow("Routes", /^httproute\/shop\/dangling 1 finding /);
     await tab.hasRow("Routes", /^ingress\/legacy\/intranet /);
@@ -45,10 +46,10 @@ export default {
 
   async "the graph shows which workload calls which"({ tab }) {
     await tab.go("Workloads");
-    await tab.hasRow("Calls", /^gateway\/edge\/web \| service\/shop\/cart \| [\d.]+ /);
+    await tab.hasRow("Calls", /^gateway\/edge\/web \| service\/shop\/cart \| encrypted \| – \| [\d.]+ /);
     await tab.shows("svg .line.bad title", /gateway\/edge\/web → service\/shop\/broken/);
     await tab.isReadable("workloads");
-    await tab.page.getByRole("combobox").selectOption("service/shop/cart");
+    await tab.page.getByRole("combobox", { name: "Workload" }).selectOption("service/shop/cart");
     assert.equal(await tab.page.locator("svg .box").count(), 2);
   },
 
@@ -58,6 +59,7 @@ export default {
     mesh.put("81-edit.yaml", [route("fresh", "/fresh")]);
     await tab.hasRow("Edits", /httproute\/shop\/fresh.* \| live on 3 of 3 nodes \| [\d.]+ m?s$/);
     for (const node of ["a", "b", "c"]) await tab.shows(".bars li", new RegExp(`node-${node}[\\d.]+ m?s`));
+    await tab.hasRow("Edits", /^\d+ \(epoch \d+\) .*signing keys from 127.1.0.20 for routepolicy\/team-b\/login/);
     await tab.isReadable("edits");
   },
 
@@ -73,6 +75,8 @@ export default {
     await tab.isReadable("explain");
     await explain("shop.example/checkout", "x-canary: always");
     await tab.hasRow("Rules tried", /^taken \| httproute\/shop\/checkout-canary#0 /);
+    await explain("shop.example/old/hats");
+    await tab.shows(".text", /Redirects to http:\/\/shop.example.*\/hats/);
     await explain("shop.example/", "no colon");
     await tab.shows("main .banner", /`no colon` is not `name: value`/);
     await explain("https://nobody.example:1/");
@@ -80,15 +84,10 @@ export default {
   },
 
   async "policies and the sources of settings are shown, as text"({ tab, mesh }) {
-    const policy = (name, spec) => ({
-      apiVersion: "meshgate.dev/v1alpha1",
-      kind: "RoutePolicy",
-      metadata: { name, namespace: "shop" },
-      spec: { targetRefs: [{ kind: "HTTPRoute", name: "covered" }], ...spec },
-    });
+    const covering = (name, spec) => policy("RoutePolicy", `shop/${name}`, { targetRefs: [{ kind: "HTTPRoute", name: "covered" }], ...spec });
     const responseHeaders = { set: [{ name: "x-note", value: "<b>bold</b>" }] };
-    const first = policy("first", { addresses: { allow: ["10.0.0.0/8"] }, timeouts: { request: "5s" }, responseHeaders });
-    const objects = [route("covered", "/covered"), first, policy("second", { timeouts: { request: "9s" } })];
+    const first = covering("first", { addresses: { allow: ["10.0.0.0/8"] }, timeouts: { request: "5s" }, responseHeaders });
+    const objects = [route("covered", "/covered"), first, covering("second", { timeouts: { request: "9s" } })];
     const shown = async () => {
       await tab.hasRow("Policies", /^routepolicy\/shop\/first \| route \| addresses: allow 10.0.0.0\/8$/);
       await tab.hasRow("Settings", /^timeouts.request \| 5s \| routepolicy\/shop\/first \| routepolicy\/shop\/second/);
@@ -99,7 +98,7 @@ export default {
     await tab.page.getByRole("link", { name: "httproute/shop/covered" }).click();
     await shown();
     await tab.isReadable("route-policies");
-    mesh.put("83-policies.yaml", [...objects, policy("third", { basicAuth: { secretRef: { name: "absent" } } })]);
+    mesh.put("83-policies.yaml", [...objects, covering("third", { basicAuth: { secretRef: { name: "absent" } } })]);
     await tab.hasRow("Policies", /^routepolicy\/shop\/third \| route \| closes the route /);
     await tab.go("Explain");
     await tab.page.getByLabel("URL").fill("shop.example/covered");
@@ -107,7 +106,7 @@ export default {
     await tab.shows("h2", /500 rule_broken/);
     await shown();
     await tab.isReadable("explain-policies");
-    mesh.put("83-policies.yaml", []);
+    mesh.remove("83-policies.yaml");
   },
 
   async "tap runs only from Start to Stop, and filters"({ tab }) {
@@ -128,6 +127,43 @@ export default {
     await tab.page.keyboard.press("Enter");
     await tab.shows("#banners", /Cannot tap: .*status/);
     await tab.shows("h2", /stopped/);
+  },
+
+  async "a long path takes one line in Tap, and a panel has all of it"({ tab, mesh }) {
+    const target = `/long/${"segment/".repeat(24)}end`;
+    await tab.visit("#/tap?path=/long");
+    await tab.page.getByRole("button", { name: "Start" }).click();
+    await tab.shows("h2", /watching 3 nodes/);
+    await mesh.sendRaw(target);
+    await tab.hasRow("Events", /segment/);
+    assert.ok((await tab.page.locator("tbody tr").boundingBox()).height < 60);
+    await tab.isReadable("tap-long");
+    await tab.page.locator(".request button").click();
+    await tab.shows("dialog[open]", new RegExp(`${target}.*service/shop/storefront`));
+    await tab.isReadable("tap-details");
+    await tab.page.keyboard.press("Escape");
+  },
+
+  async "the namespace, filter, order and Explain's input survive a reload"({ tab }) {
+    await tab.visit("#/routes");
+    await tab.page.getByLabel("Namespace").selectOption("team-b");
+    await tab.page.getByLabel("Filter").fill("httproute");
+    for (let presses = 0; presses < 2; presses++) await tab.page.getByRole("button", { name: "Route" }).click();
+    await tab.page.reload();
+    await tab.shows("tbody a", /^httproute\/team-b\/portal\nhttproute\/team-b\/echo$/);
+    assert.equal(await tab.page.getByLabel("Filter").inputValue(), "httproute");
+    await tab.go("Gateways");
+    await tab.hasRow("Listeners", /team-b\/api/);
+    assert.doesNotMatch((await tab.rows("Listeners")).join(), /edge\/web/);
+    await tab.page.locator('[data-key="gateway/team-b/api http"] .number a').click();
+    await tab.shows("tbody a", /^httproute\/team-b\/echo$/);
+    await tab.go("Explain");
+    await tab.page.getByLabel("Headers").fill("x-canary: always\nAuthorization: Bearer private");
+    await tab.page.getByLabel("URL").fill("shop.example/checkout?a=1&b=2");
+    await tab.page.keyboard.press("Enter");
+    await tab.page.reload();
+    await tab.hasRow("Rules tried", /^taken \| httproute\/shop\/checkout-canary#0 /);
+    assert.doesNotMatch(tab.page.url(), /private/);
   },
 
   async "live traffic stops while the tab is hidden or paused"({ tab }) {
