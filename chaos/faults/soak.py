@@ -18,7 +18,8 @@ from faults.keys import RemoveKey
 from mesh import ledger, manifests, net
 from mesh.fault import Fault, Skipped
 from mesh.fleet import Peer
-from testkit import polling, process
+from testkit import polling
+from testkit.leaks import ALLOWANCE, Usage, usage
 from testkit.tls import unverified_client
 
 TCP_PORT = 8090
@@ -38,13 +39,6 @@ spec:
 """
 KINDS = ["HTTP/1.1 upload", "HTTP/1.1 over TLS", "TCP", "abandoned upload", "HTTP/2", "HTTP/2 over TLS"]
 UPLOAD = bytes(200_000)
-# What a peer may gain without a leak: allocators keep some memory, and pools some connections.
-MORE_MIB, MORE_SHARE, MORE_DESCRIPTORS = 4.0, 0.1, 8
-
-
-def usage(pid: int) -> tuple[float, int]:
-    """MiB of memory and descriptors. Pages of files are left out, because other programs push them out of memory."""
-    return process.memory(pid, "RssAnon") / 2**20, process.descriptors(pid)
 
 
 class Soak(Fault):
@@ -91,31 +85,29 @@ class Soak(Fault):
 
         def grown() -> list[str]:
             pairs = [(peer.node, base[peer.node], usage(peer.process.pid)) for peer in self.steady]
-            return [f"{node}: {old[0]:.1f} -> {new[0]:.1f} MiB, {old[1]} -> {new[1]} descriptors"
-                    for node, old, new in pairs
-                    if new[0] > old[0] + max(MORE_MIB, MORE_SHARE * old[0]) or new[1] > old[1] + MORE_DESCRIPTORS]
+            return [f"{node}: {old} -> {new}" for node, old, new in pairs if new.exceeds(old)]
 
         # Idle connections to pods are closed after 30 s.
         found = polling.remaining(grown, 40 * self.slack, 0.5)
         end = self.settled("at the end")
         self.note(", ".join(f"{count} x {what}" for what, count in sorted(self.seen.items())))
-        self.must(f"the other peers gain at most {MORE_MIB:g} MiB or {MORE_SHARE:.0%}, and {MORE_DESCRIPTORS} descriptors",
+        self.must(f"the other peers gain at most {ALLOWANCE}",
                   not found, "; ".join(found or (
-                      f"{node} {mib - base[node][0]:+.1f} MiB, {files - base[node][1]:+} descriptors"
-                      for node, (mib, files) in end.items())))
+                      f"{node} {used.mib - base[node].mib:+.1f} MiB, {used.descriptors - base[node].descriptors:+} descriptors"
+                      for node, used in end.items())))
         self.none("no upload, TLS, TCP or HTTP/2 request between those peers fails", self.errors,
                   f"{sum(self.seen[kind] for kind in KINDS):,} requests")
 
     def undo(self) -> None:
         net.heal()
 
-    def settled(self, when: str) -> dict[str, tuple[float, int]]:
+    def settled(self, when: str) -> dict[str, Usage]:
         """Measures the steady peers between two requests, and prints the result at once."""
         for peer in self.steady:
             self.check(peer.alive(), f"{peer.node} keeps running; observed: it has exited")
         with self.load.between_requests():
             usages = {peer.node: usage(peer.process.pid) for peer in self.steady}
-        words = "; ".join(f"{node} {mib:5.1f} MiB, {files} descriptors" for node, (mib, files) in usages.items())
+        words = "; ".join(f"{node} {used}" for node, used in usages.items())
         print(f"  {time.monotonic() - self.began:5.0f} s  {when:<17}  {words}", flush=True)
         return usages
 

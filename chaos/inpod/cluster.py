@@ -43,6 +43,7 @@ class Cluster:
         # The version that upgrades start from.
         self.old_program: Path | None = None
         self.meshctl: Path | None = None
+        self.soak_seconds: int | None = None
         for shared in self.files.folders.values():
             os.chown(shared, USER, USER)
         self.nodes = one, two = Node(folder, 1), Node(folder, 2)

@@ -14,6 +14,7 @@ from inpod import cluster as layout
 from inpod import server
 from inpod.check import CHECKS, Run, Skipped
 from inpod.cluster import Broken, Cluster
+from mesh.main import duration
 from testkit import namespaces
 from testkit.process import raise_open_files
 
@@ -21,7 +22,7 @@ PROGRAMS = {**dict.fromkeys(("unshare", "nsenter", "setpriv", "prlimit"), "util-
 # The modules of `checks`, in the order in which they run.
 TOPICS = ("enrollment", "starting", "applications", "handshakes", "interfaces", "datagrams", "last_datagrams", "policies", "tap",
           "plaintext", "suggestions", "deny", "implicit_routes", "destinations", "endings", "outages", "migration",
-          "limits", "shares", "kills", "versions", "memory")
+          "limits", "shares", "kills", "versions", "memory", "soak")
 
 
 def arguments() -> argparse.Namespace:
@@ -35,11 +36,14 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--old-bin", type=Path, metavar="FILE", help="an earlier release, for helpers-first and peers-first")
     parser.add_argument("--list", action="store_true", help="list the checks and exit")
     parser.add_argument("--short", action="store_true", help="run only the checks that CI runs")
+    parser.add_argument("--soak", type=duration, metavar="TIME", help="look for leaks for this long, such as 30m, plus two pauses to measure")
     parser.add_argument("--slack", type=float, default=1, metavar="N", help="multiply time limits by N")
     parser.add_argument("--hold", type=float, metavar="SECONDS", help="set up, run only the named checks, and wait")
     parser.add_argument("--keep", action="store_true", help="keep the logs")
     parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
     options = parser.parse_args()
+    if options.soak and "soak" not in options.names:
+        options.names.append("soak")
     if unknown := [name for name in options.names if name not in CHECKS]:
         parser.error(f"no check is called {unknown[0]}; see --list")
     if options.list:
@@ -82,6 +86,7 @@ def inside(options: argparse.Namespace) -> int:
     namespaces.prepare_isolated(options.inside, options.bin)
     raise_open_files()
     cluster = Cluster(options.inside, options.slack)
+    cluster.soak_seconds = options.soak
     if (meshctl := options.bin.with_name("meshctl")).is_file():
         cluster.meshctl = meshctl.resolve()
     if options.old_bin:
