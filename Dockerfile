@@ -1,6 +1,6 @@
 # The image of meshgate and meshctl, for amd64 and arm64:
 #
-#   docker build --tag meshgate.dev/meshgate:dev .
+#   docker build --tag REPOSITORY:TAG .
 #   docker buildx build --platform linux/amd64,linux/arm64 --tag REPOSITORY:TAG --push .
 #
 # The runtime image needs glibc in at least the build image's version, libgcc and CA certificates.
@@ -53,6 +53,6 @@ RUN set -eu; \
 # Without --platform, Buildah 1.28 would keep that of the stage above.
 FROM --platform=$TARGETPLATFORM $RUNTIME_IMAGE
 COPY --from=build /out/ /usr/local/bin/
-LABEL org.opencontainers.image.title=meshgate org.opencontainers.image.licenses=Apache-2.0
+LABEL org.opencontainers.image.title=meshgate org.opencontainers.image.licenses=Apache-2.0 org.opencontainers.image.version=0.3.0
 USER 65532:65532
 ENTRYPOINT ["/usr/local/bin/meshgate"]

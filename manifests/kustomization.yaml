@@ -10,4 +10,4 @@ resources:
 images:
 - name: meshgate
   newName: meshgate.dev/meshgate
-  newTag: dev
+  newTag: 0.3.0

@@ -46,6 +46,7 @@ dual() { [[ $dual_stack == yes ]]; }
 with6() { if dual; then echo "$1,$2"; else echo "$1"; fi; } # IPV4 IPV6 : as flags take them
 [[ $number == [0-9] ]] || { echo "conformance: MESHGATE_LAB=$number: must be 0 to 9" >&2; exit 1; }
 die() { echo "conformance: $*" >&2; exit 1; }
+checkout_version() { sed -n 's/^appVersion: //p' "$here/../manifests/chart/Chart.yaml"; }
 # wait_for SECONDS COMMAND... : polls until the command succeeds
 wait_for() {
   local deadline=$((SECONDS + $1)); shift

@@ -8,9 +8,9 @@ namespaceOverride: ""
 commonLabels: {}
 
 image:
-  # No image is published. Build one from the Dockerfile, and name it here.
+  # No image is published. Push the release's image to your registry, and name it here.
   repository: meshgate.dev/meshgate
-  tag: dev
+  tag: 0.3.0
   # If set, such as sha256:..., it is used instead of the tag.
   digest: ""
   # Always, IfNotPresent or Never. If empty, Kubernetes decides by the tag.

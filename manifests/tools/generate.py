@@ -1,4 +1,4 @@
-"""Generates the chart's values schema, the copies of the CRDs, alerts and dashboards, and the kustomization's version labels.
+"""Generates the chart's values schema, and the copies of the CRDs, alerts, dashboards and Cargo's version.
 
 `.ci/chart --update` runs it.
 """
@@ -7,13 +7,22 @@ import json
 import pathlib
 import re
 import textwrap
+import tomllib
 
 import values_schema
-import yaml
 from dashboards import DASHBOARDS
 from sources import ALERTS, CHART, MANIFESTS
 
-VERSION = yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"]
+VERSION = tomllib.loads((MANIFESTS.parent / "Cargo.toml").read_text())["workspace"]["package"]["version"]
+# Files, and what precedes the version in them.
+VERSIONED = {
+    "base/*.yaml": r"app\.kubernetes\.io/version: ",
+    "components/*/*.yaml": r"app\.kubernetes\.io/version: ",
+    "kustomization.yaml": "newTag: ",
+    "chart/Chart.yaml": "^version: |^appVersion: ",
+    "chart/values.yaml": "^  tag: ",
+    "../Dockerfile": r"image\.version=",
+}
 
 
 def monitoring_files() -> dict[pathlib.Path, str]:
@@ -39,10 +48,14 @@ spec:
 
 
 def versioned_files() -> dict[pathlib.Path, str]:
-    """The kustomization's files that have the version label, with the chart's version in it."""
-    label = re.compile(r"(app\.kubernetes\.io/version:) [^\s,}]+")
-    texts = {file: file.read_text() for pattern in ("base/*.yaml", "components/*/*.yaml") for file in MANIFESTS.glob(pattern)}
-    return {file: label.sub(rf"\1 {VERSION}", text) for file, text in texts.items() if label.search(text)}
+    """The files that repeat the version, with Cargo's in them."""
+    files = {}
+    for pattern, prefix in VERSIONED.items():
+        for file in MANIFESTS.glob(pattern):
+            text, count = re.subn(rf"({prefix})[^\s,}}]+", rf"\g<1>{VERSION}", file.read_text(), flags=re.MULTILINE)
+            if count:
+                files[file] = text
+    return files
 
 
 def generated() -> dict[pathlib.Path, str]:

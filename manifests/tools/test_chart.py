@@ -9,7 +9,7 @@ import unittest
 from typing import Any
 
 import yaml
-from generate import generated
+from generate import VERSION, generated
 from rendering import GATEWAY, GATEWAY_API, HELPER, HOOK, RECONCILER, Objects, chart, config, helm, kustomize, merged, pod
 from sources import ALERTS, CHART, MANIFESTS, alert_rules
 
@@ -258,7 +258,7 @@ class Ambient(unittest.TestCase):
         objects = chart("--namespace=edge", values=values)
         for field in ("nodeSelector", "affinity", "tolerations", "imagePullSecrets"):
             self.assertEqual(pod(objects, HELPER)[field], pod(objects)[field])
-        self.assertEqual(pod(objects, HELPER)["containers"][0]["image"], "r.example/m:dev")
+        self.assertEqual(pod(objects, HELPER)["containers"][0]["image"], f"r.example/m:{VERSION}")
         self.assertNotIn("meshgate-system", json.dumps(objects))
 
     def test_presets_name_the_cni_folders(self) -> None:

@@ -1,0 +1,152 @@
+"""Writes a release for this machine's architecture into a folder, and publishes nothing. docs/guides/install.md lists its files.
+
+Needs Rust, Go, Python 3.11, binutils, and Debian or a derivative, whose C library and CA certificates go into the image.
+"""
+
+import argparse
+import dataclasses
+import hashlib
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import tomllib
+from pathlib import Path
+
+import components
+from commands import CARGO_PACKAGES, PROGRAMS, ROOT, Failure, run
+
+PACKAGE = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]
+VERSION = PACKAGE["version"]
+NOTICES = "THIRD-PARTY-NOTICES.txt"
+# Without a dot or a port, container runtimes would take the host for a user of Docker Hub.
+REGISTRY = re.compile(r"(?=[^/]*[.:])[a-z0-9]+([.-]+[a-z0-9]+)*(:[0-9]+)?(/[a-z0-9]+(([._]|__|-+)[a-z0-9]+)*)*")
+BUILD_SECONDS = 3 * 3600
+
+
+def build() -> Path:
+    """Returns the folder of the programs."""
+    if changes := run("git", "status", "--porcelain"):
+        raise Failure(f"a release is built from a clean commit. Commit or remove these changes:\n{changes.rstrip()}")
+    os.environ["MESHGATE_COMMIT"] = run("git", "rev-parse", "HEAD").strip()
+    messages = run("cargo", "build", "--release", "--locked", "--message-format=json-render-diagnostics", *CARGO_PACKAGES, seconds=BUILD_SECONDS)
+    return next(Path(file).parent for line in messages.splitlines() if (file := json.loads(line).get("executable")))
+
+
+def commit_of(programs: Path) -> str:
+    """Checks that both programs are of this version and of one commit."""
+    commits = set()
+    for name in PROGRAMS:
+        printed = run(programs / name, "--version").strip()
+        found = re.match(rf"\S+ {re.escape(VERSION)} \(commit (\w+),", printed)
+        if not found:
+            raise Failure(f"{programs / name} must be version {VERSION}, as in Cargo.toml, but it reports: {printed}")
+        if "not optimized" in printed:
+            print(f"warning: {name} is not optimized, so use this release only for tests", file=sys.stderr)
+        commits.add(found[1])
+    if len(commits) > 1:
+        raise Failure(f"the programs are of different commits: {', '.join(sorted(commits))}")
+    return commits.pop()
+
+
+def archive(file: Path, folder: Path, *names: str) -> None:
+    run("tar", "--create", "--gzip", "--sort=name", "--owner=0", "--group=0", "--numeric-owner", "--mode=u+w,go=rX", "--file", file, "-C", folder, *names)
+
+
+@dataclasses.dataclass(frozen=True)
+class Release:
+    folder: Path
+    scratch: Path
+    programs: Path
+    commit: str
+    repository: str
+    architecture: str
+
+    def write(self) -> None:
+        self.folder.mkdir()
+        self.write_manifests()
+        packages = components.system_packages(self.programs)
+        everything = [*components.crates(), components.standard_library(), components.gateway_api(), *packages]
+        (self.folder / NOTICES).write_text(components.notices(everything), encoding="utf-8")
+        (self.folder / "sbom.cdx.json").write_text(components.sbom(f"{VERSION}+{self.commit}", everything))
+        shutil.copy(ROOT / "LICENSE", self.folder)
+        self.write_programs()
+        self.write_image(packages)
+        sums = [f"{hashlib.sha256(file.read_bytes()).hexdigest()}  {file.name}\n" for file in sorted(self.folder.iterdir())]
+        (self.folder / "SHA256SUMS").write_text("".join(sums))
+
+    def write_manifests(self) -> None:
+        manifests = self.scratch / "manifests"
+        shutil.copytree(ROOT / "manifests", manifests, ignore=shutil.ignore_patterns("tools"))
+        shutil.copy(ROOT / "LICENSE", manifests / "chart")
+        for file in manifests.rglob("*.yaml"):
+            text = re.sub(r"(repository|newName): meshgate\.dev/meshgate\n", rf"\1: {self.repository}\n", file.read_text(encoding="utf-8"))
+            # A pod on a node of another architecture could not start, and would block rollouts.
+            file.write_text(text.replace("[amd64, arm64]", f"[{self.architecture}]"), encoding="utf-8")
+        kustomize = os.environ["KUSTOMIZE"].split()
+        install = run(*kustomize, manifests)
+        run("helm", "package", manifests / "chart", "--destination", self.folder)
+        if f"image: {self.repository}:{VERSION}\n" not in install or not (self.folder / f"meshgate-{VERSION}.tgz").exists():
+            raise Failure(f"the manifests must name the image meshgate.dev/meshgate:{VERSION}. Run `.ci/chart --update`")
+        crds = [document for document in install.split("\n---\n") if "\nkind: CustomResourceDefinition\n" in document]
+        (self.folder / "install.yaml").write_text(install)
+        (self.folder / "crds.yaml").write_text("\n---\n".join(crds) + "\n")
+        (self.folder / "gateway-api-crds.yaml").write_text(run(*kustomize, manifests / "crds"))
+        shutil.copy(manifests / "base/namespace.yaml", self.folder)
+        archive(self.folder / "manifests.tar.gz", self.scratch, "manifests")
+
+    def write_programs(self) -> None:
+        for name in ("LICENSE", NOTICES):
+            shutil.copy(self.folder / name, self.scratch)
+        for name in PROGRAMS:
+            run("strip", "--strip-debug", "-o", self.scratch / name, self.programs / name)
+            archive(self.folder / f"{name}-{VERSION}-linux-{self.architecture}.tar.gz", self.scratch, name, "LICENSE", NOTICES)
+
+    def write_image(self, packages: list[components.Component]) -> None:
+        files = [f"{self.folder / name}=/usr/share/doc/meshgate/{name}" for name in ("LICENSE", NOTICES)]
+        # Vulnerability scanners find the packages by these files, as in a distroless image.
+        files.append("/etc/os-release=/etc/os-release")
+        for package in packages:
+            status = self.scratch / f"{package.name}.status"
+            qualified = package.name if "arch=all" in package.purl else f"{package.name}:{self.architecture}"
+            status.write_text(run("dpkg-query", "--status", qualified))
+            files.append(f"{status}=/var/lib/dpkg/status.d/{package.name}")
+        labels = {"title": "meshgate", "version": VERSION, "revision": self.commit, "licenses": PACKAGE["license"]}
+        options = [word for file in files for word in ("--file", file)]
+        options += [word for key, value in labels.items() for word in ("--label", f"org.opencontainers.image.{key}={value}")]
+        # They are stripped already, and stay identical to those in the archives.
+        run(ROOT / "conformance/image", "--keep-debug", "--meshgate", self.scratch / "meshgate", "--meshctl", self.scratch / "meshctl",
+            "--tag", f"{self.repository}:{VERSION}", "--out", self.folder / "image.tar", *options)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog=".ci/release", description=__doc__)
+    parser.add_argument("folder", type=Path, metavar="FOLDER", help="must be new or empty")
+    parser.add_argument("--registry", required=True, help=f"the image is named REGISTRY/meshgate:{VERSION}")
+    parser.add_argument("--bin", type=Path, metavar="DIR",
+                        help="holds meshgate and meshctl, built from this checkout (default: build them, from a clean commit)")
+    options = parser.parse_args()
+    folder = options.folder.resolve()
+    if not REGISTRY.fullmatch(options.registry):
+        parser.error("--registry must be a host and an optional path in lower case, such as registry.example/team or localhost:5000")
+    if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
+        parser.error(f"{folder} must be a new or empty folder")
+    if missing := [tool for tool in ("cargo", "go", "dpkg-query", "strip") if not shutil.which(tool)]:
+        raise Failure(f"programs are missing: {', '.join(missing)}. See --help")
+    programs = options.bin.resolve() if options.bin else build()
+    with tempfile.TemporaryDirectory(prefix="meshgate-") as scratch:
+        architecture = run("dpkg", "--print-architecture").strip()
+        release = Release(Path(scratch, "release"), Path(scratch), programs, commit_of(programs), f"{options.registry}/meshgate", architecture)
+        release.write()
+        shutil.copytree(release.folder, folder, dirs_exist_ok=True)
+    print(f"{folder} holds {release.repository}:{VERSION} for {architecture}, of commit {release.commit}")
+
+
+if __name__ == "__main__":
+    try:
+        main()
+    except (Failure, OSError, subprocess.SubprocessError) as error:
+        sys.exit(f"error: {error}")

@@ -1,0 +1,55 @@
+# This workflow has never run. The scripts that it calls are run and tested without it.
+name: CI
+on:
+  pull_request:
+  push:
+    branches: [main]
+    tags: ["v*"]
+permissions:
+  contents: read
+jobs:
+  check:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 100
+    container:
+      image: rust:1.95-bookworm
+      # The tests create namespaces and cgroups.
+      options: --privileged --init
+    steps:
+    - uses: actions/checkout@v4
+      with: {fetch-depth: 0, persist-credentials: false}
+    - uses: actions/setup-go@v5
+      with: {go-version: "1.26", cache: false}
+    - uses: actions/setup-node@v4
+      with: {node-version: 20}
+    - run: |
+        git config --global --add safe.directory "$PWD"
+        apt-get update && apt-get install --yes python3-pip python3-venv
+        rustup component add clippy rustfmt
+        bash .ci/run
+
+  release:
+    if: github.ref_type == 'tag'
+    needs: check
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    # The image takes its C library and CA certificates from here.
+    container: rust:1.95-bookworm
+    permissions: {contents: read, id-token: write, attestations: write}
+    steps:
+    - uses: actions/checkout@v4
+      with: {persist-credentials: false}
+    - uses: actions/setup-go@v5
+      with: {go-version: "1.26", cache: false}
+    - name: Check that the tag names the version
+      run: grep -xF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+    - env:
+        REGISTRY: ${{ vars.REGISTRY }}
+      run: |
+        git config --global --add safe.directory "$PWD"
+        apt-get update && apt-get upgrade --yes
+        .ci/release target/folder --registry "$REGISTRY"
+    - uses: actions/attest-build-provenance@v2
+      with: {subject-path: "target/folder/*"}
+    - uses: actions/upload-artifact@v4
+      with: {name: release, path: target/folder}
