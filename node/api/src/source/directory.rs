@@ -8,7 +8,7 @@ use std::sync::Arc;
 use meshgate_core::collections::HashMap;
 use meshgate_core::intent::{Finding, ObjectRef, Severity};
 
-use super::file::FileState;
+use super::file::{FileState, for_each_object};
 use super::index::{Files, ObjectIndex};
 use super::last_good::LastGoodStore;
 use super::listing::{self, Content, Identity, ReadError, Stamp};
@@ -276,9 +276,11 @@ impl Directory {
         if self.index.take_stale() || reviewed || self.unreadable != self.collected {
             self.collected.clone_from(&self.unreadable);
             let mut findings = self.index.findings(&self.files);
-            findings.extend(self.unreadable.iter().map(|(directory, error)| {
+            findings.extend(self.unreadable.iter().flat_map(|(directory, error)| {
                 let message = format!("the directory cannot be read: {error}; its objects stay in use");
-                unnamed(code::FILE, Severity::Error, message, directory)
+                let below = self.files.iter().filter(|(path, _)| path.starts_with(directory.as_str()));
+                let objects = below.flat_map(|(_, file)| file.names.keys()).collect();
+                for_each_object(unnamed(code::FILE, Severity::Error, message, directory), objects)
             }));
             findings.extend(self.reviewed.iter().flatten().cloned());
             findings.sort();

@@ -173,7 +173,11 @@ impl FileState {
     /// Appends the file's findings, with their origins, to `out`. `note` gives a suffix for the messages about an
     /// object.
     pub(super) fn findings(&self, path: &str, out: &mut Vec<Finding>, note: impl Fn(&Entry) -> &'static str) {
-        out.extend(self.problem.iter().chain(&self.warning).cloned());
+        out.extend(self.warning.clone());
+        let mut outdated = self.outdated();
+        if let Some(problem) = &self.problem {
+            out.extend(for_each_object(problem.clone(), std::mem::take(&mut outdated)));
+        }
         for LocatedDocument { line, document } in &self.documents {
             let origin = |within: usize| format!("{path}:{}", line + 1 + within);
             out.extend(document.notes.iter().cloned().map(|(at, finding)| Finding { origin: origin(at), ..finding }));
@@ -187,8 +191,28 @@ impl FileState {
             if let Some(broken) = &document.broken {
                 let kept = if self.last_good.is_empty() { "" } else { "; the file's previous objects stay in use" };
                 let place = origin(broken.line);
-                out.push(unnamed(broken.code, Severity::Error, format!("{}{kept}", broken.message), &place));
+                let error = unnamed(broken.code, Severity::Error, format!("{}{kept}", broken.message), &place);
+                out.extend(for_each_object(error, std::mem::take(&mut outdated)));
             }
         }
     }
+
+    /// The objects that come from an earlier text of the file, because the current one cannot be read.
+    fn outdated(&self) -> Vec<&ObjectRef> {
+        if self.problem.is_none() && self.last_good.is_empty() {
+            return Vec::new();
+        }
+        let current = self.documents.iter().filter(|_| self.problem.is_none());
+        let current: HashSet<&ObjectRef> =
+            current.flat_map(|placed| &placed.document.entries).map(|entry| &entry.name).collect();
+        self.names.keys().filter(|name| !current.contains(name)).collect()
+    }
+}
+
+/// Reports a file's error for each object that it holds back, so that none of them appears to be up to date.
+pub(super) fn for_each_object(error: Finding, objects: Vec<&ObjectRef>) -> Vec<Finding> {
+    if objects.is_empty() {
+        return vec![error];
+    }
+    objects.into_iter().map(|object| Finding { object: Some(object.clone()), ..error.clone() }).collect()
 }
