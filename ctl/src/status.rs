@@ -12,7 +12,7 @@ use crate::screen::{Screen, note};
 use crate::table::{Cell, Table, Tint, plain};
 use crate::{human, kinds};
 
-/// Prints the status of the queried peer. The exit code is 1 if it is not ready, or if something is not in effect.
+/// Prints the status of the queried peer. The exit code says only whether it is ready, because probes rely on that.
 pub async fn run(mesh: &Mesh, screen: &Screen) -> Result<Outcome, Failure> {
     screen.refuse_names("status")?;
     let answer = mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.get_status(GetStatusRequest {}).await).await?;
@@ -33,8 +33,7 @@ pub async fn run(mesh: &Mesh, screen: &Screen) -> Result<Outcome, Failure> {
         }
         checked.notes().iter().for_each(|text| note(text));
     }
-    let is_unbound = status.bound.iter().any(|socket| socket.error.is_some());
-    Ok(Outcome::finding_if(!status.ready || is_unbound || checked.has_findings()))
+    Ok(Outcome::finding_if(!status.ready))
 }
 
 /// A two-column table of names and values.

@@ -294,10 +294,9 @@ fn status() {
         "gateway/infra/edge   443    HTTPS      127.1.0.2:10443   yes",
         "gateway/infra/edge   80     HTTP       127.1.0.2:10443   no: address in use",
     ]);
-    assert_eq!((run.code, run.stdout), (1, expected));
+    assert_eq!((run.code, run.stdout), (0, expected));
 
     let mut fake = mesh::fake();
-    fake.status.bound.clear();
     fake.status.ready = false;
     fake.status.not_ready_reason = "no snapshot yet".into();
     let run = fake.serve().run("status");
