@@ -1,4 +1,3 @@
-
 use super::*;
 
 fn id(rev: u64) -> SnapshotId {
