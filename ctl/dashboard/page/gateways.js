@@ -42,7 +42,7 @@ export function listenersTable(...more) {
     { title: "Hostname", cell: (row) => code(row.protocol && (row.hostname || "*")) },
     { title: "State", cell: state },
     ...more,
-    { title: "Routes", numeric: true, cell: routes },
+    { title: "Routes", numeric: true, cell: (row) => (row.protocol ? routes(row) : whole(row.routes)) },
   ];
   return new Table("Listeners", columns, (row) => `${row.gateway} ${row.name}`);
 }

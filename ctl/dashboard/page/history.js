@@ -42,17 +42,19 @@ export function sparkline(name) {
   const samples = Array.from(slots, (slot) => slot && (slot.get(name) ?? { rate: 0, errors: 0 }));
   const peak = Math.max(0, ...samples.map((sample) => sample?.rate ?? 0));
   if (!peak) return undefined;
-  const step = WIDTH / Math.max(1, samples.length - 1);
+  const x = (/** @type {number} */ index) => ((index * WIDTH) / samples.length).toFixed(1);
   /** @type {(value: keyof Sample, style: string) => SVGElement} */
-  const line = (value, style) => {
+  const area = (value, style) => {
     const points = samples.map((sample, index) => {
       if (!sample) return "";
-      const point = `${(index * step).toFixed(1)} ${(HEIGHT * (1 - sample[value] / peak)).toFixed(1)}`;
-      return samples[index - 1] ? `L${point}` : `M${point}h0`;
+      const y = (HEIGHT * (1 - sample[value] / peak)).toFixed(1);
+      const rise = samples[index - 1] ? "" : `M${x(index)} ${HEIGHT}V${y}`;
+      const fall = samples[index + 1] ? "" : `H${x(index + 1)}V${HEIGHT}z`;
+      return `${rise}L${x(index + 0.5)} ${y}${fall}`;
     });
     return svg("path", { class: style, d: points.join("") });
   };
   const label = `Up to ${decimal(peak)} requests per second in the last ${age((samples.length * slotMs) / 1000)}`;
   const attributes = { class: "sparkline", role: "img", "aria-label": label, viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none" };
-  return svg("svg", attributes, svg("title", {}, label), line("rate", "accent"), samples.some((sample) => sample?.errors) && line("errors", "bad"));
+  return svg("svg", attributes, svg("title", {}, label), area("rate", "accent"), samples.some((sample) => sample?.errors) && area("errors", "bad"));
 }

@@ -14,6 +14,8 @@ import { watchTraffic } from "./traffic.js";
 
 const PAGE_ROWS = 8;
 const PROBLEM_ROWS = 200;
+/** An older report of traffic, as after a pause, does not show that all is well. */
+const FRESH_MS = 5000;
 /** Some refusals are normal. From this share on, they may mean that a policy locks everyone out. */
 const LOCKED_OUT_SHARE = 0.9;
 
@@ -21,7 +23,7 @@ const LOCKED_OUT_SHARE = 0.9;
 export function overviewView(root, signal) {
   /** @type {Top | undefined} */
   let top;
-  let isMeasuring = true;
+  let reportedAt = 0;
   const answer = h("div", { role: "status" });
   const tiles = h("dl", { class: "tiles" });
   const problems = problemsTable("Problems").paged(PROBLEM_ROWS);
@@ -43,7 +45,7 @@ export function overviewView(root, signal) {
     const ofTraffic = top ? trafficProblems(top) : [];
     const all = errorsFirst([...health.problems, ...ofTraffic]);
     const shown = all.filter((it) => isSelected(it.namespace));
-    patch(answer, verdict(ofTraffic, trafficGap(top, isMeasuring), isMeasuring));
+    patch(answer, verdict(ofTraffic, trafficGap(top, reportedAt), !reportedAt));
     patch(elsewhere, shown.length < all.length && h("a", { href: "#/overview" }, `${all.length - shown.length} in other namespaces`));
     problemCard.hidden = !all.length;
     problems.update(shown, `None is known in ${address.namespace}.`);
@@ -56,14 +58,15 @@ export function overviewView(root, signal) {
   watchHealth(signal, render);
   watchTraffic(signal, [], (latest) => {
     top = latest;
-    isMeasuring = false;
+    reportedAt = Date.now();
     render();
   });
 }
 
-/** @type {(top: Top | undefined, isMeasuring: boolean) => string} */
-function trafficGap(top, isMeasuring) {
-  if (!top) return isMeasuring ? "not measured yet" : "not available";
+/** @type {(top: Top | undefined, reportedAt: number) => string} */
+function trafficGap(top, reportedAt) {
+  if (!top) return "not available";
+  if (Date.now() - reportedAt > FRESH_MS) return "out of date";
   return top.missing.length || top.truncated || (top.total && top.total.known < top.total.count) ? "incomplete" : "";
 }
 

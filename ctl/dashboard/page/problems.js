@@ -1,11 +1,16 @@
 // Decides what is wrong with the mesh.
 
-import { age, distinct, groupBy, namespaceOf, reference, some } from "./format.js";
+import { age, distinct, groupBy, namespaceOf, reference, revision, some } from "./format.js";
 
 const DAY = 86400;
 /** The notice before a certificate expires, in seconds. It is at most a sixth of the lifetime, as in `meshctl doctor`. */
 const NOTICE = 14 * DAY;
 const CA_NOTICE = 90 * DAY;
+/** How long a peer may stay at one revision while there is a newer one. */
+const CATCH_UP_MS = 10000;
+
+/** When each lagging peer was first seen at its revision. @type {Map<string, number>} */
+let behindSince = new Map();
 
 /** @type {(severity: string, object: string, message: string) => Problem} */
 export const problem = (severity, object, message) => ({ severity, object, message, namespace: namespaceOf(object), code: "", place: "" });
@@ -30,6 +35,7 @@ export function findProblems(mesh) {
   const errorCodes = distinct(findings.filter(isError).map((finding) => finding.code));
   return errorsFirst([
     ...peerProblems(mesh),
+    ...stuckPeers(mesh.peers?.peers ?? []),
     ...(mesh.gateways?.gateways ?? []).flatMap((gateway) => gateway.listeners.flatMap((listener) => {
       const fault = listenerFault(listener);
       // A listener that was rejected has a finding, which must not count twice.
@@ -57,6 +63,18 @@ function* peerProblems({ status, peers, verify }) {
   for (const { node, verdict, held } of verify?.peers ?? []) {
     if (verdict === "divergent") yield problem("error", `peer/${node}`, "The peer serves other content under the same revision");
     if (held.length) yield problem("error", `peer/${node}`, `The peer could not apply ${some(held, 3)}`);
+  }
+}
+
+/** @param {Peer[]} peers */
+function* stuckPeers(peers) {
+  const earlier = behindSince;
+  behindSince = new Map();
+  for (const { node, head } of peers.filter((peer) => peer.lag > 0 && peer.state === "serving")) {
+    const key = `${node} ${revision(head)}`;
+    const since = earlier.get(key) ?? Date.now();
+    behindSince.set(key, since);
+    if (Date.now() - since > CATCH_UP_MS) yield problem("error", `peer/${node}`, `The peer still serves the old revision ${revision(head)}`);
   }
 }
 

@@ -82,6 +82,7 @@ export default {
       [{ gateways: [200, { gateways: [], missing: [{ node: "node-c", problem: "is slow" }] }] }, /^Cannot tell.*Listeners: node-c is slow/],
       [{ gateways: [200, { gateways: [{ kind: "Gateway", namespace: "a", name: "b", addresses: [], listeners: [listener] }], missing: [] }] }, /^1 error/],
       [{ certificates: [200, { certificates: [certificate(now - 60), certificate(now + 86400)], missing: [] }] }, /^1 error, 1 warning/],
+      [{ peers: [200, { peers: [{ node: "node-b", state: "serving", version: "0.3.0", head: null, lag: 2, roles: [] }] }] }, /^1 error/],
       [{ verify: [200, { problem: "", peers: [{ node: "node-b", verdict: "same", held: ["HTTPRoute shop/cart"] }] }] }, /^1 error/],
     ];
     for (const [responses, verdict] of cases) {

@@ -27,8 +27,8 @@ export default {
   },
 
   async "the graph shows encryption, and the denials of pods and Gateways"({ tab, mesh }) {
-    const deny = (name, target, path) =>
-      policy("AuthorizationPolicy", name, { action: "DENY", targetRefs: [target], rules: [{ httpAttributes: { paths: [{ value: path }] } }] });
+    const rule = (path) => ({ networkAttributes: { ports: [8080, 9080] }, httpAttributes: { paths: [{ value: path }] } });
+    const deny = (name, target, path) => policy("AuthorizationPolicy", name, { action: "DENY", targetRefs: [target], rules: [rule(path)] });
     const metadata = { name: "cart-b", namespace: "shop", labels: { app: "cart" } };
     await tab.go("Workloads");
     await tab.shows("g:has(> .mark.good) > .line", /→ service\/shop\/cart: .*, encrypted/);
