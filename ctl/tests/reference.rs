@@ -12,7 +12,7 @@ use meshgate_core::compile::features;
 use meshgate_core::intent::ObjectKind;
 use serde_json::{Value, json};
 
-use page::{Page, code_list, help, table};
+use page::{Page, code_list, flags, help, table};
 
 const MESHCTL: &str = env!("CARGO_BIN_EXE_meshctl");
 const V1: &str = "gateway.networking.k8s.io/v1";
@@ -23,30 +23,22 @@ fn the_meshctl_page_matches_the_help() {
     let commands = overview.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
     // Lines that continue a description are indented further.
     let commands = commands.filter(|line| !line.starts_with("   ")).filter_map(|line| line.split_whitespace().next());
-    let sections = Vec::from_iter(commands.filter(|command| *command != "help").map(|command| {
-        format!("## meshctl {command}\n\n{}", without_global_options(&help(MESHCTL, Some(command)), &overview))
-    }));
-    assert!(!sections.is_empty(), "{overview}");
+    let global = flags(&overview);
+    let rows = Vec::from_iter(commands.filter(|name| *name != "help").map(|name| command_row(name, &global)));
+    assert!(!rows.is_empty() && !global.is_empty(), "{overview}");
+    let exit_codes = overview[overview.find("Exit codes:").unwrap()..].trim_end();
     let mut page = Page::open("meshctl.md");
-    page.fill("overview", &overview);
-    page.fill("commands", &sections.join("\n\n"));
+    page.fill("commands", &table(["Command", "Purpose", "Flags"], rows));
+    page.fill("overview", &format!("Global flags: {}.\n\n```text\n{exit_codes}\n```", code_list(global)));
     page.assert_current();
 }
 
-/// Removes the options that `overview` has too, so that the page shows them once.
-fn without_global_options(help: &str, overview: &str) -> String {
-    let mut kept = Vec::new();
-    let mut is_global = false;
-    for line in help.lines() {
-        // An option's description is indented further than its name, and may have several paragraphs.
-        if !line.is_empty() && !line.starts_with("        ") {
-            is_global = line.trim_start().starts_with('-') && overview.lines().any(|other| other == line);
-        }
-        if !is_global {
-            kept.push(line);
-        }
-    }
-    kept.join("\n").replace("\nOptions:\n```", "```").replace("\n\n```", "\n```")
+/// A command's row in the index, without the global flags.
+fn command_row(command: &str, global: &[&str]) -> [String; 3] {
+    let text = help(MESHCTL, Some(command));
+    let purpose = Vec::from_iter(text.lines().take_while(|line| !line.is_empty())).join(" ");
+    let own_flags = code_list(flags(&text).into_iter().filter(|flag| !global.contains(flag)));
+    [format!("`{command}`"), purpose, own_flags]
 }
 
 /// A valid class, Gateway, route and Service, by kind.

@@ -50,9 +50,9 @@ fn type_name(schema: &Value) -> String {
 
 fn range(min: &Value, max: &Value) -> Option<String> {
     match (min.as_u64(), max.as_u64()) {
-        (Some(min), Some(max)) => Some(format!("From {min} to {max}")),
-        (Some(min), None) if min > 0 => Some(format!("At least {min}")),
-        (None, Some(max)) => Some(format!("At most {max}")),
+        (Some(min), Some(max)) => Some(format!("from {min} to {max}")),
+        (Some(min), None) if min > 0 => Some(format!("at least {min}")),
+        (None, Some(max)) => Some(format!("at most {max}")),
         _ => None,
     }
 }
@@ -62,7 +62,7 @@ fn item(schema: &Value) -> &Value {
     schema.get("items").unwrap_or(schema)
 }
 
-/// The constraints on a value, without those on its items.
+/// The constraints on a value, without those on its items. The length of a list is left to the schema.
 fn constraints(schema: &Value) -> Vec<String> {
     let mut sentences = Vec::new();
     if schema["enum"].is_array() {
@@ -71,10 +71,7 @@ fn constraints(schema: &Value) -> Vec<String> {
     if let Some(default) = schema.get("default") {
         sentences.push(format!("Default: `{}`.", default.to_string().trim_matches('"')));
     }
-    sentences.extend(
-        range(&schema["minimum"], &schema["maximum"]).map(|range| format!("Values: {}.", range.to_lowercase())),
-    );
-    sentences.extend(range(&schema["minItems"], &schema["maxItems"]).map(|range| format!("{range} items.")));
+    sentences.extend(range(&schema["minimum"], &schema["maximum"]).map(|range| format!("Values: {range}.")));
     for rule in list(&schema["x-kubernetes-validations"]) {
         sentences.push(format!("Rule: {}.", text(&rule["message"]).trim_end_matches('.')));
     }
@@ -131,6 +128,10 @@ fn rows<'a>(prefix: &str, parent: &'a Value, name: &str, printed: &mut Vec<Print
         for name in field_names(object) {
             found.extend(rows(&prefix, object, name, printed));
         }
+    }
+    // Kubernetes documents the fields of a label selector.
+    if name == "matchExpressions" {
+        found.clear();
     }
     found.insert(0, [format!("`{path}`"), type_name(schema), sentences.join(" ").trim().to_owned()]);
     found

@@ -81,11 +81,18 @@ pub fn code_list(values: impl IntoIterator<Item = impl std::fmt::Display>) -> St
     Vec::from_iter(values.into_iter().map(|value| format!("`{value}`"))).join(", ")
 }
 
-/// The `--help` of a command, as a code block.
+/// The `--help` of a command.
 pub fn help(program: &str, subcommand: Option<&str>) -> String {
     // The help shows the values of environment variables, and wraps at `COLUMNS`.
     let output = Command::new(program).args(subcommand).arg("--help").env_clear().output().unwrap();
     assert!(output.status.success(), "{output:?}");
-    let text = String::from_utf8(output.stdout).unwrap();
-    format!("```text\n{}\n```", Vec::from_iter(text.trim_end().lines().map(str::trim_end)).join("\n"))
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// The long flags that a help text describes, except `--help`.
+pub fn flags(help: &str) -> Vec<&str> {
+    // Lines that continue a description are indented further.
+    let lines = help.lines().filter(|line| line.starts_with("  -") || line.starts_with("      --"));
+    let names = lines.filter_map(|line| line.split_whitespace().find(|word| word.starts_with("--")));
+    names.filter(|name| *name != "--help").collect()
 }
