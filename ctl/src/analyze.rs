@@ -1,5 +1,6 @@
 //! `meshctl analyze`: lists the findings of a running mesh or of manifests in files.
 
+pub mod file_errors;
 pub mod not_in_effect;
 
 use std::collections::BTreeSet;
@@ -8,12 +9,11 @@ use std::path::PathBuf;
 use meshgate_api::source::Summary;
 use meshgate_api::translate::code;
 use meshgate_core::compile::codes::{AUTHORIZATION_UNUSED, CLASS_NOT_FOUND, NO_INGRESS_CLASS, NO_NODE_SELECTED};
-use meshgate_proto::admin::objects_client::ObjectsClient;
-use meshgate_proto::admin::{ListFindingsRequest, ListObjectsRequest};
-use tonic::Response;
-use tonic::transport::Channel;
+use meshgate_proto::admin::ListFindingsRequest;
 
+use self::file_errors::{is_file_error, once_per_file};
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
+use crate::describe::client;
 use crate::failure::{Failure, Outcome};
 use crate::flags::Format;
 use crate::human;
@@ -108,22 +108,16 @@ async fn report(mesh: &Mesh, args: &Args) -> Result<Report, Failure> {
 
 /// The namespaces that the leader knows; `None` if it or the peer cannot list objects.
 async fn live_namespaces(mesh: &Mesh) -> Option<BTreeSet<String>> {
-    let call = mesh.call_channel(RESPONSE_TIMEOUT, async |channel: Channel| {
-        let mut request = ListObjectsRequest::default();
-        request.kind.push_str("Namespace");
-        Ok(Response::new(ObjectsClient::new(channel).list_objects(request).await.ok()))
-    });
-    let response = call.await.ok().flatten()?.into_inner();
-    Some(response.objects.iter().map(|it| it.trim_start_matches("namespace/").to_owned()).collect())
+    let references = client::references(mesh, "Namespace", "").await.ok()?;
+    Some(references.iter().map(|it| kinds::name_of(it).to_owned()).collect())
 }
 
 /// Whether a finding may be about a namespace. An error without an object, of a file, or in a misspelt field near the
 /// top, may be about any.
 fn concerns(finding: &Finding, namespace: &str) -> bool {
     let (object, field) = (&finding.object, finding.field.as_deref().unwrap_or_default());
-    let is_of_file = [code::FILE, code::SYNTAX, code::CUT_OFF].contains(&finding.code.as_str());
     object.namespace == namespace
-        || ((object.kind.is_empty() || is_of_file) && finding.severity == "error")
+        || is_file_error(finding)
         || (object.kind == "Namespace" && object.name == namespace)
         || (finding.code == code::UNKNOWN_FIELD
             && !field.starts_with("spec.")
@@ -181,7 +175,10 @@ impl LiveCaveats {
             let in_file = finding.origin.is_some() && finding.code.as_str() < code::CERTIFICATE;
             finding.severity == "error" && (in_file || finding.object.kind.is_empty())
         };
-        self.0.iter().filter(|it| is_unread(it) || it.code == NO_NODE_SELECTED.id).for_each(print_to_stderr);
+        once_per_file(&self.0)
+            .iter()
+            .filter(|it| is_unread(it) || it.code == NO_NODE_SELECTED.id)
+            .for_each(print_to_stderr);
     }
 }
 
@@ -205,7 +202,8 @@ fn sort(findings: &mut [Finding]) {
 
 impl Listing for Report {
     fn view(&self, screen: &Screen) -> View {
-        let findings = &self.found.findings;
+        let merged = once_per_file(&self.found.findings);
+        let findings = if screen.format == Format::Name { &self.found.findings } else { &merged };
         let row = |finding| Row::new(object(finding), sentence(finding), line(finding));
         let mut view = View { table: Table::text(), rows: findings.iter().map(row).collect(), notes: Vec::new() };
         if screen.format == Format::Name {

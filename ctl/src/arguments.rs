@@ -4,11 +4,14 @@ use std::ffi::OsString;
 
 use clap::{Arg, Command};
 
+use crate::kinds;
+
 /// Rewrites a command line, which starts with the program's name, into the form that `root` parses.
 pub fn normalize(root: &Command, mut words: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let mut line = Vec::from_iter(words.next());
     let mut rest = Vec::new();
     let mut command = root;
+    let mut follows_get = false;
     while command.has_subcommands() {
         let Some(word) = words.next() else { break };
         let text = word.to_string_lossy().into_owned();
@@ -17,7 +20,16 @@ pub fn normalize(root: &Command, mut words: impl Iterator<Item = OsString>) -> V
             if text == "-n" || text == "--namespace" {
                 rest.extend(words.next());
             }
-        } else if text != "get" {
+        } else if text == "get" {
+            follows_get = true;
+        } else if follows_get
+            && command.find_subcommand(&text).is_none()
+            && text.split('/').next().and_then(kinds::find).is_some()
+            && let Some(describe) = command.find_subcommand("describe")
+        {
+            line.extend([OsString::from("describe"), word]);
+            command = describe;
+        } else {
             line.push(word);
             if let Some(subcommand) = command.find_subcommand(&text) {
                 command = subcommand;
@@ -27,8 +39,12 @@ pub fn normalize(root: &Command, mut words: impl Iterator<Item = OsString>) -> V
         }
     }
     rest.extend(words);
-    // Without -n, a subcommand covers all namespaces anyway.
-    if !command.get_arguments().any(|flag| flag.get_short() == Some('A')) && !rest.iter().any(is_namespace) {
+    // Without -n, a subcommand covers all namespaces anyway, unless it is about one object.
+    let names_object = matches!(command.get_name(), "describe" | "wait");
+    if !names_object
+        && !command.get_arguments().any(|flag| flag.get_short() == Some('A'))
+        && !rest.iter().any(is_namespace)
+    {
         let mut flags = rest.iter().take_while(|word| *word != "--");
         if let Some(index) = flags.position(is_all_namespaces) {
             rest.remove(index);
@@ -68,6 +84,9 @@ mod tests {
             ["m -n routes --context get gateways", "m --context get gateways -n routes"],
             ["m -nshop policy suggest", "m policy suggest -nshop"],
             ["m -A --no-headers routes", "m --no-headers routes -A"],
+            ["m describe -A hr x", "m describe -A hr x"],
+            ["m -A wait hr/x", "m wait -A hr/x"],
+            ["m get httproute cart -n shop", "m describe httproute cart -n shop"],
             ["m peers -A", "m peers"],
             ["m explain get -- -A", "m explain get -- -A"],
         ] {

@@ -142,7 +142,13 @@ impl Misses {
     }
 
     fn add_kubectl(&mut self, problem: String) {
-        self.attempts.push(Attempt { server: "kubectl".to_owned(), problem, timed_out: false, retryable: true });
+        self.attempts.push(Attempt {
+            server: "kubectl".to_owned(),
+            problem,
+            timed_out: false,
+            retryable: true,
+            responded: false,
+        });
     }
 
     fn into_failure(self) -> Failure {
@@ -307,7 +313,8 @@ impl Mesh {
         ask: &impl AsyncFn(Channel) -> Result<Response<T>, Status>,
     ) -> Result<T, Failure> {
         let failed = |problem, silent| {
-            let attempt = Attempt { server: server.to_owned(), problem, timed_out: silent, retryable: true };
+            let attempt =
+                Attempt { server: server.to_owned(), problem, timed_out: silent, retryable: true, responded: false };
             Err(Failure::Unreachable(vec![attempt]))
         };
         let channel = match timeout(self.connect, connecting).await {
@@ -338,14 +345,15 @@ fn should_try_next_peer(status: &Status) -> bool {
 /// The failure that a call to `server` ended with.
 pub fn failure_of(server: &str, status: &Status) -> Failure {
     let (server, problem) = (server.to_owned(), describe(status));
+    let responded = status.source().is_none() && status.code() != Code::Cancelled;
     if should_try_next_peer(status) {
-        return Failure::Unreachable(vec![Attempt { server, problem, timed_out: false, retryable: true }]);
+        return Failure::Unreachable(vec![Attempt { server, problem, timed_out: false, retryable: true, responded }]);
     }
     match status.code() {
         Code::InvalidArgument => Failure::Usage(problem),
         Code::Unimplemented => Failure::Older(vec![server]),
         Code::DeadlineExceeded => {
-            Failure::Unreachable(vec![Attempt { server, problem, timed_out: true, retryable: false }])
+            Failure::Unreachable(vec![Attempt { server, problem, timed_out: true, retryable: false, responded }])
         }
         _ => Failure::Refused { server, problem },
     }

@@ -9,15 +9,16 @@ use meshgate_proto::admin::{
 };
 use serde::Serialize;
 
+use crate::analyze::file_errors;
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
 use crate::kinds::{self, Object};
 use crate::listing::Listing;
 use crate::missing::MissingReporter;
 use crate::output::{Endpoints, Finding, Gateways, ObjectRef, Routes};
-use crate::policies::{Policies, REJECTED, finding_text, state_cell};
+use crate::policies::{Policies, REJECTED, finding_text, repeats_finding, state_cell};
 use crate::screen::{Screen, note};
-use crate::table::plain;
+use crate::table::{clean, plain};
 
 const MAX_SIMILAR_NAMES: usize = 5;
 
@@ -55,6 +56,9 @@ struct Description {
 pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
     screen.refuse_names("describe")?;
     let text = args.name.as_ref().map_or_else(|| args.object.clone(), |name| format!("{}/{name}", args.object));
+    if text.starts_with("peer/") {
+        return Err(Failure::Usage("a peer is not an object; `meshctl peers -o wide` shows its state".to_owned()));
+    }
     let object = Object::parse_any(&text, args.namespace.as_deref())?;
     let mut request = DescribeObjectRequest::default();
     request.kind = object.kind.to_owned();
@@ -64,25 +68,30 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
         Err(Failure::Older(_)) => from_older_peer(mesh, &object).await?,
         result => result?,
     };
+    file_errors::warn(mesh, &object).await;
     if response.state == "not_found" {
-        report_not_found(mesh, &object).await;
+        report_not_found(mesh, &object, &response.reason).await;
         return Ok(Outcome::Finding);
     }
+    let mut failure = None;
     let description = Description {
         state: response.state,
         reason: (!response.reason.is_empty()).then_some(response.reason),
         findings: response.findings.into_iter().map(Finding::from).collect(),
         details: response.details,
         policies: response.policies.into(),
-        gateways: or_warn("listeners", gateways(mesh, &object).await),
-        routes: or_warn("rules", routes(mesh, &object).await),
-        endpoints: or_warn("endpoints", endpoints(mesh, &object).await),
+        gateways: or_warn("listeners", gateways(mesh, &object).await, &mut failure),
+        routes: or_warn("rules", routes(mesh, &object).await, &mut failure),
+        endpoints: or_warn("endpoints", endpoints(mesh, &object).await, &mut failure),
         object: ObjectRef { kind: object.kind.to_owned(), namespace: object.namespace, name: object.name },
     };
     if screen.is_document() {
         screen.document(&description)?;
     } else {
         print(screen, &description)?;
+    }
+    if let Some(failure) = failure {
+        return Err(failure);
     }
     let is_unbound = description.gateways.as_ref().is_some_and(|it| it.outcome() == Outcome::Finding);
     Ok(if is_unbound || description.state == REJECTED { Outcome::Finding } else { description.policies.outcome() })
@@ -99,7 +108,7 @@ async fn from_older_peer(mesh: &Mesh, object: &Object) -> Result<DescribeObjectR
     Ok(response)
 }
 
-async fn report_not_found(mesh: &Mesh, object: &Object) {
+async fn report_not_found(mesh: &Mesh, object: &Object, reason: &str) {
     note(&format!("error: {} was not found", kinds::reference(object.kind, &object.namespace, &object.name)));
     let mut similar = client::references(mesh, object.kind, "").await.unwrap_or_default();
     similar.retain(|known| nearest_name(&object.name, [kinds::name_of(known)]).is_some());
@@ -108,14 +117,20 @@ async fn report_not_found(mesh: &Mesh, object: &Object) {
     if !similar.is_empty() {
         note(&format!("Did you mean {}?", similar.join(" or ")));
     }
-    if matches!(object.kind, "Secret" | "ConfigMap" | "Pod") {
+    if !reason.is_empty() {
+        note(&format!("note: {}", clean(reason)));
+    } else if matches!(object.kind, "Secret" | "ConfigMap" | "Pod") {
         note("meshgate may not read an object of this kind unless its configuration needs it.");
     }
 }
 
-/// The rest of a description is still useful if one part is not available.
-fn or_warn<T>(part: &str, result: Result<Option<T>, Failure>) -> Option<T> {
-    result.inspect_err(|failure| note(&format!("warning: the {part} are left out: {}", failure.summary()))).ok()?
+/// The rest of a description is still useful if one part is not available. `failed` keeps the failure for the exit code.
+fn or_warn<T>(part: &str, result: Result<Option<T>, Failure>, failed: &mut Option<Failure>) -> Option<T> {
+    result.unwrap_or_else(|failure| {
+        note(&format!("warning: the {part} are left out: {}", failure.summary()));
+        *failed = Some(failure);
+        None
+    })
 }
 
 fn has_listeners(object: &Object) -> bool {
@@ -173,17 +188,19 @@ fn print(screen: &Screen, description: &Description) -> Result<(), Failure> {
     let reference = kinds::reference(&object.kind, &object.namespace, &object.name);
     let line = |name: &str, value: &str| vec![plain(format!("  {name}: {value}"))];
     let mut lines = vec![vec![plain(format!("{reference}:")), state_cell(&description.state)]];
-    lines.extend(description.reason.iter().map(|reason| line("Reason", &kinds::respell(reason))));
+    if !repeats_finding(description.reason.as_deref(), &description.findings) {
+        lines.extend(description.reason.iter().map(|reason| line("Reason", &kinds::respell(reason))));
+    }
     lines.extend(description.findings.iter().map(|finding| line("Finding", &finding_text(finding))));
     lines.extend(description.details.iter().map(|detail| line(&detail.name, &kinds::respell(&detail.value))));
     screen.lines(&lines)?;
-    print_section(screen, "Listeners", description.gateways.as_ref())?;
-    print_section(screen, "Rules", description.routes.as_ref())?;
-    print_section(screen, "Endpoints", description.endpoints.as_ref())?;
-    print_section(screen, "Policies", Some(&description.policies))
+    print_section(screen, &reference, "Listeners", description.gateways.as_ref())?;
+    print_section(screen, &reference, "Rules", description.routes.as_ref())?;
+    print_section(screen, &reference, "Endpoints", description.endpoints.as_ref())?;
+    print_section(screen, &reference, "Policies", Some(&description.policies))
 }
 
-fn print_section(screen: &Screen, title: &str, listing: Option<&impl Listing>) -> Result<(), Failure> {
+fn print_section(screen: &Screen, reference: &str, title: &str, listing: Option<&impl Listing>) -> Result<(), Failure> {
     let Some(listing) = listing else { return Ok(()) };
     let mut view = listing.view(screen);
     if view.rows.is_empty() {
@@ -194,7 +211,9 @@ fn print_section(screen: &Screen, title: &str, listing: Option<&impl Listing>) -
     }
     screen.write(&format!("\n{title}:\n"))?;
     screen.table(&view.table)?;
-    view.notes.iter().for_each(|text| note(text));
+    // The object's own findings stand above.
+    let own = format!("{reference}: ");
+    view.notes.iter().filter(|text| !text.starts_with(&own)).for_each(|text| note(text));
     MissingReporter::default().report(listing.missing());
     Ok(())
 }

@@ -106,15 +106,16 @@ async fn mesh_checks(peer: Option<&Peer>) -> Vec<Check> {
     let Some(peer) = peer else { return report::skip_all(report::NEED_PEER, "it needs a peer") };
     // The clocks are read first and alone, because a delay makes their readings less exact.
     let clocks = clocks::read(peer).await;
-    let (agreement, findings, listeners, certificates, tunnels, nodes) = tokio::join!(
+    let (agreement, [leader, findings], listeners, certificates, tunnels, nodes) = tokio::join!(
         members::agreement(peer),
-        members::findings(peer),
+        members::leader_and_findings(peer),
         addresses::listeners(peer),
         certificates::check(peer, clocks.now()),
         tunnels::check(peer),
         nodes::check(peer),
     );
-    let (ready, leader, versions) = (members::ready(peer), members::leader(peer), members::versions(peer));
+    let ready = members::ready(peer);
+    let versions = members::versions(peer);
     let checks = [ready, leader, agreement, versions, clocks.check(), findings, listeners, certificates, tunnels];
     checks.into_iter().chain(nodes).collect()
 }

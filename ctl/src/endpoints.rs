@@ -1,5 +1,7 @@
 //! `meshctl endpoints`: lists the endpoints of the backends, with the load and the ejections that the peers see.
 
+use std::collections::BTreeSet;
+
 use meshgate_proto::admin::ListEndpointsRequest;
 
 use crate::analyze::not_in_effect::{Checked, Subject, leader_findings};
@@ -53,8 +55,14 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
         response.endpoints.retain(|endpoint| is_wanted(&endpoint.backend));
         response.empty_backends.retain(is_wanted);
         is_empty = response.endpoints.is_empty() && response.empty_backends.is_empty();
+        let backends = response.endpoints.iter().map(|it| &it.backend).chain(&response.empty_backends);
+        let listed = BTreeSet::from_iter(backends.map(|backend| service(backend)));
+        let is_listed = |Finding { object, .. }: &Finding| {
+            matches!(object.kind.as_str(), "Service" | "XBackend")
+                && listed.contains(&kinds::reference("Service", &object.namespace, &object.name))
+        };
         let checked = Checked::new(Endpoints::from(response), Subject::Backends, leader_findings(mesh).await);
-        Ok(checked.filter(|finding| is_selected(finding, &request)))
+        Ok(checked.filter(|finding| is_listed(finding) || is_selected(finding, &request)))
     };
     if listing::show(screen, args.watch, fetch).await? == Outcome::Finding {
         return Ok(Outcome::Finding);

@@ -44,6 +44,8 @@ pub struct Attempt {
     pub timed_out: bool,
     /// The request may succeed on another peer.
     pub retryable: bool,
+    /// The peer itself reported the problem, such as a leader that does not respond.
+    pub responded: bool,
 }
 
 /// An error that kept a subcommand from completing.
@@ -111,7 +113,12 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const SAFE: &str = "safe, meshctl is read-only";
         if let Failure::Unreachable(attempts) = self {
-            f.write_str("error: no peer responded")?;
+            let responded = attempts.iter().any(|attempt| attempt.responded);
+            f.write_str(if responded {
+                "error: no peer could complete the request"
+            } else {
+                "error: no peer responded"
+            })?;
             for attempt in attempts {
                 write!(f, "\n  {}: {}", clean(&attempt.server), clean(&attempt.problem))?;
             }
@@ -120,6 +127,11 @@ impl fmt::Display for Failure {
         }
         let (cause, retry, check) = match self {
             Failure::Usage(_) => return write!(f, "\nFor more information, try '{} --help'.", program::name()),
+            Failure::Unreachable(attempts) if attempts.iter().any(|attempt| attempt.responded) => (
+                "a peer responded, but it is not ready or cannot reach the leader",
+                SAFE,
+                "`meshctl leader` and `meshctl peers`",
+            ),
             Failure::Unreachable(attempts) => (
                 if attempts.iter().any(|attempt| attempt.timed_out) {
                     "a peer accepted the request but did not respond; it may be stopped, overloaded, or not meshgate"

@@ -1,6 +1,7 @@
 //! Spells objects as `kind/namespace/name`, and parses such references as kubectl does: a kind in any case, a plural or a
 //! short name, with an optional group.
 
+pub use meshgate_core::compile::reference;
 use meshgate_core::intent::ObjectKind;
 
 use crate::failure::Failure;
@@ -147,12 +148,6 @@ fn resolve(text: &str, is_allowed: fn(&ObjectKind) -> bool) -> Result<ObjectKind
         let known: Vec<String> = allowed.map(|kind| kind.name().to_ascii_lowercase()).collect();
         Failure::Usage(format!("`{text}` is not a supported kind; supported kinds: {}", known.join(", ")))
     })
-}
-
-/// Formats a reference such as `httproute/shop/cart`, which `meshctl wait` accepts.
-pub fn reference(kind: &str, namespace: &str, name: &str) -> String {
-    let kind = kind.to_ascii_lowercase();
-    if namespace.is_empty() { format!("{kind}/{name}") } else { format!("{kind}/{namespace}/{name}") }
 }
 
 /// The reference to a route's parent. Peers describe an IngressClass as a Gateway without a namespace.

@@ -21,7 +21,7 @@ pub struct Manifests {
     pub findings: Vec<Finding>,
     /// The errors among them that left out a file, a document or an object.
     pub unread: Vec<Finding>,
-    /// The namespaces that have an object.
+    /// The namespaces that are declared or have an object.
     pub namespaces: BTreeSet<String>,
     /// The routing table that peers would build.
     pub table: Table,
@@ -32,14 +32,17 @@ impl Manifests {
     /// as served. Fails if there is nothing to check, because an empty report would look like a clean one.
     pub fn read(paths: &[PathBuf], ingress_class: Option<String>) -> Result<Self, Failure> {
         let mut read = Offline::read(paths, ingress_class.clone()).map_err(Failure::Local)?;
-        read.summary.to_string().lines().for_each(note);
+        note(&read.summary.to_string());
         let mut objects = std::mem::take(&mut read.objects);
         let left_out = read.findings.iter().filter(|it| it.object.as_ref().is_none_or(|name| !read.is_valid(name)));
         let unread: Vec<Finding> = left_out.map(Finding::from).filter(|finding| finding.severity == "error").collect();
         if read.summary.objects == 0 && read.findings.is_empty() {
             return Err(Failure::Usage("-f names no Kubernetes objects".to_owned()));
         }
-        let namespaces = objects.iter().map(|(object, _)| object.namespace.to_string()).collect();
+        let namespace_of = |it: &ObjectRef| {
+            if it.kind == ObjectKind::Namespace { it.name.to_string() } else { it.namespace.to_string() }
+        };
+        let namespaces = objects.iter().map(|(object, _)| namespace_of(object)).collect();
         let settings = Settings::default();
         if let Some(name) = ingress_class {
             match count_ingresses(&objects, &name) {

@@ -3,6 +3,8 @@
 use meshgate_proto::admin::{ListPoliciesRequest, PolicyInfo};
 use serde::Serialize;
 
+use crate::analyze::file_errors::is_file_error;
+use crate::analyze::not_in_effect::{Checked, Subject, leader_findings};
 use crate::connect::Mesh;
 use crate::describe::client;
 use crate::failure::{Failure, Outcome};
@@ -78,8 +80,8 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
     let mut request = ListPoliciesRequest::default();
     request.namespace = args.namespace.unwrap_or_default();
     let fetch = async || {
-        let response = client::call(mesh, async |mut peer| peer.list_policies(request.clone()).await).await;
-        response.map(|response| Policies::from(response.policies))
+        let response = client::call(mesh, async |mut peer| peer.list_policies(request.clone()).await).await?;
+        Ok(Checked::new(Policies::from(response.policies), Subject::Files, leader_findings(mesh).await))
     };
     listing::show(screen, args.watch, fetch).await
 }
@@ -87,6 +89,10 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
 impl Listing for Policies {
     fn view(&self, screen: &Screen) -> View {
         let mut view = View { table: Table::new(&["POLICY", "STATE", "TARGETS", "PODS", "EFFECT"]), ..View::default() };
+        view.table.protect_first_column();
+        if self.policies.iter().all(|policy| policy.pods.is_none()) {
+            view.table.hide(&["PODS"]);
+        }
         let list = |items: &[String], separator: &str| {
             if screen.is_wide() || items.len() <= MAX_ITEMS {
                 return plain(items.join(separator));
@@ -102,8 +108,10 @@ impl Listing for Policies {
                 plain(policy.pods.map(|pods| pods.to_string()).unwrap_or_default()),
                 list(&policy.effects, "; "),
             ];
-            view.notes.extend(policy.findings.iter().map(|finding| format!("{name}: {}", finding_text(finding))));
-            if policy.state != REJECTED {
+            // A file's error is printed once, not for each of its policies.
+            let own = policy.findings.iter().filter(|it| it.origin.is_none() || !is_file_error(it));
+            view.notes.extend(own.map(|finding| format!("{name}: {}", finding_text(finding))));
+            if !repeats_finding(policy.reason.as_deref(), &policy.findings) {
                 view.notes.extend(policy.reason.iter().map(|reason| format!("{name}: {}", kinds::respell(reason))));
             }
             view.rows.push(Row::new(name.clone(), name, cells));
@@ -117,6 +125,11 @@ impl Listing for Policies {
     fn outcome(&self) -> Outcome {
         Outcome::finding_if(self.policies.iter().any(|policy| policy.state == REJECTED))
     }
+}
+
+/// Whether a reason says what one of the findings says.
+pub fn repeats_finding(reason: Option<&str>, findings: &[Finding]) -> bool {
+    reason.is_some_and(|reason| findings.iter().any(|finding| reason.contains(&finding.message)))
 }
 
 /// The state of an object, in its color.

@@ -24,6 +24,8 @@ const WIDE_COLUMNS: [&str; 9] =
 const SHARES: [usize; 6] = [4, 0, 3, 2, 11, 5];
 /// The default table fits this many columns if it is not printed to a terminal.
 const WIDTH: usize = 120;
+/// A narrower terminal leaves out the PORT column.
+const WIDTH_WITH_PORTS: usize = 100;
 /// With `--watch`, the time after which figures that were not available are asked for again.
 const STATS_RETRY: Duration = Duration::from_secs(5);
 
@@ -71,8 +73,8 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
     listing::show(screen, args.watch, fetch).await
 }
 
-/// Adds what is not in effect. The hosts and parents of a rejected route are unknown, so `--host` and `--gateway` leave
-/// out only the findings of routes that are served elsewhere.
+/// Adds what is not in effect. The hosts and parents of a rejected object are unknown, so `--host` and `--gateway` leave
+/// out only the findings of routes and Gateways that serve something else.
 async fn check(mesh: &Mesh, routes: Routes, request: &ListRoutesRequest) -> Result<Checked<Routes>, Failure> {
     let checked = Checked::new(routes, Subject::Routes, leader_findings(mesh).await).in_namespace(&request.namespace);
     if !checked.has_findings() || (request.host.is_empty() && request.gateway.is_empty()) {
@@ -80,7 +82,13 @@ async fn check(mesh: &Mesh, routes: Routes, request: &ListRoutesRequest) -> Resu
     }
     let all =
         mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.list_routes(ListRoutesRequest::default()).await).await?;
-    let names = |routes: &Routes| BTreeSet::from_iter(routes.routes.iter().map(|it| reference(&it.route)));
+    // A host without a route of its own may belong to a rejected listener of any Gateway.
+    let knows_parents =
+        !request.gateway.is_empty() || checked.listing.routes.iter().any(|it| it.route.host == request.host);
+    let names = |routes: &Routes| {
+        let parents = routes.routes.iter().filter(|_| knows_parents).map(|it| gateway(&it.route));
+        BTreeSet::from_iter(routes.routes.iter().map(|it| reference(&it.route)).chain(parents))
+    };
     let elsewhere = &names(&Routes::from(all)) - &names(&checked.listing);
     Ok(checked.filter(|finding| !elsewhere.contains(&crate::analyze::object(finding))))
 }
@@ -152,10 +160,14 @@ impl Listing for Routes {
         if self.routes.iter().all(|it| it.route.matches.is_none()) {
             table.hide(&["MATCH"]);
         }
-        let rows = if screen.fit_width().is_some() {
-            merged_rows(self)
+        let rows = if let Some(width) = screen.fit_width() {
+            if width < WIDTH_WITH_PORTS {
+                table.hide(&["PORT"]);
+            }
+            merged_rows(self, if width < WIDTH { Detail::WithoutKinds } else { Detail::Normal })
         } else {
-            self.routes.iter().map(|it| row(self, it, &it.route.port.to_string(), wide)).collect()
+            let detail = if wide { Detail::Wide } else { Detail::Normal };
+            self.routes.iter().map(|it| row(self, it, &it.route.port.to_string(), detail)).collect()
         };
         View { table, rows, notes }
     }
@@ -165,8 +177,16 @@ impl Listing for Routes {
     }
 }
 
+/// How much a row shows.
+#[derive(Clone, Copy, PartialEq)]
+enum Detail {
+    WithoutKinds,
+    Normal,
+    Wide,
+}
+
 /// One row for the entries that differ only in their listener, in the place of the first.
-fn merged_rows(routes: &Routes) -> Vec<Row> {
+fn merged_rows(routes: &Routes, detail: Detail) -> Vec<Row> {
     let key = |it: &Route| {
         format!("{:?}", (&it.host, &it.path, &it.matches, reference(it), it.rule, gateway(it), &it.backends_text))
     };
@@ -176,21 +196,28 @@ fn merged_rows(routes: &Routes) -> Vec<Row> {
     }
     let rows = routes.routes.iter().filter_map(|listed| {
         let own = ports.remove(&key(&listed.route))?;
-        Some(row(routes, listed, &Vec::from_iter(own.iter().map(u32::to_string)).join(","), false))
+        Some(row(routes, listed, &Vec::from_iter(own.iter().map(u32::to_string)).join(","), detail))
     });
     rows.collect()
 }
 
-fn row(routes: &Routes, ListedRoute { route, stats }: &ListedRoute, ports: &str, wide: bool) -> Row {
+fn row(routes: &Routes, ListedRoute { route, stats }: &ListedRoute, ports: &str, detail: Detail) -> Row {
+    let wide = detail == Detail::Wide;
     let text = |text: &Option<String>| plain(text.as_deref().unwrap_or_default());
     let name = reference(route);
-    let mut cells = vec![
-        plain(host(route)),
-        plain(ports),
-        plain(&route.path),
-        text(&route.matches),
-        plain(format!("{name}#{}", route.rule)),
-    ];
+    let mut rule = format!("{name}#{}", route.rule);
+    let mut backends = route.backends_text.clone();
+    if detail == Detail::WithoutKinds {
+        rule = format!("{}/{}#{}", route.namespace, route.name, route.rule);
+        let prefix = format!("service/{}/", route.namespace);
+        backends = Vec::from_iter(
+            backends
+                .split(' ')
+                .map(|word| word.strip_prefix(&prefix).or(word.strip_prefix("service/")).unwrap_or(word)),
+        )
+        .join(" ");
+    }
+    let mut cells = vec![plain(host(route)), plain(ports), plain(&route.path), text(&route.matches), plain(rule)];
     if wide {
         let live = human::fraction(routes.live, routes.expected);
         cells.extend([
@@ -202,7 +229,7 @@ fn row(routes: &Routes, ListedRoute { route, stats }: &ListedRoute, ports: &str,
         cells.extend([plain(gateway(route)), plain(&route.listener), plain(&route.protocol)]);
         cells.extend([plain(route.addresses.join(",")), plain(route.generation.to_string())]);
     } else if !routes.wants_stats {
-        cells.push(plain(&route.backends_text));
+        cells.push(plain(backends));
     }
     let figures = match stats {
         Some(stats) => stats.cells(wide),

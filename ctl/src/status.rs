@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meshgate_proto::admin::GetStatusRequest;
 
-use crate::analyze::not_in_effect::{Checked, Subject, leader_findings};
+use crate::analyze::not_in_effect::{Checked, Subject, leader_findings_within};
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
 use crate::output::{self, Bound, Status};
@@ -12,16 +12,15 @@ use crate::screen::{Screen, note};
 use crate::table::{Cell, Table, Tint, plain};
 use crate::{human, kinds};
 
+/// Half of a probe's default timeout, so that a frozen leader does not fail the probes of other peers.
+const LEADER_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// Prints the status of the queried peer. The exit code says only whether it is ready, because probes rely on that.
 pub async fn run(mesh: &Mesh, screen: &Screen) -> Result<Outcome, Failure> {
     screen.refuse_names("status")?;
     let answer = mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.get_status(GetStatusRequest {}).await).await?;
-    let mut status = Status::from(answer);
-    let findings = leader_findings(mesh).await;
-    // A peer that does not lead counts none.
-    let count = findings.as_ref().map_or(0, Vec::len);
-    status.findings = status.findings.max(u32::try_from(count).unwrap_or(u32::MAX));
-    let checked = Checked::new(status, Subject::Everything, findings);
+    let findings = leader_findings_within(mesh, LEADER_TIMEOUT).await;
+    let checked = Checked::new(Status::from(answer), Subject::Everything, findings);
     let status = &checked.listing;
     if screen.is_document() {
         screen.document(&checked)?;

@@ -12,6 +12,8 @@ const NARROW_GAP: usize = 2;
 const SHORTENED_WIDTH: usize = 12;
 /// The same for a column that wraps. It holds an IPv4 address and port.
 const WRAPPED_WIDTH: usize = 21;
+/// Holds most references to an object, and leaves room for other columns in 80.
+const NAME_WIDTH: usize = 36;
 
 /// The severity of a cell, which selects its color.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,6 +98,8 @@ pub struct Table {
     wraps: bool,
     /// Cells are words of a sentence, not columns.
     is_text: bool,
+    /// The first column keeps this width as long as another can wrap.
+    protected_width: usize,
 }
 
 impl Table {
@@ -113,12 +117,12 @@ impl Table {
     /// `shares`. A column without a share, or with 0, is never shortened.
     pub fn fit(&mut self, width: usize, shares: &[usize]) {
         self.limit = Some(width);
-        self.shorten_columns(shares);
+        self.shares = shares.to_vec();
     }
 
-    /// Lets a narrow terminal shorten the columns with a share above 0 instead of wrapping them.
-    pub fn shorten_columns(&mut self, shares: &[usize]) {
-        self.shares = shares.to_vec();
+    /// Makes a terminal wrap the other columns before the names in the first.
+    pub fn protect_first_column(&mut self) {
+        self.protected_width = NAME_WIDTH;
     }
 
     /// Leaves these columns out on a terminal, except with `-o wide`.
@@ -137,6 +141,7 @@ impl Table {
             hidden: Vec::new(),
             wraps: true,
             is_text: self.is_text,
+            protected_width: self.protected_width,
         }
     }
 
@@ -202,7 +207,8 @@ impl Table {
         if self.wraps {
             return columns.max_by_key(|&column| {
                 let enough = if self.share(column) > 0 { SHORTENED_WIDTH } else { WRAPPED_WIDTH };
-                (exceeds_header(column), widths[column] > enough, widths[column])
+                let is_unprotected = column > 0 || widths[column] > self.protected_width;
+                (exceeds_header(column), is_unprotected, widths[column] > enough, widths[column])
             });
         }
         let elastic = columns.filter(|&column| self.share(column) > 0 && exceeds_header(column));
@@ -306,7 +312,7 @@ mod tests {
         let mut table = Table::new(&["NAME", "MTU", "STATE"]);
         table.push(vec![plain("web"), plain("1400"), Cell::new("the Secret does not exist", Tint::Bad)]);
         table.hide(&["MTU"]);
-        table.shorten_columns(&[0, 0, 1]);
+        table.shares = vec![0, 0, 1];
         let narrow = table.for_terminal(20);
         assert_eq!(narrow.render(true, false), "NAME  STATE\nweb   the Secret\n      does not exist\n");
         assert!(!narrow.is_shortened());

@@ -3,15 +3,16 @@
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
-use meshgate_proto::admin::{WaitRequest, WaitResponse};
+use meshgate_proto::admin::{ListPeersRequest, WaitRequest, WaitResponse};
 
+use crate::analyze::file_errors;
 use crate::connect::Mesh;
 use crate::failure::{Attempt, Failure, Outcome};
 use crate::human;
 use crate::kinds::{self, Object};
 use crate::output::{self, ObjectRef, WaitReport};
-use crate::screen::Screen;
-use crate::table::{Cell, Tint, plain};
+use crate::screen::{Screen, note};
+use crate::table::{Cell, Tint, clean, plain};
 
 /// Default total wait; `--timeout` overrides it.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -27,6 +28,8 @@ const PAUSE: Duration = Duration::from_millis(200);
 pub struct Args {
     /// Object to wait for, as KIND/NAMESPACE/NAME or KIND/NAME; if omitted, the whole configuration
     object: Option<String>,
+    /// The name, if OBJECT is only a kind
+    name: Option<String>,
     /// Namespace of KIND/NAME [default: default]
     #[arg(short = 'n', long)]
     namespace: Option<String>,
@@ -58,7 +61,8 @@ impl Condition {
 pub async fn run(mesh: &Mesh, screen: &Screen, args: Args, patience: Option<Duration>) -> Result<Outcome, Failure> {
     screen.refuse_names("wait")?;
     let patience = patience.unwrap_or(DEFAULT_TIMEOUT);
-    let object = match &args.object {
+    let text = args.object.into_iter().chain(args.name).reduce(|kind, name| format!("{kind}/{name}"));
+    let object = match &text {
         Some(text) => Some(Object::parse(text, args.namespace.as_deref())?),
         None if args.namespace.is_some() || args.condition == Condition::Deleted => {
             return Err(Failure::Usage(
@@ -68,7 +72,16 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args, patience: Option<Dura
         None => None,
     };
     let request = request(object.as_ref(), args.condition);
-    let answer = until(&mesh.with_default_connect_timeout(), request, patience).await?;
+    let mesh = mesh.with_default_connect_timeout();
+    let answer = until(&mesh, request, patience).await?;
+    if matches!(answer.result.as_str(), "live" | "not_found")
+        && let Some(object) = &object
+    {
+        file_errors::warn(&mesh, object).await;
+    }
+    if answer.result == "live" {
+        warn_of_unreachable_peers(&mesh).await;
+    }
     let object = object.map(|it| ObjectRef { kind: it.kind.to_owned(), namespace: it.namespace, name: it.name });
     let waited = WaitReport::new(object, args.condition.name(), answer);
     let outcome = match (waited.result.as_str(), args.condition) {
@@ -83,6 +96,16 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args, patience: Option<Dura
         screen.lines(&report(&waited, patience))?;
     }
     Ok(outcome)
+}
+
+/// The leader waits only for the peers that it can reach.
+async fn warn_of_unreachable_peers(mesh: &Mesh) {
+    let call = mesh.call(SLACK, async |mut peer| peer.list_peers(ListPeersRequest {}).await);
+    let Ok(Ok(listed)) = tokio::time::timeout(SLACK, call).await else { return };
+    let nodes = Vec::from_iter(listed.peers.iter().filter(|it| it.state == "unreachable").map(|it| it.node.as_str()));
+    if !nodes.is_empty() {
+        note(&format!("warning: unreachable peers are not counted: {}", clean(&human::some_of(&nodes))));
+    }
 }
 
 fn request(object: Option<&Object>, condition: Condition) -> WaitRequest {
@@ -123,7 +146,13 @@ async fn until(mesh: &Mesh, request: WaitRequest, patience: Duration) -> Result<
 
 fn timeout_failure(limit: Duration) -> Failure {
     let problem = format!("no response within {limit:?}");
-    Failure::Unreachable(vec![Attempt { server: "all peers".to_owned(), problem, timed_out: true, retryable: false }])
+    Failure::Unreachable(vec![Attempt {
+        server: "all peers".to_owned(),
+        problem,
+        timed_out: true,
+        retryable: false,
+        responded: false,
+    }])
 }
 
 /// `httproute/shop/cart gen 7 → rev 2/18233: live on 3/3 nodes in 21ms (slowest node-c 19ms)`

@@ -6,7 +6,7 @@ import { h } from "./dom.js";
 import { count, distinct, reference, some, whole } from "./format.js";
 import { emptyText, gap, health, mesh, sourceOf, watchHealth } from "./health.js";
 import { badge, card, code, filterBox, heading, objectLink, problemsTable } from "./parts.js";
-import { listenerFault } from "./problems.js";
+import { isFileError, listenerFault } from "./problems.js";
 import { Table } from "./table.js";
 
 /** @typedef {Listener & { gateway: string, addresses: string[], fault: string }} Row */
@@ -56,7 +56,7 @@ export function gatewaysView(root, signal) {
   function render() {
     const rows = listenerRows().filter((row) => filter.matches(`${row.gateway} ${row.name} ${row.protocol} ${row.port} ${row.hostname}`));
     const shown = new Set(rows.map((row) => row.gateway));
-    const own = health.problems.filter((it) => it.code && OWN_KINDS.test(it.object) && isSelected(it.namespace));
+    const own = health.problems.filter((it) => it.code && (isFileError(it) || OWN_KINDS.test(it.object)) && isSelected(it.namespace));
     reportMissing("gateways", sourceOf("gateways").missing);
     listeners.update(rows, emptyText("gateways", "No listener matches."));
     findings.update(own.filter((it) => shown.has(it.object) || filter.matches(it.object)), emptyText("findings", "No findings."));

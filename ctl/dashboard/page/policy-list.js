@@ -7,6 +7,7 @@ import { count, reference } from "./format.js";
 import { emptyText, health, watchHealth } from "./health.js";
 import { poll } from "./live.js";
 import { badge, card, code, filterBox, heading, muted, objectLink, problemsTable, stacked } from "./parts.js";
+import { isFileError } from "./problems.js";
 import { Table } from "./table.js";
 
 const POLICIES_POLL_MS = 3000;
@@ -38,7 +39,7 @@ export function policiesView(root, signal) {
   function render() {
     const rows = policies.filter((it) => isSelected(it.namespace) && filter.matches([reference(it), it.state, ...it.targets, ...it.effects].join(" ")));
     const shown = new Set(rows.map(reference));
-    const own = health.problems.filter((it) => /^\w+policy\//.test(it.object) && isSelected(it.namespace));
+    const own = health.problems.filter((it) => (isFileError(it) || /^\w+policy\//.test(it.object)) && isSelected(it.namespace));
     table.update(rows, empty);
     findings.update(own.filter((it) => shown.has(it.object) || filter.matches(it.object)), emptyText("findings", "No findings."));
   }

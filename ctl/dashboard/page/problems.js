@@ -25,6 +25,9 @@ export const fromFinding = (finding) => ({
 /** @param {{ severity: string }} problem */
 export const isError = ({ severity }) => severity === "error";
 
+/** A file that cannot be read may declare anything. @param {{ severity: string, code: string }} problem */
+export const isFileError = ({ severity, code }) => severity === "error" && ["MG0001", "MG0002", "MG0003"].includes(code);
+
 /** @param {Problem[]} problems */
 export const errorsFirst = (problems) => problems.toSorted((a, b) => Number(isError(b)) - Number(isError(a)));
 
@@ -46,9 +49,18 @@ export function findProblems(mesh) {
       const { severity, text } = validity(certificate, certificates);
       return severity ? [problem(severity, certificateObject(certificate), `The ${certificate.kind} certificate ${text}`)] : [];
     }),
-    ...findings.map(fromFinding),
+    ...fileProblems(findings.filter(isFileError)),
+    ...findings.filter((finding) => !isFileError(finding)).map(fromFinding),
     ...ambientProblems(mesh),
   ]);
+}
+
+/** The leader repeats a file's error for each object that it holds back. @param {Finding[]} findings */
+function* fileProblems(findings) {
+  for (const copies of groupBy(findings, (it) => `${it.code} ${it.origin} ${it.message}`).values()) {
+    const merged = copies.length > 1 ? { object: "", message: `${copies[0].message}; this affects ${copies.length} objects` } : {};
+    yield { ...fromFinding(copies[0]), namespace: "", ...merged };
+  }
 }
 
 /** @param {Mesh} mesh */

@@ -1,12 +1,15 @@
 //! Adds to a listing what was declared and is not in effect. A peer's table has only what works, so that comes from the
 //! leader's findings.
 
+use std::time::Duration;
+
 use meshgate_api::translate::code;
-use meshgate_core::compile::codes;
+use meshgate_core::compile::code_groups::{BACKENDS, CERTIFICATES, UNATTACHED};
 use meshgate_proto::admin::ListFindingsRequest;
 use serde::Serialize;
 use tonic::Response;
 
+use super::file_errors::{is_file_error, once_per_file};
 use super::{LEADER_TIMEOUT, sentence, sort};
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::Outcome;
@@ -20,36 +23,6 @@ const MAX_NOTES: usize = 10;
 const GATEWAY_KINDS: [&str; 5] = ["Gateway", "ListenerSet", "GatewayClass", "IngressClass", "GatewayParameters"];
 const ROUTE_KINDS: [&str; 6] = ["HTTPRoute", "GRPCRoute", "TLSRoute", "TCPRoute", "UDPRoute", "Ingress"];
 const BACKEND_KINDS: [&str; 3] = ["Service", "EndpointSlice", "XBackend"];
-/// The warnings about an object that lacks its parent or class, so that nothing serves it there.
-const UNATTACHED: [&str; 5] = [
-    codes::PARENT_NOT_FOUND.id,
-    codes::CLASS_NOT_FOUND.id,
-    codes::LISTENER_SET_WITHOUT_GATEWAY.id,
-    codes::NO_PARENT.id,
-    codes::NO_INGRESS_CLASS.id,
-];
-const BACKEND_CODES: [&str; 8] = [
-    codes::BACKEND_NOT_FOUND.id,
-    codes::BACKEND_PORT.id,
-    codes::BACKEND_NOT_PERMITTED.id,
-    codes::BACKEND_KIND.id,
-    codes::BACKEND_EXTERNAL_NAME.id,
-    codes::BACKEND_APP_PROTOCOL.id,
-    codes::XBACKEND_UNUSABLE.id,
-    codes::XBACKEND_NOT_ALLOWED.id,
-];
-const CERTIFICATE_CODES: [&str; 10] = [
-    code::CERTIFICATE,
-    code::KEY_MISMATCH,
-    codes::CERTIFICATE_NOT_FOUND.id,
-    codes::CERTIFICATE_KIND.id,
-    codes::CERTIFICATE_NOT_PERMITTED.id,
-    codes::CERTIFICATE_MISSING.id,
-    codes::AUTHORITY_NOT_FOUND.id,
-    codes::AUTHORITY_KIND.id,
-    codes::AUTHORITY_NOT_PERMITTED.id,
-    codes::DEFAULT_CERTIFICATE_NOT_FOUND.id,
-];
 
 /// What a listing is about.
 #[derive(Clone, Copy)]
@@ -58,6 +31,7 @@ pub enum Subject {
     Routes,
     Backends,
     Certificates,
+    Files,
     Everything,
 }
 
@@ -69,13 +43,17 @@ impl Subject {
             return false;
         }
         match self {
-            // A file that cannot be read may declare anything.
-            _ if kind.is_empty() => true,
+            _ if is_file_error(finding) => true,
+            Self::Files => false,
             Self::Gateways => GATEWAY_KINDS.contains(&kind),
             // The routes of a listener that is not served have no findings of their own.
             Self::Routes => ROUTE_KINDS.contains(&kind) || GATEWAY_KINDS.contains(&kind),
-            Self::Backends => BACKEND_KINDS.contains(&kind) || BACKEND_CODES.contains(&code),
-            Self::Certificates => kind == "Secret" || CERTIFICATE_CODES.contains(&code),
+            Self::Backends => BACKEND_KINDS.contains(&kind) || BACKENDS.contains(&code),
+            Self::Certificates => {
+                kind == "Secret"
+                    || [code::CERTIFICATE, code::KEY_MISMATCH].contains(&code)
+                    || CERTIFICATES.contains(&code)
+            }
             Self::Everything => true,
         }
     }
@@ -84,8 +62,13 @@ impl Subject {
 /// The leader's findings; `None` if it does not respond. Peers serve without a leader, so that is no reason to fail, or
 /// to try another server.
 pub async fn leader_findings(mesh: &Mesh) -> Option<Vec<Finding>> {
+    leader_findings_within(mesh, LEADER_TIMEOUT).await
+}
+
+/// Like [`leader_findings`], with another timeout.
+pub async fn leader_findings_within(mesh: &Mesh, timeout: Duration) -> Option<Vec<Finding>> {
     let call = mesh.call(RESPONSE_TIMEOUT, async |mut peer| {
-        let response = tokio::time::timeout(LEADER_TIMEOUT, peer.list_findings(ListFindingsRequest::default())).await;
+        let response = tokio::time::timeout(timeout, peer.list_findings(ListFindingsRequest::default())).await;
         Ok(Response::new(response.ok().and_then(Result::ok)))
     });
     let response = call.await.ok().flatten()?.into_inner();
@@ -112,10 +95,10 @@ impl<L> Checked<L> {
         Self { listing, not_in_effect: findings }
     }
 
-    /// Applies a filter of the listing to the findings that have an object.
+    /// Applies a filter of the listing to the findings, except those of files.
     pub fn filter(mut self, keep: impl Fn(&Finding) -> bool) -> Self {
         if let Some(findings) = &mut self.not_in_effect {
-            findings.retain(|finding| finding.object.kind.is_empty() || keep(finding));
+            findings.retain(|finding| is_file_error(finding) || keep(finding));
         }
         self
     }
@@ -135,6 +118,7 @@ impl<L> Checked<L> {
         let Some(findings) = &self.not_in_effect else {
             return vec!["warning: no leader responded, so rejected objects are not shown".to_owned()];
         };
+        let findings = once_per_file(findings);
         let mut notes = Vec::from_iter(findings.iter().take(MAX_NOTES).map(sentence));
         if findings.len() > MAX_NOTES {
             notes.push(format!("And {} more; `meshctl analyze` shows all.", findings.len() - MAX_NOTES));
@@ -155,6 +139,7 @@ impl<L: Listing> Listing for Checked<L> {
     }
 
     fn outcome(&self) -> Outcome {
-        if self.has_findings() { Outcome::Finding } else { self.listing.outcome() }
+        let has_error = self.not_in_effect.iter().flatten().any(|finding| finding.severity == "error");
+        if has_error { Outcome::Finding } else { self.listing.outcome() }
     }
 }

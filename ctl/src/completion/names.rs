@@ -91,12 +91,16 @@ pub fn candidates(cli: &Command, words: &[String]) -> Vec<String> {
         (Some("namespace"), _) => line.names(ObjectKind::Namespace),
         (Some("gateway"), _) => line.names(ObjectKind::Gateway),
         (Some("backend"), _) | (None, ["endpoints"]) => line.names(ObjectKind::Service),
-        (None, ["describe", kind]) => names_of(kind),
+        (None, ["describe" | "wait", kind]) => names_of(kind),
         (Some("route"), _) | (None, ["describe" | "wait"]) => match typed.split_once('/') {
             Some((kind, _)) if kinds::find(kind).is_some() => {
                 names_of(kind).iter().map(|name| format!("{kind}/{name}")).collect()
             }
-            _ if line.open_flag.is_some() => line.names(ObjectKind::HttpRoute),
+            _ if line.open_flag.is_some() => {
+                let names = line.names(ObjectKind::HttpRoute);
+                let with_kind = names.iter().filter(|_| !typed.is_empty()).map(|name| format!("httproute/{name}"));
+                with_kind.chain(names.iter().cloned()).collect()
+            }
             _ => ObjectKind::ALL.iter().map(|kind| kind.name().to_ascii_lowercase()).collect(),
         },
         _ => Vec::new(),

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use meshgate_api::source::{LabelsByNode, NODE_LABELS_FILE, Offline, read_node_labels};
 use meshgate_api::translate::{code, translate};
-use meshgate_core::compile::{Allocations, Compiler, Settings, codes};
+use meshgate_core::compile::{Allocations, Compiler, KEY_GENERATION_ANNOTATION, Settings, codes};
 use meshgate_core::intent::{Finding, Object, ObjectKind, ObjectRef, ServiceParameters, Severity, Spec};
 use meshgate_core::snapshot::{ExtendedChange, ExtendedResource, Key, Kind, Resource, ServiceSelector, SnapshotId};
 use meshgate_core::table::Table;
@@ -13,13 +13,12 @@ use serde_json::Value;
 
 use super::stand_ins;
 use crate::failure::Failure;
+use crate::manifests;
 use crate::output::diff::{ALL_HOSTS, Uncovered, UncoveredKind};
 use crate::screen::note;
-use crate::{kinds, manifests};
 
-/// The Secret and its annotation that name the generation of the sealing keys.
+/// The Secret whose annotation names the generation of the sealing keys.
 const CA_SECRET: &str = "meshgate-ca";
-const KEY_GENERATION: &str = "meshgate.dev/key-generation";
 
 /// The objects of one side.
 #[derive(Default)]
@@ -39,9 +38,13 @@ impl Input {
     /// Reads `path` and `shared`. The Ingresses of `ingress_class` count as served.
     pub fn read(path: &Path, shared: &[PathBuf], ingress_class: Option<&str>) -> Result<Self, Failure> {
         let paths = [&[path.to_owned()], shared].concat();
-        let (mut read, key_generation) =
-            Offline::read_with_secret_annotation(&paths, ingress_class.map(str::to_owned), CA_SECRET, KEY_GENERATION)
-                .map_err(Failure::Local)?;
+        let (mut read, key_generation) = Offline::read_with_secret_annotation(
+            &paths,
+            ingress_class.map(str::to_owned),
+            CA_SECRET,
+            KEY_GENERATION_ANNOTATION,
+        )
+        .map_err(Failure::Local)?;
         note(&format!("{}: {}", path.display(), read.summary));
         if read.summary.objects == 0 && read.findings.is_empty() {
             return Err(Failure::Usage(format!("{} has no Kubernetes objects", path.display())));
@@ -235,16 +238,11 @@ fn route_hosts(object: &Object) -> Option<(String, BTreeSet<String>)> {
     if hosts.is_empty() {
         hosts.insert(ALL_HOSTS.to_owned());
     }
-    Some((reference(&object.meta.object), hosts))
-}
-
-/// `pod/shop/cart`
-pub fn reference(name: &ObjectRef) -> String {
-    kinds::reference(name.kind.name(), &name.namespace, &name.name)
+    Some((object.meta.object.reference(), hosts))
 }
 
 fn sentence(finding: &Finding) -> String {
-    let object = finding.object.as_ref().map(reference).unwrap_or_default();
+    let object = finding.object.as_ref().map(ObjectRef::reference).unwrap_or_default();
     let parts = [finding.code, &finding.origin, &object, &finding.field, &finding.message];
     Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(" ")
 }
@@ -252,7 +250,7 @@ fn sentence(finding: &Finding) -> String {
 fn assumption(assumed: &[Object]) -> impl Iterator<Item = Uncovered> {
     [ObjectKind::Service, ObjectKind::Secret, ObjectKind::ConfigMap].into_iter().filter_map(|kind| {
         let names = assumed.iter().map(|object| &object.meta.object).filter(|name| name.kind == kind);
-        let names: Vec<String> = names.map(reference).collect();
+        let names: Vec<String> = names.map(ObjectRef::reference).collect();
         let names = crate::human::some_of(&Vec::from_iter(names.iter().map(String::as_str)));
         let message = format!("assumed to be valid, and compared only by name: {names}");
         let is_needed = assumed.iter().any(|object| object.meta.object.kind == kind);

@@ -4,7 +4,7 @@ use meshgate_core::intent::{ObjectKind, ObjectRef};
 use meshgate_core::snapshot::{Key, Kind, Resource};
 
 use super::changes::Changes;
-use super::config::{self, Config};
+use super::config::Config;
 use super::outcome::Facts;
 use super::text;
 use crate::output::diff::ALL_HOSTS;
@@ -12,7 +12,7 @@ use crate::output::diff::ALL_HOSTS;
 /// Records the differences.
 pub fn compare(before: &Config, after: &Config, changes: &mut Changes) {
     for name in before.enrollable.intersection(&after.enrollable) {
-        changes.add_declared(ALL_HOSTS, &config::reference(name), &describe(before, name), &describe(after, name));
+        changes.add_declared(ALL_HOSTS, &name.reference(), &describe(before, name), &describe(after, name));
     }
 }
 

@@ -40,7 +40,17 @@ pub(super) fn ready(peer: &Peer) -> Check {
         )
 }
 
-pub(super) fn leader(peer: &Peer) -> Check {
+/// Asks the leader for its findings, which also shows whether it responds.
+pub(super) async fn leader_and_findings(peer: &Peer) -> [Check; 2] {
+    let response = peer.ask(peer.admin().list_findings(ListFindingsRequest::default())).await;
+    let leader = match &response {
+        Err(error) if !peer.status.leader.is_empty() => Check::new(report::LEADER).unreadable(error.clone()),
+        _ => leader(peer),
+    };
+    [leader, findings(response)]
+}
+
+fn leader(peer: &Peer) -> Check {
     let (node, leader) = (&peer.status.node, &peer.status.leader);
     Check::new(report::LEADER).passes(format!("{leader} is the leader")).problem(
         Status::Failed,
@@ -153,9 +163,9 @@ pub(super) async fn agreement(peer: &Peer) -> Check {
         .without(&Vec::from_iter(unreachable))
 }
 
-pub(super) async fn findings(peer: &Peer) -> Check {
+fn findings(response: Result<proto::ListFindingsResponse, String>) -> Check {
     let check = Check::new(report::FINDINGS);
-    let findings = match peer.ask(peer.admin().list_findings(ListFindingsRequest::default())).await {
+    let findings = match response {
         Ok(response) => response.findings,
         Err(error) => return check.unreadable(error),
     };

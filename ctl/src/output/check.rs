@@ -135,7 +135,7 @@ pub struct WaitReport {
 }
 
 /// An object by kind, namespace and name.
-#[derive(Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ObjectRef {
     /// The kind, as in a manifest.
     pub kind: String,
@@ -182,7 +182,7 @@ pub struct Findings {
 }
 
 /// One problem of one object.
-#[derive(Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Finding {
     /// A stable code of the form `MGxxxx`.
     pub code: String,

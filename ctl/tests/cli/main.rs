@@ -13,6 +13,7 @@ mod fake;
 mod files;
 mod inspect;
 mod migrate;
+mod not_in_effect;
 mod objects;
 mod terminal;
 mod verbs;

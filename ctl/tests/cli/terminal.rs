@@ -79,14 +79,31 @@ fn a_namespace_and_get_may_precede_the_subcommand() {
 
 #[test]
 fn migrate_does_not_overwrite_an_input() {
+    let ingress = "{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: a}, \
+                   spec: {ingressClassName: nginx, defaultBackend: {service: {name: a, port: {number: 80}}}}}\n";
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("a.yaml");
     let link = folder.path().join("link");
-    fs::write(&file, MANIFEST).unwrap();
+    fs::write(&file, ingress).unwrap();
     fs::hard_link(&file, &link).unwrap();
     for input in [file.as_path(), link.as_path(), folder.path()] {
         let run = fake::run(&format!("migrate ingress-nginx -f {} --write {}", input.display(), file.display()));
         assert!(run.code == 2 && run.stderr.contains("is an input"), "{}", run.stderr);
-        assert_eq!(fs::read_to_string(&file).unwrap(), MANIFEST);
+        assert_eq!(fs::read_to_string(&file).unwrap(), ingress);
     }
+}
+
+#[test]
+fn narrow_routes_keep_their_names() {
+    let peer = mesh::fake().serve();
+    let text = on_terminal(&format!("routes --server {}", peer.address), 80);
+    assert!(text.contains(" shop/cart#2 ") && text.contains(" cart:8080") && !text.contains('…'), "{text}");
+}
+
+#[test]
+fn an_empty_namespace_is_not_called_misspelt() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, MANIFEST).unwrap();
+    let run = fake::run(&format!("analyze -n shop -f {}", file.path().display()));
+    assert!(run.code == 0 && !run.stderr.contains("spelling"), "{}", run.stderr);
 }

@@ -16,10 +16,15 @@ fn live() {
     let asked = fake.asked.clone();
     let peer = fake.serve();
     let expected = "httproute/shop/cart gen 7 → rev 2/18233: live on 3/3 nodes in 21ms (slowest node-c 19ms)\n";
-    for args in ["wait httproute/shop/cart", "wait HR/cart -n shop --for=live", "wait httproutes/cart -n shop"] {
+    for args in [
+        "wait httproute/shop/cart",
+        "wait HR/cart -n shop --for=live",
+        "wait httproutes/cart -n shop",
+        "wait hr cart -n shop",
+    ] {
         let run = peer.run(args);
         assert_eq!((run.code, run.stdout.as_str()), (0, expected), "{args}");
-        let question = asked.lock().unwrap().last().unwrap().clone();
+        let question = std::mem::take(&mut *asked.lock().unwrap()).remove(0);
         assert!(question.contains(r#"kind: "HTTPRoute", namespace: "shop", name: "cart""#), "{question}");
     }
 }

@@ -60,9 +60,14 @@ fn malformed_node_labels_fail_the_comparison() {
 
 #[test]
 fn other_labels_of_a_namespace_are_a_changed_restriction() {
-    let (_, report) = report(SITE, &replaced(SITE, "team: red", "team: blue"));
+    // Policies select by these labels only while the mesh is in use.
+    let site = replaced(SITE, "team: red", "meshgate.dev/mesh: strict, team: red");
+    let (_, report) = report(&site, &replaced(&site, "team: red", "team: blue"));
     assert_eq!(changes(&report), [["changed_restriction", "*", "labels of namespace/default"]]);
-    assert_eq!(report["changes"][0]["after"], "[kubernetes.io/metadata.name=default, team=blue]");
+    assert_eq!(
+        report["changes"][0]["after"],
+        "[kubernetes.io/metadata.name=default, meshgate.dev/mesh=strict, team=blue]"
+    );
 }
 
 #[test]
