@@ -21,7 +21,7 @@ static ALLOCATOR: allocator::Allocator = allocator::Allocator;
 
 /// A distributed sidecarless mesh gateway for Kubernetes.
 #[derive(Parser)]
-#[command(version = meshgate_version::description(), about)]
+#[command(name = "meshgate", version = meshgate_version::description(), about)]
 struct Cli {
     #[command(subcommand)]
     command: Command,

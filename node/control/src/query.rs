@@ -1,17 +1,41 @@
 //! Lets the admin API read the leader's objects between two passes, without a read of the source.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use meshgate_core::compile::Compiler;
 use meshgate_core::intent::ObjectRef;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::LeaderHandle;
 
 /// Shorter than the timeout of a call that is forwarded to the leader.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(4);
 
-pub(crate) type Query = Box<dyn FnOnce(&LeaderView<'_>) + Send>;
+/// The pause after a query, as a multiple of its duration.
+const PAUSE_FACTOR: u32 = 10;
+/// Leaves the next query time to finish before its timeout.
+const MAX_PAUSE: Duration = Duration::from_secs(2);
+
+/// Returns `false` if its caller has gone, so that it did nothing.
+pub(crate) type Query = Box<dyn FnOnce(&LeaderView<'_>) -> bool + Send>;
+
+/// Runs one query at a time and pauses after it, so that queries cannot hold back changes.
+#[derive(Default)]
+pub(crate) struct QueryPacer {
+    paused_until: Option<Instant>,
+}
+
+impl QueryPacer {
+    pub(crate) fn run_next(&mut self, queries: &mut mpsc::Receiver<Query>, view: &LeaderView<'_>) {
+        let started = Instant::now();
+        if self.paused_until.is_some_and(|until| started < until) {
+            return;
+        }
+        if std::iter::from_fn(|| queries.try_recv().ok()).any(|query| query(view)) {
+            self.paused_until = Some(Instant::now() + (started.elapsed() * PAUSE_FACTOR).min(MAX_PAUSE));
+        }
+    }
+}
 
 /// What the leader knows after its latest pass.
 #[non_exhaustive]
@@ -33,11 +57,36 @@ impl LeaderHandle {
         let (reply, result) = oneshot::channel();
         let query: Query = Box::new(move |view: &LeaderView<'_>| {
             // The caller may have timed out.
-            if !reply.is_closed() {
-                let _ = reply.send(read(view));
+            if reply.is_closed() {
+                return false;
             }
+            let _ = reply.send(read(view));
+            true
         });
         self.queries.try_send(query).ok()?;
         tokio::time::timeout(QUERY_TIMEOUT, result).await.ok()?.ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meshgate_core::compile::{Allocations, Settings};
+
+    use super::*;
+
+    #[test]
+    fn abandoned_queries_take_no_turn_and_none_runs_in_a_pause() {
+        let compiler = Compiler::new(Settings::default(), Allocations::new());
+        let view = LeaderView { compiler: &compiler, why_not_served: &|_: &ObjectRef| None };
+        let (sender, mut queries) = mpsc::channel::<Query>(4);
+        for is_awaited in [false, false, true, true] {
+            assert!(sender.try_send(Box::new(move |_: &LeaderView<'_>| is_awaited)).is_ok());
+        }
+        let mut pacer = QueryPacer::default();
+        pacer.run_next(&mut queries, &view);
+        assert_eq!(queries.len(), 1);
+        *pacer.paused_until.as_mut().unwrap() += Duration::from_secs(1_000);
+        pacer.run_next(&mut queries, &view);
+        assert_eq!(queries.len(), 1);
     }
 }

@@ -27,7 +27,7 @@ use crate::fault_log::log_findings;
 use crate::key_sets::{KeySetChanges, KeySetPublisher};
 use crate::last_good::LastGood;
 use crate::node_sets::NodeSets;
-use crate::query::{LeaderView, Query};
+use crate::query::{LeaderView, Query, QueryPacer};
 use crate::source::SourceConfig;
 use crate::status_store::{PassRecord, StatusStore};
 use crate::trust::TrustInputs;
@@ -246,15 +246,13 @@ impl LeaderSession<'_> {
         queries: &mut mpsc::Receiver<Query>,
         drain: &Drain,
     ) -> anyhow::Result<()> {
+        let mut pacer = QueryPacer::default();
         let mut read_last = Instant::now();
         let mut replica = ReplicaProgress { head: self.publisher.head(), since: Instant::now() };
         // After a CA rotation the term continues in a new session, whose first head is signed under the new CA.
         while self.term.holds() && drain.phase() < Phase::Draining && !self.publisher.outdated() {
-            // One at a time, so that queries cannot hold back changes.
-            if let Ok(query) = queries.try_recv() {
-                let why_not_served = |object: &ObjectRef| self.reading(Some(object)).not_served;
-                query(&LeaderView { compiler: &self.compiler, why_not_served: &why_not_served });
-            }
+            let why_not_served = |object: &ObjectRef| self.reading(Some(object)).not_served;
+            pacer.run_next(queries, &LeaderView { compiler: &self.compiler, why_not_served: &why_not_served });
             let changed = source.wait(if self.inbox.has_waiting() { Duration::ZERO } else { POLL_INTERVAL })?;
             let waiting = self.inbox.take_waiting();
             // A wait that was interrupted has not looked for changes.

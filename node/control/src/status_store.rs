@@ -390,6 +390,11 @@ impl StatusReader {
         pages.changed_statuses.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
+    /// Whether the findings tell the state of the source: this epoch has had a pass, or the source is unreadable.
+    pub fn has_checked(&self, epoch: u64) -> bool {
+        self.entered(epoch) || self.read(|pages| pages.source_error.is_some())
+    }
+
     /// Whether the store has a published pass of this epoch.
     pub fn entered(&self, epoch: u64) -> bool {
         self.read(|pages| pages.epoch == epoch && pages.begun.is_some())
@@ -451,4 +456,20 @@ pub fn resource_key(object: &ObjectRef) -> Option<Key> {
 pub fn object(key: &Key) -> Option<ObjectRef> {
     let (kind, _) = COMPILED.iter().find(|(_, compiled)| *compiled == key.kind)?;
     Some(ObjectRef { kind: *kind, namespace: Arc::clone(&key.namespace), name: Arc::clone(&key.name) })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::StatusStore;
+
+    #[test]
+    fn a_new_term_is_unchecked_unless_its_source_is_unreadable() {
+        let store = StatusStore::default();
+        store.begin(1, 0);
+        assert!(!store.reader().has_checked(1));
+        store.complain("folder", "permission denied");
+        assert!(store.reader().has_checked(1));
+        store.begin(2, 0);
+        assert!(!store.reader().has_checked(2));
+    }
 }

@@ -1,5 +1,6 @@
 //! The `Backends` service, which `meshctl explain` calls.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meshgate_proto::admin as pb;
@@ -31,14 +32,54 @@ impl Backends for BackendsService {
 }
 
 /// Explains a request with this peer's table, settings and sockets.
-pub(super) fn explain_url(
-    context: &AdminContext,
-    request: &pb::ExplainRequest,
-) -> Result<pb::ExplainUrlResponse, Status> {
+fn explain_url(context: &AdminContext, request: &pb::ExplainRequest) -> Result<pb::ExplainUrlResponse, Status> {
     let applied = context.configured()?;
     let mut detailed =
         admin_messages::explain_url(&applied.table, &context.sender, &context.surroundings.bound(), request)
-            .map_err(|error| Status::invalid_argument(format!("invalid request: {error}")))?;
+            .map_err(|error| invalid(&error))?;
     detailed.response.get_or_insert_default().head = Some(head_to_proto(applied.id()));
+    for details in &mut detailed.details {
+        details.location = masked(&details.location, &request.url);
+        for rewrite in &mut details.rewrites {
+            rewrite.path = masked(&rewrite.path, &request.url);
+        }
+    }
     Ok(detailed)
+}
+
+/// Like [`explain_url`], without the results of redirects and rewrites.
+pub(super) fn explain(context: &AdminContext, request: &pb::ExplainRequest) -> Result<pb::ExplainResponse, Status> {
+    let applied = context.configured()?;
+    let sockets = context.surroundings.bound();
+    let mut response = admin_messages::explain_at_sockets(&applied.table, &context.sender, &sockets, request)
+        .map_err(|error| invalid(&error))?;
+    response.head = Some(head_to_proto(applied.id()));
+    Ok(response)
+}
+
+fn invalid(error: &str) -> Status {
+    Status::invalid_argument(format!("invalid request: {error}"))
+}
+
+/// Hides the query values that the caller did not send. They may be credentials, and the port is unauthenticated.
+fn masked(target: &str, asked: &str) -> String {
+    let Some((path, query)) = target.split_once('?') else { return target.to_owned() };
+    let sent = BTreeSet::from_iter(asked.split_once('?').map_or("", |(_, query)| query).split('&'));
+    let parameters = query.split('&').map(|parameter| match parameter.split_once('=') {
+        _ if parameter.is_empty() || sent.contains(parameter) => parameter.to_owned(),
+        Some((name, _)) => format!("{name}=<hidden>"),
+        None => "<hidden>".to_owned(),
+    });
+    format!("{path}?{}", Vec::from_iter(parameters).join("&"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::masked;
+
+    #[test]
+    fn only_query_values_that_the_caller_sent_are_shown() {
+        assert_eq!(masked("/v1?key=secret&a=1&token", "http://h/?a=1&key=x"), "/v1?key=<hidden>&a=1&<hidden>");
+        assert_eq!(masked("https://h/v1", "http://h/?a=1"), "https://h/v1");
+    }
 }

@@ -39,12 +39,15 @@ pub const MAX_WAIT: Duration = Duration::from_secs(600);
 /// Maximum reasons listed in a response.
 const MAX_REASONS: usize = 10;
 
-/// Poll interval while waiting for a deletion.
+/// Poll interval while waiting for a deletion or the first compilation.
 const POLL: Duration = Duration::from_millis(20);
 
 /// How long a call waits for live peers that do not follow this leader yet. Right after a takeover, that is all of
 /// them.
 const FOLLOWER_WAIT: Duration = Duration::from_secs(5);
+
+/// Shorter than the time for which `meshctl` waits for the findings of a listing.
+const COMPILE_WAIT: Duration = Duration::from_millis(1_500);
 
 /// Serves the leader-only calls.
 #[derive(Clone)]
@@ -67,9 +70,12 @@ impl ForwardHandler for LeaderService {
                     Err(ForwardError::Unavailable("this peer is not the leader".to_owned()))
                 }
                 WAIT => Ok(side.wait(pb::WaitRequest::decode(body).map_err(invalid)?).await.encode_to_vec().into()),
-                UNSERVED => Ok(side.unserved().encode_to_vec().into()),
+                UNSERVED => {
+                    Ok(side.compiled().await.map_err(ForwardError::Unavailable)?.unserved().encode_to_vec().into())
+                }
                 FINDINGS => {
                     let request = pb::ListFindingsRequest::decode(body).map_err(invalid)?;
+                    side.compiled().await.map_err(ForwardError::Unavailable)?;
                     Ok(side.findings(&request).encode_to_vec().into())
                 }
                 _ => Err(ForwardError::UnknownMethod(method)),
@@ -97,6 +103,18 @@ pub(super) fn in_namespace(findings: &[Finding], namespace: &str) -> impl Iterat
 }
 
 impl LeaderService {
+    /// Waits briefly for the term's first findings. Until then, an empty list would not mean that all is well.
+    pub(super) async fn compiled(&self) -> Result<&Self, String> {
+        let give_up = Instant::now() + COMPILE_WAIT;
+        while !self.leader.term().is_some_and(|term| self.leader.book().has_checked(term.epoch)) {
+            if Instant::now() >= give_up {
+                return Err("the leader has not read its source yet".to_owned());
+            }
+            tokio::time::sleep(POLL).await;
+        }
+        Ok(self)
+    }
+
     /// All findings, or those of a namespace.
     pub fn findings(&self, request: &pb::ListFindingsRequest) -> pb::ListFindingsResponse {
         let mut findings = self.leader.book().findings();

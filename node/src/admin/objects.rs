@@ -48,8 +48,20 @@ impl Findings {
         self.0.get(object).map(|findings| in_namespace(findings, "").collect()).unwrap_or_default()
     }
 
+    fn has_error(&self, object: &ObjectRef) -> bool {
+        self.0.get(object).into_iter().flatten().any(|finding| finding.severity == Severity::Error)
+    }
+
+    /// Adds an object's findings to a response of the leader, and corrects its state.
+    fn amend(&self, object: &ObjectRef, state: &mut String, findings: &mut Vec<pb::Finding>) {
+        findings.extend(self.of(object));
+        if self.has_error(object) {
+            "rejected".clone_into(state);
+        }
+    }
+
     fn state(&self, object: &ObjectRef, why_inactive: &str) -> &'static str {
-        if self.0.get(object).into_iter().flatten().any(|finding| finding.severity == Severity::Error) {
+        if self.has_error(object) {
             return "rejected";
         }
         if why_inactive.is_empty() { "active" } else { "inactive" }
@@ -58,7 +70,7 @@ impl Findings {
     fn add_to(&self, policies: &mut [pb::PolicyInfo]) {
         for policy in policies {
             if let Some(object) = object_named(&policy.kind, &policy.namespace, &policy.name) {
-                policy.findings.extend(self.of(&object));
+                self.amend(&object, &mut policy.state, &mut policy.findings);
             }
         }
     }
@@ -66,12 +78,12 @@ impl Findings {
 
 pub(super) struct ObjectsService {
     context: Arc<AdminContext>,
-    table_findings: TableFindings,
+    table_findings: Arc<TableFindings>,
 }
 
 impl ObjectsService {
-    pub(super) fn new(context: Arc<AdminContext>) -> Self {
-        Self { context, table_findings: TableFindings::default() }
+    pub(super) fn new(context: Arc<AdminContext>, table_findings: Arc<TableFindings>) -> Self {
+        Self { context, table_findings }
     }
 
     async fn call<Q, R>(&self, method: &str, request: Q, build: Build<Q, R>) -> Result<R, Status>
@@ -110,7 +122,7 @@ impl Objects for ObjectsService {
         let mut response = self.call(DESCRIBE, request, describe).await?;
         let of_table = self.findings_of_table();
         of_table.add_to(&mut response.policies);
-        response.findings.extend(of_table.of(&object));
+        of_table.amend(&object, &mut response.state, &mut response.findings);
         Ok(Response::new(response))
     }
 }
@@ -131,9 +143,10 @@ async fn query<Q: Send + 'static, R: Send + 'static>(
     request: Q,
     build: Build<Q, R>,
 ) -> Option<R> {
-    let leader = context.leader.as_ref()?;
-    let book = leader.book().clone();
-    leader.query(move |view| build(view, &Findings::new(book.findings()), &request)).await
+    let service = context.leader_service()?;
+    service.compiled().await.ok()?;
+    let findings = Findings::new(service.leader.book().findings());
+    service.leader.query(move |view| build(view, &findings, &request)).await
 }
 
 pub(super) fn policies(
@@ -167,19 +180,24 @@ pub(super) fn describe(
 ) -> pb::DescribeObjectResponse {
     let mut response = pb::DescribeObjectResponse::default();
     let object = object_named(&request.kind, &request.namespace, &request.name);
-    let Some(object) = object.filter(|it| known(view, findings, it.kind, &it.namespace).contains(it)) else {
+    let Some(object) = object.clone().filter(|it| is_known(view, findings, it)) else {
         response.state = "not_found".to_owned();
+        let users = object.map(|it| shown_users(view, findings, &it)).unwrap_or_default();
+        if !users.is_empty() {
+            response.reason = format!("it is needed by {}", users.join(", "));
+        }
         return response;
     };
-    let why_inactive = if PolicySummary::kinds().any(|kind| kind == object.kind) {
-        view.compiler.policy_summary(&object).why_inactive
-    } else {
-        (view.why_not_served)(&object)
-    };
-    response.reason = why_inactive.unwrap_or_default();
-    response.state = findings.state(&object, &response.reason).to_owned();
     response.findings = findings.of(&object);
     response.policies.extend(view.compiler.policies_for(&object).iter().map(|name| policy(view, findings, name)));
+    if let Some(own) = response.policies.first().filter(|it| it.kind == object.kind.name()) {
+        response.state.clone_from(&own.state);
+        response.reason.clone_from(&own.reason);
+    } else {
+        let why_inactive = (view.why_not_served)(&object);
+        response.state = findings.state(&object, why_inactive.as_deref().unwrap_or_default()).to_owned();
+        response.reason = why_inactive.unwrap_or_else(|| view.compiler.route_problems(&object).join("; "));
+    }
     for detail in view.compiler.details_of(&object) {
         let mut message = pb::ObjectDetail::default();
         message.name = detail.name.to_owned();
@@ -200,6 +218,12 @@ fn policy(view: &LeaderView<'_>, findings: &Findings, name: &ObjectRef) -> pb::P
     policy.pods = summary.pods.map(count);
     policy.reason = summary.why_inactive.unwrap_or_default();
     policy.state = findings.state(name, &policy.reason).to_owned();
+    if findings.has_error(name) && policy.reason.is_empty() {
+        let ancestors = view.compiler.accepting_ancestors(name);
+        if !ancestors.is_empty() {
+            policy.reason = format!("it still applies to {}", ancestors.join(", "));
+        }
+    }
     policy.findings = findings.of(name);
     policy
 }
@@ -211,11 +235,34 @@ fn known(view: &LeaderView<'_>, findings: &Findings, kind: ObjectKind, namespace
     let mut names = BTreeSet::from_iter(all.filter(|it| is_for_all || *it.namespace == *namespace).cloned());
     if kind == ObjectKind::Namespace {
         // A source folder need not declare its namespaces.
-        let objects = ObjectKind::ALL.iter().flat_map(|kind| view.compiler.declared_names(*kind));
-        let used = BTreeSet::from_iter(objects.map(|it| &*it.namespace).filter(|name| !name.is_empty()));
-        names.extend(used.into_iter().map(|name| ObjectRef::new(kind, "", name)));
+        names.extend(view.compiler.used_namespaces().into_iter().map(|name| ObjectRef::new(kind, "", name)));
     }
+    names.retain(|name| !is_hidden(view, findings, name));
     names
+}
+
+/// Whether [`known`] has the object.
+fn is_known(view: &LeaderView<'_>, findings: &Findings, name: &ObjectRef) -> bool {
+    findings.0.contains_key(name)
+        || (view.compiler.is_declared(name) && !is_hidden(view, findings, name))
+        || (name.kind == ObjectKind::Namespace && view.compiler.used_namespaces().contains(&*name.name))
+}
+
+/// The port is unauthenticated, so it shows a Secret or ConfigMap only if a served object or a finding names it.
+fn is_hidden(view: &LeaderView<'_>, findings: &Findings, name: &ObjectRef) -> bool {
+    matches!(name.kind, ObjectKind::Secret | ObjectKind::ConfigMap)
+        && !findings.0.contains_key(name)
+        && view.compiler.why_not_served(name).is_some()
+        && shown_users(view, findings, name).is_empty()
+}
+
+/// The objects that refer to `name`, and are served or name it in a finding.
+fn shown_users(view: &LeaderView<'_>, findings: &Findings, name: &ObjectRef) -> Vec<String> {
+    let is_shown = |user: &&ObjectRef| {
+        view.compiler.why_not_served(user).is_none()
+            || findings.0.get(*user).into_iter().flatten().any(|it| it.message.contains(&*name.name))
+    };
+    view.compiler.users_of(name).into_iter().filter(is_shown).map(ObjectRef::reference).collect()
 }
 
 fn kind_named(name: &str) -> Option<ObjectKind> {
@@ -224,4 +271,29 @@ fn kind_named(name: &str) -> Option<ObjectKind> {
 
 fn object_named(kind: &str, namespace: &str, name: &str) -> Option<ObjectRef> {
     kind_named(kind).map(|kind| ObjectRef::new(kind, if kind.is_namespaced() { namespace } else { "" }, name))
+}
+
+#[cfg(test)]
+mod tests {
+    use meshgate_core::compile::codes::SUCCESSOR_NOT_FOUND;
+
+    use super::*;
+
+    #[test]
+    fn an_error_of_the_table_rejects_an_active_object() {
+        let class = ObjectRef::new(ObjectKind::IngressClass, "", "old");
+        for (severity, expected) in [(Severity::Warning, "active"), (Severity::Error, "rejected")] {
+            let finding = Finding {
+                code: SUCCESSOR_NOT_FOUND.id,
+                severity,
+                object: Some(class.clone()),
+                field: String::new(),
+                message: String::new(),
+                origin: String::new(),
+            };
+            let mut state = "active".to_owned();
+            Findings::new(vec![finding]).amend(&class, &mut state, &mut Vec::new());
+            assert_eq!(state, expected);
+        }
+    }
 }

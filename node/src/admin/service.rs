@@ -29,7 +29,7 @@ use tonic::transport::server::{Router, TcpIncoming};
 use tonic::{Request, Response, Status};
 
 use super::ambient::AmbientService;
-use super::backends::{BackendsService, explain_url};
+use super::backends::{BackendsService, explain};
 use super::fan_out::{LEADER_TIMEOUT, ask_leader};
 use super::heads::{Ask, current_members};
 use super::inspect::{InspectService, Inspector};
@@ -53,7 +53,7 @@ const MAX_CALLS: usize = 64;
 /// The listener failed.
 pub async fn serve(context: Arc<AdminContext>, listener: TcpListener, drain: Drain) -> anyhow::Result<()> {
     let incoming = TcpIncoming::from(listener);
-    Ok(router(&context).serve_with_incoming_shutdown(incoming, drain.reached(Phase::Cut)).await?)
+    Ok(router(&context, &Arc::default()).serve_with_incoming_shutdown(incoming, drain.reached(Phase::Cut)).await?)
 }
 
 /// The whole admin API of a peer.
@@ -77,13 +77,14 @@ impl AdminApi {
         let (traffic, calls) = traffic::service(Arc::clone(&context), traffic, peers_up);
 
         let accept = |()| async { Some((handover.accept(&listener).await.map(|(stream, _)| stream), ())) };
-        let on_port = router(&context)
+        let table_findings = Arc::<TableFindings>::default();
+        let on_port = router(&context, &table_findings)
             .add_service(inspect.clone())
             .add_service(nodes.clone())
             .add_service(plaintext.clone())
             .add_service(traffic::refused())
             .serve_with_incoming_shutdown(futures_util::stream::unfold((), accept), drain.reached(Phase::Cut));
-        let on_socket = router(&context)
+        let on_socket = router(&context, &table_findings)
             .add_service(inspect)
             .add_service(nodes)
             .add_service(plaintext)
@@ -97,15 +98,16 @@ impl AdminApi {
 }
 
 /// A server with the services that need only the context.
-fn router(context: &Arc<AdminContext>) -> Router {
+fn router(context: &Arc<AdminContext>, table_findings: &Arc<TableFindings>) -> Router {
     Server::builder()
         .concurrency_limit_per_connection(MAX_CALLS)
         .add_service(
-            AdminServer::new(Service { context: Arc::clone(context), table_findings: TableFindings::default() })
+            AdminServer::new(Service { context: Arc::clone(context), table_findings: Arc::clone(table_findings) })
                 .max_encoding_message_size(MAX_MESSAGE),
         )
         .add_service(
-            ObjectsServer::new(ObjectsService::new(Arc::clone(context))).max_encoding_message_size(MAX_MESSAGE),
+            ObjectsServer::new(ObjectsService::new(Arc::clone(context), Arc::clone(table_findings)))
+                .max_encoding_message_size(MAX_MESSAGE),
         )
         .add_service(BackendsServer::new(BackendsService(Arc::clone(context))).max_encoding_message_size(MAX_MESSAGE))
         .add_service(
@@ -115,7 +117,7 @@ fn router(context: &Arc<AdminContext>) -> Router {
 
 struct Service {
     context: Arc<AdminContext>,
-    table_findings: TableFindings,
+    table_findings: Arc<TableFindings>,
 }
 
 impl Service {
@@ -173,7 +175,7 @@ impl Admin for Service {
     }
 
     async fn explain(&self, request: Request<pb::ExplainRequest>) -> Result<Response<pb::ExplainResponse>, Status> {
-        Ok(Response::new(explain_url(&self.context, request.get_ref())?.response.unwrap_or_default()))
+        explain(&self.context, request.get_ref()).map(Response::new)
     }
 
     async fn list_peers(&self, _: Request<pb::ListPeersRequest>) -> Result<Response<pb::ListPeersResponse>, Status> {
@@ -220,7 +222,7 @@ impl Admin for Service {
     ) -> Result<Response<pb::ListFindingsResponse>, Status> {
         let request = request.into_inner();
         let mut response = match self.context.leader_service() {
-            Some(side) => side.findings(&request),
+            Some(side) => side.compiled().await.map_err(Status::unavailable)?.findings(&request),
             None => ask_leader(&self.context, FINDINGS, request.encode_to_vec(), LEADER_TIMEOUT).await?,
         };
         let applied = self.context.applied.borrow().clone();

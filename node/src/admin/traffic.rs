@@ -4,7 +4,7 @@
 //! ([`tap`], [`top`] or [`calls`]). Calls run apart from their viewers, so one that stops reading only loses responses.
 
 mod calls;
-mod deleted;
+pub(super) mod deleted;
 mod hidden;
 mod local;
 mod peers;

@@ -13,7 +13,7 @@ use crate::support::MESHGATE;
 fn version_commit_and_profile_are_in_the_flag_the_log_the_metric_and_gossip() {
     let version = env!("CARGO_PKG_VERSION");
     let printed = String::from_utf8(Command::new(MESHGATE).arg("--version").output().unwrap().stdout).unwrap();
-    assert!(printed.starts_with(&format!("meshgate-node {version} (commit {COMMIT}, profile {PROFILE}")), "{printed}");
+    assert!(printed.starts_with(&format!("meshgate {version} (commit {COMMIT}, profile {PROFILE}")), "{printed}");
 
     let folder = tempfile::tempdir().unwrap();
     declare(folder.path(), "", &[]);

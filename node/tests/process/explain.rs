@@ -11,8 +11,8 @@ use meshgate_api::Directory;
 use meshgate_core::compile::{Allocations, Compiler, Settings};
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_core::table::{Sender, Table};
-use meshgate_proto::admin::{ExplainRequest, GetStatusRequest, Header};
-use meshgate_wire::admin_messages::explain_with;
+use meshgate_proto::admin::{Bound, ExplainRequest, GetStatusRequest, Header};
+use meshgate_wire::admin_messages::{explain_url, explain_with};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
@@ -305,4 +305,20 @@ async fn assert_bound_port_is_explained(peer: &Administered) {
     let request = ExplainRequest { method: "GET".into(), url: format!("http://{address}/"), ..Default::default() };
     let explained = client.explain(request).await.unwrap().into_inner().explained;
     assert!(explained.iter().any(|it| it.port == 80), "{explained:?}");
+}
+
+#[test]
+fn of_two_equal_listeners_the_bound_one_comes_first() {
+    let folder = tempfile::tempdir().unwrap();
+    declare(folder.path(), "{name: other, port: 9090, protocol: HTTP}", &[]);
+    let route = manifest("HTTPRoute", "both", "spec: {parentRefs: [{name: web}], rules: [{}]}");
+    std::fs::write(folder.path().join("source/both.yaml"), route).unwrap();
+    let table = offline(&folder.path().join("source"));
+    let request = ExplainRequest { method: "GET".into(), url: "http://a.test/".into(), ..Default::default() };
+    for port in [u32::from(HTTP), 9090] {
+        let gateway = table.gateways().next().unwrap().to_string();
+        let failed = Bound { gateway, port, error: "in use".into(), ..Default::default() };
+        let details = explain_url(&table, &Sender::default(), &[failed], &request).unwrap().details;
+        assert_eq!(Vec::from_iter(details.iter().map(|it| it.bind_error.as_str())), ["", "in use"]);
+    }
 }

@@ -103,7 +103,7 @@ fn applied(report: PolicyReport) -> Option<pb::AppliedPolicies> {
 /// The method, URL or a header is invalid.
 pub fn explain(table: &Table, request: &pb::ExplainRequest) -> Result<pb::ExplainResponse, http::Error> {
     let client = Client::of(table, request).unwrap_or_default();
-    Ok(explain_for(table, &Sender::default(), &[], client, parts(request)?, &request.gateway)
+    Ok(explain_for(table, &Sender::default(), &[], client, parts(request)?, &request.gateway, false)
         .response
         .unwrap_or_default())
 }
@@ -113,7 +113,22 @@ pub fn explain(table: &Table, request: &pb::ExplainRequest) -> Result<pb::Explai
 /// # Errors
 /// The method, the URL, a header or the client is invalid.
 pub fn explain_with(table: &Table, peer: &Sender, request: &pb::ExplainRequest) -> Result<pb::ExplainResponse, String> {
-    Ok(explain_url(table, peer, &[], request)?.response.unwrap_or_default())
+    explain_at_sockets(table, peer, &[], request)
+}
+
+/// Like [`explain_with`]. The URL may have the port of one of `sockets`.
+///
+/// # Errors
+/// The method, the URL, a header or the client is invalid.
+pub fn explain_at_sockets(
+    table: &Table,
+    peer: &Sender,
+    sockets: &[pb::Bound],
+    request: &pb::ExplainRequest,
+) -> Result<pb::ExplainResponse, String> {
+    let parts = parts(request).map_err(|error| error.to_string())?;
+    let client = Client::of(table, request)?;
+    Ok(explain_for(table, peer, sockets, client, parts, &request.gateway, false).response.unwrap_or_default())
 }
 
 /// Like [`explain_with`], with the results of redirects and rewrites. The URL may have the port of one of `sockets`.
@@ -127,7 +142,7 @@ pub fn explain_url(
     request: &pb::ExplainRequest,
 ) -> Result<pb::ExplainUrlResponse, String> {
     let parts = parts(request).map_err(|error| error.to_string())?;
-    Ok(explain_for(table, peer, sockets, Client::of(table, request)?, parts, &request.gateway))
+    Ok(explain_for(table, peer, sockets, Client::of(table, request)?, parts, &request.gateway, true))
 }
 
 /// A sort key that puts first the Gateway with the most specific host, then one with a matching rule, then one at
@@ -164,6 +179,7 @@ fn explain_for(
     client: Client,
     parts: request::Parts,
     gateway: &str,
+    traces: bool,
 ) -> pb::ExplainUrlResponse {
     let sender = Sender { address: client.address, ..peer.clone() };
     let mut response = pb::ExplainResponse { client: client.description, ..pb::ExplainResponse::default() };
@@ -172,12 +188,12 @@ fn explain_for(
     let is_asked = |socket: &pb::Bound| socket.address.parse::<SocketAddr>().is_ok_and(|it| Some(it.port()) == asked);
     let is_bound = |key: &Key, port: u16| sockets_of(sockets, key, port).into_iter().any(is_asked);
     let table = client.table.as_ref().unwrap_or(table);
-    match table.explain_in_detail(&sender, parts, |key| is_meant(key, gateway), is_bound) {
+    match table.explain_in_detail(&sender, parts, |key| is_meant(key, gateway), is_bound, traces) {
         Ok(explained) => {
             let mut all = Vec::from_iter(
                 explained.into_iter().map(|one| (details(&one, sockets), explanation_to_proto(one.route))),
             );
-            all.sort_by_cached_key(|(_, explained)| relevance(explained));
+            all.sort_by_cached_key(|(details, explained)| (relevance(explained), !details.bind_error.is_empty()));
             (detailed.details, response.explained) = all.into_iter().unzip();
         }
         Err(refused) => {

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use meshgate_core::compile::KEY_GENERATION_ANNOTATION;
 use meshgate_identity::{MeshCa, RunDir, SealingRoot};
 use parking_lot::Mutex;
 
 use crate::kubernetes::bootstrap::{Bootstrap, CA_SECRET};
 
-const ANNOTATION: &str = "meshgate.dev/key-generation";
 /// The file in the run folder that stands for the annotation.
 const FILE: &str = "key-generation";
 
@@ -59,7 +59,7 @@ impl SealingKeySource {
     pub(super) fn name(&self) -> String {
         match &self.store {
             Store::File(path) => path.display().to_string(),
-            Store::Cluster(_) => format!("the annotation {ANNOTATION} of Secret {CA_SECRET}"),
+            Store::Cluster(_) => format!("the annotation {KEY_GENERATION_ANNOTATION} of Secret {CA_SECRET}"),
         }
     }
 
@@ -98,7 +98,7 @@ impl SealingKeySource {
                 Err(error) if error.kind() == ErrorKind::NotFound => Ok(String::new()),
                 result => Ok(String::from_utf8_lossy(&result?).into_owned()),
             },
-            Store::Cluster(api) => Ok(api.ca_annotation(ANNOTATION).await?.unwrap_or_default()),
+            Store::Cluster(api) => Ok(api.ca_annotation(KEY_GENERATION_ANNOTATION).await?.unwrap_or_default()),
         }
     }
 }

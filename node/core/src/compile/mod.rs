@@ -32,12 +32,12 @@ mod world;
 
 #[doc(hidden)]
 pub use crate::compat::compile::*;
-pub use diagnostics::codes;
 pub use diagnostics::status::{Condition, ListenerStatus, ObjectStatus, ParentStatus};
+pub use diagnostics::{code_groups, codes};
 pub use gateway::features;
 pub use gateway::listeners::served_name;
 pub use incremental::compiler::Compiler;
-pub use incremental::compiler::details::ObjectDetail;
+pub use incremental::compiler::details::{ObjectDetail, reference};
 pub use incremental::compiler::policy_summary::PolicySummary;
 pub use incremental::compiler::serving::RouteSocket;
 pub use ingress_class::older_peers::is_for_older_peers;
@@ -52,6 +52,9 @@ use std::sync::Arc;
 use crate::intent::{Finding, Infrastructure, Object, ObjectRef, ObjectRejection, ServiceParameters};
 use crate::sanitize::Cidr;
 use crate::snapshot::{GatewayAddress, Key, Resource};
+
+/// The annotation of the CA's Secret that names the generation of the sealing keys.
+pub const KEY_GENERATION_ANNOTATION: &str = "meshgate.dev/key-generation";
 
 /// The compiler's configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -52,7 +52,12 @@ async fn a_rejected_request_keeps_its_method_host_and_path_and_no_secret() {
     assert_eq!(next_event(&mut of_host).await, "431 POST s/a");
 
     let mut all = tap(&mesh, "");
-    for (request, expected) in [("AUTH secret\r\n\r\n", "400  "), ("PUT /a HTTP/1.1\n\nhost: body\n", "400 PUT /a")] {
+    for (request, expected) in [
+        ("PUT http://user:pa?ss@h/ HTTP/1.1\r\nbad name: x\r\n\r\n", "400 PUT "),
+        ("PUT http://user:pa/ss@h HTTP/1.1\r\nbad name: x\r\n\r\n", "400 PUT "),
+        ("AUTH secret\r\n\r\n", "400  "),
+        ("PUT /a HTTP/1.1\n\nhost: body\n", "400 PUT /a"),
+    ] {
         raw(address, request.as_bytes()).await;
         assert_eq!(next_event(&mut all).await, expected);
     }

@@ -41,7 +41,11 @@ pub(super) async fn list(
     for listener in gateways.iter_mut().flat_map(|gateway| &mut gateway.listeners) {
         listener.sockets.sort_by(|a, b| a.node.cmp(&b.node));
     }
-    super::unserved::add(&service.state.context, &request.namespace, &mut gateways).await;
+    if let Err(leader) = super::unserved::add(&service.state.context, &request.namespace, &mut gateways).await
+        && missing.iter().all(|it| it.node != leader.node)
+    {
+        missing.push(leader);
+    }
     Ok(pb::ListGatewaysResponse { head: Some(head_to_proto(applied.id())), gateways, missing: by_node(missing) })
 }
 

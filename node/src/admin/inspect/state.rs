@@ -15,6 +15,7 @@ use tokio::sync::{Semaphore, watch};
 use crate::admin::certificates::CertificateInventory;
 use crate::admin::edits::EditLog;
 use crate::admin::mesh_health::{self, PeersUp};
+use crate::admin::traffic::deleted::DeletedNodes;
 use crate::admin::{AdminContext, peers};
 
 /// The most reports that a peer builds at a time.
@@ -80,7 +81,9 @@ impl NodeState {
         // Only dead gateways are remembered for longer than gossip remembers them.
         let peers_up = self.peers_up.borrow().clone();
         let forgotten = peers_up.keys().filter(|node| members.node(node).is_none());
-        let nodes: BTreeSet<&NodeName> = nodes.chain(forgotten).chain(own.then_some(&self.context.node)).collect();
+        let deleted = DeletedNodes::of(&self.context);
+        let nodes = nodes.chain(forgotten).filter(|node| !deleted.explain(node, members.node(node)));
+        let nodes: BTreeSet<&NodeName> = nodes.chain(own.then_some(&self.context.node)).collect();
         nodes.into_iter().cloned().collect()
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use meshgate_control::status_store::StatusReader;
-use meshgate_core::compile::{ObjectStatus, codes, served_name};
+use meshgate_core::compile::{ObjectStatus, code_groups, served_name};
 use meshgate_core::intent::{Finding, ObjectKind, ObjectRef, Severity};
 use meshgate_proto::admin as pb;
 
@@ -20,7 +20,9 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 pub(in crate::admin) fn report(store: &StatusReader) -> pb::ListGatewaysResponse {
     let findings = store.findings();
     let mut by_object: BTreeMap<&ObjectRef, Vec<&Finding>> = BTreeMap::new();
-    for finding in findings.iter().filter(|it| it.severity == Severity::Error || it.code == codes::CLASS_NOT_FOUND.id) {
+    for finding in
+        findings.iter().filter(|it| it.severity == Severity::Error || code_groups::UNATTACHED.contains(&it.code))
+    {
         if let Some(object) = &finding.object {
             by_object.entry(object).or_default().push(finding);
         }
@@ -63,12 +65,20 @@ fn listeners(status: &ObjectStatus, errors: &[&Finding]) -> Vec<pb::ListenerInfo
     listeners.collect()
 }
 
-/// Adds what `gateways` lacks. Without a leader, or with one that lacks the call, it adds nothing.
-pub(super) async fn add(context: &AdminContext, namespace: &str, gateways: &mut Vec<pb::GatewayInfo>) {
-    let response: pb::ListGatewaysResponse = match context.leader_service() {
-        Some(service) => service.unserved(),
-        None => ask_leader(context, UNSERVED, Vec::new(), LEADER_TIMEOUT).await.unwrap_or_default(),
+/// Adds what `gateways` lacks. The error names the leader, if it could not be asked.
+pub(super) async fn add(
+    context: &AdminContext,
+    namespace: &str,
+    gateways: &mut Vec<pb::GatewayInfo>,
+) -> Result<(), pb::MissingNode> {
+    let response: Option<pb::ListGatewaysResponse> = match context.leader_service() {
+        Some(service) => service.compiled().await.is_ok().then(|| service.unserved()),
+        None => ask_leader(context, UNSERVED, Vec::new(), LEADER_TIMEOUT).await.ok(),
     };
+    let response = response.ok_or_else(|| pb::MissingNode {
+        node: context.leader_claim().map_or_else(|| "the leader".to_owned(), |claim| claim.node.to_string()),
+        problem: "did not report the rejected listeners".to_owned(),
+    })?;
     for mut declared in response.gateways.into_iter().filter(|it| namespace.is_empty() || it.namespace == namespace) {
         match gateways.iter_mut().find(|it| it.namespace == declared.namespace && it.name == declared.name) {
             Some(served) => {
@@ -78,4 +88,5 @@ pub(super) async fn add(context: &AdminContext, namespace: &str, gateways: &mut 
             None => gateways.push(declared),
         }
     }
+    Ok(())
 }

@@ -14,14 +14,14 @@ use crate::admin::AdminContext;
 const EXPLAINS_FOR: u64 = 1_200;
 
 /// The deletions that the leader has published.
-pub(super) struct DeletedNodes {
+pub(in crate::admin) struct DeletedNodes {
     records: BTreeSet<RemovedNode>,
     /// Unix seconds.
     now: u64,
 }
 
 impl DeletedNodes {
-    pub(super) fn of(context: &AdminContext) -> Self {
+    pub(in crate::admin) fn of(context: &AdminContext) -> Self {
         let removed = RemovedNodes::default();
         if let Some(applied) = context.current() {
             removed.add_published(&applied.snapshot);
@@ -30,7 +30,7 @@ impl DeletedNodes {
     }
 
     /// Whether the peer has gone with its Node. `member` is `None` if gossip has forgotten it.
-    pub(super) fn explain(&self, node: &NodeName, member: Option<&Member>) -> bool {
+    pub(in crate::admin) fn explain(&self, node: &NodeName, member: Option<&Member>) -> bool {
         let started = member.map_or(0, |member| member.generation / 1_000);
         let since = started.max(self.now.saturating_sub(EXPLAINS_FOR));
         member.is_none_or(|member| !member.alive)

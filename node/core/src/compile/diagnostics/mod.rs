@@ -1,6 +1,7 @@
 //! The compiler's reports to users: finding codes, statuses and conditions.
 
 mod access;
+pub mod code_groups;
 pub mod codes;
 mod node_sets;
 pub(crate) mod reports;

@@ -68,6 +68,11 @@ impl Objects {
         self.kinds.get(&kind).into_iter().flat_map(BTreeMap::values).flat_map(BTreeMap::values)
     }
 
+    /// The namespaces of all valid objects. They may repeat.
+    pub(crate) fn used_namespaces(&self) -> impl Iterator<Item = &str> {
+        self.kinds.values().flatten().filter(|(_, objects)| !objects.is_empty()).map(|(name, _)| &**name)
+    }
+
     /// Returns the rejection of an object's current version, if any.
     pub(crate) fn rejection(&self, kind: ObjectKind, namespace: &str, name: &str) -> Option<&ObjectRejection> {
         // Usually there are none, so avoid allocating the key.

@@ -191,12 +191,12 @@ impl Table {
         parts: request::Parts,
         wanted: impl Fn(&Key) -> bool,
     ) -> Result<Vec<RouteExplanation<'_>>, Refused> {
-        let explained = self.explain_in_detail(sender, parts, wanted, |_, _| false)?;
+        let explained = self.explain_in_detail(sender, parts, wanted, |_, _| false, false)?;
         Ok(explained.into_iter().map(|detailed| detailed.route).collect())
     }
 
     /// Like [`Table::explain_from`], with the results of redirects and rewrites. `is_bound` tells whether a Gateway's
-    /// declared port is bound on the port of the URL.
+    /// declared port is bound on the port of the URL. Without `traces`, those results are left out.
     ///
     /// # Errors
     /// The request is invalid, so every Gateway rejects it before routing ([`sanitize::request`]).
@@ -206,6 +206,7 @@ impl Table {
         parts: request::Parts,
         wanted: impl Fn(&Key) -> bool,
         is_bound: impl Fn(&Key, u16) -> bool,
+        traces: bool,
     ) -> Result<Vec<DetailedExplanation<'_>>, Refused> {
         let sent = Sent::new(parts, sender);
         let entrances = self.entrances(&sent, is_bound).into_iter().filter(|(gateway, _)| wanted(gateway));
@@ -218,7 +219,7 @@ impl Table {
             self.receive(&sent, received.first().map(|(gateway, ..)| *gateway), sent.default_port())?;
         }
         let explained = received.into_iter().filter_map(|(gateway, port, received)| match received {
-            Ok(received) => self.explain_at((gateway, port), &sent, &received),
+            Ok(received) => self.explain_at((gateway, port), &sent, &received, traces),
             Err(refused) => {
                 let reply = (refused.status.as_u16(), refused.reason);
                 Some(DetailedExplanation::plain(rejection((gateway, port), reply, Vec::new())))
@@ -302,6 +303,7 @@ impl Table {
         (gateway, port): (&'t Key, u16),
         sent: &Sent<'_>,
         received: &Received,
+        traces: bool,
     ) -> Option<DetailedExplanation<'t>> {
         if self.node_set(gateway).is_some_and(|set| set.members.is_empty()) {
             return None;
@@ -326,6 +328,9 @@ impl Table {
         let mut served = self.served((gateway, port), &matched, tried, routed.forecast());
         served.policies.policies.extend(routed.deciding.take());
         served.rejected = routed.unrouted.as_ref().and(served.forecast.reply);
+        if !traces {
+            return Some(DetailedExplanation::plain(served));
+        }
         let trace = routed.trace(received.variables(sent, gateway, port, matched.route));
         Some(DetailedExplanation::traced(served, &received.canonical, &trace.branches))
     }

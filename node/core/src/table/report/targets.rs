@@ -31,7 +31,7 @@ pub struct RewrittenRequest {
 }
 
 impl<'t> DetailedExplanation<'t> {
-    /// For a request that meets no filter.
+    /// For a request that meets no filter, or is not traced.
     pub(super) fn plain(route: RouteExplanation<'t>) -> Self {
         Self { route, location: None, rewrites: Vec::new() }
     }

@@ -1,6 +1,6 @@
 //! Reads the method, host and path of a rejected request. It is lenient, so only telemetry may use the result.
 
-use http::{HeaderValue, Method, header, request};
+use http::{HeaderValue, Method, Version, header, request};
 use meshgate_core::table::Table;
 
 use super::Exchange;
@@ -17,6 +17,10 @@ pub(crate) struct RejectedHead {
 impl RejectedHead {
     /// Reads a head that the parser of its HTTP version has accepted.
     pub(crate) fn of_parts(parts: &request::Parts) -> Self {
+        let is_absolute = parts.version < Version::HTTP_2 && parts.uri.authority().is_some();
+        if is_absolute && parts.uri.path_and_query().is_some_and(|rest| may_split_password(rest.as_str().as_bytes())) {
+            return RejectedHead { method: Some(parts.method.clone()), ..Self::default() };
+        }
         let authority = parts.uri.authority().map(|authority| authority.as_str().as_bytes());
         let authority = authority.or_else(|| parts.headers.get(header::HOST).map(HeaderValue::as_bytes));
         RejectedHead {
@@ -30,10 +34,12 @@ impl RejectedHead {
     pub(crate) fn of_input(input: &[u8]) -> Self {
         let mut words = before(input, b"\r\n").split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
         let Some(method) = words.next() else { return Self::default() };
-        let target = before(words.next().unwrap_or_default(), b"?#");
-        let absolute = target.strip_prefix(b"http://").or_else(|| target.strip_prefix(b"https://"));
+        let whole = words.next().unwrap_or_default();
+        let target = before(whole, b"?#");
+        let absolute = whole.strip_prefix(b"http://").or_else(|| whole.strip_prefix(b"https://"));
         let (authority, path) = match absolute {
-            Some(rest) => rest.split_at(before(rest, b"/").len()),
+            Some(rest) if may_split_password(rest) => (b"".as_slice(), b"".as_slice()),
+            Some(rest) => before(rest, b"?#").split_at(before(rest, b"/?#").len()),
             None if target.starts_with(b"/") || target == b"*" => (host_header(input), target),
             None if words.any(|word| word.starts_with(b"HTTP/")) => (host_header(input), b"".as_slice()),
             // The first words of another protocol may be credentials.
@@ -59,6 +65,11 @@ impl Exchange {
             watched.method = head.method;
         }
     }
+}
+
+/// Whether `@` follows the authority of an absolute target. A password may then have ended the authority early.
+fn may_split_password(after_scheme: &[u8]) -> bool {
+    after_scheme.iter().skip(before(after_scheme, b"/?#").len()).any(|byte| *byte == b'@')
 }
 
 /// The bytes up to the first of `ends`.

@@ -35,6 +35,22 @@ impl Compiler {
         objects.of(kind).map(|object| &object.meta.object).chain(rejected).collect()
     }
 
+    /// Whether there is such an object, valid or rejected.
+    pub fn is_declared(&self, name: &ObjectRef) -> bool {
+        self.world.objects.named(name).is_some() || self.world.objects.rejections.contains_key(name)
+    }
+
+    /// The namespaces that have a valid or a rejected object.
+    pub fn used_namespaces(&self) -> BTreeSet<&str> {
+        let rejected = self.world.objects.rejections.keys().map(|name| &*name.namespace);
+        self.world.objects.used_namespaces().chain(rejected).filter(|name| !name.is_empty()).collect()
+    }
+
+    /// The objects that refer to one, which need not exist.
+    pub fn users_of(&self, name: &ObjectRef) -> BTreeSet<&ObjectRef> {
+        self.world.objects.referrers.of(name).collect()
+    }
+
     /// The version of an object that is in use, or else what could be read of a rejected one.
     pub(super) fn declared(&self, name: &ObjectRef) -> Option<&Object> {
         let objects = &self.world.objects;
@@ -133,12 +149,13 @@ impl Details {
     }
 }
 
-fn reference(kind: &str, namespace: &str, name: &str) -> String {
+/// Like [`ObjectRef::reference`], for any kind.
+pub fn reference(kind: &str, namespace: &str, name: &str) -> String {
     let separator = if namespace.is_empty() { "" } else { "/" };
     format!("{}/{namespace}{separator}{name}", kind.to_ascii_lowercase())
 }
 
-fn parent(parent: &ParentRef, namespace: &str) -> String {
+pub(super) fn parent(parent: &ParentRef, namespace: &str) -> String {
     if parent.name == DEFAULT_GATEWAYS {
         return "the default Gateways".to_owned();
     }

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use super::details::{parent, reference};
 use super::{Compiler, route};
 use crate::compile::gateway::parameters;
 use crate::compile::objects::attached;
 use crate::compile::route::routes;
 use crate::intent::{Object, ObjectKind, ObjectRef, PolicyTarget, Spec};
-use crate::snapshot::{AuthorizationTarget, Key, Kind, LabelSelector, Listener, Resource};
+use crate::snapshot::{AuthorizationTarget, Key, Kind, LabelSelector, Resource};
 
 /// A policy of any kind. It has no secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -56,12 +57,23 @@ impl Compiler {
             let reasons: Option<Vec<String>> = gateways.map(|gateway| self.missing_or_unserved(&gateway)).collect();
             summary.why_inactive = reasons.map(|reasons| reasons.join("; "));
         }
-        if name.kind == ObjectKind::RoutePolicy
-            && matches!(self.resources.get(&attached::policy_key(name)), Some(Resource::RoutePolicy(it)) if it.broken)
-        {
+        if name.kind == ObjectKind::RoutePolicy && self.is_closed(&attached::policy_key(name)) {
             summary.effects = vec!["closes its targets".to_owned()];
         }
         summary
+    }
+
+    /// The plain form of a policy with extensions may be closed only for older peers, so the complete form decides.
+    fn is_closed(&self, policy: &Key) -> bool {
+        let complete = self.extended.get(policy).map(|extended| &**extended.resource());
+        matches!(complete.or_else(|| self.resources.get(policy)), Some(Resource::RoutePolicy(it)) if it.broken)
+    }
+
+    /// The ancestors for which a policy is accepted, as references.
+    pub fn accepting_ancestors(&self, name: &ObjectRef) -> Vec<String> {
+        let ancestors = self.reports.status(name).into_iter().flat_map(|status| &status.parents);
+        let accepting = ancestors.filter(|it| self.refusal(name, &it.scope).is_none());
+        accepting.map(|it| parent(&it.reference, &name.namespace)).collect()
     }
 
     /// The policies that apply to an object, also through its Gateways, its backends and their pods.
@@ -121,13 +133,6 @@ impl Compiler {
         keys
     }
 
-    fn served_listeners(&self, gateway: &Key) -> &[Listener] {
-        match self.resources.get(gateway) {
-            Some(Resource::Gateway(gateway)) => gateway.listeners.as_slice(),
-            _ => &[],
-        }
-    }
-
     /// A pod itself, or the pods that a Service selects.
     fn pods_behind(&self, name: &ObjectRef) -> Vec<&Object> {
         let Some(object) = self.declared(name) else { return Vec::new() };
@@ -142,7 +147,7 @@ impl Compiler {
     }
 }
 
-fn has_rules(name: &ObjectRef) -> bool {
+pub(super) fn has_rules(name: &ObjectRef) -> bool {
     name.kind.is_route() || name.kind == ObjectKind::Ingress
 }
 
@@ -186,7 +191,7 @@ fn targets(policy: &Object) -> Vec<PolicyTarget> {
 
 fn target_text(target: &PolicyTarget, namespace: &str) -> String {
     let section = target.section.as_ref().map(|section| format!("#{section}")).unwrap_or_default();
-    format!("{}/{namespace}/{}{section}", target.kind.to_ascii_lowercase(), target.name)
+    format!("{}{section}", reference(&target.kind, namespace, &target.name))
 }
 
 fn effects(object: &Object) -> Vec<String> {

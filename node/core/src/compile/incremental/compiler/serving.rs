@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::policy_summary::has_rules;
 use super::{Compiler, route};
 use crate::compile::diagnostics::status::{ACCEPTED, PROGRAMMED};
 use crate::compile::gateway::gateways;
@@ -10,7 +11,7 @@ use crate::compile::objects::certificates;
 use crate::compile::route::{policies, routes};
 use crate::compile::{MESH_CONTROLLER, codes};
 use crate::intent::{Ingress, IngressClass, Meta, Object, ObjectKind, ObjectRef, Spec};
-use crate::snapshot::{Key, Kind, Resource};
+use crate::snapshot::{Key, Kind, Listener, Resource};
 
 /// A socket through which a route is served.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,18 +80,51 @@ impl Compiler {
             let listeners = self.world.classes.get(&gateway_key(class)).into_iter().flat_map(|it| &it.listeners);
             return listeners.map(|it| RouteSocket { gateway: gateway_key(class), port: Some(it.port) }).collect();
         }
-        let is_route = name.kind.is_route() || name.kind == ObjectKind::Ingress;
-        let compiled = self.resources.get(&routes::key(name)).and_then(route).filter(|_| is_route);
+        let compiled = self.resources.get(&routes::key(name)).and_then(route).filter(|_| has_rules(name));
         let sockets = compiled.into_iter().flat_map(|route| &route.attachments).map(|attachment| {
-            let listeners = match self.resources.get(&attachment.gateway) {
-                Some(Resource::Gateway(gateway)) => gateway.listeners.as_slice(),
-                _ => &[],
-            };
+            let listeners = self.served_listeners(&attachment.gateway);
             let port = listeners.iter().find(|listener| listener.name == attachment.listener).map(|found| found.port);
             let port = port.filter(|port| listeners.iter().any(|other| other.port != *port));
             RouteSocket { gateway: attachment.gateway.clone(), port }
         });
         sockets.collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    /// Why some requests for a served route or Ingress fail. Empty for other objects.
+    pub fn route_problems(&self, name: &ObjectRef) -> Vec<String> {
+        let Some(object) = self.world.objects.named(name).filter(|_| has_rules(name)) else { return Vec::new() };
+        let mut problems = self.unserved_listeners(&routes::key(name));
+        let empty = BTreeSet::from_iter(object.refers_to()).into_iter().filter(|it| self.lacks_endpoints(it));
+        problems.extend(empty.map(|service| format!("{} has no ready endpoint", service.reference())));
+        problems
+    }
+
+    fn lacks_endpoints(&self, service: &ObjectRef) -> bool {
+        let objects = &self.world.objects;
+        let has_ready = |slice: &Object| match &slice.spec {
+            Spec::EndpointSlice(slice) => {
+                slice.service.as_deref() == Some(&*service.name) && slice.endpoints.iter().any(|it| it.ready)
+            }
+            _ => false,
+        };
+        matches!(objects.named(service).map(|it| &it.spec), Some(Spec::Service(it)) if it.external_name.is_none())
+            && !objects.in_namespace(ObjectKind::EndpointSlice, &service.namespace).any(has_ready)
+    }
+
+    fn unserved_listeners(&self, key: &Key) -> Vec<String> {
+        let listeners = self.units.get(key).into_iter().flat_map(|unit| &unit.attached);
+        let reasons = listeners.filter_map(|(owner, listener)| {
+            let why = self.refusal(owner, listener)?;
+            Some(format!("listener {listener} of {owner} is not served: {why}"))
+        });
+        reasons.collect()
+    }
+
+    pub(super) fn served_listeners(&self, gateway: &Key) -> &[Listener] {
+        match self.resources.get(gateway) {
+            Some(Resource::Gateway(gateway)) => gateway.listeners.as_slice(),
+            _ => &[],
+        }
     }
 
     /// The first condition that says why an object, or its listener or parent `scope`, is not served.
@@ -141,13 +175,7 @@ impl Compiler {
         if self.resources.contains_key(&key) {
             return None;
         }
-        let listeners = self.units.get(&key).into_iter().flat_map(|unit| &unit.attached);
-        let mut reasons: Vec<String> = listeners
-            .filter_map(|(owner, listener)| {
-                let why = self.refusal(owner, listener)?;
-                Some(format!("listener {listener} of {owner} is not served: {why}"))
-            })
-            .collect();
+        let mut reasons = self.unserved_listeners(&key);
         if reasons.is_empty() {
             let parents = object.spec.as_route()?.parents.iter().filter_map(|parent| {
                 let kind =
