@@ -228,8 +228,9 @@ fn a_deny_for_a_method_ends_the_streams_whose_header_asks_for_it() {
     mesh.apply(&[mesh.deny("pod", "{methods: [DELETE]}")]);
     mesh.assert_only_first_ends(passed_on, &removed_by_the_route);
     let harmless = mesh.open_stream("x-http-method: PUT");
-    let spec = "spec: {targetRefs: [{kind: Gateway, name: web}], action: DENY, rules: [{httpAttributes: {methods: [DELETE]}}]}";
-    mesh.apply(&[manifest("AuthorizationPolicy", "gateway", spec)]);
+    let rule = format!("{{networkAttributes: {{ports: [{HTTP}]}}, httpAttributes: {{methods: [DELETE]}}}}");
+    let spec = format!("spec: {{targetRefs: [{{kind: Gateway, name: web}}], action: DENY, rules: [{rule}]}}");
+    mesh.apply(&[manifest("AuthorizationPolicy", "gateway", &spec)]);
     mesh.assert_only_first_ends(removed_by_the_route, &harmless);
 }
 

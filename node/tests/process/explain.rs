@@ -293,18 +293,18 @@ fn explain_gives_the_status_that_the_client_gets() {
     assert!(replies.split(", ").all(|reply| certain.contains(reply)), "{certain:?}");
     // A login always names the redirect that a browser would get, too.
     assert!(possible.contains("401 login_required"), "{possible:?}");
-    peer.runtime.block_on(assert_bound_port_is_explained(&peer));
 }
 
-/// A URL with the port that a listener is bound on leads to that listener.
-async fn assert_bound_port_is_explained(peer: &Administered) {
-    let mut client = peer.client.clone();
-    let bound = client.get_status(GetStatusRequest {}).await.unwrap().into_inner().bound;
-    let address = &bound.iter().find(|bound| bound.port == 80).unwrap().address;
-    assert!(address.ends_with(":18080"), "{address}");
-    let request = ExplainRequest { method: "GET".into(), url: format!("http://{address}/"), ..Default::default() };
-    let explained = client.explain(request).await.unwrap().into_inner().explained;
-    assert!(explained.iter().any(|it| it.port == 80), "{explained:?}");
+#[test]
+fn the_port_that_a_listener_is_bound_on_leads_to_it() {
+    let folder = tempfile::tempdir().unwrap();
+    declare(folder.path(), "{name: low, port: 80, protocol: HTTP}", &[]);
+    let table = offline(&folder.path().join("source"));
+    let gateway = table.gateways().next().unwrap().to_string();
+    let bound = Bound { gateway, port: 80, address: "127.0.0.1:10080".into(), ..Default::default() };
+    let request = ExplainRequest { method: "GET".into(), url: "http://a.test:10080/".into(), ..Default::default() };
+    let listeners = |bound: &[Bound]| explain_url(&table, &Sender::default(), bound, &request).unwrap().details.len();
+    assert_eq!([listeners(&[]), listeners(&[bound])], [0, 1]);
 }
 
 #[test]
