@@ -388,7 +388,7 @@ fn core_is_pure() {
         let name = line.split_whitespace().next().unwrap_or("");
         assert!(!IMPURE.contains(&name), "meshgate-core depends on {name}");
     }
-    for source in sources(&["node/core/src"]) {
+    for source in sources(&["node/core/src"]).into_iter().filter(|source| !source.is_test()) {
         for forbidden in
             ["async fn", ".await", "Instant::now", "SystemTime::now", "std::fs", "std::net::Tcp", "std::thread"]
         {

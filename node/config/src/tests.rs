@@ -1,3 +1,5 @@
+//! Reading and validating a peer's configuration.
+
 use meshgate_core::compile::TARGET_PORTS;
 
 use super::*;

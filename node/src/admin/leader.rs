@@ -19,7 +19,7 @@ use meshgate_replica::replicate::{BindError, Follower, Followers, ForwardError, 
 use prost::Message;
 use tokio::sync::watch;
 
-use super::inspect::unserved::{self, UNSERVED};
+use super::unserved::{self, UNSERVED};
 use super::{count, head_to_proto};
 
 #[doc(hidden)]

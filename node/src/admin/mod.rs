@@ -26,6 +26,7 @@ mod table_findings;
 #[cfg(test)]
 mod testing;
 pub(crate) mod traffic;
+mod unserved;
 
 #[doc(hidden)]
 pub use crate::compat::admin::*;

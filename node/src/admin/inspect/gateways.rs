@@ -41,7 +41,7 @@ pub(super) async fn list(
     for listener in gateways.iter_mut().flat_map(|gateway| &mut gateway.listeners) {
         listener.sockets.sort_by(|a, b| a.node.cmp(&b.node));
     }
-    if let Err(leader) = super::unserved::add(&service.state.context, &request.namespace, &mut gateways).await
+    if let Err(leader) = crate::admin::unserved::add(&service.state.context, &request.namespace, &mut gateways).await
         && missing.iter().all(|it| it.node != leader.node)
     {
         missing.push(leader);

@@ -10,7 +10,6 @@ mod nodes;
 mod plaintext;
 mod state;
 mod tunnels;
-pub(super) mod unserved;
 
 use std::sync::Arc;
 

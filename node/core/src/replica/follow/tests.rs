@@ -1,3 +1,5 @@
+//! How a follower applies what it receives.
+
 use super::*;
 
 fn id(rev: u64) -> SnapshotId {

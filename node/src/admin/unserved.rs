@@ -12,12 +12,12 @@ use crate::admin::AdminContext;
 use crate::admin::fan_out::ask_leader;
 
 /// The name of the forwarded call.
-pub(in crate::admin) const UNSERVED: &str = "unserved-listeners";
+pub(super) const UNSERVED: &str = "unserved-listeners";
 /// Short, because the listing must also work without a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// On the leader: the Gateways that have errors, each with the listeners that those may have removed.
-pub(in crate::admin) fn report(store: &StatusReader) -> pb::ListGatewaysResponse {
+pub(super) fn report(store: &StatusReader) -> pb::ListGatewaysResponse {
     let findings = store.findings();
     let mut by_object: BTreeMap<&ObjectRef, Vec<&Finding>> = BTreeMap::new();
     for finding in
