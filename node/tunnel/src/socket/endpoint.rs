@@ -66,7 +66,9 @@ const MAX_ACK_DELAY: Duration = Duration::from_millis(1);
 /// take reordering for loss, and quinn does not adapt them.
 const REORDERED_PACKETS: u32 = 32;
 const REORDERED_ROUND_TRIPS: f32 = 1.5;
-const INITIAL_RTT: Duration = Duration::from_millis(5);
+/// Much less makes a handshake with a busy peer time out several times. Each doubles the wait for a retransmission until
+/// the handshake ends, and a request that was sent meanwhile waits that long.
+const INITIAL_RTT: Duration = Duration::from_millis(30);
 /// Keeps an unused connection open. One that matters is [probed](crate::liveness) more often.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// Idle timeout of a connection. Liveness detection moves new streams elsewhere much earlier.
