@@ -1,5 +1,6 @@
 """Scenarios of `ambient` in which a workload must behave as on the plain network. Each also runs without the label, as a control."""
 
+import json
 import re
 from collections.abc import Iterator
 
@@ -39,18 +40,20 @@ def namespaces(lab: Lab, name: str) -> Iterator[tuple[str, Namespace]]:
             yield title, space
 
 
-def expose(pod: Pod, port: int, target: int | None = None) -> None:
-    """Creates a Service of the pod's name, and waits until kube-proxy on node1, or its replacement, has its endpoint."""
-    space = pod.namespace
-    space.expose(pod.name, pod.name, port, target)
-    address = pod.wait().addresses()[0]
-    if space.lab.has_kube_proxy:
-        listing = "nft list ruleset; iptables-save"
-        endpoint = f"{address}:{target or port}"
-    else:
-        listing = "curl --silent --unix-socket /var/run/cilium/cilium.sock http://localhost/v1/service"
-        endpoint = f'"{address}"'
-    until(f"node1 knows the endpoint {endpoint}", lambda: endpoint in space.lab.cluster("enter", "node1", "sh", "-c", listing, check=False), 60, 0.5)
+def expose(pod: Pod, port: int, target: int | None = None, name: str | None = None) -> str:
+    """Creates a Service, by default of the pod's name. Returns its address once node1 sends its traffic to the pod."""
+    def is_programmed() -> bool:
+        if lab.has_kube_proxy:
+            return endpoint in lab.cluster("enter", "node1", "sh", "-c", "nft list ruleset; iptables-save", check=False)
+        # The agent's API lists an endpoint before the BPF map has it.
+        slots = json.loads(lab.cluster("enter", "node1", lab.bin / "cilium-dbg", "bpf", "lb", "list", "-o", "json"))
+        return any(endpoint in str(backends) for service, backends in slots.items() if service.startswith(f"{address}:{port}/TCP"))
+
+    lab = pod.namespace.lab
+    address = pod.namespace.expose(name or pod.name, pod.name, port, target)[0]
+    endpoint = f"{pod.wait().addresses()[0]}:{target or port}"
+    until(f"node1 knows the endpoint {endpoint}", is_programmed, 60, 0.5)
+    return address
 
 
 def hooks(lab: Lab, report: Report) -> None:
@@ -102,4 +105,4 @@ def failover(lab: Lab, report: Report) -> None:
             psql = f"psql -At 'host={first},up user=test dbname=postgres connect_timeout=5' -c 'select 6 * 7'"
             lines = client.run("bash", "-c", f"for _ in {{1..{PSQL_CALLS}}}; do {psql}; done")[1].splitlines()
             report.holds(f"{title}: psql goes on from {what} to its second host, {lines.count('42')} times of {PSQL_CALLS}",
-                         lines.count("42") == PSQL_CALLS, next((line for line in lines if line != "42"), ""))
+                         lines.count("42") == PSQL_CALLS, "; ".join(sorted(set(lines) - {"42"})))
