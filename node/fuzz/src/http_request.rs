@@ -4,20 +4,24 @@
 //! - No accepted request exceeds a limit.
 //! - A request that passes `sanitize` has the body length that it declares. Encoded for an upstream, it parses as
 //!   exactly one request with the same content, so nothing can be smuggled inside it.
+//! - What telemetry reads from a rejected head is short and printable, and has no password, query or body in it.
+//! - Removing the login cookies leaves exactly the other cookies.
 
 use std::net::Ipv4Addr;
 
-use http::Response;
 use http::header::CONTENT_LENGTH;
-use meshgate_core::sanitize;
+use http::{Response, request};
+use meshgate_core::{credential, sanitize};
 use meshgate_http::h1::{MAX_FIELDS, MAX_HEAD, MAX_TARGET};
 
 use crate::http_peer::{self, ParsedRequest, field_bytes, without_framing};
+use crate::rejected_head;
 use crate::stream::{Stream, long_seed, seed};
 
 /// Checks one input.
 pub fn check(input: &[u8]) {
     let Some(stream) = Stream::from_input(input) else { return };
+    rejected_head::check_input(&stream.bytes);
     let [whole, split] = [stream.whole(), stream.split()].map(|reads| http_peer::serve(reads, Response::default()));
     assert_eq!((whole.requests.len(), whole.rejected), (split.requests.len(), split.rejected));
     for (request, other) in whole.requests.iter().zip(&split.requests) {
@@ -26,10 +30,25 @@ pub fn check(input: &[u8]) {
         assert_eq!((&head.headers, body), (&other.head.headers, &other.body));
         assert!(head.uri.path().len() <= MAX_TARGET);
         assert!(head.headers.keys_len() <= MAX_FIELDS && field_bytes(&head.headers) <= MAX_HEAD);
+        rejected_head::check_parts(head);
+        check_cookies(head);
         if body.complete {
             check_forwarding(request);
         }
     }
+}
+
+fn check_cookies(head: &request::Parts) {
+    let is_login = |name: &[u8]| {
+        let has_prefix = |kind: &str| {
+            ["", "__Host-", "__Secure-"].iter().any(|prefix| name.starts_with(format!("{prefix}{kind}").as_bytes()))
+        };
+        has_prefix(credential::SESSION_COOKIE) || has_prefix(credential::STATE_COOKIE)
+    };
+    let mut stripped = head.clone();
+    credential::remove_login_cookies(&mut stripped.headers);
+    let others = Vec::from_iter(credential::cookies(head).filter(|(name, _)| !is_login(name)));
+    assert_eq!(Vec::from_iter(credential::cookies(&stripped)), others);
 }
 
 fn check_forwarding(ParsedRequest { head, body }: &ParsedRequest) {
@@ -66,6 +85,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
         seed("POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n2;x\r\nab\r\n0\r\nA: b\r\n\r\n"),
         seed("GET / HTTP/1.1\r\nHost: a\r\nConnection: upgrade, te\r\nUpgrade: websocket\r\nTE: trailers\r\n\r\n"),
         seed(format!("GET / HTTP/1.1\r\nHost: a\r\n{}\r\n", "A:\r\n".repeat(MAX_FIELDS - 1))),
+        seed("GET https://user:pa/ss@A.:1/b?c#d HTTP/1.1\r\nHost: user@[::1]:80\r\n\r\n"),
+        seed("GET / HTTP/1.1\r\nHost: a\r\nCookie: a = b;; __Host-meshgate-login-c=d\r\nCookie: e=f=g; h\r\n\r\n"),
         long_seed("GET /", MAX_HEAD - 27, " HTTP/1.1\r\nHost: a\r\n\r\n"),
         long_seed("GET / HTTP/1.1\r\nA: ", MAX_HEAD - 23, "\r\n\r\n"),
     ]

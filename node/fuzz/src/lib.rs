@@ -15,7 +15,9 @@ pub mod snippet;
 pub mod stored_state;
 pub mod tunnel_frames;
 
+mod cni_json;
 mod http_peer;
+mod rejected_head;
 mod stream;
 mod testdata;
 

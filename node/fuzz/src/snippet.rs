@@ -6,6 +6,7 @@
 //! - Rules that the leader accepts compile on a peer.
 //! - A rewritten path is normalized, and a new query or a `Location` is printable ASCII.
 //! - No variable takes a redirect to another host.
+//! - The first line is also read as an outbound exclusion, which survives being written and parsed again.
 
 use std::net::Ipv4Addr;
 
@@ -15,13 +16,16 @@ use meshgate_core::route_regex::RegexCache;
 use meshgate_core::sanitize::Canonical;
 use meshgate_core::sanitize::path::normalise;
 use meshgate_core::snapshot::rules::{HeaderAction, RequestRules};
-use meshgate_core::snapshot::{Key, Kind, PathMatch};
+use meshgate_core::snapshot::{Key, Kind, OutboundExclusion, PathMatch};
 use meshgate_core::snippet::{Directive, Scope, Variables, parse, read};
 use meshgate_core::template::{RequestVariables, Template};
 
 /// Checks one input.
 pub fn check(input: &[u8]) {
     let Some((target, text)) = str::from_utf8(input).ok().and_then(|input| input.split_once('\n')) else { return };
+    if let Ok(exclusion) = target.parse::<OutboundExclusion>() {
+        assert_eq!(exclusion.to_string().parse::<OutboundExclusion>(), Ok(exclusion));
+    }
     if let Ok(directives) = parse(text) {
         let written = write(&directives);
         assert!(parse(&written).ok().is_none_or(|again| write(&again) == written), "{written}");
@@ -91,6 +95,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
         "//a%2Fb\nset $to $arg_a; if ($to != '') { return 301 https://$host$to; } rewrite (.*) $scheme://b.test$1? permanent;",
         "/\nmore_set_headers -s '200 404' -t text/html 'A: b' 'C*'; proxy_set_header Host $http_a; limit_except GET { deny all; }",
         "/\nsub_filter a b; access_by_lua_block { if a then return '}' end }",
+        "[fd00::/64]:8000-8100/udp\n",
+        "10.20.0.0/16\n",
     ]
     .map(Vec::from)
     .into()

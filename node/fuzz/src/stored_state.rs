@@ -5,6 +5,7 @@
 //! - Whatever the files contain, a loaded state is signed and matches its digests, and the fence covers its epoch.
 //! - A valid base and valid deltas load as exactly the state that they describe. A damaged log never loses the base.
 //! - The small files and every resource that decodes are unchanged after encoding and decoding them again.
+//! - The CNI plugin reads valid JSON as `serde_json` does, and a forged envelope of a secret never opens.
 
 use std::fs;
 use std::path::Path;
@@ -12,6 +13,7 @@ use std::sync::LazyLock;
 
 use bytes::Bytes;
 use meshgate_core::snapshot::{Key, Kind, Resource, SnapshotHeader, SnapshotId};
+use meshgate_identity::open_secret;
 use meshgate_proto::replication::Delta;
 use meshgate_replica::replicate::fuzzing::{self, StoredState};
 use meshgate_wire::{
@@ -19,7 +21,7 @@ use meshgate_wire::{
 };
 use prost::Message as _;
 
-use crate::testdata;
+use crate::{cni_json, testdata};
 
 // The mesh, epoch and key of the golden state folder.
 const MESH: &str = "mesh-1";
@@ -47,6 +49,8 @@ pub fn check(input: &[u8]) {
         [3, deltas @ ..] => in_folder(&|dir| check_log(dir, deltas)),
         [4, content @ ..] => in_folder(&|dir| check_small_files(dir, content)),
         [5, file, content @ ..] => in_folder(&|dir| check_raw_file(dir, usize::from(*file), content)),
+        [6, text @ ..] => cni_json::check(&String::from_utf8_lossy(text)),
+        [7, sealed @ ..] => assert_eq!(open_secret(sealed, &[7; 32]), None),
         _ => {}
     }
 }
@@ -205,6 +209,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
         [&[4][..], &EPOCH.to_be_bytes()].concat(),
         [&[4][..], &leaf].concat(),
         [&[4, 0, 0, 0, 1][..], &leaf].concat(),
+        [&[6][..], br#"{"ips": [{"a": "\"]\n\ud83d\ude00"}, -1.5e3, []], "b": null, "b": true}"#].concat(),
+        [&[7][..], b"meshgate envelope 1\0\x01", &[0; 128]].concat(),
     ]);
     seeds
 }
