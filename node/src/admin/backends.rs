@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use meshgate_proto::admin as pb;
 use meshgate_proto::admin::backends_server::Backends;
-use meshgate_wire::admin_messages;
+use meshgate_wire::admin_messages::{self, Explainer};
 use tonic::{Request, Response, Status};
 
 use super::{AdminContext, head_to_proto};
@@ -51,8 +51,8 @@ fn explain_url(context: &AdminContext, request: &pb::ExplainRequest) -> Result<p
 pub(super) fn explain(context: &AdminContext, request: &pb::ExplainRequest) -> Result<pb::ExplainResponse, Status> {
     let applied = context.configured()?;
     let sockets = context.surroundings.bound();
-    let mut response = admin_messages::explain_at_sockets(&applied.table, &context.sender, &sockets, request)
-        .map_err(|error| invalid(&error))?;
+    let detailed = Explainer::new(&applied.table, &context.sender, &sockets).explain(request);
+    let mut response = detailed.map_err(|error| invalid(&error))?.response.unwrap_or_default();
     response.head = Some(head_to_proto(applied.id()));
     Ok(response)
 }

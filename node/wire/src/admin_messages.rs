@@ -103,9 +103,9 @@ fn applied(report: PolicyReport) -> Option<pb::AppliedPolicies> {
 /// The method, URL or a header is invalid.
 pub fn explain(table: &Table, request: &pb::ExplainRequest) -> Result<pb::ExplainResponse, http::Error> {
     let client = Client::of(table, request).unwrap_or_default();
-    Ok(explain_for(table, &Sender::default(), &[], client, parts(request)?, &request.gateway, false)
-        .response
-        .unwrap_or_default())
+    let detailed =
+        Explainer::new(table, &Sender::default(), &[]).explain_for(client, parts(request)?, &request.gateway);
+    Ok(detailed.response.unwrap_or_default())
 }
 
 /// Explains how a request would be handled. `peer` has the peer's settings; the client is described in `request`.
@@ -113,22 +113,7 @@ pub fn explain(table: &Table, request: &pb::ExplainRequest) -> Result<pb::Explai
 /// # Errors
 /// The method, the URL, a header or the client is invalid.
 pub fn explain_with(table: &Table, peer: &Sender, request: &pb::ExplainRequest) -> Result<pb::ExplainResponse, String> {
-    explain_at_sockets(table, peer, &[], request)
-}
-
-/// Like [`explain_with`]. The URL may have the port of one of `sockets`.
-///
-/// # Errors
-/// The method, the URL, a header or the client is invalid.
-pub fn explain_at_sockets(
-    table: &Table,
-    peer: &Sender,
-    sockets: &[pb::Bound],
-    request: &pb::ExplainRequest,
-) -> Result<pb::ExplainResponse, String> {
-    let parts = parts(request).map_err(|error| error.to_string())?;
-    let client = Client::of(table, request)?;
-    Ok(explain_for(table, peer, sockets, client, parts, &request.gateway, false).response.unwrap_or_default())
+    Ok(Explainer::new(table, peer, &[]).explain(request)?.response.unwrap_or_default())
 }
 
 /// Like [`explain_with`], with the results of redirects and rewrites. The URL may have the port of one of `sockets`.
@@ -141,8 +126,7 @@ pub fn explain_url(
     sockets: &[pb::Bound],
     request: &pb::ExplainRequest,
 ) -> Result<pb::ExplainUrlResponse, String> {
-    let parts = parts(request).map_err(|error| error.to_string())?;
-    Ok(explain_for(table, peer, sockets, Client::of(table, request)?, parts, &request.gateway, true))
+    Explainer { traces: true, ..Explainer::new(table, peer, sockets) }.explain(request)
 }
 
 /// A sort key that puts first the Gateway with the most specific host, then one with a matching rule, then one at
@@ -172,37 +156,57 @@ pub fn explain_backend(table: &Table, request: &pb::ExplainBackendRequest) -> pb
     response
 }
 
-fn explain_for(
-    table: &Table,
-    peer: &Sender,
-    sockets: &[pb::Bound],
-    client: Client,
-    parts: request::Parts,
-    gateway: &str,
+/// Explains requests as one peer would handle them.
+#[derive(Clone, Copy)]
+pub struct Explainer<'a> {
+    table: &'a Table,
+    peer: &'a Sender,
+    sockets: &'a [pb::Bound],
+    /// Whether it also computes the results of redirects and rewrites.
     traces: bool,
-) -> pb::ExplainUrlResponse {
-    let sender = Sender { address: client.address, ..peer.clone() };
-    let mut response = pb::ExplainResponse { client: client.description, ..pb::ExplainResponse::default() };
-    let mut detailed = pb::ExplainUrlResponse::default();
-    let asked = parts.uri.port_u16();
-    let is_asked = |socket: &pb::Bound| socket.address.parse::<SocketAddr>().is_ok_and(|it| Some(it.port()) == asked);
-    let is_bound = |key: &Key, port: u16| sockets_of(sockets, key, port).into_iter().any(is_asked);
-    let table = client.table.as_ref().unwrap_or(table);
-    match table.explain_in_detail(&sender, parts, |key| is_meant(key, gateway), is_bound, traces) {
-        Ok(explained) => {
-            let mut all = Vec::from_iter(
-                explained.into_iter().map(|one| (details(&one, sockets), explanation_to_proto(one.route))),
-            );
-            all.sort_by_cached_key(|(details, explained)| (relevance(explained), !details.bind_error.is_empty()));
-            (detailed.details, response.explained) = all.into_iter().unzip();
-        }
-        Err(refused) => {
-            response.refused = refused.status.as_u16().into();
-            refused.reason.clone_into(&mut response.reason);
-        }
+}
+
+impl<'a> Explainer<'a> {
+    /// `peer` has the peer's settings. A URL may have the port of one of `sockets`.
+    pub fn new(table: &'a Table, peer: &'a Sender, sockets: &'a [pb::Bound]) -> Self {
+        Self { table, peer, sockets, traces: false }
     }
-    detailed.response = Some(response);
-    detailed
+
+    /// Explains one request. Use [`explain_url`] for the results of redirects and rewrites.
+    ///
+    /// # Errors
+    /// The method, the URL, a header or the client is invalid.
+    pub fn explain(self, request: &pb::ExplainRequest) -> Result<pb::ExplainUrlResponse, String> {
+        let parts = parts(request).map_err(|error| error.to_string())?;
+        Ok(self.explain_for(Client::of(self.table, request)?, parts, &request.gateway))
+    }
+
+    fn explain_for(self, client: Client, parts: request::Parts, gateway: &str) -> pb::ExplainUrlResponse {
+        let Self { table, peer, sockets, traces } = self;
+        let sender = Sender { address: client.address, ..peer.clone() };
+        let mut response = pb::ExplainResponse { client: client.description, ..pb::ExplainResponse::default() };
+        let mut detailed = pb::ExplainUrlResponse::default();
+        let asked = parts.uri.port_u16();
+        let is_asked =
+            |socket: &pb::Bound| socket.address.parse::<SocketAddr>().is_ok_and(|it| Some(it.port()) == asked);
+        let is_bound = |key: &Key, port: u16| sockets_of(sockets, key, port).into_iter().any(is_asked);
+        let table = client.table.as_ref().unwrap_or(table);
+        match table.explain_in_detail(&sender, parts, |key| is_meant(key, gateway), is_bound, traces) {
+            Ok(explained) => {
+                let mut all = Vec::from_iter(
+                    explained.into_iter().map(|one| (details(&one, sockets), explanation_to_proto(one.route))),
+                );
+                all.sort_by_cached_key(|(details, explained)| (relevance(explained), !details.bind_error.is_empty()));
+                (detailed.details, response.explained) = all.into_iter().unzip();
+            }
+            Err(refused) => {
+                response.refused = refused.status.as_u16().into();
+                refused.reason.clone_into(&mut response.reason);
+            }
+        }
+        detailed.response = Some(response);
+        detailed
+    }
 }
 
 fn sockets_of<'s>(sockets: &'s [pb::Bound], gateway: &Key, port: u16) -> Vec<&'s pb::Bound> {
