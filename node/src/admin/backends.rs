@@ -1,6 +1,5 @@
 //! The `Backends` service, which `meshctl explain` calls.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meshgate_proto::admin as pb;
@@ -39,9 +38,9 @@ fn explain_url(context: &AdminContext, request: &pb::ExplainRequest) -> Result<p
             .map_err(|error| invalid(&error))?;
     detailed.response.get_or_insert_default().head = Some(head_to_proto(applied.id()));
     for details in &mut detailed.details {
-        details.location = masked(&details.location, &request.url);
+        details.location = masked(&details.location);
         for rewrite in &mut details.rewrites {
-            rewrite.path = masked(&rewrite.path, &request.url);
+            rewrite.path = masked(&rewrite.path);
         }
     }
     Ok(detailed)
@@ -61,12 +60,12 @@ fn invalid(error: &str) -> Status {
     Status::invalid_argument(format!("invalid request: {error}"))
 }
 
-/// Hides the query values that the caller did not send. They may be credentials, and the port is unauthenticated.
-fn masked(target: &str, asked: &str) -> String {
+/// Hides the query values. They may be credentials, and the port is unauthenticated. Showing those that the caller sent
+/// would confirm a guess.
+fn masked(target: &str) -> String {
     let Some((path, query)) = target.split_once('?') else { return target.to_owned() };
-    let sent = BTreeSet::from_iter(asked.split_once('?').map_or("", |(_, query)| query).split('&'));
     let parameters = query.split('&').map(|parameter| match parameter.split_once('=') {
-        _ if parameter.is_empty() || sent.contains(parameter) => parameter.to_owned(),
+        None if parameter.is_empty() => String::new(),
         Some((name, _)) => format!("{name}=<hidden>"),
         None => "<hidden>".to_owned(),
     });
@@ -78,8 +77,8 @@ mod tests {
     use super::masked;
 
     #[test]
-    fn only_query_values_that_the_caller_sent_are_shown() {
-        assert_eq!(masked("/v1?key=secret&a=1&token", "http://h/?a=1&key=x"), "/v1?key=<hidden>&a=1&<hidden>");
-        assert_eq!(masked("https://h/v1", "http://h/?a=1"), "https://h/v1");
+    fn every_query_value_is_hidden() {
+        assert_eq!(masked("/v1?key=secret&&a=1&token"), "/v1?key=<hidden>&&a=<hidden>&<hidden>");
+        assert_eq!(masked("https://h/v1"), "https://h/v1");
     }
 }

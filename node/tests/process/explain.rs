@@ -11,6 +11,7 @@ use meshgate_api::Directory;
 use meshgate_core::compile::{Allocations, Compiler, Settings};
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_core::table::{Sender, Table};
+use meshgate_proto::admin::backends_client::BackendsClient;
 use meshgate_proto::admin::{Bound, ExplainRequest, GetStatusRequest, Header};
 use meshgate_wire::admin_messages::{explain_url, explain_with};
 use proptest::collection::vec;
@@ -18,6 +19,7 @@ use proptest::prelude::*;
 use proptest::sample::{select, subsequence};
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tonic::transport::Channel;
 
 use crate::admin::{Administered, manifest};
 use crate::peer::{HTTP, declare, redirect};
@@ -320,5 +322,30 @@ fn of_two_equal_listeners_the_bound_one_comes_first() {
         let failed = Bound { gateway, port, error: "in use".into(), ..Default::default() };
         let details = explain_url(&table, &Sender::default(), &[failed], &request).unwrap().details;
         assert_eq!(Vec::from_iter(details.iter().map(|it| it.bind_error.as_str())), ["", "in use"]);
+    }
+}
+
+#[test]
+fn a_right_guess_of_a_rewritten_query_looks_like_a_wrong_one() {
+    let folder = tempfile::tempdir().unwrap();
+    let route = "spec: {parentRefs: [{name: web}], rules: [{backendRefs: [{name: app, port: 80}]}]}";
+    let policy =
+        "spec: {targetRefs: [{kind: HTTPRoute, name: app}], rewrite: {to: '/v1?key=secret', keepQuery: false}}";
+    let objects = [
+        manifest("Service", "app", "spec: {ports: [{port: 80}]}"),
+        manifest("HTTPRoute", "app", route),
+        manifest("RoutePolicy", "key", policy),
+    ];
+    declare(folder.path(), "", &objects);
+    let peer = Administered::start(folder.path(), 48, "");
+    let channel = peer.runtime.block_on(Channel::from_static("http://127.48.0.1:15000").connect()).unwrap();
+    let mut client = BackendsClient::new(channel);
+    for target in ["/?key=wrong", "/?key=secret", "/v1?key=wrong", "/v1?key=secret"] {
+        let url = format!("http://a.test:{HTTP}{target}");
+        let request = ExplainRequest { method: "GET".into(), url, ..Default::default() };
+        let response = peer.runtime.block_on(client.explain_url(request)).unwrap().into_inner();
+        let paths = Vec::from_iter(response.details[0].rewrites.iter().map(|rewrite| rewrite.path.as_str()));
+        assert_eq!(paths, ["/v1?key=<hidden>"], "{target}");
+        assert!(!format!("{response:?}").contains("secret"), "{response:?}");
     }
 }

@@ -14,7 +14,7 @@ pub struct DetailedExplanation<'t> {
     pub route: RouteExplanation<'t>,
     /// The `Location` of a redirect.
     pub location: Option<String>,
-    /// One for each backend that gets another host or path than the client has sent.
+    /// One for each backend that gets another host or path than the client has sent, or a query from a rule.
     pub rewrites: Vec<RewrittenRequest>,
 }
 
@@ -52,7 +52,9 @@ fn rewritten(sent: &Canonical, branch: &Branch<'_>) -> Option<RewrittenRequest> 
     let backend = branch.backend.filter(|_| branch.reply.is_none())?;
     let changed = branch.request_headers.iter().find(|(name, _)| name == HOST.as_str());
     let host = changed.and_then(|(_, values)| values.first());
-    let is_rewritten = host.is_some() || branch.target != target(&sent.path, sent.query.as_deref());
+    // Leaving out a rewrite to the same query would confirm a guess of its values.
+    let is_rewritten =
+        host.is_some() || branch.has_rule_query || branch.target != target(&sent.path, sent.query.as_deref());
     is_rewritten.then(|| RewrittenRequest {
         backend: backend.target.reference(),
         host: host.cloned().unwrap_or_else(|| sent.authority().to_string()),

@@ -67,6 +67,8 @@ pub struct Branch<'a> {
     pub is_checked: bool,
     /// The path and query that the backend gets.
     pub target: String,
+    /// Whether a rule has set that query, even if it equals the one that was sent.
+    pub(super) has_rule_query: bool,
     /// The request headers that change, with their new values. An empty list means that the header is removed.
     pub request_headers: Vec<(String, Vec<String>)>,
     /// Likewise for the response, if its status is 200 or that of `reply`.
@@ -244,6 +246,7 @@ impl<'a> Tracer<'a> {
         let own_headers = |reply: &LocalReply| reply.headers.as_deref().cloned().unwrap_or_default();
         Branch {
             target: target(&prediction.path, rewritten.or(request.canonical.query.as_deref())),
+            has_rule_query: rewritten.is_some_and(|query| !query.is_empty()),
             request_headers: self.headers.of_request(),
             response_headers: match &reply {
                 Some(reply) => self.headers.of_reply(reply.status.as_u16(), own_headers(reply)),
