@@ -235,6 +235,18 @@ fn a_deny_for_a_method_ends_the_streams_whose_header_asks_for_it() {
 }
 
 #[test]
+fn an_audited_deny_for_a_method_sees_a_header_that_the_route_removes() {
+    let mesh = Mesh::start(46);
+    let rule = format!("{{networkAttributes: {{ports: [{HTTP}]}}, httpAttributes: {{methods: [DELETE]}}}}");
+    let spec = format!("spec: {{targetRefs: [{{kind: Gateway, name: web}}], action: DENY, rules: [{rule}]}}");
+    mesh.apply(&[manifest("AuthorizationPolicy", "trial, annotations: {meshgate.dev/audit: 'true'}", &spec)]);
+    mesh.sender.eventually("the request is allowed and reported", || {
+        assert_eq!(mesh.statuses(HTTP, "/", "x-http-method: DELETE\r\n"), [200; 2]);
+        mesh.sender.logged("audit mode would deny").iter().any(|line| line.contains("default/trial"))
+    });
+}
+
+#[test]
 fn network_policies_apply_to_a_gateway_with_labels() {
     let mut mesh = Mesh::start(38);
     let admitting = |source: &str| {
