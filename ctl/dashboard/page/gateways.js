@@ -5,8 +5,8 @@ import { reportMissing } from "./banners.js";
 import { h } from "./dom.js";
 import { count, distinct, reference, some, whole } from "./format.js";
 import { emptyText, gap, health, mesh, sourceOf, watchHealth } from "./health.js";
-import { badge, card, code, filterBox, heading, objectLink, problemsTable } from "./parts.js";
-import { isFileError, listenerFault } from "./problems.js";
+import { badge, card, code, filterBox, heading, objectLink } from "./parts.js";
+import { findingsCard, listenerFault } from "./problems.js";
 import { Table } from "./table.js";
 
 /** @typedef {Listener & { gateway: string, addresses: string[], fault: string }} Row */
@@ -51,20 +51,19 @@ export function listenersTable(...more) {
 export function gatewaysView(root, signal) {
   const bound = (/** @type {Row} */ row) => distinct(row.sockets.filter((socket) => !socket.error).map((socket) => socket.address));
   const listeners = listenersTable({ title: "Addresses", cell: (row) => code(some(row.addresses.length ? row.addresses : bound(row), 1)) });
-  const findings = problemsTable("Findings");
   const filter = filterBox("Gateway, listener, port or host", render);
+  const findings = findingsCard(OWN_KINDS, filter);
   function render() {
     const rows = listenerRows().filter((row) => filter.matches(`${row.gateway} ${row.name} ${row.protocol} ${row.port} ${row.hostname}`));
     const shown = new Set(rows.map((row) => row.gateway));
-    const own = health.problems.filter((it) => it.code && (isFileError(it) || OWN_KINDS.test(it.object)) && isSelected(it.namespace));
     reportMissing("gateways", sourceOf("gateways").missing);
     listeners.update(rows, emptyText("gateways", "No listener matches."));
-    findings.update(own.filter((it) => shown.has(it.object) || filter.matches(it.object)), emptyText("findings", "No findings."));
+    findings.update(health.problems, shown, emptyText("findings", "No findings."));
   }
   root.append(
     heading("Gateways", "The listeners of each Gateway and Ingress class.", filter.element),
     card("Listeners", listeners.element),
-    card("Findings", findings.element),
+    findings.element,
   );
   watchHealth(signal, render);
 }

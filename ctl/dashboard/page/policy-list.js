@@ -6,8 +6,8 @@ import { h } from "./dom.js";
 import { count, reference } from "./format.js";
 import { emptyText, health, watchHealth } from "./health.js";
 import { poll } from "./live.js";
-import { badge, card, code, filterBox, heading, muted, objectLink, problemsTable, stacked } from "./parts.js";
-import { isFileError } from "./problems.js";
+import { badge, card, code, filterBox, heading, muted, objectLink, stacked } from "./parts.js";
+import { findingsCard } from "./problems.js";
 import { Table } from "./table.js";
 
 const POLICIES_POLL_MS = 3000;
@@ -34,19 +34,18 @@ export function policiesView(root, signal) {
   let policies = [];
   let empty = "Loading…";
   const table = new Table("Policies", COLUMNS, reference, "State");
-  const findings = problemsTable("Findings");
   const filter = filterBox("Policy, state, target or effect", render);
+  const findings = findingsCard(/^\w+policy\//, filter);
   function render() {
     const rows = policies.filter((it) => isSelected(it.namespace) && filter.matches([reference(it), it.state, ...it.targets, ...it.effects].join(" ")));
     const shown = new Set(rows.map(reference));
-    const own = health.problems.filter((it) => (isFileError(it) || /^\w+policy\//.test(it.object)) && isSelected(it.namespace));
     table.update(rows, empty);
-    findings.update(own.filter((it) => shown.has(it.object) || filter.matches(it.object)), emptyText("findings", "No findings."));
+    findings.update(health.problems, shown, emptyText("findings", "No findings."));
   }
   root.append(
     heading("Policies", "What each policy applies to, and whether it is in effect.", filter.element),
     card("", table.element),
-    card("Findings", findings.element),
+    findings.element,
   );
   watchHealth(signal, render);
   poll("the policies", POLICIES_POLL_MS, signal, async (active) => {

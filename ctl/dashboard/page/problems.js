@@ -1,6 +1,8 @@
-// Decides what is wrong with the mesh.
+// Decides what is wrong with the mesh, and lists the findings of a view.
 
+import { isSelected } from "./address.js";
 import { age, distinct, groupBy, namespaceOf, reference, revision, some } from "./format.js";
+import { card, problemsTable } from "./parts.js";
 
 const DAY = 86400;
 /** The notice before a certificate expires, in seconds. It is at most a sixth of the lifetime, as in `meshctl doctor`. */
@@ -26,10 +28,25 @@ export const fromFinding = (finding) => ({
 export const isError = ({ severity }) => severity === "error";
 
 /** A file that cannot be read may declare anything. @param {{ severity: string, code: string }} problem */
-export const isFileError = ({ severity, code }) => severity === "error" && ["MG0001", "MG0002", "MG0003"].includes(code);
+const isFileError = ({ severity, code }) => severity === "error" && ["MG0001", "MG0002", "MG0003"].includes(code);
 
 /** @param {Problem[]} problems */
 export const errorsFirst = (problems) => problems.toSorted((a, b) => Number(isError(b)) - Number(isError(a)));
+
+/**
+ * The card of findings below a list of objects.
+ * @param {RegExp} kinds Matches the objects that belong in the list.
+ * @param {{ matches: (text: string) => boolean }} filter The list's filter.
+ */
+export function findingsCard(kinds, filter) {
+  const table = problemsTable("Findings");
+  /** @type {(problems: Problem[], shown: Set<string>, empty: string) => void} */
+  const update = (problems, shown, empty) => {
+    const own = problems.filter((it) => it.code && (isFileError(it) || kinds.test(it.object)) && isSelected(it.namespace));
+    table.update(own.filter((it) => shown.has(it.object) || filter.matches(it.object)), empty);
+  };
+  return { element: card("Findings", table.element), update };
+}
 
 /** @param {Mesh} mesh */
 export function findProblems(mesh) {
