@@ -48,6 +48,18 @@ def http_route(name: str, rule: Object | None = None) -> Object:
     return route(name, "web", [rule or forward("web")], hostnames=[f"{name}.example"])
 
 
+def single_objects() -> list[Object]:
+    backend, endpoints = service("with-pod", 80, "node-1", ["127.1.0.13"])
+    endpoints["endpoints"][0]["targetRef"] = {"kind": "Pod", "name": "in-slice"}
+    return [
+        backend,
+        endpoints,
+        *service("no-endpoints", 80, "node-1", []),
+        *(http_route(name, forward(name)) for name in ("with-pod", "no-endpoints", "lost")),
+        make(GATEWAY_API, "GatewayClass", "of-others", spec={"controllerName": "example.com/other"}),
+    ]
+
+
 def parameters(name: str, **spec: object) -> Object:
     return make(MESHGATE_API, "GatewayParameters", name, spec=spec)
 

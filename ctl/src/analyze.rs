@@ -18,7 +18,7 @@ use crate::failure::{Failure, Outcome};
 use crate::flags::Format;
 use crate::human;
 use crate::kinds;
-use crate::listing::{self, Listing, Row, View, Watch};
+use crate::listing::{self, Listing, Row, Scope, View, Watch};
 use crate::manifests::Manifests;
 use crate::output::{Finding, Findings};
 use crate::screen::{Screen, note};
@@ -27,12 +27,8 @@ use crate::table::{Cell, Table, Tint, plain};
 /// Flags of `meshctl analyze`.
 #[derive(clap::Args)]
 pub struct Args {
-    /// Show only findings in this namespace, and files that cannot be read
-    #[arg(short = 'n', long)]
-    namespace: Option<String>,
-    /// Show findings in all namespaces (the default)
-    #[arg(short = 'A', long, conflicts_with = "namespace")]
-    all_namespaces: bool,
+    #[command(flatten)]
+    scope: Scope,
     /// Check manifests offline: a file, a folder at any depth, or - for standard input; may be repeated
     #[arg(short = 'f', long = "file", value_name = "PATH", conflicts_with = "watch")]
     file: Vec<PathBuf>,
@@ -77,10 +73,10 @@ struct Report {
 
 /// Prints the findings, errors first.
 pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
-    listing::show(screen, args.watch, async || report(mesh, &args).await).await
+    listing::show(screen, args.watch, async || report(mesh, &args, screen.format).await).await
 }
 
-async fn report(mesh: &Mesh, args: &Args) -> Result<Report, Failure> {
+async fn report(mesh: &Mesh, args: &Args, format: Format) -> Result<Report, Failure> {
     let mut known = None;
     let mut namespace_note = None;
     let (mut findings, read) = if args.file.is_empty() {
@@ -90,7 +86,7 @@ async fn report(mesh: &Mesh, args: &Args) -> Result<Report, Failure> {
         known = Some(namespaces);
         (findings, Some(summary))
     };
-    if let Some(namespace) = args.namespace.as_ref().filter(|namespace| !namespace.is_empty()) {
+    if let Some(namespace) = args.scope.namespace.as_ref().filter(|namespace| !namespace.is_empty()) {
         findings.retain(|finding| concerns(finding, namespace));
         if findings.iter().all(|finding| finding.object.namespace != *namespace) {
             let known = if args.file.is_empty() { live_namespaces(mesh).await } else { known };
@@ -103,6 +99,9 @@ async fn report(mesh: &Mesh, args: &Args) -> Result<Report, Failure> {
     }
     findings.retain(|it| it.severity == "error" || !args.ignore.iter().any(|code| code.eq_ignore_ascii_case(&it.code)));
     sort(&mut findings);
+    if format != Format::Name {
+        findings = once_per_file(&findings);
+    }
     Ok(Report { found: Findings { findings }, read, fail_on: args.fail_on, namespace_note })
 }
 
@@ -202,8 +201,7 @@ fn sort(findings: &mut [Finding]) {
 
 impl Listing for Report {
     fn view(&self, screen: &Screen) -> View {
-        let merged = once_per_file(&self.found.findings);
-        let findings = if screen.format == Format::Name { &self.found.findings } else { &merged };
+        let findings = &self.found.findings;
         let row = |finding| Row::new(object(finding), sentence(finding), line(finding));
         let mut view = View { table: Table::text(), rows: findings.iter().map(row).collect(), notes: Vec::new() };
         if screen.format == Format::Name {
@@ -242,10 +240,19 @@ fn line(finding: &Finding) -> Vec<Cell> {
         "warning" => Cell::new("Warning", Tint::Warn),
         other => plain(other),
     };
-    let subject = format!("{} {}", object(finding), finding.field.as_deref().unwrap_or_default());
-    let mut line = vec![severity, plain(&finding.code)];
-    line.extend((!subject.trim().is_empty()).then(|| plain(format!("{}:", subject.trim()))));
-    line.push(plain(kinds::respell(&finding.message)));
-    line.extend(finding.origin.as_ref().map(|origin| plain(format!("({origin})"))));
-    line
+    vec![severity, plain(statement(finding, &object(finding)))]
+}
+
+/// A finding without its object.
+pub fn finding_text(finding: &Finding) -> String {
+    format!("{} {}", finding.severity, statement(finding, ""))
+}
+
+/// A finding without its severity. `object` may be empty.
+pub fn statement(finding: &Finding, object: &str) -> String {
+    let parts = [finding.code.as_str(), object, finding.field.as_deref().unwrap_or_default()];
+    let subject = Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(" ");
+    let colon = if finding.object.kind.is_empty() && finding.field.is_none() { "" } else { ":" };
+    let origin = finding.origin.as_ref().map(|origin| format!(" ({origin})")).unwrap_or_default();
+    format!("{subject}{colon} {}{origin}", kinds::respell(&finding.message))
 }

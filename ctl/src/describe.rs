@@ -2,6 +2,8 @@
 
 pub mod client;
 
+use std::collections::BTreeSet;
+
 use meshgate_api::nearest_name;
 use meshgate_proto::admin::{
     DescribeObjectRequest, DescribeObjectResponse, ListEndpointsRequest, ListFindingsRequest, ListGatewaysRequest,
@@ -9,18 +11,20 @@ use meshgate_proto::admin::{
 };
 use serde::Serialize;
 
-use crate::analyze::file_errors;
+use crate::analyze::{file_errors, finding_text};
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
 use crate::kinds::{self, Object};
 use crate::listing::Listing;
 use crate::missing::MissingReporter;
 use crate::output::{Endpoints, Finding, Gateways, ObjectRef, Routes};
-use crate::policies::{Policies, REJECTED, finding_text, repeats_finding, state_cell};
+use crate::policies::{Policies, REJECTED, repeats_finding, state_cell};
 use crate::screen::{Screen, note};
 use crate::table::{clean, plain};
 
 const MAX_SIMILAR_NAMES: usize = 5;
+const ACTIVE: &str = "active";
+const UNKNOWN: &str = "unknown";
 
 /// Flags of `meshctl describe`.
 #[derive(clap::Args)]
@@ -39,7 +43,7 @@ pub struct Args {
 #[derive(Serialize)]
 struct Description {
     object: ObjectRef,
-    /// `active`, `inactive` or `rejected`; `unknown` if an older peer cannot tell.
+    /// `active`, `degraded`, `inactive` or `rejected`; `unknown` if the peer cannot tell.
     state: String,
     reason: Option<String>,
     findings: Vec<Finding>,
@@ -51,8 +55,39 @@ struct Description {
     endpoints: Option<Endpoints>,
 }
 
-/// Prints the object. It is a finding if it is unknown, if it or one of its policies is rejected, or if a listener is
-/// not bound.
+impl Description {
+    /// Corrects the leader's `active`, which does not mean that requests succeed.
+    fn check_health(&mut self, is_complete: bool) {
+        if self.state != ACTIVE {
+            return;
+        }
+        // The reason of an active route says why some of its requests fail. That of a pod only says how it is known.
+        let mut problems = Vec::from_iter(self.reason.clone().filter(|_| self.object.kind != "Pod"));
+        if problems.is_empty() {
+            let backends = self.endpoints.iter().flat_map(unready_backends);
+            problems.extend(backends.map(|backend| format!("no ready endpoint for service/{backend}")));
+        }
+        if self.gateways.as_ref().is_some_and(|it| it.outcome() == Outcome::Finding) {
+            problems.push("a listener is not bound".to_owned());
+        }
+        if !problems.is_empty() {
+            "degraded".clone_into(&mut self.state);
+            self.reason = Some(problems.join("; "));
+        } else if !is_complete {
+            UNKNOWN.clone_into(&mut self.state);
+        }
+    }
+}
+
+fn unready_backends(listed: &Endpoints) -> BTreeSet<&String> {
+    let mut backends = BTreeSet::from_iter(listed.endpoints.iter().map(|it| &it.backend).chain(&listed.empty_backends));
+    for endpoint in listed.endpoints.iter().filter(|it| it.state == "ready") {
+        backends.remove(&endpoint.backend);
+    }
+    backends
+}
+
+/// Prints the object. It is a finding if it does not exist or is not fully in effect, or if a policy of it is rejected.
 pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
     screen.refuse_names("describe")?;
     let text = args.name.as_ref().map_or_else(|| args.object.clone(), |name| format!("{}/{name}", args.object));
@@ -64,17 +99,24 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
     request.kind = object.kind.to_owned();
     request.namespace.clone_from(&object.namespace);
     request.name.clone_from(&object.name);
-    let response = match client::call(mesh, async |mut peer| peer.describe_object(request.clone()).await).await {
+    let mut response = match client::call(mesh, async |mut peer| peer.describe_object(request.clone()).await).await {
         Err(Failure::Older(_)) => from_older_peer(mesh, &object).await?,
         result => result?,
     };
     file_errors::warn(mesh, &object).await;
+    let mut failure = None;
+    let may_have_endpoints = response.state != "not_found" || object.kind == "Pod";
+    let endpoints =
+        if may_have_endpoints { or_warn("endpoints", endpoints(mesh, &object).await, &mut failure) } else { None };
+    if response.state == "not_found" && endpoints.as_ref().is_some_and(|it| !it.endpoints.is_empty()) {
+        ACTIVE.clone_into(&mut response.state);
+        "it is known only from an EndpointSlice".clone_into(&mut response.reason);
+    }
     if response.state == "not_found" {
         report_not_found(mesh, &object, &response.reason).await;
         return Ok(Outcome::Finding);
     }
-    let mut failure = None;
-    let description = Description {
+    let mut description = Description {
         state: response.state,
         reason: (!response.reason.is_empty()).then_some(response.reason),
         findings: response.findings.into_iter().map(Finding::from).collect(),
@@ -82,9 +124,10 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
         policies: response.policies.into(),
         gateways: or_warn("listeners", gateways(mesh, &object).await, &mut failure),
         routes: or_warn("rules", routes(mesh, &object).await, &mut failure),
-        endpoints: or_warn("endpoints", endpoints(mesh, &object).await, &mut failure),
+        endpoints,
         object: ObjectRef { kind: object.kind.to_owned(), namespace: object.namespace, name: object.name },
     };
+    description.check_health(failure.is_none());
     if screen.is_document() {
         screen.document(&description)?;
     } else {
@@ -94,7 +137,8 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
         return Err(failure);
     }
     let is_unbound = description.gateways.as_ref().is_some_and(|it| it.outcome() == Outcome::Finding);
-    Ok(if is_unbound || description.state == REJECTED { Outcome::Finding } else { description.policies.outcome() })
+    let has_problem = is_unbound || ![ACTIVE, UNKNOWN].contains(&description.state.as_str());
+    Ok(if has_problem { Outcome::Finding } else { description.policies.outcome() })
 }
 
 async fn from_older_peer(mesh: &Mesh, object: &Object) -> Result<DescribeObjectResponse, Failure> {
@@ -103,7 +147,7 @@ async fn from_older_peer(mesh: &Mesh, object: &Object) -> Result<DescribeObjectR
     let mut response = DescribeObjectResponse::default();
     response.findings.extend(listed.findings.into_iter().filter(|it| object.is(&it.kind, &it.namespace, &it.name)));
     let has_error = response.findings.iter().any(|finding| finding.severity == "error");
-    response.state = if has_error { REJECTED } else { "unknown" }.to_owned();
+    response.state = if has_error { REJECTED } else { UNKNOWN }.to_owned();
     note("warning: the peer or its leader runs an older version, which cannot tell an object's state or policies");
     Ok(response)
 }
@@ -177,10 +221,18 @@ async fn endpoints(mesh: &Mesh, object: &Object) -> Result<Option<Endpoints>, Fa
     } else if object.kind == "Service" {
         request.namespace.clone_from(&object.namespace);
         request.service.clone_from(&object.name);
+    } else if object.kind == "Pod" {
+        request.namespace.clone_from(&object.namespace);
     } else {
         return Ok(None);
     }
-    Ok(Some(mesh.inspect(async |mut peer| peer.list_endpoints(request.clone()).await).await?.into()))
+    let mut listed = mesh.inspect(async |mut peer| peer.list_endpoints(request.clone()).await).await?;
+    if object.kind == "Pod" {
+        let qualified = format!("{}/{}", object.namespace, object.name);
+        listed.endpoints.retain(|it| it.pod == object.name || it.pod == qualified);
+        listed.empty_backends.clear();
+    }
+    Ok(Some(listed.into()))
 }
 
 fn print(screen: &Screen, description: &Description) -> Result<(), Failure> {

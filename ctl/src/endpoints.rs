@@ -9,7 +9,7 @@ use crate::connect::Mesh;
 use crate::failure::{Failure, Outcome};
 use crate::human;
 use crate::kinds::{self, Selector};
-use crate::listing::{self, Listing, Row, View, Watch};
+use crate::listing::{self, Listing, Row, Scope, View, Watch};
 use crate::missing::Missing;
 use crate::output::{Endpoint, Endpoints, Finding, Load};
 use crate::screen::Screen;
@@ -34,12 +34,8 @@ pub struct Args {
     /// Show only the backends of this route or Ingress, as KIND/NAMESPACE/NAME or NAMESPACE/NAME
     #[arg(long, value_parser = Selector::route)]
     route: Option<Selector>,
-    /// Show only Services in this namespace
-    #[arg(short = 'n', long)]
-    namespace: Option<String>,
-    /// Show Services in all namespaces (the default)
-    #[arg(short = 'A', long, conflicts_with = "namespace")]
-    all_namespaces: bool,
+    #[command(flatten)]
+    scope: Scope,
     #[command(flatten)]
     watch: Watch,
 }
@@ -81,14 +77,14 @@ fn is_selected(finding: &Finding, request: &ListEndpointsRequest) -> bool {
 }
 
 fn request(args: &Args) -> Result<ListEndpointsRequest, Failure> {
-    let namespace = match (args.service.as_ref().and_then(|it| it.namespace.as_ref()), &args.namespace) {
+    let namespace = match (args.service.as_ref().and_then(|it| it.namespace.as_ref()), &args.scope.namespace) {
         (Some(own), Some(flag)) if own != flag => {
             return Err(Failure::Usage(format!("the Service is in the namespace {own}, but -n says {flag}")));
         }
         (own, flag) => own.or(flag.as_ref()).cloned().unwrap_or_default(),
     };
     let route = match &args.route {
-        Some(Selector { namespace: None, name, .. }) => match &args.namespace {
+        Some(Selector { namespace: None, name, .. }) => match &args.scope.namespace {
             Some(namespace) => format!("{namespace}/{name}"),
             None => return Err(Failure::Usage(format!("--route {name} needs a namespace; try NAMESPACE/{name}"))),
         },

@@ -7,7 +7,7 @@ use meshgate_proto::admin::{self as proto, GetStatusRequest, ListGatewaysRequest
 use crate::analyze::not_in_effect::{Checked, Subject, leader_findings};
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
-use crate::listing::{self, Listing, Row, View, Watch};
+use crate::listing::{self, Listing, Row, Scope, View, Watch};
 use crate::missing::Missing;
 use crate::output::{Gateway, Gateways, Listener};
 use crate::screen::Screen;
@@ -21,19 +21,15 @@ const FULL_WIDTH: usize = 100;
 /// Flags of `meshctl gateways`.
 #[derive(clap::Args)]
 pub struct Args {
-    /// Show only Gateways in this namespace
-    #[arg(short = 'n', long)]
-    namespace: Option<String>,
-    /// Show Gateways in all namespaces (the default)
-    #[arg(short = 'A', long, conflicts_with = "namespace")]
-    all_namespaces: bool,
+    #[command(flatten)]
+    scope: Scope,
     #[command(flatten)]
     watch: Watch,
 }
 
 /// Prints one row for each listener. It is a finding if one is not served as declared on all of its nodes.
 pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
-    let request = ListGatewaysRequest { namespace: args.namespace.unwrap_or_default() };
+    let request = ListGatewaysRequest { namespace: args.scope.namespace.unwrap_or_default() };
     let list = async || match mesh.inspect(async |mut peer| peer.list_gateways(request.clone()).await).await {
         Err(Failure::Older(_)) => {
             Ok(Gateways { is_of_one_peer: true, ..from_older_peer(mesh, &request.namespace).await?.into() })

@@ -25,6 +25,17 @@ pub struct Watch {
     pub watch: bool,
 }
 
+/// The `-n` and `-A` flags.
+#[derive(clap::Args)]
+pub struct Scope {
+    /// Show only what concerns this namespace
+    #[arg(short = 'n', long)]
+    pub namespace: Option<String>,
+    /// Show all namespaces (the default)
+    #[arg(short = 'A', long, conflicts_with = "namespace")]
+    all_namespaces: bool,
+}
+
 /// A document that can also be shown as rows.
 pub trait Listing: Serialize + PartialEq {
     /// Its rows in the format of `screen`.

@@ -13,7 +13,7 @@ use tonic::{Code, Response, Status};
 use crate::connect::{MAX_RESPONSE_SIZE, Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
 use crate::kinds;
-use crate::listing::{self, Listing, Row, View, Watch};
+use crate::listing::{self, Listing, Row, Scope, View, Watch};
 use crate::missing::Missing;
 use crate::output::{MeshPod, MeshPods, PluginState, UnprotectedNode};
 use crate::screen::Screen;
@@ -25,12 +25,8 @@ const MORE_COLUMNS: [&str; 3] = ["SERVICE-ACCOUNT", "PROTECTED", "PLAIN"];
 /// Flags of `meshctl mesh`.
 #[derive(clap::Args)]
 pub struct Args {
-    /// Show only pods in this namespace
-    #[arg(short = 'n', long)]
-    namespace: Option<String>,
-    /// Show pods in all namespaces (the default)
-    #[arg(short = 'A', long, conflicts_with = "namespace")]
-    all_namespaces: bool,
+    #[command(flatten)]
+    scope: Scope,
     /// List each plain-text caller of permissive pods, and exit with 1 if strict mode may refuse one
     #[arg(long)]
     plaintext: bool,
@@ -44,7 +40,7 @@ pub struct Args {
 /// Prints the labeled pods. It is a finding if any of them is not known to be captured, if strict pods could start
 /// unprotected, or if the given namespace has none.
 pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
-    let namespace = args.namespace.unwrap_or_default();
+    let namespace = args.scope.namespace.unwrap_or_default();
     let pods = async || list(mesh, &namespace, args.since).await;
     if args.plaintext {
         listing::show(screen, args.watch, async || pods().await.map(plaintext::Callers)).await

@@ -26,6 +26,7 @@ use self::inventory::Inventory;
 use crate::analyze::FailOn;
 use crate::failure::{Failure, Outcome};
 use crate::flags::Global;
+use crate::listing::Scope;
 use crate::output::migrate::{Migration, Severity};
 use crate::screen::{self, Screen, note};
 
@@ -35,12 +36,8 @@ pub struct Args {
     /// The move to prepare
     #[arg(value_enum, value_name = "MIGRATION")]
     migration: Kind,
-    /// Report only the Ingresses in this namespace
-    #[arg(short = 'n', long)]
-    namespace: Option<String>,
-    /// Report the Ingresses in all namespaces (the default)
-    #[arg(short = 'A', long, conflicts_with = "namespace")]
-    all_namespaces: bool,
+    #[command(flatten)]
+    scope: Scope,
     /// Look for the controller only in this namespace
     #[arg(long, value_name = "NAMESPACE")]
     controller_namespace: Option<String>,
@@ -78,7 +75,7 @@ pub async fn run(global: &Global, screen: &Screen, args: Args) -> Result<Outcome
 }
 
 async fn from_ingress_nginx(global: &Global, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
-    let namespace = args.namespace.as_deref().filter(|namespace| !namespace.is_empty());
+    let namespace = args.scope.namespace.as_deref().filter(|namespace| !namespace.is_empty());
     let home = args.controller_namespace.as_deref();
     let cluster = args.file.is_empty().then(|| Cluster::new(global, namespace.into_iter().chain(home)));
     let mut inventory = match &cluster {

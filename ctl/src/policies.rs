@@ -4,12 +4,13 @@ use meshgate_proto::admin::{ListPoliciesRequest, PolicyInfo};
 use serde::Serialize;
 
 use crate::analyze::file_errors::is_file_error;
+use crate::analyze::finding_text;
 use crate::analyze::not_in_effect::{Checked, Subject, leader_findings};
 use crate::connect::Mesh;
 use crate::describe::client;
 use crate::failure::{Failure, Outcome};
 use crate::kinds;
-use crate::listing::{self, Listing, Row, View, Watch};
+use crate::listing::{self, Listing, Row, Scope, View, Watch};
 use crate::output::Finding;
 use crate::screen::Screen;
 use crate::table::{Cell, Table, Tint, plain};
@@ -28,12 +29,8 @@ code is then 1. PODS counts the pods that a selector matches.";
 #[derive(clap::Args)]
 #[command(after_help = AFTER_HELP)]
 pub struct Args {
-    /// Show only policies in this namespace
-    #[arg(short = 'n', long)]
-    namespace: Option<String>,
-    /// Show policies in all namespaces (the default)
-    #[arg(short = 'A', long, conflicts_with = "namespace")]
-    all_namespaces: bool,
+    #[command(flatten)]
+    scope: Scope,
     #[command(flatten)]
     watch: Watch,
 }
@@ -78,7 +75,7 @@ impl From<Vec<PolicyInfo>> for Policies {
 /// Prints the policies. It is a finding if one is rejected.
 pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
     let mut request = ListPoliciesRequest::default();
-    request.namespace = args.namespace.unwrap_or_default();
+    request.namespace = args.scope.namespace.unwrap_or_default();
     let fetch = async || {
         let response = client::call(mesh, async |mut peer| peer.list_policies(request.clone()).await).await?;
         Ok(Checked::new(Policies::from(response.policies), Subject::Files, leader_findings(mesh).await))
@@ -140,11 +137,4 @@ pub fn state_cell(state: &str) -> Cell {
         _ => Tint::Warn,
     };
     Cell::new(state, tint)
-}
-
-/// A finding without its object.
-pub fn finding_text(finding: &Finding) -> String {
-    let field = finding.field.as_ref().map(|field| format!(" {field}")).unwrap_or_default();
-    let origin = finding.origin.as_ref().map(|origin| format!(" ({origin})")).unwrap_or_default();
-    format!("{} {}{field}: {}{origin}", finding.severity, finding.code, kinds::respell(&finding.message))
 }

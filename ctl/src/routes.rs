@@ -9,11 +9,11 @@ use crate::analyze::not_in_effect::{Checked, Subject, leader_findings};
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
 use crate::feed::Feed;
-use crate::listing::{self, Listing, Row, View, Watch};
+use crate::listing::{self, Listing, Row, Scope, View, Watch};
 use crate::missing::Missing;
 use crate::output::{self, ListedRoute, Route, Routes, Stats};
 use crate::screen::Screen;
-use crate::table::{Table, plain};
+use crate::table::{Cell, Table, plain};
 use crate::top::SAMPLE_WINDOW;
 use crate::{human, kinds};
 
@@ -22,6 +22,10 @@ const WIDE_COLUMNS: [&str; 9] =
     ["BACKENDS", "POLICIES", "REV", "LIVE", "GATEWAY", "LISTENER", "PROTOCOL", "ADDRESSES", "GENERATION"];
 /// The shares of the width that `COLUMNS` and BACKENDS get if they do not fit. RULE is the one to copy from.
 const SHARES: [usize; 6] = [4, 0, 3, 2, 11, 5];
+/// On a terminal, only PATH and MATCH are shortened.
+const TERMINAL_SHARES: [usize; 4] = [0, 0, 1, 1];
+/// The width to which they are shortened before a column is left out.
+const MIN_SHORTENED_WIDTH: usize = 10;
 /// The default table fits this many columns if it is not printed to a terminal.
 const WIDTH: usize = 120;
 /// A narrower terminal leaves out the PORT column.
@@ -35,12 +39,8 @@ pub struct Args {
     /// Show only routes that serve this host
     #[arg(long)]
     host: Option<String>,
-    /// Show only routes in this namespace
-    #[arg(short = 'n', long)]
-    namespace: Option<String>,
-    /// Show routes in all namespaces (the default)
-    #[arg(short = 'A', long, conflicts_with = "namespace")]
-    all_namespaces: bool,
+    #[command(flatten)]
+    scope: Scope,
     /// Show only routes attached to this Gateway, IngressClass or Service, as KIND/NAMESPACE/NAME, NAMESPACE/NAME or NAME
     #[arg(long, value_parser = kinds::parent_filter)]
     gateway: Option<String>,
@@ -55,7 +55,7 @@ pub struct Args {
 pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
     let request = ListRoutesRequest {
         host: args.host.unwrap_or_default(),
-        namespace: args.namespace.unwrap_or_default(),
+        namespace: args.scope.namespace.unwrap_or_default(),
         gateway: args.gateway.unwrap_or_default(),
         name: String::new(),
     };
@@ -164,7 +164,14 @@ impl Listing for Routes {
             if width < WIDTH_WITH_PORTS {
                 table.hide(&["PORT"]);
             }
-            merged_rows(self, if width < WIDTH { Detail::WithoutKinds } else { Detail::Normal })
+            let rows = merged_rows(self, if width < WIDTH { Detail::WithoutKinds } else { Detail::Normal });
+            table.fit(width, &TERMINAL_SHARES);
+            table.protect(least_widths(&rows));
+            if !self.wants_stats && table.protected_width() > width {
+                table.hide(&["BACKENDS"]);
+                notes.push("The backends do not fit; -o wide shows them.".to_owned());
+            }
+            rows
         } else {
             let detail = if wide { Detail::Wide } else { Detail::Normal };
             self.routes.iter().map(|it| row(self, it, &it.route.port.to_string(), detail)).collect()
@@ -175,6 +182,17 @@ impl Listing for Routes {
     fn missing(&self) -> &[Missing] {
         &self.missing
     }
+}
+
+/// The width that each column needs so that no name is split, because users copy names.
+fn least_widths(rows: &[Row]) -> Vec<usize> {
+    let least = |column: usize| {
+        let cells = rows.iter().filter_map(|row| row.cells.get(column));
+        let word = cells.map(Cell::longest_word).max().unwrap_or_default();
+        let may_shorten = TERMINAL_SHARES.get(column).is_some_and(|share| *share > 0);
+        if may_shorten { word.min(MIN_SHORTENED_WIDTH) } else { word }
+    };
+    (0..rows.first().map_or(0, |row| row.cells.len())).map(least).collect()
 }
 
 /// How much a row shows.

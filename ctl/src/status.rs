@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use meshgate_proto::admin::GetStatusRequest;
 
+use crate::analyze::file_errors::once_per_file;
 use crate::analyze::not_in_effect::{Checked, Subject, leader_findings_within};
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
@@ -20,12 +21,17 @@ pub async fn run(mesh: &Mesh, screen: &Screen) -> Result<Outcome, Failure> {
     screen.refuse_names("status")?;
     let answer = mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.get_status(GetStatusRequest {}).await).await?;
     let findings = leader_findings_within(mesh, LEADER_TIMEOUT).await;
-    let checked = Checked::new(Status::from(answer), Subject::Everything, findings);
+    let count = findings.as_deref().map(|findings| once_per_file(findings).len());
+    let mut status = Status::from(answer);
+    if let Some(count) = count.filter(|_| status.is_leader) {
+        status.findings = u32::try_from(count).unwrap_or(u32::MAX);
+    }
+    let checked = Checked::new(status, Subject::Everything, findings);
     let status = &checked.listing;
     if screen.is_document() {
         screen.document(&checked)?;
     } else {
-        screen.table(&summary(status))?;
+        screen.table(&summary(status, count))?;
         if !status.bound.is_empty() {
             screen.lines(&[Vec::new()])?;
             screen.table(&sockets(&status.bound))?;
@@ -35,8 +41,8 @@ pub async fn run(mesh: &Mesh, screen: &Screen) -> Result<Outcome, Failure> {
     Ok(Outcome::finding_if(!status.ready))
 }
 
-/// A two-column table of names and values.
-fn summary(status: &Status) -> Table {
+/// A two-column table of names and values. `findings` is the leader's count, because other peers always report 0.
+fn summary(status: &Status, findings: Option<usize>) -> Table {
     let leader = if status.is_leader { " (leader)" } else { "" };
     let up = human::age(Duration::from_millis(status.uptime_ms));
     let ready = match (&status.not_ready_reason, status.ready) {
@@ -51,6 +57,10 @@ fn summary(status: &Status) -> Table {
         requests.total, requests.local, requests.tunnel, requests.failed
     );
     let tint = |problems: bool| if problems { Tint::Warn } else { Tint::Plain };
+    let findings = match findings {
+        Some(count) => Cell::new(count.to_string(), tint(count > 0)),
+        None => Cell::new("unknown", Tint::Warn),
+    };
     let leads = status.leader.as_deref().map_or_else(|| Cell::new("<none>", Tint::Warn), plain);
     let mut table = Table::new(&[]);
     for (fact, value) in [
@@ -60,7 +70,7 @@ fn summary(status: &Status) -> Table {
         ("leader", leads),
         ("peers", plain(format!("{} alive", status.peers_alive))),
         ("routes", plain(status.routes.to_string())),
-        ("findings", Cell::new(status.findings.to_string(), tint(status.findings > 0))),
+        ("findings", findings),
         ("requests", Cell::new(counts, tint(requests.failed > 0))),
     ] {
         table.push(vec![plain(fact), value]);

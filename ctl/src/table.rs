@@ -42,6 +42,11 @@ impl Cell {
         Self { text: if text.is_empty() { "-".to_owned() } else { clean(text) }, tint }
     }
 
+    /// The least width at which the text wraps only at spaces.
+    pub fn longest_word(&self) -> usize {
+        self.text.split(' ').map(|word| word.chars().count()).max().unwrap_or_default()
+    }
+
     /// The text, wrapped in ANSI color codes if `color` is set.
     pub fn paint(&self, color: bool) -> String {
         let code = match self.tint {
@@ -98,8 +103,8 @@ pub struct Table {
     wraps: bool,
     /// Cells are words of a sentence, not columns.
     is_text: bool,
-    /// The first column keeps this width as long as another can wrap.
-    protected_width: usize,
+    /// Each column keeps its width here as long as another can be narrowed.
+    protected_widths: Vec<usize>,
 }
 
 impl Table {
@@ -122,7 +127,19 @@ impl Table {
 
     /// Makes a terminal wrap the other columns before the names in the first.
     pub fn protect_first_column(&mut self) {
-        self.protected_width = NAME_WIDTH;
+        self.protect(vec![NAME_WIDTH]);
+    }
+
+    /// Makes a terminal narrow no column below its entry in `widths`, if the table can fit without that.
+    pub fn protect(&mut self, widths: Vec<usize>) {
+        self.protected_widths = widths;
+    }
+
+    /// The least width that leaves each visible column its header and its protected width.
+    pub fn protected_width(&self) -> usize {
+        let mut widths = self.protected_widths.clone();
+        widen(&mut widths, self.headers.iter().map(|header| header.len()));
+        self.shown(&widths).iter().map(|width| width + NARROW_GAP).sum::<usize>().saturating_sub(NARROW_GAP)
     }
 
     /// Leaves these columns out on a terminal, except with `-o wide`.
@@ -141,7 +158,7 @@ impl Table {
             hidden: Vec::new(),
             wraps: true,
             is_text: self.is_text,
-            protected_width: self.protected_width,
+            protected_widths: self.shown(&self.protected_widths),
         }
     }
 
@@ -207,7 +224,7 @@ impl Table {
         if self.wraps {
             return columns.max_by_key(|&column| {
                 let enough = if self.share(column) > 0 { SHORTENED_WIDTH } else { WRAPPED_WIDTH };
-                let is_unprotected = column > 0 || widths[column] > self.protected_width;
+                let is_unprotected = self.protected_widths.get(column).is_none_or(|least| widths[column] > *least);
                 (exceeds_header(column), is_unprotected, widths[column] > enough, widths[column])
             });
         }

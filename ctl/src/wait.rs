@@ -73,17 +73,17 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args, patience: Option<Dura
     };
     let request = request(object.as_ref(), args.condition);
     let mesh = mesh.with_default_connect_timeout();
-    let answer = until(&mesh, request, patience).await?;
-    if matches!(answer.result.as_str(), "live" | "not_found")
+    let response = until(&mesh, request, patience).await?;
+    if matches!(response.result.as_str(), "live" | "not_found")
         && let Some(object) = &object
     {
         file_errors::warn(&mesh, object).await;
     }
-    if answer.result == "live" {
+    if response.result == "live" {
         warn_of_unreachable_peers(&mesh).await;
     }
     let object = object.map(|it| ObjectRef { kind: it.kind.to_owned(), namespace: it.namespace, name: it.name });
-    let waited = WaitReport::new(object, args.condition.name(), answer);
+    let waited = WaitReport::new(object, args.condition.name(), response);
     let outcome = match (waited.result.as_str(), args.condition) {
         ("live", _) | ("not_found", Condition::Deleted) => Outcome::Success,
         ("timeout", _) => Outcome::TimedOut,
@@ -130,11 +130,13 @@ async fn until(mesh: &Mesh, request: WaitRequest, patience: Duration) -> Result<
         let timeout_ms = u64::try_from(slice.as_millis()).unwrap_or(u64::MAX);
         let request = WaitRequest { timeout_ms, ..request.clone() };
         let asked = mesh.call(slice + SLACK, async |mut peer| peer.wait(request.clone()).await);
-        let answer =
+        let response =
             tokio::time::timeout(left + SLACK, asked).await.unwrap_or_else(|_| Err(timeout_failure(left + SLACK)));
         let over = start.elapsed() + PAUSE >= patience;
-        match answer {
-            Ok(answer) if over || !matches!(answer.result.as_str(), "timeout" | "no_leader") => return Ok(answer),
+        match response {
+            Ok(response) if over || !matches!(response.result.as_str(), "timeout" | "no_leader") => {
+                return Ok(response);
+            }
             Err(failure @ (Failure::Usage(_) | Failure::Local(_))) => return Err(failure),
             Err(failure) if over || !met => return Err(failure),
             Ok(_) => met = true,

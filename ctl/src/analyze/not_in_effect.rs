@@ -91,6 +91,7 @@ impl<L> Checked<L> {
         if let Some(findings) = &mut findings {
             findings.retain(|finding| subject.covers(finding));
             sort(findings);
+            *findings = once_per_file(findings);
         }
         Self { listing, not_in_effect: findings }
     }
@@ -116,9 +117,10 @@ impl<L> Checked<L> {
     /// The lines for stderr.
     pub fn notes(&self) -> Vec<String> {
         let Some(findings) = &self.not_in_effect else {
-            return vec!["warning: no leader responded, so rejected objects are not shown".to_owned()];
+            return vec![
+                "warning: no leader responded, so rejected objects are not shown and errors are unknown".to_owned(),
+            ];
         };
-        let findings = once_per_file(findings);
         let mut notes = Vec::from_iter(findings.iter().take(MAX_NOTES).map(sentence));
         if findings.len() > MAX_NOTES {
             notes.push(format!("And {} more; `meshctl analyze` shows all.", findings.len() - MAX_NOTES));

@@ -138,7 +138,8 @@ impl Config {
     /// The side of a peer that serves these resources.
     pub fn of_peer(resources: Vec<ExtendedChange>) -> Config {
         let message = "the content of passwords and keys, the selectors of Services, the labels of nodes, pods and \
-                       namespaces, and the settings of load balancers are not compared with a peer";
+                       namespaces, the key generation, and the settings of load balancers are not compared with a \
+                       peer";
         let uncovered = vec![Uncovered::new(UncoveredKind::Live, ALL_HOSTS, message.to_owned())];
         Config { is_sealed: true, uncovered, ..Config::of_resources(resources) }
     }
@@ -256,4 +257,17 @@ fn assumption(assumed: &[Object]) -> impl Iterator<Item = Uncovered> {
         let is_needed = assumed.iter().any(|object| object.meta.object.kind == kind);
         is_needed.then(|| Uncovered::new(UncoveredKind::Assumed, ALL_HOSTS, message))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_key_generation_is_not_compared_with_a_peer() {
+        let input = Input { key_generation: Some("second".to_owned()), ..Input::default() };
+        let [peer, files] = Config::with_peer(Vec::new(), input);
+        assert_eq!(peer.key_generation, files.key_generation);
+        assert!(peer.uncovered.iter().any(|it| it.message.contains("key generation")));
+    }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meshgate_core::snapshot::{Frontend, Protocol, Resource};
+use meshgate_core::snapshot::{Frontend, Key, Protocol, Resource};
 use meshgate_core::table::ServedMatch;
 
 use super::authorization::DeclaredPolicy;
@@ -79,26 +79,33 @@ pub fn add_implicit_routes(served: &[ServedMatch<'_>], declared: &mut Declared) 
     }
 }
 
+/// The old and the new version of each resource that both sides have.
+fn in_both<'a>(before: &'a Config, after: &'a Config) -> impl Iterator<Item = (&'a Key, [&'a Resource; 2])> {
+    before.resources.iter().filter_map(move |(key, old)| {
+        let new = after.resources.get(key)?;
+        Some((key, [&**old.resource(), &**new.resource()]))
+    })
+}
+
 /// Records changes to what policies select by, for the pods and namespaces that both sides have.
 pub fn compare_labels(before: &Config, after: &Config, changes: &mut Changes) {
     // A cluster adds labels of its own.
     if before.is_sealed {
         return;
     }
-    for (key, old) in &before.resources {
-        let Some(new) = after.resources.get(key) else { continue };
+    for (key, sides) in in_both(before, after) {
         let mut add = |subject: String, values: [String; 2]| {
             if values[0] != values[1] {
                 changes.add_general(ChangeKind::ChangedRestriction, subject, values.map(Some));
             }
         };
-        match (&**old.resource(), &**new.resource()) {
-            (Resource::Workload(old), Resource::Workload(new)) => {
+        match sides {
+            [Resource::Workload(old), Resource::Workload(new)] => {
                 let pod = format!("pod/{}/{}", key.namespace, key.name);
                 add(format!("labels of {pod}"), [&old.labels, &new.labels].map(text::labels));
                 add(format!("service account of {pod}"), [old, new].map(|it| it.service_account.clone()));
             }
-            (Resource::Namespace(old), Resource::Namespace(new)) => {
+            [Resource::Namespace(old), Resource::Namespace(new)] => {
                 add(format!("labels of namespace/{}", key.name), [old, new].map(text::labels));
             }
             _ => {}
@@ -108,9 +115,8 @@ pub fn compare_labels(before: &Config, after: &Config, changes: &mut Changes) {
 
 /// Records changes to which endpoints a Service prefers. They apply with and without a route.
 pub fn compare_topology(before: &Config, after: &Config, changes: &mut Changes) {
-    for (key, old) in &before.resources {
-        let Some(new) = after.resources.get(key) else { continue };
-        let (Resource::Service(old), Resource::Service(new)) = (&**old.resource(), &**new.resource()) else { continue };
+    for (key, sides) in in_both(before, after) {
+        let [Resource::Service(old), Resource::Service(new)] = sides else { continue };
         let values = [old, new].map(|service| {
             let scope = if service.internal_local { ", with internalTrafficPolicy Local" } else { "" };
             Some(format!("{:?}{scope}", service.distribution))

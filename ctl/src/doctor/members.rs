@@ -9,7 +9,9 @@ use meshgate_version::{Build, OPTIMIZE_ADVICE};
 use super::addresses::few;
 use super::peer::{self, Peer};
 use super::report::{self, Check, Status};
-use crate::{human, kinds};
+use crate::analyze::file_errors::once_per_file;
+use crate::output::Finding;
+use crate::{analyze, human, kinds};
 
 /// How long a peer may take to reach the newest revision. It covers an edit in flight and the delay of gossip.
 const CATCH_UP: Duration = Duration::from_secs(3);
@@ -44,7 +46,12 @@ pub(super) fn ready(peer: &Peer) -> Check {
 pub(super) async fn leader_and_findings(peer: &Peer) -> [Check; 2] {
     let response = peer.ask(peer.admin().list_findings(ListFindingsRequest::default())).await;
     let leader = match &response {
-        Err(error) if !peer.status.leader.is_empty() => Check::new(report::LEADER).unreadable(error.clone()),
+        Err(error) if !peer.status.leader.is_empty() => Check::new(report::LEADER).problem(
+            Status::Warning,
+            format!("the leader {} did not respond, so edits may have no effect", peer.status.leader),
+            vec![error.clone()],
+            "An election takes a few seconds. If this lasts, read the leader's log, and check TCP port 15444.",
+        ),
         _ => leader(peer),
     };
     [leader, findings(response)]
@@ -166,16 +173,10 @@ pub(super) async fn agreement(peer: &Peer) -> Check {
 fn findings(response: Result<proto::ListFindingsResponse, String>) -> Check {
     let check = Check::new(report::FINDINGS);
     let findings = match response {
-        Ok(response) => response.findings,
+        Ok(response) => once_per_file(&Vec::from_iter(response.findings.into_iter().map(Finding::from))),
         Err(error) => return check.unreadable(error),
     };
-    let line = |finding: &proto::Finding| {
-        let object = kinds::reference(&finding.kind, &finding.namespace, &finding.name);
-        let parts = [finding.code.as_str(), object.trim_matches('/'), finding.field.as_str()];
-        let subject = Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(" ");
-        let origin = if finding.origin.is_empty() { String::new() } else { format!(" ({})", finding.origin) };
-        format!("{subject}: {}{origin}", kinds::respell(&finding.message))
-    };
+    let line = |finding: &Finding| analyze::statement(finding, &analyze::object(finding));
     let errors: Vec<_> = findings.iter().filter(|finding| finding.severity == "error").map(line).collect();
     let warnings = match findings.len() - errors.len() {
         0 => String::new(),

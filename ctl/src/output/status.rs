@@ -31,7 +31,7 @@ pub struct Status {
     pub routes: u32,
     /// Number of peers that it considers alive.
     pub peers_alive: u32,
-    /// Number of findings known to it.
+    /// Number of findings known to it. Only the leader knows any.
     pub findings: u32,
     /// Requests since its start.
     pub requests: Requests,

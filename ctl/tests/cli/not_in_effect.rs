@@ -7,7 +7,7 @@ use tonic::Status;
 
 use crate::fake::{Fake, inspect, mesh};
 
-fn error(code: &str, kind: &str, name: &str) -> Finding {
+pub fn error(code: &str, kind: &str, name: &str) -> Finding {
     Finding {
         code: code.into(),
         severity: "error".into(),
@@ -33,9 +33,15 @@ fn a_warning_does_not_fail_a_listing() {
 #[test]
 fn a_files_error_is_printed_once_whatever_the_file_held() {
     let peer = with_findings(["a", "b", "c"].map(|name| error(code::SYNTAX, "Service", name)).into()).serve();
-    for (args, code) in
-        [("analyze", 1), ("routes -n other", 1), ("wait hr/shop/cart", 0), ("describe routepolicy/x", 0)]
-    {
+    for (args, code) in [
+        ("analyze", 1),
+        ("analyze -o json", 1),
+        ("routes -o json", 1),
+        ("status -o json", 0),
+        ("routes -n other", 1),
+        ("wait hr/shop/cart", 0),
+        ("describe routepolicy/x", 0),
+    ] {
         let run = peer.run(args);
         let text = format!("{}{}", run.stdout, run.stderr);
         assert_eq!(text.matches("a.yaml:7").count(), 1, "{args}: {text}");
@@ -68,4 +74,26 @@ fn a_silent_leader_is_not_blamed_on_the_peer() {
     let error = Some(Status::deadline_exceeded("the leader node-b did not respond"));
     let run = Fake { error, ..mesh::fake() }.serve().run("analyze");
     assert!(run.code == 4 && run.stderr.contains("cause: a peer responded"), "{}", run.stderr);
+}
+
+#[test]
+fn status_shows_the_leaders_count_of_findings_or_none() {
+    let run = Fake { silent_leader: true, ..mesh::fake() }.serve().run("status");
+    assert!(run.code == 0 && run.stdout.contains("findings   unknown\n"), "{}", run.stdout);
+    let run = with_findings(mesh::findings().findings).serve().run("status");
+    assert!(run.stdout.contains("findings   2\n"), "{}", run.stdout);
+}
+
+#[test]
+fn a_resource_over_quota_shows_in_the_views_of_its_kind() {
+    let views = [["HTTPRoute", "routes"], ["Gateway", "gateways"], ["Service", "endpoints"], ["Secret", "certs"]];
+    for [kind, listing] in views {
+        let peer = with_findings(vec![error("MG0505", kind, "cart")]).serve();
+        let describe = format!("describe {kind}/shop/cart");
+        for view in [listing, describe.as_str(), "analyze", "status"] {
+            let run = peer.run(&format!("{view} -o json"));
+            assert!(run.stdout.contains("MG0505"), "{view}: {}{}", run.stdout, run.stderr);
+            assert_eq!(run.code, i32::from(view != "status"), "{view}");
+        }
+    }
 }

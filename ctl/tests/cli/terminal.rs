@@ -107,3 +107,18 @@ fn an_empty_namespace_is_not_called_misspelt() {
     let run = fake::run(&format!("analyze -n shop -f {}", file.path().display()));
     assert!(run.code == 0 && !run.stderr.contains("spelling"), "{}", run.stderr);
 }
+
+#[test]
+fn long_names_of_routes_take_the_room_of_paths_and_backends() {
+    let fake = mesh::fake();
+    {
+        let mut listed = fake.routes.lock().unwrap();
+        listed.routes[0].host = "checkout.eu.shop.example".into();
+        listed.routes[0].name = "checkout-to-payments".into();
+        listed.routes[0].path = "/api/v2/checkout/payments/*".into();
+    }
+    let peer = fake.serve();
+    let text = on_terminal(&format!("routes --server {}", peer.address), 80);
+    assert!(text.contains("checkout.eu.shop.example ") && text.contains(" shop/checkout-to-payments#2"), "{text}");
+    assert!(text.contains("backends do not fit") && text.lines().all(|line| line.chars().count() <= 80), "{text}");
+}

@@ -287,7 +287,7 @@ fn status() {
         "leader     node-c",
         "peers      3 alive",
         "routes     2",
-        "findings   1",
+        "findings   0",
         "requests   1000 (600 local, 398 by tunnel, 2 failed)",
         "",
         "GATEWAY              PORT   PROTOCOL   ADDRESS           BOUND",

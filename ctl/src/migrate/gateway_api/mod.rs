@@ -59,7 +59,7 @@ pub async fn run(global: &Global, screen: &Screen, args: Args) -> Result<Outcome
     if args.copy_config_maps || screen.format == Format::Markdown {
         return Err(Failure::Usage("only `migrate ingress-nginx` has --copy-config-maps and -o markdown".to_owned()));
     }
-    let only = args.namespace.as_deref().filter(|namespace| !namespace.is_empty());
+    let only = args.scope.namespace.as_deref().filter(|namespace| !namespace.is_empty());
     let inventory = read(global, &args).await?;
     let controllers = controller::find(&inventory, args.controller_namespace.as_deref());
     let mut source = Source::new(&inventory, controllers, &global.system_namespace)?;
@@ -101,7 +101,7 @@ async fn read(global: &Global, args: &Args) -> Result<Inventory, Failure> {
         return Inventory::from_files(&args.file);
     }
     let home = args.controller_namespace.as_deref();
-    let namespaces = args.namespace.as_deref().into_iter().chain(home).filter(|namespace| !namespace.is_empty());
+    let namespaces = args.scope.namespace.as_deref().into_iter().chain(home).filter(|namespace| !namespace.is_empty());
     let cluster = Cluster::new(global, namespaces);
     let mut inventory = cluster.read().await?;
     cluster.read_kinds(&KINDS, &mut inventory).await?;

@@ -4,6 +4,7 @@ use meshgate_proto::admin::HeadId;
 
 use super::site::{DAY, Site, certificate};
 use crate::fake;
+use crate::not_in_effect::error;
 
 #[test]
 fn a_healthy_installation_has_one_line_for_each_check() {
@@ -173,4 +174,25 @@ fn each_node_is_named_with_what_it_lacks() {
     assert_eq!(report.details("socket-buffers"), ["node-a: 208 of 4096 KiB"]);
     assert_eq!(report.details("kernel"), ["node-b: no nft_tproxy"]);
     assert_eq!(report.details("cni-plugin"), ["node-c: a single plugin"]);
+}
+
+#[test]
+fn a_leader_that_does_not_respond_is_a_warning() {
+    let mut site = Site::new();
+    site.admin.leader_error = Some(tonic::Status::deadline_exceeded("the leader did not respond"));
+    assert_eq!(site.doctor().problems(), ["leader warning", "findings skipped"]);
+}
+
+#[test]
+fn a_broken_file_is_one_error() {
+    let mut site = Site::new();
+    site.admin.findings.findings = ["a", "b"].map(|name| error("MG0002", "Service", name)).into();
+    assert_eq!(site.doctor().details("findings").len(), 1);
+}
+
+#[test]
+fn a_resource_over_quota_fails_the_findings() {
+    let mut site = Site::new();
+    site.admin.findings.findings = vec![error("MG0505", "HTTPRoute", "cart")];
+    assert_eq!(site.doctor().problems(), ["findings failed"]);
 }

@@ -42,6 +42,8 @@ pub struct Fake {
     pub silent: bool,
     /// Never responds to `ListFindings`, like a peer whose leader hangs.
     pub silent_leader: bool,
+    /// If set, `ListFindings` fails with this error.
+    pub leader_error: Option<Status>,
     pub asked: Arc<Mutex<Vec<String>>>,
 }
 
@@ -231,7 +233,7 @@ impl Admin for Fake {
         if self.silent_leader {
             std::future::pending::<()>().await;
         }
-        answer
+        self.leader_error.clone().map_or(answer, Err)
     }
 
     async fn get_status(&self, q: Request<GetStatusRequest>) -> Result<Response<GetStatusResponse>, Status> {
