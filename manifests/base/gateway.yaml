@@ -98,6 +98,7 @@ spec:
         # There is no liveness probe: a broken process exits by itself, and killing a slow one
         # makes an overload worse.
         readinessProbe:
+          # Not the chart's /readyz/0.3: in an upgrade from 0.1.0, that version must answer the new pod's probe.
           httpGet: {path: /readyz, port: 15020}
           periodSeconds: 2
           # Longer than the watchdog needs to end a successor that hangs. Kubernetes deletes an unready old pod at once.

@@ -59,6 +59,8 @@ class SameObjects(unittest.TestCase):
         apis = () if "ingress-only" in components else (GATEWAY_API,)
         expected = kustomize(*components)
         del expected["Namespace/meshgate-system"]  # Helm needs it before it can store a release.
+        # The one intended difference. The comments at both probes give the reasons.
+        pod(expected)["containers"][0]["readinessProbe"]["httpGet"]["path"] = "/readyz/0.3"
         sides = [comparable(one).splitlines() for one in (expected, chart("--no-hooks", values=values, apis=apis))]
         difference = "\n".join(difflib.unified_diff(sides[0], sides[1], "kustomization", "chart", lineterm=""))
         if difference:
@@ -90,6 +92,9 @@ class Upgrades(unittest.TestCase):
         self.assertIn("exec", container["startupProbe"])
         self.assertEqual(container["readinessProbe"]["httpGet"]["port"], 15020)
         self.assertEqual(objects["Service/meshgate-metrics"]["spec"]["ports"][0]["targetPort"], 15020)
+
+    def test_the_first_release_can_answer_the_probe_of_the_kustomization(self) -> None:
+        self.assertEqual(pod(kustomize())["containers"][0]["readinessProbe"]["httpGet"]["path"], "/readyz")
 
     def test_nothing_blocks_the_surge_of_helpers(self) -> None:
         objects = kustomize("ambient")

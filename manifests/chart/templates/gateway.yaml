@@ -102,7 +102,9 @@ spec:
           timeoutSeconds: 5
           failureThreshold: 1000000
         readinessProbe:
-          httpGet: {path: /readyz, port: {{ (include "meshgate.ports" . | fromYaml).metrics }}}
+          # 0.2.0 lacks this path, so this pod turns unready once 0.2.0 has taken over, and Kubernetes deletes it.
+          # Otherwise the minReadySeconds of that version's DaemonSet could pause a rollback.
+          httpGet: {path: /readyz/0.3, port: {{ (include "meshgate.ports" . | fromYaml).metrics }}}
           periodSeconds: 2
           # Longer than the watchdog needs to end a successor that hangs. Kubernetes deletes an unready old pod at once.
           failureThreshold: 6

@@ -83,7 +83,8 @@ fn respond(health: &Health, request: &Request<Incoming>) -> Response<Full<Bytes>
     }
     match request.uri().path() {
         "/healthz" => text(StatusCode::OK, "ok\n"),
-        "/readyz" => match health.readiness.not_ready() {
+        // The chart probes the second path because 0.2.0 lacks it. Later versions must keep it.
+        "/readyz" | "/readyz/0.3" => match health.readiness.not_ready() {
             None => text(StatusCode::OK, "ready\n"),
             Some(reason) => text(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n")),
         },

@@ -74,6 +74,8 @@ fn a_reconciler_alone_leads_and_gateways_alone_serve_even_without_it() {
     let ready =
         |number: u8| get(&format!("127.{number}.0.1:15020"), "/readyz").is_some_and(|(status, _)| status == 200);
     eventually(folder, "all are ready", || [RECONCILER, one, two].into_iter().all(ready));
+    let probed = get(&format!("127.{one}.0.1:15020"), "/readyz/0.3");
+    assert_eq!(probed.map(|(status, _)| status), Some(200), "the chart probes this path");
     // Both pods are reached through either node: over the tunnel too.
     for number in GATEWAYS {
         for body in ["first", "second"] {
