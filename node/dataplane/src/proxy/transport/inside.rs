@@ -82,6 +82,14 @@ impl Inside {
         }
     }
 
+    /// The pod in which a connection to `to` starts, while it is captured.
+    pub(super) fn pod(&self, to: IpAddr) -> Option<Arc<CapturedPod>> {
+        match self {
+            Inside::Destination { pods, .. } => pods.get(to),
+            Inside::Client(pod) => Some(Arc::clone(pod)),
+        }
+    }
+
     /// Opens a TCP connection. `source` is the node's address.
     pub(super) async fn dial_tcp(
         &self,

@@ -11,7 +11,8 @@ use meshgate_http::replay::AttemptBody;
 use meshgate_http::{BodyError, h1};
 use tokio::net::TcpStream;
 
-use super::{Pool, PoolKey};
+use super::departure::Departure;
+use super::{H1, Pool, PoolKey};
 use crate::proxy::transport::sanitize_trailers;
 
 /// A request's body.
@@ -76,6 +77,7 @@ enum Inner {
 /// A body that is still being read from an HTTP/1 connection.
 struct H1Body {
     incoming: h1::Incoming<PodStream, RequestBody>,
+    departure: Option<Box<Departure>>,
     pool: Pool,
     key: Option<PoolKey>,
 }
@@ -83,15 +85,40 @@ struct H1Body {
 impl H1Body {
     /// Returns the connection to the pool if it can be reused.
     fn release(&mut self) {
-        if let Some(connection) = self.incoming.into_idle() {
-            self.pool.checkin(self.key, connection);
+        if let Some(http) = self.incoming.into_idle() {
+            self.pool.checkin(self.key, H1 { http, departure: self.departure.take() });
         }
+    }
+
+    fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let polled = Pin::new(&mut self.incoming).poll_frame(cx);
+        match &mut self.departure {
+            Some(departure) if polled.is_pending() => {
+                return departure.poll_lost(cx).map(|error| Some(Err(error.into())));
+            }
+            Some(departure) => departure.progress(),
+            None => {}
+        }
+        polled
+    }
+
+    fn splice(&mut self, client: &TcpStream, cx: &mut Context<'_>) -> Result<Option<Spliced>, BodyError> {
+        // From then on, `poll_frame` must see all progress.
+        if self.departure.as_deref().is_some_and(Departure::has_happened) {
+            return Ok(None);
+        }
+        self.incoming.splice(client, cx)
     }
 }
 
 impl PooledBody {
-    pub(super) fn h1(incoming: h1::Incoming<PodStream, RequestBody>, pool: Pool, key: Option<PoolKey>) -> Self {
-        let mut body = H1Body { incoming, pool, key };
+    pub(super) fn h1(
+        incoming: h1::Incoming<PodStream, RequestBody>,
+        departure: Option<Box<Departure>>,
+        pool: Pool,
+        key: Option<PoolKey>,
+    ) -> Self {
+        let mut body = H1Body { incoming, departure, pool, key };
         let whole = body.incoming.whole();
         if body.incoming.is_end_stream() {
             body.release();
@@ -132,7 +159,7 @@ impl PooledBody {
     /// Implements [`h1::ServerBody::splice`].
     pub(crate) fn splice(&mut self, client: &TcpStream, cx: &mut Context<'_>) -> Result<Option<Spliced>, BodyError> {
         match &mut self.0 {
-            Inner::H1(body) => body.incoming.splice(client, cx),
+            Inner::H1(body) => body.splice(client, cx),
             Inner::Whole(_) | Inner::H2 { .. } => Ok(None),
         }
     }
@@ -146,7 +173,7 @@ impl Body for PooledBody {
         let polled = match &mut self.0 {
             Inner::Whole(bytes) if bytes.is_empty() => Poll::Ready(None),
             Inner::Whole(bytes) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
-            Inner::H1(body) => Pin::new(&mut body.incoming).poll_frame(cx),
+            Inner::H1(body) => body.poll_frame(cx),
             Inner::H2 { incoming, .. } => Pin::new(incoming).poll_frame(cx),
         };
         match &polled {

@@ -23,6 +23,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
+use super::departure::Departure;
 use super::lease::absolute;
 use super::{H1, H2_STREAMS, RequestBody, Target};
 use crate::proxy::transport::fault::Fault;
@@ -51,27 +52,35 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// more than one PING in five minutes (gRFC A8).
 const PING_INTERVAL: Duration = Duration::from_secs(6 * 60);
 
+/// A stream for a new HTTP connection.
+pub(super) struct Opened {
+    pub stream: PodStream,
+    /// Set if the stream starts inside a pod.
+    departure: Option<Box<Departure>>,
+}
+
 /// A new HTTP/1 connection.
-pub(super) fn http1(target: &Target, stream: PodStream) -> H1 {
-    Connection::new(stream).max_head(target.max_head)
+pub(super) fn http1(target: &Target, Opened { stream, departure }: Opened) -> H1 {
+    H1 { http: Connection::new(stream).max_head(target.max_head), departure }
 }
 
 /// A new HTTP/2 connection, by prior knowledge.
-pub(super) async fn http2(target: &Target, stream: PodStream) -> io::Result<Client> {
+pub(super) async fn http2(target: &Target, Opened { stream, departure }: Opened) -> io::Result<Client> {
     let (sender, connection) = h2_handshake(target, stream).await?;
-    Ok(drive(target.address, sender, connection))
+    Ok(drive(target.address, sender, connection, departure))
 }
 
 /// A new HTTP/2 connection for extended CONNECT. Returns `None` if the pod does not enable that in time.
 pub(super) async fn http2_connect(target: &Target, source: Option<IpAddr>) -> io::Result<Option<Client>> {
-    let (sender, mut connection) = h2_handshake(target, open_stream(target, source).await?).await?;
+    let Opened { stream, departure } = open_stream(target, source).await?;
+    let (sender, mut connection) = h2_handshake(target, stream).await?;
     let settled = poll_fn(|cx| {
         let ended = Pin::new(&mut connection).poll(cx).is_ready();
         let allows = sender.is_extended_connect_protocol_enabled();
         if ended || allows { Poll::Ready(allows && !ended) } else { Poll::Pending }
     });
     let allows = tokio::time::timeout(SETTINGS_TIMEOUT, settled).await.unwrap_or(false);
-    Ok(allows.then(|| drive(target.address, sender, connection)))
+    Ok(allows.then(|| drive(target.address, sender, connection, departure)))
 }
 
 /// Sends a request without a body on a connection of its own, and returns the response's status.
@@ -83,7 +92,7 @@ pub(crate) async fn send_once(
     let stream = open_stream(target, source).await?;
     match target.app {
         AppProtocol::Http1 => {
-            let sent = http1(target, stream).send(head, RequestBody::Empty, None).await;
+            let sent = http1(target, stream).http.send(head, RequestBody::Empty, None).await;
             sent.map(|response| response.status()).map_err(|failure| io::Error::other(failure.error))
         }
         AppProtocol::H2c => {
@@ -112,32 +121,43 @@ async fn h2_handshake(target: &Target, stream: PodStream) -> io::Result<(SendReq
 }
 
 /// Spawns a task that drives the connection until its last client and stream are dropped.
-fn drive(address: SocketAddr, sender: SendRequest<Bytes>, mut connection: H2Connection) -> Client {
+fn drive(
+    address: SocketAddr,
+    sender: SendRequest<Bytes>,
+    mut connection: H2Connection,
+    mut departure: Option<Box<Departure>>,
+) -> Client {
     let lost = ping_timed_out(connection.ping_pong(), PING_INTERVAL, PROBE_TIMEOUT);
+    let pod_left = poll_fn(move |cx| departure.as_mut().map_or(Poll::Pending, |it| it.poll_lost(cx)));
     tokio::spawn(async move {
         tokio::select! {
             biased;
             ended = connection => tracing::trace!(%address, ?ended, "upstream connection ended"),
             () = lost => tracing::debug!(%address, "HTTP/2 PING to pod timed out"),
+            error = pod_left => tracing::debug!(%address, %error, "upstream connection ended"),
         }
     });
     Client::new(sender)
 }
 
 /// Opens the stream for an HTTP connection, with TLS if the target requires it.
-pub(super) async fn open_stream(target: &Target, source: Option<IpAddr>) -> io::Result<PodStream> {
+pub(super) async fn open_stream(target: &Target, source: Option<IpAddr>) -> io::Result<Opened> {
+    let watch_pod = || target.inside.as_ref()?.pod(target.address.ip()).map(|pod| Departure::of(&pod));
+    let departure = watch_pod();
     let stream = dial_with_proxy_header(target, source).await?;
+    // The dial may have waited for the pod's capture.
+    let departure = departure.or_else(watch_pod);
     if target.app == AppProtocol::H2c {
         let socket = SockRef::from(&stream);
         socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(PROBE_TIMEOUT).with_interval(PROBE_TIMEOUT / 4))?;
         socket.set_tcp_user_timeout(Some(2 * PROBE_TIMEOUT))?;
     }
-    let Some(tls) = &target.tls else { return Ok(PodStream::Plain(stream)) };
+    let Some(tls) = &target.tls else { return Ok(Opened { stream: PodStream::Plain(stream), departure }) };
     let config = match target.app {
         AppProtocol::Http1 => &tls.http1,
         AppProtocol::H2c => &tls.http2,
     };
-    tls_handshake(target.address, stream, tls, config).await
+    Ok(Opened { stream: tls_handshake(target.address, stream, tls, config).await?, departure })
 }
 
 /// Opens a layer 4 connection. It is reset if it is dropped before its end.

@@ -44,7 +44,7 @@ impl IdleConnections {
     pub(super) fn take(&mut self, key: PoolKey) -> Option<H1> {
         loop {
             let mut last = self.pop(key)?;
-            if !(last.punctual && last.expires <= Instant::now()) && last.connection.stream().is_idle() {
+            if !(last.punctual && last.expires <= Instant::now()) && last.connection.is_usable() {
                 return Some(last.connection);
             }
         }
@@ -75,7 +75,7 @@ impl IdleConnections {
     /// Closes the connections that have expired, or that the pod has closed.
     pub(super) fn sweep(&mut self, now: Instant) {
         for list in self.all.values_mut() {
-            list.retain_mut(|idle| now < idle.expires && idle.connection.stream().is_idle());
+            list.retain_mut(|idle| now < idle.expires && idle.connection.is_usable());
         }
         self.all.retain(|_, list| !list.is_empty());
         self.count = self.all.values().map(Vec::len).sum();
@@ -129,7 +129,8 @@ mod tests {
         let key = |owner| PoolKey { address, tls: 0, client: None, owner: NonZeroU64::new(owner).map(Owner::local) };
         let (mut idle, later) = (IdleConnections::default(), Instant::now() + Duration::from_secs(600));
         for owner in [0, 0, 0, 0, 0, 1, 2, 3] {
-            let connection = H1::new(PodStream::Plain(tokio::net::TcpStream::connect(address).await.unwrap()));
+            let stream = PodStream::Plain(tokio::net::TcpStream::connect(address).await.unwrap());
+            let connection = H1 { http: meshgate_http::h1::Connection::new(stream), departure: None };
             let expires = later + Duration::from_secs(owner);
             idle.put(key(owner), IdleConnection { connection, expires, punctual: true }, 4);
         }

@@ -1,6 +1,7 @@
 //! A connection that is checked out of the pool for one request.
 
 use std::fmt;
+use std::future::poll_fn;
 
 use http::uri::{Authority, Parts as UriParts, PathAndQuery, Scheme};
 use http::{Request, Response, Uri, Version, header, request};
@@ -88,15 +89,27 @@ impl<'a> Lease<'a> {
     pub async fn send(self, head: &request::Parts, body: RequestBody) -> Result<Response<PooledBody>, SendError> {
         let reused = self.reused;
         match self.connection {
-            LeasedConnection::H1(pool, keys, connection) => match connection.send(head, body, self.interim).await {
-                Ok(response) => {
-                    let key = keys.after(head, &response);
-                    Ok(response.map(|incoming| PooledBody::h1(incoming, pool, key)))
+            LeasedConnection::H1(pool, keys, H1 { http, mut departure }) => {
+                let sent = match &mut departure {
+                    None => http.send(head, body, self.interim).await,
+                    Some(departure) => tokio::select! {
+                        biased;
+                        sent = http.send(head, body, self.interim) => sent,
+                        error = poll_fn(|cx| departure.poll_lost(cx)) => {
+                            Err(SendFailure { written: true, heard: false, error: error.into() })
+                        }
+                    },
+                };
+                match sent {
+                    Ok(response) => {
+                        let key = keys.after(head, &response);
+                        Ok(response.map(|incoming| PooledBody::h1(incoming, departure, pool, key)))
+                    }
+                    Err(SendFailure { written, heard, error }) => {
+                        Err(SendError { unsent: !written, silent: !heard, reused, error })
+                    }
                 }
-                Err(SendFailure { written, heard, error }) => {
-                    Err(SendError { unsent: !written, silent: !heard, reused, error })
-                }
-            },
+            }
             LeasedConnection::H2 { pool, target, stream, .. } if websocket::is_requested(head) => {
                 Box::pin(websocket::send(pool.0.source, &target, stream, head)).await
             }

@@ -5,6 +5,7 @@
 
 mod body;
 mod connect;
+mod departure;
 mod idle;
 mod lease;
 pub(crate) mod login;
@@ -31,6 +32,7 @@ pub use login::Owner;
 use super::inside::Inside;
 use super::proxy_protocol::ProxiedAddresses;
 use super::tls::UpstreamTlsConfig;
+use departure::Departure;
 use idle::{IdleConnection, IdleConnections};
 use meshgate_http::h1::Connection;
 use meshgate_http::http2;
@@ -156,7 +158,17 @@ struct State {
 }
 
 /// An HTTP/1 connection.
-type H1 = Connection<PodStream>;
+struct H1 {
+    http: Connection<PodStream>,
+    departure: Option<Box<Departure>>,
+}
+
+impl H1 {
+    /// Whether it can carry another request.
+    fn is_usable(&mut self) -> bool {
+        !self.departure.as_deref().is_some_and(Departure::has_happened) && self.http.stream().is_idle()
+    }
+}
 
 /// An HTTP/2 connection.
 #[derive(Clone)]
@@ -196,10 +208,10 @@ impl Pool {
     pub async fn fresh(&self, target: &Target) -> io::Result<Lease<'static>> {
         match target.app {
             AppProtocol::Http1 => {
-                let stream = connect::open_stream(target, self.0.source).await?;
+                let opened = connect::open_stream(target, self.0.source).await?;
                 let mut keys = target.keys();
-                keys.is_shareable &= !target.hides_client(&stream);
-                Ok(Lease::h1(self.clone(), keys, connect::http1(target, stream), false))
+                keys.is_shareable &= !target.hides_client(&opened.stream);
+                Ok(Lease::h1(self.clone(), keys, connect::http1(target, opened), false))
             }
             AppProtocol::H2c => {
                 let stream = self.fresh_h2(target, target.keys().shared()).await?;
@@ -210,9 +222,9 @@ impl Pool {
 
     /// A stream on a new HTTP/2 connection, which is kept under `key`.
     async fn fresh_h2(&self, target: &Target, key: Option<PoolKey>) -> io::Result<http2::Stream> {
-        let connection = connect::open_stream(target, self.0.source).await?;
-        let key = key.filter(|key| key.owner.is_some() || !target.hides_client(&connection));
-        let sender = connect::http2(target, connection).await?;
+        let opened = connect::open_stream(target, self.0.source).await?;
+        let key = key.filter(|key| key.owner.is_some() || !target.hides_client(&opened.stream));
+        let sender = connect::http2(target, opened).await?;
         let stream = sender.stream();
         if let Some(key) = key {
             self.share(key, SharedH2Connection { sender, used: Instant::now() });
@@ -265,7 +277,8 @@ impl Pool {
                 let idle = &mut self.0.state.lock().h1;
                 let private = keys.private().filter(|_| idle.has_private()).and_then(|key| idle.take(key));
                 keys.is_private = private.is_some();
-                let connection = private.or_else(|| idle.take(keys.shared()?))?.max_head(target.max_head);
+                let mut connection = private.or_else(|| idle.take(keys.shared()?))?;
+                connection.http = connection.http.max_head(target.max_head);
                 Some(Lease::h1(self.clone(), keys, connection, true))
             }
             AppProtocol::H2c => match keys.private().and_then(|key| self.shared_h2(key)) {
@@ -301,7 +314,7 @@ impl Pool {
     /// Returns an HTTP/1 connection to the pool, or closes it if it must not be reused or the pool is full.
     fn checkin(&self, key: Option<PoolKey>, connection: H1) {
         let Some(key) = key else { return };
-        let (timeout, hint) = (self.idle_timeout(&key), connection.reusable_until());
+        let (timeout, hint) = (self.idle_timeout(&key), connection.http.reusable_until());
         if timeout.is_zero() {
             return;
         }
