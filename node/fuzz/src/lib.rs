@@ -15,6 +15,7 @@ pub mod snippet;
 pub mod stored_state;
 pub mod tunnel_frames;
 
+mod calico_selector;
 mod cni_json;
 mod http_peer;
 mod rejected_head;

@@ -7,6 +7,7 @@
 //! - A rewritten path is normalized, and a new query or a `Location` is printable ASCII.
 //! - No variable takes a redirect to another host.
 //! - The first line is also read as an outbound exclusion, which survives being written and parsed again.
+//! - As a selector of Calico, that line or its negation selects a namespace.
 
 use std::net::Ipv4Addr;
 
@@ -23,6 +24,7 @@ use meshgate_core::template::{RequestVariables, Template};
 /// Checks one input.
 pub fn check(input: &[u8]) {
     let Some((target, text)) = str::from_utf8(input).ok().and_then(|input| input.split_once('\n')) else { return };
+    crate::calico_selector::check(target);
     if let Ok(exclusion) = target.parse::<OutboundExclusion>() {
         assert_eq!(exclusion.to_string().parse::<OutboundExclusion>(), Ok(exclusion));
     }
@@ -97,6 +99,8 @@ pub fn seeds() -> Vec<Vec<u8>> {
         "/\nsub_filter a b; access_by_lua_block { if a then return '}' end }",
         "[fd00::/64]:8000-8100/udp\n",
         "10.20.0.0/16\n",
+        "!(team == 'red' || !has(pcns.team)) && team not in {'a', 'b'} || global() || !all()\n",
+        "projectcalico.org/name starts with 's' && team ends with 'x' || team contains 'y'\n",
     ]
     .map(Vec::from)
     .into()
