@@ -138,7 +138,7 @@ pub(super) mod tests {
     use super::*;
 
     /// Which of `shop` (`team=red`), `bank` (`team=blue`) and `kube-system` the scope selects.
-    pub(in crate::kubernetes::foreign_policies) fn selected(scope: &Scope) -> String {
+    pub(in super::super) fn selected(scope: &Scope) -> String {
         let namespaces = [("shop", Some("red")), ("bank", Some("blue")), ("kube-system", None)].into_iter();
         let labels = |team: Option<&str>| BTreeMap::from_iter(team.map(|team| ("team".to_owned(), team.to_owned())));
         let selected = namespaces.filter(|(name, team)| scope.may_select(name, Some(&labels(*team))));
