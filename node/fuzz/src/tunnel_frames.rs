@@ -43,7 +43,7 @@ fn reference_frames(mut rest: Bytes) -> Vec<(u8, Bytes)> {
     let mut frames = Vec::new();
     while let (Ok(kind), Ok(length)) = (rest.try_get_u8(), rest.try_get_u32()) {
         let length = length as usize;
-        let valid = matches!(kind, 1..=14 | 16..=18) && kind != FAILED && length <= MAX_FRAME.min(rest.len());
+        let valid = matches!(kind, 1..=14 | 16..=26) && kind != FAILED && length <= MAX_FRAME.min(rest.len());
         if !valid && kind != DATA {
             break;
         }
@@ -69,6 +69,8 @@ fn merge_data(frames: Vec<(u8, Bytes)>) -> Vec<(u8, Vec<u8>)> {
 pub fn seeds() -> Vec<Vec<u8>> {
     let frame = |kind: u8, content: &[u8]| [&[kind][..], &(content.len() as u32).to_be_bytes(), content].concat();
     let mut seeds = vec![seed(frame(FAILED, &[1])), seed(frame(PROXIED, b"\x0a\x04\x0a\0\0\x01\x10\x50"))];
+    // With these, CI notices a new kind that the reference parser lacks.
+    seeds.extend((0..=u8::MAX).map(|kind| seed(frame(kind, b""))));
     for (name, message) in testdata::messages("tunnel") {
         let kind = match name.as_str() {
             "open" => OPEN,
