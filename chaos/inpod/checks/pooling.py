@@ -16,8 +16,9 @@ from testkit.polling import poll
 CHUNK = 32 << 10
 
 
-def add_servers(run: Run) -> list[Pod]:
-    return [run.cluster.add_pod(f"vault/old-{node.number}", node) for node in run.cluster.nodes]
+def add_servers(run: Run, name: str) -> list[Pod]:
+    """These pods have no creation time, so the helper would take one with a just deleted pod's name for that pod."""
+    return [run.cluster.add_pod(f"vault/{name}-{node.number}", node) for node in run.cluster.nodes]
 
 
 def leave_mesh(run: Run, pods: list[Pod]) -> None:
@@ -37,7 +38,7 @@ def pooled_address(run: Run) -> None:
         run.equal("responses by HTTP/1.1", {reply.error or reply.server for reply in replies}, {pod.key})
         run.equal("responses by HTTP/2", grpc(source), {pod.key: CALLS})
 
-    for old in add_servers(run):
+    for old in add_servers(run, "old"):
         with serving_grpc(run, [old]):
             must_reach(old)
             leave_mesh(run, [old])
@@ -53,7 +54,7 @@ def pooled_address(run: Run) -> None:
 def open_response(run: Run) -> None:
     """A response that its pod can no longer continue ends at once."""
     source = run.pods["open/client"]
-    pods = add_servers(run)
+    pods = add_servers(run, "feed")
     targets = [run.cluster.add_service(pod.key, [pod]).at("http") for pod in pods]
     run.cluster.apply()
     with contextlib.ExitStack() as stack:
