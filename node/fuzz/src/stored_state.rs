@@ -12,7 +12,7 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use meshgate_core::snapshot::{Key, Kind, Resource, SnapshotHeader, SnapshotId};
+use meshgate_core::snapshot::{Filter, Key, Kind, Resource, SnapshotHeader, SnapshotId};
 use meshgate_identity::open_secret;
 use meshgate_proto::replication::Delta;
 use meshgate_replica::replicate::fuzzing::{self, StoredState};
@@ -60,8 +60,18 @@ fn check_resource(kind: Kind, value: &[u8]) {
     let _ = wire::generation(&value);
     match wire::decode(kind, &value) {
         Ok(Resource::Unknown) | Err(_) => {}
-        Ok(resource) => assert_eq!(wire::decode(kind, &wire::encode(&resource)), Ok(resource)),
+        Ok(resource) => assert_eq!(wire::decode(kind, &wire::encode(&resource)), Ok(in_wire_order(resource))),
     }
+}
+
+/// A rule's optional filters have a list of their own, after the others. The input may have put one in the wrong list.
+fn in_wire_order(mut resource: Resource) -> Resource {
+    if let Resource::Route(route) = &mut resource {
+        for rule in &mut route.rules {
+            rule.filters.sort_by_key(Filter::is_optional);
+        }
+    }
+    resource
 }
 
 /// A base file with these leaves, under a head that is signed for them.
