@@ -1,11 +1,15 @@
-//! Starts the current program on the folders that each release wrote.
+//! Starts the current program on the folders that each release wrote, and compares its output with theirs.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "an integration test")]
 
+mod compiled;
+mod encodings;
+mod recording;
 #[path = "../support/mod.rs"]
 mod support;
 mod v1;
 mod v2;
+mod v3;
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
