@@ -13,6 +13,7 @@ start_apiserver() {
   start_service control kube-apiserver "$program" kube-apiserver \
     --advertise-address="$control_ip" --etcd-servers=http://127.0.0.1:2379 \
     --service-cluster-ip-range="$(with6 "$service_cidr" "$service_cidr6")" --allow-privileged \
+    --feature-gates=ClusterTrustBundle=true --runtime-config=certificates.k8s.io/v1beta1/clustertrustbundles=true \
     --authorization-mode=Node,RBAC --enable-admission-plugins=NodeRestriction --anonymous-auth=false \
     --client-ca-file="$pki/ca.crt" --tls-cert-file="$pki/apiserver.crt" --tls-private-key-file="$pki/apiserver.key" \
     --kubelet-certificate-authority="$pki/ca.crt" --kubelet-preferred-address-types=InternalIP \
