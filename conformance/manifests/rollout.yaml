@@ -1,4 +1,4 @@
-# What `rollout` restarts, with the Services, routes and the Gateway by which it is asked. On SIGTERM its pods take no
+# What `lifecycle rollout` restarts, with the Services, routes and the Gateway by which it is asked. On SIGTERM its pods take no
 # more connections at once: nobody waits for kube-proxies here.
 apiVersion: apps/v1
 kind: Deployment
