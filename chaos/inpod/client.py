@@ -137,11 +137,12 @@ def is_open(stream: socket.socket) -> bool:
     return False
 
 
-def get(netns: Netns, to: Target, path: str, host: str = "app.test") -> tuple[int, str]:
+def get(netns: Netns, to: Target, path: str, host: str = "app.test", headers: dict[str, str] | None = None) -> tuple[int, str]:
     """The status and the location or else the body of a response; status 0 if there is none."""
+    fields = "".join(f"{name}: {value}\r\n" for name, value in (headers or {}).items())
     try:
         with connect(netns, to, 5) as stream, http.client.HTTPResponse(stream) as response:
-            stream.sendall(f"GET {path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n".encode())
+            stream.sendall(f"GET {path} HTTP/1.1\r\nhost: {host}\r\n{fields}connection: close\r\n\r\n".encode())
             response.begin()
             return response.status, response.getheader("location") or response.read().decode()
     except (OSError, http.client.HTTPException):

@@ -13,8 +13,9 @@ from inpod import client
 from inpod.check import Call, Run, Skipped, check, direct
 from inpod.checks.kills import Scene
 from inpod.cluster import Cluster
-from inpod.node import GATEWAY_PORT, Node, Process
+from inpod.node import Node, Process
 from inpod.objects import SERVICE_PORTS
+from inpod.restrictions import Restrictions, gateway_with_parameters
 from testkit import objects, polling
 from testkit.objects import MESHGATE_API, Object, make
 
@@ -74,8 +75,25 @@ def restart(process: Process, program: Path) -> None:
     process.start()
 
 
+def old_program(cluster: Cluster) -> Path:
+    if cluster.old_program is None:
+        raise Skipped("it needs --old-bin")
+    return cluster.old_program
+
+
+def replace(cluster: Cluster, cleanup: contextlib.ExitStack, part: str, node: Node, program: Path) -> None:
+    if part == "peer":
+        cleanup.callback(node.peer.kill)
+        cluster.hand_over(node, program=program)
+    else:
+        restart(node.helper if part == "helper" else cluster.reconciler, program)
+    cluster.apply()
+    # Longer than the helper waits for a heartbeat.
+    time.sleep(2.5)
+
+
 class Rollout:
-    """Replaces processes one at a time. Each mix of versions opens streams, which must survive all later steps."""
+    """The pods' traffic during a rollout. Each mix of versions opens streams, which must survive all later steps."""
 
     def __init__(self, run: Run, cleanup: contextlib.ExitStack) -> None:
         self.run = run
@@ -83,17 +101,6 @@ class Rollout:
         strict, permissive = ([run.pods[f"{namespace}/{name}"] for name in ("near", "far")] for namespace in ("vault", "open"))
         self.scene = Scene(run, strict, permissive)
         self.streams: list[Stream] = []
-
-    def replace(self, part: str, node: Node, program: Path) -> None:
-        cluster = self.run.cluster
-        if part == "peer":
-            self.cleanup.callback(node.peer.kill)
-            cluster.hand_over(node, program=program)
-        else:
-            restart(node.helper if part == "helper" else cluster.reconciler, program)
-        cluster.apply()
-        # Longer than the helper waits for a heartbeat.
-        time.sleep(2.5)
 
     def verify(self, moment: str) -> None:
         run = self.run
@@ -147,10 +154,8 @@ def install(cluster: Cluster, program: Path) -> None:
 
 def upgrade_and_roll_back(run: Run, *parts: str) -> None:
     cluster = run.cluster
-    old = cluster.old_program
+    old = old_program(cluster)
     new = cluster.files.program
-    if old is None:
-        raise Skipped("it needs --old-bin")
     steps = [(part, node) for part in parts for node in cluster.nodes if part != "reconciler" or node.number == 1]
     with contextlib.ExitStack() as cleanup:
         cleanup.callback(install, cluster, new)
@@ -163,7 +168,7 @@ def upgrade_and_roll_back(run: Run, *parts: str) -> None:
             for verb, program, order in (("upgraded", new, steps), ("rolled back", old, steps[::-1])):
                 for part, node in order:
                     run.broke(f"{verb} the {part} of {node.name}")
-                    rollout.replace(part, node, program)
+                    replace(cluster, cleanup, part, node, program)
                     rollout.verify(f"after {part} {node.number} was {verb}")
                 rollout.account(verb)
 
@@ -180,14 +185,31 @@ def peers_first(run: Run) -> None:
     upgrade_and_roll_back(run, "reconciler", "peer", "helper")
 
 
+@check(short=False)
+def shared_restrictions(run: Run) -> None:
+    """A peer of 0.3.0 or later and a new one enforce the same restrictions under load, with either version as the leader."""
+    cluster = run.cluster
+    old = old_program(cluster)
+    new = cluster.files.program
+    one, two = cluster.nodes
+    steps = [("peer", one), ("reconciler", one), ("peer", two)]
+    with contextlib.ExitStack() as cleanup:
+        cleanup.callback(install, cluster, new)
+        install(cluster, old)
+        run.did("installed the old version")
+        restrictions = Restrictions(run)
+        with restrictions.traffic():
+            # The rollback keeps the order, so that each node has each version under each leader.
+            for verb, program in (("upgraded", new), ("rolled back", old)):
+                for part, node in steps:
+                    run.broke(f"{verb} the {part} of {node.name}")
+                    replace(cluster, cleanup, part, node, program)
+                    restrictions.verify()
+
+
 def second_gateway(spec: Object) -> list[Object]:
     """A Gateway with parameters, and a route."""
-    parameters = {"group": "meshgate.dev", "kind": "GatewayParameters", "name": "hops"}
-    return [
-        make(MESHGATE_API, "GatewayParameters", "vault/hops", spec=spec),
-        objects.gateway("vault/hops", [objects.listener("http", GATEWAY_PORT)], infrastructure={"parametersRef": parameters}),
-        objects.route("vault/hops", "hops", [objects.forward("far", SERVICE_PORTS["http"])]),
-    ]
+    return [*gateway_with_parameters(spec), objects.route("vault/hops", "hops", [objects.forward("far", SERVICE_PORTS["http"])])]
 
 
 def allow_beside_deny(target: Object) -> list[Object]:
@@ -199,12 +221,10 @@ def allow_beside_deny(target: Object) -> list[Object]:
 
 @check(short=False)
 def new_restrictions(run: Run) -> None:
-    """An old peer closes a route whose restriction it lacks, and an old reconciler leads only once that is removed."""
+    """A 0.2.0 peer closes a route whose restriction it lacks, and a 0.2.0 reconciler leads only once that is removed."""
     cluster = run.cluster
-    old = cluster.old_program
+    old = old_program(cluster)
     new = cluster.files.program
-    if old is None:
-        raise Skipped("it needs --old-bin")
     users = make("v1", "Secret", "vault/users", stringData={"auth": "ann:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="})
     epoch = cluster.files.folders["run"] / "epoch"
 
