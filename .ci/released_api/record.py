@@ -8,11 +8,14 @@ from .send import add_send_promises
 from .workspace import Workspace
 
 
-def describe(workspace: Workspace, record: Promises) -> Promises:
+def describe(workspace: Workspace, record: Promises) -> Description:
     """The workspace's promises, with each item called as the record calls it."""
-    api = Description(workspace, {path for path, promises in record.items() if not all(it.startswith(ALIAS) for it in promises)})
+    described = {path for path, promises in record.items() if not all(it.startswith(ALIAS) for it in promises)}
+    # A partial record, such as that of 0.1.0, also mentions types that it does not describe.
+    mentioned = {path for promises in record.values() for it in promises for path in re.findall(r"\w+(?:::\w+)+", it)}
+    api = Description(workspace, described | mentioned)
     add_send_promises(api)
-    return dict(api.promises)
+    return api
 
 
 def to_text(record: Promises) -> str:

@@ -56,14 +56,64 @@ ACCEPTED = {
     "private_conversion": "pub struct S; [[struct P; impl From<P> for S { fn from(_: P) -> S { S } }|]]",
     "never_send": "pub async fn f() { " + HOLDS_RC + " }",
     "new_closed_types": "[[|pub struct S(u8); #[non_exhaustive] pub enum E { A }]]",
+    "second_path": "pub mod z { pub struct Leaf(pub u8); } [[|pub use z::Leaf;]] pub fn f(_: z::Leaf) {}",
+    "facade": """
+        pub struct Table(u8);
+        [[pub mod old|mod compat]] {
+            pub enum Root { A } pub fn read(_: Root, _: (u8, u8)) {} impl super::Table { pub async fn put(&self, _: Root) {} }
+        }
+        [[|pub mod old { #[doc(hidden)] pub use super::compat::{Root, read}; }]]
+        [[|pub mod new { #[non_exhaustive] pub enum Root { A, B } }]]
+    """,
 }
+# Uses the new items above, so that none is rejected as unneeded.
+PROGRAM = """
+use sample::{facade::new::Root, new_closed_types::{E, S}, new_open_enum::E as _, new_open_struct::S as _};
+fn main() { sample::grown_struct::S::f() }
+"""
+
+RELEASED = "#[non_exhaustive] pub struct Old { FIELD } impl Old { pub fn released(_: bool, _: bool) {} }"
+ADDED = """
+pub struct InOldField(u8);
+pub fn called(_: &Settings, _: impl Bound, _: bool) -> Alias { todo!() }
+#[non_exhaustive] pub struct Settings { pub a: InField, b: InPrivateField }
+#[non_exhaustive] pub enum InField { A(InVariant) }
+pub struct InVariant(u8);
+pub struct InPrivateField(u8);
+pub trait Bound { fn required(&self, _: InTrait); }
+pub struct InTrait(u8);
+pub type Alias = Vec<InAlias>;
+pub struct InAlias(u8);
+impl Iterator for InAlias { type Item = Associated; fn next(&mut self) -> Option<Associated> { None } }
+pub struct Associated(u8);
+impl Old {
+    pub fn five(&self, _: u8, _: u8, _: u8, _: u8, _: u8) -> InMethod { todo!() }
+    pub fn uncalled(_: InUncalled) { only_own_crate() }
+    pub const UNREAD: u8 = 0;
+}
+pub struct InMethod(u8);
+pub struct InUncalled(u8);
+pub mod unvisited { pub fn called() {} }
+pub fn only_own_crate() {}
+pub fn only_text() {}
+pub fn only_tests() {}
+pub fn six(_: u8, _: u8, _: u8, _: u8, _: u8, _: u8) {}
+pub fn pair(_: Option<&(u8, u8)>) {}
+pub fn switches(_: bool, _: Option<bool>) {}
+"""
+USER = """
+#[cfg(test)]
+mod tests { fn a() { '}'; } use sample::only_tests; }
+use sample::{called, pair, six, switches}; // only_text
+fn call(old: sample::Old) { old.five(1, 2, 3, 4, 5); "only_text"; }
+"""
 
 
 class ApiCheck(unittest.TestCase):
     def setUp(self):
         self.root = Path(self.enterContext(tempfile.TemporaryDirectory()))
         (self.root / "src/bin").mkdir(parents=True)
-        (self.root / "src/bin/program.rs").write_text("fn main() {}")
+        (self.root / "src/bin/program.rs").write_text(PROGRAM)
         (self.root / "Cargo.toml").write_text('[package]\nname = "sample"\nedition = "2024"\n[workspace]\n')
 
     def run_on(self, source, *arguments):
@@ -81,6 +131,25 @@ class ApiCheck(unittest.TestCase):
         result = self.run_on(new)
         self.assertEqual(set(re.findall(r"FAIL since 1.0.0: \w+::(\w+)", result.stdout)), set(REJECTED), result.stderr)
         self.assertEqual(result.returncode, 1)
+
+    def test_a_new_item_must_be_needed_and_take_its_settings_as_a_struct(self):
+        self.run_on(RELEASED.replace("FIELD", ""), "--record", "1.0.0")
+        (self.root / "src/bin/program.rs").write_text("mod user; fn main() {}")
+        (self.root / "src/bin/user").mkdir()
+        (self.root / "src/bin/user/mod.rs").write_text(USER)
+        result = self.run_on(RELEASED.replace("FIELD", "pub a: InOldField") + ADDED)
+        unneeded = "InPrivateField InUncalled Old::UNREAD Old::uncalled only_own_crate only_tests only_text unvisited::called"
+        self.assertEqual(re.findall(r"sample::(\S+) is new, and no other", result.stdout), unneeded.split(), result.stderr)
+        loose = {"pair": "a tuple", "six": "more than 5 parameters", "switches": "several booleans"}
+        self.assertEqual(dict(re.findall(r"sample::(\S+) is new and takes (.*?):", result.stdout)), loose)
+        self.assertEqual(result.returncode, 1)
+
+    def test_a_type_that_a_partial_record_only_mentions_may_get_a_second_path(self):
+        source = "pub mod z { pub struct Leaf; } pub fn f(_: z::Leaf) {}"
+        self.run_on(source, "--record", "1.0.0")
+        (self.root / "0.1.0.txt").write_text("sample::f\n  fn(sample::z::Leaf)\n")
+        result = self.run_on(source + "pub use z::Leaf;")
+        self.assertEqual(result.returncode, 0, result.stdout + result.stderr)
 
     def test_an_item_that_cannot_be_described_is_an_error(self):
         result = self.run_on("pub union U { pub a: u8 }", "--record", "1.0.0")

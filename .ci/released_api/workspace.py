@@ -8,6 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from .sources import Source, read_sources
+
 Json = Any
 
 # The version of rustdoc's JSON, and a toolchain that writes it.
@@ -80,7 +82,8 @@ class Export:
 
 
 class Workspace:
-    def __init__(self, crates: list[Crate], artifacts: list[Json]) -> None:
+    def __init__(self, crates: list[Crate], artifacts: list[Json], sources: list[Source]) -> None:
+        self.sources = sources
         self.crates = {crate.name: crate for crate in crates}
         # Cargo's messages about the type-checked libraries, by their metadata file.
         self.artifacts = {Path(file): it for it in artifacts for file in it["filenames"] if file.endswith(".rmeta")}
@@ -183,4 +186,5 @@ def document(root: Path) -> Workspace:
     crates = [Crate(name, features, load(folder / f"{name}.json")) for name, features in libraries.items()]
     if any(crate.doc["format_version"] != FORMAT_VERSION for crate in crates):
         raise Unsupported(f"the JSON of this rustdoc; set RUSTUP_TOOLCHAIN={TOOLCHAIN}")
-    return Workspace(crates, [it for it in map(json.loads, messages.splitlines()) if it["reason"] == "compiler-artifact"])
+    artifacts = [it for it in map(json.loads, messages.splitlines()) if it["reason"] == "compiler-artifact"]
+    return Workspace(crates, artifacts, list(read_sources(metadata)))
