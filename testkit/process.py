@@ -146,7 +146,7 @@ class Process:
 
 
 class ProcessGroup(Process):
-    """A program that starts others. When the context ends, it gets SIGTERM and time to clean up; then its whole group is killed."""
+    """A program that starts others. When the context ends, it gets SIGTERM and time to clean up; then its whole session is killed."""
 
     def __init__(self, command: Sequence[object], log: Path, cwd: Path) -> None:
         super().__init__(["setsid", "env", "--chdir", cwd, *command], log)
@@ -157,4 +157,9 @@ class ProcessGroup(Process):
             self.wait(STOP_SECONDS)
         with contextlib.suppress(ProcessLookupError):
             os.killpg(self.pid, signal.SIGKILL)
+        # `timeout` moves its command to another process group.
+        for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):
+            with contextlib.suppress(ProcessLookupError):
+                if os.getsid(pid) == self.pid:
+                    os.kill(pid, signal.SIGKILL)
         self.wait()

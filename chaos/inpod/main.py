@@ -33,9 +33,10 @@ def arguments() -> argparse.Namespace:
     )
     parser.add_argument("names", nargs="*", metavar="NAME", help="checks to run [default: all]")
     parser.add_argument("--bin", type=Path, metavar="FILE", help="the meshgate binary; some checks need meshctl beside it")
-    parser.add_argument("--old-bin", type=Path, metavar="FILE", help="an earlier release, for helpers-first and peers-first")
+    parser.add_argument("--old-bin", type=Path, metavar="FILE", help="an earlier release, for the checks of upgrades and mixed versions")
     parser.add_argument("--list", action="store_true", help="list the checks and exit")
     parser.add_argument("--short", action="store_true", help="run only the checks that CI runs")
+    parser.add_argument("--skip", action="append", default=[], metavar="NAME", help="leave out this check; repeatable")
     parser.add_argument("--soak", type=duration, metavar="TIME", help="look for leaks for this long, such as 30m, plus two pauses to measure")
     parser.add_argument("--slack", type=float, default=1, metavar="N", help="multiply time limits by N")
     parser.add_argument("--hold", type=float, metavar="SECONDS", help="set up, run only the named checks, and wait")
@@ -44,8 +45,10 @@ def arguments() -> argparse.Namespace:
     options = parser.parse_args()
     if options.soak and "soak" not in options.names:
         options.names.append("soak")
-    if unknown := [name for name in options.names if name not in CHECKS]:
+    if unknown := [name for name in options.names + options.skip if name not in CHECKS]:
         parser.error(f"no check is called {unknown[0]}; see --list")
+    if options.names and set(options.names) <= set(options.skip):
+        parser.error("--skip leaves no check to run")
     if options.list:
         return options
     if options.slack <= 0 or (options.hold or 0) < 0:
@@ -94,7 +97,8 @@ def inside(options: argparse.Namespace) -> int:
         cluster.old_program.parent.mkdir()
         namespaces.bind_mount(options.old_bin, cluster.old_program)
     everything = [name for name, check in CHECKS.items() if check.short or not options.short]
-    status = run_all(cluster, options.names or everything) if options.names or options.hold is None else 0
+    chosen = [name for name in options.names or everything if name not in options.skip]
+    status = run_all(cluster, chosen) if options.names or options.hold is None else 0
     if options.hold is not None:
         hold(cluster, outer_pid, options.hold)
     return status

@@ -41,6 +41,7 @@ def arguments():
     parser.add_argument("faults", nargs="*", metavar="NAME", help="faults to run")
     parser.add_argument("--list", action="store_true", help="list the faults and end")
     parser.add_argument("--short", action="store_true", help="run every fault but the soak and those with 10,000 routes")
+    parser.add_argument("--all", action="store_true", help="run every fault")
     parser.add_argument("--skip", action="append", default=[], metavar="NAME", help="leave out this fault; may be repeated")
     parser.add_argument("--soak", type=duration, metavar="TIME", help="look for leaks for this long, such as 30m")
     parser.add_argument("--bin", metavar="FILE", help="the meshgate binary [default: the release build, else debug]")
@@ -59,7 +60,7 @@ def main():
         for name, fault in known.items():
             print(f"{name:<{width}}  {fault.help}")
         return 0
-    chosen = [name for name, fault in known.items() if fault.short] if options.short else options.faults
+    chosen = [name for name, fault in known.items() if fault.short or options.all] if options.short or options.all else options.faults
     if options.soak and "soak" not in chosen:
         chosen = [*chosen, "soak"]
     unknown = [name for name in chosen + options.skip if name not in known]
