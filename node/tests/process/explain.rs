@@ -13,6 +13,7 @@ use meshgate_core::snapshot::SnapshotId;
 use meshgate_core::table::{Sender, Table};
 use meshgate_proto::admin::backends_client::BackendsClient;
 use meshgate_proto::admin::{Bound, ExplainRequest, GetStatusRequest, Header};
+use meshgate_testkit::cpu::reserve_cores;
 use meshgate_wire::admin_messages::{explain_url, explain_with};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -25,7 +26,6 @@ use crate::admin::{Administered, manifest};
 use crate::peer::{HTTP, declare, redirect};
 use crate::support::{TIMEOUT, pod};
 
-const NUMBER: u8 = 187;
 const PROXY: &str = "127.187.9.9";
 const SOURCES: &[&str] = &["127.187.8.1", "127.187.7.1", PROXY];
 /// `open` and `guarded` have a pod, `empty` has none, `untrusted` lacks its CA, and `missing` does not exist.
@@ -138,7 +138,7 @@ fn route_policies() -> impl Strategy<Value = Vec<String>> {
 }
 
 /// The objects that every case has. Starts their pods.
-fn fixed_objects() -> Vec<String> {
+fn fixed_objects(number: u8) -> Vec<String> {
     let tls = "validation: {hostname: a.test, caCertificateRefs: [{group: '', kind: ConfigMap, name: none}]}";
     let mut objects = vec![
         manifest("IngressClass", "ours", "spec: {controller: meshgate.dev/ingress-controller}"),
@@ -163,7 +163,7 @@ fn fixed_objects() -> Vec<String> {
             &slice,
         ));
         let running =
-            format!("spec: {{nodeName: n{NUMBER}}}, status: {{phase: Running, podIP: {ip}, podIPs: [{{ip: {ip}}}]}}");
+            format!("spec: {{nodeName: n{number}}}, status: {{phase: Running, podIP: {ip}, podIPs: [{{ip: {ip}}}]}}");
         objects.push(manifest("Pod", &format!("{name}, labels: {{app: {name}}}"), &running));
     }
     objects
@@ -188,9 +188,8 @@ fn requests(headers: &'static [&'static [(&'static str, &'static str)]]) -> impl
 }
 
 /// Sends the request to the socket of its port. Returns the status and the reason in the body, if there is one.
-async fn send(peer: &Administered, request: &ExplainRequest) -> (u32, String) {
+async fn send(bound: &[Bound], request: &ExplainRequest) -> (u32, String) {
     let (port, target) = request.url.strip_prefix("http://gateway.test:").unwrap().split_once('/').unwrap();
-    let bound = peer.client.clone().get_status(GetStatusRequest {}).await.unwrap().into_inner().bound;
     let to = bound.iter().find(|bound| bound.port.to_string() == port).unwrap();
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind(SocketAddr::new(request.source.parse().unwrap(), 0)).unwrap();
@@ -226,19 +225,21 @@ struct Replies {
     possible: BTreeSet<String>,
 }
 
-/// Compares `explain` with the peer for each case.
-fn compare(
-    (peer, folder, fixed): (&Administered, &Path, &[String]),
-    name: &str,
-    strategy: &impl Strategy<Value = (Vec<String>, Vec<ExplainRequest>)>,
-) -> Replies {
+/// Starts node `n<number>`, and compares `explain` with it for each case.
+fn compare(number: u8, strategy: &impl Strategy<Value = (Vec<String>, Vec<ExplainRequest>)>) -> Replies {
+    let _cores = reserve_cores(1);
+    let temporary = tempfile::tempdir().unwrap();
+    let folder = temporary.path();
+    let fixed = &fixed_objects(number)[..];
+    declare(folder, "", fixed);
+    let peer = Administered::start(folder, number, &format!("trustedProxies: [{PROXY}/32]\nlowPortOffset: 18000\n"));
     let settings = Sender { trusted_proxies: [PROXY.parse().unwrap()].into(), ..Sender::default() };
     let (cases, replies) = (Cell::new(0), RefCell::new(Replies::default()));
     let config = Config { cases: 64, max_shrink_iters: 0, failure_persistence: None, ..Config::default() };
     let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::default()));
     let result = runner.run(strategy, |(objects, requests)| {
         // A file is published as a whole, so the marker is live only when everything else is.
-        let marker = format!("{name}{}", cases.replace(cases.get() + 1));
+        let marker = format!("marker{}", cases.replace(cases.get() + 1));
         let service = manifest("Service", &marker, "spec: {ports: [{port: 80}]}");
         declare(folder, "", &[fixed, &objects, &[redirect(&marker), service]].concat());
         // A policy that closes the Gateway also rejects its routes.
@@ -246,6 +247,8 @@ fn compare(
         let waited = peer.wait(&format!("{}/{marker}", if may_be_closed { "Service" } else { "HTTPRoute" }));
         assert_eq!(waited.result, "live", "{marker}: {:?}", waited.reasons);
         let table = offline(&folder.join("source"));
+        let bound =
+            peer.runtime.block_on(peer.client.clone().get_status(GetStatusRequest {})).unwrap().into_inner().bound;
         for request in requests {
             let mut told = peer.runtime.block_on(peer.client.clone().explain(request.clone())).unwrap().into_inner();
             let mut from_files = explain_with(&table, &settings, &request).unwrap();
@@ -260,7 +263,7 @@ fn compare(
                 }
                 several => panic!("{several:?}"),
             };
-            let got = peer.runtime.block_on(send(peer, &request));
+            let got = peer.runtime.block_on(send(&bound, &request));
             prop_assert!(expected.contains(&got), "{:?} got {:?}, not {:?}", request, got, expected);
             let Replies { certain, possible } = &mut *replies.borrow_mut();
             let set = if expected.len() == 1 { certain } else { possible };
@@ -274,22 +277,20 @@ fn compare(
 
 #[test]
 fn explain_gives_the_status_that_the_client_gets() {
-    let (folder, fixed) = (tempfile::tempdir().unwrap(), fixed_objects());
-    declare(folder.path(), "", &fixed);
-    let peer =
-        Administered::start(folder.path(), NUMBER, &format!("trustedProxies: [{PROXY}/32]\nlowPortOffset: 18000\n"));
-    let site = (&peer, folder.path(), &fixed[..]);
     let cases = (http_route(), ingress(), policies(), vec(requests(HEADERS), 24))
         .prop_map(|(route, ingress, policies, requests)| ([policies, vec![route, ingress]].concat(), requests));
-    let certain = compare(site, "marker", &cases).certain;
+    let certain = compare(187, &cases).certain;
     let all = "200, 204, 301, 308, 400 path_above_root, 400 path_hidden_dots, 401 unauthorized, 403 client_denied, 403 denied_authorization, \
                404 no_route, 413 body_too_large, 500 auth_failed, 500 backend_invalid, 500 backend_untrusted, \
                500 no_backend, 500 rule_broken, 503 no_endpoints";
     assert_eq!(Vec::from_iter(certain).join(", "), all, "every kind of reply is predicted exactly");
+}
 
+#[test]
+fn explain_gives_the_status_that_the_client_gets_under_route_policies() {
     let cases = (http_route(), ingress(), route_policies(), vec(requests(CREDENTIALS), 16))
         .prop_map(|(route, ingress, policies, requests)| ([policies, vec![route, ingress]].concat(), requests));
-    let Replies { certain, possible } = compare(site, "covered", &cases);
+    let Replies { certain, possible } = compare(188, &cases);
     let replies = "202, 401 api_key_missing, 401 jwt_missing, 401 unauthorized, 403 client_denied, 404 no_route, \
                    413 body_too_large, 500 rule_broken";
     assert!(replies.split(", ").all(|reply| certain.contains(reply)), "{certain:?}");

@@ -8,6 +8,7 @@ use base64::Engine as _;
 use meshgate_proto::admin as pb;
 use meshgate_proto::admin::admin_client::AdminClient;
 use meshgate_proto::admin::inspect_client::InspectClient;
+use meshgate_testkit::cpu::reserve_cores;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, date_time_ymd};
 use rustix::process::Signal;
 use tokio::runtime::Runtime;
@@ -333,6 +334,8 @@ fn check_diagnostics(mesh: &Mesh) {
 
 #[test]
 fn a_killed_peer_gives_partial_results_and_one_warning_but_a_stopped_one_gives_neither() {
+    // A stopping peer has only 400 ms to announce that it leaves, so no CPU-heavy test may run meanwhile.
+    let _cores = reserve_cores(2);
     let mesh = Mesh::new(94);
     let _first = mesh.start(94, "reconciler, gateway", "");
     let (stopped, killed) = (mesh.start(95, "gateway", ""), mesh.start(96, "gateway", ""));
@@ -386,6 +389,8 @@ fn a_killed_peer_gives_partial_results_and_one_warning_but_a_stopped_one_gives_n
 
 #[test]
 fn a_lost_leader_gives_one_warning_but_a_handover_gives_none() {
+    // A stopping peer has only 400 ms to announce that it leaves, so no CPU-heavy test may run meanwhile.
+    let _cores = reserve_cores(2);
     let mesh = Mesh::new(97);
     let (first, _gateway) = (mesh.start(97, "reconciler", ""), mesh.start(98, "gateway", ""));
     let second = mesh.start(99, "reconciler", "");
@@ -412,6 +417,7 @@ fn a_lost_leader_gives_one_warning_but_a_handover_gives_none() {
 
 #[test]
 fn of_many_certificates_those_that_expire_first_have_a_series() {
+    let _cores = reserve_cores(1);
     let mesh = Mesh::new(100);
     let mut objects = vec![manifest("IngressClass", "ours", "spec: {controller: meshgate.dev/ingress-controller}")];
     for number in 0..1010 {

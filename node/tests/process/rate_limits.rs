@@ -1,5 +1,7 @@
 //! Three real peers share the rate limits of RoutePolicies.
 
+use meshgate_testkit::cpu::reserve_cores;
+
 use crate::peer::{HTTP, Peer, declare};
 use crate::support::{connect, exchange};
 
@@ -64,6 +66,7 @@ fn wait_until_shared(peers: &[Peer], prefix: &str) {
 
 #[test]
 fn peers_share_limits_by_every_kind_of_key_and_survive_an_owner() {
+    let _cores = reserve_cores(1);
     let folder = tempfile::tempdir().unwrap();
     declare(folder.path(), "", &objects());
     let start = |number| Peer::start(folder.path(), number, &["env"], "seeds: [131, 132]\n");

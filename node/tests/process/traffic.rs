@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use meshgate_proto::admin::traffic_client::TrafficClient;
 use meshgate_proto::admin::traffic_details_client::TrafficDetailsClient;
 use meshgate_proto::admin::{TapEvent, TapRequest, TapResponse, TopRequest, TopResponse, TrafficFilter};
+use meshgate_testkit::cpu::reserve_cores;
 use rustix::process::Signal;
 use tokio::runtime::Runtime;
 use tonic::transport::{Channel, Endpoint};
@@ -305,6 +306,7 @@ fn a_gateway_without_an_access_log_is_counted_but_not_tapped() {
 
 #[test]
 fn events_over_the_rate_or_for_a_slow_viewer_are_dropped_and_counted() {
+    let _cores = reserve_cores(1);
     const REQUESTS: u64 = 400;
     let mesh = Mesh::new(70);
     let _gateways = [mesh.gateway(71, &[]), mesh.gateway(72, &[])];

@@ -10,6 +10,7 @@ use meshgate_core::snapshot::{
     AppProtocol, AuthOptions, AuthProtocol, BackendTarget, ErrorPage, ExternalAuth, Filter, HostPattern, Kind, Mirror,
     PageContent, PolicySettings, Protocol, StandardAuth,
 };
+use meshgate_testkit::cpu::reserve_cores;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::watch;
@@ -218,6 +219,7 @@ async fn run_case(caller: Caller, fault: Behavior, tunnel: bool, mut site: Site)
 }
 
 async fn run_table(caller: Caller, faults: &[Behavior]) {
+    let _cores = reserve_cores(2);
     let mut cases = Vec::new();
     for &fault in faults {
         for tunnel in [false, true] {

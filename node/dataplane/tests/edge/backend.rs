@@ -54,6 +54,7 @@ impl Backend {
             let mut open = tokio::task::JoinSet::new();
             loop {
                 let (stream, _) = listener.accept().await.unwrap();
+                stream.set_nodelay(true).unwrap();
                 counted.fetch_add(1, Ordering::SeqCst);
                 let served = Arc::clone(&served);
                 let service = service_fn(move |request| {

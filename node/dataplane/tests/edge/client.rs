@@ -41,7 +41,7 @@ pub enum Client {
 
 impl Client {
     pub async fn h1(address: SocketAddr) -> Client {
-        Client::h1_over(TcpStream::connect(address).await.unwrap()).await
+        Client::h1_over(connect_without_delay(address).await).await
     }
 
     pub async fn h1_over(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Client {
@@ -51,7 +51,7 @@ impl Client {
     }
 
     pub async fn h2(address: SocketAddr) -> Client {
-        Client::h2_over(TcpStream::connect(address).await.unwrap()).await
+        Client::h2_over(connect_without_delay(address).await).await
     }
 
     pub async fn h2_over(stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> Client {
@@ -96,6 +96,13 @@ impl Client {
         };
         tokio::time::timeout(TIMEOUT, sent).await.expect("no answer in time")
     }
+}
+
+/// Connects without Nagle's algorithm, with which the second write of a request waits 40 ms for a delayed ACK.
+pub async fn connect_without_delay(address: SocketAddr) -> TcpStream {
+    let stream = TcpStream::connect(address).await.unwrap();
+    stream.set_nodelay(true).unwrap();
+    stream
 }
 
 /// One request on a connection of its own.

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use http::Method;
 use meshgate_core::snapshot::AppProtocol;
+use meshgate_testkit::cpu::reserve_cores;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -51,7 +52,6 @@ fn goaway(last: u32) -> Vec<u8> {
 
 async fn serve(mut stream: TcpStream, farewell: Farewell) -> std::io::Result<()> {
     const ACK: u8 = 1;
-    stream.set_nodelay(true)?;
     stream.read_exact(&mut [0; 24]).await?;
     stream.write_all(&frame(4, 0, 0, &[])).await?;
     let (mut served, mut newest, mut last) = (0, 0, None);
@@ -95,6 +95,7 @@ async fn serve(mut stream: TcpStream, farewell: Farewell) -> std::io::Result<()>
 
 #[tokio::test]
 async fn no_request_fails_when_a_pod_ends_its_connections() {
+    let _cores = reserve_cores(2);
     for farewell in [Farewell::AtOnce, Farewell::Announced] {
         let (pod, connections) = start_pod(farewell).await;
         for way in Way::all(pod.address, AppProtocol::H2c).await {

@@ -9,15 +9,13 @@ use h2::client::SendRequest;
 use h2::server::SendResponse;
 use h2::{Reason, RecvStream, SendStream};
 use http::{HeaderName, HeaderValue, Method, Request, Response};
-use tokio::net::TcpStream;
 
-use crate::client::TIMEOUT;
+use crate::client::{TIMEOUT, connect_without_delay};
 use crate::serving::{Serving, serving};
 
 /// A client's connection, by prior knowledge.
 pub async fn connect(address: SocketAddr) -> SendRequest<Bytes> {
-    let stream = TcpStream::connect(address).await.unwrap();
-    stream.set_nodelay(true).unwrap();
+    let stream = connect_without_delay(address).await;
     let (sender, connection) = h2::client::handshake(stream).await.unwrap();
     tokio::spawn(connection);
     sender.ready().await.unwrap()

@@ -28,6 +28,8 @@ where
         let mut open = JoinSet::new();
         loop {
             let (stream, _) = listener.accept().await.unwrap();
+            // With Nagle's algorithm, the second write of a response waits 40 ms for a delayed ACK.
+            stream.set_nodelay(true).unwrap();
             open.spawn(serve(stream));
         }
     });

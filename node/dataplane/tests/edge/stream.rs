@@ -13,12 +13,14 @@ use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper_util::rt::TokioIo;
 use meshgate_core::snapshot::AppProtocol;
+use meshgate_testkit::cpu::reserve_cores;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
 use crate::client::{Client, TIMEOUT, raw, until};
 use crate::h2c::{connect, next, send};
+use crate::namespace::is_alone;
 use crate::paths::Way;
 use crate::serving::{Serving, serving};
 use crate::upgrade::read_head;
@@ -36,7 +38,7 @@ const LARGE_H2: usize = 32 * 1024 * 1024;
 /// Bytes of it that may be on the way: what windows allow, those of the test's own ends included.
 const WINDOWS: usize = 6 * 1024 * 1024;
 
-/// How much larger the process may get, other tests that run beside it included.
+/// How much larger the process may get.
 const GROWTH: usize = 192 * 1024 * 1024;
 
 /// A pod that speaks bytes. `GET /down` sends a large body, `POST /up` takes one when it is told to;
@@ -108,7 +110,6 @@ async fn serve(mut stream: TcpStream, moved: Arc<AtomicUsize>, go: Arc<Notify>) 
 
 /// Over HTTP/2 a `GET` sends a large body, and a `POST` takes one when it is told to.
 async fn serve_h2(stream: TcpStream, moved: Arc<AtomicUsize>, go: Arc<Notify>) {
-    stream.set_nodelay(true).unwrap();
     let mut connection = h2::server::handshake(stream).await.unwrap();
     while let Some(Ok((request, mut respond))) = connection.accept().await {
         let (moved, go) = (Arc::clone(&moved), Arc::clone(&go));
@@ -167,6 +168,10 @@ pub async fn settled(counter: impl Fn() -> usize) -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_body_costs_no_memory_however_slow_its_reader_is() {
+    let _cores = reserve_cores(1);
+    if !is_alone("stream::a_large_body_costs_no_memory_however_slow_its_reader_is") {
+        return;
+    }
     let pod = Pod::start().await;
     for way in Way::all(pod.address, AppProtocol::Http1).await {
         let before = resident();
@@ -216,6 +221,7 @@ async fn a_large_body_costs_no_memory_however_slow_its_reader_is() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn chunks_are_taken_no_faster_than_they_are_passed_on() {
+    let _cores = reserve_cores(1);
     // It sends back what it gets, chunks and all.
     let pod = serving(|mut stream| async move {
         read_head(&mut stream).await;
@@ -249,6 +255,7 @@ async fn chunks_are_taken_no_faster_than_they_are_passed_on() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn over_http_2_no_more_is_on_the_way_than_windows_allow() {
+    let _cores = reserve_cores(1);
     let pod = Pod::speaking(AppProtocol::H2c).await;
     for way in Way::all(pod.address, AppProtocol::H2c).await {
         let mut client = connect(way.address).await;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use meshgate_core::snapshot::feature;
 use meshgate_replica::gossip::{GossipMetrics, LeaderClaim, Members};
+use meshgate_testkit::cpu::reserve_cores;
 use tokio::time::sleep;
 
 use super::simulation::{Nodes, name, zone};
@@ -40,6 +41,7 @@ async fn none_dies(nodes: &Nodes, time: Duration, pairs: impl Fn(usize, usize) -
 
 #[tokio::test(start_paused = true)]
 async fn traffic_does_not_grow_with_the_mesh_and_stays_in_the_zones() {
+    let _cores = reserve_cores(1);
     let mut sent = Vec::new();
     for size in [SIZE, 2 * SIZE] {
         let nodes = settled(size).await;
@@ -54,6 +56,7 @@ async fn traffic_does_not_grow_with_the_mesh_and_stays_in_the_zones() {
 
 #[tokio::test(start_paused = true)]
 async fn all_learn_of_a_drain_a_leader_and_its_head() {
+    let _cores = reserve_cores(1);
     let nodes = settled(SIZE).await;
     nodes.get(7).cluster.publish(|metadata| metadata.draining = true);
     nodes.until("a drain", seconds(1), |_, members| members.node(&name(7)).unwrap().facts.draining).await;
@@ -66,6 +69,7 @@ async fn all_learn_of_a_drain_a_leader_and_its_head() {
 
 #[tokio::test(start_paused = true)]
 async fn all_notice_a_dead_node_and_a_dead_zone_and_forget_them() {
+    let _cores = reserve_cores(1);
     let mut nodes = settled(54).await;
     nodes.kill(5);
     nodes.converge(seconds(9)).await;
@@ -80,6 +84,7 @@ async fn all_notice_a_dead_node_and_a_dead_zone_and_forget_them() {
 
 #[tokio::test(start_paused = true)]
 async fn loss_a_short_silence_and_a_broken_link_kill_nobody() {
+    let _cores = reserve_cores(1);
     let nodes = settled(SIZE).await;
     nodes.network.drop_if(|from, to| from == 5 || to == 5);
     none_dies(&nodes, seconds(4), |_, _| true).await;
@@ -92,6 +97,7 @@ async fn loss_a_short_silence_and_a_broken_link_kill_nobody() {
 
 #[tokio::test(start_paused = true)]
 async fn a_partition_heals_without_deaths_on_either_side() {
+    let _cores = reserve_cores(1);
     let nodes = settled(68).await;
     nodes.network.drop_if(|from, to| (from <= 34) != (to <= 34));
     nodes.until("each sees its side", seconds(120), |_, members| members.alive().count() == 34).await;
@@ -102,6 +108,7 @@ async fn a_partition_heals_without_deaths_on_either_side() {
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_is_cut_off_knows_it_and_returns() {
+    let _cores = reserve_cores(1);
     let nodes = settled(SIZE).await;
     nodes.network.drop_if(|from, to| from == 5 || to == 5);
     let is_right = |node, members: &Members| members.alive().count() == if node == 5 { 1 } else { SIZE - 1 };
@@ -126,6 +133,7 @@ async fn crowding_address() -> String {
 
 #[tokio::test(start_paused = true)]
 async fn all_gossip_with_all_while_there_is_an_older_member() {
+    let _cores = reserve_cores(1);
     let address = crowding_address().await;
     let mut nodes = settled(SIZE).await;
     nodes.add();
@@ -145,6 +153,7 @@ async fn all_gossip_with_all_while_there_is_an_older_member() {
 
 #[tokio::test(start_paused = true)]
 async fn a_mesh_shrinks_and_grows_past_the_size_for_neighbors() {
+    let _cores = reserve_cores(1);
     let mut nodes = settled(40).await;
     (21..=40).for_each(|node| nodes.kill(node));
     let mut alive = [40; 20];
@@ -167,6 +176,7 @@ async fn a_mesh_shrinks_and_grows_past_the_size_for_neighbors() {
 
 #[tokio::test(start_paused = true)]
 async fn a_rollout_replaces_every_process() {
+    let _cores = reserve_cores(1);
     let mut nodes = settled(SIZE).await;
     for batch in nodes.running().chunks(9) {
         batch.iter().for_each(|node| nodes.restart(*node));

@@ -13,6 +13,7 @@ use chitchat::transport::{Socket, Transport};
 use chitchat::{ChitchatConfig, ChitchatId, ChitchatMessage, Deserializable as _, Serializable as _};
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_replica::gossip::GossipMetrics;
+use meshgate_testkit::cpu::reserve_cores;
 use meshgate_testkit::poll::within;
 use tokio::sync::mpsc;
 
@@ -198,16 +199,19 @@ async fn news_under_a_flood_of_keys(own: bool) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn thousands_of_keys_keep_no_news_away() {
+    let _cores = reserve_cores(1);
     news_under_a_flood_of_keys(true).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn thousands_of_keys_in_anothers_name_keep_no_news_away() {
+    let _cores = reserve_cores(1);
     news_under_a_flood_of_keys(false).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn thousands_of_made_up_nodes_keep_no_news_away() {
+    let _cores = reserve_cores(1);
     let nodes = Nodes::start(3);
     nodes.converge(CONVERGENCE).await;
     for round in 1..=40 {
