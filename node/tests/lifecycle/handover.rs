@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use base64::Engine as _;
+use meshgate_testkit::cpu::reserve_cores;
 use meshgate_testkit::manifests::{self, Service};
 use quinn::crypto::rustls::QuicClientConfig;
 use rustix::process::Signal;
@@ -219,6 +220,7 @@ impl Load {
 
 #[test]
 fn upgrades_of_both_nodes_refuse_nothing_and_cut_nothing() {
+    let _cores = reserve_cores(1);
     let mesh = Mesh::new(220);
     let nodes = [mesh.edge, mesh.host];
     let mut running = mesh.gateways();
@@ -309,6 +311,7 @@ impl Http3 {
 
 #[test]
 fn a_successor_that_fails_leaves_the_old_process_serving() {
+    let _cores = reserve_cores(1);
     let mesh = Mesh::new(226);
     let _old = mesh.gateways();
     let stream = stream_to(mesh.edge);
@@ -352,6 +355,8 @@ fn the_drain_limit_ends_a_replaced_process() {
     let _new = mesh.gateway(mesh.host, "");
     old.0.signal(Signal::TERM);
     mesh.eventually("the old process exits", || old.0.exit_status().is_some());
+    // The stream was cut, or has moved to the new process and stays open until the client closes it.
+    let _ = stream.shutdown(Shutdown::Write);
     assert!(!stream.read(&mut [0]).is_ok_and(|read| read > 0));
     assert!(mesh.serves(mesh.host));
 }

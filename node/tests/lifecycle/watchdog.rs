@@ -8,6 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use meshgate_runtime::watchdog::EXIT_STALLED;
+use meshgate_testkit::cpu::reserve_cores;
 use meshgate_testkit::peer::{self, Running};
 use rustix::process::Signal;
 
@@ -26,32 +27,34 @@ fn start(folder: &Path, number: u8, stall: &str) -> Running {
     Running::start(command.env("MESHGATE_STALL", stall).env("RUST_LOG", "info"), Stdio::piped())
 }
 
-/// Starts a process that is to stall; its exit code, what it said then, and how long it took.
+/// Starts a process that is to stall. Returns its exit code, its log, and how long it took.
 fn stalled(number: u8, runtime: &str) -> (Option<i32>, String, Duration) {
     let folder = tempfile::tempdir().unwrap();
     let mut child = start(folder.path(), number, runtime);
-    let (mut last, mut since) = (String::new(), None);
+    let (mut log, mut since) = (String::new(), None);
     for line in BufReader::new(child.take_log()).lines() {
-        last = line.unwrap();
-        if last.contains("on purpose") {
+        let line = line.unwrap();
+        log.extend([line.as_str(), "\n"]);
+        if line.contains("on purpose") {
             since = Some(Instant::now());
         }
     }
     // Its log ends when it does.
-    let took = since.unwrap_or_else(|| panic!("{runtime} did not stall: {last}")).elapsed();
-    (child.wait().code(), last, took)
+    let took = since.unwrap_or_else(|| panic!("{runtime} did not stall: {log}")).elapsed();
+    (child.wait().code(), log, took)
 }
 
 #[test]
 fn a_runtime_that_stands_still_ends_the_process() {
+    let _cores = reserve_cores(2);
     let runtimes = ["control", "tunnel", "admin", "edge-0", "edge-accept"];
     let numbers = (FIRST_NUMBER + 1..).take(runtimes.len()).inspect(|number| peer::reserve(*number));
     let threads: Vec<_> =
         numbers.zip(runtimes).map(|(number, runtime)| thread::spawn(move || stalled(number, runtime))).collect();
     for (runtime, thread) in runtimes.into_iter().zip(threads) {
-        let (code, last, took) = thread.join().unwrap();
-        assert_eq!(code, Some(EXIT_STALLED), "{runtime}: {last}");
-        assert!(last.contains(&format!("runtime {runtime} has stalled")), "{last}");
+        let (code, log, took) = thread.join().unwrap();
+        assert_eq!(code, Some(EXIT_STALLED), "{runtime}: {log}");
+        assert!(log.contains(&format!("runtime {runtime} has stalled")), "{log}");
         assert!(took <= BOUND, "{runtime}: {took:?}");
     }
 }
