@@ -53,6 +53,6 @@ RUN set -eu; \
 # Without --platform, Buildah 1.28 would keep that of the stage above.
 FROM --platform=$TARGETPLATFORM $RUNTIME_IMAGE
 COPY --from=build /out/ /usr/local/bin/
-LABEL org.opencontainers.image.title=meshgate org.opencontainers.image.licenses=Apache-2.0 org.opencontainers.image.version=0.3.0
+LABEL org.opencontainers.image.title=meshgate org.opencontainers.image.licenses=Apache-2.0 org.opencontainers.image.version=0.4.0
 USER 65532:65532
 ENTRYPOINT ["/usr/local/bin/meshgate"]

@@ -10,4 +10,4 @@ resources:
 images:
 - name: meshgate
   newName: meshgate.dev/meshgate
-  newTag: 0.3.0
+  newTag: 0.4.0

@@ -18,7 +18,7 @@ spec:
       labels:
         app.kubernetes.io/name: meshgate-gateway
         app.kubernetes.io/part-of: meshgate
-        app.kubernetes.io/version: 0.3.0
+        app.kubernetes.io/version: 0.4.0
     spec:
       serviceAccountName: meshgate-gateway
       automountServiceAccountToken: false

@@ -4,7 +4,7 @@ namespace: meshgate-system
 labels:
 - pairs:
     app.kubernetes.io/part-of: meshgate
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 resources:
 - namespace.yaml
 - priority.yaml

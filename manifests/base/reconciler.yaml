@@ -19,7 +19,7 @@ spec:
       labels:
         app.kubernetes.io/name: meshgate-reconciler
         app.kubernetes.io/part-of: meshgate
-        app.kubernetes.io/version: 0.3.0
+        app.kubernetes.io/version: 0.4.0
         # rollback-guard.yaml refuses a pod without this label.
         meshgate.dev/access-rules: supported
     spec:

@@ -10,7 +10,7 @@ commonLabels: {}
 image:
   # No image is published. Push the release's image to your registry, and name it here.
   repository: meshgate.dev/meshgate
-  tag: 0.3.0
+  tag: 0.4.0
   # If set, such as sha256:..., it is used instead of the tag.
   digest: ""
   # Always, IfNotPresent or Never. If empty, Kubernetes decides by the tag.

@@ -6,7 +6,7 @@ metadata:
   namespace: meshgate-system
   labels:
     app.kubernetes.io/part-of: meshgate
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 spec:
   groups:
   - name: meshgate

@@ -7,7 +7,7 @@ metadata:
   labels:
     app.kubernetes.io/name: meshgate-helper
     app.kubernetes.io/part-of: meshgate
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 spec:
   selector:
     matchLabels:
@@ -24,7 +24,7 @@ spec:
       labels:
         app.kubernetes.io/name: meshgate-helper
         app.kubernetes.io/part-of: meshgate
-        app.kubernetes.io/version: 0.3.0
+        app.kubernetes.io/version: 0.4.0
     spec:
       serviceAccountName: meshgate-helper
       # Strict pods need the helper for as long as they run, also while their node shuts down.

@@ -5,7 +5,7 @@ metadata:
   namespace: meshgate-system
   labels:
     app.kubernetes.io/part-of: meshgate
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 ---
 # A helper that is stopped reads its own DaemonSet, to tell an uninstall from an upgrade or a reboot.
 apiVersion: rbac.authorization.k8s.io/v1
@@ -15,7 +15,7 @@ metadata:
   namespace: meshgate-system
   labels:
     app.kubernetes.io/part-of: meshgate
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 rules:
 - apiGroups: [apps]
   resources: [daemonsets]
@@ -29,7 +29,7 @@ metadata:
   namespace: meshgate-system
   labels:
     app.kubernetes.io/part-of: meshgate
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -46,7 +46,7 @@ metadata:
   name: meshgate-helper
   labels:
     app.kubernetes.io/part-of: meshgate
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 rules:
 - apiGroups: [""]
   resources: [nodes]
@@ -58,7 +58,7 @@ metadata:
   name: meshgate-helper
   labels:
     app.kubernetes.io/part-of: meshgate
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -74,7 +74,7 @@ metadata:
   name: meshgate-reconciler-ambient
   labels:
     app.kubernetes.io/part-of: meshgate
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 rules:
 # The pod network's own kinds of policy. Traffic in the mesh would bypass them, so they make reconcilers refuse enrollment.
 - apiGroups: [cilium.io]
@@ -118,7 +118,7 @@ metadata:
   name: meshgate-reconciler-ambient
   labels:
     app.kubernetes.io/part-of: meshgate
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole

@@ -9,16 +9,16 @@ configMapGenerator:
   files: [meshgate-routes.json]
   options:
     disableNameSuffixHash: true
-    labels: {app.kubernetes.io/part-of: meshgate, app.kubernetes.io/version: 0.3.0, grafana_dashboard: "1"}
+    labels: {app.kubernetes.io/part-of: meshgate, app.kubernetes.io/version: 0.4.0, grafana_dashboard: "1"}
 - name: meshgate-dashboard-mesh
   namespace: meshgate-system
   files: [meshgate-mesh.json]
   options:
     disableNameSuffixHash: true
-    labels: {app.kubernetes.io/part-of: meshgate, app.kubernetes.io/version: 0.3.0, grafana_dashboard: "1"}
+    labels: {app.kubernetes.io/part-of: meshgate, app.kubernetes.io/version: 0.4.0, grafana_dashboard: "1"}
 - name: meshgate-dashboard-fleet
   namespace: meshgate-system
   files: [meshgate-fleet.json]
   options:
     disableNameSuffixHash: true
-    labels: {app.kubernetes.io/part-of: meshgate, app.kubernetes.io/version: 0.3.0, grafana_dashboard: "1"}
+    labels: {app.kubernetes.io/part-of: meshgate, app.kubernetes.io/version: 0.4.0, grafana_dashboard: "1"}

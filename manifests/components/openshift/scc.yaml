@@ -7,7 +7,7 @@ metadata:
   namespace: meshgate-system
   labels:
     app.kubernetes.io/part-of: meshgate
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 rules:
 - apiGroups: [security.openshift.io]
   resources: [securitycontextconstraints]
@@ -21,7 +21,7 @@ metadata:
   namespace: meshgate-system
   labels:
     app.kubernetes.io/part-of: meshgate
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -43,7 +43,7 @@ metadata:
   namespace: meshgate-system
   labels:
     app.kubernetes.io/part-of: meshgate
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 rules:
 - apiGroups: [security.openshift.io]
   resources: [securitycontextconstraints]
@@ -57,7 +57,7 @@ metadata:
   namespace: meshgate-system
   labels:
     app.kubernetes.io/part-of: meshgate
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role

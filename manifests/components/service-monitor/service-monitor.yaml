@@ -6,7 +6,7 @@ metadata:
   labels:
     app.kubernetes.io/name: meshgate-metrics
     app.kubernetes.io/part-of: meshgate
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 spec:
   clusterIP: None
   # Scrape unready peers too: their metrics matter most.
@@ -26,7 +26,7 @@ metadata:
   namespace: meshgate-system
   labels:
     app.kubernetes.io/part-of: meshgate
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 spec:
   selector:
     matchLabels:

@@ -5,7 +5,7 @@ metadata:
   name: meshgate-reconciler-startup-taint
   labels:
     app.kubernetes.io/part-of: meshgate
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 rules:
 - apiGroups: [""]
   resources: [nodes]
@@ -17,7 +17,7 @@ metadata:
   name: meshgate-reconciler-startup-taint
   labels:
     app.kubernetes.io/part-of: meshgate
-    app.kubernetes.io/version: 0.3.0
+    app.kubernetes.io/version: 0.4.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
