@@ -6,8 +6,8 @@ pub mod not_in_effect;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use meshgate_api::source::Summary;
-use meshgate_api::translate::code;
+use meshgate_api::manifests::Summary;
+use meshgate_api::translation::code;
 use meshgate_core::compile::codes::{AUTHORIZATION_UNUSED, CLASS_NOT_FOUND, NO_INGRESS_CLASS, NO_NODE_SELECTED};
 use meshgate_proto::admin::ListFindingsRequest;
 

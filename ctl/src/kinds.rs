@@ -2,7 +2,7 @@
 //! short name, with an optional group.
 
 pub use meshgate_core::compile::reference;
-use meshgate_core::intent::ObjectKind;
+use meshgate_core::object::ObjectKind;
 
 use crate::failure::Failure;
 

@@ -1,11 +1,14 @@
 //! Reads the manifests that `-f` names, and compiles them as the leader would.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::sync::Arc;
 
-use meshgate_api::source::{Offline, Summary};
-use meshgate_core::compile::{Allocations, Compiler, ObjectChange, Settings};
-use meshgate_core::intent::{IngressClass, Meta, Object, ObjectKind, ObjectRef, Spec};
+use meshgate_api::manifests::{Offline, Summary};
+use meshgate_core::compile::{Allocations, Compiler, Settings};
+use meshgate_core::intent::IngressClass;
+use meshgate_core::object::{Meta, Object, ObjectChange, ObjectKind, ObjectRef, Spec};
+use meshgate_core::resource::ResourceChange;
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_core::table::Table;
 
@@ -56,14 +59,19 @@ impl Manifests {
             objects.extend((!is_there).then_some(theirs).into_iter().chain([ours]));
         }
         let mut compiler = Compiler::new(settings, Allocations::new());
-        let mut compiled: Vec<_> = compiler.apply(objects).findings.into_iter().flat_map(|(_, found)| found).collect();
-        let resources = compiler.resources().iter().map(|(key, resource)| (key.clone(), Some(resource.clone())));
-        let (table, _) = Table::default().update_extended(SnapshotId::default(), &compiler.with_extensions(resources));
-        compiled.extend(table.findings());
+        let compilation = compiler.compile(objects, Vec::new());
+        let mut compiled: Vec<_> = compilation.findings.into_iter().flat_map(|(_, found)| found).collect();
+        let (table, _) = Table::default().apply(SnapshotId::default(), &resources(&compiler));
+        compiled.extend(table.analyze());
         read.locate(&mut compiled);
         let findings = compiled.iter().chain(&read.findings).map(Finding::from).collect();
         Ok(Manifests { summary: read.summary, findings, unread, namespaces, table })
     }
+}
+
+/// All compiled resources, as changes to an empty table.
+pub fn resources(compiler: &Compiler) -> Vec<ResourceChange> {
+    compiler.compiled().iter().map(|(key, resource)| (key.clone(), Some(Arc::new(resource.clone())))).collect()
 }
 
 /// Counts the Ingresses that have the class `name` or no class. The error says which classes there are instead.
@@ -90,8 +98,7 @@ pub fn adopted(settings: &Settings, name: String) -> [ObjectChange; 2] {
         let object = ObjectRef::new(ObjectKind::IngressClass, "", name);
         let class = IngressClass { controller: controller.to_owned(), is_default: false, also, parameters: None };
         let spec = Spec::IngressClass(class);
-        let meta = Meta { object: object.clone(), generation: 0, created: None, labels: BTreeMap::new() };
-        (object, Some(Object { meta, spec }))
+        (object.clone(), Some(Object::new(Meta::new(object), spec)))
     };
     [class(&name, "", Vec::new()), class("meshgate-would-serve", &settings.ingress_controller, vec![name.clone()])]
 }

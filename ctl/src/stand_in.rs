@@ -1,9 +1,10 @@
 //! Builds a stand-in for a Service or Secret that was not read. Its content follows from its name and its referrers.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use meshgate_api::translate::translate;
-use meshgate_core::intent::{Certificate, Meta, Object, ObjectRef, Passwords, PortRef, Spec};
+use meshgate_api::translation::translate;
+use meshgate_core::intent::{Certificate, Passwords, PortRef};
+use meshgate_core::object::{Meta, Object, ObjectRef, Spec};
 use serde_json::json;
 
 /// What the referrers of an object expect of it.
@@ -72,7 +73,7 @@ impl Expected {
 
 /// An object without other metadata than its name.
 pub fn object(name: &ObjectRef, spec: Spec) -> Object {
-    Object { meta: Meta { object: name.clone(), generation: 0, created: None, labels: BTreeMap::new() }, spec }
+    Object::new(Meta::new(name.clone()), spec)
 }
 
 /// Whether the stand-in of a Service has this number for a port that is known only by its name.

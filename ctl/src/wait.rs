@@ -58,9 +58,9 @@ impl Condition {
 }
 
 /// Waits and prints the result.
-pub async fn run(mesh: &Mesh, screen: &Screen, args: Args, patience: Option<Duration>) -> Result<Outcome, Failure> {
+pub async fn run(mesh: &Mesh, screen: &Screen, args: Args, timeout: Option<Duration>) -> Result<Outcome, Failure> {
     screen.refuse_names("wait")?;
-    let patience = patience.unwrap_or(DEFAULT_TIMEOUT);
+    let timeout = timeout.unwrap_or(DEFAULT_TIMEOUT);
     let text = args.object.into_iter().chain(args.name).reduce(|kind, name| format!("{kind}/{name}"));
     let object = match &text {
         Some(text) => Some(Object::parse(text, args.namespace.as_deref())?),
@@ -73,7 +73,7 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args, patience: Option<Dura
     };
     let request = request(object.as_ref(), args.condition);
     let mesh = mesh.with_default_connect_timeout();
-    let response = until(&mesh, request, patience).await?;
+    let response = until(&mesh, request, timeout).await?;
     if matches!(response.result.as_str(), "live" | "not_found")
         && let Some(object) = &object
     {
@@ -93,7 +93,7 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args, patience: Option<Dura
     if screen.is_document() {
         screen.document(&waited)?;
     } else {
-        screen.lines(&report(&waited, patience))?;
+        screen.lines(&report(&waited, timeout))?;
     }
     Ok(outcome)
 }
@@ -121,18 +121,18 @@ fn request(object: Option<&Object>, condition: Condition) -> WaitRequest {
 
 /// Repeats short wait requests until there is a final result or the timeout expires. Survives leader changes and peer
 /// failures, but fails at once if no peer responds to the first request.
-async fn until(mesh: &Mesh, request: WaitRequest, patience: Duration) -> Result<WaitResponse, Failure> {
+async fn until(mesh: &Mesh, request: WaitRequest, timeout: Duration) -> Result<WaitResponse, Failure> {
     let start = Instant::now();
     let mut met = false;
     loop {
-        let left = patience.saturating_sub(start.elapsed());
+        let left = timeout.saturating_sub(start.elapsed());
         let slice = left.min(SLICE);
         let timeout_ms = u64::try_from(slice.as_millis()).unwrap_or(u64::MAX);
         let request = WaitRequest { timeout_ms, ..request.clone() };
         let asked = mesh.call(slice + SLACK, async |mut peer| peer.wait(request.clone()).await);
         let response =
             tokio::time::timeout(left + SLACK, asked).await.unwrap_or_else(|_| Err(timeout_failure(left + SLACK)));
-        let over = start.elapsed() + PAUSE >= patience;
+        let over = start.elapsed() + PAUSE >= timeout;
         match response {
             Ok(response) if over || !matches!(response.result.as_str(), "timeout" | "no_leader") => {
                 return Ok(response);
@@ -158,7 +158,7 @@ fn timeout_failure(limit: Duration) -> Failure {
 }
 
 /// `httproute/shop/cart gen 7 → rev 2/18233: live on 3/3 nodes in 21ms (slowest node-c 19ms)`
-fn report(waited: &WaitReport, patience: Duration) -> Vec<Vec<Cell>> {
+fn report(waited: &WaitReport, timeout: Duration) -> Vec<Vec<Cell>> {
     let object = waited.object.as_ref();
     let mut what = object.map_or("everything".to_owned(), |it| kinds::reference(&it.kind, &it.namespace, &it.name));
     if waited.generation > 0 {
@@ -183,7 +183,7 @@ fn report(waited: &WaitReport, patience: Duration) -> Vec<Vec<Cell>> {
         "timeout" => {
             line.extend([Cell::new(verb, Tint::Warn), human::fraction(waited.live, waited.expected)]);
             let missing = if waited.missing.is_empty() { "unknown".to_owned() } else { waited.missing.join(", ") };
-            line.push(plain(format!("{nodes} after {patience:?}; missing: {missing}")));
+            line.push(plain(format!("{nodes} after {timeout:?}; missing: {missing}")));
         }
         "not_found" if deleted => line.push(Cell::new("gone: the object does not exist", Tint::Good)),
         "not_found" => line.push(Cell::new("not found: the object does not exist; check the namespace", Tint::Bad)),

@@ -150,3 +150,8 @@ fn the_gateway_api_page_matches_the_kinds_features_and_gaps() {
         );
     }
 }
+
+#[test]
+fn meshctl_never_calls_the_facade() {
+    meshgate_testkit::facade::assert_not_linked(env!("CARGO_BIN_EXE_meshctl").as_ref());
+}

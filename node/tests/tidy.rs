@@ -3,6 +3,8 @@
 
 #![allow(clippy::panic, reason = "an integration test")]
 
+#[path = "tidy/facade.rs"]
+mod facade;
 #[path = "tidy/imports.rs"]
 mod imports;
 
@@ -144,6 +146,10 @@ impl Source {
         &self.text[..tests.unwrap_or(self.text.len())]
     }
 
+    fn is_compat(&self) -> bool {
+        self.shown.ends_with("/compat.rs") || self.shown.contains("/compat/")
+    }
+
     fn is_test(&self) -> bool {
         self.shown.ends_with("tests.rs")
             || self.shown.contains("/tests/")
@@ -204,7 +210,7 @@ fn import_graphs() -> imports::Graphs {
     for folder in crates().map(|folder| format!("{folder}/src")) {
         let sources = sources(&[&folder]);
         // Aliases for released paths point everywhere, and nothing uses them.
-        let counted = sources.iter().filter(|source| !source.is_test() && !source.shown.ends_with("/compat.rs"));
+        let counted = sources.iter().filter(|source| !source.is_test() && !source.is_compat());
         graphs.extend(imports::graphs(&folder, counted.map(|source| (source.shown.as_str(), source.code()))));
     }
     graphs

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use meshgate_api::translate::code;
+use meshgate_api::translation::code;
 
 use super::not_in_effect::{Checked, Subject, leader_findings};
 use crate::connect::Mesh;

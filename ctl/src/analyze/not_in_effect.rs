@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use meshgate_api::translate::code;
+use meshgate_api::translation::code;
 use meshgate_core::compile::code_groups::{BACKENDS, CERTIFICATES, UNATTACHED};
 use meshgate_proto::admin::ListFindingsRequest;
 use serde::Serialize;

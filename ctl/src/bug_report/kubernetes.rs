@@ -1,7 +1,7 @@
 //! Collects objects and logs through kubectl. It never asks for a Secret or a ConfigMap, not even for their names.
 
 use futures_util::{StreamExt, stream};
-use meshgate_core::intent::ObjectKind;
+use meshgate_core::object::ObjectKind;
 use serde_json::Value;
 
 use super::archive::Archive;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::{Arg, Args as _, Command, FromArgMatches as _};
-use meshgate_core::intent::ObjectKind;
+use meshgate_core::object::ObjectKind;
 
 use crate::connect::Mesh;
 use crate::describe::client;

@@ -1,8 +1,9 @@
 //! Describes AuthorizationPolicies and NetworkPolicies by their rules, where requests do not show their effect.
 
+use meshgate_core::resource::{AuthorizationPolicy, Resource};
 use meshgate_core::snapshot::{
-    AuthorizationTarget, ExtendedResource, HeaderCondition, Key, LabelSelector, NetworkPeer, NetworkPolicy,
-    NetworkPort, NetworkRule, PathRange, Resource, SourceMatch, TrafficRule,
+    AuthorizationTarget, HeaderCondition, Key, LabelSelector, NetworkPeer, NetworkPolicy, NetworkPort, NetworkRule,
+    PathRange, SourceMatch, TrafficRule,
 };
 
 use super::outcome::Facts;
@@ -21,9 +22,9 @@ pub struct DeclaredPolicy<'c> {
 
 impl<'c> DeclaredPolicy<'c> {
     /// The resource as such a policy, if it is one.
-    pub fn of(resource: &'c ExtendedResource) -> Option<Self> {
-        let Resource::AuthorizationPolicy(declared) = &**resource.resource() else { return None };
-        let policy = resource.authorization_rules().filter(|_| !declared.audit)?;
+    pub fn of(resource: &'c Resource) -> Option<Self> {
+        let Resource::AuthorizationPolicy(declared) = resource else { return None };
+        let policy = (!declared.audit).then_some(&declared.rules)?;
         let reads_headers = policy.rules.iter().flat_map(|it| &it.http).any(|it| it.reads_headers());
         let is_compared = reads_headers || matches!(declared.target, AuthorizationTarget::Pods(_));
         is_compared.then(|| Self { target: &declared.target, denies: policy.denies, rules: policy.rules.clone() })
@@ -49,9 +50,8 @@ impl<'c> DeclaredPolicy<'c> {
 }
 
 /// Adds the rules of an enforced policy for pods that name a Gateway.
-pub fn of_gateway(gateway: &Key, resource: &ExtendedResource, facts: &mut Facts) {
-    let Resource::AuthorizationPolicy(declared) = &**resource.resource() else { return };
-    let Some(policy) = resource.authorization_rules() else { return };
+pub fn of_gateway(gateway: &Key, declared: &AuthorizationPolicy, facts: &mut Facts) {
+    let policy = &declared.rules;
     let AuthorizationTarget::Pods(pods) = &declared.target else { return };
     let names = |sources: &[SourceMatch]| sources.iter().any(|source| source.names_gateway(gateway));
     for it in &policy.rules {

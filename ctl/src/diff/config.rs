@@ -2,12 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-use meshgate_api::source::{LabelsByNode, NODE_LABELS_FILE, Offline, read_node_labels};
-use meshgate_api::translate::{code, translate};
+use meshgate_api::manifests::{LabelsByNode, NODE_LABELS_FILE, Offline, read_node_labels};
+use meshgate_api::translation::{code, translate};
 use meshgate_core::compile::{Allocations, Compiler, KEY_GENERATION_ANNOTATION, Settings, codes};
-use meshgate_core::intent::{Finding, Object, ObjectKind, ObjectRef, ServiceParameters, Severity, Spec};
-use meshgate_core::snapshot::{ExtendedChange, ExtendedResource, Key, Kind, Resource, ServiceSelector, SnapshotId};
+use meshgate_core::intent::{ServiceParameters, Severity};
+use meshgate_core::object::{Finding, Object, ObjectKind, ObjectRef, Spec};
+use meshgate_core::resource::{Resource, ResourceChange};
+use meshgate_core::snapshot::{Key, Kind, ServiceSelector, SnapshotId};
 use meshgate_core::table::Table;
 use serde_json::Value;
 
@@ -58,7 +61,7 @@ impl Input {
         }
         match node_labels(&paths) {
             Ok(nodes) => input.nodes = nodes,
-            Err(problem) => input.unread.push(codes::NODE_LABELS_INVALID.finding(problem)),
+            Err(problem) => input.unread.push(codes::NODE_LABELS_INVALID.without_object(problem)),
         }
         Ok(input)
     }
@@ -109,7 +112,7 @@ pub struct Config {
     /// The routing table that peers would build.
     pub table: Table,
     /// The resources that it is built from.
-    pub resources: BTreeMap<Key, ExtendedResource>,
+    pub resources: BTreeMap<Key, Arc<Resource>>,
     /// The settings of the Service of each Gateway and class.
     pub services: BTreeMap<Key, ServiceParameters>,
     /// The pods that each Service selects.
@@ -136,7 +139,7 @@ impl Config {
     }
 
     /// The side of a peer that serves these resources.
-    pub fn of_peer(resources: Vec<ExtendedChange>) -> Config {
+    pub fn of_peer(resources: Vec<ResourceChange>) -> Config {
         let message = "the content of passwords and keys, the selectors of Services, the labels of nodes, pods and \
                        namespaces, the key generation, and the settings of load balancers are not compared with a \
                        peer";
@@ -145,7 +148,7 @@ impl Config {
     }
 
     /// The side of a peer, and that of files. The CA certificates that the files lack are the peer's.
-    pub fn with_peer(resources: Vec<ExtendedChange>, input: Input) -> [Config; 2] {
+    pub fn with_peer(resources: Vec<ResourceChange>, input: Input) -> [Config; 2] {
         let peer = Config::of_peer(resources);
         let stand_ins = stand_ins::of(input.objects.values());
         let present: BTreeSet<ObjectRef> = input.objects.keys().cloned().collect();
@@ -163,12 +166,12 @@ impl Config {
         [peer, files]
     }
 
-    fn of_resources(mut resources: Vec<ExtendedChange>) -> Config {
-        let present = resources.iter().filter_map(|(key, resource)| Some((key, &**resource.as_ref()?.resource())));
+    fn of_resources(mut resources: Vec<ResourceChange>) -> Config {
+        let present = resources.iter().filter_map(|(key, resource)| Some((key, &**resource.as_ref()?)));
         let present = BTreeMap::from_iter(present);
         let pods = stand_ins::default_backend_pods(&present);
         resources.extend(pods.into_iter().map(|(key, slice)| (key, Some(slice.into()))));
-        let (table, _) = Table::default().update_extended(SnapshotId::default(), &resources);
+        let (table, _) = Table::default().apply(SnapshotId::default(), &resources);
         Config {
             table,
             resources: resources.into_iter().filter_map(|(key, resource)| Some((key, resource?))).collect(),
@@ -192,25 +195,22 @@ impl Config {
         uncovered.extend(denying.map(|message| Uncovered::new(UncoveredKind::Unserved, ALL_HOSTS, message)));
         input.objects.extend(assumed.into_iter().map(|object| (object.meta.object.clone(), object)));
         let routes = Vec::from_iter(input.objects.values().filter_map(route_hosts));
-        let declared = input.objects.iter().filter(|(name, _)| name.kind == ObjectKind::Service);
-        let pods = BTreeMap::from_iter(declared.filter_map(|(name, service)| {
-            Some((Key::new(Kind::Service, &name.namespace, &name.name), service.meta.extensions().pods?))
-        }));
+        let pods = BTreeMap::from_iter(input.objects.values().filter_map(service_selector));
         let enrollable = input.objects.keys().filter(|it| matches!(it.kind, ObjectKind::Pod | ObjectKind::Namespace));
         let enrollable = BTreeSet::from_iter(enrollable.cloned());
 
         let mut compiler = Compiler::new(Settings::default(), Allocations::new());
         let objects = input.objects.into_iter().map(|(name, object)| (name, Some(object)));
-        let statuses = compiler.apply(objects.collect()).statuses.into_iter().filter_map(|(_, status)| status);
+        let statuses =
+            compiler.compile(objects.collect(), Vec::new()).statuses.into_iter().filter_map(|(_, status)| status);
         let services = BTreeMap::from_iter(statuses.filter_map(|status| {
             let gateway = Key::new(Kind::Gateway, &status.object.namespace, &status.object.name);
-            Some((gateway, status.asks.as_ref()?.service.clone()))
+            Some((gateway, status.service_requirements.as_ref()?.service.clone()))
         }));
-        let compiled = compiler.resources().iter().map(|(key, resource)| (key.clone(), Some(resource.clone())));
-        let config = Config::of_resources(compiler.with_extensions(compiled));
+        let config = Config::of_resources(manifests::resources(&compiler));
 
         let is_attached = |it: &Resource| matches!(it, Resource::Route(route) if !route.attachments.is_empty());
-        let attached = config.resources.iter().filter(|(_, resource)| is_attached(resource.resource()));
+        let attached = config.resources.iter().filter(|(_, resource)| is_attached(resource));
         let attached: BTreeSet<String> = attached.map(|(key, _)| super::text::reference(key)).collect();
         for (route, hosts) in routes.iter().filter(|(route, _)| !attached.contains(route)) {
             let message = format!("{side}: no Gateway or class serves {route}; `meshctl analyze -f` says why");
@@ -226,6 +226,13 @@ impl Config {
             ..config
         }
     }
+}
+
+/// The key and the selector of a Service, if it has a selector.
+fn service_selector(object: &Object) -> Option<(Key, ServiceSelector)> {
+    let Spec::Service(service) = &object.spec else { return None };
+    let name = &object.meta.object;
+    Some((Key::new(Kind::Service, &name.namespace, &name.name), service.selector.clone()?))
 }
 
 /// The reference and the hosts of a route or Ingress. A canary is part of another Ingress's route.

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meshgate_core::snapshot::{Frontend, Key, Protocol, Resource};
+use meshgate_core::resource::Resource;
+use meshgate_core::snapshot::{Frontend, Key, Protocol};
 use meshgate_core::table::ServedMatch;
 
 use super::authorization::DeclaredPolicy;
@@ -54,13 +55,14 @@ pub fn of(config: &Config, served: &[ServedMatch<'_>]) -> Declared {
         settings::of_listener(table, one.listener, facts);
         config.services.get(one.gateway).into_iter().for_each(|service| restrictions::of_service(service, facts));
         config.resources.get(one.gateway).into_iter().for_each(|gateway| facts.merge(settings::of_resource(gateway)));
+        config.resources.get(one.rule.route).into_iter().for_each(|route| facts.merge(settings::of_resource(route)));
     }
     for (key, resource) in &config.resources {
         let mut add =
             |scope, name, value| declared.entry((ALL_HOSTS.to_owned(), scope)).or_default().restriction(name, value);
         if let Some(policy) = DeclaredPolicy::of(resource).filter(|policy| !policy.denies) {
             add(policy.scope(&key.namespace), "AuthorizationPolicies", policy.text());
-        } else if let Resource::NetworkPolicy(policy) = &**resource.resource()
+        } else if let Resource::NetworkPolicy(policy) = &**resource
             && !policy.audit
         {
             add(format!("the pods in {}", key.namespace), "NetworkPolicies", authorization::network_policy(policy));
@@ -83,7 +85,7 @@ pub fn add_implicit_routes(served: &[ServedMatch<'_>], declared: &mut Declared) 
 fn in_both<'a>(before: &'a Config, after: &'a Config) -> impl Iterator<Item = (&'a Key, [&'a Resource; 2])> {
     before.resources.iter().filter_map(move |(key, old)| {
         let new = after.resources.get(key)?;
-        Some((key, [&**old.resource(), &**new.resource()]))
+        Some((key, [&**old, &**new]))
     })
 }
 
@@ -100,7 +102,8 @@ pub fn compare_labels(before: &Config, after: &Config, changes: &mut Changes) {
             }
         };
         match sides {
-            [Resource::Workload(old), Resource::Workload(new)] => {
+            [Resource::Pod(old), Resource::Pod(new)] => {
+                let [old, new] = [&old.workload, &new.workload];
                 let pod = format!("pod/{}/{}", key.namespace, key.name);
                 add(format!("labels of {pod}"), [&old.labels, &new.labels].map(text::labels));
                 add(format!("service account of {pod}"), [old, new].map(|it| it.service_account.clone()));

@@ -1,11 +1,12 @@
 //! Reads the configuration that a running peer serves.
 
 use std::path::Path;
+use std::sync::Arc;
 
-use meshgate_core::snapshot::ExtendedChange;
+use meshgate_core::resource::ResourceChange;
 use meshgate_proto::admin::ListResourcesRequest;
 use meshgate_proto::admin::resources_client::ResourcesClient;
-use meshgate_wire::{decode_extended, key_from_proto};
+use meshgate_wire::{decode_resource, key_from_proto};
 use tonic::{Code, Status};
 
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
@@ -23,16 +24,16 @@ pub fn peer(mesh: &Mesh, side: &Path) -> Option<Result<Mesh, Failure>> {
 }
 
 /// The resources of a peer, without endpoints and pods.
-pub async fn resources(mesh: &Mesh) -> Result<Vec<ExtendedChange>, Failure> {
+pub async fn resources(mesh: &Mesh) -> Result<Vec<ResourceChange>, Failure> {
     let mut client = ResourcesClient::new(mesh.socket_channel().await?);
     let mut leaves = within_timeout(client.list_resources(ListResourcesRequest::default())).await?.into_inner();
     let mut resources = Vec::new();
     while let Some(leaf) = within_timeout(leaves.message()).await? {
         let key = leaf.key.and_then(key_from_proto).ok_or_else(|| failed("it sent a resource without a name"))?;
-        let resource = decode_extended(key.kind, &leaf.value).map_err(|error| {
+        let resource = decode_resource(key.kind, &leaf.value).map_err(|error| {
             failed(&format!("{key} is unreadable ({error}); use the meshctl of the peer's version"))
         })?;
-        resources.push((key, Some(resource)));
+        resources.push((key, Some(Arc::new(resource))));
     }
     Ok(resources)
 }

@@ -14,6 +14,7 @@ mod enrollment;
 mod live;
 mod nodes;
 mod offers;
+mod other_settings;
 mod outcome;
 mod print;
 mod probes;
@@ -29,7 +30,7 @@ mod traced;
 
 use std::path::{Path, PathBuf};
 
-use meshgate_core::intent::Object;
+use meshgate_core::object::Object;
 use serde_json::Value;
 
 use self::access_log::AccessLog;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use meshgate_api::source::{LabelsByNode, NODE_LABELS_FILE, node_zone};
+use meshgate_api::manifests::{LabelsByNode, NODE_LABELS_FILE, node_zone};
 use meshgate_core::snapshot::{Kind, NodeSelector};
 
 use super::changes::Changes;

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use meshgate_core::resource::Resource;
 use meshgate_core::snapshot::rules::{LocationMatch, Statement, UNMATCHED};
 use meshgate_core::snapshot::{
     Filter, Frontend, HeaderCondition, HostPattern, HttpMatch, Key, Parameters, PathMatch, PathRange, Protocol,
-    Resource, StringMatch, TlsHost, ValueMatch,
+    StringMatch, TlsHost, ValueMatch,
 };
 use meshgate_core::table::{DEFAULT_BACKEND_HOST, ServedMatch};
 
@@ -137,7 +138,7 @@ impl Offers {
             offers.add(service.unwrap_or_else(|| one.host.clone()), offer);
         }
         for (key, resource) in &config.resources {
-            match &**resource.resource() {
+            match &**resource {
                 Resource::Gateway(gateway) => gateway.listeners.iter().for_each(|it| offers.name(it.hostname.clone())),
                 Resource::TlsHost(_) => TlsHost::place(key).into_iter().for_each(|(_, host)| offers.name(host)),
                 _ => {}

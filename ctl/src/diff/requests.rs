@@ -7,7 +7,7 @@ use super::declared::{self, Declared};
 use super::offers::Offers;
 use super::sites::Sites;
 use super::traced::Tracer;
-use super::{denials, enrollment, nodes};
+use super::{denials, enrollment, nodes, other_settings};
 use crate::output::diff::Diff;
 
 /// Traces the derived requests, and those of the log, on both sides.
@@ -23,6 +23,7 @@ pub fn compare(before: &Config, after: &Config, log: &AccessLog) -> Diff {
     denials::compare(before, after, &mut changes);
     enrollment::compare(before, after, &mut changes);
     nodes::compare(before, after, &mut changes);
+    other_settings::compare(before, after, &mut changes);
     let sites = Sites::of([&old_offers, &new_offers], log);
     let old_tracer = Tracer::new(before);
     let new_tracer = Tracer::new(after);

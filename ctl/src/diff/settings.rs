@@ -3,19 +3,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshgate_core::admission::GatewayPlan;
+use meshgate_core::resource::Resource;
 use meshgate_core::snapshot::rules::{Condition, HeaderRule, Statement, Substitution, Test};
 use meshgate_core::snapshot::{
-    AppProtocol, Authorities, BackendTarget, BackendTls, Balancing, Cors, ExtendedResource, Extensions, Filter,
-    IngressBehavior, Key, Listener, NodeSelector, PageContent, Parameters, PodPort, Resource, ServiceSelector,
+    AppProtocol, Authorities, BackendTarget, BackendTls, Balancing, Cors, Filter, Key, Listener, NodeSelector,
+    PageContent, Parameters, PodPort, ServiceSelector,
 };
 use meshgate_core::table::{Action, Branch, SettingLine, Table};
 use meshgate_core::template::{Template, Variable};
 
 use super::config::Config;
 use super::outcome::{Aspect, Facts};
-use super::restrictions;
 use super::spelling::Spell;
 use super::text::{self, options};
+use super::{other_settings, restrictions};
 
 /// The settings of policies that are described through the rule or its filters instead.
 const DESCRIBED: [&str; 18] = [
@@ -343,28 +344,20 @@ pub fn of_nodes(selector: Option<&NodeSelector>, facts: &mut Facts) {
 }
 
 /// The settings of a Gateway or route that are in none of its rules. Those of logs and traces are left out.
-pub fn of_resource(resource: &ExtendedResource) -> Facts {
+pub fn of_resource(resource: &Resource) -> Facts {
     let mut facts = Facts::default();
-    let mut rest = resource.extensions().map(|extensions| (**extensions).clone()).unwrap_or_default();
-    facts.setting("trusted hops", rest.trusted_hops.take().spell());
-    if std::mem::take(&mut rest.replaces_nginx) {
+    facts.setting(other_settings::NAME, other_settings::digest(resource).unwrap_or_default());
+    let Resource::Gateway(gateway) = resource else { return facts };
+    facts.setting("trusted hops", gateway.options.trusted_hops.spell());
+    if gateway.options.replaces_nginx {
         facts.setting(NGINX_BEHAVIOR, "as in ingress-nginx".to_owned());
     }
-    of_nodes(rest.node_selector.take().as_ref(), &mut facts);
-    rest.needs.clear();
-    if let Some(identity) = rest.network_identity.take() {
+    of_nodes(gateway.options.node_selector.as_ref(), &mut facts);
+    if let Some(identity) = gateway.options.network_identity.clone() {
         let namespace = text::labels(&identity.namespace_labels.into_iter().collect());
         let pod = text::labels(&identity.pod_labels.into_iter().collect());
         facts.restriction("networkPolicy", format!("as a pod with {pod} in a namespace with {namespace}"));
     }
-    rest.log_fields.clear();
-    rest.moved_hosts = None;
-    // Requests and `of_behavior` show it.
-    rest.ingress = IngressBehavior::default();
-    if rest != Extensions::default() {
-        facts.setting("other settings", format!("digest {}", text::fingerprint(&rest)));
-    }
-    let Resource::Gateway(gateway) = &**resource.resource() else { return facts };
     let Parameters { trusted_proxies, traffic, .. } = &gateway.parameters;
     let parameters = &gateway.parameters;
     facts.setting(

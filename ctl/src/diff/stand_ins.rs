@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use meshgate_core::htpasswd;
-use meshgate_core::intent::{
-    BackendRef, Filter, Ingress, Object, ObjectKind, ObjectRef, ObjectReference, RoutePolicy, Spec, TrustBundle,
-};
-use meshgate_core::snapshot::{BackendTarget, Endpoint, EndpointSlice, Key, Kind, Resource};
+use meshgate_core::intent::{BackendRef, Filter, ObjectReference, TrustBundle};
+use meshgate_core::object::{Ingress, Object, ObjectKind, ObjectRef, RoutePolicy, Spec};
+use meshgate_core::resource::Resource;
+use meshgate_core::snapshot::{BackendTarget, Endpoint, EndpointSlice, Key, Kind};
 
 use crate::stand_in::{self, Expected};
 

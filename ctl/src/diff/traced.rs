@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use meshgate_core::resource::{AuthorizationPolicy, Resource};
 use meshgate_core::snapshot::rules::Statement;
-use meshgate_core::snapshot::{Backend, BackendTarget, ExtendedResource, Filter, Key, Kind, Resource};
+use meshgate_core::snapshot::{Backend, BackendTarget, Filter, Key, Kind};
 use meshgate_core::table::{Branch, Trace};
 
 use super::config::Config;
@@ -21,7 +22,7 @@ pub struct Tracer<'c> {
     /// The settings of the Gateways and routes that have any.
     resources: HashMap<&'c Key, Facts>,
     /// The enforced AuthorizationPolicies for pods, by namespace.
-    pod_policies: BTreeMap<&'c str, Vec<&'c ExtendedResource>>,
+    pod_policies: BTreeMap<&'c str, Vec<&'c AuthorizationPolicy>>,
 }
 
 impl<'c> Tracer<'c> {
@@ -29,12 +30,12 @@ impl<'c> Tracer<'c> {
     pub fn new(config: &'c Config) -> Self {
         let mut tracer = Tracer { config, resources: HashMap::new(), pod_policies: BTreeMap::new() };
         for (key, resource) in &config.resources {
-            match &**resource.resource() {
+            match &**resource {
                 Resource::Gateway(_) | Resource::Route(_) => {
                     tracer.resources.insert(key, settings::of_resource(resource));
                 }
                 Resource::AuthorizationPolicy(policy) if !policy.audit => {
-                    tracer.pod_policies.entry(&key.namespace).or_default().push(resource);
+                    tracer.pod_policies.entry(&key.namespace).or_default().push(policy);
                 }
                 _ => {}
             }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use meshgate_core::compile::{GATEWAY_CONTROLLER, INGRESS_CONTROLLER};
-use meshgate_core::intent::ObjectKind;
+use meshgate_core::object::ObjectKind;
 use meshgate_proto::admin::ListGatewaysRequest;
 use serde_json::Value;
 

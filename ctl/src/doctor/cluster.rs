@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use meshgate_core::intent::ObjectKind;
+use meshgate_core::object::ObjectKind;
 use serde_json::Value;
 
 use super::peer::Peer;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use meshgate_core::intent::ObjectKind;
+use meshgate_core::object::ObjectKind;
 use serde_json::Value;
 
 use super::cluster::{self, Cluster, items, text};

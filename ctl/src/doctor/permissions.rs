@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use meshgate_core::intent::ObjectKind;
+use meshgate_core::object::ObjectKind;
 use serde_json::{Value, json};
 
 use super::cluster::{self, Cluster, items, text};

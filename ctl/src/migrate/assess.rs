@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meshgate_api::translate::translate;
+use meshgate_api::translation::translate;
 use meshgate_core::compile::{AddressMode, Allocations, Compiler, Settings, TARGET_PORTS, codes};
-use meshgate_core::intent::{Finding, IngressClass, Meta, Object, ObjectKind, ObjectRef, Spec};
-use meshgate_core::snapshot::{BackendTarget, Filter, Key, Kind, Resource, Rule};
+use meshgate_core::intent::IngressClass;
+use meshgate_core::object::{Finding, Meta, Object, ObjectKind, ObjectRef, Spec};
+use meshgate_core::resource::Resource;
+use meshgate_core::snapshot::{BackendTarget, Filter, Key, Kind, Rule};
 use serde_json::Value;
 
 use super::arguments::ANNOTATIONS_PREFIX;
@@ -140,7 +142,7 @@ impl Trial {
         let settings = Settings { addresses: AddressMode::Service { ports: TARGET_PORTS }, ..Settings::default() };
         let mut compiler = Compiler::new(settings, Allocations::new());
         let changes = objects.iter().map(|(name, object)| (name.clone(), Some(object.clone()))).collect();
-        found.extend(compiler.apply(changes).findings.into_iter().flat_map(|(_, findings)| findings));
+        found.extend(compiler.compile(changes, Vec::new()).findings.into_iter().flat_map(|(_, findings)| findings));
         if let Some(files) = &inventory.files {
             files.locate(&mut found);
         }
@@ -259,7 +261,7 @@ impl Trial {
 
     /// The compiled rules of an Ingress.
     fn rules(&self, ingress: &ObjectRef) -> &[Rule] {
-        match self.compiler.resources().get(&Key::new(Kind::Ingress, &ingress.namespace, &ingress.name)) {
+        match self.compiler.compiled().get(&Key::new(Kind::Ingress, &ingress.namespace, &ingress.name)) {
             Some(Resource::Route(route)) => &route.rules,
             _ => &[],
         }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use meshgate_core::intent::{ObjectKind, ObjectRef};
+use meshgate_core::object::{ObjectKind, ObjectRef};
 use serde_json::Value;
 
 use super::inventory::{self, Inventory};

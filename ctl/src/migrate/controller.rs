@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use meshgate_core::intent::{ObjectKind, ObjectRef};
+use meshgate_core::object::{ObjectKind, ObjectRef};
 use serde_json::Value;
 
 use super::arguments::Arguments;

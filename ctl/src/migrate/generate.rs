@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use meshgate_core::compile::INGRESS_CONTROLLER;
-use meshgate_core::intent::{ObjectKind, ObjectRef};
+use meshgate_core::object::{ObjectKind, ObjectRef};
 use serde_json::{Map, Value, json};
 
 use super::controller::{CONFIG_MAPS, Controller, HEADER_MAPS};

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use meshgate_api::source::Offline;
-use meshgate_api::translate::{code, translate};
-use meshgate_core::intent::{Finding, Object, ObjectKind, ObjectRef};
+use meshgate_api::manifests::Offline;
+use meshgate_api::translation::{code, translate};
+use meshgate_core::object::{Finding, Object, ObjectKind, ObjectRef};
 use serde_json::Value;
 
 use crate::failure::Failure;

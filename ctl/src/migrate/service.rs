@@ -1,6 +1,6 @@
 //! Finds the Service of a controller, and derives `spec.service` of the GatewayParameters from it.
 
-use meshgate_core::intent::ObjectKind;
+use meshgate_core::object::ObjectKind;
 use serde_json::{Map, Value, json};
 
 use super::controller::Controller;

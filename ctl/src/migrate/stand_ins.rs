@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meshgate_core::intent::{IngressClass, Object, ObjectKind, ObjectRef, PortRef, Spec};
+use meshgate_core::intent::{IngressClass, PortRef};
+use meshgate_core::object::{Object, ObjectKind, ObjectRef, Spec};
 use serde_json::Value;
 
 use super::inventory::{self, Inventory, entries, text};

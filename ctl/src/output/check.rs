@@ -1,7 +1,7 @@
 //! Output documents of `verify`, `leader`, `wait` and `analyze`.
 
 use jiff::Timestamp;
-use meshgate_core::intent;
+use meshgate_core::{intent, object};
 use meshgate_proto::admin as proto;
 use serde::Serialize;
 
@@ -198,8 +198,8 @@ pub struct Finding {
     pub origin: Option<String>,
 }
 
-impl From<&intent::Finding> for Finding {
-    fn from(finding: &intent::Finding) -> Self {
+impl From<&object::Finding> for Finding {
+    fn from(finding: &object::Finding) -> Self {
         let object = finding.object.as_ref();
         let severity = match finding.severity {
             intent::Severity::Warning => "warning",

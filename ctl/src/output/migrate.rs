@@ -1,7 +1,7 @@
 //! The output document of `migrate`.
 
 use meshgate_core::compile::codes::SETTING_NOT_NEEDED;
-use meshgate_core::intent;
+use meshgate_core::{intent, object};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -115,7 +115,7 @@ impl Step {
     }
 
     /// A finding as a step of `owner`. The subject names the finding's object if that is another one.
-    pub fn of(finding: &intent::Finding, owner: Option<&intent::ObjectRef>) -> Self {
+    pub fn of(finding: &object::Finding, owner: Option<&object::ObjectRef>) -> Self {
         let severity = match finding.severity {
             intent::Severity::Error => Severity::Error,
             intent::Severity::Warning if finding.code == SETTING_NOT_NEEDED.id => Severity::Note,

@@ -1,17 +1,23 @@
-//! Translates Kubernetes objects into [`meshgate_core::intent`].
+//! Translates Kubernetes objects into [`meshgate_core::object`].
 //!
-//! [`types`] defines the Gateway API and meshgate resources, [`source`] reads and watches a directory of manifests, and
-//! [`mod@translate`] applies defaults and validates every field. Translation keeps Kubernetes types out of the core.
+//! [`types`] defines the Gateway API and meshgate resources, [`manifests`] reads and watches a directory of manifests, and
+//! [`translation`] applies defaults and validates every field. Translation keeps Kubernetes types out of the core.
 
 #![deny(unreachable_pub)]
 
-pub mod source;
-pub mod translate;
+mod compat;
+pub mod manifests;
+pub mod translation;
 pub mod types;
 
-pub use source::{Batch, Directory, PrivateKeyChange, SourceError, load_directory};
+#[doc(hidden)]
+pub use compat::source::{Batch, Directory, PrivateKeyChange, SourceError, load_directory};
+#[doc(hidden)]
 #[cfg(target_os = "linux")]
-pub use source::{Changes, Waker, Watcher};
-pub use translate::duration::parse as parse_duration;
-pub use translate::spelling::nearest as nearest_name;
-pub use translate::{PrivateKey, Translated, translate};
+pub use compat::source::{Changes, Waker, Watcher};
+#[doc(hidden)]
+pub use compat::translate::{PrivateKey, Translated, translate};
+#[doc(hidden)]
+pub use compat::{source, translate};
+pub use translation::duration::parse as parse_duration;
+pub use translation::spelling::nearest as nearest_name;

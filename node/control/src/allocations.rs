@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use meshgate_core::compile::Allocations;
-use meshgate_core::snapshot::{Gateway, GatewayAddress, Key, Kind, Resource};
-use meshgate_wire::{Snapshot, decode};
+use meshgate_core::resource::{Gateway, Resource};
+use meshgate_core::snapshot::{GatewayAddress, Key, Kind};
+use meshgate_wire::{Snapshot, decode_resource};
 
 /// Merges earlier address allocations. Those recovered from the source (`shown`) fill in for an empty disk. Others can
 /// write to the source, so they never take an address or port that the local snapshot (`held`) gives to a Gateway.
@@ -47,8 +48,8 @@ pub(crate) fn was_for_older_peers(snapshot: &Snapshot) -> bool {
 
 fn gateways(snapshot: &Snapshot) -> impl Iterator<Item = (&Key, Gateway)> {
     let gateways = snapshot.iter().filter(|(key, _)| key.kind == Kind::Gateway);
-    gateways.filter_map(|(key, leaf)| match decode(key.kind, &leaf.value) {
-        Ok(Resource::Gateway(gateway)) => Some((key, gateway)),
+    gateways.filter_map(|(key, leaf)| match decode_resource(key.kind, &leaf.value) {
+        Ok(Resource::Gateway(gateway)) => Some((key, *gateway)),
         _ => None,
     })
 }

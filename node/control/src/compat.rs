@@ -1,4 +1,9 @@
-//! What the reconciler does only because of released versions. See `docs/design/compatibility.md`.
+//! The released items that name the released types of objects. Each converts, calls the current code and converts
+//! back. The programs use none of them. See `docs/design/compatibility.md`.
 
-pub(crate) mod class_defaults;
-pub(crate) mod rollback;
+#![allow(missing_docs)]
+
+pub(crate) mod kubernetes;
+pub(crate) mod leader;
+pub(crate) mod source;
+pub(crate) mod status_store;

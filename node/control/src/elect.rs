@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::lease_file::LeaseFile;
-use crate::compat::rollback::Marker;
+use crate::older_versions::rollback::Marker;
 
 /// The marker that the session sets and the election stores. It keeps [`Term`] unwind safe, as it was released.
 type SharedMarker = Arc<AssertUnwindSafe<parking_lot::Mutex<Marker>>>;
@@ -182,7 +182,7 @@ impl ElectionState {
         ElectionState { rules, deadline, marker: Arc::default(), epochs }
     }
 
-    /// The marker that the stored epoch must have to exclude [older versions](crate::compat::rollback).
+    /// The marker that the stored epoch must have to exclude [older versions](crate::older_versions::rollback).
     pub(super) fn needs_marker(&self) -> Marker {
         *self.marker.lock()
     }

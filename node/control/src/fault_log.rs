@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use meshgate_core::intent::Finding;
+use meshgate_core::object::Finding;
 use tracing::warn;
 
 /// How many objects with the same fault are named in the log at once. The others are counted.

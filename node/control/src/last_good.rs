@@ -9,13 +9,15 @@ mod policies;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meshgate_api::Batch;
-use meshgate_core::compile::{ObjectChange, is_for_older_peers, restore_certificates};
-use meshgate_core::intent::{Meta, Object, ObjectKind, ObjectRef, Spec};
-use meshgate_core::snapshot::{ExtendedChange, ExtendedResource, Key, Kind, Resource};
-use meshgate_wire::{Snapshot, decode_extended};
+use meshgate_api::manifests::Batch;
+use meshgate_core::compile::restore_from_published;
+use meshgate_core::object::{Meta, Object, ObjectChange, ObjectKind, ObjectRef, Spec};
+use meshgate_core::resource::Resource;
+use meshgate_core::snapshot::{Key, Kind};
+use meshgate_wire::{Snapshot, decode_resource};
 
-use crate::status_store::resource_key;
+use crate::publish::PendingChange;
+use crate::status_store::key_of;
 use default_policies::DefaultPolicies;
 use ingress::RetainedSecrets;
 
@@ -36,13 +38,9 @@ pub(super) struct LastGood {
     default_policies: DefaultPolicies,
 }
 
-fn resource(published: &Snapshot, key: &Key) -> Option<Resource> {
-    extended(published, key).map(ExtendedResource::without_extensions)
-}
-
 /// A published resource in the form in which it can be published again.
-fn extended(published: &Snapshot, key: &Key) -> Option<ExtendedResource> {
-    decode_extended(key.kind, &published.get(key)?.value).ok()
+fn resource(published: &Snapshot, key: &Key) -> Option<Resource> {
+    decode_resource(key.kind, &published.get(key)?.value).ok()
 }
 
 /// The rejected GatewayParameters that a Gateway references directly, if any. The Gateway cannot be served without
@@ -62,21 +60,21 @@ impl LastGood {
         let mut gateways: BTreeMap<Key, ObjectRef> = BTreeMap::new();
         for (object, now) in &batch.changes {
             let because = now.as_ref().and_then(|gateway| refused_parameters(&batch.refused, gateway));
-            gateways.extend(resource_key(object).zip(because));
+            gateways.extend(key_of(object).zip(because));
         }
         let drafts = batch.refusals.iter().filter_map(|(name, refusal)| Some((name, refusal.as_ref()?.draft.as_ref())));
         kept.rejected = drafts.map(|(name, draft)| (name.clone(), draft.map(|draft| draft.meta.clone()))).collect();
         for object in &batch.refused {
-            if let Some(was) = restore_certificates(object, |key| resource(published, key)) {
+            if let Some(was) = restore_from_published(object, |key| resource(published, key)) {
                 batch.changes.push((object.clone(), Some(was)));
                 kept.recalled.insert(object.clone());
             }
-            let Some(key) = resource_key(object) else { continue };
+            let Some(key) = key_of(object) else { continue };
             if key.kind == Kind::Gateway {
                 gateways.insert(key.clone(), object.clone());
             }
             if key.kind == Kind::Ingress
-                && matches!(resource(published, &key), Some(Resource::Route(route)) if is_for_older_peers(&route))
+                && matches!(resource(published, &key), Some(Resource::Route(route)) if route.is_for_older_peers())
             {
                 kept.older.push(key.clone());
             }
@@ -131,26 +129,26 @@ impl LastGood {
             return Vec::new();
         }
         let gone = changes.iter().filter(|(_, object)| object.is_none());
-        let gone: BTreeSet<Key> = gone.filter_map(|(object, _)| resource_key(object)).collect();
+        let gone: BTreeSet<Key> = gone.filter_map(|(object, _)| key_of(object)).collect();
         let free = |key: &Key, because: &mut ObjectRef| gone.contains(key) || !refused.contains(because);
         self.resources.extract_if(.., free).map(|(key, _)| key).collect()
     }
 
     /// Restores the attachments of compiled routes to retained Gateways, and cancels the deletion of resources that
     /// only those Gateways need.
-    pub(super) fn restore_attachments(&self, resources: &mut Vec<ExtendedChange>, published: &Snapshot) {
+    pub(super) fn restore_attachments(&self, resources: &mut Vec<PendingChange>, published: &Snapshot) {
         resources.retain_mut(|(key, now)| {
             if !self.has(key) || key.kind == Kind::Gateway {
                 return true;
             }
-            let Some(mut retained) = extended(published, key) else { return now.is_some() };
-            let Resource::Route(before) = retained.resource_mut() else { return now.is_some() };
-            let elsewhere: Vec<Key> = match now.as_mut().map(ExtendedResource::resource_mut) {
+            let Some(mut retained) = resource(published, key) else { return now.is_some() };
+            let Resource::Route(before) = &mut retained else { return now.is_some() };
+            let elsewhere: Vec<Key> = match now.as_mut() {
                 Some(Resource::Route(route)) => route.attachments.iter().map(|one| one.gateway.clone()).collect(),
                 _ => Vec::new(),
             };
             before.attachments.retain(|one| self.has(&one.gateway) && !elsewhere.contains(&one.gateway));
-            match now.as_mut().map(ExtendedResource::resource_mut) {
+            match now.as_mut() {
                 Some(Resource::Route(route)) => route.attachments.append(&mut before.attachments),
                 _ if before.attachments.is_empty() => {}
                 _ => *now = Some(retained),
@@ -160,7 +158,7 @@ impl LastGood {
     }
 
     /// The resource that tells the next leader the default policies of the classes, if it has changed.
-    pub(super) fn take_class_defaults(&mut self) -> Option<ExtendedChange> {
+    pub(super) fn take_class_defaults(&mut self) -> Option<PendingChange> {
         self.default_policies.take_record()
     }
 

@@ -18,7 +18,7 @@ use meshgate_identity::InstanceId;
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 
-use crate::compat::rollback::{Marker, format_epoch, parse_epoch};
+use crate::older_versions::rollback::{Marker, format_epoch, parse_epoch};
 
 const LEASE: &str = "lease.json";
 const EPOCH: &str = "epoch";

@@ -17,6 +17,7 @@ mod last_good;
 pub mod lease_file;
 mod node_labels;
 mod node_sets;
+mod older_versions;
 mod placement;
 mod private_keys;
 mod publish;
@@ -36,7 +37,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshgate_core::compile::{RouteSocket, Settings};
-use meshgate_core::intent::ObjectRef;
+use meshgate_core::object::ObjectRef;
 use meshgate_core::snapshot::{Key, Sandbox, SnapshotId};
 use meshgate_identity::KeyStore;
 use meshgate_runtime::drain::{Drain, Phase};
@@ -50,11 +51,13 @@ use tracing::warn;
 
 use self::claims::Inbox;
 pub use self::claims::Progress;
+#[doc(hidden)]
+pub use self::compat::leader::LeaderView;
 use self::elect::Term;
 use self::key_sets::{KeySetChannels, KeySetFetcher, ProviderResolver};
 pub use self::node_sets::SealingKeySource;
-pub use self::query::LeaderView;
 use self::query::Query;
+pub use self::query::QueryView;
 use self::source::{Nodes, SourceConfig, Wake};
 use self::trust::TrustInputs;
 
@@ -137,7 +140,7 @@ type SharedWaker = Arc<Mutex<Option<Wake>>>;
 pub struct LeaderHandle {
     requests: mpsc::Sender<ReadNow>,
     queries: mpsc::Sender<Query>,
-    /// Limits concurrent callers of [`LeaderHandle::read_now`].
+    /// Limits concurrent callers of [`LeaderHandle::read_source`].
     permits: Arc<Semaphore>,
     source: SourceConfig,
     waker: SharedWaker,
@@ -206,19 +209,12 @@ impl LeaderHandle {
         }
     }
 
-    /// Publishes the source's current version of `object`, or of everything. Returns the head that reflects it.
+    /// Publishes the source's current version of `part`, or of everything. Returns the head that reflects it, and whether
+    /// `object` is served afterwards.
     ///
     /// # Errors
     /// This process is not the leader, or the source cannot be read.
-    pub async fn read_now(&self, object: Option<&ObjectRef>) -> Result<SnapshotId, String> {
-        Ok(self.read_about(None, object).await?.head)
-    }
-
-    /// Like [`LeaderHandle::read_now`] for `part`, and also says whether `object` is served afterwards.
-    ///
-    /// # Errors
-    /// This process is not the leader, or the source cannot be read.
-    pub async fn read_about(&self, object: Option<&ObjectRef>, part: Option<&ObjectRef>) -> Result<Reading, String> {
+    pub async fn read_source(&self, object: Option<&ObjectRef>, part: Option<&ObjectRef>) -> Result<Reading, String> {
         let unavailable = || "this peer is not the leader".to_owned();
         if self.term().is_none() {
             return Err(unavailable());
@@ -226,7 +222,7 @@ impl LeaderHandle {
         let busy = "too many pending requests to read the source; retry";
         let _place = self.permits.try_acquire().map_err(|_| busy.to_owned())?;
         let read = async {
-            self.source.refresh(part).await?;
+            self.source.sync(part).await?;
             let (reply, answered) = oneshot::channel();
             self.requests.try_send(ReadNow { object: object.cloned(), reply }).map_err(|_| busy.to_owned())?;
             self.wake();

@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
-pub(crate) use meshgate_api::source::LabelsByNode;
-use meshgate_api::source::{NODE_LABELS_FILE as FILE, read_node_labels};
+pub(crate) use meshgate_api::manifests::LabelsByNode;
+use meshgate_api::manifests::{NODE_LABELS_FILE as FILE, read_node_labels};
 use meshgate_core::compile::codes;
-use meshgate_core::intent::Finding;
+use meshgate_core::object::Finding;
 
 use crate::kubernetes::observed_node::ObservedNodes;
 use crate::source::SourceConfig;
@@ -56,9 +56,11 @@ impl NodeLabels {
 
     fn read_file(&mut self, folder: &Path) -> Option<LabelsByNode> {
         let labels = read_node_labels(folder);
-        let problem = labels.as_ref().err().map(|error| Finding {
-            origin: FILE.to_owned(),
-            ..codes::NODE_LABELS_INVALID.finding(format!("{error}; the previous labels stay in use"))
+        let problem = labels.as_ref().err().map(|error| {
+            let mut finding =
+                codes::NODE_LABELS_INVALID.without_object(format!("{error}; the previous labels stay in use"));
+            finding.origin = FILE.to_owned();
+            finding
         });
         self.has_changed |= problem != self.problem;
         self.problem = problem;

@@ -2,14 +2,16 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use meshgate_api::{PrivateKey, PrivateKeyChange};
-use meshgate_core::intent::ObjectRef;
-use meshgate_core::snapshot::{Key, Kind, Resource};
+use meshgate_api::manifests::PrivateKeyChange;
+use meshgate_api::translation::PrivateKey;
+use meshgate_core::object::ObjectRef;
+use meshgate_core::resource::Resource;
+use meshgate_core::snapshot::{Key, Kind};
 use meshgate_identity::{KeyHash, KeyStore};
 use tracing::warn;
 
 use crate::fault_log::MAX_LOGGED;
-use crate::status_store::object;
+use crate::status_store::object_of;
 
 /// Private keys by Secret.
 #[derive(Default)]
@@ -30,7 +32,7 @@ impl PrivateKeys {
         resources: &[(Key, Option<Resource>)],
     ) {
         let mut changed = Vec::new();
-        for PrivateKeyChange { object, key } in keys {
+        for PrivateKeyChange { object, key, .. } in keys {
             match key {
                 Some(key) => self.read.insert(object.clone(), key),
                 None => self.read.remove(&object),
@@ -39,7 +41,7 @@ impl PrivateKeys {
         }
         let (mut served, mut withdrawn) = (Vec::new(), Vec::new());
         for (key, resource) in resources.iter().filter(|(key, _)| key.kind == Kind::Certificate) {
-            let Some(secret) = object(key) else { continue };
+            let Some(secret) = object_of(key) else { continue };
             withdrawn.extend(self.served.remove(&secret));
             if let Some(Resource::Certificate(certificate)) = resource {
                 served.push(certificate.key_hash);
@@ -80,6 +82,6 @@ impl PrivateKeys {
 
     /// All keys that were read.
     pub(super) fn into_changes(self) -> Vec<PrivateKeyChange> {
-        self.read.into_iter().map(|(object, key)| PrivateKeyChange { object, key: Some(key) }).collect()
+        self.read.into_iter().map(|(object, key)| PrivateKeyChange::new(object, Some(key))).collect()
     }
 }

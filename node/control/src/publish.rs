@@ -4,20 +4,25 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meshgate_core::intent::{Finding, Severity};
-use meshgate_core::snapshot::{ExtendedResource, Key, Resource, SnapshotHeader, SnapshotId};
-use meshgate_wire::{Commit, HeaderSigner, LeafChange, LeafError, Snapshot, encode_extended, generation, sign};
+use meshgate_core::intent::Severity;
+use meshgate_core::object::Finding;
+use meshgate_core::resource::Resource;
+use meshgate_core::snapshot::{Key, SnapshotHeader, SnapshotId};
+use meshgate_wire::{Commit, HeaderSigner, LeafChange, LeafError, Snapshot, encode_resource, generation, sign};
 
 use crate::quota::{MESH, OverQuotaChanges, admit};
-use crate::status_store::object;
+use crate::status_store::object_of;
 
 /// Code of the finding about a resource that is too large.
 const TOO_LARGE: &str = "MG0501";
 /// Code of the finding about a resource that exceeds a quota.
 const OVER_QUOTA: &str = "MG0505";
 
+/// The new state of one resource; `None` if it is deleted.
+pub(crate) type PendingChange = (Key, Option<Resource>);
+
 /// The new state of resources; `None` for deleted ones.
-pub(crate) type Resources = BTreeMap<Key, Option<ExtendedResource>>;
+pub(crate) type Resources = BTreeMap<Key, Option<Resource>>;
 
 /// The leader's view of what it has published in its term.
 pub(crate) struct Publisher<'a> {
@@ -45,13 +50,11 @@ impl<'a> Publisher<'a> {
 
     /// Findings about resources that are too large to replicate or exceed a quota. Their previous versions stay in use.
     pub(crate) fn refused(&self) -> impl Iterator<Item = Finding> {
-        let finding = |code, key, message| Finding {
-            code,
-            severity: Severity::Error,
-            object: object(key),
-            field: String::new(),
-            message: format!("{message}. Any previously published version stays in use"),
-            origin: String::new(),
+        let finding = |code, key, message| {
+            let message = format!("{message}. Any previously published version stays in use");
+            let mut finding = Finding::new(code, Severity::Error, message);
+            finding.object = object_of(key);
+            finding
         };
         let refused = self.refused.iter();
         let refused =
@@ -109,7 +112,7 @@ impl<'a> Publisher<'a> {
     }
 
     /// The change for one resource; `None` if it is unchanged or cannot be published.
-    fn change(&mut self, key: Key, resource: Option<&mut ExtendedResource>) -> Option<LeafChange> {
+    fn change(&mut self, key: Key, resource: Option<&mut Resource>) -> Option<LeafChange> {
         self.refused.remove(&key);
         self.waiting.remove(&key);
         let old = self.snapshot.get(&key);
@@ -133,13 +136,13 @@ impl<'a> Publisher<'a> {
 
 /// Encodes a resource. If the source has no generations (directory mode), the generation is a counter in the snapshot
 /// that increases whenever the rest of the resource changes.
-fn stamped(new: &mut ExtendedResource, old: Option<&Bytes>) -> Bytes {
+fn stamped(new: &mut Resource, old: Option<&Bytes>) -> Bytes {
     if generation_of(new).is_none_or(|given| *given != 0) {
-        return encode_extended(new);
+        return encode_resource(new);
     }
     let mut with = |generation| {
         generation_of(new).into_iter().for_each(|slot| *slot = generation);
-        let value = encode_extended(new);
+        let value = encode_resource(new);
         generation_of(new).into_iter().for_each(|slot| *slot = 0);
         value
     };
@@ -150,8 +153,8 @@ fn stamped(new: &mut ExtendedResource, old: Option<&Bytes>) -> Bytes {
     }
 }
 
-fn generation_of(resource: &mut ExtendedResource) -> Option<&mut u64> {
-    match resource.resource_mut() {
+fn generation_of(resource: &mut Resource) -> Option<&mut u64> {
+    match resource {
         Resource::Gateway(gateway) => Some(&mut gateway.generation),
         Resource::Route(route) => Some(&mut route.generation),
         Resource::RoutePolicy(policy) => Some(&mut Arc::make_mut(policy).generation),
@@ -161,8 +164,9 @@ fn generation_of(resource: &mut ExtendedResource) -> Option<&mut u64> {
 
 #[cfg(test)]
 mod tests {
-    use meshgate_core::snapshot::{Kind, Route};
-    use meshgate_wire::{Ed25519Signer, decode_extended};
+    use meshgate_core::resource::Route;
+    use meshgate_core::snapshot::Kind;
+    use meshgate_wire::{Ed25519Signer, decode_resource};
 
     use super::*;
 
@@ -171,20 +175,14 @@ mod tests {
         Ed25519Signer::from_pkcs8(key.serialized_der(), Bytes::from_static(b"certificate")).unwrap()
     }
 
-    fn route(needs: Vec<u32>) -> ExtendedResource {
-        Resource::Route(Route {
-            generation: 0,
-            created: None,
-            attachments: Vec::new(),
-            rules: Vec::new(),
-            needs,
-            policies: Vec::new(),
-        })
-        .into()
+    fn route(needs: Vec<u32>) -> Resource {
+        let mut route = Route::default();
+        route.needs = needs;
+        Resource::Route(route)
     }
 
     fn generation(publisher: &Publisher<'_>, key: &Key) -> u64 {
-        let mut resource = decode_extended(key.kind, &publisher.snapshot().get(key).unwrap().value).unwrap();
+        let mut resource = decode_resource(key.kind, &publisher.snapshot().get(key).unwrap().value).unwrap();
         *generation_of(&mut resource).unwrap()
     }
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use meshgate_core::compile::Compiler;
-use meshgate_core::intent::ObjectRef;
+use meshgate_core::object::ObjectRef;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::LeaderHandle;
@@ -17,7 +17,7 @@ const PAUSE_FACTOR: u32 = 10;
 const MAX_PAUSE: Duration = Duration::from_secs(2);
 
 /// Returns `false` if its caller has gone, so that it did nothing.
-pub(crate) type Query = Box<dyn FnOnce(&LeaderView<'_>) -> bool + Send>;
+pub(crate) type Query = Box<dyn FnOnce(&QueryView<'_>) -> bool + Send>;
 
 /// Runs one query at a time and pauses after it, so that queries cannot hold back changes.
 #[derive(Default)]
@@ -26,7 +26,7 @@ pub(crate) struct QueryPacer {
 }
 
 impl QueryPacer {
-    pub(crate) fn run_next(&mut self, queries: &mut mpsc::Receiver<Query>, view: &LeaderView<'_>) {
+    pub(crate) fn run_next(&mut self, queries: &mut mpsc::Receiver<Query>, view: &QueryView<'_>) {
         let started = Instant::now();
         if self.paused_until.is_some_and(|until| started < until) {
             return;
@@ -39,23 +39,23 @@ impl QueryPacer {
 
 /// What the leader knows after its latest pass.
 #[non_exhaustive]
-pub struct LeaderView<'a> {
+pub struct QueryView<'a> {
     /// All objects, and what they compile to.
     pub compiler: &'a Compiler,
     /// Why nothing serves an object. Unlike the compiler, it considers node selectors.
-    pub why_not_served: &'a dyn Fn(&ObjectRef) -> Option<String>,
+    pub reason_not_served: &'a dyn Fn(&ObjectRef) -> Option<String>,
 }
 
 impl LeaderHandle {
     /// Runs `read` on the leader's thread, which publishes nothing meanwhile. Returns `None` if this process does not
     /// lead, is busy, or has not read its source yet.
-    pub async fn query<T: Send + 'static>(
+    pub async fn run_query<T: Send + 'static>(
         &self,
-        read: impl FnOnce(&LeaderView<'_>) -> T + Send + 'static,
+        read: impl FnOnce(&QueryView<'_>) -> T + Send + 'static,
     ) -> Option<T> {
         self.term()?;
         let (reply, result) = oneshot::channel();
-        let query: Query = Box::new(move |view: &LeaderView<'_>| {
+        let query: Query = Box::new(move |view: &QueryView<'_>| {
             // The caller may have timed out.
             if reply.is_closed() {
                 return false;
@@ -77,10 +77,10 @@ mod tests {
     #[test]
     fn abandoned_queries_take_no_turn_and_none_runs_in_a_pause() {
         let compiler = Compiler::new(Settings::default(), Allocations::new());
-        let view = LeaderView { compiler: &compiler, why_not_served: &|_: &ObjectRef| None };
+        let view = QueryView { compiler: &compiler, reason_not_served: &|_: &ObjectRef| None };
         let (sender, mut queries) = mpsc::channel::<Query>(4);
         for is_awaited in [false, false, true, true] {
-            assert!(sender.try_send(Box::new(move |_: &LeaderView<'_>| is_awaited)).is_ok());
+            assert!(sender.try_send(Box::new(move |_: &QueryView<'_>| is_awaited)).is_ok());
         }
         let mut pacer = QueryPacer::default();
         pacer.run_next(&mut queries, &view);

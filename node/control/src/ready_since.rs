@@ -4,8 +4,11 @@ use std::collections::HashMap;
 use std::net::IpAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use meshgate_core::snapshot::{ExtendedChange, ExtendedResource, Key, Kind, Resource};
-use meshgate_wire::{Snapshot, decode};
+use meshgate_core::resource::Resource;
+use meshgate_core::snapshot::{Key, Kind};
+use meshgate_wire::{Snapshot, decode_resource};
+
+use crate::publish::PendingChange;
 
 /// An address and its pod, because a new pod may get the address of an old one.
 type EndpointId = (IpAddr, Option<String>);
@@ -17,20 +20,22 @@ pub(super) fn now() -> u64 {
 
 /// Sets `ready_since` of the ready endpoints in `resources`. One that is already ready in `published` keeps its time,
 /// even if it moves between slices. In the first snapshot of a mesh, no endpoint counts as new.
-pub(super) fn stamp(resources: &mut [ExtendedChange], published: &Snapshot, now: u64) {
+pub(super) fn stamp(resources: &mut [PendingChange], published: &Snapshot, now: u64) {
     if published.is_empty() {
         return;
     }
     let mut known: HashMap<Key, HashMap<EndpointId, Option<u64>>> = HashMap::new();
     for (key, _) in resources.iter().filter(|(key, _)| key.kind == Kind::Endpoints) {
-        if let Some(Ok(Resource::Endpoints(slice))) = published.get(key).map(|leaf| decode(key.kind, &leaf.value)) {
+        if let Some(Ok(Resource::Endpoints(slice))) =
+            published.get(key).map(|leaf| decode_resource(key.kind, &leaf.value))
+        {
             let ready = slice.endpoints.into_iter().filter(|endpoint| endpoint.ready);
             let times = ready.map(|endpoint| ((endpoint.address, endpoint.pod), endpoint.ready_since));
             known.entry(slice.service).or_default().extend(times);
         }
     }
     for (_, resource) in resources {
-        let Some(Resource::Endpoints(slice)) = resource.as_mut().map(ExtendedResource::resource_mut) else { continue };
+        let Some(Resource::Endpoints(slice)) = resource else { continue };
         let known = known.get(&slice.service);
         for endpoint in slice.endpoints.iter_mut().filter(|endpoint| endpoint.ready) {
             let before = known.and_then(|known| known.get(&(endpoint.address, endpoint.pod.clone())));
@@ -42,7 +47,7 @@ pub(super) fn stamp(resources: &mut [ExtendedChange], published: &Snapshot, now:
 #[cfg(test)]
 mod tests {
     use meshgate_core::snapshot::{Endpoint, EndpointSlice};
-    use meshgate_wire::{LeafChange, encode};
+    use meshgate_wire::{LeafChange, encode_resource};
 
     use super::*;
 
@@ -63,14 +68,13 @@ mod tests {
         let slice = |(name, pods): &(&str, &[(u8, bool)])| {
             let (service, endpoints) = (Key::new(Kind::Service, "shop", "cart"), pods.iter().map(endpoint).collect());
             let slice = EndpointSlice { service, ports: Vec::new(), udp: Vec::new(), endpoints };
-            (Key::new(Kind::Endpoints, "shop", name), Some(Resource::Endpoints(slice).into()))
+            (Key::new(Kind::Endpoints, "shop", name), Some(Resource::Endpoints(slice)))
         };
         let mut resources: Vec<_> = slices.iter().map(slice).collect();
         stamp(&mut resources, published, now);
         let mut times = Vec::new();
         for (key, resource) in resources {
-            let resource = resource.map(ExtendedResource::without_extensions);
-            *published = published.apply(&[LeafChange { key, value: resource.as_ref().map(encode) }]);
+            *published = published.apply(&[LeafChange { key, value: resource.as_ref().map(encode_resource) }]);
             if let Some(Resource::Endpoints(slice)) = resource {
                 times.extend(slice.endpoints.iter().map(|endpoint| endpoint.ready_since));
             }

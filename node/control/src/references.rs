@@ -6,7 +6,8 @@
 use std::collections::BTreeSet;
 
 use meshgate_core::collections::HashMap;
-use meshgate_core::intent::{Object, ObjectKind, ObjectRef, ReferenceGrant, Spec};
+use meshgate_core::intent::ReferenceGrant;
+use meshgate_core::object::{Object, ObjectKind, ObjectRef, Spec};
 
 /// The kinds that are read only when referenced.
 pub(super) const TARGETS: [ObjectKind; 2] = [ObjectKind::Secret, ObjectKind::ConfigMap];
@@ -133,9 +134,8 @@ impl References {
         if object.kind == ObjectKind::Ingress && self.ingresses_need_no_grant {
             return true;
         }
-        let from = (object.kind, &*object.namespace);
         let mut there = self.grants.iter().filter(|(grant, _)| grant.namespace == target.namespace);
-        object.namespace == target.namespace || there.any(|(_, grant)| grant.allows(from, (target.kind, &target.name)))
+        object.namespace == target.namespace || there.any(|(_, grant)| grant.allows_reference(object, target))
     }
 
     /// Replaces an object's counted references with the permitted ones in `now`.
@@ -242,7 +242,7 @@ impl References {
 
 #[cfg(test)]
 mod tests {
-    use meshgate_api::translate;
+    use meshgate_api::translation::translate;
     use serde_json::{Value, json};
 
     use super::*;

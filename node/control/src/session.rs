@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
-use meshgate_api::Batch;
-use meshgate_core::compile::{AmbientMode, Compiled, Compiler};
-use meshgate_core::intent::{Finding, ObjectKind, ObjectRef, Spec};
+use meshgate_api::manifests::Batch;
+use meshgate_core::compile::{AmbientMode, Compilation, Compiler};
+use meshgate_core::object::{Finding, ObjectKind, ObjectRef, Spec};
 use meshgate_core::replica::first_rev;
-use meshgate_core::snapshot::{ExtendedChange, Key, Kind, SnapshotId};
+use meshgate_core::snapshot::{Key, Kind, SnapshotId};
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::throttle::LogThrottle;
 use tokio::sync::{mpsc, watch};
@@ -17,19 +17,19 @@ use tracing::{info, warn};
 
 use super::elect::Term;
 use super::private_keys::PrivateKeys;
-use super::publish::{Publisher, Resources};
-use super::source::Source;
+use super::publish::{PendingChange, Publisher, Resources};
+use super::source::ObjectSource;
 use super::{LeaderState, ReadNow, Reading, ReconcileConfig, ready_since};
 use crate::allocations::{held_allocations, merge_allocations, was_for_older_peers};
 use crate::claims::{Inbox, Ledger, Progress};
-use crate::compat::rollback::{Marker, NewRestrictions};
 use crate::fault_log::log_findings;
 use crate::key_sets::{KeySetChanges, KeySetPublisher};
 use crate::last_good::LastGood;
 use crate::node_sets::NodeSets;
-use crate::query::{LeaderView, Query, QueryPacer};
+use crate::older_versions::rollback::{Marker, NewRestrictions};
+use crate::query::{Query, QueryPacer, QueryView};
 use crate::source::SourceConfig;
-use crate::status_store::{PassRecord, StatusStore};
+use crate::status_store::{PassResult, StatusStore};
 use crate::trust::TrustInputs;
 
 /// Pause after an error.
@@ -51,7 +51,7 @@ pub(crate) const DISCOVERY_TIME: Duration = Duration::from_secs(10);
 pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut LeaderState, drain: &Drain) -> anyhow::Result<()> {
     let signer = (config.signer)(term.epoch).context("cannot create the leader's signing key")?;
     desk.store.begin(term.epoch, term.since_ms);
-    let mut source = config.source.open()?;
+    let mut source = config.source.open_for_term()?;
     *desk.waker.lock() = Some(source.wake());
     catch_up(config, term, CATCH_UP);
     let mut trouble = LastReadError::default();
@@ -113,7 +113,7 @@ fn first(
     config: &ReconcileConfig,
     term: &Term,
     book: &StatusStore,
-    source: &mut dyn Source,
+    source: &mut dyn ObjectSource,
     trouble: &mut LastReadError,
     drain: &Drain,
 ) -> Option<Batch> {
@@ -198,8 +198,7 @@ fn catch_up(config: &ReconcileConfig, term: &Term, within: Duration) {
 fn wait_for_nodes(config: &ReconcileConfig, term: &Term, batch: &Batch) {
     let mut objects = batch.changes.iter().filter_map(|(_, object)| object.as_ref());
     if let SourceConfig::Kubernetes(source) = &config.source
-        && objects
-            .any(|it| matches!(it.spec, Spec::GatewayParameters(_)) && it.meta.extensions().node_selector.is_some())
+        && objects.any(|it| matches!(&it.spec, Spec::GatewayParameters(spec) if spec.node_selector.is_some()))
     {
         wait_while(term, NODES_TIMEOUT, || source.view().nodes().is_none());
     }
@@ -241,7 +240,7 @@ struct LeaderSession<'a> {
 impl LeaderSession<'_> {
     fn follow(
         &mut self,
-        source: &mut dyn Source,
+        source: &mut dyn ObjectSource,
         requests: &mut mpsc::Receiver<ReadNow>,
         queries: &mut mpsc::Receiver<Query>,
         drain: &Drain,
@@ -251,8 +250,8 @@ impl LeaderSession<'_> {
         let mut replica = ReplicaProgress { head: self.publisher.head(), since: Instant::now() };
         // After a CA rotation the term continues in a new session, whose first head is signed under the new CA.
         while self.term.holds() && drain.phase() < Phase::Draining && !self.publisher.outdated() {
-            let why_not_served = |object: &ObjectRef| self.reading(Some(object)).not_served;
-            pacer.run_next(queries, &LeaderView { compiler: &self.compiler, why_not_served: &why_not_served });
+            let reason_not_served = |object: &ObjectRef| self.reading(Some(object)).not_served;
+            pacer.run_next(queries, &QueryView { compiler: &self.compiler, reason_not_served: &reason_not_served });
             let changed = source.wait(if self.inbox.has_waiting() { Duration::ZERO } else { POLL_INTERVAL })?;
             let waiting = self.inbox.take_waiting();
             // A wait that was interrupted has not looked for changes.
@@ -312,15 +311,15 @@ impl LeaderSession<'_> {
     }
 
     fn reading(&self, object: Option<&ObjectRef>) -> Reading {
-        let sockets = object.map(|object| self.compiler.sockets_of(object)).unwrap_or_default();
-        let not_served = object.and_then(|object| self.compiler.why_not_served(object));
+        let sockets = object.map(|object| self.compiler.sockets(object)).unwrap_or_default();
+        let not_served = object.and_then(|object| self.compiler.reason_not_served(object));
         let not_served = not_served.or_else(|| self.node_sets.why_not_served(&sockets));
         Reading { head: self.publisher.head(), not_served, sockets }
     }
 
     /// Compiles and publishes one batch. Records the result even if publishing fails, because the compiler reports each
     /// change only once.
-    fn pass(&mut self, source: &dyn Source, batch: Batch, read_at: Instant) -> anyhow::Result<()> {
+    fn pass(&mut self, source: &dyn ObjectSource, batch: Batch, read_at: Instant) -> anyhow::Result<()> {
         self.trouble.0.clear();
         let Batch { mut changes, keys, findings: of_source, moved, refused, refusals, .. } = batch;
         let freed = self.last_good.release(&refused, &mut changes);
@@ -330,7 +329,7 @@ impl LeaderSession<'_> {
         let address_plan = self.claims.as_mut().map(|claims| claims.apply(&mut changes));
         self.pending.extend(address_plan.into_iter().flatten());
         let KeySetChanges { resources: key_sets, problems } = self.key_sets.take_changes();
-        if self.compiler.may_enroll(&changes) {
+        if self.compiler.may_enroll_namespace(&changes) {
             source.check_foreign_policies();
         }
         let is_outdated = self.update_surroundings(source) || !key_sets.is_empty() || problems.is_some();
@@ -341,18 +340,16 @@ impl LeaderSession<'_> {
         let gone = changes.iter().filter(|(_, now)| now.is_none()).map(|(name, _)| name.clone()).collect();
         let appeared = changes.iter().filter(|(_, now)| now.is_some()).map(|(name, _)| name.clone()).collect();
         let retained_targets = self.last_good.policy_targets(&changes);
-        let Compiled { resources, findings, mut statuses } = self.compiler.apply_all(changes, refusals);
+        let Compilation { mut resources, findings, mut statuses, .. } = self.compiler.compile(changes, refusals);
         if self.first || resources.iter().any(|(key, _)| key.kind == Kind::NamespaceMesh) {
             source.record_enrolled(self.compiler.enrolled_namespaces());
         }
         // A peer that applies a certificate requests its key, so the key must be stored first.
         self.private_keys.update_store(&self.config.keys, keys, &resources);
-        let mut resources = self.compiler.with_extensions(resources);
         self.last_good.restore_attachments(&mut resources, self.publisher.snapshot());
         retained_targets.into_iter().for_each(|target| target.bind(&mut resources, self.publisher.snapshot()));
-        let compiled = self.compiler.resources();
-        let freed = freed.iter().map(|key| (key.clone(), compiled.get(key).cloned()));
-        resources.extend(self.compiler.with_extensions(freed));
+        let compiled = self.compiler.compiled();
+        resources.extend(freed.iter().map(|key| (key.clone(), compiled.get(key).cloned())));
         ready_since::stamp(&mut resources, self.publisher.snapshot(), ready_since::now());
         resources.extend(key_sets);
         resources.extend(self.last_good.take_class_defaults());
@@ -375,7 +372,7 @@ impl LeaderSession<'_> {
         let mut unsent: Vec<Finding> = self.publisher.refused().collect();
         source.locate(&mut unsent);
         log_findings(&self.node_sets.report(self.store, &mut statuses));
-        let new = self.store.enter(PassRecord {
+        let new = self.store.record_pass(PassResult {
             head: self.publisher.head(),
             read_at,
             unpublished: fault.map(|error| format!("{error:#}")),
@@ -405,7 +402,7 @@ impl LeaderSession<'_> {
     }
 
     /// Tells the compiler what it needs besides the objects. Returns whether that requires a new pass.
-    fn update_surroundings(&mut self, source: &dyn Source) -> bool {
+    fn update_surroundings(&mut self, source: &dyn ObjectSource) -> bool {
         let has_other_policies = self.compiler.set_foreign_policies(source.foreign_policies());
         let has_other_nodes = self.node_sets.refresh();
         self.update_older_peers() || has_other_policies || has_other_nodes
@@ -428,14 +425,14 @@ impl LeaderSession<'_> {
     /// Adds source locations to new findings, and updates those of earlier findings whose objects have moved.
     fn located(
         &self,
-        source: &dyn Source,
+        source: &dyn ObjectSource,
         mut findings: Vec<(ObjectRef, Vec<Finding>)>,
         mut moved: BTreeSet<ObjectRef>,
     ) -> Vec<(ObjectRef, Vec<Finding>)> {
         moved.retain(|object| findings.binary_search_by(|(known, _)| known.cmp(object)).is_err());
         let book = self.store.reader();
         for object in moved {
-            let Some(mut found) = book.compiled(&object) else { continue };
+            let Some(mut found) = book.compiler_findings(&object) else { continue };
             found.iter_mut().for_each(|finding| finding.origin.clear());
             findings.push((object, found));
         }
@@ -445,13 +442,15 @@ impl LeaderSession<'_> {
 
     /// The current state of all objects read, for the next term to continue from.
     fn read(self) -> Batch {
-        let (mut changes, refusals) = self.compiler.into_objects();
+        let mut batch = Batch::default();
+        (batch.changes, batch.refusals) = self.compiler.into_input();
         if let Some(claims) = self.claims {
-            claims.restore(&mut changes);
+            claims.restore(&mut batch.changes);
         }
         // The next term reconstructs the objects that are still rejected then.
-        changes.retain(|(object, _)| !self.last_good.is_recalled(object));
-        Batch { changes, keys: self.private_keys.into_changes(), refusals, ..Batch::default() }
+        batch.changes.retain(|(object, _)| !self.last_good.is_recalled(object));
+        batch.keys = self.private_keys.into_changes();
+        batch
     }
 
     /// Commits the pending resources. Returns the keys that changed.
@@ -480,8 +479,8 @@ impl LeaderSession<'_> {
 
     /// Deletions for resources that an earlier leader published and that are no longer in the source. Key sets never
     /// are, and go with the last policy that uses them. The record of class defaults always stays.
-    fn left_over(&self) -> Vec<ExtendedChange> {
-        let compiled = self.compiler.resources();
+    fn left_over(&self) -> Vec<PendingChange> {
+        let compiled = self.compiler.compiled();
         let held = |key: &Key| {
             compiled.contains_key(key)
                 || self.last_good.has(key)

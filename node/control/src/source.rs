@@ -1,18 +1,21 @@
 //! The source of users' objects: a directory of manifests or a Kubernetes API server.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use meshgate_api::{Batch, Directory, PrivateKeyChange, Watcher};
+use meshgate_api::manifests::{Batch, DirectorySource, PrivateKeyChange, Watcher};
 use meshgate_core::compile::{Allocations, ForeignPolicies};
-use meshgate_core::intent::{Finding, ObjectRef};
+use meshgate_core::object::{Finding, ObjectRef};
 use tokio::sync::watch;
 
 use super::references::References;
 use crate::claims::ClusterRanges;
+use crate::compat::source::LastFindings;
+#[doc(hidden)]
+pub use crate::compat::source::Source;
 use crate::kubernetes::KubeSource;
 
 /// Interrupts a source's wait from another thread.
@@ -26,7 +29,7 @@ pub type Enrolled = BTreeSet<Arc<str>>;
 
 /// A source of users' objects. All methods block the session's own thread. An error means that nothing was read this
 /// time, and earlier reads stay valid.
-pub trait Source: Send {
+pub(crate) trait ObjectSource: Send {
     /// The first read of a term: all objects, as of the opening of this source or later. Returns `None` if the read is
     /// still incomplete after at most `within`.
     ///
@@ -47,7 +50,7 @@ pub trait Source: Send {
     fn read_changes(&mut self) -> anyhow::Result<Batch>;
 
     /// Rescans everything for changes that the wait may have missed. `asked` means that a caller is waiting and has
-    /// refreshed the source ([`SourceConfig::refresh`]).
+    /// refreshed the source ([`SourceConfig::sync`]).
     ///
     /// # Errors
     /// The source is currently unreadable.
@@ -64,19 +67,12 @@ pub trait Source: Send {
         Allocations::new()
     }
 
-    /// The policies of the pod network that the ambient mesh would bypass in any namespace, as a clause for findings.
-    fn bypassed_policies(&self) -> Option<String> {
-        None
-    }
-
-    /// The same with the namespaces to which each applies. The leader uses this one.
+    /// The policies of the pod network that the ambient mesh would bypass, and the namespaces to which each applies.
     fn foreign_policies(&self) -> ForeignPolicies {
-        let mut policies = ForeignPolicies::default();
-        policies.unknown = self.bypassed_policies();
-        policies
+        ForeignPolicies::default()
     }
 
-    /// Makes [`Source::foreign_policies`] cover all policies that exist now, unless that takes too long.
+    /// Makes [`ObjectSource::foreign_policies`] cover all policies that exist now, unless that takes too long.
     fn check_foreign_policies(&self) {}
 
     /// The enrolled namespaces that are recorded in the source, where they outlast the replicas.
@@ -114,15 +110,9 @@ impl SourceConfig {
     ///
     /// # Errors
     /// The source is missing or unreadable.
-    pub fn open(&self) -> anyhow::Result<Box<dyn Source>> {
+    pub(crate) fn open_for_term(&self) -> anyhow::Result<Box<dyn ObjectSource>> {
         match self {
-            SourceConfig::Directory { path, last_good } => {
-                let mut directory = Directory::open(path)?;
-                directory.enable_review();
-                directory.recall(last_good).context("cannot store the last known good manifests")?;
-                let watcher = directory.watch()?;
-                Ok(Box::new(WatchedDirectory { directory, watcher, references: References::default() }))
-            }
+            SourceConfig::Directory { path, last_good } => Ok(Box::new(WatchedDirectory::open(path, last_good)?)),
             SourceConfig::Kubernetes(source) => Ok(Box::new(source.open())),
         }
     }
@@ -132,10 +122,10 @@ impl SourceConfig {
     ///
     /// # Errors
     /// The source cannot be read. The message is meant for operators, and a retry is safe.
-    pub async fn refresh(&self, object: Option<&ObjectRef>) -> Result<(), String> {
+    pub(crate) async fn sync(&self, object: Option<&ObjectRef>) -> Result<(), String> {
         match self {
             SourceConfig::Directory { .. } => Ok(()),
-            SourceConfig::Kubernetes(source) => source.refresh(object).await,
+            SourceConfig::Kubernetes(source) => source.sync(object).await,
         }
     }
 
@@ -178,13 +168,27 @@ fn searched_domain(resolv_conf: &str) -> Option<String> {
     Some(domain.trim_end_matches('.').to_ascii_lowercase())
 }
 
-struct WatchedDirectory {
-    directory: Directory,
+pub(crate) struct WatchedDirectory {
+    directory: DirectorySource,
     watcher: Watcher,
     references: References,
+    pub(crate) released: LastFindings,
 }
 
 impl WatchedDirectory {
+    pub(crate) fn open(path: &Path, last_good: &Path) -> anyhow::Result<Self> {
+        let mut directory = DirectorySource::open(path)?;
+        directory.enable_review();
+        directory.recall(last_good).context("cannot store the last known good manifests")?;
+        let watcher = directory.watch()?;
+        Ok(WatchedDirectory {
+            directory,
+            watcher,
+            references: References::default(),
+            released: LastFindings::default(),
+        })
+    }
+
     /// Keeps only the private keys of Secrets with a permitted reference. Others are reread from the files when needed.
     fn keep_referenced_keys(&mut self, mut batch: Batch) -> Batch {
         for (object, now) in &batch.changes {
@@ -197,12 +201,12 @@ impl WatchedDirectory {
         }
         batch.keys.extend(self.directory.private_keys(&wanted).into_iter().filter(|change| change.key.is_some()));
         let unused = self.references.take_unused().into_iter();
-        batch.keys.extend(unused.map(|object| PrivateKeyChange { object, key: None }));
+        batch.keys.extend(unused.map(|object| PrivateKeyChange::new(object, None)));
         batch
     }
 }
 
-impl Source for WatchedDirectory {
+impl ObjectSource for WatchedDirectory {
     fn first(&mut self, _within: Duration) -> anyhow::Result<Option<Batch>> {
         let batch = self.directory.read()?;
         Ok(Some(self.keep_referenced_keys(batch)))

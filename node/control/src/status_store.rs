@@ -7,12 +7,14 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
-use meshgate_core::compile::ObjectStatus;
-use meshgate_core::intent::{Finding, ObjectKind, ObjectRef, Severity};
+use meshgate_core::intent::Severity;
+use meshgate_core::object::{Finding, ObjectKind, ObjectRef, ObjectStatus};
 use meshgate_core::snapshot::{Key, Kind, SnapshotId};
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
+#[doc(hidden)]
+pub use crate::compat::status_store::{PassRecord, object, resource_key};
 use crate::placement::Placements;
 
 /// Code of the finding about a pod that is captured, but does not behave quite as it would without the mesh.
@@ -113,7 +115,8 @@ pub struct StatusReader {
 
 /// The result of one pass over the source.
 #[derive(Debug)]
-pub struct PassRecord {
+#[non_exhaustive]
+pub struct PassResult {
     /// The head published, or the last one if nothing changed.
     pub head: SnapshotId,
     /// When the pass began.
@@ -136,6 +139,14 @@ pub struct PassRecord {
     pub statuses: Vec<(ObjectRef, Option<Arc<ObjectStatus>>)>,
 }
 
+impl PassResult {
+    /// The result of a pass that changed nothing.
+    pub fn new(head: SnapshotId, read_at: Instant) -> Self {
+        let (unpublished, keys, appeared, gone, compiled, source, refused, statuses) = Default::default();
+        PassResult { head, read_at, unpublished, keys, appeared, gone, compiled, source, refused, statuses }
+    }
+}
+
 impl StatusStore {
     /// Creates a reader.
     pub fn reader(&self) -> StatusReader {
@@ -152,16 +163,10 @@ impl StatusStore {
 
     /// Records that the source cannot be read. The next pass clears the finding.
     pub fn complain(&self, source: &str, error: &str) {
-        let finding = Finding {
-            code: SOURCE_UNREADABLE,
-            severity: Severity::Error,
-            object: None,
-            field: String::new(),
-            message: format!(
-                "{error}. Edits have no effect until it can be read; the published configuration stays in use"
-            ),
-            origin: source.to_owned(),
-        };
+        let message =
+            format!("{error}. Edits have no effect until it can be read; the published configuration stays in use");
+        let mut finding = Finding::new(SOURCE_UNREADABLE, Severity::Error, message);
+        finding.origin = source.to_owned();
         self.contents.write().source_error = Some(finding);
     }
 
@@ -190,7 +195,7 @@ impl StatusStore {
     }
 
     /// Records a pass. Returns the findings that are new, ignoring changes of location.
-    pub fn enter(&self, entry: PassRecord) -> Vec<Finding> {
+    pub fn record_pass(&self, entry: PassResult) -> Vec<Finding> {
         let changed = ChangeStamp { head: entry.head, read_at: entry.read_at };
         let mut pages = self.contents.write();
         pages.head = entry.head;
@@ -203,13 +208,13 @@ impl StatusStore {
         // An edit of `tls` may leave the Ingress's own resource as it is.
         if entry.keys.iter().any(|key| key.kind == Kind::TlsHost) {
             let ingresses = entry.appeared.iter().filter(|object| object.kind == ObjectKind::Ingress);
-            pages.changed.extend(ingresses.filter_map(resource_key).map(|key| (key, changed)));
+            pages.changed.extend(ingresses.filter_map(key_of).map(|key| (key, changed)));
         }
         pages.objects.extend(entry.appeared);
         pages.unpublished = entry.unpublished.is_some();
         if let Some(news) = &mut pages.changed_statuses {
             news.extend(entry.statuses.iter().map(|(object, _)| object.clone()));
-            news.extend(entry.keys.iter().filter_map(object));
+            news.extend(entry.keys.iter().filter_map(object_of));
         }
         for (object, status) in entry.statuses {
             match status {
@@ -246,14 +251,8 @@ impl StatusStore {
 }
 
 fn unpublished(error: &str) -> Finding {
-    Finding {
-        code: UNPUBLISHED,
-        severity: Severity::Error,
-        object: None,
-        field: String::new(),
-        message: format!("can't publish: {error}; the published configuration stays in use"),
-        origin: String::new(),
-    }
+    let message = format!("can't publish: {error}; the published configuration stays in use");
+    Finding::new(UNPUBLISHED, Severity::Error, message)
 }
 
 /// Adds the findings in `now` that are not in `before`. A finding that only moved within its file is not new.
@@ -285,7 +284,7 @@ impl StatusReader {
     }
 
     /// Whether the source has the object, even as a rejected one.
-    pub fn knows(&self, object: &ObjectRef) -> bool {
+    pub fn has_object(&self, object: &ObjectRef) -> bool {
         self.read(|pages| {
             pages.objects.contains(object)
                 || pages.compiled.contains_key(object)
@@ -294,10 +293,10 @@ impl StatusReader {
     }
 
     /// All findings, sorted.
-    pub fn findings(&self) -> Vec<Finding> {
+    pub fn all_findings(&self) -> Vec<Finding> {
         let mut all: Vec<Finding> =
             self.read(|pages| pages.compiled.values().flatten().chain(pages.others()).cloned().collect());
-        all.extend(self.uncaptured_pods());
+        all.extend(self.capture_findings());
         all.sort();
         all
     }
@@ -329,7 +328,7 @@ impl StatusReader {
     }
 
     /// The findings about an object.
-    pub fn findings_of(&self, object: &ObjectRef) -> Vec<Finding> {
+    pub fn findings_about(&self, object: &ObjectRef) -> Vec<Finding> {
         self.read(|pages| {
             let others = pages.others().filter(|found| found.object.as_ref() == Some(object));
             pages.compiled.get(object).into_iter().flatten().chain(others).cloned().collect()
@@ -337,46 +336,44 @@ impl StatusReader {
     }
 
     /// The compiler's findings about an object.
-    pub fn compiled(&self, object: &ObjectRef) -> Option<Vec<Finding>> {
+    pub(crate) fn compiler_findings(&self, object: &ObjectRef) -> Option<Vec<Finding>> {
         self.read(|pages| pages.compiled.get(object).cloned())
     }
 
     /// The compiler's findings that have one of these codes.
-    pub fn compiled_with(&self, codes: &[&str]) -> Vec<Finding> {
+    pub(crate) fn compiler_findings_with(&self, codes: &[&str]) -> Vec<Finding> {
         let is_wanted = |finding: &&Finding| codes.contains(&finding.code);
         self.read(|pages| pages.compiled.values().flatten().filter(is_wanted).cloned().collect())
     }
 
     /// The findings about pods that their nodes fail to capture.
-    pub fn uncaptured_pods(&self) -> Vec<Finding> {
+    pub(crate) fn capture_findings(&self) -> Vec<Finding> {
         self.read(|pages| pages.uncaptured.clone())
     }
 
-    /// Replaces [`StatusReader::uncaptured_pods`].
-    pub fn set_uncaptured_pods(&self, findings: Vec<Finding>) {
+    /// Replaces the findings about pods that their nodes fail to capture.
+    pub fn set_capture_findings(&self, findings: Vec<Finding>) {
         self.contents.write().uncaptured = findings;
     }
 
     /// Sets or clears a finding about the mesh's trust, which belongs to no object of the source.
     pub fn set_trust_finding(&self, code: &'static str, severity: Severity, message: Option<String>) {
-        let finding =
-            |message| Finding { code, severity, object: None, field: String::new(), message, origin: String::new() };
         let mut contents = self.contents.write();
         contents.trust.remove(code);
-        contents.trust.extend(message.map(|message| (code, finding(message))));
+        contents.trust.extend(message.map(|message| (code, Finding::new(code, severity, message))));
     }
 
     /// The conditions of an object.
-    pub fn status(&self, object: &ObjectRef) -> Option<Arc<ObjectStatus>> {
+    pub fn status_of(&self, object: &ObjectRef) -> Option<Arc<ObjectStatus>> {
         self.read(|pages| pages.statuses.get(object).cloned())
     }
 
     /// All conditions, in no order.
-    pub fn statuses(&self) -> Vec<(ObjectRef, Arc<ObjectStatus>)> {
+    pub(crate) fn all_statuses(&self) -> Vec<(ObjectRef, Arc<ObjectStatus>)> {
         self.read(|pages| pages.statuses.iter().map(|(object, status)| (object.clone(), Arc::clone(status))).collect())
     }
 
-    /// Starts collecting changes for [`StatusReader::take_status_news`]. The receiver is notified after every pass. All
+    /// Starts collecting the objects whose status changes. The receiver is notified after every pass. All
     /// readers share the set, so only one may take from it.
     pub fn follow_statuses(&self) -> watch::Receiver<()> {
         let mut pages = self.contents.write();
@@ -385,7 +382,7 @@ impl StatusReader {
     }
 
     /// Takes the objects whose status or resource changed since the last call.
-    pub fn take_status_news(&self) -> BTreeSet<ObjectRef> {
+    pub(crate) fn take_changed_statuses(&self) -> BTreeSet<ObjectRef> {
         let mut pages = self.contents.write();
         pages.changed_statuses.as_mut().map(std::mem::take).unwrap_or_default()
     }
@@ -408,16 +405,16 @@ impl StatusReader {
     /// Why the latest version of a resource is not published.
     pub fn withheld(&self, key: &Key) -> Option<String> {
         self.read(|pages| {
-            let object = Some(object(key)?);
+            let object = Some(object_of(key)?);
             Some(pages.refused.iter().find(|found| found.object == object)?.message.clone())
         })
     }
 
     /// The last change of the object's resource, or the term's first commit if it has not changed since. `None` before
     /// that commit.
-    pub fn changed(&self, object: &ObjectRef) -> Option<ChangeStamp> {
+    pub fn last_change_of(&self, object: &ObjectRef) -> Option<ChangeStamp> {
         self.read(|pages| {
-            let key = resource_key(object);
+            let key = key_of(object);
             key.and_then(|key| pages.changed.get(&key).copied()).or(pages.begun)
         })
     }
@@ -447,15 +444,15 @@ const COMPILED: &[(ObjectKind, Kind)] = &[
 ];
 
 /// The key of the resource that an object compiles to, if its kind does.
-pub fn resource_key(object: &ObjectRef) -> Option<Key> {
+pub fn key_of(object: &ObjectRef) -> Option<Key> {
     let (_, kind) = COMPILED.iter().find(|(of, _)| *of == object.kind)?;
     Some(Key { kind: *kind, namespace: Arc::clone(&object.namespace), name: Arc::clone(&object.name) })
 }
 
 /// The object that a resource was made from.
-pub fn object(key: &Key) -> Option<ObjectRef> {
+pub fn object_of(key: &Key) -> Option<ObjectRef> {
     let (kind, _) = COMPILED.iter().find(|(_, compiled)| *compiled == key.kind)?;
-    Some(ObjectRef { kind: *kind, namespace: Arc::clone(&key.namespace), name: Arc::clone(&key.name) })
+    Some(ObjectRef::new(*kind, &key.namespace, &key.name))
 }
 
 #[cfg(test)]

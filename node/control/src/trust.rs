@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use meshgate_core::snapshot::{ExtendedChange, ExtendedResource, Extensions, RemovedNode, Resource};
+use meshgate_core::resource::Resource;
+use meshgate_core::snapshot::RemovedNode;
 use meshgate_identity::RemovedNodes;
 use meshgate_wire::Snapshot;
 
 use crate::LeaderHandle;
-use crate::compat::rollback::Marker;
+use crate::older_versions::rollback::Marker;
+use crate::publish::PendingChange;
 
 /// Written through the [`LeaderHandle`], and read by the session.
 #[derive(Default)]
@@ -31,20 +33,17 @@ impl TrustInputs {
 
     /// The resources with the removed nodes, if they have changed or this `is_first` in a session. The records of
     /// earlier leaders stay until they lapse.
-    pub(crate) fn take_removed(&self, published: &Snapshot, is_first: bool) -> Vec<ExtendedChange> {
+    pub(crate) fn take_removed(&self, published: &Snapshot, is_first: bool) -> Vec<PendingChange> {
         if !self.has_changes.swap(false, Ordering::AcqRel) && !is_first {
             return Vec::new();
         }
         self.removed.add_published(published);
         let mut shards = BTreeMap::new();
-        shards.extend(
-            RemovedNode::keys().filter(|key| published.get(key).is_some()).map(|key| (key, None::<Extensions>)),
-        );
+        shards.extend(RemovedNode::keys().filter(|key| published.get(key).is_some()).map(|key| (key, None::<Vec<_>>)));
         for node in self.removed.all() {
-            shards.entry(node.key()).or_default().get_or_insert_default().removed_nodes.push(node);
+            shards.entry(node.key()).or_default().get_or_insert_default().push(node);
         }
-        let resource = |extensions| ExtendedResource::new(Resource::Unknown, extensions);
-        shards.into_iter().map(|(key, extensions)| (key, extensions.map(resource))).collect()
+        shards.into_iter().map(|(key, nodes)| (key, nodes.map(Resource::RemovedNodes))).collect()
     }
 }
 

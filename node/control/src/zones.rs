@@ -1,8 +1,9 @@
 //! Publishes the zone of each node.
 
-use meshgate_api::source::node_zone;
-use meshgate_core::snapshot::{ExtendedResource, Extensions, Key, Kind, Resource};
-use meshgate_wire::{Snapshot, encode_extended};
+use meshgate_api::manifests::node_zone;
+use meshgate_core::resource::{Node, Resource};
+use meshgate_core::snapshot::{Key, Kind};
+use meshgate_wire::{Snapshot, encode_resource};
 
 use crate::node_labels::LabelsByNode;
 use crate::publish::Resources;
@@ -13,11 +14,11 @@ pub(crate) fn update(nodes: &LabelsByNode, published: &Snapshot, pending: &mut R
     pending.extend(published.iter().filter(|(key, _)| key.kind == Kind::NODE).map(|(key, _)| (key.clone(), None)));
     for (node, labels) in nodes {
         let Some(zone) = node_zone(labels) else { continue };
-        let mut extensions = Extensions::default();
-        extensions.zone = Some(zone.into());
-        let resource = ExtendedResource::new(Resource::Unknown, extensions);
+        let mut zoned = Node::default();
+        zoned.zone = Some(zone.into());
+        let resource = Resource::Node(zoned);
         let key = Key::new(Kind::NODE, "", node);
-        if published.get(&key).is_some_and(|leaf| leaf.value == encode_extended(&resource)) {
+        if published.get(&key).is_some_and(|leaf| leaf.value == encode_resource(&resource)) {
             pending.remove(&key);
         } else {
             pending.insert(key, Some(resource));

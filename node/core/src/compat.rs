@@ -1,7 +1,23 @@
-//! Aliases and stand-ins that keep the public paths of earlier releases compiling. New code does not use them, and
-//! `.ci/api` fails without them.
+//! The public items of earlier releases that the programs no longer use: aliases, and a facade with the released types
+//! of objects and resources. The facade converts, calls the current code and converts back. See
+//! `docs/design/compatibility.md`.
 
 #![allow(missing_docs)]
+#![allow(clippy::needless_update, reason = "a new field must compile without a change to the conversions")]
+
+mod compiler;
+pub(crate) mod copies;
+mod needs;
+mod object_extensions;
+mod object_kind;
+mod object_methods;
+mod object_to_current;
+mod object_to_released;
+mod objects;
+mod resource_conversion;
+mod resource_extensions;
+mod resources;
+mod table_methods;
 
 use std::panic::{RefUnwindSafe, UnwindSafe};
 
@@ -122,6 +138,10 @@ pub(crate) mod client_hello {
 }
 
 pub(crate) mod compile {
+    pub use super::compiler::{
+        Compiled, ListenerStatus, ObjectChange, ObjectStatus, RejectionChange, is_for_older_peers,
+        restore_certificates, served_name,
+    };
     pub use crate::compile::ObjectChange as Change;
     pub use crate::compile::{
         RejectionChange as Refused, Routability as Reach, ServiceRequirements as Asks, restore_certificates as recall,
@@ -144,6 +164,13 @@ pub mod expression {
 }
 
 pub(crate) mod intent {
+    pub use super::object_extensions::{NamedBackend, ObjectExtensions, TargetSelector};
+    pub use super::object_kind::ObjectKind;
+    pub use super::objects::{
+        AuthorizationPolicy, BasicAuthPolicy, ConfigMap, ControllerSettings, Finding, Gateway, GatewayParameters,
+        HttpRoute, Ingress, IngressParameters, Meta, Object, ObjectRef, ObjectRejection, OidcPolicy, Pod, RoutePolicy,
+        Service, Spec, StreamTarget,
+    };
     pub use crate::intent::{
         BasicAuthOptions as PasswordsFrom, ExternalAuthOptions as AuthFrom, ObjectRejection as Refusal,
         RestoredEffects as Recalled, UpstreamTlsOptions as PodTls,
@@ -166,10 +193,13 @@ pub(crate) mod session {
 }
 
 pub(crate) mod snapshot {
+    pub use super::resource_extensions::{ExtendedChange, ExtendedResource, ExtendedSettings, Extensions};
+    pub use super::resources::{AuthorizationPolicy, Gateway, Resource, Route, Service};
     pub use crate::snapshot::{SnapshotHeader as Head, SnapshotId as HeadId};
 }
 
 pub(crate) mod table {
+    pub use super::table_methods::ResourceChange;
     pub use crate::table::CapturedAddresses as Captured;
     pub use crate::table::ListenerRequirements as Listening;
     pub use crate::table::LocalEndpointState as Hosted;

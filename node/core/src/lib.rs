@@ -3,8 +3,8 @@
 //! This crate does no IO, reads no clock, draws no randomness and never awaits: the time and entropy are arguments.
 //! Data flows through it in this order:
 //!
-//! 1. [`intent`] holds the objects that users declared.
-//! 2. [`compile`] turns them into [`snapshot`] resources, which are replicated to every peer.
+//! 1. [`object`] holds the objects that users declared, and [`intent`] their parts.
+//! 2. [`compile`] turns them into [`resource`]s, which are replicated to every peer. [`snapshot`] has their parts.
 //! 3. Each peer builds its routing [`table`] from those resources.
 //! 4. [`sanitize`], [`admission`], [`filter`], [`session`] and [`balance`] process each request.
 //!
@@ -29,9 +29,11 @@ pub mod jwk;
 pub mod limit;
 pub mod local_reply;
 pub mod log_fields;
+pub mod object;
 mod precedence;
 pub mod printable;
 pub mod replica;
+pub mod resource;
 pub mod resume;
 pub mod route_regex;
 pub mod sanitize;

@@ -1,7 +1,4 @@
-//! The replicated resources. Each is compiled from one user object and refers to others by key.
-//!
-//! Every peer holds the whole set. This module defines the values; the `wire` crate handles their encoding, digests and
-//! signatures.
+//! The header of a snapshot, the keys of its [resources](crate::resource), and the parts that resources are made of.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -22,11 +19,9 @@ mod compression;
 mod cookie_attributes;
 mod enrollment;
 mod exclusion;
-mod extensions;
 mod external;
 pub mod feature;
 mod filter;
-mod frontend;
 mod host;
 mod ingress_behavior;
 mod key;
@@ -40,7 +35,6 @@ mod node_set;
 mod policy;
 mod policy_binding;
 mod rate_limit;
-mod references;
 mod removed_node;
 mod request_match;
 mod responses;
@@ -72,9 +66,8 @@ pub use client_certificate::{
 };
 pub use compression::{Coding, CodingSettings, Compression, MAX_COMPRESSION_LEVEL};
 pub use cookie_attributes::CookieAttributes;
-pub use enrollment::{MeshMode, NamespaceMesh, PodMesh};
+pub use enrollment::{ForeignPolicy, MeshMode, NamespaceMesh, PodMesh};
 pub use exclusion::{ExclusionError, MAX_EXCLUSIONS, OutboundExclusion};
-pub use extensions::{ClassDefault, ExtendedChange, ExtendedResource, ExtendedSettings, Extensions, ForeignPolicy};
 pub use external::{AddressScope, ExternalAccess, ExternalTarget};
 pub use filter::*;
 pub use host::{HostPattern, Specificity};
@@ -88,25 +81,26 @@ pub use moved_hosts::MovedHosts;
 pub use network_identity::NetworkIdentity;
 pub use node_set::{KeyGenerations, NodeSelector, NodeSet};
 pub use policy::{
-    AuthorizationPolicy, AuthorizationRule, AuthorizationSource, AuthorizationTarget, HttpAttributes, NetworkPeer,
-    NetworkPolicy, NetworkPort, NetworkRule, PathRange,
+    AuthorizationRule, AuthorizationSource, AuthorizationTarget, HttpAttributes, NetworkPeer, NetworkPolicy,
+    NetworkPort, NetworkRule, PathRange,
 };
-pub use policy_binding::{PolicyBinding, PolicyScope};
+pub use policy_binding::{ClassDefault, PolicyBinding, PolicyScope};
 pub use rate_limit::{RateLimit, RateLimitKey};
 pub use removed_node::RemovedNode;
 pub(crate) use request_match::Readings;
 pub use request_match::{HeaderCondition, InspectedRequest, RequestMatch};
 pub use responses::{DirectResponse, ErrorPage, PageContent};
 pub use route::{
-    Attachment, Backend, BackendTarget, HttpMatch, PathMatch, Retry, Route, RouteHost, RpcMatch, Rule, SameSite,
+    Attachment, Backend, BackendTarget, HttpMatch, PathMatch, Retry, RouteHost, RpcMatch, Rule, SameSite,
     SessionCookie, SessionPersistence, StringMatch, Timeouts, ValueMatch,
 };
+pub(crate) use route_policy::key_sources;
 pub use route_policy::{
     CompressionSettings, ListenerFilter, ListenerPolicies, PolicySettings, RetrySettings, RoutePolicy, SecretValue,
 };
 pub use sandbox::{MAX_SANDBOXES, Sandbox};
 pub use service::{
-    AppProtocol, Endpoint, EndpointSlice, RetryConstraint, Service, ServicePort, SessionAffinity, TrafficDistribution,
+    AppProtocol, Endpoint, EndpointSlice, RetryConstraint, ServicePort, SessionAffinity, TrafficDistribution,
 };
 pub use service_exposure::{NodePort, ServiceExposure};
 pub use service_selector::{PodPort, ServiceSelector};
@@ -162,71 +156,6 @@ pub struct SnapshotHeader {
     pub routes_root: Digest,
     /// Digest of every resource under [`Root::Endpoints`].
     pub endpoints_root: Digest,
-}
-
-/// A decoded resource.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Resource {
-    /// For [`Kind::Gateway`] and [`Kind::Frontend`].
-    Gateway(Gateway),
-    /// For all kinds of routes and [`Kind::Ingress`].
-    Route(Route),
-    /// For [`Kind::Service`].
-    Service(Service),
-    /// For [`Kind::Certificate`].
-    Certificate(Certificate),
-    /// For [`Kind::Endpoints`].
-    Endpoints(EndpointSlice),
-    /// For [`Kind::TrustBundle`].
-    TrustBundle(TrustBundle),
-    /// For [`Kind::TlsHost`].
-    TlsHost(TlsHost),
-    /// For [`Kind::Workload`].
-    Workload(Workload),
-    /// For [`Kind::Namespace`]: its labels.
-    Namespace(Labels),
-    /// For [`Kind::NetworkPolicy`].
-    NetworkPolicy(NetworkPolicy),
-    /// For [`Kind::AuthorizationPolicy`].
-    AuthorizationPolicy(AuthorizationPolicy),
-    /// For [`Kind::NamespaceMesh`].
-    NamespaceMesh(NamespaceMesh),
-    /// For [`Kind::RoutePolicy`].
-    RoutePolicy(Arc<RoutePolicy>),
-    /// For [`Kind::KeySet`].
-    KeySet(Arc<KeySet>),
-    /// For [`Kind::Other`].
-    Unknown,
-}
-
-/// A Gateway (or the synthetic one of an IngressClass, in the empty namespace).
-#[derive(Clone, Debug, PartialEq)]
-pub struct Gateway {
-    /// Generation of the object it was made from.
-    pub generation: u64,
-    /// Where it listens.
-    pub address: GatewayAddress,
-    /// Its valid listeners, in declared order.
-    pub listeners: Vec<Listener>,
-    /// Its HTTPS listener serves only its [`TlsHost`]s, and presents their certificates.
-    pub tls_hosts: bool,
-    /// Key of the client [`Certificate`] that it presents to backends.
-    pub client_certificate: Option<Key>,
-    /// Overrides of the peers' configuration.
-    pub parameters: Parameters,
-}
-
-impl Gateway {
-    /// The key that stands for all Gateways when a peer that still serves them reports a problem. No Gateway has it, so
-    /// a leader that does not know it takes the node out of no Gateway's endpoints.
-    pub fn all() -> Key {
-        Key::new(Kind::Gateway, "", "")
-    }
-
-    /// The certificates and trust bundles that it and its listeners reference, including duplicates.
-    pub fn references(&self) -> impl Iterator<Item = &Key> {
-        self.listeners.iter().flat_map(Listener::references).chain(&self.client_certificate)
-    }
 }
 
 /// A Gateway's overrides of the peers' client-facing configuration.

@@ -12,7 +12,8 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use meshgate_core::snapshot::{Filter, Key, Kind, Resource, SnapshotHeader, SnapshotId};
+use meshgate_core::resource::Resource;
+use meshgate_core::snapshot::{Filter, Key, Kind, SnapshotHeader, SnapshotId};
 use meshgate_identity::open_secret;
 use meshgate_proto::replication::Delta;
 use meshgate_replica::replicate::fuzzing::{self, StoredState};
@@ -58,9 +59,11 @@ pub fn check(input: &[u8]) {
 fn check_resource(kind: Kind, value: &[u8]) {
     let value = Bytes::copy_from_slice(value);
     let _ = wire::generation(&value);
-    match wire::decode(kind, &value) {
+    match wire::decode_resource(kind, &value) {
         Ok(Resource::Unknown) | Err(_) => {}
-        Ok(resource) => assert_eq!(wire::decode(kind, &wire::encode(&resource)), Ok(in_wire_order(resource))),
+        Ok(resource) => {
+            assert_eq!(wire::decode_resource(kind, &wire::encode_resource(&resource)), Ok(in_wire_order(resource)))
+        }
     }
 }
 

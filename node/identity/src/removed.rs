@@ -7,8 +7,9 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use meshgate_core::resource::Resource;
 use meshgate_core::snapshot::RemovedNode;
-use meshgate_wire::{Snapshot, decode_extended};
+use meshgate_wire::{Snapshot, decode_resource};
 use tokio::sync::watch;
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
@@ -55,8 +56,11 @@ impl RemovedNodes {
     /// Adds the records that a leader has published.
     pub fn add_published(&self, snapshot: &Snapshot) {
         let resources =
-            RemovedNode::keys().filter_map(|key| decode_extended(key.kind, &snapshot.get(&key)?.value).ok());
-        let records = resources.filter_map(|resource| Some(resource.extensions()?.removed_nodes.clone()));
+            RemovedNode::keys().filter_map(|key| decode_resource(key.kind, &snapshot.get(&key)?.value).ok());
+        let records = resources.filter_map(|resource| match resource {
+            Resource::RemovedNodes(nodes) => Some(nodes),
+            _ => None,
+        });
         self.add(Vec::from_iter(records.flatten()));
     }
 

@@ -5,7 +5,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use meshgate_core::snapshot::{Digest, Key, Kind, Resource};
+use meshgate_core::resource::Resource;
+use meshgate_core::snapshot::{Digest, Key, Kind};
 use meshgate_core::table::CertificateUse;
 use meshgate_identity::{CertificateSummary, NodeIdentity, Workloads};
 use meshgate_proto::admin as pb;
@@ -72,7 +73,7 @@ impl CertificateInventory {
         let routes_root = Some(applied.head.roots().0);
         if cache.routes_root != routes_root {
             let mut before = std::mem::take(&mut cache.parsed);
-            for ((purpose, key), resource) in applied.table.certificate_uses() {
+            for ((purpose, key), resource) in applied.table.certificates_in_use() {
                 let id = (purpose, key.clone());
                 let known = before.remove(&id).filter(|(parsed, _)| Arc::ptr_eq(parsed, resource));
                 let entry = known.or_else(|| Some((Arc::clone(resource), parse(purpose, key, resource)?)));

@@ -7,10 +7,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use meshgate_control::status_store::{ChangeStamp, resource_key};
+use meshgate_control::status_store::{ChangeStamp, key_of};
 use meshgate_control::{LeaderHandle, Reading};
 use meshgate_core::compile::RouteSocket;
-use meshgate_core::intent::{Finding, ObjectKind, ObjectRef, Severity};
+use meshgate_core::intent::Severity;
+use meshgate_core::object::{Finding, ObjectKind, ObjectRef};
 use meshgate_core::snapshot::{Frontend, Key, Kind, SnapshotId};
 use meshgate_identity::NodeName;
 use meshgate_proto::admin as pb;
@@ -117,7 +118,7 @@ impl LeaderService {
 
     /// All findings, or those of a namespace.
     pub fn findings(&self, request: &pb::ListFindingsRequest) -> pb::ListFindingsResponse {
-        let mut findings = self.leader.book().findings();
+        let mut findings = self.leader.book().all_findings();
         findings.extend(self.uncaptured());
         pb::ListFindingsResponse { findings: in_namespace(&findings, &request.namespace).collect() }
     }
@@ -141,13 +142,11 @@ impl LeaderService {
         let (followers, all) = (self.followers.snapshot(), Frontend::all());
         let connected = followers.iter().filter(|(_, follower)| follower.connected);
         let said = connected.flat_map(|(node, follower)| follower.ack.bind_errors.iter().map(move |said| (node, said)));
-        let finding = |(node, said): (&NodeName, &BindError)| Finding {
-            code: UNCAPTURED,
-            severity: Severity::Warning,
-            object: None,
-            field: String::new(),
-            message: format!("connections of its pods to Services are not captured: {}", said.message),
-            origin: format!("node {node}"),
+        let finding = |(node, said): (&NodeName, &BindError)| {
+            let message = format!("connections of its pods to Services are not captured: {}", said.message);
+            let mut finding = Finding::new(UNCAPTURED, Severity::Warning, message);
+            finding.origin = format!("node {node}");
+            finding
         };
         said.filter(|(_, said)| said.gateway == all).map(finding).collect()
     }
@@ -219,7 +218,7 @@ impl LeaderService {
         give_up: Instant,
     ) -> Result<WaitTarget, Box<pb::WaitResponse>> {
         let failed = |reason| Box::new(rejected(vec![reason]));
-        let read = async |part| self.leader.read_about(object, part).await.map_err(failed);
+        let read = async |part| self.leader.read_source(object, part).await.map_err(failed);
         let target = self.target(object, read(object).await?, deleted, give_up).await;
         if target.is_ok() || object.is_none() || Instant::now() >= give_up {
             return target;
@@ -236,7 +235,7 @@ impl LeaderService {
     ) -> Result<WaitTarget, Box<pb::WaitResponse>> {
         let book = self.leader.book();
         let Some(object) = object else {
-            let reasons = all_errors(&book.findings());
+            let reasons = all_errors(&book.all_findings());
             if !reasons.is_empty() {
                 return Err(Box::new(rejected(reasons)));
             }
@@ -244,20 +243,20 @@ impl LeaderService {
             return Ok(WaitTarget { changed, key: None, sockets: Vec::new() });
         };
         if deleted {
-            while book.knows(object) && Instant::now() < give_up {
+            while book.has_object(object) && Instant::now() < give_up {
                 tokio::time::sleep(POLL).await;
             }
-            if book.knows(object) {
+            if book.has_object(object) {
                 return Err(Box::new(pb::WaitResponse {
                     reasons: vec![format!("{object} still exists in the source")],
                     ..result("timeout")
                 }));
             }
         } else {
-            if !book.knows(object) {
+            if !book.has_object(object) {
                 return Err(Box::new(result("not_found")));
             }
-            let mut reasons = errors(&book.findings_of(object));
+            let mut reasons = errors(&book.findings_about(object));
             if reasons.is_empty() {
                 reasons.extend(reading.not_served.map(|why| format!("{object} is not served: {why}")));
             }
@@ -265,9 +264,9 @@ impl LeaderService {
                 return Err(Box::new(rejected(reasons)));
             }
         }
-        let key = resource_key(object);
+        let key = key_of(object);
         // An object without a resource of its own (a ReferenceGrant, a Namespace, a class) affects other resources.
-        let changed = if key.is_some() { book.changed(object) } else { book.changed_last() };
+        let changed = if key.is_some() { book.last_change_of(object) } else { book.changed_last() };
         let sockets = if deleted { Vec::new() } else { reading.sockets };
         Ok(WaitTarget { changed: changed.ok_or_else(|| Box::new(result("not_found")))?, key, sockets })
     }

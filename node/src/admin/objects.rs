@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use meshgate_control::LeaderView;
-use meshgate_core::compile::PolicySummary;
-use meshgate_core::intent::{Finding, ObjectKind, ObjectRef, Severity};
+use meshgate_control::QueryView;
+use meshgate_core::intent::Severity;
+use meshgate_core::object::{Finding, ObjectKind, ObjectRef};
 use meshgate_proto::admin as pb;
 use meshgate_proto::admin::objects_server::Objects;
 use meshgate_replica::replicate::ForwardError;
@@ -28,7 +28,7 @@ const NOT_READY: &str = "the leader has changed, is busy or has not read its sou
 type Reply<T> = Result<Response<T>, Status>;
 
 /// Builds a response on the leader.
-type Build<Q, R> = fn(&LeaderView<'_>, &Findings, &Q) -> R;
+type Build<Q, R> = fn(&QueryView<'_>, &Findings, &Q) -> R;
 
 /// Findings by object.
 pub(super) struct Findings(BTreeMap<ObjectRef, Vec<Finding>>);
@@ -145,24 +145,25 @@ async fn query<Q: Send + 'static, R: Send + 'static>(
 ) -> Option<R> {
     let service = context.leader_service()?;
     service.compiled().await.ok()?;
-    let findings = Findings::new(service.leader.book().findings());
-    service.leader.query(move |view| build(view, &findings, &request)).await
+    let findings = Findings::new(service.leader.book().all_findings());
+    service.leader.run_query(move |view| build(view, &findings, &request)).await
 }
 
 pub(super) fn policies(
-    view: &LeaderView<'_>,
+    view: &QueryView<'_>,
     findings: &Findings,
     request: &pb::ListPoliciesRequest,
 ) -> pb::ListPoliciesResponse {
     let mut response = pb::ListPoliciesResponse::default();
-    let all = PolicySummary::kinds().flat_map(|kind| known(view, findings, kind, &request.namespace));
+    let kinds = ObjectKind::ALL.iter().copied().filter(|kind| kind.is_policy());
+    let all = kinds.flat_map(|kind| known(view, findings, kind, &request.namespace));
     response.policies.extend(all.map(|name| policy(view, findings, &name)));
     response.policies.sort_by(|a, b| a.kind.cmp(&b.kind));
     response
 }
 
 pub(super) fn names(
-    view: &LeaderView<'_>,
+    view: &QueryView<'_>,
     findings: &Findings,
     request: &pb::ListObjectsRequest,
 ) -> pb::ListObjectsResponse {
@@ -174,7 +175,7 @@ pub(super) fn names(
 }
 
 pub(super) fn describe(
-    view: &LeaderView<'_>,
+    view: &QueryView<'_>,
     findings: &Findings,
     request: &pb::DescribeObjectRequest,
 ) -> pb::DescribeObjectResponse {
@@ -189,16 +190,16 @@ pub(super) fn describe(
         return response;
     };
     response.findings = findings.of(&object);
-    response.policies.extend(view.compiler.policies_for(&object).iter().map(|name| policy(view, findings, name)));
+    response.policies.extend(view.compiler.policies_of(&object).iter().map(|name| policy(view, findings, name)));
     if let Some(own) = response.policies.first().filter(|it| it.kind == object.kind.name()) {
         response.state.clone_from(&own.state);
         response.reason.clone_from(&own.reason);
     } else {
-        let why_inactive = (view.why_not_served)(&object);
+        let why_inactive = (view.reason_not_served)(&object);
         response.state = findings.state(&object, why_inactive.as_deref().unwrap_or_default()).to_owned();
-        response.reason = why_inactive.unwrap_or_else(|| view.compiler.route_problems(&object).join("; "));
+        response.reason = why_inactive.unwrap_or_else(|| view.compiler.problems_of_route(&object).join("; "));
     }
-    for detail in view.compiler.details_of(&object) {
+    for detail in view.compiler.details(&object) {
         let mut message = pb::ObjectDetail::default();
         message.name = detail.name.to_owned();
         message.value = detail.value;
@@ -207,8 +208,8 @@ pub(super) fn describe(
     response
 }
 
-fn policy(view: &LeaderView<'_>, findings: &Findings, name: &ObjectRef) -> pb::PolicyInfo {
-    let summary = view.compiler.policy_summary(name);
+fn policy(view: &QueryView<'_>, findings: &Findings, name: &ObjectRef) -> pb::PolicyInfo {
+    let summary = view.compiler.summarize_policy(name);
     let mut policy = pb::PolicyInfo::default();
     policy.kind = name.kind.name().to_owned();
     policy.namespace = name.namespace.to_string();
@@ -219,7 +220,7 @@ fn policy(view: &LeaderView<'_>, findings: &Findings, name: &ObjectRef) -> pb::P
     policy.reason = summary.why_inactive.unwrap_or_default();
     policy.state = findings.state(name, &policy.reason).to_owned();
     if findings.has_error(name) && policy.reason.is_empty() {
-        let ancestors = view.compiler.accepting_ancestors(name);
+        let ancestors = view.compiler.ancestors_that_accept(name);
         if !ancestors.is_empty() {
             policy.reason = format!("it still applies to {}", ancestors.join(", "));
         }
@@ -229,8 +230,8 @@ fn policy(view: &LeaderView<'_>, findings: &Findings, name: &ObjectRef) -> pb::P
 }
 
 /// The objects of a kind, including those that only a finding names. An empty `namespace` selects all.
-fn known(view: &LeaderView<'_>, findings: &Findings, kind: ObjectKind, namespace: &str) -> BTreeSet<ObjectRef> {
-    let all = view.compiler.declared_names(kind).into_iter().chain(findings.0.keys().filter(|it| it.kind == kind));
+fn known(view: &QueryView<'_>, findings: &Findings, kind: ObjectKind, namespace: &str) -> BTreeSet<ObjectRef> {
+    let all = view.compiler.names_of(kind).into_iter().chain(findings.0.keys().filter(|it| it.kind == kind));
     let is_for_all = namespace.is_empty() || !kind.is_namespaced();
     let mut names = BTreeSet::from_iter(all.filter(|it| is_for_all || *it.namespace == *namespace).cloned());
     if kind == ObjectKind::Namespace {
@@ -242,27 +243,27 @@ fn known(view: &LeaderView<'_>, findings: &Findings, kind: ObjectKind, namespace
 }
 
 /// Whether [`known`] has the object.
-fn is_known(view: &LeaderView<'_>, findings: &Findings, name: &ObjectRef) -> bool {
+fn is_known(view: &QueryView<'_>, findings: &Findings, name: &ObjectRef) -> bool {
     findings.0.contains_key(name)
-        || (view.compiler.is_declared(name) && !is_hidden(view, findings, name))
+        || (view.compiler.declares(name) && !is_hidden(view, findings, name))
         || (name.kind == ObjectKind::Namespace && view.compiler.used_namespaces().contains(&*name.name))
 }
 
 /// The port is unauthenticated, so it shows a Secret or ConfigMap only if a served object or a finding names it.
-fn is_hidden(view: &LeaderView<'_>, findings: &Findings, name: &ObjectRef) -> bool {
+fn is_hidden(view: &QueryView<'_>, findings: &Findings, name: &ObjectRef) -> bool {
     matches!(name.kind, ObjectKind::Secret | ObjectKind::ConfigMap)
         && !findings.0.contains_key(name)
-        && view.compiler.why_not_served(name).is_some()
+        && view.compiler.reason_not_served(name).is_some()
         && shown_users(view, findings, name).is_empty()
 }
 
 /// The objects that refer to `name`, and are served or name it in a finding.
-fn shown_users(view: &LeaderView<'_>, findings: &Findings, name: &ObjectRef) -> Vec<String> {
+fn shown_users(view: &QueryView<'_>, findings: &Findings, name: &ObjectRef) -> Vec<String> {
     let is_shown = |user: &&ObjectRef| {
-        view.compiler.why_not_served(user).is_none()
+        view.compiler.reason_not_served(user).is_none()
             || findings.0.get(*user).into_iter().flatten().any(|it| it.message.contains(&*name.name))
     };
-    view.compiler.users_of(name).into_iter().filter(is_shown).map(ObjectRef::reference).collect()
+    view.compiler.referrers_of(name).into_iter().filter(is_shown).map(ObjectRef::reference).collect()
 }
 
 fn kind_named(name: &str) -> Option<ObjectKind> {
@@ -283,14 +284,8 @@ mod tests {
     fn an_error_of_the_table_rejects_an_active_object() {
         let class = ObjectRef::new(ObjectKind::IngressClass, "", "old");
         for (severity, expected) in [(Severity::Warning, "active"), (Severity::Error, "rejected")] {
-            let finding = Finding {
-                code: SUCCESSOR_NOT_FOUND.id,
-                severity,
-                object: Some(class.clone()),
-                field: String::new(),
-                message: String::new(),
-                origin: String::new(),
-            };
+            let mut finding = Finding::new(SUCCESSOR_NOT_FOUND.id, severity, "");
+            finding.object = Some(class.clone());
             let mut state = "active".to_owned();
             Findings::new(vec![finding]).amend(&class, &mut state, &mut Vec::new());
             assert_eq!(state, expected);

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use meshgate_control::status_store::resource_key;
-use meshgate_core::intent::ObjectKind;
-use meshgate_core::snapshot::{Key, Resource, SnapshotId};
+use meshgate_control::status_store::key_of;
+use meshgate_core::object::ObjectKind;
+use meshgate_core::resource::Resource;
+use meshgate_core::snapshot::{Key, SnapshotId};
 use meshgate_proto::admin as pb;
 use meshgate_proto::admin::admin_server::{Admin, AdminServer};
 use meshgate_proto::admin::ambient_server::AmbientServer;
@@ -126,7 +127,7 @@ impl Service {
         let applied = self.context.applied.borrow().clone();
         let resource = applied.and_then(|applied| {
             let leaf = applied.snapshot.get(key)?;
-            meshgate_wire::decode(key.kind, &leaf.value).ok()
+            meshgate_wire::decode_resource(key.kind, &leaf.value).ok()
         });
         match resource {
             Some(Resource::Route(route)) => route.generation,
@@ -199,7 +200,7 @@ impl Admin for Service {
     async fn wait(&self, request: Request<pb::WaitRequest>) -> Result<Response<pb::WaitResponse>, Status> {
         let request = request.into_inner();
         let object = object_ref(&request);
-        let key = object.as_ref().and_then(resource_key);
+        let key = object.as_ref().and_then(key_of);
         // The table's findings take a look at all routes, and its errors are only about IngressClasses.
         let checks_table = !request.deleted && object.as_ref().is_none_or(|it| it.kind == ObjectKind::IngressClass);
         let numbered = |mut response: pb::WaitResponse| {

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Weak};
 
-use meshgate_core::intent::Finding;
+use meshgate_core::object::Finding;
 use meshgate_core::table::Table;
 use parking_lot::Mutex;
 
@@ -13,7 +13,7 @@ impl TableFindings {
     pub(super) fn of(&self, table: &Arc<Table>) -> Arc<[Finding]> {
         let (known, findings) = &mut *self.0.lock();
         if !std::ptr::eq(known.as_ptr(), Arc::as_ptr(table)) {
-            *findings = table.findings().into();
+            *findings = table.analyze().into();
             *known = Arc::downgrade(table);
         }
         Arc::clone(findings)

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use meshgate_control::status_store::StatusReader;
-use meshgate_core::compile::{ObjectStatus, code_groups, served_name};
-use meshgate_core::intent::{Finding, ObjectKind, ObjectRef, Severity};
+use meshgate_core::compile::{code_groups, served_listener_name};
+use meshgate_core::intent::Severity;
+use meshgate_core::object::{Finding, ObjectKind, ObjectRef, ObjectStatus};
 use meshgate_proto::admin as pb;
 
 use crate::admin::AdminContext;
@@ -18,7 +19,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// On the leader: the Gateways that have errors, each with the listeners that those may have removed.
 pub(super) fn report(store: &StatusReader) -> pb::ListGatewaysResponse {
-    let findings = store.findings();
+    let findings = store.all_findings();
     let mut by_object: BTreeMap<&ObjectRef, Vec<&Finding>> = BTreeMap::new();
     for finding in
         findings.iter().filter(|it| it.severity == Severity::Error || code_groups::UNATTACHED.contains(&it.code))
@@ -32,10 +33,10 @@ pub(super) fn report(store: &StatusReader) -> pb::ListGatewaysResponse {
 }
 
 fn describe(store: &StatusReader, object: &ObjectRef, errors: &[&Finding]) -> Option<pb::GatewayInfo> {
-    let status = store.status(object);
+    let status = store.status_of(object);
     let gateway = match object.kind {
         ObjectKind::Gateway => object.clone(),
-        ObjectKind::ListenerSet => meshgate_control::status_store::object(status.as_ref()?.key.as_ref()?)?,
+        ObjectKind::ListenerSet => meshgate_control::status_store::object_of(status.as_ref()?.key.as_ref()?)?,
         _ => return None,
     };
     Some(pb::GatewayInfo {
@@ -55,7 +56,7 @@ fn listeners(status: &ObjectStatus, errors: &[&Finding]) -> Vec<pb::ListenerInfo
         let cause = errors.iter().find(|error| error.field.starts_with(&field)).or(general)?;
         let error = format!("{}: {}", cause.code, cause.message);
         Some(pb::ListenerInfo {
-            name: served_name(&status.object, &listener.name),
+            name: served_listener_name(&status.object, &listener.name),
             port: listener.port.into(),
             routes: listener.attached,
             sockets: vec![pb::NodeSocket { error, ..Default::default() }],

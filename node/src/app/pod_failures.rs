@@ -9,7 +9,8 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use meshgate_control::LeaderHandle;
 use meshgate_control::status_store::{self, POD_LIMITED};
-use meshgate_core::intent::{Finding, Severity};
+use meshgate_core::intent::Severity;
+use meshgate_core::object::Finding;
 use meshgate_core::snapshot::{Key, Kind};
 use meshgate_core::table::Table;
 use meshgate_replica::replicate::{BindError, FollowerMap, Followers};
@@ -53,7 +54,7 @@ pub(super) async fn record(leader: LeaderHandle, followers: Followers, table: Ar
             let pods = table.load().population();
             let enrolled = pods.iter().filter(|(_, pod)| pod.mesh.mode.is_enrolled());
             let found = findings(&followers.snapshot(), enrolled.map(|(key, pod)| (key, pod.node.as_str())));
-            leader.book().set_uncaptured_pods(found);
+            leader.book().set_capture_findings(found);
         }
     }
 }
@@ -77,14 +78,11 @@ fn findings<'p>(followers: &FollowerMap, enrolled: impl Iterator<Item = (&'p Key
 fn finding(pod: &Key, node: &str, entry: &BindError) -> Finding {
     let is_captured = entry.gateway.name.ends_with(LIMITED);
     let state = if is_captured { "is captured with a limitation" } else { "is not captured" };
-    Finding {
-        code: if is_captured { POD_LIMITED } else { POD_UNCAPTURED },
-        severity: Severity::Warning,
-        object: status_store::object(pod),
-        field: String::new(),
-        message: format!("{state} on node {node}: {}", one_line(&entry.message)),
-        origin: String::new(),
-    }
+    let code = if is_captured { POD_LIMITED } else { POD_UNCAPTURED };
+    let message = format!("{state} on node {node}: {}", one_line(&entry.message));
+    let mut finding = Finding::new(code, Severity::Warning, message);
+    finding.object = status_store::object_of(pod);
+    finding
 }
 
 /// Shortens a reason, and replaces its control characters.
@@ -94,7 +92,7 @@ fn one_line(reason: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use meshgate_core::intent::{ObjectKind, ObjectRef};
+    use meshgate_core::object::{ObjectKind, ObjectRef};
     use meshgate_identity::{InstanceId, NodeName};
     use meshgate_replica::replicate::{Ack, Follower};
 

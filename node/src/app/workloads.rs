@@ -189,7 +189,8 @@ impl IssuingHandler {
 
 #[cfg(test)]
 mod tests {
-    use meshgate_core::snapshot::{Key, Kind, Resource, SnapshotId, Workload};
+    use meshgate_core::resource::Resource;
+    use meshgate_core::snapshot::{Key, Kind, SnapshotId, Workload};
 
     use super::*;
     use crate::admin::leader::NeverLeads;
@@ -202,10 +203,10 @@ mod tests {
         let pod = |name: &str, node: &str, account: &str| {
             let (node, service_account) = (node.to_owned(), account.to_owned());
             let workload = Workload { node, service_account, ..Workload::default() };
-            (Key::new(Kind::Workload, "shop", name), Some(Arc::new(Resource::Workload(workload))))
+            (Key::new(Kind::Workload, "shop", name), Some(Arc::new(Resource::Pod(Arc::new(workload.into())))))
         };
         let pods = [pod("cart-1", "n1", "cart"), pod("cart-2", "n1", "cart"), pod("bank", "n2", "bank")];
-        let (table, _) = Table::default().update(SnapshotId { epoch: 1, rev: 1 }, &pods);
+        let (table, _) = Table::default().apply(SnapshotId { epoch: 1, rev: 1 }, &pods);
         let issuing =
             IssuingHandler { ca, table: Arc::new(ArcSwap::from_pointee(table)), others: Arc::new(NeverLeads) };
         let csr = Bytes::from(NodeKey::generate().unwrap().signing_request().unwrap());

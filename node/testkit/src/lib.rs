@@ -5,6 +5,7 @@
 #![allow(clippy::unwrap_used, clippy::panic, reason = "only tests use it")]
 
 pub mod cpu;
+pub mod facade;
 pub mod http;
 pub mod manifests;
 pub mod peer;

@@ -63,7 +63,7 @@ fn module(folder: &str, file: &str) -> Option<Path> {
 }
 
 /// Every path in the code, with the name that it gets if a `use` imports it.
-fn paths(code: &str) -> Vec<(String, Option<String>)> {
+pub fn paths(code: &str) -> Vec<(String, Option<String>)> {
     let mut lines = code.lines().map(|line| line.split("//").next().unwrap_or("").trim());
     let mut found = Vec::new();
     while let Some(line) = lines.next() {

@@ -1,8 +1,8 @@
 //! The wire format of snapshots: resource encoding, digests and signed snapshot headers.
 //!
-//! This crate does no IO and reads no clock. [`encode`] turns a resource into bytes, a [`Snapshot`] holds those by key
-//! and computes both root digests, a [`SignedHeader`] authenticates the roots, and a [`Commit`] leads from one snapshot
-//! to the next.
+//! This crate does no IO and reads no clock. [`encode_resource`] turns a resource into bytes, a [`Snapshot`] holds the
+//! bytes by key and computes both root digests, a [`SignedHeader`] authenticates the roots, and a [`Commit`] leads from
+//! one snapshot to the next.
 //!
 //! Values are hashed, stored and relayed as the bytes that were received and never re-encoded,
 //! because an older peer would drop fields that it does not know.
@@ -22,7 +22,7 @@ pub use commit::{Commit, CommitError, head_id_from_proto, head_id_to_proto, key_
 #[doc(hidden)]
 pub use compat::*;
 pub use leaf::{Leaf, LeafChange, LeafError, leaf_hash};
-pub use resource::{DecodeError, decode, decode_extended, encode, encode_extended, generation};
+pub use resource::{DecodeError, decode_resource, encode_resource, generation};
 pub use signed_header::{
     Ed25519Signer, HeaderSigner, LeaderKey, LeaderVerifier, SignError, SignedHeader, VerifyError, decode_head,
     encode_head, sign, verify,

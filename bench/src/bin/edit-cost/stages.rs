@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Context, anyhow};
-use meshgate_api::{Batch, Directory};
-use meshgate_control::status_store::{PassRecord, StatusStore};
-use meshgate_core::compile::{Allocations, Compiled, Compiler, Settings};
+use meshgate_api::manifests::{Batch, DirectorySource};
+use meshgate_control::status_store::{PassResult, StatusStore};
+use meshgate_core::compile::{Allocations, Compilation, Compiler, Settings};
+use meshgate_core::resource::ResourceChange;
 use meshgate_core::snapshot::{SnapshotHeader, SnapshotId};
-use meshgate_core::table::{ResourceChange, Table};
+use meshgate_core::table::Table;
 use meshgate_identity::{EpochSigner, LeaderKey, MeshVerifier, RunDir};
 use meshgate_proto::replication as pb;
-use meshgate_wire::{Commit, LeafChange, Snapshot, decode, encode, sign, verify};
+use meshgate_wire::{Commit, LeafChange, Snapshot, decode_resource, encode_resource, sign, verify};
 use prost::Message;
 
 use crate::cpu::{self, Line};
@@ -28,7 +29,7 @@ struct Bench {
     run: RunDir,
     signer: EpochSigner,
     verifier: MeshVerifier,
-    source: Directory,
+    source: DirectorySource,
     compiler: Compiler,
     book: StatusStore,
     head: SnapshotId,
@@ -54,7 +55,7 @@ pub fn measure(folder: &Path, size: Size, edits: u32) -> anyhow::Result<Stages> 
         signer: EpochSigner(LeaderKey::issue(&run, &"n0".into(), 1)?, run.trust().clone()),
         verifier: MeshVerifier::new(run.trust().clone()),
         run,
-        source: Directory::open(&manifests)?,
+        source: DirectorySource::open(&manifests)?,
         compiler: Compiler::new(Settings::default(), Allocations::new()),
         book: StatusStore::default(),
         head: SnapshotId::default(),
@@ -84,28 +85,22 @@ impl Bench {
 
     fn lead(&mut self, batch: Batch, read: std::time::Duration) -> anyhow::Result<Vec<u8>> {
         let source = batch.findings;
-        let (Compiled { resources, findings, statuses }, compile) = cpu::of(|| self.compiler.apply(batch.changes));
+        let (Compilation { resources, findings, statuses, .. }, compile) =
+            cpu::of(|| self.compiler.compile(batch.changes, Vec::new()));
         anyhow::ensure!(!resources.is_empty(), "an edit changed nothing");
         let base = self.head;
         self.head = SnapshotId { epoch: 1, rev: base.rev + 1 };
-        let entry = PassRecord {
-            head: self.head,
-            read_at: Instant::now(),
-            unpublished: None,
-            keys: resources.iter().map(|(key, _)| key.clone()).collect(),
-            appeared: Vec::new(),
-            gone: Vec::new(),
-            compiled: findings,
-            source,
-            refused: Vec::new(),
-            statuses,
-        };
-        let (new, enter) = cpu::of(|| self.book.enter(entry));
+        let mut entry = PassResult::new(self.head, Instant::now());
+        entry.keys = resources.iter().map(|(key, _)| key.clone()).collect();
+        entry.compiled = findings;
+        entry.source = source;
+        entry.statuses = statuses;
+        let (new, enter) = cpu::of(|| self.book.record_pass(entry));
         anyhow::ensure!(new.is_empty(), "the manifests have findings: {:?}", new.first());
         let ((snapshot, changes), digest) = cpu::of(|| {
             let changes: Vec<LeafChange> = resources
                 .into_iter()
-                .map(|(key, resource)| LeafChange { key, value: resource.as_ref().map(encode) })
+                .map(|(key, resource)| LeafChange { key, value: resource.as_ref().map(encode_resource) })
                 .collect();
             (self.leader.apply(&changes), changes)
         });
@@ -131,13 +126,14 @@ impl Bench {
         anyhow::ensure!(snapshot.roots() == commit.head.roots(), "the roots differ");
         let (changes, decoding) = cpu::of(|| {
             let decoded = commit.changes.iter().map(|change| {
-                let resource = change.value.as_ref().map(|value| decode(change.key.kind, value)).transpose()?;
+                let resource =
+                    change.value.as_ref().map(|value| decode_resource(change.key.kind, value)).transpose()?;
                 Ok((change.key.clone(), resource.map(Arc::new)))
             });
             decoded.collect::<Result<Vec<ResourceChange>, meshgate_wire::DecodeError>>()
         });
         let changes = changes?;
-        let ((next, held), update) = cpu::of(|| self.table.update(commit.head.id(), &changes));
+        let ((next, held), update) = cpu::of(|| self.table.apply(commit.head.id(), &changes));
         held.first().map_or(Ok(()), |held| Err(anyhow!("{} is held back: {}", held.key, held.reason)))?;
         let last = (std::mem::replace(&mut self.table, next), std::mem::replace(&mut self.peer, snapshot));
         let ((), dropping) = cpu::of(|| drop(last));

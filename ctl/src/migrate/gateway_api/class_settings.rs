@@ -1,11 +1,13 @@
 //! Converts what a class's GatewayParameters and ConfigMap impose on all of its hosts.
 
-use meshgate_api::translate::code;
+use meshgate_api::translation::code;
 use meshgate_core::compile::GATEWAY_CONTROLLER;
-use meshgate_core::intent::{Finding, ObjectKind, Severity, Spec};
+use meshgate_core::intent::Severity;
+use meshgate_core::object::{Finding, ObjectKind, Spec};
+use meshgate_core::resource::Gateway;
 use meshgate_core::snapshot::{
-    Blocklist, Compression, Filter, Forwarding, Gateway, Parameters, Protocol, ResponseDefaults, TlsVersion,
-    TrafficSettings, ValuePatterns,
+    Blocklist, Compression, Filter, Forwarding, Parameters, Protocol, ResponseDefaults, TlsVersion, TrafficSettings,
+    ValuePatterns,
 };
 use meshgate_core::template::Template;
 use serde_json::{Map, Value, json};
@@ -66,7 +68,7 @@ impl ClassSettings {
         if let Some(default) = declared.and_then(|spec| spec.get("defaultPolicy")?["name"].as_str()) {
             policy::check_limits_per_route(source, &settings.namespace, default, &mut settings.caveats);
         }
-        settings.replaces_nginx = source.compiled.extensions(&class.gateway_key()).is_some_and(|it| it.replaces_nginx);
+        settings.replaces_nginx = gateway.options.replaces_nginx;
         if settings.replaces_nginx {
             settings.policy.insert("requestBuffering".to_owned(), json!(true));
             settings.policy.insert("refuseTrace".to_owned(), json!(true));

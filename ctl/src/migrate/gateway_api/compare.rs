@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meshgate_core::intent::{ObjectKind, ObjectRef, Spec};
+use meshgate_core::object::{ObjectKind, ObjectRef, Spec};
 use meshgate_core::snapshot::HostPattern;
 use serde_json::{Value, json};
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{self, BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
-use meshgate_api::source::Offline;
+use meshgate_api::manifests::Offline;
 use serde_json::Value;
 
 use super::layout::yaml;

@@ -1,7 +1,7 @@
 //! Converts all rules of one host, and keeps the precedence among them.
 
 use meshgate_core::compile::precedence::precedence;
-use meshgate_core::intent::{ObjectKind, ObjectRef};
+use meshgate_core::object::{ObjectKind, ObjectRef};
 use meshgate_core::snapshot::rules::UNMATCHED;
 use meshgate_core::snapshot::{HostPattern, PathMatch, Rule};
 use serde_json::json;

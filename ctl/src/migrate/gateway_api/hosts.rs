@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshgate_core::compile::INGRESS_CONTROLLER;
-use meshgate_core::intent::{IngressClass, ObjectKind, ObjectRef};
-use meshgate_core::snapshot::{BackendTarget, Gateway, HostPattern, Key, Kind, Resource, Route, Rule, TlsHost};
+use meshgate_core::intent::IngressClass;
+use meshgate_core::object::{ObjectKind, ObjectRef};
+use meshgate_core::resource::{Gateway, Resource, Route};
+use meshgate_core::snapshot::{BackendTarget, HostPattern, Key, Kind, Rule, TlsHost};
 
 use super::obstacle::Obstacle;
 use super::source::{Source, ingress_of};
@@ -70,7 +72,7 @@ impl<'a> Class<'a> {
     fn new(source: &'a Source<'_>, name: &'a str, declared: &IngressClass) -> Self {
         let mut class = Class {
             name,
-            parameters: declared.parameters.as_ref().and_then(|it| it.intended_parameters("")),
+            parameters: declared.parameters.as_ref().and_then(|it| it.intended_parameters_object("")),
             gateway: None,
             default_backend: None,
             hosts: BTreeMap::new(),
@@ -93,7 +95,7 @@ impl<'a> Class<'a> {
     }
 
     /// The key of the Gateway that it compiles to.
-    pub fn gateway_key(&self) -> Key {
+    fn gateway_key(&self) -> Key {
         Key::new(Kind::Gateway, "", self.name)
     }
 

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use meshgate_core::intent::{BasicAuthOptions, ObjectKind, ObjectRef};
+use meshgate_core::intent::BasicAuthOptions;
+use meshgate_core::object::{ObjectKind, ObjectRef};
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::{
     AuthOptions, Balancing, BasicAuth, ClientLimits, ClientRanges, CookieAttributes, CookieFormat, ErrorPages,

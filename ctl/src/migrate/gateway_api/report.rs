@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use meshgate_api::translate::code;
+use meshgate_api::translation::code;
 use meshgate_core::compile::codes;
-use meshgate_core::intent::{Finding, ObjectKind, ObjectRef};
+use meshgate_core::object::{Finding, ObjectKind, ObjectRef};
 use meshgate_core::snapshot::Protocol;
 use serde_json::Value;
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meshgate_core::intent::{ObjectKind, ObjectRef};
+use meshgate_core::object::{ObjectKind, ObjectRef};
 use meshgate_core::snapshot::{HostPattern, StringMatch, ValueMatch};
 use serde_json::{Map, Value, json};
 

@@ -1,7 +1,7 @@
 //! Converts one compiled rule of an Ingress. Every match is exhaustive, so that a new filter or statement must be
 //! considered here.
 
-use meshgate_core::intent::{Ingress, ObjectKind, ObjectRef};
+use meshgate_core::object::{Ingress, ObjectKind, ObjectRef};
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::{
     Authorities, BackendTarget, BackendTls, ErrorBackend, Filter, HeaderModifier, HttpMatch, PathMatch, Rewrite, Rule,
@@ -153,8 +153,7 @@ impl RuleConverter<'_> {
             }
             action.session = session.as_ref().map(filters::session).transpose()?;
             add_timeouts(*timeouts, &mut action.policy)?;
-            let behavior =
-                self.source.compiled.extensions(compiled.key).map(|it| it.ingress.clone()).unwrap_or_default();
+            let behavior = &compiled.route.ingress;
             let cookie = session.as_ref().and_then(|it| policy::session_cookie(it.cookie.as_ref()?, behavior.cookie));
             action.policy.extend(cookie.map(|cookie| ("sessionCookie".to_owned(), cookie)));
             action.policy.extend(behavior.request_buffering.map(|is_on| ("requestBuffering".to_owned(), json!(is_on))));
@@ -170,7 +169,9 @@ impl RuleConverter<'_> {
     /// The rule that redirects `/docs` to a declared `/docs/`, as nginx does.
     pub fn to_last_slash(&self, compiled: HostRule<'_>, path: &PathMatch) -> Option<Entry> {
         let PathMatch::Prefix(directory) = path else { return None };
-        self.source.compiled.extensions(compiled.key).filter(|it| it.ingress.directories.contains(directory))?;
+        if !compiled.route.ingress.directories.contains(directory) {
+            return None;
+        }
         let mut entry = Entry::catch_all(self.name.clone(), Action::default());
         entry.path = Path::Exact(directory.strip_suffix('/')?.to_owned());
         entry.action.filters.redirect = Some(json!({"statusCode": 301}));

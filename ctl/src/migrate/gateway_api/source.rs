@@ -1,12 +1,13 @@
 //! The input of a conversion: the objects that were read, compiled with the classes that serve their Ingresses.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
-use meshgate_api::translate::{code, translate};
+use meshgate_api::translation::{code, translate};
 use meshgate_core::compile::{AddressMode, Allocations, Compiler, INGRESS_CONTROLLER, Settings, TARGET_PORTS, codes};
-use meshgate_core::intent::{Finding, Ingress, IngressClass, Meta, Object, ObjectKind, ObjectRef, Spec};
-use meshgate_core::snapshot::{BackendTarget, Extensions, Key, Kind, Resource, ServicePort};
+use meshgate_core::intent::IngressClass;
+use meshgate_core::object::{Finding, Ingress, Meta, Object, ObjectKind, ObjectRef, Spec};
+use meshgate_core::resource::Resource;
+use meshgate_core::snapshot::{BackendTarget, Key, Kind, ServicePort};
 use serde_json::{Value, json};
 
 use super::obstacle::Obstacle;
@@ -58,25 +59,19 @@ impl Compilation {
         let settings = Settings { addresses: AddressMode::Service { ports: TARGET_PORTS }, ..Settings::default() };
         let mut compiler = Compiler::new(settings, Allocations::new());
         let changes = objects.map(|object| (object.meta.object.clone(), Some(object))).collect();
-        let findings = compiler.apply(changes).findings.into_iter().flat_map(|(_, findings)| findings).collect();
+        let findings =
+            compiler.compile(changes, Vec::new()).findings.into_iter().flat_map(|(_, findings)| findings).collect();
         Compilation { compiler, findings }
     }
 
     /// All resources, sorted by key.
     pub fn resources(&self) -> BTreeMap<&Key, &Resource> {
-        self.compiler.resources().iter().collect()
-    }
-
-    /// The extensions of a resource.
-    pub fn extensions(&self, key: &Key) -> Option<Arc<Extensions>> {
-        let resource = self.compiler.resources().get(key).cloned();
-        let (_, extended) = self.compiler.with_extensions([(key.clone(), resource)]).pop()?;
-        extended?.extensions().cloned()
+        self.compiler.compiled().iter().collect()
     }
 
     /// A port of a Service that some route uses.
     pub fn port(&self, service: &Key, number: u16) -> Option<&ServicePort> {
-        match self.compiler.resources().get(service)? {
+        match self.compiler.compiled().get(service)? {
             Resource::Service(service) => service.ports.iter().find(|port| port.port == number),
             _ => None,
         }

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use meshgate_api::translate::translate;
+use meshgate_api::translation::translate;
 use meshgate_core::compile::GATEWAY_CONTROLLER;
-use meshgate_core::intent::{Finding, ObjectKind, ObjectRef, Severity};
+use meshgate_core::intent::Severity;
+use meshgate_core::object::{Finding, ObjectKind, ObjectRef};
 use meshgate_core::snapshot::{AppProtocol, BackendTarget, ServicePort};
 use serde_json::{Value, json};
 

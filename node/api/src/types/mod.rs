@@ -2,34 +2,33 @@
 //!
 //! The types have only the fields that meshgate reads, and they decode leniently: missing, null and empty values are
 //! equivalent, and unknown enum values are retained as `Unsupported`. One malformed object therefore never stops a list
-//! or a watch. Validation is left to [`mod@crate::translate`].
+//! or a watch. Validation is left to [`crate::translation`].
 
-mod authorization;
+pub(crate) mod authorization;
 mod backend_tls;
 mod class;
+mod deferred;
 pub(crate) mod experimental;
 mod external_auth;
 mod gateway;
 mod grant;
 mod grpc;
-mod lenient;
+pub(crate) mod lenient;
 mod listener_set;
-mod parameters;
+pub(crate) mod parameters;
 mod route;
 pub(crate) mod route_policy;
+#[cfg(test)]
+mod schema;
 mod session;
 mod stream;
 
-pub use authorization::{
-    AuthorizationAction, AuthorizationHttpAttributes, AuthorizationNetworkAttributes, AuthorizationPath,
-    AuthorizationPathType, AuthorizationPolicy, AuthorizationPolicySpec, AuthorizationRule, AuthorizationSource,
-    AuthorizationSourceName, AuthorizationSourceType, AuthorizationTargetKind, AuthorizationTargetReference,
-};
 pub use backend_tls::{
     BackendTlsPolicy, BackendTlsPolicySpec, BackendTlsValidation, LocalReference, PolicyTargetReference,
     SubjectAltName, SubjectAltNameType,
 };
 pub use class::{GatewayClass, GatewayClassSpec, ParametersReference};
+pub(crate) use deferred::Deferred;
 pub use external_auth::{BackendObjectReference, ExternalAuthFilter, ForwardBody, GrpcAuth, HttpAuth};
 pub use gateway::{
     AllowedListeners, AllowedRoutes, BackendTls, ClientValidation, FromNamespaces, FrontendTls, Gateway,
@@ -41,14 +40,12 @@ pub use grant::{ReferenceGrant, ReferenceGrantFrom, ReferenceGrantSpec, Referenc
 pub use grpc::{GrpcMethodMatch, GrpcRoute, GrpcRouteMatch, GrpcRouteRule, GrpcRouteSpec};
 pub use lenient::Present;
 pub use listener_set::{ListenerSet, ListenerSetSpec};
-pub use parameters::{
-    ClientTimeouts, DefaultPolicy, ExternalBackends, ForwardClientCertificate, GatewayParameters,
-    GatewayParametersSpec, GatewayServiceType, HeaderRegexMatch, IngressParameters, NamespacedName, ProxyProtocol,
-    ProxyProtocolMode, ServiceParameters, TrafficPolicy,
-};
 pub use route::*;
 pub use session::{CookieLifetimeType, SessionCookie, SessionHeader, SessionPersistence, SessionPersistenceType};
 pub use stream::{StreamRouteSpec, StreamRule, TcpRoute, TlsRoute, UdpRoute};
+
+#[doc(hidden)]
+pub use crate::compat::{authorization::*, parameters::*};
 
 /// The API group of the Gateway API.
 pub const GATEWAY_GROUP: &str = "gateway.networking.k8s.io";
@@ -59,6 +56,7 @@ pub(crate) const MAX_NAME: usize = 253;
 pub(crate) const MAX_LABEL: usize = 63;
 pub(crate) const MAX_HEADER_NAME: usize = 256;
 pub(crate) const MAX_HEADER_VALUE: usize = 4096;
+pub(crate) const METHODS: [&str; 9] = ["GET", "HEAD", "POST", "PUT", "DELETE", "CONNECT", "OPTIONS", "TRACE", "PATCH"];
 
 /// Implements [`kube::Resource`] for a type that has a `metadata` field and is named like its `ObjectKind` variant.
 macro_rules! resource {
@@ -68,11 +66,11 @@ macro_rules! resource {
             type Scope = $scope;
 
             fn kind((): &()) -> std::borrow::Cow<'_, str> {
-                meshgate_core::intent::ObjectKind::$type.name().into()
+                meshgate_core::object::ObjectKind::$type.name().into()
             }
 
             fn group((): &()) -> std::borrow::Cow<'_, str> {
-                meshgate_core::intent::ObjectKind::$type.group().into()
+                meshgate_core::object::ObjectKind::$type.group().into()
             }
 
             fn version((): &()) -> std::borrow::Cow<'_, str> {
@@ -80,7 +78,7 @@ macro_rules! resource {
             }
 
             fn plural((): &()) -> std::borrow::Cow<'_, str> {
-                meshgate_core::intent::ObjectKind::$type.plural().into()
+                meshgate_core::object::ObjectKind::$type.plural().into()
             }
 
             fn meta(&self) -> &k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta {
@@ -96,10 +94,13 @@ macro_rules! resource {
 
 /// Declares a string enum that retains unknown values. The first variant is the default.
 macro_rules! open_enum {
-    ($(#[$doc:meta])* $name:ident { $first:ident, $($variant:ident),* $(,)? }) => {
+    ($(#[$doc:meta])* $name:ident { $($variants:tt)* }) => {
+        $crate::types::open_enum! { $(#[$doc])* pub enum $name { $($variants)* } }
+    };
+    ($(#[$doc:meta])* $vis:vis enum $name:ident { $first:ident, $($variant:ident),* $(,)? }) => {
         $(#[$doc])*
         #[derive(Clone, Debug, Default, PartialEq, Eq)]
-        pub enum $name {
+        $vis enum $name {
             #[doc = concat!("`", stringify!($first), "`, the default.")]
             #[default]
             $first,
@@ -110,10 +111,10 @@ macro_rules! open_enum {
 
         impl $name {
             /// The values that this version knows.
-            pub const KNOWN: &'static [&'static str] = &[stringify!($first), $(stringify!($variant)),*];
+            $vis const KNOWN: &'static [&'static str] = &[stringify!($first), $(stringify!($variant)),*];
 
             /// The value as it is written in a manifest.
-            pub fn as_str(&self) -> &str {
+            $vis fn as_str(&self) -> &str {
                 match self {
                     Self::$first => stringify!($first),
                     $(Self::$variant => stringify!($variant),)*
@@ -136,6 +137,17 @@ macro_rules! open_enum {
             fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
                 let text = <Option<String> as serde::Deserialize>::deserialize(deserializer)?;
                 Ok(text.map_or_else(Self::default, Self::from))
+            }
+        }
+
+        #[cfg(test)]
+        impl schemars::JsonSchema for $name {
+            fn schema_name() -> std::borrow::Cow<'static, str> {
+                stringify!($name).into()
+            }
+
+            fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+                schemars::json_schema!({"type": "string", "enum": Self::KNOWN})
             }
         }
 
@@ -163,25 +175,42 @@ macro_rules! internal_structs {
     )*};
 }
 
-/// Like `internal_structs`, for the types that a CRD is generated from. A field or struct may be followed by
-/// `=> [constraints]`, which only tests compile.
+/// Declares structs that a CRD is generated from. A field's doc comment is its description. A field or struct may be
+/// followed by `=> [constraints]`, which only tests compile.
+macro_rules! schema_structs {
+    ($($(#[$outer:meta])* struct $name:ident {
+        $($(#[$attribute:meta])* $field:ident: $type:ty $(=> [$($of_field:expr),* $(,)?])?,)*
+    } $(=> [$($of_struct:expr),* $(,)?])?)*) => {$(
+        #[derive(Default, serde::Deserialize)]
+        #[cfg_attr(test, derive(schemars::JsonSchema))]
+        #[serde(rename_all = "camelCase")]
+        $(#[$outer])*
+        $($(#[cfg_attr(test, schemars(transform = $of_struct))])*)?
+        pub(crate) struct $name {$(
+            $(#[$attribute])*
+            $($(#[cfg_attr(test, schemars(transform = $of_field))])*)?
+            pub(crate) $field: $type,
+        )*}
+    )*};
+}
+
+/// Like `schema_structs`, but every field that is missing or null has its default value.
 macro_rules! crd_structs {
     ($(struct $name:ident {
-        $($(#[$attribute:meta])* $field:ident: $type:ty $(=> [$($of_field:expr),* $(,)?])?,)*
-    } $(=> [$($of_struct:expr),* $(,)?])?)*) => {
-        $crate::types::internal_structs! {$(
-            #[cfg_attr(test, derive(schemars::JsonSchema))]
-            $($(#[cfg_attr(test, schemars(transform = $of_struct))])*)?
+        $($(#[$attribute:meta])* $field:ident: $type:ty $(=> $of_field:tt)?,)*
+    } $(=> $of_struct:tt)?)*) => {
+        $crate::types::schema_structs! {$(
+            #[serde(default)]
             struct $name {$(
                 $(#[$attribute])*
-                $($(#[cfg_attr(test, schemars(transform = $of_field))])*)?
-                $field: $type,
-            )*}
+                #[serde(deserialize_with = "crate::types::lenient::or_default")]
+                $field: $type $(=> $of_field)?,
+            )*} $(=> $of_struct)?
         )*}
     };
 }
 
-pub(crate) use {crd_structs, internal_structs, open_enum, resource};
+pub(crate) use {crd_structs, internal_structs, open_enum, resource, schema_structs};
 
 #[cfg(test)]
 mod tests {

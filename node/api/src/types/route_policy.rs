@@ -6,14 +6,10 @@
 mod access;
 mod authentication;
 mod changes;
-#[cfg(test)]
-mod schema;
-#[cfg(test)]
-mod tests;
 
 use std::ops::RangeInclusive;
 
-use meshgate_core::intent::ObjectKind;
+use meshgate_core::object::ObjectKind;
 use meshgate_core::snapshot::Coding;
 #[cfg(test)]
 use meshgate_core::snapshot::{AccessMethod, CookieAttributes};
@@ -22,9 +18,9 @@ use serde_json::Value;
 pub(crate) use self::access::*;
 pub(crate) use self::authentication::*;
 pub(crate) use self::changes::*;
-#[cfg(test)]
-use self::schema::*;
 use super::crd_structs;
+#[cfg(test)]
+use super::schema::*;
 #[cfg(test)]
 use super::{MAX_HEADER_NAME, MAX_HEADER_VALUE, MAX_LABEL, MAX_NAME};
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use meshgate_core::intent::ObjectRef;
+use meshgate_core::object::ObjectRef;
 use meshgate_core::sanitize::Cidr;
 
 /// The API server accepts no larger range. Addresses that are further apart do not come from one.

@@ -2,16 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use meshgate_core::compile::ObjectChange;
-use meshgate_core::intent::{Object, ObjectKind, ObjectRef, Spec};
-use meshgate_core::snapshot::{ExtendedChange, Key, Kind, Resource, Sandbox};
+use meshgate_core::object::{Object, ObjectChange, ObjectKind, ObjectRef, Spec};
+use meshgate_core::resource::Resource;
+use meshgate_core::snapshot::{Key, Kind, Sandbox};
 use meshgate_runtime::warn_throttled;
-use meshgate_wire::{Snapshot, decode};
+use meshgate_wire::{Snapshot, decode_resource};
 
 use super::owners::{Availability, Owners};
 use super::plan::{ClusterRanges, Plan};
+use crate::publish::PendingChange;
 use crate::source::Enrolled;
 
 /// How long a pod without an address counts as starting on a node that shows no sign of the mesh.
@@ -65,9 +67,10 @@ impl Ledger {
         for object in first_read.iter().filter_map(|(_, object)| object.as_ref()).filter(|it| is_pending(it)) {
             let name = &object.meta.object;
             let key = Key::new(Kind::Workload, &name.namespace, &name.name);
-            if let Some(Ok(Resource::Workload(pod))) = published.get(&key).map(|leaf| decode(key.kind, &leaf.value))
-                && pod.created == object.meta.created
+            if let Some(Ok(Resource::Pod(pod))) = published.get(&key).map(|leaf| decode_resource(key.kind, &leaf.value))
+                && pod.workload.created == object.meta.created
             {
+                let pod = Arc::unwrap_or_clone(pod).workload;
                 ledger.decisions.accepted.insert(name.clone(), pod.addresses.clone());
                 let sandbox = Sandbox::new(key, None, pod.addresses, pod.mesh.mode);
                 ledger.sandboxes.entry(pod.node).or_default().insert(name.clone(), sandbox);
@@ -105,7 +108,7 @@ impl Ledger {
 
     /// Follows the source's changes, and appends the pods whose claimed addresses the compiler lacks. Returns the
     /// changes of the address plan.
-    pub(crate) fn apply(&mut self, changes: &mut Vec<ObjectChange>) -> Vec<ExtendedChange> {
+    pub(crate) fn apply(&mut self, changes: &mut Vec<ObjectChange>) -> Vec<PendingChange> {
         self.is_outdated = false;
         let mut rewritten = BTreeSet::new();
         for (name, object) in changes.iter().filter(|it| matches!(it.0.kind, ObjectKind::Pod | ObjectKind::Service)) {
@@ -166,8 +169,10 @@ impl Ledger {
         self.helpers.remove(name);
         self.helpers.extend(object.and_then(node_of_helper).map(|node| (name.clone(), node.to_owned())));
         let before = self.pending.remove(name);
-        if let Some(object) = object.filter(|object| is_pending(object)) {
-            let uid = object.meta.extensions().sandbox_uid;
+        if let Some(object) = object.filter(|object| is_pending(object))
+            && let Spec::Pod(pod) = &object.spec
+        {
+            let uid = pod.sandbox_uid.clone();
             let since = before.filter(|before| before.uid == uid).map_or_else(Instant::now, |before| before.since);
             self.pending.insert(name.clone(), Pending { object: object.clone(), uid, since });
         }

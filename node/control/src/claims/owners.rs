@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 
-use meshgate_core::intent::{Object, ObjectRef, Spec};
+use meshgate_core::object::{Object, ObjectRef, Spec};
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::AddressScope;
 
@@ -27,12 +27,12 @@ impl Owner {
             Spec::Pod(pod) if !pod.ended && (!pod.node.is_empty() || !pod.addresses.is_empty()) => Some(Owner {
                 node: (!pod.host_network).then(|| pod.node.clone()),
                 addresses: pod.addresses.clone(),
-                is_terminating: object.meta.extensions().is_terminating,
+                is_terminating: pod.is_terminating,
                 cluster_ips: Vec::new(),
             }),
             Spec::Service(service) => {
-                let exposure = object.meta.extensions().exposure;
-                let mut addresses = [exposure.load_balancer_ips, exposure.external_ips].concat();
+                let exposure = &service.exposure;
+                let mut addresses = [exposure.load_balancer_ips.as_slice(), &exposure.external_ips].concat();
                 addresses.extend(&service.cluster_ips);
                 addresses.extend(exposure.reserved.iter().map(|it| it.ip()));
                 let cluster_ips = service.cluster_ips.clone();

@@ -4,9 +4,12 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use meshgate_core::resource::{AddressPlan, Resource};
 use meshgate_core::sanitize::Cidr;
-use meshgate_core::snapshot::{ExtendedChange, ExtendedResource, Extensions, Key, Kind, Resource};
-use meshgate_wire::{Snapshot, decode_extended};
+use meshgate_core::snapshot::{Key, Kind};
+use meshgate_wire::{Snapshot, decode_resource};
+
+use crate::publish::PendingChange;
 
 /// The ranges from which addresses are assigned. A part is `None` until it has been read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -18,7 +21,7 @@ pub(crate) struct ClusterRanges {
 
 /// The [`Kind::ADDRESS_PLAN`] resources, by name.
 #[derive(Default)]
-pub(super) struct Plan(BTreeMap<String, Extensions>);
+pub(super) struct Plan(BTreeMap<String, AddressPlan>);
 
 impl Plan {
     pub(super) fn new(ranges: &ClusterRanges, contested: &BTreeMap<IpAddr, String>) -> Plan {
@@ -37,8 +40,11 @@ impl Plan {
 
     pub(super) fn published(snapshot: &Snapshot) -> Plan {
         let resources = snapshot.iter().filter(|(key, _)| key.kind == Kind::ADDRESS_PLAN).map(|(key, leaf)| {
-            let extensions = decode_extended(key.kind, &leaf.value).ok().and_then(|it| it.extensions().cloned());
-            (key.name.to_string(), extensions.map(Arc::unwrap_or_clone).unwrap_or_default())
+            let plan = match decode_resource(key.kind, &leaf.value) {
+                Ok(Resource::AddressPlan(plan)) => Arc::unwrap_or_clone(plan),
+                _ => AddressPlan::default(),
+            };
+            (key.name.to_string(), plan)
         });
         Plan(resources.collect())
     }
@@ -50,10 +56,10 @@ impl Plan {
     }
 
     /// Returns the resources that differ.
-    pub(super) fn replace(&mut self, now: Plan) -> Vec<ExtendedChange> {
+    pub(super) fn replace(&mut self, now: Plan) -> Vec<PendingChange> {
         let before = std::mem::replace(self, now).0;
         let key = |name: &str| Key::new(Kind::ADDRESS_PLAN, "", name);
-        let resource = |it: &Extensions| ExtendedResource::new(Resource::Unknown, it.clone());
+        let resource = |it: &AddressPlan| Resource::AddressPlan(Arc::new(it.clone()));
         let gone = before.keys().filter(|name| !self.0.contains_key(*name)).map(|name| (key(name), None));
         let changed = self.0.iter().filter(|(name, it)| before.get(*name) != Some(it));
         gone.chain(changed.map(|(name, it)| (key(name), Some(resource(it))))).collect()

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use meshgate_core::compile::ObjectChange;
-use meshgate_core::intent::Spec;
+use meshgate_core::object::{ObjectChange, Spec};
+use meshgate_core::resource::Resource;
 use meshgate_core::snapshot::{Key, Kind, MeshMode, Sandbox};
 use serde_json::{Value, json};
 
@@ -12,7 +12,7 @@ use super::*;
 fn object(kind: &str, name: &str, spec: Value, status: Value) -> ObjectChange {
     let metadata = json!({"namespace": "shop", "name": name, "uid": "1"});
     let value = json!({"apiVersion": "v1", "kind": kind, "metadata": metadata, "spec": spec, "status": status});
-    let object = meshgate_api::translate(value, "").object.unwrap();
+    let object = meshgate_api::translation::translate(value, "").object.unwrap();
     (object.meta.object.clone(), Some(object))
 }
 
@@ -108,8 +108,11 @@ fn an_overtaken_or_incomplete_report_withdraws_no_claim() {
 /// The addresses and ranges in the changes of the address plan.
 fn planned(ledger: &mut Ledger, mut changes: Vec<ObjectChange>) -> Vec<String> {
     let plan = ledger.apply(&mut changes);
-    let extensions = plan.iter().filter_map(|(_, resource)| resource.as_ref()?.extensions());
-    extensions
+    let parts = plan.iter().filter_map(|(_, resource)| match resource {
+        Some(Resource::AddressPlan(part)) => Some(part),
+        _ => None,
+    });
+    parts
         .map(|it| format!("{:?} {:?}", it.contested, Vec::from_iter(it.ranges.iter().map(ToString::to_string))))
         .collect()
 }
@@ -121,7 +124,7 @@ fn the_address_of_another_nodes_pod_is_contested_only_once_that_pod_terminates()
     assert!(planned(&mut ledger, Vec::new()).is_empty());
     let metadata = json!({"namespace": "shop", "name": "far", "deletionTimestamp": "2026-01-01T00:00:00Z"});
     let far = json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": {"nodeName": "n2"}, "status": {"podIP": "10.0.2.2"}});
-    let far = meshgate_api::translate(far, "").object.unwrap();
+    let far = meshgate_api::translation::translate(far, "").object.unwrap();
     assert_eq!(planned(&mut ledger, vec![(far.meta.object.clone(), Some(far))]), ["[10.0.2.2] []"]);
 }
 

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use meshgate_core::snapshot::{ExtendedResource, Key, KeySource, SnapshotId};
+use meshgate_core::resource::Resource;
+use meshgate_core::snapshot::{Key, KeySource, SnapshotId};
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::throttle::LogThrottle;
 use prometheus_client::registry::Registry;
@@ -93,14 +94,14 @@ impl KeySetFetcher {
         }
     }
 
-    async fn fetch(&self, source: KeySource, head: SnapshotId) -> (Key, Result<ExtendedResource, FetchError>) {
+    async fn fetch(&self, source: KeySource, head: SnapshotId) -> (Key, Result<Resource, FetchError>) {
         self.resolver.catch_up(head).await;
         let result = provider::fetch(self.resolver.as_ref(), &source).await;
         (source.key, result)
     }
 
     /// Counts and logs a fetch that followed this many `failures`, and tells the session if its result is new.
-    fn record(&self, key: Key, result: Result<ExtendedResource, FetchError>, failures: u32) {
+    fn record(&self, key: Key, result: Result<Resource, FetchError>, failures: u32) {
         self.metrics.record_fetch(result.as_ref().err().map(|error| error.kind));
         match &result {
             Ok(_) if failures > 0 => info!(key_set = %key, "the keys of a token issuer can be fetched again"),

@@ -13,7 +13,8 @@ mod schedule;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use meshgate_core::snapshot::{ExtendedResource, Key, KeySource, SnapshotId};
+use meshgate_core::resource::Resource;
+use meshgate_core::snapshot::{Key, KeySource, SnapshotId};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
@@ -34,7 +35,7 @@ struct Wanted {
 struct Fetched {
     epoch: u64,
     /// The last good keys of each source, or else the last error.
-    results: BTreeMap<Key, Result<Arc<ExtendedResource>, String>>,
+    results: BTreeMap<Key, Result<Arc<Resource>, String>>,
 }
 
 /// The channels between the session, the fetcher, and the peers that ask for a refresh.

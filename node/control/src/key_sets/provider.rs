@@ -4,9 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::Uri;
-use meshgate_core::snapshot::{
-    ExtendedResource, Extensions, KeySet, KeySource, LoginEndpoints, ProviderEndpoints, Resource,
-};
+use meshgate_core::resource::{self, Resource};
+use meshgate_core::snapshot::{KeySet, KeySource, LoginEndpoints, ProviderEndpoints};
 use meshgate_core::text;
 use meshgate_identity::jwks::public_keys;
 use serde::Deserialize;
@@ -42,13 +41,13 @@ struct Discovered {
 }
 
 /// Fetches the keys of a source, and its login endpoints if it uses discovery.
-pub(super) async fn fetch(resolver: &dyn ProviderResolver, source: &KeySource) -> Result<ExtendedResource, FetchError> {
+pub(super) async fn fetch(resolver: &dyn ProviderResolver, source: &KeySource) -> Result<Resource, FetchError> {
     let fetched = tokio::time::timeout(FETCH_TIMEOUT, fetch_documents(resolver, source)).await;
     let timed_out = |_| FailureKind::Connection.at(&source.url, format_args!("no response within {FETCH_TIMEOUT:?}"));
     fetched.map_err(timed_out)?
 }
 
-async fn fetch_documents(resolver: &dyn ProviderResolver, source: &KeySource) -> Result<ExtendedResource, FetchError> {
+async fn fetch_documents(resolver: &dyn ProviderResolver, source: &KeySource) -> Result<Resource, FetchError> {
     let parse = |url: &str| parse_url(url).ok_or_else(|| FailureKind::Address.at(&url, "not an http or https URL"));
     let Discovered { keys: url, login, more } = if source.discovery {
         let url = parse(&if KeySource::is_discovery_url(&source.url) {
@@ -65,9 +64,10 @@ async fn fetch_documents(resolver: &dyn ProviderResolver, source: &KeySource) ->
     let jwks =
         text::decode(&document).map_err(|problem| format!("the key set {problem}")).and_then(|text| public_keys(&text));
     let keys = KeySet { jwks: jwks.map_err(|problem| FailureKind::Response.at(&url, problem))?, login };
-    let mut extensions = Extensions::default();
-    extensions.endpoints = more;
-    Ok(ExtendedResource::new(Resource::KeySet(Arc::new(keys)), extensions))
+    let mut fetched = resource::KeySet::default();
+    fetched.keys = Arc::new(keys);
+    fetched.endpoints = more;
+    Ok(Resource::KeySet(Arc::new(fetched)))
 }
 
 fn read_metadata(issuer: &str, document: &[u8]) -> Result<Discovered, String> {

@@ -3,11 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use meshgate_core::snapshot::{ExtendedChange, ExtendedResource, Key, KeySource, Kind, Resource, SnapshotId};
-use meshgate_wire::{Snapshot, decode_extended};
+use meshgate_core::resource::Resource;
+use meshgate_core::snapshot::{Key, KeySource, Kind, SnapshotId};
+use meshgate_wire::{Snapshot, decode_resource};
 use tokio::sync::watch;
 
 use super::{Fetched, KeySetChannels, Wanted};
+use crate::publish::PendingChange;
 
 /// The key sets of one session.
 pub(crate) struct KeySetPublisher<'a> {
@@ -18,7 +20,7 @@ pub(crate) struct KeySetPublisher<'a> {
     by_policy: BTreeMap<Key, Vec<KeySource>>,
     wanted: Arc<BTreeMap<Key, KeySource>>,
     /// The key sets that are published, each with its content if this session has published it.
-    published: BTreeMap<Key, Option<Arc<ExtendedResource>>>,
+    published: BTreeMap<Key, Option<Arc<Resource>>>,
     problems: BTreeMap<Key, String>,
     /// Whether `wanted` has changed since the last [`KeySetPublisher::take_changes`].
     sources_changed: bool,
@@ -27,7 +29,7 @@ pub(crate) struct KeySetPublisher<'a> {
 /// What a pass must publish and report.
 #[derive(Default)]
 pub(crate) struct KeySetChanges {
-    pub(crate) resources: Vec<ExtendedChange>,
+    pub(crate) resources: Vec<PendingChange>,
     /// The key sets that have never been fetched, with the reasons; `None` if there is no change.
     pub(crate) problems: Option<BTreeMap<Key, String>>,
 }
@@ -71,7 +73,7 @@ impl<'a> KeySetPublisher<'a> {
                 (Ok(keys), Some(Some(known))) if Arc::ptr_eq(keys, known) => {}
                 (Ok(keys), _) => {
                     self.published.insert(key.clone(), Some(Arc::clone(keys)));
-                    resources.push((key.clone(), Some(ExtendedResource::clone(keys))));
+                    resources.push((key.clone(), Some(Resource::clone(keys))));
                 }
                 (Err(_), Some(_)) => {}
                 (Err(error), None) => drop(problems.insert(key.clone(), error.clone())),
@@ -96,8 +98,8 @@ impl<'a> KeySetPublisher<'a> {
     fn read_policies<'k>(&mut self, policies: impl Iterator<Item = &'k Key>, snapshot: &Snapshot) -> bool {
         let mut differs = false;
         for key in policies {
-            let decoded = snapshot.get(key).and_then(|leaf| decode_extended(key.kind, &leaf.value).ok());
-            let sources: Vec<KeySource> = match decoded.as_ref().map(|resource| &**resource.resource()) {
+            let decoded = snapshot.get(key).and_then(|leaf| decode_resource(key.kind, &leaf.value).ok());
+            let sources: Vec<KeySource> = match decoded {
                 Some(Resource::RoutePolicy(policy)) => policy.key_sources().into_iter().cloned().collect(),
                 _ => Vec::new(),
             };

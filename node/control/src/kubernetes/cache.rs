@@ -10,8 +10,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use meshgate_api::{Batch, PrivateKey, Translated};
-use meshgate_core::intent::{Finding, Object, ObjectKind, ObjectRef, ObjectRejection};
+use meshgate_api::manifests::Batch;
+use meshgate_api::translation::{PrivateKey, Translated};
+use meshgate_core::object::{Finding, Object, ObjectKind, ObjectRef, ObjectRejection};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use pending::note_change;
 use tokio::sync::{Notify, watch};
@@ -381,7 +382,7 @@ impl CacheState {
     /// Stores the result of translating an object.
     pub(super) fn put(&mut self, object: &ObjectRef, version: &str, digest: [u8; 32], read: Translated) {
         self.moves += 1;
-        let Translated { name, object: made, key, findings, refusal } = read;
+        let Translated { name, object: made, key, findings, refusal, .. } = read;
         let before = self.entries.get(object);
         let had_key = before.is_some_and(|entry| entry.has_key);
         let was_handed_out = before.is_some_and(|entry| entry.handed_out);

@@ -10,7 +10,7 @@ use k8s_openapi::jiff::Timestamp;
 use kube::api::PostParams;
 use kube::{Api, Client};
 use meshgate_core::compile::codes;
-use meshgate_core::intent::{Finding, ObjectKind, ObjectRef};
+use meshgate_core::object::{Finding, ObjectKind, ObjectRef};
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::throttle::LogThrottle;
 use tracing::warn;
@@ -49,8 +49,9 @@ async fn follow(client: &Client, leader: &LeaderHandle) {
     loop {
         tokio::time::sleep(PASS_INTERVAL).await;
         let book = leader.term().map(|_| leader.book());
-        let findings =
-            book.map(|book| [book.compiled_with(&REFUSALS), book.uncaptured_pods()].concat()).unwrap_or_default();
+        let findings = book
+            .map(|book| [book.compiler_findings_with(&REFUSALS), book.capture_findings()].concat())
+            .unwrap_or_default();
         let now = Instant::now();
         let with_time = |finding: Finding| {
             let at = due.get(&finding).copied().unwrap_or(now);

@@ -2,7 +2,7 @@
 
 use kube::core::{ApiResource, GroupVersionKind};
 use kube::{Api, Client};
-use meshgate_core::intent::{ObjectKind, ObjectRef};
+use meshgate_core::object::{ObjectKind, ObjectRef};
 
 use super::raw::Raw;
 
@@ -18,7 +18,7 @@ pub(super) enum WatchPolicy {
     /// Watches only the objects that others refer to, each by name.
     Referenced,
     /// Watches only for the ambient mesh or while some object needs pod data
-    /// ([`concerns_pods`](meshgate_core::intent::Object::concerns_pods)), and caches nothing more.
+    /// ([`concerns_pods`](meshgate_core::object::Object::concerns_pods)), and caches nothing more.
     Meshed,
 }
 
@@ -49,8 +49,8 @@ impl WatchedKind {
         self.kind.group() == "gateway.networking.x-k8s.io" && error.contains("is forbidden")
     }
 
+    #[deny(clippy::wildcard_enum_match_arm)]
     const fn new(kind: ObjectKind) -> Self {
-        // No wildcard: a new kind must not compile until it has a watch policy.
         let keep = match kind {
             ObjectKind::GatewayClass
             | ObjectKind::Gateway
@@ -77,6 +77,8 @@ impl WatchedKind {
             ObjectKind::Service | ObjectKind::EndpointSlice => WatchPolicy::Own,
             ObjectKind::Secret | ObjectKind::ConfigMap => WatchPolicy::Referenced,
             ObjectKind::Pod => WatchPolicy::Meshed,
+            // `KINDS` is a constant, so a new kind does not compile until it has a watch policy.
+            _ => unreachable!(),
         };
         Self { kind, plural: kind.plural(), keep }
     }

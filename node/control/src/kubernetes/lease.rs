@@ -26,8 +26,8 @@ use tracing::{info, warn};
 
 use self::encoding::{lease, meta, record, stated_duration};
 use super::source::KubeSource;
-use crate::compat::rollback::{Marker, format_epoch, parse_epoch};
 use crate::elect::{ElectionState, KnownEpochs, Term, publish};
+use crate::older_versions::rollback::{Marker, format_epoch, parse_epoch};
 use crate::source::Enrolled;
 
 /// Names of the Lease and of the ConfigMap with the epoch, in meshgate's own namespace.

@@ -1,13 +1,13 @@
-//! The blocking [`Source`] interface to the watches' cache.
+//! The blocking [`ObjectSource`] interface to the watches' cache.
 
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use anyhow::anyhow;
 use kube::Client;
-use meshgate_api::Batch;
+use meshgate_api::manifests::Batch;
 use meshgate_core::compile::{Allocations, ForeignPolicies};
-use meshgate_core::intent::{Finding, ObjectRef};
+use meshgate_core::object::{Finding, ObjectRef};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -21,7 +21,8 @@ use super::reader::explain;
 use super::view::ObjectsView;
 use super::watch_request::WatchRequest;
 use crate::claims::ClusterRanges;
-use crate::source::{Enrolled, Nodes, Source, Wake};
+use crate::compat::source::LastFindings;
+use crate::source::{Enrolled, Nodes, ObjectSource, Wake};
 
 /// How long a read error must last before it is reported.
 const ERROR_GRACE: Duration = Duration::from_secs(2);
@@ -75,7 +76,7 @@ impl KubeSource {
     ///
     /// # Errors
     /// The API server cannot be read. The message is meant for operators.
-    pub async fn refresh(&self, object: Option<&ObjectRef>) -> Result<(), String> {
+    pub(crate) async fn sync(&self, object: Option<&ObjectRef>) -> Result<(), String> {
         if let Some(object) = object
             && self.wait_for_object(object).await?
         {
@@ -115,7 +116,18 @@ impl KubeSource {
         let now = Instant::now();
         let (after, read, policy_checks) = (String::new(), Batch::default(), self.policy_checks.clone());
         let enrolled = Arc::clone(&self.enrolled);
-        OpenedSource { cache, wanted, opened: now, followed: now, after, read, policy_checks, enrolled, next }
+        OpenedSource {
+            cache,
+            wanted,
+            opened: now,
+            followed: now,
+            after,
+            read,
+            policy_checks,
+            enrolled,
+            next,
+            released: LastFindings::default(),
+        }
     }
 
     /// Starts the watches on the standby.
@@ -182,6 +194,7 @@ pub struct OpenedSource {
     policy_checks: Option<PolicyChecks>,
     enrolled: Arc<Mutex<Enrolled>>,
     next: Weak<Mutex<Option<OpenedSource>>>,
+    pub(crate) released: LastFindings,
 }
 
 impl OpenedSource {
@@ -197,7 +210,7 @@ impl Drop for OpenedSource {
     }
 }
 
-impl Source for OpenedSource {
+impl ObjectSource for OpenedSource {
     fn first(&mut self, within: Duration) -> anyhow::Result<Option<Batch>> {
         let complete = self.cache.wait_complete(self.wanted.round, within, ERROR_GRACE);
         if !complete.map_err(|trouble| anyhow!(trouble))? {
@@ -255,11 +268,6 @@ impl Source for OpenedSource {
 
     fn allocations(&self) -> Allocations {
         addresses::allocations(&self.cache.view())
-    }
-
-    fn bypassed_policies(&self) -> Option<String> {
-        let ForeignPolicies { unknown, known, .. } = self.foreign_policies();
-        unknown.or_else(|| known.map(|_| "the cluster has policies of its pod network".to_owned()))
     }
 
     fn foreign_policies(&self) -> ForeignPolicies {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
-use meshgate_core::intent::{ObjectKind, ObjectRef};
+use meshgate_core::object::{ObjectKind, ObjectRef};
 use parking_lot::RwLock;
 use serde_json::Value;
 use tokio::sync::watch;
@@ -76,7 +76,7 @@ impl ObservedObject {
 #[derive(Debug, Default)]
 struct Objects {
     kinds: HashMap<ObjectKind, HashMap<ObjectRef, Arc<ObservedObject>>>,
-    /// The objects added or changed since the last [`ObjectsView::take_news`].
+    /// The objects added or changed since the last [`ObjectsView::take_changed`].
     pending: HashSet<ObjectRef>,
 }
 
@@ -101,19 +101,19 @@ pub struct ObjectsView {
 
 impl ObjectsView {
     /// The object, if it is there.
-    pub fn get(&self, object: &ObjectRef) -> Option<Arc<ObservedObject>> {
+    pub(crate) fn observed(&self, object: &ObjectRef) -> Option<Arc<ObservedObject>> {
         self.objects.read().kinds.get(&object.kind)?.get(object).cloned()
     }
 
     /// All objects of a kind, in no order.
-    pub fn of_kind(&self, kind: ObjectKind) -> Vec<(ObjectRef, Arc<ObservedObject>)> {
+    pub(crate) fn objects_of_kind(&self, kind: ObjectKind) -> Vec<(ObjectRef, Arc<ObservedObject>)> {
         let objects = self.objects.read();
         let of_kind = objects.kinds.get(&kind).into_iter().flatten();
         of_kind.map(|(object, seen)| (object.clone(), Arc::clone(seen))).collect()
     }
 
     /// All objects, in no order.
-    pub fn all(&self) -> Vec<(ObjectRef, Arc<ObservedObject>)> {
+    pub(crate) fn objects(&self) -> Vec<(ObjectRef, Arc<ObservedObject>)> {
         let objects = self.objects.read();
         objects.kinds.values().flatten().map(|(object, seen)| (object.clone(), Arc::clone(seen))).collect()
     }
@@ -130,7 +130,7 @@ impl ObjectsView {
 
     /// Takes the existing objects that were added or changed since the last call. All clones share the set, so only one
     /// reader may call this.
-    pub fn take_news(&self) -> HashSet<ObjectRef> {
+    pub(crate) fn take_changed(&self) -> HashSet<ObjectRef> {
         std::mem::take(&mut self.objects.write().pending)
     }
 
@@ -256,23 +256,23 @@ mod tests {
         writer.put(&route, Some(ObservedObject::new(&object, false)));
         assert!(!view.is_complete(), "half of a cluster is no view of it");
         writer.complete();
-        let seen = view.get(&route).unwrap();
+        let seen = view.observed(&route).unwrap();
         assert_eq!((seen.uid.as_str(), seen.resource_version.as_str(), seen.generation), ("u", "7", 2));
         assert_eq!((seen.status(), seen.object()), (json!({"parents": []}), Value::Null));
 
-        assert_eq!(view.take_news(), HashSet::from([route.clone()]));
+        assert_eq!(view.take_changed(), HashSet::from([route.clone()]));
         let before = *view.changed().borrow();
         writer.put(&route, Some(ObservedObject::new(&object, false)));
         assert_eq!(*view.changed().borrow(), before, "nothing changed");
-        assert!(view.take_news().is_empty());
+        assert!(view.take_changed().is_empty());
         writer.put(&route, Some(ObservedObject::new(&object, true)));
         assert!(*view.changed().borrow() > before);
-        assert_eq!(view.of_kind(ObjectKind::HttpRoute)[0].1.object(), object);
-        assert_eq!(view.get(&route).unwrap().status(), json!({"parents": []}));
+        assert_eq!(view.objects_of_kind(ObjectKind::HttpRoute)[0].1.object(), object);
+        assert_eq!(view.observed(&route).unwrap().status(), json!({"parents": []}));
 
         writer.put(&route, None);
-        assert!(view.get(&route).is_none() && view.is_complete());
-        assert!(view.take_news().is_empty(), "nothing is kept of what is gone");
+        assert!(view.observed(&route).is_none() && view.is_complete());
+        assert!(view.take_changed().is_empty(), "nothing is kept of what is gone");
         assert!(!view.changed_for_addresses().has_changed().unwrap());
         writer.put(&ObjectRef::new(ObjectKind::Gateway, "shop", "web"), Some(ObservedObject::default()));
         assert!(view.changed_for_addresses().has_changed().unwrap());

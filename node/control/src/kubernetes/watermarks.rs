@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use meshgate_core::intent::ObjectKind;
+use meshgate_core::object::ObjectKind;
 
 /// The newest `resourceVersion` read of each kind. Serialized as `Service=17,HTTPRoute=41`.
 #[derive(Debug, Default)]

@@ -7,14 +7,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meshgate_api::Batch;
-use meshgate_core::compile::ObjectChange;
-use meshgate_core::intent::{GatewayParameters, Meta, Object, ObjectKind, ObjectRef, Spec};
-use meshgate_core::snapshot::{ClassDefault, ExtendedChange, ExtendedResource, Extensions, Key, Kind, Resource};
+use meshgate_api::manifests::Batch;
+use meshgate_core::object::{GatewayParameters, Meta, Object, ObjectChange, ObjectKind, ObjectRef, Spec};
+use meshgate_core::resource::Resource;
+use meshgate_core::snapshot::{ClassDefault, Key, Kind};
 use meshgate_wire::Snapshot;
 
-use super::extended;
-use crate::compat::class_defaults;
+use super::resource;
+use crate::older_versions::class_defaults;
+use crate::publish::PendingChange;
 
 /// The default policies of GatewayParameters, and the placeholders that the compiler has for them.
 #[derive(Debug, Default)]
@@ -44,8 +45,8 @@ fn name_in(parameters: &ObjectRef, policy: &Key) -> String {
 
 fn parameters_of_class(object: &Object) -> Option<ObjectRef> {
     match &object.spec {
-        Spec::GatewayClass(class) => class.parameters.as_ref()?.intended_parameters(""),
-        Spec::IngressClass(class) => class.parameters.as_ref()?.intended_parameters(""),
+        Spec::GatewayClass(class) => class.parameters.as_ref()?.intended_parameters_object(""),
+        Spec::IngressClass(class) => class.parameters.as_ref()?.intended_parameters_object(""),
         _ => None,
     }
 }
@@ -85,8 +86,10 @@ impl DefaultPolicies {
     /// Recovers from `published` the policies of the classes whose parameters are not in the first read of a term.
     pub(super) fn published(first_read: &Batch, published: &Snapshot) -> DefaultPolicies {
         let objects = || first_read.changes.iter().filter_map(|(_, now)| now.as_ref());
-        let record = extended(published, &record_key())
-            .map(|resource| resource.extensions().map(|it| it.class_defaults.clone()).unwrap_or_default());
+        let record = resource(published, &record_key()).map(|record| match record {
+            Resource::ClassDefaults(defaults) => defaults,
+            _ => Vec::new(),
+        });
         let lost = objects().filter_map(|class| {
             let parameters = parameters_of_class(class).filter(|name| objects().all(|it| it.meta.object != *name))?;
             let policy = match &record {
@@ -103,24 +106,20 @@ impl DefaultPolicies {
 
     /// The record to publish, if it has changed. A mesh has one from its first default policy on, even if that is a
     /// Gateway's own: an empty record says that no class has one.
-    pub(super) fn take_record(&mut self) -> Option<ExtendedChange> {
+    pub(super) fn take_record(&mut self) -> Option<PendingChange> {
         if self.record.is_none() && self.current.values().all(Option::is_none) && self.lost.is_empty() {
             return None;
         }
-        let mut extensions = Extensions::default();
+        let mut defaults = Vec::new();
         for (class, parameters) in &self.classes {
             let Some(policy) = self.policy_of(parameters) else { continue };
-            extensions.class_defaults.push(ClassDefault::new(
-                name_in_record(class),
-                parameters.name.to_string(),
-                policy,
-            ));
+            defaults.push(ClassDefault::new(name_in_record(class), parameters.name.to_string(), policy));
         }
-        if self.record.as_ref() == Some(&extensions.class_defaults) {
+        if self.record.as_ref() == Some(&defaults) {
             return None;
         }
-        self.record = Some(extensions.class_defaults.clone());
-        Some((record_key(), Some(ExtendedResource::new(Resource::Unknown, extensions))))
+        self.record = Some(defaults.clone());
+        Some((record_key(), Some(Resource::ClassDefaults(defaults))))
     }
 
     fn policy_of(&self, parameters: &ObjectRef) -> Option<Key> {
@@ -159,10 +158,9 @@ impl DefaultPolicies {
             }
             self.substituted.remove(name);
             let before = self.current.remove(name).flatten();
-            if let Some(Object { meta, spec: Spec::GatewayParameters(parameters) }) = now {
+            if let Some(Object { spec: Spec::GatewayParameters(parameters), .. }) = now {
                 self.lost.remove(name);
-                let closed =
-                    meta.extensions().confines_gateways().then(|| GatewayParameters::UNKNOWN_POLICY.to_owned());
+                let closed = parameters.confines_gateways().then(|| GatewayParameters::UNKNOWN_POLICY.to_owned());
                 self.current.insert(name.clone(), closed.or_else(|| parameters.default_policy.clone()));
             } else {
                 self.lost.extend(before.map(|policy| (name.clone(), policy)));
@@ -188,8 +186,8 @@ impl DefaultPolicies {
 }
 
 fn placeholder(name: &ObjectRef, policy: &str) -> Object {
-    let default_policy = Some(policy.to_owned());
-    let parameters = GatewayParameters { default_policy, is_placeholder: true, ..GatewayParameters::default() };
-    let meta = Meta { object: name.clone(), generation: 0, created: None, labels: BTreeMap::new() };
-    Object { meta, spec: Spec::GatewayParameters(parameters) }
+    let mut parameters = GatewayParameters::default();
+    parameters.default_policy = Some(policy.to_owned());
+    parameters.is_placeholder = true;
+    Object::new(Meta::new(name.clone()), Spec::GatewayParameters(Box::new(parameters)))
 }

@@ -7,16 +7,16 @@
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use meshgate_api::Batch;
-use meshgate_core::compile::{ObjectChange, restore_certificates};
-use meshgate_core::intent::{
-    Ingress, IngressOptions, IngressTls, Meta, Object, ObjectKind, ObjectRef, RestoredEffects, Spec,
-};
-use meshgate_core::snapshot::{HostPattern, Key, Kind, PathMatch, Resource, Route, Rule, TlsHost};
+use meshgate_api::manifests::Batch;
+use meshgate_core::compile::restore_from_published;
+use meshgate_core::intent::{IngressTls, RestoredEffects};
+use meshgate_core::object::{Ingress, Meta, Object, ObjectChange, ObjectKind, ObjectRef, Spec};
+use meshgate_core::resource::{Resource, Route};
+use meshgate_core::snapshot::{HostPattern, Key, Kind, PathMatch, Rule, TlsHost};
 use meshgate_wire::Snapshot;
 
 use super::resource;
-use crate::status_store::{object, resource_key};
+use crate::status_store::{key_of, object_of};
 
 /// A certificate that was published for a host of an IngressClass.
 struct PublishedCertificate {
@@ -43,7 +43,7 @@ impl RetainedSecrets {
     /// Retains the Secrets of one more placeholder.
     pub(super) fn keep_for(&mut self, stand_in: &Object, published: &Snapshot) {
         for object in
-            stand_in.refers_to().iter().filter_map(|name| restore_certificates(name, |key| resource(published, key)))
+            stand_in.refers_to().iter().filter_map(|name| restore_from_published(name, |key| resource(published, key)))
         {
             let secret = self.0.entry(object.meta.object.clone());
             let secret = secret.or_insert(RetainedSecret { object, is_read: None, ingresses: BTreeSet::new() });
@@ -82,7 +82,7 @@ impl RetainedSecrets {
 /// Builds placeholders for the rejected Ingresses that were being served.
 pub(super) fn placeholders(batch: &Batch, published: &Snapshot) -> Vec<Object> {
     let refused = batch.refused.iter().filter(|name| name.kind == ObjectKind::Ingress);
-    let served = |name| match resource(published, &resource_key(name)?)? {
+    let served = |name| match resource(published, &key_of(name)?)? {
         Resource::Route(route) => Some((name, route)),
         _ => None,
     };
@@ -127,7 +127,7 @@ fn open_sites<'s>(published: &'s Snapshot, refused: &BTreeSet<ObjectRef>) -> BTr
         |rule: &Rule| rule.host == Some(HostPattern::Any) && rule.matches.iter().any(|one| is_root(&one.path));
     let serves = |rule: &&Rule| !may_be_host_wide(rule) && !rule.backends.is_empty() && !is_default(rule);
     let mut open = BTreeSet::new();
-    let is_read = |key: &&Key| key.kind == Kind::Ingress && object(key).is_some_and(|name| !refused.contains(&name));
+    let is_read = |key: &&Key| key.kind == Kind::Ingress && object_of(key).is_some_and(|name| !refused.contains(&name));
     for key in published.iter().map(|(key, _)| key).filter(is_read) {
         let Some(Resource::Route(route)) = resource(published, key) else { continue };
         open.extend(route.rules.iter().filter(serves).filter_map(|rule| site(&key.namespace, &route, rule)));
@@ -146,7 +146,7 @@ fn claims(object: &Object) -> Vec<(&str, HostPattern)> {
 fn published_certificates(published: &Snapshot) -> Vec<PublishedCertificate> {
     let mut all = Vec::new();
     let mut add = |gateway: &Key, host: &HostPattern, certificates: &[Key]| {
-        let secrets = certificates.iter().filter_map(object);
+        let secrets = certificates.iter().filter_map(object_of);
         all.extend(secrets.map(|secret| PublishedCertificate { gateway: gateway.clone(), host: host.clone(), secret }));
     };
     let of_classes = |key: &&Key| key.kind == Kind::TlsHost || key.kind == Kind::Gateway && key.namespace.is_empty();
@@ -189,13 +189,11 @@ fn placeholder<'s>(
         aliases: Vec::new(),
         secret: Some(shown.secret.name.to_string()),
     };
-    let ingress = Ingress {
-        class: Some(route.attachments.first()?.gateway.name.to_string()),
-        default_backend: None,
-        paths: Vec::new(),
-        tls: own.map(entry).collect(),
-        options: Box::new(IngressOptions { recalled: Some(recalled), ..IngressOptions::default() }),
-    };
-    let meta = Meta { object: name.clone(), generation: 0, created: route.created, labels: BTreeMap::new() };
-    Some(Object { meta, spec: Spec::Ingress(ingress) })
+    let mut ingress = Ingress::default();
+    ingress.class = Some(route.attachments.first()?.gateway.name.to_string());
+    ingress.tls = own.map(entry).collect();
+    ingress.options.recalled = Some(recalled);
+    let mut meta = Meta::new(name.clone());
+    meta.created = route.created;
+    Some(Object::new(meta, Spec::Ingress(ingress)))
 }

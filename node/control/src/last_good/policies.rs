@@ -2,16 +2,15 @@
 //!
 //! Without this, a policy for a rejected object would be accepted while the object's retained version stayed open.
 
-use meshgate_core::compile::ObjectChange;
-use meshgate_core::intent::{Meta, ObjectKind, ObjectRef, Spec};
-use meshgate_core::snapshot::{
-    ExtendedChange, ExtendedResource, Key, Kind, PolicyBinding, PolicyScope, Resource, feature,
-};
+use meshgate_core::object::{Meta, ObjectChange, ObjectKind, ObjectRef, Spec};
+use meshgate_core::resource::Resource;
+use meshgate_core::snapshot::{Key, Kind, PolicyBinding, PolicyScope, feature};
 use meshgate_wire::Snapshot;
 
-use super::{LastGood, extended};
-use crate::compat::rollback::restricts;
-use crate::status_store::resource_key;
+use super::{LastGood, resource};
+use crate::older_versions::rollback::restricts;
+use crate::publish::PendingChange;
+use crate::status_store::key_of;
 
 /// A policy's claim on a retained resource.
 pub(crate) struct RetainedTarget {
@@ -26,22 +25,24 @@ impl LastGood {
         let mut found = Vec::new();
         for (object, now) in changes.iter().filter(|_| !self.resources.is_empty()) {
             let Some(Spec::RoutePolicy(policy)) = now.as_ref().map(|now| &now.spec) else { continue };
-            let Some(declared) = now.as_ref().filter(|now| restricts(now)) else { continue };
+            if !restricts(policy) {
+                continue;
+            }
             let key_of_policy = Key::new(Kind::RoutePolicy, &object.namespace, &object.name);
-            for selector in declared.meta.extensions().selectors {
+            for selector in &policy.selectors {
                 // An object whose labels cannot be read may be meant.
                 let is_selected = |(name, meta): &(&ObjectRef, &Option<Meta>)| {
                     name.namespace == object.namespace
-                        && meta.as_ref().map_or(selector.kind() == Some(name.kind), |meta| selector.selects(meta))
+                        && meta.as_ref().map_or(selector.kind == name.kind, |meta| selector.selects(meta))
                 };
-                let selected = self.rejected.iter().filter(is_selected).filter_map(|(name, _)| resource_key(name));
+                let selected = self.rejected.iter().filter(is_selected).filter_map(|(name, _)| key_of(name));
                 let target = |target| RetainedTarget { policy: key_of_policy.clone(), target, section: None };
                 found.extend(selected.filter(|key| self.has(key)).map(target));
             }
             for target in &policy.targets {
                 let kind =
                     ObjectKind::ALL.iter().find(|kind| kind.name() == target.kind && kind.group() == target.group);
-                let key = kind.and_then(|kind| resource_key(&ObjectRef::new(*kind, &object.namespace, &target.name)));
+                let key = kind.and_then(|kind| key_of(&ObjectRef::new(*kind, &object.namespace, &target.name)));
                 found.extend(key.filter(|key| self.has(key)).map(|key| RetainedTarget {
                     policy: key_of_policy.clone(),
                     target: key,
@@ -56,9 +57,9 @@ impl LastGood {
 impl RetainedTarget {
     /// Adds the binding to the target's version in `resources`, or else to its published one. It is never removed, so
     /// if the policy is deleted, the target responds with 500 until its own object is valid again.
-    pub(crate) fn bind(self, resources: &mut Vec<ExtendedChange>, published: &Snapshot) {
+    pub(crate) fn bind(self, resources: &mut Vec<PendingChange>, published: &Snapshot) {
         if !resources.iter().any(|(key, _)| *key == self.target) {
-            resources.extend(extended(published, &self.target).map(|before| (self.target.clone(), Some(before))));
+            resources.extend(resource(published, &self.target).map(|before| (self.target.clone(), Some(before))));
         }
         let section = self.section.as_deref().filter(|_| self.target.kind != Kind::Ingress);
         let add = |bindings: &mut Vec<PolicyBinding>, scope| {
@@ -68,7 +69,7 @@ impl RetainedTarget {
             }
         };
         let target = resources.iter_mut().find(|(key, _)| *key == self.target).and_then(|(_, now)| now.as_mut());
-        match target.map(ExtendedResource::resource_mut) {
+        match target {
             Some(Resource::Gateway(gateway)) => {
                 // A listener that only the rejected version names may be any of the retained ones.
                 let section = section.filter(|name| gateway.listeners.iter().any(|listener| listener.name == *name));

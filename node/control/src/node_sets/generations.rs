@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use meshgate_api::parse_duration;
 use meshgate_core::compile::codes;
-use meshgate_core::intent::Finding;
+use meshgate_core::object::Finding;
 use meshgate_core::snapshot::KeyGenerations;
 use tracing::info;
 
@@ -145,6 +145,6 @@ impl Generations {
             ),
             Some(_) => return None,
         };
-        Some(codes::KEY_GENERATION_INVALID.finding(message))
+        Some(codes::KEY_GENERATION_INVALID.without_object(message))
     }
 }

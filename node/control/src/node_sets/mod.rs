@@ -14,13 +14,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meshgate_core::compile::{RouteSocket, codes};
-use meshgate_core::intent::Finding;
+use meshgate_core::object::Finding;
+use meshgate_core::resource::Resource;
 use meshgate_core::session;
-use meshgate_core::snapshot::{
-    Certificate, ExtendedResource, Extensions, Key, Kind, NodeSelector, NodeSet, Resource, SnapshotId, feature,
-};
+use meshgate_core::snapshot::{Certificate, Key, Kind, NodeSelector, NodeSet, SnapshotId, feature};
 use meshgate_identity::KeyHash;
-use meshgate_wire::{Snapshot, decode_extended};
+use meshgate_wire::{Snapshot, decode_resource};
 
 use self::generations::Generations;
 pub use self::key_source::SealingKeySource;
@@ -71,7 +70,10 @@ impl<'a> NodeSets<'a> {
     /// Continues from what the previous leader published.
     pub(crate) fn resume(config: &'a ReconcileConfig, source: Option<SealingKeySource>, published: &Snapshot) -> Self {
         let sets = decoded(published, |key| key.kind == Kind::NODE_SET);
-        let sets = sets.filter_map(|(_, resource)| resource.extensions()?.node_set.as_deref().cloned());
+        let sets = sets.filter_map(|(_, resource)| match resource {
+            Resource::NodeSet(set) => Some(Arc::unwrap_or_clone(set)),
+            _ => None,
+        });
         let sets = BTreeMap::from_iter(sets.map(|set| (set.selector.clone(), set)));
         let drain = if matches!(config.source, SourceConfig::Kubernetes(_)) { CLUSTER_DRAIN } else { DIRECTORY_DRAIN };
         let mut membership = Membership::resume(sets.values(), drain);
@@ -148,7 +150,7 @@ impl<'a> NodeSets<'a> {
             && (shared_before != Some(key_hash) || pending.contains_key(&session::sealing_key()))
         {
             let name = Certificate { chain: Vec::new(), key_hash, dns_names: Vec::new(), not_after: i64::MAX };
-            pending.insert(session::sealing_key(), Some(Resource::Certificate(name).into()));
+            pending.insert(session::sealing_key(), Some(Resource::Certificate(name)));
         }
         self.secrets.seal(&self.membership, &self.keys, &self.generations.state.current, pending);
     }
@@ -169,9 +171,7 @@ impl<'a> NodeSets<'a> {
             set.keys = self.generations.in_use().map_while(|name| self.keys.offer(selector, name)).collect();
             self.offered.extend(&set.keys);
             if self.sets.get(selector) != Some(&*set) {
-                let mut extensions = Extensions::default();
-                extensions.node_set = Some(Arc::new(set.clone()));
-                pending.insert(resource_key(selector), Some(ExtendedResource::new(Resource::Unknown, extensions)));
+                pending.insert(resource_key(selector), Some(Resource::NodeSet(Arc::new(set.clone()))));
             }
         }
         self.keys.store.give_out(&[], &withdrawn);
@@ -208,7 +208,7 @@ impl<'a> NodeSets<'a> {
         let named = Vec::from_iter(older.iter().take(MAX_NAMED_PEERS).map(String::as_str)).join(", ");
         let more = if older.len() > MAX_NAMED_PEERS { " and others" } else { "" };
         (!older.is_empty()).then(|| {
-            codes::KEYS_UNSCOPED.finding(format!(
+            codes::KEYS_UNSCOPED.without_object(format!(
                 "peers of an older version give their keys to any node, and know neither nodeSelector nor grace \
                  periods; upgrade {named}{more}"
             ))
@@ -222,13 +222,14 @@ impl<'a> NodeSets<'a> {
     }
 }
 
-fn decoded(published: &Snapshot, is_wanted: impl Fn(&Key) -> bool) -> impl Iterator<Item = (&Key, ExtendedResource)> {
+fn decoded(published: &Snapshot, is_wanted: impl Fn(&Key) -> bool) -> impl Iterator<Item = (&Key, Resource)> {
     let wanted = published.iter().filter(move |(key, _)| is_wanted(key));
-    wanted.filter_map(|(key, leaf)| Some((key, decode_extended(key.kind, &leaf.value).ok()?)))
+    wanted.filter_map(|(key, leaf)| Some((key, decode_resource(key.kind, &leaf.value).ok()?)))
 }
 
-fn selector_of(gateway: &ExtendedResource) -> NodeSelector {
-    gateway.extensions().and_then(|it| it.node_selector.clone()).unwrap_or_default()
+fn selector_of(resource: &Resource) -> NodeSelector {
+    let Resource::Gateway(gateway) = resource else { return NodeSelector::default() };
+    gateway.options.node_selector.clone().unwrap_or_default()
 }
 
 fn resource_key(selector: &NodeSelector) -> Key {

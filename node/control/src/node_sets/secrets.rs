@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use meshgate_core::snapshot::{ExtendedResource, Key, Kind, ListenerFilter, NodeSelector, Resource, SecretValue};
+use meshgate_core::resource::Resource;
+use meshgate_core::snapshot::{Key, Kind, ListenerFilter, NodeSelector, SecretValue};
 
 use super::keys::SealingKeys;
 use super::membership::Membership;
@@ -17,7 +18,7 @@ struct Use {
 
 /// A resource that has secrets.
 struct Holder {
-    plain: ExtendedResource,
+    plain: Resource,
     /// The sets for which it was last sealed.
     readers: BTreeSet<NodeSelector>,
     /// `None` until this version is sealed.
@@ -43,21 +44,16 @@ pub(super) fn may_concern(kind: Kind) -> bool {
 
 impl Secrets {
     /// Takes in a changed resource. One that is retained from the snapshot has sealed secrets, which `open` decrypts.
-    pub(super) fn put(
-        &mut self,
-        key: &Key,
-        resource: Option<&mut ExtendedResource>,
-        open: impl Fn(&[u8]) -> Option<Vec<u8>>,
-    ) {
+    pub(super) fn put(&mut self, key: &Key, resource: Option<&mut Resource>, open: impl Fn(&[u8]) -> Option<Vec<u8>>) {
         let readers = self.holders.remove(key).map(|before| before.readers).unwrap_or_default();
         let Some(resource) = resource else { return self.set_uses(key, BTreeSet::new()) };
-        let has_secrets = !resource.resource_mut().secrets_mut().is_empty();
-        self.set_uses(key, uses(key, resource.resource(), has_secrets));
+        let has_secrets = !resource.secrets_mut().is_empty();
+        self.set_uses(key, uses(key, resource, has_secrets));
         if !has_secrets {
             return;
         }
         let mut plain = resource.clone();
-        for secret in plain.resource_mut().secrets_mut() {
+        for secret in plain.secrets_mut() {
             if let SecretValue::Sealed(sealed) = secret
                 && let Some(bytes) = open(sealed)
             {
@@ -109,7 +105,7 @@ impl Secrets {
                 continue;
             }
             let mut resource = holder.plain.clone();
-            for secret in resource.resource_mut().secrets_mut() {
+            for secret in resource.secrets_mut() {
                 if let SecretValue::Plain(bytes) = secret {
                     let sealed = keys.seal(&readers, generation, std::mem::take(bytes));
                     *secret = SecretValue::Sealed(sealed.unwrap_or_default());

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use meshgate_core::compile::{Condition, ObjectStatus, codes};
-use meshgate_core::intent::{Finding, ObjectKind, ObjectRef};
+use meshgate_core::compile::{Condition, codes};
+use meshgate_core::object::{Finding, ObjectKind, ObjectRef, ObjectStatus};
 use meshgate_core::snapshot::{Key, NodeSelector};
 
 use crate::placement::Placement;
@@ -58,8 +58,9 @@ impl Unserved {
     pub(super) fn findings(&self) -> impl Iterator<Item = Finding> {
         self.causes.iter().map(|(key, cause)| {
             let kind = if key.namespace.is_empty() { ObjectKind::IngressClass } else { ObjectKind::Gateway };
-            let object = Some(ObjectRef::new(kind, &key.namespace, &key.name));
-            Finding { object, ..codes::NO_NODE_SELECTED.finding(cause) }
+            let mut finding = codes::NO_NODE_SELECTED.without_object(cause);
+            finding.object = Some(ObjectRef::new(kind, &key.namespace, &key.name));
+            finding
         })
     }
 

@@ -7,7 +7,7 @@ use super::replies::direct_response;
 use super::{any_of, exemption};
 use crate::credential::Reserved;
 use crate::local_reply::{CLIENT_DENIED, NOT_EXEMPT, RULE_BROKEN, TRACE_DENIED};
-use crate::snapshot::{AccessMethod, AccessRules, DirectResponse, ErrorPages, Extensions, Filter, PolicyScope};
+use crate::snapshot::{AccessMethod, AccessRules, DirectResponse, ErrorPages, Filter, PolicyScope};
 use crate::table::{AppliedPolicy, Matched, Table};
 
 /// Which steps of a plan run.
@@ -150,7 +150,7 @@ impl<'t> Run<'t> {
     fn access(&self, owner: Owner) -> &'t AccessRules {
         match (owner, &self.context.matched.action.policies) {
             (Owner::Policy(index), Some(policies)) => policies.access(index),
-            _ => &Extensions::none().access,
+            _ => AccessRules::none(),
         }
     }
 

@@ -7,6 +7,7 @@ use http::request;
 
 use super::*;
 use crate::evaluate;
+use crate::resource::{Gateway, Resource, Route, RoutePolicy};
 use crate::sanitize::{self, Canonical, Connection};
 use crate::snapshot::*;
 use crate::table::{Decision, Matched, RequestHead, Table};
@@ -80,23 +81,15 @@ fn table(policies: &[Filter], filters: &[Filter]) -> Table {
         hostname: HostPattern::Any,
         ..TlsHost::listener()
     };
-    let gateway = Gateway {
-        generation: 1,
-        address: GatewayAddress::Loopback(1),
-        listeners: vec![listener],
-        tls_hosts: false,
-        client_certificate: None,
-        parameters: Parameters::default(),
-    };
+    let gateway = Box::new(Gateway::new(GatewayAddress::Loopback(1), vec![listener]));
     let hosts = vec![RouteHost { served: HostPattern::Any, declared: HostPattern::Any }];
     let binding = |index| PolicyBinding { policy: policy_key(index), scope: PolicyScope::Route };
     let route = Route {
         generation: 1,
-        created: None,
         attachments: vec![Attachment { gateway: gateway_key(), listener: "http".into(), hosts }],
         rules: vec![Rule { filters: filters.to_vec(), ..Rule::catch_all(target()) }],
-        needs: Default::default(),
         policies: (0..policies.len()).map(binding).collect(),
+        ..Route::default()
     };
     let mut resources = vec![
         (gateway_key(), Arc::new(Resource::Gateway(gateway))),
@@ -106,7 +99,8 @@ fn table(policies: &[Filter], filters: &[Filter]) -> Table {
         let policy = RoutePolicy { filters: vec![filter.clone()], ..RoutePolicy::default() };
         resources.push((policy_key(index), Arc::new(Resource::RoutePolicy(Arc::new(policy)))));
     }
-    Table::build(SnapshotId::default(), resources.iter().map(|(key, resource)| (key, resource))).0
+    let changes = Vec::from_iter(resources.into_iter().map(|(key, resource)| (key, Some(resource))));
+    Table::default().apply(SnapshotId::default(), &changes).0
 }
 
 fn rule(table: &Table) -> Matched<'_> {

@@ -32,26 +32,25 @@ mod world;
 
 #[doc(hidden)]
 pub use crate::compat::compile::*;
-pub use diagnostics::status::{Condition, ListenerStatus, ObjectStatus, ParentStatus};
+pub use crate::object::status::{Condition, ParentStatus, Routability, ServiceRequirements};
 pub use diagnostics::{code_groups, codes};
 pub use gateway::features;
-pub use gateway::listeners::served_name;
+pub use gateway::listeners::served_listener_name;
 pub use incremental::compiler::Compiler;
 pub use incremental::compiler::details::{ObjectDetail, reference};
 pub use incremental::compiler::policy_summary::PolicySummary;
 pub use incremental::compiler::serving::RouteSocket;
-pub use ingress_class::older_peers::is_for_older_peers;
-pub use objects::certificates::restore_certificates;
+pub use objects::certificates::restore_from_published;
 pub use policy::foreign::{ForeignPolicies, PolicyScopes};
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use crate::intent::{Finding, Infrastructure, Object, ObjectRef, ObjectRejection, ServiceParameters};
+use crate::object::{Finding, ObjectRef};
+use crate::resource::Resource;
 use crate::sanitize::Cidr;
-use crate::snapshot::{GatewayAddress, Key, Resource};
+use crate::snapshot::{GatewayAddress, Key};
 
 /// The annotation of the CA's Secret that names the generation of the sealing keys.
 pub const KEY_GENERATION_ANNOTATION: &str = "meshgate.dev/key-generation";
@@ -138,48 +137,16 @@ pub const TARGET_PORTS: RangeInclusive<u16> = 20_000..=29_999;
 /// Previous allocations of Gateway addresses. They are an input, so that compilation needs no hidden state.
 pub type Allocations = BTreeMap<Key, GatewayAddress>;
 
-/// A change of one object: new or changed (`Some`), or gone (`None`).
-pub type ObjectChange = (ObjectRef, Option<Object>);
-
-/// An object's current version is rejected (`Some`), or no longer rejected (`None`).
-pub type RejectionChange = (ObjectRef, Option<ObjectRejection>);
-
-/// The differences that one call of [`Compiler::apply`] made. The first call returns the complete state; a caller that
+/// The differences that one call of [`Compiler::compile`] made. The first call returns the complete state; a caller that
 /// needs it later must accumulate the differences.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Compiled {
+#[non_exhaustive]
+pub struct Compilation {
     /// Resources that are new or different (`Some`) or gone (`None`), sorted by key.
     pub resources: Vec<(Key, Option<Resource>)>,
     /// The objects whose findings changed, each with all of its current findings. Both levels are sorted, and every
     /// finding names its object.
     pub findings: Vec<(ObjectRef, Vec<Finding>)>,
     /// The objects whose status changed (`Some`) or was removed (`None`), sorted.
-    pub statuses: Vec<(ObjectRef, Option<Arc<ObjectStatus>>)>,
-}
-
-/// A Gateway's requirements for the Service that is created for it.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ServiceRequirements {
-    /// Labels and annotations.
-    pub infrastructure: Infrastructure,
-    /// The Service settings from its GatewayParameters.
-    pub service: ServiceParameters,
-    /// The requested addresses.
-    pub addresses: Vec<IpAddr>,
-    /// The requested routability.
-    pub reach: Routability,
-    /// Whether its parameters, or those of its class, do not resolve. The Service settings are then unknown.
-    pub unsettled: bool,
-}
-
-/// The requested `routability` of a Gateway's addresses.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Routability {
-    /// As the operator configured.
-    #[default]
-    Default,
-    /// From within the cluster only.
-    Cluster,
-    /// As the operator configured, plus a cluster-internal address.
-    Both,
+    pub statuses: Vec<(ObjectRef, Option<Arc<crate::object::ObjectStatus>>)>,
 }

@@ -7,7 +7,7 @@ use super::objects::attached::{PolicyEffect, not_found};
 use super::objects::store::Objects;
 use super::policy::backend_tls::BackendPolicies;
 use crate::collections::HashMap;
-use crate::intent::ObjectRef;
+use crate::object::ObjectRef;
 
 /// All objects, and the compiled state that routes and Ingresses depend on.
 #[derive(Debug, Default)]

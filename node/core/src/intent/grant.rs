@@ -1,6 +1,6 @@
 //! ReferenceGrants, as declared.
 
-use super::ObjectKind;
+use crate::object::{ObjectKind, ObjectRef};
 
 /// A ReferenceGrant: objects of `from` may refer to objects of `to` in the grant's namespace.
 #[derive(Clone, Debug, PartialEq)]
@@ -12,8 +12,13 @@ pub struct ReferenceGrant {
 }
 
 impl ReferenceGrant {
+    /// Returns whether the object `from` may refer to the object `to` in the grant's namespace.
+    pub fn allows_reference(&self, from: &ObjectRef, to: &ObjectRef) -> bool {
+        self.permits((from.kind, &from.namespace), (to.kind, &to.name))
+    }
+
     /// Returns whether objects of (kind, namespace) `from` may refer to (kind, name) `to` in the grant's namespace.
-    pub fn allows(&self, from: (ObjectKind, &str), to: (ObjectKind, &str)) -> bool {
+    pub(crate) fn permits(&self, from: (ObjectKind, &str), to: (ObjectKind, &str)) -> bool {
         let ((from_kind, from_namespace), (to_kind, to_name)) = (from, to);
         self.from.iter().any(|from| {
             from.group == from_kind.group() && from.kind == from_kind.name() && from.namespace == from_namespace

@@ -1,7 +1,7 @@
 //! Policies as declared.
 
 use super::ObjectReference;
-use crate::snapshot::{self, SubjectName};
+use crate::snapshot::SubjectName;
 
 /// A BackendTLSPolicy: the upstream TLS settings of a Service.
 #[derive(Clone, Debug, PartialEq)]
@@ -29,13 +29,4 @@ pub struct PolicyTarget {
     pub name: String,
     /// `sectionName`: the name of a Service port, a listener or a rule.
     pub section: Option<String>,
-}
-
-/// An AuthorizationPolicy: access rules for pods or Gateways in its namespace.
-#[derive(Clone, Debug, PartialEq)]
-pub struct AuthorizationPolicy {
-    /// The policy as peers evaluate it.
-    pub policy: snapshot::AuthorizationPolicy,
-    /// The reason why it cannot be enforced as declared. If set, the policy denies everything.
-    pub broken: Option<String>,
 }

@@ -1,5 +1,10 @@
 //! The public parts of Secrets, and ConfigMaps with CA certificates.
 
+use serde::{Deserialize, Serialize};
+
+use super::ObjectReference;
+use crate::object::ObjectKind;
+
 /// The public half of a TLS Secret. It is already validated: the chain parses and the key matches it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Certificate {
@@ -24,4 +29,24 @@ pub struct TrustBundle {
     pub certificates: Vec<Vec<u8>>,
     /// DER revocation lists from a Secret's `ca.crl`.
     pub revocations: Vec<Vec<u8>>,
+}
+
+/// An entry of a Secret.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct SecretKey {
+    namespace: Option<String>,
+    name: String,
+    pub(crate) key: String,
+}
+
+impl SecretKey {
+    /// An entry from its parts.
+    pub fn new(secret: ObjectReference, key: String) -> Self {
+        SecretKey { namespace: secret.namespace, name: secret.name, key }
+    }
+
+    pub(crate) fn secret(&self) -> ObjectReference {
+        let kind = ObjectKind::Secret.name().to_owned();
+        ObjectReference { group: String::new(), kind, namespace: self.namespace.clone(), name: self.name.clone() }
+    }
 }

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use super::{BackendRef, ObjectKind, ObjectRef, PortRef};
+use super::{BackendRef, PortRef};
+use crate::object::{ObjectKind, ObjectRef};
 use crate::snapshot::{Balancing, FailoverConditions, MirrorRequest, ResponseRewrite};
 
 /// How an Ingress uses its backends. `None` means not set, so that a class can supply a default.
@@ -55,7 +56,7 @@ impl UpstreamOptions {
     }
 
     /// The Services that these settings name, for an Ingress in the namespace `own`.
-    pub(super) fn services<'a>(&'a self, own: &'a str) -> impl Iterator<Item = ObjectRef> {
+    pub(crate) fn services<'a>(&'a self, own: &'a str) -> impl Iterator<Item = ObjectRef> {
         let mirror = self.mirror.as_ref().and_then(|mirror| cluster_service(&mirror.host));
         let named = self.default_backend.as_deref().map(|name| (own, name)).into_iter().chain(mirror);
         named.map(|(namespace, name)| ObjectRef::new(ObjectKind::Service, namespace, name))

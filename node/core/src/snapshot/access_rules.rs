@@ -1,5 +1,7 @@
 //! The parts of a RoutePolicy's restrictions that its released filters have no field for.
 
+use std::sync::LazyLock;
+
 use serde::{Deserialize, Serialize};
 
 /// Says to which requests a policy's filters apply and how they combine, and completes their settings.
@@ -25,6 +27,12 @@ pub struct AccessRules {
 }
 
 impl AccessRules {
+    /// The rules of a policy that sets none.
+    pub(crate) fn none() -> &'static AccessRules {
+        static NONE: LazyLock<AccessRules> = LazyLock::new(AccessRules::default);
+        &NONE
+    }
+
     /// Whether a peer that ignored these rules would admit more requests, or pass on a forged header.
     pub fn are_binding(&self) -> bool {
         !(self.claims.is_empty() && self.token_claims.is_empty() && self.login.claims.is_empty())

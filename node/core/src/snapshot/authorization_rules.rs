@@ -96,7 +96,15 @@ impl SourceMatch {
         }
     }
 
+    /// Stands for a kind of source that this version does not know. No namespace can have its name, so it names nobody.
+    fn unknown() -> Self {
+        SourceMatch::new(false, Some("(unknown)".to_owned()), None)
+    }
+
     fn released(&self) -> Option<AuthorizationSource> {
+        if *self == SourceMatch::unknown() {
+            return Some(AuthorizationSource::Unknown);
+        }
         let source = if self.is_gateway { AuthorizationSource::Gateway } else { AuthorizationSource::ServiceAccount };
         Some(source(self.namespace.clone()?, self.name.clone()))
     }
@@ -123,14 +131,12 @@ impl TrafficRule {
 impl From<&AuthorizationRule> for TrafficRule {
     fn from(AuthorizationRule { sources, ports, http }: &AuthorizationRule) -> Self {
         let source = |source: &AuthorizationSource| match source.clone() {
-            AuthorizationSource::ServiceAccount(namespace, name) => {
-                Some(SourceMatch::new(false, Some(namespace), name))
-            }
-            AuthorizationSource::Gateway(namespace, name) => Some(SourceMatch::new(true, Some(namespace), name)),
-            AuthorizationSource::Unknown => None,
+            AuthorizationSource::ServiceAccount(namespace, name) => SourceMatch::new(false, Some(namespace), name),
+            AuthorizationSource::Gateway(namespace, name) => SourceMatch::new(true, Some(namespace), name),
+            AuthorizationSource::Unknown => SourceMatch::unknown(),
         };
         TrafficRule {
-            sources: sources.as_ref().map(|all| all.iter().filter_map(source).collect()),
+            sources: sources.as_ref().map(|all| all.iter().map(source).collect()),
             ports: ports.clone(),
             http: http.as_deref().map(|http| Arc::new(http.into())),
             ..TrafficRule::default()

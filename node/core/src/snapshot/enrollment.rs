@@ -74,3 +74,16 @@ impl NamespaceMesh {
         self.starting.iter().find(|(name, _)| name == pod).map_or(self.mode, |(_, mode)| *mode)
     }
 }
+
+/// Whether a pod's namespace has a policy that only the pod network enforces.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ForeignPolicy {
+    /// It has none.
+    #[default]
+    Absent,
+    /// The leader cannot list them.
+    Unknown,
+    /// It has one.
+    Present,
+}

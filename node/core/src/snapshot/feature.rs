@@ -1,6 +1,6 @@
 //! The table of features: what one version of a peer can do and another cannot. Numbers are never reused.
 //!
-//! A resource lists the features that its reader must not ignore (see [`Route::needs`](super::Route::needs)), and each
+//! A resource lists the features that its reader must not ignore (see [`Route::needs`](crate::resource::Route::needs)), and each
 //! peer announces those that it supports in gossip.
 
 macro_rules! features {
@@ -45,7 +45,7 @@ features! {
     NEIGHBORS = 66;
     /// Requests of enrolled clients leave from the client if a [policy of the pod network](super::ForeignPolicy) applies.
     FOREIGN_POLICIES = 67;
-    /// The [binding settings](super::ExtendedSettings::are_binding) of a RoutePolicy.
+    /// The [binding settings](crate::resource::PolicySettings::are_binding) of a RoutePolicy.
     BINDING_SETTINGS = 68;
     /// DENY and the other [rules](super::AuthorizationRules) that released AuthorizationPolicies lack.
     AUTHORIZATION_RULES = 69;

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The extensions of an Ingress's route. None of them restricts access.
+/// The settings of an Ingress's route. None of them restricts access.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct IngressBehavior {

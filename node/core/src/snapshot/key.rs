@@ -8,13 +8,13 @@ use super::Frontend;
 /// The kind of a resource. Codes are part of the wire format and never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Kind {
-    /// A [`Gateway`](super::Gateway) (code 1).
+    /// A [`Gateway`](crate::resource::Gateway) (code 1).
     Gateway,
-    /// A [`Route`](super::Route) made from an HTTPRoute (code 2).
+    /// A [`Route`](crate::resource::Route) made from an HTTPRoute (code 2).
     HttpRoute,
-    /// A [`Route`](super::Route) made from an Ingress (code 3).
+    /// A [`Route`](crate::resource::Route) made from an Ingress (code 3).
     Ingress,
-    /// A [`Service`](super::Service) (code 4).
+    /// A [`Service`](crate::resource::Service) (code 4).
     Service,
     /// A [`Certificate`](super::Certificate) (code 5).
     Certificate,
@@ -24,24 +24,24 @@ pub enum Kind {
     TrustBundle,
     /// A [`TlsHost`](super::TlsHost) (code 8); see there for the format of its name.
     TlsHost,
-    /// A [`Route`](super::Route) made from a GRPCRoute (code 16).
+    /// A [`Route`](crate::resource::Route) made from a GRPCRoute (code 16).
     GrpcRoute,
-    /// A [`Route`](super::Route) made from a TLSRoute (code 20).
+    /// A [`Route`](crate::resource::Route) made from a TLSRoute (code 20).
     TlsRoute,
-    /// A [`Route`](super::Route) made from a TCPRoute (code 21).
+    /// A [`Route`](crate::resource::Route) made from a TCPRoute (code 21).
     TcpRoute,
-    /// A [`Route`](super::Route) made from a UDPRoute (code 22).
+    /// A [`Route`](crate::resource::Route) made from a UDPRoute (code 22).
     UdpRoute,
-    /// A [`Gateway`](super::Gateway) that represents a Service with attached routes (code 24). [`Frontend`] gives the
+    /// A [`Gateway`](crate::resource::Gateway) that represents a Service with attached routes (code 24). [`Frontend`] gives the
     /// format of its name.
     Frontend,
     /// The [`Labels`](super::Labels) of a namespace (code 32).
     Namespace,
     /// A [`NetworkPolicy`](super::NetworkPolicy) (code 33).
     NetworkPolicy,
-    /// An [`AuthorizationPolicy`](super::AuthorizationPolicy) (code 34).
+    /// An [`AuthorizationPolicy`](crate::resource::AuthorizationPolicy) (code 34).
     AuthorizationPolicy,
-    /// A [`RoutePolicy`](super::RoutePolicy) (code 35).
+    /// A [`RoutePolicy`](crate::resource::RoutePolicy) (code 35).
     RoutePolicy,
     /// A [`KeySet`](super::KeySet) (code 36), named after its [`KeySource`](super::KeySource).
     KeySet,
@@ -63,6 +63,26 @@ pub enum Root {
 }
 
 impl Kind {
+    /// The one resource with the [default policies of classes](super::ClassDefault). Its namespace and name are empty.
+    pub const CLASS_DEFAULTS: Kind = Kind::Other(37);
+    /// The address ranges: a resource for each node, by its name, and one without a name for Services.
+    pub const ADDRESS_PLAN: Kind = Kind::Other(38);
+    /// A resource for each node that has a zone, by its name.
+    pub const NODE: Kind = Kind::Other(39);
+    /// A resource for each node selector in use, by a hash of it.
+    pub const NODE_SET: Kind = Kind::Other(40);
+    /// The resources among which the [deleted Nodes](super::RemovedNode) are divided.
+    pub const REMOVED_NODES: Kind = Kind::Other(42);
+
+    /// Whether this version can read resources of this kind.
+    pub fn is_known(self) -> bool {
+        !matches!(self, Kind::Other(_))
+            || matches!(
+                self,
+                Kind::CLASS_DEFAULTS | Kind::ADDRESS_PLAN | Kind::NODE | Kind::NODE_SET | Kind::REMOVED_NODES
+            )
+    }
+
     /// The code on the wire.
     pub fn code(self) -> u16 {
         match self {
@@ -117,7 +137,7 @@ impl Kind {
         }
     }
 
-    /// Whether this is a [`Route`](super::Route) for opaque connections or datagrams.
+    /// Whether this is a [`Route`](crate::resource::Route) for opaque connections or datagrams.
     pub fn is_layer4(self) -> bool {
         matches!(self, Kind::TlsRoute | Kind::TcpRoute | Kind::UdpRoute)
     }
@@ -155,6 +175,11 @@ impl Kind {
             Kind::KeySet => "KeySet",
             Kind::NamespaceMesh => "NamespaceMesh",
             Kind::Workload => "Pod",
+            Kind::CLASS_DEFAULTS => "ClassDefaults",
+            Kind::ADDRESS_PLAN => "AddressPlan",
+            Kind::NODE => "Node",
+            Kind::NODE_SET => "NodeSet",
+            Kind::REMOVED_NODES => "RemovedNodes",
             Kind::Other(_) => "Unknown",
         }
     }

@@ -59,19 +59,6 @@ pub enum NetworkPort {
     Unknown,
 }
 
-/// An AuthorizationPolicy (`meshgate.dev`, after GEP-3779). Its namespace is that of its key.
-///
-/// Once any policy targets a pod or Gateway, only traffic that a rule of such a policy allows may reach it.
-#[derive(Clone, Debug, PartialEq)]
-pub struct AuthorizationPolicy {
-    /// The pods or Gateways that it protects.
-    pub target: AuthorizationTarget,
-    /// Traffic is allowed if any rule matches.
-    pub rules: Vec<AuthorizationRule>,
-    /// Audit mode: peers report what the policy would deny, and do not enforce it.
-    pub audit: bool,
-}
-
 /// The target of an AuthorizationPolicy, in the policy's own namespace.
 #[derive(Clone, Debug, PartialEq)]
 pub enum AuthorizationTarget {

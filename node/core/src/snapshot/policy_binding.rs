@@ -5,7 +5,7 @@ use super::Key;
 /// Applies a policy to a listener, a route or a rule. A peer that lacks the policy's resource responds with 500.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct PolicyBinding {
-    /// The key of the [`RoutePolicy`](super::RoutePolicy).
+    /// The key of the [`RoutePolicy`](crate::resource::RoutePolicy).
     pub policy: Key,
     /// What it is attached to.
     pub scope: PolicyScope,
@@ -26,4 +26,23 @@ pub enum PolicyScope {
     Route,
     /// The rule of a route with this index.
     Rule(u32),
+}
+
+/// The default policy of a GatewayClass or IngressClass.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ClassDefault {
+    /// The class, as `Kind/name`.
+    pub class: String,
+    /// The name of its GatewayParameters, which are in the policy's namespace.
+    pub parameters: String,
+    /// The policy.
+    pub policy: Key,
+}
+
+impl ClassDefault {
+    /// An entry from its parts.
+    pub fn new(class: String, parameters: String, policy: Key) -> Self {
+        ClassDefault { class, parameters, policy }
+    }
 }

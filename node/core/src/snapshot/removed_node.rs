@@ -36,11 +36,6 @@ impl RemovedNode {
     }
 }
 
-impl Kind {
-    /// The resources that have [`Extensions::removed_nodes`](super::Extensions::removed_nodes).
-    pub const REMOVED_NODES: Kind = Kind::Other(42);
-}
-
 fn shard_key(shard: u8) -> Key {
     Key::new(Kind::REMOVED_NODES, "", &shard.to_string())
 }

@@ -3,24 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{ExternalTarget, Filter, HostPattern, Key, PolicyBinding};
-
-/// A route: its attachments to listeners, and its rules.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Route {
-    /// Generation of the object it was made from.
-    pub generation: u64,
-    /// The creation time in Unix seconds, for precedence; `None` is treated as 0.
-    pub created: Option<i64>,
-    /// The listeners that accepted it, each with the hosts in common.
-    pub attachments: Vec<Attachment>,
-    /// Its rules, in declared order.
-    pub rules: Vec<Rule>,
-    /// Features that a peer needs to serve the route. A peer that lacks one responds with 500.
-    pub needs: Vec<u32>,
-    /// The RoutePolicies of the route and of its rules, from the lowest to the highest precedence.
-    pub policies: Vec<PolicyBinding>,
-}
+use super::{ExternalTarget, Filter, HostPattern, Key};
 
 /// A route on a listener.
 #[derive(Clone, Debug, PartialEq, Eq)]

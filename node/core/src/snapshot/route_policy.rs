@@ -1,4 +1,4 @@
-//! The RoutePolicy resource, and how listeners and routes refer to it.
+//! The parts of a RoutePolicy, and how listeners and routes refer to one.
 //!
 //! A policy is replicated once, however many routes it covers. Peers combine the policies of a rule when they build the
 //! table: restrictions add up, and the most specific value of each setting wins.
@@ -14,7 +14,7 @@ use super::{
 /// A secret in a resource. The leader encrypts it before it is published, as it does password files.
 pub type SecretValue = Passwords;
 
-/// A RoutePolicy with its references resolved.
+/// The part of a [RoutePolicy](crate::resource::RoutePolicy) that a table lends to requests.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct RoutePolicy {
     /// Generation of the object it was made from.
@@ -35,24 +35,7 @@ impl RoutePolicy {
 
     /// The sources of the key sets that the leader must fetch for it, including duplicates.
     pub fn key_sources(&self) -> Vec<&KeySource> {
-        fn remote(jwt: &Jwt) -> impl Iterator<Item = &KeySource> {
-            jwt.providers.iter().filter_map(|provider| match &provider.keys {
-                JwtKeys::Remote(source) => Some(source),
-                JwtKeys::Inline(_) => None,
-            })
-        }
-        let mut sources = Vec::new();
-        for filter in &self.filters {
-            match filter {
-                Filter::Jwt(jwt) => sources.extend(remote(jwt)),
-                Filter::Oidc(login) => {
-                    sources.push(&login.provider);
-                    sources.extend(login.bearer.as_deref().into_iter().flat_map(remote));
-                }
-                _ => {}
-            }
-        }
-        sources
+        key_sources(&self.filters)
     }
 }
 
@@ -131,4 +114,26 @@ pub enum ListenerFilter {
     ExternalAuth(Box<super::ExternalAuth>),
     /// `ExtensionRef`: the filters of this [`RoutePolicy`]. Its settings apply as those of a listener's policy.
     Policy(Key),
+}
+
+/// The sources of the key sets that the leader must fetch for these filters, including duplicates.
+pub(crate) fn key_sources(filters: &[Filter]) -> Vec<&KeySource> {
+    fn remote(jwt: &Jwt) -> impl Iterator<Item = &KeySource> {
+        jwt.providers.iter().filter_map(|provider| match &provider.keys {
+            JwtKeys::Remote(source) => Some(source),
+            JwtKeys::Inline(_) => None,
+        })
+    }
+    let mut sources = Vec::new();
+    for filter in filters {
+        match filter {
+            Filter::Jwt(jwt) => sources.extend(remote(jwt)),
+            Filter::Oidc(login) => {
+                sources.push(&login.provider);
+                sources.extend(login.bearer.as_deref().into_iter().flat_map(remote));
+            }
+            _ => {}
+        }
+    }
+    sources
 }

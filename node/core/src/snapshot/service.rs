@@ -5,25 +5,6 @@ use std::time::Duration;
 
 use super::{BackendTls, Key};
 
-/// A Service.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Service {
-    /// Its TCP ports.
-    pub ports: Vec<ServicePort>,
-    /// Its UDP ports.
-    pub udp: Vec<ServicePort>,
-    /// Session affinity.
-    pub affinity: SessionAffinity,
-    /// Which endpoints are preferred.
-    pub distribution: TrafficDistribution,
-    /// `internalTrafficPolicy: Local`: traffic from within the cluster stays on its node.
-    pub internal_local: bool,
-    /// Its `clusterIPs`; empty for a headless Service.
-    pub cluster_ips: Vec<IpAddr>,
-    /// The retry budget of an XBackendTrafficPolicy; `None` is the peer's default.
-    pub retry: Option<RetryConstraint>,
-}
-
 /// `trafficDistribution`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub enum TrafficDistribution {

@@ -8,21 +8,22 @@ use ipnet::IpNet;
 use super::Table;
 use super::address_claims::AddressClaims;
 use super::shared::SharedMap;
+use crate::resource::AddressPlan;
 use crate::sanitize::Cidr;
-use crate::snapshot::{Extensions, Key, Kind};
+use crate::snapshot::{Key, Kind};
 
 /// An index of the [`Kind::ADDRESS_PLAN`] resources.
 #[derive(Clone, Debug, Default)]
-pub(super) struct AddressPlan {
-    resources: SharedMap<Key, Arc<Extensions>>,
+pub(super) struct AddressPlans {
+    resources: SharedMap<Key, Arc<AddressPlan>>,
     ranges: AddressClaims<Key, (IpAddr, u8)>,
     contested: AddressClaims<Key>,
 }
 
-impl AddressPlan {
+impl AddressPlans {
     /// Adds, replaces or removes a resource.
-    pub(super) fn put(&mut self, key: &Key, now: Option<&Arc<Extensions>>) {
-        let prefixes = |of: &Extensions| Vec::from_iter(of.ranges.iter().map(Cidr::prefix));
+    pub(super) fn put(&mut self, key: &Key, now: Option<&Arc<AddressPlan>>) {
+        let prefixes = |of: &AddressPlan| Vec::from_iter(of.ranges.iter().map(Cidr::prefix));
         if let Some(before) = self.resources.set(key.clone(), now.cloned()) {
             self.ranges.remove(key, &prefixes(&before));
             self.contested.remove(key, &before.contested);
@@ -73,7 +74,7 @@ mod tests {
         let key = Key::new(Kind::ADDRESS_PLAN, "", "n1");
         let ranges = ["10.244.1.0/24", "fd00:1::/64"].map(|range| range.parse().unwrap()).into();
         let mut table = Table::default();
-        table.address_plan.put(&key, Some(&Arc::new(Extensions { ranges, ..Extensions::default() })));
+        table.address_plan.put(&key, Some(&Arc::new(AddressPlan { ranges, ..AddressPlan::default() })));
         for address in ["10.244.1.2", "10.244.1.254", "fd00:1::2"] {
             assert!(table.is_in_cluster_range(address.parse().unwrap()), "{address}");
         }

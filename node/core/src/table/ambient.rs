@@ -5,7 +5,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
 use super::Table;
-use crate::snapshot::{Key, Kind, MeshMode, NamespaceMesh, Resource, Transport};
+use crate::resource::Resource;
+use crate::snapshot::{Key, Kind, MeshMode, NamespaceMesh, Transport};
 
 /// The destinations whose traffic is captured in enrolled pods.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use super::policy_filters::{self, PolicyFilters};
 use super::settings::{MergedSettings, SettingsLayer};
+use crate::resource::RoutePolicy;
 use crate::snapshot::{
-    AccessRules, BackendSettings, Coding, CodingSettings, Compression, ErrorPage, Extensions, Filter, Key, PolicyScope,
-    ResponseDefaults, RoutePolicy, feature,
+    self, AccessRules, BackendSettings, Coding, CodingSettings, Compression, ErrorPage, Filter, Key, PolicyScope,
+    ResponseDefaults, feature,
 };
 use crate::template::Template;
 
@@ -31,14 +32,15 @@ pub struct AppliedPolicy {
     /// What it is attached to. The index of a rule is always 0, so that rules can share this value.
     pub scope: PolicyScope,
     /// The policy. One that this peer does not have is broken and empty.
-    pub policy: Arc<RoutePolicy>,
+    pub policy: Arc<snapshot::RoutePolicy>,
 }
 
 /// A policy among those that are combined.
 #[derive(Clone, Debug)]
 pub(super) struct Source {
     pub(super) applied: AppliedPolicy,
-    pub(super) extensions: Arc<Extensions>,
+    /// The whole policy, of which `applied` has a part.
+    pub(super) policy: Arc<RoutePolicy>,
     /// Whether its filters run with the rule. Those of a listener filter have run before routing.
     pub(super) runs: bool,
 }
@@ -59,9 +61,7 @@ impl Sources {
     pub(super) fn is_same(&self, other: &Sources) -> bool {
         let is_same = |(ours, theirs): (&Source, &Source)| {
             let (a, b) = (&ours.applied, &theirs.applied);
-            Arc::ptr_eq(&a.policy, &b.policy)
-                && Arc::ptr_eq(&ours.extensions, &theirs.extensions)
-                && (&a.key, a.scope, ours.runs) == (&b.key, b.scope, theirs.runs)
+            Arc::ptr_eq(&a.policy, &b.policy) && (&a.key, a.scope, ours.runs) == (&b.key, b.scope, theirs.runs)
         };
         (self.broken, self.opaque, self.policies.len()) == (other.broken, other.opaque, other.policies.len())
             && self.policies.iter().zip(&other.policies).all(is_same)
@@ -69,16 +69,15 @@ impl Sources {
 
     /// The policies whose settings apply, from the lowest to the highest precedence.
     fn settings(&self) -> impl DoubleEndedIterator<Item = SettingsLayer<'_>> {
-        self.policies.iter().filter(|_| !self.opaque).map(|source| SettingsLayer {
-            policy: &source.applied.key,
-            released: &source.applied.policy.settings,
-            extended: &source.extensions.settings,
-        })
+        self.policies
+            .iter()
+            .filter(|_| !self.opaque)
+            .map(|source| SettingsLayer { policy: &source.applied.key, settings: &source.policy.settings })
     }
 
     /// The error pages with their policies, in the order in which they are tried.
     pub(super) fn error_pages(&self) -> impl Iterator<Item = (&Key, &ErrorPage)> {
-        self.settings().rev().flat_map(|layer| layer.released.error_pages.iter().map(move |page| (layer.policy, page)))
+        self.settings().rev().flat_map(|layer| layer.settings.error_pages.iter().map(move |page| (layer.policy, page)))
     }
 }
 
@@ -98,8 +97,8 @@ pub struct AppliedPolicies {
     pub(super) sources: Sources,
     /// What they add to the rule's own filters.
     pub(super) added: PolicyFilters,
-    /// The extensions of each layer.
-    extensions: Vec<Arc<Extensions>>,
+    /// The whole policy of each layer.
+    policies: Vec<Arc<RoutePolicy>>,
     merged: MergedSettings,
 }
 
@@ -107,16 +106,15 @@ impl AppliedPolicies {
     pub(super) fn combine(sources: Sources) -> Self {
         let mut layers: Vec<AppliedPolicy> = Vec::new();
         let mut of_layers = Vec::new();
-        for Source { applied, extensions, .. } in sources.policies.iter().filter(|source| source.runs) {
+        for Source { applied, policy, .. } in sources.policies.iter().filter(|source| source.runs) {
             // A policy that ran twice would count each request twice.
             if layers.iter().all(|layer| layer.key != applied.key) {
                 layers.push(applied.clone());
-                of_layers.push(Arc::clone(extensions));
+                of_layers.push(Arc::clone(policy));
             }
         }
-        let is_broken = |Source { applied: AppliedPolicy { policy, .. }, extensions, .. }: &Source| {
-            let needs_http =
-                feature::needs_http(&extensions.needs) || policy.filters.iter().any(Filter::needs_termination);
+        let is_broken = |Source { policy, .. }: &Source| {
+            let needs_http = feature::needs_http(&policy.needs) || policy.filters.iter().any(Filter::needs_termination);
             policy.broken || sources.opaque && needs_http
         };
         let merged = MergedSettings::of(sources.settings());
@@ -138,12 +136,12 @@ impl AppliedPolicies {
             broken: is_unreadable || sources.broken || sources.policies.iter().any(is_broken),
             added: added.unwrap_or_default(),
             sources,
-            extensions: of_layers,
+            policies: of_layers,
             merged,
         }
     }
 
-    /// Every setting of the policies, whichever version added it. [`Action`](super::Action) has the timeouts and retries
+    /// Every setting of the policies. [`Action`](super::Action) has the timeouts and retries
     /// that include the rule's own.
     pub fn merged(&self) -> &MergedSettings {
         &self.merged
@@ -151,17 +149,17 @@ impl AppliedPolicies {
 
     /// The access rules of the layer with this index.
     pub fn access(&self, layer: usize) -> &AccessRules {
-        &self.extensions.get(layer).unwrap_or(Extensions::none()).access
+        self.policies.get(layer).map_or(AccessRules::none(), |policy| &policy.access)
     }
 
     /// The layers with their access rules.
     pub fn layers_with_access(&self) -> impl Iterator<Item = (&AppliedPolicy, &AccessRules)> {
-        self.layers.iter().zip(self.extensions.iter().map(|extensions| &extensions.access))
+        self.layers.iter().zip(self.policies.iter().map(|policy| &policy.access))
     }
 
     /// The access rules of the policies that run as listener filters.
     pub(crate) fn access_before_routing(&self) -> impl Iterator<Item = &AccessRules> {
-        self.sources.policies.iter().filter(|source| !source.runs).map(|source| &source.extensions.access)
+        self.sources.policies.iter().filter(|source| !source.runs).map(|source| &source.policy.access)
     }
 
     /// The filters of all layers.

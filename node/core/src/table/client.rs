@@ -9,8 +9,9 @@ use http::{HeaderMap, HeaderValue};
 use super::Table;
 use crate::admission::GatewayPlan;
 use crate::intent::ServiceHost;
+use crate::resource::{GatewayOptions, Resource};
 use crate::sanitize::{Cidr, forwarded_address};
-use crate::snapshot::{Extensions, Key, Kind, Resource, TrafficSettings, Workload};
+use crate::snapshot::{Key, Kind, TrafficSettings, Workload};
 
 const FORWARDED_FOR: &str = "x-forwarded-for";
 
@@ -41,14 +42,14 @@ impl Table {
         self.parameters(gateway)?.traffic.as_deref()
     }
 
-    /// The extensions of a Gateway, if it has any.
-    pub fn gateway_extensions(&self, gateway: &Key) -> Option<&Arc<Extensions>> {
-        self.gateway_extensions.get(gateway)
+    /// The options of a Gateway, if it has any.
+    pub fn gateway_options(&self, gateway: &Key) -> Option<&Arc<GatewayOptions>> {
+        self.gateway_options.get(gateway)
     }
 
     /// Leaves only the client in a trusted proxy's `X-Forwarded-For`, if the Gateway has `trustedHops`.
     pub fn apply_trusted_hops(&self, gateway: &Key, headers: &mut HeaderMap) {
-        let Some(hops) = self.gateway_extensions.get(gateway).and_then(|it| it.trusted_hops) else { return };
+        let Some(hops) = self.gateway_options.get(gateway).and_then(|it| it.trusted_hops) else { return };
         let lines = headers.get_all(FORWARDED_FOR).iter().rev();
         let entries = lines.flat_map(|line| line.as_bytes().rsplit(|byte| *byte == b','));
         // With fewer entries or an unreadable one, the proxy's own address must not count: a list may allow it.
@@ -77,8 +78,9 @@ impl Table {
         // The newest pod owns an address.
         let mut pod = Workload { addresses, service_account, created: Some(i64::MAX), ..Workload::default() };
         pod.mesh.mode = self.starting_mode(namespace, "");
-        let change = (Key::new(Kind::Workload, namespace, "(assumed)"), Some(Arc::new(Resource::Workload(pod))));
-        (self.update(self.head, &[change]).0, ASSUMED_ADDRESS)
+        let resource = Resource::Pod(Arc::new(pod.into()));
+        let change = (Key::new(Kind::Workload, namespace, "(assumed)"), Some(Arc::new(resource)));
+        (self.apply(self.head, &[change]).0, ASSUMED_ADDRESS)
     }
 
     /// The Service whose cluster IP or DNS name is `host`. `clients` is the namespace of the client's pod; only pods

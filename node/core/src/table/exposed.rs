@@ -8,7 +8,8 @@ use ipnet::IpNet;
 use super::Table;
 use super::address_claims::AddressClaims;
 use super::shared::SharedMap;
-use crate::snapshot::{Extensions, ForeignPolicy, Key, OutboundExclusion, ServiceExposure, ServiceSelector, Transport};
+use crate::resource::{Pod, Service};
+use crate::snapshot::{ForeignPolicy, Key, OutboundExclusion, ServiceExposure, ServiceSelector, Transport};
 
 /// A Service's claim to a destination. The oldest comes first.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -17,10 +18,13 @@ pub(super) struct Claim {
     pub(super) service: Key,
 }
 
-/// The extensions of Services and pods, and the destinations that they name.
+/// What the ambient mesh knows about Services and pods, and the destinations that they name.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Exposed {
-    extensions: SharedMap<Key, Arc<Extensions>>,
+    /// The Services that have a selector, an exposure or HTTP ports.
+    services: SharedMap<Key, Arc<Service>>,
+    /// The pods that have exclusions, host addresses or a policy of the pod network.
+    pods: SharedMap<Key, Arc<Pod>>,
     pub(super) load_balancers: AddressClaims<Claim>,
     pub(super) external_ips: AddressClaims<Claim>,
     pub(super) node_ports: AddressClaims<Claim, u16>,
@@ -32,52 +36,65 @@ pub(super) struct Exposed {
 }
 
 impl Exposed {
-    /// The extensions of a Service or pod.
-    pub(super) fn extensions_of(&self, key: &Key) -> Option<&Extensions> {
-        self.extensions.get(key).map(Arc::as_ref)
+    pub(super) fn service(&self, key: &Key) -> Option<&Service> {
+        self.services.get(key).map(Arc::as_ref)
     }
 
     /// The Services that have a selector.
     pub(super) fn selectors(&self) -> impl Iterator<Item = (&Key, &ServiceSelector)> {
-        self.extensions.iter().filter_map(|(key, extensions)| Some((key, extensions.pods.as_ref()?)))
+        self.services.iter().filter_map(|(key, service)| Some((key, service.selector.as_deref()?)))
     }
 
     pub(super) fn foreign_policy(&self, pod: &Key) -> ForeignPolicy {
-        self.extensions_of(pod).map_or(ForeignPolicy::Absent, |extensions| extensions.foreign_policy)
+        self.pods.get(pod).map_or(ForeignPolicy::Absent, |pod| pod.foreign_policy)
     }
 
-    /// Adds, replaces or removes the extensions of a Service or pod.
-    pub(super) fn put(&mut self, key: &Key, now: Option<&Arc<Extensions>>) {
-        if self.extensions.get(key) == now {
+    /// Adds, replaces or removes a pod.
+    pub(super) fn put_pod(&mut self, key: &Key, now: Option<&Arc<Pod>>) {
+        let now = now.filter(|pod| {
+            !pod.exclusions.is_empty() || !pod.host_addresses.is_empty() || pod.foreign_policy != ForeignPolicy::Absent
+        });
+        if self.pods.get(key) == now {
+            return;
+        }
+        if let Some(before) = self.pods.set(key.clone(), now.cloned()) {
+            self.nodes.remove(key, &before.host_addresses);
+        }
+        if let Some(now) = now {
+            self.nodes.add(key, &now.host_addresses);
+        }
+    }
+
+    /// Adds, replaces or removes a Service.
+    pub(super) fn put_service(&mut self, key: &Key, now: Option<&Arc<Service>>) {
+        let now = now.filter(|it| it.selector.is_some() || it.exposure.is_some() || !it.http_ports.is_empty());
+        if self.services.get(key) == now {
             return;
         }
         let claim = |of: &ServiceExposure| Claim { created: of.created.unwrap_or(i64::MAX), service: key.clone() };
         let node_ports = |of: &ServiceExposure| Vec::from_iter(of.node_ports.iter().map(|port| port.number));
         let reserved_ips = |of: &ServiceExposure| Vec::from_iter(of.reserved.iter().map(SocketAddr::ip));
-        if let Some(before) = self.extensions.set(key.clone(), now.cloned()) {
-            let exposure = &before.exposure;
+        let before = self.services.set(key.clone(), now.cloned());
+        if let Some(exposure) = before.as_ref().and_then(|before| before.exposure.as_ref()) {
             let claim = claim(exposure);
             self.load_balancers.remove(&claim, &exposure.load_balancer_ips);
             self.external_ips.remove(&claim, &exposure.external_ips);
             self.node_ports.remove(&claim, &node_ports(exposure));
             self.reserved.remove(&claim, &exposure.reserved);
             self.reserved_ips.remove(&claim, &reserved_ips(exposure));
-            self.nodes.remove(key, &before.host_addresses);
         }
-        if let Some(now) = now {
-            let exposure = &now.exposure;
+        if let Some(exposure) = now.and_then(|now| now.exposure.as_ref()) {
             let claim = claim(exposure);
             self.load_balancers.add(&claim, &exposure.load_balancer_ips);
             self.external_ips.add(&claim, &exposure.external_ips);
             self.node_ports.add(&claim, &node_ports(exposure));
             self.reserved.add(&claim, &exposure.reserved);
             self.reserved_ips.add(&claim, &reserved_ips(exposure));
-            self.nodes.add(key, &now.host_addresses);
         }
     }
 
     fn of(&self, service: &Key) -> Option<&ServiceExposure> {
-        self.extensions.get(service).map(|extensions| &extensions.exposure)
+        self.services.get(service)?.exposure.as_deref()
     }
 }
 
@@ -148,6 +165,6 @@ impl Table {
 
     /// The destinations that a pod's annotation excludes from capture.
     pub fn exclusions_of(&self, pod: &Key) -> &[OutboundExclusion] {
-        self.exposed.extensions.get(pod).map_or(&[], |extensions| &extensions.excluded)
+        self.exposed.pods.get(pod).map_or(&[], |pod| &pod.exclusions)
     }
 }

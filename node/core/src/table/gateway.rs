@@ -8,8 +8,9 @@ use super::ingress_hosts::{IngressHosts, is_class};
 use super::path::{Candidate, PathIndex};
 use super::route::CompiledRoute;
 use crate::admission::GatewayPlan;
+use crate::resource::Gateway;
 use crate::snapshot::{
-    Gateway, GatewayAddress, HostPattern, Key, Listener, Parameters, Protocol, Specificity, TlsHost, Transport,
+    GatewayAddress, HostPattern, Key, Listener, Parameters, Protocol, Specificity, TlsHost, Transport,
 };
 
 /// The routes of a listener. Unchanged hosts are shared between tables.

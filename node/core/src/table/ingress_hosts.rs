@@ -10,7 +10,8 @@ use http::{HeaderMap, Method};
 use super::gateway::{Hosts, ListenerEntry};
 use super::path::{Candidate, PathIndex};
 use super::{Action, RequestHead, Table, server_name};
-use crate::snapshot::{Filter, HostPattern, Key, Kind, Resource, Rule};
+use crate::resource::Resource;
+use crate::snapshot::{Filter, HostPattern, Key, Kind, Rule};
 
 /// Whether a Gateway is the implicit one of an IngressClass.
 pub(super) fn is_class(gateway: &Key) -> bool {
@@ -117,7 +118,7 @@ impl Table {
     }
 
     /// A trust bundle as a resource. The allocation is the same until the bundle changes.
-    pub fn shared_trust_bundle(&self, key: &Key) -> Option<&Arc<Resource>> {
+    pub fn trust_bundle_resource(&self, key: &Key) -> Option<&Arc<Resource>> {
         self.certificates.get(key)
     }
 }

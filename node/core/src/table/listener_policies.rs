@@ -11,8 +11,9 @@ use super::ingress_hosts::is_class;
 use super::path::Candidate;
 use super::route::CompiledRule;
 use super::route_policies::RoutePolicies;
+use crate::resource::Gateway;
 use crate::snapshot::{
-    BackendTarget, Filter, Gateway, HostPattern, Key, ListenerFilter, ListenerPolicies, PolicyScope, Protocol, TlsHost,
+    BackendTarget, Filter, HostPattern, Key, ListenerFilter, ListenerPolicies, PolicyScope, Protocol, TlsHost,
 };
 
 /// The listeners of a Gateway that have a filter or a policy.
@@ -60,7 +61,7 @@ impl BoundGateway {
     pub(super) fn targets(&self) -> impl Iterator<Item = &BackendTarget> {
         let listeners = self.listeners.values().flat_map(|listener| {
             let filters = listener.filters.iter().flat_map(|filter| &filter.rule.action.filters);
-            let policies = listener.sources.policies.iter().flat_map(|source| source.applied.policy.targets());
+            let policies = listener.sources.policies.iter().flat_map(|source| source.policy.targets());
             filters.filter_map(Filter::target).chain(policies)
         });
         listeners.chain(&self.collector)

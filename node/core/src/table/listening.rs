@@ -10,9 +10,8 @@ use smallvec::SmallVec;
 use super::node_sets::NodeSets;
 use super::shared::SharedMap;
 use super::{Bind, Text};
-use crate::snapshot::{
-    BackendTarget, BackendTls, Certificate, Gateway, HostPattern, Key, Listener, Resource, TlsHost, TlsVersions,
-};
+use crate::resource::{Gateway, Resource};
+use crate::snapshot::{BackendTarget, BackendTls, Certificate, HostPattern, Key, Listener, TlsHost, TlsVersions};
 
 /// Certificates and trust bundles.
 pub(super) type Certificates = SharedMap<Key, Arc<Resource>>;

@@ -11,9 +11,9 @@ use super::policy_set::Policies;
 use super::route::{CompileContext, CompiledRoute};
 use super::shared::SharedMap;
 use super::{Bind, OwnedMatch, Table};
+use crate::resource::{Pod, Resource, Route};
 use crate::snapshot::{
-    AddressScope, BackendTarget, ExtendedResource, Frontend, HostPattern, Key, Kind, NetworkIdentity, Resource, Route,
-    Rule, Transport, Workload,
+    AddressScope, BackendTarget, Frontend, HostPattern, Key, Kind, NetworkIdentity, Rule, Transport, Workload,
 };
 
 /// The cluster IPs and TCP ports whose connections the mesh serves instead of kube-proxy; sorted, without duplicates.
@@ -25,9 +25,9 @@ pub type CapturedAddresses = Arc<Vec<SocketAddr>>;
 pub(super) struct Mesh {
     services: AddressClaims<Key>,
     pods: AddressClaims<PodKey>,
-    workloads: SharedMap<Key, Arc<Resource>>,
+    workloads: SharedMap<Key, Arc<Pod>>,
     /// The enrolled pods of each namespace that has any.
-    enrolled: SharedMap<Arc<str>, SharedMap<Key, Arc<Resource>>>,
+    enrolled: SharedMap<Arc<str>, SharedMap<Key, Arc<Pod>>>,
     captured: CapturedAddresses,
     /// The policies that are enforced.
     pub(super) policies: Policies,
@@ -41,7 +41,7 @@ pub(super) struct Mesh {
 
 /// All pods that a table knows. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct PodSet(SharedMap<Key, Arc<Resource>>);
+pub struct PodSet(SharedMap<Key, Arc<Pod>>);
 
 impl PodSet {
     /// Whether both are the same version, that is, no pod changed between the tables that they came from.
@@ -51,9 +51,7 @@ impl PodSet {
 
     /// The pods that a later set lacks, or has at other addresses. The cost is proportional to the changes between the two.
     pub fn missing_from(&self, later: &PodSet) -> Vec<PodRecord> {
-        let is_same = |one: &Arc<Resource>, other: &Arc<Resource>| {
-            workload_of(one).map(|pod| &pod.addresses) == workload_of(other).map(|pod| &pod.addresses)
-        };
+        let is_same = |one: &Arc<Pod>, other: &Arc<Pod>| one.workload.addresses == other.workload.addresses;
         let missing = self.0.diff(&later.0, is_same).into_iter();
         missing.map(|(key, resource)| PodRecord { key: key.clone(), resource: Arc::clone(resource) }).collect()
     }
@@ -65,7 +63,7 @@ impl PodSet {
 
     /// All pods, with their keys.
     pub fn iter(&self) -> impl Iterator<Item = (&Key, &Workload)> {
-        self.0.iter().filter_map(|(key, resource)| Some((key, workload_of(resource)?)))
+        self.0.iter().map(|(key, pod)| (key, &pod.workload))
     }
 }
 
@@ -73,7 +71,7 @@ impl PodSet {
 #[derive(Clone, Debug)]
 pub struct PodRecord {
     key: Key,
-    resource: Arc<Resource>,
+    resource: Arc<Pod>,
 }
 
 impl PodRecord {
@@ -84,7 +82,7 @@ impl PodRecord {
 
     /// What the leader published about it.
     pub fn workload(&self) -> Option<&Workload> {
-        workload_of(&self.resource)
+        Some(&self.resource.workload)
     }
 }
 
@@ -109,8 +107,8 @@ impl Mesh {
     }
 
     /// Adds, replaces or removes a policy or the labels of a namespace.
-    pub(super) fn put_policy(&mut self, key: &Key, resource: Option<&ExtendedResource>) {
-        let is_enforced = |resource: &&ExtendedResource| match &**resource.resource() {
+    pub(super) fn put_policy(&mut self, key: &Key, resource: Option<&Arc<Resource>>) {
+        let is_enforced = |resource: &&Arc<Resource>| match &***resource {
             Resource::NetworkPolicy(policy) => !policy.audit,
             Resource::AuthorizationPolicy(policy) => !policy.audit,
             _ => true,
@@ -119,23 +117,19 @@ impl Mesh {
         self.audited.put(key, resource);
     }
 
-    /// Adds, replaces or removes a workload.
-    pub(super) fn put(&mut self, key: &Key, workload: Option<&Arc<Resource>>) {
+    /// Adds, replaces or removes a pod.
+    pub(super) fn put(&mut self, key: &Key, pod: Option<&Arc<Pod>>) {
         self.policies.invalidate();
-        let before = match workload {
-            Some(workload) => self.workloads.insert(key.clone(), Arc::clone(workload)),
-            None => self.workloads.remove(key),
-        };
-        if let Some((pod, workload)) = before.as_deref().and_then(|before| claim(key, before)) {
-            self.pods.remove(&pod, &workload.addresses);
+        if let Some(before) = self.workloads.set(key.clone(), pod.cloned()) {
+            self.pods.remove(&sort_key(key, &before), &before.workload.addresses);
         }
-        if let Some((pod, workload)) = workload.and_then(|workload| claim(key, workload)) {
-            self.pods.add(&pod, &workload.addresses);
+        if let Some(pod) = pod {
+            self.pods.add(&sort_key(key, pod), &pod.workload.addresses);
         }
-        self.put_enrolled(key, workload.filter(|it| workload_of(it).is_some_and(|pod| pod.mesh.mode.is_enrolled())));
+        self.put_enrolled(key, pod.filter(|pod| pod.workload.mesh.mode.is_enrolled()));
     }
 
-    fn put_enrolled(&mut self, key: &Key, pod: Option<&Arc<Resource>>) {
+    fn put_enrolled(&mut self, key: &Key, pod: Option<&Arc<Pod>>) {
         let mut pods = self.enrolled.get(&key.namespace).cloned().unwrap_or_default();
         if pods.set(key.clone(), pod.cloned()).is_some() || pod.is_some() {
             self.enrolled.set(Arc::clone(&key.namespace), (!pods.is_empty()).then_some(pods));
@@ -145,11 +139,11 @@ impl Mesh {
     /// The enrolled pods of a namespace.
     pub(super) fn enrolled_in(&self, namespace: &str) -> impl Iterator<Item = (&Key, &Workload)> {
         let pods = self.enrolled.get(namespace).into_iter().flat_map(SharedMap::iter);
-        pods.filter_map(|(key, pod)| Some((key, workload_of(pod)?)))
+        pods.map(|(key, pod)| (key, &pod.workload))
     }
 
     pub(super) fn enrolled_pod(&self, key: &Key) -> Option<&Workload> {
-        workload_of(self.enrolled.get(&key.namespace)?.get(key)?)
+        Some(&self.enrolled.get(&key.namespace)?.get(key)?.workload)
     }
 
     /// Sets the addresses to capture, and reuses the old allocation if they are unchanged.
@@ -162,27 +156,16 @@ impl Mesh {
     }
 }
 
-/// A workload with its sort key.
-fn claim<'r>(key: &Key, resource: &'r Resource) -> Option<(PodKey, &'r Workload)> {
-    let workload = workload_of(resource)?;
-    Some(((Reverse(workload.created), key.clone()), workload))
-}
-
-fn workload_of(resource: &Resource) -> Option<&Workload> {
-    match resource {
-        Resource::Workload(workload) => Some(workload),
-        _ => None,
-    }
+fn sort_key(key: &Key, pod: &Pod) -> PodKey {
+    (Reverse(pod.workload.created), key.clone())
 }
 
 impl Table {
     /// A copy of this table that has a removed pod again, also in place of a successor with its name.
     /// The addresses that other pods have taken stay theirs.
     pub fn with_pod(&self, pod: &PodRecord) -> Table {
-        let mut restored = Resource::clone(&pod.resource);
-        if let Resource::Workload(workload) = &mut restored {
-            workload.addresses.retain(|address| self.workload(*address).is_none());
-        }
+        let mut restored = Pod::clone(&pod.resource);
+        restored.workload.addresses.retain(|address| self.workload(*address).is_none());
         let mut table = self.clone();
         table.mesh.put(&pod.key, Some(&Arc::new(restored)));
         table
@@ -266,8 +249,7 @@ impl Table {
         let (service, port) = self.service_at(to)?;
         let target = BackendTarget::Service { service: service.clone(), port };
         let rule = Rule::catch_all(target);
-        let (generation, created, attachments, needs, policies) = Default::default();
-        let route = Route { generation, created, attachments, rules: vec![rule], needs, policies };
+        let route = Route { rules: vec![rule], ..Route::default() };
         let compiled = CompiledRoute::compile(&service, &route, CompileContext::standalone(&self.expressions)).ok()?;
         Some(OwnedMatch(Candidate::new(HostPattern::Any.specificity(), compiled.rules.first()?, 0)))
     }
@@ -281,13 +263,13 @@ impl Table {
     pub fn workload(&self, address: IpAddr) -> Option<(&Key, &Workload)> {
         let (_, pod) = self.mesh.pods.get(address)?;
         let (key, resource) = self.mesh.workloads.get_key_value(pod)?;
-        Some((key, workload_of(resource)?))
+        Some((key, &resource.workload))
     }
 
     /// Looks up a pod by name. This also finds host-network pods.
     pub(super) fn workload_named(&self, namespace: &str, name: &str) -> Option<(&Key, &Workload)> {
         let (key, resource) = self.mesh.workloads.get_key_value(&Key::new(Kind::Workload, namespace, name))?;
-        Some((key, workload_of(resource)?))
+        Some((key, &resource.workload))
     }
 
     /// All published pods.

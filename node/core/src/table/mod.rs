@@ -60,12 +60,14 @@ use http::{HeaderMap, Method, StatusCode, request};
 use smol_str::SmolStr;
 
 use crate::balance::{EndpointState, RetryBudget};
+use crate::compat::copies::TableCopies;
+use crate::resource::GatewayOptions;
 use crate::route_regex::RegexCache;
 use crate::sanitize::Canonical;
 use crate::sanitize::path::readings;
 use crate::snapshot::{
-    AppProtocol, BackendTls, Extensions, GatewayAddress, HostPattern, Key, Kind, Listener, Parameters, Protocol,
-    Resource, RetryConstraint, SessionAffinity, SnapshotId, Transport, feature,
+    AppProtocol, BackendTls, GatewayAddress, HostPattern, Key, Kind, Listener, Parameters, Protocol, RetryConstraint,
+    SessionAffinity, SnapshotId, Transport, feature,
 };
 
 pub use crate::compat::table::*;
@@ -110,9 +112,6 @@ pub use tls::{covers_name, server_name};
 /// The features that this version supports (`Route::needs`).
 pub const FEATURES: &[u32] = feature::SUPPORTED;
 
-/// A change of one resource.
-pub type ResourceChange = (Key, Option<Arc<Resource>>);
-
 /// The whole routing state of a peer.
 ///
 /// Cheap to clone: everything is shared.
@@ -128,18 +127,19 @@ pub struct Table {
     route_policies: route_policies::RoutePolicies,
     restricted_pods: restricted_pods::RestrictedPods,
     ingress_sessions: ingress_sessions::IngressSessions,
-    /// The extensions of the Gateways that have any.
-    gateway_extensions: SharedMap<Key, Arc<Extensions>>,
+    /// The options of the Gateways that have any.
+    gateway_options: SharedMap<Key, Arc<GatewayOptions>>,
     services: Services,
     /// The same index for UDP ports.
     datagrams: Services,
     exposed: exposed::Exposed,
-    address_plan: address_plan::AddressPlan,
+    address_plan: address_plan::AddressPlans,
     certificates: Certificates,
     listening: Arc<ListenerRequirements>,
     mesh: Mesh,
     expressions: RegexCache,
     touched: usize,
+    pub(crate) released: TableCopies,
 }
 
 /// A resource that cannot be applied. Its previous version keeps serving.
@@ -324,35 +324,18 @@ impl Table {
             route_policies: route_policies::RoutePolicies::default(),
             restricted_pods: restricted_pods::RestrictedPods::default(),
             ingress_sessions: ingress_sessions::IngressSessions::default(),
-            gateway_extensions: SharedMap::default(),
+            gateway_options: SharedMap::default(),
             services,
             datagrams,
             exposed: exposed::Exposed::default(),
-            address_plan: address_plan::AddressPlan::default(),
+            address_plan: address_plan::AddressPlans::default(),
             certificates,
             listening,
             mesh,
             expressions,
             touched,
+            released: TableCopies::default(),
         }
-    }
-
-    /// Builds a table from scratch, for a peer with no node or zone.
-    pub fn build<'a>(
-        head: SnapshotId,
-        resources: impl IntoIterator<Item = (&'a Key, &'a Arc<Resource>)>,
-    ) -> (Self, Vec<HeldResource>) {
-        let changes: Vec<ResourceChange> =
-            resources.into_iter().map(|(key, resource)| (key.clone(), Some(Arc::clone(resource)))).collect();
-        Table::default().update(head, &changes)
-    }
-
-    /// Returns the next table, which shares unchanged parts and carries over endpoint state. A resource that cannot be
-    /// applied keeps its previous version. All resources now held back are returned, including those from earlier
-    /// updates. Tests check the result against [`Table::build`].
-    pub fn update(&self, head: SnapshotId, changes: &[ResourceChange]) -> (Self, Vec<HeldResource>) {
-        let changes = changes.iter().cloned().map(|(key, resource)| (key, resource.map(Into::into)));
-        self.update_extended(head, &changes.collect::<Vec<_>>())
     }
 
     /// The ID of the snapshot that this table was built from.

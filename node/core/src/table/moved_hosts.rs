@@ -27,7 +27,7 @@ impl Table {
     /// The hosts that a class leaves to a Gateway.
     #[inline]
     pub fn moved_hosts(&self, class: &Key) -> Option<&MovedHosts> {
-        self.gateway_extensions.get(Some(class).filter(|key| is_class(key))?)?.moved_hosts.as_ref()
+        self.gateway_options.get(Some(class).filter(|key| is_class(key))?)?.moved_hosts.as_ref()
     }
 
     /// The Gateway that serves a host or a TLS server name on a port of a class, if the class has left it to one.

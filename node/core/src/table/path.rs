@@ -223,7 +223,8 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::snapshot::{HostPattern, HttpMatch, Key, Kind, Route, Rule, Timeouts};
+    use crate::resource::Route;
+    use crate::snapshot::{HostPattern, HttpMatch, Key, Kind, Rule, Timeouts};
     use crate::table::route::{CompileContext, CompiledRoute};
 
     fn path_match() -> impl Strategy<Value = PathMatch> {
@@ -259,6 +260,7 @@ mod tests {
         };
         let created = i64::try_from(number).ok();
         Route {
+            ingress: Default::default(),
             generation: 1,
             created,
             attachments: Vec::new(),

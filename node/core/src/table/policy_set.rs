@@ -6,9 +6,10 @@ use std::sync::Arc;
 use super::permission::{Cases, Permission, Ruling};
 use super::shared::SharedMap;
 use super::verdict::Denial;
+use crate::resource::Resource;
 use crate::snapshot::{
-    AuthorizationPolicy, AuthorizationRules, AuthorizationTarget, ExtendedResource, Key, Kind, LabelSelector, Labels,
-    NetworkIdentity, NetworkPeer, NetworkPolicy, NetworkPort, NetworkRule, Principal, Resource, Transport, Workload,
+    AuthorizationRules, AuthorizationTarget, Key, Kind, LabelSelector, Labels, NetworkIdentity, NetworkPeer,
+    NetworkPolicy, NetworkPort, NetworkRule, Principal, Transport, Workload,
 };
 
 /// All policies, and the labels of namespaces.
@@ -26,13 +27,19 @@ pub(super) struct Policies {
 struct Policy {
     key: Arc<Key>,
     resource: Arc<Resource>,
-    /// Empty for a NetworkPolicy.
-    rules: AuthorizationRules,
+}
+
+impl Policy {
+    fn as_authorization(&self) -> Option<Authorization<'_>> {
+        let Resource::AuthorizationPolicy(policy) = &*self.resource else { return None };
+        Some(Authorization { key: &self.key, target: &policy.target, rules: &policy.rules })
+    }
 }
 
 /// One AuthorizationPolicy.
+#[derive(Clone, Copy)]
 pub(super) struct Authorization<'t> {
-    pub(super) key: &'t Key,
+    pub(super) key: &'t Arc<Key>,
     pub(super) target: &'t AuthorizationTarget,
     pub(super) rules: &'t AuthorizationRules,
 }
@@ -53,7 +60,7 @@ impl PolicyCounts {
         if let Resource::NetworkPolicy(policy) = &*policy.resource {
             self.network += by;
             self.egress += by * isize::from(policy.egress.is_some());
-        } else {
+        } else if let Resource::AuthorizationPolicy(policy) = &*policy.resource {
             let reads_headers = policy.rules.rules.iter().flat_map(|rule| &rule.http).any(|http| http.reads_headers());
             self.authorization += by;
             self.headers += by * isize::from(reads_headers);
@@ -96,10 +103,10 @@ impl Policies {
     }
 
     /// Adds, replaces or removes a namespace or policy.
-    pub(super) fn put(&mut self, key: &Key, resource: Option<&ExtendedResource>) {
+    pub(super) fn put(&mut self, key: &Key, resource: Option<&Arc<Resource>>) {
         self.invalidate();
         if key.kind == Kind::Namespace {
-            self.namespaces.set(Arc::clone(&key.name), resource.map(ExtendedResource::resource).cloned());
+            self.namespaces.set(Arc::clone(&key.name), resource.cloned());
             return;
         }
         let Some(policies) = self.by_namespace.get_or_default(&key.namespace) else { return };
@@ -109,8 +116,7 @@ impl Policies {
             self.counts.add(&policies.remove(at), -1);
         }
         if let Some(resource) = resource {
-            let rules = resource.authorization_rules().unwrap_or_default();
-            let policy = Policy { key: Arc::new(key.clone()), resource: Arc::clone(resource.resource()), rules };
+            let policy = Policy { key: Arc::new(key.clone()), resource: Arc::clone(resource) };
             self.counts.add(&policy, 1);
             policies.insert(at, Arc::new(policy));
         }
@@ -138,12 +144,7 @@ impl Policies {
 
     /// All AuthorizationPolicies.
     pub(super) fn authorizations(&self) -> impl Iterator<Item = Authorization<'_>> {
-        self.by_namespace.values().flat_map(|policies| policies.iter()).filter_map(|policy| match &*policy.resource {
-            Resource::AuthorizationPolicy(AuthorizationPolicy { target, .. }) => {
-                Some(Authorization { key: &policy.key, target, rules: &policy.rules })
-            }
-            _ => None,
-        })
+        self.by_namespace.values().flat_map(|policies| policies.iter()).filter_map(|policy| policy.as_authorization())
     }
 
     /// Whether any policy could restrict inbound traffic to a pod in the namespace. NetworkPolicies count only if
@@ -209,13 +210,12 @@ impl Policies {
     }
 
     /// The AuthorizationPolicies of a target that deny, or those that allow.
-    fn targeting(&self, target: Target<'_>, denies: bool) -> impl Iterator<Item = &Arc<Policy>> {
+    fn targeting(&self, target: Target<'_>, denies: bool) -> impl Iterator<Item = Authorization<'_>> {
         let (Target::Pod((key, _)) | Target::Gateway(key)) = target;
         let is_among = |names: &[String]| names.iter().any(|name| **name == *key.name);
-        self.of(&key.namespace).filter(move |policy| {
-            let Resource::AuthorizationPolicy(declared) = &*policy.resource else { return false };
+        self.of(&key.namespace).filter_map(|policy| policy.as_authorization()).filter(move |policy| {
             policy.rules.denies == denies
-                && match (&declared.target, target) {
+                && match (policy.target, target) {
                     (AuthorizationTarget::Pods(selector), Target::Pod((_, pod))) => selector.selects(&pod.labels),
                     (AuthorizationTarget::Gateways(names), Target::Gateway(_)) => is_among(names),
                     (AuthorizationTarget::Pods(_), Target::Gateway(_)) => is_among(&policy.rules.further_gateways),
@@ -237,12 +237,12 @@ impl Policies {
 
     /// Evaluates the AuthorizationPolicies for one target, client and port.
     pub(super) fn authorize(&self, target: Target<'_>, client: Principal<'_>, port: u16) -> Permission {
-        let denied_by = |policy: &Arc<Policy>| Ruling::by(&policy.key, Some(Denial::Authorization));
+        let denied_by = |policy: Authorization<'_>| Ruling::by(policy.key, Some(Denial::Authorization));
         let mut requests = Vec::new();
         let mut other_requests = self.targeting(target, false).next().map(denied_by).unwrap_or_default();
         'policies: for policy in self.targeting(target, true).chain(self.targeting(target, false)) {
             for rule in policy.rules.matching(client, port) {
-                let ruling = if policy.rules.denies { denied_by(policy) } else { Ruling::by(&policy.key, None) };
+                let ruling = if policy.rules.denies { denied_by(policy) } else { Ruling::by(policy.key, None) };
                 let Some(http) = &rule.http else {
                     other_requests = ruling;
                     break 'policies;

@@ -12,11 +12,12 @@ use super::rpc::RpcNames;
 use super::{Action, FEATURES, RequestHead, RuleExtension, query};
 use crate::filter::MatchedPath;
 use crate::precedence::{Precedence, precedence};
+use crate::resource::Route;
 use crate::route_regex::{RegexCache, RegexContext, RouteRegex};
 use crate::sanitize::path;
 use crate::snapshot::{
-    Attachment, Backend, BackendTarget, Extensions, Filter, HostPattern, HttpMatch, IngressBehavior, Key, PathMatch,
-    PolicyBinding, PolicyScope, Route, RouteHost, Rule, Specificity, StringMatch, Timeouts, ValueMatch,
+    Attachment, Backend, BackendTarget, Filter, HostPattern, HttpMatch, Key, PathMatch, PolicyBinding, PolicyScope,
+    RouteHost, Rule, Specificity, StringMatch, Timeouts, ValueMatch,
 };
 
 /// A compiled route, shared by successive tables until it changes.
@@ -103,13 +104,12 @@ pub(super) struct CompileContext<'t> {
     /// Gives the table's own copy of a Service's or Gateway's key, so that all routes share one.
     pub(super) key: &'t dyn Fn(&Key) -> Option<Key>,
     pub(super) expressions: &'t RegexCache,
-    pub(super) ingress: &'t IngressBehavior,
 }
 
 impl<'t> CompileContext<'t> {
     /// A context without shared keys, for a route that is not part of a table.
     pub(super) fn standalone(expressions: &'t RegexCache) -> Self {
-        CompileContext { key: &|_| None, expressions, ingress: &Extensions::none().ingress }
+        CompileContext { key: &|_| None, expressions }
     }
 }
 
@@ -292,7 +292,7 @@ impl CompiledRule {
                 policies: None,
                 declared: None,
                 plan: None,
-                ingress: IngressRule::new(key.kind, rule, known.ingress),
+                ingress: IngressRule::new(key.kind, rule, &route.ingress),
             }
             .planned(key.kind),
         })
@@ -406,8 +406,8 @@ impl CompiledRoute {
     pub(super) fn targets(&self) -> impl Iterator<Item = &BackendTarget> {
         let backends = self.rules.iter().flat_map(|rule| &rule.action.backends);
         let applied = self.all_rules().filter_map(|rule| rule.action.policies.as_ref());
-        let policies = applied.flat_map(|applied| &applied.sources.policies).map(|source| &source.applied);
-        let policies = policies.filter(|it| it.scope >= PolicyScope::Route).flat_map(|it| it.policy.targets());
+        let policies = applied.flat_map(|applied| &applied.sources.policies);
+        let policies = policies.filter(|it| it.applied.scope >= PolicyScope::Route).flat_map(|it| it.policy.targets());
         backends.map(|backend| &backend.target).chain(self.filters().filter_map(Filter::target)).chain(policies)
     }
 

@@ -13,14 +13,28 @@ use super::path::PathIndex;
 use super::route::{CompiledRoute, CompiledRule};
 use super::shared::SharedMap;
 use super::{Action, Matched, Table};
+use crate::resource::{self, RoutePolicy};
 use crate::snapshot::{
-    Attachment, BackendTarget, ExtendedResource, Extensions, Filter, HealthCheck, Key, KeySet, Kind, Oidc, PolicyScope,
-    ProviderEndpoints, Resource, RoutePolicy, TlsHost,
+    self, Attachment, BackendTarget, Filter, HealthCheck, Key, KeySet, Kind, Oidc, PolicyScope, ProviderEndpoints,
+    TlsHost,
 };
 
 /// Stands for a policy that is bound but that this peer does not have.
-static MISSING: LazyLock<Arc<RoutePolicy>> =
-    LazyLock::new(|| Arc::new(RoutePolicy { broken: true, ..RoutePolicy::default() }));
+static MISSING: LazyLock<StoredPolicy> =
+    LazyLock::new(|| StoredPolicy::new(&Arc::new(RoutePolicy { broken: true, ..RoutePolicy::default() })));
+
+/// A policy, and the part of it that all of its [`AppliedPolicy`]s share.
+#[derive(Clone, Debug)]
+struct StoredPolicy {
+    whole: Arc<RoutePolicy>,
+    applied: Arc<snapshot::RoutePolicy>,
+}
+
+impl StoredPolicy {
+    fn new(policy: &Arc<RoutePolicy>) -> Self {
+        StoredPolicy { whole: Arc::clone(policy), applied: Arc::new(policy.to_applied()) }
+    }
+}
 
 /// The logins of each Gateway, by callback or logout path.
 type Logins = HashMap<Key, HashMap<String, Vec<Arc<Oidc>>>>;
@@ -28,12 +42,8 @@ type Logins = HashMap<Key, HashMap<String, Vec<Arc<Oidc>>>>;
 /// The part of a table that concerns RoutePolicies.
 #[derive(Clone, Debug, Default)]
 pub(super) struct RoutePolicies {
-    policies: SharedMap<Key, Arc<RoutePolicy>>,
-    /// Those of the policies that have any.
-    extensions: SharedMap<Key, Arc<Extensions>>,
-    pub(super) key_sets: SharedMap<Key, Arc<KeySet>>,
-    /// The extensions of the key sets that have any.
-    pub(super) key_set_extensions: SharedMap<Key, Arc<Extensions>>,
+    policies: SharedMap<Key, StoredPolicy>,
+    pub(super) key_sets: SharedMap<Key, Arc<resource::KeySet>>,
     /// The Gateways that have a policy, a listener filter or a trace collector.
     pub(super) gateways: SharedMap<Key, Arc<BoundGateway>>,
     /// The Gateways and routes that name each policy, whether or not it exists.
@@ -66,19 +76,14 @@ pub struct PortCheck {
 impl AppliedPolicy {
     /// Whether this peer does not have the policy.
     pub(super) fn is_missing(&self) -> bool {
-        Arc::ptr_eq(&self.policy, &MISSING)
+        Arc::ptr_eq(&self.policy, &MISSING.applied)
     }
 }
 
 impl RoutePolicies {
     /// Adds, replaces or removes a policy. Its users must then be bound again.
-    pub(super) fn put(&mut self, key: &Key, resource: Option<&ExtendedResource>) {
-        let policy = resource.and_then(|resource| match &**resource.resource() {
-            Resource::RoutePolicy(policy) => Some(policy),
-            _ => None,
-        });
-        self.extensions.set(key.clone(), resource.and_then(ExtendedResource::extensions).cloned());
-        self.policies.set(key.clone(), policy.cloned());
+    pub(super) fn put(&mut self, key: &Key, policy: Option<&Arc<RoutePolicy>>) {
+        self.policies.set(key.clone(), policy.map(StoredPolicy::new));
         self.combinations.remove(key);
         let login = policy.into_iter().flat_map(|policy| &policy.filters).find_map(|filter| match filter {
             Filter::Oidc(login) => Some(Arc::clone(login)),
@@ -121,9 +126,8 @@ impl RoutePolicies {
     /// The current version of a policy.
     pub(super) fn source(&self, key: &Key, scope: PolicyScope, runs: bool) -> Source {
         let scope = if let PolicyScope::Rule(_) = scope { PolicyScope::Rule(0) } else { scope };
-        let policy = Arc::clone(self.policies.get(key).unwrap_or(&MISSING));
-        let extensions = Arc::clone(self.extensions.get(key).unwrap_or(Extensions::none()));
-        Source { applied: AppliedPolicy { key: key.clone(), scope, policy }, extensions, runs }
+        let StoredPolicy { whole, applied } = self.policies.get(key).unwrap_or(&MISSING).clone();
+        Source { applied: AppliedPolicy { key: key.clone(), scope, policy: applied }, policy: whole, runs }
     }
 
     /// Combines policies, or returns the combination that another rule already has. `None` if there is nothing to apply.
@@ -211,8 +215,11 @@ impl RoutePolicies {
     }
 }
 
-fn policy_of(login: &Oidc) -> Option<Key> {
-    login.policy.split_once('/').map(|(namespace, name)| Key::new(Kind::RoutePolicy, namespace, name))
+impl Oidc {
+    /// The key of the login's RoutePolicy.
+    pub(crate) fn policy_key(&self) -> Option<Key> {
+        self.policy.split_once('/').map(|(namespace, name)| Key::new(Kind::RoutePolicy, namespace, name))
+    }
 }
 
 /// The health check of a rule, with each Service port that it applies to.
@@ -256,31 +263,35 @@ impl Table {
     /// What the leader last fetched for a [`KeySource`](crate::snapshot::KeySource). The allocation is the same until
     /// that changes.
     pub fn key_set(&self, key: &Key) -> Option<&Arc<KeySet>> {
-        self.route_policies.key_sets.get(key)
+        self.route_policies.key_sets.get(key).map(|set| &set.keys)
     }
 
     /// The endpoints of a key set's provider that [`KeySet::login`] lacks.
     pub fn provider_endpoints(&self, key_set: &Key) -> &ProviderEndpoints {
-        &self.route_policies.key_set_extensions.get(key_set).unwrap_or(Extensions::none()).endpoints
+        static NONE: LazyLock<ProviderEndpoints> = LazyLock::new(ProviderEndpoints::default);
+        self.route_policies.key_sets.get(key_set).map_or(&NONE, |set| &set.endpoints)
     }
 
     /// Whether the Service of a key set's provider speaks plain HTTP, although its URL says `https`.
     pub fn is_plain_provider(&self, key_set: &Key) -> bool {
-        self.route_policies.extensions.iter().any(|(policy, extensions)| {
-            policy.namespace == key_set.namespace
-                && extensions.access.plain_providers.iter().any(|it| **it == *key_set.name)
+        self.route_policies().any(|(key, policy)| {
+            key.namespace == key_set.namespace && policy.access.plain_providers.iter().any(|it| **it == *key_set.name)
         })
     }
 
-    /// The extensions of a login's policy.
-    pub fn login_extensions(&self, login: &Oidc) -> &Arc<Extensions> {
-        let own = policy_of(login).and_then(|policy| self.route_policies.extensions.get(&policy));
-        own.unwrap_or(Extensions::none())
+    /// All RoutePolicies, in no order.
+    pub(crate) fn route_policies(&self) -> impl Iterator<Item = (&Key, &RoutePolicy)> {
+        self.route_policies.policies.iter().map(|(key, stored)| (key, &*stored.whole))
+    }
+
+    /// The policy of a login. One that this peer does not have is broken and empty.
+    pub fn login_policy(&self, login: &Oidc) -> &Arc<RoutePolicy> {
+        &login.policy_key().and_then(|key| self.route_policies.policies.get(&key)).unwrap_or(&MISSING).whole
     }
 
     /// Whether a login covers any request for a host.
     pub fn has_login_on(&self, gateway: &Key, port: u16, host: &str, login: &Oidc) -> bool {
-        let Some(policy) = policy_of(login) else { return false };
+        let Some(policy) = login.policy_key() else { return false };
         let has_policy = |action: &Action| action.sources().any(|source| source.applied.key == policy);
         let on_routes = |paths: &PathIndex| paths.sorted().iter().any(|it| has_policy(&it.rule.action)).then_some(());
         self.unrouted_rule(gateway, port, host).is_some_and(|rule| has_policy(rule.action))

@@ -52,6 +52,6 @@ impl Table {
     }
 
     fn selector_of(&self, service: &Key) -> Option<&ServiceSelector> {
-        self.exposed.extensions_of(service)?.pods.as_ref()
+        self.exposed.service(service)?.selector.as_deref()
     }
 }

@@ -14,8 +14,9 @@ use super::shared::SharedMap;
 use super::topology::{Locality, TopologyPreference};
 use super::{Endpoint, LocalEndpointState, ServicePort, ServingEndpoint};
 use crate::balance::EndpointState;
+use crate::resource::{self, Resource};
 use crate::session;
-use crate::snapshot::{self, AppProtocol, Key, Resource, SessionAffinity};
+use crate::snapshot::{self, AppProtocol, Key, SessionAffinity};
 
 /// All Services, and all endpoints by node.
 #[derive(Clone, Debug, Default)]
@@ -64,7 +65,7 @@ struct AddressEntry {
 /// A Service: its source resources and the ports derived from them.
 #[derive(Clone, Debug, Default)]
 struct ServiceEntry {
-    service: Option<Arc<snapshot::Service>>,
+    service: Option<Arc<resource::Service>>,
     /// Sorted by key.
     slices: SmallVec<[(Key, Arc<Slice>); 1]>,
     ports: Vec<(u16, ServicePort)>,
@@ -244,7 +245,7 @@ impl Services {
                     dirty.insert(service);
                 }
                 Some(Resource::Service(service)) => {
-                    next.change(key, |entry| entry.service = Some(Arc::new(service.clone())));
+                    next.change(key, |entry| entry.service = Some(Arc::clone(service)));
                     dirty.insert(key.clone());
                 }
                 Some(_) => {}
@@ -300,7 +301,7 @@ impl Services {
     }
 
     /// The ports of a Service for this index's transport.
-    fn declared<'s>(&self, service: &'s snapshot::Service) -> &'s [snapshot::ServicePort] {
+    fn declared<'s>(&self, service: &'s resource::Service) -> &'s [snapshot::ServicePort] {
         if self.udp { &service.udp } else { &service.ports }
     }
 

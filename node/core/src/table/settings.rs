@@ -6,9 +6,10 @@ use std::time::Duration;
 use http::{HeaderName, HeaderValue};
 
 use super::setting_text::{balancing, duration, header_value, health_check, list, size};
+use crate::resource::PolicySettings;
 use crate::snapshot::{
-    Balancing, BodyChanges, Coding, CookieAttributes, ExtendedSettings, Filter, HeaderTemplate, HealthCheck,
-    HiddenErrors, Key, PolicySettings, Retry, RetrySettings, Timeouts, UrlChange,
+    Balancing, BodyChanges, Coding, CookieAttributes, Filter, HeaderTemplate, HealthCheck, HiddenErrors, Key, Retry,
+    RetrySettings, Timeouts, UrlChange,
 };
 
 /// The default of `retry.attempts`, as for an HTTPRoute.
@@ -16,7 +17,7 @@ const DEFAULT_ATTEMPTS: u32 = 1;
 
 /// Declares [`MergedSettings`]. A row is `"name" => field: Type = a policy's value, a function that displays it;`.
 macro_rules! settings {
-    (|$released:ident, $extended:ident| $($name:literal => $field:ident: $type:ty = $value:expr, $show:expr;)*) => {
+    (|$settings:ident| $($name:literal => $field:ident: $type:ty = $value:expr, $show:expr;)*) => {
         /// The settings that the policies of a rule add up to. `None` leaves a setting to its default.
         #[derive(Clone, Debug, Default)]
         pub struct MergedSettings {
@@ -32,7 +33,7 @@ macro_rules! settings {
         }
 
         impl MergedSettings {
-            fn override_fields(&mut self, policy: Option<&Key>, $released: &PolicySettings, $extended: &ExtendedSettings) {
+            fn override_fields(&mut self, policy: Option<&Key>, $settings: &PolicySettings) {
                 $(if $value.is_some() {
                     self.$field.clone_from(&$value);
                     self.record($name.into(), policy);
@@ -48,36 +49,36 @@ macro_rules! settings {
 }
 
 settings! {
-    |released, extended|
-    "requestBuffering" => request_buffering: bool = extended.request_buffering, plain;
-    "sessionCookie" => session_cookie: CookieAttributes = extended.session_cookie, plain;
-    "rewrite" => rewrite: UrlChange = extended.rewrite, plain;
-    "redirect" => redirect: UrlChange = extended.redirect, plain;
-    "successHeaders" => success_headers: Vec<HeaderTemplate> = extended.success_headers, header_names;
-    "responseBody" => response_body: BodyChanges = extended.response_body, plain;
-    "hideErrors" => hidden_errors: HiddenErrors = extended.hidden_errors, |errors| list(errors.codes);
-    "maxHeadSize" => max_head_size: u64 = extended.max_head_size, size;
-    "refuseTrace" => refuses_trace: bool = extended.refuses_trace, plain;
-    "corsHandling" => has_nginx_cors: bool = extended.has_nginx_cors, cors_handling;
-    "backend.unverifiedTLS" => uses_unverified_tls: bool = extended.uses_unverified_tls, plain;
-    "timeouts.request" => request_timeout: Duration = released.timeouts.request, duration;
-    "timeouts.backendRequest" => backend_request_timeout: Duration = released.timeouts.backend_request, duration;
-    "timeouts.idle" => idle_timeout: Duration = released.timeouts.idle, duration;
-    "timeouts.send" => send_timeout: Duration = released.timeouts.send, duration;
-    "retry.attempts" => retry_attempts: u32 = released.retry.attempts, plain;
-    "retry.codes" => retry_codes: Vec<u16> = released.retry.codes, list;
-    "retry.backoff" => retry_backoff: Duration = released.retry.backoff, duration;
-    "compression.enabled" => compression_enabled: bool = released.compression.enabled, plain;
-    "compression.codings" => compression_codings: Vec<Coding> = released.compression.codings, codings;
-    "compression.minSize" => compression_min_size: u64 = released.compression.min_size, size;
-    "compression.types" => compression_types: Vec<String> = released.compression.types, list;
-    "backend.loadBalancing" => balancing: Balancing = released.backend.balancing, balancing;
-    "backend.slowStart" => slow_start: Duration = released.backend.slow_start, duration;
-    "backend.healthCheck" => health_check: Option<HealthCheck> = released.backend.health_check, health_check;
-    "backend.ejection.consecutiveFailures" => eject_after: u32 = released.backend.eject_after, plain;
-    "backend.ejection.duration" => eject_for: Duration = released.backend.eject_for, duration;
-    "backend.ejection.maxPercent" => max_ejected_percent: u32 = released.backend.max_ejected_percent, plain;
-    "backend.maxRequestsPerEndpoint" => max_requests_per_endpoint: u32 = released.backend.max_requests_per_endpoint, plain;
+    |settings|
+    "requestBuffering" => request_buffering: bool = settings.request_buffering, plain;
+    "sessionCookie" => session_cookie: CookieAttributes = settings.session_cookie, plain;
+    "rewrite" => rewrite: UrlChange = settings.rewrite, plain;
+    "redirect" => redirect: UrlChange = settings.redirect, plain;
+    "successHeaders" => success_headers: Vec<HeaderTemplate> = settings.success_headers, header_names;
+    "responseBody" => response_body: BodyChanges = settings.response_body, plain;
+    "hideErrors" => hidden_errors: HiddenErrors = settings.hidden_errors, |errors| list(errors.codes);
+    "maxHeadSize" => max_head_size: u64 = settings.max_head_size, size;
+    "refuseTrace" => refuses_trace: bool = settings.refuses_trace, plain;
+    "corsHandling" => has_nginx_cors: bool = settings.has_nginx_cors, cors_handling;
+    "backend.unverifiedTLS" => uses_unverified_tls: bool = settings.uses_unverified_tls, plain;
+    "timeouts.request" => request_timeout: Duration = settings.timeouts.request, duration;
+    "timeouts.backendRequest" => backend_request_timeout: Duration = settings.timeouts.backend_request, duration;
+    "timeouts.idle" => idle_timeout: Duration = settings.timeouts.idle, duration;
+    "timeouts.send" => send_timeout: Duration = settings.timeouts.send, duration;
+    "retry.attempts" => retry_attempts: u32 = settings.retry.attempts, plain;
+    "retry.codes" => retry_codes: Vec<u16> = settings.retry.codes, list;
+    "retry.backoff" => retry_backoff: Duration = settings.retry.backoff, duration;
+    "compression.enabled" => compression_enabled: bool = settings.compression.enabled, plain;
+    "compression.codings" => compression_codings: Vec<Coding> = settings.compression.codings, codings;
+    "compression.minSize" => compression_min_size: u64 = settings.compression.min_size, size;
+    "compression.types" => compression_types: Vec<String> = settings.compression.types, list;
+    "backend.loadBalancing" => balancing: Balancing = settings.backend.balancing, balancing;
+    "backend.slowStart" => slow_start: Duration = settings.backend.slow_start, duration;
+    "backend.healthCheck" => health_check: Option<HealthCheck> = settings.backend.health_check, health_check;
+    "backend.ejection.consecutiveFailures" => eject_after: u32 = settings.backend.eject_after, plain;
+    "backend.ejection.duration" => eject_for: Duration = settings.backend.eject_for, duration;
+    "backend.ejection.maxPercent" => max_ejected_percent: u32 = settings.backend.max_ejected_percent, plain;
+    "backend.maxRequestsPerEndpoint" => max_requests_per_endpoint: u32 = settings.backend.max_requests_per_endpoint, plain;
 }
 
 /// The value that a setting has for a rule.
@@ -96,25 +97,24 @@ pub struct SettingLine {
 /// The settings of one policy.
 pub(super) struct SettingsLayer<'a> {
     pub(super) policy: &'a Key,
-    pub(super) released: &'a PolicySettings,
-    pub(super) extended: &'a ExtendedSettings,
+    pub(super) settings: &'a PolicySettings,
 }
 
 impl MergedSettings {
     /// Merges policies, given from the lowest to the highest precedence.
     pub(super) fn of<'a>(layers: impl Iterator<Item = SettingsLayer<'a>>) -> Self {
         let mut merged = MergedSettings::default();
-        for SettingsLayer { policy, released, extended } in layers {
-            merged.override_fields(Some(policy), released, extended);
-            for (name, value) in &released.response_headers {
+        for SettingsLayer { policy, settings } in layers {
+            merged.override_fields(Some(policy), settings);
+            for (name, value) in &settings.response_headers {
                 merged.claim_response_header(name.as_str(), policy);
                 merged.response_headers.push((name.clone(), value.clone()));
             }
-            for header in &extended.response_headers {
+            for header in &settings.response_templates {
                 merged.claim_response_header(&header.name, policy);
                 merged.response_templates.push(header.clone());
             }
-            for header in &extended.request_headers {
+            for header in &settings.request_headers {
                 merged.request_headers.retain(|known| known.name != header.name);
                 merged.request_headers.push(header.clone());
                 merged.record(request_header(&header.name).into(), Some(policy));
@@ -141,7 +141,7 @@ impl MergedSettings {
             own.retry = RetrySettings { attempts: Some(attempts), codes: Some(codes), backoff };
         }
         if own != PolicySettings::default() {
-            merged.to_mut().override_fields(None, &own, &ExtendedSettings::default());
+            merged.to_mut().override_fields(None, &own);
         }
         merged
     }

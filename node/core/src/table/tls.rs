@@ -4,9 +4,10 @@ use std::borrow::Cow;
 
 use super::Table;
 use super::listening::as_certificate;
+use crate::resource::Resource;
 use crate::session;
 use crate::snapshot::{
-    BackendTls, Certificate, ClientValidation, ClientValidationMode, Key, Kind, Listener, Resource, TrustBundle,
+    BackendTls, Certificate, ClientValidation, ClientValidationMode, Key, Kind, Listener, TrustBundle,
 };
 
 impl Table {

@@ -11,7 +11,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use super::pods::SliceEndpoint;
-use crate::snapshot::{Service, TrafficDistribution};
+use crate::resource::Service;
+use crate::snapshot::TrafficDistribution;
 
 /// The location of a peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

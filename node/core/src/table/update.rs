@@ -10,9 +10,8 @@ use super::listening::ListenerRequirements;
 use super::route::{CompileContext, CompiledRoute};
 use super::{Bind, HeldResource, Table};
 use crate::admission::GatewayPlan;
-use crate::snapshot::{
-    ExtendedChange, ExtendedResource, Extensions, Gateway, Key, Kind, Resource, Route, SnapshotId, TlsHost,
-};
+use crate::resource::{Gateway, GatewayOptions, Pod, Resource, ResourceChange, Route, RoutePolicy};
+use crate::snapshot::{Key, Kind, SnapshotId, TlsHost};
 
 /// The kinds whose resource is a route.
 macro_rules! route {
@@ -30,67 +29,27 @@ macro_rules! route {
 /// Changed routes by key.
 type ChangedRoutes = HashMap<Key, ChangedRoute>;
 
-/// A route that is yet to be compiled.
-struct DeclaredRoute<'a> {
-    key: &'a Key,
-    route: &'a Route,
-    extensions: &'a Extensions,
+/// The changes that are applied together, after the other resources of an update.
+#[derive(Default)]
+struct Deferred<'a> {
+    gateways: BTreeMap<&'a Key, Option<&'a Gateway>>,
+    /// The routes that are yet to be compiled.
+    declared: Vec<(&'a Key, &'a Route)>,
+    routes: ChangedRoutes,
+    services: Vec<(&'a Key, Option<&'a Arc<Resource>>)>,
+    policies: Vec<(&'a Key, Option<&'a Arc<RoutePolicy>>)>,
 }
 
 /// The table after `changes`; of several changes to one key the last counts.
-fn update(old: &Table, head: SnapshotId, changes: &[ExtendedChange]) -> Table {
+fn update(old: &Table, head: SnapshotId, changes: &[ResourceChange]) -> Table {
     let mut next = Table { head, touched: changes.len(), ..old.clone() };
-    let last: BTreeMap<&Key, Option<ExtendedResource>> =
-        changes.iter().map(|(key, resource)| (key, resource.as_ref().map(ExtendedResource::enforceable))).collect();
-    let mut gateways: BTreeMap<&Key, Option<&Gateway>> = BTreeMap::new();
-    let mut routes = ChangedRoutes::new();
-    let (mut declared, mut services, mut policies) = (Vec::new(), Vec::new(), Vec::new());
-    for (&key, extended) in &last {
-        let resource = extended.as_ref().map(ExtendedResource::resource);
-        next.unhold(key);
-        if matches!(key.kind, Kind::Service | Kind::Gateway | Kind::RoutePolicy | route!()) {
-            ListenerRequirements::put_backends(&mut next.listening, key, resource.map(|it| &**it), &next.certificates);
-        }
-        let extensions = extended.as_ref().and_then(ExtendedResource::extensions);
-        next.put_extensions(key, extensions);
-        match (key.kind, resource.map(|resource| &**resource)) {
-            (Kind::Gateway | Kind::Frontend, Some(Resource::Gateway(gateway))) => {
-                gateways.insert(key, Some(gateway));
-            }
-            (Kind::Gateway | Kind::Frontend, None) => drop(gateways.insert(key, None)),
-            (Kind::Workload, Some(Resource::Workload(_)) | None) => next.mesh.put(key, resource),
-            (Kind::Namespace, Some(Resource::Namespace(_)) | None)
-            | (Kind::NetworkPolicy, Some(Resource::NetworkPolicy(_)) | None)
-            | (Kind::AuthorizationPolicy, Some(Resource::AuthorizationPolicy(_)) | None) => {
-                next.mesh.put_policy(key, extended.as_ref());
-            }
-            (Kind::NamespaceMesh, Some(Resource::NamespaceMesh(_)) | None) => {
-                next.mesh.namespaces.set(Arc::clone(&key.name), resource.cloned());
-            }
-            (route!(), Some(Resource::Route(route))) => {
-                declared.push(DeclaredRoute { key, route, extensions: extensions.unwrap_or(Extensions::none()) });
-            }
-            (route!(), None) => next.replace_route(key, None, &mut routes),
-            (Kind::Service, Some(Resource::Service(_)) | None)
-            | (Kind::Endpoints, Some(Resource::Endpoints(_)) | None) => services.push((key, resource)),
-            (Kind::Certificate, Some(Resource::Certificate(_)) | None)
-            | (Kind::TrustBundle, Some(Resource::TrustBundle(_)) | None) => {
-                next.certificates.set(key.clone(), resource.cloned());
-                Arc::make_mut(&mut next.listening).refresh(key, &next.certificates);
-            }
-            (Kind::TlsHost, Some(Resource::TlsHost(host))) => {
-                Arc::make_mut(&mut next.listening).put_host(key, Some(host), &next.certificates);
-            }
-            (Kind::TlsHost, None) => Arc::make_mut(&mut next.listening).put_host(key, None, &next.certificates),
-            (Kind::RoutePolicy, Some(Resource::RoutePolicy(_)) | None) => policies.push((key, extended.as_ref())),
-            (Kind::KeySet, Some(Resource::KeySet(keys))) => {
-                next.route_policies.key_sets.insert(key.clone(), Arc::clone(keys));
-            }
-            (Kind::KeySet, None) => drop(next.route_policies.key_sets.remove(key)),
-            (Kind::Other(_), _) => {}
-            (_, Some(_)) => next.hold(key, "the content of the resource does not match its kind".to_owned()),
-        }
+    let last: BTreeMap<&Key, Option<Arc<Resource>>> =
+        changes.iter().map(|(key, resource)| (key, resource.as_ref().map(Resource::enforceable))).collect();
+    let mut deferred = Deferred::default();
+    for (key, resource) in &last {
+        next.put(key, resource.as_ref(), &mut deferred);
     }
+    let Deferred { gateways, declared, mut routes, services, policies } = deferred;
     let capture = !services.is_empty() && next.update_services(old, &services);
     // Routes are compiled last, because they share the Services' keys and the listeners' policies.
     let stale = next.update_policies(old, &policies, &gateways);
@@ -114,8 +73,9 @@ fn has_restriction((_, now): &ChangedRoute) -> bool {
 }
 
 impl Table {
-    /// Like [`Table::update`], for resources with their extensions.
-    pub fn update_extended(&self, head: SnapshotId, changes: &[ExtendedChange]) -> (Self, Vec<HeldResource>) {
+    /// Returns the next table, which shares unchanged parts and carries over endpoint state. A resource that cannot be
+    /// applied keeps its previous version. All resources that are now held back are returned, also from earlier updates.
+    pub fn apply(&self, head: SnapshotId, changes: &[ResourceChange]) -> (Self, Vec<HeldResource>) {
         let next = match implicit_routes::derive(self, changes).as_slice() {
             [] => update(self, head, changes),
             derived => update(self, head, &[changes, derived].concat()),
@@ -135,27 +95,81 @@ impl Table {
         }
     }
 
-    fn put_extensions(&mut self, key: &Key, extensions: Option<&Arc<Extensions>>) {
+    /// Adds, replaces or removes one resource, or adds the change to `deferred`.
+    fn put<'a>(&mut self, key: &'a Key, resource: Option<&'a Arc<Resource>>, deferred: &mut Deferred<'a>) {
+        self.unhold(key);
+        if matches!(key.kind, Kind::Service | Kind::Gateway | Kind::RoutePolicy | route!()) {
+            ListenerRequirements::put_backends(&mut self.listening, key, resource.map(|it| &**it), &self.certificates);
+        }
+        match (key.kind, resource.map(|resource| &**resource)) {
+            (Kind::Gateway | Kind::Frontend, Some(Resource::Gateway(it))) => self.put_gateway(key, Some(it), deferred),
+            (Kind::Gateway | Kind::Frontend, None) => self.put_gateway(key, None, deferred),
+            (Kind::Workload, Some(Resource::Pod(pod))) => self.put_pod(key, Some(pod)),
+            (Kind::Workload, None) => self.put_pod(key, None),
+            (Kind::Namespace, Some(Resource::Namespace(_)) | None)
+            | (Kind::NetworkPolicy, Some(Resource::NetworkPolicy(_)) | None)
+            | (Kind::AuthorizationPolicy, Some(Resource::AuthorizationPolicy(_)) | None) => {
+                self.mesh.put_policy(key, resource);
+            }
+            (Kind::NamespaceMesh, Some(Resource::NamespaceMesh(_)) | None) => {
+                self.mesh.namespaces.set(Arc::clone(&key.name), resource.cloned());
+            }
+            (route!(), Some(Resource::Route(route))) => deferred.declared.push((key, route)),
+            (route!(), None) => self.replace_route(key, None, &mut deferred.routes),
+            (Kind::Service, Some(Resource::Service(service))) => {
+                self.exposed.put_service(key, Some(service));
+                deferred.services.push((key, resource));
+            }
+            (Kind::Service, None) => {
+                self.exposed.put_service(key, None);
+                deferred.services.push((key, None));
+            }
+            (Kind::Endpoints, Some(Resource::Endpoints(_)) | None) => deferred.services.push((key, resource)),
+            (Kind::Certificate, Some(Resource::Certificate(_)) | None)
+            | (Kind::TrustBundle, Some(Resource::TrustBundle(_)) | None) => {
+                self.certificates.set(key.clone(), resource.cloned());
+                Arc::make_mut(&mut self.listening).refresh(key, &self.certificates);
+            }
+            (Kind::TlsHost, Some(Resource::TlsHost(host))) => {
+                Arc::make_mut(&mut self.listening).put_host(key, Some(host), &self.certificates);
+            }
+            (Kind::TlsHost, None) => Arc::make_mut(&mut self.listening).put_host(key, None, &self.certificates),
+            (Kind::RoutePolicy, Some(Resource::RoutePolicy(policy))) => deferred.policies.push((key, Some(policy))),
+            (Kind::RoutePolicy, None) => deferred.policies.push((key, None)),
+            (Kind::KeySet, Some(Resource::KeySet(keys))) => {
+                self.route_policies.key_sets.insert(key.clone(), Arc::clone(keys));
+            }
+            (Kind::KeySet, None) => drop(self.route_policies.key_sets.remove(key)),
+            (Kind::NODE, Some(Resource::Node(node))) => self.put_zone(key, node.zone.as_ref()),
+            (Kind::NODE, _) => self.put_zone(key, None),
+            (Kind::ADDRESS_PLAN, Some(Resource::AddressPlan(plan))) => self.address_plan.put(key, Some(plan)),
+            (Kind::ADDRESS_PLAN, _) => self.address_plan.put(key, None),
+            (Kind::NODE_SET, Some(Resource::NodeSet(set))) => self.node_sets_mut().put_set(key, Some(set)),
+            (Kind::NODE_SET, _) => self.node_sets_mut().put_set(key, None),
+            (Kind::Other(_), _) => {}
+            (_, Some(_)) => self.hold(key, "the content of the resource does not match its kind".to_owned()),
+        }
+    }
+
+    fn put_gateway<'a>(&mut self, key: &'a Key, gateway: Option<&'a Gateway>, deferred: &mut Deferred<'a>) {
+        deferred.gateways.insert(key, gateway);
         if key.kind == Kind::Gateway {
-            let identity = extensions.and_then(|it| it.network_identity.clone());
+            let options = gateway.map(|gateway| &gateway.options).filter(|it| **it != GatewayOptions::default());
+            let identity = options.and_then(|it| it.network_identity.clone());
             self.mesh.network_identities.set(key.clone(), identity.map(Arc::new));
+            self.put_node_selector(key, options.and_then(|it| it.node_selector.as_ref()));
+            self.gateway_options.set(key.clone(), options.cloned().map(Arc::new));
         }
-        match key.kind {
-            Kind::Service | Kind::Workload => self.exposed.put(key, extensions),
-            Kind::NODE => {
-                let zone = extensions.and_then(|it| it.zone.clone());
-                self.services.set_node_zone(&key.name, zone.clone());
-                self.datagrams.set_node_zone(&key.name, zone);
-            }
-            Kind::ADDRESS_PLAN => self.address_plan.put(key, extensions),
-            Kind::NODE_SET => self.node_sets_mut().put_set(key, extensions.and_then(|it| it.node_set.as_ref())),
-            Kind::Gateway => {
-                self.put_node_selector(key, extensions.and_then(|it| it.node_selector.as_ref()));
-                self.gateway_extensions.set(key.clone(), extensions.cloned());
-            }
-            Kind::KeySet => drop(self.route_policies.key_set_extensions.set(key.clone(), extensions.cloned())),
-            _ => {}
-        }
+    }
+
+    fn put_pod(&mut self, key: &Key, pod: Option<&Arc<Pod>>) {
+        self.exposed.put_pod(key, pod);
+        self.mesh.put(key, pod);
+    }
+
+    fn put_zone(&mut self, node: &Key, zone: Option<&Arc<str>>) {
+        self.services.set_node_zone(&node.name, zone.cloned());
+        self.datagrams.set_node_zone(&node.name, zone.cloned());
     }
 
     fn hold(&mut self, key: &Key, reason: String) {
@@ -190,7 +204,7 @@ impl Table {
     fn update_policies(
         &mut self,
         old: &Table,
-        policies: &[(&Key, Option<&ExtendedResource>)],
+        policies: &[(&Key, Option<&Arc<RoutePolicy>>)],
         gateways: &BTreeMap<&Key, Option<&Gateway>>,
     ) -> BTreeSet<Key> {
         policies.iter().for_each(|(key, policy)| self.route_policies.put(key, *policy));
@@ -224,13 +238,13 @@ impl Table {
         stale
     }
 
-    fn compile_routes(&mut self, declared: Vec<DeclaredRoute<'_>>, changed: &mut ChangedRoutes) {
-        for DeclaredRoute { key, route, extensions } in declared {
+    fn compile_routes(&mut self, declared: Vec<(&Key, &Route)>, changed: &mut ChangedRoutes) {
+        for (key, route) in declared {
             let known = |key: &Key| match key.kind {
                 Kind::Service => self.services.key(key).cloned(),
                 _ => self.gateways.get_key_value(key).map(|(key, _)| key.clone()),
             };
-            let context = CompileContext { key: &known, expressions: &self.expressions, ingress: &extensions.ingress };
+            let context = CompileContext { key: &known, expressions: &self.expressions };
             match CompiledRoute::compile(key, route, context) {
                 Ok(compiled) => {
                     let bound = self.route_policies.bind(key, &compiled).unwrap_or(compiled);
@@ -305,7 +319,7 @@ impl Table {
                     let attached = attached.get(key).map(Vec::as_slice).unwrap_or_default();
                     let mut entry =
                         GatewayEntry::build(key, gateway, old.map(|old| &**old), attached, &changed, touched);
-                    let replaces_nginx = self.gateway_extensions.get(key).is_some_and(|it| it.replaces_nginx);
+                    let replaces_nginx = self.gateway_options.get(key).is_some_and(|it| it.replaces_nginx);
                     entry.plan = GatewayPlan::of(gateway.parameters.traffic.as_deref(), replaces_nginx).map(Arc::new);
                     entry
                 }

@@ -37,7 +37,7 @@ fn steps(
 }
 
 /// What always matters, so that most cases reach the depths.
-fn base() -> Vec<ObjectChange> {
+pub fn base() -> Vec<ObjectChange> {
     let listeners = || vec![listener("l HTTP 80"), tls("m HTTPS 443 *.x.com", &["cert"])];
     let objects = vec![
         gateway_class("meshgate"),
@@ -110,8 +110,7 @@ proptest! {
             let allocations: Allocations = world.compiler.allocations().clone();
             let mut scratch = World::with(allocations, Vec::new());
             scratch.apply_all(objects.clone().into_iter().collect(), refusals.clone().into_iter().collect());
-            prop_assert_eq!(scratch.compiler.resources(), world.compiler.resources());
-            prop_assert_eq!(&with_extensions(&scratch), &replayed);
+            prop_assert_eq!(scratch.compiler.compiled(), world.compiler.compiled());
             prop_assert_eq!(scratch.compiler.allocations(), world.compiler.allocations());
             prop_assert_eq!(&scratch.findings, &world.findings);
             prop_assert_eq!(&scratch.statuses, &world.statuses);

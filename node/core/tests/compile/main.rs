@@ -9,6 +9,7 @@ mod backend_tls;
 mod canaries;
 mod enrollment;
 mod experimental;
+mod facade;
 mod fixtures;
 mod gateways;
 mod grpc;

@@ -7,9 +7,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::LazyLock;
 
 use http::{HeaderMap, Method};
-use meshgate_core::snapshot::{ExtendedChange, HostPattern, Key, Kind, PathMatch, Protocol, Resource, SnapshotId};
+use meshgate_core::resource::{Resource, ResourceChange};
+use meshgate_core::snapshot::{HostPattern, Key, Kind, PathMatch, Protocol, SnapshotId};
 use meshgate_core::table::{HeldResource, RequestHead, Table};
-use meshgate_wire::{LeafChange, decode_extended, leaf_hash};
+use meshgate_wire::{LeafChange, decode_resource, leaf_hash};
 
 use super::store::ResourceFingerprint;
 
@@ -71,7 +72,7 @@ pub(super) fn make(
 fn decode_changes(
     changes: &[&LeafChange],
     quarantine: &BTreeSet<ResourceFingerprint>,
-) -> (Vec<ExtendedChange>, Vec<HeldResource>) {
+) -> (Vec<ResourceChange>, Vec<HeldResource>) {
     let mut decoded = Vec::with_capacity(changes.len());
     let mut held = Vec::new();
     for LeafChange { key, value } in changes {
@@ -85,8 +86,8 @@ fn decode_changes(
         }
         #[cfg(debug_assertions)]
         abort_if_marked(value);
-        match decode_extended(key.kind, value) {
-            Ok(resource) => decoded.push((key.clone(), Some(resource))),
+        match decode_resource(key.kind, value) {
+            Ok(resource) => decoded.push((key.clone(), Some(resource.into()))),
             Err(error) => held.push(hold(key, &error.to_string())),
         }
     }
@@ -111,7 +112,7 @@ fn abort_if_marked(value: &[u8]) {
 
 /// Builds and self-tests the next table. A resource that causes a panic is found by bisection and held back. Returns
 /// `None` if even an empty change panics.
-fn build(table: &Table, head: SnapshotId, changes: &[ExtendedChange]) -> Option<PreparedTable> {
+fn build(table: &Table, head: SnapshotId, changes: &[ResourceChange]) -> Option<PreparedTable> {
     if let Some(built) = attempt(table, head, changes) {
         return Some(built);
     }
@@ -132,9 +133,9 @@ fn build(table: &Table, head: SnapshotId, changes: &[ExtendedChange]) -> Option<
     }
 }
 
-fn attempt(table: &Table, head: SnapshotId, changes: &[ExtendedChange]) -> Option<PreparedTable> {
+fn attempt(table: &Table, head: SnapshotId, changes: &[ResourceChange]) -> Option<PreparedTable> {
     let guarded = AssertUnwindSafe(|| {
-        let (table, mut held) = table.update_extended(head, changes);
+        let (table, mut held) = table.apply(head, changes);
         // The table also reports resources that were held back earlier.
         held.retain(|held| changes.iter().any(|(key, _)| *key == held.key));
         probe(&table, changes);
@@ -144,13 +145,13 @@ fn attempt(table: &Table, head: SnapshotId, changes: &[ExtendedChange]) -> Optio
 }
 
 /// The self-test: makes the lookups that the edge will make. It passes unless it panics.
-fn probe(table: &Table, changes: &[ExtendedChange]) {
+fn probe(table: &Table, changes: &[ResourceChange]) {
     let of_listeners = changes.iter().any(|(key, _)| matches!(key.kind, Kind::Gateway | Kind::Certificate));
     for bind in if of_listeners { table.binds() } else { Vec::new() } {
         let _ = table.gateway_address(&bind.gateway);
         let _ = table.certificate(&bind.gateway, bind.port, None);
     }
-    let routes = changes.iter().filter_map(|(_, resource)| match &**resource.as_ref()?.resource() {
+    let routes = changes.iter().filter_map(|(_, resource)| match resource.as_deref()? {
         Resource::Route(route) => Some(route),
         _ => None,
     });
@@ -184,24 +185,16 @@ fn hold(key: &Key, reason: &str) -> HeldResource {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use meshgate_core::snapshot::{Service, SessionAffinity};
-    use meshgate_wire::encode;
+
+    use meshgate_wire::encode_resource;
 
     use super::*;
 
     #[test]
     fn what_does_not_decode_is_held_alone() {
-        let good = Resource::Service(Service {
-            ports: vec![],
-            udp: vec![],
-            affinity: SessionAffinity::None,
-            distribution: Default::default(),
-            internal_local: false,
-            cluster_ips: vec![],
-            retry: None,
-        });
+        let good = Resource::Service(Default::default());
         let change = |name: &str, value| LeafChange { key: Key::new(Kind::Service, "a", name), value: Some(value) };
-        let changes = [change("bad", Bytes::from_static(&[0xff])), change("good", encode(&good))];
+        let changes = [change("bad", Bytes::from_static(&[0xff])), change("good", encode_resource(&good))];
         let (decoded, held) = decode_changes(&changes.each_ref(), &BTreeSet::new());
         assert_eq!(decoded.len(), 1);
         assert_eq!(decoded[0].0.name.as_ref(), "good");
@@ -211,15 +204,7 @@ mod tests {
 
     #[test]
     fn quarantine_is_by_content() {
-        let value = encode(&Resource::Service(Service {
-            ports: vec![],
-            udp: vec![],
-            affinity: SessionAffinity::None,
-            distribution: Default::default(),
-            internal_local: true,
-            cluster_ips: vec![],
-            retry: None,
-        }));
+        let value = encode_resource(&Resource::Service(Default::default()));
         let change = LeafChange { key: Key::new(Kind::Service, "a", "b"), value: Some(value) };
         let quarantine = BTreeSet::from_iter(pairs(std::slice::from_ref(&change)));
         assert_eq!(decode_changes(&[&change], &quarantine).1.len(), 1);

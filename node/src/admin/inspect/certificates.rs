@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use futures_util::StreamExt;
-use meshgate_core::snapshot::Resource;
+use meshgate_core::resource::Resource;
 use meshgate_core::table::{CertificateUse, Table};
 use meshgate_identity::NodeName;
 use meshgate_proto::admin as pb;
@@ -42,7 +42,7 @@ impl<'t> Holders<'t> {
     fn new(table: &'t Table) -> Self {
         let mut keys = BTreeMap::new();
         if table.has_node_sets() {
-            for ((purpose, key), resource) in table.certificate_uses() {
+            for ((purpose, key), resource) in table.certificates_in_use() {
                 if let (CertificateUse::Listener, Resource::Certificate(certificate)) = (purpose, &**resource) {
                     keys.insert(names::namespaced(key), certificate.key_hash);
                 }

@@ -69,7 +69,12 @@ impl Mesh {
 
     /// The message of the leader's finding with this code.
     pub(in crate::app) fn finding(&self, code: &str) -> Option<String> {
-        self.leader.book().findings().into_iter().find(|finding| finding.code == code).map(|finding| finding.message)
+        self.leader
+            .book()
+            .all_findings()
+            .into_iter()
+            .find(|finding| finding.code == code)
+            .map(|finding| finding.message)
     }
 
     fn with_ca_expired_for(duration: Duration) -> Self {

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use meshgate_core::resource::{Gateway, KeySet, Node, Resource, RoutePolicy, Service};
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::{
-    AppProtocol, Certificate, ClientValidation, ClientValidationMode, Endpoint, EndpointSlice, ExtendedResource,
-    Gateway, GatewayAddress, HostPattern, KeySet, Kind, Listener, Parameters, Protocol, ProxyProtocol, Resource,
-    RoutePolicy, Service, ServicePort, SessionAffinity, TargetPort, TlsHost, TlsVersion, TlsVersions,
-    TrafficDistribution, Transport, TrustBundle, Workload, feature,
+    AppProtocol, Certificate, ClientValidation, ClientValidationMode, Endpoint, EndpointSlice, GatewayAddress,
+    HostPattern, Kind, Listener, Parameters, Protocol, ProxyProtocol, ServicePort, SessionAffinity, TargetPort,
+    TlsHost, TlsVersion, TlsVersions, TrafficDistribution, Transport, TrustBundle, Workload, feature,
 };
 use meshgate_proto::snapshot as pb;
 use prost::Message;
@@ -34,14 +34,6 @@ pub fn generation(value: &Bytes) -> Option<u64> {
     message::<Counted>(value).ok().map(|counted| counted.generation)
 }
 
-/// Like [`decode_extended`], but [without the extensions](ExtendedResource::without_extensions).
-///
-/// # Errors
-/// This version cannot decode the value.
-pub fn decode(kind: Kind, value: &Bytes) -> Result<Resource, DecodeError> {
-    decode_extended(kind, value).map(ExtendedResource::without_extensions)
-}
-
 /// Decodes the value of a resource of `kind`.
 ///
 /// A route that needs unsupported features still decodes, with its `needs`, and the table responds with 500 for it. An
@@ -50,45 +42,47 @@ pub fn decode(kind: Kind, value: &Bytes) -> Result<Resource, DecodeError> {
 ///
 /// # Errors
 /// This version cannot decode the value.
-pub fn decode_extended(kind: Kind, value: &Bytes) -> Result<ExtendedResource, DecodeError> {
-    let mut resource = released_part(kind, value)?;
+pub fn decode_resource(kind: Kind, value: &Bytes) -> Result<Resource, DecodeError> {
+    let mut resource = own_message(kind, value)?;
     if !kind.is_known() {
-        return Ok(resource.into());
+        return Ok(resource);
     }
-    let extensions = match extensions::read(value) {
-        Ok(extensions) => extensions,
+    match extensions::read(kind, value, &mut resource) {
+        Ok(()) => Ok(resource),
         // An error would keep the previous version, which may admit more.
-        Err(_) if resource.close() => return Ok(resource.into()),
-        Err(error) => return Err(error),
-    };
-    if let Resource::Route(route) = &mut resource {
-        route.needs.retain(|need| !extensions.needs.contains(need));
+        Err(_) if resource.close() => Ok(resource),
+        Err(error) => Err(error),
     }
-    Ok(ExtendedResource::new(resource, extensions))
 }
 
-fn released_part(kind: Kind, value: &Bytes) -> Decoded<Resource> {
+/// Decodes the fields that are in the `.proto` files.
+fn own_message(kind: Kind, value: &Bytes) -> Decoded<Resource> {
     if value.len() > MAX_VALUE_BYTES {
         return Err(DecodeError::TooLarge(value.len()));
     }
     Ok(match kind {
-        Kind::Gateway => Resource::Gateway(gateway(message(value)?)?),
-        Kind::Frontend => Resource::Gateway(frontend(message(value)?)?),
+        Kind::Gateway => Resource::Gateway(gateway(message(value)?)?.into()),
+        Kind::Frontend => Resource::Gateway(frontend(message(value)?)?.into()),
         Kind::HttpRoute | Kind::GrpcRoute | Kind::Ingress | Kind::TlsRoute | Kind::TcpRoute | Kind::UdpRoute => {
             Resource::Route(route(message(value)?)?)
         }
-        Kind::Service => Resource::Service(service(message(value)?)?),
+        Kind::Service => Resource::Service(service(message(value)?)?.into()),
         Kind::Certificate => Resource::Certificate(certificate(message(value)?)?),
         Kind::Endpoints => Resource::Endpoints(endpoint_slice(message(value)?)?),
         Kind::TrustBundle => Resource::TrustBundle(trust_bundle(message(value)?)?),
         Kind::TlsHost => Resource::TlsHost(tls_host(message(value)?)?),
-        Kind::Workload => Resource::Workload(workload(message(value)?)?),
+        Kind::Workload => Resource::Pod(Arc::new(workload(message(value)?)?.into())),
         Kind::Namespace => Resource::Namespace(policy::labels(&message::<pb::Namespace>(value)?.labels)),
         Kind::NetworkPolicy => Resource::NetworkPolicy(policy::network(message(value)?)?),
         Kind::AuthorizationPolicy => Resource::AuthorizationPolicy(policy::authorization(message(value)?)?),
         Kind::NamespaceMesh => Resource::NamespaceMesh(enrollment::namespace(message(value)?)?),
         Kind::RoutePolicy => Resource::RoutePolicy(Arc::new(route_policy(message(value)?))),
         Kind::KeySet => Resource::KeySet(Arc::new(key_set(message(value)?)?)),
+        Kind::CLASS_DEFAULTS => Resource::ClassDefaults(Vec::new()),
+        Kind::ADDRESS_PLAN => Resource::AddressPlan(Arc::default()),
+        Kind::NODE => Resource::Node(Node::default()),
+        Kind::REMOVED_NODES => Resource::RemovedNodes(Vec::new()),
+        // An empty node set would select all nodes, so only its extensions make one.
         Kind::Other(_) => Resource::Unknown,
     })
 }
@@ -131,25 +125,27 @@ fn frontend(message: pb::Gateway) -> Decoded<Gateway> {
 
 fn listening(message: pb::Gateway, address: GatewayAddress) -> Decoded<Gateway> {
     check_needs(&message.needs)?;
-    Ok(Gateway {
-        generation: message.generation,
-        address,
-        listeners: all(message.listeners, listener)?,
-        tls_hosts: message.tls_hosts,
-        client_certificate: message.client_certificate.map(|certificate| key(Some(certificate))).transpose()?,
-        parameters: message.parameters.map(parameters).transpose()?.unwrap_or_default(),
-    })
+    let mut gateway = Gateway::new(address, all(message.listeners, listener)?);
+    gateway.generation = message.generation;
+    gateway.tls_hosts = message.tls_hosts;
+    gateway.client_certificate = message.client_certificate.map(|certificate| key(Some(certificate))).transpose()?;
+    gateway.parameters = message.parameters.map(parameters).transpose()?.unwrap_or_default();
+    Ok(gateway)
 }
 
 /// A policy that this version cannot enforce is broken. An error would keep its previous version, which may admit more.
 fn route_policy(message: pb::RoutePolicy) -> RoutePolicy {
-    let broken = RoutePolicy { generation: message.generation, broken: true, ..RoutePolicy::default() };
+    let mut broken = RoutePolicy::default();
+    broken.generation = message.generation;
+    broken.broken = true;
     check_needs(&message.needs).and_then(|()| route_policy::decode::policy(message)).unwrap_or(broken)
 }
 
 fn key_set(message: pb::KeySet) -> Decoded<KeySet> {
     check_needs(&message.needs)?;
-    Ok(authentication::decode::key_set(message))
+    let mut set = KeySet::default();
+    set.keys = Arc::new(authentication::decode::key_set(message));
+    Ok(set)
 }
 
 fn tls_host(message: pb::TlsHost) -> Decoded<TlsHost> {
@@ -264,8 +260,6 @@ fn service(message: pb::Service) -> Decoded<Service> {
         pb::TrafficDistribution::PreferSameZone => TrafficDistribution::PreferSameZone,
         pb::TrafficDistribution::PreferSameNode => TrafficDistribution::PreferSameNode,
     };
-    let internal_local = message.internal_local;
-    let cluster_ips = addresses(&message.cluster_ips)?;
     let service_port = |message: pb::ServicePort| {
         let app = match message.app() {
             pb::AppProtocol::Http1 => AppProtocol::Http1,
@@ -275,9 +269,15 @@ fn service(message: pb::Service) -> Decoded<Service> {
         let proxy_protocol = message.proxy_protocol;
         Ok(ServicePort { port: port(message.port)?, name: message.name, app, tls, proxy_protocol })
     };
-    let (ports, udp) = (all(message.ports, service_port)?, all(message.udp_ports, service_port)?);
-    let retry = message.retry.map(policy_settings::decode::retry_constraint);
-    Ok(Service { ports, udp, affinity, distribution, internal_local, cluster_ips, retry })
+    let mut service = Service::default();
+    service.ports = all(message.ports, service_port)?;
+    service.udp = all(message.udp_ports, service_port)?;
+    service.affinity = affinity;
+    service.distribution = distribution;
+    service.internal_local = message.internal_local;
+    service.cluster_ips = addresses(&message.cluster_ips)?;
+    service.retry = message.retry.map(policy_settings::decode::retry_constraint);
+    Ok(service)
 }
 
 fn certificate(message: pb::Certificate) -> Decoded<Certificate> {

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use meshgate_core::resource::Route;
 use meshgate_core::snapshot::{
-    Attachment, Backend, BackendTarget, HttpMatch, PathMatch, Retry, Route, RouteHost, RpcMatch, Rule, SameSite,
+    Attachment, Backend, BackendTarget, HttpMatch, PathMatch, Retry, RouteHost, RpcMatch, Rule, SameSite,
     SessionCookie, SessionPersistence, StringMatch, Timeouts, ValueMatch,
 };
 use meshgate_proto::snapshot as pb;
@@ -13,14 +14,14 @@ use super::filter::decode::{filters, unknown_target};
 use super::value::{Decoded, all, key, malformed, service_ref, status};
 
 pub(super) fn route(message: pb::Route) -> Decoded<Route> {
-    Ok(Route {
-        generation: message.generation,
-        created: message.created,
-        attachments: all(message.attachments, attachment)?,
-        rules: all(message.rules, rule)?,
-        needs: message.needs,
-        policies: all(message.policies, super::route_policy::decode::binding)?,
-    })
+    let mut route = Route::default();
+    route.generation = message.generation;
+    route.created = message.created;
+    route.attachments = all(message.attachments, attachment)?;
+    route.rules = all(message.rules, rule)?;
+    route.needs = message.needs;
+    route.policies = all(message.policies, super::route_policy::decode::binding)?;
+    Ok(route)
 }
 
 fn attachment(message: pb::Attachment) -> Decoded<Attachment> {

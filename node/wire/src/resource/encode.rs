@@ -4,11 +4,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use meshgate_core::resource::{Gateway, Resource, Service};
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::{
-    AppProtocol, Certificate, ClientValidation, ClientValidationMode, Endpoint, EndpointSlice, ExtendedResource,
-    Gateway, GatewayAddress, HostPattern, Listener, Parameters, Protocol, Resource, Service, SessionAffinity,
-    TargetPort, TlsVersion, TrafficDistribution, Transport, TrustBundle, Workload, feature,
+    AppProtocol, Certificate, ClientValidation, ClientValidationMode, Endpoint, EndpointSlice, GatewayAddress,
+    HostPattern, Listener, Parameters, Protocol, SessionAffinity, TargetPort, TlsVersion, TrafficDistribution,
+    Transport, TrustBundle, Workload, feature,
 };
 use meshgate_proto::snapshot as pb;
 use prost::Message;
@@ -20,39 +21,44 @@ use super::value::{backend_tls_to_proto, nanos};
 use super::{authentication, extensions, policy, policy_settings, route_policy};
 use crate::commit::key_to_proto;
 
-/// Encodes a resource with its extensions. Without any, the bytes are those of [`encode`].
-pub fn encode_extended(resource: &ExtendedResource) -> Bytes {
-    let released = encode(resource.resource());
-    match resource.extensions() {
-        Some(extensions) => extensions::append(&released, extensions),
-        None => released,
-    }
-}
-
 /// Encodes a resource. [`Resource::Unknown`] yields an empty value; such resources are relayed as the bytes that were
 /// received.
-pub fn encode(resource: &Resource) -> Bytes {
+pub fn encode_resource(resource: &Resource) -> Bytes {
+    let mut bytes = own_message(resource);
+    extensions::append(&mut bytes, resource);
+    bytes.into()
+}
+
+/// Encodes the fields that are in the `.proto` files.
+#[deny(clippy::wildcard_enum_match_arm)]
+fn own_message(resource: &Resource) -> Vec<u8> {
     match resource {
-        Resource::Gateway(gateway) => gateway_message(gateway).encode_to_vec().into(),
-        Resource::Route(route) => route_message(route).encode_to_vec().into(),
-        Resource::Service(service) => service_message(service).encode_to_vec().into(),
-        Resource::Certificate(certificate) => certificate_message(certificate).encode_to_vec().into(),
-        Resource::Endpoints(slice) => endpoints_message(slice).encode_to_vec().into(),
-        Resource::TrustBundle(bundle) => trust_bundle_message(bundle).encode_to_vec().into(),
+        Resource::Gateway(gateway) => gateway_message(gateway).encode_to_vec(),
+        Resource::Route(route) => route_message(route).encode_to_vec(),
+        Resource::Service(service) => service_message(service).encode_to_vec(),
+        Resource::Certificate(certificate) => certificate_message(certificate).encode_to_vec(),
+        Resource::Endpoints(slice) => endpoints_message(slice).encode_to_vec(),
+        Resource::TrustBundle(bundle) => trust_bundle_message(bundle).encode_to_vec(),
         Resource::TlsHost(host) => {
             let certificates = host.certificates.iter().map(key_to_proto).collect();
-            pb::TlsHost { needs: Vec::new(), certificates }.encode_to_vec().into()
+            pb::TlsHost { needs: Vec::new(), certificates }.encode_to_vec()
         }
-        Resource::Workload(workload) => workload_message(workload).encode_to_vec().into(),
+        Resource::Pod(pod) => workload_message(&pod.workload).encode_to_vec(),
         Resource::Namespace(labels) => {
-            pb::Namespace { needs: Vec::new(), labels: policy::labels_to_proto(labels) }.encode_to_vec().into()
+            pb::Namespace { needs: Vec::new(), labels: policy::labels_to_proto(labels) }.encode_to_vec()
         }
-        Resource::NetworkPolicy(declared) => policy::network_to_proto(declared).encode_to_vec().into(),
-        Resource::AuthorizationPolicy(declared) => policy::authorization_to_proto(declared).encode_to_vec().into(),
-        Resource::NamespaceMesh(mesh) => enrollment::namespace_to_proto(mesh).encode_to_vec().into(),
-        Resource::RoutePolicy(declared) => route_policy::encode::policy(declared).encode_to_vec().into(),
-        Resource::KeySet(keys) => authentication::encode::key_set(keys).encode_to_vec().into(),
-        Resource::Unknown => Bytes::new(),
+        Resource::NetworkPolicy(declared) => policy::network_to_proto(declared).encode_to_vec(),
+        Resource::AuthorizationPolicy(declared) => policy::authorization_to_proto(declared).encode_to_vec(),
+        Resource::NamespaceMesh(mesh) => enrollment::namespace_to_proto(mesh).encode_to_vec(),
+        Resource::RoutePolicy(declared) => route_policy::encode::policy(declared).encode_to_vec(),
+        Resource::KeySet(set) => authentication::encode::key_set(&set.keys).encode_to_vec(),
+        Resource::ClassDefaults(_)
+        | Resource::AddressPlan(_)
+        | Resource::Node(_)
+        | Resource::NodeSet(_)
+        | Resource::RemovedNodes(_)
+        | Resource::Unknown => Vec::new(),
+        _ => Vec::new(),
     }
 }
 

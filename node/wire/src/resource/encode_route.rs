@@ -1,7 +1,8 @@
 //! Encodes routes.
 
+use meshgate_core::resource::Route;
 use meshgate_core::snapshot::{
-    Attachment, Backend, BackendTarget, HttpMatch, PathMatch, Retry, Route, RouteHost, RpcMatch, Rule, SameSite,
+    Attachment, Backend, BackendTarget, HttpMatch, PathMatch, Retry, RouteHost, RpcMatch, Rule, SameSite,
     SessionCookie, SessionPersistence, StringMatch, ValueMatch,
 };
 use meshgate_proto::snapshot as pb;

@@ -1,8 +1,7 @@
 //! The settings of a RoutePolicy that travel as extensions.
 
-use meshgate_core::snapshot::{
-    BodyChanges, ExtendedSettings, HeaderTemplate, HiddenErrors, TextReplacement, UrlChange,
-};
+use meshgate_core::resource::PolicySettings;
+use meshgate_core::snapshot::{BodyChanges, HeaderTemplate, HiddenErrors, TextReplacement, UrlChange};
 use prost::Message;
 
 use super::cookie_attributes::{self, CookieMessage};
@@ -89,7 +88,7 @@ struct ReplacementMessage {
     with: String,
 }
 
-pub(super) fn encode(settings: ExtendedSettings) -> SettingsMessage {
+pub(super) fn encode(settings: PolicySettings) -> SettingsMessage {
     let url = |it: UrlChange| UrlMessage {
         regex: it.regex,
         to: it.to,
@@ -108,7 +107,7 @@ pub(super) fn encode(settings: ExtendedSettings) -> SettingsMessage {
         rewrite: settings.rewrite.map(url),
         redirect: settings.redirect.map(url),
         request_headers: settings.request_headers.into_iter().map(header).collect(),
-        response_headers: settings.response_headers.into_iter().map(header).collect(),
+        response_headers: settings.response_templates.into_iter().map(header).collect(),
         success_headers: settings
             .success_headers
             .map(|all| HeadersMessage { headers: all.into_iter().map(header).collect() }),
@@ -123,15 +122,14 @@ pub(super) fn encode(settings: ExtendedSettings) -> SettingsMessage {
     }
 }
 
-pub(super) fn decode(message: SettingsMessage) -> ExtendedSettings {
+pub(super) fn decode(message: SettingsMessage, settings: &mut PolicySettings) {
     let header = |it: HeaderMessage| HeaderTemplate::new(it.name, it.template);
-    let mut settings = ExtendedSettings::default();
     settings.request_buffering = message.request_buffering;
     settings.session_cookie = message.session_cookie.map(cookie_attributes::decode);
     settings.rewrite = message.rewrite.map(decode_url);
     settings.redirect = message.redirect.map(decode_url);
     settings.request_headers = message.request_headers.into_iter().map(header).collect();
-    settings.response_headers = message.response_headers.into_iter().map(header).collect();
+    settings.response_templates = message.response_headers.into_iter().map(header).collect();
     settings.success_headers = message.success_headers.map(|all| all.headers.into_iter().map(header).collect());
     settings.response_body = message.response_body.map(decode_body);
     settings.max_head_size = message.max_head_size;
@@ -141,7 +139,6 @@ pub(super) fn decode(message: SettingsMessage) -> ExtendedSettings {
     settings.hidden_errors = message.hidden_errors.map(|it| {
         HiddenErrors::new(it.codes.into_iter().filter_map(|code| code.try_into().ok()).collect(), it.intercept)
     });
-    settings
 }
 
 fn decode_url(message: UrlMessage) -> UrlChange {

@@ -1,10 +1,12 @@
-//! The extensions of resources to bytes and back.
+//! Encodes and decodes extensions: the fields of resources that are in no `.proto` file.
 //!
 //! They follow the resource's own message, and protobuf reads the two as one. The messages are declared here, because
 //! generated types are public and could get no further field after a release.
 
-use bytes::Bytes;
-use meshgate_core::snapshot::{ClassDefault, Extensions, ForeignPolicy, MovedHosts, RemovedNode};
+use std::sync::Arc;
+
+use meshgate_core::resource::{GatewayOptions, Pod, Resource};
+use meshgate_core::snapshot::{ClassDefault, ForeignPolicy, Kind, MovedHosts, RemovedNode};
 use meshgate_proto::snapshot as pb;
 use prost::Message;
 
@@ -116,76 +118,135 @@ struct RemovedNodeMessage {
     removed_at: u64,
 }
 
-/// Appends extensions to an encoded resource. Their needs also join the resource's own, which released peers check.
-pub(super) fn append(resource: &[u8], extensions: &Extensions) -> Bytes {
-    let needs: Vec<u32> = extensions.needs.iter().copied().collect();
-    let message = ExtensionsMessage {
-        needs: needs.clone(),
-        settings: unless_empty(extended_settings::encode(extensions.settings.clone())),
-        access: unless_empty(access_rules::encode(&extensions.access)),
-        authorization: extensions.authorization.as_ref().map(authorization_rules::encode),
-        network_identity: extensions.network_identity.clone().map(authorization_rules::encode_identity),
-        endpoints: unless_empty((&extensions.endpoints).into()),
-        trusted_hops: extensions.trusted_hops,
-        log_fields: extensions.log_fields.clone(),
-        replaces_nginx: extensions.replaces_nginx,
-        node_selector: extensions.node_selector.as_ref().map(node_set::encode_selector),
-        node_set: extensions.node_set.as_deref().map(node_set::encode),
-        zone: extensions.zone.as_deref().map(str::to_owned),
-        moved_hosts: extensions.moved_hosts.clone().map(encode_moved_hosts),
-        ingress: unless_empty(ingress_behavior::encode(&extensions.ingress)),
-        class_defaults: extensions.class_defaults.iter().map(encode_class_default).collect(),
-        removed_nodes: extensions.removed_nodes.iter().map(encode_removed_node).collect(),
-        exposure: unless_empty(exposure::encode(&extensions.exposure)),
-        pods: extensions.pods.as_ref().map(service_selector::encode),
-        http_ports: extensions.http_ports.iter().copied().map(u32::from).collect(),
-        excluded: exposure::texts(&extensions.excluded),
-        host_addresses: exposure::texts(&extensions.host_addresses),
-        has_foreign_policy: extensions.foreign_policy == ForeignPolicy::Present,
-        is_foreign_policy_unknown: extensions.foreign_policy == ForeignPolicy::Unknown,
-        ranges: exposure::texts(&extensions.ranges),
-        contested: exposure::texts(&extensions.contested),
-    };
-    let envelope = Envelope { extensions: Some(message) };
-    [resource, &Needs { needs }.encode_to_vec(), &envelope.encode_to_vec()].concat().into()
+/// Appends the extensions of a resource to its own message. A resource without any gets no further bytes.
+pub(super) fn append(bytes: &mut Vec<u8>, resource: &Resource) {
+    if let Some(message) = unless_empty(encode(resource)) {
+        append_needs(bytes, message.needs.clone());
+        bytes.extend(Envelope { extensions: Some(message) }.encode_to_vec());
+        bytes.shrink_to_fit();
+    }
 }
 
-/// Reads the extensions of an encoded resource.
-pub(super) fn read(value: &[u8]) -> Decoded<Extensions> {
-    let envelope = Envelope::decode(value).map_err(|error| DecodeError::Malformed(error.to_string()))?;
-    let message = envelope.extensions.unwrap_or_default();
-    let mut extensions = Extensions::default();
-    extensions.needs.extend(message.needs);
-    extensions.settings = extended_settings::decode(message.settings.unwrap_or_default());
-    extensions.access = access_rules::decode(message.access.unwrap_or_default());
-    extensions.authorization = message.authorization.map(authorization_rules::decode).transpose()?;
-    extensions.network_identity = message.network_identity.map(authorization_rules::decode_identity);
-    extensions.endpoints = message.endpoints.unwrap_or_default().into();
-    extensions.trusted_hops = message.trusted_hops;
-    extensions.log_fields = message.log_fields;
-    extensions.replaces_nginx = message.replaces_nginx;
-    extensions.node_selector = message.node_selector.map(node_set::decode_selector).transpose()?;
-    extensions.node_set = message.node_set.map(node_set::decode).transpose()?;
-    extensions.zone = message.zone.map(Into::into);
-    extensions.moved_hosts = message.moved_hosts.map(decode_moved_hosts);
-    extensions.ingress = ingress_behavior::decode(message.ingress.unwrap_or_default());
-    extensions.class_defaults = all(message.class_defaults, decode_class_default)?;
-    extensions.removed_nodes =
-        message.removed_nodes.iter().map(|node| RemovedNode::new(&node.name, &node.uid, node.removed_at)).collect();
-    extensions.exposure = exposure::decode(message.exposure.unwrap_or_default())?;
-    extensions.pods = message.pods.map(service_selector::decode).transpose()?;
-    extensions.http_ports = message.http_ports.into_iter().filter_map(|port| port.try_into().ok()).collect();
-    // An entry in the notation of a later version excludes nothing.
-    extensions.excluded = message.excluded.iter().filter_map(|entry| entry.parse().ok()).collect();
-    extensions.host_addresses = exposure::addresses(message.host_addresses)?;
-    if message.has_foreign_policy {
-        extensions.foreign_policy = ForeignPolicy::Present;
-    } else if message.is_foreign_policy_unknown {
-        extensions.foreign_policy = ForeignPolicy::Unknown;
+/// Adds needs to a resource's own message, where the peers that skip extensions check them.
+pub(crate) fn append_needs(bytes: &mut Vec<u8>, needs: Vec<u32>) {
+    bytes.extend(Needs { needs }.encode_to_vec());
+}
+
+fn encode(resource: &Resource) -> ExtensionsMessage {
+    let mut message = ExtensionsMessage::default();
+    match resource {
+        Resource::Gateway(gateway) => {
+            let options = gateway.options.clone();
+            message.trusted_hops = options.trusted_hops;
+            message.log_fields = options.log_fields;
+            message.replaces_nginx = options.replaces_nginx;
+            message.moved_hosts = options.moved_hosts.map(encode_moved_hosts);
+            message.node_selector = options.node_selector.as_ref().map(node_set::encode_selector);
+            message.network_identity = options.network_identity.map(authorization_rules::encode_identity);
+        }
+        Resource::Route(route) => message.ingress = unless_empty(ingress_behavior::encode(&route.ingress)),
+        Resource::Service(service) => {
+            message.exposure = service.exposure.as_deref().map(exposure::encode).and_then(unless_empty);
+            message.pods = service.selector.as_deref().map(service_selector::encode);
+            message.http_ports = service.http_ports.iter().copied().map(u32::from).collect();
+        }
+        Resource::Pod(pod) => {
+            message.excluded = exposure::texts(&pod.exclusions);
+            message.host_addresses = exposure::texts(&pod.host_addresses);
+            message.has_foreign_policy = pod.foreign_policy == ForeignPolicy::Present;
+            message.is_foreign_policy_unknown = pod.foreign_policy == ForeignPolicy::Unknown;
+        }
+        Resource::RoutePolicy(policy) => {
+            message.needs.extend(&policy.needs);
+            message.settings = unless_empty(extended_settings::encode(policy.settings.clone()));
+            message.access = unless_empty(access_rules::encode(&policy.access));
+        }
+        Resource::AuthorizationPolicy(policy) => {
+            let fits_own_message = policy.rules.released().is_some();
+            message.needs.extend(&policy.needs);
+            message.authorization = (!fits_own_message).then(|| authorization_rules::encode(&policy.rules));
+        }
+        Resource::KeySet(set) => message.endpoints = unless_empty((&set.endpoints).into()),
+        Resource::ClassDefaults(all) => message.class_defaults = all.iter().map(encode_class_default).collect(),
+        Resource::AddressPlan(plan) => {
+            message.ranges = exposure::texts(&plan.ranges);
+            message.contested = exposure::texts(&plan.contested);
+        }
+        Resource::Node(node) => message.zone = node.zone.as_deref().map(str::to_owned),
+        Resource::NodeSet(set) => message.node_set = Some(node_set::encode(set)),
+        Resource::RemovedNodes(nodes) => message.removed_nodes = nodes.iter().map(encode_removed_node).collect(),
+        _ => {}
     }
-    extensions.ranges = exposure::addresses(message.ranges)?;
-    extensions.contested = exposure::addresses(message.contested)?;
-    Ok(extensions)
+    message
+}
+
+/// Completes a resource with the extensions in its encoded `value`.
+pub(super) fn read(kind: Kind, value: &[u8], resource: &mut Resource) -> Decoded<()> {
+    let envelope = Envelope::decode(value).map_err(|error| DecodeError::Malformed(error.to_string()))?;
+    let Some(message) = envelope.extensions else { return Ok(()) };
+    match resource {
+        Resource::Gateway(gateway) => decode_options(message, &mut gateway.options)?,
+        Resource::Route(route) => route.ingress = ingress_behavior::decode(message.ingress.unwrap_or_default()),
+        Resource::Service(service) => {
+            let service = Arc::make_mut(service);
+            service.exposure = message.exposure.map(exposure::decode).transpose()?.map(Box::new);
+            service.selector = message.pods.map(service_selector::decode).transpose()?.map(Box::new);
+            service.http_ports = message.http_ports.into_iter().filter_map(|port| port.try_into().ok()).collect();
+        }
+        Resource::Pod(pod) => decode_pod(message, Arc::make_mut(pod))?,
+        Resource::RoutePolicy(policy) => {
+            let policy = Arc::make_mut(policy);
+            policy.needs.extend(message.needs);
+            policy.access = access_rules::decode(message.access.unwrap_or_default());
+            extended_settings::decode(message.settings.unwrap_or_default(), &mut policy.settings);
+        }
+        Resource::AuthorizationPolicy(policy) => {
+            if let Some(rules) = message.authorization {
+                policy.rules = authorization_rules::decode(rules)?;
+            }
+            policy.needs.extend(message.needs);
+        }
+        Resource::KeySet(set) => Arc::make_mut(set).endpoints = message.endpoints.unwrap_or_default().into(),
+        Resource::ClassDefaults(defaults) => *defaults = all(message.class_defaults, decode_class_default)?,
+        Resource::AddressPlan(plan) => {
+            let plan = Arc::make_mut(plan);
+            plan.ranges = exposure::addresses(message.ranges)?;
+            plan.contested = exposure::addresses(message.contested)?;
+        }
+        Resource::Node(node) => node.zone = message.zone.map(Into::into),
+        Resource::RemovedNodes(nodes) => {
+            nodes.extend(message.removed_nodes.iter().map(|it| RemovedNode::new(&it.name, &it.uid, it.removed_at)));
+        }
+        _ if kind == Kind::NODE_SET => {
+            if let Some(set) = message.node_set {
+                *resource = Resource::NodeSet(node_set::decode(set)?);
+            }
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+fn decode_options(message: ExtensionsMessage, options: &mut GatewayOptions) -> Decoded<()> {
+    options.trusted_hops = message.trusted_hops;
+    options.log_fields = message.log_fields;
+    options.replaces_nginx = message.replaces_nginx;
+    options.moved_hosts = message.moved_hosts.map(decode_moved_hosts);
+    options.node_selector = message.node_selector.map(node_set::decode_selector).transpose()?;
+    options.network_identity = message.network_identity.map(authorization_rules::decode_identity);
+    Ok(())
+}
+
+fn decode_pod(message: ExtensionsMessage, pod: &mut Pod) -> Decoded<()> {
+    // An entry in the notation of a later version excludes nothing.
+    pod.exclusions = message.excluded.iter().filter_map(|entry| entry.parse().ok()).collect();
+    pod.host_addresses = exposure::addresses(message.host_addresses)?.into();
+    if message.has_foreign_policy {
+        pod.foreign_policy = ForeignPolicy::Present;
+    } else if message.is_foreign_policy_unknown {
+        pod.foreign_policy = ForeignPolicy::Unknown;
+    }
+    Ok(())
 }
 
 fn encode_moved_hosts(moved: MovedHosts) -> MovedHostsMessage {

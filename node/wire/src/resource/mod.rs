@@ -30,8 +30,9 @@ mod traffic;
 mod upstream;
 mod value;
 
-pub use decode::{decode, decode_extended, generation};
-pub use encode::{encode, encode_extended};
+pub use decode::{decode_resource, generation};
+pub use encode::encode_resource;
+pub(crate) use extensions::append_needs;
 pub use value::DecodeError;
 
 #[cfg(test)]

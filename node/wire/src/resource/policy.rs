@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use meshgate_core::resource::AuthorizationPolicy;
 use meshgate_core::snapshot::{
-    AuthorizationPolicy, AuthorizationRule, AuthorizationSource, AuthorizationTarget, HttpAttributes, Labels,
-    NamedPort, NetworkPeer, NetworkPolicy, NetworkPort, NetworkRule, Transport,
+    AuthorizationRule, AuthorizationRules, AuthorizationSource, AuthorizationTarget, HttpAttributes, Labels, NamedPort,
+    NetworkPeer, NetworkPolicy, NetworkPort, NetworkRule, Transport,
 };
 use meshgate_proto::snapshot as pb;
 use pb::authorization_policy::Target;
@@ -120,7 +121,8 @@ pub(super) fn authorization_to_proto(policy: &AuthorizationPolicy) -> pb::Author
         AuthorizationTarget::Pods(selector) => Target::Pods(selector_to_proto(selector)),
         AuthorizationTarget::Gateways(names) => Target::Gateways(pb::Names { names: names.clone() }),
     };
-    let rules = policy.rules.iter().map(authorization_rule_to_proto).collect();
+    // Rules that this message cannot hold are in the extensions, and a peer that skips them allows nothing.
+    let rules = policy.rules.released().iter().flatten().map(authorization_rule_to_proto).collect();
     let (target, audited_pods, audited_gateways) = match target {
         Target::Pods(pods) if policy.audit => (Target::Gateways(pb::Names::default()), Some(pods), None),
         Target::Gateways(names) if policy.audit => (Target::Gateways(pb::Names::default()), None, Some(names)),
@@ -168,7 +170,10 @@ pub(super) fn authorization(message: pb::AuthorizationPolicy) -> Decoded<Authori
         None => return Err(malformed("unknown target of a policy")),
     };
     let rules = if known { all(message.rules, authorization_rule)? } else { Vec::new() };
-    Ok(AuthorizationPolicy { target, rules, audit: message.audit })
+    let rules = AuthorizationRules::new(false, rules.iter().map(Into::into).collect());
+    let mut policy = AuthorizationPolicy::new(target, rules);
+    policy.audit = message.audit;
+    Ok(policy)
 }
 
 fn authorization_rule(message: pb::AuthorizationRule) -> Decoded<AuthorizationRule> {
@@ -209,7 +214,8 @@ mod tests {
     fn an_audited_authorization_policy_has_no_target_on_an_older_peer() {
         let gateways = AuthorizationTarget::Gateways(vec!["web".to_owned()]);
         for target in [AuthorizationTarget::Pods(meshgate_core::snapshot::LabelSelector::default()), gateways] {
-            let policy = AuthorizationPolicy { target, rules: Vec::new(), audit: true };
+            let mut policy = AuthorizationPolicy::new(target, AuthorizationRules::default());
+            policy.audit = true;
             let message = authorization_to_proto(&policy);
             assert_eq!(authorization(message.clone()), Ok(policy));
             let older = pb::AuthorizationPolicy { audit: false, audited_pods: None, audited_gateways: None, ..message };

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue};
+use meshgate_core::resource::PolicySettings;
 use meshgate_core::snapshot::{
-    BackendSettings, Coding, CompressionSettings, ErrorPage, HealthCheck, PageContent, PolicySettings, RetryConstraint,
-    RetrySettings, Timeouts,
+    BackendSettings, Coding, CompressionSettings, ErrorPage, HealthCheck, PageContent, RetryConstraint, RetrySettings,
+    Timeouts,
 };
 use meshgate_proto::snapshot as pb;
 
@@ -18,7 +19,7 @@ pub(super) mod encode {
     use crate::resource::value::nanos;
 
     pub(in crate::resource) fn settings(settings: &PolicySettings) -> pb::PolicySettings {
-        let PolicySettings { timeouts, retry, compression, response_headers, error_pages, backend } = settings;
+        let PolicySettings { timeouts, retry, compression, response_headers, error_pages, backend, .. } = settings;
         let codes = |codes: &Vec<u16>| pb::Statuses { codes: codes.iter().copied().map(u32::from).collect() };
         let codings = |all: &Vec<Coding>| pb::Names { names: all.iter().map(|it| it.name().to_owned()).collect() };
         pb::PolicySettings {
@@ -103,28 +104,28 @@ pub(super) mod decode {
         let codings = |all: pb::Names| -> Vec<Coding> {
             all.names.iter().filter_map(|name| traffic::decode::coding(name)).collect()
         };
-        Ok(PolicySettings {
-            timeouts: Timeouts {
-                request: message.request_timeout_ns.map(Duration::from_nanos),
-                backend_request: message.backend_request_timeout_ns.map(Duration::from_nanos),
-                idle: message.idle_timeout_ns.map(Duration::from_nanos),
-                send: message.send_timeout_ns.map(Duration::from_nanos),
-            },
-            retry: RetrySettings {
-                attempts: message.retry_attempts,
-                codes: message.retry_codes.map(|statuses| all(statuses.codes, status)).transpose()?,
-                backoff: message.retry_backoff_ns.map(Duration::from_nanos),
-            },
-            compression: CompressionSettings {
-                enabled: message.compression,
-                codings: message.compression_codings.map(codings),
-                min_size: message.compression_min_size,
-                types: message.compression_types.map(|types| types.names),
-            },
-            response_headers: all(message.response_headers, header)?,
-            error_pages: all(message.error_pages, error_page)?.into_iter().flatten().collect(),
-            backend: backend_settings(message.backend.unwrap_or_default())?,
-        })
+        let mut settings = PolicySettings::default();
+        settings.timeouts = Timeouts {
+            request: message.request_timeout_ns.map(Duration::from_nanos),
+            backend_request: message.backend_request_timeout_ns.map(Duration::from_nanos),
+            idle: message.idle_timeout_ns.map(Duration::from_nanos),
+            send: message.send_timeout_ns.map(Duration::from_nanos),
+        };
+        settings.retry = RetrySettings {
+            attempts: message.retry_attempts,
+            codes: message.retry_codes.map(|statuses| all(statuses.codes, status)).transpose()?,
+            backoff: message.retry_backoff_ns.map(Duration::from_nanos),
+        };
+        settings.compression = CompressionSettings {
+            enabled: message.compression,
+            codings: message.compression_codings.map(codings),
+            min_size: message.compression_min_size,
+            types: message.compression_types.map(|types| types.names),
+        };
+        settings.response_headers = all(message.response_headers, header)?;
+        settings.error_pages = all(message.error_pages, error_page)?.into_iter().flatten().collect();
+        settings.backend = backend_settings(message.backend.unwrap_or_default())?;
+        Ok(settings)
     }
 
     pub(in crate::resource) fn header(message: pb::RawHeader) -> Decoded<(HeaderName, Option<HeaderValue>)> {

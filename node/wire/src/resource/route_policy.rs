@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use meshgate_core::resource::RoutePolicy;
 use meshgate_core::snapshot::{
     DirectResponse, Filter, ListenerFilter, ListenerPolicies, PolicyBinding, PolicyScope, RateLimit, RateLimitKey,
-    RoutePolicy,
 };
 use meshgate_proto::snapshot as pb;
 use pb::rate_limit::Key as KeyMessage;
@@ -87,12 +87,12 @@ pub(super) mod decode {
 
     pub(in crate::resource) fn policy(message: pb::RoutePolicy) -> Decoded<RoutePolicy> {
         let (filters, unknown) = filter::decode::filters(message.filters)?;
-        Ok(RoutePolicy {
-            generation: message.generation,
-            broken: message.broken || unknown || !filters.iter().all(is_for_policies),
-            filters,
-            settings: policy_settings::decode::settings(message.settings.unwrap_or_default())?,
-        })
+        let mut policy = RoutePolicy::default();
+        policy.generation = message.generation;
+        policy.broken = message.broken || unknown || !filters.iter().all(is_for_policies);
+        policy.filters = filters;
+        policy.settings = policy_settings::decode::settings(message.settings.unwrap_or_default())?;
+        Ok(policy)
     }
 
     /// Whether this version enforces a filter when a policy has it. A later one may allow more.

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use prost::Message;
 
 use super::*;
-use crate::examples;
+use crate::{decode, encode, examples};
 
 const KINDS: [Kind; 16] = [
     Kind::Gateway,

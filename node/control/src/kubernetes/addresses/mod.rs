@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use meshgate_core::compile::Allocations;
-use meshgate_core::intent::ObjectKind;
+use meshgate_core::object::ObjectKind;
 use meshgate_core::snapshot::{GatewayAddress, Key, SnapshotId, Transport};
 
 pub use removal::remove_services;
@@ -90,7 +90,7 @@ pub struct AddressOptions {
 
 /// The Services and EndpointSlices that meshgate created.
 fn present(view: &ObjectsView) -> ExistingObjects {
-    [ObjectKind::Service, ObjectKind::EndpointSlice].into_iter().flat_map(|kind| view.of_kind(kind)).collect()
+    [ObjectKind::Service, ObjectKind::EndpointSlice].into_iter().flat_map(|kind| view.objects_of_kind(kind)).collect()
 }
 
 /// The addresses that earlier leaders allocated to Gateways, recovered from the API server.

@@ -1,6 +1,6 @@
 //! Names, labels and annotations of the objects created for a Gateway.
 
-use meshgate_core::intent::{ObjectKind, ObjectRef};
+use meshgate_core::object::{ObjectKind, ObjectRef};
 use meshgate_core::snapshot::{Key, Transport};
 
 /// The label that identifies the objects created for a Gateway (GEP-1762).

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use meshgate_core::intent::{ObjectKind, ObjectRef};
+use meshgate_core::object::{ObjectKind, ObjectRef};
 use meshgate_core::snapshot::{GatewayAddress, Key, Kind, Transport};
 use serde::Deserialize as _;
 use serde_json::{Value, json};

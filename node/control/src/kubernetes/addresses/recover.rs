@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use meshgate_core::compile::Allocations;
-use meshgate_core::intent::ObjectKind;
+use meshgate_core::object::ObjectKind;
 use meshgate_core::snapshot::{GatewayAddress, Key, Kind, TargetPort, Transport};
 use serde_json::Value;
 

@@ -2,7 +2,7 @@
 
 use http::{Method, Request};
 use kube::{Client, Error};
-use meshgate_core::intent::{ObjectKind, ObjectRef};
+use meshgate_core::object::{ObjectKind, ObjectRef};
 use serde_json::{Value, json};
 
 use super::ownership::name_taken;

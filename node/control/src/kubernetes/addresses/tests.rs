@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use meshgate_config::{GatewayAddresses, NodeAddresses, Publish, ServiceType};
 use meshgate_core::compile::Routability;
-use meshgate_core::intent::{Infrastructure, ObjectKind, ObjectRef, ServiceParameters};
+use meshgate_core::intent::{Infrastructure, ServiceParameters};
+use meshgate_core::object::{ObjectKind, ObjectRef};
 use meshgate_core::snapshot::{GatewayAddress, Key, Kind, SnapshotId, TargetPort, Transport};
 use serde_json::{Value, json};
 

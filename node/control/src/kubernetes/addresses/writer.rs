@@ -13,7 +13,7 @@ use futures_util::stream::FuturesUnordered;
 use kube::Client;
 use meshgate_config::{GatewayAddresses, NodeAddresses, ServiceType};
 use meshgate_core::compile::{ServiceRequirements, codes};
-use meshgate_core::intent::{ObjectKind, ObjectRef};
+use meshgate_core::object::{ObjectKind, ObjectRef};
 use meshgate_core::snapshot::Key;
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::throttle::LogThrottle;
@@ -179,8 +179,8 @@ impl ServiceWriter {
         let request = |(key, gateway): (&Key, &super::PublishedGateway)| {
             let of_class = key.namespace.is_empty();
             let object = names::object(key);
-            let asks = self.leader.book().status(&object).and_then(|status| status.asks.clone());
-            let uid = self.view.get(&object).filter(|seen| !seen.deleting).map(|seen| seen.uid.clone());
+            let asks = self.leader.book().status_of(&object).and_then(|status| status.service_requirements.clone());
+            let uid = self.view.observed(&object).filter(|seen| !seen.deleting).map(|seen| seen.uid.clone());
             // A deleted Gateway gets no Service. Gateways generated for classes have no owner object.
             if uid.is_none() && !of_class {
                 return None;
@@ -201,14 +201,16 @@ impl ServiceWriter {
     fn may_return(&self, gateway: &ObjectRef) -> bool {
         let book = self.leader.book();
         if gateway.kind == ObjectKind::IngressClass {
-            return book.status(gateway).is_some_and(|status| status.asks.as_ref().is_some_and(|asks| asks.unsettled));
+            return book
+                .status_of(gateway)
+                .is_some_and(|status| status.service_requirements.as_ref().is_some_and(|asks| asks.unsettled));
         }
         let without_class = || {
-            let found = book.compiled(gateway).unwrap_or_default();
+            let found = book.compiler_findings(gateway).unwrap_or_default();
             found.iter().any(|finding| finding.code == codes::CLASS_NOT_FOUND.id)
         };
-        let there = self.view.get(gateway).is_some_and(|seen| !seen.deleting);
-        there && (book.status(gateway).is_some() || without_class())
+        let there = self.view.observed(gateway).is_some_and(|seen| !seen.deleting);
+        there && (book.status_of(gateway).is_some() || without_class())
     }
 }
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use meshgate_api::{Batch, PrivateKeyChange};
-use meshgate_core::intent::{Finding, Object, ObjectKind, ObjectRef, Spec};
+use meshgate_api::manifests::{Batch, PrivateKeyChange};
+use meshgate_core::object::{Finding, Object, ObjectKind, ObjectRef, Spec};
 use meshgate_core::snapshot::AuthorizationTarget;
 
 use super::{Cache, CacheState};
@@ -60,14 +60,13 @@ impl CacheState {
             }
         }
         let keys = std::mem::take(&mut self.keys).into_iter();
-        Batch {
-            changes: self.take_changes(),
-            keys: keys.map(|(object, key)| PrivateKeyChange { object, key }).collect(),
-            findings: Arc::clone(&self.collected),
-            refused: self.refused.clone(),
-            refusals: std::mem::take(&mut self.refusals).into_iter().collect(),
-            ..Batch::default()
-        }
+        let mut batch = Batch::default();
+        batch.changes = self.take_changes();
+        batch.keys = keys.map(|(object, key)| PrivateKeyChange::new(object, key)).collect();
+        batch.findings = Arc::clone(&self.collected);
+        batch.refused = self.refused.clone();
+        batch.refusals = std::mem::take(&mut self.refusals).into_iter().collect();
+        batch
     }
 
     /// Whether a batch would contain anything.
@@ -108,7 +107,7 @@ impl CacheState {
 mod tests {
     use std::collections::BTreeSet;
 
-    use meshgate_api::translate;
+    use meshgate_api::translation::translate;
     use serde_json::json;
 
     use super::*;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use meshgate_core::intent::{ObjectKind, ObjectRef};
+use meshgate_core::object::{ObjectKind, ObjectRef};
 
 use super::CacheState;
 use crate::kubernetes::watermarks::is_older;
@@ -44,7 +44,7 @@ impl CacheState {
 
 #[cfg(test)]
 mod tests {
-    use meshgate_api::translate;
+    use meshgate_api::translation::translate;
     use serde_json::json;
 
     use super::super::Cache;

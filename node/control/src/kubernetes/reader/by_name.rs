@@ -8,8 +8,8 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use kube::Api;
 use kube::core::ApiResource;
-use meshgate_api::Translated;
-use meshgate_core::intent::{ObjectRef, ObjectRejection};
+use meshgate_api::translation::Translated;
+use meshgate_core::object::{ObjectRef, ObjectRejection};
 use meshgate_runtime::throttle::LogThrottle;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
@@ -99,8 +99,9 @@ impl Reader<'_> {
 
     /// Handles denied access. The previous version stays in use, unless the object was deleted.
     fn denied(&self, target: &ObjectRef, why: &str) {
-        let refusal = ObjectRejection { generation: 0, message: format!("it can't be read: {why}"), draft: None };
-        let read = Translated { name: Some(target.clone()), refusal: Some(refusal), ..Translated::default() };
+        let mut read = Translated::default();
+        read.name = Some(target.clone());
+        read.refusal = Some(ObjectRejection::new(0, format!("it can't be read: {why}")));
         let is_new = self.with(|state| {
             let is_new = !state.is_refused(target);
             match state.references.is_lost(target) {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use kube::Resource as _;
 use kube::api::ListParams;
 use kube::core::{ApiResource, ListMeta, Request};
-use meshgate_core::intent::{ObjectKind, ObjectRef};
+use meshgate_core::object::{ObjectKind, ObjectRef};
 use serde::Deserialize;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};

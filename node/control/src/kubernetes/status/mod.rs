@@ -10,6 +10,9 @@ mod queue;
 mod request;
 mod writer;
 
-pub use patch::{StatusInputs, patch};
+#[doc(hidden)]
+pub use crate::compat::kubernetes::patch;
+pub use patch::StatusInputs;
+pub(crate) use patch::status_patch;
 pub use programmed::{PeerAck, PeerAcks, Peers, Programmed, StatusVerdict};
 pub use writer::StatusWriter;

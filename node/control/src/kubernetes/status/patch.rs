@@ -2,8 +2,9 @@
 
 use std::borrow::Cow;
 
-use meshgate_core::compile::{ListenerStatus, ObjectStatus, ParentStatus, Routability, served_name};
-use meshgate_core::intent::{ObjectKind, ParentRef};
+use meshgate_core::compile::{ParentStatus, Routability, served_listener_name};
+use meshgate_core::intent::ParentRef;
+use meshgate_core::object::{ListenerStatus, ObjectKind, ObjectStatus};
 use serde_json::{Map, Value, json};
 
 use super::conditions::{CAPTURED, DEGRADED, DesiredCondition, HELD_BACK, Stamp, is_true, merge, put};
@@ -62,19 +63,37 @@ enum StatusLayout {
 }
 
 /// `None` for kinds whose status meshgate does not write.
+#[deny(clippy::wildcard_enum_match_arm)]
 fn shape(kind: ObjectKind) -> Option<StatusLayout> {
-    Some(match kind.name() {
-        "GatewayClass" | "XMesh" => StatusLayout::Class,
-        "Gateway" => StatusLayout::Gateway,
-        "ListenerSet" => StatusLayout::ListenerSet,
-        "BackendTLSPolicy" | "RoutePolicy" | "XBackend" | "XBackendTrafficPolicy" | "XTelemetryPolicy" => {
-            StatusLayout::Policy
-        }
-        "AuthorizationPolicy" => StatusLayout::Plain,
-        "Ingress" => StatusLayout::Ingress,
-        name if name.ends_with("Route") => StatusLayout::Route,
-        _ => return None,
-    })
+    match kind {
+        ObjectKind::GatewayClass | ObjectKind::Mesh => Some(StatusLayout::Class),
+        ObjectKind::Gateway => Some(StatusLayout::Gateway),
+        ObjectKind::ListenerSet => Some(StatusLayout::ListenerSet),
+        ObjectKind::BackendTlsPolicy
+        | ObjectKind::RoutePolicy
+        | ObjectKind::XBackend
+        | ObjectKind::BackendTrafficPolicy
+        | ObjectKind::TelemetryPolicy => Some(StatusLayout::Policy),
+        ObjectKind::AuthorizationPolicy => Some(StatusLayout::Plain),
+        ObjectKind::Ingress => Some(StatusLayout::Ingress),
+        ObjectKind::HttpRoute
+        | ObjectKind::GrpcRoute
+        | ObjectKind::TlsRoute
+        | ObjectKind::TcpRoute
+        | ObjectKind::UdpRoute => Some(StatusLayout::Route),
+        ObjectKind::ReferenceGrant
+        | ObjectKind::IngressClass
+        | ObjectKind::Service
+        | ObjectKind::EndpointSlice
+        | ObjectKind::Secret
+        | ObjectKind::ConfigMap
+        | ObjectKind::Namespace
+        | ObjectKind::GatewayParameters
+        | ObjectKind::Pod
+        | ObjectKind::NetworkPolicy
+        | ObjectKind::ExperimentalListenerSet => None,
+        _ => None,
+    }
 }
 
 /// Whether the status already has `Programmed=True` for this generation; `None` for kinds without that condition.
@@ -85,7 +104,7 @@ pub(super) fn reported_live(kind: ObjectKind, present: &Value, generation: u64) 
 
 /// The patch for an object's `present` status, or `None` if it is up to date. If `status` is `None`, the object is not
 /// meshgate's, and its earlier entries are removed.
-pub fn patch(
+pub(crate) fn status_patch(
     kind: ObjectKind,
     status: Option<&ObjectStatus>,
     present: &Value,
@@ -198,7 +217,7 @@ fn assigned<'a>(
     said: &[DesiredCondition<'_>],
     facts: StatusInputs<'a>,
 ) -> Option<DesiredCondition<'a>> {
-    status.asks.as_ref().filter(|asks| asks.reach != Routability::Default)?;
+    status.service_requirements.as_ref().filter(|asks| asks.reach != Routability::Default)?;
     if said.iter().any(|condition| condition.kind == ASSIGNED) {
         return None;
     }
@@ -231,7 +250,7 @@ fn listeners(status: &ObjectStatus, present: &Value, facts: StatusInputs<'_>) ->
     let one = |listener: &ListenerStatus| {
         let mut conditions = compiled(status, &listener.name);
         if !conditions.iter().any(|condition| condition.kind == PROGRAMMED) {
-            conditions.push(of_listener(&served_name(&status.object, &listener.name), facts.programmed));
+            conditions.push(of_listener(&served_listener_name(&status.object, &listener.name), facts.programmed));
         }
         let kinds: Vec<Value> =
             listener.kinds.iter().map(|kind| json!({"group": kind.group(), "kind": kind.name()})).collect();
@@ -248,7 +267,7 @@ fn listeners(status: &ObjectStatus, present: &Value, facts: StatusInputs<'_>) ->
 
 /// Whether a snapshot listener belongs to this object. An empty name means all of the Gateway's listeners.
 fn concerns(status: &ObjectStatus, listener: &str) -> bool {
-    let own = served_name(&status.object, "");
+    let own = served_listener_name(&status.object, "");
     listener.is_empty() || if own.is_empty() { !listener.contains('/') } else { listener.starts_with(&own) }
 }
 

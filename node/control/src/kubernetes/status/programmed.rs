@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
-use meshgate_core::snapshot::{Frontend, Gateway, Key, SnapshotId};
+use meshgate_core::resource::Gateway;
+use meshgate_core::snapshot::{Frontend, Key, SnapshotId};
 
 use crate::status_store::ChangeStamp;
 

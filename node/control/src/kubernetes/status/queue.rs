@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
-use meshgate_core::intent::ObjectRef;
+use meshgate_core::object::ObjectRef;
 
 /// Objects whose status may need an update. Entries are deduplicated, so that changes to one object are combined.
 /// Classes and Gateways come before routes.
@@ -71,7 +71,7 @@ impl Queue {
 mod tests {
     use std::time::Duration;
 
-    use meshgate_core::intent::ObjectKind;
+    use meshgate_core::object::ObjectKind;
 
     use super::*;
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use http::{Method, Request};
 use kube::{Client, Error};
-use meshgate_api::translate::versions;
-use meshgate_core::intent::{ObjectKind, ObjectRef};
+use meshgate_api::translation::versions;
+use meshgate_core::object::{ObjectKind, ObjectRef};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -143,7 +143,7 @@ pub(super) async fn write(
 
 /// The path of an object's status, if its kind is one that is watched.
 fn path(object: &ObjectRef, version: &str) -> Option<String> {
-    let ObjectRef { kind, namespace, name } = object;
+    let ObjectRef { kind, namespace, name, .. } = object;
     let plural = KINDS.iter().find(|watched| watched.kind == *kind)?.plural;
     let namespace = if namespace.is_empty() { String::new() } else { format!("namespaces/{namespace}/") };
     Some(format!("/apis/{}/{version}/{namespace}{plural}/{name}/status?fieldManager={MANAGER}", kind.group()))

@@ -11,8 +11,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use k8s_openapi::jiff::Timestamp;
 use kube::Client;
-use meshgate_core::compile::ObjectStatus;
-use meshgate_core::intent::{ObjectKind, ObjectRef};
+use meshgate_core::object::{ObjectKind, ObjectRef, ObjectStatus};
 use meshgate_core::snapshot::Key;
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::throttle::LogThrottle;
@@ -20,7 +19,7 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tracing::{debug, warn};
 
-use super::patch::{StatusInputs, patch, reported_live};
+use super::patch::{StatusInputs, reported_live, status_patch};
 use super::programmed::{PeerAcks, Peers, Programmed, StatusVerdict, brief, degraded, uncaptured, verdict};
 use super::queue::Queue;
 use super::request::{StatusUpdate, StatusWriteError, bundle, write};
@@ -175,11 +174,11 @@ impl<'a> StatusTerm<'a> {
     /// Queues every object, including those that are no longer meshgate's but may have a status from an earlier leader.
     fn begin(&mut self, peers: PeerAcks) {
         self.peers_moved(peers);
-        self.writer.view.all().into_iter().for_each(|(object, _)| self.queue.push(object));
+        self.writer.view.objects().into_iter().for_each(|(object, _)| self.queue.push(object));
     }
 
     fn queue_changed_statuses(&mut self) {
-        self.writer.leader.book().take_status_news().into_iter().for_each(|object| self.queue.push(object));
+        self.writer.leader.book().take_changed_statuses().into_iter().for_each(|object| self.queue.push(object));
     }
 
     fn peers_moved(&mut self, peers: PeerAcks) {
@@ -190,20 +189,20 @@ impl<'a> StatusTerm<'a> {
         let unbound = answers().flat_map(|answer| answer.unbound.iter().map(|(key, _, _)| key.clone()));
         let troubled: BTreeSet<Key> = held.chain(unbound).collect();
         for key in self.troubled.symmetric_difference(&troubled) {
-            if let Some(object) = status_store::object(key) {
+            if let Some(object) = status_store::object_of(key) {
                 self.queue.push(object);
             }
         }
         let uncaptured = uncaptured(&self.peers);
         if self.uncaptured != uncaptured {
             self.uncaptured = uncaptured;
-            let statuses = self.writer.leader.book().statuses().into_iter();
+            let statuses = self.writer.leader.book().all_statuses().into_iter();
             statuses.filter(|(_, status)| of_service(status)).for_each(|(object, _)| self.queue.push(object));
         }
         let degraded = degraded(&self.peers);
         if self.degraded != degraded {
             self.degraded = degraded;
-            let statuses = self.writer.leader.book().statuses().into_iter();
+            let statuses = self.writer.leader.book().all_statuses().into_iter();
             statuses.filter(|(_, status)| is_served_gateway(status)).for_each(|(object, _)| self.queue.push(object));
         }
         self.troubled = troubled;
@@ -211,7 +210,7 @@ impl<'a> StatusTerm<'a> {
 
     fn addresses_moved(&mut self, addresses: &watch::Receiver<Arc<Addresses>>) {
         let known = addresses.borrow().clone();
-        for (object, status) in self.writer.leader.book().statuses() {
+        for (object, status) in self.writer.leader.book().all_statuses() {
             if status.gateway.as_ref().is_some_and(|key| known.contains_key(key)) {
                 self.queue.push(object);
             }
@@ -222,8 +221,8 @@ impl<'a> StatusTerm<'a> {
     fn queue_changed_objects(&mut self) {
         let book = self.writer.leader.book();
         // The store is empty while the source is read from scratch. Refilling it queues the objects anyway.
-        for object in self.writer.view.take_news().into_iter().filter(|object| book.status(object).is_some()) {
-            let Some(seen) = self.writer.view.get(&object) else { continue };
+        for object in self.writer.view.take_changed().into_iter().filter(|object| book.status_of(object).is_some()) {
+            let Some(seen) = self.writer.view.observed(&object) else { continue };
             let known = self.records.get(&object);
             if known.is_none_or(|known| known.right != seen.resource_version) {
                 self.queue.push(object);
@@ -244,7 +243,7 @@ impl<'a> StatusTerm<'a> {
 
     /// Decides what to do about an object's status now.
     fn consider(&mut self, object: &ObjectRef, now: Instant) -> Option<BoxFuture<'static, FinishedWrite>> {
-        let Some(seen) = self.writer.view.get(object) else {
+        let Some(seen) = self.writer.view.observed(object) else {
             // The object is gone or not yet visible. A change of the view will queue it again.
             self.records.remove(object);
             return None;
@@ -255,7 +254,7 @@ impl<'a> StatusTerm<'a> {
             self.queue.defer(object.clone(), now + POLL_INTERVAL);
             return None;
         }
-        let status = book.status(object);
+        let status = book.status_of(object);
         if status.as_ref().is_some_and(|status| status.generation != seen.generation) {
             return None;
         }
@@ -343,7 +342,7 @@ impl<'a> StatusTerm<'a> {
             addresses: status.and_then(|status| addresses.get(status.gateway.as_ref()?)),
             bundle: self.bundle.as_deref(),
         };
-        patch(object.kind, status, present, facts)
+        status_patch(object.kind, status, present, facts)
     }
 
     /// Builds the write, if one is needed. Backs off if another writer has just reverted the last one.

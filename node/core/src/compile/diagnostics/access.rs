@@ -1,12 +1,12 @@
 //! The findings that only a whole routing table shows.
 
 use super::codes;
-use crate::intent::{Finding, ObjectKind, ObjectRef};
+use crate::object::{Finding, ObjectKind, ObjectRef};
 use crate::table::{BypassKind, Table};
 
 impl Table {
     /// Warnings about restrictions that clients can get around, and errors for moved hosts that nothing serves.
-    pub fn findings(&self) -> Vec<Finding> {
+    pub fn analyze(&self) -> Vec<Finding> {
         let code = |kind| match kind {
             BypassKind::Path => codes::PATH_UNPROTECTED,
             BypassKind::IdentityHeader => codes::IDENTITY_FORGEABLE,

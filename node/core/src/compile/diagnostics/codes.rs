@@ -6,7 +6,8 @@
 //!
 //! `MG01xx` references, `MG02xx` Gateways, `MG03xx` routes, `MG04xx` Ingresses.
 
-use crate::intent::{Finding, ObjectRef, Severity};
+use crate::intent::Severity;
+use crate::object::{Finding, ObjectRef};
 
 /// A kind of finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,19 +23,12 @@ pub struct Code {
 impl Code {
     /// Creates a finding with this code for a field of an object.
     pub(crate) fn at(&self, object: &ObjectRef, field: impl Into<String>, message: impl Into<String>) -> Finding {
-        Finding { object: Some(object.clone()), field: field.into(), ..self.finding(message) }
+        Finding { object: Some(object.clone()), field: field.into(), ..self.without_object(message) }
     }
 
     /// Creates a finding with this code that concerns no object.
-    pub fn finding(&self, message: impl Into<String>) -> Finding {
-        Finding {
-            code: self.id,
-            severity: self.severity,
-            object: None,
-            field: String::new(),
-            message: message.into(),
-            origin: String::new(),
-        }
+    pub fn without_object(&self, message: impl Into<String>) -> Finding {
+        Finding::new(self.id, self.severity, message)
     }
 }
 

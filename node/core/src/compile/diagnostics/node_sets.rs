@@ -1,7 +1,7 @@
 //! The findings about node selectors that do not depend on which nodes there are.
 
 use super::codes;
-use crate::intent::{Finding, ObjectKind, ObjectRef};
+use crate::object::{Finding, ObjectKind, ObjectRef};
 use crate::snapshot::Key;
 use crate::table::Table;
 

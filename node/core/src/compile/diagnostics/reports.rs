@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::collections::HashMap;
-use crate::compile::{Finding, ObjectStatus};
-use crate::intent::ObjectRef;
+use crate::object::{Finding, ObjectRef, ObjectStatus};
 
 /// Findings and statuses by object. Objects with neither have no entry.
 #[derive(Debug, Default)]
@@ -80,7 +79,7 @@ impl Reports {
 mod tests {
     use super::super::status::status;
     use super::*;
-    use crate::intent::{Meta, ObjectKind};
+    use crate::object::{Meta, ObjectKind};
 
     #[test]
     fn what_is_as_it_was_is_no_news() {

@@ -1,72 +1,8 @@
-//! Object statuses, and constructors for their conditions.
+//! Constructors for statuses and their conditions.
 
-use crate::compile::ServiceRequirements;
-use crate::intent::{Meta, ObjectKind, ObjectRef, ParentRef};
+use crate::compile::Condition;
+use crate::object::{Meta, ObjectStatus};
 use crate::snapshot::Key;
-
-/// The status of an object that meshgate manages, in Gateway API terms.
-#[derive(Clone, Debug, PartialEq)]
-pub struct ObjectStatus {
-    /// The object.
-    pub object: ObjectRef,
-    /// Generation it was computed for.
-    pub generation: u64,
-    /// The key of its compiled resource, if it has one.
-    pub key: Option<Key>,
-    /// The Gateway whose addresses the status shows: a Gateway's own, or that of an Ingress's class.
-    pub gateway: Option<Key>,
-    /// For a Gateway or IngressClass: the requirements for the Service that is created for it.
-    pub asks: Option<ServiceRequirements>,
-    /// Conditions, sorted by scope and kind.
-    pub conditions: Vec<Condition>,
-    /// Listeners in declared order; each name is a scope of conditions.
-    pub listeners: Vec<ListenerStatus>,
-    /// For a Gateway: the number of accepted ListenerSets (`attachedListenerSets`).
-    pub attached_sets: u32,
-    /// For a route or policy: the parents or ancestors that meshgate manages, in declared order.
-    pub parents: Vec<ParentStatus>,
-    /// For a GatewayClass or XMesh: `supportedFeatures`.
-    pub features: &'static [&'static str],
-}
-
-/// The status of a listener, without its conditions.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ListenerStatus {
-    /// Its name.
-    pub name: String,
-    /// Its port, as declared.
-    pub port: u16,
-    /// `supportedKinds`: the allowed route kinds that it can serve.
-    pub kinds: Vec<ObjectKind>,
-    /// `attachedRoutes`: the number of accepted routes, even if the listener is not served.
-    pub attached: u32,
-}
-
-/// A parent of a route or an ancestor of a policy.
-#[derive(Clone, Debug, PartialEq)]
-pub struct ParentStatus {
-    /// The scope of its conditions.
-    pub scope: String,
-    /// The reference as declared.
-    pub reference: ParentRef,
-}
-
-/// One condition of an object.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Condition {
-    /// The part of the object that the condition is about. For a route it is the parent: `namespace/name`, then
-    /// `/section` and `:port` if given. For a Gateway it is a listener name. Empty means the whole object.
-    pub scope: String,
-    /// The condition type, such as `Accepted` or `ResolvedRefs`. `Programmed` appears only as False, for objects and
-    /// listeners that cannot be served.
-    pub kind: &'static str,
-    /// True or false.
-    pub status: bool,
-    /// CamelCase reason of the specification.
-    pub reason: &'static str,
-    /// The message for the user.
-    pub message: String,
-}
 
 /// `Accepted`.
 pub(crate) const ACCEPTED: &str = "Accepted";
@@ -117,16 +53,5 @@ pub(crate) fn condition_false(
 /// Returns a status with the given conditions and all other fields empty.
 pub(crate) fn status(meta: &Meta, key: Option<Key>, mut conditions: Vec<Condition>) -> ObjectStatus {
     conditions.sort_by(|a, b| (&a.scope, a.kind).cmp(&(&b.scope, b.kind)));
-    ObjectStatus {
-        object: meta.object.clone(),
-        generation: meta.generation,
-        key,
-        gateway: None,
-        asks: None,
-        conditions,
-        listeners: Vec::new(),
-        attached_sets: 0,
-        parents: Vec::new(),
-        features: &[],
-    }
+    ObjectStatus { key, conditions, ..ObjectStatus::new(meta.object.clone(), meta.generation) }
 }

@@ -3,8 +3,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 
-use crate::compile::ObjectStatus;
-use crate::intent::ObjectRef;
+use crate::object::{ObjectRef, ObjectStatus};
 
 /// A listener: the Gateway or ListenerSet that declares it, and its name.
 pub(crate) type ListenerRef = (ObjectRef, String);

@@ -13,11 +13,11 @@ use crate::compile::diagnostics::status::{
 use crate::compile::objects::attached::PolicyEffect;
 use crate::compile::objects::certificates::{self, CertificateRefError};
 use crate::compile::objects::store::Objects;
-use crate::compile::{
-    Condition, Finding, MESH_CONTROLLER, ObjectStatus, Routability, ServiceRequirements, Settings, codes, features,
-};
-use crate::intent::{self, GatewayParameters, Meta, ObjectKind, ObjectRef, ParentRef, ServiceParameters, Spec};
-use crate::snapshot::{self, Attachment, ClientValidationMode, ExternalAccess, Gateway, Key, Kind, Resource};
+use crate::compile::{Condition, MESH_CONTROLLER, Routability, ServiceRequirements, Settings, codes, features};
+use crate::intent::{self, ParentRef, ServiceParameters};
+use crate::object::{self, Finding, GatewayParameters, Meta, ObjectKind, ObjectRef, ObjectStatus, Spec};
+use crate::resource::{Gateway, Resource};
+use crate::snapshot::{self, Attachment, ClientValidationMode, ExternalAccess, Key, Kind};
 
 /// The Gateways and ListenerSets that routes can attach to.
 #[derive(Debug, Default)]
@@ -196,7 +196,7 @@ fn meshes(objects: &Objects) -> impl Iterator<Item = ObjectStatus> {
 }
 
 /// Returns whether a Gateway's class belongs to this controller.
-pub(crate) fn is_ours(objects: &Objects, controller: &str, gateway: &intent::Gateway) -> bool {
+pub(crate) fn is_ours(objects: &Objects, controller: &str, gateway: &object::Gateway) -> bool {
     our_classes(objects, controller).any(|(meta, _)| *meta.object.name == *gateway.class)
 }
 
@@ -260,13 +260,12 @@ pub(crate) fn compile(objects: &Objects, controller: &str, mut allotments: BTree
 }
 
 impl Output {
-    fn add(&mut self, objects: &Objects, meta: &Meta, gateway: &intent::Gateway, allotment: Allocation) {
+    fn add(&mut self, objects: &Objects, meta: &Meta, gateway: &object::Gateway, allotment: Allocation) {
         let key = key(meta);
         let (mut checked, places) = listeners::check(objects, meta, gateway);
         checked.remove_unavailable(meta, &gateway.listeners, &allotment);
         let mut sets = listener_sets::check(objects, meta, gateway, places, &allotment);
-        let of_sets: Vec<snapshot::Listener> =
-            sets.iter().flat_map(|set| set.checked.listeners.iter().cloned()).collect();
+        let of_sets = Vec::from_iter(sets.iter().flat_map(|set| set.checked.listeners.iter().cloned()));
         let (client_certificate, unshown) = client_certificate(objects, meta, gateway, &mut checked.findings);
         self.findings.append(&mut checked.findings);
         self.findings.extend(unavailable::findings(meta, &allotment));
@@ -299,11 +298,12 @@ impl Output {
         self.gateways.external.extend(parameters.external.enabled.then(|| (key.clone(), parameters.external.clone())));
         match address {
             Some(address) => {
-                let listeners = checked.listeners.into_iter().chain(of_sets).collect();
-                let (generation, parameters) = (meta.generation, parameters.parameters);
-                let resource =
-                    Gateway { generation, address, listeners, tls_hosts: false, client_certificate, parameters };
-                self.resources.push((key.clone(), Resource::Gateway(resource)));
+                let mut resource = Gateway::new(address, checked.listeners.into_iter().chain(of_sets).collect());
+                resource.generation = meta.generation;
+                resource.client_certificate = client_certificate;
+                resource.parameters = parameters.parameters;
+                resource.options = parameters::options(objects, &key);
+                self.resources.push((key.clone(), Resource::Gateway(Box::new(resource))));
             }
             None => checked.sections.iter_mut().for_each(|section| section.served = false),
         }
@@ -322,7 +322,7 @@ impl Output {
         self.statuses.push(ObjectStatus {
             gateway: Some(key.clone()),
             listeners: checked.statuses,
-            asks: Some(service_requirements(objects, (meta, gateway), parameters.service)),
+            service_requirements: Some(service_requirements(objects, (meta, gateway), parameters.service)),
             attached_sets,
             ..status(meta, has_address.then(|| key.clone()), conditions)
         });
@@ -337,7 +337,7 @@ impl Output {
 fn client_certificate(
     objects: &Objects,
     meta: &Meta,
-    gateway: &intent::Gateway,
+    gateway: &object::Gateway,
     findings: &mut Vec<Finding>,
 ) -> (Option<Key>, Option<Condition>) {
     let Some(reference) = &gateway.client_certificate else { return (None, None) };
@@ -354,7 +354,7 @@ fn client_certificate(
 
 fn service_requirements(
     objects: &Objects,
-    (meta, gateway): (&Meta, &intent::Gateway),
+    (meta, gateway): (&Meta, &object::Gateway),
     service: ServiceParameters,
 ) -> ServiceRequirements {
     let addresses = gateway.addresses.iter().filter_map(|address| address.value.as_deref()?.parse().ok());
@@ -372,7 +372,7 @@ fn service_requirements(
 
 /// Returns the Gateway-level conditions that do not depend on its address.
 fn conditions(
-    gateway: &intent::Gateway,
+    gateway: &object::Gateway,
     checked: &listeners::ValidatedListeners,
     refusal: Option<&str>,
 ) -> Vec<Condition> {

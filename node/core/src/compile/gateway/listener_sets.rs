@@ -11,8 +11,9 @@ use crate::compile::diagnostics::status::{
 };
 use crate::compile::objects::grants::selected;
 use crate::compile::objects::store::Objects;
-use crate::compile::{Condition, Finding, ObjectStatus, codes};
-use crate::intent::{AllowedNamespaces, Gateway, ListenerSet, Meta, ObjectKind, ObjectRef};
+use crate::compile::{Condition, codes};
+use crate::intent::{AllowedNamespaces, ListenerSet};
+use crate::object::{Finding, Gateway, Meta, ObjectKind, ObjectRef, ObjectStatus};
 use crate::snapshot::Key;
 
 /// A ListenerSet with its validated listeners.

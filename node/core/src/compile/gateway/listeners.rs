@@ -9,8 +9,9 @@ use crate::compile::diagnostics::status::{
 use crate::compile::objects::attached::PolicyEffect;
 use crate::compile::objects::certificates::{CertificateRefError, bundle, certificate};
 use crate::compile::objects::store::Objects;
-use crate::compile::{Condition, Finding, ListenerStatus, codes};
-use crate::intent::{AllowedNamespaces, Gateway, Listener, Meta, ObjectKind, ObjectRef};
+use crate::compile::{Condition, codes};
+use crate::intent::{AllowedNamespaces, Listener};
+use crate::object::{Finding, Gateway, ListenerStatus, Meta, ObjectKind, ObjectRef};
 use crate::snapshot::{self, ClientValidation, HostPattern, Key, Protocol, Transport};
 
 /// The reason and message of the first problem, for a condition.
@@ -203,7 +204,7 @@ fn protocol(listener: &Listener) -> Result<Protocol, ListenerRejection> {
 
 /// Returns a listener's name in the snapshot. Listeners of a ListenerSet are prefixed with its namespace and name,
 /// which is unambiguous because listener names cannot contain `/`.
-pub fn served_name(object: &ObjectRef, name: &str) -> String {
+pub fn served_listener_name(object: &ObjectRef, name: &str) -> String {
     match object.kind {
         ObjectKind::ListenerSet => format!("{}/{}/{name}", object.namespace, object.name),
         _ => name.to_owned(),
@@ -290,7 +291,7 @@ impl ValidatedListeners {
         self.sections.push(section(meta, listener, route_kinds, served));
         if served {
             self.listeners.push(snapshot::Listener {
-                name: served_name(&meta.object, &listener.name),
+                name: served_listener_name(&meta.object, &listener.name),
                 port: listener.port,
                 protocol,
                 hostname: hostname(listener),
@@ -411,7 +412,7 @@ impl ValidatedListeners {
 fn section(meta: &Meta, listener: &Listener, kinds: Vec<ObjectKind>, served: bool) -> Section {
     Section {
         name: listener.name.clone(),
-        served_as: served_name(&meta.object, &listener.name),
+        served_as: served_listener_name(&meta.object, &listener.name),
         port: listener.port,
         hostname: hostname(listener),
         kinds,

@@ -1,10 +1,12 @@
 //! Resolves the parameter references of GatewayClasses, Gateways and IngressClasses.
 
+use crate::compile::codes;
 use crate::compile::objects::attached;
 use crate::compile::objects::store::Objects;
-use crate::compile::{Finding, codes};
-use crate::intent::{Gateway, GatewayParameters, Meta, Object, ObjectKind, ObjectRef, ObjectReference, Spec};
-use crate::snapshot::{ExternalAccess, Key, MovedHosts, NetworkIdentity, NodeSelector};
+use crate::intent::ObjectReference;
+use crate::object::{Finding, Gateway, GatewayParameters, Meta, Object, ObjectKind, ObjectRef, Spec};
+use crate::resource::GatewayOptions;
+use crate::snapshot::{ExternalAccess, Key, MovedHosts, NodeSelector};
 
 /// Resolves a reference from the namespace `own`.
 ///
@@ -54,8 +56,8 @@ pub(crate) fn reference(object: &Object) -> Option<&ObjectReference> {
 /// The `defaultPolicy` in the parameters of a class or Gateway, and a finding if that policy does not exist.
 pub(crate) fn default_policy(objects: &Objects, object: &Object) -> Option<(ObjectRef, Option<Finding>)> {
     let (reference, own) = (reference(object)?, &object.meta.object);
-    let parameters = reference.intended_parameters(&own.namespace)?;
-    let Spec::GatewayParameters(spec) = &objects.named(&parameters)?.spec else { return None };
+    let parameters = reference.intended_parameters_object(&own.namespace)?;
+    let spec = look_up(objects, &parameters)?;
     let policy = attached::policy_name(&parameters.namespace, spec.default_policy.as_deref()?);
     // Nobody has named the policy that closes a class whose parameters are lost, and those have their own finding.
     let is_missing = !is_unknown(spec) && objects.named(&policy).is_none();
@@ -88,53 +90,58 @@ fn holders<'a>(objects: &'a Objects, gateway: &Key) -> impl Iterator<Item = &'a 
 /// The nodes that both a Gateway and its class select, unless that is all of them.
 pub(crate) fn node_selector(objects: &Objects, gateway: &Key) -> Option<NodeSelector> {
     let mut requirements = Vec::new();
-    for object in intended_for(objects, gateway) {
-        if matches!(&object.spec, Spec::GatewayParameters(it) if is_unknown(it)) {
+    for parameters in intended_for(objects, gateway) {
+        if is_unknown(parameters) {
             return Some(NodeSelector::unknown());
         }
-        requirements.extend(object.meta.extensions().node_selector.into_iter().flat_map(|it| it.requirements));
+        requirements.extend(parameters.node_selector.iter().flat_map(|it| &it.requirements).cloned());
     }
     (!requirements.is_empty()).then(|| NodeSelector::new(requirements))
 }
 
 /// The GatewayParameters of a Gateway or an IngressClass, the most specific first.
-fn objects_of<'a>(objects: &'a Objects, gateway: &Key) -> impl Iterator<Item = &'a Object> + use<'a> {
-    let named = |holder: &Object| objects.named(&reference(holder)?.gateway_parameters(&holder.meta.object.namespace)?);
-    holders(objects, gateway).filter_map(named)
+fn named_by<'a>(objects: &'a Objects, gateway: &Key) -> impl Iterator<Item = &'a GatewayParameters> + use<'a> {
+    let name = |holder: &Object| reference(holder)?.parameters_object(&holder.meta.object.namespace);
+    holders(objects, gateway).filter_map(name).filter_map(|name| look_up(objects, &name))
 }
 
-/// The same for restrictions, which a wrong group or kind in a reference must not drop.
-fn intended_for<'a>(objects: &'a Objects, gateway: &Key) -> impl Iterator<Item = &'a Object> + use<'a> {
-    let named =
-        |holder: &Object| objects.named(&reference(holder)?.intended_parameters(&holder.meta.object.namespace)?);
-    holders(objects, gateway).filter_map(named)
+/// Like [`named_by`], for restrictions, which a wrong group or kind in a reference must not drop.
+fn intended_for<'a>(objects: &'a Objects, gateway: &Key) -> impl Iterator<Item = &'a GatewayParameters> + use<'a> {
+    let name = |holder: &Object| reference(holder)?.intended_parameters_object(&holder.meta.object.namespace);
+    holders(objects, gateway).filter_map(name).filter_map(|name| look_up(objects, &name))
+}
+
+fn look_up<'a>(objects: &'a Objects, name: &ObjectRef) -> Option<&'a GatewayParameters> {
+    if let Spec::GatewayParameters(parameters) = &objects.named(name)?.spec { Some(parameters) } else { None }
+}
+
+/// The options that a Gateway or an IngressClass gets from its GatewayParameters.
+pub(crate) fn options(objects: &Objects, gateway: &Key) -> GatewayOptions {
+    let log_fields = named_by(objects, gateway).map(|it| &it.log_fields).find(|fields| !fields.is_empty());
+    GatewayOptions {
+        trusted_hops: trusted_hops(objects, gateway),
+        log_fields: log_fields.cloned().unwrap_or_default(),
+        node_selector: node_selector(objects, gateway),
+        // A Gateway cannot replace the identity that its class sets.
+        network_identity: intended_for(objects, gateway).filter_map(|it| it.network_identity.clone()).last(),
+        moved_hosts: moved_hosts(objects, gateway),
+        replaces_nginx: false,
+    }
 }
 
 /// The `trustedHops` of a Gateway or an IngressClass. They come from the same parameters as its `trustedProxies`.
 pub(crate) fn trusted_hops(objects: &Objects, gateway: &Key) -> Option<u32> {
-    let has_proxies = |object: &&Object| matches!(&object.spec, Spec::GatewayParameters(it) if it.parameters.trusted_proxies.is_some());
-    objects_of(objects, gateway).find(has_proxies)?.meta.extensions().trusted_hops
-}
-
-/// The `networkPolicy` of a Gateway or an IngressClass. A Gateway cannot replace that of its class.
-pub(crate) fn network_identity(objects: &Objects, gateway: &Key) -> Option<NetworkIdentity> {
-    intended_for(objects, gateway).filter_map(|object| object.meta.extensions().network_identity).last()
-}
-
-/// The `accessLogFields` of a Gateway or an IngressClass.
-pub(crate) fn log_fields(objects: &Objects, gateway: &Key) -> Vec<String> {
-    let mut lists = objects_of(objects, gateway).map(|object| object.meta.extensions().log_fields);
-    lists.find(|fields| !fields.is_empty()).unwrap_or_default()
+    named_by(objects, gateway).find(|it| it.parameters.trusted_proxies.is_some())?.trusted_hops
 }
 
 /// Whether the parameters of an IngressClass have `ingress.tlsOffloaded`.
 pub(crate) fn is_tls_offloaded(objects: &Objects, class: &Key) -> bool {
-    objects_of(objects, class).any(|object| object.meta.extensions().is_tls_offloaded)
+    named_by(objects, class).any(|it| it.ingress.is_tls_offloaded)
 }
 
 /// The `ingress.movedHosts` of an IngressClass. A Gateway has none.
 pub(crate) fn moved_hosts(objects: &Objects, class: &Key) -> Option<MovedHosts> {
-    objects_of(objects, class).filter(|_| class.namespace.is_empty()).find_map(|it| it.meta.extensions().moved_hosts)
+    named_by(objects, class).filter(|_| class.namespace.is_empty()).find_map(|it| it.ingress.moved_hosts.clone())
 }
 
 /// Returns a Gateway's parameters, with those of its class as defaults.

@@ -3,8 +3,9 @@
 use super::addresses::{AddressEffect, Allocation};
 use super::listeners::{ValidatedListeners, declared_name};
 use crate::compile::diagnostics::status::{ACCEPTED, ADDRESSES_ASSIGNED, PROGRAMMED, condition_false};
-use crate::compile::{Condition, Finding, codes};
-use crate::intent::{Listener, Meta};
+use crate::compile::{Condition, codes};
+use crate::intent::Listener;
+use crate::object::{Finding, Meta};
 
 impl ValidatedListeners {
     /// Removes the listeners whose port could not be allocated.

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::collections::HashMap;
+use crate::compile::codes;
 use crate::compile::gateway::gateways::{Gateways, Parent};
 use crate::compile::gateway::listeners::Section;
 use crate::compile::matching::hosts::HostSets;
 use crate::compile::objects::store::Objects;
 use crate::compile::route::parents;
-use crate::compile::{Finding, codes};
-use crate::intent::{DEFAULT_GATEWAYS, HttpRoute, Object, ObjectKind, ObjectRef, ParentRef};
+use crate::intent::{DEFAULT_GATEWAYS, ParentRef};
+use crate::object::{Finding, HttpRoute, Object, ObjectKind, ObjectRef};
 use crate::snapshot::HostPattern;
 
 /// The `sectionName` and `port` of a parent reference.

@@ -2,7 +2,6 @@
 
 mod authorization;
 pub(crate) mod details;
-mod extended;
 mod full;
 mod ingress_classes;
 mod ingresses;
@@ -22,6 +21,7 @@ use super::dirty::Dirty;
 use super::rejections;
 use super::selectors::Selectors;
 use crate::collections::{Counts, HashMap};
+use crate::compat::copies::CompilerCopies;
 use crate::compile::diagnostics::reports::Reports;
 use crate::compile::gateway::attached_routes::AttachedRoutes;
 use crate::compile::ingress::rules;
@@ -39,9 +39,11 @@ use crate::compile::route::policies::Inputs;
 use crate::compile::route::routes::{self, RouteOutput};
 use crate::compile::route::shadowing::ShadowIndex;
 use crate::compile::world::World;
-use crate::compile::{Allocations, Compiled, ObjectChange, ObjectStatus, RejectionChange, Settings};
-use crate::intent::{Finding, Object, ObjectKind, ObjectRef, ServicePort, Spec};
-use crate::snapshot::{ExtendedResource, Key, Kind, Resource, Route};
+use crate::compile::{Allocations, AmbientMode, Compilation, Settings};
+use crate::intent::ServicePort;
+use crate::object::{Finding, Object, ObjectChange, ObjectKind, ObjectRef, ObjectStatus, RejectionChange, Spec};
+use crate::resource::{Resource, Route};
+use crate::snapshot::{Key, Kind};
 
 /// Compiles objects into resources, findings and statuses, incrementally.
 #[derive(Debug)]
@@ -56,12 +58,10 @@ pub struct Compiler {
     children: Children,
     selectors: Selectors,
     resources: HashMap<Key, Resource>,
-    /// The complete form of the resources that have extensions.
-    extended: HashMap<Key, ExtendedResource>,
     /// Reference counts of the certificates and CA bundles that Gateways, TLS hosts, routes and policies use.
     referred: Counts<Key>,
-    /// Those of them that each RoutePolicy and XBackend uses.
-    extension_certificates: HashMap<ObjectRef, Vec<Key>>,
+    /// The certificates and CA bundles that each RoutePolicy and XBackend uses.
+    policy_certificates: HashMap<ObjectRef, Vec<Key>>,
     /// See [`Compiler::set_key_problems`].
     key_problems: BTreeMap<Key, String>,
     /// The key sets whose problem changed since the last compilation.
@@ -86,16 +86,15 @@ pub struct Compiler {
     /// See [`Compiler::serve_older_peers`].
     older_peers: bool,
     effort: usize,
+    pub(crate) released: CompilerCopies,
 }
 
-/// The changes that one call of [`Compiler::apply_all`] has made so far.
+/// The changes that one call of [`Compiler::compile`] has made so far.
 #[derive(Debug, Default)]
 struct Delta {
     resources: BTreeMap<Key, Option<Resource>>,
     /// The original value of each touched resource, so that a change that is undone again is not reported.
     before: BTreeMap<Key, Option<Resource>>,
-    /// The resources whose complete form changed, which `resources` may not show.
-    extended: BTreeSet<Key>,
     /// Routes whose findings may have changed.
     affected: BTreeSet<Key>,
 }
@@ -118,9 +117,9 @@ impl Compiler {
             children: Children::default(),
             selectors: Selectors::default(),
             resources: HashMap::default(),
-            extended: HashMap::default(),
+            released: CompilerCopies::default(),
             referred: Counts::default(),
-            extension_certificates: HashMap::default(),
+            policy_certificates: HashMap::default(),
             key_problems: BTreeMap::new(),
             changed_key_sets: BTreeSet::new(),
             units: HashMap::default(),
@@ -145,23 +144,19 @@ impl Compiler {
     }
 
     /// Sets whether any peer is too old to understand TLS host resources. Returns true if this is a change, which takes
-    /// effect at the next [`Self::apply`].
+    /// effect at the next [`Self::compile`].
     pub fn serve_older_peers(&mut self, any: bool) -> bool {
         self.older_peers = any;
         self.world.older_peers != any
     }
 
-    /// Applies object changes and returns the resulting differences.
-    pub fn apply(&mut self, changes: Vec<ObjectChange>) -> Compiled {
-        self.apply_all(changes, Vec::new())
-    }
-
-    /// Like [`Self::apply`], and also records rejected objects. The last known good version of a rejected object stays
-    /// in use. Its status, and those of objects that refer to it, report the error.
-    pub fn apply_all(&mut self, changes: Vec<ObjectChange>, refused: Vec<RejectionChange>) -> Compiled {
+    /// Applies changes and rejections of objects, and returns the resulting differences. The last known good version of
+    /// a rejected object stays in use. Its status, and the statuses of the objects that refer to it, report the error.
+    pub fn compile(&mut self, changes: Vec<ObjectChange>, rejections: Vec<RejectionChange>) -> Compilation {
+        self.released = CompilerCopies::default();
         let all = std::mem::replace(&mut self.world.older_peers, self.older_peers) != self.older_peers;
         let mut dirty = Dirty { all, ..Dirty::default() };
-        for (name, refusal) in refused {
+        for (name, refusal) in rejections {
             let refusals = &mut self.world.objects.rejections;
             let before = match refusal.clone() {
                 Some(refusal) => refusals.insert(name.clone(), refusal),
@@ -175,7 +170,7 @@ impl Compiler {
         self.note_key_problems(&mut dirty);
         dirty.follow_backends(&self.world.objects);
         // The first full compilation also publishes the sealing key.
-        let shared = [&dirty.gateways, &dirty.policies, &dirty.extensions];
+        let shared = [&dirty.gateways, &dirty.policies, &dirty.policies_and_backends];
         let is_shared = dirty.concerns_classes() || !shared.into_iter().all(BTreeSet::is_empty);
         dirty.all |= self.class_addresses.is_none() && is_shared;
         let mut delta = Delta::default();
@@ -208,14 +203,10 @@ impl Compiler {
             }
             self.count_routes();
         }
-        self.extend_gateways(is_shared || dirty.all, &mut delta);
         self.report_network_policies(last.iter().chain(&alone), dirty.all, &delta);
         self.compile_mesh(last, &mut delta);
-        for key in delta.extended {
-            delta.resources.entry(key).or_insert_with_key(|key| self.resources.get(key).cloned());
-        }
         let news = self.reports.take_changes();
-        Compiled {
+        Compilation {
             resources: delta.resources.into_iter().collect(),
             findings: news.findings.into_iter().collect(),
             statuses: news.statuses.into_iter().collect(),
@@ -266,7 +257,7 @@ impl Compiler {
     }
 
     /// Returns all compiled resources.
-    pub fn resources(&self) -> &HashMap<Key, Resource> {
+    pub fn compiled(&self) -> &HashMap<Key, Resource> {
         &self.resources
     }
 
@@ -293,18 +284,22 @@ impl Compiler {
         let object = self.world.objects.get(name.kind, &name.namespace, &name.name);
         let resource = object.and_then(|object| match &object.spec {
             Spec::Service(service) => {
-                Some(convert::service(service, xbackend::retry(&self.world.objects, name), spoken))
+                let mut compiled = convert::service(service, xbackend::retry(&self.world.objects, name), spoken);
+                if self.settings.ambient != AmbientMode::Disabled {
+                    compiled.exposure = convert::exposure(&object.meta, service);
+                    compiled.selector = service.selector.clone().map(Box::new);
+                    compiled.http_ports = implicit::ports(&self.world, object);
+                }
+                Some(Resource::Service(compiled.into()))
             }
             Spec::EndpointSlice(slice) => convert::slice(&object.meta, slice),
             _ => None,
         });
-        let extensions =
-            object.map(|object| convert::service_extensions(&object.meta, implicit::ports(&self.world, object)));
         if kind == Kind::Service {
             let finding = object.and_then(|object| implicit::finding(&self.world, self.settings.ambient, object));
             self.reports.set_findings(name, Vec::from_iter(finding));
         }
-        self.put_for_ambient(delta, key, resource.zip(extensions));
+        self.put(delta, key, resource);
     }
 
     /// Compiles routes and Ingresses. Hostname conflicts are tracked only while a GRPCRoute exists.
@@ -364,7 +359,6 @@ impl Compiler {
         let both = self.resources.get(key).into_iter().chain(&resource);
         let bundles = both.flat_map(certificates::referred_by).cloned().collect();
         self.put(delta, key.clone(), resource);
-        self.extend_ingress(key, delta);
         self.publish_secrets(bundles, delta);
     }
 
@@ -373,7 +367,8 @@ impl Compiler {
         let status = match self.world.objects.rejections.get(object) {
             None => status,
             Some(refusal) => {
-                let in_use = self.world.objects.named(object).is_some_and(|known| !known.meta.extensions().is_stand_in);
+                let is_stand_in = |known: &Object| known.spec.as_route().is_some_and(|route| route.is_stand_in);
+                let in_use = self.world.objects.named(object).is_some_and(|known| !is_stand_in(known));
                 let said = status.or_else(|| {
                     let draft = refusal.draft.as_deref().filter(|_| !in_use)?;
                     let made = |draft: &Object| make(&self.world, &mut self.regexes, draft).1.status;
@@ -394,11 +389,9 @@ impl Compiler {
         }
         let old = match &resource {
             Some(resource) => self.resources.insert(key.clone(), resource.clone()),
-            None => {
-                self.extended.remove(&key);
-                self.resources.remove(&key)
-            }
+            None => self.resources.remove(&key),
         };
+        self.network_identities.change(&key, resource.as_ref());
         self.referred.add(resource.iter().flat_map(certificates::referred_by));
         self.referred.remove(old.iter().flat_map(certificates::referred_by));
         let (before, after) = (old.as_ref().and_then(route), resource.as_ref().and_then(route));
@@ -425,7 +418,7 @@ impl Compiler {
     }
 
     /// Returns the current objects and rejections, to be passed to a new compiler.
-    pub fn into_objects(self) -> (Vec<ObjectChange>, Vec<RejectionChange>) {
+    pub fn into_input(self) -> (Vec<ObjectChange>, Vec<RejectionChange>) {
         let (objects, refusals) = self.world.objects.into_all();
         let objects = objects.map(|object| (object.meta.object.clone(), Some(object)));
         (objects.collect(), refusals.into_iter().map(|(name, refusal)| (name, Some(refusal))).collect())

@@ -20,7 +20,8 @@ use crate::compile::objects::grants::selected;
 use crate::compile::objects::store::Objects;
 use crate::compile::route::{implicit, policies, routes};
 use crate::compile::world::World;
-use crate::intent::{GrantFrom, GrantTo, Object, ObjectKind, ObjectRef, Spec};
+use crate::intent::{GrantFrom, GrantTo};
+use crate::object::{Object, ObjectKind, ObjectRef, Spec};
 use crate::snapshot::{Key, Kind};
 
 /// The kinds whose statuses result from compiling the Gateways.
@@ -41,9 +42,9 @@ pub(crate) struct Dirty {
     /// BackendTLSPolicies.
     pub(crate) policies: BTreeSet<ObjectRef>,
     /// RoutePolicies and objects of the experimental kinds.
-    pub(crate) extensions: BTreeSet<ObjectRef>,
-    /// Whether all of those must be compiled again, because the classes that serve them may have changed.
-    pub(crate) all_extensions: bool,
+    pub(crate) policies_and_backends: BTreeSet<ObjectRef>,
+    /// Whether all objects of these kinds must be compiled again, because the classes that serve them may have changed.
+    pub(crate) all_policies_and_backends: bool,
     /// XBackends whose referrers must be compiled again. See [`Dirty::follow_backends`].
     pub(crate) backends: BTreeSet<ObjectRef>,
     /// The namespaces in which the RoutePolicies of an Ingress may have changed.
@@ -200,7 +201,7 @@ impl Dirty {
             } else if object.kind == ObjectKind::XBackend {
                 self.backends.insert(object.clone());
             } else if policies::KINDS.contains(&object.kind) {
-                self.extensions.insert(object.clone());
+                self.policies_and_backends.insert(object.clone());
             } else if object.kind == ObjectKind::IngressClass {
                 self.classes.insert(Key::new(Kind::Gateway, "", &object.name));
             } else if object.kind == ObjectKind::GatewayParameters {
@@ -287,12 +288,8 @@ fn ingress_name(Key { namespace, name, .. }: Key) -> ObjectRef {
 
 /// Returns whether both versions of a Service exist and resolve references in the same way.
 fn same_shape(old: Option<&Object>, new: Option<&Object>) -> bool {
-    // An Ingress may name a port by its target.
-    let targets = |service: Option<&Object>| Some(service?.meta.extensions().pods?.target_ports);
     match (old.map(|object| &object.spec), new.map(|object| &object.spec)) {
-        (Some(Spec::Service(before)), Some(Spec::Service(after))) => {
-            convert::same_shape(before, after) && targets(old) == targets(new)
-        }
+        (Some(Spec::Service(before)), Some(Spec::Service(after))) => convert::same_shape(before, after),
         _ => false,
     }
 }

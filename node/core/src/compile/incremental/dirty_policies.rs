@@ -6,7 +6,8 @@ use super::dirty::{Dirty, is_unit, past_aliases};
 use crate::compile::objects::store::Objects;
 use crate::compile::policy::authorization;
 use crate::compile::policy::xbackend;
-use crate::intent::{Object, ObjectKind, ObjectRef, Spec, XBackendDestination};
+use crate::intent::XBackendDestination;
+use crate::object::{Object, ObjectKind, ObjectRef, Spec};
 
 /// The kinds that decide which classes serve a policy. They rarely change.
 const OF_CLASSES: [ObjectKind; 5] = [
@@ -23,9 +24,9 @@ impl Dirty {
         let new = objects.named(name);
         let versions = || old.into_iter().chain(new);
         if matches!(name.kind, ObjectKind::RoutePolicy | ObjectKind::TelemetryPolicy) {
-            self.extensions.extend(old.into_iter().flat_map(xbackends_of));
+            self.policies_and_backends.extend(old.into_iter().flat_map(xbackends_of));
         }
-        self.all_extensions |= OF_CLASSES.contains(&name.kind);
+        self.all_policies_and_backends |= OF_CLASSES.contains(&name.kind);
         let backends = || objects.in_namespace(ObjectKind::XBackend, &name.namespace);
         match name.kind {
             ObjectKind::Pod => {
@@ -36,12 +37,14 @@ impl Dirty {
                     },
                     _ => false,
                 };
-                self.extensions.extend(backends().filter(selects).map(|backend| backend.meta.object.clone()));
+                self.policies_and_backends
+                    .extend(backends().filter(selects).map(|backend| backend.meta.object.clone()));
             }
             ObjectKind::ReferenceGrant => {
                 // Only permitted referrers count as the ancestors of an XBackend.
                 let rejected = objects.rejections.keys().filter(|name| name.kind == ObjectKind::XBackend);
-                self.extensions.extend(backends().map(|backend| &backend.meta.object).chain(rejected).cloned());
+                self.policies_and_backends
+                    .extend(backends().map(|backend| &backend.meta.object).chain(rejected).cloned());
             }
             ObjectKind::Gateway if old.is_none() || new.is_none() => {
                 let policies = objects
@@ -65,9 +68,7 @@ impl Dirty {
             (Some((created, before)), Some((same, now))) if created == same => {
                 // A selector may have thousands of targets, of which one has changed.
                 let [before, now] = [before, now].map(|targets| {
-                    BTreeSet::from_iter(
-                        targets.iter().filter_map(|it| Some((it.object(&name.namespace)?, &it.section))),
-                    )
+                    BTreeSet::from_iter(targets.filter_map(|it| Some((it.object(&name.namespace)?, &it.section))))
                 });
                 before.symmetric_difference(&now).for_each(|(target, _)| self.mark_target(objects, target));
             }
@@ -81,7 +82,8 @@ impl Dirty {
     fn exclusive_policy(&mut self, objects: &Objects, policy: &Object) {
         let kind = policy.meta.object.kind;
         for target in policy.policy_links() {
-            self.extensions.extend(objects.policy_links.of(&target).filter(|rival| rival.kind == kind).cloned());
+            self.policies_and_backends
+                .extend(objects.policy_links.of(&target).filter(|rival| rival.kind == kind).cloned());
             match (kind, target.kind) {
                 (ObjectKind::BackendTrafficPolicy, ObjectKind::Service) => {
                     self.mark(past_aliases(objects, objects.referrers.of(&target)).filter(|user| is_unit(user)));
@@ -102,7 +104,7 @@ impl Dirty {
         if name.kind == ObjectKind::Ingress && targeting.peek().is_some() {
             self.ingress_policies.insert(name.namespace.clone());
         }
-        self.extensions.extend(targeting.cloned());
+        self.policies_and_backends.extend(targeting.cloned());
         let [before, now] = [old, objects.named(name)].map(|route| {
             let route = route?;
             let named: Vec<ObjectRef> = xbackends_of(route).chain(route.policy_links()).collect();
@@ -110,7 +112,7 @@ impl Dirty {
         });
         // Thousands of routes may name one policy, and most edits change nothing for it.
         if before != now {
-            self.extensions.extend(before.into_iter().chain(now).flat_map(|(_, named)| named));
+            self.policies_and_backends.extend(before.into_iter().chain(now).flat_map(|(_, named)| named));
         }
     }
 
@@ -133,7 +135,7 @@ impl Dirty {
     pub(crate) fn follow_backends(&mut self, objects: &Objects) {
         for backend in std::mem::take(&mut self.backends) {
             self.mark(objects.referrers.of(&backend));
-            self.extensions.insert(backend);
+            self.policies_and_backends.insert(backend);
         }
     }
 }

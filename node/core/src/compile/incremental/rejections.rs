@@ -1,6 +1,5 @@
 //! Statuses of objects whose current version is rejected. The last known good version of such an object stays in use.
 
-use crate::compile::ObjectStatus;
 use crate::compile::diagnostics::status::{
     ACCEPTED, PARTIALLY_INVALID, PROGRAMMED, condition_false, condition_true, status,
 };
@@ -8,7 +7,7 @@ use crate::compile::gateway::gateways;
 use crate::compile::policy::ancestors::ServiceAncestors;
 use crate::compile::policy::backend_tls::BackendPolicies;
 use crate::compile::route::policies::{self, Inputs};
-use crate::intent::{Object, ObjectKind, ObjectRejection, Spec};
+use crate::object::{Object, ObjectKind, ObjectRejection, ObjectStatus, Spec};
 
 /// Derives a rejected object's status from that of its last known good version (if `in_use`) or of its draft.
 pub(crate) fn refused(refusal: &ObjectRejection, said: ObjectStatus, in_use: bool) -> ObjectStatus {

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::compile::ObjectChange;
 use crate::compile::objects::store::Objects;
-use crate::intent::{Object, ObjectKind, ObjectRef, PolicyTarget, Spec, TargetSelector};
+use crate::intent::PolicyTarget;
+use crate::object::{Object, ObjectChange, ObjectKind, ObjectRef, Spec, TargetSelector};
 
 /// The selectors of all RoutePolicies.
 #[derive(Debug, Default)]
@@ -20,7 +20,11 @@ impl Selectors {
     pub(super) fn note(&mut self, objects: &Objects, name: &ObjectRef, old: Option<&Object>) {
         let new = objects.named(name);
         if name.kind == ObjectKind::RoutePolicy {
-            return self.put(name, new.map(|policy| policy.meta.extensions().selectors).unwrap_or_default());
+            let selectors = match new.map(|object| &object.spec) {
+                Some(Spec::RoutePolicy(policy)) => policy.selectors.clone(),
+                _ => Vec::new(),
+            };
+            return self.put(name, selectors);
         }
         for (policy, selectors) in self.by_namespace.get(&name.namespace).into_iter().flatten() {
             let selects = |object: Option<&Object>| {
@@ -54,22 +58,17 @@ impl Selectors {
 }
 
 fn with_selected(objects: &Objects, mut object: Object) -> Object {
-    let mut extensions = object.meta.extensions();
     let Spec::RoutePolicy(policy) = &mut object.spec else { return object };
     let mut selected = BTreeSet::new();
-    for selector in &extensions.selectors {
-        let of_kind =
-            selector.kind().into_iter().flat_map(|kind| objects.in_namespace(kind, &object.meta.object.namespace));
+    for selector in &policy.selectors {
+        let of_kind = objects.in_namespace(selector.kind, &object.meta.object.namespace);
         selected.extend(of_kind.filter(|other| selector.selects(&other.meta)).map(|other| &other.meta.object));
     }
-    policy.targets.truncate(policy.targets.len().saturating_sub(extensions.selected));
-    policy.targets.extend(selected.iter().map(|name| PolicyTarget {
+    policy.selected_targets = Vec::from_iter(selected.iter().map(|name| PolicyTarget {
         group: name.kind.group().to_owned(),
         kind: name.kind.name().to_owned(),
         name: name.name.to_string(),
         section: None,
     }));
-    extensions.selected = selected.len();
-    object.meta.set_extensions(&extensions);
     object
 }

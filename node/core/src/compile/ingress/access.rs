@@ -1,14 +1,15 @@
 //! Builds the authentication filters of an Ingress, and decides how its access checks combine on each path.
 
 use super::external_auth;
+use crate::compile::codes;
 use crate::compile::ingress_class::classes::ClassState;
 use crate::compile::ingress_class::members::IngressEntry;
 use crate::compile::objects::grants::may_use;
 use crate::compile::objects::passwords;
 use crate::compile::world::World;
-use crate::compile::{Finding, codes};
 use crate::htpasswd;
-use crate::intent::{BasicAuthOptions, IngressOptions, ObjectKind, ObjectRef};
+use crate::intent::{BasicAuthOptions, IngressOptions};
+use crate::object::{Finding, ObjectKind, ObjectRef};
 use crate::snapshot::rules::Statement;
 use crate::snapshot::{BasicAuth, ClientRanges, Filter, Passwords, PathMatch};
 

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::compile::codes;
 use crate::compile::diagnostics::status::{ACCEPTED, RESOLVED_REFS, condition_false, condition_true, status};
 use crate::compile::ingress_class::classes::ClassState;
 use crate::compile::ingress_class::members::{self, IngressEntry, member};
@@ -12,8 +13,8 @@ use crate::compile::objects::attached;
 use crate::compile::route::backends::{self, ReferenceStyle};
 use crate::compile::route::routes::RouteOutput;
 use crate::compile::world::World;
-use crate::compile::{ObjectStatus, codes};
-use crate::intent::{Canary, Ingress, IngressPath, Meta, ObjectKind};
+use crate::intent::{Canary, IngressPath};
+use crate::object::{Ingress, Meta, ObjectKind, ObjectStatus};
 use crate::route_regex::RegexContext;
 use crate::snapshot::{Backend, BackendTarget, HostPattern, Key, Rule, StringMatch, ValueMatch};
 

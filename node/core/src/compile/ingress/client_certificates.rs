@@ -6,13 +6,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::access::{ACME_CHALLENGE, stays_below};
+use crate::compile::codes;
 use crate::compile::ingress_class::classes::ClassState;
 use crate::compile::ingress_class::members::{IngressEntry, member};
 use crate::compile::ingress_class::paths::host;
 use crate::compile::objects::certificates;
 use crate::compile::world::World;
-use crate::compile::{Finding, codes};
-use crate::intent::{ClientCertificateOptions, Ingress, IngressPath, Meta};
+use crate::intent::{ClientCertificateOptions, IngressPath};
+use crate::object::{Finding, Ingress, Meta};
 use crate::snapshot::{ClientCertificateCheck, Filter, HeaderModifier, HostPattern, Rule};
 
 const FIELD: &str = "metadata.annotations[\"nginx.ingress.kubernetes.io/auth-tls-secret\"]";

@@ -6,7 +6,8 @@
 use crate::compile::ingress_class::members::{IngressEntry, as_member};
 use crate::compile::objects::attached;
 use crate::compile::objects::store::Objects;
-use crate::intent::{BackendRef, ObjectKind, ObjectRef};
+use crate::intent::BackendRef;
+use crate::object::{ObjectKind, ObjectRef};
 
 /// Another Ingress that restricts access to the Service of this one's default backend.
 pub(super) fn bypassed<'a>(objects: &'a Objects, (meta, ingress): IngressEntry<'_>) -> Option<&'a ObjectRef> {

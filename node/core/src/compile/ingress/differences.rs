@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use crate::compile::codes;
 use crate::compile::ingress_class::classes::ClassState;
 use crate::compile::ingress_class::members::key;
 use crate::compile::ingress_class::paths::host;
 use crate::compile::route::backends;
 use crate::compile::world::World;
-use crate::compile::{Finding, codes};
-use crate::intent::{BackendRef, Ingress, IngressOptions, IngressPath, IngressPathType, Meta, ObjectKind, PortRef};
+use crate::intent::{BackendRef, IngressOptions, IngressPath, IngressPathType, PortRef};
+use crate::object::{Finding, Ingress, Meta, ObjectKind};
 use crate::snapshot::rules::Statement;
 use crate::snapshot::{AppProtocol, BackendTarget, Filter, HostPattern, IngressBehavior, PodPort};
 use crate::template::Variable;
@@ -32,7 +33,7 @@ fn annotation(name: &str) -> String {
 impl Comparison<'_> {
     /// What its route does as in ingress-nginx.
     pub(super) fn behavior(self) -> IngressBehavior {
-        let mut behavior = self.meta.extensions().ingress;
+        let mut behavior = self.ingress.behavior.clone();
         behavior.cookie.omits_same_site &= self.class.is_migrated;
         if self.class.controller.streams_requests {
             behavior.request_buffering.get_or_insert(false);
@@ -56,7 +57,7 @@ impl Comparison<'_> {
     pub(super) fn by_target_port(self, backend: &BackendRef) -> Option<BackendRef> {
         // Protocol settings are attached to the port as the Ingress names it, and would be lost.
         let is_accepted = self.class.is_migrated && !self.ingress.options.sets_backend_protocol();
-        let (meta, service) = self.world.objects.service(&self.meta.object.namespace, &backend.name)?;
+        let (_, service) = self.world.objects.service(&self.meta.object.namespace, &backend.name)?;
         let wanted = backend.port.as_ref().filter(|_| is_accepted)?;
         if backends::port(service, ObjectKind::Ingress, Some(wanted)).is_ok() {
             return None;
@@ -65,8 +66,8 @@ impl Comparison<'_> {
             PortRef::Number(number) => PodPort::Number(*number),
             PortRef::Name(name) => PodPort::Name(name.clone()),
         };
-        let (port, _) = meta.extensions().pods?.target_ports.into_iter().find(|(_, other)| *other == target)?;
-        Some(BackendRef { port: Some(PortRef::Number(port)), ..backend.clone() })
+        let (port, _) = service.selector.as_ref()?.target_ports.iter().find(|(_, other)| *other == target)?;
+        Some(BackendRef { port: Some(PortRef::Number(*port)), ..backend.clone() })
     }
 
     /// The differences. Most are reported only by a class that replaces ingress-nginx.

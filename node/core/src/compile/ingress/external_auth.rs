@@ -2,7 +2,6 @@
 
 use std::net::Ipv4Addr;
 
-use crate::compile::Finding;
 use crate::compile::codes::{self, Code};
 use crate::compile::ingress_class::classes::ClassState;
 use crate::compile::ingress_class::members::IngressEntry;
@@ -10,7 +9,8 @@ use crate::compile::objects::grants::{may_use, permitted};
 use crate::compile::route::backends::{self, ReferenceStyle};
 use crate::compile::world::World;
 use crate::filter::{auth_header, auth_template};
-use crate::intent::{AuthHost, BackendRef, ExternalAuthOptions, Ingress, ObjectKind, ObjectRef, ObjectReference};
+use crate::intent::{AuthHost, BackendRef, ExternalAuthOptions, ObjectReference};
+use crate::object::{Finding, Ingress, ObjectKind, ObjectRef};
 use crate::snapshot::{BackendTarget, Filter, LocalHost};
 use crate::template::Template;
 

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use crate::compile::codes;
 use crate::compile::ingress_class::classes::ClassState;
 use crate::compile::ingress_class::members::{IngressEntry, gateway_key, member};
 use crate::compile::ingress_class::paths::host;
 use crate::compile::ingress_class::tls_hosts::meant_hosts;
 use crate::compile::route::routes::RouteOutput;
 use crate::compile::world::World;
-use crate::compile::{Finding, codes};
-use crate::intent::{Ingress, IngressPath};
+use crate::intent::IngressPath;
+use crate::object::{Finding, Ingress};
 use crate::snapshot::{Attachment, Filter, HostPattern, RouteHost, Rule, TlsHost};
 
 const PASSTHROUGH: &str = "metadata.annotations[\"nginx.ingress.kubernetes.io/ssl-passthrough\"]";

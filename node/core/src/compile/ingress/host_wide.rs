@@ -5,12 +5,13 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::snippets::HostSnippet;
+use crate::compile::codes;
 use crate::compile::ingress_class::classes::ClassState;
 use crate::compile::ingress_class::members::member;
 use crate::compile::ingress_class::paths::host;
 use crate::compile::world::World;
-use crate::compile::{Finding, codes};
-use crate::intent::{Ingress, IngressPath, Meta};
+use crate::intent::IngressPath;
+use crate::object::{Finding, Ingress, Meta};
 use crate::snapshot::HostPattern;
 use crate::snapshot::rules::Statement;
 

@@ -2,10 +2,12 @@
 
 use std::borrow::Cow;
 
+use crate::compile::codes;
 use crate::compile::ingress_class::controller::Controller;
-use crate::compile::{Finding, codes};
-use crate::intent::{ControllerSettings, HttpsRedirect, Ingress, IngressOptions, Meta, UpstreamOptions};
-use crate::snapshot::{Filter, Resource, feature};
+use crate::intent::{HttpsRedirect, IngressOptions, UpstreamOptions};
+use crate::object::{ControllerSettings, Finding, Ingress, Meta};
+use crate::resource::Resource;
+use crate::snapshot::{Filter, feature};
 
 /// Returns the Ingress as it is served, and the findings that say why it is not.
 pub(crate) fn with_defaults<'a>(

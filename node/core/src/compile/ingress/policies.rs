@@ -7,8 +7,9 @@ use crate::compile::policy::xbackend;
 use crate::compile::route::policies::bindings::{self, RoutePolicies};
 use crate::compile::route::routes::RouteOutput;
 use crate::compile::world::World;
-use crate::intent::Meta;
-use crate::snapshot::{Resource, TlsHost, feature};
+use crate::object::Meta;
+use crate::resource::Resource;
+use crate::snapshot::{TlsHost, feature};
 
 /// Completes an Ingress's resource, status and findings.
 pub(super) fn apply(

@@ -28,12 +28,14 @@ use crate::compile::policy::backend_tls;
 use crate::compile::route::backends::{self, ReferenceStyle};
 use crate::compile::route::routes::{self, RouteOutput};
 use crate::compile::world::World;
-use crate::compile::{Condition, ObjectStatus, codes};
-use crate::intent::{BackendRef, HttpsRedirect, Ingress, IngressPath, IngressPathType, IngressTls, Meta, ObjectKind};
+use crate::compile::{Condition, codes};
+use crate::intent::{BackendRef, HttpsRedirect, IngressPath, IngressPathType, IngressTls};
+use crate::object::{Ingress, Meta, ObjectKind, ObjectStatus};
+use crate::resource::{Resource, Route};
 use crate::route_regex::RegexContext;
 use crate::snapshot::{
     Attachment, Backend, BackendTarget, Filter, HostPattern, HttpMatch, Key, Listener, PathMatch, PathRewrite,
-    Protocol, Redirect, Resource, Route, RouteHost, Rule, SessionPersistence, feature,
+    Protocol, Redirect, RouteHost, Rule, SessionPersistence, feature,
 };
 
 /// Compiles an Ingress. It serves nothing if its class got no address, and is ignored if its class belongs to another
@@ -55,7 +57,9 @@ pub(crate) fn compile(
             let (served, findings) = inherit::with_defaults(&class.controller, meta, ingress);
             let (mut resource, mut unit) = route(world, class, regexes, (meta, &served));
             let comparison = Comparison { world, class, meta, ingress };
-            unit.behavior = comparison.behavior();
+            if let Some(Resource::Route(route)) = &mut resource {
+                route.ingress = comparison.behavior();
+            }
             unit.findings.extend(comparison.findings());
             inherit::finish(&class.controller, resource.as_mut());
             policies::apply(world, class, meta, resource.as_mut(), &mut unit);
@@ -126,7 +130,7 @@ fn route(
             attachments,
             rules,
             needs: ingress.options.session.iter().map(|_| feature::SESSION_PERSISTENCE).collect(),
-            policies: Vec::new(),
+            ..Route::default()
         })
     });
     let status = status(meta, resource.as_ref().map(|_| key(meta)), conditions(unresolved, resource.is_some()));

@@ -4,14 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use crate::compile::codes;
 use crate::compile::ingress_class::classes::ClassState;
 use crate::compile::ingress_class::members::IngressEntry;
 use crate::compile::objects::grants::may_use;
 use crate::compile::route::routes::RouteOutput;
 use crate::compile::world::World;
-use crate::compile::{Finding, codes};
 use crate::filter::modifiable;
-use crate::intent::{IngressOptions, Meta, ObjectKind};
+use crate::intent::IngressOptions;
+use crate::object::{Finding, Meta, ObjectKind};
 use crate::snapshot::rules::{
     AfterRewrite, Condition, HeaderAction, HeaderRule, Pattern, Replacement, RequestRules, Statement, Test, UNMATCHED,
 };

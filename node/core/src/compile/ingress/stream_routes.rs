@@ -1,14 +1,14 @@
 //! Compiles the mapped TCP and UDP ports of each class into layer 4 routes.
 
-use crate::compile::Finding;
 use crate::compile::ingress_class::paths::prefix;
 use crate::compile::ingress_class::streams::Stream;
 use crate::compile::route::backends::{self, ReferenceStyle};
 use crate::compile::world::World;
-use crate::intent::{BackendRef, ObjectKind};
+use crate::intent::BackendRef;
+use crate::object::{Finding, ObjectKind};
+use crate::resource::{Resource, Route};
 use crate::snapshot::{
-    Attachment, Backend, BackendTarget, HostPattern, HttpMatch, Key, Kind, Protocol, Resource, Route, RouteHost, Rule,
-    Timeouts, feature,
+    Attachment, Backend, BackendTarget, HostPattern, HttpMatch, Key, Kind, Protocol, RouteHost, Rule, Timeouts, feature,
 };
 
 /// Returns a route for each port, and the findings about their Services.
@@ -58,15 +58,5 @@ fn route(world: &World, gateway: &Key, stream: &Stream, findings: &mut Vec<Findi
     let needs = has_header.then_some(feature::TRAFFIC_SETTINGS).into_iter().collect();
     // No object has a `/` in its name.
     let key = Key::new(kind, &map.namespace, &format!("{}/{}", gateway.name, listener.port));
-    (
-        key,
-        Resource::Route(Route {
-            generation: 0,
-            created: None,
-            attachments,
-            rules: vec![rule],
-            needs,
-            policies: Vec::new(),
-        }),
-    )
+    (key, Resource::Route(Route { attachments, rules: vec![rule], needs, ..Route::default() }))
 }

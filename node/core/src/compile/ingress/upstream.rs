@@ -4,12 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::compile::codes;
 use crate::compile::ingress_class::classes::ClassState;
 use crate::compile::ingress_class::default_backend;
 use crate::compile::route::backends::{self, ReferenceStyle};
 use crate::compile::world::World;
-use crate::compile::{Finding, codes};
-use crate::intent::{BackendRef, IngressOptions, Meta, MirrorOptions, ObjectKind, PortRef, cluster_service};
+use crate::intent::{BackendRef, IngressOptions, MirrorOptions, PortRef, cluster_service};
+use crate::object::{Finding, Meta, ObjectKind};
 use crate::snapshot::{
     Authorities, BackendTarget, Balancing, ErrorBackend, ErrorPages, ExternalTarget, Failover, Filter, Mirror,
     ResponseRewrite, Timeouts,

@@ -15,9 +15,10 @@ use crate::compile::matching::candidate::RouteCandidate;
 use crate::compile::objects::attached;
 use crate::compile::objects::certificates::{certificate_key, no_certificate};
 use crate::compile::objects::store::Objects;
-use crate::intent::{Finding, Ingress, IngressParameters, Meta, Object, ObjectKind, ObjectRef, Spec};
+use crate::object::{Finding, Ingress, IngressParameters, Meta, Object, ObjectKind, ObjectRef, Spec};
+use crate::resource::Gateway;
 use crate::snapshot::ExternalAccess;
-use crate::snapshot::{Gateway, GatewayAddress, HostPattern, Key, Listener, Parameters, PathMatch, Protocol, TlsHost};
+use crate::snapshot::{GatewayAddress, HostPattern, Key, Listener, Parameters, PathMatch, Protocol, TlsHost};
 
 /// Classes by the key of their implicit Gateway.
 pub(crate) type Classes = BTreeMap<Key, ClassState>;
@@ -324,8 +325,12 @@ impl ClassState {
 
     /// Builds the implicit Gateway.
     pub(crate) fn gateway(&self, address: GatewayAddress, parameters: Parameters) -> Gateway {
-        let (generation, listeners, tls_hosts) = (self.meta.generation, self.listeners.clone(), self.serves_tls());
-        Gateway { generation, address, listeners, tls_hosts, client_certificate: None, parameters }
+        Gateway {
+            generation: self.meta.generation,
+            tls_hosts: self.serves_tls(),
+            parameters,
+            ..Gateway::new(address, self.listeners.clone())
+        }
     }
 
     /// Returns the listeners that the class needs. Each matches every host.

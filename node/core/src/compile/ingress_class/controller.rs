@@ -10,11 +10,12 @@ use super::streams::Streams;
 use crate::compile::codes;
 use crate::compile::objects::store::Objects;
 use crate::filter::modifiable;
-use crate::intent::{
+use crate::object::{
     ConfigMap, ControllerSettings, Finding, GatewayParameters, IngressParameters, Meta, Object, ObjectKind, ObjectRef,
     Spec,
 };
-use crate::snapshot::{Filter, Gateway, PathMatch, Protocol, TlsVersion, TrafficSettings};
+use crate::resource::Gateway;
+use crate::snapshot::{Filter, PathMatch, Protocol, TlsVersion, TrafficSettings};
 use crate::template::Template;
 
 /// The most keys of one ConfigMap that are reported as unknown.

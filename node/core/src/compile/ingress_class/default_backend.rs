@@ -2,10 +2,9 @@
 
 use crate::compile::codes;
 use crate::compile::objects::store::Objects;
-use crate::intent::{Finding, Meta, ObjectRef};
-use crate::snapshot::{
-    Attachment, BackendTarget, Gateway, HostPattern, Key, Kind, Protocol, Resource, Route, RouteHost, Rule,
-};
+use crate::object::{Finding, Meta, ObjectRef};
+use crate::resource::{Gateway, Resource, Route};
+use crate::snapshot::{Attachment, BackendTarget, HostPattern, Key, Kind, Protocol, RouteHost, Rule};
 use crate::table::DEFAULT_BACKEND_HOST;
 
 /// The first TCP port of a Service, which is the one that ingress-nginx uses for a default backend.
@@ -40,13 +39,7 @@ pub(crate) fn route(
     let attachments = listeners
         .map(|listener| Attachment { gateway: key.clone(), listener: listener.name.clone(), hosts: hosts.clone() })
         .collect();
-    let route = Route {
-        generation: class.generation,
-        created: None,
-        attachments,
-        rules: vec![rule],
-        needs: Vec::new(),
-        policies: Vec::new(),
-    };
+    let route =
+        Route { generation: class.generation, created: None, attachments, rules: vec![rule], ..Route::default() };
     Some((Key { kind: Kind::Ingress, ..key.clone() }, Resource::Route(route)))
 }

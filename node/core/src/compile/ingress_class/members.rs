@@ -3,7 +3,7 @@
 use crate::compile::INGRESS_CONTROLLER;
 use crate::compile::codes;
 use crate::compile::objects::store::Objects;
-use crate::intent::{Finding, Ingress, Meta, Object, ObjectKind, Spec};
+use crate::object::{Finding, Ingress, Meta, Object, ObjectKind, Spec};
 use crate::snapshot::{Key, Kind};
 
 /// An Ingress with its metadata.

@@ -7,7 +7,8 @@
 use std::collections::BTreeMap;
 
 use super::tls_hosts::TlsHosts;
-use crate::snapshot::{Attachment, Gateway, HostPattern, Key, Listener, Route, TlsHost};
+use crate::resource::{Gateway, Route};
+use crate::snapshot::{Attachment, HostPattern, Key, Listener, TlsHost};
 
 /// The name prefix of the per-host listeners. The catch-all listener does not have it.
 const PREFIX: &str = "https-";
@@ -33,11 +34,6 @@ pub(crate) fn fit(tls: &TlsHosts) -> bool {
     tls.overlapping(&HostPattern::Any).into_iter().map(of_host).sum::<usize>() <= MAX_LISTENER_BYTES
 }
 
-/// Returns whether an Ingress's route was compiled for peers that do not understand [`TlsHost`] resources.
-pub fn is_for_older_peers(route: &Route) -> bool {
-    route.attachments.iter().any(|attachment| attachment.listener.starts_with(PREFIX))
-}
-
 /// Gives a class's Gateway a listener for each host.
 pub(crate) fn expand_listeners(gateway: &mut Gateway, tls: &TlsHosts) {
     if !std::mem::take(&mut gateway.tls_hosts) {
@@ -61,5 +57,12 @@ pub(crate) fn expand_attachments(attachments: &mut Vec<Attachment>, tls: &TlsHos
     }
     for (host, hosts) in by_listener {
         attachments.push(Attachment { gateway: shared.gateway.clone(), listener: name(host), hosts });
+    }
+}
+
+impl Route {
+    /// Returns whether an Ingress's route was compiled for peers that do not understand [`TlsHost`] resources.
+    pub fn is_for_older_peers(&self) -> bool {
+        self.attachments.iter().any(|attachment| attachment.listener.starts_with(PREFIX))
     }
 }

@@ -1,6 +1,7 @@
 //! Interprets the hosts and paths of an Ingress. Where the specification leaves a choice, this follows ingress-nginx.
 
-use crate::intent::{Ingress, IngressPath, IngressPathType};
+use crate::intent::{IngressPath, IngressPathType};
+use crate::object::Ingress;
 use crate::route_regex::literal_prefix;
 use crate::snapshot::{Filter, HostPattern, PathMatch, PathRewrite, Rewrite};
 

@@ -3,7 +3,7 @@
 use crate::compile::codes;
 use crate::compile::gateway::addresses::Allocation;
 use crate::compile::objects::store::Objects;
-use crate::intent::{Finding, IngressParameters, Meta, ObjectRef, StreamTarget};
+use crate::object::{Finding, IngressParameters, Meta, ObjectRef, StreamTarget};
 use crate::snapshot::{Listener, PortSettings, Protocol, TlsHost, Transport};
 
 /// The ports that a class keeps for HTTP, HTTPS and HTTP/3.

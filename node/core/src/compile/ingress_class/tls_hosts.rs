@@ -9,12 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::members::{IngressEntry, key};
 use super::paths::host;
 use crate::collections::{HashMap, HashSet};
+use crate::compile::codes;
 use crate::compile::matching::candidate::RouteCandidate;
 use crate::compile::objects::certificates::{certificate_key, no_certificate};
 use crate::compile::objects::store::Objects;
-use crate::compile::{Finding, codes};
-use crate::intent::{Ingress, IngressTls, Meta};
-use crate::snapshot::{HostPattern, Key, Resource, TlsHost};
+use crate::intent::IngressTls;
+use crate::object::{Finding, Ingress, Meta};
+use crate::resource::Resource;
+use crate::snapshot::{HostPattern, Key, TlsHost};
 
 /// An Ingress's request to serve a certificate for a host.
 #[derive(Debug, PartialEq)]

@@ -9,7 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::candidate::RouteCandidate;
 use super::hosts::HostSets;
 use crate::collections::HashMap;
-use crate::snapshot::{Attachment, HostPattern, Key, Kind, Route};
+use crate::resource::Route;
+use crate::snapshot::{Attachment, HostPattern, Key, Kind};
 
 /// A listener: its Gateway's key and its name.
 type ListenerKey = (Key, String);

@@ -3,7 +3,8 @@
 use std::cmp::Reverse;
 
 use super::store::Objects;
-use crate::intent::{GatewayParameters, Object, ObjectKind, ObjectRef, PolicyTarget, RoutePolicy, Spec};
+use crate::intent::PolicyTarget;
+use crate::object::{GatewayParameters, Object, ObjectKind, ObjectRef, RoutePolicy, Spec};
 use crate::snapshot::{Filter, Key, Kind, PolicyBinding, PolicyScope};
 
 /// Ends the name that stands for a restriction whose `sectionName` does not exist.
@@ -77,7 +78,7 @@ pub(crate) fn binding(policy: &ObjectRef, scope: PolicyScope) -> PolicyBinding {
 /// Returns whether a RoutePolicy can keep requests from a backend. One that is missing does.
 pub(crate) fn restricts(objects: &Objects, policy: &ObjectRef) -> bool {
     match objects.named(policy) {
-        Some(Object { meta, spec: Spec::RoutePolicy(policy) }) if !meta.has_extended_restriction() => {
+        Some(Object { spec: Spec::RoutePolicy(policy), .. }) if policy.needs.is_empty() => {
             policy.broken.is_some() || authenticates(policy) || policy.filters.iter().any(Filter::restricts)
         }
         _ => true,
@@ -117,6 +118,7 @@ pub(crate) fn route_policies(objects: &Objects, target: &ObjectRef, section: Opt
     let mut found = Vec::new();
     for policy in targeting(objects, ObjectKind::RoutePolicy, target) {
         let name = &policy.meta.object;
+        let Spec::RoutePolicy(policy) = &policy.spec else { continue };
         let is_target = |to: &&PolicyTarget| to.object(&target.namespace).as_ref() == Some(target);
         let mut wanted = candidates(policy, target).filter(is_target).map(|to| to.section.as_deref());
         // An Ingress has no sections, and ignoring a restriction would leave it open.
@@ -131,11 +133,13 @@ pub(crate) fn route_policies(objects: &Objects, target: &ObjectRef, section: Opt
 }
 
 /// The targets of a policy that may be this object: the declared ones, and one of the selected ones, which are sorted.
-fn candidates<'a>(policy: &'a Object, target: &ObjectRef) -> impl Iterator<Item = &'a PolicyTarget> + Clone + use<'a> {
-    let all = policy.spec.targets();
-    let (declared, selected) = all.split_at(all.len().saturating_sub(policy.meta.extensions().selected));
+fn candidates<'a>(
+    policy: &'a RoutePolicy,
+    target: &ObjectRef,
+) -> impl Iterator<Item = &'a PolicyTarget> + Clone + use<'a> {
+    let selected = &policy.selected_targets;
     let place = selected.partition_point(|to| to.object(&target.namespace).as_ref() < Some(target));
-    declared.iter().chain(selected.get(place))
+    policy.targets.iter().chain(selected.get(place))
 }
 
 /// Returns whether a RoutePolicy restricts access to an Ingress.

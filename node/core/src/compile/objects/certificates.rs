@@ -1,15 +1,13 @@
 //! Resolves references to certificates and CA bundles.
 
-use std::collections::BTreeMap;
-
 use super::convert;
 use super::grants::may_use;
 use super::store::Objects;
 use crate::compile::codes;
-use crate::intent::{
-    Certificate, Meta, Object, ObjectKind, ObjectRef, ObjectReference, ObjectRejection, Spec, TrustBundle,
-};
-use crate::snapshot::{self, Key, Kind, Resource};
+use crate::intent::{Certificate, ObjectReference, TrustBundle};
+use crate::object::{Meta, Object, ObjectKind, ObjectRef, ObjectRejection, Spec};
+use crate::resource::Resource;
+use crate::snapshot::{self, Key, Kind};
 
 /// Why a reference does not resolve.
 pub(crate) struct CertificateRefError {
@@ -116,7 +114,7 @@ pub(crate) fn referred_by(resource: &Resource) -> Vec<&Key> {
 
 /// Restores a Secret or ConfigMap from its published resources. A leader uses this when the object is rejected and it
 /// has never read a valid version. Passwords are not restored.
-pub fn restore_certificates(object: &ObjectRef, published: impl Fn(&Key) -> Option<Resource>) -> Option<Object> {
+pub fn restore_from_published(object: &ObjectRef, published: impl Fn(&Key) -> Option<Resource>) -> Option<Object> {
     let [certificate, bundle] = keys(object);
     let (authorities, revocations) = match published(&bundle) {
         Some(Resource::TrustBundle(bundle)) => (bundle.certificates, bundle.revocations),
@@ -130,8 +128,7 @@ pub fn restore_certificates(object: &ObjectRef, published: impl Fn(&Key) -> Opti
         _ if authorities.is_empty() => return None,
         _ => Spec::TrustBundle(TrustBundle { certificates: authorities, revocations }),
     };
-    let meta = Meta { object: object.clone(), generation: 0, created: None, labels: BTreeMap::new() };
-    Some(Object { meta, spec })
+    Some(Object::new(Meta::new(object.clone()), spec))
 }
 
 /// The keys that a Secret or ConfigMap can have in the snapshot.

@@ -1,16 +1,16 @@
 //! Converts the objects that map directly to a resource: Services, EndpointSlices, Pods and certificates.
 
-use std::collections::BTreeSet;
-
-use crate::intent::{Certificate, EndpointSlice, Meta, ObjectExtensions, ObjectKind, Pod, Service, ServicePort};
-use crate::snapshot::{self, AppProtocol, BackendTls, Extensions, Key, Kind, Resource, ServiceExposure};
+use crate::intent::{Certificate, EndpointSlice, ServicePort};
+use crate::object::{Meta, ObjectKind, Pod, Service};
+use crate::resource::{self, Resource};
+use crate::snapshot::{self, AppProtocol, BackendTls, Key, Kind, ServiceExposure};
 
 /// Converts a Service. `settings_of` returns the protocol and TLS settings of a TCP port.
 pub(crate) fn service(
     declared: &Service,
     retry: Option<snapshot::RetryConstraint>,
     settings_of: impl Fn(&ServicePort) -> (AppProtocol, Option<BackendTls>),
-) -> Resource {
+) -> resource::Service {
     let ports = |protocol: &str| {
         let ports = declared.ports.iter().filter(|port| port.protocol == protocol);
         let ports = ports.map(|port| {
@@ -23,7 +23,7 @@ pub(crate) fn service(
         });
         ports.collect()
     };
-    Resource::Service(snapshot::Service {
+    resource::Service {
         ports: ports("TCP"),
         udp: ports("UDP"),
         affinity: declared.affinity,
@@ -31,22 +31,14 @@ pub(crate) fn service(
         internal_local: declared.internal_local,
         cluster_ips: declared.cluster_ips.clone(),
         retry,
-    })
-}
-
-/// What the ambient mesh needs to know about a Service.
-pub(crate) fn service_extensions(meta: &Meta, http_ports: BTreeSet<u16>) -> Extensions {
-    let ObjectExtensions { mut exposure, pods, .. } = meta.extensions();
-    if exposure != ServiceExposure::default() {
-        exposure.created = meta.created;
+        ..Default::default()
     }
-    Extensions { exposure, pods, http_ports, ..Extensions::default() }
 }
 
-/// What the ambient mesh needs to know about a pod.
-pub(crate) fn pod_extensions(meta: &Meta, pod: &Pod) -> Extensions {
-    let host_addresses = if pod.host_network { pod.addresses.clone() } else { Vec::new() };
-    Extensions { excluded: meta.extensions().excluded, host_addresses, ..Extensions::default() }
+/// The destinations of a Service besides its cluster IPs, if it has any.
+pub(crate) fn exposure(meta: &Meta, declared: &Service) -> Option<Box<ServiceExposure>> {
+    let is_exposed = declared.exposure != ServiceExposure::default();
+    is_exposed.then(|| Box::new(ServiceExposure { created: meta.created, ..declared.exposure.clone() }))
 }
 
 /// Maps a port's `appProtocol` to the HTTP version used upstream.
@@ -68,18 +60,16 @@ pub(crate) fn is_tls(name: Option<&str>) -> bool {
 }
 
 /// Converts a running pod. A host-network pod gets no addresses, because they belong to its node.
-pub(crate) fn workload(meta: &Meta, pod: &Pod, mesh: snapshot::PodMesh) -> Option<Resource> {
+pub(crate) fn workload(meta: &Meta, pod: &Pod, mesh: snapshot::PodMesh) -> Option<snapshot::Workload> {
     let counts = !pod.ended && (pod.host_network || !pod.addresses.is_empty());
-    counts.then(|| {
-        Resource::Workload(snapshot::Workload {
-            addresses: if pod.host_network { Vec::new() } else { pod.addresses.clone() },
-            node: pod.node.clone(),
-            service_account: pod.service_account.clone(),
-            created: meta.created,
-            labels: meta.labels.iter().collect(),
-            ports: pod.ports.clone(),
-            mesh,
-        })
+    counts.then(|| snapshot::Workload {
+        addresses: if pod.host_network { Vec::new() } else { pod.addresses.clone() },
+        node: pod.node.clone(),
+        service_account: pod.service_account.clone(),
+        created: meta.created,
+        labels: meta.labels.iter().collect(),
+        ports: pod.ports.clone(),
+        mesh,
     })
 }
 
@@ -108,7 +98,9 @@ pub(crate) fn app_protocol_error(from: ObjectKind, app: &str, over_tls: bool) ->
 pub(crate) fn same_shape(a: &Service, b: &Service) -> bool {
     let is_same_host = (&a.external_name, &a.external_ports) == (&b.external_name, &b.external_ports)
         && (a.external_name.is_none() || a.proxy_protocol == b.proxy_protocol);
-    is_same_host && a.ports == b.ports && a.headless == b.headless
+    // An Ingress may name a port by its target.
+    let [a_targets, b_targets] = [a, b].map(|service| service.selector.as_ref().map(|pods| &pods.target_ports));
+    is_same_host && a_targets == b_targets && a.ports == b.ports && a.headless == b.headless
 }
 
 /// Converts an EndpointSlice, or returns `None` if it names no Service. The Service need not exist.

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use super::store::Objects;
-use crate::intent::{LabelSelector, ObjectKind, ObjectRef, Spec};
+use crate::intent::LabelSelector;
+use crate::object::{ObjectKind, ObjectRef, Spec};
 
 /// Returns whether an object of (kind, namespace) `from` may refer to (kind, namespace, name) `to`.
 pub(crate) fn permitted(objects: &Objects, from: (ObjectKind, &str), to: (ObjectKind, &str, &str)) -> bool {
     let (kind, namespace, name) = to;
-    from.1 == namespace || objects.grants(namespace).any(|grant| grant.allows(from, (kind, name)))
+    from.1 == namespace || objects.grants(namespace).any(|grant| grant.permits(from, (kind, name)))
 }
 
 /// Checks that an object may use a Secret or ConfigMap. The error names it, and says how to allow it.

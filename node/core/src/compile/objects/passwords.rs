@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::compile::{Finding, codes};
+use crate::compile::codes;
 use crate::htpasswd;
-use crate::intent::ObjectRef;
+use crate::object::{Finding, ObjectRef};
 
 /// The most lines of one file that are reported.
 const MAX_REPORTED: usize = 10;

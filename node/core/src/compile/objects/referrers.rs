@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::intent::{Object, ObjectRef, REFERENCED_KINDS};
+use crate::object::{Object, ObjectRef, REFERENCED_KINDS};
 
 /// Referring objects by target. The target need not exist.
 #[derive(Debug, Default)]

@@ -4,10 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::referrers::Referrers;
-use crate::intent::{
-    BackendTlsPolicy, Certificate, Gateway, Ingress, IngressClass, ListenerSet, Meta, Object, ObjectKind, ObjectRef,
-    ObjectRejection, Passwords, ReferenceGrant, Service, Spec, XBackend,
-};
+use crate::intent::{BackendTlsPolicy, Certificate, IngressClass, ListenerSet, Passwords, ReferenceGrant, XBackend};
+use crate::object::{Gateway, Ingress, Meta, Object, ObjectKind, ObjectRef, ObjectRejection, Service, Spec};
 
 type ByName<T> = BTreeMap<Arc<str>, T>;
 
@@ -160,7 +158,7 @@ impl Objects {
     }
 
     /// A ConfigMap that is not a CA bundle.
-    pub(crate) fn config_map(&self, namespace: &str, name: &str) -> Option<&crate::intent::ConfigMap> {
+    pub(crate) fn config_map(&self, namespace: &str, name: &str) -> Option<&crate::object::ConfigMap> {
         match &self.get(ObjectKind::ConfigMap, namespace, name)?.spec {
             Spec::ConfigMap(map) => Some(map),
             _ => None,

@@ -3,7 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use crate::snapshot::{Backend, BackendTarget, Filter, Key, Kind, Route};
+use crate::resource::Route;
+use crate::snapshot::{Backend, BackendTarget, Filter, Key, Kind};
 
 /// Gateways by Service.
 #[derive(Debug, Default)]

@@ -1,9 +1,9 @@
 //! Statuses of AuthorizationPolicies. A policy that cannot be enforced as declared denies everything.
 
+use crate::compile::codes;
 use crate::compile::diagnostics::status::{ACCEPTED, condition_false, condition_true, condition_true_with, status};
 use crate::compile::objects::store::Objects;
-use crate::compile::{Finding, ObjectStatus, codes};
-use crate::intent::{Object, ObjectKind, ObjectRef, Spec};
+use crate::object::{Finding, Object, ObjectKind, ObjectRef, ObjectStatus, Spec};
 use crate::snapshot::{AuthorizationTarget, Key, Kind};
 
 /// The status message that states the limits of a policy for pods.
@@ -99,7 +99,10 @@ struct DeniedGateway {
 
 fn denied_gateways(policy: &Object) -> Vec<DeniedGateway> {
     let mut found = Vec::new();
-    let Some(deny) = policy.meta.extensions().authorization.filter(|rules| rules.denies) else { return found };
+    let deny = match &policy.spec {
+        Spec::AuthorizationPolicy(declared) if declared.policy.rules.denies => &declared.policy.rules,
+        _ => return found,
+    };
     for (i, rule) in deny.rules.iter().enumerate() {
         for (j, source) in rule.sources.iter().flatten().enumerate() {
             let Some(namespace) = source.namespace.as_deref() else { continue };

@@ -14,8 +14,9 @@ use crate::compile::matching::candidate::RouteCandidate;
 use crate::compile::objects::certificates::{CertificateRefError, bundle, certificate};
 use crate::compile::objects::convert;
 use crate::compile::objects::store::Objects;
-use crate::compile::{Condition, Finding, ObjectStatus, ParentStatus, codes};
-use crate::intent::{BackendRef, BackendTlsPolicy, Meta, ObjectKind, ParentRef, PolicyTarget, PortRef, ServicePort};
+use crate::compile::{Condition, ParentStatus, codes};
+use crate::intent::{BackendRef, BackendTlsPolicy, ParentRef, PolicyTarget, PortRef, ServicePort};
+use crate::object::{Finding, Meta, ObjectKind, ObjectStatus};
 use crate::snapshot::{AppProtocol, Authorities, BackendTls, Key, Kind};
 
 const SECRET_FIELD: &str = "metadata.annotations[\"nginx.ingress.kubernetes.io/proxy-ssl-secret\"]";

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use super::foreign::ForeignPolicies;
 use crate::collections::HashMap;
 use crate::compile::{AmbientMode, codes};
-use crate::intent::{Finding, Meta, Object, ObjectRef, Pod, Spec};
+use crate::object::{Finding, Meta, Object, ObjectRef, Pod, Spec};
 use crate::snapshot::{ForeignPolicy, MeshMode, NamespaceMesh, PodMesh};
 
 /// Maximum pods in [`NamespaceMesh::starting`], which keeps the resource within the size limit.

@@ -8,7 +8,9 @@ use crate::compile::codes::{self, Code};
 use crate::compile::objects::attached;
 use crate::compile::objects::certificates::{CertificateRefError, bundle, certificate};
 use crate::compile::objects::store::Objects;
-use crate::intent::{BackendTrafficPolicy, Meta, Object, ObjectKind, ObjectRef, Spec, XBackend};
+use crate::intent::{BackendTrafficPolicy, XBackend};
+use crate::object::{Meta, Object, ObjectKind, ObjectRef, Spec};
+use crate::resource;
 use crate::session::default_name;
 use crate::snapshot::{
     self, Authorities, Backend, BackendTarget, BackendTls, Endpoint, EndpointSlice, Key, Kind, RetryConstraint,
@@ -95,16 +97,12 @@ pub(crate) fn service(
     meta: &Meta,
     backend: &XBackend,
     tls: Option<BackendTls>,
-) -> snapshot::Service {
+) -> resource::Service {
     let app = backend.app.unwrap_or_default();
-    snapshot::Service {
+    resource::Service {
         ports: vec![snapshot::ServicePort { name: String::new(), port: backend.port, app, tls, proxy_protocol: false }],
-        udp: Vec::new(),
-        affinity: snapshot::SessionAffinity::None,
-        distribution: snapshot::TrafficDistribution::Any,
-        internal_local: false,
-        cluster_ips: Vec::new(),
         retry: retry(objects, &meta.object),
+        ..Default::default()
     }
 }
 

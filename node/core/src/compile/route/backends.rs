@@ -6,7 +6,8 @@ use crate::compile::codes::{self, Code};
 use crate::compile::objects::convert;
 use crate::compile::objects::grants::permitted;
 use crate::compile::world::World;
-use crate::intent::{BackendRef, ObjectKind, ObjectRef, PortRef, Service, ServicePort};
+use crate::intent::{BackendRef, PortRef, ServicePort};
+use crate::object::{ObjectKind, ObjectRef, Service};
 use crate::snapshot::{BackendTarget, ExternalAccess, Key, Kind};
 
 /// The kind of backend reference, which decides its field paths and cross-namespace rules.

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use super::backends::{self, BackendError, Fields, ReferenceStyle};
 use crate::compile::codes;
 use crate::compile::world::World;
-use crate::intent::{BackendRef, ObjectKind, PortRef, Service, ServiceHost, ServicePort};
+use crate::intent::{BackendRef, PortRef, ServiceHost, ServicePort};
+use crate::object::{ObjectKind, Service};
 use crate::snapshot::{AppProtocol, BackendTarget, ExternalAccess, ExternalTarget, Key};
 
 /// A permitted reference to an ExternalName Service.

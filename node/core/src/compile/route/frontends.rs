@@ -3,7 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::snapshot::{Frontend, Key, Kind, Resource, Route};
+use crate::resource::{Resource, Route};
+use crate::snapshot::{Frontend, Key, Kind};
 
 /// Route counts by frontend and port.
 #[derive(Debug, Default)]

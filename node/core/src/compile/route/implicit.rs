@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use crate::compile::objects::convert::is_plaintext_http;
 use crate::compile::world::World;
 use crate::compile::{AmbientMode, codes};
-use crate::intent::{Finding, Meta, Object, ObjectKind, Service, ServicePort, Spec};
+use crate::intent::ServicePort;
+use crate::object::{Finding, Meta, Object, ObjectKind, Service, Spec};
 use crate::snapshot::{Frontend, Key, Kind};
 
 /// The field that findings name.
@@ -67,7 +68,7 @@ fn http_ports(world: &World, meta: &Meta, service: &Service) -> Result<BTreeSet<
     if service.proxy_protocol {
         return Err("its pods expect the PROXY protocol");
     }
-    if !meta.extensions().exposure.reserved.is_empty() {
+    if !service.exposure.reserved.is_empty() {
         return Err("the Service belongs to a Gateway");
     }
     let key = Key::new(Kind::Service, &meta.object.namespace, &meta.object.name);

@@ -7,7 +7,8 @@ use super::parents::AttachResult;
 use crate::compile::codes::{self, Code};
 use crate::compile::objects::convert::{app_protocol, is_plaintext_http, is_tls};
 use crate::compile::objects::store::Objects;
-use crate::intent::{Meta, Object, ObjectKind, ObjectRef, ParentRef, Service, ServicePort};
+use crate::intent::{ParentRef, ServicePort};
+use crate::object::{Meta, Object, ObjectKind, ObjectRef, Service};
 use crate::snapshot::{AppProtocol, Frontend};
 
 fn service(meta: &Meta, reference: &ParentRef) -> ObjectRef {

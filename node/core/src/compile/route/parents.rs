@@ -7,7 +7,8 @@ use crate::compile::gateway::listeners::Section;
 use crate::compile::matching::hosts::common;
 use crate::compile::objects::grants::selected;
 use crate::compile::objects::store::Objects;
-use crate::intent::{AllowedNamespaces, Meta, ObjectKind, ObjectRef, ParentRef};
+use crate::intent::{AllowedNamespaces, ParentRef};
+use crate::object::{Meta, ObjectKind, ObjectRef};
 use crate::snapshot::{Attachment, HostPattern};
 
 /// The result of attaching a route to one parent.

@@ -11,15 +11,15 @@ use crate::compile::diagnostics::status::{
     ACCEPTED, PARTIALLY_INVALID, RESOLVED_REFS, condition_false, condition_true, condition_true_with, status,
 };
 use crate::compile::gateway::attached_routes::ListenerRef;
-use crate::compile::gateway::listeners::served_name;
+use crate::compile::gateway::listeners::served_listener_name;
 use crate::compile::matching::regexes::RegexValidator;
 use crate::compile::objects::attached::PolicyEffect;
 use crate::compile::world::World;
-use crate::compile::{Condition, Finding, ObjectStatus, ParentStatus, codes};
-use crate::intent::{DEFAULT_GATEWAYS, HttpRoute, Meta, ObjectKind, ObjectRef, ParentRef};
-use crate::snapshot::{
-    Attachment, HostPattern, IngressBehavior, Key, Kind, Resource, Route, Rule, StringMatch, feature,
-};
+use crate::compile::{Condition, ParentStatus, codes};
+use crate::intent::{DEFAULT_GATEWAYS, ParentRef};
+use crate::object::{Finding, HttpRoute, Meta, ObjectKind, ObjectRef, ObjectStatus};
+use crate::resource::{Resource, Route};
+use crate::snapshot::{Attachment, HostPattern, Key, Kind, Rule, StringMatch, feature};
 
 /// The results of compiling a route or Ingress, other than its resource.
 #[derive(Debug, Default)]
@@ -34,8 +34,6 @@ pub(crate) struct RouteOutput {
     pub(crate) attached: Vec<ListenerRef>,
     /// For an Ingress: the field that each rule came from.
     pub(crate) fields: Vec<String>,
-    /// For an Ingress: the extensions of its route.
-    pub(crate) behavior: IngressBehavior,
     /// The attachments that it claims, including those lost in a hostname conflict.
     pub(crate) claims: Vec<Attachment>,
 }
@@ -103,7 +101,7 @@ pub(crate) fn compile(
     let needs = needs.chain(parents.effects.iter().any(|it| it.selects_nodes).then_some(feature::NODE_SETS));
     let needs = needs.chain(restricted.then_some(feature::ROUTE_POLICIES));
     let needs = needs.chain(counts_hops.then_some(feature::TRUSTED_HOPS)).collect();
-    let is_stand_in = meta.extensions().is_stand_in;
+    let is_stand_in = route.is_stand_in;
     let is_served = !is_stand_in || policies.effect.restricts || !broken.is_empty();
     unit.findings.retain(|_| !is_stand_in);
     let resource = (is_served && !parents.attachments.is_empty()).then_some(Resource::Route(Route {
@@ -113,6 +111,7 @@ pub(crate) fn compile(
         rules,
         needs,
         policies: policies.bindings,
+        ..Route::default()
     }));
     if !is_stand_in && !all_broken(&broken, route.rules.len()) {
         unit.attached = parents.places;
@@ -300,7 +299,7 @@ impl RouteOutput {
         attachments.retain(|attachment| {
             let Some(winner) = rivals.winner(&key, attachment) else { return true };
             // All of these listeners belong to one parent.
-            places.retain(|(owner, name)| served_name(owner, name) != attachment.listener);
+            places.retain(|(owner, name)| served_listener_name(owner, name) != attachment.listener);
             refused.get_or_insert((attachment.listener.clone(), winner));
             false
         });

@@ -8,7 +8,8 @@ use crate::compile::matching::regexes::{NEVER, RegexValidator};
 use crate::compile::objects::attached;
 use crate::compile::policy::xbackend;
 use crate::compile::world::World;
-use crate::intent::{BackendRef, Filter, HttpRule, Meta};
+use crate::intent::{BackendRef, Filter, HttpRule};
+use crate::object::Meta;
 use crate::route_regex::RegexContext;
 use crate::session::default_name;
 use crate::snapshot::{

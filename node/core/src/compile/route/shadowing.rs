@@ -10,11 +10,12 @@ use smallvec::SmallVec;
 
 use super::routes::RouteOutput;
 use crate::collections::{HashMap, HashSet};
+use crate::compile::codes;
 use crate::compile::matching::candidate::RouteCandidate;
 use crate::compile::matching::regexes::NEVER;
-use crate::compile::{Finding, codes};
-use crate::intent::{ObjectKind, ObjectRef};
-use crate::snapshot::{HostPattern, HttpMatch, Key, Kind, PathMatch, Route, RouteHost, StringMatch, ValueMatch};
+use crate::object::{Finding, ObjectKind, ObjectRef};
+use crate::resource::Route;
+use crate::snapshot::{HostPattern, HttpMatch, Key, Kind, PathMatch, RouteHost, StringMatch, ValueMatch};
 
 /// Identifies a match on one host of one listener. It is a 128-bit keyed hash, so collisions cannot be forced. Storing
 /// the match itself would take most of the memory that a route needs here.

@@ -6,7 +6,8 @@ use super::backends::{BackendError, ReferenceStyle};
 use crate::compile::codes;
 use crate::compile::objects::store::Objects;
 use crate::compile::policy::xbackend;
-use crate::intent::{ObjectKind, ObjectRef, PortRef, XBackendDestination};
+use crate::intent::{PortRef, XBackendDestination};
+use crate::object::{ObjectKind, ObjectRef};
 use crate::snapshot::{BackendTarget, ExternalAccess, ExternalTarget};
 
 /// Why a class must allow an XBackend with a hostname, as a clause that follows the backend's name.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::backend_paths::Placement;
 use super::unprotected::{Bypass, BypassKind};
-use crate::intent::{ObjectKind, ObjectRef};
+use crate::object::{ObjectKind, ObjectRef};
 use crate::snapshot::{AuthorizationTarget, Key, Kind, LabelSelector, MeshMode, Workload};
 use crate::table::Table;
 use crate::table::policy_set::Authorization;

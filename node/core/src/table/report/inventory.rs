@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::snapshot::{Authorities, BackendTarget, BackendTls, Filter, Key, Kind, Listener, Resource, TlsHost};
+use crate::resource::Resource;
+use crate::snapshot::{Authorities, BackendTarget, BackendTls, Filter, Key, Kind, Listener, TlsHost};
 use crate::table::route::CompiledRoute;
 use crate::table::{Endpoint, ListenerRequirements, Table};
 
@@ -72,8 +73,13 @@ impl Table {
         endpoints
     }
 
+    /// All certificates and trust bundles.
+    pub(crate) fn certificate_resources(&self) -> impl Iterator<Item = (&Key, &Arc<Resource>)> {
+        self.certificates.iter()
+    }
+
     /// The certificates and trust bundles that are in use, once for each purpose.
-    pub fn certificate_uses(&self) -> BTreeMap<(CertificateUse, &Key), &Arc<Resource>> {
+    pub fn certificates_in_use(&self) -> BTreeMap<(CertificateUse, &Key), &Arc<Resource>> {
         let mut uses: Vec<(CertificateUse, &Key)> = Vec::new();
         for (_, listener) in self.listening.listeners_unlike(&ListenerRequirements::default()) {
             uses.extend(listener.certificates.iter().map(|key| (CertificateUse::Listener, key)));

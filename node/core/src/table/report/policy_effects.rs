@@ -1,14 +1,14 @@
 //! Summarizes what one RoutePolicy declares. Header values are left out, because they may be credentials.
 
 use super::policy_report::{access_rules, restriction};
-use crate::intent::{ObjectExtensions, RoutePolicy};
+use crate::object::RoutePolicy;
 use crate::snapshot::{Filter, Key};
 use crate::table::setting_text::list;
 use crate::table::settings::{MergedSettings, SettingsLayer};
 
 impl RoutePolicy {
     /// Its restrictions, and then its settings.
-    pub(crate) fn effects(&self, key: &Key, extensions: &ObjectExtensions) -> Vec<String> {
+    pub(crate) fn effects(&self, key: &Key) -> Vec<String> {
         let mut effects = Vec::from_iter(self.filters.iter().map(|filter| match filter {
             Filter::ExternalAuth(_) => "externalAuth".to_owned(),
             other => restriction(other),
@@ -17,8 +17,8 @@ impl RoutePolicy {
         effects.extend(self.api_keys.is_some().then(|| "apiKeys".to_owned()));
         effects.extend(self.jwt.iter().map(|jwt| format!("jwt: {}", list(jwt.providers.iter().map(|it| &it.issuer)))));
         effects.extend(self.oidc.iter().map(|oidc| format!("oidc: {}", oidc.issuer.url)));
-        effects.extend(access_rules(&extensions.access));
-        let layer = SettingsLayer { policy: key, released: &self.settings, extended: &extensions.settings };
+        effects.extend(access_rules(&self.access));
+        let layer = SettingsLayer { policy: key, settings: &self.settings };
         let mut settings = MergedSettings::of(std::iter::once(layer));
         let has_request_headers = !std::mem::take(&mut settings.request_headers).is_empty();
         let has_response_headers = !settings.response_headers.is_empty() || !settings.response_templates.is_empty();

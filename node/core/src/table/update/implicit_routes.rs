@@ -4,13 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::snapshot::{BackendTarget, ExtendedChange, ExtendedResource, Frontend, Key, Kind, Resource, Route, Rule};
+use crate::resource::{Resource, ResourceChange, Route};
+use crate::snapshot::{BackendTarget, Frontend, Key, Kind, Rule};
 use crate::table::Table;
 
 /// The changes to implicit routes and their frontends that follow from `changes`.
-pub(super) fn derive(old: &Table, changes: &[ExtendedChange]) -> Vec<ExtendedChange> {
+pub(super) fn derive(old: &Table, changes: &[ResourceChange]) -> Vec<ResourceChange> {
     let relevant = changes.iter().filter(|(key, _)| matches!(key.kind, Kind::Service | Kind::Frontend));
-    let next = NextTable { old, changes: relevant.map(|(key, resource)| (key, resource.as_ref())).collect() };
+    let next = NextTable { old, changes: relevant.map(|(key, resource)| (key, resource.as_deref())).collect() };
     let service_of = |key: &&Key| match Frontend::of(key) {
         Some(frontend) => Key::new(Kind::Service, frontend.namespace, frontend.service),
         None => Key::clone(key),
@@ -36,23 +37,24 @@ pub(super) fn derive(old: &Table, changes: &[ExtendedChange]) -> Vec<ExtendedCha
 /// The Services and frontends as they will be after an update.
 struct NextTable<'a> {
     old: &'a Table,
-    changes: BTreeMap<&'a Key, Option<&'a ExtendedResource>>,
+    changes: BTreeMap<&'a Key, Option<&'a Resource>>,
 }
 
 impl NextTable<'_> {
     fn http_ports(&self, service: &Key) -> impl Iterator<Item = u16> {
-        let extensions = match self.changes.get(service) {
-            Some(changed) => changed.and_then(ExtendedResource::extensions).map(|extensions| &**extensions),
-            None => self.old.exposed.extensions_of(service),
+        let service = match self.changes.get(service) {
+            Some(Some(Resource::Service(changed))) => Some(&**changed),
+            Some(_) => None,
+            None => self.old.exposed.service(service),
         };
-        extensions.into_iter().flat_map(|extensions| extensions.http_ports.iter().copied())
+        service.into_iter().flat_map(|service| service.http_ports.iter().copied())
     }
 
     /// Whether a port has a declared route for all clients.
     fn has_route(&self, service: &Key, port: u16) -> bool {
         let frontend = Frontend { routes: &service.namespace, ..Frontend::implicit(service) }.key();
         let Some(changed) = self.changes.get(&frontend) else { return self.old.has_frontend(&frontend, port) };
-        match changed.map(|changed| &**changed.resource()) {
+        match changed {
             Some(Resource::Gateway(frontend)) => frontend.listeners.iter().any(|listener| listener.port == port),
             _ => false,
         }
@@ -65,11 +67,8 @@ fn route(service: &Key, port: u16) -> Resource {
     // Zero turns the default timeout off.
     rule.timeouts.request = Some(Duration::ZERO);
     Resource::Route(Route {
-        generation: 0,
-        created: None,
         attachments: vec![Frontend::implicit(service).attachment(port)],
         rules: vec![rule],
-        needs: Vec::new(),
-        policies: Vec::new(),
+        ..Route::default()
     })
 }

@@ -202,7 +202,7 @@ impl Exchange {
     /// Records the Gateway's choice of access log fields, and the headers among them.
     pub(crate) fn select_log_fields(&mut self, table: &Table, headers: &http::HeaderMap) {
         if self.record.is_some() {
-            self.selection = table.gateway_extensions(&self.connection.gateway).and_then(Selection::of);
+            self.selection = table.gateway_options(&self.connection.gateway).and_then(Selection::of);
             self.selection.iter_mut().for_each(|selection| selection.copy_headers(headers, MAX_TEXT, |_| true));
         }
     }

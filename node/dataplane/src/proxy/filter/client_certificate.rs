@@ -22,7 +22,7 @@ pub(super) fn verify(check: &ClientCertificateCheck, request: &mut FilteredReque
     if !sni.is_empty() && (presented.is_none() || sni.trim_end_matches('.') != canonical.host) {
         return Err(LocalReply::rejected(StatusCode::MISDIRECTED_REQUEST, "misdirected"));
     }
-    let verdict = match (presented, view.table.shared_trust_bundle(&check.trust)) {
+    let verdict = match (presented, view.table.trust_bundle_resource(&check.trust)) {
         (Some(presented), Some(bundle)) => presented.verdict(bundle, rules),
         _ => None,
     };

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::{HeaderMap, HeaderName, HeaderValue};
+use meshgate_core::resource::Resource;
 use meshgate_core::route_regex::{RegexCache, RegexContext};
 use meshgate_core::sanitize::path::escaped;
 use meshgate_core::sanitize::percent::is_escaped_in_component;
-use meshgate_core::snapshot::{CertificateForwarding, ClientCertificateRules, Resource};
+use meshgate_core::snapshot::{CertificateForwarding, ClientCertificateRules};
 use parking_lot::Mutex;
 use rustls_pki_types::CertificateDer;
 

@@ -4,21 +4,21 @@ use std::sync::Arc;
 
 use http::HeaderMap;
 use meshgate_core::log_fields::header_of;
-use meshgate_core::snapshot::Extensions;
+use meshgate_core::resource::GatewayOptions;
 use serde::{Serialize, Serializer as _};
 use serde_json::Value;
 
 /// The chosen fields, and the values of those that are request headers.
 #[derive(Debug)]
 pub(crate) struct Selection {
-    gateway: Arc<Extensions>,
+    gateway: Arc<GatewayOptions>,
     /// Copies, so that a queued line does not keep a request's buffer.
     pub headers: HeaderMap,
 }
 
 impl Selection {
     /// Returns `None` if the Gateway has the default fields.
-    pub(crate) fn of(gateway: &Arc<Extensions>) -> Option<Box<Self>> {
+    pub(crate) fn of(gateway: &Arc<GatewayOptions>) -> Option<Box<Self>> {
         let new = || Box::new(Selection { gateway: Arc::clone(gateway), headers: HeaderMap::new() });
         (!gateway.log_fields.is_empty()).then(new)
     }

@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use meshgate_core::compile::{Condition, ServiceRequirements};
-use meshgate_core::intent::ObjectRef;
+use meshgate_core::object::ObjectRef;
 use meshgate_core::snapshot::{Key, Kind};
 
 use super::*;
@@ -24,18 +24,11 @@ fn said(scope: &str, kind: &'static str, status: bool, reason: &'static str) -> 
 
 fn status(kind: ObjectKind, conditions: Vec<Condition>) -> ObjectStatus {
     let key = Key::new(Kind::Gateway, "ns", "o");
-    ObjectStatus {
-        object: ObjectRef::new(kind, "ns", "o"),
-        generation: 3,
-        key: Some(key.clone()),
-        gateway: Some(key),
-        asks: None,
-        conditions,
-        listeners: Vec::new(),
-        attached_sets: 0,
-        parents: Vec::new(),
-        features: &[],
-    }
+    let mut status = ObjectStatus::new(ObjectRef::new(kind, "ns", "o"), 3);
+    status.key = Some(key.clone());
+    status.gateway = Some(key);
+    status.conditions = conditions;
+    status
 }
 
 fn condition(kind: &str, status: &str, reason: &str, generation: u64, since: &str) -> Value {
@@ -58,26 +51,33 @@ fn apply(present: &Value, patch: &Value) -> Value {
 /// The status after a patch; a second one changes nothing.
 fn after(status: &ObjectStatus, present: &Value, facts: StatusInputs<'_>) -> Value {
     let kind = status.object.kind;
-    let now = patch(kind, Some(status), present, facts).map_or_else(|| present.clone(), |patch| apply(present, &patch));
+    let now = status_patch(kind, Some(status), present, facts)
+        .map_or_else(|| present.clone(), |patch| apply(present, &patch));
     let later = StatusInputs { now: "2026-11-24T03:00:00Z", ..facts };
-    assert_eq!(patch(kind, Some(status), &now, later), None, "it is as it should be");
+    assert_eq!(status_patch(kind, Some(status), &now, later), None, "it is as it should be");
     now
 }
 
 fn gateway() -> ObjectStatus {
-    let listener = |name: &str, kinds, attached| ListenerStatus { name: name.into(), port: 80, kinds, attached };
-    ObjectStatus {
-        listeners: vec![listener("b", vec![ObjectKind::HttpRoute], 2), listener("a", vec![], 0)],
-        ..status(
-            ObjectKind::Gateway,
-            vec![
-                said("", "Accepted", true, "Accepted"),
-                said("a", "Accepted", false, "UnsupportedProtocol"),
-                said("a", "Programmed", false, "Invalid"),
-                said("b", "Accepted", true, "Accepted"),
-            ],
-        )
-    }
+    let listener = |name: &str, kinds, attached| {
+        let mut listener = ListenerStatus::default();
+        listener.name = name.into();
+        listener.port = 80;
+        listener.kinds = kinds;
+        listener.attached = attached;
+        listener
+    };
+    let mut status = status(
+        ObjectKind::Gateway,
+        vec![
+            said("", "Accepted", true, "Accepted"),
+            said("a", "Accepted", false, "UnsupportedProtocol"),
+            said("a", "Programmed", false, "Invalid"),
+            said("b", "Accepted", true, "Accepted"),
+        ],
+    );
+    status.listeners = vec![listener("b", vec![ObjectKind::HttpRoute], 2), listener("a", vec![], 0)];
+    status
 }
 
 #[test]
@@ -139,7 +139,8 @@ fn programmed_says_who_is_missing_and_which_listener_is_not_bound() {
 #[test]
 fn a_gateway_that_says_from_where_it_is_reached_is_told_whether_it_is() {
     let asks = ServiceRequirements { reach: Routability::Cluster, ..ServiceRequirements::default() };
-    let gateway = ObjectStatus { asks: Some(asks), ..gateway() };
+    let mut gateway = gateway();
+    gateway.service_requirements = Some(asks);
     let made = |addresses: &Result<Vec<Address>, AddressError>| {
         let made = after(&gateway, &Value::Null, StatusInputs { addresses: Some(addresses), ..facts(&LIVE) });
         let assigned = made["conditions"].as_array().unwrap().iter().find(|one| one["type"] == "AddressesAssigned");
@@ -186,7 +187,7 @@ fn what_others_say_stays_and_time_moves_with_the_status_only() {
         ])
     );
     assert_eq!(made["theirs"], json!({"a": 1}));
-    assert_eq!(patch(ObjectKind::Gateway, None, &present, facts(&LIVE)), None, "it is somebody else's");
+    assert_eq!(status_patch(ObjectKind::Gateway, None, &present, facts(&LIVE)), None, "it is somebody else's");
 }
 
 fn reference(section: Option<&str>) -> ParentRef {
@@ -202,13 +203,12 @@ fn reference(section: Option<&str>) -> ParentRef {
 
 fn route() -> ObjectStatus {
     let parent = |scope: &str, section| ParentStatus { scope: scope.into(), reference: reference(section) };
-    ObjectStatus {
-        parents: vec![parent("ns/g/b", Some("b")), parent("ns/g", None)],
-        ..status(
-            ObjectKind::HttpRoute,
-            vec![said("ns/g", "Accepted", true, "Accepted"), said("ns/g/b", "Accepted", false, "NoMatchingParent")],
-        )
-    }
+    let mut status = status(
+        ObjectKind::HttpRoute,
+        vec![said("ns/g", "Accepted", true, "Accepted"), said("ns/g/b", "Accepted", false, "NoMatchingParent")],
+    );
+    status.parents = vec![parent("ns/g/b", Some("b")), parent("ns/g", None)];
+    status
 }
 
 #[test]
@@ -246,10 +246,10 @@ fn a_route_has_our_entries_beside_those_of_others() {
     assert_eq!(held["parents"][2]["conditions"][1]["message"], "n2 holds it back: x");
     assert_eq!(after(&route(), &held, facts(&LIVE)), made, "and then it is taken back");
 
-    let taken_back = patch(ObjectKind::HttpRoute, None, &made, facts(&LIVE)).unwrap();
+    let taken_back = status_patch(ObjectKind::HttpRoute, None, &made, facts(&LIVE)).unwrap();
     assert_eq!(taken_back, json!({"parents": [theirs]}));
-    assert_eq!(patch(ObjectKind::HttpRoute, None, &json!({"parents": [theirs]}), facts(&LIVE)), None);
-    assert_eq!(patch(ObjectKind::HttpRoute, None, &Value::Null, facts(&LIVE)), None);
+    assert_eq!(status_patch(ObjectKind::HttpRoute, None, &json!({"parents": [theirs]}), facts(&LIVE)), None);
+    assert_eq!(status_patch(ObjectKind::HttpRoute, None, &Value::Null, facts(&LIVE)), None);
 }
 
 fn supports_version() -> ObjectStatus {
@@ -258,10 +258,8 @@ fn supports_version() -> ObjectStatus {
 
 #[test]
 fn classes_list_features_and_ingresses_addresses() {
-    let class = ObjectStatus {
-        features: &["Gateway", "HTTPRoute"],
-        ..status(ObjectKind::GatewayClass, vec![said("", "Accepted", true, "Accepted")])
-    };
+    let mut class = status(ObjectKind::GatewayClass, vec![said("", "Accepted", true, "Accepted")]);
+    class.features = &["Gateway", "HTTPRoute"];
     let made = after(&class, &Value::Null, facts(&LIVE));
     assert_eq!(made["supportedFeatures"], json!([{"name": "Gateway"}, {"name": "HTTPRoute"}]));
     assert_eq!(made["conditions"].as_array().unwrap().len(), 1, "a class is not programmed");
@@ -272,7 +270,7 @@ fn classes_list_features_and_ingresses_addresses() {
     }
 
     let ingress = status(ObjectKind::Ingress, vec![said("", "Accepted", true, "Accepted")]);
-    assert_eq!(patch(ObjectKind::Ingress, Some(&ingress), &json!({"loadBalancer": {}}), facts(&LIVE)), None);
+    assert_eq!(status_patch(ObjectKind::Ingress, Some(&ingress), &json!({"loadBalancer": {}}), facts(&LIVE)), None);
     let addresses = Ok(vec![Address::Ip("10.0.0.1".parse().unwrap())]);
     let made =
         after(&ingress, &json!({"loadBalancer": {}}), StatusInputs { addresses: Some(&addresses), ..facts(&LIVE) });
@@ -287,20 +285,18 @@ fn a_list_never_grows_beyond_what_the_api_server_takes() {
     let theirs: Vec<Value> =
         (0..MAX_PARENTS).map(|n| json!({"parentRef": {"name": n.to_string()}, "controllerName": "other"})).collect();
     let present = json!({ "parents": theirs });
-    assert_eq!(patch(ObjectKind::HttpRoute, Some(&route()), &present, facts(&LIVE)), None);
+    assert_eq!(status_patch(ObjectKind::HttpRoute, Some(&route()), &present, facts(&LIVE)), None);
 }
 
 #[test]
 fn a_policy_has_our_ancestors_beside_those_of_others() {
     let theirs = json!({"ancestorRef": {"name": "g"}, "controllerName": "example.com/other", "conditions": []});
-    let policy = ObjectStatus {
-        parents: vec![ParentStatus { scope: "ns/g".into(), reference: reference(None) }],
-        ..status(ObjectKind::BackendTlsPolicy, vec![said("ns/g", "Accepted", false, "Conflicted")])
-    };
+    let mut policy = status(ObjectKind::BackendTlsPolicy, vec![said("ns/g", "Accepted", false, "Conflicted")]);
+    policy.parents = vec![ParentStatus { scope: "ns/g".into(), reference: reference(None) }];
     let made = after(&policy, &json!({"ancestors": [theirs]}), facts(&LIVE));
     assert_eq!(made["ancestors"][0], theirs);
     assert_eq!(made["ancestors"][1]["ancestorRef"]["name"], "g");
     assert_eq!(made["ancestors"][1]["conditions"], json!([condition("Accepted", "False", "Conflicted", 3, NOW)]));
-    let taken_back = patch(ObjectKind::BackendTlsPolicy, None, &made, facts(&LIVE)).unwrap();
+    let taken_back = status_patch(ObjectKind::BackendTlsPolicy, None, &made, facts(&LIVE)).unwrap();
     assert_eq!(taken_back, json!({"ancestors": [theirs]}));
 }

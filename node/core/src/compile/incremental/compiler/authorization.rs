@@ -8,8 +8,9 @@ use std::collections::BTreeSet;
 use super::mesh::key;
 use super::{Compiler, Delta};
 use crate::compile::policy::authorization;
-use crate::intent::{Finding, ObjectKind, ObjectRef, Spec};
-use crate::snapshot::{AuthorizationPolicy, AuthorizationTarget, Extensions, Kind, Resource, feature};
+use crate::object::{Finding, ObjectKind, ObjectRef, Spec};
+use crate::resource::{AuthorizationPolicy, Resource};
+use crate::snapshot::{AuthorizationTarget, Key, Kind, feature};
 
 impl Compiler {
     /// Compiles the policies among the `changed` objects, and the others of their namespaces.
@@ -24,25 +25,21 @@ impl Compiler {
         }
         for namespace in namespaces {
             let all = self.authorization_policies(namespace);
-            let denying =
-                Vec::from_iter(all.iter().filter(|it| it.is_enforced_deny()).map(|it| it.policy.target.clone()));
-            for Declared { name, policy, mut extensions } in all {
+            let denying = all.iter().filter(|(_, policy)| !policy.audit && policy.rules.denies);
+            let denying = Vec::from_iter(denying.map(|(_, policy)| policy.target.clone()));
+            for (key, mut policy) in all {
                 if !policy.audit && denying.iter().any(|target| may_overlap(target, &policy.target)) {
-                    extensions.needs.insert(feature::AUTHORIZATION_RULES);
+                    policy.needs.insert(feature::AUTHORIZATION_RULES);
                 }
-                let key = key(Kind::AuthorizationPolicy, &name);
-                let resource = self.put_extensions(delta, &key, Resource::AuthorizationPolicy(policy), extensions);
-                self.put(delta, key, Some(resource));
+                self.put(delta, key, Some(Resource::AuthorizationPolicy(policy)));
             }
         }
     }
 
-    fn authorization_policies(&self, namespace: &str) -> Vec<Declared> {
+    fn authorization_policies(&self, namespace: &str) -> Vec<(Key, AuthorizationPolicy)> {
         let all = self.world.objects.in_namespace(ObjectKind::AuthorizationPolicy, namespace).filter_map(|object| {
             let Spec::AuthorizationPolicy(declared) = &object.spec else { return None };
-            let own = object.meta.extensions();
-            let extensions = Extensions { needs: own.needs, authorization: own.authorization, ..Extensions::default() };
-            Some(Declared { name: object.meta.object.clone(), policy: declared.policy.clone(), extensions })
+            Some((key(Kind::AuthorizationPolicy, &object.meta.object), declared.policy.clone()))
         });
         all.collect()
     }
@@ -57,18 +54,6 @@ impl Compiler {
         self.findings.extend((!findings.is_empty()).then(|| (name.clone(), findings.clone())));
         self.reports.set_findings(name, findings);
         self.set_status(name, status);
-    }
-}
-
-struct Declared {
-    name: ObjectRef,
-    policy: AuthorizationPolicy,
-    extensions: Extensions,
-}
-
-impl Declared {
-    fn is_enforced_deny(&self) -> bool {
-        !self.policy.audit && self.extensions.authorization.as_ref().is_some_and(|rules| rules.denies)
     }
 }
 

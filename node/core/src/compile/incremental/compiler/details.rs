@@ -5,10 +5,8 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use super::Compiler;
-use crate::intent::{
-    BackendRef, DEFAULT_GATEWAYS, HttpRoute, Object, ObjectKind, ObjectRef, ParentRef, PortRef, Spec,
-    XBackendDestination,
-};
+use crate::intent::{BackendRef, DEFAULT_GATEWAYS, ParentRef, PortRef, XBackendDestination};
+use crate::object::{HttpRoute, Object, ObjectKind, ObjectRef, Spec};
 
 /// One fact about an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,14 +27,14 @@ impl ObjectRef {
 
 impl Compiler {
     /// The valid and the rejected objects of a kind.
-    pub fn declared_names(&self, kind: ObjectKind) -> BTreeSet<&ObjectRef> {
+    pub fn names_of(&self, kind: ObjectKind) -> BTreeSet<&ObjectRef> {
         let objects = &self.world.objects;
         let rejected = objects.rejections.keys().filter(|name| name.kind == kind);
         objects.of(kind).map(|object| &object.meta.object).chain(rejected).collect()
     }
 
     /// Whether there is such an object, valid or rejected.
-    pub fn is_declared(&self, name: &ObjectRef) -> bool {
+    pub fn declares(&self, name: &ObjectRef) -> bool {
         self.world.objects.named(name).is_some() || self.world.objects.rejections.contains_key(name)
     }
 
@@ -47,7 +45,7 @@ impl Compiler {
     }
 
     /// The objects that refer to one, which need not exist.
-    pub fn users_of(&self, name: &ObjectRef) -> BTreeSet<&ObjectRef> {
+    pub fn referrers_of(&self, name: &ObjectRef) -> BTreeSet<&ObjectRef> {
         self.world.objects.referrers.of(name).collect()
     }
 
@@ -58,7 +56,7 @@ impl Compiler {
     }
 
     /// What an object declares, and its links to other objects.
-    pub fn details_of(&self, name: &ObjectRef) -> Vec<ObjectDetail> {
+    pub fn details(&self, name: &ObjectRef) -> Vec<ObjectDetail> {
         let mut details = Details(Vec::new());
         if let Some(object) = self.declared(name) {
             details.add_spec(&object.spec, &name.namespace);

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use super::{
     Compiler, Delta, Dirty, Finding, Key, Kind, ObjectKind, ObjectRef, Resource, World, made_from, make, routes,
 };
-use crate::compile::ObjectStatus;
 use crate::compile::gateway::gateways;
 use crate::compile::matching::conflicts::HostConflicts;
 use crate::compile::matching::hosts::HostSets;
@@ -14,6 +13,7 @@ use crate::compile::objects::certificates;
 use crate::compile::policy::authorization;
 use crate::compile::policy::backend_tls::BackendPolicies;
 use crate::compile::route::policies::{self, listeners};
+use crate::object::ObjectStatus;
 use crate::session;
 use crate::snapshot::Certificate;
 
@@ -27,7 +27,7 @@ impl Compiler {
         self.ingresses_by_host = HostSets::default();
         self.findings.clear();
         self.compile_policies(delta);
-        self.update_extensions(dirty, delta);
+        self.update_policies_and_backends(dirty, delta);
         let mut next = CompiledResources::new();
         let mut statuses = self.compile_gateways(&mut next);
         self.compile_units(&mut next);
@@ -51,9 +51,8 @@ impl Compiler {
         };
         let gone: Vec<Key> =
             self.resources.keys().filter(|key| made_here(key.kind) && !next.contains_key(*key)).cloned().collect();
-        for (key, resource) in next.into_iter().map(|(key, resource)| (key, Some(resource))) {
-            self.put(delta, key.clone(), resource);
-            self.extend_ingress(&key, delta);
+        for (key, resource) in next {
+            self.put(delta, key, Some(resource));
         }
         for key in gone {
             self.put(delta, key, None);
@@ -139,7 +138,7 @@ impl Compiler {
     /// Adds the referenced certificates and CA bundles, and the hash of the key that seals session tokens.
     fn add_certificates(&self, next: &mut CompiledResources) {
         let of_policies =
-            self.world.policies.bundles.iter().chain(self.extension_certificates.values().flatten()).cloned();
+            self.world.policies.bundles.iter().chain(self.policy_certificates.values().flatten()).cloned();
         let referenced: BTreeSet<Key> =
             next.values().flat_map(certificates::referred_by).cloned().chain(of_policies).collect();
         for key in referenced {

@@ -11,8 +11,8 @@ use crate::compile::gateway::{gateways, parameters};
 use crate::compile::ingress::{inherit, stream_routes};
 use crate::compile::ingress_class::{classes, controller, default_backend, members, older_peers};
 use crate::compile::objects::attached;
-use crate::compile::{AddressMode, ObjectStatus, ServiceRequirements, codes};
-use crate::intent::GatewayParameters;
+use crate::compile::{AddressMode, ServiceRequirements, codes};
+use crate::object::{GatewayParameters, ObjectStatus};
 use crate::snapshot::{PolicyScope, feature};
 
 /// The kinds whose findings and statuses result from compiling the classes.
@@ -88,10 +88,13 @@ impl Compiler {
                 findings.push(codes::PARAMETERS_UNKNOWN.at(&meta.object, "spec.parameters", message.clone()));
             }
             let GatewayParameters { service, parameters, .. } = of_class.ok().flatten().cloned().unwrap_or_default();
-            let asks = Some(ServiceRequirements { service, unsettled, ..ServiceRequirements::default() });
-            statuses.push(ObjectStatus { asks, ..status(meta, None, Vec::new()) });
+            let service_requirements =
+                Some(ServiceRequirements { service, unsettled, ..ServiceRequirements::default() });
+            statuses.push(ObjectStatus { service_requirements, ..status(meta, None, Vec::new()) });
             if let Some(address) = allotment.address {
                 let mut gateway = class.gateway(address, parameters);
+                gateway.options = parameters::options(objects, &key);
+                gateway.options.replaces_nginx = class.is_migrated;
                 class.trusts_proxies = gateway.parameters.trusted_proxies.as_ref().is_some_and(|all| !all.is_empty());
                 class.per_host_listeners = self.world.older_peers && older_peers::fit(&class.tls);
                 if class.per_host_listeners {
@@ -109,7 +112,7 @@ impl Compiler {
                 let mut fallback = default_backend::route(objects, named, (&key, &gateway), &mut findings);
                 inherit::finish(&class.controller, fallback.as_mut().map(|(_, route)| route));
                 next.extend(fallback);
-                next.insert(key.clone(), Resource::Gateway(gateway));
+                next.insert(key.clone(), Resource::Gateway(Box::new(gateway)));
             }
             self.world.classes.insert(key, class);
         }

@@ -7,9 +7,10 @@ use super::{Compiler, Delta};
 use crate::compile::objects::convert;
 use crate::compile::policy::authorization::Coverage;
 use crate::compile::route::implicit;
-use crate::compile::{ForeignPolicies, ObjectChange};
-use crate::intent::{Object, ObjectKind, ObjectRef, Spec};
-use crate::snapshot::{BackendTarget, Extensions, Key, Kind, Resource, Route, feature};
+use crate::compile::{AmbientMode, ForeignPolicies};
+use crate::object::{Object, ObjectChange, ObjectKind, ObjectRef, Spec};
+use crate::resource::{Pod, Resource, Route};
+use crate::snapshot::{BackendTarget, Key, Kind, feature};
 
 /// The kinds whose resources or statuses depend on [`MeshFeatures`].
 pub(super) const OF_MESH: [ObjectKind; 4] =
@@ -54,7 +55,7 @@ impl Compiler {
 
     /// Reports policies of the pod network that the ambient mesh would bypass, as a clause such as "the cluster has
     /// CiliumNetworkPolicies". While there are any, no further namespace is enrolled. Returns true if this is a change,
-    /// which takes effect at the next [`Self::apply`].
+    /// which takes effect at the next [`Self::compile`].
     pub fn set_bypassed_policies(&mut self, policies: Option<String>) -> bool {
         self.set_foreign_policies(ForeignPolicies { unknown: policies, ..ForeignPolicies::default() })
     }
@@ -66,7 +67,7 @@ impl Compiler {
     }
 
     /// Whether these changes may enroll a further namespace, so that the policies should be checked first.
-    pub fn may_enroll(&self, changes: &[ObjectChange]) -> bool {
+    pub fn may_enroll_namespace(&self, changes: &[ObjectChange]) -> bool {
         changes.iter().filter_map(|(_, object)| object.as_ref()).any(|object| self.enrollments.may_admit(object))
     }
 
@@ -137,8 +138,7 @@ impl Compiler {
             (needs != route.needs).then(|| (key.clone(), Resource::Route(Route { needs, ..route.clone() })))
         });
         for (key, route) in updates.collect::<Vec<_>>() {
-            self.put(delta, key.clone(), Some(route));
-            self.extend_ingress(&key, delta);
+            self.put(delta, key, Some(route));
         }
     }
 
@@ -174,10 +174,19 @@ impl Compiler {
         let (mesh, findings) = self.enrollments.put_pod(name, pod);
         let foreign_policy = self.enrollments.foreign_policy(&name.namespace, mesh.mode);
         let pod = pod.filter(|_| self.mesh_features.pods());
-        let resource = pod.and_then(|(meta, pod)| convert::workload(meta, pod, mesh));
-        let extensions = pod.map(|(meta, pod)| Extensions { foreign_policy, ..convert::pod_extensions(meta, pod) });
+        let resource = pod.and_then(|(meta, pod)| {
+            let mut compiled = Pod::from(convert::workload(meta, pod, mesh)?);
+            if self.settings.ambient != AmbientMode::Disabled {
+                compiled.exclusions = pod.exclusions.as_slice().into();
+                compiled.foreign_policy = foreign_policy;
+                if pod.host_network {
+                    compiled.host_addresses = pod.addresses.as_slice().into();
+                }
+            }
+            Some(Resource::Pod(Arc::new(compiled)))
+        });
         self.reports.set_findings(name, findings);
-        self.put_for_ambient(delta, key(Kind::Workload, name), resource.zip(extensions));
+        self.put(delta, key(Kind::Workload, name), resource);
     }
 
     fn compile_network_policy(&mut self, name: &ObjectRef, delta: &mut Delta) {

@@ -5,12 +5,10 @@ use std::sync::Arc;
 
 use super::{Compiler, Delta};
 use crate::compile::codes;
-use crate::compile::gateway::parameters;
 use crate::compile::policy::ancestors;
-use crate::intent::{Finding, Object, ObjectKind, ObjectRef, Spec};
-use crate::snapshot::{
-    Key, Kind, LabelRequirement, Labels, NetworkIdentity, NetworkPort, NetworkRule, PodPort, ServiceSelector,
-};
+use crate::object::{Finding, Object, ObjectKind, ObjectRef, Spec};
+use crate::resource::Resource;
+use crate::snapshot::{Key, Kind, LabelRequirement, Labels, NetworkPort, NetworkRule, PodPort, ServiceSelector};
 
 /// The Gateways that have a network identity.
 #[derive(Debug, Default)]
@@ -20,16 +18,17 @@ pub(super) struct NetworkIdentities {
     pub(super) has_changed: bool,
 }
 
-impl Compiler {
-    /// Records whether a Gateway has an identity, and returns it.
-    pub(super) fn update_network_identity(&mut self, gateway: &Key) -> Option<NetworkIdentity> {
-        let identity =
-            parameters::network_identity(&self.world.objects, gateway).filter(|_| self.resources.contains_key(gateway));
-        let NetworkIdentities { gateways, has_changed } = &mut self.network_identities;
-        *has_changed |= if identity.is_some() { gateways.insert(gateway.clone()) } else { gateways.remove(gateway) };
-        identity
+impl NetworkIdentities {
+    /// Records that a resource of any kind was stored or removed.
+    pub(super) fn change(&mut self, key: &Key, resource: Option<&Resource>) {
+        self.has_changed |= match resource {
+            Some(Resource::Gateway(it)) if it.options.network_identity.is_some() => self.gateways.insert(key.clone()),
+            _ => self.gateways.remove(key),
+        };
     }
+}
 
+impl Compiler {
     /// Updates the findings of the NetworkPolicies that changed objects and routes may affect, or of `all`.
     pub(super) fn report_network_policies<'n>(
         &mut self,
@@ -71,8 +70,9 @@ impl Compiler {
         let name = &service.meta.object;
         let key = Key::new(Kind::Service, &name.namespace, &name.name);
         let gateway = self.ancestors.of(&key).find(|gateway| !self.network_identities.gateways.contains(gateway))?;
-        let pods = service.meta.extensions().pods?;
-        let labels = pod_labels(&pods);
+        let Spec::Service(declared) = &service.spec else { return None };
+        let pods = declared.selector.as_ref()?;
+        let labels = pod_labels(pods);
         let isolating = Vec::from_iter(
             policies.iter().filter_map(|policy| Some((&policy.meta.object, ingress_rules(policy, &labels)?))),
         );

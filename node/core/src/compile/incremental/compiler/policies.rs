@@ -13,7 +13,7 @@ use crate::compile::route::policies::{self, Inputs};
 
 impl Compiler {
     /// Reports the key sets that have never been fetched, each with the reason. It takes effect at the next
-    /// [`Self::apply`].
+    /// [`Self::compile`].
     pub fn set_key_problems(&mut self, problems: BTreeMap<Key, String>) {
         let before = std::mem::replace(&mut self.key_problems, problems);
         let all = before.keys().chain(self.key_problems.keys());
@@ -30,23 +30,23 @@ impl Compiler {
                 Some(Resource::RoutePolicy(policy)) => policy.key_sources().iter().any(|it| changed.contains(&it.key)),
                 _ => false,
             };
-            dirty.extensions.extend(policies.map(|policy| &policy.meta.object).filter(uses).cloned());
+            dirty.policies_and_backends.extend(policies.map(|policy| &policy.meta.object).filter(uses).cloned());
         }
     }
 
     /// Compiles the dirty policies and XBackends.
-    pub(super) fn update_extensions(&mut self, dirty: &mut Dirty, delta: &mut Delta) {
+    pub(super) fn update_policies_and_backends(&mut self, dirty: &mut Dirty, delta: &mut Delta) {
         let objects = &self.world.objects;
-        if dirty.all || dirty.all_extensions {
+        if dirty.all || dirty.all_policies_and_backends {
             let all = policies::KINDS.into_iter().flat_map(|kind| objects.of(kind)).map(|object| &object.meta.object);
             let rejected = objects.rejections.keys().filter(|name| policies::KINDS.contains(&name.kind));
-            dirty.extensions.extend(all.chain(rejected).cloned());
+            dirty.policies_and_backends.extend(all.chain(rejected).cloned());
         }
         let backends: Vec<ObjectRef> =
-            dirty.extensions.iter().filter_map(|name| objects.named(name)).flat_map(xbackends_of).collect();
-        dirty.extensions.extend(backends);
-        for name in std::mem::take(&mut dirty.extensions) {
-            if self.compile_extension(&name, delta) {
+            dirty.policies_and_backends.iter().filter_map(|name| objects.named(name)).flat_map(xbackends_of).collect();
+        dirty.policies_and_backends.extend(backends);
+        for name in std::mem::take(&mut dirty.policies_and_backends) {
+            if self.compile_policy_or_backend(&name, delta) {
                 self.mark_covered(&name, dirty);
             }
             if name.kind == ObjectKind::TelemetryPolicy {
@@ -57,30 +57,23 @@ impl Compiler {
     }
 
     /// Compiles one object. Returns whether its effect on routes changed.
-    fn compile_extension(&mut self, name: &ObjectRef, delta: &mut Delta) -> bool {
+    fn compile_policy_or_backend(&mut self, name: &ObjectRef, delta: &mut Delta) -> bool {
         self.effort += 1;
         let inputs = Inputs { world: &self.world, settings: &self.settings, key_problems: &self.key_problems };
-        let mut output =
-            self.world.objects.named(name).map(|object| policies::compile(inputs, object)).unwrap_or_default();
+        let output = self.world.objects.named(name).map(|object| policies::compile(inputs, object)).unwrap_or_default();
         let keys = match name.kind {
             ObjectKind::RoutePolicy => vec![attached::policy_key(name)],
             ObjectKind::XBackend => vec![xbackend::service_key(name), xbackend::endpoints_key(name)],
             _ => Vec::new(),
         };
-        let mut resources = Vec::new();
-        for (key, resource) in output.resources {
-            let extensions = output.extensions.remove(&key).unwrap_or_default();
-            let resource = self.put_extensions(delta, &key, resource, extensions);
-            resources.push((key, resource));
-        }
-        self.replace_resources(keys, resources, delta);
+        self.replace_resources(keys, output.resources, delta);
 
-        let before = self.extension_certificates.remove(name).unwrap_or_default();
+        let before = self.policy_certificates.remove(name).unwrap_or_default();
         self.referred.add(&output.certificates);
         self.referred.remove(&before);
         self.publish_secrets(before.into_iter().chain(output.certificates.iter().cloned()).collect(), delta);
         if !output.certificates.is_empty() {
-            self.extension_certificates.insert(name.clone(), output.certificates);
+            self.policy_certificates.insert(name.clone(), output.certificates);
         }
 
         self.reports.set_findings(name, output.findings);

@@ -7,8 +7,10 @@ use super::{Compiler, route};
 use crate::compile::gateway::parameters;
 use crate::compile::objects::attached;
 use crate::compile::route::routes;
-use crate::intent::{Object, ObjectKind, ObjectRef, PolicyTarget, Spec};
-use crate::snapshot::{AuthorizationTarget, Key, Kind, LabelSelector, Resource};
+use crate::intent::PolicyTarget;
+use crate::object::{Object, ObjectKind, ObjectRef, Spec};
+use crate::resource::Resource;
+use crate::snapshot::{AuthorizationTarget, Key, Kind, LabelSelector};
 
 /// A policy of any kind. It has no secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -24,29 +26,22 @@ pub struct PolicySummary {
     pub why_inactive: Option<String>,
 }
 
-impl PolicySummary {
-    /// The kinds that are policies.
-    pub fn kinds() -> impl Iterator<Item = ObjectKind> {
-        ObjectKind::ALL.iter().copied().filter(|kind| kind.name().ends_with("Policy"))
-    }
-}
-
 impl Compiler {
     /// Summarizes a policy. The summary is empty if nothing of the policy could be read.
-    pub fn policy_summary(&self, name: &ObjectRef) -> PolicySummary {
+    pub fn summarize_policy(&self, name: &ObjectRef) -> PolicySummary {
         let Some(policy) = self.declared(name) else { return PolicySummary::default() };
         let mut summary = PolicySummary {
             targets: targets(policy).iter().map(|target| target_text(target, &name.namespace)).collect(),
             effects: effects(policy),
             pods: None,
-            why_inactive: self.why_not_served(name).or_else(|| self.refusal(name, "")),
+            why_inactive: self.reason_not_served(name).or_else(|| self.refusal(name, "")),
         };
         summary.targets.extend(self.world.objects.policy_links.of(name).map(ObjectRef::reference));
         if let Some(selector) = pod_selector(policy) {
             let is_for_all = selector.requirements.is_empty();
             summary.targets.push(if is_for_all { "all pods".to_owned() } else { format!("pods {selector}") });
             // Pods are not watched for a policy that is left to the pod network.
-            if self.why_not_served(name).is_none() {
+            if self.reason_not_served(name).is_none() {
                 summary.pods = Some(self.pods_matching(&name.namespace, selector).len());
             }
             if summary.pods == Some(0) && summary.why_inactive.is_none() {
@@ -63,25 +58,23 @@ impl Compiler {
         summary
     }
 
-    /// The plain form of a policy with extensions may be closed only for older peers, so the complete form decides.
     fn is_closed(&self, policy: &Key) -> bool {
-        let complete = self.extended.get(policy).map(|extended| &**extended.resource());
-        matches!(complete.or_else(|| self.resources.get(policy)), Some(Resource::RoutePolicy(it)) if it.broken)
+        matches!(self.resources.get(policy), Some(Resource::RoutePolicy(it)) if it.broken)
     }
 
     /// The ancestors for which a policy is accepted, as references.
-    pub fn accepting_ancestors(&self, name: &ObjectRef) -> Vec<String> {
+    pub fn ancestors_that_accept(&self, name: &ObjectRef) -> Vec<String> {
         let ancestors = self.reports.status(name).into_iter().flat_map(|status| &status.parents);
         let accepting = ancestors.filter(|it| self.refusal(name, &it.scope).is_none());
         accepting.map(|it| parent(&it.reference, &name.namespace)).collect()
     }
 
     /// The policies that apply to an object, also through its Gateways, its backends and their pods.
-    pub fn policies_for(&self, name: &ObjectRef) -> BTreeSet<ObjectRef> {
-        if PolicySummary::kinds().any(|kind| kind == name.kind) {
+    pub fn policies_of(&self, name: &ObjectRef) -> BTreeSet<ObjectRef> {
+        if name.kind.is_policy() {
             return BTreeSet::from([name.clone()]);
         }
-        let all = PolicySummary::kinds().flat_map(|kind| self.declared_names(kind));
+        let all = ObjectKind::ALL.iter().filter(|kind| kind.is_policy()).flat_map(|kind| self.names_of(*kind));
         if name.kind == ObjectKind::Namespace {
             return all.filter(|policy| policy.namespace == name.name).cloned().collect();
         }
@@ -111,7 +104,7 @@ impl Compiler {
     /// The object itself, its Gateways and its backends.
     fn related_objects(&self, object: &Object) -> BTreeSet<ObjectRef> {
         let name = &object.meta.object;
-        let gateways = self.sockets_of(name).into_iter().map(|it| it.gateway).filter(|key| key.kind == Kind::Gateway);
+        let gateways = self.sockets(name).into_iter().map(|it| it.gateway).filter(|key| key.kind == Kind::Gateway);
         let gateways = gateways.map(|key| ObjectRef::new(ObjectKind::Gateway, &key.namespace, &key.name));
         let backends = if has_rules(name) { object.refers_to() } else { Vec::new() };
         gateways.chain(backends).chain([name.clone()]).collect()
@@ -139,7 +132,8 @@ impl Compiler {
         if name.kind == ObjectKind::Pod {
             return vec![object];
         }
-        object.meta.extensions().pods.map(|pods| self.pods_matching(&name.namespace, &pods.labels)).unwrap_or_default()
+        let Spec::Service(service) = &object.spec else { return Vec::new() };
+        service.selector.as_ref().map(|pods| self.pods_matching(&name.namespace, &pods.labels)).unwrap_or_default()
     }
 
     fn pods_matching(&self, namespace: &str, selector: &LabelSelector) -> Vec<&Object> {
@@ -179,13 +173,11 @@ fn targets(policy: &Object) -> Vec<PolicyTarget> {
         Spec::AuthorizationPolicy(declared) => {
             let names = match &declared.policy.target {
                 AuthorizationTarget::Gateways(names) => names.clone(),
-                AuthorizationTarget::Pods(_) => {
-                    policy.meta.extensions().authorization.unwrap_or_default().further_gateways
-                }
+                AuthorizationTarget::Pods(_) => declared.policy.rules.further_gateways.clone(),
             };
             names.into_iter().map(gateway).collect()
         }
-        other => other.targets().to_vec(),
+        other => other.targets().cloned().collect(),
     }
 }
 
@@ -198,13 +190,14 @@ fn effects(object: &Object) -> Vec<String> {
     let note = |applies: bool, text: &str| applies.then(|| text.to_owned());
     let effects = match &object.spec {
         Spec::RoutePolicy(policy) => {
-            return policy.effects(&attached::policy_key(&object.meta.object), &object.meta.extensions());
+            return policy.effects(&attached::policy_key(&object.meta.object));
         }
         Spec::AuthorizationPolicy(declared) => {
-            let effect = match object.meta.extensions().authorization {
-                Some(full) if full.denies && declared.broken.is_some() => "deny: everything".to_owned(),
-                Some(full) => rule_count(if full.denies { "deny" } else { "allow" }, full.rules.len()),
-                None => rule_count("allow", declared.policy.rules.len()),
+            let rules = &declared.policy.rules;
+            let effect = if rules.denies && declared.broken.is_some() {
+                "deny: everything".to_owned()
+            } else {
+                rule_count(if rules.denies { "deny" } else { "allow" }, rules.rules.len())
             };
             vec![Some(effect), note(declared.policy.audit, "audit only")]
         }

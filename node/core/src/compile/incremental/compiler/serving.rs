@@ -10,8 +10,10 @@ use crate::compile::ingress_class::members::{class_of, gateway_key};
 use crate::compile::objects::certificates;
 use crate::compile::route::{policies, routes};
 use crate::compile::{MESH_CONTROLLER, codes};
-use crate::intent::{Ingress, IngressClass, Meta, Object, ObjectKind, ObjectRef, Spec};
-use crate::snapshot::{Key, Kind, Listener, Resource};
+use crate::intent::IngressClass;
+use crate::object::{Ingress, Meta, Object, ObjectKind, ObjectRef, Spec};
+use crate::resource::Resource;
+use crate::snapshot::{Key, Kind, Listener};
 
 /// A socket through which a route is served.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,7 +26,7 @@ pub struct RouteSocket {
 
 impl Compiler {
     /// Returns why nothing serves an object; `None` if it is served or has no valid version.
-    pub fn why_not_served(&self, name: &ObjectRef) -> Option<String> {
+    pub fn reason_not_served(&self, name: &ObjectRef) -> Option<String> {
         let object = self.world.objects.get(name.kind, &name.namespace, &name.name)?;
         let Object { meta, spec } = object;
         let unless_published = |kind, why: &str| {
@@ -61,7 +63,7 @@ impl Compiler {
     }
 
     /// Returns the sockets through which a route, Ingress or ListenerSet is served. Other objects have none.
-    pub fn sockets_of(&self, name: &ObjectRef) -> Vec<RouteSocket> {
+    pub fn sockets(&self, name: &ObjectRef) -> Vec<RouteSocket> {
         let object = self.world.objects.get(name.kind, &name.namespace, &name.name);
         if let Some(Spec::ListenerSet(set)) = object.map(|object| &object.spec) {
             let namespace = set.parent.namespace.as_deref().unwrap_or(&name.namespace);
@@ -91,7 +93,7 @@ impl Compiler {
     }
 
     /// Why some requests for a served route or Ingress fail. Empty for other objects.
-    pub fn route_problems(&self, name: &ObjectRef) -> Vec<String> {
+    pub fn problems_of_route(&self, name: &ObjectRef) -> Vec<String> {
         let Some(object) = self.world.objects.named(name).filter(|_| has_rules(name)) else { return Vec::new() };
         let mut problems = self.unserved_listeners(&routes::key(name));
         let empty = BTreeSet::from_iter(object.refers_to()).into_iter().filter(|it| self.lacks_endpoints(it));
@@ -138,8 +140,8 @@ impl Compiler {
     pub(super) fn missing_or_unserved(&self, name: &ObjectRef) -> Option<String> {
         match self.world.objects.get(name.kind, &name.namespace, &name.name).map(|object| &object.spec) {
             None => Some(format!("{name} does not exist")),
-            Some(Spec::GatewayClass(_)) => self.why_not_served(name),
-            Some(_) => self.why_not_served(name).map(|why| format!("{name} is not served: {why}")),
+            Some(Spec::GatewayClass(_)) => self.reason_not_served(name),
+            Some(_) => self.reason_not_served(name).map(|why| format!("{name} is not served: {why}")),
         }
     }
 
@@ -156,7 +158,7 @@ impl Compiler {
             Err(finding) => return Some(finding.message),
         };
         if !self.world.classes.contains_key(&gateway_key(class)) {
-            return self.why_not_served(&class.object).or_else(|| Some(format!("{} is not served", class.object)));
+            return self.reason_not_served(&class.object).or_else(|| Some(format!("{} is not served", class.object)));
         }
         let key = routes::key(&meta.object);
         if ingress.options.canary.is_none() {
@@ -208,7 +210,7 @@ impl Compiler {
         let is_published = certificates::keys(name).iter().any(|key| self.resources.contains_key(key));
         // Passwords are part of the resource of an Ingress or RoutePolicy.
         let is_served = |user: &ObjectRef| {
-            matches!(user.kind, ObjectKind::Ingress | ObjectKind::RoutePolicy) && self.why_not_served(user).is_none()
+            matches!(user.kind, ObjectKind::Ingress | ObjectKind::RoutePolicy) && self.reason_not_served(user).is_none()
         };
         let is_used = is_published || self.world.objects.referrers.of(name).any(is_served);
         (!is_used).then(|| "nothing that meshgate serves uses it".to_owned())

@@ -44,7 +44,7 @@ impl Compiler {
             return;
         }
         let allotments = self.update_addresses(dirty, delta);
-        self.update_extensions(dirty, delta);
+        self.update_policies_and_backends(dirty, delta);
         // A policy can make a Gateway dirty, but cannot change its address.
         let Some(allotments) = allotments.or_else(|| self.update_addresses(dirty, delta)) else { return };
         let mut output = gateways::compile(&self.world.objects, &self.settings.controller_name, allotments);

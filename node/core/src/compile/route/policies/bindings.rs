@@ -4,7 +4,8 @@ use super::route_policy::NOT_ENFORCEABLE;
 use crate::compile::objects::attached::{self, PolicyEffect};
 use crate::compile::route::routes::RouteProblem;
 use crate::compile::world::World;
-use crate::intent::{Filter, HttpRule, ObjectRef};
+use crate::intent::{Filter, HttpRule};
+use crate::object::ObjectRef;
 use crate::snapshot::{PolicyBinding, PolicyScope};
 
 /// The policies of one route.

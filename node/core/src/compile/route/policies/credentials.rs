@@ -9,7 +9,8 @@ use super::route_policy::Resolver;
 use crate::compile::codes;
 use crate::compile::objects::grants::may_use;
 use crate::compile::objects::passwords;
-use crate::intent::{ApiKeysPolicy, BasicAuthPolicy, ObjectKind, ObjectRef, ObjectReference, Spec};
+use crate::intent::{ApiKeysPolicy, ObjectReference};
+use crate::object::{BasicAuthPolicy, ObjectKind, ObjectRef, Spec};
 use crate::snapshot::{ApiKeys, BasicAuth, Filter, SecretValue};
 
 /// The most bytes that the password file of one policy, or its list of clients and key digests, may have. Both together
@@ -58,9 +59,9 @@ impl<'a> Resolver<'a> {
     pub(super) fn basic_auth(&mut self, auth: &BasicAuthPolicy) -> Option<Filter> {
         let field = "spec.basicAuth.secretRef";
         let (name, spec) = self.secret(field, &auth.secret)?;
-        let key = self.extensions.password_key.clone();
-        let Some(users) = password_file(spec, key.as_deref()) else {
-            let key = key.as_deref().unwrap_or("auth");
+        let key = auth.key.as_deref();
+        let Some(users) = password_file(spec, key) else {
+            let key = key.unwrap_or("auth");
             self.unusable(field, &format!("{name} has no password hashes; put an htpasswd file under its key {key}"));
             return None;
         };

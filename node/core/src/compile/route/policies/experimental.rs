@@ -10,10 +10,10 @@ use crate::compile::policy::xbackend;
 use crate::compile::route::backends::{self, BackendError, ReferenceStyle};
 use crate::compile::route::xbackends::NEEDS_PERMISSION;
 use crate::compile::world::World;
-use crate::intent::{
-    BackendTrafficPolicy, Meta, ObjectKind, ObjectRef, PolicyTarget, TelemetryPolicy, XBackend, XBackendDestination,
-};
-use crate::snapshot::{Authorities, BackendTarget, ExternalAccess, Resource};
+use crate::intent::{BackendTrafficPolicy, PolicyTarget, TelemetryPolicy, XBackend, XBackendDestination};
+use crate::object::{Meta, ObjectKind, ObjectRef};
+use crate::resource::Resource;
+use crate::snapshot::{Authorities, BackendTarget, ExternalAccess};
 
 /// Compiles an XBackend. Its ancestors are the Gateways of the objects that may refer to it.
 pub(super) fn backend(inputs: Inputs<'_>, meta: &Meta, backend: &XBackend) -> PolicyOutput {
@@ -32,7 +32,7 @@ pub(super) fn backend(inputs: Inputs<'_>, meta: &Meta, backend: &XBackend) -> Po
             }
         }
         let service = xbackend::service(objects, meta, backend, tls);
-        output.resources.push((xbackend::service_key(name), Resource::Service(service)));
+        output.resources.push((xbackend::service_key(name), Resource::Service(service.into())));
         if let XBackendDestination::Pods(labels) = &backend.destination {
             let endpoints = xbackend::endpoints(objects, name, labels, backend.port);
             output.resources.push((xbackend::endpoints_key(name), Resource::Endpoints(endpoints)));

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::{experimental, users};
+use crate::compile::codes;
 use crate::compile::diagnostics::status::{RESOLVED_REFS, condition_false};
 use crate::compile::gateway::gateways::Output;
 use crate::compile::gateway::listeners::declared_name;
@@ -11,10 +12,11 @@ use crate::compile::objects::attached::{self, PolicyEffect};
 use crate::compile::route::backends::{self, ReferenceStyle};
 use crate::compile::route::routes::RouteProblem;
 use crate::compile::world::World;
-use crate::compile::{Finding, ObjectStatus, codes};
-use crate::intent::{Filter, ObjectKind, ObjectRef, Spec};
+use crate::intent::Filter;
+use crate::object::{Finding, ObjectKind, ObjectRef, ObjectStatus, Spec};
+use crate::resource::Resource;
 use crate::snapshot::{
-    BackendTarget, ExternalAccess, ExternalAuth, ListenerFilter, ListenerPolicies, PolicyScope, Resource, Tracing,
+    BackendTarget, ExternalAccess, ExternalAuth, ListenerFilter, ListenerPolicies, PolicyScope, Tracing,
 };
 
 /// Completes all Gateways in `output`.

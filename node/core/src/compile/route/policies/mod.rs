@@ -18,9 +18,11 @@ use crate::compile::diagnostics::status::{ACCEPTED, RESOLVED_REFS, condition_fal
 use crate::compile::objects::attached::PolicyEffect;
 use crate::compile::route::routes::RouteProblem;
 use crate::compile::world::World;
-use crate::compile::{Finding, ObjectStatus, ParentStatus, Settings};
-use crate::intent::{Meta, Object, ObjectKind, ObjectRef, ParentRef, PolicyTarget, Spec};
-use crate::snapshot::{Extensions, Key, Resource};
+use crate::compile::{ParentStatus, Settings};
+use crate::intent::{ParentRef, PolicyTarget};
+use crate::object::{Finding, Meta, Object, ObjectKind, ObjectRef, ObjectStatus, Spec};
+use crate::resource::Resource;
+use crate::snapshot::Key;
 
 /// The kinds that this module compiles.
 pub(crate) const KINDS: [ObjectKind; 4] =
@@ -42,8 +44,6 @@ pub(crate) struct Inputs<'a> {
 #[derive(Debug, Default)]
 pub(crate) struct PolicyOutput {
     pub(crate) resources: Vec<(Key, Resource)>,
-    /// The extensions of those resources.
-    pub(crate) extensions: BTreeMap<Key, Extensions>,
     /// The certificates and CA bundles that the resources refer to.
     pub(crate) certificates: Vec<Key>,
     pub(crate) findings: Vec<Finding>,

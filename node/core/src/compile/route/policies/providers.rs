@@ -8,7 +8,8 @@ use crate::compile::codes;
 use crate::compile::objects::certificates::{CertificateRefError, bundle};
 use crate::compile::objects::convert::is_plaintext_http;
 use crate::compile::route::backends::{self, ReferenceStyle};
-use crate::intent::{DeclaredKeys, JwtPolicy, ObjectKind, OidcPolicy, ProviderUrl};
+use crate::intent::{DeclaredKeys, JwtPolicy, ProviderUrl};
+use crate::object::{ClientId, ObjectKind, OidcPolicy};
 use crate::snapshot::BackendTarget;
 use crate::snapshot::{Authorities, ExternalAccess, Filter, Jwt, JwtKeys, JwtProvider, KeySource, Oidc, SecretValue};
 
@@ -30,18 +31,18 @@ impl Resolver<'_> {
 
     /// The login filter. `bearer` is the JWT filter of the same policy.
     pub(super) fn oidc(&mut self, oidc: &OidcPolicy, bearer: Option<Arc<Jwt>>) -> Option<Filter> {
-        let provider = self.key_source("spec.oidc", &oidc.issuer, !self.extensions.skips_discovery);
+        let provider = self.key_source("spec.oidc", &oidc.issuer, !oidc.skips_discovery);
         let client_secret = match &oidc.client_secret {
             Some((secret, key)) => {
                 Some(SecretValue::Plain(self.entry("spec.oidc.clientSecretRef", secret, key)?.to_vec()))
             }
             None => None,
         };
-        let client_id = match self.extensions.client_id.clone() {
-            Some(id) => {
+        let client_id = match &oidc.client_id {
+            ClientId::Secret(id) => {
                 String::from_utf8_lossy(self.entry("spec.oidc.clientIDRef", &id.secret(), &id.key)?).into_owned()
             }
-            None => oidc.client_id.clone(),
+            ClientId::Inline(id) => id.clone(),
         };
         Some(Filter::Oidc(Arc::new(Oidc {
             policy: format!("{}/{}", self.meta.object.namespace, self.meta.object.name),
@@ -87,7 +88,7 @@ impl Resolver<'_> {
         }
         let source = KeySource::new(namespace, url.url.clone(), discovery, backend, authorities?, access);
         if is_https && url.authorities.is_empty() && source.backend.as_ref().is_some_and(|it| self.is_plain_http(it)) {
-            self.extensions.access.plain_providers.push(source.key.name.to_string());
+            self.plain_providers.push(source.key.name.to_string());
         }
         if let Some(why) = self.inputs.key_problems.get(&source.key) {
             let message = format!("the keys from {} have not been fetched, so no token is valid: {why}", url.url);

@@ -8,8 +8,10 @@ use crate::compile::codes::{self, Code};
 use crate::compile::objects::attached::{self, PolicyEffect};
 use crate::compile::route::backends::{self, ReferenceStyle};
 use crate::compile::route::routes::RouteProblem;
-use crate::intent::{self, Finding, Meta, ObjectExtensions, ObjectKind, ObjectRef, PolicyTarget, Spec, TargetSelector};
-use crate::snapshot::{self, ErrorPage, Extensions, ExternalAccess, ExternalAuth, Filter, PageContent, Resource};
+use crate::intent::PolicyTarget;
+use crate::object::{self, Finding, Meta, ObjectKind, ObjectRef, Spec, TargetSelector};
+use crate::resource::{self, Resource};
+use crate::snapshot::{self, ErrorPage, ExternalAccess, ExternalAuth, Filter, PageContent};
 
 /// The reason in the status of a route whose policy cannot be enforced.
 pub(super) const NOT_ENFORCEABLE: &str = "PolicyNotEnforceable";
@@ -20,7 +22,8 @@ pub(super) struct Resolver<'a> {
     pub(super) meta: &'a Meta,
     /// What all classes that serve the policy allow outside the cluster; `None` if no class serves it.
     pub(super) access: Option<ExternalAccess>,
-    pub(super) extensions: ObjectExtensions,
+    /// See [`snapshot::AccessRules::plain_providers`].
+    pub(super) plain_providers: Vec<String>,
     pub(super) output: PolicyOutput,
     /// The first reference that does not resolve.
     unresolved: RouteProblem,
@@ -42,8 +45,9 @@ impl Resolver<'_> {
     }
 
     /// The filters, in the order in which they run.
-    fn filters(&mut self, policy: &intent::RoutePolicy) -> Vec<Filter> {
-        let mut filters: Vec<Filter> = policy.filters.iter().filter_map(|filter| self.with_backend(filter)).collect();
+    fn filters(&mut self, policy: &object::RoutePolicy) -> Vec<Filter> {
+        let mut filters: Vec<Filter> =
+            policy.filters.iter().filter_map(|filter| self.with_backend(filter, policy)).collect();
         filters.extend(policy.basic_auth.as_ref().and_then(|auth| self.basic_auth(auth)));
         filters.extend(policy.api_keys.as_ref().and_then(|keys| self.api_keys(keys)));
         let jwt = policy.jwt.as_ref().and_then(|jwt| self.jwt(jwt));
@@ -56,12 +60,12 @@ impl Resolver<'_> {
     }
 
     /// Gives `externalAuth` its backend. Returns `None`, and closes the policy, if that does not resolve.
-    fn with_backend(&mut self, filter: &Filter) -> Option<Filter> {
+    fn with_backend(&mut self, filter: &Filter, policy: &object::RoutePolicy) -> Option<Filter> {
         let Filter::ExternalAuth(auth) = filter else { return Some(filter.clone()) };
-        let reference = self.extensions.auth_backend.clone()?.into();
+        let reference = policy.auth_backend.as_ref()?;
         let from = (ObjectKind::RoutePolicy, &*self.meta.object.namespace);
         let access = self.access.clone().unwrap_or_default();
-        match backends::resolve_external(self.inputs.world, from, &reference, ReferenceStyle::Route, &access) {
+        match backends::resolve_external(self.inputs.world, from, reference, ReferenceStyle::Route, &access) {
             Ok(target) => Some(Filter::ExternalAuth(ExternalAuth { target: Some(target), ..auth.clone() })),
             Err(error) => {
                 let field = format!("spec.externalAuth.backendRef{}", error.field);
@@ -72,7 +76,7 @@ impl Resolver<'_> {
     }
 
     /// The error pages. One whose backend does not resolve is left out.
-    fn error_pages(&mut self, policy: &intent::RoutePolicy) -> Vec<ErrorPage> {
+    fn error_pages(&mut self, policy: &object::RoutePolicy) -> Vec<ErrorPage> {
         let from = (ObjectKind::RoutePolicy, &*self.meta.object.namespace);
         let access = self.access.clone().unwrap_or_default();
         let mut pages = Vec::new();
@@ -91,16 +95,18 @@ impl Resolver<'_> {
     }
 }
 
-pub(super) fn compile(inputs: Inputs<'_>, meta: &Meta, policy: &intent::RoutePolicy) -> PolicyOutput {
+pub(super) fn compile(inputs: Inputs<'_>, meta: &Meta, policy: &object::RoutePolicy) -> PolicyOutput {
     let (name, mut output) = (&meta.object, PolicyOutput::default());
-    let extensions = meta.extensions();
-    let (ancestors, access) = ancestors(inputs, meta, policy, &extensions, &mut output);
+    let (ancestors, access) = ancestors(inputs, meta, policy, &mut output);
     let broken = policy.broken.clone();
-    let mut resolver = Resolver { inputs, meta, access, extensions, output, unresolved: None, broken };
+    let mut resolver = Resolver { inputs, meta, access, plain_providers: Vec::new(), output, unresolved: None, broken };
     let (filters, mut settings) = (resolver.filters(policy), policy.settings.clone());
     settings.error_pages.extend(resolver.error_pages(policy));
     let broken = resolver.broken.is_some() || filters.len() < policy.filters.len() + required_filters(policy);
-    let compiled = snapshot::RoutePolicy { generation: meta.generation, filters, settings, broken };
+    let mut access = policy.access.clone();
+    access.plain_providers.append(&mut resolver.plain_providers);
+    let needs = policy.needs.clone();
+    let compiled = resource::RoutePolicy { generation: meta.generation, filters, settings, broken, access, needs };
 
     let problem = match (&resolver.broken, compiled.key_sources().iter().find(|it| has_no_keys(inputs, it))) {
         (Some(why), _) => Some((NOT_ENFORCEABLE, format!("{name} cannot be enforced, so requests get 500: {why}"))),
@@ -109,14 +115,13 @@ pub(super) fn compile(inputs: Inputs<'_>, meta: &Meta, policy: &intent::RoutePol
         }
         (None, None) => None,
     };
-    let Resolver { mut output, extensions, unresolved, broken, .. } = resolver;
-    let ObjectExtensions { needs, settings, access, .. } = extensions;
-    let needs_http = snapshot::feature::needs_http(&needs)
+    let Resolver { mut output, unresolved, broken, .. } = resolver;
+    let needs_http = snapshot::feature::needs_http(&policy.needs)
         || attached::authenticates(policy)
         || policy.filters.iter().any(Filter::needs_termination);
     output.effect = Some(PolicyEffect {
-        restricts: compiled.restricts() || !needs.is_empty(),
-        responds: settings.redirect.is_some()
+        restricts: compiled.restricts(),
+        responds: policy.settings.redirect.is_some()
             || policy.filters.iter().any(|it| matches!(it, Filter::DirectResponse(_))),
         needs_http: needs_http.then(|| name.clone()),
         problem,
@@ -124,9 +129,6 @@ pub(super) fn compile(inputs: Inputs<'_>, meta: &Meta, policy: &intent::RoutePol
         selects_nodes: false,
     });
     output.resources.push((attached::policy_key(name), Resource::RoutePolicy(Arc::new(compiled))));
-    output
-        .extensions
-        .insert(attached::policy_key(name), Extensions { needs, settings, access, ..Extensions::default() });
     let invalid = broken.map(|why| ("Invalid", format!("{why}; requests get 500 until this is fixed")));
     let ancestors = ancestors.into_iter().map(|ancestor| {
         let is_layer4 = ["TCPRoute", "TLSRoute", "UDPRoute"].contains(&ancestor.reference.kind.as_str());
@@ -140,7 +142,7 @@ pub(super) fn compile(inputs: Inputs<'_>, meta: &Meta, policy: &intent::RoutePol
 }
 
 /// The number of authentication filters that a policy declares. A JWT and a login make one.
-fn required_filters(policy: &intent::RoutePolicy) -> usize {
+fn required_filters(policy: &object::RoutePolicy) -> usize {
     let tokens = policy.jwt.is_some() || policy.oidc.is_some();
     [policy.basic_auth.is_some(), policy.api_keys.is_some(), tokens].into_iter().filter(|has| *has).count()
 }
@@ -153,26 +155,24 @@ fn has_no_keys(inputs: Inputs<'_>, source: &snapshot::KeySource) -> bool {
 fn ancestors(
     inputs: Inputs<'_>,
     meta: &Meta,
-    policy: &intent::RoutePolicy,
-    extensions: &ObjectExtensions,
+    policy: &object::RoutePolicy,
     output: &mut PolicyOutput,
 ) -> (Vec<Ancestor>, Option<ExternalAccess>) {
     let (mut ancestors, mut servers) = (Vec::new(), Vec::new());
-    let declared = policy.targets.len().saturating_sub(extensions.selected);
-    for (index, target) in policy.targets.iter().enumerate() {
+    for (index, target) in policy.targets.iter().chain(&policy.selected_targets).enumerate() {
         let problem = check_target(inputs, &meta.object, target).map(|found| servers.extend(found)).err();
         // A selector may also match the objects of other controllers, and canaries.
-        if index < declared || problem.is_none() {
+        if index < policy.targets.len() || problem.is_none() {
             ancestors.push(output.target(meta, index, target, problem));
         }
     }
-    output.findings.extend(unused_selectors(inputs, meta, &extensions.selectors));
+    output.findings.extend(unused_selectors(inputs, meta, &policy.selectors));
     for user in inputs.world.objects.policy_links.of(&meta.object) {
         let found = users::servers(inputs, user);
         ancestors.extend((!found.is_empty()).then(|| Ancestor::of_object(user)));
         servers.extend(found);
     }
-    if ancestors.is_empty() && extensions.selectors.is_empty() {
+    if ancestors.is_empty() && policy.selectors.is_empty() {
         let message = "the policy has no target, and nothing that meshgate serves names it, so it has no effect";
         output.findings.push(codes::ROUTE_POLICY_UNUSED.at(&meta.object, "spec.targetRefs", message));
     }
@@ -182,7 +182,7 @@ fn ancestors(
 /// Reports the selectors that match nothing that meshgate serves.
 fn unused_selectors(inputs: Inputs<'_>, meta: &Meta, selectors: &[TargetSelector]) -> Vec<Finding> {
     let is_unused = |(index, selector): (usize, &TargetSelector)| {
-        let kind = selector.kind()?;
+        let kind = selector.kind;
         let of_kind = inputs.world.objects.in_namespace(kind, &meta.object.namespace);
         let mut selected = of_kind.filter(|object| selector.selects(&object.meta));
         selected.all(|object| users::servers(inputs, &object.meta.object).is_empty()).then(|| {

@@ -7,7 +7,8 @@ use crate::compile::gateway::{gateways, parameters};
 use crate::compile::ingress_class::members;
 use crate::compile::objects::store::Objects;
 use crate::compile::route::parents;
-use crate::intent::{DEFAULT_GATEWAYS, Object, ObjectKind, ObjectRef, ParentRef, Spec};
+use crate::intent::{DEFAULT_GATEWAYS, ParentRef};
+use crate::object::{Object, ObjectKind, ObjectRef, Spec};
 use crate::snapshot::ExternalAccess;
 
 /// A Gateway, a class, or a Service with routes, and the addresses that it allows.
@@ -84,7 +85,7 @@ fn of_parent(inputs: Inputs<'_>, route: &ObjectRef, parent: &ParentRef) -> Vec<S
 fn naming_parameters<'a>(objects: &'a Objects, parameters: &'a ObjectRef) -> impl Iterator<Item = &'a ObjectRef> {
     let kinds = [ObjectKind::GatewayClass, ObjectKind::IngressClass, ObjectKind::Gateway];
     kinds.into_iter().flat_map(|kind| objects.of(kind)).filter_map(move |object| {
-        let named = parameters::reference(object)?.intended_parameters(&object.meta.object.namespace)?;
+        let named = parameters::reference(object)?.intended_parameters_object(&object.meta.object.namespace)?;
         (named == *parameters).then_some(&object.meta.object)
     })
 }

@@ -1,0 +1,36 @@
+//! The objects that users declared, and what meshgate reports about them.
+//!
+//! Each Kubernetes object becomes one [`Object`]. The `api` crate applies defaults and validates each field. References
+//! to other objects are still unresolved; [`crate::compile`] resolves them.
+//!
+//! Every type in this module can get further fields or variants. The parts that they are made of are in
+//! [`crate::intent`].
+
+mod config_map;
+mod finding;
+mod gateway;
+mod ingress;
+mod kind;
+mod mesh;
+mod name;
+mod parameters;
+mod policy;
+mod policy_links;
+mod references;
+mod service;
+mod spec;
+pub(crate) mod status;
+
+pub(crate) use config_map::StreamTarget;
+pub use config_map::{ConfigMap, ControllerSettings};
+pub use finding::Finding;
+pub use gateway::{Gateway, HttpRoute};
+pub use ingress::Ingress;
+pub use kind::ObjectKind;
+pub use name::{Meta, ObjectRef};
+pub use parameters::{GatewayParameters, IngressParameters};
+pub use policy::{AuthorizationPolicy, BasicAuthPolicy, ClientId, OidcPolicy, RoutePolicy, TargetSelector};
+pub(crate) use references::REFERENCED_KINDS;
+pub use service::{Pod, Service};
+pub use spec::{Object, ObjectChange, ObjectRejection, RejectionChange, Spec};
+pub use status::{ListenerStatus, ObjectStatus};
