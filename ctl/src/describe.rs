@@ -163,7 +163,7 @@ async fn report_not_found(mesh: &Mesh, object: &Object, reason: &str) {
     }
     if !reason.is_empty() {
         note(&format!("note: {}", clean(reason)));
-    } else if matches!(object.kind, "Secret" | "ConfigMap" | "Pod") {
+    } else if matches!(object.kind, "Secret" | "ConfigMap" | "ClusterTrustBundle" | "Pod") {
         note("meshgate may not read an object of this kind unless its configuration needs it.");
     }
 }

@@ -40,7 +40,9 @@ impl Object {
                 "`{text}` is not an object reference; try httproute/NAME or httproute/NAMESPACE/NAME"
             ))
         };
-        let parts: Vec<&str> = split_number(text).0.split('/').collect();
+        // The name of a ClusterTrustBundle may end with a colon and a number.
+        let is_bundle = text.split('/').next().and_then(find) == Some(ObjectKind::ClusterTrustBundle);
+        let parts: Vec<&str> = if is_bundle { text } else { split_number(text).0 }.split('/').collect();
         if parts.iter().any(|part| part.is_empty()) {
             return Err(wrong());
         }

@@ -9,7 +9,7 @@ mod page;
 use std::process::Command;
 
 use meshgate_core::compile::features;
-use meshgate_core::intent::ObjectKind;
+use meshgate_core::object::ObjectKind;
 use serde_json::{Value, json};
 
 use page::{Page, code_list, flags, help, table};

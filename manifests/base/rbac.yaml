@@ -38,6 +38,9 @@ rules:
 - apiGroups: [networking.k8s.io]
   resources: [ingresses, ingressclasses, networkpolicies]
   verbs: [get, list, watch]
+- apiGroups: [certificates.k8s.io]
+  resources: [clustertrustbundles]
+  verbs: [get, list, watch]
 # Backends. meshgate uses the list of nodes, and the addresses, service accounts and labels of pods.
 - apiGroups: [""]
   resources: [namespaces, nodes, pods, services]

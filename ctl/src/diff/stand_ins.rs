@@ -95,7 +95,7 @@ impl Wanted {
         let stand_in = |(name, expected): (&ObjectRef, &Expected)| match name.kind {
             ObjectKind::Service => expected.service(name),
             ObjectKind::Secret => Some(expected.secret(name)),
-            ObjectKind::ConfigMap => {
+            ObjectKind::ConfigMap | ObjectKind::ClusterTrustBundle => {
                 let bundle = TrustBundle { certificates: vec![name.to_string().into_bytes()], revocations: Vec::new() };
                 Some(stand_in::object(name, Spec::TrustBundle(bundle)))
             }

@@ -249,9 +249,9 @@ fn is_known(view: &QueryView<'_>, findings: &Findings, name: &ObjectRef) -> bool
         || (name.kind == ObjectKind::Namespace && view.compiler.used_namespaces().contains(&*name.name))
 }
 
-/// The port is unauthenticated, so it shows a Secret or ConfigMap only if a served object or a finding names it.
+/// The port is unauthenticated, so it shows an object with data only if a served object or a finding names it.
 fn is_hidden(view: &QueryView<'_>, findings: &Findings, name: &ObjectRef) -> bool {
-    matches!(name.kind, ObjectKind::Secret | ObjectKind::ConfigMap)
+    name.kind.is_data()
         && !findings.0.contains_key(name)
         && view.compiler.reason_not_served(name).is_some()
         && shown_users(view, findings, name).is_empty()

@@ -34,5 +34,6 @@ mod standalone;
 mod support;
 mod traces;
 mod traffic;
+mod trust_bundles;
 mod wait;
 mod zones;

@@ -1,6 +1,6 @@
 //! `crds.md` and `route-policy.md`, generated from the schemas in `manifests/base`.
 
-use meshgate_core::intent::ObjectKind;
+use meshgate_core::object::ObjectKind;
 use serde_json::Value;
 
 use crate::page::{Page, assert_same, code_list, root, table};

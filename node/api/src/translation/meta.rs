@@ -115,11 +115,12 @@ pub(super) fn read(value: &Value, kind: ObjectKind, check: &mut Checker) -> Opti
         }
     }
     let name = text("name");
-    check.text(
-        "metadata.name",
-        name,
-        if kind == ObjectKind::Namespace { &pattern::LABEL } else { &pattern::SUBDOMAIN },
-    );
+    let constraints = match kind {
+        ObjectKind::Namespace => &pattern::LABEL,
+        ObjectKind::ClusterTrustBundle => &pattern::TRUST_BUNDLE_NAME,
+        _ => &pattern::SUBDOMAIN,
+    };
+    check.text("metadata.name", name, constraints);
     let namespace = match text("namespace") {
         _ if !kind.is_namespaced() => "",
         "" => "default",

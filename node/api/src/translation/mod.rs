@@ -10,6 +10,7 @@ mod backend_ref;
 mod backend_tls;
 mod backend_traffic;
 mod check;
+mod cluster_trust_bundle;
 mod config_map;
 mod confinement;
 mod cors;
@@ -260,6 +261,9 @@ fn spec(kind: ObjectKind, value: Value, check: &mut Checker, key: Option<&mut Op
         }
         ObjectKind::ConfigMap if !secret::has_bundle(&value) => Spec::ConfigMap(config_map::config_map(&value, check)),
         ObjectKind::ConfigMap => Spec::TrustBundle(secret::config_map(decode(value, check)?, check)?),
+        ObjectKind::ClusterTrustBundle => {
+            Spec::TrustBundle(cluster_trust_bundle::bundle(decode(value, check)?, check)?)
+        }
         ObjectKind::Namespace => {
             if check.from_file {
                 unknown_fields::report(&probe::decode::<k8s_openapi::api::core::v1::Namespace>(&value, "").1, check);

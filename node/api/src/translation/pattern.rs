@@ -23,6 +23,14 @@ pub(super) const SUBDOMAIN: StringConstraints = StringConstraints {
     allowed: "lower-case letters, digits, '-' and '.' are allowed",
 };
 
+/// The name of a ClusterTrustBundle. It starts with the name of its signer, if it has one, with `:` in place of `/`.
+pub(super) const TRUST_BUNDLE_NAME: StringConstraints = StringConstraints {
+    test: |text| text.split(':').all(subdomain),
+    // A signer's name has up to 571 characters.
+    max: 571 + 1 + MAX_NAME,
+    allowed: "lower-case letters, digits, '-', '.' and ':' are allowed",
+};
+
 /// A host, which may start with `*.`.
 pub(super) const HOSTNAME: StringConstraints = StringConstraints {
     test: |text| subdomain(text.strip_prefix("*.").unwrap_or(text)),

@@ -261,7 +261,7 @@ pub(super) fn opaque(value: &Value, check: &mut Checker) -> BTreeMap<String, Sec
 }
 
 /// Parses a PEM bundle, in which every certificate must be valid DER.
-fn bundle(field: &str, pem: &[u8], check: &mut Checker) -> Option<Vec<Vec<u8>>> {
+pub(super) fn bundle(field: &str, pem: &[u8], check: &mut Checker) -> Option<Vec<Vec<u8>>> {
     let parsed: Option<Vec<_>> =
         pem::certificates(pem).map(|all| all.into_iter().filter(|one| !one.rejected).map(|one| one.der).collect());
     let good = |der: &Vec<u8>| X509Certificate::from_der(der).is_ok();

@@ -17,4 +17,5 @@ mod sessions;
 mod stream;
 mod support_page;
 mod translate;
+mod trust_bundles;
 mod watch;

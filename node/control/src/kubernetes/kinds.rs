@@ -43,10 +43,11 @@ pub(super) const KINDS: &[WatchedKind] = &{
 };
 
 impl WatchedKind {
-    /// Whether `error` denies access to an experimental kind, which the role of an earlier release does not list. These
-    /// kinds restrict nothing, so the rest of the configuration can be published without them.
+    /// Whether `error` denies access to a kind that the role of an earlier release does not list. Without an object of
+    /// such a kind nothing opens, so the rest of the configuration can be published.
     pub(super) fn is_denied_and_optional(&self, error: &str) -> bool {
-        self.kind.group() == "gateway.networking.x-k8s.io" && error.contains("is forbidden")
+        let is_experimental = self.kind.group() == "gateway.networking.x-k8s.io";
+        (is_experimental || self.kind == ObjectKind::ClusterTrustBundle) && error.contains("is forbidden")
     }
 
     #[deny(clippy::wildcard_enum_match_arm)]
@@ -69,6 +70,7 @@ impl WatchedKind {
             | ObjectKind::Mesh
             | ObjectKind::AuthorizationPolicy => WatchPolicy::Status,
             ObjectKind::ReferenceGrant
+            | ObjectKind::ClusterTrustBundle
             | ObjectKind::IngressClass
             | ObjectKind::Namespace
             | ObjectKind::NetworkPolicy
@@ -116,7 +118,9 @@ impl WatchedKind {
     /// # Errors
     /// A request to the API server failed.
     pub(super) async fn version_of(&self, client: &Client, object: &ObjectRef) -> kube::Result<Option<String>> {
-        let Some(resource) = self.served(client).await?.filter(|_| is_name(&object.name)) else { return Ok(None) };
+        // The name of a signer's ClusterTrustBundle has colons.
+        let is_valid = object.name.split(':').all(is_name);
+        let Some(resource) = self.served(client).await?.filter(|_| is_valid) else { return Ok(None) };
         let api: Api<Raw> = match &*object.namespace {
             "" => Api::all_with(client.clone(), &resource),
             namespace if is_name(namespace) => Api::namespaced_with(client.clone(), namespace, &resource),

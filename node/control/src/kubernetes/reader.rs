@@ -311,6 +311,7 @@ impl Reader<'_> {
                     "the Gateway API CRDs are not installed; only Ingresses are served until they are \
                      (kubectl apply --server-side -k manifests/crds)"
                 ),
+                ObjectKind::ClusterTrustBundle => info!("{kind} is not enabled in the API server; will keep checking"),
                 _ if !watched.kind.is_supported() => {}
                 _ => info!("{kind} is not served by the API server: its CRD is not installed; will keep checking"),
             }

@@ -54,7 +54,7 @@ impl Server {
         Server::with_flag(name, "--feature-gates=ListFromCacheSnapshot=false")
     }
 
-    /// The same with a flag for the API server.
+    /// Starts a separate server with further flags, which are separated by spaces.
     pub fn with_flag(name: &str, flag: &'static str) -> Server {
         const HOW: &str =
             "run `conformance/cluster build`, then set it to ~/.cache/meshgate/conformance/bin/meshgate-lab";
@@ -183,8 +183,10 @@ fn start(bin: PathBuf, name: &str, flag: &'static str) -> Server {
                     format!("--service-account-key-file={}", own.join("sa.pub").display()),
                     "--service-cluster-ip-range=10.0.0.0/16".to_owned(),
                     "--disable-admission-plugins=ServiceAccount".to_owned(),
-                    flag.to_owned(),
-                ],
+                ]
+                .into_iter()
+                .chain(flag.split(' ').map(str::to_owned))
+                .collect::<Vec<_>>(),
             );
             wait_ready(api, &own);
             child

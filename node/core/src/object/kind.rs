@@ -3,6 +3,7 @@
 //! Translation, the watches, the admin API and `meshctl` all take their facts about a kind from here. [`ObjectKind`]
 //! is generated from the table, so a kind cannot exist without its row.
 
+const CERTIFICATES: &str = "certificates.k8s.io";
 const CORE: &str = "";
 const DISCOVERY: &str = "discovery.k8s.io";
 const GATEWAY: &str = "gateway.networking.k8s.io";
@@ -86,6 +87,7 @@ kinds! {
     BackendTrafficPolicy: "XBackendTrafficPolicy", GATEWAY_EXPERIMENTAL, ["v1alpha1"], "xbackendtrafficpolicies",
         ["xbtrafficpolicy"], Namespaced;
     TelemetryPolicy: "XTelemetryPolicy", GATEWAY_EXPERIMENTAL, ["v1alpha1"], "xtelemetrypolicies", [], Namespaced;
+    ClusterTrustBundle: "ClusterTrustBundle", CERTIFICATES, ["v1", "v1beta1"], "clustertrustbundles", [], Cluster;
 }
 
 impl ObjectKind {
@@ -127,6 +129,11 @@ impl ObjectKind {
     /// Whether this is a Gateway API route, which attaches to its parents through `parentRefs`.
     pub fn is_route(self) -> bool {
         self.name().ends_with("Route")
+    }
+
+    /// Whether objects of this kind hold data, such as certificates, that counts only where another object refers to it.
+    pub const fn is_data(self) -> bool {
+        matches!(self, ObjectKind::Secret | ObjectKind::ConfigMap | ObjectKind::ClusterTrustBundle)
     }
 
     /// Whether `meshctl policies` lists objects of this kind.

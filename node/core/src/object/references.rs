@@ -4,17 +4,22 @@ use super::{HttpRoute, Object, ObjectKind, ObjectRef, Spec};
 use crate::intent::{BackendRef, Filter, Listener, ObjectReference, ServiceHost};
 
 /// The kinds whose references are tracked, because they can be created, changed and deleted independently.
-pub(crate) const REFERENCED_KINDS: [ObjectKind; 4] =
-    [ObjectKind::Service, ObjectKind::Secret, ObjectKind::ConfigMap, ObjectKind::XBackend];
+pub(crate) const REFERENCED_KINDS: [ObjectKind; 5] = [
+    ObjectKind::Service,
+    ObjectKind::Secret,
+    ObjectKind::ConfigMap,
+    ObjectKind::XBackend,
+    ObjectKind::ClusterTrustBundle,
+];
 
 impl Object {
-    /// Returns the Services, XBackends, Secrets and ConfigMaps that this object refers to, whether or not they exist.
+    /// Returns the backends, Secrets, ConfigMaps and CA bundles that this object refers to, whether or not they exist.
     /// The list is unordered and may have duplicates.
     pub fn refers_to(&self) -> Vec<ObjectRef> {
         let own = &*self.meta.object.namespace;
         let target = |group: &str, kind: &str, namespace: Option<&str>, name: &str| {
             let kind = REFERENCED_KINDS.into_iter().find(|known| known.name() == kind && known.group() == group)?;
-            Some(ObjectRef::new(kind, namespace.unwrap_or(own), name))
+            Some(ObjectRef::new(kind, if kind.is_namespaced() { namespace.unwrap_or(own) } else { "" }, name))
         };
         let reference = |to: &ObjectReference| target(&to.group, &to.kind, to.namespace.as_deref(), &to.name);
         let backend = |to: &BackendRef| target(&to.group, &to.kind, to.namespace.as_deref(), &to.name);

@@ -69,7 +69,7 @@ pub enum Spec {
     EndpointSlice(EndpointSlice),
     /// A TLS Secret; the private key is not here, only its public half.
     Certificate(Certificate),
-    /// A ConfigMap with CA certificates, or a Secret that holds only those.
+    /// A ClusterTrustBundle, a ConfigMap with CA certificates, or a Secret that holds nothing else.
     TrustBundle(TrustBundle),
     /// Any other ConfigMap.
     ConfigMap(ConfigMap),

@@ -20,7 +20,7 @@ pub enum Kind {
     Certificate,
     /// An [`EndpointSlice`](super::EndpointSlice) (code 6).
     Endpoints,
-    /// A [`TrustBundle`](super::TrustBundle) (code 7), named `configmap/NAME` or `secret/NAME` after its source.
+    /// A [`TrustBundle`](super::TrustBundle) (code 7), named after the kind and name of its source: `secret/NAME`.
     TrustBundle,
     /// A [`TlsHost`](super::TlsHost) (code 8); see there for the format of its name.
     TlsHost,

@@ -87,6 +87,7 @@ fn shape(kind: ObjectKind) -> Option<StatusLayout> {
         | ObjectKind::EndpointSlice
         | ObjectKind::Secret
         | ObjectKind::ConfigMap
+        | ObjectKind::ClusterTrustBundle
         | ObjectKind::Namespace
         | ObjectKind::GatewayParameters
         | ObjectKind::Pod

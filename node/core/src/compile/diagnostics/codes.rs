@@ -96,10 +96,12 @@ codes! {
     ROUTE_KIND_UNSUPPORTED = "MG0206", Error;
     /// No free address is left for a Gateway. Remove an unused Gateway or, in mode `pool`, add a range.
     ADDRESSES_EXHAUSTED = "MG0207", Error;
-    /// A ConfigMap or Secret with CA certificates does not exist or is invalid. Create it with PEM certificates under
-    /// the key `ca.crt`. If it was valid before, its last valid version stays in use.
+    /// A ConfigMap, Secret or ClusterTrustBundle with CA certificates does not exist or is invalid. Create it with PEM
+    /// certificates under the key `ca.crt`, or in a ClusterTrustBundle's `spec.trustBundle`. If it was valid before, its
+    /// last valid version stays in use.
     AUTHORITY_NOT_FOUND = "MG0208", Error;
-    /// A CA certificate reference names an unsupported kind. Refer to a ConfigMap or Secret.
+    /// A CA certificate reference names an unsupported kind. Refer to a ConfigMap, a Secret, or a ClusterTrustBundle of
+    /// the group `certificates.k8s.io`.
     AUTHORITY_KIND = "MG0209", Error;
     /// A ConfigMap or Secret with CA certificates is in another namespace and no ReferenceGrant allows its use. Create
     /// a ReferenceGrant in that namespace.

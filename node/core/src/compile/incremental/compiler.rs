@@ -266,9 +266,9 @@ impl Compiler {
         &self.allocations
     }
 
-    /// Compiles a Service or EndpointSlice, or refreshes the published parts of a Secret or ConfigMap.
+    /// Compiles a Service or EndpointSlice, or refreshes the published certificates of an object.
     fn compile_alone(&mut self, name: &ObjectRef, delta: &mut Delta) {
-        if matches!(name.kind, ObjectKind::Secret | ObjectKind::ConfigMap) {
+        if name.kind.is_data() {
             for key in certificates::keys(name) {
                 if self.resources.contains_key(&key) {
                     let resource = certificates::resource(&self.world.objects, &key);

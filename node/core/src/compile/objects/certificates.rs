@@ -9,6 +9,9 @@ use crate::object::{Meta, Object, ObjectKind, ObjectRef, ObjectRejection, Spec};
 use crate::resource::Resource;
 use crate::snapshot::{self, Key, Kind};
 
+/// The kinds that can hold CA certificates.
+const BUNDLE_KINDS: [ObjectKind; 3] = [ObjectKind::ConfigMap, ObjectKind::Secret, ObjectKind::ClusterTrustBundle];
+
 /// Why a reference does not resolve.
 pub(crate) struct CertificateRefError {
     /// The finding code.
@@ -52,50 +55,74 @@ pub(crate) fn certificate(
     }
 }
 
-/// Returns the message for a Secret or ConfigMap whose current version is rejected.
+/// Returns the message for an object whose current version is rejected.
 fn rejected_message(object: &str, refusal: &ObjectRejection, kept: bool) -> String {
     let then = if kept { "; its last valid version stays in use until this is fixed" } else { "" };
     format!("{object} is invalid: {}{then}", refusal.message)
 }
 
-/// Resolves a reference to a ConfigMap or Secret with CA certificates.
+/// Resolves a reference to CA certificates.
 pub(crate) fn bundle(
     objects: &Objects,
     from: &ObjectRef,
     reference: &ObjectReference,
 ) -> Result<Key, CertificateRefError> {
-    let fail = |code, part, reason, message| CertificateRefError { code, part, reason, message, last_good: None };
-    let own = &*from.namespace;
-    let (namespace, name) = (reference.namespace.as_deref().unwrap_or(own), reference.name.as_str());
-    let kind = match (reference.group.as_str(), reference.kind.as_str()) {
-        ("", "ConfigMap") => ObjectKind::ConfigMap,
-        ("", "Secret") => ObjectKind::Secret,
-        _ => {
-            let message = format!("CA certificates cannot come from a {}; name a ConfigMap or Secret", reference.kind);
-            return Err(fail(codes::AUTHORITY_KIND, "kind", "InvalidCACertificateKind", message));
+    let holder = bundle_holder(objects, from, reference)?;
+    let kept = objects.authorities(holder.kind, &holder.namespace, &holder.name).map(|_| trust_key(&holder));
+    let message = match (&kept, objects.rejections.get(&holder)) {
+        (Some(key), None) => return Ok(key.clone()),
+        (None, None) if holder.kind == ObjectKind::ClusterTrustBundle => {
+            format!("{holder} does not exist, or the reconciler's role may not list clustertrustbundles")
         }
+        (None, None) => format!("{holder} does not exist or has no PEM certificates under the key ca.crt"),
+        (_, Some(refusal)) => rejected_message(&holder.to_string(), refusal, kept.is_some()),
     };
-    let object = format!("{} {namespace}/{name}", kind.name());
-    if let Err(message) = may_use(objects, from, (kind, namespace, name)) {
-        return Err(fail(codes::AUTHORITY_NOT_PERMITTED, "namespace", "RefNotPermitted", message));
-    }
-    let kept = objects.authorities(kind, namespace, name).map(|_| trust_key(kind, namespace, name));
-    let (code, part, reason) = (codes::AUTHORITY_NOT_FOUND, "name", "InvalidCACertificateRef");
-    match (kept, objects.rejection(kind, namespace, name)) {
-        (Some(key), None) => Ok(key),
-        (None, None) => {
-            let message = format!("{object} does not exist or has no PEM certificates under the key ca.crt");
-            Err(fail(code, part, reason, message))
-        }
-        (kept, Some(refusal)) => {
-            let message = rejected_message(&object, refusal, kept.is_some());
-            Err(CertificateRefError { last_good: kept.map(Box::new), ..fail(code, part, reason, message) })
-        }
+    Err(CertificateRefError {
+        code: codes::AUTHORITY_NOT_FOUND,
+        part: "name",
+        reason: "InvalidCACertificateRef",
+        message,
+        last_good: kept.map(Box::new),
+    })
+}
+
+/// The object that a CA reference names, if `from` may use it. The object need not exist.
+fn bundle_holder(
+    objects: &Objects,
+    from: &ObjectRef,
+    reference: &ObjectReference,
+) -> Result<ObjectRef, CertificateRefError> {
+    let fail = |code, part, reason, message| CertificateRefError { code, part, reason, message, last_good: None };
+    let is_named = |kind: &ObjectKind| kind.group() == reference.group && kind.name() == reference.kind;
+    let Some(kind) = BUNDLE_KINDS.into_iter().find(is_named) else {
+        let (part, message) = unsupported_holder(reference);
+        return Err(fail(codes::AUTHORITY_KIND, part, "InvalidCACertificateKind", message));
+    };
+    if kind.is_namespaced() {
+        let namespace = reference.namespace.as_deref().unwrap_or(&from.namespace);
+        may_use(objects, from, (kind, namespace, &reference.name))
+            .map_err(|message| fail(codes::AUTHORITY_NOT_PERMITTED, "namespace", "RefNotPermitted", message))?;
+        Ok(ObjectRef::new(kind, namespace, &reference.name))
+    } else if reference.namespace.is_some() {
+        let message = format!("a {} has no namespace; remove it from the reference", kind.name());
+        Err(fail(codes::AUTHORITY_NOT_FOUND, "namespace", "InvalidCACertificateRef", message))
+    } else {
+        Ok(ObjectRef::new(kind, "", &reference.name))
     }
 }
 
+/// The wrong field of a CA reference whose kind is not supported, and the message for it.
+fn unsupported_holder(reference: &ObjectReference) -> (&'static str, String) {
+    let cluster_wide = ObjectKind::ClusterTrustBundle;
+    if reference.kind == cluster_wide.name() {
+        return ("group", format!("a {} needs the group {}", reference.kind, cluster_wide.group()));
+    }
+    let supported = if reference.group == cluster_wide.group() { cluster_wide.name() } else { "ConfigMap or Secret" };
+    ("kind", format!("CA certificates cannot come from a {}; name a {supported}", reference.kind))
+}
+
 /// The key of the trust bundle from an object.
-fn trust_key(kind: ObjectKind, namespace: &str, name: &str) -> Key {
+fn trust_key(ObjectRef { kind, namespace, name }: &ObjectRef) -> Key {
     Key::new(Kind::TrustBundle, namespace, &format!("{}/{name}", kind.name().to_ascii_lowercase()))
 }
 
@@ -112,15 +139,14 @@ pub(crate) fn referred_by(resource: &Resource) -> Vec<&Key> {
     }
 }
 
-/// Restores a Secret or ConfigMap from its published resources. A leader uses this when the object is rejected and it
+/// Restores a Secret or CA bundle from its published resources. A leader uses this when the object is rejected and it
 /// has never read a valid version. Passwords are not restored.
 pub fn restore_from_published(object: &ObjectRef, published: impl Fn(&Key) -> Option<Resource>) -> Option<Object> {
-    let [certificate, bundle] = keys(object);
-    let (authorities, revocations) = match published(&bundle) {
+    let (authorities, revocations) = match published(&trust_key(object)) {
         Some(Resource::TrustBundle(bundle)) => (bundle.certificates, bundle.revocations),
         _ => Default::default(),
     };
-    let certificate = published(&certificate).filter(|_| object.kind == ObjectKind::Secret);
+    let certificate = keys(object).find(|key| key.kind == Kind::Certificate).and_then(|key| published(&key));
     let spec = match certificate {
         Some(Resource::Certificate(snapshot::Certificate { chain, key_hash, dns_names, not_after })) => {
             Spec::Certificate(Certificate { chain, key_hash, dns_names, not_after, authorities, revocations })
@@ -131,10 +157,13 @@ pub fn restore_from_published(object: &ObjectRef, published: impl Fn(&Key) -> Op
     Some(Object::new(Meta::new(object.clone()), spec))
 }
 
-/// The keys that a Secret or ConfigMap can have in the snapshot.
-pub(crate) fn keys(object: &ObjectRef) -> [Key; 2] {
-    let ObjectRef { kind, namespace, name } = object;
-    [Key::new(Kind::Certificate, namespace, name), trust_key(*kind, namespace, name)]
+/// The keys that the certificates of an object can have in the snapshot.
+pub(crate) fn keys(object: &ObjectRef) -> impl Iterator<Item = Key> + use<> {
+    let is_secret = object.kind == ObjectKind::Secret;
+    is_secret
+        .then(|| Key::new(Kind::Certificate, &object.namespace, &object.name))
+        .into_iter()
+        .chain([trust_key(object)])
 }
 
 /// Builds the resource for the key of a certificate or CA bundle.
@@ -144,7 +173,7 @@ pub(crate) fn resource(objects: &Objects, key: &Key) -> Option<Resource> {
         return Some(convert::certificate(certificate));
     }
     let (kind, name) = key.name.split_once('/')?;
-    let kind = if kind == "secret" { ObjectKind::Secret } else { ObjectKind::ConfigMap };
+    let kind = BUNDLE_KINDS.into_iter().find(|known| known.name().eq_ignore_ascii_case(kind))?;
     let revocations = match &objects.get(kind, &key.namespace, name)?.spec {
         Spec::TrustBundle(TrustBundle { revocations, .. }) | Spec::Certificate(Certificate { revocations, .. }) => {
             revocations

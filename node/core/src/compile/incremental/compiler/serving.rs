@@ -57,7 +57,7 @@ impl Compiler {
             }
             _ if policies::KINDS.contains(&name.kind) => self.unused_extension(name),
             _ if name.kind.is_route() => self.unserved_route(object),
-            _ if matches!(name.kind, ObjectKind::Secret | ObjectKind::ConfigMap) => self.unused_secret(name),
+            _ if name.kind.is_data() => self.unused_secret(name),
             _ => None,
         }
     }
@@ -207,7 +207,7 @@ impl Compiler {
     }
 
     fn unused_secret(&self, name: &ObjectRef) -> Option<String> {
-        let is_published = certificates::keys(name).iter().any(|key| self.resources.contains_key(key));
+        let is_published = certificates::keys(name).any(|key| self.resources.contains_key(&key));
         // Passwords are part of the resource of an Ingress or RoutePolicy.
         let is_served = |user: &ObjectRef| {
             matches!(user.kind, ObjectKind::Ingress | ObjectKind::RoutePolicy) && self.reason_not_served(user).is_none()

@@ -1,0 +1,237 @@
+//! ClusterTrustBundles verify backends and clients, from a folder and from a real API server.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
+
+use meshgate_core::object::ObjectKind;
+use meshgate_testkit::manifests::{self, gateway_class};
+use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
+use rustls::crypto::aws_lc_rs::default_provider;
+use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection, StreamOwned};
+use serde_json::{Value, json};
+
+use crate::admin::manifest;
+use crate::api_server::Server;
+use crate::namespace::{in_new_namespace, ip};
+use crate::peer::{HTTP, Peer, declare, route};
+use crate::support::{connect, exchange, get};
+
+/// The name of a signer's bundle.
+const NAME: &str = "example.com:internal:2027";
+
+/// A CA, and the one certificate for `a.test` that it has issued.
+struct Authority {
+    root: rcgen::Certificate,
+    leaf: rcgen::Certificate,
+    key: KeyPair,
+}
+
+impl Authority {
+    fn new(name: &str) -> Authority {
+        let mut parameters = CertificateParams::default();
+        parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        parameters.distinguished_name.push(rcgen::DnType::CommonName, name);
+        let root_key = KeyPair::generate().unwrap();
+        let root = parameters.self_signed(&root_key).unwrap();
+        let key = KeyPair::generate().unwrap();
+        let leaf = CertificateParams::new(["a.test".to_owned()]).unwrap();
+        Authority { root, leaf: leaf.signed_by(&key, &Issuer::new(parameters, root_key)).unwrap(), key }
+    }
+
+    /// Starts a pod that presents the certificate, and responds with 200.
+    fn pod(&self, address: &str) -> SocketAddr {
+        let tls = ServerConfig::builder_with_provider(default_provider().into())
+            .with_safe_default_protocol_versions()
+            .unwrap();
+        let tls = tls
+            .with_no_client_auth()
+            .with_single_cert(vec![self.leaf.der().clone()], self.key.serialize_der().try_into().unwrap());
+        let tls = Arc::new(tls.unwrap());
+        let listener = TcpListener::bind((address, 0)).unwrap();
+        let address = listener.local_addr().unwrap();
+        std::thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                let mut stream = BufReader::new(StreamOwned::new(ServerConnection::new(tls.clone()).unwrap(), stream));
+                std::thread::spawn(move || {
+                    while (&mut stream).lines().map_while(Result::ok).any(|line| line.is_empty()) {
+                        let _ = stream.get_mut().write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n");
+                    }
+                });
+            }
+        });
+        address
+    }
+
+    /// Whether a listener with this CA's certificate responds to a client that presents the certificate of `client`.
+    fn admits(&self, address: &str, client: Option<&Authority>) -> bool {
+        let mut roots = RootCertStore::empty();
+        roots.add(self.root.der().clone()).unwrap();
+        let tls = ClientConfig::builder_with_provider(default_provider().into())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(roots);
+        let tls = match client {
+            Some(Authority { leaf, key, .. }) => {
+                tls.with_client_auth_cert(vec![leaf.der().clone()], key.serialize_der().try_into().unwrap()).unwrap()
+            }
+            None => tls.with_no_client_auth(),
+        };
+        let connection = ClientConnection::new(Arc::new(tls), "a.test".try_into().unwrap()).unwrap();
+        let response = connect(address).and_then(|stream| exchange(StreamOwned::new(connection, stream), "/", ""));
+        response.is_some_and(|response| response.starts_with("HTTP/1.1 404"))
+    }
+}
+
+fn bundle(version: &str, pem: &str) -> Value {
+    json!({
+        "apiVersion": format!("certificates.k8s.io/{version}"), "kind": "ClusterTrustBundle", "metadata": {"name": NAME},
+        "spec": {"signerName": "example.com/internal", "trustBundle": pem},
+    })
+}
+
+fn reference() -> Value {
+    json!({"group": "certificates.k8s.io", "kind": "ClusterTrustBundle", "name": NAME})
+}
+
+/// The spec of a BackendTLSPolicy for the Service `http`.
+fn policy() -> Value {
+    json!({
+        "targetRefs": [{"group": "", "kind": "Service", "name": "http"}],
+        "validation": {"hostname": "a.test", "caCertificateRefs": [reference()]},
+    })
+}
+
+fn wait_for_status(peer: &Peer, address: &str, expected: u16) {
+    peer.eventually(&format!("status {expected}"), || get(address, "/").is_some_and(|(status, _)| status == expected));
+}
+
+fn wait_for_log(peer: &Peer, text: &str) {
+    peer.eventually(text, || !peer.logged(text).is_empty());
+}
+
+#[test]
+fn a_cluster_trust_bundle_verifies_backends() {
+    let folder = tempfile::tempdir().unwrap();
+    let ours = Authority::new("ours");
+    let policy = manifest("BackendTLSPolicy", "http", &format!("spec: {}", policy()));
+    declare(folder.path(), "", &[route("HTTPRoute", "http", ours.pod("127.242.0.9")), policy]);
+    let write = |version, pem: &str| manifests::write(folder.path(), "ca", &format!("{}\n", bundle(version, pem)));
+    let peer = Peer::start(folder.path(), 242, &[], "");
+    let address = peer.at(HTTP);
+    wait_for_status(&peer, &address, 500);
+    wait_for_log(&peer, &format!("ClusterTrustBundle {NAME} does not exist"));
+
+    write("v1", &ours.root.pem());
+    wait_for_status(&peer, &address, 200);
+    write("v1", &Authority::new("other").root.pem());
+    wait_for_status(&peer, &address, 503);
+    write("v1beta1", &ours.root.pem());
+    wait_for_status(&peer, &address, 200);
+
+    write("v1", "no certificate");
+    wait_for_log(&peer, "its last valid version stays in use");
+    assert_eq!(get(&address, "/").unwrap().0, 200);
+    drop(peer);
+    let peer = Peer::start(folder.path(), 242, &[], "");
+    wait_for_log(&peer, "its last valid version stays in use");
+    wait_for_status(&peer, &address, 200);
+
+    std::fs::remove_file(folder.path().join("source/ca.yaml")).unwrap();
+    wait_for_status(&peer, &address, 500);
+}
+
+#[test]
+fn a_cluster_trust_bundle_verifies_clients() {
+    let folder = tempfile::tempdir().unwrap();
+    let ours = Authority::new("ours");
+    let other = Authority::new("other");
+    let declare = |reference: Value| {
+        let data = json!({"tls.crt": ours.leaf.pem(), "tls.key": ours.key.serialize_pem()});
+        let spec = json!({
+            "gatewayClassName": "meshgate",
+            "listeners": [{"name": "tls", "port": 18443, "protocol": "HTTPS", "tls": {"certificateRefs": [{"name": "a"}]}}],
+            "tls": {"frontend": {"default": {"validation": {"caCertificateRefs": [reference]}}}},
+        });
+        let secret = manifest("Secret", "a", &format!("type: kubernetes.io/tls\nstringData: {data}"));
+        let objects = [secret, manifest("Gateway", "web", &format!("spec: {spec}")), format!("{}\n", gateway_class())];
+        manifests::write(folder.path(), "all", &manifests::join(&objects));
+    };
+    let trust = |it: &Authority| manifests::write(folder.path(), "ca", &format!("{}\n", bundle("v1", &it.root.pem())));
+    declare(reference());
+    trust(&ours);
+    let peer = Peer::start(folder.path(), 224, &[], "");
+    let wait_for = |what: &str, expected: [bool; 2]| {
+        peer.eventually(what, || {
+            assert!(!ours.admits(&peer.at(18443), None), "a client without a certificate is admitted");
+            [&ours, &other].map(|client| ours.admits(&peer.at(18443), Some(client))) == expected
+        });
+    };
+    wait_for("only our client is admitted", [true, false]);
+    trust(&other);
+    wait_for("only the other client is admitted", [false, true]);
+
+    for (field, value, message) in [("namespace", "default", "has no namespace"), ("group", "", "needs the group")] {
+        let mut wrong = reference();
+        wrong[field] = value.into();
+        declare(wrong);
+        wait_for_log(&peer, message);
+        wait_for("a wrong reference admits no client", [false, false]);
+        declare(reference());
+        wait_for("the corrected reference applies", [false, true]);
+    }
+    std::fs::remove_file(folder.path().join("source/ca.yaml")).unwrap();
+    wait_for("a missing bundle admits no client", [false, false]);
+}
+
+#[test]
+#[ignore = "needs root, ip and MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
+fn a_cluster_trust_bundle_is_watched_in_the_api_server() {
+    const NODE: &str = "192.0.2.1";
+    const FLAGS: &str = "--feature-gates=ClusterTrustBundle=true --runtime-config=certificates.k8s.io/v1beta1=true";
+    const BUNDLES: &str = "/apis/certificates.k8s.io/v1beta1/clustertrustbundles";
+    in_new_namespace("trust_bundles", || {
+        // The API server needs a default route, and rejects endpoints with loopback addresses.
+        ip("link add nodes type veth peer name unused");
+        ip(&format!("address add {NODE}/24 dev nodes"));
+        ["link set nodes up", "link set unused up", "route add default via 192.0.2.254"].into_iter().for_each(ip);
+        let server = Server::with_flag("kube-trust-bundles", FLAGS);
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let ours = Authority::new("ours");
+        let objects = runtime.block_on(async {
+            let objects = server.namespace("bundles").await;
+            objects.put("/api/v1/nodes", json!({"metadata": {"name": "n1"}})).await;
+            let all = manifests::join(&[
+                manifests::gateway("default", HTTP, ""),
+                route("HTTPRoute", "http", ours.pod(NODE)),
+                manifest("BackendTLSPolicy", "http", &format!("spec: {}", policy())),
+            ]);
+            for mut object in serde_saphyr::from_multiple::<Value>(&all).unwrap() {
+                let kind = ObjectKind::ALL.iter().find(|kind| object["kind"] == kind.name()).unwrap();
+                let root = if kind.group().is_empty() { "api" } else { "apis" };
+                let scope =
+                    if kind.is_namespaced() { format!("/namespaces/{}", objects.namespace) } else { String::new() };
+                let path = format!("/{root}/{}{scope}/{}", object["apiVersion"].as_str().unwrap(), kind.plural());
+                object["metadata"]["namespace"] = Value::Null;
+                objects.put(&path, object).await;
+            }
+            objects
+        });
+        let folder = tempfile::tempdir().unwrap();
+        let config = json!({
+            "node": "n1", "roles": ["gateway", "reconciler"], "address": NODE, "threads": 1,
+            "run": folder.path().join("run"), "state": folder.path().join("state"),
+            "kubernetes": {
+                "namespace": objects.namespace, "kubeconfig": server.config(server.port).kubeconfig,
+                "gatewayAddresses": {"mode": "host"},
+            },
+        });
+        let peer = Peer::with_config(folder.path(), 1, &[], &config.to_string());
+        let address = format!("{NODE}:{HTTP}");
+        wait_for_status(&peer, &address, 500);
+        runtime.block_on(objects.put(BUNDLES, bundle("v1beta1", &ours.root.pem())));
+        wait_for_status(&peer, &address, 200);
+        runtime.block_on(objects.send("DELETE", &format!("{BUNDLES}/{NAME}"), json!({}))).unwrap();
+        wait_for_status(&peer, &address, 500);
+    });
+}
