@@ -134,3 +134,6 @@ impl HeadReporter {
         Heads { heads }
     }
 }
+
+#[cfg(test)]
+mod tests;

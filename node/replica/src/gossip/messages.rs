@@ -93,3 +93,6 @@ impl Item {
         Version { revision: self.revision, suspected_for: self.suspected_ms.map(|ms| Duration::from_millis(ms.into())) }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -58,3 +58,6 @@ impl From<Framing> for StreamOptions {
         StreamOptions::new(framing, None)
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -71,3 +71,6 @@ impl Description {
         Some(Description { node: node.as_str().into(), id, header, is_other_protected, of_host })
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -224,3 +224,6 @@ impl Layer4Session {
         Some(saved)
     }
 }
+
+#[cfg(test)]
+mod tests;
