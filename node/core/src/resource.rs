@@ -87,15 +87,24 @@ impl Resource {
 
     /// The resource as this version can enforce it: a policy that needs an unknown feature is closed.
     pub(crate) fn enforceable(self: &Arc<Self>) -> Arc<Self> {
-        let mut resource = Arc::clone(self);
-        let needs = match &**self {
-            Resource::RoutePolicy(policy) => &policy.needs,
-            Resource::AuthorizationPolicy(policy) => &policy.needs,
-            _ => return resource,
-        };
-        if !needs.iter().all(|need| feature::SUPPORTED.contains(need)) {
-            Arc::make_mut(&mut resource).close();
+        let is_supported = |need: &u32| feature::SUPPORTED.contains(need);
+        match &**self {
+            Resource::RoutePolicy(policy) if !policy.needs.iter().all(is_supported) => {
+                // Its exemptions and settings may be only partly understood.
+                let closed = RoutePolicy {
+                    generation: policy.generation,
+                    filters: policy.filters.clone(),
+                    broken: true,
+                    ..RoutePolicy::default()
+                };
+                Arc::new(Resource::RoutePolicy(Arc::new(closed)))
+            }
+            Resource::AuthorizationPolicy(policy) if !policy.needs.iter().all(is_supported) => {
+                let mut closed = Resource::clone(self);
+                closed.close();
+                Arc::new(closed)
+            }
+            _ => Arc::clone(self),
         }
-        resource
     }
 }

@@ -10,6 +10,7 @@ use super::resource_extensions::{ExtendedResource, ExtendedSettings, Extensions}
 use super::resources::{AuthorizationPolicy, Gateway, Resource, Route, Service};
 use crate::resource::{self, Resource as Current};
 use crate::snapshot::{AuthorizationRules, PolicySettings, ServiceExposure};
+use crate::table::PolicyDetails;
 
 impl Resource {
     pub fn to_current(&self) -> Current {
@@ -213,7 +214,7 @@ fn released(resource: Current, extensions: &mut Extensions) -> Resource {
             Resource::AuthorizationPolicy(policy)
         }
         Current::RoutePolicy(new) => {
-            *extensions = policy_extensions(&new);
+            *extensions = policy_extensions(&PolicyDetails::of(&new));
             Resource::RoutePolicy(Arc::new(new.to_applied()))
         }
         Current::KeySet(new) => {
@@ -277,7 +278,7 @@ pub(super) fn gateway_extensions(options: resource::GatewayOptions) -> Extension
     }
 }
 
-pub(super) fn policy_extensions(policy: &resource::RoutePolicy) -> Extensions {
+pub(super) fn policy_extensions(policy: &PolicyDetails) -> Extensions {
     Extensions {
         needs: released_needs(&policy.needs),
         settings: extended_settings(policy.settings.clone()),

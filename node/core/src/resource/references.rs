@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
-use super::{Resource, RoutePolicy};
-use crate::snapshot::{BackendTarget, ErrorPage, Filter, ListenerFilter, PageContent, Parameters, Rule, SecretValue};
+use super::Resource;
+use crate::snapshot::{
+    self, BackendTarget, ErrorPage, Filter, ListenerFilter, PageContent, Parameters, Rule, SecretValue,
+};
 
 impl Resource {
     /// Every secret in the resource. The leader must encrypt them before it publishes the resource.
@@ -25,7 +27,7 @@ impl Resource {
                 let filters = filters.chain(backends.clone().flat_map(|backend| &backend.filters));
                 backends.map(|backend| &backend.target).chain(filters.filter_map(Filter::target)).collect()
             }
-            Resource::RoutePolicy(policy) => policy.targets().collect(),
+            Resource::RoutePolicy(policy) => policy_targets(&policy.filters, &policy.settings.error_pages).collect(),
             Resource::Gateway(gateway) => {
                 let filters = gateway.listeners.iter().flat_map(|listener| &listener.policies.filters);
                 let services = filters.filter_map(|filter| match filter {
@@ -39,15 +41,19 @@ impl Resource {
     }
 }
 
-impl RoutePolicy {
-    /// The backends of its login, its authorization service and its error pages.
+impl snapshot::RoutePolicy {
     pub(crate) fn targets(&self) -> impl Iterator<Item = &BackendTarget> {
-        let pages = self.settings.error_pages.iter().filter_map(|ErrorPage { content, .. }| match content {
-            PageContent::Backend(target) => Some(target),
-            PageContent::Inline(_) => None,
-        });
-        self.filters.iter().filter_map(Filter::target).chain(pages)
+        policy_targets(&self.filters, &self.settings.error_pages)
     }
+}
+
+/// The backends of a RoutePolicy's login, authorization service and error pages.
+fn policy_targets<'a>(filters: &'a [Filter], pages: &'a [ErrorPage]) -> impl Iterator<Item = &'a BackendTarget> {
+    let pages = pages.iter().filter_map(|ErrorPage { content, .. }| match content {
+        PageContent::Backend(target) => Some(target),
+        PageContent::Inline(_) => None,
+    });
+    filters.iter().filter_map(Filter::target).chain(pages)
 }
 
 pub(crate) fn secrets_of_rules(rules: &mut [Rule]) -> Vec<&mut SecretValue> {

@@ -107,7 +107,7 @@ impl Action {
     /// Whether a policy of the route's owner changes request headers.
     pub(crate) fn has_headers_of_route_policy(&self) -> bool {
         self.sources().any(|source| {
-            source.applied.scope >= PolicyScope::Route && !source.policy.settings.request_headers.is_empty()
+            source.applied.scope >= PolicyScope::Route && !source.details.settings.request_headers.is_empty()
         })
     }
 
@@ -204,7 +204,8 @@ impl Action {
     /// Whether the rule admits only some clients. A broken one admits none, and may have lost a restriction.
     pub(super) fn selects_clients(&self) -> bool {
         let selects = |source: &Source| {
-            !source.policy.access.claims.is_empty() || source.applied.policy.filters.iter().any(Filter::selects_clients)
+            !source.details.access.claims.is_empty()
+                || source.applied.policy.filters.iter().any(Filter::selects_clients)
         };
         self.broken || self.own_filters().any(Filter::selects_clients) || self.sources().any(selects)
     }

@@ -117,15 +117,15 @@ impl AdmittedTraffic {
 
     /// Whether a rule has lost its Secret, or has a filter that `refuses` the traffic's credentials.
     fn has_lost_credentials(&self, now: &Action, refuses: impl Fn(&Filter) -> bool) -> bool {
-        let mut policies = now.sources().filter(|source| !self.is_exempt(&source.policy.access));
+        let mut policies = now.sources().filter(|source| !self.is_exempt(&source.details.access));
         now.broken
             || now.own_filters().any(&refuses)
             || policies.any(|source| source.applied.policy.broken || source.applied.policy.filters.iter().any(&refuses))
     }
 
     fn passes_policy(&self, own: &Checks<'_>, now: &Source) -> bool {
-        let access = &now.policy.access;
-        let mut earlier = self.rule.rule.action.sources().filter(|source| !self.is_exempt(&source.policy.access));
+        let access = &now.details.access;
+        let mut earlier = self.rule.rule.action.sources().filter(|source| !self.is_exempt(&source.details.access));
         if now.applied.policy.broken {
             // A mistake in a policy that has admitted it is no new restriction.
             return earlier.any(|source| source.applied.key == now.applied.key);
@@ -137,7 +137,7 @@ impl AdmittedTraffic {
         self.is_exempt(access)
             || !is_denied(&now.applied.policy.filters, self.client)
                 && (is_implied_by(own, &AccessRules::default())
-                    || earlier.any(|source| is_implied_by(&Checks::of_policy(source), &source.policy.access)))
+                    || earlier.any(|source| is_implied_by(&Checks::of_policy(source), &source.details.access)))
     }
 }
 
@@ -155,7 +155,7 @@ impl<'f> Checks<'f> {
     }
 
     fn of_policy(source: &'f Source) -> Self {
-        let is_listed = |method| source.policy.access.any_of.contains(&method);
+        let is_listed = |method| source.details.access.any_of.contains(&method);
         let (any_of, all_of) =
             source.applied.policy.filters.iter().partition(|it| method_of(it).is_some_and(is_listed));
         Checks { all_of, any_of }

@@ -1,10 +1,11 @@
 //! Combines the RoutePolicies that cover a rule: restrictions add up, and the most specific value of each setting wins.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::policy_filters::{self, PolicyFilters};
 use super::settings::{MergedSettings, SettingsLayer};
-use crate::resource::RoutePolicy;
+use crate::resource::{PolicySettings, RoutePolicy};
 use crate::snapshot::{
     self, AccessRules, BackendSettings, Coding, CodingSettings, Compression, ErrorPage, Filter, Key, PolicyScope,
     ResponseDefaults, feature,
@@ -35,12 +36,27 @@ pub struct AppliedPolicy {
     pub policy: Arc<snapshot::RoutePolicy>,
 }
 
+/// What a table keeps of a RoutePolicy besides [`AppliedPolicy::policy`].
+#[derive(Debug)]
+pub(crate) struct PolicyDetails {
+    /// All settings except the error pages, which are too large to store twice.
+    pub(crate) settings: PolicySettings,
+    pub(crate) access: AccessRules,
+    pub(crate) needs: BTreeSet<u32>,
+}
+
+impl PolicyDetails {
+    pub(crate) fn of(policy: &RoutePolicy) -> Self {
+        let settings = PolicySettings { error_pages: Vec::new(), ..policy.settings.clone() };
+        PolicyDetails { settings, access: policy.access.clone(), needs: policy.needs.clone() }
+    }
+}
+
 /// A policy among those that are combined.
 #[derive(Clone, Debug)]
 pub(super) struct Source {
     pub(super) applied: AppliedPolicy,
-    /// The whole policy, of which `applied` has a part.
-    pub(super) policy: Arc<RoutePolicy>,
+    pub(super) details: Arc<PolicyDetails>,
     /// Whether its filters run with the rule. Those of a listener filter have run before routing.
     pub(super) runs: bool,
 }
@@ -72,12 +88,13 @@ impl Sources {
         self.policies
             .iter()
             .filter(|_| !self.opaque)
-            .map(|source| SettingsLayer { policy: &source.applied.key, settings: &source.policy.settings })
+            .map(|source| SettingsLayer { policy: &source.applied.key, settings: &source.details.settings })
     }
 
     /// The error pages with their policies, in the order in which they are tried.
     pub(super) fn error_pages(&self) -> impl Iterator<Item = (&Key, &ErrorPage)> {
-        self.settings().rev().flat_map(|layer| layer.settings.error_pages.iter().map(move |page| (layer.policy, page)))
+        let policies = self.policies.iter().filter(|_| !self.opaque).rev().map(|source| &source.applied);
+        policies.flat_map(|it| it.policy.settings.error_pages.iter().map(move |page| (&it.key, page)))
     }
 }
 
@@ -97,8 +114,8 @@ pub struct AppliedPolicies {
     pub(super) sources: Sources,
     /// What they add to the rule's own filters.
     pub(super) added: PolicyFilters,
-    /// The whole policy of each layer.
-    policies: Vec<Arc<RoutePolicy>>,
+    /// The details of each layer.
+    details: Vec<Arc<PolicyDetails>>,
     merged: MergedSettings,
 }
 
@@ -106,15 +123,16 @@ impl AppliedPolicies {
     pub(super) fn combine(sources: Sources) -> Self {
         let mut layers: Vec<AppliedPolicy> = Vec::new();
         let mut of_layers = Vec::new();
-        for Source { applied, policy, .. } in sources.policies.iter().filter(|source| source.runs) {
+        for Source { applied, details, .. } in sources.policies.iter().filter(|source| source.runs) {
             // A policy that ran twice would count each request twice.
             if layers.iter().all(|layer| layer.key != applied.key) {
                 layers.push(applied.clone());
-                of_layers.push(Arc::clone(policy));
+                of_layers.push(Arc::clone(details));
             }
         }
-        let is_broken = |Source { policy, .. }: &Source| {
-            let needs_http = feature::needs_http(&policy.needs) || policy.filters.iter().any(Filter::needs_termination);
+        let is_broken = |Source { applied: AppliedPolicy { policy, .. }, details, .. }: &Source| {
+            let needs_http =
+                feature::needs_http(&details.needs) || policy.filters.iter().any(Filter::needs_termination);
             policy.broken || sources.opaque && needs_http
         };
         let merged = MergedSettings::of(sources.settings());
@@ -136,7 +154,7 @@ impl AppliedPolicies {
             broken: is_unreadable || sources.broken || sources.policies.iter().any(is_broken),
             added: added.unwrap_or_default(),
             sources,
-            policies: of_layers,
+            details: of_layers,
             merged,
         }
     }
@@ -149,17 +167,17 @@ impl AppliedPolicies {
 
     /// The access rules of the layer with this index.
     pub fn access(&self, layer: usize) -> &AccessRules {
-        self.policies.get(layer).map_or(AccessRules::none(), |policy| &policy.access)
+        self.details.get(layer).map_or(AccessRules::none(), |policy| &policy.access)
     }
 
     /// The layers with their access rules.
     pub fn layers_with_access(&self) -> impl Iterator<Item = (&AppliedPolicy, &AccessRules)> {
-        self.layers.iter().zip(self.policies.iter().map(|policy| &policy.access))
+        self.layers.iter().zip(self.details.iter().map(|policy| &policy.access))
     }
 
     /// The access rules of the policies that run as listener filters.
     pub(crate) fn access_before_routing(&self) -> impl Iterator<Item = &AccessRules> {
-        self.sources.policies.iter().filter(|source| !source.runs).map(|source| &source.policy.access)
+        self.sources.policies.iter().filter(|source| !source.runs).map(|source| &source.details.access)
     }
 
     /// The filters of all layers.

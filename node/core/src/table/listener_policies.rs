@@ -61,7 +61,7 @@ impl BoundGateway {
     pub(super) fn targets(&self) -> impl Iterator<Item = &BackendTarget> {
         let listeners = self.listeners.values().flat_map(|listener| {
             let filters = listener.filters.iter().flat_map(|filter| &filter.rule.action.filters);
-            let policies = listener.sources.policies.iter().flat_map(|source| source.policy.targets());
+            let policies = listener.sources.policies.iter().flat_map(|source| source.applied.policy.targets());
             filters.filter_map(Filter::target).chain(policies)
         });
         listeners.chain(&self.collector)

@@ -75,6 +75,7 @@ pub use crate::snapshot::NamespaceMesh;
 pub use action::{Action, RuleExtension};
 pub use admitted::AdmittedTraffic;
 pub use ambient::CaptureScope;
+pub(crate) use applied::PolicyDetails;
 pub use applied::{AppliedPolicies, AppliedPolicy};
 pub use capture_plan::CapturePlan;
 pub use client::{forwarded_tls, public_port, trusted_ranges};

@@ -407,7 +407,8 @@ impl CompiledRoute {
         let backends = self.rules.iter().flat_map(|rule| &rule.action.backends);
         let applied = self.all_rules().filter_map(|rule| rule.action.policies.as_ref());
         let policies = applied.flat_map(|applied| &applied.sources.policies);
-        let policies = policies.filter(|it| it.applied.scope >= PolicyScope::Route).flat_map(|it| it.policy.targets());
+        let policies =
+            policies.filter(|it| it.applied.scope >= PolicyScope::Route).flat_map(|it| it.applied.policy.targets());
         backends.map(|backend| &backend.target).chain(self.filters().filter_map(Filter::target)).chain(policies)
     }
 

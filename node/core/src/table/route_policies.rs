@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, LazyLock, Weak};
 
-use super::applied::{AppliedPolicies, AppliedPolicy, Source, Sources};
+use super::applied::{AppliedPolicies, AppliedPolicy, PolicyDetails, Source, Sources};
 use super::listener_policies::{BoundGateway, BoundListener};
 use super::listening::count;
 use super::path::PathIndex;
@@ -15,24 +15,24 @@ use super::shared::SharedMap;
 use super::{Action, Matched, Table};
 use crate::resource::{self, RoutePolicy};
 use crate::snapshot::{
-    self, Attachment, BackendTarget, Filter, HealthCheck, Key, KeySet, Kind, Oidc, PolicyScope, ProviderEndpoints,
-    TlsHost,
+    self, AccessRules, Attachment, BackendTarget, Filter, HealthCheck, Key, KeySet, Kind, Oidc, PolicyScope,
+    ProviderEndpoints, TlsHost,
 };
 
 /// Stands for a policy that is bound but that this peer does not have.
 static MISSING: LazyLock<StoredPolicy> =
     LazyLock::new(|| StoredPolicy::new(&Arc::new(RoutePolicy { broken: true, ..RoutePolicy::default() })));
 
-/// A policy, and the part of it that all of its [`AppliedPolicy`]s share.
+/// The two parts of a policy, which all rules that it covers share.
 #[derive(Clone, Debug)]
 struct StoredPolicy {
-    whole: Arc<RoutePolicy>,
+    details: Arc<PolicyDetails>,
     applied: Arc<snapshot::RoutePolicy>,
 }
 
 impl StoredPolicy {
     fn new(policy: &Arc<RoutePolicy>) -> Self {
-        StoredPolicy { whole: Arc::clone(policy), applied: Arc::new(policy.to_applied()) }
+        StoredPolicy { details: Arc::new(PolicyDetails::of(policy)), applied: Arc::new(policy.to_applied()) }
     }
 }
 
@@ -126,8 +126,8 @@ impl RoutePolicies {
     /// The current version of a policy.
     pub(super) fn source(&self, key: &Key, scope: PolicyScope, runs: bool) -> Source {
         let scope = if let PolicyScope::Rule(_) = scope { PolicyScope::Rule(0) } else { scope };
-        let StoredPolicy { whole, applied } = self.policies.get(key).unwrap_or(&MISSING).clone();
-        Source { applied: AppliedPolicy { key: key.clone(), scope, policy: applied }, policy: whole, runs }
+        let StoredPolicy { details, applied } = self.policies.get(key).unwrap_or(&MISSING).clone();
+        Source { applied: AppliedPolicy { key: key.clone(), scope, policy: applied }, details, runs }
     }
 
     /// Combines policies, or returns the combination that another rule already has. `None` if there is nothing to apply.
@@ -280,13 +280,13 @@ impl Table {
     }
 
     /// All RoutePolicies, in no order.
-    pub(crate) fn route_policies(&self) -> impl Iterator<Item = (&Key, &RoutePolicy)> {
-        self.route_policies.policies.iter().map(|(key, stored)| (key, &*stored.whole))
+    pub(crate) fn route_policies(&self) -> impl Iterator<Item = (&Key, &PolicyDetails)> {
+        self.route_policies.policies.iter().map(|(key, stored)| (key, &*stored.details))
     }
 
-    /// The policy of a login. One that this peer does not have is broken and empty.
-    pub fn login_policy(&self, login: &Oidc) -> &Arc<RoutePolicy> {
-        &login.policy_key().and_then(|key| self.route_policies.policies.get(&key)).unwrap_or(&MISSING).whole
+    /// The access rules of a login's policy, which include the login's further options.
+    pub fn login_access(&self, login: &Oidc) -> &AccessRules {
+        &login.policy_key().and_then(|key| self.route_policies.policies.get(&key)).unwrap_or(&MISSING).details.access
     }
 
     /// Whether a login covers any request for a host.

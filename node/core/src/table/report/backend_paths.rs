@@ -169,7 +169,7 @@ impl Table {
             filter.selects_clients().then(|| restriction(filter) + &alternatives.unwrap_or_default())
         };
         for source in action.sources() {
-            let access = &source.policy.access;
+            let access = &source.details.access;
             let mut own: Vec<String> = source.applied.policy.filters.iter().filter_map(describe).collect();
             if !own.is_empty() || !access.claims.is_empty() {
                 own.extend(access_rules(access));

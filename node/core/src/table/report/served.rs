@@ -42,7 +42,7 @@ impl Table {
                     host: host.clone(),
                     conditions: declared(candidate.compiled()),
                     rule: Matched::new(&entry.listener.name, candidate),
-                    access: candidate.rule.action.sources().map(|source| &source.policy.access).collect(),
+                    access: candidate.rule.action.sources().map(|source| &source.details.access).collect(),
                 }));
             }
         }

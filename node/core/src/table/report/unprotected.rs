@@ -249,7 +249,7 @@ impl Placement<'_> {
     /// Whether a client from anywhere gets to a path without credentials.
     fn admits_anyone(&self, path: &str) -> bool {
         let is_open = |source: &Source| {
-            let access = &source.policy.access;
+            let access = &source.details.access;
             let exempts = |path: &str| self.with_request(path, |head| access.exempts(head.host, head.method, path));
             // An exemption must cover a request both before and after its rewrite.
             let is_exempt = || {
@@ -283,7 +283,7 @@ impl Placement<'_> {
         };
         let first = sources.iter().find(|source| verifies(source)).map(|source| source.applied.scope);
         let earlier = sources.iter().take_while(|source| Some(source.applied.scope) != first);
-        let policy = &earlier.into_iter().find(|source| !source.policy.access.claims.is_empty())?.applied.key;
+        let policy = &earlier.into_iter().find(|source| !source.details.access.claims.is_empty())?.applied.key;
         let message = format!(
             "nothing verifies a token or a login before it for {}, so every request gets 403",
             self.candidate.rule.route
@@ -307,7 +307,7 @@ fn headers_that_meet(conditions: &[HeaderCondition]) -> HeaderMap {
 /// The lower-case names of the headers in which a rule tells its backend who the client is.
 fn identity_headers(action: &Action) -> impl Iterator<Item = String> {
     let reserved = action.reserved().flat_map(|reserved| reserved.identity_headers()).map(|name| name.as_str());
-    let of_rules = action.sources().flat_map(|source| source.policy.access.identity_headers());
+    let of_rules = action.sources().flat_map(|source| source.details.access.identity_headers());
     let filters = action.sources().flat_map(|source| &source.applied.policy.filters).chain(action.own_filters());
     let of_services = filters.flat_map(|filter| match filter {
         Filter::ExternalAuth(auth) => auth.headers.as_slice(),

@@ -79,7 +79,7 @@ async fn call(site: &Site, url: &str, request: request::Builder, body: String) -
     // A host outside the cluster has its TLS settings in its target.
     let is_https_backend = url.scheme_str() == Some("https") && source.backend.as_ref() == Some(&target);
     let is_plain = matches!(target, BackendTarget::Service { .. })
-        && secrets.policy.access.plain_providers.iter().any(|name| **name == *source.key.name);
+        && secrets.access.plain_providers.iter().any(|name| **name == *source.key.name);
     if is_https_backend && is_plain {
         parts.headers.insert("x-forwarded-proto", HeaderValue::from_static("https"));
     }

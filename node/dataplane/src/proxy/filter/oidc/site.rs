@@ -106,7 +106,7 @@ impl Site {
     }
 
     pub(super) fn options(&self) -> &LoginOptions {
-        &self.secrets.policy.access.login
+        &self.secrets.access.login
     }
 
     /// The `iss` of the provider's tokens. It may contain [`LoginOptions::TENANT`].

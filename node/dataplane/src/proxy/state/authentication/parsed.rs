@@ -4,8 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
 use aws_lc_rs::digest::{SHA256, digest};
-use meshgate_core::resource::RoutePolicy;
-use meshgate_core::snapshot::{ApiKeys, BackendTls, Jwt, JwtKeys, Oidc};
+use meshgate_core::snapshot::{AccessRules, ApiKeys, BackendTls, Jwt, JwtKeys, Oidc};
 use meshgate_core::table::Table;
 use meshgate_identity::KeyStore;
 use meshgate_identity::jwks::PublicKeys;
@@ -71,8 +70,8 @@ impl ViewCache {
                 Some(secret) => Some(decrypt(table, keys, secret)?),
                 None => None,
             };
-            let policy = Arc::clone(table.login_policy(oidc));
-            let secrets = LoginSecrets { client_secret, policy, tls: OnceLock::new() };
+            let access = table.login_access(oidc).clone();
+            let secrets = LoginSecrets { client_secret, access, tls: OnceLock::new() };
             Some(self.logins.insert(oidc, secrets))
         })
     }
@@ -144,8 +143,8 @@ impl ApiClients {
 /// What an OIDC filter needs besides its settings.
 pub(crate) struct LoginSecrets {
     pub client_secret: Option<String>,
-    /// The login's policy, which has its further options.
-    pub policy: Arc<RoutePolicy>,
+    /// The access rules of the login's policy.
+    pub access: AccessRules,
     /// The TLS settings for the provider's Service. TLS configurations are cached by the address of such settings.
     pub tls: OnceLock<Arc<BackendTls>>,
 }
