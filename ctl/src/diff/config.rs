@@ -61,7 +61,7 @@ impl Input {
         }
         match node_labels(&paths) {
             Ok(nodes) => input.nodes = nodes,
-            Err(problem) => input.unread.push(codes::NODE_LABELS_INVALID.without_object(problem)),
+            Err(problem) => input.unread.push(codes::NODE_LABELS_INVALID.to_finding(problem)),
         }
         Ok(input)
     }

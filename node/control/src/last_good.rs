@@ -10,7 +10,7 @@ mod policies;
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshgate_api::manifests::Batch;
-use meshgate_core::compile::restore_from_published;
+use meshgate_core::compile::restore_certificate_object;
 use meshgate_core::object::{Meta, Object, ObjectChange, ObjectKind, ObjectRef, Spec};
 use meshgate_core::resource::Resource;
 use meshgate_core::snapshot::{Key, Kind};
@@ -65,7 +65,7 @@ impl LastGood {
         let drafts = batch.refusals.iter().filter_map(|(name, refusal)| Some((name, refusal.as_ref()?.draft.as_ref())));
         kept.rejected = drafts.map(|(name, draft)| (name.clone(), draft.map(|draft| draft.meta.clone()))).collect();
         for object in &batch.refused {
-            if let Some(was) = restore_from_published(object, |key| resource(published, key)) {
+            if let Some(was) = restore_certificate_object(object, |key| resource(published, key)) {
                 batch.changes.push((object.clone(), Some(was)));
                 kept.recalled.insert(object.clone());
             }

@@ -58,7 +58,7 @@ impl NodeLabels {
         let labels = read_node_labels(folder);
         let problem = labels.as_ref().err().map(|error| {
             let mut finding =
-                codes::NODE_LABELS_INVALID.without_object(format!("{error}; the previous labels stay in use"));
+                codes::NODE_LABELS_INVALID.to_finding(format!("{error}; the previous labels stay in use"));
             finding.origin = FILE.to_owned();
             finding
         });

@@ -251,7 +251,7 @@ fn is_known(view: &QueryView<'_>, findings: &Findings, name: &ObjectRef) -> bool
 
 /// The port is unauthenticated, so it shows an object with data only if a served object or a finding names it.
 fn is_hidden(view: &QueryView<'_>, findings: &Findings, name: &ObjectRef) -> bool {
-    name.kind.is_data()
+    name.kind.is_referenced_data()
         && !findings.0.contains_key(name)
         && view.compiler.reason_not_served(name).is_some()
         && shown_users(view, findings, name).is_empty()

@@ -64,7 +64,7 @@ const PARAMETERS: Narrowing = &[
     ("spec.service", &["type", "loadBalancerSourceRanges", "annotations"]),
 ];
 
-/// The fields of GatewayParameters that the hint for an unknown field does not list.
+/// The fields of GatewayParameters that the hint for an unknown field does not list, as in the recorded findings of 0.3.0.
 const UNLISTED: [&str; 6] =
     ["trustedHops", "accessLogFields", "nodeSelector", "networkPolicy", "tlsOffloaded", "movedHosts"];
 

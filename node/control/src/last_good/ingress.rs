@@ -8,7 +8,7 @@ use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshgate_api::manifests::Batch;
-use meshgate_core::compile::restore_from_published;
+use meshgate_core::compile::restore_certificate_object;
 use meshgate_core::intent::{IngressTls, RestoredEffects};
 use meshgate_core::object::{Ingress, Meta, Object, ObjectChange, ObjectKind, ObjectRef, Spec};
 use meshgate_core::resource::{Resource, Route};
@@ -42,8 +42,10 @@ struct RetainedSecret {
 impl RetainedSecrets {
     /// Retains the Secrets of one more placeholder.
     pub(super) fn keep_for(&mut self, stand_in: &Object, published: &Snapshot) {
-        for object in
-            stand_in.refers_to().iter().filter_map(|name| restore_from_published(name, |key| resource(published, key)))
+        for object in stand_in
+            .refers_to()
+            .iter()
+            .filter_map(|name| restore_certificate_object(name, |key| resource(published, key)))
         {
             let secret = self.0.entry(object.meta.object.clone());
             let secret = secret.or_insert(RetainedSecret { object, is_read: None, ingresses: BTreeSet::new() });

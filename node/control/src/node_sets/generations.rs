@@ -145,6 +145,6 @@ impl Generations {
             ),
             Some(_) => return None,
         };
-        Some(codes::KEY_GENERATION_INVALID.without_object(message))
+        Some(codes::KEY_GENERATION_INVALID.to_finding(message))
     }
 }

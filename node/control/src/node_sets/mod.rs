@@ -208,7 +208,7 @@ impl<'a> NodeSets<'a> {
         let named = Vec::from_iter(older.iter().take(MAX_NAMED_PEERS).map(String::as_str)).join(", ");
         let more = if older.len() > MAX_NAMED_PEERS { " and others" } else { "" };
         (!older.is_empty()).then(|| {
-            codes::KEYS_UNSCOPED.without_object(format!(
+            codes::KEYS_UNSCOPED.to_finding(format!(
                 "peers of an older version give their keys to any node, and know neither nodeSelector nor grace \
                  periods; upgrade {named}{more}"
             ))

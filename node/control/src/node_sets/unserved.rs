@@ -58,7 +58,7 @@ impl Unserved {
     pub(super) fn findings(&self) -> impl Iterator<Item = Finding> {
         self.causes.iter().map(|(key, cause)| {
             let kind = if key.namespace.is_empty() { ObjectKind::IngressClass } else { ObjectKind::Gateway };
-            let mut finding = codes::NO_NODE_SELECTED.without_object(cause);
+            let mut finding = codes::NO_NODE_SELECTED.to_finding(cause);
             finding.object = Some(ObjectRef::new(kind, &key.namespace, &key.name));
             finding
         })

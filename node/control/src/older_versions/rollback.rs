@@ -66,7 +66,7 @@ impl NewRestrictions {
             self.defaults.remove(object);
             self.settings_only.remove(object);
             self.extended.remove(object);
-            self.extended.extend(now.as_ref().filter(|now| is_extended(now)).map(|_| object.clone()));
+            self.extended.extend(now.as_ref().filter(|now| has_restriction_of_0_3(now)).map(|_| object.clone()));
             let is_attached = match now.as_ref().map(|now| &now.spec) {
                 Some(Spec::Gateway(gateway)) => has_filters(&gateway.listeners),
                 Some(Spec::ListenerSet(set)) => has_filters(&set.listeners),
@@ -98,7 +98,7 @@ impl NewRestrictions {
 }
 
 /// Whether an object has a restriction, a selector or a source of client addresses that 0.2.0 lacks.
-fn is_extended(object: &Object) -> bool {
+fn has_restriction_of_0_3(object: &Object) -> bool {
     match &object.spec {
         Spec::RoutePolicy(policy) => !policy.needs.is_empty() || !policy.selectors.is_empty() && restricts(policy),
         Spec::GatewayParameters(parameters) => parameters.trusted_hops.is_some() || parameters.confines_gateways(),

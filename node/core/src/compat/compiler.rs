@@ -220,7 +220,7 @@ impl PolicySummary {
 #[doc(hidden)]
 impl Code {
     pub fn finding(&self, message: impl Into<String>) -> Finding {
-        self.without_object(message).to_released()
+        self.to_finding(message).to_released()
     }
 }
 
@@ -233,5 +233,5 @@ pub fn is_for_older_peers(route: &Route) -> bool {
 }
 
 pub fn restore_certificates(object: &ObjectRef, published: impl Fn(&Key) -> Option<Resource>) -> Option<Object> {
-    compile::restore_from_published(&object.to_current(), |key| Some(published(key)?.to_current()))?.to_released()
+    compile::restore_certificate_object(&object.to_current(), |key| Some(published(key)?.to_current()))?.to_released()
 }

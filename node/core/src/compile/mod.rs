@@ -40,7 +40,7 @@ pub use incremental::compiler::Compiler;
 pub use incremental::compiler::details::{ObjectDetail, reference};
 pub use incremental::compiler::policy_summary::PolicySummary;
 pub use incremental::compiler::serving::RouteSocket;
-pub use objects::certificates::restore_from_published;
+pub use objects::certificates::restore_certificate_object;
 pub use policy::foreign::{ForeignPolicies, PolicyScopes};
 
 use std::collections::BTreeMap;

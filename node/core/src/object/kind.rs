@@ -132,7 +132,7 @@ impl ObjectKind {
     }
 
     /// Whether objects of this kind hold data, such as certificates, that counts only where another object refers to it.
-    pub const fn is_data(self) -> bool {
+    pub const fn is_referenced_data(self) -> bool {
         matches!(self, ObjectKind::Secret | ObjectKind::ConfigMap | ObjectKind::ClusterTrustBundle)
     }
 

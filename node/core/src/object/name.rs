@@ -45,7 +45,7 @@ pub struct Meta {
     pub generation: u64,
     /// `metadata.creationTimestamp` in seconds since the epoch; `None` means "equal age".
     pub created: Option<i64>,
-    /// `metadata.labels`, where the kind needs them (Namespace, Gateway, Pod).
+    /// `metadata.labels`, for the kinds that a selector can match. A Service has only the label that meshgate reads.
     pub labels: BTreeMap<String, String>,
 }
 

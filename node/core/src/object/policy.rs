@@ -56,7 +56,7 @@ pub struct RoutePolicy {
     pub error_pages: Vec<(ErrorPage, Option<BackendRef>)>,
     /// Why it cannot be enforced as declared. If set, it closes its targets.
     pub broken: Option<String>,
-    /// To which requests the filters apply, and how they combine.
+    /// To which requests the filters apply, how they combine, the rules on claims, and the options of a login.
     pub access: AccessRules,
     /// The [features](snapshot::feature) that a peer needs to enforce `access` and `settings`.
     pub needs: BTreeSet<u32>,

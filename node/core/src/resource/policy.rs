@@ -23,7 +23,7 @@ pub struct RoutePolicy {
     pub settings: PolicySettings,
     /// A restriction cannot be enforced, so every request that the policy covers gets 500.
     pub broken: bool,
-    /// To which requests the filters apply, and how they combine.
+    /// To which requests the filters apply, how they combine, the rules on claims, and the options of a login.
     pub access: AccessRules,
     /// The [features](snapshot::feature) that a peer needs to enforce `access` and `settings`.
     pub needs: BTreeSet<u32>,

@@ -43,7 +43,7 @@ pub enum Kind {
     AuthorizationPolicy,
     /// A [`RoutePolicy`](crate::resource::RoutePolicy) (code 35).
     RoutePolicy,
-    /// A [`KeySet`](super::KeySet) (code 36), named after its [`KeySource`](super::KeySource).
+    /// A [`KeySet`](crate::resource::KeySet) (code 36), named after its [`KeySource`](super::KeySource).
     KeySet,
     /// The enrollment of a namespace in the ambient mesh. The namespace is the key's name.
     NamespaceMesh,

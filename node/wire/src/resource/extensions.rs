@@ -132,6 +132,7 @@ pub(crate) fn append_needs(bytes: &mut Vec<u8>, needs: Vec<u32>) {
     bytes.extend(Needs { needs }.encode_to_vec());
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 fn encode(resource: &Resource) -> ExtensionsMessage {
     let mut message = ExtensionsMessage::default();
     match resource {
@@ -175,12 +176,21 @@ fn encode(resource: &Resource) -> ExtensionsMessage {
         Resource::Node(node) => message.zone = node.zone.as_deref().map(str::to_owned),
         Resource::NodeSet(set) => message.node_set = Some(node_set::encode(set)),
         Resource::RemovedNodes(nodes) => message.removed_nodes = nodes.iter().map(encode_removed_node).collect(),
+        Resource::Certificate(_)
+        | Resource::Endpoints(_)
+        | Resource::TrustBundle(_)
+        | Resource::TlsHost(_)
+        | Resource::Namespace(_)
+        | Resource::NetworkPolicy(_)
+        | Resource::NamespaceMesh(_)
+        | Resource::Unknown => {}
         _ => {}
     }
     message
 }
 
 /// Completes a resource with the extensions in its encoded `value`.
+#[deny(clippy::wildcard_enum_match_arm)]
 pub(super) fn read(kind: Kind, value: &[u8], resource: &mut Resource) -> Decoded<()> {
     let envelope = Envelope::decode(value).map_err(|error| DecodeError::Malformed(error.to_string()))?;
     let Some(message) = envelope.extensions else { return Ok(()) };
@@ -217,11 +227,20 @@ pub(super) fn read(kind: Kind, value: &[u8], resource: &mut Resource) -> Decoded
         Resource::RemovedNodes(nodes) => {
             nodes.extend(message.removed_nodes.iter().map(|it| RemovedNode::new(&it.name, &it.uid, it.removed_at)));
         }
-        _ if kind == Kind::NODE_SET => {
+        Resource::Unknown if kind == Kind::NODE_SET => {
             if let Some(set) = message.node_set {
                 *resource = Resource::NodeSet(node_set::decode(set)?);
             }
         }
+        Resource::Certificate(_)
+        | Resource::Endpoints(_)
+        | Resource::TrustBundle(_)
+        | Resource::TlsHost(_)
+        | Resource::Namespace(_)
+        | Resource::NetworkPolicy(_)
+        | Resource::NamespaceMesh(_)
+        | Resource::Unknown
+        | Resource::NodeSet(_) => {}
         _ => {}
     }
     Ok(())

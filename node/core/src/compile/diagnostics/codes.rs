@@ -23,11 +23,11 @@ pub struct Code {
 impl Code {
     /// Creates a finding with this code for a field of an object.
     pub(crate) fn at(&self, object: &ObjectRef, field: impl Into<String>, message: impl Into<String>) -> Finding {
-        Finding { object: Some(object.clone()), field: field.into(), ..self.without_object(message) }
+        Finding { object: Some(object.clone()), field: field.into(), ..self.to_finding(message) }
     }
 
     /// Creates a finding with this code that concerns no object.
-    pub fn without_object(&self, message: impl Into<String>) -> Finding {
+    pub fn to_finding(&self, message: impl Into<String>) -> Finding {
         Finding::new(self.id, self.severity, message)
     }
 }

@@ -268,7 +268,7 @@ impl Compiler {
 
     /// Compiles a Service or EndpointSlice, or refreshes the published certificates of an object.
     fn compile_alone(&mut self, name: &ObjectRef, delta: &mut Delta) {
-        if name.kind.is_data() {
+        if name.kind.is_referenced_data() {
             for key in certificates::keys(name) {
                 if self.resources.contains_key(&key) {
                     let resource = certificates::resource(&self.world.objects, &key);

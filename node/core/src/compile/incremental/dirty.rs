@@ -79,7 +79,7 @@ impl Dirty {
                 }
                 self.standalone.insert(name);
             }
-            kind if kind.is_data() => {
+            kind if kind.is_referenced_data() => {
                 self.restrictions |= old.into_iter().chain(new).any(|map| controller::restricting(map).is_some());
                 if !same_use(old, new) {
                     self.mark(objects.referrers.of(&name));
@@ -183,7 +183,7 @@ impl Dirty {
     pub(crate) fn note_rejection(&mut self, objects: &Objects, name: &ObjectRef) {
         self.note_for_policies(objects, name, None);
         match name.kind {
-            kind if kind.is_data() => self.mark(objects.referrers.of(name)),
+            kind if kind.is_referenced_data() => self.mark(objects.referrers.of(name)),
             ObjectKind::AuthorizationPolicy => drop(self.standalone.insert(name.clone())),
             _ => self.mark([name].into_iter()),
         }

@@ -141,7 +141,7 @@ pub(crate) fn referred_by(resource: &Resource) -> Vec<&Key> {
 
 /// Restores a Secret or CA bundle from its published resources. A leader uses this when the object is rejected and it
 /// has never read a valid version. Passwords are not restored.
-pub fn restore_from_published(object: &ObjectRef, published: impl Fn(&Key) -> Option<Resource>) -> Option<Object> {
+pub fn restore_certificate_object(object: &ObjectRef, published: impl Fn(&Key) -> Option<Resource>) -> Option<Object> {
     let (authorities, revocations) = match published(&trust_key(object)) {
         Some(Resource::TrustBundle(bundle)) => (bundle.certificates, bundle.revocations),
         _ => Default::default(),

@@ -55,9 +55,9 @@ impl Compiler {
             Spec::NetworkPolicy(_) => {
                 unless_published(Kind::NetworkPolicy, "no Service has routes, so it is left to the pod network")
             }
-            _ if policies::KINDS.contains(&name.kind) => self.unused_extension(name),
+            _ if policies::KINDS.contains(&name.kind) => self.unused_policy_or_backend(name),
             _ if name.kind.is_route() => self.unserved_route(object),
-            _ if name.kind.is_data() => self.unused_secret(name),
+            _ if name.kind.is_referenced_data() => self.unused_secret(name),
             _ => None,
         }
     }
@@ -200,7 +200,7 @@ impl Compiler {
     }
 
     /// A policy or XBackend has an effect only if it is accepted for one of its ancestors.
-    fn unused_extension(&self, name: &ObjectRef) -> Option<String> {
+    fn unused_policy_or_backend(&self, name: &ObjectRef) -> Option<String> {
         let ancestors = self.reports.status(name).into_iter().flat_map(|status| &status.parents);
         let refusals: Vec<String> = ancestors.map(|it| self.refusal(name, &it.scope)).collect::<Option<_>>()?;
         Some(refusals.into_iter().next().unwrap_or_else(|| "nothing that meshgate serves uses it".to_owned()))
