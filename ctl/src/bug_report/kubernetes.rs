@@ -29,7 +29,8 @@ pub(super) async fn collect(cluster: &Cluster, archive: &Archive, log_lines: u32
         ("services", "services".to_owned(), &["--all-namespaces", MANAGED][..]),
     ];
     // The core and discovery groups have the objects of applications, among them Secrets.
-    let is_routing = |kind: &&ObjectKind| !matches!(kind.group(), "" | "discovery.k8s.io");
+    let is_routing =
+        |kind: &&ObjectKind| !matches!(kind.group(), "" | "discovery.k8s.io") && !kind.is_referenced_data();
     let routing = ObjectKind::ALL.iter().filter(is_routing);
     queries.extend(routing.map(|&kind| (kind.plural(), cluster::resource(kind), everywhere)));
     let add = |(file, resource, arguments): (&'static str, String, &'static [&'static str])| async move {

@@ -130,11 +130,11 @@ fn a_cluster_trust_bundle_verifies_backends() {
     wait_for_status(&peer, &address, 200);
 
     write("v1", "no certificate");
-    wait_for_log(&peer, "its last valid version stays in use");
+    wait_for_log(&peer, "spec.trustBundle");
     assert_eq!(get(&address, "/").unwrap().0, 200);
     drop(peer);
     let peer = Peer::start(folder.path(), 242, &[], "");
-    wait_for_log(&peer, "its last valid version stays in use");
+    wait_for_log(&peer, "spec.trustBundle");
     wait_for_status(&peer, &address, 200);
 
     std::fs::remove_file(folder.path().join("source/ca.yaml")).unwrap();
@@ -153,7 +153,7 @@ fn a_cluster_trust_bundle_verifies_clients() {
             "listeners": [{"name": "tls", "port": 18443, "protocol": "HTTPS", "tls": {"certificateRefs": [{"name": "a"}]}}],
             "tls": {"frontend": {"default": {"validation": {"caCertificateRefs": [reference]}}}},
         });
-        let secret = manifest("Secret", "a", &format!("type: kubernetes.io/tls\nstringData: {data}"));
+        let secret = manifest("Secret", "a", &format!("type: kubernetes.io/tls, stringData: {data}"));
         let objects = [secret, manifest("Gateway", "web", &format!("spec: {spec}")), format!("{}\n", gateway_class())];
         manifests::write(folder.path(), "all", &manifests::join(&objects));
     };

@@ -72,7 +72,10 @@ pub(crate) fn bundle(
     let message = match (&kept, objects.rejections.get(&holder)) {
         (Some(key), None) => return Ok(key.clone()),
         (None, None) if holder.kind == ObjectKind::ClusterTrustBundle => {
-            format!("{holder} does not exist, or the reconciler's role may not list clustertrustbundles")
+            format!(
+                "{holder} does not exist or is invalid; on a cluster, the API server must also serve this kind, \
+                 and the reconciler must be allowed to list it"
+            )
         }
         (None, None) => format!("{holder} does not exist or has no PEM certificates under the key ca.crt"),
         (_, Some(refusal)) => rejected_message(&holder.to_string(), refusal, kept.is_some()),
