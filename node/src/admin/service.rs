@@ -53,7 +53,7 @@ const MAX_CALLS: usize = 64;
 /// # Errors
 /// The listener failed.
 pub async fn serve(context: Arc<AdminContext>, listener: TcpListener, drain: Drain) -> anyhow::Result<()> {
-    let incoming = TcpIncoming::from(listener);
+    let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
     Ok(router(&context, &Arc::default()).serve_with_incoming_shutdown(incoming, drain.reached(Phase::Cut)).await?)
 }
 
