@@ -17,7 +17,7 @@ use crate::compile::{Condition, MESH_CONTROLLER, Routability, ServiceRequirement
 use crate::intent::{self, ParentRef, ServiceParameters};
 use crate::object::{self, Finding, GatewayParameters, Meta, ObjectKind, ObjectRef, ObjectStatus, Spec};
 use crate::resource::{Gateway, Resource};
-use crate::snapshot::{self, Attachment, ClientValidationMode, ExternalAccess, Key, Kind};
+use crate::snapshot::{Attachment, ClientValidationMode, ExternalAccess, Key, Kind};
 
 /// The Gateways and ListenerSets that routes can attach to.
 #[derive(Debug, Default)]
