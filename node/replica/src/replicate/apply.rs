@@ -204,7 +204,9 @@ mod tests {
 
     #[test]
     fn quarantine_is_by_content() {
-        let value = encode_resource(&Resource::Service(Default::default()));
+        let mut service = meshgate_core::resource::Service::default();
+        service.internal_local = true;
+        let value = encode_resource(&Resource::Service(service.into()));
         let change = LeafChange { key: Key::new(Kind::Service, "a", "b"), value: Some(value) };
         let quarantine = BTreeSet::from_iter(pairs(std::slice::from_ref(&change)));
         assert_eq!(decode_changes(&[&change], &quarantine).1.len(), 1);
