@@ -1,7 +1,7 @@
 //! ClusterTrustBundles verify backends and clients, from a folder and from a real API server.
 
 use std::io::{BufRead, BufReader, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 
 use meshgate_core::object::ObjectKind;
@@ -63,8 +63,8 @@ impl Authority {
         address
     }
 
-    /// Connects to a listener with this CA's certificate, and presents the certificate of `client`.
-    fn dial(&self, address: &str, client: Option<&Authority>) -> Option<StreamOwned<ClientConnection, TcpStream>> {
+    /// Whether a listener with this CA's certificate responds to a client that presents the certificate of `client`.
+    fn admits(&self, address: &str, client: Option<&Authority>) -> bool {
         let mut roots = RootCertStore::empty();
         roots.add(self.root.der().clone()).unwrap();
         let tls = ClientConfig::builder_with_provider(default_provider().into())
@@ -78,11 +78,7 @@ impl Authority {
             None => tls.with_no_client_auth(),
         };
         let connection = ClientConnection::new(Arc::new(tls), "a.test".try_into().unwrap()).unwrap();
-        Some(StreamOwned::new(connection, connect(address)?))
-    }
-
-    fn admits(&self, address: &str, client: Option<&Authority>) -> bool {
-        let response = self.dial(address, client).and_then(|stream| exchange(stream, "/", ""));
+        let response = connect(address).and_then(|stream| exchange(StreamOwned::new(connection, stream), "/", ""));
         response.is_some_and(|response| response.starts_with("HTTP/1.1 404"))
     }
 }
@@ -161,12 +157,9 @@ fn a_cluster_trust_bundle_verifies_clients() {
         let objects = [secret, manifest("Gateway", "web", &format!("spec: {spec}")), format!("{}\n", gateway_class())];
         manifests::write(folder.path(), "all", &manifests::join(&objects));
     };
-    let trust = |all: &[&Authority]| {
-        let pem = String::from_iter(all.iter().map(|it| it.root.pem()));
-        manifests::write(folder.path(), "ca", &format!("{}\n", bundle("v1", &pem)));
-    };
+    let trust = |it: &Authority| manifests::write(folder.path(), "ca", &format!("{}\n", bundle("v1", &it.root.pem())));
     declare(reference());
-    trust(&[&ours]);
+    trust(&ours);
     let peer = Peer::start(folder.path(), 224, &[], "");
     let wait_for = |what: &str, expected: [bool; 2]| {
         peer.eventually(what, || {
@@ -175,23 +168,8 @@ fn a_cluster_trust_bundle_verifies_clients() {
         });
     };
     wait_for("only our client is admitted", [true, false]);
-    let open = |client| {
-        let mut stream = BufReader::new(ours.dial(&peer.at(18443), Some(client)).unwrap());
-        move || {
-            stream.get_mut().write_all(b"HEAD / HTTP/1.1\r\nhost: a.test\r\n\r\n").unwrap();
-            let head = Vec::from_iter((&mut stream).lines().map(Result::unwrap).take_while(|line| !line.is_empty()));
-            head[0][9..12].to_owned()
-        }
-    };
-    let mut our_status = open(&ours);
-    assert_eq!(our_status(), "404");
-    trust(&[&ours, &other]);
-    wait_for("both clients are admitted", [true, true]);
-    let mut other_status = open(&other);
-    assert_eq!([our_status(), other_status()], ["404", "404"]);
-    trust(&[&other]);
+    trust(&other);
     wait_for("only the other client is admitted", [false, true]);
-    assert_eq!([our_status(), other_status()], ["421", "404"], "an open connection outlives its CA");
 
     for (field, value, message) in [("namespace", "default", "has no namespace"), ("group", "", "needs the group")] {
         let mut wrong = reference();

@@ -175,10 +175,6 @@ fn record_certificate(info: &mut ConnectionInfo, made: &HandshakeConfig, chain: 
     }
     let Some(clients) = &made.clients else { return };
     info.certificate = clients.verified(chain).map(Arc::new);
-    if let (Some(_), Some(chain)) = (&info.certificate, chain) {
-        let sni = info.sni.clone().unwrap_or_default();
-        info.presented = Some(Arc::new(PresentedChain::verified(sni, chain.to_vec(), clients.bundles.clone())));
-    }
     if let (Some(_), Some(forwarded), Some([leaf, others @ ..])) =
         (&info.certificate, &mut info.forwarded_certificate, chain)
     {

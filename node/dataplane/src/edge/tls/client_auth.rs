@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use meshgate_core::resource::Resource;
 use meshgate_core::snapshot::{ClientValidation, ClientValidationMode, Key};
 use meshgate_core::table::Table;
 use meshgate_identity::ClientCertificate;
@@ -22,8 +21,6 @@ pub(crate) struct ClientVerifier {
     checks: Arc<dyn ClientCertVerifier>,
     mode: ClientValidationMode,
     trust: Arc<[Key]>,
-    /// The versions of the bundles from which `roots` was built.
-    pub(crate) bundles: Vec<Arc<Resource>>,
     roots: Arc<RootCertStore>,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -51,8 +48,7 @@ impl ClientVerifier {
         let checks = builder.build();
         let checks = checks.inspect_err(|error| tracing::warn!(%error, "cannot verify client certificates")).ok()?;
         let (trust, algorithms) = (validation.trust.as_slice().into(), provider.signature_verification_algorithms);
-        let bundles = validation.trust.iter().filter_map(|key| table.trust_bundle_resource(key)).cloned().collect();
-        Some(ClientVerifier { checks, mode: validation.mode, trust, bundles, roots, algorithms })
+        Some(ClientVerifier { checks, mode: validation.mode, trust, roots, algorithms })
     }
 
     /// Returns the certificates among `others` that link a verified `leaf` to a trusted CA, its issuer first.

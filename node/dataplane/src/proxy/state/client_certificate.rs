@@ -9,15 +9,14 @@ use meshgate_core::resource::Resource;
 use meshgate_core::route_regex::{RegexCache, RegexContext};
 use meshgate_core::sanitize::path::escaped;
 use meshgate_core::sanitize::percent::is_escaped_in_component;
-use meshgate_core::snapshot::{CertificateForwarding, ClientCertificateRules, Key, TrustBundle};
-use meshgate_core::table::Table;
+use meshgate_core::snapshot::{CertificateForwarding, ClientCertificateRules};
 use parking_lot::Mutex;
 use rustls_pki_types::CertificateDer;
 
 use crate::proxy::client_chain::{self, ChainError, rfc2253};
 
-/// The result of a handshake that requested a certificate. The client has proved that it holds the key. A filter must
-/// still verify the chain.
+/// The result of a handshake that requested a certificate for a filter. The client has proved that it holds the key,
+/// but the chain is not verified.
 #[derive(Debug)]
 pub struct PresentedChain {
     /// The server name of that handshake.
@@ -25,8 +24,6 @@ pub struct PresentedChain {
     /// Empty if the client presented no certificate.
     chain: Vec<CertificateDer<'static>>,
     last: Mutex<Option<CachedVerdict>>,
-    /// The versions of the listener's CA bundles that last accepted the chain.
-    accepted_by: Mutex<Vec<Arc<Resource>>>,
 }
 
 /// A verdict, after the trust bundle and the rules that led to it.
@@ -45,30 +42,7 @@ pub(crate) struct Verdict {
 impl PresentedChain {
     /// Records the chain of a handshake, leaf first.
     pub fn new(sni: String, chain: Vec<CertificateDer<'static>>) -> Self {
-        PresentedChain { sni, chain, last: Mutex::default(), accepted_by: Mutex::default() }
-    }
-
-    /// Records a chain that a listener has verified against these bundles.
-    pub(crate) fn verified(sni: String, chain: Vec<CertificateDer<'static>>, bundles: Vec<Arc<Resource>>) -> Self {
-        PresentedChain { accepted_by: Mutex::new(bundles), ..PresentedChain::new(sni, chain) }
-    }
-
-    /// Whether the table's versions of the bundles `trust` still accept a chain that a listener has verified. The chain is
-    /// verified again only after a CA was removed.
-    pub(crate) fn is_still_trusted(&self, table: &Table, trust: &[Key]) -> bool {
-        let current = || trust.iter().filter_map(|key| table.trust_bundle_resource(key));
-        let mut accepted_by = self.accepted_by.lock();
-        if current().map(Arc::as_ptr).eq(accepted_by.iter().map(Arc::as_ptr)) {
-            return true;
-        }
-        let bundles = || current().filter_map(as_bundle);
-        let mut earlier = accepted_by.iter().filter_map(as_bundle).flat_map(|bundle| &bundle.certificates);
-        let is_trusted = earlier.all(|der| bundles().any(|bundle| bundle.certificates.contains(der)))
-            || bundles().any(|bundle| client_chain::verify(&self.chain, bundle, u32::MAX).is_ok());
-        if is_trusted {
-            *accepted_by = current().cloned().collect();
-        }
-        is_trusted
+        PresentedChain { sni, chain, last: Mutex::default() }
     }
 
     /// Judges the certificate, if there is one. It is verified again whenever the bundle or the rules have changed, so
@@ -100,10 +74,6 @@ impl PresentedChain {
         *last = Some((Arc::clone(bundle), rules.clone(), Arc::clone(&verdict)));
         Some(verdict)
     }
-}
-
-fn as_bundle(resource: &Arc<Resource>) -> Option<&TrustBundle> {
-    if let Resource::TrustBundle(bundle) = &**resource { Some(bundle) } else { None }
 }
 
 /// The certificate as percent-encoded PEM, like nginx's `$ssl_client_escaped_cert`.

@@ -225,11 +225,6 @@ impl LocalState {
 impl ConnectionInfo {
     /// Finds the rule for a sanitized request on this connection.
     pub(crate) fn route<'t>(&self, table: &'t Table, canonical: &Canonical, parts: &request::Parts) -> Decision<'t> {
-        if let Some(certificate) = &self.certificate
-            && self.presented.as_ref().is_some_and(|chain| !chain.is_still_trusted(table, &certificate.trust))
-        {
-            return Decision::Reject(http::StatusCode::MISDIRECTED_REQUEST, "misdirected");
-        }
         table.decide(&self.gateway, self.port, &self.head(canonical, parts))
     }
 
