@@ -200,6 +200,7 @@ fn a_cluster_trust_bundle_is_watched_in_the_api_server() {
         let ours = Authority::new("ours");
         let objects = runtime.block_on(async {
             let objects = server.namespace("bundles").await;
+            objects.install_crds(&[("BackendTLSPolicy", "backendtlspolicies", "Namespaced")]).await;
             objects.put("/api/v1/nodes", json!({"metadata": {"name": "n1"}})).await;
             let all = manifests::join(&[
                 manifests::gateway("default", HTTP, ""),

@@ -243,7 +243,12 @@ pub struct Objects {
 impl Objects {
     /// Installs the CRDs of the Gateway API that tests need.
     pub async fn crds(&self) {
-        for (kind, plural, scope) in CRDS {
+        self.install_crds(&CRDS).await;
+    }
+
+    /// Installs Gateway API CRDs, each given by its kind, plural and scope.
+    pub async fn install_crds(&self, crds: &[(&str, &str, &str)]) {
+        for &(kind, plural, scope) in crds {
             let any = json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
             self.put(
                 "/apis/apiextensions.k8s.io/v1/customresourcedefinitions",
