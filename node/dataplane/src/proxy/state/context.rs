@@ -135,7 +135,7 @@ pub struct ConnectionInfo {
     pub sni: Option<String>,
     /// The client's certificate, if the listener verified one.
     pub certificate: Option<Arc<ClientCertificate>>,
-    /// What the client presented, if a filter is to check it or the listener has verified it.
+    /// What the client presented, if the handshake requested a certificate for a filter to check.
     pub presented: Option<Arc<PresentedChain>>,
     /// The `Client-Cert` headers, if the Gateway sets them.
     pub forwarded_certificate: Option<Box<ForwardedCertificate>>,
