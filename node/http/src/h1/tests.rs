@@ -2,6 +2,7 @@
 //! bytes are split into reads.
 
 mod client;
+mod closing;
 mod upgrade;
 
 use bytes::{Bytes, BytesMut};

@@ -2,7 +2,7 @@
 
 use std::future::{Future, poll_fn};
 use std::io;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -74,11 +74,16 @@ where
             }
             *phase = Phase::Begun;
         }
+        if *phase == Phase::Closing && self.served {
+            return Poll::Ready(Ok(Head::End));
+        }
         if idle && *phase == Phase::Idle && self.closes(closing, cx) {
-            if self.served {
-                return Poll::Ready(Ok(Head::End));
-            }
             *phase = Phase::Closing;
+            if self.served {
+                // A request may have arrived that the runtime has not noticed yet, and closing would reset it. A task that
+                // yields runs again after the runtime has polled its sockets.
+                return pin!(tokio::task::yield_now()).poll(cx).map(|()| Ok(Head::End));
+            }
             self.deadline.push(self.settings.last_words);
         }
         Pin::new(&mut self.deadline).poll(cx).map(|()| {
@@ -162,7 +167,7 @@ where
 enum Phase {
     /// No byte of the head has arrived.
     Idle,
-    /// The listener has closed, and the first request has a grace period to begin.
+    /// The listener has closed. The first request has a grace period to begin, and a later one must have begun.
     Closing,
     /// Part of the head has arrived.
     Begun,
