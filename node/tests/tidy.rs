@@ -39,6 +39,7 @@ const FOLDER_LAYERS: &[(&str, &[&[&str]])] = &[
             &["policy", "state"],
             &["transport"],
             &["telemetry"],
+            &["trust_anchors"],
             &["client_chain", "local_reply", "origin", "reason"],
         ],
     ),

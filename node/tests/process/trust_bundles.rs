@@ -1,7 +1,7 @@
 //! ClusterTrustBundles verify backends and clients, from a folder and from a real API server.
 
 use std::io::{BufRead, BufReader, Write};
-use std::net::{SocketAddr, TcpListener};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 
 use meshgate_core::object::ObjectKind;
@@ -29,7 +29,13 @@ struct Authority {
 
 impl Authority {
     fn new(name: &str) -> Authority {
+        Authority::valid_until(name, 4000)
+    }
+
+    /// Only the CA's own certificate expires in `year`.
+    fn valid_until(name: &str, year: i32) -> Authority {
         let mut parameters = CertificateParams::default();
+        parameters.not_after = rcgen::date_time_ymd(year, 1, 1);
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         parameters.distinguished_name.push(rcgen::DnType::CommonName, name);
         let root_key = KeyPair::generate().unwrap();
@@ -63,8 +69,8 @@ impl Authority {
         address
     }
 
-    /// Whether a listener with this CA's certificate responds to a client that presents the certificate of `client`.
-    fn admits(&self, address: &str, client: Option<&Authority>) -> bool {
+    /// Connects to a listener with this CA's certificate, and presents the certificate of `client`.
+    fn dial(&self, address: &str, client: Option<&Authority>) -> Option<StreamOwned<ClientConnection, TcpStream>> {
         let mut roots = RootCertStore::empty();
         roots.add(self.root.der().clone()).unwrap();
         let tls = ClientConfig::builder_with_provider(default_provider().into())
@@ -78,7 +84,11 @@ impl Authority {
             None => tls.with_no_client_auth(),
         };
         let connection = ClientConnection::new(Arc::new(tls), "a.test".try_into().unwrap()).unwrap();
-        let response = connect(address).and_then(|stream| exchange(StreamOwned::new(connection, stream), "/", ""));
+        Some(StreamOwned::new(connection, connect(address)?))
+    }
+
+    fn admits(&self, address: &str, client: Option<&Authority>) -> bool {
+        let response = self.dial(address, client).and_then(|stream| exchange(stream, "/", ""));
         response.is_some_and(|response| response.starts_with("HTTP/1.1 404"))
     }
 }
@@ -142,6 +152,19 @@ fn a_cluster_trust_bundle_verifies_backends() {
 }
 
 #[test]
+fn an_expired_ca_verifies_no_backend() {
+    let folder = tempfile::tempdir().unwrap();
+    let expired = Authority::valid_until("expired", 2020);
+    let policy = manifest("BackendTLSPolicy", "http", &format!("spec: {}", policy()));
+    let bundle = format!("{}\n", bundle("v1", &expired.root.pem()));
+    declare(folder.path(), "", &[route("HTTPRoute", "http", expired.pod("127.106.0.9")), policy, bundle]);
+    let peer = Peer::start(folder.path(), 106, &[], "");
+    wait_for_status(&peer, &peer.at(HTTP), 503);
+    wait_for_log(&peer, "the pod's certificate is not trusted");
+    wait_for_log(&peer, "every CA certificate has expired");
+}
+
+#[test]
 fn a_cluster_trust_bundle_verifies_clients() {
     let folder = tempfile::tempdir().unwrap();
     let ours = Authority::new("ours");
@@ -157,9 +180,12 @@ fn a_cluster_trust_bundle_verifies_clients() {
         let objects = [secret, manifest("Gateway", "web", &format!("spec: {spec}")), format!("{}\n", gateway_class())];
         manifests::write(folder.path(), "all", &manifests::join(&objects));
     };
-    let trust = |it: &Authority| manifests::write(folder.path(), "ca", &format!("{}\n", bundle("v1", &it.root.pem())));
+    let trust = |all: &[&Authority]| {
+        let pem = String::from_iter(all.iter().map(|it| it.root.pem()));
+        manifests::write(folder.path(), "ca", &format!("{}\n", bundle("v1", &pem)));
+    };
     declare(reference());
-    trust(&ours);
+    trust(&[&ours]);
     let peer = Peer::start(folder.path(), 224, &[], "");
     let wait_for = |what: &str, expected: [bool; 2]| {
         peer.eventually(what, || {
@@ -168,8 +194,24 @@ fn a_cluster_trust_bundle_verifies_clients() {
         });
     };
     wait_for("only our client is admitted", [true, false]);
-    trust(&other);
+    let open = |client| {
+        let mut stream = BufReader::new(ours.dial(&peer.at(18443), Some(client)).unwrap());
+        move || {
+            stream.get_mut().write_all(b"HEAD / HTTP/1.1\r\nhost: a.test\r\n\r\n").is_ok()
+                && (&mut stream).lines().map_while(Result::ok).any(|line| line.is_empty())
+        }
+    };
+    trust(&[&ours, &other]);
+    wait_for("both clients are admitted", [true, true]);
+    let mut ours_is_served = open(&ours);
+    let mut other_is_served = open(&other);
+    assert!(ours_is_served() && other_is_served());
+    let expired = Authority::valid_until("expired", 2020);
+    trust(&[&other, &expired]);
     wait_for("only the other client is admitted", [false, true]);
+    peer.eventually("the connection of the removed CA's client is closed", || !ours_is_served());
+    assert!(!ours.admits(&peer.at(18443), Some(&expired)), "an expired CA verified a client");
+    assert!(other_is_served() && other_is_served());
 
     for (field, value, message) in [("namespace", "default", "has no namespace"), ("group", "", "needs the group")] {
         let mut wrong = reference();

@@ -266,7 +266,10 @@ pub(super) fn bundle(field: &str, pem: &[u8], check: &mut Checker) -> Option<Vec
         pem::certificates(pem).map(|all| all.into_iter().filter(|one| !one.rejected).map(|one| one.der).collect());
     let good = |der: &Vec<u8>| X509Certificate::from_der(der).is_ok();
     match parsed {
-        Some(bundle) if (1..=MAX_BUNDLE).contains(&bundle.len()) && bundle.iter().all(good) => Some(bundle),
+        Some(bundle) if (1..=MAX_BUNDLE).contains(&bundle.len()) && bundle.iter().all(good) => {
+            check_expiry(field, &bundle, check);
+            Some(bundle)
+        }
         Some(bundle) if bundle.iter().all(good) => {
             let message = format!("holds {} PEM certificates; 1 to {MAX_BUNDLE} are allowed", bundle.len());
             check.error(code::CERTIFICATE, field, message);
@@ -276,6 +279,15 @@ pub(super) fn bundle(field: &str, pem: &[u8], check: &mut Checker) -> Option<Vec
             check.error(code::CERTIFICATE, field, "is not a list of PEM certificates");
             None
         }
+    }
+}
+
+/// Warns about a bundle in which every CA has expired. Public bundles and rotations often leave single expired CAs.
+fn check_expiry(field: &str, bundle: &[Vec<u8>], check: &mut Checker) {
+    let now = jiff::Timestamp::now().as_second();
+    let mut authorities = bundle.iter().filter_map(|der| X509Certificate::from_der(der).ok());
+    if authorities.all(|(_, authority)| authority.validity().not_after.timestamp() < now) {
+        check.warn(code::EXPIRED, field, "every CA certificate has expired, so no client or backend can be verified");
     }
 }
 

@@ -13,6 +13,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
+use crate::edge::client_trust::TrustedClient;
 use crate::edge::stats::count;
 use crate::edge::tls::{HandshakeConfig, HelloRejection};
 use crate::edge::worker::Worker;
@@ -31,6 +32,14 @@ const MAX_PLAIN: u64 = 64 * 1024;
 /// How long a handshake keeps its permit. The expensive work is done at the start, so a client that then stalls
 /// continues without a permit until the handshake timeout.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A connection whose handshake is complete. The fields are boxed, because every future that the connection passes
+/// through keeps room for it.
+pub(super) struct TlsConnection<S> {
+    pub stream: Box<TlsStream<S>>,
+    /// The client's certificate, if the listener has verified one. Only HTTPS listeners do.
+    pub client: Option<Box<TrustedClient>>,
+}
 
 /// A failed handshake.
 #[derive(Debug)]
@@ -64,7 +73,7 @@ impl From<io::Error> for HandshakeFailure {
 }
 
 /// Performs the handshake within the timeout and the worker's concurrency limit. Records the SNI, the TLS version and
-/// the client certificate in `info`. The stream is boxed, because every future that it passes through keeps room for it.
+/// the client certificate in `info`.
 ///
 /// # Errors
 /// The handshake failed. The failure has been counted.
@@ -72,7 +81,7 @@ pub(super) async fn accept_tls(
     worker: &Arc<Worker>,
     info: &mut ConnectionInfo,
     stream: TcpStream,
-) -> io::Result<Box<TlsStream<SmallWrites<TcpStream>>>> {
+) -> io::Result<TlsConnection<SmallWrites<TcpStream>>> {
     let handshake = async {
         let mut first = [0];
         if stream.peek(&mut first).await? == 1 && first != [HANDSHAKE] && first[0].is_ascii_uppercase() {
@@ -91,7 +100,7 @@ pub(super) async fn accept_tls_prefixed<S>(
     worker: &Arc<Worker>,
     info: &mut ConnectionInfo,
     stream: S,
-) -> io::Result<Box<TlsStream<SmallWrites<S>>>>
+) -> io::Result<TlsConnection<SmallWrites<S>>>
 where
     S: End,
 {
@@ -121,7 +130,7 @@ async fn handshake<S>(
     worker: &Arc<Worker>,
     info: &mut ConnectionInfo,
     stream: S,
-) -> Result<Box<TlsStream<SmallWrites<S>>>, HandshakeFailure>
+) -> Result<TlsConnection<SmallWrites<S>>, HandshakeFailure>
 where
     S: End,
 {
@@ -155,8 +164,8 @@ where
             }
             let session = stream.get_ref().1;
             info.tls_version = session.protocol_version().map(version_name);
-            record_certificate(info, &made, session.peer_certificates());
-            Ok(Box::new(stream))
+            let client = record_certificate(info, &made, session.peer_certificates().unwrap_or_default());
+            Ok(TlsConnection { stream: Box::new(stream), client })
         }
         Err(refusal) => {
             let (reason, alert, words) = refusal.details();
@@ -167,20 +176,23 @@ where
     }
 }
 
-/// Records what the client presented, for policies, filters and pods.
-fn record_certificate(info: &mut ConnectionInfo, made: &HandshakeConfig, chain: Option<&[CertificateDer<'static>]>) {
+/// Records what the client presented, for policies, filters and pods. Returns the certificate if it is verified.
+fn record_certificate(
+    info: &mut ConnectionInfo,
+    made: &HandshakeConfig,
+    chain: &[CertificateDer<'static>],
+) -> Option<Box<TrustedClient>> {
     if made.collects_chain {
         let sni = info.sni.clone().unwrap_or_default();
-        info.presented = Some(Arc::new(PresentedChain::new(sni, chain.unwrap_or_default().to_vec())));
+        info.presented = Some(Arc::new(PresentedChain::new(sni, chain.to_vec())));
     }
-    let Some(clients) = &made.clients else { return };
-    info.certificate = clients.verified(chain).map(Arc::new);
-    if let (Some(_), Some(forwarded), Some([leaf, others @ ..])) =
-        (&info.certificate, &mut info.forwarded_certificate, chain)
-    {
+    let clients = made.clients.as_ref()?;
+    info.certificate = Some(Arc::new(clients.verified(chain)?));
+    if let (Some(forwarded), [leaf, others @ ..]) = (&mut info.forwarded_certificate, chain) {
         let intermediates = if forwarded.with_chain { clients.intermediates(leaf, others) } else { Vec::new() };
         forwarded.set(leaf, &intermediates);
     }
+    Some(Box::new(TrustedClient::new(clients, chain)))
 }
 
 fn version_name(version: rustls::ProtocolVersion) -> &'static str {

@@ -96,7 +96,7 @@ pub(super) async fn tls(
         return Ok(());
     }
     let mut stream = match Box::pin(accept_tls_prefixed(worker, &mut info, stream)).await {
-        Ok(stream) => stream,
+        Ok(connection) => connection.stream,
         Err(error) => {
             session.ends("handshake", meshgate_http::relay::RelayedBytes::default());
             return Err(error);

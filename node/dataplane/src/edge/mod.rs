@@ -8,6 +8,7 @@ mod accept;
 mod adopt;
 mod bound;
 mod captured;
+mod client_trust;
 mod config;
 mod flood_limit;
 mod flows;

@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
 use super::bound::{Accepted, BoundSocket, original_destination};
-use super::handshake::accept_tls;
+use super::handshake::{TlsConnection, accept_tls};
 use super::sniff::sniff;
 use super::worker::Worker;
 use super::{http2, layer4, proxy_protocol};
@@ -186,7 +186,32 @@ async fn close_grace_elapsed(worker: &Worker, closing: &Closing) {
 }
 
 /// Serves HTTP on a connection whose TLS handshake is complete.
-pub(super) async fn tls<S>(
+pub(super) async fn tls<S: Socket>(
+    worker: &Arc<Worker>,
+    listener: &Closing,
+    info: Arc<ConnectionInfo>,
+    TlsConnection { stream, client }: TlsConnection<S>,
+) -> io::Result<()> {
+    let Some(client) = client else { return https(worker, listener, info, stream).await };
+    // Boxed, so that connections without a client certificate do not hold this future's memory.
+    Box::pin(async move {
+        let connection = Closing::default();
+        let follow_listener = async {
+            listener.closed().await;
+            connection.close();
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            never = follow_listener => never,
+            error = client.revoked(worker, &info, &connection) => Err(error),
+            ended = https(worker, &connection, Arc::clone(&info), stream) => ended,
+        }
+    })
+    .await
+}
+
+async fn https<S>(
     worker: &Arc<Worker>,
     closing: &Closing,
     info: Arc<ConnectionInfo>,

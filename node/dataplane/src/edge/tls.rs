@@ -19,6 +19,7 @@ use rustls::sign::CertifiedKey;
 use rustls_pki_types::CertificateDer;
 
 use chain_collector::ChainCollector;
+pub(super) use client_auth::ClientVerifier;
 pub(super) use listener::HandshakeConfig;
 use listener::{CertifiedPair, Fingerprint, ListenerTlsState};
 

@@ -33,6 +33,7 @@ mod request;
 mod state;
 mod telemetry;
 mod transport;
+mod trust_anchors;
 mod upstream;
 
 pub use exchange::client_body::ClientBody;
@@ -74,5 +75,6 @@ pub use transport::tls::UpstreamTls;
 pub use transport::tunnel::{Remote, RemoteError};
 pub use transport::upgrade::WEBSOCKET;
 pub(crate) use transport::verifier::verify_tls12_with_key;
+pub(crate) use trust_anchors::TrustAnchors;
 pub use upstream::health_checks::run_health_checks;
 pub use upstream::span_export::run_span_export;

@@ -9,8 +9,11 @@ use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
-use rustls::{DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use rustls_pki_types::{CertificateDer, UnixTime};
+use tokio_util::sync::CancellationToken;
+
+use crate::proxy::TrustAnchors;
 
 /// Maximum number of CA names sent to a client. With more CAs none are sent, which lets the client try any certificate
 /// (RFC 8446 4.2.4).
@@ -18,73 +21,101 @@ pub(super) const MAX_HINTS: usize = 64;
 
 /// How a listener checks its clients' certificates.
 pub(crate) struct ClientVerifier {
-    checks: Arc<dyn ClientCertVerifier>,
-    mode: ClientValidationMode,
+    checks: Arc<HandshakeVerifier>,
     trust: Arc<[Key]>,
-    roots: Arc<RootCertStore>,
-    algorithms: WebPkiSupportedAlgorithms,
+    /// Cancelled on drop.
+    replaced: CancellationToken,
+}
+
+impl Drop for ClientVerifier {
+    fn drop(&mut self) {
+        self.replaced.cancel();
+    }
 }
 
 impl ClientVerifier {
     /// Builds the verifier from the table's CA bundles. Returns `None` if they contain no usable CA.
     pub(crate) fn new(provider: &Arc<CryptoProvider>, table: &Table, validation: &ClientValidation) -> Option<Self> {
-        let mut roots = RootCertStore::empty();
+        let mut anchors = TrustAnchors::default();
         for key in &validation.trust {
             let Some(bundle) = table.trust_bundle(key) else {
                 tracing::warn!(bundle = %key, "CA bundle not found; client certificates that it issued are rejected");
                 continue;
             };
             for der in &bundle.certificates {
-                if let Err(error) = roots.add(CertificateDer::from(der.as_slice())) {
+                if let Err(error) = anchors.add(der) {
                     tracing::warn!(bundle = %key, %error, "CA bundle contains an unusable certificate");
                 }
             }
         }
-        let (hints, roots) = (roots.len(), Arc::new(roots));
+        let roots = Arc::new(anchors.to_store());
         let mut builder = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(provider));
-        if hints > MAX_HINTS {
+        if roots.len() > MAX_HINTS {
             builder = builder.clear_root_hint_subjects();
         }
-        let checks = builder.build();
-        let checks = checks.inspect_err(|error| tracing::warn!(%error, "cannot verify client certificates")).ok()?;
-        let (trust, algorithms) = (validation.trust.as_slice().into(), provider.signature_verification_algorithms);
-        Some(ClientVerifier { checks, mode: validation.mode, trust, roots, algorithms })
+        let inner = builder.build();
+        let checks = Arc::new(HandshakeVerifier {
+            inner: inner.inspect_err(|error| tracing::warn!(%error, "cannot verify client certificates")).ok()?,
+            is_optional: validation.mode == ClientValidationMode::AllowInsecureFallback,
+            anchors: Arc::new(anchors),
+            algorithms: provider.signature_verification_algorithms,
+        });
+        Some(ClientVerifier { checks, trust: validation.trust.as_slice().into(), replaced: CancellationToken::new() })
     }
 
     /// Returns the certificates among `others` that link a verified `leaf` to a trusted CA, its issuer first.
     pub(crate) fn intermediates(&self, leaf: &CertificateDer<'_>, others: &[CertificateDer<'_>]) -> Vec<Vec<u8>> {
-        let Ok(leaf) = webpki::EndEntityCert::try_from(leaf) else { return Vec::new() };
-        let (now, usage) = (UnixTime::now(), webpki::KeyUsage::client_auth());
-        match leaf.verify_for_usage(self.algorithms.all, &self.roots.roots, others, now, usage, None, None) {
-            Ok(path) => path.intermediate_certificates().map(|one| one.der().to_vec()).collect(),
-            Err(_) => Vec::new(),
-        }
+        self.checks.path(leaf, others, UnixTime::now()).unwrap_or_default()
     }
 
     /// Returns the verifier for the handshake.
     pub(crate) fn verifier(&self) -> Arc<dyn ClientCertVerifier> {
-        match self.mode {
-            ClientValidationMode::AllowValidOnly => Arc::clone(&self.checks),
-            ClientValidationMode::AllowInsecureFallback => Arc::new(OptionalClientVerifier(Arc::clone(&self.checks))),
-        }
+        Arc::<HandshakeVerifier>::clone(&self.checks)
+    }
+
+    pub(crate) fn anchors(&self) -> &Arc<TrustAnchors> {
+        &self.checks.anchors
+    }
+
+    /// Returns a token that is cancelled once neither the listener nor a handshake uses this verifier.
+    pub(crate) fn replaced(&self) -> CancellationToken {
+        // A child has its own lock, which the connection takes each time that it is polled.
+        self.replaced.child_token()
+    }
+
+    /// Whether a chain, leaf first, is valid at `time`.
+    pub(crate) fn accepts(&self, chain: &[CertificateDer<'_>], time: UnixTime) -> bool {
+        chain.split_first().is_some_and(|(leaf, others)| self.checks.path(leaf, others, time).is_some())
     }
 
     /// Returns the client's certificate after the handshake. Returns `None` if the client sent none, or was admitted
     /// with an invalid one.
-    pub(crate) fn verified(&self, chain: Option<&[CertificateDer<'_>]>) -> Option<ClientCertificate> {
-        let (leaf, others) = chain?.split_first()?;
-        if self.mode == ClientValidationMode::AllowInsecureFallback {
-            self.checks.verify_client_cert(leaf, others, UnixTime::now()).ok()?;
-        }
+    pub(crate) fn verified(&self, chain: &[CertificateDer<'_>]) -> Option<ClientCertificate> {
+        let leaf = chain.first().filter(|_| !self.checks.is_optional || self.accepts(chain, UnixTime::now()))?;
         Some(ClientCertificate::read(leaf, Arc::clone(&self.trust)))
     }
 }
 
-/// Requests a certificate, but also admits clients without a valid one.
+/// Extends rustls' verifier with the expiry of CAs, and with optional verification.
 #[derive(Debug)]
-struct OptionalClientVerifier(Arc<dyn ClientCertVerifier>);
+struct HandshakeVerifier {
+    inner: Arc<dyn ClientCertVerifier>,
+    /// Whether clients without a valid certificate are admitted too.
+    is_optional: bool,
+    anchors: Arc<TrustAnchors>,
+    algorithms: WebPkiSupportedAlgorithms,
+}
 
-impl OptionalClientVerifier {
+impl HandshakeVerifier {
+    /// Returns the intermediates on a valid path from `leaf` to an unexpired CA, or `None` if there is no such path.
+    fn path(&self, leaf: &CertificateDer<'_>, others: &[CertificateDer<'_>], now: UnixTime) -> Option<Vec<Vec<u8>>> {
+        let leaf = webpki::EndEntityCert::try_from(leaf).ok()?;
+        let anchors = self.anchors.unexpired(now);
+        let usage = webpki::KeyUsage::client_auth();
+        let path = leaf.verify_for_usage(self.algorithms.all, &anchors, others, now, usage, None, None).ok()?;
+        Some(path.intermediate_certificates().map(|one| one.der().to_vec()).collect())
+    }
+
     /// Enforces the handshake signature for any certificate that parses. Such a certificate may be valid, and a client
     /// without its key could otherwise impersonate its owner.
     fn check_signature(
@@ -92,28 +123,34 @@ impl OptionalClientVerifier {
         certificate: &CertificateDer<'_>,
         checked: Result<HandshakeSignatureValid, Error>,
     ) -> Result<HandshakeSignatureValid, Error> {
-        if ParsedCertificate::try_from(certificate).is_err() {
+        if self.is_optional && ParsedCertificate::try_from(certificate).is_err() {
             return Ok(HandshakeSignatureValid::assertion());
         }
         checked
     }
 }
 
-impl ClientCertVerifier for OptionalClientVerifier {
+impl ClientCertVerifier for HandshakeVerifier {
     fn client_auth_mandatory(&self) -> bool {
-        false
+        !self.is_optional
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.0.root_hint_subjects()
+        self.inner.root_hint_subjects()
     }
 
     fn verify_client_cert(
         &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: UnixTime,
+        leaf: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
+        if !self.is_optional {
+            self.inner.verify_client_cert(leaf, others, now)?;
+            if self.anchors.has_expired(now) && self.path(leaf, others, now).is_none() {
+                return Err(CertificateError::Expired.into());
+            }
+        }
         Ok(ClientCertVerified::assertion())
     }
 
@@ -123,7 +160,7 @@ impl ClientCertVerifier for OptionalClientVerifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.check_signature(certificate, self.0.verify_tls12_signature(message, certificate, signed))
+        self.check_signature(certificate, self.inner.verify_tls12_signature(message, certificate, signed))
     }
 
     fn verify_tls13_signature(
@@ -132,10 +169,10 @@ impl ClientCertVerifier for OptionalClientVerifier {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.check_signature(certificate, self.0.verify_tls13_signature(message, certificate, signed))
+        self.check_signature(certificate, self.inner.verify_tls13_signature(message, certificate, signed))
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
+        self.inner.supported_verify_schemes()
     }
 }

@@ -13,12 +13,13 @@ use meshgate_core::snapshot::{Authorities, BackendTls, Key, SubjectName};
 use meshgate_core::table::Table;
 use meshgate_identity::KeyStore;
 use parking_lot::Mutex;
+use rustls::ClientConfig;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::{CertificateDer, ServerName};
 
 use super::verifier::Verifier;
+use crate::proxy::trust_anchors::TrustAnchors;
 
 /// The TLS client configuration for the pods of one Service port.
 pub struct UpstreamTlsConfig {
@@ -109,19 +110,17 @@ impl UpstreamTls {
         Some(Arc::clone(&all.entry(cache_key).or_insert(CacheEntry { config: secure, used }).config))
     }
 
-    /// The trust roots, or `None` if verification is required and there are none.
-    fn roots(&self, tls: &BackendTls, bundles: &[&[u8]]) -> Option<RootCertStore> {
-        let mut roots = RootCertStore::empty();
+    /// The trust roots, or `None` if verification is required and there are none. Unusable certificates are skipped.
+    fn roots(&self, tls: &BackendTls, bundles: &[&[u8]]) -> Option<TrustAnchors> {
+        let mut roots = TrustAnchors::default();
         match tls.authorities {
             Authorities::Anybody => return Some(roots),
             Authorities::System => {
                 // Read once: the system roots change only with the container image.
                 let system = self.system.get_or_init(|| rustls_native_certs::load_native_certs().certs);
-                roots.add_parsable_certificates(system.iter().cloned());
+                system.iter().for_each(|der| _ = roots.add(der));
             }
-            Authorities::Bundles(_) => {
-                roots.add_parsable_certificates(bundles.iter().map(|der| CertificateDer::from(*der)));
-            }
+            Authorities::Bundles(_) => bundles.iter().for_each(|der| _ = roots.add(der)),
         }
         (!roots.is_empty()).then_some(roots)
     }

@@ -3,17 +3,19 @@
 use meshgate_core::snapshot::SubjectName;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
-use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use rustls::{CertificateError, DigitallySignedStruct, Error, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use webpki::{EndEntityCert, KeyUsage, RawPublicKeyEntity};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
+
+use crate::proxy::trust_anchors::TrustAnchors;
 
 /// Verifies that a pod's certificate is trusted, and that it has one of `names` or, if there are none, the server name.
 #[derive(Debug)]
 pub(super) struct Verifier {
     /// Accepts any certificate unread. Anybody can make one, so its key's signature would prove nothing either.
     pub skip_verification: bool,
-    pub roots: RootCertStore,
+    pub roots: TrustAnchors,
     /// The certificates of the policy's CA bundles. A pod may present one of them as its own.
     pub named: Vec<Vec<u8>>,
     pub names: Vec<SubjectName>,
@@ -99,7 +101,15 @@ impl ServerCertVerifier for Verifier {
         } else {
             let (certificate, usage) = (certificate.map_err(untrusted)?, KeyUsage::server_auth());
             certificate
-                .verify_for_usage(self.algorithms.all, &self.roots.roots, intermediates, now, usage, None, None)
+                .verify_for_usage(
+                    self.algorithms.all,
+                    &self.roots.unexpired(now),
+                    intermediates,
+                    now,
+                    usage,
+                    None,
+                    None,
+                )
                 .map_err(untrusted)?;
             self.has_name(&certificate, server_name)
         };
