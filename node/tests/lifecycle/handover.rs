@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{Read, Write};
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
@@ -350,14 +350,27 @@ fn only_a_successor_is_on_trial() {
 #[test]
 fn the_drain_limit_ends_a_replaced_process() {
     let mesh = Mesh::new(229);
+    // A request cannot move to the new process, and this pod never responds.
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    silent.set_nonblocking(true).unwrap();
+    let service = Service::new("shop", "silent", "HTTPRoute");
+    let slice = service.slice(silent.local_addr().unwrap(), Some(mesh.host));
+    let route = service.route(None) + "  hostnames: [silent.test]\n";
+    manifests::write(mesh.path(), "silent", &manifests::join(&[route, service.manifest(), slice]));
     let mut old = mesh.gateway(mesh.host, "drainSeconds: 1\n");
-    let mut stream = stream_to(mesh.host);
+    let mut clients = Vec::new();
+    let mut at_pod = None;
+    mesh.eventually("a request waits at the pod", || {
+        let mut client = connect(&at(mesh.host, HTTP)).unwrap();
+        client.write_all(b"GET / HTTP/1.1\r\nhost: silent.test\r\n\r\n").unwrap();
+        clients.push(client);
+        at_pod = silent.accept().ok();
+        at_pod.is_some()
+    });
     let _new = mesh.gateway(mesh.host, "");
     old.0.signal(Signal::TERM);
     mesh.eventually("the old process exits", || old.0.exit_status().is_some());
-    // The stream was cut, or has moved to the new process and stays open until the client closes it.
-    let _ = stream.shutdown(Shutdown::Write);
-    assert!(!stream.read(&mut [0]).is_ok_and(|read| read > 0));
+    assert!(mesh.log(mesh.host).contains("requests are still running after 1 s"));
     assert!(mesh.serves(mesh.host));
 }
 
