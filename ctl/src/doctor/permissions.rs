@@ -181,6 +181,8 @@ pub(super) async fn check(cluster: &Cluster, workloads: &Workloads, definitions:
     // kubectl creates the reviews one after the other, so the answers are in the order of the questions.
     let denied = needs.iter().zip(&answers).filter(|(_, answer)| answer["status"]["allowed"] != true);
     let (minor, major): (Vec<&Need>, Vec<&Need>) = denied.map(|(need, _)| need).partition(|it| it.is_for_admission());
+    let (bundles, major): (Vec<&Need>, Vec<&Need>) =
+        major.into_iter().partition(|it| it.resource == ObjectKind::ClusterTrustBundle.plural());
     check
         .passes(format!("the service accounts have all {} permissions that they need", needs.len()))
         .problem(
@@ -195,6 +197,12 @@ pub(super) async fn check(cluster: &Cluster, workloads: &Workloads, definitions:
             "permissions that some admission plugins require are missing",
             describe(&minor),
             "If Gateways get no Service or no endpoints, as on OpenShift, add these to the reconciler's ClusterRole.",
+        )
+        .problem(
+            Status::Warning,
+            "the reconciler cannot read ClusterTrustBundles",
+            describe(&bundles),
+            "Add these permissions to the reconciler's ClusterRole before you refer to a ClusterTrustBundle.",
         )
 }
 

@@ -74,6 +74,18 @@ fn the_permissions_are_those_of_the_manifests() {
 }
 
 #[test]
+fn the_permission_for_trust_bundles_is_optional() {
+    let site = Site::new();
+    site.doctor();
+    let answer = |mut review: Value| {
+        review["status"]["allowed"] = (asked(&review)[4] != "clustertrustbundles").into();
+        review.to_string()
+    };
+    site.write("answers.json", &String::from_iter(reviews(&site).into_iter().map(answer)));
+    assert_eq!(site.doctor().problems(), ["permissions warning"]);
+}
+
+#[test]
 fn a_denied_permission_is_named_for_the_installed_account() {
     let mut site = Site::new();
     site.list("daemonsets")[1]["metadata"]["name"] = "blue-reconciler".into();
