@@ -186,6 +186,9 @@ fn report(waited: &WaitReport, timeout: Duration) -> Vec<Vec<Cell>> {
             line.push(plain(format!("{nodes} after {timeout:?}; missing: {missing}")));
         }
         "not_found" if deleted => line.push(Cell::new("gone: the object does not exist", Tint::Good)),
+        "not_found" if object.is_some_and(|it| it.namespace.is_empty()) => {
+            line.push(Cell::new("not found: the object does not exist", Tint::Bad));
+        }
         "not_found" => line.push(Cell::new("not found: the object does not exist; check the namespace", Tint::Bad)),
         other => line.push(Cell::new(other, Tint::Bad)),
     }

@@ -155,8 +155,8 @@ impl Config {
         let files = Config::compile("files", input, &stand_ins, &present);
         let is_present = |key: &Key| {
             let name = key.name.rsplit('/').next().unwrap_or_default();
-            let holders = [ObjectKind::Secret, ObjectKind::ConfigMap, ObjectKind::ClusterTrustBundle];
-            holders.iter().any(|kind| present.contains(&ObjectRef::new(*kind, &key.namespace, name)))
+            let mut holders = ObjectKind::ALL.iter().filter(|kind| kind.is_referenced_data());
+            holders.any(|kind| present.contains(&ObjectRef::new(*kind, &key.namespace, name)))
         };
         let resources = files.resources.into_iter().map(|(key, own)| {
             let theirs = peer.resources.get(&key).filter(|_| key.kind == Kind::TrustBundle && !is_present(&key));

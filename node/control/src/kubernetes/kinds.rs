@@ -119,7 +119,8 @@ impl WatchedKind {
     /// A request to the API server failed.
     pub(super) async fn version_of(&self, client: &Client, object: &ObjectRef) -> kube::Result<Option<String>> {
         // The name of a signer's ClusterTrustBundle has colons.
-        let is_valid = object.name.split(':').all(is_name);
+        let is_valid = is_name(&object.name)
+            || object.kind == ObjectKind::ClusterTrustBundle && object.name.split(':').all(is_name);
         let Some(resource) = self.served(client).await?.filter(|_| is_valid) else { return Ok(None) };
         let api: Api<Raw> = match &*object.namespace {
             "" => Api::all_with(client.clone(), &resource),

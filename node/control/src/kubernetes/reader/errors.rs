@@ -20,6 +20,8 @@ pub(in crate::kubernetes) fn explain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();
     while let Some(next) = cause {
+        // `kube` follows the API server's message with the debug form of the whole status.
+        text = text.replace(&format!(" ({next:?})"), "");
         let more = next.to_string();
         if !text.contains(&more) {
             text = format!("{text}: {more}");
@@ -27,4 +29,16 @@ pub(in crate::kubernetes) fn explain(error: &dyn std::error::Error) -> String {
         cause = next.source();
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_is_explained_without_its_debug_form() {
+        let status = kube::core::Status::failure("secrets is forbidden", "Forbidden");
+        let text = explain(&watcher::Error::InitialListFailed(kube::Error::Api(Box::new(status))));
+        assert!(text.contains("secrets is forbidden") && !text.contains('{'), "{text}");
+    }
 }
