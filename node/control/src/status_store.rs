@@ -452,7 +452,7 @@ pub fn key_of(object: &ObjectRef) -> Option<Key> {
 /// The object that a resource was made from.
 pub fn object_of(key: &Key) -> Option<ObjectRef> {
     let (kind, _) = COMPILED.iter().find(|(_, compiled)| *compiled == key.kind)?;
-    Some(ObjectRef::new(*kind, &key.namespace, &key.name))
+    Some(ObjectRef::from_key(*kind, key))
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::ObjectKind;
+use crate::snapshot::Key;
 
 /// Identifies an object. Cluster-scoped kinds have an empty namespace.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -22,6 +23,11 @@ impl ObjectRef {
     /// A reference from its parts.
     pub fn new(kind: ObjectKind, namespace: &str, name: &str) -> Self {
         ObjectRef { kind, namespace: namespace.into(), name: name.into() }
+    }
+
+    /// A reference that shares the namespace and name of a resource's key.
+    pub fn from_key(kind: ObjectKind, key: &Key) -> Self {
+        ObjectRef { kind, namespace: Arc::clone(&key.namespace), name: Arc::clone(&key.name) }
     }
 }
 

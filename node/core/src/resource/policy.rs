@@ -108,8 +108,14 @@ impl PolicySettings {
 
     /// A copy of the settings that [`AppliedPolicy`](crate::table::AppliedPolicy) has.
     pub(crate) fn to_applied(&self) -> snapshot::PolicySettings {
-        let PolicySettings { timeouts, retry, compression, response_headers, error_pages, backend, .. } = self.clone();
-        snapshot::PolicySettings { timeouts, retry, compression, response_headers, error_pages, backend }
+        snapshot::PolicySettings {
+            timeouts: self.timeouts,
+            retry: self.retry.clone(),
+            compression: self.compression.clone(),
+            response_headers: self.response_headers.clone(),
+            error_pages: self.error_pages.clone(),
+            backend: self.backend.clone(),
+        }
     }
 }
 

@@ -57,7 +57,11 @@ impl Exposed {
         if self.pods.get(key) == now {
             return;
         }
-        if let Some(before) = self.pods.set(key.clone(), now.cloned()) {
+        let before = self.pods.set(key.clone(), now.cloned());
+        if before.as_ref().map(|pod| &pod.host_addresses) == now.map(|pod| &pod.host_addresses) {
+            return;
+        }
+        if let Some(before) = before {
             self.nodes.remove(key, &before.host_addresses);
         }
         if let Some(now) = now {
@@ -75,6 +79,9 @@ impl Exposed {
         let node_ports = |of: &ServiceExposure| Vec::from_iter(of.node_ports.iter().map(|port| port.number));
         let reserved_ips = |of: &ServiceExposure| Vec::from_iter(of.reserved.iter().map(SocketAddr::ip));
         let before = self.services.set(key.clone(), now.cloned());
+        if before.as_ref().map(|service| &service.exposure) == now.map(|service| &service.exposure) {
+            return;
+        }
         if let Some(exposure) = before.as_ref().and_then(|before| before.exposure.as_ref()) {
             let claim = claim(exposure);
             self.load_balancers.remove(&claim, &exposure.load_balancer_ips);

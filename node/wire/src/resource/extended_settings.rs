@@ -88,7 +88,7 @@ struct ReplacementMessage {
     with: String,
 }
 
-pub(super) fn encode(settings: PolicySettings) -> SettingsMessage {
+pub(super) fn encode(settings: &PolicySettings) -> SettingsMessage {
     let url = |it: UrlChange| UrlMessage {
         regex: it.regex,
         to: it.to,
@@ -103,21 +103,23 @@ pub(super) fn encode(settings: PolicySettings) -> SettingsMessage {
     };
     SettingsMessage {
         request_buffering: settings.request_buffering,
-        session_cookie: settings.session_cookie.map(cookie_attributes::encode),
-        rewrite: settings.rewrite.map(url),
-        redirect: settings.redirect.map(url),
-        request_headers: settings.request_headers.into_iter().map(header).collect(),
-        response_headers: settings.response_templates.into_iter().map(header).collect(),
+        session_cookie: settings.session_cookie.clone().map(cookie_attributes::encode),
+        rewrite: settings.rewrite.clone().map(url),
+        redirect: settings.redirect.clone().map(url),
+        request_headers: settings.request_headers.iter().cloned().map(header).collect(),
+        response_headers: settings.response_templates.iter().cloned().map(header).collect(),
         success_headers: settings
             .success_headers
+            .clone()
             .map(|all| HeadersMessage { headers: all.into_iter().map(header).collect() }),
-        response_body: settings.response_body.map(body),
+        response_body: settings.response_body.clone().map(body),
         max_head_size: settings.max_head_size,
         refuses_trace: settings.refuses_trace,
         has_nginx_cors: settings.has_nginx_cors,
         uses_unverified_tls: settings.uses_unverified_tls,
         hidden_errors: settings
             .hidden_errors
+            .clone()
             .map(|it| ErrorsMessage { codes: it.codes.into_iter().map(u32::from).collect(), intercept: it.intercept }),
     }
 }

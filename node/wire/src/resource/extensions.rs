@@ -159,7 +159,7 @@ fn encode(resource: &Resource) -> ExtensionsMessage {
         }
         Resource::RoutePolicy(policy) => {
             message.needs.extend(&policy.needs);
-            message.settings = unless_empty(extended_settings::encode(policy.settings.clone()));
+            message.settings = unless_empty(extended_settings::encode(&policy.settings));
             message.access = unless_empty(access_rules::encode(&policy.access));
         }
         Resource::AuthorizationPolicy(policy) => {
