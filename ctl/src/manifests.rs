@@ -71,7 +71,11 @@ impl Manifests {
 
 /// All compiled resources, as changes to an empty table.
 pub fn resources(compiler: &Compiler) -> Vec<ResourceChange> {
-    compiler.compiled().iter().map(|(key, resource)| (key.clone(), Some(Arc::new(resource.clone())))).collect()
+    compiler
+        .compiled_resources()
+        .iter()
+        .map(|(key, resource)| (key.clone(), Some(Arc::new(resource.clone()))))
+        .collect()
 }
 
 /// Counts the Ingresses that have the class `name` or no class. The error says which classes there are instead.

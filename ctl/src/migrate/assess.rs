@@ -261,7 +261,7 @@ impl Trial {
 
     /// The compiled rules of an Ingress.
     fn rules(&self, ingress: &ObjectRef) -> &[Rule] {
-        match self.compiler.compiled().get(&Key::new(Kind::Ingress, &ingress.namespace, &ingress.name)) {
+        match self.compiler.compiled_resources().get(&Key::new(Kind::Ingress, &ingress.namespace, &ingress.name)) {
             Some(Resource::Route(route)) => &route.rules,
             _ => &[],
         }

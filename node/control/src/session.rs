@@ -348,7 +348,7 @@ impl LeaderSession<'_> {
         self.private_keys.update_store(&self.config.keys, keys, &resources);
         self.last_good.restore_attachments(&mut resources, self.publisher.snapshot());
         retained_targets.into_iter().for_each(|target| target.bind(&mut resources, self.publisher.snapshot()));
-        let compiled = self.compiler.compiled();
+        let compiled = self.compiler.compiled_resources();
         resources.extend(freed.iter().map(|key| (key.clone(), compiled.get(key).cloned())));
         ready_since::stamp(&mut resources, self.publisher.snapshot(), ready_since::now());
         resources.extend(key_sets);
@@ -480,7 +480,7 @@ impl LeaderSession<'_> {
     /// Deletions for resources that an earlier leader published and that are no longer in the source. Key sets never
     /// are, and go with the last policy that uses them. The record of class defaults always stays.
     fn left_over(&self) -> Vec<PendingChange> {
-        let compiled = self.compiler.compiled();
+        let compiled = self.compiler.compiled_resources();
         let held = |key: &Key| {
             compiled.contains_key(key)
                 || self.last_good.has(key)

@@ -3,8 +3,8 @@
 //! Each Kubernetes object becomes one [`Object`]. The `api` crate applies defaults and validates each field. References
 //! to other objects are still unresolved; [`crate::compile`] resolves them.
 //!
-//! Every type in this module can get further fields or variants. The parts that they are made of are in
-//! [`crate::intent`].
+//! The `#[non_exhaustive]` types in this module can get further fields or variants. The parts that they are made of
+//! are in [`crate::intent`].
 
 mod config_map;
 mod finding;
@@ -24,7 +24,7 @@ pub(crate) mod status;
 pub(crate) use config_map::StreamTarget;
 pub use config_map::{ConfigMap, ControllerSettings};
 pub use finding::Finding;
-pub use gateway::{Gateway, HttpRoute};
+pub use gateway::{Gateway, Route};
 pub use ingress::Ingress;
 pub use kind::ObjectKind;
 pub use name::{Meta, ObjectRef};

@@ -66,12 +66,12 @@ impl Compilation {
 
     /// All resources, sorted by key.
     pub fn resources(&self) -> BTreeMap<&Key, &Resource> {
-        self.compiler.compiled().iter().collect()
+        self.compiler.compiled_resources().iter().collect()
     }
 
     /// A port of a Service that some route uses.
     pub fn port(&self, service: &Key, number: u16) -> Option<&ServicePort> {
-        match self.compiler.compiled().get(service)? {
+        match self.compiler.compiled_resources().get(service)? {
             Resource::Service(service) => service.ports.iter().find(|port| port.port == number),
             _ => None,
         }

@@ -1,7 +1,7 @@
 //! Translates GRPCRoute.
 
 use meshgate_core::intent::HttpRule;
-use meshgate_core::object::HttpRoute;
+use meshgate_core::object::Route;
 use meshgate_core::snapshot::{HttpMatch, PathMatch, RpcMatch, StringMatch, Timeouts};
 
 use super::backend::backends;
@@ -16,7 +16,7 @@ use crate::types::{self, FilterType, GrpcMethodMatch, GrpcRouteMatch, GrpcRouteR
 /// The filters that a GRPCRoute may have.
 const FILTERS: [&str; 4] = ["RequestHeaderModifier", "ResponseHeaderModifier", "RequestMirror", "ExtensionRef"];
 
-pub(super) fn route(route: types::GrpcRoute, check: &mut Checker) -> HttpRoute {
+pub(super) fn route(route: types::GrpcRoute, check: &mut Checker) -> Route {
     let spec = route.spec;
     check_hostnames(&spec.hostnames, check);
     check.count("spec.rules", spec.rules.len(), 0, 16);
@@ -25,7 +25,7 @@ pub(super) fn route(route: types::GrpcRoute, check: &mut Checker) -> HttpRoute {
     let parents = parents(spec.parent_refs, spec.use_default_gateways.as_deref(), check);
     let rules = spec.rules.into_iter().enumerate();
     let rules = rules.map(|(i, item)| rule(&format!("spec.rules[{i}]"), item, check)).collect();
-    let mut route = HttpRoute::default();
+    let mut route = Route::default();
     route.parents = parents;
     route.hostnames = spec.hostnames;
     route.rules = rules;

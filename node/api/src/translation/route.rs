@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use meshgate_core::intent::{self, DEFAULT_GATEWAYS, HttpRule, ParentRef};
-use meshgate_core::object::HttpRoute;
+use meshgate_core::object::Route;
 use meshgate_core::snapshot::{Filter, HttpMatch, PathMatch, PathRewrite, Retry, Timeouts};
 
 use super::backend::backends;
@@ -16,7 +16,7 @@ use super::{code, pattern};
 use crate::types::route_policy::{MAX_STATUS, MIN_ERROR_STATUS};
 use crate::types::{self, GATEWAY_GROUP, HttpRouteRule, HttpTimeouts, ParentReference, RetryPolicy};
 
-pub(super) fn route(route: types::HttpRoute, check: &mut Checker) -> HttpRoute {
+pub(super) fn route(route: types::HttpRoute, check: &mut Checker) -> Route {
     let mut spec = route.spec;
     check_hostnames(&spec.hostnames, check);
     if spec.rules.is_empty() {
@@ -28,7 +28,7 @@ pub(super) fn route(route: types::HttpRoute, check: &mut Checker) -> HttpRoute {
     let parents = parents(spec.parent_refs, spec.use_default_gateways.as_deref(), check);
     let rules = spec.rules.into_iter().enumerate();
     let rules = rules.map(|(i, item)| rule(&format!("spec.rules[{i}]"), item, check)).collect();
-    let mut route = HttpRoute::default();
+    let mut route = Route::default();
     route.parents = parents;
     route.hostnames = spec.hostnames;
     route.rules = rules;

@@ -1,7 +1,7 @@
 //! Translates TLSRoute, TCPRoute and UDPRoute. Each becomes an HTTP route with one rule that matches everything.
 
 use meshgate_core::intent::HttpRule;
-use meshgate_core::object::HttpRoute;
+use meshgate_core::object::Route;
 use meshgate_core::snapshot::Timeouts;
 
 use super::backend_ref;
@@ -12,7 +12,7 @@ use super::{code, pattern};
 use crate::types::{StreamRouteSpec, StreamRule};
 
 /// Translates a TLSRoute. Older versions may omit `hostnames` and then inherit those of their listeners.
-pub(super) fn tls(spec: StreamRouteSpec, alpha2: bool, check: &mut Checker) -> HttpRoute {
+pub(super) fn tls(spec: StreamRouteSpec, alpha2: bool, check: &mut Checker) -> Route {
     check.count("spec.hostnames", spec.hostnames.len(), 0, 1024);
     for (i, host) in spec.hostnames.iter().enumerate() {
         let field = format!("spec.hostnames[{i}]");
@@ -25,14 +25,14 @@ pub(super) fn tls(spec: StreamRouteSpec, alpha2: bool, check: &mut Checker) -> H
 }
 
 /// Translates a TCPRoute or UDPRoute, which receives all traffic of its listeners.
-pub(super) fn plain(mut spec: StreamRouteSpec, alpha2: bool, check: &mut Checker) -> HttpRoute {
+pub(super) fn plain(mut spec: StreamRouteSpec, alpha2: bool, check: &mut Checker) -> Route {
     spec.hostnames.clear();
     route(spec, alpha2, check)
 }
 
 /// Version v1alpha2 allows several rules. They have no matches to tell them apart, so their backends share the traffic
 /// by weight.
-fn route(spec: StreamRouteSpec, alpha2: bool, check: &mut Checker) -> HttpRoute {
+fn route(spec: StreamRouteSpec, alpha2: bool, check: &mut Checker) -> Route {
     check.count("spec.rules", spec.rules.len(), 1, if alpha2 { 16 } else { 1 });
     let parents = parents(spec.parent_refs, spec.use_default_gateways.as_deref(), check);
     let rules = spec.rules.into_iter().enumerate();
@@ -41,7 +41,7 @@ fn route(spec: StreamRouteSpec, alpha2: bool, check: &mut Checker) -> HttpRoute 
         first.backends.extend(more.backends);
         first
     });
-    let mut route = HttpRoute::default();
+    let mut route = Route::default();
     route.parents = parents;
     route.hostnames = spec.hostnames;
     route.rules = merged.into_iter().collect();

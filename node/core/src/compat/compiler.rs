@@ -121,14 +121,15 @@ impl Compiler {
     }
 
     pub fn resources(&self) -> &HashMap<Key, Resource> {
-        let convert = || self.compiled().iter().map(|(key, resource)| (key.clone(), bare(resource))).collect();
+        let convert =
+            || self.compiled_resources().iter().map(|(key, resource)| (key.clone(), bare(resource))).collect();
         self.released.resources.get_or_init(convert)
     }
 
     /// Adds their extensions to resources that this compiler has just returned.
     pub fn with_extensions(&self, resources: impl IntoIterator<Item = (Key, Option<Resource>)>) -> Vec<ExtendedChange> {
         let extended = resources.into_iter().map(|(key, resource)| {
-            let complete = self.compiled().get(&key).map(resource::Resource::to_released);
+            let complete = self.compiled_resources().get(&key).map(resource::Resource::to_released);
             let complete = complete.filter(|complete| complete.extensions().is_some());
             (key, resource.map(|resource| complete.unwrap_or_else(|| resource.into())))
         });

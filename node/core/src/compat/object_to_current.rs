@@ -104,8 +104,8 @@ fn gateway(old: Gateway) -> object::Gateway {
     }
 }
 
-fn route(old: HttpRoute, extensions: ObjectExtensions) -> object::HttpRoute {
-    object::HttpRoute {
+fn route(old: HttpRoute, extensions: ObjectExtensions) -> object::Route {
+    object::Route {
         parents: old.parents,
         hostnames: old.hostnames,
         rules: old.rules,

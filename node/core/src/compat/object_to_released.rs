@@ -49,6 +49,8 @@ impl object::Object {
     }
 }
 
+/// Gateways, routes, Ingresses and GatewayParameters have no needs that would close them. Their conversions name every
+/// field, so that a new restriction cannot be dropped unnoticed.
 fn spec(spec: object::Spec, extensions: &mut ObjectExtensions) -> Option<Spec> {
     Some(match spec {
         object::Spec::GatewayClass(shared) => Spec::GatewayClass(shared),
@@ -91,33 +93,40 @@ fn spec(spec: object::Spec, extensions: &mut ObjectExtensions) -> Option<Spec> {
 }
 
 fn gateway(new: object::Gateway) -> Gateway {
+    let object::Gateway {
+        class,
+        listeners,
+        frontend,
+        allowed_listeners,
+        client_certificate,
+        parameters,
+        is_default,
+        addresses,
+        infrastructure,
+    } = new;
     Gateway {
-        class: new.class,
-        listeners: new.listeners,
-        frontend: new.frontend,
-        allowed_listeners: new.allowed_listeners,
-        client_certificate: new.client_certificate,
-        parameters: new.parameters,
-        is_default: new.is_default,
-        addresses: new.addresses,
-        infrastructure: new.infrastructure,
+        class,
+        listeners,
+        frontend,
+        allowed_listeners,
+        client_certificate,
+        parameters,
+        is_default,
+        addresses,
+        infrastructure,
     }
 }
 
-fn route(new: object::HttpRoute, extensions: &mut ObjectExtensions) -> HttpRoute {
-    extensions.is_stand_in = new.is_stand_in;
-    HttpRoute { parents: new.parents, hostnames: new.hostnames, rules: new.rules }
+fn route(new: object::Route, extensions: &mut ObjectExtensions) -> HttpRoute {
+    let object::Route { is_stand_in, parents, hostnames, rules } = new;
+    extensions.is_stand_in = is_stand_in;
+    HttpRoute { parents, hostnames, rules }
 }
 
 fn ingress(new: object::Ingress, extensions: &mut ObjectExtensions) -> Ingress {
-    extensions.ingress = new.behavior;
-    Ingress {
-        class: new.class,
-        default_backend: new.default_backend,
-        paths: new.paths,
-        tls: new.tls,
-        options: new.options,
-    }
+    let object::Ingress { behavior, class, default_backend, paths, tls, options } = new;
+    extensions.ingress = behavior;
+    Ingress { class, default_backend, paths, tls, options }
 }
 
 fn service(new: object::Service, extensions: &mut ObjectExtensions) -> Service {
@@ -178,11 +187,23 @@ fn config_map(map: object::ConfigMap) -> ConfigMap {
 }
 
 pub(super) fn parameters(new: object::GatewayParameters, extensions: &mut ObjectExtensions) -> GatewayParameters {
-    let ingress = new.ingress;
-    extensions.trusted_hops = new.trusted_hops;
-    extensions.log_fields = new.log_fields;
-    extensions.node_selector = new.node_selector;
-    extensions.network_identity = new.network_identity;
+    let object::GatewayParameters {
+        ingress,
+        trusted_hops,
+        log_fields,
+        node_selector,
+        network_identity,
+        service,
+        parameters,
+        full_header_match,
+        external,
+        default_policy,
+        is_placeholder,
+    } = new;
+    extensions.trusted_hops = trusted_hops;
+    extensions.log_fields = log_fields;
+    extensions.node_selector = node_selector;
+    extensions.network_identity = network_identity;
     extensions.is_tls_offloaded = ingress.is_tls_offloaded;
     extensions.moved_hosts = ingress.moved_hosts;
     let ingress = IngressParameters {
@@ -194,15 +215,7 @@ pub(super) fn parameters(new: object::GatewayParameters, extensions: &mut Object
         auth_services: ingress.auth_services.iter().filter_map(object::ObjectRef::to_released).collect(),
         terminates_all: ingress.terminates_all,
     };
-    GatewayParameters {
-        service: new.service,
-        parameters: new.parameters,
-        full_header_match: new.full_header_match,
-        external: new.external,
-        default_policy: new.default_policy,
-        is_placeholder: new.is_placeholder,
-        ingress,
-    }
+    GatewayParameters { service, parameters, full_header_match, external, default_policy, is_placeholder, ingress }
 }
 
 fn route_policy(new: object::RoutePolicy, extensions: &mut ObjectExtensions) -> RoutePolicy {

@@ -45,10 +45,10 @@ impl Gateway {
     }
 }
 
-/// An HTTPRoute as declared.
+/// A route of any kind, as declared.
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
-pub struct HttpRoute {
+pub struct Route {
     /// `spec.parentRefs`.
     pub parents: Vec<ParentRef>,
     /// `spec.hostnames`, lower case. If empty, the route inherits the listener's hostname.

@@ -72,7 +72,7 @@ impl RoutePolicy {
         urls.chain(self.oidc.iter().map(|oidc| &oidc.issuer))
     }
 
-    /// The Secrets and ConfigMaps that it names.
+    /// The Secrets and CA bundles that it names.
     pub(super) fn references(&self) -> impl Iterator<Item = ObjectReference> {
         let passwords = self.basic_auth.iter().map(|auth| &auth.secret);
         let keys = self.api_keys.iter().flat_map(|keys| &keys.secrets);

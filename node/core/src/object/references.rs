@@ -1,6 +1,6 @@
 //! Lists the objects that an object refers to by name.
 
-use super::{HttpRoute, Object, ObjectKind, ObjectRef, Spec};
+use super::{Object, ObjectKind, ObjectRef, Route, Spec};
 use crate::intent::{BackendRef, Filter, Listener, ObjectReference, ServiceHost};
 
 /// The kinds whose references are tracked, because they can be created, changed and deleted independently.
@@ -100,7 +100,7 @@ fn listener_backends(listeners: &[Listener]) -> impl Iterator<Item = &BackendRef
 }
 
 /// Returns all backends of a route, including those of filters.
-fn backends(route: &HttpRoute) -> Vec<&BackendRef> {
+fn backends(route: &Route) -> Vec<&BackendRef> {
     let mut all = Vec::new();
     for rule in &route.rules {
         let filters = rule.backends.iter().flat_map(|backend| &backend.filters).chain(&rule.filters);

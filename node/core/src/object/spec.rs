@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{
-    AuthorizationPolicy, ConfigMap, Gateway, GatewayParameters, HttpRoute, Ingress, Meta, ObjectRef, Pod, RoutePolicy,
+    AuthorizationPolicy, ConfigMap, Gateway, GatewayParameters, Ingress, Meta, ObjectRef, Pod, Route, RoutePolicy,
     Service,
 };
 use crate::intent::{
@@ -44,19 +44,19 @@ pub enum Spec {
     /// A Gateway.
     Gateway(Gateway),
     /// An HTTPRoute.
-    HttpRoute(HttpRoute),
+    HttpRoute(Route),
     /// A GRPCRoute, represented as an HTTPRoute that matches the paths of gRPC calls.
-    GrpcRoute(HttpRoute),
+    GrpcRoute(Route),
     /// A BackendTLSPolicy.
     BackendTlsPolicy(BackendTlsPolicy),
     /// A ListenerSet.
     ListenerSet(ListenerSet),
     /// A TLSRoute, represented as an HTTPRoute with one rule that matches everything.
-    TlsRoute(HttpRoute),
+    TlsRoute(Route),
     /// A TCPRoute, represented as an HTTPRoute without hostnames.
-    TcpRoute(HttpRoute),
+    TcpRoute(Route),
     /// A UDPRoute, represented as an HTTPRoute without hostnames.
-    UdpRoute(HttpRoute),
+    UdpRoute(Route),
     /// A ReferenceGrant.
     ReferenceGrant(ReferenceGrant),
     /// An IngressClass.
@@ -101,7 +101,7 @@ pub enum Spec {
 
 impl Spec {
     /// The spec of a route of any kind.
-    pub fn as_route(&self) -> Option<&HttpRoute> {
+    pub fn as_route(&self) -> Option<&Route> {
         match self {
             Spec::HttpRoute(route)
             | Spec::GrpcRoute(route)

@@ -152,7 +152,10 @@ impl AuthorizationRules {
 
     /// The same rules in the released form, if that can have them.
     pub fn released(&self) -> Option<Vec<AuthorizationRule>> {
-        if self.denies { None } else { self.rules.iter().map(TrafficRule::released).collect() }
+        if self.denies || !self.further_gateways.is_empty() {
+            return None;
+        }
+        self.rules.iter().map(TrafficRule::released).collect()
     }
 
     /// The rules that match a connection, apart from their conditions on requests.

@@ -21,7 +21,7 @@ proptest! {
         }
         let mut world = World::of([]);
         world.apply(changes);
-        for resource in world.compiler.compiled().values() {
+        for resource in world.compiler.compiled_resources().values() {
             prop_assert_eq!(&resource.to_released().to_current(), resource);
         }
         for status in world.last.statuses.iter().filter_map(|(_, status)| status.as_deref()) {

@@ -110,7 +110,7 @@ proptest! {
             let allocations: Allocations = world.compiler.allocations().clone();
             let mut scratch = World::with(allocations, Vec::new());
             scratch.apply_all(objects.clone().into_iter().collect(), refusals.clone().into_iter().collect());
-            prop_assert_eq!(scratch.compiler.compiled(), world.compiler.compiled());
+            prop_assert_eq!(scratch.compiler.compiled_resources(), world.compiler.compiled_resources());
             prop_assert_eq!(scratch.compiler.allocations(), world.compiler.allocations());
             prop_assert_eq!(&scratch.findings, &world.findings);
             prop_assert_eq!(&scratch.statuses, &world.statuses);

@@ -10,7 +10,7 @@ use crate::compile::matching::hosts::HostSets;
 use crate::compile::objects::store::Objects;
 use crate::compile::route::parents;
 use crate::intent::{DEFAULT_GATEWAYS, ParentRef};
-use crate::object::{Finding, HttpRoute, Object, ObjectKind, ObjectRef};
+use crate::object::{Finding, Object, ObjectKind, ObjectRef, Route};
 use crate::snapshot::HostPattern;
 
 /// The `sectionName` and `port` of a parent reference.
@@ -39,7 +39,7 @@ fn parent_of(route: &ObjectRef, reference: &ParentRef) -> Option<ObjectRef> {
 }
 
 /// Returns the entries of a route in the index.
-fn entries(name: &ObjectRef, route: Option<&HttpRoute>) -> Vec<(ObjectRef, Selector, HostPattern)> {
+fn entries(name: &ObjectRef, route: Option<&Route>) -> Vec<(ObjectRef, Selector, HostPattern)> {
     let Some(route) = route else { return Vec::new() };
     let named = route.hostnames.iter().map(|host| HostPattern::of_gateway(host));
     let hosts: Vec<HostPattern> = named.chain(route.hostnames.is_empty().then_some(HostPattern::Any)).collect();

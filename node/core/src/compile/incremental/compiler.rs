@@ -257,7 +257,7 @@ impl Compiler {
     }
 
     /// Returns all compiled resources.
-    pub fn compiled(&self) -> &HashMap<Key, Resource> {
+    pub fn compiled_resources(&self) -> &HashMap<Key, Resource> {
         &self.resources
     }
 

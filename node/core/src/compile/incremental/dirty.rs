@@ -294,7 +294,7 @@ fn same_shape(old: Option<&Object>, new: Option<&Object>) -> bool {
     }
 }
 
-/// Returns whether both versions of a Secret or ConfigMap satisfy the same references, so that only the content
+/// Returns whether both versions of a Secret or CA bundle satisfy the same references, so that only the content
 /// differs.
 fn same_use(old: Option<&Object>, new: Option<&Object>) -> bool {
     match (old.map(|object| &object.spec), new.map(|object| &object.spec)) {

@@ -17,7 +17,7 @@ use crate::compile::objects::attached::PolicyEffect;
 use crate::compile::world::World;
 use crate::compile::{Condition, ParentStatus, codes};
 use crate::intent::{DEFAULT_GATEWAYS, ParentRef};
-use crate::object::{Finding, HttpRoute, Meta, ObjectKind, ObjectRef, ObjectStatus};
+use crate::object::{self, Finding, Meta, ObjectKind, ObjectRef, ObjectStatus};
 use crate::resource::{Resource, Route};
 use crate::snapshot::{Attachment, HostPattern, Key, Kind, Rule, StringMatch, feature};
 
@@ -63,7 +63,7 @@ pub(crate) fn compile(
     world: &World,
     regexes: &mut RegexValidator,
     meta: &Meta,
-    route: &HttpRoute,
+    route: &object::Route,
 ) -> (Option<Resource>, RouteOutput) {
     let mut unit = RouteOutput::default();
     let parents = unit.parents(world, meta, route);
@@ -165,7 +165,7 @@ fn conditions(
 }
 
 /// Returns a route's parents with their indexes in `spec.parentRefs`. Default Gateways are expanded to references.
-fn references<'a>(world: &World, route: &'a HttpRoute) -> Vec<(usize, Cow<'a, ParentRef>)> {
+fn references<'a>(world: &World, route: &'a object::Route) -> Vec<(usize, Cow<'a, ParentRef>)> {
     let mut all = Vec::with_capacity(route.parents.len());
     for (index, reference) in route.parents.iter().enumerate() {
         if reference.name == DEFAULT_GATEWAYS {
@@ -203,7 +203,7 @@ impl ParentResults {
 }
 
 impl RouteOutput {
-    fn parents(&mut self, world: &World, meta: &Meta, route: &HttpRoute) -> ParentResults {
+    fn parents(&mut self, world: &World, meta: &Meta, route: &object::Route) -> ParentResults {
         let hosts: Vec<HostPattern> = route.hostnames.iter().map(|name| HostPattern::of_gateway(name)).collect();
         let mut parents = ParentResults::default();
         let references = references(world, route);
@@ -276,7 +276,7 @@ impl RouteOutput {
 
     /// Returns whether the route's header regexes must match whole values. All parents share the compiled rules, so
     /// the stricter setting wins.
-    fn matches_full_headers(&mut self, world: &World, meta: &Meta, route: &HttpRoute, to: &[Attachment]) -> bool {
+    fn matches_full_headers(&mut self, world: &World, meta: &Meta, route: &object::Route, to: &[Attachment]) -> bool {
         let is_full = |attachment: &&Attachment| world.gateways.matches_full_headers(&attachment.gateway);
         let Some(full) = to.iter().find(is_full) else { return false };
         let mut headers = route.rules.iter().flat_map(|rule| &rule.matches).flat_map(|one| &one.headers);

@@ -6,7 +6,7 @@ use std::fmt::Display;
 
 use super::Compiler;
 use crate::intent::{BackendRef, DEFAULT_GATEWAYS, ParentRef, PortRef, XBackendDestination};
-use crate::object::{HttpRoute, Object, ObjectKind, ObjectRef, Spec};
+use crate::object::{Object, ObjectKind, ObjectRef, Route, Spec};
 
 /// One fact about an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -137,7 +137,7 @@ impl Details {
         }
     }
 
-    fn add_route(&mut self, route: &HttpRoute, namespace: &str) {
+    fn add_route(&mut self, route: &Route, namespace: &str) {
         self.add("Parent", route.parents.iter().map(|it| parent(it, namespace)));
         self.add("Hostname", &route.hostnames);
         for (index, rule) in route.rules.iter().enumerate() {
