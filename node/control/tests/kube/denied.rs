@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use meshgate_control::source::Source;
 use meshgate_core::intent::{ObjectKind, ObjectRef};
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -58,15 +59,32 @@ async fn a_secret_that_is_denied_stays_as_it_was() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 #[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
-async fn nothing_is_captured_before_policies_are_known() {
+async fn nothing_is_published_before_network_policies_are_known() {
     let server = Server::get();
     let _alone = UP.write().await;
-    let objects = server.namespace("early").await;
+    let objects = server.namespace("unknown-policies").await;
     let verbs = ["get", "list", "watch"];
     let groups = ["", "gateway.networking.k8s.io", "discovery.k8s.io", "meshgate.dev"];
     let without_policies =
         json!([rule(&groups, &["*"], &verbs), rule(&["networking.k8s.io"], &["ingresses", "ingressclasses"], &verbs)]);
     objects.let_reader(without_policies).await;
+    sleep(SEEN).await;
+    let watching = watching(&server.config_of_reader()).await;
+    let mut opened = watching.source.open();
+    let result = (0..60).find_map(|_| opened.first(SEEN).transpose());
+    assert!(matches!(result, Some(Err(error)) if error.to_string().contains("NetworkPolicy can't be read")));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
+async fn nothing_is_captured_before_pods_are_known() {
+    let server = Server::get();
+    let _alone = UP.write().await;
+    let objects = server.namespace("early").await;
+    let verbs = ["get", "list", "watch"];
+    let groups = ["networking.k8s.io", "gateway.networking.k8s.io", "discovery.k8s.io", "meshgate.dev"];
+    let without_pods = ["services", "namespaces", "secrets", "configmaps", "nodes"];
+    objects.let_reader(json!([rule(&groups, &["*"], &verbs), rule(&[""], &without_pods, &verbs)])).await;
     objects.create("services", "cart", json!({"spec": {"ports": [{"port": 80}]}})).await;
     sleep(SEEN).await;
     let watching = watching(&server.config_of_reader()).await;
