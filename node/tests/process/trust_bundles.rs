@@ -3,6 +3,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use meshgate_core::object::ObjectKind;
 use meshgate_testkit::manifests::{self, gateway_class};
@@ -20,6 +21,8 @@ use crate::support::{connect, exchange, get};
 /// The name of a signer's bundle.
 const NAME: &str = "example.com:internal:2027";
 
+const DAY: Duration = Duration::from_secs(86_400);
+
 /// A CA, and the one certificate for `a.test` that it has issued.
 struct Authority {
     root: rcgen::Certificate,
@@ -29,13 +32,13 @@ struct Authority {
 
 impl Authority {
     fn new(name: &str) -> Authority {
-        Authority::valid_until(name, 4000)
+        Authority::valid_until(name, SystemTime::now() + DAY)
     }
 
-    /// Only the CA's own certificate expires in `year`.
-    fn valid_until(name: &str, year: i32) -> Authority {
+    /// Only the CA's own certificate expires at `end`.
+    fn valid_until(name: &str, end: SystemTime) -> Authority {
         let mut parameters = CertificateParams::default();
-        parameters.not_after = rcgen::date_time_ymd(year, 1, 1);
+        parameters.not_after = end.into();
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         parameters.distinguished_name.push(rcgen::DnType::CommonName, name);
         let root_key = KeyPair::generate().unwrap();
@@ -45,7 +48,7 @@ impl Authority {
         Authority { root, leaf: leaf.signed_by(&key, &Issuer::new(parameters, root_key)).unwrap(), key }
     }
 
-    /// Starts a pod that presents the certificate, and responds with 200.
+    /// Starts a pod that presents the certificate, and responds with 200. The path `/close` ends its connection.
     fn pod(&self, address: &str) -> SocketAddr {
         let tls = ServerConfig::builder_with_provider(default_provider().into())
             .with_safe_default_protocol_versions()
@@ -60,8 +63,15 @@ impl Authority {
             for stream in listener.incoming().flatten() {
                 let mut stream = BufReader::new(StreamOwned::new(ServerConnection::new(tls.clone()).unwrap(), stream));
                 std::thread::spawn(move || {
-                    while (&mut stream).lines().map_while(Result::ok).any(|line| line.is_empty()) {
-                        let _ = stream.get_mut().write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n");
+                    loop {
+                        let head = Vec::from_iter(
+                            (&mut stream).lines().map_while(Result::ok).take_while(|line| !line.is_empty()),
+                        );
+                        let Some(request) = head.first() else { break };
+                        let connection = if request.contains("/close") { "close" } else { "keep-alive" };
+                        let response =
+                            format!("HTTP/1.1 200 OK\r\nconnection: {connection}\r\ncontent-length: 0\r\n\r\n");
+                        let _ = stream.get_mut().write_all(response.as_bytes());
                     }
                 });
             }
@@ -152,15 +162,20 @@ fn a_cluster_trust_bundle_verifies_backends() {
 }
 
 #[test]
-fn an_expired_ca_verifies_no_backend() {
+fn an_expired_ca_verifies_no_backend_even_by_a_resumed_session() {
     let folder = tempfile::tempdir().unwrap();
-    let expired = Authority::valid_until("expired", 2020);
+    let end = SystemTime::now() + Duration::from_secs(10);
+    let expired = Authority::valid_until("expired", end);
     let policy = manifest("BackendTLSPolicy", "http", &format!("spec: {}", policy()));
     let bundle = format!("{}\n", bundle("v1", &expired.root.pem()));
     declare(folder.path(), "", &[route("HTTPRoute", "http", expired.pod("127.106.0.9")), policy, bundle]);
     let peer = Peer::start(folder.path(), 106, &[], "");
-    wait_for_status(&peer, &peer.at(HTTP), 503);
-    wait_for_log(&peer, "the pod's certificate is not trusted");
+    let gives = |expected| get(&peer.at(HTTP), "/close").is_some_and(|(status, _)| status == expected);
+    peer.eventually("the pod has issued a session ticket", || gives(200) || SystemTime::now() > end);
+    peer.eventually("the pod is no longer trusted", || gives(503));
+    wait_for_log(&peer, "a trusted CA has expired");
+    drop(peer);
+    let peer = Peer::start(folder.path(), 106, &[], "");
     wait_for_log(&peer, "every CA certificate has expired");
 }
 
@@ -206,7 +221,7 @@ fn a_cluster_trust_bundle_verifies_clients() {
     let mut ours_is_served = open(&ours);
     let mut other_is_served = open(&other);
     assert!(ours_is_served() && other_is_served());
-    let expired = Authority::valid_until("expired", 2020);
+    let expired = Authority::valid_until("expired", SystemTime::now() - DAY);
     trust(&[&other, &expired]);
     wait_for("only the other client is admitted", [false, true]);
     peer.eventually("the connection of the removed CA's client is closed", || !ours_is_served());

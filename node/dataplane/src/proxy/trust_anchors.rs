@@ -1,6 +1,7 @@
-//! Trusted CAs with their expiry times, which rustls and webpki ignore.
+//! Trusted CAs with their validity periods, which rustls and webpki ignore.
 
 use std::borrow::Cow;
+use std::ops::RangeInclusive;
 
 use rustls::RootCertStore;
 use rustls_pki_types::{CertificateDer, TrustAnchor, UnixTime};
@@ -11,8 +12,8 @@ use super::client_chain::parse;
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct TrustAnchors {
     anchors: Vec<TrustAnchor<'static>>,
-    /// The last Unix second in which each anchor is valid.
-    not_after: Vec<u64>,
+    /// The Unix seconds in which each anchor is valid.
+    periods: Vec<RangeInclusive<u64>>,
 }
 
 impl TrustAnchors {
@@ -21,9 +22,12 @@ impl TrustAnchors {
     /// # Errors
     /// The certificate cannot be parsed.
     pub(crate) fn add(&mut self, der: &[u8]) -> Result<(), webpki::Error> {
-        let not_after = parse(der).ok_or(webpki::Error::BadDer)?.validity().not_after.timestamp();
+        let certificate = parse(der).ok_or(webpki::Error::BadDer)?;
+        let validity = certificate.validity();
+        let [first, last] =
+            [validity.not_before, validity.not_after].map(|time| u64::try_from(time.timestamp()).unwrap_or(0));
         self.anchors.push(webpki::anchor_from_trusted_cert(&CertificateDer::from(der))?.to_owned());
-        self.not_after.push(not_after.try_into().unwrap_or(0));
+        self.periods.push(first..=last);
         Ok(())
     }
 
@@ -36,17 +40,22 @@ impl TrustAnchors {
         RootCertStore { roots: self.anchors.clone() }
     }
 
-    /// Whether any CA has expired.
-    pub(crate) fn has_expired(&self, now: UnixTime) -> bool {
-        self.not_after.iter().any(|&not_after| not_after < now.as_secs())
+    /// Whether every CA is within its validity period.
+    pub(crate) fn are_all_valid(&self, now: UnixTime) -> bool {
+        self.periods.iter().all(|period| period.contains(&now.as_secs()))
     }
 
-    /// The CAs that have not expired.
-    pub(crate) fn unexpired(&self, now: UnixTime) -> Cow<'_, [TrustAnchor<'static>]> {
-        if !self.has_expired(now) {
+    /// The last Unix second before another CA expires.
+    pub(crate) fn next_expiry(&self, now: UnixTime) -> u64 {
+        self.periods.iter().map(|period| *period.end()).filter(|&end| end >= now.as_secs()).min().unwrap_or(u64::MAX)
+    }
+
+    /// The CAs that are within their validity period.
+    pub(crate) fn valid(&self, now: UnixTime) -> Cow<'_, [TrustAnchor<'static>]> {
+        if self.are_all_valid(now) {
             return Cow::Borrowed(&self.anchors);
         }
-        let dated = self.anchors.iter().zip(&self.not_after);
-        dated.filter(|&(_, &not_after)| not_after >= now.as_secs()).map(|(anchor, _)| anchor.clone()).collect()
+        let dated = self.anchors.iter().zip(&self.periods);
+        dated.filter(|(_, period)| period.contains(&now.as_secs())).map(|(anchor, _)| anchor.clone()).collect()
     }
 }

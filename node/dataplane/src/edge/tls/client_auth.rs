@@ -96,7 +96,7 @@ impl ClientVerifier {
     }
 }
 
-/// Extends rustls' verifier with the expiry of CAs, and with optional verification.
+/// Extends rustls' verifier with the validity periods of CAs, and with optional verification.
 #[derive(Debug)]
 struct HandshakeVerifier {
     inner: Arc<dyn ClientCertVerifier>,
@@ -107,10 +107,10 @@ struct HandshakeVerifier {
 }
 
 impl HandshakeVerifier {
-    /// Returns the intermediates on a valid path from `leaf` to an unexpired CA, or `None` if there is no such path.
+    /// Returns the intermediates on a path from `leaf` to a valid CA, or `None` if there is no such path.
     fn path(&self, leaf: &CertificateDer<'_>, others: &[CertificateDer<'_>], now: UnixTime) -> Option<Vec<Vec<u8>>> {
         let leaf = webpki::EndEntityCert::try_from(leaf).ok()?;
-        let anchors = self.anchors.unexpired(now);
+        let anchors = self.anchors.valid(now);
         let usage = webpki::KeyUsage::client_auth();
         let path = leaf.verify_for_usage(self.algorithms.all, &anchors, others, now, usage, None, None).ok()?;
         Some(path.intermediate_certificates().map(|one| one.der().to_vec()).collect())
@@ -147,7 +147,7 @@ impl ClientCertVerifier for HandshakeVerifier {
     ) -> Result<ClientCertVerified, Error> {
         if !self.is_optional {
             self.inner.verify_client_cert(leaf, others, now)?;
-            if self.anchors.has_expired(now) && self.path(leaf, others, now).is_none() {
+            if !self.anchors.are_all_valid(now) && self.path(leaf, others, now).is_none() {
                 return Err(CertificateError::Expired.into());
             }
         }

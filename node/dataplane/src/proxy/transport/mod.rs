@@ -8,6 +8,7 @@ pub mod pool;
 pub(crate) mod proxy_protocol;
 pub(crate) mod socket;
 pub(crate) mod tls;
+mod tls_sessions;
 pub(crate) mod tunnel;
 mod udp_ends;
 pub(crate) mod upgrade;

@@ -14,10 +14,12 @@ use meshgate_core::table::Table;
 use meshgate_identity::KeyStore;
 use parking_lot::Mutex;
 use rustls::ClientConfig;
+use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls_pki_types::{CertificateDer, ServerName};
+use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
+use super::tls_sessions::ExpiringSessions;
 use super::verifier::Verifier;
 use crate::proxy::trust_anchors::TrustAnchors;
 
@@ -132,16 +134,18 @@ impl UpstreamTls {
         let name = ServerName::try_from(hostname.to_owned())
             .inspect_err(|error| tracing::warn!(hostname = tls.hostname, %error, "invalid hostname for backend TLS"))
             .ok()?;
+        let sessions = ExpiringSessions::new(verifier.roots.next_expiry(UnixTime::now()));
         let builder = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_safe_default_protocol_versions()
             .inspect_err(|error| tracing::error!(%error, "cannot configure backend TLS"))
             .ok()?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
-        let bytes = match client {
+        let mut bytes = match client {
             Some(certified) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified))),
             None => builder.with_no_client_auth(),
         };
+        bytes.resumption = Resumption::store(Arc::new(sessions));
         let (mut http1, mut http2) = (bytes.clone(), bytes.clone());
         http1.alpn_protocols = vec![b"http/1.1".to_vec()];
         http2.alpn_protocols = vec![b"h2".to_vec()];

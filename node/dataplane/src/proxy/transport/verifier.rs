@@ -92,7 +92,11 @@ impl ServerCertVerifier for Verifier {
         if self.skip_verification {
             return Ok(ServerCertVerified::assertion());
         }
-        let untrusted = |error| Error::General(format!("the pod's certificate is not trusted: {error}"));
+        let untrusted = |error| {
+            let may_be_outdated = error == webpki::Error::UnknownIssuer && !self.roots.are_all_valid(now);
+            let hint = if may_be_outdated { "; a trusted CA has expired or is not valid yet" } else { "" };
+            Error::General(format!("the pod's certificate is not trusted: {error}{hint}"))
+        };
         let certificate = EndEntityCert::try_from(end_entity);
         let has_name = if let Some(named) = self.as_named(end_entity) {
             check_use(&named, now)?;
@@ -101,15 +105,7 @@ impl ServerCertVerifier for Verifier {
         } else {
             let (certificate, usage) = (certificate.map_err(untrusted)?, KeyUsage::server_auth());
             certificate
-                .verify_for_usage(
-                    self.algorithms.all,
-                    &self.roots.unexpired(now),
-                    intermediates,
-                    now,
-                    usage,
-                    None,
-                    None,
-                )
+                .verify_for_usage(self.algorithms.all, &self.roots.valid(now), intermediates, now, usage, None, None)
                 .map_err(untrusted)?;
             self.has_name(&certificate, server_name)
         };
