@@ -74,47 +74,73 @@ fn with_extensions(world: &World) -> BTreeMap<Key, ExtendedResource> {
     world.compiler.with_extensions(all).into_iter().filter_map(|(key, resource)| Some((key, resource?))).collect()
 }
 
+fn compare_with_fresh_start(steps: Vec<(Vec<ObjectChange>, Vec<RejectionChange>)>) -> Result<(), TestCaseError> {
+    let mut world = World::of([]);
+    let (mut objects, mut refusals) = (BTreeMap::new(), BTreeMap::new());
+    let mut replayed = BTreeMap::new();
+    for (step, refused) in std::iter::once((base(), Vec::new())).chain(steps) {
+        objects.extend(step.iter().cloned());
+        refusals.extend(refused.iter().cloned());
+        world.apply_all(step, refused);
+        for (key, resource) in world.compiler.with_extensions(world.last.resources.clone()) {
+            let before = match resource.clone() {
+                Some(resource) => replayed.insert(key.clone(), resource),
+                None => replayed.remove(&key),
+            };
+            prop_assert_ne!(before, resource, "{} is no change", key);
+        }
+        prop_assert_eq!(&replayed, &with_extensions(&world));
+
+        let allocations: Allocations = world.compiler.allocations().clone();
+        let mut scratch = World::with(allocations, Vec::new());
+        scratch.apply_all(objects.clone().into_iter().collect(), refusals.clone().into_iter().collect());
+        prop_assert_eq!(scratch.compiler.compiled_resources(), world.compiler.compiled_resources());
+        prop_assert_eq!(scratch.compiler.allocations(), world.compiler.allocations());
+        prop_assert_eq!(&scratch.findings, &world.findings);
+        prop_assert_eq!(&scratch.statuses, &world.statuses);
+    }
+    Ok(())
+}
+
 proptest! {
-    // As many as usual for each of the eight kinds of steps.
-    #![proptest_config(ProptestConfig::with_cases(8 * ProptestConfig::default().cases))]
+    #[test]
+    fn edits_of_any_kind_equal_a_fresh_start(steps in steps(0..KINDS)) {
+        compare_with_fresh_start(steps)?;
+    }
 
     #[test]
-    fn steps_lead_where_a_start_from_scratch_leads(
-        steps in prop_oneof![
-            steps(0..KINDS),
-            steps(prop::sample::select(OF_INGRESSES)),
-            steps(prop::sample::select(OF_GATEWAYS)),
-            steps(prop::sample::select(OF_CLASSES)),
-            steps(prop::sample::select(OF_ROUTE_POLICIES)),
-            steps(prop::sample::select(OF_INGRESS_POLICIES)),
-            steps(prop::sample::select(OF_EXPERIMENTAL)),
-            steps(prop::sample::select(OF_SERVICES)),
-        ]
-    ) {
-        let mut world = World::of([]);
-        let (mut objects, mut refusals) = (BTreeMap::new(), BTreeMap::new());
-        let mut replayed = BTreeMap::new();
-        for (step, refused) in std::iter::once((base(), Vec::new())).chain(steps) {
-            objects.extend(step.iter().cloned());
-            refusals.extend(refused.iter().cloned());
-            world.apply_all(step, refused);
-            for (key, resource) in world.compiler.with_extensions(world.last.resources.clone()) {
-                let before = match resource.clone() {
-                    Some(resource) => replayed.insert(key.clone(), resource),
-                    None => replayed.remove(&key),
-                };
-                prop_assert_ne!(before, resource, "{} is no change", key);
-            }
-            prop_assert_eq!(&replayed, &with_extensions(&world));
+    fn edits_of_ingresses_equal_a_fresh_start(steps in steps(prop::sample::select(OF_INGRESSES))) {
+        compare_with_fresh_start(steps)?;
+    }
 
-            let allocations: Allocations = world.compiler.allocations().clone();
-            let mut scratch = World::with(allocations, Vec::new());
-            scratch.apply_all(objects.clone().into_iter().collect(), refusals.clone().into_iter().collect());
-            prop_assert_eq!(scratch.compiler.compiled_resources(), world.compiler.compiled_resources());
-            prop_assert_eq!(scratch.compiler.allocations(), world.compiler.allocations());
-            prop_assert_eq!(&scratch.findings, &world.findings);
-            prop_assert_eq!(&scratch.statuses, &world.statuses);
-        }
+    #[test]
+    fn edits_of_gateways_equal_a_fresh_start(steps in steps(prop::sample::select(OF_GATEWAYS))) {
+        compare_with_fresh_start(steps)?;
+    }
+
+    #[test]
+    fn edits_of_classes_equal_a_fresh_start(steps in steps(prop::sample::select(OF_CLASSES))) {
+        compare_with_fresh_start(steps)?;
+    }
+
+    #[test]
+    fn edits_of_route_policies_equal_a_fresh_start(steps in steps(prop::sample::select(OF_ROUTE_POLICIES))) {
+        compare_with_fresh_start(steps)?;
+    }
+
+    #[test]
+    fn edits_of_ingress_policies_equal_a_fresh_start(steps in steps(prop::sample::select(OF_INGRESS_POLICIES))) {
+        compare_with_fresh_start(steps)?;
+    }
+
+    #[test]
+    fn edits_of_experimental_kinds_equal_a_fresh_start(steps in steps(prop::sample::select(OF_EXPERIMENTAL))) {
+        compare_with_fresh_start(steps)?;
+    }
+
+    #[test]
+    fn edits_of_services_equal_a_fresh_start(steps in steps(prop::sample::select(OF_SERVICES))) {
+        compare_with_fresh_start(steps)?;
     }
 }
 

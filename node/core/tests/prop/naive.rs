@@ -1,7 +1,8 @@
 //! A naive model of the specification's precedence: scan every rule, keep those that match, and take the best.
 
+use std::cell::RefCell;
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use meshgate_core::sanitize::path::pattern;
@@ -155,9 +156,7 @@ fn holds(m: &HttpMatch, head: &RequestHead<'_>) -> bool {
         }
         PathMatch::TextPrefix(text) => head.path.starts_with(&pattern(text)),
         PathMatch::Regex(expression) => whole(expression, head.path),
-        PathMatch::RegexPrefix(expression) => {
-            Regex::new(&format!(r"\A(?i)({expression})")).unwrap().is_match(head.path)
-        }
+        PathMatch::RegexPrefix(expression) => is_match(&format!(r"\A(?i)({expression})"), head.path),
         PathMatch::Rpc(rpc) => {
             let name = |wanted: &Option<StringMatch>, name: &str| match wanted {
                 Some(StringMatch::Exact(exact)) => exact == name,
@@ -190,11 +189,19 @@ fn holds(m: &HttpMatch, head: &RequestHead<'_>) -> bool {
 fn value_holds(value: &StringMatch, text: &str) -> bool {
     match value {
         StringMatch::Exact(exact) => exact == text,
-        StringMatch::Regex(expression) => Regex::new(expression).unwrap().is_match(text),
+        StringMatch::Regex(expression) => is_match(expression, text),
     }
+}
+
+/// Compiles each expression once, because compiling takes most of a test's time otherwise.
+fn is_match(expression: &str, text: &str) -> bool {
+    thread_local!(static COMPILED: RefCell<HashMap<String, Regex>> = RefCell::default());
+    COMPILED.with_borrow_mut(|compiled| {
+        compiled.entry(expression.to_owned()).or_insert_with(|| Regex::new(expression).unwrap()).is_match(text)
+    })
 }
 
 /// Whether the regex matches the whole text.
 fn whole(expression: &str, text: &str) -> bool {
-    Regex::new(&format!(r"\A({expression})\z")).unwrap().is_match(text)
+    is_match(&format!(r"\A({expression})\z"), text)
 }
