@@ -24,6 +24,7 @@ use meshgate_core::snapshot::SnapshotId;
 use meshgate_http::replay::{AttemptBody, RETAIN_BODY, Replay};
 use meshgate_http::{Body, BodyError};
 use meshgate_identity::{InstanceId, NodeIdentity, RunDir};
+use meshgate_testkit::cpu::reserve_cores;
 use meshgate_testkit::poll::eventually;
 use meshgate_tunnel::{StreamHeader, StreamPrincipal, StreamRefusal, Tunnel, TunnelFailure, TunnelFailureKind};
 use tokio::sync::mpsc;
@@ -99,6 +100,7 @@ async fn a_request_and_its_response_pass() {
 
 #[tokio::test]
 async fn ten_megabytes_stream_both_ways_at_once_with_trailers() {
+    let _cores = reserve_cores(1);
     let mesh = Mesh::of(&["a", "b"]).await;
     let body = replay(pieces(160, 64 * 1024));
     let response =
@@ -259,6 +261,7 @@ async fn strangers_and_wrong_names_are_refused() {
 
 #[tokio::test]
 async fn stalled_readers_do_not_stop_other_streams() {
+    let _cores = reserve_cores(1);
     let mesh = Mesh::of(&["a", "b"]).await;
     let mut stalled = Vec::new();
     for _ in 0..100 {
@@ -286,6 +289,8 @@ async fn stalled_readers_do_not_stop_other_streams() {
 
 #[tokio::test]
 async fn a_thousand_requests_at_once() {
+    // A request that gets no stream within a second is refused, so no other heavy test may run meanwhile.
+    let _cores = reserve_cores(usize::MAX);
     let mesh = Mesh::of(&["a", "b"]).await;
     let requests: Vec<_> = (0..1000)
         .map(|index| {
@@ -340,6 +345,7 @@ impl Talk {
 
 #[tokio::test]
 async fn one_stalled_reader_stops_none_of_1500_streams() {
+    let _cores = reserve_cores(1);
     /// What a stream may have sent that nobody has read. On a busy machine the peer may count as distant.
     const WINDOWS: [usize; 2] = [256 * 1024, 2 * MEGABYTE];
     let mesh = Mesh::of(&["a", "b"]).await;

@@ -9,6 +9,7 @@ use http::Response;
 use http_body_util::{BodyExt as _, Full};
 use meshgate_http::Body;
 use meshgate_http::replay::{AttemptBody, Replay};
+use meshgate_testkit::cpu::reserve_cores;
 use meshgate_testkit::poll::eventually;
 use meshgate_tunnel::{StreamHeader, StreamIdCell, StreamRefusal, Transport, TunnelFailure, TunnelFailureKind};
 use prometheus_client::registry::Registry;
@@ -89,6 +90,7 @@ async fn http_tcp_and_udp_have_connections_of_their_own() {
 
 #[tokio::test]
 async fn stalled_readers_do_not_stop_other_streams_over_tcp() {
+    let _cores = reserve_cores(1);
     let mesh = Mesh::of(&["a", "b"]).await;
     let relay = Relay::before(mesh.node("b").listen, false).await;
     mesh.introduce(&[("b", relay.address)]);

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use http_body::Frame;
 use http_body_util::StreamBody;
+use meshgate_testkit::cpu::reserve_cores;
 use meshgate_testkit::poll::eventually;
 use tokio::time::timeout;
 
@@ -47,6 +48,7 @@ async fn settled(counter: &AtomicUsize, least: usize) -> usize {
 
 #[tokio::test]
 async fn a_stream_to_a_distant_node_has_a_large_window_in_both_directions() {
+    let _cores = reserve_cores(1);
     let (mesh, far) = far_apart().await;
     let _download = get(mesh.tunnel("a"), "b", "/endless").await.unwrap();
     let sent = settled(&far.host.endless, LARGE_WINDOW - BUFFERED).await;
@@ -68,6 +70,7 @@ async fn a_stream_to_a_distant_node_has_a_large_window_in_both_directions() {
 
 #[tokio::test]
 async fn stalled_streams_with_large_windows_do_not_block_their_connection() {
+    let _cores = reserve_cores(1);
     let (mesh, far) = far_apart().await;
     let mut talk = Talk::begin(mesh.tunnel("a")).await;
     // With a large window each, they would need more than the connection's 64 MiB.
