@@ -39,6 +39,8 @@ export default {
     await tab.shows("svg .line-label", /\d\/s/);
     assert.equal(await tab.page.locator("svg .node").count(), 3);
     await tab.isReadable("nodes");
+    // The map keeps its size for phones until its next update, which would move the node away from the click.
+    await tab.rounds(2);
     // Forced, because the leader's star covers the middle of its circle. A click on either selects the node.
     await tab.page.locator('[data-name="node-c"] circle').click({ force: true });
     assert.ok((await tab.rows("Tunnels")).every((row) => row.includes("node-c")));
