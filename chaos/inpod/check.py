@@ -106,6 +106,8 @@ class Run:
             return None if reply.error == "ConnectionRefusedError" else f"{call}: {reply}"
         if expected in ("refused", "denied"):
             return None if reply.error else f"{call}: {reply}"
+        if reply.error == "TimeoutError" and expected == "plain":
+            return f"{call}: {reply}; the request was seen on {sorted(self.wire.interfaces_with(reply.marker))}"
         if reply.error or reply.server != call.server.key or reply.client not in call.source.addresses:
             return f"{call}: {reply}"
         crossed = self.wire.interfaces_with(reply.marker)

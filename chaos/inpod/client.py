@@ -20,6 +20,8 @@ class Target:
     protocol: Protocol
     address: str
     port: int
+    # The port to call from. With 0, the kernel chooses one.
+    source_port: int = 0
 
     def __str__(self) -> str:
         return f"{self.protocol}://{f'[{self.address}]' if ':' in self.address else self.address}:{self.port}"
@@ -43,6 +45,8 @@ def connect(netns: Netns, to: Target, timeout: float) -> socket.socket:
     opened = netns.open(family, socket.SOCK_DGRAM if to.protocol == "udp" else socket.SOCK_STREAM)
     try:
         opened.settimeout(timeout)
+        if to.source_port:
+            opened.bind(("", to.source_port))
         opened.connect((to.address, to.port))
     except OSError:
         opened.close()

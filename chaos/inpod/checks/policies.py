@@ -14,6 +14,8 @@ from testkit.objects import MESHGATE_API, Object, forward, make, route, with_pre
 SERVERS = {"matchExpressions": [{"key": "app", "operator": "In", "values": ["near", "far"]}]}
 CLIENTS = {"matchLabels": {"app": "client"}}
 VAULT = {"matchLabels": {"team": "vault"}}
+# The kernel chooses source ports from 32768 upwards.
+UNUSED_PORTS = itertools.count(29000)
 
 
 @dataclasses.dataclass
@@ -106,6 +108,11 @@ def authorization(run: Run) -> None:
     reachability(run, "by service account", lambda call: call.source is allowed)
 
 
+def new_flows(source: Pod, server: Pod) -> list[Call]:
+    """Calls from unused ports. A datagram from the port of an earlier call continues that call's flow, and is not counted again."""
+    return [Call(source, dataclasses.replace(call.target, source_port=next(UNUSED_PORTS)), server) for call in direct(source, server)]
+
+
 @check()
 def counters(run: Run) -> None:
     """Connections and their bytes are counted by source and destination workload."""
@@ -114,7 +121,7 @@ def counters(run: Run) -> None:
     def counted(name: str) -> float:
         return source.node.metric(f"meshgate_workload_{name}_total", f'source="{source}"', f'destination="{server}"', 'path="tunnel"')
 
-    connections, moved, calls = counted("connections"), counted("bytes"), direct(source, server)
+    connections, moved, calls = counted("connections"), counted("bytes"), new_flows(source, server)
     run.expect(f"{source} calls {server}", calls, "encrypted")
     run.equal("counted connections and flows", counted("connections") - connections, len(calls))
     run.eventually("their bytes are counted", lambda: counted("bytes") <= moved)
@@ -126,7 +133,7 @@ def counters(run: Run) -> None:
 
     connections = plain("connections")
     moved = plain("bytes")
-    calls = direct(source, outsider)
+    calls = new_flows(source, outsider)
     run.expect(f"{source} calls {outsider}", calls, "plain")
     # The peer passes a packet before it counts it.
     run.cluster.wait("they are counted", lambda: plain("connections") - connections < len(calls))
