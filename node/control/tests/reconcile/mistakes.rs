@@ -12,6 +12,8 @@ use meshgate_core::table::{Flow, Origin, RouteExplanation, Sender, Table};
 use meshgate_wire::{decode, decode_extended};
 use rand::prelude::*;
 use serde_json::{Value, json};
+use tokio::runtime::Handle;
+use tokio::task::spawn_blocking;
 
 use super::worlds::{self, CLIENT_POD, Entrance, Level, Objects, Restriction, Shape, VAULT_POD};
 use super::{Applied, Running, reconciler, write};
@@ -381,8 +383,10 @@ async fn run(seed: u64) -> Option<String> {
 async fn one_mistake_opens_no_protected_backend() {
     let seeds = std::env::var("MESHGATE_SEEDS").unwrap_or_else(|_| "0..750".to_owned());
     let (first, end) = seeds.split_once("..").expect("MESHGATE_SEEDS is FIRST..END");
-    let runs = stream::iter(first.parse().unwrap()..end.parse().unwrap()).map(run).buffer_unordered(8);
-    let failures: Vec<String> = runs.filter_map(async |failure| failure).collect().await;
+    let seeds = stream::iter(first.parse().unwrap()..end.parse().unwrap());
+    // Each world has a thread for its checks, which would otherwise share one core, or delay the leaders' tasks.
+    let runs = seeds.map(|seed| spawn_blocking(move || Handle::current().block_on(run(seed)))).buffer_unordered(8);
+    let failures: Vec<String> = runs.filter_map(async |failure| failure.unwrap()).collect().await;
     assert!(failures.is_empty(), "{} seeds fail:\n{}", failures.len(), failures.join("\n"));
 }
 
