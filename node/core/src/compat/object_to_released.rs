@@ -204,16 +204,27 @@ pub(super) fn parameters(new: object::GatewayParameters, extensions: &mut Object
     extensions.log_fields = log_fields;
     extensions.node_selector = node_selector;
     extensions.network_identity = network_identity;
-    extensions.is_tls_offloaded = ingress.is_tls_offloaded;
-    extensions.moved_hosts = ingress.moved_hosts;
+    let object::IngressParameters {
+        config_map,
+        tcp_services,
+        udp_services,
+        default_certificate,
+        default_backend,
+        auth_services,
+        terminates_all,
+        is_tls_offloaded,
+        moved_hosts,
+    } = ingress;
+    extensions.is_tls_offloaded = is_tls_offloaded;
+    extensions.moved_hosts = moved_hosts;
     let ingress = IngressParameters {
-        config_map: ingress.config_map.as_ref().and_then(object::ObjectRef::to_released),
-        tcp_services: ingress.tcp_services.as_ref().and_then(object::ObjectRef::to_released),
-        udp_services: ingress.udp_services.as_ref().and_then(object::ObjectRef::to_released),
-        default_certificate: ingress.default_certificate.as_ref().and_then(object::ObjectRef::to_released),
-        default_backend: ingress.default_backend.as_ref().and_then(object::ObjectRef::to_released),
-        auth_services: ingress.auth_services.iter().filter_map(object::ObjectRef::to_released).collect(),
-        terminates_all: ingress.terminates_all,
+        config_map: config_map.as_ref().and_then(object::ObjectRef::to_released),
+        tcp_services: tcp_services.as_ref().and_then(object::ObjectRef::to_released),
+        udp_services: udp_services.as_ref().and_then(object::ObjectRef::to_released),
+        default_certificate: default_certificate.as_ref().and_then(object::ObjectRef::to_released),
+        default_backend: default_backend.as_ref().and_then(object::ObjectRef::to_released),
+        auth_services: auth_services.iter().filter_map(object::ObjectRef::to_released).collect(),
+        terminates_all,
     };
     GatewayParameters { service, parameters, full_header_match, external, default_policy, is_placeholder, ingress }
 }
