@@ -197,7 +197,7 @@ pub(super) async fn tls<S: Socket>(
     Box::pin(async move {
         let connection = Closing::default();
         let follow_listener = async {
-            listener.closed().await;
+            listener.child_token().cancelled().await;
             connection.close();
             std::future::pending().await
         };

@@ -28,4 +28,9 @@ impl Closing {
     pub fn closed(&self) -> WaitForCancellationFuture<'_> {
         self.token.cancelled()
     }
+
+    /// Returns a token that is cancelled once the signal is set. Polling the token takes no lock that other connections share.
+    pub fn child_token(&self) -> CancellationToken {
+        self.token.child_token()
+    }
 }
