@@ -1,6 +1,6 @@
 //! ClusterTrustBundles verify backends and clients, from a folder and from a real API server.
 
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -9,7 +9,9 @@ use meshgate_core::object::ObjectKind;
 use meshgate_testkit::manifests::{self, gateway_class};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use rustls::crypto::aws_lc_rs::default_provider;
-use rustls::{ClientConfig, ClientConnection, RootCertStore, ServerConfig, ServerConnection, StreamOwned};
+use rustls::{
+    ClientConfig, ClientConnection, HandshakeKind, RootCertStore, ServerConfig, ServerConnection, StreamOwned,
+};
 use serde_json::{Value, json};
 
 use crate::admin::manifest;
@@ -37,18 +39,24 @@ impl Authority {
 
     /// Only the CA's own certificate expires at `end`.
     fn valid_until(name: &str, end: SystemTime) -> Authority {
+        Authority::with(name, |ca, _| ca.not_after = end.into())
+    }
+
+    /// `adjust` gets the parameters of the CA and of its certificate.
+    fn with(name: &str, adjust: impl FnOnce(&mut CertificateParams, &mut CertificateParams)) -> Authority {
         let mut parameters = CertificateParams::default();
-        parameters.not_after = end.into();
+        let mut leaf = CertificateParams::new(["a.test".to_owned()]).unwrap();
+        adjust(&mut parameters, &mut leaf);
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         parameters.distinguished_name.push(rcgen::DnType::CommonName, name);
         let root_key = KeyPair::generate().unwrap();
         let root = parameters.self_signed(&root_key).unwrap();
         let key = KeyPair::generate().unwrap();
-        let leaf = CertificateParams::new(["a.test".to_owned()]).unwrap();
         Authority { root, leaf: leaf.signed_by(&key, &Issuer::new(parameters, root_key)).unwrap(), key }
     }
 
-    /// Starts a pod that presents the certificate, and responds with 200. The path `/close` ends its connection.
+    /// Starts a pod that presents the certificate, and responds with 200. The path `/close` ends its connection, and
+    /// responds with 203 if the TLS session was resumed.
     fn pod(&self, address: &str) -> SocketAddr {
         let tls = ServerConfig::builder_with_provider(default_provider().into())
             .with_safe_default_protocol_versions()
@@ -69,8 +77,10 @@ impl Authority {
                         );
                         let Some(request) = head.first() else { break };
                         let connection = if request.contains("/close") { "close" } else { "keep-alive" };
+                        let is_resumed = stream.get_ref().conn.handshake_kind() == Some(HandshakeKind::Resumed);
+                        let status = if is_resumed && connection == "close" { 203 } else { 200 };
                         let response =
-                            format!("HTTP/1.1 200 OK\r\nconnection: {connection}\r\ncontent-length: 0\r\n\r\n");
+                            format!("HTTP/1.1 {status} OK\r\nconnection: {connection}\r\ncontent-length: 0\r\n\r\n");
                         let _ = stream.get_mut().write_all(response.as_bytes());
                     }
                 });
@@ -171,7 +181,7 @@ fn an_expired_ca_verifies_no_backend_even_by_a_resumed_session() {
     declare(folder.path(), "", &[route("HTTPRoute", "http", expired.pod("127.106.0.9")), policy, bundle]);
     let peer = Peer::start(folder.path(), 106, &[], "");
     let gives = |expected| get(&peer.at(HTTP), "/close").is_some_and(|(status, _)| status == expected);
-    peer.eventually("the pod has issued a session ticket", || gives(200) || SystemTime::now() > end);
+    peer.eventually("the pod resumes a session", || gives(203) || SystemTime::now() > end);
     peer.eventually("the pod is no longer trusted", || gives(503));
     wait_for_log(&peer, "a trusted CA has expired");
     drop(peer);
@@ -180,10 +190,35 @@ fn an_expired_ca_verifies_no_backend_even_by_a_resumed_session() {
 }
 
 #[test]
+fn a_backend_resumes_sessions_only_while_its_own_certificate_is_valid() {
+    let folder = tempfile::tempdir().unwrap();
+    let end = SystemTime::now() + Duration::from_secs(10);
+    let expiring = Authority::with("expiring", |_, leaf| leaf.not_after = end.into());
+    let renewed = Authority::new("renewed");
+    let serve_by = |authority: &Authority| {
+        let policy = manifest("BackendTLSPolicy", "http", &format!("spec: {}", policy()));
+        let bundle = format!("{}\n", bundle("v1", &(expiring.root.pem() + &renewed.root.pem())));
+        declare(folder.path(), "", &[route("HTTPRoute", "http", authority.pod("127.107.0.9")), policy, bundle]);
+    };
+    serve_by(&expiring);
+    let peer = Peer::start(folder.path(), 107, &[], "");
+    let gives = |expected| get(&peer.at(HTTP), "/close").is_some_and(|(status, _)| status == expected);
+    peer.eventually("the pod resumes a session", || gives(203) || SystemTime::now() > end);
+    peer.eventually("the pod is no longer trusted", || gives(503));
+    serve_by(&renewed);
+    peer.eventually("the new pod resumes a session", || gives(203));
+}
+
+#[test]
 fn a_cluster_trust_bundle_verifies_clients() {
     let folder = tempfile::tempdir().unwrap();
     let ours = Authority::new("ours");
     let other = Authority::new("other");
+    let silent = TcpListener::bind("127.224.0.9:0").unwrap();
+    let service = manifests::Service::new("default", "silent", "HTTPRoute");
+    let route = service.route(None).replace("backendRefs", "matches: [{path: {value: /silent}}], backendRefs");
+    let objects = [route, service.manifest(), service.slice(silent.local_addr().unwrap(), None)];
+    manifests::write(folder.path(), "silent", &manifests::join(&objects));
     let declare = |reference: Value| {
         let data = json!({"tls.crt": ours.leaf.pem(), "tls.key": ours.key.serialize_pem()});
         let spec = json!({
@@ -218,14 +253,21 @@ fn a_cluster_trust_bundle_verifies_clients() {
     };
     trust(&[&ours, &other]);
     wait_for("both clients are admitted", [true, true]);
+    let mut unanswered = ours.dial(&peer.at(18443), Some(&ours)).unwrap();
+    unanswered.sock.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    unanswered.write_all(b"GET /silent HTTP/1.1\r\nhost: a.test\r\n\r\n").unwrap();
     let mut ours_is_served = open(&ours);
     let mut other_is_served = open(&other);
     assert!(ours_is_served() && other_is_served());
     let expired = Authority::valid_until("expired", SystemTime::now() - DAY);
-    trust(&[&other, &expired]);
+    let early = Authority::with("early", |ca, _| ca.not_before = (SystemTime::now() + DAY).into());
+    trust(&[&other, &expired, &early]);
     wait_for("only the other client is admitted", [false, true]);
     peer.eventually("the connection of the removed CA's client is closed", || !ours_is_served());
     assert!(!ours.admits(&peer.at(18443), Some(&expired)), "an expired CA verified a client");
+    assert!(!ours.admits(&peer.at(18443), Some(&early)), "a CA that is not valid yet verified a client");
+    let ended = unanswered.read(&mut [0]).map_err(|error| error.kind());
+    assert_eq!(ended, Err(ErrorKind::UnexpectedEof), "a request in flight outlives its CA");
     assert!(other_is_served() && other_is_served());
 
     for (field, value, message) in [("namespace", "default", "has no namespace"), ("group", "", "needs the group")] {

@@ -1,10 +1,12 @@
 //! Trusted CAs with their validity periods, which rustls and webpki ignore.
 
-use std::borrow::Cow;
 use std::ops::RangeInclusive;
 
 use rustls::RootCertStore;
+use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls_pki_types::{CertificateDer, TrustAnchor, UnixTime};
+use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
+use x509_parser::prelude::X509Certificate;
 
 use super::client_chain::parse;
 
@@ -23,11 +25,8 @@ impl TrustAnchors {
     /// The certificate cannot be parsed.
     pub(crate) fn add(&mut self, der: &[u8]) -> Result<(), webpki::Error> {
         let certificate = parse(der).ok_or(webpki::Error::BadDer)?;
-        let validity = certificate.validity();
-        let [first, last] =
-            [validity.not_before, validity.not_after].map(|time| u64::try_from(time.timestamp()).unwrap_or(0));
         self.anchors.push(webpki::anchor_from_trusted_cert(&CertificateDer::from(der))?.to_owned());
-        self.periods.push(first..=last);
+        self.periods.push(validity_period(&certificate));
         Ok(())
     }
 
@@ -45,17 +44,43 @@ impl TrustAnchors {
         self.periods.iter().all(|period| period.contains(&now.as_secs()))
     }
 
-    /// The last Unix second before another CA expires.
-    pub(crate) fn next_expiry(&self, now: UnixTime) -> u64 {
-        self.periods.iter().map(|period| *period.end()).filter(|&end| end >= now.as_secs()).min().unwrap_or(u64::MAX)
+    /// Finds a path from `leaf` to a CA that is within its validity period.
+    ///
+    /// # Errors
+    /// There is no such path. A CA outside its period counts as an unknown issuer.
+    pub(crate) fn verify<'p>(
+        &'p self,
+        leaf: &'p EndEntityCert<'p>,
+        intermediates: &'p [CertificateDer<'p>],
+        now: UnixTime,
+        usage: KeyUsage,
+        algorithms: &WebPkiSupportedAlgorithms,
+    ) -> Result<VerifiedPath<'p>, webpki::Error> {
+        let check_anchor = |path: &VerifiedPath<'_>| {
+            self.anchor_expiry(path.anchor(), now).map(drop).ok_or(webpki::Error::UnknownIssuer)
+        };
+        leaf.verify_for_usage(algorithms.all, &self.anchors, intermediates, now, usage, None, Some(&check_anchor))
     }
 
-    /// The CAs that are within their validity period.
-    pub(crate) fn valid(&self, now: UnixTime) -> Cow<'_, [TrustAnchor<'static>]> {
-        if self.are_all_valid(now) {
-            return Cow::Borrowed(&self.anchors);
-        }
-        let dated = self.anchors.iter().zip(&self.periods);
-        dated.filter(|(_, period)| period.contains(&now.as_secs())).map(|(anchor, _)| anchor.clone()).collect()
+    /// The last Unix second in which every certificate of a verified path is valid.
+    pub(crate) fn path_expiry(&self, path: &VerifiedPath<'_>, now: UnixTime) -> u64 {
+        let issued = path.intermediate_certificates().map(|it| it.der()).chain([path.end_entity().der()]);
+        let ends = issued.map(|der| parse(&der).map_or(0, |certificate| *validity_period(&certificate).end()));
+        ends.fold(self.anchor_expiry(path.anchor(), now).unwrap_or(0), u64::min)
     }
+
+    /// The end of a CA's current validity period. A CA that was renewed with its old key has several periods.
+    fn anchor_expiry(&self, anchor: &TrustAnchor<'_>, now: UnixTime) -> Option<u64> {
+        let dated = self.anchors.iter().zip(&self.periods);
+        let current = dated.filter(|(known, period)| *known == anchor && period.contains(&now.as_secs()));
+        current.map(|(_, period)| *period.end()).max()
+    }
+}
+
+/// The Unix seconds in which a certificate is valid.
+pub(crate) fn validity_period(certificate: &X509Certificate<'_>) -> RangeInclusive<u64> {
+    let validity = certificate.validity();
+    let [first, last] =
+        [validity.not_before, validity.not_after].map(|time| u64::try_from(time.timestamp()).unwrap_or(0));
+    first..=last
 }

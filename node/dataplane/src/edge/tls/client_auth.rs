@@ -110,9 +110,8 @@ impl HandshakeVerifier {
     /// Returns the intermediates on a path from `leaf` to a valid CA, or `None` if there is no such path.
     fn path(&self, leaf: &CertificateDer<'_>, others: &[CertificateDer<'_>], now: UnixTime) -> Option<Vec<Vec<u8>>> {
         let leaf = webpki::EndEntityCert::try_from(leaf).ok()?;
-        let anchors = self.anchors.valid(now);
         let usage = webpki::KeyUsage::client_auth();
-        let path = leaf.verify_for_usage(self.algorithms.all, &anchors, others, now, usage, None, None).ok()?;
+        let path = self.anchors.verify(&leaf, others, now, usage, &self.algorithms).ok()?;
         Some(path.intermediate_certificates().map(|one| one.der().to_vec()).collect())
     }
 

@@ -17,9 +17,8 @@ use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls_pki_types::{CertificateDer, ServerName};
 
-use super::tls_sessions::ExpiringSessions;
 use super::verifier::Verifier;
 use crate::proxy::trust_anchors::TrustAnchors;
 
@@ -61,7 +60,7 @@ pub struct UpstreamTls {
     provider: Arc<CryptoProvider>,
     /// The cache, by a digest of the settings.
     cache: Mutex<HashMap<[u8; 32], CacheEntry>>,
-    system: OnceLock<Vec<CertificateDer<'static>>>,
+    system: OnceLock<Arc<TrustAnchors>>,
     last_id: AtomicU64,
 }
 
@@ -92,6 +91,7 @@ impl UpstreamTls {
         let verifier = Verifier {
             skip_verification: tls.authorities == Authorities::Anybody,
             roots: self.roots(tls, &bundles)?,
+            sessions: Arc::default(),
             named: bundles.iter().map(|der| der.to_vec()).collect(),
             names: tls.names.clone(),
             algorithms: self.provider.signature_verification_algorithms,
@@ -112,18 +112,16 @@ impl UpstreamTls {
         Some(Arc::clone(&all.entry(cache_key).or_insert(CacheEntry { config: secure, used }).config))
     }
 
-    /// The trust roots, or `None` if verification is required and there are none. Unusable certificates are skipped.
-    fn roots(&self, tls: &BackendTls, bundles: &[&[u8]]) -> Option<TrustAnchors> {
-        let mut roots = TrustAnchors::default();
-        match tls.authorities {
-            Authorities::Anybody => return Some(roots),
+    /// The trust roots, or `None` if verification is required and there are none.
+    fn roots(&self, tls: &BackendTls, bundles: &[&[u8]]) -> Option<Arc<TrustAnchors>> {
+        let roots = match tls.authorities {
+            Authorities::Anybody => return Some(Arc::default()),
+            // Read once: the system roots change only with the container image.
             Authorities::System => {
-                // Read once: the system roots change only with the container image.
-                let system = self.system.get_or_init(|| rustls_native_certs::load_native_certs().certs);
-                system.iter().for_each(|der| _ = roots.add(der));
+                Arc::clone(self.system.get_or_init(|| usable_roots(&rustls_native_certs::load_native_certs().certs)))
             }
-            Authorities::Bundles(_) => bundles.iter().for_each(|der| _ = roots.add(der)),
-        }
+            Authorities::Bundles(_) => usable_roots(bundles),
+        };
         (!roots.is_empty()).then_some(roots)
     }
 
@@ -134,7 +132,7 @@ impl UpstreamTls {
         let name = ServerName::try_from(hostname.to_owned())
             .inspect_err(|error| tracing::warn!(hostname = tls.hostname, %error, "invalid hostname for backend TLS"))
             .ok()?;
-        let sessions = ExpiringSessions::new(verifier.roots.next_expiry(UnixTime::now()));
+        let sessions = Arc::clone(&verifier.sessions);
         let builder = ClientConfig::builder_with_provider(Arc::clone(&self.provider))
             .with_safe_default_protocol_versions()
             .inspect_err(|error| tracing::error!(%error, "cannot configure backend TLS"))
@@ -145,13 +143,20 @@ impl UpstreamTls {
             Some(certified) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified))),
             None => builder.with_no_client_auth(),
         };
-        bytes.resumption = Resumption::store(Arc::new(sessions));
+        bytes.resumption = Resumption::store(sessions);
         let (mut http1, mut http2) = (bytes.clone(), bytes.clone());
         http1.alpn_protocols = vec![b"http/1.1".to_vec()];
         http2.alpn_protocols = vec![b"h2".to_vec()];
         let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
         Some(UpstreamTlsConfig { id, http1: Arc::new(http1), http2: Arc::new(http2), bytes: Arc::new(bytes), name })
     }
+}
+
+/// Parses CA certificates, and skips the ones that are unusable.
+fn usable_roots(certificates: &[impl AsRef<[u8]>]) -> Arc<TrustAnchors> {
+    let mut roots = TrustAnchors::default();
+    certificates.iter().for_each(|der| _ = roots.add(der.as_ref()));
+    Arc::new(roots)
 }
 
 fn fingerprint(tls: &BackendTls, bundles: &[&[u8]], client_certificate: Option<&[Vec<u8>]>) -> [u8; 32] {

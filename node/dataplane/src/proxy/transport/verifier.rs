@@ -1,5 +1,7 @@
 //! Verifies a pod's certificate and its signature in the TLS handshake.
 
+use std::sync::Arc;
+
 use meshgate_core::snapshot::SubjectName;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
@@ -8,14 +10,17 @@ use rustls_pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, Unix
 use webpki::{EndEntityCert, KeyUsage, RawPublicKeyEntity};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-use crate::proxy::trust_anchors::TrustAnchors;
+use super::tls_sessions::ExpiringSessions;
+use crate::proxy::trust_anchors::{TrustAnchors, validity_period};
 
 /// Verifies that a pod's certificate is trusted, and that it has one of `names` or, if there are none, the server name.
 #[derive(Debug)]
 pub(super) struct Verifier {
     /// Accepts any certificate unread. Anybody can make one, so its key's signature would prove nothing either.
     pub skip_verification: bool,
-    pub roots: TrustAnchors,
+    pub roots: Arc<TrustAnchors>,
+    /// The sessions that may be resumed while the verified chains are valid.
+    pub sessions: Arc<ExpiringSessions>,
     /// The certificates of the policy's CA bundles. A pod may present one of them as its own.
     pub named: Vec<Vec<u8>>,
     pub names: Vec<SubjectName>,
@@ -90,6 +95,7 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         if self.skip_verification {
+            self.sessions.record_verified(now, u64::MAX);
             return Ok(ServerCertVerified::assertion());
         }
         let untrusted = |error| {
@@ -98,18 +104,21 @@ impl ServerCertVerifier for Verifier {
             Error::General(format!("the pod's certificate is not trusted: {error}{hint}"))
         };
         let certificate = EndEntityCert::try_from(end_entity);
-        let has_name = if let Some(named) = self.as_named(end_entity) {
+        let (has_name, not_after) = if let Some(named) = self.as_named(end_entity) {
             check_use(&named, now)?;
-            certificate.is_ok_and(|certificate| self.has_name(&certificate, server_name))
-                || self.has_common_name(&named, server_name)
+            let has_name = certificate.is_ok_and(|certificate| self.has_name(&certificate, server_name))
+                || self.has_common_name(&named, server_name);
+            (has_name, *validity_period(&named).end())
         } else {
-            let (certificate, usage) = (certificate.map_err(untrusted)?, KeyUsage::server_auth());
-            certificate
-                .verify_for_usage(self.algorithms.all, &self.roots.valid(now), intermediates, now, usage, None, None)
-                .map_err(untrusted)?;
-            self.has_name(&certificate, server_name)
+            let certificate = certificate.map_err(untrusted)?;
+            let path = self.roots.verify(&certificate, intermediates, now, KeyUsage::server_auth(), &self.algorithms);
+            (self.has_name(&certificate, server_name), self.roots.path_expiry(&path.map_err(untrusted)?, now))
         };
-        has_name.then(ServerCertVerified::assertion).ok_or(CertificateError::NotValidForName.into())
+        if !has_name {
+            return Err(CertificateError::NotValidForName.into());
+        }
+        self.sessions.record_verified(now, not_after);
+        Ok(ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
