@@ -350,6 +350,14 @@ fn removing_a_user_or_key_ends_only_its_own_responses() {
 
     let other = route("other", "matches: [{path: {value: /other}}]");
     let protecting = policy("other", PASSWORD).replace("name: app", "name: other");
+    site.apply(&[other.clone(), protecting.clone()]);
+    let protected = site.stream("/other", ANN);
+    // A response is checked once when it is a second old. The later removal must cause another check.
+    std::thread::sleep(std::time::Duration::from_millis(1500));
+    assert!(is_open(&protected));
+    site.apply(&[]);
+    site.admin.peer.eventually("the response ends although a public route has its path", || !is_open(&protected));
+
     site.apply(&[other, protecting]);
     let [public, protected] = [("", ""), ("/other", ANN)].map(|(path, headers)| site.stream(path, headers));
     declare(site.folder.path(), "", &site.base[1..]);

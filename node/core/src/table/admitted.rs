@@ -123,6 +123,13 @@ impl AdmittedTraffic {
             || policies.any(|source| source.applied.policy.broken || source.applied.policy.filters.iter().any(&refuses))
     }
 
+    /// Whether a rule asks the traffic for a password or an API key.
+    fn is_asked_for_secret(&self, now: &Action) -> bool {
+        let policies = now.sources().filter(|source| !self.is_exempt(&source.details.access));
+        let mut filters = now.own_filters().chain(policies.flat_map(|source| &source.applied.policy.filters));
+        filters.any(|filter| matches!(filter, Filter::BasicAuth(_) | Filter::ApiKeys(_)))
+    }
+
     fn passes_policy(&self, own: &Checks<'_>, now: &Source) -> bool {
         let access = &now.details.access;
         let mut earlier = self.rule.rule.action.sources().filter(|source| !self.is_exempt(&source.details.access));
@@ -268,11 +275,16 @@ impl Table {
             return true;
         }
         let earlier = &traffic.rule.rule;
+        // A rule that the table has made itself is in no route.
+        let needs_route = refuses_credentials.is_some()
+            && matches!(earlier.route.kind, Kind::HttpRoute | Kind::GrpcRoute | Kind::Ingress);
         match self.current_rule(traffic) {
-            // A rule that the table has made itself is in no route.
-            None => {
-                refuses_credentials.is_some()
-                    && matches!(earlier.route.kind, Kind::HttpRoute | Kind::GrpcRoute | Kind::Ingress)
+            None => needs_route,
+            // Another route has the path now, and cannot revoke the credentials.
+            Some(now)
+                if needs_route && self.routes.get(&earlier.route).is_none() && !traffic.is_asked_for_secret(now) =>
+            {
+                true
             }
             Some(now) if std::ptr::eq(now, &earlier.action) => false,
             Some(now) => {

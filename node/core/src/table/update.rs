@@ -61,15 +61,21 @@ fn update(old: &Table, head: SnapshotId, changes: &[ResourceChange]) -> Table {
         let changed = last.keys().copied().filter(|key| matches!(key.kind, Kind::Workload | Kind::Service));
         next.index_restricted_pods(&Vec::from_iter(changed));
     }
-    if !gateways.is_empty() || routes.values().any(has_restriction) {
+    let trust_changed = last.keys().any(|key| key.kind == Kind::TrustBundle);
+    if trust_changed || !gateways.is_empty() || routes.values().any(has_restriction) {
         // Open connections are then checked again.
         next.mesh.policies.invalidate();
     }
     next
 }
 
-fn has_restriction((_, now): &ChangedRoute) -> bool {
-    now.iter().flat_map(|route| route.all_rules()).any(|rule| rule.action.selects_clients())
+/// Whether a route has a restriction, or was removed with one.
+fn has_restriction((before, now): &ChangedRoute) -> bool {
+    now.as_ref()
+        .or(before.as_ref())
+        .into_iter()
+        .flat_map(|route| route.all_rules())
+        .any(|rule| rule.action.selects_clients())
 }
 
 impl Table {

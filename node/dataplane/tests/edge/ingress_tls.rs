@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use base64::Engine as _;
 use bytes::Bytes;
@@ -18,6 +19,8 @@ use rcgen::{
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, HandshakeKind, SupportedProtocolVersion};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::time::{sleep, timeout};
 
 use crate::backend::Backend;
 use crate::client::{Answer, Client};
@@ -228,6 +231,58 @@ async fn depth_subject_error_page_and_revocation_apply() {
     assert_eq!(with_own_headers(&mut open).await.status, 302, "also on an open connection");
     assert_eq!(site.ask(&caller(&named("me"), &[&site.root], &TLS13)).await.status, 200);
     assert_eq!(site.ask(&caller(&named("you"), &[&first], &TLS13)).await.status, 302, "its issuer has no list");
+    site.mesh.stop().await;
+}
+
+#[tokio::test]
+async fn an_open_stream_ends_when_its_ca_leaves_the_secret() {
+    let mut site = Site::start().await;
+    site.check(mode(ClientCertificateMode::Required)).await;
+    let removed = authority("removed", None);
+    let certificates = vec![site.root.der().to_vec(), removed.der().to_vec()];
+    site.mesh.resources.put(bundle_key(), Resource::TrustBundle(TrustBundle { certificates, revocations: Vec::new() }));
+    site.mesh.apply().await;
+    let mut streams = Vec::new();
+    for issuer in [&site.root, &removed] {
+        let mut stream = dial(site.secure, "a.example", &caller(&named("me"), &[issuer], &TLS13)).await.unwrap();
+        stream
+            .write_all(b"POST /echo HTTP/1.1\r\nhost: a.example\r\ntransfer-encoding: chunked\r\n\r\n")
+            .await
+            .unwrap();
+        streams.push(BufReader::new(stream));
+    }
+    let mut echoes = async |index: usize| {
+        let (stream, mut echo) = (&mut streams[index], Vec::new());
+        stream.write_all(b"1\r\n~\r\n").await.is_ok()
+            && stream.read_until(b'~', &mut echo).await.is_ok()
+            && echo.ends_with(b"~")
+    };
+    assert!(echoes(0).await && echoes(1).await);
+    // A stream is checked once when it is a second old. The later removal must cause another check.
+    sleep(Duration::from_millis(1500)).await;
+    assert!(echoes(0).await && echoes(1).await);
+    site.revoke(Vec::new()).await;
+    let ended = async {
+        while echoes(1).await {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(Duration::from_secs(20), ended).await.expect("the stream of the removed CA's client stays open");
+    assert!(echoes(0).await);
+
+    site.ingress("a.example", &["https"], prefix("/elsewhere", "s")).await;
+    site.revoke(Vec::new()).await;
+    sleep(Duration::from_millis(1500)).await;
+    assert!(echoes(0).await, "a trusted client's stream ends with its path");
+    site.root = removed;
+    site.revoke(Vec::new()).await;
+    let ended = async {
+        while echoes(0).await {
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(Duration::from_secs(20), ended).await.expect("a stream without a rule cannot be revoked");
+    drop(streams);
     site.mesh.stop().await;
 }
 

@@ -3,6 +3,8 @@
 //! The handshake only collects the certificate. The decision is made here, for each request, so it does not depend on
 //! the server name, on session resumption or on the age of the connection.
 
+use std::sync::Arc;
+
 use http::{HeaderValue, StatusCode};
 use meshgate_core::admission::{invalid_certificate, missing_certificate};
 use meshgate_core::snapshot::{ClientCertificateCheck, ClientCertificateMode};
@@ -10,6 +12,7 @@ use meshgate_core::snapshot::{ClientCertificateCheck, ClientCertificateMode};
 use super::request::{FilteredRequest, Routed};
 use crate::proxy::client_chain::ChainError;
 use crate::proxy::local_reply::{self, LocalReply};
+use crate::proxy::state::authentication::VerifiedCredential;
 use crate::proxy::state::client_certificate::replace_headers;
 
 pub(super) fn verify(check: &ClientCertificateCheck, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
@@ -22,10 +25,7 @@ pub(super) fn verify(check: &ClientCertificateCheck, request: &mut FilteredReque
     if !sni.is_empty() && (presented.is_none() || sni.trim_end_matches('.') != canonical.host) {
         return Err(LocalReply::rejected(StatusCode::MISDIRECTED_REQUEST, "misdirected"));
     }
-    let verdict = match (presented, view.table.trust_bundle_resource(&check.trust)) {
-        (Some(presented), Some(bundle)) => presented.verdict(bundle, rules),
-        _ => None,
-    };
+    let verdict = presented.and_then(|presented| presented.verdict(&view.table, check));
     let none = [Some(HeaderValue::from_static("NONE")), None, None, None];
     let values = match verdict.as_deref() {
         None => missing_certificate(check, connection.tls).map_or(Ok(&none), Err)?,
@@ -36,6 +36,9 @@ pub(super) fn verify(check: &ClientCertificateCheck, request: &mut FilteredReque
             _ => &verdict.headers,
         },
     };
+    if let Some((chain, verdict)) = presented.zip(verdict.as_ref()).filter(|(_, verdict)| verdict.result.is_ok()) {
+        request.identity.credentials.push(VerifiedCredential::Certificate(Arc::clone(chain), Arc::clone(verdict)));
+    }
     let underscores = connection.canonical.underscores;
     replace_headers(&mut request.parts.headers, &ClientCertificateCheck::HEADERS, values, underscores);
     Ok(())

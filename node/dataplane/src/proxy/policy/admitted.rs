@@ -109,12 +109,28 @@ impl PassedRules {
             .into_iter()
             .flat_map(|pod| table.restricting_frontends(pod));
         let is_unlisted: &dyn Fn(&Filter) -> bool = &|filter| self.is_unlisted(context, view, filter);
-        all().any(|rule| table.would_refuse(rule, (!self.credentials.is_empty()).then_some(is_unlisted)))
+        let has_secret = self.credentials.iter().any(|it| !matches!(it, VerifiedCredential::Certificate(..)));
+        all().any(|rule| table.would_refuse(rule, has_secret.then_some(is_unlisted)))
             || self.earlier.as_ref().is_some_and(|rule| rule.refuses_now(table))
             || protecting.any(|(frontend, port)| {
                 !all().any(|rule| rule.has_passed(table, frontend, port))
                     && self.earlier.as_ref().is_none_or(|rule| !rule.has_passed(table, frontend, port))
             })
+    }
+
+    /// Whether an Ingress has verified the client's certificate.
+    pub(super) fn has_certificate(&self) -> bool {
+        self.credentials.iter().any(|it| matches!(it, VerifiedCredential::Certificate(..)))
+    }
+
+    /// Whether the CA bundle that has verified the client's certificate is gone, or no longer verifies the certificate.
+    pub(super) fn has_lost_certificate(&self, table: &Table) -> bool {
+        self.credentials.iter().any(|credential| match credential {
+            VerifiedCredential::Certificate(chain, earlier) => {
+                chain.verdict(table, &earlier.check).is_none_or(|now| now.result.is_err())
+            }
+            VerifiedCredential::Password(_) | VerifiedCredential::ApiKey(_) => false,
+        })
     }
 
     /// Whether the client has shown credentials of a filter's kind, and the filter lists none of them.

@@ -2,9 +2,10 @@
 
 mod open_calls;
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use meshgate_core::snapshot::{Key, MeshMode};
 use meshgate_core::table::Table;
@@ -17,6 +18,10 @@ use crate::proxy::origin::is_captured;
 use crate::proxy::state::context::ProxyContext;
 use crate::proxy::state::view::View;
 
+/// How long a thread verifies client certificates before it serves requests again. An edit of a CA bundle with a large
+/// revocation list would otherwise stall the thread for all routes.
+const VERIFICATION_TIME: Duration = Duration::from_millis(20);
+
 /// The long-lived traffic of one thread, which is revoked when policies deny it. Clones share the same set.
 #[derive(Clone, Default)]
 pub(crate) struct Permits(Arc<Mutex<PermitSet>>);
@@ -27,6 +32,25 @@ struct PermitSet {
     policies: Arc<()>,
     last_id: u64,
     all: HashMap<u64, Granted>,
+    /// The entries whose client certificate must be checked against the current table.
+    unverified: BTreeSet<u64>,
+}
+
+impl PermitSet {
+    /// Checks client certificates for up to [`VERIFICATION_TIME`], and revokes the traffic of each untrusted client.
+    fn verify_certificates(&mut self, table: &Table) {
+        let started = Instant::now();
+        while started.elapsed() < VERIFICATION_TIME
+            && let Some(id) = self.unverified.pop_first()
+        {
+            let Some(granted) = self.all.get(&id).filter(|it| it.stream.passed.has_lost_certificate(table)) else {
+                continue;
+            };
+            tracing::debug!(client = %granted.stream.client, "the client's certificate is no longer trusted; closing its stream");
+            granted.denied.cancel();
+            granted.revoked.cancel();
+        }
+    }
 }
 
 struct Granted {
@@ -110,23 +134,26 @@ impl Permits {
         granted.check(context, &View::new(context.table.load_full()));
         open.last_id += 1;
         let id = open.last_id;
+        open.unverified.extend(granted.stream.passed.has_certificate().then_some(id));
         open.all.insert(id, granted);
         Permit { permits: self.clone(), id, revoked }
     }
 
-    /// Revokes everything that the current policies deny.
+    /// Revokes everything that the current policies deny. Checking all client certificates may take several calls.
     pub(crate) fn revoke_denied(&self, context: &ProxyContext) {
         let mut open = self.0.lock();
         if open.all.is_empty() {
             return;
         }
         let table = context.table.load();
-        if Arc::ptr_eq(&open.policies, table.judges_by()) {
-            return;
+        if !Arc::ptr_eq(&open.policies, table.judges_by()) {
+            open.policies = Arc::clone(table.judges_by());
+            let view = View::new(Arc::clone(&table));
+            open.all.values_mut().for_each(|granted| granted.check(context, &view));
+            let certified = open.all.iter().filter(|(_, granted)| granted.stream.passed.has_certificate());
+            open.unverified = certified.map(|(id, _)| *id).collect();
         }
-        open.policies = Arc::clone(table.judges_by());
-        let view = View::new(Arc::clone(&table));
-        open.all.values_mut().for_each(|granted| granted.check(context, &view));
+        open.verify_certificates(&table);
     }
 }
 
@@ -178,6 +205,8 @@ impl Permit {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        self.permits.0.lock().all.remove(&self.id);
+        let mut open = self.permits.0.lock();
+        open.all.remove(&self.id);
+        open.unverified.remove(&self.id);
     }
 }

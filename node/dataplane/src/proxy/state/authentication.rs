@@ -21,6 +21,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 use tokio::sync::mpsc;
 
+use super::client_certificate::{PresentedChain, Verdict};
 use super::credentials::User;
 pub(crate) use ledger::{Ledger, LedgerCall, LedgerReply, RecordId, RefreshOutcome};
 pub(crate) use parsed::{KeyDigest, LoginSecrets, Verifier, ViewCache};
@@ -64,6 +65,8 @@ pub(crate) struct Identity {
 pub(crate) enum VerifiedCredential {
     Password(Arc<User>),
     ApiKey(KeyDigest),
+    /// A chain that a CA in an Ingress's `auth-tls-secret` has issued, and the verdict that admitted the chain.
+    Certificate(Arc<PresentedChain>, Arc<Verdict>),
 }
 
 impl fmt::Debug for VerifiedCredential {

@@ -9,7 +9,8 @@ use meshgate_core::resource::Resource;
 use meshgate_core::route_regex::{RegexCache, RegexContext};
 use meshgate_core::sanitize::path::escaped;
 use meshgate_core::sanitize::percent::is_escaped_in_component;
-use meshgate_core::snapshot::{CertificateForwarding, ClientCertificateRules};
+use meshgate_core::snapshot::{CertificateForwarding, ClientCertificateCheck};
+use meshgate_core::table::Table;
 use parking_lot::Mutex;
 use rustls_pki_types::CertificateDer;
 
@@ -26,16 +27,18 @@ pub struct PresentedChain {
     last: Mutex<Option<CachedVerdict>>,
 }
 
-/// A verdict, after the trust bundle and the rules that led to it.
-type CachedVerdict = (Arc<Resource>, ClientCertificateRules, Arc<Verdict>);
+/// A verdict, after the trust bundle that led to it.
+type CachedVerdict = (Arc<Resource>, Arc<Verdict>);
 
 /// A client's certificate, judged by one filter.
 #[derive(Debug)]
 pub(crate) struct Verdict {
+    /// The filter.
+    pub check: ClientCertificateCheck,
     pub result: Result<(), ChainError>,
     /// Whether the subject matches the filter's regex, or there is none.
     pub is_subject_allowed: bool,
-    /// The values of [`meshgate_core::snapshot::ClientCertificateCheck::HEADERS`].
+    /// The values of [`ClientCertificateCheck::HEADERS`].
     pub headers: [Option<HeaderValue>; 4],
 }
 
@@ -45,12 +48,15 @@ impl PresentedChain {
         PresentedChain { sni, chain, last: Mutex::default() }
     }
 
-    /// Judges the certificate, if there is one. It is verified again whenever the bundle or the rules have changed, so
-    /// a revocation also applies to open connections.
-    pub(crate) fn verdict(&self, bundle: &Arc<Resource>, rules: &ClientCertificateRules) -> Option<Arc<Verdict>> {
+    /// Judges the certificate. Returns `None` if the certificate or the filter's bundle is missing. The chain is verified
+    /// again whenever the bundle or the filter has changed, so a revocation also applies to open connections.
+    pub(crate) fn verdict(&self, table: &Table, check: &ClientCertificateCheck) -> Option<Arc<Verdict>> {
         let leaf = self.chain.first()?;
+        let bundle = table.trust_bundle_resource(&check.trust)?;
+        let rules = &check.rules;
         let mut last = self.last.lock();
-        if let Some((.., verdict)) = last.as_ref().filter(|last| Arc::ptr_eq(&last.0, bundle) && last.1 == *rules) {
+        if let Some((_, verdict)) = last.as_ref().filter(|last| Arc::ptr_eq(&last.0, bundle) && last.1.check == *check)
+        {
             return Some(Arc::clone(verdict));
         }
         let result = match &**bundle {
@@ -70,8 +76,8 @@ impl PresentedChain {
         let certificate = if rules.forward { escaped_pem(leaf) } else { String::new() };
         let headers = [outcome.to_owned(), subject, issuer, certificate]
             .map(|text| HeaderValue::try_from(text).ok().filter(|value| !value.is_empty()));
-        let verdict = Arc::new(Verdict { result, is_subject_allowed, headers });
-        *last = Some((Arc::clone(bundle), rules.clone(), Arc::clone(&verdict)));
+        let verdict = Arc::new(Verdict { check: check.clone(), result, is_subject_allowed, headers });
+        *last = Some((Arc::clone(bundle), Arc::clone(&verdict)));
         Some(verdict)
     }
 }
