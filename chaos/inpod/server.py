@@ -53,9 +53,6 @@ class Server:
         self.thread.join()
         for bound in (self.stopped, *self.sockets.values()):
             bound.close()
-        self.end_connections()
-
-    def end_connections(self) -> None:
         for stream in self.streams.copy():
             with contextlib.suppress(OSError):
                 reset(stream)

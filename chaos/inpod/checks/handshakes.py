@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 from inpod import client, objects, server
-from inpod.check import Run, check, direct, in_parallel, machine
+from inpod.check import Call, Outcome, Run, check, direct, in_parallel, machine
 from inpod.client import Target
 from inpod.netns import NETLINK_NETFILTER, Netns
 from inpod.pod import FAMILIES, Pod
@@ -323,6 +323,9 @@ def reader_is_reset(run: Run) -> None:
     def outcome(ends: tuple[socket.socket, socket.socket]) -> str:
         writer, reader = ends
         writer.sendall(b"plain")
+        return read(reader)
+
+    def read(reader: socket.socket) -> str:
         try:
             return repr(reader.recv(16))
         except OSError as error:
@@ -334,10 +337,43 @@ def reader_is_reset(run: Run) -> None:
             for family in FAMILIES:
                 first, second = (connected_pair(run, stack, run.pods[client_key], run.pods[server_key], family) for _ in range(2))
                 pairs += [first, (second[1], second[0])]
+        idle = [connected_pair(run, stack, run.pods["legacy/client"], run.pods["shop/far"], family) for family in FAMILIES]
         run.cluster.modes["shop"] = "strict"
         run.cluster.apply()
         run.did("made the namespace shop strict, and wrote on one end of each connection")
         run.equal("what the other ends read", set(in_parallel(outcome, pairs)), {"ConnectionResetError"})
+        for caller, _ in idle:
+            caller.close()
+        run.equal("what a server reads if its client only closes", {read(accepted) for _, accepted in idle}, {"ConnectionResetError"})
+
+
+@check()
+def late_caller_is_reset(run: Run) -> None:
+    """A plain connection that a pod accepts just before it turns strict does not stay open at the server."""
+    source = run.pods["legacy/client"]
+    pods = [run.cluster.add_pod(f"shop/busy-{number}", run.cluster.nodes[0]) for number in range(4)]
+    is_strict = threading.Event()
+
+    def keep_calling(pod: Pod) -> None:
+        while not is_strict.is_set():
+            client.call(source.netns, pod.at("tcp"), run.silence)
+
+    def change_to(mode: str, outcome: Outcome) -> None:
+        run.cluster.modes["shop"] = mode
+        run.cluster.apply()
+        run.becomes(mode, [Call(source, pod.at("tcp"), pod) for pod in pods], outcome)
+
+    for earlier in ("off", "permissive") * 3:
+        change_to(earlier, "plain")
+        is_strict.clear()
+        with ThreadPoolExecutor(len(pods)) as callers:
+            calls = callers.map(keep_calling, pods)
+            try:
+                change_to("strict", "refused")
+            finally:
+                is_strict.set()
+            list(calls)
+        run.eventually("the servers' connections end", lambda: [str(pod) for pod in pods if pod.server.streams], 5)
 
 
 @check()

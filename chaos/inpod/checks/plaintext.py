@@ -15,13 +15,6 @@ MANY_PORTS = range(20000, 21100)
 PERIOD_SECONDS = 5
 
 
-def end_leftover_connections(run: Run) -> None:
-    """A call that an earlier check's change to strict has cut can stay open at the server, where it counts as a caller."""
-    for pod in run.pods.values():
-        if pod.namespace == "shop":
-            pod.server.end_connections()
-
-
 def enroll(run: Run) -> None:
     run.cluster.modes["shop"] = "permissive"
     run.cluster.apply()
@@ -46,7 +39,6 @@ def plaintext_callers(run: Run) -> None:
     near = run.pods["shop/near"]
     far = run.pods["shop/far"]
     legacy = run.pods["legacy/client"]
-    end_leftover_connections(run)
     with run.open(run.pods["shop/client"], near.at("tcp", 6)) as older:
         older.call()
         enroll(run)
@@ -72,7 +64,6 @@ def plaintext_callers(run: Run) -> None:
 @check()
 def plaintext_period(run: Run) -> None:
     """meshctl approves no period that began before the pods were enrolled, also after their rules are written again."""
-    end_leftover_connections(run)
     enroll(run)
     too_long = meshctl.call(run, f"{LISTING} --since 1h")
     run.must("an hour is not approved", too_long.returncode == 1 and "for the whole period" in too_long.stderr, too_long.stderr.strip())

@@ -45,6 +45,8 @@ pub(super) struct Connections {
     pub accepted: Vec<SocketAddr>,
     /// Whether the pod's programs have any TCP socket.
     pub has_sockets: bool,
+    /// The pod may not be strict yet, and so may accept further plain connections before the rules are written.
+    pub is_incomplete: bool,
 }
 
 /// `outbound` has the connections that an earlier call found to be the pod's own, and is brought up to date.
@@ -65,7 +67,13 @@ pub(super) fn list(outbound: &mut Outbound) -> Connections {
     let dialled = entries.iter().filter(is_dialled).filter(|it| accepted.binary_search(&it.remote).is_err());
     let all = remote_ends(in_state(State::Connecting).chain(in_state(State::Connected)));
     let has_sockets = entries.iter().any(|it| it.local.port() != PORT);
-    Connections { all, dialled: remote_ends(dialled), accepted, has_sockets }
+    Connections {
+        all,
+        dialled: remote_ends(dialled),
+        accepted,
+        has_sockets,
+        is_incomplete: has_sockets && !outbound.has_written_strict,
+    }
 }
 
 /// The open connections that the pod's servers have accepted at `addresses`, other than from the peer.

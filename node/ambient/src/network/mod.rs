@@ -90,9 +90,10 @@ pub(crate) fn install(settings: &Settings, alive: bool, outbound: &mut Outbound)
     }
     let open = connections::list(outbound);
     let features = write_rules(settings, alive, &open)?;
+    outbound.has_written_strict = true;
     // The pod may have accepted a connection between the list and the rules.
     match open.has_sockets.then(|| connections::list(outbound)) {
-        Some(now) if now.accepted != open.accepted => write_rules(settings, alive, &now),
+        Some(now) if open.is_incomplete || now.accepted != open.accepted => write_rules(settings, alive, &now),
         _ => Ok(features),
     }
 }

@@ -32,16 +32,20 @@ pub(super) struct Ends {
 /// The connections that a pod is known to have opened. They are remembered, because the counters no longer tell once
 /// the pod's rules have held a segment.
 #[derive(Debug, Default)]
-pub(crate) struct Outbound(BTreeSet<Ends>);
+pub(crate) struct Outbound {
+    known: BTreeSet<Ends>,
+    /// Whether this process has written strict rules, so that the pod accepts no further plain connections.
+    pub(super) has_written_strict: bool,
+}
 
 impl Outbound {
     pub(super) fn contains(&self, ends: &Ends) -> bool {
-        self.0.contains(ends)
+        self.known.contains(ends)
     }
 
     /// Replaces the set by those of `open` that are outbound for certain.
     pub(super) fn update(&mut self, mut open: BTreeSet<Ends>) {
-        self.0.retain(|ends| open.remove(ends));
+        self.known.retain(|ends| open.remove(ends));
         // An ACK between the kernel's two readings can look like the SYN, so one such result is not enough.
         let mut likely = BTreeSet::new();
         for _ in 0..ATTEMPTS {
@@ -50,7 +54,7 @@ impl Outbound {
             }
             let mut decide = |ends: Ends, counted_syns: Option<i32>| match counted_syns {
                 Some(0) => drop(open.remove(&ends)),
-                Some(1) if !likely.insert(ends) && open.remove(&ends) => drop(self.0.insert(ends)),
+                Some(1) if !likely.insert(ends) && open.remove(&ends) => drop(self.known.insert(ends)),
                 _ => {}
             };
             // A kernel without IPv6 fails only the second.
@@ -59,8 +63,8 @@ impl Outbound {
             }
         }
         // A remote port that the pod has dialled is a server's.
-        let servers = BTreeSet::from_iter(self.0.iter().map(|ends| ends.remote));
-        self.0.extend(open.into_iter().filter(|ends| servers.contains(&ends.remote)));
+        let servers = BTreeSet::from_iter(self.known.iter().map(|ends| ends.remote));
+        self.known.extend(open.into_iter().filter(|ends| servers.contains(&ends.remote)));
     }
 }
 
@@ -136,7 +140,7 @@ mod tests {
                 }
                 let mut outbound = Outbound::default();
                 outbound.update([ends(&client), ends(&server)].into());
-                assert_eq!(outbound.0, [ends(&client)].into(), "step {number}, by the client: {client_writes}");
+                assert_eq!(outbound.known, [ends(&client)].into(), "step {number}, by the client: {client_writes}");
             }
         }
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use meshgate_ambient::network::{Logged, PacketQueue};
+use meshgate_ambient::network::{HeldPacket, Logged, PacketQueue};
 use meshgate_ambient::peer::PodListeners;
 use meshgate_runtime::handover::Offer;
 use parking_lot::Mutex;
@@ -133,7 +133,12 @@ impl Dispatcher {
         let readiness = watched(queue.as_fd().try_clone_to_owned()?)?;
         if self.started_alone.is_some_and(|started| started.elapsed() < COLD_START) {
             // Their clients may have given up while no peer ran. The others repeat their packets.
-            (0..MAX_STALE_PACKETS).take_while(|_| queue.receive().is_ok()).for_each(drop);
+            for logged in (0..MAX_STALE_PACKETS).map_while(|_| queue.receive().ok()) {
+                // The sender of a refused segment has been reset, and repeats nothing.
+                if let Some(Logged::Refused(packet)) = logged {
+                    reset_receiver(queue, &packet);
+                }
+            }
         }
         loop {
             let mut ready = readiness.readable().await?;
@@ -142,11 +147,7 @@ impl Dispatcher {
                 Ok(Some(Logged::Held(packet))) if !packet.is_datagram() => {
                     self.hand_over_held(entrance, Box::new(Held { queue: Arc::clone(queue), packet: *packet })).await
                 }
-                Ok(Some(Logged::Refused(packet))) => {
-                    if let Err(error) = queue.reset_receiver(&packet) {
-                        tracing::debug!(to = %packet.destination, %error, "cannot reset a plain connection");
-                    }
-                }
+                Ok(Some(Logged::Refused(packet))) => reset_receiver(queue, &packet),
                 Ok(Some(logged)) => entrance.notify(DatagramEvent::Logged(logged)).await,
                 Ok(None) => count(&self.shared.stats.queue_full),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => ready.clear_ready(),
@@ -286,4 +287,10 @@ fn watched<S: AsRawFd + Into<OwnedFd>>(socket: S) -> io::Result<AsyncFd<S>> {
 /// Returns whether the error concerns one connection and not the listening socket.
 fn transient(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::ConnectionAborted | ErrorKind::ConnectionReset | ErrorKind::Interrupted)
+}
+
+fn reset_receiver(queue: &PacketQueue, packet: &HeldPacket) {
+    if let Err(error) = queue.reset_receiver(packet) {
+        tracing::debug!(to = %packet.destination, %error, "cannot reset a plain connection");
+    }
 }

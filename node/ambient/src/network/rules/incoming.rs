@@ -49,7 +49,7 @@ fn strict_input(set: &Ruleset<'_>) -> Vec<Rule> {
     rules.extend(udp::accepted(set));
     // A packet that imitates a meshed connection gets no reset, which would be diverted to the peer's socket.
     rules.push(Rule::new().ct_mark(INBOUND).drop_packet());
-    rules.extend(tcp::accept_resets());
+    rules.extend(tcp::accept_resets(set));
     rules.extend(pod.plain_tcp.iter().map(|&port| Rule::new().tcp().destination_port(port).accept()));
     rules.extend(pod.probe_ports.iter().map(|&port| Rule::new().tcp().destination_port(port).jump(FROM_NODE)));
     // TCP is not judged by its direction, which conntrack guesses for a connection that is older than the rules.

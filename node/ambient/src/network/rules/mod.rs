@@ -149,7 +149,8 @@ fn fill_alive(batch: &mut Batch, alive: bool) {
 
 /// An invalid segment may be a late one of a healthy connection, which a reset would end.
 fn refuse(set: &Ruleset<'_>) -> Vec<Rule> {
-    let mut rules = vec![Rule::new().ct_invalid().drop_packet()];
+    let mut rules = tcp::report_untracked(set);
+    rules.push(Rule::new().ct_invalid().drop_packet());
     rules.extend(tcp::report_refused(set));
     rules.extend([Rule::new().tcp().reject_with_reset(), Rule::new().drop_packet()]);
     rules

@@ -105,11 +105,19 @@ pub(super) fn refuse_ended(set: &Ruleset<'_>) -> Option<Rule> {
 pub(super) fn report_refused(set: &Ruleset<'_>) -> Vec<Rule> {
     let Some(group) = set.queue else { return Vec::new() };
     let older = if set.is_strict() {
-        [OPEN.matching(End::Source), OPEN.matching(End::Destination)].concat()
+        [End::Source, End::Destination].into_iter().flat_map(|end| OPEN.matching(end)).chain(unlisted(set)).collect()
     } else {
         vec![Rule::new().ct_mark(ENDED)]
     };
     older.into_iter().map(|rule| rule.tcp_not_syn_or_reset().log_with_prefix(group, REFUSED)).collect()
+}
+
+/// Tells the peer when a client closes a connection that has been silent since before the rules. Conntrack starts no entry
+/// at a FIN and calls the segment invalid, so the pod's server would wait for ever.
+pub(super) fn report_untracked(set: &Ruleset<'_>) -> Vec<Rule> {
+    let Some(group) = set.queue else { return Vec::new() };
+    let report = |rule: Rule| rule.ct_invalid().tcp_not_syn_or_reset().log_with_prefix(group, REFUSED);
+    set.if_strict(ACCEPTED.matching(End::Source).map(report).into())
 }
 
 /// Keeps a new connection from being taken for an accepted one, even if it has the port of a listener.
@@ -123,8 +131,15 @@ pub(super) fn refuse_accepted() -> [Rule; 2] {
 }
 
 /// Lets the reset of an older connection into a strict pod.
-pub(super) fn accept_resets() -> [Rule; 2] {
-    OPEN.matching(End::Source).map(|rule| rule.tcp_reset().accept())
+pub(super) fn accept_resets(set: &Ruleset<'_>) -> impl Iterator<Item = Rule> {
+    OPEN.matching(End::Source).into_iter().chain(unlisted(set)).map(|rule| rule.tcp_reset().accept())
+}
+
+/// Matches the plain connections that a pod has accepted after its sockets were listed. Any host can send a matching
+/// segment, so the rules exist only until the list is complete.
+fn unlisted(set: &Ruleset<'_>) -> impl Iterator<Item = Rule> {
+    let rules = [Rule::new().ct_invalid(), Rule::new().ct_mark(0), Rule::new().ct_mark(OUTSIDE)];
+    rules.into_iter().filter(|_| set.open.is_incomplete)
 }
 
 /// What the peer may send to take a connection, or to end it.
