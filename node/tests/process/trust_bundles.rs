@@ -2,7 +2,8 @@
 
 use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, SystemTime};
 
 use meshgate_core::object::ObjectKind;
@@ -58,6 +59,12 @@ impl Authority {
     /// Starts a pod that presents the certificate, and responds with 200. The path `/close` ends its connection, and
     /// responds with 203 if the TLS session was resumed.
     fn pod(&self, address: &str) -> SocketAddr {
+        self.pod_with(address, || ())
+    }
+
+    /// `before_tickets` is called after each handshake, before the session tickets are sent.
+    fn pod_with(&self, address: &str, before_tickets: impl Fn() + Send + Sync + 'static) -> SocketAddr {
+        let before_tickets = Arc::new(before_tickets);
         let tls = ServerConfig::builder_with_provider(default_provider().into())
             .with_safe_default_protocol_versions()
             .unwrap();
@@ -68,9 +75,18 @@ impl Authority {
         let listener = TcpListener::bind((address, 0)).unwrap();
         let address = listener.local_addr().unwrap();
         std::thread::spawn(move || {
-            for stream in listener.incoming().flatten() {
-                let mut stream = BufReader::new(StreamOwned::new(ServerConnection::new(tls.clone()).unwrap(), stream));
+            for mut socket in listener.incoming().flatten() {
+                let mut session = ServerConnection::new(tls.clone()).unwrap();
+                let before_tickets = Arc::clone(&before_tickets);
                 std::thread::spawn(move || {
+                    while session.is_handshaking() {
+                        while session.wants_write() && session.write_tls(&mut socket).is_ok() {}
+                        if session.read_tls(&mut socket).unwrap_or(0) == 0 || session.process_new_packets().is_err() {
+                            return;
+                        }
+                    }
+                    before_tickets();
+                    let mut stream = BufReader::new(StreamOwned::new(session, socket));
                     loop {
                         let head = Vec::from_iter(
                             (&mut stream).lines().map_while(Result::ok).take_while(|line| !line.is_empty()),
@@ -171,17 +187,25 @@ fn a_cluster_trust_bundle_verifies_backends() {
     wait_for_status(&peer, &address, 500);
 }
 
+/// Starts a peer without backends, so that its start takes none of a short-lived certificate's time.
+fn serving_peer(folder: &std::path::Path, number: u8) -> Peer {
+    declare(folder, "", &[]);
+    let peer = Peer::start(folder, number, &[], "");
+    peer.wait_until_serving();
+    peer
+}
+
 #[test]
 fn an_expired_ca_verifies_no_backend_even_by_a_resumed_session() {
     let folder = tempfile::tempdir().unwrap();
+    let peer = serving_peer(folder.path(), 106);
     let end = SystemTime::now() + Duration::from_secs(10);
     let expired = Authority::valid_until("expired", end);
     let policy = manifest("BackendTLSPolicy", "http", &format!("spec: {}", policy()));
     let bundle = format!("{}\n", bundle("v1", &expired.root.pem()));
     declare(folder.path(), "", &[route("HTTPRoute", "http", expired.pod("127.106.0.9")), policy, bundle]);
-    let peer = Peer::start(folder.path(), 106, &[], "");
     let gives = |expected| get(&peer.at(HTTP), "/close").is_some_and(|(status, _)| status == expected);
-    peer.eventually("the pod resumes a session", || gives(203) || SystemTime::now() > end);
+    peer.eventually("the pod resumes a session", || gives(203));
     peer.eventually("the pod is no longer trusted", || gives(503));
     wait_for_log(&peer, "a trusted CA has expired");
     drop(peer);
@@ -192,21 +216,41 @@ fn an_expired_ca_verifies_no_backend_even_by_a_resumed_session() {
 #[test]
 fn a_backend_resumes_sessions_only_while_its_own_certificate_is_valid() {
     let folder = tempfile::tempdir().unwrap();
+    let peer = serving_peer(folder.path(), 107);
     let end = SystemTime::now() + Duration::from_secs(10);
     let expiring = Authority::with("expiring", |_, leaf| leaf.not_after = end.into());
     let renewed = Authority::new("renewed");
-    let serve_by = |authority: &Authority| {
+    let serve_by = |pod: SocketAddr| {
         let policy = manifest("BackendTLSPolicy", "http", &format!("spec: {}", policy()));
         let bundle = format!("{}\n", bundle("v1", &(expiring.root.pem() + &renewed.root.pem())));
-        declare(folder.path(), "", &[route("HTTPRoute", "http", authority.pod("127.107.0.9")), policy, bundle]);
+        declare(folder.path(), "", &[route("HTTPRoute", "http", pod), policy, bundle]);
     };
-    serve_by(&expiring);
-    let peer = Peer::start(folder.path(), 107, &[], "");
+    static HOLDS_NEXT: AtomicBool = AtomicBool::new(false);
+    let (report_held, held) = mpsc::channel();
+    let expiring_pod = expiring.pod_with("127.107.0.9", move || {
+        if HOLDS_NEXT.swap(false, Ordering::SeqCst) {
+            let (release, released) = mpsc::channel::<()>();
+            report_held.send(release).unwrap();
+            let _ = released.recv();
+        }
+    });
+    serve_by(expiring_pod);
     let gives = |expected| get(&peer.at(HTTP), "/close").is_some_and(|(status, _)| status == expected);
-    peer.eventually("the pod resumes a session", || gives(203) || SystemTime::now() > end);
+    peer.eventually("the pod resumes a session", || gives(203));
+    HOLDS_NEXT.store(true, Ordering::SeqCst);
+    let mut delayed = connect(&peer.at(HTTP)).unwrap();
+    delayed.write_all(b"GET /close HTTP/1.1\r\nhost: a.test\r\nconnection: close\r\n\r\n").unwrap();
+    let withheld_tickets = held.recv_timeout(Duration::from_secs(30)).unwrap();
     peer.eventually("the pod is no longer trusted", || gives(503));
-    serve_by(&renewed);
+    serve_by(renewed.pod("127.107.0.9"));
     peer.eventually("the new pod resumes a session", || gives(203));
+
+    serve_by(expiring_pod);
+    peer.eventually("the expired pod has the route again", || gives(503));
+    drop(withheld_tickets);
+    let response = std::io::read_to_string(delayed).unwrap();
+    assert!(response.starts_with("HTTP/1.1 20"), "{response}");
+    assert!(gives(503), "a late ticket has resumed the expired pod's session");
 }
 
 #[test]

@@ -13,7 +13,7 @@ use super::credentials::Users;
 use super::keyring::with_any_key;
 use super::session::TokenCipher;
 use crate::proxy::telemetry::metrics::RuleMetrics;
-use crate::proxy::transport::tls::{UpstreamTls, UpstreamTlsConfig};
+use crate::proxy::transport::tls::{ResumingConfig, UpstreamTls, UpstreamTlsConfig};
 
 /// A table and this thread's caches for it. The whole view is dropped when the table is replaced.
 pub(crate) struct View {
@@ -34,7 +34,7 @@ pub(crate) struct View {
 }
 
 /// The upstream TLS configuration for one Gateway.
-type GatewayTlsConfig = (Key, Arc<UpstreamTlsConfig>);
+type GatewayTlsConfig = (Key, ResumingConfig);
 
 /// The configurations for one port. Holding its settings keeps their memory address from being reused: those of a host
 /// outside the cluster do not belong to the table.
@@ -63,12 +63,13 @@ impl View {
             all.clear();
         }
         let (_, known) = all.entry(address).or_insert_with(|| (Arc::clone(tls), Vec::new()));
-        if let Some((_, config)) = known.iter().find(|(known, _)| known == gateway) {
-            return Some(Arc::clone(config));
+        if let Some((_, found)) = known.iter().find(|(key, found)| key == gateway && found.is_current()) {
+            return Some(Arc::clone(&found.config));
         }
-        let config = cache.get(&self.table, tls, gateway)?;
-        known.push((gateway.clone(), Arc::clone(&config)));
-        Some(config)
+        let current = cache.get_resuming(&self.table, tls, gateway)?;
+        known.retain(|(key, _)| key != gateway);
+        known.push((gateway.clone(), current.clone()));
+        Some(current.config)
     }
 
     /// The users of a Basic authentication filter. Returns `None` while the key for the file is unavailable.

@@ -19,12 +19,13 @@ use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls_pki_types::{CertificateDer, ServerName};
 
+use super::tls_sessions::ExpiringSessions;
 use super::verifier::Verifier;
 use crate::proxy::trust_anchors::TrustAnchors;
 
 /// The TLS client configuration for the pods of one Service port.
 pub struct UpstreamTlsConfig {
-    /// Unique in this process, and never 0.
+    /// Identifies the settings in this process, and is never 0.
     pub id: u64,
     /// For HTTP/1.1.
     pub http1: Arc<ClientConfig>,
@@ -48,9 +49,23 @@ const UNNAMED: &str = "0.0.0.0";
 /// How long an unused configuration stays cached.
 const CACHE_TTL: Duration = Duration::from_secs(300);
 
+/// A configuration, and the store of its TLS sessions.
+#[derive(Clone)]
+pub(crate) struct ResumingConfig {
+    pub config: Arc<UpstreamTlsConfig>,
+    sessions: Arc<ExpiringSessions>,
+}
+
+impl ResumingConfig {
+    /// Whether it still resumes sessions. Otherwise [`UpstreamTls`] replaces it.
+    pub(crate) fn is_current(&self) -> bool {
+        !self.sessions.has_expired()
+    }
+}
+
 /// A cached configuration and the time of its last use.
 struct CacheEntry {
-    config: Arc<UpstreamTlsConfig>,
+    value: ResumingConfig,
     used: Instant,
 }
 
@@ -75,6 +90,11 @@ impl UpstreamTls {
     /// The configuration for a port, with the client certificate if there is one. Returns `None` if there is no
     /// trusted CA, or the client certificate's key is unavailable.
     pub fn get(&self, table: &Table, tls: &BackendTls, gateway: &Key) -> Option<Arc<UpstreamTlsConfig>> {
+        Some(self.get_resuming(table, tls, gateway)?.config)
+    }
+
+    /// Like [`UpstreamTls::get`], for a caller that keeps the configuration.
+    pub(crate) fn get_resuming(&self, table: &Table, tls: &BackendTls, gateway: &Key) -> Option<ResumingConfig> {
         let bundles: Vec<&[u8]> = match &tls.authorities {
             Authorities::System | Authorities::Anybody => Vec::new(),
             Authorities::Bundles(keys) => {
@@ -84,10 +104,15 @@ impl UpstreamTls {
         };
         let client_certificate = table.certificate_for_backend(gateway, tls);
         let cache_key = fingerprint(tls, &bundles, client_certificate.map(|certificate| certificate.chain.as_slice()));
-        if let Some(known) = self.cache.lock().get_mut(&cache_key) {
-            known.used = Instant::now();
-            return Some(Arc::clone(&known.config));
-        }
+        let id = match self.cache.lock().get_mut(&cache_key) {
+            Some(known) if known.value.is_current() => {
+                known.used = Instant::now();
+                return Some(known.value.clone());
+            }
+            // The replacement keeps the pooled connections.
+            Some(expired) => expired.value.config.id,
+            None => self.last_id.fetch_add(1, Ordering::Relaxed) + 1,
+        };
         let verifier = Verifier {
             skip_verification: tls.authorities == Authorities::Anybody,
             roots: self.roots(tls, &bundles)?,
@@ -104,12 +129,13 @@ impl UpstreamTls {
             }
             None => None,
         };
-        let secure = Arc::new(self.make(tls, verifier, client)?);
+        let value = self.make(id, tls, verifier, client)?;
         let mut all = self.cache.lock();
         let used = Instant::now();
-        all.retain(|_, made| used.duration_since(made.used) < CACHE_TTL || Arc::strong_count(&made.config) > 1);
+        all.retain(|_, made| used.duration_since(made.used) < CACHE_TTL || Arc::strong_count(&made.value.config) > 1);
         // If threads raced, all use the first configuration that was inserted.
-        Some(Arc::clone(&all.entry(cache_key).or_insert(CacheEntry { config: secure, used }).config))
+        let raced = all.remove(&cache_key).filter(|known| known.value.is_current());
+        Some(all.entry(cache_key).or_insert(raced.unwrap_or(CacheEntry { value, used })).value.clone())
     }
 
     /// The trust roots, or `None` if verification is required and there are none.
@@ -125,7 +151,13 @@ impl UpstreamTls {
         (!roots.is_empty()).then_some(roots)
     }
 
-    fn make(&self, tls: &BackendTls, verifier: Verifier, client: Option<CertifiedKey>) -> Option<UpstreamTlsConfig> {
+    fn make(
+        &self,
+        id: u64,
+        tls: &BackendTls,
+        verifier: Verifier,
+        client: Option<CertifiedKey>,
+    ) -> Option<ResumingConfig> {
         let anybody = tls.authorities == Authorities::Anybody;
         // Without a hostname, no SNI is sent.
         let hostname = if anybody && tls.hostname.is_empty() { UNNAMED } else { &tls.hostname };
@@ -143,12 +175,13 @@ impl UpstreamTls {
             Some(certified) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified))),
             None => builder.with_no_client_auth(),
         };
-        bytes.resumption = Resumption::store(sessions);
+        bytes.resumption = Resumption::store(sessions.clone());
         let (mut http1, mut http2) = (bytes.clone(), bytes.clone());
         http1.alpn_protocols = vec![b"http/1.1".to_vec()];
         http2.alpn_protocols = vec![b"h2".to_vec()];
-        let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
-        Some(UpstreamTlsConfig { id, http1: Arc::new(http1), http2: Arc::new(http2), bytes: Arc::new(bytes), name })
+        let config =
+            UpstreamTlsConfig { id, http1: Arc::new(http1), http2: Arc::new(http2), bytes: Arc::new(bytes), name };
+        Some(ResumingConfig { config: Arc::new(config), sessions })
     }
 }
 

@@ -1,6 +1,7 @@
 //! The TLS sessions that connections to a backend may resume.
 
-use parking_lot::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
 use rustls::NamedGroup;
 use rustls::client::{ClientSessionMemoryCache, ClientSessionStore, Tls12ClientSessionValue, Tls13ClientSessionValue};
 use rustls_pki_types::{ServerName, UnixTime};
@@ -8,37 +9,41 @@ use rustls_pki_types::{ServerName, UnixTime};
 /// rustls' default.
 const MAX_SESSIONS: usize = 256;
 
-/// The longest life of a cache, in seconds. It limits the use of a ticket that an older connection delivers late.
-const MAX_CACHE_AGE: u64 = 3600;
-
-/// Forgets all sessions when a certificate in any verified chain expires. A resumed handshake verifies no certificate
+/// Resumes no session once a certificate in any verified chain has expired. A resumed handshake verifies no certificate
 /// and yields new tickets, so a backend could otherwise stay trusted for ever.
-#[derive(Debug, Default)]
-pub(super) struct ExpiringSessions(Mutex<Option<Cache>>);
-
+///
+/// The expiry is final, because an open connection can deliver a ticket at any time. New connections get a new store.
 #[derive(Debug)]
-struct Cache {
+pub(super) struct ExpiringSessions {
     sessions: ClientSessionMemoryCache,
     /// The last Unix second in which the sessions are resumed.
-    not_after: u64,
+    not_after: AtomicU64,
+    has_expired: AtomicBool,
+}
+
+impl Default for ExpiringSessions {
+    fn default() -> Self {
+        let sessions = ClientSessionMemoryCache::new(MAX_SESSIONS);
+        ExpiringSessions { sessions, not_after: u64::MAX.into(), has_expired: false.into() }
+    }
 }
 
 impl ExpiringSessions {
-    /// Records that a handshake has verified a chain that is valid until the Unix second `not_after`. After an expiry,
-    /// no session is stored until this method is called again.
-    pub(super) fn record_verified(&self, now: UnixTime, not_after: u64) {
-        let mut current = self.0.lock();
-        current.take_if(|cache| cache.not_after < now.as_secs());
-        let cache = current.get_or_insert_with(|| Cache {
-            sessions: ClientSessionMemoryCache::new(MAX_SESSIONS),
-            not_after: now.as_secs() + MAX_CACHE_AGE,
-        });
-        cache.not_after = cache.not_after.min(not_after);
+    /// Records that a handshake has verified a chain that is valid until the Unix second `not_after`.
+    pub(super) fn record_verified(&self, not_after: u64) {
+        self.not_after.fetch_min(not_after, Ordering::Relaxed);
+    }
+
+    /// Whether a handshake has found the store expired. It reads no clock, because each request calls it.
+    pub(super) fn has_expired(&self) -> bool {
+        self.has_expired.load(Ordering::Relaxed)
     }
 
     fn if_valid<T>(&self, access: impl FnOnce(&ClientSessionMemoryCache) -> T) -> Option<T> {
-        let now = UnixTime::now().as_secs();
-        self.0.lock().as_ref().filter(|cache| now <= cache.not_after).map(|cache| access(&cache.sessions))
+        if UnixTime::now().as_secs() > self.not_after.load(Ordering::Relaxed) {
+            self.has_expired.store(true, Ordering::Relaxed);
+        }
+        (!self.has_expired()).then(|| access(&self.sessions))
     }
 }
 

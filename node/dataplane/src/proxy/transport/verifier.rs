@@ -75,10 +75,10 @@ pub(crate) fn verify_tls12_with_key(
 
 /// Checks that a certificate is valid now, and for a server.
 fn check_use(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), CertificateError> {
-    let (now, validity) = (i64::try_from(now.as_secs()).unwrap_or(i64::MAX), certificate.validity());
+    let period = validity_period(certificate);
     match certificate.extended_key_usage() {
-        _ if now < validity.not_before.timestamp() => Err(CertificateError::NotValidYet),
-        _ if now > validity.not_after.timestamp() => Err(CertificateError::Expired),
+        _ if now.as_secs() < *period.start() => Err(CertificateError::NotValidYet),
+        _ if now.as_secs() > *period.end() => Err(CertificateError::Expired),
         Ok(Some(usage)) if !usage.value.server_auth && !usage.value.any => Err(CertificateError::InvalidPurpose),
         Ok(_) => Ok(()),
         Err(_) => Err(CertificateError::BadEncoding),
@@ -95,7 +95,6 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         if self.skip_verification {
-            self.sessions.record_verified(now, u64::MAX);
             return Ok(ServerCertVerified::assertion());
         }
         let untrusted = |error| {
@@ -117,7 +116,7 @@ impl ServerCertVerifier for Verifier {
         if !has_name {
             return Err(CertificateError::NotValidForName.into());
         }
-        self.sessions.record_verified(now, not_after);
+        self.sessions.record_verified(not_after);
         Ok(ServerCertVerified::assertion())
     }
 
