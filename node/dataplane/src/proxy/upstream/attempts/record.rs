@@ -196,6 +196,7 @@ impl Attempts {
     }
 
     fn on_broken(&mut self, ended: &Ended<'_>, broken: Broken) -> Result<Recorded, Failure> {
+        self.count += 1;
         let failure = Failure::Broken(broken.fault);
         // The pod may only have closed an idle connection.
         let was_idle = broken.reused && broken.silent;
@@ -222,6 +223,7 @@ impl Attempts {
 
     fn on_timeout(&mut self, ended: &Ended<'_>) -> Result<Recorded, Failure> {
         let plan = ended.plan;
+        self.count += 1;
         if plan.request.is_some_and(|request| request.body.awaited()) {
             return Err(Failure::ClientSlow);
         }
@@ -269,10 +271,9 @@ impl Attempts {
         Recorded::Retry(reason)
     }
 
-    /// Counts an attempt that may have reached a pod, and returns whether the request may be sent again.
+    /// Records that an attempt may have reached a pod, and returns whether the request may be sent again.
     fn may_resend(&mut self, ended: &Ended<'_>) -> bool {
         let plan = ended.plan;
-        self.count += 1;
         self.maybe_received = true;
         plan.request.is_some_and(|request| plan.policy.may_resend(request.method, !request.body.is_empty()))
             && self.can_replay(ended)

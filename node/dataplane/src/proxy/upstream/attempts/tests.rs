@@ -115,7 +115,9 @@ fn step(attempts: &mut Attempts, plan: &Plan<'_>, now: u64, outcome: Outcome) ->
 
 fn count_attempts(plan: &Plan<'_>, now: u64, outcome: Outcome) -> usize {
     let mut attempts = Attempts::default();
-    (0..100).take_while(|_| matches!(step(&mut attempts, plan, now, outcome), Step::Sent(_))).count()
+    let sent = (0..100).take_while(|_| matches!(step(&mut attempts, plan, now, outcome), Step::Sent(_))).count();
+    assert_eq!(attempts.count() as usize, sent, "the number in `x-meshgate-attempts`");
+    sent
 }
 
 fn closed(reused: bool) -> Outcome {
