@@ -6,14 +6,16 @@
 //! limit on the depth; and revocation lists of version 1, which `openssl ca` writes by default and it cannot parse.
 
 mod name;
+mod revocation;
 
-use meshgate_core::snapshot::TrustBundle;
 use rustls::crypto::aws_lc_rs;
 use rustls_pki_types::{CertificateDer, SignatureVerificationAlgorithm, UnixTime};
 use webpki::{EndEntityCert, KeyUsage, RawPublicKeyEntity, VerifiedPath};
-use x509_parser::prelude::{ASN1Time, CertificateRevocationList, FromDer as _, X509Certificate, X509Version};
+use x509_parser::prelude::{FromDer as _, X509Certificate, X509Version};
 
 pub(crate) use name::rfc2253;
+pub(crate) use revocation::RevocationCache;
+use revocation::Revocations;
 
 /// The most certificates besides its own that are taken from a client.
 const MAX_INTERMEDIATES: usize = 8;
@@ -30,15 +32,22 @@ pub(crate) enum ChainError {
 type Algorithms = &'static [&'static dyn SignatureVerificationAlgorithm];
 
 /// Verifies a chain, leaf first, with at most `depth` intermediate CAs.
-pub(crate) fn verify(chain: &[CertificateDer<'_>], bundle: &TrustBundle, depth: u32) -> Result<(), ChainError> {
+pub(crate) fn verify(
+    chain: &[CertificateDer<'_>],
+    trusted: &[Vec<u8>],
+    revocations: Option<&Revocations>,
+    depth: u32,
+) -> Result<(), ChainError> {
     let (der, presented) = chain.split_first().ok_or(ChainError::Invalid)?;
     let leaf = parse(der).filter(is_usable_by_client).ok_or(ChainError::Invalid)?;
-    let authorities = bundle.certificates.iter().filter_map(|der| Some((CertificateDer::from(&der[..]), parse(der)?)));
+    let authorities = trusted.iter().filter_map(|der| Some((CertificateDer::from(&der[..]), parse(der)?)));
     let (roots, others): (Vec<_>, Vec<_>) = authorities
         .filter(|(_, authority)| authority.validity().is_valid())
         .partition(|(_, authority)| authority.subject().as_raw() == authority.issuer().as_raw());
     let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms.all;
-    let check_revocation = |certificate: &X509Certificate<'_>| check_revocation(certificate, &bundle.revocations);
+    let check_revocation = |certificate: &X509Certificate<'_>| {
+        revocations.is_none_or(|lists| lists.admit(certificate)).then_some(()).ok_or(ChainError::Invalid)
+    };
     // webpki rejects these two kinds, which `openssl x509 -req` and `openssl req -x509` make by default.
     if leaf.version() == X509Version::V1 || leaf.is_ca() {
         let is_issued = roots.iter().any(|(_, root)| is_signed_by(&leaf, root, algorithms));
@@ -95,19 +104,4 @@ fn is_signed_by(certificate: &X509Certificate<'_>, issuer: &X509Certificate<'_>,
     let Ok(key) = RawPublicKeyEntity::try_from(&key) else { return false };
     let (signed, signature) = (certificate.tbs_certificate.as_ref(), &certificate.signature_value.data);
     algorithms.iter().any(|algorithm| key.verify_signature(*algorithm, signed, signature).is_ok())
-}
-
-/// The lists come from the same Secret as the CAs, so their signatures need no check.
-fn check_revocation(certificate: &X509Certificate<'_>, lists: &[Vec<u8>]) -> Result<(), ChainError> {
-    let mut is_covered = lists.is_empty();
-    for (_, list) in lists.iter().filter_map(|der| CertificateRevocationList::from_der(der).ok()) {
-        if list.issuer().as_raw() != certificate.issuer().as_raw() {
-            continue;
-        }
-        if list.iter_revoked_certificates().any(|revoked| *revoked.serial() == certificate.serial) {
-            return Err(ChainError::Invalid);
-        }
-        is_covered |= list.next_update().is_none_or(|next| next >= ASN1Time::now());
-    }
-    if is_covered { Ok(()) } else { Err(ChainError::Invalid) }
 }

@@ -12,11 +12,10 @@ use meshgate_core::snapshot::{ClientCertificateCheck, ClientCertificateMode};
 use super::request::{FilteredRequest, Routed};
 use crate::proxy::client_chain::ChainError;
 use crate::proxy::local_reply::{self, LocalReply};
-use crate::proxy::state::authentication::VerifiedCredential;
-use crate::proxy::state::client_certificate::replace_headers;
+use crate::proxy::state::client_certificate::{VerifiedCertificate, replace_headers};
 
 pub(super) fn verify(check: &ClientCertificateCheck, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
-    let Routed { connection, view, canonical, .. } = request.routed;
+    let Routed { local, connection, view, canonical, .. } = request.routed;
     let rules = &check.rules;
     let sni = connection.sni.as_deref().unwrap_or_default();
     // A subrequest to another host has that host's name, and must not borrow the client's identity.
@@ -25,7 +24,8 @@ pub(super) fn verify(check: &ClientCertificateCheck, request: &mut FilteredReque
     if !sni.is_empty() && (presented.is_none() || sni.trim_end_matches('.') != canonical.host) {
         return Err(LocalReply::rejected(StatusCode::MISDIRECTED_REQUEST, "misdirected"));
     }
-    let verdict = presented.and_then(|presented| presented.verdict(&view.table, check));
+    let revocations = &local.context().policies.authentication.revocations;
+    let verdict = presented.and_then(|presented| presented.verdict(&view.table, revocations, check));
     let none = [Some(HeaderValue::from_static("NONE")), None, None, None];
     let values = match verdict.as_deref() {
         None => missing_certificate(check, connection.tls).map_or(Ok(&none), Err)?,
@@ -37,7 +37,8 @@ pub(super) fn verify(check: &ClientCertificateCheck, request: &mut FilteredReque
         },
     };
     if let Some((chain, verdict)) = presented.zip(verdict.as_ref()).filter(|(_, verdict)| verdict.result.is_ok()) {
-        request.identity.credentials.push(VerifiedCredential::Certificate(Arc::clone(chain), Arc::clone(verdict)));
+        request.identity.certificate =
+            Some(VerifiedCertificate { chain: Arc::clone(chain), verdict: Arc::clone(verdict) });
     }
     let underscores = connection.canonical.underscores;
     replace_headers(&mut request.parts.headers, &ClientCertificateCheck::HEADERS, values, underscores);

@@ -9,7 +9,8 @@ use meshgate_core::snapshot::{Filter, Key};
 use meshgate_core::table::{AdmittedTraffic, Denial, Matched, Table};
 
 use crate::proxy::origin::is_captured;
-use crate::proxy::state::authentication::VerifiedCredential;
+use crate::proxy::state::authentication::{Identity, VerifiedCredential};
+use crate::proxy::state::client_certificate::VerifiedCertificate;
 use crate::proxy::state::context::ProxyContext;
 use crate::proxy::state::request_origin::RequestOrigin;
 use crate::proxy::state::view::View;
@@ -21,7 +22,7 @@ pub(crate) struct Admitted<'a> {
     pub canonical: &'a Canonical,
     /// The rules of the Services whose restrictions protect its backend.
     pub by_producers: &'a [AdmittedTraffic],
-    pub credentials: &'a [VerifiedCredential],
+    pub identity: &'a Identity,
 }
 
 /// The same for traffic that is still open.
@@ -33,6 +34,7 @@ pub(crate) struct PassedRules {
     pub earlier: Option<Arc<EarlierRule>>,
     pub by_producers: Vec<AdmittedTraffic>,
     pub credentials: Vec<VerifiedCredential>,
+    pub certificate: Option<VerifiedCertificate>,
 }
 
 /// Names the rule that has admitted a connection or flow in an earlier process. Its route may be gone by now.
@@ -94,7 +96,8 @@ impl RequestOrigin<'_> {
             own: Some(own.for_request(admitted.canonical, parts)),
             earlier: None,
             by_producers: admitted.by_producers.to_vec(),
-            credentials: admitted.credentials.to_vec(),
+            credentials: admitted.identity.credentials.clone(),
+            certificate: admitted.identity.certificate.clone(),
         }
     }
 }
@@ -109,28 +112,13 @@ impl PassedRules {
             .into_iter()
             .flat_map(|pod| table.restricting_frontends(pod));
         let is_unlisted: &dyn Fn(&Filter) -> bool = &|filter| self.is_unlisted(context, view, filter);
-        let has_secret = self.credentials.iter().any(|it| !matches!(it, VerifiedCredential::Certificate(..)));
+        let has_secret = !self.credentials.is_empty();
         all().any(|rule| table.would_refuse(rule, has_secret.then_some(is_unlisted)))
             || self.earlier.as_ref().is_some_and(|rule| rule.refuses_now(table))
             || protecting.any(|(frontend, port)| {
                 !all().any(|rule| rule.has_passed(table, frontend, port))
                     && self.earlier.as_ref().is_none_or(|rule| !rule.has_passed(table, frontend, port))
             })
-    }
-
-    /// Whether an Ingress has verified the client's certificate.
-    pub(super) fn has_certificate(&self) -> bool {
-        self.credentials.iter().any(|it| matches!(it, VerifiedCredential::Certificate(..)))
-    }
-
-    /// Whether the CA bundle that has verified the client's certificate is gone, or no longer verifies the certificate.
-    pub(super) fn has_lost_certificate(&self, table: &Table) -> bool {
-        self.credentials.iter().any(|credential| match credential {
-            VerifiedCredential::Certificate(chain, earlier) => {
-                chain.verdict(table, &earlier.check).is_none_or(|now| now.result.is_err())
-            }
-            VerifiedCredential::Password(_) | VerifiedCredential::ApiKey(_) => false,
-        })
     }
 
     /// Whether the client has shown credentials of a filter's kind, and the filter lists none of them.

@@ -14,12 +14,13 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use super::authorization::{ActiveStream, Initiator, Leg};
+use crate::proxy::client_chain::RevocationCache;
 use crate::proxy::origin::is_captured;
 use crate::proxy::state::context::ProxyContext;
 use crate::proxy::state::view::View;
 
-/// How long a thread verifies client certificates before it serves requests again. An edit of a CA bundle with a large
-/// revocation list would otherwise stall the thread for all routes.
+/// How long a thread verifies client certificates before it serves requests again. An edit of a CA bundle with many open
+/// streams would otherwise stall the thread for all routes.
 const VERIFICATION_TIME: Duration = Duration::from_millis(20);
 
 /// The long-lived traffic of one thread, which is revoked when policies deny it. Clones share the same set.
@@ -38,14 +39,15 @@ struct PermitSet {
 
 impl PermitSet {
     /// Checks client certificates for up to [`VERIFICATION_TIME`], and revokes the traffic of each untrusted client.
-    fn verify_certificates(&mut self, table: &Table) {
+    fn verify_certificates(&mut self, table: &Table, revocations: &RevocationCache) {
         let started = Instant::now();
         while started.elapsed() < VERIFICATION_TIME
             && let Some(id) = self.unverified.pop_first()
         {
-            let Some(granted) = self.all.get(&id).filter(|it| it.stream.passed.has_lost_certificate(table)) else {
+            let Some(granted) = self.all.get(&id) else { continue };
+            if granted.stream.passed.certificate.as_ref().is_none_or(|it| it.is_trusted(table, revocations)) {
                 continue;
-            };
+            }
             tracing::debug!(client = %granted.stream.client, "the client's certificate is no longer trusted; closing its stream");
             granted.denied.cancel();
             granted.revoked.cancel();
@@ -134,7 +136,7 @@ impl Permits {
         granted.check(context, &View::new(context.table.load_full()));
         open.last_id += 1;
         let id = open.last_id;
-        open.unverified.extend(granted.stream.passed.has_certificate().then_some(id));
+        open.unverified.extend(granted.stream.passed.certificate.is_some().then_some(id));
         open.all.insert(id, granted);
         Permit { permits: self.clone(), id, revoked }
     }
@@ -150,10 +152,10 @@ impl Permits {
             open.policies = Arc::clone(table.judges_by());
             let view = View::new(Arc::clone(&table));
             open.all.values_mut().for_each(|granted| granted.check(context, &view));
-            let certified = open.all.iter().filter(|(_, granted)| granted.stream.passed.has_certificate());
+            let certified = open.all.iter().filter(|(_, granted)| granted.stream.passed.certificate.is_some());
             open.unverified = certified.map(|(id, _)| *id).collect();
         }
-        open.verify_certificates(&table);
+        open.verify_certificates(&table, &context.policies.authentication.revocations);
     }
 }
 

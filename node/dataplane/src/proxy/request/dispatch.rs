@@ -61,7 +61,7 @@ pub(super) async fn to_backend(
     // After the body hooks, so that a mirrored copy does not ask for an upgrade.
     upgrade::prepare_request(canonical, parts, can_upgrade);
     let timeouts = if rpc { grpc::timeouts(action.timeouts(), &parts.headers) } else { action.timeouts() };
-    let admitted = Admitted { matched, canonical, by_producers: &passed, credentials: &request.identity.credentials };
+    let admitted = Admitted { matched, canonical, by_producers: &passed, identity: &request.identity };
     let plan = Forward {
         context,
         sender: Sender {

@@ -1,4 +1,4 @@
-//! The state of the JWT, OIDC and API key filters: for the process, for each thread, and for one request.
+//! The state of the authentication filters: for the process, for each thread, and for one request.
 
 mod ledger;
 mod parsed;
@@ -21,8 +21,9 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 use tokio::sync::mpsc;
 
-use super::client_certificate::{PresentedChain, Verdict};
+use super::client_certificate::VerifiedCertificate;
 use super::credentials::User;
+use crate::proxy::client_chain::RevocationCache;
 pub(crate) use ledger::{Ledger, LedgerCall, LedgerReply, RecordId, RefreshOutcome};
 pub(crate) use parsed::{KeyDigest, LoginSecrets, Verifier, ViewCache};
 pub(crate) use slots::{Slot, Slots};
@@ -58,6 +59,7 @@ pub(crate) struct Identity {
     pub(crate) claims: Option<Arc<Claims>>,
     pub(crate) api_client: Option<Arc<str>>,
     pub(crate) credentials: Vec<VerifiedCredential>,
+    pub(crate) certificate: Option<VerifiedCertificate>,
 }
 
 /// The entry of a Secret that has admitted a client. Its open streams end when the entry is removed.
@@ -65,8 +67,6 @@ pub(crate) struct Identity {
 pub(crate) enum VerifiedCredential {
     Password(Arc<User>),
     ApiKey(KeyDigest),
-    /// A chain that a CA in an Ingress's `auth-tls-secret` has issued, and the verdict that admitted the chain.
-    Certificate(Arc<PresentedChain>, Arc<Verdict>),
 }
 
 impl fmt::Debug for VerifiedCredential {
@@ -122,6 +122,7 @@ pub struct Authentication {
     pub(crate) provider_calls: Slots<String>,
     /// Requests that wait for a refresh, by policy.
     pub(crate) refresh_waiters: Slots<String>,
+    pub(crate) revocations: RevocationCache,
     key_waiters: Slots<Key>,
     /// Requests to the leader, by key set.
     requested: Throttle<Key>,
@@ -139,6 +140,7 @@ impl Default for Authentication {
             ledger: Ledger::default(),
             provider_calls: Slots::new(MAX_PROVIDER_CALLS),
             refresh_waiters: Slots::new(MAX_REFRESH_WAITERS),
+            revocations: RevocationCache::default(),
             key_waiters: Slots::new(MAX_KEY_WAITERS),
             requested: Throttle::new(KEY_REQUEST_INTERVAL),
             logged: Throttle::new(LOG_INTERVAL),

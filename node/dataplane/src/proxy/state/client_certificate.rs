@@ -14,7 +14,7 @@ use meshgate_core::table::Table;
 use parking_lot::Mutex;
 use rustls_pki_types::CertificateDer;
 
-use crate::proxy::client_chain::{self, ChainError, rfc2253};
+use crate::proxy::client_chain::{self, ChainError, RevocationCache, rfc2253};
 
 /// The result of a handshake that requested a certificate for a filter. The client has proved that it holds the key,
 /// but the chain is not verified.
@@ -42,6 +42,20 @@ pub(crate) struct Verdict {
     pub headers: [Option<HeaderValue>; 4],
 }
 
+/// A chain that a CA in an Ingress's `auth-tls-secret` has issued, and the verdict that admitted the chain.
+#[derive(Clone, Debug)]
+pub(crate) struct VerifiedCertificate {
+    pub chain: Arc<PresentedChain>,
+    pub verdict: Arc<Verdict>,
+}
+
+impl VerifiedCertificate {
+    /// Whether the CA bundle still exists, and still verifies the chain.
+    pub(crate) fn is_trusted(&self, table: &Table, revocations: &RevocationCache) -> bool {
+        self.chain.verdict(table, revocations, &self.verdict.check).is_some_and(|now| now.result.is_ok())
+    }
+}
+
 impl PresentedChain {
     /// Records the chain of a handshake, leaf first.
     pub fn new(sni: String, chain: Vec<CertificateDer<'static>>) -> Self {
@@ -50,7 +64,12 @@ impl PresentedChain {
 
     /// Judges the certificate. Returns `None` if the certificate or the filter's bundle is missing. The chain is verified
     /// again whenever the bundle or the filter has changed, so a revocation also applies to open connections.
-    pub(crate) fn verdict(&self, table: &Table, check: &ClientCertificateCheck) -> Option<Arc<Verdict>> {
+    pub(crate) fn verdict(
+        &self,
+        table: &Table,
+        revocations: &RevocationCache,
+        check: &ClientCertificateCheck,
+    ) -> Option<Arc<Verdict>> {
         let leaf = self.chain.first()?;
         let bundle = table.trust_bundle_resource(&check.trust)?;
         let rules = &check.rules;
@@ -60,7 +79,12 @@ impl PresentedChain {
             return Some(Arc::clone(verdict));
         }
         let result = match &**bundle {
-            Resource::TrustBundle(bundle) => client_chain::verify(&self.chain, bundle, rules.depth),
+            Resource::TrustBundle(trusted) => client_chain::verify(
+                &self.chain,
+                &trusted.certificates,
+                revocations.get(bundle).as_deref(),
+                rules.depth,
+            ),
             _ => Err(ChainError::Invalid),
         };
         let names = client_chain::parse(leaf).map(|leaf| (rfc2253(leaf.subject()), rfc2253(leaf.issuer())));
