@@ -366,6 +366,42 @@ fn removing_a_user_or_key_ends_only_its_own_responses() {
 }
 
 #[test]
+fn a_public_rule_that_takes_the_path_does_not_keep_a_users_response_open() {
+    let other = |path: &str| route("other", &format!("matches: [{{path: {{value: {path}}}}}]"));
+    let protecting = policy("other", "basicAuth: {secretRef: {name: staff}}").replace("name: app", "name: other");
+    let staff = |user: &str| {
+        manifest("Secret", "staff", &format!("stringData: {{auth: '{user}:{{SHA}}W6ph5Mm5Pz8GgiULbPgzG37mj9g='}}"))
+    };
+    let site = Site::start(108, &[]);
+    let open = || {
+        site.apply(&[other("/other"), protecting.clone(), staff("ann")]);
+        let stream = site.stream("/other/inner", ANN);
+        // A response is checked once when it is a second old. The later edit must cause another check.
+        std::thread::sleep(std::time::Duration::from_millis(1500));
+        assert!(is_open(&stream));
+        stream
+    };
+
+    let stream = open();
+    let public = route("public", "matches: [{path: {value: /other/inner}}]");
+    site.apply(&[other("/other"), protecting.clone(), staff("eve"), public]);
+    site.admin.peer.eventually("the response ends with its user", || !is_open(&stream));
+
+    let stream = open();
+    site.apply(&[other("/moved")]);
+    site.admin.peer.eventually("the response ends with its rule", || !is_open(&stream));
+
+    let stream = open();
+    site.apply(&[other("/other").replace("name: app", "name: checker")]);
+    site.admin.peer.eventually("the response ends, because only another backend is public", || !is_open(&stream));
+
+    let stream = open();
+    site.apply(&[other("/other")]);
+    std::thread::sleep(std::time::Duration::from_millis(1500));
+    assert!(is_open(&stream), "a rule that became public has ended a response");
+}
+
+#[test]
 fn an_exemption_lifts_neither_a_closed_policy_nor_an_unknown_set_of_headers() {
     let exemptions = "exemptions: [{paths: [{value: /public}]}]";
     let site = Site::start(29, &[]);

@@ -115,19 +115,13 @@ impl AdmittedTraffic {
         self.passes_checks(&own, &Checks::of_rule(now)) && now.sources().all(|source| self.passes_policy(&own, source))
     }
 
-    /// Whether a rule has lost its Secret, or has a filter that `refuses` the traffic's credentials.
-    fn has_lost_credentials(&self, now: &Action, refuses: impl Fn(&Filter) -> bool) -> bool {
-        let mut policies = now.sources().filter(|source| !self.is_exempt(&source.details.access));
-        now.broken
-            || now.own_filters().any(&refuses)
-            || policies.any(|source| source.applied.policy.broken || source.applied.policy.filters.iter().any(&refuses))
-    }
-
-    /// Whether a rule asks the traffic for a password or an API key.
-    fn is_asked_for_secret(&self, now: &Action) -> bool {
-        let policies = now.sources().filter(|source| !self.is_exempt(&source.details.access));
-        let mut filters = now.own_filters().chain(policies.flat_map(|source| &source.applied.policy.filters));
-        filters.any(|filter| matches!(filter, Filter::BasicAuth(_) | Filter::ApiKeys(_)))
+    /// Whether a rule is broken, as by the loss of its Secret, or applies a wanted filter to the traffic.
+    fn is_broken_or_applies(&self, rule: &Action, is_wanted: impl Fn(&Filter) -> bool) -> bool {
+        let sources = rule.sources().filter(|source| !self.is_exempt(&source.details.access));
+        let mut policies = sources.map(|source| &source.applied.policy);
+        rule.broken
+            || rule.own_filters().any(&is_wanted)
+            || policies.any(|policy| policy.broken || policy.filters.iter().any(&is_wanted))
     }
 
     fn passes_policy(&self, own: &Checks<'_>, now: &Source) -> bool {
@@ -256,7 +250,7 @@ impl Table {
     /// Whether this table has a restriction that would have refused the traffic. The removal of its route is none.
     ///
     /// For traffic that has shown a password or key, `refuses_credentials` says whether a filter lacks it. The removal of
-    /// its route then refuses too, because the Secret is no longer published.
+    /// its rule then refuses too, unless another rule has taken the path and lists the password or key.
     pub fn would_refuse(
         &self,
         traffic: &AdmittedTraffic,
@@ -274,24 +268,37 @@ impl Table {
         if !listener_filters(bound).all(|filter| traffic.passes(filter, listener_filters(traffic.bound.as_ref()))) {
             return true;
         }
-        let earlier = &traffic.rule.rule;
-        // A rule that the table has made itself is in no route.
-        let needs_route = refuses_credentials.is_some()
-            && matches!(earlier.route.kind, Kind::HttpRoute | Kind::GrpcRoute | Kind::Ingress);
-        match self.current_rule(traffic) {
-            None => needs_route,
-            // Another route has the path now, and cannot revoke the credentials.
-            Some(now)
-                if needs_route && self.routes.get(&earlier.route).is_none() && !traffic.is_asked_for_secret(now) =>
-            {
-                true
-            }
-            Some(now) if std::ptr::eq(now, &earlier.action) => false,
-            Some(now) => {
-                !traffic.passes_rule(now)
-                    || refuses_credentials.is_some_and(|refuses| traffic.has_lost_credentials(now, refuses))
-            }
+        let now = self.current_rule(traffic);
+        if now.is_some_and(|now| std::ptr::eq(now, &traffic.rule.rule.action)) {
+            return false;
         }
+        now.is_some_and(|now| !traffic.passes_rule(now))
+            || refuses_credentials.is_some_and(|refuses| self.has_lost_credentials(traffic, now, refuses))
+    }
+
+    /// Whether the traffic's password or key is revoked, or has no rule left that could revoke it. `now` is the rule that
+    /// has the path. If that rule is public, the traffic's own rule decides.
+    fn has_lost_credentials(
+        &self,
+        traffic: &AdmittedTraffic,
+        now: Option<&Action>,
+        refuses: &dyn Fn(&Filter) -> bool,
+    ) -> bool {
+        let has_secret = |filter: &Filter| matches!(filter, Filter::BasicAuth(_) | Filter::ApiKeys(_));
+        let asks_for_secret = |rule: &&Action| traffic.is_broken_or_applies(rule, has_secret);
+        let earlier = &traffic.rule.rule.action;
+        // Mesh traffic passes several rules, and may have shown its credentials to another one.
+        if !asks_for_secret(&earlier) {
+            return false;
+        }
+        if let Some(rule) = now.into_iter().chain(self.similar_rules(traffic)).find(asks_for_secret) {
+            return traffic.is_broken_or_applies(rule, refuses);
+        }
+        let has_earlier_backends =
+            |rule: &Action| earlier.backends.iter().all(|old| rule.backends.iter().any(|new| new.target == old.target));
+        let has_become_public = self.similar_rules(traffic).any(has_earlier_backends);
+        // A rule that the table has made itself is in no route.
+        !has_become_public && matches!(traffic.route().kind, Kind::HttpRoute | Kind::GrpcRoute | Kind::Ingress)
     }
 
     /// The traffic as if it had arrived at the Gateway that its host has moved to, if that has a rule for it.
@@ -326,9 +333,14 @@ impl Table {
                 return Some(&found.rule.action);
             }
         }
+        self.similar_rules(traffic).next()
+    }
+
+    /// The rules of the traffic's route that have a match like the traffic's. The rule with its number comes first.
+    fn similar_rules<'t>(&'t self, traffic: &AdmittedTraffic) -> impl Iterator<Item = &'t Action> {
         let rule = &traffic.rule.rule;
-        let rules = self.routes.get(&rule.route)?.rules_on(&traffic.gateway, &traffic.listener);
+        let rules = self.routes.get(&rule.route).map_or(&[][..], |it| it.rules_on(&traffic.gateway, &traffic.listener));
         let has_match = |now: &&Arc<CompiledRule>| now.matches.iter().any(|it| it.is_like(traffic.rule.compiled()));
-        rules.get(rule.number).into_iter().chain(rules).find(has_match).map(|now| &now.action)
+        rules.get(rule.number).into_iter().chain(rules).filter(has_match).map(|now| &now.action)
     }
 }

@@ -69,13 +69,9 @@ fn update(old: &Table, head: SnapshotId, changes: &[ResourceChange]) -> Table {
     next
 }
 
-/// Whether a route has a restriction, or was removed with one.
+/// Whether a route has a restriction, or had one before its change.
 fn has_restriction((before, now): &ChangedRoute) -> bool {
-    now.as_ref()
-        .or(before.as_ref())
-        .into_iter()
-        .flat_map(|route| route.all_rules())
-        .any(|rule| rule.action.selects_clients())
+    now.iter().chain(before).flat_map(|route| route.all_rules()).any(|rule| rule.action.selects_clients())
 }
 
 impl Table {
