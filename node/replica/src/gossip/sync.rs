@@ -23,6 +23,9 @@ const MAX_VALUE_BYTES: usize = 60_000;
 /// After this long, a request is repeated to the last peer that has offered the version.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 const MAX_REPEATS: u32 = 4;
+/// The timeout for a revision that may refute a suspicion. A few lost messages must not use up the time to refute, so such a
+/// request is repeated in each round until the member counts as dead.
+const REFUTATION_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A revision that is on its way.
 struct Requested {
@@ -78,10 +81,14 @@ impl DirectorySync {
     pub(super) fn repeat_requests(&mut self, directory: &Directory, now: Instant) {
         let mut due: HashMap<SocketAddr, Vec<Item>> = HashMap::new();
         self.requested.retain(|id, request| {
-            let has_come = directory.get(id).is_some_and(|entry| entry.envelope.revision >= request.version.revision);
-            if !has_come && now - request.at >= REQUEST_TIMEOUT {
+            let entry = directory.get(id);
+            let has_come = entry.is_some_and(|entry| entry.envelope.revision >= request.version.revision);
+            let may_refute =
+                entry.is_some_and(|entry| entry.member.alive && matches!(entry.status, Status::Suspected(_)));
+            let timeout = if may_refute { REFUTATION_TIMEOUT } else { REQUEST_TIMEOUT };
+            if !has_come && now - request.at >= timeout {
                 request.at = now;
-                request.repeats += 1;
+                request.repeats += u32::from(!may_refute);
                 due.entry(request.offered_by).or_default().push(Item::new(id, request.version));
             }
             !has_come && request.repeats < MAX_REPEATS
