@@ -2,6 +2,7 @@
 
 use std::fs::{self, OpenOptions};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use meshgate_core::snapshot::{HttpMatch, Key, Kind, PathMatch, Resource, Route, Rule, SnapshotId};
@@ -80,8 +81,13 @@ async fn a_damaged_base_falls_back_to_the_generation_before() {
     let folder = dir.path().join("a");
     let peer = Peer::start("a", dir.path()).await;
     let mut history = Leader::new(1);
-    // Compaction comes when the log is over 4 MiB: two of them.
+    // The test needs two compactions, each of a log over 4 MiB. A writer that lags puts several commits in one base.
+    let deadline = Instant::now() + WAIT;
     commit(&peer, &mut history, 12, 1_000_000).await;
+    while files(&folder, "base-").len() < 3 && Instant::now() < deadline {
+        commit(&peer, &mut history, 1, 1_000_000).await;
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
     peer.stop().await;
     let bases = files(&folder, "base-");
     assert!(bases.len() >= 3, "{bases:?}");
