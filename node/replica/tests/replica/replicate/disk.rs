@@ -2,11 +2,11 @@
 
 use std::fs::{self, OpenOptions};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use meshgate_core::snapshot::{HttpMatch, Key, Kind, PathMatch, Resource, Route, Rule, SnapshotId};
 use meshgate_replica::replicate::Origin;
+use meshgate_testkit::poll::Poller;
 use meshgate_wire::{LeafChange, encode};
 use tempfile::tempdir;
 
@@ -82,11 +82,11 @@ async fn a_damaged_base_falls_back_to_the_generation_before() {
     let peer = Peer::start("a", dir.path()).await;
     let mut history = Leader::new(1);
     // The test needs two compactions, each of a log over 4 MiB. A writer that lags puts several commits in one base.
-    let deadline = Instant::now() + WAIT;
+    let deadline = Poller::new(WAIT);
     commit(&peer, &mut history, 12, 1_000_000).await;
-    while files(&folder, "base-").len() < 3 && Instant::now() < deadline {
+    while files(&folder, "base-").len() < 3 {
         commit(&peer, &mut history, 1, 1_000_000).await;
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        deadline.pause(|| "two compactions".to_owned()).await;
     }
     peer.stop().await;
     let bases = files(&folder, "base-");
