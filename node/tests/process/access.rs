@@ -402,6 +402,28 @@ fn a_public_rule_that_takes_the_path_does_not_keep_a_users_response_open() {
 }
 
 #[test]
+fn a_public_sibling_does_not_keep_the_response_of_a_deleted_rule_open() {
+    let rule = |name: &str, tier: &str, filters: &str| {
+        let matches = format!("[{{path: {{value: /other}}, headers: [{{name: x-tier, value: {tier}}}]}}]");
+        format!("{{name: {name}, matches: {matches}, filters: [{filters}], backendRefs: [{{name: app, port: 80}}]}}")
+    };
+    let other = |rules: &str| {
+        manifest("HTTPRoute", "other", &format!("spec: {{parentRefs: [{{name: web}}], rules: [{rules}]}}"))
+    };
+    let protecting = policy("other", PASSWORD).replace("name: app", "name: other, sectionName: staff");
+    let rewrite = "{type: URLRewrite, urlRewrite: {path: {type: ReplaceFullPath, replaceFullPath: /free}}}";
+    let site = Site::start(109, &[]);
+    for sibling in [rule("free", "free", ""), rule("free", "staff", rewrite)] {
+        site.apply(&[other(&format!("{}, {sibling}", rule("staff", "staff", ""))), protecting.clone()]);
+        site.expect("GET a.test/other", "x-tier: staff\r\n", 401);
+        let stream = site.stream("/other", &format!("{ANN}x-tier: staff\r\n"));
+        assert!(is_open(&stream));
+        site.apply(&[other(&sibling)]);
+        site.admin.peer.eventually(&format!("the response ends beside {sibling}"), || !is_open(&stream));
+    }
+}
+
+#[test]
 fn an_exemption_lifts_neither_a_closed_policy_nor_an_unknown_set_of_headers() {
     let exemptions = "exemptions: [{paths: [{value: /public}]}]";
     let site = Site::start(29, &[]);

@@ -16,7 +16,7 @@ use super::route::CompiledRule;
 use super::{Action, Matched, RequestHead, Successor, Table};
 use crate::admission::{is_denied, method_of};
 use crate::sanitize::{Canonical, Cidr};
-use crate::snapshot::{AccessRules, ClaimRequirement, ClaimRule, ClaimRules, Filter, Jwt, Key, Kind};
+use crate::snapshot::{AccessRules, Backend, ClaimRequirement, ClaimRule, ClaimRules, Filter, Jwt, Key, Kind};
 
 /// Traffic that a rule has admitted.
 #[derive(Clone, Debug)]
@@ -122,6 +122,19 @@ impl AdmittedTraffic {
         rule.broken
             || rule.own_filters().any(&is_wanted)
             || policies.any(|policy| policy.broken || policy.filters.iter().any(&is_wanted))
+    }
+
+    /// Whether a rule would send the traffic's request to the backends of the traffic's own rule, with equal changes.
+    fn is_served_equally_by(&self, now: &CompiledRule) -> bool {
+        let earlier = &self.rule.rule;
+        let is_compared = |filter: &&Filter| !filter.is_guard() || filter.rewrites_path();
+        let has_backend = |old: &Backend| {
+            now.action.backends.iter().any(|new| new.target == old.target && new.filters == old.filters)
+        };
+        now.host == earlier.host
+            && now.matches.iter().any(|it| it.selects_equally(self.rule.compiled()))
+            && now.action.own_filters().filter(is_compared).eq(earlier.action.own_filters().filter(is_compared))
+            && earlier.action.backends.iter().all(has_backend)
     }
 
     fn passes_policy(&self, own: &Checks<'_>, now: &Source) -> bool {
@@ -291,12 +304,12 @@ impl Table {
         if !asks_for_secret(&earlier) {
             return false;
         }
-        if let Some(rule) = now.into_iter().chain(self.similar_rules(traffic)).find(asks_for_secret) {
+        if let Some(rule) =
+            now.into_iter().chain(self.similar_rules(traffic).map(|it| &it.action)).find(asks_for_secret)
+        {
             return traffic.is_broken_or_applies(rule, refuses);
         }
-        let has_earlier_backends =
-            |rule: &Action| earlier.backends.iter().all(|old| rule.backends.iter().any(|new| new.target == old.target));
-        let has_become_public = self.similar_rules(traffic).any(has_earlier_backends);
+        let has_become_public = self.similar_rules(traffic).any(|rule| traffic.is_served_equally_by(rule));
         // A rule that the table has made itself is in no route.
         !has_become_public && matches!(traffic.route().kind, Kind::HttpRoute | Kind::GrpcRoute | Kind::Ingress)
     }
@@ -333,14 +346,14 @@ impl Table {
                 return Some(&found.rule.action);
             }
         }
-        self.similar_rules(traffic).next()
+        self.similar_rules(traffic).next().map(|rule| &rule.action)
     }
 
     /// The rules of the traffic's route that have a match like the traffic's. The rule with its number comes first.
-    fn similar_rules<'t>(&'t self, traffic: &AdmittedTraffic) -> impl Iterator<Item = &'t Action> {
+    fn similar_rules<'t>(&'t self, traffic: &AdmittedTraffic) -> impl Iterator<Item = &'t Arc<CompiledRule>> {
         let rule = &traffic.rule.rule;
         let rules = self.routes.get(&rule.route).map_or(&[][..], |it| it.rules_on(&traffic.gateway, &traffic.listener));
         let has_match = |now: &&Arc<CompiledRule>| now.matches.iter().any(|it| it.is_like(traffic.rule.compiled()));
-        rules.get(rule.number).into_iter().chain(rules).filter(has_match).map(|now| &now.action)
+        rules.get(rule.number).into_iter().chain(rules).filter(has_match)
     }
 }

@@ -59,7 +59,7 @@ pub(super) struct CompiledMatch {
 }
 
 /// The method, header and query conditions of a match.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Conditions {
     pub(super) method: Option<Method>,
     pub(super) headers: Vec<(HeaderName, Value)>,
@@ -73,6 +73,16 @@ pub(super) enum Value {
     Exact(String),
     /// An unanchored regex.
     Regex(RouteRegex),
+}
+
+impl PartialEq for Value {
+    fn eq(&self, other: &Value) -> bool {
+        match (self, other) {
+            (Value::Exact(ours), Value::Exact(theirs)) => ours == theirs,
+            (Value::Regex(ours), Value::Regex(theirs)) => ours.to_string() == theirs.to_string(),
+            _ => false,
+        }
+    }
 }
 
 impl Value {
@@ -125,6 +135,11 @@ impl CompiledMatch {
                 }
                 (ours, theirs) => ours.is_none() && theirs.is_none(),
             }
+    }
+
+    /// Whether another match is equal in everything that selects a request.
+    pub(super) fn selects_equally(&self, other: &CompiledMatch) -> bool {
+        self.path == other.path && self.conditions == other.conditions
     }
 
     fn compile(
