@@ -25,7 +25,7 @@ struct Entry {
     is_established: bool,
 }
 
-#[derive(PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     Listening,
     Connecting,
@@ -41,7 +41,7 @@ pub(super) struct Connections {
     pub all: Vec<SocketAddr>,
     /// Of those that the pod has opened.
     pub dialled: Vec<SocketAddr>,
-    /// Of the open ones that it has accepted, or whose direction is unknown.
+    /// Of the open plain connections that the pod has accepted, or whose direction is unknown.
     pub accepted: Vec<SocketAddr>,
     /// Whether the pod's programs have any TCP socket.
     pub has_sockets: bool,
@@ -56,7 +56,10 @@ pub(super) fn list(outbound: &mut Outbound) -> Connections {
     let listening = BTreeSet::from_iter(in_state(State::Listening).map(|it| it.local.port()));
     let is_served = |entry: &Entry| listening.contains(&entry.local.port());
     outbound.update(in_state(State::Connected).filter(|it| !is_served(it)).map(ends).collect());
-    let accepted = remote_ends(in_state(State::Connected).filter(|it| !outbound.contains(&ends(it))));
+    let inbound = in_state(State::Connected).filter(|it| !outbound.contains(&ends(it)));
+    let clients = remote_ends(inbound.clone());
+    let inside = local_ends(&entries);
+    let accepted = remote_ends(inbound.filter(|it| !inside.contains(&it.remote)));
     let is_dialled = |entry: &&Entry| match entry.state {
         State::Listening => false,
         State::Connecting => true,
@@ -64,7 +67,7 @@ pub(super) fn list(outbound: &mut Outbound) -> Connections {
         State::Closed => !is_served(entry),
     };
     // The rules know a connection only by its remote end, so one that has both directions is ended.
-    let dialled = entries.iter().filter(is_dialled).filter(|it| accepted.binary_search(&it.remote).is_err());
+    let dialled = entries.iter().filter(is_dialled).filter(|it| clients.binary_search(&it.remote).is_err());
     let all = remote_ends(in_state(State::Connecting).chain(in_state(State::Connected)));
     let has_sockets = entries.iter().any(|it| it.local.port() != PORT);
     Connections {
@@ -86,8 +89,7 @@ pub(super) fn accepted_in_plain_text(addresses: &[IpAddr]) -> io::Result<BTreeSe
         }
         let listening =
             BTreeSet::from_iter(entries.iter().filter(|it| it.state == State::Listening).map(|it| it.local.port()));
-        // Both sockets of a meshed connection are in the pod.
-        let inside = BTreeSet::from_iter(entries.iter().filter(|it| it.state != State::Closed).map(|it| it.local));
+        let inside = local_ends(&entries);
         let served =
             entries.iter().filter(|it| addresses.contains(&it.local.ip()) && listening.contains(&it.local.port()));
         Ok(BTreeSet::from_iter(served.filter(|it| it.is_established && !inside.contains(&it.remote)).map(ends)))
@@ -103,6 +105,11 @@ fn entries() -> Vec<Entry> {
 
 fn ends(entry: &Entry) -> Ends {
     Ends { local_port: entry.local.port(), remote: entry.remote }
+}
+
+/// The addresses of the pod's sockets. Both sockets of a meshed connection are in the pod, so its remote end is among them.
+fn local_ends(entries: &[Entry]) -> BTreeSet<SocketAddr> {
+    entries.iter().filter(|it| it.state != State::Closed).map(|it| it.local).collect()
 }
 
 fn remote_ends<'e>(entries: impl Iterator<Item = &'e Entry>) -> Vec<SocketAddr> {

@@ -147,7 +147,8 @@ fn fill_alive(batch: &mut Batch, alive: bool) {
     }
 }
 
-/// An invalid segment may be a late one of a healthy connection, which a reset would end.
+/// Resets the sender of a refused TCP segment, and drops any other packet. An invalid segment gets no reset, because it may be
+/// a late segment of a healthy connection. It is reported only if it belongs to a plain connection that must end.
 fn refuse(set: &Ruleset<'_>) -> Vec<Rule> {
     let mut rules = tcp::report_untracked(set);
     rules.push(Rule::new().ct_invalid().drop_packet());

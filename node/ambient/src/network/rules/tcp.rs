@@ -22,7 +22,7 @@ const DIALLED: DestinationSets = DestinationSets::new(c"dialled4", c"dialled6", 
 /// The remote ends of all such connections, inbound and outbound.
 const OPEN: DestinationSets = DestinationSets::new(c"open4", c"open6", 6);
 
-/// The clients of those that the pod has accepted, or may have.
+/// The clients of the older plain connections that the pod has accepted, or may have.
 const ACCEPTED: DestinationSets = DestinationSets::new(c"accepted4", c"accepted6", 8);
 
 pub(super) fn add_objects(set: &Ruleset<'_>, batch: &mut Batch) {
@@ -132,13 +132,14 @@ pub(super) fn refuse_accepted() -> [Rule; 2] {
 
 /// Lets the reset of an older connection into a strict pod.
 pub(super) fn accept_resets(set: &Ruleset<'_>) -> impl Iterator<Item = Rule> {
-    OPEN.matching(End::Source).into_iter().chain(unlisted(set)).map(|rule| rule.tcp_reset().accept())
+    let untracked = set.open.is_incomplete.then(|| Rule::new().ct_invalid());
+    OPEN.matching(End::Source).into_iter().chain(untracked).chain(unlisted(set)).map(|rule| rule.tcp_reset().accept())
 }
 
 /// Matches the plain connections that a pod has accepted after its sockets were listed. Any host can send a matching
 /// segment, so the rules exist only until the list is complete.
 fn unlisted(set: &Ruleset<'_>) -> impl Iterator<Item = Rule> {
-    let rules = [Rule::new().ct_invalid(), Rule::new().ct_mark(0), Rule::new().ct_mark(OUTSIDE)];
+    let rules = [Rule::new().ct_mark(0), Rule::new().ct_mark(OUTSIDE)];
     rules.into_iter().filter(|_| set.open.is_incomplete)
 }
 
