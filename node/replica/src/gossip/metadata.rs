@@ -329,11 +329,11 @@ impl MetadataJson {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use meshgate_identity::RunDir;
 
-    fn facts(node: &str) -> NodeMetadata {
+    pub(in crate::gossip) fn facts(node: &str) -> NodeMetadata {
         NodeMetadata {
             node: node.into(),
             instance: InstanceId(u64::MAX),

@@ -240,3 +240,40 @@ fn differences(directory: &Directory, theirs: &[u64], now: Instant) -> Listing {
     let items = chosen.filter_map(|(id, entry)| Some(Item::new(id, entry.version(now)?))).take(2 * BATCH).collect();
     Listing { items, has_more: differing.len() > most }
 }
+
+#[cfg(test)]
+mod tests {
+    use meshgate_identity::{InstanceId, NodeIdentity, RunDir};
+
+    use super::*;
+    use crate::gossip::metadata::tests::facts;
+    use crate::gossip::metadata::{Envelope, Incarnation, gossip_id, sign};
+    use crate::gossip::metrics::GossipMetrics;
+
+    /// Offers a member's next revision, loses every response, and counts the requests in 40 rounds of 100 ms.
+    fn requests_for_next_revision(status: fn(Instant) -> Status) -> usize {
+        let folder = tempfile::tempdir().unwrap();
+        let run = RunDir::open(folder.path().join("run")).unwrap();
+        let member = NodeIdentity::issue(&run, "member".into(), InstanceId(1)).unwrap();
+        let (address, start) = ("127.1.0.1:1".parse().unwrap(), Instant::now());
+        let [own, id] = ["own", "member"].map(|node| ChitchatId::new(gossip_id(&node.into()), 1, address));
+        let signed = sign(&member, &facts("member"), Incarnation { generation: 1, address }, Envelope::numbered(1));
+        let mut directory = Directory::new(own, run.trust().clone(), GossipMetrics::default());
+        directory.put(&id, signed.unwrap(), Status::Alive(start), start).unwrap();
+        directory.set_status(&id, status(start), start);
+
+        let mut sync = DirectorySync::default();
+        let items = vec![Item::new(&id, Version { revision: 2, suspected_for: None })];
+        sync.receive(&mut directory, address, SyncMessage::Offer(Listing { items, has_more: false }), start);
+        for round in 1..=40 {
+            sync.repeat_requests(&directory, start + round * Duration::from_millis(100));
+        }
+        sync.outbox.iter().filter(|(_, message)| matches!(message, SyncMessage::Request(_))).count()
+    }
+
+    #[test]
+    fn only_a_possible_refutation_is_requested_in_every_round() {
+        assert_eq!(requests_for_next_revision(Status::Suspected), 41);
+        assert_eq!(requests_for_next_revision(Status::Alive), 5);
+    }
+}
