@@ -74,6 +74,7 @@ async fn run(
     request.put_body(nested.take_body());
     request.relays_denial = nested.relays_denial;
     request.identity.credentials.append(&mut nested.identity.credentials);
+    request.identity.certificate = request.identity.certificate.take().or(nested.identity.certificate.take());
     let mut response = Response::new(ResponseBody::none());
     nested.hooks.response(&mut response);
     drop(nested);
