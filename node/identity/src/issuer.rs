@@ -70,7 +70,8 @@ pub struct IssuerError {
 impl OutsideIssuer {
     /// Checks `tls.crt`, of which only the first certificate counts, and `tls.key`, in SEC1 or PKCS#8. Both are PEM.
     pub fn new(mesh_id: &str, chain: &[u8], key: &[u8]) -> Result<Self, IssuerError> {
-        let certificate = CertificateDer::from_pem_slice(chain).map_err(|_| no_certificate())?;
+        let certificate =
+            CertificateDer::from_pem_slice(without_byte_order_mark(chain)).map_err(|_| no_certificate())?;
         let (_, parsed) = X509Certificate::from_der(&certificate).map_err(|_| no_certificate())?;
         check_profile(&parsed)?;
         check_validity(&certificate, &parsed)?;
@@ -87,6 +88,11 @@ impl OutsideIssuer {
         })?;
         Ok(OutsideIssuer(StoredAuthority { key: files.key, certificate: files.certificate }))
     }
+}
+
+/// Some Windows editors begin a file with a byte order mark, which would hide its first PEM block.
+fn without_byte_order_mark(text: &[u8]) -> &[u8] {
+    text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)
 }
 
 fn no_certificate() -> IssuerError {
@@ -120,7 +126,7 @@ fn check_validity(certificate: &[u8], parsed: &X509Certificate<'_>) -> Result<()
 }
 
 fn parse_key(text: &[u8]) -> Result<KeyPair, IssuerError> {
-    let key = PrivateKeyDer::from_pem_slice(text)
+    let key = PrivateKeyDer::from_pem_slice(without_byte_order_mark(text))
         .map_err(|_| IssuerFault::Malformed.because("tls.key has no unencrypted PEM private key"))?;
     let supported = [&rcgen::PKCS_ECDSA_P256_SHA256, &rcgen::PKCS_ECDSA_P384_SHA384];
     KeyPair::try_from(&key).ok().filter(|key| supported.contains(&key.algorithm())).ok_or_else(|| {

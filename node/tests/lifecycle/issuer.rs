@@ -151,3 +151,11 @@ fn an_issuer_that_expires_in_use_has_a_grace_period_and_can_always_be_replaced()
         assert!(started.should_stop_waiting(true) && switched.should_stop_waiting(true));
     }
 }
+
+#[test]
+fn an_issuer_may_have_byte_order_marks() {
+    let mut files = fresh();
+    files.key.insert(0, '\u{feff}');
+    files.certificate.insert(0, '\u{feff}');
+    assert_eq!(check(&files).err(), None);
+}
