@@ -28,7 +28,8 @@ spec:
     schema:
       openAPIV3Schema:
         description: >-
-          Allows or denies traffic to pods or Gateways in the policy's namespace. A DENY takes precedence. Once an ALLOW
+          Allows or denies traffic to pods or Gateways in the policy's namespace, or to IngressClasses.
+          A DENY takes precedence. Once an ALLOW
           targets a pod or Gateway, it accepts only what a rule of such a policy matches. Policies apply only to traffic that
           passes through meshgate: through Gateways, to Services that have routes, and between pods of the ambient mesh.
         type: object
@@ -56,10 +57,13 @@ spec:
                       description: >-
                         Conditions on the HTTP request. A gRPC call has the method POST and the path
                         /package.Service/Method. Traffic that is not read as HTTP never matches in an
-                        ALLOW, and always in a DENY.
+                        ALLOW, and always in a DENY that has ports. Without ports, a Gateway's DENY applies to
+                        all its HTTP and HTTPS listeners.
                       properties:
                         headers:
-                          description: Request headers, all of which must match.
+                          description: >-
+                            Request headers, all of which must match. A header that authentication sets has
+                            its verified value.
                           items:
                             properties:
                               name:
@@ -82,6 +86,17 @@ spec:
                             - message: exactly one of value and present must be set
                               rule: has(self.value) != has(self.present)
                           maxItems: 64
+                          type: array
+                        hosts:
+                          description: >-
+                            Hostnames without a port. A leading *. stands for one or more labels. Not for
+                            pods.
+                          items:
+                            maxLength: 253
+                            pattern: ^(\*\.)?[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                            type: string
+                          maxItems: 64
+                          minItems: 1
                           type: array
                         methods:
                           description: Request methods.
@@ -123,6 +138,15 @@ spec:
                             - message: exactly one of value and present must be set
                               rule: has(self.value) != has(self.present)
                           maxItems: 64
+                          type: array
+                        notHosts:
+                          description: The hostnames that are left out. Not for pods.
+                          items:
+                            maxLength: 253
+                            pattern: ^(\*\.)?[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
+                            type: string
+                          maxItems: 64
+                          minItems: 1
                           type: array
                         notMethods:
                           description: The methods that are left out.
@@ -190,6 +214,26 @@ spec:
                     networkAttributes:
                       description: Conditions on the connection.
                       properties:
+                        clientAddresses:
+                          description: >-
+                            Addresses and CIDR ranges of clients, as trusted proxies report them. Not for
+                            pods.
+                          items:
+                            maxLength: 49
+                            pattern: ^[0-9a-fA-F.:]+(/[0-9]{1,3})?$
+                            type: string
+                          maxItems: 1024
+                          minItems: 1
+                          type: array
+                        notClientAddresses:
+                          description: The client addresses that are left out. Not for pods.
+                          items:
+                            maxLength: 49
+                            pattern: ^[0-9a-fA-F.:]+(/[0-9]{1,3})?$
+                            type: string
+                          maxItems: 1024
+                          minItems: 1
+                          type: array
                         notPorts:
                           description: The ports that are left out.
                           items:
@@ -360,13 +404,16 @@ spec:
                 maxItems: 64
                 type: array
               targetRefs:
-                description: The targets to protect. Either pods, by one selector, or Gateways, by name.
+                description: >-
+                  The targets to protect. Either pods, by one selector, or Gateways and
+                  IngressClasses, by name. A policy for an IngressClass must be in the namespace of the
+                  class's GatewayParameters.
                 items:
                   properties:
                     group:
                       description: >-
-                        Empty for pods, gateway.networking.k8s.io for Gateways. Defaults to the group
-                        of the kind.
+                        Empty for pods, gateway.networking.k8s.io for Gateways, networking.k8s.io for
+                        IngressClasses. Defaults to the group of the kind.
                       maxLength: 253
                       type: string
                     kind:
@@ -374,9 +421,10 @@ spec:
                       enum:
                       - Pod
                       - Gateway
+                      - IngressClass
                       type: string
                     name:
-                      description: Name of the Gateway.
+                      description: Name of the Gateway or IngressClass.
                       maxLength: 253
                       minLength: 1
                       type: string
@@ -420,7 +468,7 @@ spec:
                   type: object
                   x-kubernetes-validations:
                   - message: >-
-                      a target of kind Pod needs a selector and no name; one of kind Gateway needs a
+                      a target of kind Pod needs a selector and no name; any other target needs a
                       name and no selector
                     rule: "self.kind == 'Pod' ? has(self.selector) && !has(self.name) : has(self.name) && !has(self.selector)"
                 maxItems: 16
@@ -428,7 +476,7 @@ spec:
                 type: array
                 x-kubernetes-validations:
                 - message: a target of kind Pod must be the only entry of targetRefs
-                  rule: self.size() == 1 || self.all(target, target.kind == 'Gateway')
+                  rule: self.size() == 1 || self.all(target, target.kind != 'Pod')
             required:
             - targetRefs
             type: object
@@ -439,11 +487,14 @@ spec:
               rule: "!has(self.rules) || self.targetRefs.all(target, target.kind == 'Pod') || self.rules.all(rule, !has(rule.sources) && !has(rule.notSources))"
             - message: a DENY needs at least one rule; the rule {} denies everything
               rule: self.action != 'DENY' || has(self.rules) && self.rules.size() > 0
-            - message: a DENY with httpAttributes must name ports in networkAttributes.ports
+            - message: for pods, a DENY with httpAttributes must name ports in networkAttributes.ports
               rule: >-
-                self.action != 'DENY' || !has(self.rules) || self.rules.all(rule,
-                !has(rule.httpAttributes) || has(rule.networkAttributes) && has(rule.networkAttributes.ports)
-                && rule.networkAttributes.ports.size() > 0)
+                self.action != 'DENY' || !has(self.rules) || self.targetRefs.all(target,
+                target.kind != 'Pod') || self.rules.all(rule, !has(rule.httpAttributes) ||
+                has(rule.networkAttributes) && has(rule.networkAttributes.ports) &&
+                rule.networkAttributes.ports.size() > 0)
+            - message: rules for pods must not have conditions on hosts or client addresses
+              rule: "!has(self.rules) || self.targetRefs.all(target, target.kind != 'Pod') || self.rules.all(rule, (!has(rule.httpAttributes) || !has(rule.httpAttributes.hosts) && !has(rule.httpAttributes.notHosts)) && (!has(rule.networkAttributes) || !has(rule.networkAttributes.clientAddresses) && !has(rule.networkAttributes.notClientAddresses)))"
           status:
             type: object
             properties:

@@ -511,7 +511,7 @@ spec:
                         subdomains.
                       items:
                         maxLength: 253
-                        minLength: 1
+                        pattern: ^(\*\.)?[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$
                         type: string
                       maxItems: 32
                       minItems: 1

@@ -310,6 +310,11 @@ spec:
                     type: object
                 type: object
                 x-kubernetes-map-type: atomic
+                x-kubernetes-validations:
+                - message: nodeSelector needs matchLabels or matchExpressions; to select all nodes, omit it
+                  rule: >-
+                    has(self.matchLabels) && size(self.matchLabels) > 0 ||
+                    has(self.matchExpressions) && size(self.matchExpressions) > 0
               preserveHeaderCase:
                 description: >-
                   Whether header names keep their case between HTTP/1.1 clients and HTTP/1.1

@@ -124,7 +124,8 @@ fn a_restriction_that_admits_anyone_does_not_hide_an_open_way() {
     for spec in [&tokens("optional: true"), "addresses: {deny: [192.0.2.1]}", exempt] {
         let report =
             run("analyze", ANN, &(public_route("b.test", REMOVES_USER) + &policy("lax", "public", spec))).stdout;
-        assert_eq!(codes(&report), ["MG0375"], "{spec}: {report}");
+        let expected: &[&str] = if spec == exempt { &["MG0375", "MG0018"] } else { &["MG0375"] };
+        assert_eq!(codes(&report), expected, "{spec}: {report}");
     }
 }
 

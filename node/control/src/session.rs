@@ -358,7 +358,8 @@ impl LeaderSession<'_> {
         }
         self.pending.extend(resources);
         self.node_sets.complete(&mut self.pending, self.publisher.snapshot());
-        self.term.set_marker(if self.node_sets.excludes_older_leaders() { Marker::AccessRules } else { marker });
+        let of_keys = if self.node_sets.excludes_older_leaders() { Marker::AccessRules } else { Marker::None };
+        self.term.set_marker(marker.max(of_keys));
         let quiet = quiet && self.pending.is_empty();
         let mut keys: BTreeSet<Key> = self.pending.keys().cloned().collect();
         let published = if quiet { Ok(Vec::new()) } else { self.publish() };

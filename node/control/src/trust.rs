@@ -23,7 +23,7 @@ pub(crate) struct TrustInputs {
 impl TrustInputs {
     /// The epoch's marker, given the one that the source's objects need.
     pub(crate) fn marker(&self, of_objects: Marker) -> Marker {
-        if self.has_outside_issuer.load(Ordering::Relaxed) { Marker::AccessRules } else { of_objects }
+        if self.has_outside_issuer.load(Ordering::Relaxed) { of_objects.max(Marker::AccessRules) } else { of_objects }
     }
 
     /// Whether there are removals to publish.

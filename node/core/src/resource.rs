@@ -79,7 +79,10 @@ impl Resource {
         match self {
             Resource::Route(route) => route.rules.iter_mut().for_each(|rule| rule.broken = true),
             Resource::RoutePolicy(policy) => Arc::make_mut(policy).broken = true,
-            Resource::AuthorizationPolicy(policy) => policy.rules = AuthorizationRules::default(),
+            Resource::AuthorizationPolicy(policy) => {
+                let classes = std::mem::take(&mut policy.rules.classes);
+                policy.rules = AuthorizationRules { classes, ..AuthorizationRules::default() };
+            }
             _ => return false,
         }
         true

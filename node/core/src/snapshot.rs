@@ -87,8 +87,8 @@ pub use policy::{
 pub use policy_binding::{ClassDefault, PolicyBinding, PolicyScope};
 pub use rate_limit::{RateLimit, RateLimitKey};
 pub use removed_node::RemovedNode;
-pub(crate) use request_match::Readings;
 pub use request_match::{HeaderCondition, InspectedRequest, RequestMatch};
+pub(crate) use request_match::{Readings, covers_host, method_overrides};
 pub use responses::{DirectResponse, ErrorPage, PageContent};
 pub use route::{
     Attachment, Backend, BackendTarget, HttpMatch, PathMatch, Retry, RouteHost, RpcMatch, Rule, SameSite,

@@ -15,7 +15,7 @@ const KEY: &str = "x-api-key: 0123456789abcdef0123\r\n";
 const CHALLENGE: &str = "/.well-known/acme-challenge/token-1";
 
 /// Starts a pod that gives `respond` each request head. The response to `/endless` never ends.
-fn pod(respond: impl Fn(&str) -> String + Send + 'static) -> SocketAddr {
+pub fn pod(respond: impl Fn(&str) -> String + Send + 'static) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     std::thread::spawn(move || {
@@ -139,7 +139,7 @@ impl Site {
     }
 }
 
-fn is_open(mut stream: &TcpStream) -> bool {
+pub fn is_open(mut stream: &TcpStream) -> bool {
     stream.set_nonblocking(true).unwrap();
     stream.read_to_end(&mut Vec::new()).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
 }

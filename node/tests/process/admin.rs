@@ -19,7 +19,12 @@ pub struct Administered {
 impl Administered {
     /// Starts a peer, and waits until it serves what `declare` wrote.
     pub fn start(folder: &Path, number: u8, config: &str) -> Self {
-        let (peer, runtime) = (Peer::start(folder, number, &["env"], config), Runtime::new().unwrap());
+        Administered::of(Peer::start(folder, number, &["env"], config), number)
+    }
+
+    /// Connects to a peer once it serves.
+    pub fn of(peer: Peer, number: u8) -> Self {
+        let runtime = Runtime::new().unwrap();
         peer.wait_until_serving();
         let endpoint = Channel::from_shared(format!("http://127.{number}.0.1:15000")).unwrap();
         let client = AdminClient::new(runtime.block_on(endpoint.connect()).unwrap());

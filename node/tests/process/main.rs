@@ -11,6 +11,7 @@ mod admission;
 mod api_server;
 mod authorization;
 mod build;
+mod combinations;
 mod conditions;
 mod demo;
 mod departures;

@@ -3,9 +3,11 @@
 
 mod rule;
 
-use meshgate_core::object::AuthorizationPolicy;
+use meshgate_core::object::{AuthorizationPolicy, ObjectKind};
 use meshgate_core::resource;
-use meshgate_core::snapshot::{AuthorizationRules, AuthorizationTarget, LabelRequirement, LabelSelector, TrafficRule};
+use meshgate_core::snapshot::{
+    AuthorizationRules, AuthorizationTarget, LabelRequirement, LabelSelector, TrafficRule, feature,
+};
 use serde_json::Value;
 
 use self::rule::RuleReader;
@@ -21,18 +23,22 @@ pub(super) fn policy(value: Value, check: &mut Checker) -> AuthorizationPolicy {
     let audit = is_audited(&value, check);
     let may_deny = may_deny(&value);
     let intended = IntendedTargets::of(&value);
+    let needs_current_crd = needs_current_crd(&value, check);
     let mut target = AuthorizationTarget::Pods(LabelSelector::default());
     let mut rules = AuthorizationRules::default();
     if let Some(mut object) = decode::<types::AuthorizationPolicy>(value, check) {
-        target = self::target(std::mem::take(&mut object.spec.target_refs), check);
+        let mut classes = Vec::new();
+        target = self::target(std::mem::take(&mut object.spec.target_refs), &mut classes, check);
         rules = declared(object.spec, &target, check);
+        rules.classes = classes;
     }
     if may_deny && let AuthorizationTarget::Pods(pods) = &mut target {
         check.refused |= pods.requirements.extract_if(.., |it| selects_nothing(it)).count() > 0;
     }
     let broken = std::mem::take(&mut check.refused).then(|| {
         rules = AuthorizationRules::new(may_deny, Vec::from_iter(may_deny.then(TrafficRule::default)));
-        if !intended.has_pods && !intended.gateways.is_empty() {
+        rules.classes = intended.classes;
+        if !intended.has_pods && (!intended.gateways.is_empty() || !rules.classes.is_empty()) {
             target = AuthorizationTarget::Gateways(intended.gateways);
         } else if may_deny && (intended.are_several || !intended.gateways.is_empty()) {
             target = AuthorizationTarget::Pods(LabelSelector::default());
@@ -54,7 +60,30 @@ pub(super) fn policy(value: Value, check: &mut Checker) -> AuthorizationPolicy {
     let mut object = AuthorizationPolicy::new(resource::AuthorizationPolicy::new(target, rules));
     object.policy.audit = audit;
     object.broken = broken;
+    object.needs_current_crd = needs_current_crd;
+    object.policy.needs.extend(needs_current_crd.then_some(feature::EDGE_CONDITIONS));
+    object.misleading = check.advice();
     object
+}
+
+/// Whether a policy has fields that an older CRD drops. Refuses a policy that has lost them, which its reader notes in the
+/// status: see [`AuthorizationPolicy::NEEDS_CURRENT_CRD`].
+fn needs_current_crd(value: &Value, check: &mut Checker) -> bool {
+    const FIELDS: [&str; 4] = [
+        "/httpAttributes/hosts",
+        "/httpAttributes/notHosts",
+        "/networkAttributes/clientAddresses",
+        "/networkAttributes/notClientAddresses",
+    ];
+    let mut rules = value["spec"]["rules"].as_array().into_iter().flatten();
+    let has_fields = rules.any(|rule| FIELDS.iter().any(|field| rule.pointer(field).is_some()));
+    let had_fields = value["status"][AuthorizationPolicy::NEEDS_CURRENT_CRD] == true;
+    if had_fields && !has_fields {
+        let message = "has lost its conditions on hosts or client addresses under an older CRD; install the current \
+                       CRD and apply the policy again, or delete the policy";
+        check.refuse(code::REQUIRED, "spec.rules", message);
+    }
+    has_fields || had_fields
 }
 
 /// Whether a requirement is invalid in such a way that no pod meets it.
@@ -84,6 +113,7 @@ fn may_deny(value: &Value) -> bool {
 /// What an invalid policy names, wherever its `targetRefs` stand.
 struct IntendedTargets {
     gateways: Vec<String>,
+    classes: Vec<String>,
     has_pods: bool,
     are_several: bool,
 }
@@ -92,11 +122,14 @@ impl IntendedTargets {
     fn of(value: &Value) -> Self {
         let mut targets = Vec::new();
         collect_references(value, &mut targets);
-        let is_gateway =
-            |target: &&&Value| target["kind"].as_str().is_some_and(|it| it.eq_ignore_ascii_case("Gateway"));
-        let names = targets.iter().filter(is_gateway).filter_map(|target| target["name"].as_str());
+        let names = |kind: &str| {
+            let of_kind =
+                targets.iter().filter(|target| target["kind"].as_str().is_some_and(|it| it.eq_ignore_ascii_case(kind)));
+            of_kind.filter_map(|target| target["name"].as_str()).map(str::to_owned).collect()
+        };
         IntendedTargets {
-            gateways: names.map(str::to_owned).collect(),
+            gateways: names("Gateway"),
+            classes: names("IngressClass"),
             has_pods: targets.iter().any(|target| target["kind"] == "Pod"),
             are_several: value["spec"]["targetRefs"].as_array().is_some_and(|targets| targets.len() > 1),
         }
@@ -131,8 +164,9 @@ fn declared(
     AuthorizationRules::new(denies, rules.collect())
 }
 
-/// Translates `targetRefs`. If no target is usable, the policy applies to all pods in its namespace.
-fn target(refs: Vec<Target>, check: &mut Checker) -> AuthorizationTarget {
+/// Translates `targetRefs`, and adds the IngressClasses among them to `classes`. If no target is usable, the policy
+/// applies to all pods in its namespace.
+fn target(refs: Vec<Target>, classes: &mut Vec<String>, check: &mut Checker) -> AuthorizationTarget {
     check.count("spec.targetRefs", refs.len(), 1, MAX_TARGETS);
     let several = refs.len() > 1;
     let mut gateways = Vec::new();
@@ -141,6 +175,7 @@ fn target(refs: Vec<Target>, check: &mut Checker) -> AuthorizationTarget {
         reject_unknown_fields(&at, &item.rest, check);
         let group = match &item.kind {
             Some(TargetKind::Gateway) => GATEWAY_GROUP,
+            Some(TargetKind::IngressClass) => ObjectKind::IngressClass.group(),
             _ => "",
         };
         if item.group.as_deref().is_some_and(|given| given != group) {
@@ -154,19 +189,22 @@ fn target(refs: Vec<Target>, check: &mut Checker) -> AuthorizationTarget {
                 return AuthorizationTarget::Pods(selector(&format!("{at}.selector"), labels, check));
             }
             (Some(TargetKind::Gateway), Some(name), None) => gateways.push(name),
+            (Some(TargetKind::IngressClass), Some(name), None) => classes.push(name),
             (Some(TargetKind::Pod), ..) => {
                 check.refuse(code::CONFLICT, &at, "kind Pod requires a selector, which may be empty, and no name");
             }
-            (Some(TargetKind::Gateway), ..) => {
-                check.refuse(code::CONFLICT, &at, "kind Gateway requires a name and no selector");
+            (Some(kind @ (TargetKind::Gateway | TargetKind::IngressClass)), ..) => {
+                check.refuse(code::CONFLICT, &at, format!("kind {} requires a name and no selector", kind.as_str()));
             }
             (Some(TargetKind::Unsupported(other)), ..) => {
                 check.unknown_value(&format!("{at}.kind"), &other, TargetKind::KNOWN);
             }
-            (None, ..) => check.refuse(code::REQUIRED, &format!("{at}.kind"), "is required: Pod or Gateway"),
+            (None, ..) => {
+                check.refuse(code::REQUIRED, &format!("{at}.kind"), "is required: Pod, Gateway or IngressClass")
+            }
         }
     }
-    match gateways.is_empty() {
+    match gateways.is_empty() && classes.is_empty() {
         true => AuthorizationTarget::Pods(LabelSelector::default()),
         false => AuthorizationTarget::Gateways(gateways),
     }

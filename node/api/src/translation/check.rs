@@ -95,6 +95,19 @@ impl Checker {
         self.report(code, Severity::Warning, field, message.into());
     }
 
+    /// Reports the advice on a value that cannot mean what it seems to, if there is any. The value stays in use.
+    pub(super) fn advise(&mut self, field: &str, value: &str, advice: Option<String>) {
+        if let Some(advice) = advice {
+            self.warn(code::MISLEADING, field, format!("{} {advice}", quote(value)));
+        }
+    }
+
+    /// The first advice so far, for the object's status.
+    pub(super) fn advice(&self) -> Option<String> {
+        let first = self.findings.iter().find(|finding| finding.code == code::MISLEADING)?;
+        Some(format!("{}: {}", first.field, first.message))
+    }
+
     /// Validates a required string against a pattern.
     pub(super) fn text(&mut self, field: &str, value: &str, rule: &pattern::StringConstraints) {
         if value.is_empty() {

@@ -94,6 +94,8 @@ pub mod code {
     pub const DENIES: &str = "MG0016";
     /// A field of an object in a file is misspelt, misplaced or unknown.
     pub const UNKNOWN_FIELD: &str = "MG0017";
+    /// A value in a restriction is written like a pattern, or covers more than it seems to.
+    pub const MISLEADING: &str = "MG0018";
     /// A certificate or its key cannot be used.
     pub const CERTIFICATE: &str = "MG0020";
     /// A private key does not belong to its certificate.

@@ -247,6 +247,10 @@ pub(super) fn path_characters(path: &str) -> bool {
     true
 }
 
+/// The advice for the prefix `/` where it is probably meant as the home page.
+pub(super) const ROOT_PREFIX: &str =
+    "is a prefix of every path; for the home page alone, write {type: Exact, value: /}";
+
 #[cfg(test)]
 mod tests {
     use super::*;

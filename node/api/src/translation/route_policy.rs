@@ -77,7 +77,7 @@ pub(super) fn policy(value: &Value, check: &mut Checker) -> RoutePolicy {
         check.refuse(code::REQUIRED, "spec", "is required: the policy's targets, restrictions and settings");
     }
     reject_empty("spec", &value["spec"], check);
-    let policy = match decoded {
+    let mut policy = match decoded {
         Ok(object) => declared(object.spec, check),
         Err(failure) => {
             reject_type(&failure, check);
@@ -85,6 +85,7 @@ pub(super) fn policy(value: &Value, check: &mut Checker) -> RoutePolicy {
         }
     };
     if !check.refused {
+        policy.misleading = check.advice();
         return policy;
     }
     invalid(value, unknown.is_empty() && has_only_settings(&value["spec"]), check)

@@ -6,10 +6,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
 use super::lenient::{self, or_default, required_enum};
 #[cfg(test)]
+use super::route_policy::{MAX_ADDRESS_RANGES, MAX_PATH};
+#[cfg(test)]
 use super::schema::*;
 use super::{Deferred, internal_structs, open_enum, schema_structs};
 #[cfg(test)]
-use super::{MAX_HEADER_NAME, MAX_HEADER_VALUE, MAX_LABEL, MAX_NAME, METHODS, route_policy::MAX_PATH};
+use super::{MAX_HEADER_NAME, MAX_HEADER_VALUE, MAX_LABEL, MAX_NAME, METHODS};
 
 pub(crate) const MAX_TARGETS: usize = 16;
 pub(crate) const MAX_RULES: usize = 64;
@@ -39,12 +41,13 @@ internal_structs! {
 
 policy_structs! {
     struct AuthorizationPolicySpec {
-        /// The targets to protect. Either pods, by one selector, or Gateways, by name.
+        /// The targets to protect. Either pods, by one selector, or Gateways and IngressClasses, by name. A policy for an
+        /// IngressClass must be in the namespace of the class's GatewayParameters.
         #[serde(deserialize_with = "or_default")]
         target_refs: Vec<Target> => [
             some_items(MAX_TARGETS),
             rule(
-                "self.size() == 1 || self.all(target, target.kind == 'Gateway')",
+                "self.size() == 1 || self.all(target, target.kind != 'Pod')",
                 "a target of kind Pod must be the only entry of targetRefs",
             ),
         ],
@@ -66,20 +69,28 @@ policy_structs! {
             "a DENY needs at least one rule; the rule {} denies everything",
         ),
         rule(
-            "self.action != 'DENY' || !has(self.rules) || self.rules.all(rule, !has(rule.httpAttributes) || \
-             has(rule.networkAttributes) && has(rule.networkAttributes.ports) && \
-             rule.networkAttributes.ports.size() > 0)",
-            "a DENY with httpAttributes must name ports in networkAttributes.ports",
+            "self.action != 'DENY' || !has(self.rules) || self.targetRefs.all(target, target.kind != 'Pod') || \
+             self.rules.all(rule, !has(rule.httpAttributes) || has(rule.networkAttributes) && \
+             has(rule.networkAttributes.ports) && rule.networkAttributes.ports.size() > 0)",
+            "for pods, a DENY with httpAttributes must name ports in networkAttributes.ports",
+        ),
+        rule(
+            "!has(self.rules) || self.targetRefs.all(target, target.kind != 'Pod') || self.rules.all(rule, \
+             (!has(rule.httpAttributes) || !has(rule.httpAttributes.hosts) && !has(rule.httpAttributes.notHosts)) && \
+             (!has(rule.networkAttributes) || !has(rule.networkAttributes.clientAddresses) && \
+             !has(rule.networkAttributes.notClientAddresses)))",
+            "rules for pods must not have conditions on hosts or client addresses",
         ),
     ]
 
     struct Target {
-        /// Empty for pods, gateway.networking.k8s.io for Gateways. Defaults to the group of the kind.
+        /// Empty for pods, gateway.networking.k8s.io for Gateways, networking.k8s.io for IngressClasses. Defaults to
+        /// the group of the kind.
         group: Option<String> => [max_length(MAX_NAME)],
         /// The kind of target.
         #[serde(deserialize_with = "required_enum")]
         kind: Option<TargetKind>,
-        /// Name of the Gateway.
+        /// Name of the Gateway or IngressClass.
         #[serde(deserialize_with = "lenient::text")]
         name: Option<String> => [text(MAX_NAME)],
         /// Selects pods by label. An empty selector selects all pods in the namespace.
@@ -89,7 +100,7 @@ policy_structs! {
         required(&["kind"]),
         rule(
             "self.kind == 'Pod' ? has(self.selector) && !has(self.name) : has(self.name) && !has(self.selector)",
-            "a target of kind Pod needs a selector and no name; one of kind Gateway needs a name and no selector",
+            "a target of kind Pod needs a selector and no name; any other target needs a name and no selector",
         ),
     ]
 
@@ -102,7 +113,8 @@ policy_structs! {
         /// Conditions on the connection.
         network_attributes: Option<NetworkAttributes>,
         /// Conditions on the HTTP request. A gRPC call has the method POST and the path /package.Service/Method.
-        /// Traffic that is not read as HTTP never matches in an ALLOW, and always in a DENY.
+        /// Traffic that is not read as HTTP never matches in an ALLOW, and always in a DENY that has ports. Without ports,
+        /// a Gateway's DENY applies to all its HTTP and HTTPS listeners.
         http_attributes: Option<HttpAttributes>,
     }
 
@@ -145,9 +157,17 @@ policy_structs! {
         ports: Vec<i64> => [max_items(MAX_ITEMS), each(port_number())],
         /// The ports that are left out.
         not_ports: Deferred<Vec<i64>> => [max_items(MAX_ITEMS), each(port_number())],
+        /// Addresses and CIDR ranges of clients, as trusted proxies report them. Not for pods.
+        client_addresses: Deferred<Vec<String>> => [some_items(MAX_ADDRESS_RANGES), each(address_range())],
+        /// The client addresses that are left out. Not for pods.
+        not_client_addresses: Deferred<Vec<String>> => [some_items(MAX_ADDRESS_RANGES), each(address_range())],
     }
 
     struct HttpAttributes {
+        /// Hostnames without a port. A leading *. stands for one or more labels. Not for pods.
+        hosts: Deferred<Vec<String>> => [some_items(MAX_ITEMS), each(hostname())],
+        /// The hostnames that are left out. Not for pods.
+        not_hosts: Deferred<Vec<String>> => [some_items(MAX_ITEMS), each(hostname())],
         /// Request methods.
         #[serde(deserialize_with = "or_default")]
         methods: Vec<String> => [max_items(METHODS.len()), each(one_of(&METHODS))],
@@ -158,7 +178,7 @@ policy_structs! {
         paths: Vec<Path> => [max_items(MAX_ITEMS)],
         /// The paths that are left out.
         not_paths: Deferred<Vec<Path>> => [max_items(MAX_ITEMS)],
-        /// Request headers, all of which must match.
+        /// Request headers, all of which must match. A header that authentication sets has its verified value.
         headers: Deferred<Vec<Header>> => [max_items(MAX_ITEMS)],
         /// Request headers, none of which may match.
         not_headers: Deferred<Vec<Header>> => [max_items(MAX_ITEMS)],
@@ -202,7 +222,7 @@ open_enum! {
 
 open_enum! {
     /// `kind` of a target.
-    pub(crate) enum TargetKind { Pod, Gateway }
+    pub(crate) enum TargetKind { Pod, Gateway, IngressClass }
 }
 
 open_enum! {

@@ -81,7 +81,15 @@ schema_structs! {
         /// Limits the Gateway to the nodes with these labels. Only they listen, and hold its keys. A node must match
         /// the selectors of both the Gateway and its class.
         #[cfg_attr(test, schemars(with = "serde_json::Value"))]
-        node_selector: Deferred<LabelSelector> => [label_selector("node"), field("matchExpressions", max_items(32))],
+        node_selector: Deferred<LabelSelector> => [
+            label_selector("node"),
+            field("matchExpressions", max_items(32)),
+            rule(
+                "has(self.matchLabels) && size(self.matchLabels) > 0 || has(self.matchExpressions) && \
+                 size(self.matchExpressions) > 0",
+                "nodeSelector needs matchLabels or matchExpressions; to select all nodes, omit it",
+            ),
+        ],
         /// Applies the ingress rules of NetworkPolicies to the Gateway's traffic, as if it came from a pod with these
         /// labels. The class's value takes precedence over a Gateway's own.
         network_policy: Deferred<NetworkIdentity>,

@@ -176,9 +176,9 @@ crd_structs! {
 
     struct Addresses {
         /// Addresses and CIDR ranges. If there are none, all that are not denied are admitted.
-        allow: Vec<String> => [max_items(MAX_ADDRESS_RANGES), each(matching(49, "^[0-9a-fA-F.:]+(/[0-9]{1,3})?$"))],
+        allow: Vec<String> => [max_items(MAX_ADDRESS_RANGES), each(address_range())],
         /// Addresses and CIDR ranges. They take precedence over allow.
-        deny: Vec<String> => [max_items(MAX_ADDRESS_RANGES), each(matching(49, "^[0-9a-fA-F.:]+(/[0-9]{1,3})?$"))],
+        deny: Vec<String> => [max_items(MAX_ADDRESS_RANGES), each(address_range())],
     } => [
         rule("has(self.allow) && size(self.allow) > 0 || has(self.deny) && size(self.deny) > 0",
              "allow or deny needs at least one entry"),

@@ -66,6 +66,16 @@ pub(super) fn matching(max: usize, pattern: &str) -> Keywords {
     Keywords(json!({"pattern": pattern})).and(max_length(max))
 }
 
+/// An IP address or a CIDR range.
+pub(super) fn address_range() -> Keywords {
+    matching(49, "^[0-9a-fA-F.:]+(/[0-9]{1,3})?$")
+}
+
+/// A hostname in lower case, which may start with `*.`.
+pub(super) fn hostname() -> Keywords {
+    matching(super::MAX_NAME, r"^(\*\.)?[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*$")
+}
+
 pub(super) fn one_of(names: &[&str]) -> Keywords {
     Keywords(json!({"enum": names}))
 }

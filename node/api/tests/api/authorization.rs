@@ -231,3 +231,57 @@ fn a_deny_with_several_selectors_closes_the_pods_of_each() {
     assert_eq!(policy.policy.target, AuthorizationTarget::Pods(Default::default()));
     assert!(policy.broken.is_some());
 }
+
+#[test]
+fn a_misleading_pattern_is_reported_and_its_policy_stays_valid() {
+    let rule = json!({"httpAttributes": {"paths": [{"value": "/{tenant}/admin"}], "headers": [{"name": "user-agent", "value": "*bot*"}]}});
+    let spec = json!({"action": "DENY", "targetRefs": [{"kind": "Gateway", "name": "web"}], "rules": [rule]});
+    let translated = of_kind("meshgate.dev/v1alpha1", "AuthorizationPolicy", spec);
+    assert_eq!(
+        fields(&translated),
+        ["paths", "headers"].map(|it| format!("MG0018 spec.rules[0].httpAttributes.{it}[0].value"))
+    );
+    assert!(matches!(translated.object.unwrap().spec, Spec::AuthorizationPolicy(it) if it.broken.is_none()));
+}
+
+#[test]
+fn a_node_selector_needs_a_condition() {
+    for (selector, code) in [(json!({}), "MG0011"), (json!({"matchLabels": {}}), "MG0018")] {
+        let translated = of_kind("meshgate.dev/v1alpha1", "GatewayParameters", json!({"nodeSelector": selector}));
+        assert_eq!(fields(&translated), [format!("{code} spec.nodeSelector")]);
+        assert_eq!(translated.object.is_none(), code == "MG0011");
+    }
+}
+
+#[test]
+fn the_status_shows_a_misleading_pattern_and_the_need_for_the_current_crd() {
+    use meshgate_core::compile::{Allocations, Compiler, Settings};
+
+    let targets = json!([{"kind": "Gateway", "name": "web"}]);
+    let paths = json!([{"value": "/app?debug=1"}]);
+    let listeners = json!([{"name": "http", "port": 80, "protocol": "HTTP"}]);
+    let (standard, own) = ("gateway.networking.k8s.io/v1", "meshgate.dev/v1alpha1");
+    let objects = [
+        (standard, "GatewayClass", json!({"controllerName": "meshgate.dev/gateway-controller"})),
+        (standard, "Gateway", json!({"gatewayClassName": "web", "listeners": listeners})),
+        (
+            own,
+            "AuthorizationPolicy",
+            json!({"targetRefs": targets, "rules": [{"httpAttributes": {"hosts": ["a.test"], "paths": paths}}]}),
+        ),
+        (
+            own,
+            "RoutePolicy",
+            json!({"targetRefs": targets, "addresses": {"allow": ["10.0.0.1"]}, "exemptions": [{"paths": paths}]}),
+        ),
+    ];
+    let changes = objects.map(|(version, kind, spec)| {
+        let manifest = json!({"apiVersion": version, "kind": kind, "metadata": {"name": "web"}, "spec": spec});
+        let read = meshgate_api::translation::translate(manifest, "");
+        (read.name.unwrap(), read.object)
+    });
+    let compiled = Compiler::new(Settings::default(), Allocations::new()).compile(changes.into(), Vec::new());
+    let statuses = format!("{:?}", compiled.statuses);
+    assert_eq!(statuses.matches("status: true, reason: \"MisleadingPattern\"").count(), 2, "{statuses}");
+    assert!(statuses.contains("write /app,") && statuses.contains("NeedsCurrentCRD"), "{statuses}");
+}

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Resource;
 use kube::core::{ApiResource, DynamicResourceScope, PartialObjectMeta};
-use meshgate_core::object::{ObjectKind, ObjectRef};
+use meshgate_core::object::{AuthorizationPolicy, ObjectKind, ObjectRef};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
 
@@ -92,15 +92,26 @@ impl Raw {
         labels.and_then(|labels| labels.get(MANAGED_BY.0)).and_then(Value::as_str) == Some(MANAGED_BY.1)
     }
 
-    /// The fields to translate, and their digest. A status update changes neither, except for a pod and for
-    /// the load balancer addresses of a Service.
+    /// Whether the status has a condition of this type for the object's generation.
+    fn has_condition(&self, kind: &str) -> bool {
+        let mut conditions = self.value["status"]["conditions"].as_array().into_iter().flatten();
+        conditions.any(|it| it["type"] == kind && it["observedGeneration"] == self.value["metadata"]["generation"])
+    }
+
+    /// The fields to translate, and their digest. A status update changes neither, except for a pod, for the load balancer
+    /// addresses of a Service, and for [`AuthorizationPolicy::NEEDS_CURRENT_CRD`].
     pub(super) fn into_translatable(mut self, resource: &ApiResource) -> (Value, [u8; 32]) {
+        let needs_current_crd = resource.kind == ObjectKind::AuthorizationPolicy.name()
+            && self.has_condition(AuthorizationPolicy::NEEDS_CURRENT_CRD);
         if let Some(fields) = self.value.as_object_mut() {
             if resource.kind != ObjectKind::Pod.name() {
                 let status = fields.remove("status").filter(|_| resource.kind == ObjectKind::Service.name());
                 if let Some(ingress) = status.as_ref().and_then(|status| status.pointer("/loadBalancer/ingress")) {
                     fields.insert("status".to_owned(), serde_json::json!({"loadBalancer": {"ingress": ingress}}));
                 }
+            }
+            if needs_current_crd {
+                fields.insert("status".to_owned(), serde_json::json!({AuthorizationPolicy::NEEDS_CURRENT_CRD: true}));
             }
             // List items may lack these fields.
             fields.entry("apiVersion").or_insert_with(|| resource.api_version.clone().into());

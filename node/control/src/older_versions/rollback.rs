@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meshgate_core::intent::Listener;
 use meshgate_core::object::{Object, ObjectChange, ObjectKind, ObjectRef, RoutePolicy, Spec};
+use meshgate_core::snapshot::feature;
 
 /// What a leader must know. Each includes the earlier ones.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Marker {
     #[default]
     None,
@@ -17,11 +18,16 @@ pub(crate) enum Marker {
     RoutePolicies,
     /// Excludes 0.2.0 too.
     AccessRules,
+    /// Excludes 0.3.0 too.
+    EdgeConditions,
 }
 
 /// The word that follows the epoch for each marker.
-const WORDS: [(Marker, &str); 2] =
-    [(Marker::RoutePolicies, "needs-route-policies"), (Marker::AccessRules, "needs-access-rules")];
+const WORDS: [(Marker, &str); 3] = [
+    (Marker::RoutePolicies, "needs-route-policies"),
+    (Marker::AccessRules, "needs-access-rules"),
+    (Marker::EdgeConditions, "needs-edge-conditions"),
+];
 
 /// Follows the marker, because older versions quote the text in their logs and advise deleting it.
 const WARNING: &str =
@@ -55,6 +61,8 @@ pub(crate) struct NewRestrictions {
     settings_only: BTreeSet<ObjectRef>,
     /// The objects with a restriction, a selector or a source of client addresses that 0.2.0 lacks.
     extended: BTreeSet<ObjectRef>,
+    /// The AuthorizationPolicies with a condition or a target that 0.3.0 lacks.
+    with_edge_conditions: BTreeSet<ObjectRef>,
 }
 
 impl NewRestrictions {
@@ -67,6 +75,9 @@ impl NewRestrictions {
             self.settings_only.remove(object);
             self.extended.remove(object);
             self.extended.extend(now.as_ref().filter(|now| has_restriction_of_0_3(now)).map(|_| object.clone()));
+            self.with_edge_conditions.remove(object);
+            self.with_edge_conditions
+                .extend(now.as_ref().filter(|now| has_edge_conditions(now)).map(|_| object.clone()));
             let is_attached = match now.as_ref().map(|now| &now.spec) {
                 Some(Spec::Gateway(gateway)) => has_filters(&gateway.listeners),
                 Some(Spec::ListenerSet(set)) => has_filters(&set.listeners),
@@ -87,6 +98,9 @@ impl NewRestrictions {
                 self.attached.insert(object.clone());
             }
         }
+        if !self.with_edge_conditions.is_empty() {
+            return Marker::EdgeConditions;
+        }
         if !self.extended.is_empty() {
             return Marker::AccessRules;
         }
@@ -105,6 +119,10 @@ fn has_restriction_of_0_3(object: &Object) -> bool {
         Spec::AuthorizationPolicy(declared) => !declared.policy.needs.is_empty(),
         _ => false,
     }
+}
+
+fn has_edge_conditions(object: &Object) -> bool {
+    matches!(&object.spec, Spec::AuthorizationPolicy(it) if it.policy.needs.contains(&feature::EDGE_CONDITIONS))
 }
 
 /// Whether a policy has more than settings.
@@ -128,7 +146,7 @@ mod tests {
 
     #[test]
     fn a_marked_epoch_is_not_a_number() {
-        for marked in [Marker::None, Marker::RoutePolicies, Marker::AccessRules] {
+        for marked in [Marker::None, Marker::RoutePolicies, Marker::AccessRules, Marker::EdgeConditions] {
             let text = format_epoch(7, marked);
             assert_eq!(parse_epoch(&format!("{text}\n")), Some((7, marked)));
             assert_eq!(text.parse::<u64>().is_err(), marked != Marker::None);
@@ -165,6 +183,8 @@ mod tests {
             assert_eq!(put("GatewayParameters", confined), Marker::AccessRules);
             assert_eq!(put("GatewayParameters", json!({})), Marker::None);
         }
+        let of_class = json!({"targetRefs": [{"kind": "IngressClass", "name": "web"}], "rules": [{}]});
+        assert_eq!(put("AuthorizationPolicy", of_class), Marker::EdgeConditions);
         for (action, marker) in [("ALLOW", Marker::None), ("DENY", Marker::AccessRules)] {
             let spec = json!({"action": action, "targetRefs": [{"kind": "Pod", "selector": {}}], "rules": [{}]});
             assert_eq!(put("AuthorizationPolicy", spec), marker);

@@ -41,6 +41,9 @@ async fn policies_are_read_and_what_they_may_not_say_is_refused_at_once() {
         (json!({"targetRefs": gateway, "rules": [{"notSources": sources}]}), "must not set sources"),
         (json!({"targetRefs": pods, "rules": [{"sources": [{"type": "Gateway"}]}]}), "that its type names"),
         (json!({"targetRefs": pods, "rules": [{"httpAttributes": {"paths": [{"value": "a"}]}}]}), "paths[0].value"),
+        (json!({"targetRefs": pods, "rules": [{"httpAttributes": {"hosts": ["a.test"]}}]}), "rules for pods must not"),
+        (json!({"targetRefs": gateway, "rules": [{"httpAttributes": {"hosts": ["a.test:80"]}}]}), "hosts[0]"),
+        (json!({"targetRefs": gateway, "rules": [{"networkAttributes": {"clientAddresses": []}}]}), "clientAddresses"),
     ] {
         let refused = objects.send("POST", &path, object("bad", spec.clone())).await;
         let Err(kube::Error::Api(status)) = refused else { panic!("{spec} was taken") };
@@ -55,6 +58,20 @@ async fn policies_are_read_and_what_they_may_not_say_is_refused_at_once() {
         "lastTransitionTime": "2026-01-01T00:00:00Z",
     }]}});
     objects.send("PATCH", &format!("{path}/good/status"), status).await.unwrap();
+    // This is how a policy looks after an older CRD has dropped its client addresses.
+    let status = json!({"status": {"conditions": [{
+        "type": "NeedsCurrentCRD", "status": "True", "reason": "HostsOrAddresses", "message": "", "observedGeneration": 1,
+        "lastTransitionTime": "2026-01-01T00:00:00Z",
+    }]}});
+    objects.send("PATCH", &format!("{path}/good/status"), status).await.unwrap();
+    let name = ObjectRef::new(ObjectKind::AuthorizationPolicy, &objects.namespace, "good");
+    let is_closed =
+        |seen: &Seen| matches!(&seen.objects[&name].spec, Spec::AuthorizationPolicy(it) if it.broken.is_some());
+    seen.until("the policy is closed", is_closed);
+    let targets = json!([gateway[0], {"kind": "IngressClass", "name": "web"}]);
+    let edit = json!({"spec": {"action": "DENY", "targetRefs": targets, "rules": [{"httpAttributes": http}]}});
+    objects.send("PATCH", &format!("{path}/good"), edit).await.unwrap();
+    seen.until("an edit opens it", |seen| !is_closed(seen));
     // While there is one, pods are read everywhere, which other tests would notice.
     objects.send("DELETE", &format!("{path}/good"), json!({})).await.unwrap();
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use http::{StatusCode, request};
 
+use super::identity::HeaderOwner;
 use crate::credential::{Credential, Reserved};
 use crate::evaluate;
 use crate::local_reply::LocalReply;
@@ -53,8 +54,12 @@ pub enum Need<'t> {
         /// When the client gets it.
         condition: &'static str,
     },
-    /// Evaluate the Gateway's AuthorizationPolicies.
+    /// Evaluate the Gateway's AuthorizationPolicies, at the [first checkpoint](super::Checkpoint::first).
     Authorization,
+    /// Evaluate the Gateway's AuthorizationPolicies again, with the identity headers that were just verified.
+    Reauthorization(HeaderOwner),
+    /// Check that the rule's match [holds for the verified headers](crate::table::Matched::holds_for_verified).
+    VerifiedMatch,
     /// Verify the client's certificate, if it has one, and report the result in headers.
     ClientCertificate(&'t ClientCertificateCheck),
     /// Count the request against its client's limits, and refuse an excess with this status.

@@ -9,11 +9,12 @@ use std::sync::{Arc, LazyLock};
 use http::HeaderName;
 use parking_lot::Mutex;
 
+use super::identity;
 use super::order::{Group, position, select};
 use crate::credential::Reserved;
 use crate::filter::MatchedPath;
 use crate::sanitize::path::{decoded, hides_dots};
-use crate::snapshot::{Backend, Filter, Kind, TrafficSettings};
+use crate::snapshot::{Backend, Filter, Kind, RateLimitKey, TrafficSettings};
 use crate::table::{Action, AppliedPolicies, AppliedPolicy};
 
 /// The plan of the rules that have none of their own. Their requests may still come from another rule's rewrite.
@@ -94,6 +95,10 @@ pub(super) enum Check {
     LastSlash,
     RequestId,
     Authorization,
+    /// Repeats the authorization after the owner has set its identity headers.
+    Reauthorization,
+    /// Refuses a request that has matched by its own value for a header that the rule sets.
+    VerifiedMatch,
     IngressHeaders,
     /// The reply and the address lists of request rules, which may be those of another rule.
     RuleResult,
@@ -206,13 +211,19 @@ impl Inputs<'_> {
         let mut steps = Steps::new(Stage::Entry, options.declared_order);
         self.entry(&mut steps);
         steps.stage = Stage::Policies;
-        self.restrictions(&mut steps);
+        let mut last_limits = Steps::new(Stage::Policies, false);
+        self.restrictions(&mut steps, &mut last_limits);
         steps.stage = Stage::Redirect;
         steps.group(Owner::Rule, self.filters, Group::Redirect);
         steps.stage = Stage::Access;
         steps.push(Owner::Rule, Check::RuleResult);
         steps.group(Owner::Rule, self.filters, Group::Access);
+        steps.reauthorize(Owner::Rule, identity::of_filters(self.filters));
+        steps.all.append(&mut last_limits.all);
         steps.stage = Stage::Admitted;
+        if self.is_ingress || self.identity_headers_from(0).next().is_some() {
+            steps.push(Owner::Rule, Check::VerifiedMatch);
+        }
         steps.push(Owner::Rule, Check::RemoveCredentials);
         // A listener filter may have a direct response for a rule without any other step.
         steps.push(Owner::Rule, Check::DirectResponse);
@@ -240,10 +251,18 @@ impl Inputs<'_> {
             steps.push(Owner::Rule, Check::LastSlash);
         }
         steps.group(Owner::Rule, self.filters, Group::Preflight);
-        steps.push(Owner::Gateway, Check::Authorization);
         if self.is_ingress {
             steps.push(Owner::Rule, Check::IngressHeaders);
         }
+        steps.push(Owner::Gateway, Check::Authorization);
+    }
+
+    /// The identity headers of the policy with this index, of the more specific policies and of the rule.
+    fn identity_headers_from(&self, first: usize) -> impl Iterator<Item = &str> {
+        let policies = self.policies.into_iter().flat_map(AppliedPolicies::layers_with_access).skip(first);
+        policies
+            .flat_map(|(policy, access)| identity::of_policy(policy, access))
+            .chain(identity::of_filters(self.filters))
     }
 
     /// A group of the Gateway, of the policies' settings and of the rule.
@@ -257,13 +276,14 @@ impl Inputs<'_> {
         steps.group(Owner::Rule, self.filters, group);
     }
 
-    /// The restrictions of each policy, from the least to the most specific.
-    fn restrictions(&self, steps: &mut Steps) {
+    /// The restrictions of each policy, from the least to the most specific. `last_limits` gets the rate limits that
+    /// must wait for the rule's own access filters.
+    fn restrictions(&self, steps: &mut Steps, last_limits: &mut Steps) {
         let Some(policies) = self.policies else { return };
         if self.is_broken {
             steps.push(Owner::Rule, Check::Closed);
         }
-        if policies.access_before_routing().any(|access| !access.exemptions.is_empty()) {
+        if policies.access_before_routing().any(|(_, access)| !access.exemptions.is_empty()) {
             steps.push(Owner::Gateway, Check::StillExempt);
         }
         // No credentials are requested in plain text if the rule leads to HTTPS. Its other replies are protected.
@@ -295,18 +315,28 @@ impl Inputs<'_> {
             }
             let first = steps.all.len();
             steps.group(owner, filters, Group::Access);
+            if !access.any_of.is_empty() {
+                // Alternatives may share an identity header, which must not be removed after the chosen method has set it.
+                steps.all[first..].sort_by_key(|step| !matches!(step.check, Check::Reserve(_)));
+            }
             if !access.claims.is_empty() {
                 let place = if authenticates(layer) { &mut *steps } else { &mut claims };
                 place.all.extend(exempt().filter(|_| !authenticates(layer)));
                 place.push(owner, Check::Claims);
             }
-            // A limit by claim or API key waits for the policy that finds out who the client is.
-            if last_authentication > Some(index) && !authenticates(layer) {
-                deferred.all.extend(exempt());
-                let is_by_identity =
-                    |step: &mut Step| matches!(step.check, Check::Filter(at) if counts_by_identity(&filters[at]));
-                deferred.all.extend(steps.all.extract_if(first.., is_by_identity));
-            }
+            // A limit by claim, API key or identity header waits for the first policy that finds out who the client is.
+            // A more specific owner must not choose the key.
+            let is_set_by_now = |limit: &Filter| counts_by_header(limit, policies.identity_headers_up_to(index));
+            let own_limits = steps.take_filters(first, filters, None, is_set_by_now);
+            let waits_for_rule = |limit: &Filter| counts_by_header(limit, identity::of_filters(self.filters));
+            last_limits.all.extend(steps.take_filters(first, filters, exempt(), waits_for_rule));
+            let waits_for_policy = |limit: &Filter| {
+                counts_by_header(limit, self.identity_headers_from(index))
+                    || counts_by_identity(limit) && last_authentication > Some(index) && !authenticates(layer)
+            };
+            deferred.all.extend(steps.take_filters(first, filters, exempt(), waits_for_policy));
+            steps.reauthorize(owner, identity::of_policy(layer, access));
+            steps.all.extend(own_limits);
             // Rules on claims wait for the policies of their own level, but for no more specific one: that is another owner's.
             if policies.layers.get(index + 1).is_none_or(|next| next.scope != layer.scope) {
                 steps.all.append(&mut claims.all);
@@ -330,6 +360,10 @@ impl Inputs<'_> {
             for group in [Group::Redirect, Group::Preflight, Group::Access] {
                 steps.group(owner, &backend.filters, group);
             }
+            if identity::of_filters(&backend.filters).next().is_some() {
+                steps.push(owner, Check::Reauthorization);
+                steps.push(owner, Check::VerifiedMatch);
+            }
             if backend.filters.iter().any(Filter::is_guard) {
                 steps.push(owner, Check::RemoveCredentials);
             }
@@ -351,6 +385,12 @@ fn counts_by_identity(filter: &Filter) -> bool {
     matches!(filter, Filter::RateLimit(limit) if limit.key.needs_identity())
 }
 
+fn counts_by_header<'t>(filter: &Filter, headers: impl Iterator<Item = &'t str>) -> bool {
+    let Filter::RateLimit(limit) = filter else { return false };
+    let RateLimitKey::Header(name) = &limit.key else { return false };
+    identity::includes(headers, name.as_str())
+}
+
 /// A list of steps while it is built.
 struct Steps {
     all: Vec<Step>,
@@ -366,6 +406,27 @@ impl Steps {
 
     fn push(&mut self, owner: Owner, check: Check) {
         self.all.push(Step { stage: self.stage, owner, check });
+    }
+
+    /// Adds a checkpoint after an owner, if it has identity headers.
+    fn reauthorize<'t>(&mut self, owner: Owner, mut headers: impl Iterator<Item = &'t str>) {
+        if headers.next().is_some() {
+            self.push(owner, Check::Reauthorization);
+        }
+    }
+
+    /// Removes the wanted filters of a policy whose steps begin at `first`. If there are any, the policy's step `exempt`
+    /// precedes them in the result.
+    fn take_filters(
+        &mut self,
+        first: usize,
+        filters: &[Filter],
+        exempt: Option<Step>,
+        is_wanted: impl Fn(&Filter) -> bool,
+    ) -> Vec<Step> {
+        let is_taken = |step: &mut Step| matches!(step.check, Check::Filter(at) if is_wanted(&filters[at]));
+        let taken = Vec::from_iter(self.all.extract_if(first.., is_taken));
+        exempt.filter(|_| !taken.is_empty()).into_iter().chain(taken).collect()
     }
 
     fn group(&mut self, owner: Owner, filters: &[Filter], group: Group) {

@@ -1,13 +1,16 @@
 //! Takes one request through the steps of a plan.
 
 use super::check::{self, Context};
+use super::identity::HeaderOwner;
 use super::need::{Need, Outcome, Request};
 use super::plan::{Check, GatewayPlan, Owner, PLAIN, Stage, Step};
 use super::replies::direct_response;
 use super::{any_of, exemption};
 use crate::credential::Reserved;
-use crate::local_reply::{CLIENT_DENIED, NOT_EXEMPT, RULE_BROKEN, TRACE_DENIED};
-use crate::snapshot::{AccessMethod, AccessRules, DirectResponse, ErrorPages, Filter, PolicyScope};
+use crate::local_reply::{CLIENT_DENIED, LocalReply, NOT_EXEMPT, RULE_BROKEN, TRACE_DENIED};
+use crate::snapshot::{
+    AccessMethod, AccessRules, DirectResponse, ErrorPages, ExternalAuth, Filter, InspectedRequest, PolicyScope,
+};
 use crate::table::{AppliedPolicy, Matched, Table};
 
 /// Which steps of a plan run.
@@ -36,6 +39,11 @@ pub enum Phase {
 impl Phase {
     fn includes(self, step: &Step) -> bool {
         match self {
+            Phase::ListenerFilter | Phase::Producer | Phase::Subrequest | Phase::OwnHostSubrequest
+                if matches!(step.check, Check::Reauthorization) =>
+            {
+                false
+            }
             Phase::ListenerFilter => matches!(step.stage, Stage::Policies | Stage::Access | Stage::Password),
             Phase::Producer => !matches!(step.stage, Stage::Entry | Stage::Redirect),
             Phase::ProducerHeaders => step.owner == Owner::Rule && matches!(step.check, Check::Filter(_)),
@@ -83,6 +91,8 @@ pub struct Run<'t> {
     exempt: Option<Owner>,
     /// The method that the current policy has chosen, if it has alternatives.
     chosen: Option<AccessMethod>,
+    /// The step that has run last.
+    current: Option<&'t Step>,
     progress: Progress<'t>,
 }
 
@@ -99,7 +109,7 @@ impl<'t> Run<'t> {
         let steps =
             if let Phase::Forwarding(_) | Phase::ProducerHeaders = phase { &plan.forwarding } else { &plan.admission };
         let context = Context { table, gateway, matched };
-        Run { context, phase, steps, inserted: &[], passed: &[], exempt: None, chosen: None, progress }
+        Run { context, phase, steps, inserted: &[], passed: &[], exempt: None, chosen: None, current: None, progress }
     }
 
     /// For a subrequest, skips the policies that have admitted the client's request already.
@@ -123,8 +133,10 @@ impl<'t> Run<'t> {
             if is_passed || !self.phase.includes(step) {
                 continue;
             }
-            self.progress.is_at_operator_step =
-                step.owner == Owner::Gateway || policy.is_some_and(|policy| policy.scope < PolicyScope::Route);
+            self.current = Some(step);
+            self.progress.is_at_operator_step = step.owner == Owner::Gateway
+                || matches!(step.check, Check::Reauthorization)
+                || policy.is_some_and(|policy| policy.scope < PolicyScope::Route);
             if let Some(need) = self.check(step, request)? {
                 return Ok(Some(need));
             }
@@ -133,12 +145,35 @@ impl<'t> Run<'t> {
         Ok(None)
     }
 
+    /// Completes the reply that has ended the run. If one of several alternative methods sends a 401, the client must
+    /// learn of the other methods: git sends its password only after a `Basic` challenge.
+    pub fn offer_alternatives(&self, reply: &mut LocalReply) {
+        if let Some(&Step { owner, check: Check::Filter(index), .. }) = self.current
+            && let Some(layer) = self.policy(owner)
+            && let Some(method @ (AccessMethod::Login | AccessMethod::ExternalAuth)) =
+                self.filter(owner, index).and_then(any_of::method_of)
+            && self.access(owner).any_of.contains(&method)
+            && reply.status == http::StatusCode::UNAUTHORIZED
+        {
+            any_of::add_challenges(&self.access(owner).any_of, &layer.policy.filters, reply);
+        }
+    }
+
     /// What the steps that have not run would reserve. A refused request may still go to an error backend.
     pub fn unreached(&self) -> impl Iterator<Item = Reserved<'t>> {
         self.steps.iter().filter_map(|step| match &step.check {
             Check::Reserve(index) => Reserved::by(self.filter(step.owner, *index)?),
             Check::ReserveHeader(name) => Some(Reserved::header(name)),
             _ => None,
+        })
+    }
+
+    /// The authorization services that have not admitted a refused request. The request still has the client's values for
+    /// their headers.
+    pub fn unpassed_services(&self) -> impl Iterator<Item = &'t ExternalAuth> {
+        self.current.into_iter().chain(self.steps).filter_map(|step| {
+            let Check::Filter(index) = step.check else { return None };
+            if let Filter::ExternalAuth(auth) = self.filter(step.owner, index)? { Some(auth) } else { None }
         })
     }
 
@@ -165,6 +200,13 @@ impl<'t> Run<'t> {
         // Another scheme in `Authorization` is meant for another method, or for the backend.
         if matches!(filter, Filter::BasicAuth(_)) && self.skips(owner, filter) && !any_of::has_password(request) {
             return None;
+        }
+        if let Filter::ApiKeys(keys) = filter
+            && self.exempt != Some(owner)
+            && self.skips(owner, filter)
+            && any_of::has_only_token(keys, &self.policy(owner)?.policy.filters, request)
+        {
+            return Some(Need::Reserve(Reserved::header(&keys.client_header)));
         }
         Reserved::by(filter).map(Need::Reserve)
     }
@@ -201,7 +243,7 @@ impl<'t> Run<'t> {
     }
 
     fn check(&mut self, step: &'t Step, request: &dyn Request) -> Outcome<'t> {
-        let Context { gateway, matched, .. } = self.context;
+        let Context { table, gateway, matched } = self.context;
         match &step.check {
             Check::RedirectWithoutTls(_) if request.has_tls() => Ok(None),
             Check::RedirectIfInsecure(_) if request.is_secure() => Ok(None),
@@ -211,10 +253,13 @@ impl<'t> Run<'t> {
             Check::Reserve(index) => Ok(self.reserve(step.owner, *index, request)),
             Check::ReserveHeader(name) => Ok(Some(Need::Reserve(Reserved::header(name)))),
             Check::Exempt => {
-                self.exempt = exemption::is_exempt(self.access(step.owner), matched, request).then_some(step.owner);
+                let access = self.access(step.owner);
+                let is_exempt =
+                    |policy: &AppliedPolicy| exemption::is_exempt(table, policy.scope, access, matched, request);
+                self.exempt = self.policy(step.owner).is_some_and(is_exempt).then_some(step.owner);
                 Ok(None)
             }
-            Check::StillExempt if exemption::leaves_exemption(matched, request) => Err(NOT_EXEMPT),
+            Check::StillExempt if exemption::leaves_exemption(table, matched, request) => Err(NOT_EXEMPT),
             Check::StillExempt => Ok(None),
             Check::AnyOf => self.choose_method(step.owner, request),
             Check::Claims => Ok(self.check_claims(step.owner, request)),
@@ -231,6 +276,13 @@ impl<'t> Run<'t> {
             Check::RequestId if gateway.is_some_and(|gateway| gateway.settings.omit_request_id) => Ok(None),
             Check::RequestId => Ok(Some(Need::RequestId)),
             Check::Authorization => Ok(Some(Need::Authorization)),
+            Check::Reauthorization => {
+                // A request that overrides its method keeps its headers for the policies that come later.
+                let is_needed =
+                    table.has_header_policies() || InspectedRequest::overrides_method(&request.parts().headers);
+                Ok(is_needed.then_some(Need::Reauthorization(HeaderOwner(step.owner))))
+            }
+            Check::VerifiedMatch => Ok(matched.is_unverified().then_some(Need::VerifiedMatch)),
             Check::IngressHeaders => Ok(Some(Need::IngressHeaders)),
             Check::RuleResult => check::rule_result(request),
             Check::RuleHeaders => Ok(request.evaluated_rules().map(|_| Need::RuleHeaders)),

@@ -45,7 +45,13 @@ impl SecretKey {
         SecretKey { namespace: secret.namespace, name: secret.name, key }
     }
 
-    pub(crate) fn secret(&self) -> ObjectReference {
+    /// The name of the entry.
+    pub fn key(&self) -> &str {
+        &self.key
+    }
+
+    /// The Secret that has the entry.
+    pub fn secret(&self) -> ObjectReference {
         let kind = ObjectKind::Secret.name().to_owned();
         ObjectReference { group: String::new(), kind, namespace: self.namespace.clone(), name: self.name.clone() }
     }

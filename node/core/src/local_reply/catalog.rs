@@ -162,7 +162,14 @@ pub const TLS_BROKEN: LocalReply = LocalReply::error(
 pub const NOT_EXEMPT: LocalReply = LocalReply::error(
     StatusCode::FORBIDDEN,
     "not_exempt",
-    "the route rewrites an exempt path to one that is not exempt",
+    "the exemption does not cover the route, or the path that the route rewrites the request to",
+);
+
+/// The request has matched its rule by a header whose verified value is different.
+pub const HEADER_UNVERIFIED: LocalReply = LocalReply::error(
+    StatusCode::FORBIDDEN,
+    "header_unverified",
+    "a header of the request does not have its verified value",
 );
 
 /// The method is TRACE, which the class or a policy refuses.

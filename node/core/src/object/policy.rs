@@ -18,12 +18,20 @@ pub struct AuthorizationPolicy {
     pub policy: resource::AuthorizationPolicy,
     /// The reason why it cannot be enforced as declared. If set, the policy denies everything.
     pub broken: Option<String>,
+    /// Advice on values that are written like a pattern, for its status.
+    pub misleading: Option<String>,
+    /// Its manifest has a condition on hosts or client addresses. See [`Self::NEEDS_CURRENT_CRD`].
+    pub needs_current_crd: bool,
 }
 
 impl AuthorizationPolicy {
+    /// The type of a status condition. If a rollback restores the CRD of 0.3.0, the API server drops the conditions on hosts
+    /// and client addresses, and an ALLOW would admit everyone. The status and the generation stay, and so reveal the loss.
+    pub const NEEDS_CURRENT_CRD: &str = "NeedsCurrentCRD";
+
     /// A policy that can be enforced as declared.
     pub fn new(policy: resource::AuthorizationPolicy) -> Self {
-        AuthorizationPolicy { policy, broken: None }
+        AuthorizationPolicy { policy, broken: None, misleading: None, needs_current_crd: false }
     }
 }
 
@@ -56,6 +64,8 @@ pub struct RoutePolicy {
     pub error_pages: Vec<(ErrorPage, Option<BackendRef>)>,
     /// Why it cannot be enforced as declared. If set, it closes its targets.
     pub broken: Option<String>,
+    /// Advice on values that are written like a pattern, for its status.
+    pub misleading: Option<String>,
     /// To which requests the filters apply, how they combine, the rules on claims, and the options of a login.
     pub access: AccessRules,
     /// The [features](snapshot::feature) that a peer needs to enforce `access` and `settings`.

@@ -7,7 +7,7 @@ impl PolicyTarget {
     /// The object that it names for a policy in `namespace`; `None` if the kind is unknown.
     pub(crate) fn object(&self, namespace: &str) -> Option<ObjectRef> {
         let kind = ObjectKind::ALL.iter().find(|kind| kind.name() == self.kind && kind.group() == self.group)?;
-        Some(ObjectRef::new(*kind, namespace, &self.name))
+        Some(ObjectRef::new(*kind, if *kind == ObjectKind::IngressClass { "" } else { namespace }, &self.name))
     }
 }
 

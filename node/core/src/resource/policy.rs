@@ -7,8 +7,8 @@ use http::{HeaderName, HeaderValue};
 
 use crate::snapshot::{
     self, AccessRules, AuthorizationRules, AuthorizationTarget, BackendSettings, BodyChanges, CompressionSettings,
-    CookieAttributes, ErrorPage, Filter, HeaderTemplate, HiddenErrors, KeySource, ProviderEndpoints, RetrySettings,
-    Timeouts, UrlChange,
+    CookieAttributes, ErrorPage, Filter, HeaderTemplate, HiddenErrors, Key, KeySource, ProviderEndpoints,
+    RetrySettings, Timeouts, UrlChange,
 };
 
 /// A RoutePolicy with its references resolved.
@@ -138,8 +138,21 @@ pub struct AuthorizationPolicy {
 impl AuthorizationPolicy {
     /// An enforced policy, with the needs that follow from its rules.
     pub fn new(target: AuthorizationTarget, rules: AuthorizationRules) -> Self {
-        let needs = BTreeSet::from_iter(rules.released().is_none().then_some(snapshot::feature::AUTHORIZATION_RULES));
+        let mut needs =
+            BTreeSet::from_iter(rules.released().is_none().then_some(snapshot::feature::AUTHORIZATION_RULES));
+        needs.extend(rules.have_edge_conditions().then_some(snapshot::feature::EDGE_CONDITIONS));
         AuthorizationPolicy { target, rules, audit: false, needs }
+    }
+
+    /// Whether the policy, which has the key `own`, targets a Gateway or the Gateway of an IngressClass.
+    pub fn targets_gateway(&self, own: &Key, gateway: &Key) -> bool {
+        let names = match &self.target {
+            AuthorizationTarget::Gateways(names) if own.namespace == gateway.namespace => names,
+            AuthorizationTarget::Pods(_) if own.namespace == gateway.namespace => &self.rules.further_gateways,
+            _ if gateway.namespace.is_empty() => &self.rules.classes,
+            _ => return false,
+        };
+        names.iter().any(|name| **name == *gateway.name)
     }
 }
 

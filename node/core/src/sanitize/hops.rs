@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use http::HeaderMap;
 use ipnet::IpNet;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 /// The length of `::ffff:0:0/96`, the IPv4-mapped addresses.
 const MAPPED_PREFIX_LENGTH: u8 = 96;
@@ -89,6 +90,18 @@ impl FromStr for Cidr {
             None => IpNet::new(base, bits),
         };
         range.map(Cidr).map_err(|_| bad())
+    }
+}
+
+impl Serialize for Cidr {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        out.collect_str(self)
+    }
+}
+
+impl<'de> Deserialize<'de> for Cidr {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+        String::deserialize(input)?.parse().map_err(de::Error::custom)
     }
 }
 

@@ -1,11 +1,13 @@
 //! The rules of an AuthorizationPolicy in full. The released [`AuthorizationRule`] lacks DENY, negation and headers.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::request_match::{Readings, RequestMatch};
 use super::{AuthorizationRule, AuthorizationSource, Key};
+use crate::sanitize::Cidr;
 
 /// The action and the rules of one policy.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -17,6 +19,9 @@ pub struct AuthorizationRules {
     pub rules: Vec<TrafficRule>,
     /// The Gateways that an invalid DENY names beside pods. It applies to them too.
     pub further_gateways: Vec<String>,
+    /// The IngressClasses that the policy targets.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub classes: Vec<String>,
 }
 
 /// One rule. All of its conditions must match, so the default matches everything.
@@ -34,6 +39,15 @@ pub struct TrafficRule {
     /// Conditions on HTTP requests.
     #[serde(serialize_with = "serialize_shared", deserialize_with = "deserialize_shared")]
     pub http: Option<Arc<RequestMatch>>,
+    /// The address of a Gateway's client must be in one of these ranges; empty is any address.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub clients: Vec<Cidr>,
+    /// The ranges that are left out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub not_clients: Vec<Cidr>,
+    /// It is a DENY for all HTTP listeners of a Gateway, which leaves the other listeners alone.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_for_http_listeners: bool,
 }
 
 fn serialize_shared<S: Serializer>(http: &Option<Arc<RequestMatch>>, out: S) -> Result<S::Ok, S::Error> {
@@ -66,8 +80,12 @@ pub(crate) enum Principal<'a> {
     Gateway(&'a Key),
     /// A pod that is not known yet, and so may have any service account.
     UnknownPod,
-    /// A node, or a client of a Gateway.
+    /// A node, or a client of a Gateway whose address is not known. It is denied if some address would be.
     Anonymous,
+    /// A client of a Gateway.
+    Address(IpAddr),
+    /// A client of a Gateway that no condition on addresses denies, for `meshctl explain`.
+    FavorableAddress,
 }
 
 impl SourceMatch {
@@ -92,7 +110,7 @@ impl SourceMatch {
             Principal::Account { namespace, name } => !self.is_gateway && self.names(namespace, name),
             Principal::Gateway(gateway) => self.names_gateway(gateway),
             Principal::UnknownPod => !self.is_gateway && which == Readings::Any,
-            Principal::Anonymous => false,
+            Principal::Anonymous | Principal::Address(_) | Principal::FavorableAddress => false,
         }
     }
 
@@ -111,9 +129,31 @@ impl SourceMatch {
 }
 
 impl TrafficRule {
+    /// Whether it has a condition on the client's address.
+    pub fn reads_address(&self) -> bool {
+        !self.clients.is_empty() || !self.not_clients.is_empty()
+    }
+
+    /// Whether it applies on a port.
+    pub fn has_port(&self, port: u16) -> bool {
+        (self.ports.is_empty() || self.ports.contains(&port)) && !self.not_ports.contains(&port)
+    }
+
+    fn matches_address(&self, principal: Principal<'_>, which: Readings) -> bool {
+        match principal {
+            _ if !self.reads_address() => true,
+            Principal::Address(client) => {
+                let is_among = |ranges: &[Cidr]| ranges.iter().any(|range| range.contains(client));
+                (self.clients.is_empty() || is_among(&self.clients)) && !is_among(&self.not_clients)
+            }
+            Principal::FavorableAddress => which == Readings::All,
+            _ => which == Readings::Any,
+        }
+    }
+
     fn matches(&self, principal: Principal<'_>, port: u16, which: Readings) -> bool {
-        (self.ports.is_empty() || self.ports.contains(&port))
-            && !self.not_ports.contains(&port)
+        self.has_port(port)
+            && self.matches_address(principal, which)
             && self.sources.as_ref().is_none_or(|any| any.iter().any(|source| source.matches(principal, which)))
             && !self.not_sources.iter().any(|source| source.matches(principal, which.negated()))
     }
@@ -147,12 +187,22 @@ impl From<&AuthorizationRule> for TrafficRule {
 impl AuthorizationRules {
     /// A policy from its parts.
     pub fn new(denies: bool, rules: Vec<TrafficRule>) -> Self {
-        AuthorizationRules { denies, rules, further_gateways: Vec::new() }
+        AuthorizationRules { denies, rules, ..AuthorizationRules::default() }
+    }
+
+    /// Whether a peer needs [`EDGE_CONDITIONS`](super::feature::EDGE_CONDITIONS) to enforce the rules.
+    pub(crate) fn have_edge_conditions(&self) -> bool {
+        let has_one = |rule: &TrafficRule| {
+            rule.reads_address()
+                || rule.is_for_http_listeners
+                || rule.http.as_deref().is_some_and(RequestMatch::reads_host)
+        };
+        !self.classes.is_empty() || self.rules.iter().any(has_one)
     }
 
     /// The same rules in the released form, if that can have them.
     pub fn released(&self) -> Option<Vec<AuthorizationRule>> {
-        if self.denies || !self.further_gateways.is_empty() {
+        if self.denies || !self.further_gateways.is_empty() || !self.classes.is_empty() {
             return None;
         }
         self.rules.iter().map(TrafficRule::released).collect()

@@ -55,6 +55,8 @@ features! {
     NODE_SETS = 71;
     /// Refusing the certificates of [removed nodes](super::RemovedNode).
     REMOVED_NODES = 75;
+    /// In an AuthorizationPolicy: hosts, client addresses, a DENY for all HTTP listeners, and IngressClasses as targets.
+    EDGE_CONDITIONS = 76;
 }
 
 /// Whether a policy with these needs cannot be enforced on connections. Settings do not apply to those.

@@ -7,6 +7,7 @@ use http::{HeaderMap, HeaderName};
 use serde::{Deserialize, Serialize};
 
 use super::{HttpAttributes, PathRange};
+use crate::header_name::{is_covered, is_read_alike};
 use crate::sanitize::path::{hides_dots, readings};
 
 /// The headers from which common frameworks take a request's method.
@@ -34,13 +35,36 @@ pub struct InspectedRequest<'a> {
     method: &'a str,
     path: &'a str,
     headers: Option<&'a HeaderMap>,
+    host: Option<&'a str>,
+    /// Patterns for the names of headers whose values count as the most favorable for the client.
+    pending: &'a [&'a str],
+    /// Patterns for the names of headers whose values count as the least favorable.
+    unknown: &'a [&'a str],
 }
 
 impl<'a> InspectedRequest<'a> {
     /// `path` is normalized and has no query. Headers that are not known may be any, except that they must be given if
     /// they [override the method](Self::overrides_method).
     pub fn new(method: &'a str, path: &'a str, headers: Option<&'a HeaderMap>) -> Self {
-        InspectedRequest { method, path, headers }
+        InspectedRequest { method, path, headers, host: None, pending: &[], unknown: &[] }
+    }
+
+    /// Adds the normalized host. Without a host, the request is denied if some host would be.
+    #[must_use]
+    pub fn with_host(self, host: Option<&'a str>) -> Self {
+        InspectedRequest { host, ..self }
+    }
+
+    /// Names the headers that authentication has yet to set. No condition on them denies the request, so the caller must
+    /// check the request again once they are set.
+    #[must_use]
+    pub fn with_pending_headers(self, pending: &'a [&'a str]) -> Self {
+        InspectedRequest { pending, ..self }
+    }
+
+    /// Names headers whose values are not known. The request is denied if some value would be.
+    pub(crate) fn with_unknown_headers(self, unknown: &'a [&'a str]) -> Self {
+        InspectedRequest { unknown, ..self }
     }
 
     /// Whether one of these headers asks the backend for another method.
@@ -65,6 +89,12 @@ pub struct RequestMatch {
     pub headers: Vec<HeaderCondition>,
     /// None may match.
     pub not_headers: Vec<HeaderCondition>,
+    /// Hostnames, which may start with `*.`. One must match.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub hosts: Vec<String>,
+    /// None may match.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub not_hosts: Vec<String>,
 }
 
 /// A request header that is present.
@@ -84,7 +114,7 @@ impl RequestMatch {
     }
 
     pub(crate) fn matches(&self, request: InspectedRequest<'_>, which: Readings) -> bool {
-        let InspectedRequest { method, path, headers } = request;
+        let InspectedRequest { method, path, headers, .. } = request;
         let mut overrides = headers.into_iter().flat_map(method_overrides);
         let is_method = self.matches_method(method, which);
         let is_excluded = |other: String| has_method(&self.not_methods, &other, Readings::Any);
@@ -96,8 +126,25 @@ impl RequestMatch {
         is_method
             && (self.paths.is_empty() || has_path(&self.paths, path, which))
             && (self.not_paths.is_empty() || !has_path(&self.not_paths, path, which.negated()))
-            && self.headers.iter().all(|header| header.matches(headers, which))
-            && !self.not_headers.iter().any(|header| header.matches(headers, which.negated()))
+            && self.matches_host(request.host, which)
+            && self.headers.iter().all(|header| header.matches(request, which))
+            && !self.not_headers.iter().any(|header| header.matches(request, which.negated()))
+    }
+
+    /// Whether a request matches in a policy that `denies`, or else in one that allows.
+    pub fn selects(&self, request: InspectedRequest<'_>, denies: bool) -> bool {
+        self.matches(request, if denies { Readings::Any } else { Readings::All })
+    }
+
+    /// Whether it has a condition on the host.
+    pub fn reads_host(&self) -> bool {
+        !self.hosts.is_empty() || !self.not_hosts.is_empty()
+    }
+
+    pub(crate) fn matches_host(&self, host: Option<&str>, which: Readings) -> bool {
+        let Some(host) = host else { return !self.reads_host() || which == Readings::Any };
+        let is_among = |patterns: &[String]| patterns.iter().any(|pattern| covers_host(pattern, host));
+        (self.hosts.is_empty() || is_among(&self.hosts)) && !is_among(&self.not_hosts)
     }
 
     fn matches_method(&self, method: &str, which: Readings) -> bool {
@@ -128,17 +175,25 @@ impl HttpAttributes {
 }
 
 fn is_method_override(name: &HeaderName) -> bool {
-    METHOD_OVERRIDES.iter().any(|known| is_same_header(name.as_str(), known))
+    METHOD_OVERRIDES.iter().any(|known| is_read_alike(name.as_str(), known))
 }
 
 /// The methods that headers ask the backend for.
-fn method_overrides(headers: &HeaderMap) -> impl Iterator<Item = String> {
+pub(crate) fn method_overrides(headers: &HeaderMap) -> impl Iterator<Item = String> {
     headers
         .iter()
         .filter(|(name, _)| is_method_override(name))
         .flat_map(|(_, line)| list_items(line.as_bytes()))
         .filter(|item| !item.is_empty())
         .map(|item| String::from_utf8_lossy(item).to_ascii_uppercase())
+}
+
+/// Whether a hostname in the notation of the Gateway API covers a normalized host.
+pub(crate) fn covers_host(pattern: &str, host: &str) -> bool {
+    match pattern.strip_prefix('*') {
+        Some(suffix) => host.len() > suffix.len() && host.ends_with(suffix),
+        None => pattern == host,
+    }
 }
 
 /// Common frameworks run the handler of GET for HEAD.
@@ -178,9 +233,15 @@ impl HeaderCondition {
         HeaderCondition { name, value }
     }
 
-    fn matches(&self, headers: Option<&HeaderMap>, which: Readings) -> bool {
-        let Some(headers) = headers else { return which == Readings::Any };
-        let alike = headers.iter().filter(|(name, _)| is_same_header(name.as_str(), &self.name));
+    fn matches(&self, request: InspectedRequest<'_>, which: Readings) -> bool {
+        let is_among = |patterns: &[&str]| patterns.iter().any(|pattern| is_covered(pattern, &self.name));
+        if is_among(request.pending) {
+            return which == Readings::All;
+        }
+        let Some(headers) = request.headers.filter(|_| !is_among(request.unknown)) else {
+            return which == Readings::Any;
+        };
+        let alike = headers.iter().filter(|(name, _)| is_read_alike(name.as_str(), &self.name));
         let mut lines = alike.map(|(_, line)| line.as_bytes());
         let is_value = |text: &[u8]| self.value.as_ref().is_none_or(|value| value.as_bytes() == text.trim_ascii());
         match which {
@@ -192,12 +253,6 @@ impl HeaderCondition {
             }
         }
     }
-}
-
-/// CGI and its descendants read `X_User` and `X.User` as `X-User`.
-fn is_same_header(one: &str, other: &str) -> bool {
-    let fold = |byte: u8| if byte.is_ascii_alphanumeric() { byte } else { b'-' };
-    one.len() == other.len() && one.bytes().map(fold).eq(other.bytes().map(fold))
 }
 
 fn list_items(line: &[u8]) -> impl Iterator<Item = &[u8]> {

@@ -181,7 +181,8 @@ impl Action {
                 || of_backends.filter(|filter| filter.is_guard()).any(is_missing_on_backend))
     }
 
-    fn layers(&self) -> impl Iterator<Item = (&AppliedPolicy, &AccessRules)> {
+    /// The policies that run with the rule, in their order.
+    pub(crate) fn layers(&self) -> impl Iterator<Item = (&AppliedPolicy, &AccessRules)> {
         self.policies.iter().flat_map(|policies| policies.layers_with_access())
     }
 

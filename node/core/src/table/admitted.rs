@@ -14,9 +14,12 @@ use super::listener_policies::BoundListener;
 use super::path::Candidate;
 use super::route::CompiledRule;
 use super::{Action, Matched, RequestHead, Successor, Table};
-use crate::admission::{is_denied, method_of};
+use crate::admission::{ExemptionQuery, is_denied, method_of};
 use crate::sanitize::{Canonical, Cidr};
-use crate::snapshot::{AccessRules, Backend, ClaimRequirement, ClaimRule, ClaimRules, Filter, Jwt, Key, Kind};
+use crate::snapshot::{
+    AccessRules, Backend, ClaimRequirement, ClaimRule, ClaimRules, Filter, Jwt, Key, Kind, Specificity,
+    method_overrides,
+};
 
 /// Traffic that a rule has admitted.
 #[derive(Clone, Debug)]
@@ -27,6 +30,8 @@ pub struct AdmittedTraffic {
     /// The listener's filters at that time.
     bound: Option<Arc<BoundListener>>,
     rule: Candidate,
+    /// How narrowly the route names the host.
+    specificity: Option<Specificity>,
     client: IpAddr,
     /// `None` for a connection that is not read as HTTP.
     request: Option<AdmittedRequest>,
@@ -35,6 +40,8 @@ pub struct AdmittedTraffic {
 #[derive(Clone, Debug)]
 struct AdmittedRequest {
     method: Method,
+    /// The methods that its headers ask the backend for.
+    overrides: Vec<String>,
     host: SmolStr,
     path: SmolStr,
     /// The path after rewrites.
@@ -46,6 +53,7 @@ impl AdmittedTraffic {
     pub fn for_request(mut self, canonical: &Canonical, sent: &request::Parts) -> Self {
         self.request = Some(AdmittedRequest {
             method: sent.method.clone(),
+            overrides: method_overrides(&sent.headers).collect(),
             host: SmolStr::new(&canonical.host),
             path: SmolStr::new(&canonical.path),
             sent_path: SmolStr::new(sent.uri.path()),
@@ -69,9 +77,10 @@ impl AdmittedTraffic {
             || table.is_only_restricting_route(&self.rule.rule.route, frontend, port)
     }
 
-    fn is_exempt(&self, access: &AccessRules) -> bool {
-        let Some(AdmittedRequest { method, host, path, sent_path }) = &self.request else { return false };
-        [path, sent_path].iter().all(|path| access.exempts(host, method, path))
+    fn is_exempt(&self, policy: &Source) -> bool {
+        let Some(AdmittedRequest { method, overrides, host, path, sent_path }) = &self.request else { return false };
+        let query = ExemptionQuery { host, method: method.as_str(), overrides, route: self.specificity };
+        [path, sent_path].iter().all(|path| policy.details.access.exempts(policy.applied.scope, query, path))
     }
 
     /// Whether it would pass a filter, given those that it has passed.
@@ -117,7 +126,7 @@ impl AdmittedTraffic {
 
     /// Whether a rule is broken, as by the loss of its Secret, or applies a wanted filter to the traffic.
     fn is_broken_or_applies(&self, rule: &Action, is_wanted: impl Fn(&Filter) -> bool) -> bool {
-        let sources = rule.sources().filter(|source| !self.is_exempt(&source.details.access));
+        let sources = rule.sources().filter(|source| !self.is_exempt(source));
         let mut policies = sources.map(|source| &source.applied.policy);
         rule.broken
             || rule.own_filters().any(&is_wanted)
@@ -139,7 +148,7 @@ impl AdmittedTraffic {
 
     fn passes_policy(&self, own: &Checks<'_>, now: &Source) -> bool {
         let access = &now.details.access;
-        let mut earlier = self.rule.rule.action.sources().filter(|source| !self.is_exempt(&source.details.access));
+        let mut earlier = self.rule.rule.action.sources().filter(|source| !self.is_exempt(source));
         if now.applied.policy.broken {
             // A mistake in a policy that has admitted it is no new restriction.
             return earlier.any(|source| source.applied.key == now.applied.key);
@@ -148,7 +157,7 @@ impl AdmittedTraffic {
         let is_implied_by = |passed: &Checks<'_>, claims: &AccessRules| {
             self.passes_checks(passed, &wanted) && access_claims_imply(claims, access)
         };
-        self.is_exempt(access)
+        self.is_exempt(now)
             || !is_denied(&now.applied.policy.filters, self.client)
                 && (is_implied_by(own, &AccessRules::default())
                     || earlier.any(|source| is_implied_by(&Checks::of_policy(source), &source.details.access)))
@@ -255,6 +264,7 @@ impl Table {
             listener: SmolStr::new(matched.listener),
             bound: self.route_policies.listener(gateway, matched.listener).cloned(),
             rule: matched.by.clone(),
+            specificity: self.host_specificity(matched),
             client,
             request: None,
         }

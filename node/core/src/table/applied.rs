@@ -175,9 +175,13 @@ impl AppliedPolicies {
         self.layers.iter().zip(self.details.iter().map(|policy| &policy.access))
     }
 
-    /// The access rules of the policies that run as listener filters.
-    pub(crate) fn access_before_routing(&self) -> impl Iterator<Item = &AccessRules> {
-        self.sources.policies.iter().filter(|source| !source.runs).map(|source| &source.details.access)
+    /// The scopes and access rules of the policies that run as listener filters.
+    pub(crate) fn access_before_routing(&self) -> impl Iterator<Item = (PolicyScope, &AccessRules)> {
+        self.sources
+            .policies
+            .iter()
+            .filter(|source| !source.runs)
+            .map(|source| (source.applied.scope, &source.details.access))
     }
 
     /// The filters of all layers.

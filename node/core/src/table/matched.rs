@@ -1,9 +1,10 @@
 //! The result of routing a request: the matched rule and its action.
 
+use super::Table;
 use super::action::Action;
 use super::path::Candidate;
 use crate::filter::MatchedPath;
-use crate::snapshot::{HostPattern, Key, PathMatch};
+use crate::snapshot::{HostPattern, Key, PathMatch, Specificity};
 
 /// The rule that matched.
 #[derive(Clone, Copy, Debug)]
@@ -52,6 +53,17 @@ impl<'t> Matched<'t> {
     /// could belong to any tenant.
     pub fn trusts(&self, other: &Matched<'_>) -> bool {
         self.route.namespace == other.route.namespace || self.by.declared == other.by.declared
+    }
+}
+
+impl Table {
+    /// How narrowly a rule's route names the host of its request: by its own hostname, or by the only hostname of its
+    /// listeners. Returns `None` for a rule that the table has made itself.
+    pub(crate) fn host_specificity(&self, matched: &Matched<'_>) -> Option<Specificity> {
+        let route = self.routes.get(matched.route)?;
+        let mut served = route.attachments.iter().flat_map(|it| &it.hosts).map(|host| &host.served);
+        let only = served.next().filter(|first| served.all(|other| other == *first));
+        Some(only.map_or(matched.by.declared, HostPattern::specificity))
     }
 }
 

@@ -41,6 +41,7 @@ mod rpc;
 mod selected_pods;
 mod service;
 mod service_gateways;
+mod set_headers;
 mod setting_text;
 mod settings;
 mod shared;

@@ -75,6 +75,11 @@ impl Table {
         self.mesh.audited.counts.headers > 0
     }
 
+    /// Whether any policy has a condition on the client's address, even if only in audit mode.
+    pub fn has_address_policies(&self) -> bool {
+        self.mesh.audited.counts.addresses > 0
+    }
+
     /// A token for caching verdicts: two tables that share this allocation reach the same verdicts.
     pub fn judges_by(&self) -> &Arc<()> {
         &self.mesh.policies.stamp
@@ -280,7 +285,18 @@ impl Table {
         self.mesh.policies.protects(Target::Pod((pod, workload)))
     }
 
-    /// Evaluates the policies that target a Gateway, whose clients have no identity. `port` is the listener's port.
+    /// Evaluates the policies that target a Gateway or an IngressClass. `port` is the listener's port, and `client` is the
+    /// address that trusted proxies report.
+    pub fn authorize_client(&self, gateway: &Key, port: u16, client: IpAddr) -> Permission {
+        self.mesh.policies.authorize(Target::Gateway(gateway), Principal::Address(client), port)
+    }
+
+    /// Like [`Table::authorize_client`], as if the policies in audit mode were enforced too.
+    pub fn authorize_client_audited(&self, gateway: &Key, port: u16, client: IpAddr) -> Permission {
+        self.mesh.audited.authorize(Target::Gateway(gateway), Principal::Address(client), port)
+    }
+
+    /// Like [`Table::authorize_client`] for an unknown address: it denies what any client would be denied.
     pub fn authorize_entering(&self, gateway: &Key, port: u16) -> Permission {
         self.mesh.policies.authorize(Target::Gateway(gateway), Principal::Anonymous, port)
     }

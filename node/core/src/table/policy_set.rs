@@ -3,14 +3,18 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use super::ingress_hosts::is_class;
 use super::permission::{Cases, Permission, Ruling};
 use super::shared::SharedMap;
 use super::verdict::Denial;
 use crate::resource::Resource;
 use crate::snapshot::{
     AuthorizationRules, AuthorizationTarget, Key, Kind, LabelSelector, Labels, NetworkIdentity, NetworkPeer,
-    NetworkPolicy, NetworkPort, NetworkRule, Principal, Transport, Workload,
+    NetworkPolicy, NetworkPort, NetworkRule, Principal, TrafficRule, Transport, Workload,
 };
+
+/// The port on which an IngressClass terminates TLS or passes it through.
+pub(super) const CLASS_TLS_PORT: u16 = 443;
 
 /// All policies, and the labels of namespaces.
 #[derive(Clone, Debug, Default)]
@@ -18,6 +22,8 @@ pub(super) struct Policies {
     namespaces: SharedMap<Arc<str>, Arc<Resource>>,
     /// Sorted by key.
     by_namespace: SharedMap<Arc<str>, Arc<Vec<Arc<Policy>>>>,
+    /// The policies of any namespace that target an IngressClass, sorted by key.
+    of_classes: Arc<Vec<Arc<Policy>>>,
     pub(super) counts: PolicyCounts,
     /// Replaced whenever an input of policy evaluation changes.
     pub(super) stamp: Arc<()>,
@@ -53,6 +59,8 @@ pub(super) struct PolicyCounts {
     pub(super) authorization: isize,
     /// AuthorizationPolicies with a condition on headers.
     pub(super) headers: isize,
+    /// AuthorizationPolicies with a condition on the client's address.
+    pub(super) addresses: isize,
 }
 
 impl PolicyCounts {
@@ -63,6 +71,7 @@ impl PolicyCounts {
         } else if let Resource::AuthorizationPolicy(policy) = &*policy.resource {
             let reads_headers = policy.rules.rules.iter().flat_map(|rule| &rule.http).any(|http| http.reads_headers());
             self.authorization += by;
+            self.addresses += by * isize::from(policy.rules.rules.iter().any(TrafficRule::reads_address));
             self.headers += by * isize::from(reads_headers);
         }
     }
@@ -115,10 +124,18 @@ impl Policies {
         if policies.get(at).is_some_and(|known| *known.key == *key) {
             self.counts.add(&policies.remove(at), -1);
         }
+        let among_classes = self.of_classes.binary_search_by(|known| Key::cmp(&known.key, key));
+        if let Ok(at) = among_classes {
+            Arc::make_mut(&mut self.of_classes).remove(at);
+        }
         if let Some(resource) = resource {
-            let policy = Policy { key: Arc::new(key.clone()), resource: Arc::clone(resource) };
+            let policy = Arc::new(Policy { key: Arc::new(key.clone()), resource: Arc::clone(resource) });
             self.counts.add(&policy, 1);
-            policies.insert(at, Arc::new(policy));
+            if policy.as_authorization().is_some_and(|it| !it.rules.classes.is_empty()) {
+                let (Ok(at) | Err(at)) = among_classes;
+                Arc::make_mut(&mut self.of_classes).insert(at, Arc::clone(&policy));
+            }
+            policies.insert(at, policy);
         }
         if policies.is_empty() {
             self.by_namespace.remove(&key.namespace);
@@ -210,18 +227,19 @@ impl Policies {
     }
 
     /// The AuthorizationPolicies of a target that deny, or those that allow.
-    fn targeting(&self, target: Target<'_>, denies: bool) -> impl Iterator<Item = Authorization<'_>> {
+    pub(super) fn targeting(&self, target: Target<'_>, denies: bool) -> impl Iterator<Item = Authorization<'_>> {
         let (Target::Pod((key, _)) | Target::Gateway(key)) = target;
-        let is_among = |names: &[String]| names.iter().any(|name| **name == *key.name);
-        self.of(&key.namespace).filter_map(|policy| policy.as_authorization()).filter(move |policy| {
-            policy.rules.denies == denies
-                && match (policy.target, target) {
+        let of_classes = if is_class(key) { self.of_classes.as_slice() } else { &[] };
+        let applies = move |policy: &&Arc<Policy>| {
+            let Resource::AuthorizationPolicy(it) = &*policy.resource else { return false };
+            it.rules.denies == denies
+                && match (&it.target, target) {
                     (AuthorizationTarget::Pods(selector), Target::Pod((_, pod))) => selector.selects(&pod.labels),
-                    (AuthorizationTarget::Gateways(names), Target::Gateway(_)) => is_among(names),
-                    (AuthorizationTarget::Pods(_), Target::Gateway(_)) => is_among(&policy.rules.further_gateways),
                     (AuthorizationTarget::Gateways(_), Target::Pod(_)) => false,
+                    (_, Target::Gateway(gateway)) => it.targets_gateway(&policy.key, gateway),
                 }
-        })
+        };
+        self.of(&key.namespace).chain(of_classes).filter(applies).filter_map(|policy| policy.as_authorization())
     }
 
     /// Whether any AuthorizationPolicy has this target.
@@ -238,6 +256,9 @@ impl Policies {
     /// Evaluates the AuthorizationPolicies for one target, client and port.
     pub(super) fn authorize(&self, target: Target<'_>, client: Principal<'_>, port: u16) -> Permission {
         let denied_by = |policy: Authorization<'_>| Ruling::by(policy.key, Some(Denial::Authorization));
+        // An Ingress with `ssl-passthrough` would otherwise lift the DENY of its class.
+        let may_pass_through = matches!(target, Target::Gateway(key) if is_class(key) && port == CLASS_TLS_PORT);
+        let mut denies_bytes = false;
         let mut requests = Vec::new();
         let mut other_requests = self.targeting(target, false).next().map(denied_by).unwrap_or_default();
         'policies: for policy in self.targeting(target, true).chain(self.targeting(target, false)) {
@@ -247,13 +268,18 @@ impl Policies {
                     other_requests = ruling;
                     break 'policies;
                 };
+                denies_bytes |= policy.rules.denies && (!rule.is_for_http_listeners || may_pass_through);
                 requests.push((Arc::clone(http), ruling));
             }
         }
         // The last cases are of no use while they decide as the rest is decided.
         while requests.pop_if(|(_, ruling)| ruling.denial == other_requests.denial).is_some() {}
         let Some((_, first)) = requests.first() else { return other_requests.into() };
-        let bytes = Ruling { denial: Some(Denial::Authorization), ..first.clone() };
+        let bytes = if denies_bytes || other_requests.denial.is_some() {
+            Ruling { denial: Some(Denial::Authorization), ..first.clone() }
+        } else {
+            other_requests.clone()
+        };
         Permission::by_request(Cases { requests, other_requests, bytes })
     }
 }

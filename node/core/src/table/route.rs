@@ -224,7 +224,7 @@ impl CompiledMatch {
 }
 
 /// A repeated header matches if any one value does, or if all values joined by commas do (RFC 9110 5.3).
-fn header_matches(headers: &HeaderMap, name: &HeaderName, value: &Value) -> bool {
+pub(super) fn header_matches(headers: &HeaderMap, name: &HeaderName, value: &Value) -> bool {
     let mut lines = headers.get_all(name).iter();
     let Some(first) = lines.next() else { return false };
     if value.matches_bytes(first.as_bytes()) {

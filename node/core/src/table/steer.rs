@@ -1,13 +1,14 @@
 //! Runs the request rules of a routed request. They may give it another path, and so another route rule.
 
-use http::StatusCode;
+use http::{HeaderName, StatusCode};
 
 use super::path::Candidate;
-use super::{Decision, Matched, RequestHead, Table};
+use super::{Decision, Denial, Matched, Permission, RequestHead, Ruling, Table};
+use crate::admission::identity::includes;
 use crate::credential::RedactedRequest;
 use crate::evaluate::{self, Plan, RuleReply, Site};
 use crate::snapshot::rules::{Condition, RequestRules, UNMATCHED};
-use crate::snapshot::{Filter, HostPattern, InspectedRequest, Key, Kind, PathMatch, Rule};
+use crate::snapshot::{Filter, HostPattern, InspectedRequest, Key, Kind, PathMatch, RequestMatch, Rule};
 use crate::template::RequestVariables;
 
 impl Candidate {
@@ -77,7 +78,8 @@ impl Table {
     /// A new path is routed like a client's, so it meets the Gateway's policies and the access filters of its rule. It
     /// never leads to a route of another namespace.
     ///
-    /// The credentials that the serving rule removes decide conditions, but are in none of the resulting values.
+    /// The credentials that the serving rule removes decide conditions, but are in none of the resulting values. A client's
+    /// values for identity headers are not read at all.
     pub fn steer<'t>(
         &'t self,
         (gateway, port): (&Key, u16),
@@ -86,6 +88,16 @@ impl Table {
         request: RequestVariables<'_>,
     ) -> Option<(Matched<'t>, Plan<'t>)> {
         let (serving, first) = self.run_rules(gateway, port, head, holder, request, &[])?;
+        let is_forged = |name: &HeaderName| {
+            [holder, serving].iter().any(|rule| includes(rule.action.headers_set_after_routing(), name.as_str()))
+        };
+        if [holder, serving].iter().any(|rule| rule.action.headers_set_after_routing().next().is_some())
+            && request.headers.keys().any(is_forged)
+        {
+            let others = request.headers.iter().filter(|(name, _)| !is_forged(name));
+            let headers = &others.map(|(name, value)| (name.clone(), value.clone())).collect();
+            return self.steer((gateway, port), head, holder, RequestVariables { headers, ..request });
+        }
         let Some(redacted) = RedactedRequest::new(serving.action.reserved(), &request) else {
             return Some((serving, first));
         };
@@ -111,10 +123,14 @@ impl Table {
     ) -> Option<(Matched<'t>, Plan<'t>)> {
         let mut serving = holder;
         let mut route = |path: &str| {
-            let rewritten = InspectedRequest::new(head.method.as_str(), path, Some(head.headers));
-            let result = self.authorize_entering(gateway, port).of_request(rewritten).result();
+            let decision = self.decide(gateway, port, &RequestHead { path, ..*head });
+            let next = if let Decision::Rule(next) = &decision { next.action } else { holder.action };
+            let unknown =
+                Vec::from_iter(holder.action.headers_set_after_routing().chain(next.headers_set_after_routing()));
+            let permission = self.authorize_client(gateway, port, request.client);
+            let result = authorize_rewrite(&permission, head, path, &unknown);
             result.map_err(|denial| RuleReply::new(403, denial.name()))?;
-            match self.decide(gateway, port, &RequestHead { path, ..*head }) {
+            match decision {
                 Decision::Rule(matched) if matched.route.namespace != holder.route.namespace => Ok(Site::NONE),
                 Decision::Rule(matched) if matched.action.broken => Err(RuleReply::BROKEN),
                 Decision::Rule(matched) => {
@@ -128,4 +144,25 @@ impl Table {
         let plan = evaluate::replay(&holder.request_rules()?.host, holder.site(), request, &mut route, earlier);
         (!plan.is_unmatched || plan.path.is_some()).then_some((serving, plan))
     }
+}
+
+/// Decides whether a request may be routed again with another path, while the headers in `unverified` are not known yet.
+/// The checks after authentication see only the client's path. They suffice if no rule tells the two paths apart.
+fn authorize_rewrite(
+    permission: &Permission,
+    head: &RequestHead<'_>,
+    path: &str,
+    unverified: &[&str],
+) -> Result<(), Denial> {
+    let request =
+        |path| InspectedRequest::new(head.method.as_str(), path, Some(head.headers)).with_host(Some(head.host));
+    let at_best = |path| request(path).with_pending_headers(unverified);
+    let at_worst = |path| request(path).with_unknown_headers(unverified);
+    let treats_alike = |(http, ruling): (&RequestMatch, &Ruling)| {
+        let denies = ruling.denial.is_some();
+        let may_match = |path| http.selects(if denies { at_worst(path) } else { at_best(path) }, denies);
+        may_match(head.path) == may_match(path)
+    };
+    let is_checked_later = permission.conditions().into_iter().all(treats_alike);
+    permission.of_request(if is_checked_later { at_best(path) } else { at_worst(path) }).result()
 }

@@ -10,6 +10,7 @@ use meshgate_proto::snapshot as pb;
 use meshgate_proto::snapshot::path_range::Range;
 use prost::Message;
 
+use super::exposure;
 use super::value::{Decoded, all, port};
 
 #[derive(Message)]
@@ -20,6 +21,8 @@ pub(super) struct RulesMessage {
     rules: Vec<RuleMessage>,
     #[prost(string, repeated, tag = "3")]
     further_gateways: Vec<String>,
+    #[prost(string, repeated, tag = "4")]
+    classes: Vec<String>,
 }
 
 #[derive(Message)]
@@ -36,6 +39,12 @@ struct RuleMessage {
     not_ports: Vec<u32>,
     #[prost(message, optional, tag = "6")]
     http: Option<RequestMessage>,
+    #[prost(string, repeated, tag = "7")]
+    clients: Vec<String>,
+    #[prost(string, repeated, tag = "8")]
+    not_clients: Vec<String>,
+    #[prost(bool, tag = "9")]
+    is_for_http_listeners: bool,
 }
 
 #[derive(Message)]
@@ -62,6 +71,10 @@ struct RequestMessage {
     headers: Vec<HeaderMessage>,
     #[prost(message, repeated, tag = "6")]
     not_headers: Vec<HeaderMessage>,
+    #[prost(string, repeated, tag = "7")]
+    hosts: Vec<String>,
+    #[prost(string, repeated, tag = "8")]
+    not_hosts: Vec<String>,
 }
 
 #[derive(Message)]
@@ -94,6 +107,8 @@ pub(super) fn encode(policy: &AuthorizationRules) -> RulesMessage {
         not_paths: it.not_paths.iter().map(path_range_to_proto).collect(),
         headers: it.headers.iter().map(header).collect(),
         not_headers: it.not_headers.iter().map(header).collect(),
+        hosts: it.hosts.clone(),
+        not_hosts: it.not_hosts.clone(),
     };
     let rule = |it: &TrafficRule| RuleMessage {
         has_sources: it.sources.is_some(),
@@ -102,17 +117,22 @@ pub(super) fn encode(policy: &AuthorizationRules) -> RulesMessage {
         ports: it.ports.iter().copied().map(u32::from).collect(),
         not_ports: it.not_ports.iter().copied().map(u32::from).collect(),
         http: it.http.as_deref().map(request),
+        clients: exposure::texts(&it.clients),
+        not_clients: exposure::texts(&it.not_clients),
+        is_for_http_listeners: it.is_for_http_listeners,
     };
     RulesMessage {
         denies: policy.denies,
         rules: policy.rules.iter().map(rule).collect(),
         further_gateways: policy.further_gateways.clone(),
+        classes: policy.classes.clone(),
     }
 }
 
 pub(super) fn decode(message: RulesMessage) -> Decoded<AuthorizationRules> {
     let mut policy = AuthorizationRules::new(message.denies, all(message.rules, decode_rule)?);
     policy.further_gateways = message.further_gateways;
+    policy.classes = message.classes;
     Ok(policy)
 }
 
@@ -124,12 +144,17 @@ fn decode_rule(message: RuleMessage) -> Decoded<TrafficRule> {
     rule.ports = all(message.ports, port)?;
     rule.not_ports = all(message.not_ports, port)?;
     rule.http = message.http.map(|http| Arc::new(decode_request(http)));
+    rule.clients = exposure::addresses(message.clients)?;
+    rule.not_clients = exposure::addresses(message.not_clients)?;
+    rule.is_for_http_listeners = message.is_for_http_listeners;
     Ok(rule)
 }
 
 fn decode_request(message: RequestMessage) -> RequestMatch {
     let header = |it: HeaderMessage| HeaderCondition::new(it.name, it.value);
     let mut http = RequestMatch::default();
+    http.hosts = message.hosts;
+    http.not_hosts = message.not_hosts;
     http.methods = message.methods;
     http.not_methods = message.not_methods;
     http.paths = message.paths.into_iter().map(path_range).collect();

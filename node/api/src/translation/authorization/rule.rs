@@ -3,16 +3,20 @@
 use std::sync::Arc;
 
 use meshgate_core::filter::modifiable;
+use meshgate_core::misleading;
+use meshgate_core::sanitize::Cidr;
 use meshgate_core::sanitize::path::pattern as canonical;
 use meshgate_core::snapshot::{HeaderCondition, PathRange, RequestMatch, SourceMatch, TrafficRule};
 use serde::de::DeserializeOwned;
 
 use crate::translation::check::{Checker, quote};
 use crate::translation::network_policy::reject_unknown_fields;
+use crate::translation::parameters::parse_ranges;
 use crate::translation::{code, pattern, strict};
 use crate::types::authorization::{
     Header, HttpAttributes, MAX_ITEMS, Path, PathType, Rule, Source, SourceName, SourceType,
 };
+use crate::types::route_policy::MAX_ADDRESS_RANGES;
 use crate::types::{Deferred, METHODS};
 
 /// The wildcard name, which matches every name in a namespace.
@@ -40,9 +44,12 @@ impl RuleReader<'_> {
             self.each(&format!("{field}.ports"), network.ports, |this, at, port| Some(this.check.port(at, port)));
         rule.not_ports =
             self.each(&format!("{field}.notPorts"), not_ports, |this, at, port| Some(this.check.port(at, port)));
+        rule.clients = self.ranges(&field, "clientAddresses", &network.client_addresses);
+        rule.not_clients = self.ranges(&field, "notClientAddresses", &network.not_client_addresses);
         reject_unknown_fields(&field, &network.rest, self.check);
         rule.http = item.http_attributes.map(|http| Arc::new(self.http(&format!("{at}.httpAttributes"), http)));
-        if self.denies && rule.http.is_some() && rule.ports.is_empty() {
+        rule.is_for_http_listeners = self.denies && rule.http.is_some() && rule.ports.is_empty();
+        if rule.is_for_http_listeners && !self.is_for_gateways {
             let message = "is required in a DENY with httpAttributes, which also denies all that is not read as HTTP on its ports";
             self.check.refuse(code::REQUIRED, &format!("{field}.ports"), message);
         }
@@ -57,6 +64,30 @@ impl RuleReader<'_> {
         let items: Vec<T> = self.decode(at, name, field).unwrap_or_default();
         self.check.count(&format!("{at}.{name}"), items.len(), 0, MAX_ITEMS);
         items
+    }
+
+    /// Reads a condition that only a Gateway can check. An empty list, as a template may leave it, would match everything.
+    fn edge_condition(&mut self, at: &str, field: &Deferred<Vec<String>>, max: usize) -> Vec<String> {
+        let Some(items) = strict::decode(at, field, self.check) else { return Vec::new() };
+        if !self.is_for_gateways {
+            let message = "needs a Gateway or an IngressClass as the target; for pods, use sources or a NetworkPolicy";
+            self.check.refuse(code::CONFLICT, at, message);
+        }
+        self.check.count(at, items.len(), 1, max);
+        items
+    }
+
+    fn ranges(&mut self, at: &str, name: &str, field: &Deferred<Vec<String>>) -> Vec<Cidr> {
+        let at = format!("{at}.{name}");
+        parse_ranges(&at, &self.edge_condition(&at, field, MAX_ADDRESS_RANGES), self.check)
+    }
+
+    fn hosts(&mut self, at: &str, name: &str, field: &Deferred<Vec<String>>) -> Vec<String> {
+        let hosts = self.edge_condition(&format!("{at}.{name}"), field, MAX_ITEMS);
+        for (i, host) in hosts.iter().enumerate() {
+            self.check.text(&format!("{at}.{name}[{i}]"), host, &pattern::HOSTNAME);
+        }
+        hosts
     }
 
     fn each<T, U>(&mut self, at: &str, items: Vec<T>, read: impl Fn(&mut Self, &str, T) -> Option<U>) -> Vec<U> {
@@ -142,10 +173,18 @@ impl RuleReader<'_> {
         let not_methods = self.decode_list(at, "notMethods", &item.not_methods);
         let not_paths = self.decode_list(at, "notPaths", &item.not_paths);
         let mut http = RequestMatch::default();
+        http.hosts = self.hosts(at, "hosts", &item.hosts);
+        http.not_hosts = self.hosts(at, "notHosts", &item.not_hosts);
         http.methods = self.each(&format!("{at}.methods"), item.methods, Self::method);
         http.not_methods = self.each(&format!("{at}.notMethods"), not_methods, Self::method);
         http.paths = self.each(&format!("{at}.paths"), item.paths, |this, at, path| this.path(at, path, this.denies));
         http.not_paths = self.each(&format!("{at}.notPaths"), not_paths, |this, at, path| this.path(at, path, true));
+        for (name, paths) in [("paths", &http.paths), ("notPaths", &http.not_paths)] {
+            let root = paths.iter().position(|path| matches!(path, PathRange::Prefix(prefix) if prefix == "/"));
+            if let Some(i) = root.filter(|_| paths.len() > 1 || name == "notPaths") {
+                self.check.advise(&format!("{at}.{name}[{i}].value"), "/", Some(pattern::ROOT_PREFIX.to_owned()));
+            }
+        }
         for (name, field, is_negated) in [("headers", &item.headers, false), ("notHeaders", &item.not_headers, true)] {
             for (i, header) in self.decode_list(at, name, field).into_iter().enumerate() {
                 let is_absent = header.present == Some(false);
@@ -170,6 +209,8 @@ impl RuleReader<'_> {
             self.check.refuse(code::VALUE, &field, format!("{} {problem}", quote(&value)));
         } else if excludes && value.contains('*') {
             self.check.refuse(code::VALUE, &field, "has a *, which is no wildcard; a PathPrefix covers all below it");
+        } else {
+            self.check.advise(&field, &value, misleading::path(&value));
         }
         match path.kind {
             PathType::PathPrefix => Some(PathRange::Prefix(canonical(&value))),
@@ -191,6 +232,8 @@ impl RuleReader<'_> {
             self.check.refuse(code::CONFLICT, at, "needs either value or present, and not both");
         } else if value.as_deref() == Some(ALL) {
             self.check.refuse(code::VALUE, &format!("{at}.value"), "* is no wildcard; use present: true");
+        } else if let Some(value) = &value {
+            self.check.advise(&format!("{at}.value"), value, misleading::header_value(value));
         }
         self.check.optional(&format!("{at}.value"), value.as_deref(), &pattern::HEADER_VALUE);
         HeaderCondition::new(name.to_ascii_lowercase(), value.map(|value| value.trim().to_owned()))

@@ -1,5 +1,6 @@
 //! The `exemptions` and `anyOf` of a RoutePolicy.
 
+use meshgate_core::misleading;
 use meshgate_core::sanitize::path;
 use meshgate_core::snapshot::{AccessMethod, Exemption};
 
@@ -34,7 +35,9 @@ fn exemption(at: &str, item: types::Exemption, check: &mut Checker) -> Exemption
         check.text(&format!("{at}.methods[{i}]"), method, &METHOD);
     }
     let [prefix, exact] = types::PATH_TYPES;
-    for (i, item) in condition(&format!("{at}.paths"), item.paths, check).into_iter().enumerate() {
+    let listed = condition(&format!("{at}.paths"), item.paths, check);
+    let may_mean_all_paths = listed.len() == 1 && !(exemption.hosts.is_empty() && exemption.methods.is_empty());
+    for (i, item) in listed.into_iter().enumerate() {
         let problem = pattern::path_problem(&item.value).map(|problem| problem.to_string());
         let wildcard =
             || item.value.contains('*').then(|| "has a *, which is no wildcard here; use a prefix".to_owned());
@@ -43,6 +46,9 @@ fn exemption(at: &str, item: types::Exemption, check: &mut Checker) -> Exemption
         }
         let is_exact =
             check.choice(&format!("{at}.paths[{i}].type"), item.kind.as_deref(), &[(prefix, false), (exact, true)]);
+        let is_home_page = item.value == "/" && is_exact != Some(true) && !may_mean_all_paths;
+        let advice = if is_home_page { Some(pattern::ROOT_PREFIX.to_owned()) } else { misleading::path(&item.value) };
+        check.advise(&format!("{at}.paths[{i}].value"), &item.value, advice.filter(|_| !item.value.contains('*')));
         let paths = if is_exact == Some(true) { &mut exemption.exact_paths } else { &mut exemption.path_prefixes };
         paths.push(path::pattern(&item.value));
     }

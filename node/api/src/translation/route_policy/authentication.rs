@@ -8,6 +8,7 @@ use meshgate_core::intent::{
     ApiKeysPolicy, BackendRef, DeclaredKeys, JwtPolicy, JwtProviderPolicy, ObjectReference, ProviderUrl,
     cluster_service,
 };
+use meshgate_core::misleading;
 use meshgate_core::object::{BasicAuthPolicy, ObjectKind};
 use meshgate_core::snapshot::{AccessRules, ClaimRequirement, ClaimRule, ClaimRules, CredentialSource, Jwt};
 
@@ -261,6 +262,9 @@ pub(super) fn claim_rules(at: &str, require: Vec<types::ClaimRequirement>, check
         rule.values = list("values", item.values);
         rule.prefixes = list("prefixes", item.prefixes);
         rule.suffixes = list("suffixes", item.suffixes);
+        for (j, value) in rule.values.iter().enumerate() {
+            check.advise(&format!("{at}.require[{i}].values[{j}]"), value, misleading::claim_value(value));
+        }
         rules.push(rule);
     }
     rules

@@ -37,7 +37,7 @@ crd_structs! {
 
     struct Exemption {
         /// The request's host must be one of these. A name may start with *. for all subdomains.
-        hosts: Option<Vec<String>> => [some_items(MAX_CONDITIONS), each(text(MAX_NAME))],
+        hosts: Option<Vec<String>> => [some_items(MAX_CONDITIONS), each(hostname())],
         /// The request's path must match one of these, in every way in which a backend may read it.
         paths: Option<Vec<ExemptPath>> => [some_items(MAX_CONDITIONS)],
         /// The request's method must be one of these.

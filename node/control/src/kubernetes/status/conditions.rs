@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use meshgate_core::object::AuthorizationPolicy;
 use serde_json::{Map, Value, json};
 
 /// The condition types that meshgate owns, on any object.
@@ -13,6 +14,7 @@ const OURS: &[&str] = &[
     "InsecureFrontendValidationMode",
     "OverlappingTLSConfig",
     "PartiallyInvalid",
+    AuthorizationPolicy::NEEDS_CURRENT_CRD,
     "Programmed",
     "ResolvedRefs",
     "SupportedVersion",

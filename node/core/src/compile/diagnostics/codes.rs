@@ -201,8 +201,9 @@ codes! {
     /// check calls from other pods as well, enroll the pods in the ambient mesh, or attach an HTTPRoute or GRPCRoute to
     /// the Service that they call.
     POLICY_UNSEEN = "MG0354", Warning;
-    /// An AuthorizationPolicy targets a Gateway that does not exist. Correct the name, or move the policy to the
-    /// Gateway's namespace. It still applies to its other targets.
+    /// An AuthorizationPolicy targets a Gateway or IngressClass that does not exist, or is in the wrong namespace. Correct
+    /// the name, or move the policy to the namespace of the Gateway or of the class's GatewayParameters. It still applies
+    /// to its other targets.
     AUTHORIZATION_TARGET = "MG0355", Error;
     /// The selector of an AuthorizationPolicy matches no pod, so the policy protects nothing at present. Correct the
     /// selector, or move the policy to the pods' namespace. Files for a cluster usually have no Pods, and can ignore this.
@@ -217,6 +218,15 @@ codes! {
     DENY_PORT_UNUSED = "MG0358", Warning;
     /// A BackendTLSPolicy targets a Service or port name that does not exist. Create it or correct `targetRefs`.
     POLICY_TARGET_NOT_FOUND = "MG0359", Error;
+    /// A match, a rate limit or a condition of an AuthorizationPolicy reads a header that authentication sets, but does
+    /// not always get its verified value. Move the authentication as the message says, or use `require` in a RoutePolicy.
+    IDENTITY_UNVERIFIED = "MG0361", Warning;
+    /// Two features together refuse clients that each of them would admit, such as `require` on a path that is exempt
+    /// from the login. The message names the requests, and what to change.
+    CLIENTS_LOCKED_OUT = "MG0362", Warning;
+    /// One ALLOW rule allows a path that another leaves out in `notPaths`, because a request needs to match only one
+    /// rule. List the path in both rules, or use a DENY.
+    EXCEPTION_CANCELLED = "MG0363", Warning;
     /// The label `meshgate.dev/mesh` of a namespace or pod has an unknown value, so `strict` applies. Use `permissive`,
     /// `strict` or `"off"`, which needs its quotes in YAML.
     MESH_MODE_UNKNOWN = "MG0370", Error;
@@ -234,8 +244,9 @@ codes! {
     /// The label `meshgate.dev/mesh` has no effect, because the reconcilers do not have `kubernetes.ambient` set.
     /// Install the ambient mesh, or remove the label.
     AMBIENT_OFF = "MG0374", Warning;
-    /// A path of a Service that one route protects can be reached without any restriction through another. Protect that
-    /// route too, or narrow its matches, or replace it by `exemptions` in the policy. `meshctl explain --backend` lists all ways to the Service.
+    /// A path of a Service that a route or a DENY protects can be reached without that restriction: through another
+    /// route, listener or host, or by a rewrite. Protect that way too, or narrow its matches, or replace its route by
+    /// `exemptions` in the policy. `meshctl explain --backend` lists all ways to the Service.
     PATH_UNPROTECTED = "MG0375", Warning;
     /// One route tells a Service who the client is in a header, and another lets clients send that header themselves.
     /// Remove the header on the other route with a `RequestHeaderModifier`.

@@ -55,3 +55,14 @@ pub(crate) fn status(meta: &Meta, key: Option<Key>, mut conditions: Vec<Conditio
     conditions.sort_by(|a, b| (&a.scope, a.kind).cmp(&(&b.scope, b.kind)));
     ObjectStatus { key, conditions, ..ObjectStatus::new(meta.object.clone(), meta.generation) }
 }
+
+/// Adds the advice on a policy's misleading values to its `Accepted` condition, if that is true.
+pub(crate) fn with_advice(accepted: Condition, advice: Option<&str>) -> Condition {
+    let Some(advice) = advice.filter(|_| accepted.kind == ACCEPTED && accepted.status) else { return accepted };
+    let message = if accepted.message.is_empty() {
+        advice.to_owned()
+    } else {
+        format!("{advice}. The policy {}", accepted.message)
+    };
+    Condition { reason: "MisleadingPattern", message, ..accepted }
+}

@@ -52,6 +52,12 @@ impl Dirty {
                     .filter(|policy| authorization::depends_on(policy, name));
                 self.standalone.extend(policies.map(|policy| policy.meta.object.clone()));
             }
+            ObjectKind::IngressClass => {
+                let policies = objects
+                    .of(ObjectKind::AuthorizationPolicy)
+                    .filter(|policy| authorization::targets_class(policy, &name.name));
+                self.standalone.extend(policies.map(|policy| policy.meta.object.clone()));
+            }
             ObjectKind::RoutePolicy => self.route_policy(objects, name, old),
             ObjectKind::BackendTrafficPolicy | ObjectKind::TelemetryPolicy => {
                 versions().for_each(|policy| self.exclusive_policy(objects, policy));

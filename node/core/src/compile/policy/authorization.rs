@@ -1,9 +1,12 @@
 //! Statuses of AuthorizationPolicies. A policy that cannot be enforced as declared denies everything.
 
 use crate::compile::codes;
-use crate::compile::diagnostics::status::{ACCEPTED, condition_false, condition_true, condition_true_with, status};
+use crate::compile::diagnostics::status::{
+    ACCEPTED, condition_false, condition_true, condition_true_with, status, with_advice,
+};
+use crate::compile::gateway::parameters;
 use crate::compile::objects::store::Objects;
-use crate::object::{Finding, Object, ObjectKind, ObjectRef, ObjectStatus, Spec};
+use crate::object::{AuthorizationPolicy, Finding, Meta, Object, ObjectKind, ObjectRef, ObjectStatus, Spec};
 use crate::snapshot::{AuthorizationTarget, Key, Kind};
 
 /// The status message that states the limits of a policy for pods.
@@ -38,8 +41,7 @@ pub(crate) fn evaluate(objects: &Objects, object: &Object, coverage: Coverage) -
         AuthorizationTarget::Pods(_) => &[],
     };
     let gateways = gateways.iter().map(|name| ObjectRef::new(ObjectKind::Gateway, &meta.object.namespace, name));
-    let missing = gateways.filter(|name| is_missing(objects, name));
-    let missing = Vec::from_iter(missing.map(|name| name.to_string()));
+    let problem = target_problem(objects, meta, gateways, &declared.policy.rules.classes);
     let (accepted, finding) = match &declared.broken {
         Some(why) if declared.policy.audit => (
             condition_false("", ACCEPTED, "Invalid", format!("{why}; without audit mode it would deny all requests")),
@@ -49,11 +51,8 @@ pub(crate) fn evaluate(objects: &Objects, object: &Object, coverage: Coverage) -
             condition_false("", ACCEPTED, "Invalid", format!("{why}; all requests are denied until this is fixed")),
             None,
         ),
-        None if !missing.is_empty() => {
-            let message = format!(
-                "these targets do not exist, so they are not protected: {}; a policy must be in its Gateway's namespace",
-                missing.join(", ")
-            );
+        None if !problem.is_empty() => {
+            let message = problem;
             let finding = codes::AUTHORIZATION_TARGET.at(&meta.object, "spec.targetRefs", message.clone());
             (condition_false("", ACCEPTED, "TargetNotFound", message), Some(finding))
         }
@@ -70,6 +69,7 @@ pub(crate) fn evaluate(objects: &Objects, object: &Object, coverage: Coverage) -
         None if for_pods => (condition_true_with("", ACCEPTED, "Accepted", FOR_PODS), None),
         None => (condition_true("", ACCEPTED, "Accepted"), None),
     };
+    let accepted = with_advice(accepted, declared.misleading.as_deref());
     let key = Key::new(Kind::AuthorizationPolicy, &meta.object.namespace, &meta.object.name);
     let mut findings = Vec::from_iter(finding);
     for DeniedGateway { field, gateway } in denied_gateways(object) {
@@ -79,7 +79,52 @@ pub(crate) fn evaluate(objects: &Objects, object: &Object, coverage: Coverage) -
             findings.push(codes::DENY_SOURCE_NOT_FOUND.at(&meta.object, field.as_str(), message));
         }
     }
-    Some((status(meta, Some(key), vec![accepted]), findings))
+    let message =
+        "remove the conditions on hosts and client addresses before a rollback to 0.3.0, whose CRD drops them";
+    let needs_crd = declared
+        .needs_current_crd
+        .then(|| condition_true_with("", AuthorizationPolicy::NEEDS_CURRENT_CRD, "HostsOrAddresses", message));
+    Some((status(meta, Some(key), [accepted].into_iter().chain(needs_crd).collect()), findings))
+}
+
+/// Names the targets to which a policy does not apply. The result is empty if it applies to all.
+fn target_problem(
+    objects: &Objects,
+    policy: &Meta,
+    gateways: impl Iterator<Item = ObjectRef>,
+    classes: &[String],
+) -> String {
+    let missing = Vec::from_iter(gateways.filter(|name| is_missing(objects, name)).map(|name| name.to_string()));
+    let of_gateways = (!missing.is_empty()).then(|| {
+        format!(
+            "these targets do not exist, so they are not protected: {}; a policy must be in its Gateway's namespace",
+            missing.join(", ")
+        )
+    });
+    let of_classes = classes.iter().filter_map(|class| class_problem(objects, &policy.object.namespace, class));
+    Vec::from_iter(of_gateways.into_iter().chain(of_classes)).join("; ")
+}
+
+/// Why the policies of a namespace do not apply to an IngressClass. A class serves all teams, so only the namespace that
+/// its operator has chosen for its parameters may restrict it.
+pub(crate) fn class_problem(objects: &Objects, namespace: &str, class: &str) -> Option<String> {
+    let name = ObjectRef::new(ObjectKind::IngressClass, "", class);
+    let Some(object) = objects.named(&name).or_else(|| objects.rejections.get(&name)?.draft.as_deref()) else {
+        return Some(format!("{name} does not exist, so it is not protected"));
+    };
+    let advice = match parameters::reference(object).and_then(|it| it.namespace.as_deref()) {
+        Some(own) if own == namespace => return None,
+        Some(own) => format!("move the policy to {own}"),
+        None => "set spec.parameters in the class".to_owned(),
+    };
+    Some(format!(
+        "{name} is not protected, because a policy must be in the namespace of its GatewayParameters; {advice}"
+    ))
+}
+
+/// Whether an object is an AuthorizationPolicy that names an IngressClass as a target.
+pub(crate) fn targets_class(policy: &Object, class: &str) -> bool {
+    matches!(&policy.spec, Spec::AuthorizationPolicy(it) if it.policy.rules.classes.iter().any(|name| name == class))
 }
 
 fn is_missing(objects: &Objects, name: &ObjectRef) -> bool {

@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 
 use super::lines::line;
 use super::policy_report::{access_rules, restriction};
-use crate::snapshot::{BackendTarget, Filter, HostPattern, Key, Kind, MeshMode, Transport};
+use crate::snapshot::{BackendTarget, Filter, HostPattern, Key, Kind, MeshMode, Specificity, Transport};
 use crate::table::admitted::satisfying_ranges;
 use crate::table::gateway::ListenerEntry;
 use crate::table::path::Candidate;
-use crate::table::{Action, Denial, Flow, Origin, Table};
+use crate::table::{Action, Denial, Flow, Matched, Origin, Table};
 
 /// One way to a Service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -34,6 +34,8 @@ pub(super) struct Placement<'t> {
     pub(super) listener: &'t ListenerEntry,
     pub(super) host: HostPattern,
     pub(super) candidate: &'t Candidate,
+    /// How narrowly its route names the host.
+    pub(super) specificity: Option<Specificity>,
 }
 
 impl<'t> Placement<'t> {
@@ -61,7 +63,10 @@ impl Table {
         for (gateway, entry) in self.gateways.iter().collect::<BTreeMap<_, _>>() {
             for listener in entry.listeners() {
                 for (host, paths) in listener.hosts.sorted() {
-                    let place = |candidate| Placement { gateway, listener, host: host.clone(), candidate };
+                    let place = |candidate| {
+                        let specificity = self.host_specificity(&Matched::new("", candidate));
+                        Placement { gateway, listener, host: host.clone(), candidate, specificity }
+                    };
                     all.extend(paths.sorted().into_iter().map(place));
                 }
             }

@@ -326,6 +326,7 @@ impl Table {
         let matched = selected.matched;
         let routed = self.routed(gateway, port, sent, received, selected);
         let mut served = self.served((gateway, port), &matched, tried, routed.forecast());
+        routed.note_lost_exemptions(&mut served.policies.policies);
         served.policies.policies.extend(routed.deciding.take());
         served.rejected = routed.unrouted.as_ref().and(served.forecast.reply);
         if !traces {

@@ -7,7 +7,9 @@ use std::net::IpAddr;
 use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, StatusCode, request};
 
-use crate::admission::{ErrorResponse, Need, Page, Phase, Progress, Request, Run, check_unrouted, denied};
+use crate::admission::{
+    ErrorResponse, Need, Page, Phase, Progress, Request, Run, check_unrouted, denied, why_not_exempt,
+};
 use crate::evaluate::Plan;
 use crate::local_reply::{self, LocalReply};
 use crate::sanitize::Canonical;
@@ -115,6 +117,18 @@ impl RoutedRequest<'_> {
             prediction.may_get(local_reply::NO_ERROR_PAGE, condition);
         }
         Forecast { reply, possible: prediction.possible }
+    }
+
+    /// Adds to the line of each policy why its exemption does not apply to the request.
+    pub(super) fn note_lost_exemptions(&self, lines: &mut [PolicyLine]) {
+        let request = Prediction { rules: self.plan.as_ref(), ..self.prediction() };
+        for line in lines {
+            let policy = self.matched.action.sources().find(|source| source.applied.key == line.object);
+            let why = policy.and_then(|it| {
+                why_not_exempt(self.table, it.applied.scope, &it.details.access, &self.matched, &request)
+            });
+            line.restrictions.extend(why.map(|why| format!("this request is not exempt, because {why}")));
+        }
     }
 
     fn flow_to<'f>(&'f self, endpoint: &'f Endpoint) -> Flow<'f> {

@@ -3,11 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::backend_paths::Placement;
+use super::denied_requests::{HttpRule, headers_that_meet, path_texts};
 use super::unprotected::{Bypass, BypassKind};
 use crate::object::{ObjectKind, ObjectRef};
-use crate::snapshot::{AuthorizationTarget, Key, Kind, LabelSelector, MeshMode, Workload};
+use crate::snapshot::{
+    AuthorizationTarget, InspectedRequest, Key, Kind, LabelSelector, MeshMode, Principal, Protocol, TlsHost,
+    TrafficRule, Workload,
+};
 use crate::table::Table;
-use crate::table::policy_set::Authorization;
+use crate::table::policy_set::{Authorization, CLASS_TLS_PORT, Target};
 
 /// What the policies of one namespace can select.
 #[derive(Default)]
@@ -30,6 +34,9 @@ impl Table {
         let mut policies = Vec::from_iter(self.mesh.policies.authorizations());
         policies.sort_by_key(|policy| policy.key);
         let mut found = Vec::new();
+        for neighbors in policies.chunk_by(|one, other| one.key.namespace == other.key.namespace) {
+            found.extend(cancelled_exceptions(neighbors));
+        }
         for policy in policies {
             match policy.target {
                 AuthorizationTarget::Pods(selector) => {
@@ -37,7 +44,11 @@ impl Table {
                     found.extend(unprotected_pods(&policy, selector, namespace));
                     found.extend(self.denied_service_port(&policy, selector, namespace));
                 }
-                AuthorizationTarget::Gateways(names) => found.extend(self.denied_without_listener(&policy, names)),
+                AuthorizationTarget::Gateways(_) => {
+                    found.extend(self.denied_without_listener(&policy));
+                    found.extend(self.closed_listener(&policy).or_else(|| self.closed_passthrough(&policy)));
+                    found.extend(self.unprotected_successor(&policy));
+                }
             }
         }
         found
@@ -64,9 +75,62 @@ impl Table {
         })
     }
 
-    fn denied_without_listener(&self, policy: &Authorization<'_>, names: &[String]) -> Option<Bypass> {
-        let gateways =
-            names.iter().filter_map(|name| self.gateways.get(&Key::new(Kind::Gateway, &policy.key.namespace, name)));
+    /// An ALLOW that is meant to leave out some requests, but also closes a listener that does not speak HTTP.
+    fn closed_listener(&self, policy: &Authorization<'_>) -> Option<Bypass> {
+        let only_excludes = |it: &HttpRule<'_>| {
+            it.rule.ports.is_empty()
+                && it.http.paths.is_empty()
+                && it.http.methods.is_empty()
+                && it.http.hosts.is_empty()
+                && it.http.headers.is_empty()
+        };
+        let rule = HttpRule::all_of(*policy).find(only_excludes).filter(|_| !policy.rules.denies)?;
+        let listener = target_gateways(policy).find_map(|gateway| {
+            let is_closed = |port| {
+                let permission =
+                    self.mesh.policies.authorize(Target::Gateway(&gateway), Principal::FavorableAddress, port);
+                rule.rule.has_port(port) && permission.of_bytes().denial.is_some()
+            };
+            let mut listeners = self.gateways.get(&gateway)?.listeners().map(|it| &it.listener);
+            // Every class has a listener for passthrough.
+            let exists = |name: &str| name != TlsHost::PASSTHROUGH || self.attachments.has(&gateway, name);
+            listeners.find(|it| {
+                !matches!(it.protocol, Protocol::Http | Protocol::Https) && exists(&it.name) && is_closed(it.port)
+            })
+        })?;
+        let message = format!(
+            "an ALLOW admits only what it lists, and this rule lists only HTTP requests, so the listener {} refuses every \
+             connection; use a DENY, or add a rule with networkAttributes.ports: [{}]",
+            listener.name, listener.port
+        );
+        Some(bypass(policy, BypassKind::LockedOut, &format!("spec.rules[{}]", rule.index), message))
+    }
+
+    /// A DENY for some requests to an IngressClass that refuses the connections which the class passes through.
+    fn closed_passthrough(&self, policy: &Authorization<'_>) -> Option<Bypass> {
+        let rule = HttpRule::all_of(*policy).find(|it| policy.rules.denies && it.rule.has_port(CLASS_TLS_PORT))?;
+        let class = target_gateways(policy).find(|class| self.attachments.has(class, TlsHost::PASSTHROUGH))?;
+        let message = format!(
+            "the IngressClass {} has Ingresses with ssl-passthrough, whose requests cannot be read, so this rule refuses their \
+             connections; move those Ingresses to another class",
+            class.name
+        );
+        Some(bypass(policy, BypassKind::LockedOut, &format!("spec.rules[{}]", rule.index), message))
+    }
+
+    /// A policy of an IngressClass that does not follow the class's hosts to their Gateway.
+    fn unprotected_successor(&self, policy: &Authorization<'_>) -> Option<Bypass> {
+        let moved = target_gateways(policy).filter_map(|class| self.moved_hosts(&class));
+        let mut successors = moved.filter(|it| !it.hosts.is_empty()).map(|it| it.gateway_key());
+        let gateway = successors.find(|it| target_gateways(policy).all(|target| target != *it))?;
+        let message = format!(
+            "the class has moved hosts to {gateway}, where this policy does not apply; add that Gateway to the targets"
+        );
+        Some(bypass(policy, BypassKind::Path, "spec.targetRefs", message))
+    }
+
+    fn denied_without_listener(&self, policy: &Authorization<'_>) -> Option<Bypass> {
+        let gateways = target_gateways(policy).filter_map(|key| self.gateways.get(&key));
         let listening = BTreeSet::from_iter(gateways.flat_map(|it| it.listeners()).map(|it| it.listener.port));
         let known = Vec::from_iter(listening.iter().map(u16::to_string)).join(", ");
         wrong_port(policy, |ports| {
@@ -76,6 +140,46 @@ impl Table {
             })
         })
     }
+}
+
+/// The Gateways that a policy targets, including those of IngressClasses.
+fn target_gateways(policy: &Authorization<'_>) -> impl Iterator<Item = Key> {
+    let names = if let AuthorizationTarget::Gateways(names) = policy.target { names.as_slice() } else { &[] };
+    let gateways = names.iter().map(|name| Key::new(Kind::Gateway, &policy.key.namespace, name));
+    gateways.chain(policy.rules.classes.iter().map(|class| Key::new(Kind::Gateway, "", class)))
+}
+
+/// The ALLOW rules of one namespace whose `notPaths` another rule with `notPaths` allows for equal clients.
+fn cancelled_exceptions(policies: &[Authorization<'_>]) -> Vec<Bypass> {
+    let rules = policies.iter().copied().filter(|policy| !policy.rules.denies).flat_map(HttpRule::all_of);
+    let rules = Vec::from_iter(rules.filter(|it| !it.http.not_paths.is_empty()));
+    let cancellation = |one: &HttpRule<'_>, other: &HttpRule<'_>| {
+        let shares_target = match one.policy.target {
+            AuthorizationTarget::Pods(_) => one.policy.target == other.policy.target,
+            AuthorizationTarget::Gateways(_) => {
+                target_gateways(&one.policy).any(|ours| target_gateways(&other.policy).any(|it| it == ours))
+            }
+        };
+        let connections = |it: &HttpRule<'_>| TrafficRule { http: None, ..it.rule.clone() };
+        if !shares_target || ![connections(one), TrafficRule::default()].contains(&connections(other)) {
+            return None;
+        }
+        let headers = headers_that_meet(&one.http.headers);
+        let host = one.http.hosts.first().map(|host| host.replace('*', "undeclared"));
+        let is_allowed = |path: &&str| {
+            other
+                .http
+                .selects(InspectedRequest::new(one.method(), path, Some(&headers)).with_host(host.as_deref()), false)
+        };
+        let path = path_texts(&one.http.not_paths).find(is_allowed)?;
+        let message = format!(
+            "{path} is allowed by spec.rules[{}] of {}; list it in that rule's notPaths too, or use a DENY",
+            other.index, other.policy.key
+        );
+        let field = format!("spec.rules[{}].httpAttributes.notPaths", one.index);
+        Some(bypass(&one.policy, BypassKind::CancelledException, &field, message))
+    };
+    rules.iter().filter_map(|one| rules.iter().find_map(|other| cancellation(one, other))).collect()
 }
 
 fn unprotected_pods(policy: &Authorization<'_>, selector: &LabelSelector, namespace: &Namespace<'_>) -> Option<Bypass> {

@@ -1,6 +1,8 @@
 //! Describes the table to people: `meshctl explain`, `diff` and `routes`, and the dashboard. No request uses this code.
 
 mod backend_paths;
+mod denied_requests;
+mod exempt_requests;
 mod explain;
 mod forecast;
 mod ineffective_policies;
@@ -16,6 +18,7 @@ mod targets;
 mod trace;
 mod trace_headers;
 mod unprotected;
+mod unverified_headers;
 
 pub use backend_paths::BackendPath;
 pub use explain::{MatchOutcome, RouteExplanation, Sender};

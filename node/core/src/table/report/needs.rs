@@ -10,8 +10,9 @@ use crate::filter::{apply_rewrite, modify_headers};
 use crate::local_reply::{self, LocalReply};
 use crate::snapshot::{
     BackendTarget, ClientCertificateCheck, ClientCertificateMode, ExternalAuth, Filter, InspectedRequest, Jwt, JwtKeys,
-    Key,
+    Key, Principal,
 };
+use crate::table::policy_set::Target;
 
 impl Prediction<'_> {
     /// Records what may come of a need. Returns the reply if the table shows that there is one.
@@ -19,15 +20,14 @@ impl Prediction<'_> {
         let request = self.request;
         match need {
             Need::Address { refusal, condition } => self.may_get(*refusal, condition),
-            Need::Authorization if request.is_captured() => {}
             Need::Authorization => {
-                let sent = InspectedRequest::new(
-                    self.parts.method.as_str(),
-                    &request.canonical.path,
-                    Some(&self.parts.headers),
-                );
-                let permission = request.table.authorize_entering(request.gateway, request.port);
-                request.record("gateway", permission.of_request(sent)).map_err(|denial| denied(denial.name()))?;
+                let rules = request.before_routing.iter().chain([&request.matched]);
+                self.authorize(&Vec::from_iter(rules.flat_map(|rule| rule.action.headers_set_after_routing())))?;
+            }
+            // The first authorization has listed what may come of the identity headers.
+            Need::Reauthorization(_) => {}
+            Need::VerifiedMatch => {
+                self.may_get(local_reply::HEADER_UNVERIFIED, "if the verified headers do not match the rule");
             }
             Need::ClientCertificate(check) if request.tls => self.client_certificate(check),
             Need::ClientBudget(_, status) => {
@@ -75,6 +75,33 @@ impl Prediction<'_> {
             Need::RequestId | Need::IngressHeaders | Need::PolicyHeaders(_) | Need::RuleHeaders => {}
         }
         Ok(())
+    }
+
+    /// Evaluates the Gateway's AuthorizationPolicies. The values of the headers in `unverified` are not known.
+    pub(super) fn authorize(&mut self, unverified: &[&str]) -> Result<(), LocalReply> {
+        let request = self.request;
+        if request.is_captured() {
+            return Ok(());
+        }
+        let sent =
+            InspectedRequest::new(self.parts.method.as_str(), &request.canonical.path, Some(&self.parts.headers))
+                .with_host(Some(&request.canonical.host));
+        let decide = |unknown_client, sent| {
+            let client = request.client.map_or(unknown_client, Principal::Address);
+            let permission =
+                request.table.mesh.policies.authorize(Target::Gateway(request.gateway), client, request.port);
+            permission.of_request(sent).clone()
+        };
+        let at_best = decide(Principal::FavorableAddress, sent.with_pending_headers(unverified));
+        let at_worst = decide(Principal::Anonymous, sent.with_unknown_headers(unverified));
+        let by_address = decide(Principal::Anonymous, sent.with_pending_headers(unverified));
+        if let (None, Some(denial), Some(policy)) = (at_best.denial, at_worst.denial, &at_worst.policy) {
+            let what = if by_address.denial.is_some() { "source address" } else { "verified identity" };
+            let condition = format!("if authorizationpolicy/{}/{} refuses the {what}", policy.namespace, policy.name);
+            self.may_get(denied(denial.name()), condition);
+            return Ok(());
+        }
+        request.record("gateway", &at_best).map_err(|denial| denied(denial.name()))
     }
 
     /// Adds what a browser would get in place of a login's refusal.

@@ -40,7 +40,8 @@ impl Placement<'_> {
         Some(call_path(&RpcMatch { service, method }))
     }
 
-    fn rewritten(&self, path: &str) -> Option<String> {
+    /// A path of this match as the backend gets it.
+    pub(super) fn rewritten(&self, path: &str) -> Option<String> {
         let path = self.rewritten_by_policy(path).unwrap_or_else(|| path.to_owned());
         rewritten(&self.action().filters, path, self.candidate.compiled().matched())
     }
@@ -70,7 +71,32 @@ impl Placement<'_> {
         evaluate::run(&[], site, request, &mut |_| Ok(site)).path
     }
 
-    fn sample_host(&self) -> String {
+    /// The paths that it serves among some examples and its own shortest path.
+    pub(super) fn paths_among<'a>(&self, examples: impl Iterator<Item = &'a str>) -> Vec<String> {
+        // A gRPC call has a service and a method.
+        let is_service = |path: &str| {
+            self.candidate.rule.route.kind == Kind::GrpcRoute && path.len() > 1 && path.rfind('/') == Some(0)
+        };
+        let all = examples
+            .map(|path| if is_service(path) { format!("{path}/AnyMethod") } else { path.to_owned() })
+            .chain([self.shortest_path().into_owned()]);
+        all.filter(|path| self.serves(path)).collect()
+    }
+
+    /// One of its hosts for each of some hostnames that overlaps its own.
+    pub(super) fn hosts_among<'a>(&'a self, hostnames: &'a [String]) -> impl Iterator<Item = String> {
+        hostnames.iter().filter_map(|name| {
+            let listed = HostPattern::of_gateway(name);
+            if listed.covers(&self.host) {
+                Some(self.sample_host())
+            } else {
+                self.host.covers(&listed).then(|| name.replace('*', "undeclared"))
+            }
+        })
+    }
+
+    /// One of its hosts.
+    pub(super) fn sample_host(&self) -> String {
         match &self.host {
             HostPattern::Exact(name) => name.clone(),
             pattern => pattern.to_string().replace('*', "undeclared"),

@@ -12,7 +12,7 @@ use super::trace_headers::HeaderTrace;
 use crate::admission::{Need, Page, Phase, is_exempt};
 use crate::local_reply::{self, LocalReply};
 use crate::snapshot::rules::Statement;
-use crate::snapshot::{AccessRules, Backend, BackendTarget, Filter, Key, Listener, PageContent};
+use crate::snapshot::{AccessRules, Authorities, Backend, BackendTarget, Filter, Key, Listener, PageContent};
 use crate::table::{Matched, SettingLine, Table, forwarded_tls};
 use crate::template::RequestVariables;
 
@@ -26,6 +26,8 @@ pub struct Trace<'a> {
     pub rule: Option<Matched<'a>>,
     /// The filters of the Gateway, of the policies that do not exempt the request, and of the rule.
     pub guards: Vec<Guards<'a>>,
+    /// The filters of the policies that exempt the request.
+    pub exempting: Vec<Guards<'a>>,
     /// The request rules in the blocks around the request.
     pub statements: Vec<&'a Statement>,
     /// The block whose `allow` and `deny` apply.
@@ -92,6 +94,7 @@ impl Table {
             |reply| Trace { branches: vec![Branch { reply: Some(reply), ..Branch::default() }], ..Trace::default() };
         let sender = Sender::default();
         let is_terminated = forwarded_tls(&parts.headers) == Some(true);
+        let is_tls = parts.uri.scheme_str() == Some("https");
         let sent = Sent::new(parts, &sender);
         let mut received = match self.receive(&sent, Some(gateway), port) {
             Ok(received) => received,
@@ -111,8 +114,27 @@ impl Table {
                 let variables = received.variables(&sent, gateway, port, routed.matched.route);
                 read(&Trace { listener: Some(listener), ..routed.trace(variables) });
             }
-            Err(reply) => read(&refusal(reply)),
+            Err(reply) => {
+                let filters = self.gateway_traffic(gateway).map_or(&[][..], |traffic| &traffic.filters[..]);
+                let headers = HeaderTrace::new(received.variables(&sent, gateway, port, gateway), None, is_tls);
+                read(&Trace { listener: Some(listener), ..without_rule(reply, filters, headers) });
+            }
         }
+    }
+}
+
+/// The trace of a request that meets only the `filters` of its Gateway.
+fn without_rule<'a>(reply: LocalReply, filters: &'a [Filter], mut headers: HeaderTrace<'_>) -> Trace<'a> {
+    for filter in filters {
+        if let Filter::ResponseDefaults(defaults) = filter {
+            headers.response_defaults(defaults);
+        }
+    }
+    let response_headers = headers.of_reply(reply.status.as_u16(), http::HeaderMap::new());
+    Trace {
+        guards: vec![Guards { filters: filters.iter().collect(), access: None }],
+        branches: vec![Branch { reply: Some(reply), response_headers, ..Branch::default() }],
+        ..Trace::default()
     }
 }
 
@@ -127,7 +149,7 @@ impl<'a> RoutedRequest<'a> {
             is_challenge: false,
         };
         let admitted = prediction.admit(&mut |prediction, step| tracer.follow(prediction, step));
-        let guards = self.guards(&prediction, tracer.is_challenge);
+        let (guards, exempting) = self.guards(&prediction, tracer.is_challenge);
         let mut branches = Vec::new();
         let backends = action.backends.iter().enumerate().filter(|(_, backend)| backend.weight > 0);
         for (index, backend) in backends.filter(|_| admitted.is_ok()) {
@@ -147,6 +169,7 @@ impl<'a> RoutedRequest<'a> {
             listener: None,
             rule: self.unrouted.is_none().then_some(self.matched),
             guards,
+            exempting,
             statements: plan.iter().flat_map(|plan| plan.levels()).flatten().collect(),
             access: plan.map(|plan| plan.access()).unwrap_or_default(),
             settings: action.policies.iter().flat_map(|policies| policies.merged().lines(self.matched.route)).collect(),
@@ -154,29 +177,39 @@ impl<'a> RoutedRequest<'a> {
         }
     }
 
-    /// Whether a backend or the rule's fallback exists, with or without pods.
+    /// Whether a backend or the rule's fallback exists, with or without pods, and has the CAs that its TLS needs.
     fn resolves(&self, backend: &Backend) -> Result<(), LocalReply> {
         let action = self.matched.action;
         let is_service = |target: &BackendTarget| matches!(target, BackendTarget::Service { .. });
         if action.filters.iter().any(|it| matches!(it, Filter::Fallback(to) if is_service(&to.target))) {
             return Ok(());
         }
-        self.table.resolve_or_fallback(action, backend).map(|_| ())
+        let (_, port) = self.table.resolve_or_fallback(action, backend)?;
+        match port.and_then(|port| port.tls.as_ref()).map(|tls| &tls.authorities) {
+            Some(Authorities::Bundles(keys)) if keys.iter().all(|key| self.table.trust_bundle(key).is_none()) => {
+                Err(local_reply::BACKEND_UNTRUSTED)
+            }
+            _ => Ok(()),
+        }
     }
 
-    fn guards(&'a self, prediction: &Prediction<'_>, is_challenge: bool) -> Vec<Guards<'a>> {
+    /// The filters that apply to the request, and the filters of the policies that exempt it.
+    fn guards(&'a self, prediction: &Prediction<'_>, is_challenge: bool) -> (Vec<Guards<'a>>, Vec<Guards<'a>>) {
+        let mut exempting = Vec::new();
         let own = |filters: &'a [Filter]| Guards { filters: filters.iter().collect(), access: None };
         let traffic = self.table.traffic(self.gateway, self.matched.route);
         let mut guards = Vec::from_iter(traffic.map(|traffic| own(&traffic.filters)));
         for rule in self.before_routing.iter().chain([&self.matched]) {
             let layers = rule.action.policies.iter().flat_map(|policies| policies.layers_with_access());
-            for (layer, access) in layers.filter(|(_, access)| !is_exempt(access, rule, prediction)) {
+            for (layer, access) in layers {
+                let exempts = is_exempt(self.table, layer.scope, access, rule, prediction);
+                let list = if exempts { &mut exempting } else { &mut guards };
                 let filters = layer.policy.filters.iter().filter(|filter| !(is_challenge && filter.authenticates()));
-                guards.push(Guards { filters: filters.collect(), access: Some(access) });
+                list.push(Guards { filters: filters.collect(), access: Some(access) });
             }
             guards.push(own(&rule.action.filters));
         }
-        guards
+        (guards, exempting)
     }
 }
 
@@ -212,7 +245,10 @@ impl<'a> Tracer<'a> {
             Need::Session { .. } | Need::Login(_) | Need::Subrequest(_) | Need::ForwardAuth(_) => {
                 self.branch.is_checked = true;
             }
-            Need::Authorization | Need::Logout(_) => prediction.consider(need)?,
+            // A trace takes the request's identity headers for verified.
+            Need::Authorization => prediction.authorize(&[])?,
+            Need::Reauthorization(_) | Need::VerifiedMatch => {}
+            Need::Logout(_) => prediction.consider(need)?,
             Need::Challenge => self.is_challenge = true,
             // They follow from the settings of the access filters.
             Need::SkipSubrequest(_) | Need::Reserve(_) | Need::RemoveCredentials => {}

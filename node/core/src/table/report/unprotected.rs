@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use http::{HeaderMap, HeaderName, HeaderValue, Method};
+use http::{HeaderMap, Method};
 
 use super::backend_paths::Placement;
+use super::denied_requests::{DeniedRequest, OUTSIDER, headers_that_meet};
+use crate::admission::ExemptionQuery;
+use crate::misleading;
 use crate::object::{ObjectKind, ObjectRef};
-use crate::snapshot::{
-    ClientValidationMode, Filter, Frontend, HeaderCondition, InspectedRequest, Key, Kind, MeshMode, PathMatch,
-};
+use crate::snapshot::{ClientValidationMode, Filter, Frontend, InspectedRequest, Key, Kind, MeshMode, PathMatch};
 use crate::table::applied::Source;
 use crate::table::{Action, Table};
 
@@ -37,6 +38,12 @@ pub(crate) enum BypassKind {
     WrongPort,
     /// Nothing verifies the claims that a policy requires. It admits nobody.
     NoClaims,
+    /// Something reads an identity header that is not verified.
+    UnverifiedHeader,
+    /// Clients that each feature would admit are refused.
+    LockedOut,
+    /// One ALLOW rule allows what another leaves out.
+    CancelledException,
 }
 
 /// The matches that lead to one port of a Service.
@@ -46,6 +53,8 @@ struct Approaches<'p, 't> {
     protected: BTreeMap<String, &'p Placement<'t>>,
     /// The identity headers, each with a match that sets it.
     identities: BTreeMap<String, &'p Placement<'t>>,
+    /// Examples of the requests that AuthorizationPolicies of Gateways refuse.
+    denied: Vec<DeniedRequest<'p, 't>>,
     /// Those on Gateways. The clients of a Service are in the cluster, and policies for pods decide about them.
     at_edge: Vec<&'p Placement<'t>>,
 }
@@ -67,29 +76,49 @@ impl Table {
         let placements = self.placements();
         found.extend(self.ineffective_policies(&placements));
         let mut by_port: BTreeMap<Port<'_>, Approaches<'_, '_>> = BTreeMap::new();
-        for placement in placements.iter().filter(|it| !it.action().broken && !it.candidate.rule.route.kind.is_layer4())
-        {
+        let placements = Vec::from_iter(
+            placements.iter().filter(|it| !it.action().broken && !it.candidate.rule.route.kind.is_layer4()),
+        );
+        found.extend(self.unverified_headers(&placements));
+        let named = placements.iter().filter_map(|it| it.named_host()).collect();
+        for &placement in &placements {
             found.extend(placement.unverified_claims());
-            found.extend(placement.literal_wildcard());
+            found.extend(placement.surprising_exemptions(&named));
+            found.extend(placement.misleading_path());
+            let denied =
+                if placement.gateway.kind == Kind::Gateway { self.denied_requests(placement) } else { Vec::new() };
             for destination in placement.destinations() {
                 let approaches = by_port.entry(destination).or_default();
                 if placement.action().selects_clients() || self.is_restricted_by_listener(placement) {
                     approaches.protected.extend(placement.backend_path().map(|path| (path, placement)));
                 }
                 approaches.identities.extend(self.identity_headers_of(placement).map(|name| (name, placement)));
+                denied.iter().for_each(|request| request.add_to(&mut approaches.denied));
                 approaches.at_edge.extend((placement.gateway.kind == Kind::Gateway).then_some(placement));
             }
         }
+        found.extend(self.compare_approaches(&by_port));
+        let mut seen = BTreeSet::new();
+        found.retain(|it| seen.insert((it.kind, it.object.clone(), it.field.clone())));
+        found
+    }
+
+    /// Compares each match on a Gateway with the other matches that lead to its pods.
+    fn compare_approaches<'t>(&'t self, by_port: &BTreeMap<Port<'t>, Approaches<'_, 't>>) -> Vec<Bypass> {
+        let mut found = Vec::new();
         // Several Services can select the same pods.
         let mut guarded: BTreeMap<PodPort<'_>, Vec<Port<'_>>> = BTreeMap::new();
-        let mut restricted =
-            Vec::from_iter(by_port.iter().filter(|(_, it)| !it.protected.is_empty() || !it.identities.is_empty()));
+        let mut restricted = Vec::from_iter(
+            by_port
+                .iter()
+                .filter(|(_, it)| !it.protected.is_empty() || !it.identities.is_empty() || !it.denied.is_empty()),
+        );
         // Those with identity headers come first, because they matter to restricted rules too.
         restricted.sort_by_key(|(_, it)| it.identities.is_empty());
         for (port, _) in restricted {
             self.pod_ports(*port).for_each(|pod| guarded.entry(pod).or_default().push(*port));
         }
-        for (port, approaches) in &by_port {
+        for (port, approaches) in by_port {
             let sharing = Vec::from_iter(self.pod_ports(*port).filter_map(|pod| guarded.get(&pod)));
             let others = BTreeSet::from_iter(
                 sharing.iter().flat_map(|all| all.iter().take(MAX_SHARING)).filter(|it| *it != port),
@@ -105,6 +134,9 @@ impl Table {
             for open in &approaches.at_edge {
                 found.extend(compared().find_map(|(service, theirs)| self.unprotected_path(service, open, theirs)));
                 found.extend(compared().find_map(|(service, theirs)| self.forgeable_header(service, open, theirs)));
+                found.extend(
+                    compared().find_map(|(service, theirs)| self.way_around_denial(service, open, &theirs.denied)),
+                );
                 if left_out().next().is_some() && self.is_open(open) {
                     found.extend(open.bypass(BypassKind::Path, incomplete()));
                 } else if left_out().any(|it| !it.identities.is_empty()) {
@@ -112,8 +144,6 @@ impl Table {
                 }
             }
         }
-        let mut seen = BTreeSet::new();
-        found.retain(|it| seen.insert((it.kind, it.object.clone(), it.field.clone())));
         found
     }
 
@@ -125,7 +155,7 @@ impl Table {
     /// Whether a client without credentials gets through a match.
     fn is_open(&self, placement: &Placement<'_>) -> bool {
         !self.is_restricted_by_listener(placement)
-            && placement.admits_anyone(placement.backend_path().as_deref().unwrap_or("/"))
+            && placement.admits_anyone("GET", placement.backend_path().as_deref().unwrap_or("/"))
             && self.lets_enter(placement, None, &placement.shortest_path())
     }
 
@@ -134,26 +164,35 @@ impl Table {
             return None;
         }
         let own = open.backend_path();
-        let found = approaches.protected.iter().take(MAX_COMPARED).find_map(|(path, protected)| {
+        let only_method = open.candidate.compiled().conditions.as_ref().and_then(|it| it.method.as_ref());
+        let mut probes = approaches.protected.iter().take(MAX_COMPARED).flat_map(|(path, protected)| {
+            // A policy that exempts reading still protects the other methods.
+            let mut exemptions = protected.action().sources().flat_map(|it| &it.details.access.exemptions);
+            let other =
+                exemptions.any(|it| !it.methods.is_empty()).then(|| only_method.map_or("DELETE", Method::as_str));
+            ["GET"].into_iter().chain(other).map(move |probe| (probe, path, protected))
+        });
+        let found = probes.find_map(|(probe, path, protected)| {
             let is_protected = |path: &&String| {
-                (!protected.admits_anyone(path) || self.is_restricted_by_listener(protected))
+                (!protected.admits_anyone(probe, path) || self.is_restricted_by_listener(protected))
                     && (protected.leads_to(path) || protected.yields_to(open, path))
             };
             let method = protected.candidate.compiled().conditions.as_ref().and_then(|it| it.method.as_ref());
             let is_open = |path: &&String| {
-                open.admits_anyone(path) && open.client_paths(path).iter().any(|it| self.lets_enter(open, method, it))
+                open.admits_anyone(probe, path)
+                    && open.client_paths(path).iter().any(|it| self.lets_enter(open, method, it))
             };
             let call = protected.common_call(open);
             let common = [path].into_iter().chain(&own).chain(&call).filter(is_open).find(is_protected)?.clone();
-            Some((common, protected))
+            Some((probe, common, protected))
         });
         let message = match found {
-            Some((path, protected)) if protected.admits_anyone(&path) => format!(
+            Some((probe, path, protected)) if protected.admits_anyone(probe, &path) => format!(
                 "the listener {} of {} protects {path} of {service}, but this rule leads there without a restriction, through \
                  the listener {} of {}",
                 protected.listener.listener.name, protected.gateway, open.listener.listener.name, open.gateway
             ),
-            Some((path, protected)) => format!(
+            Some((_, path, protected)) => format!(
                 "{} protects {path} of {service}, but this rule leads there without a restriction, on the host {}",
                 protected.candidate.rule.route, open.host
             ),
@@ -168,7 +207,7 @@ impl Table {
     }
 
     /// Whether a match's listener keeps out a client from anywhere that has no credentials.
-    fn is_restricted_by_listener(&self, placement: &Placement<'_>) -> bool {
+    pub(super) fn is_restricted_by_listener(&self, placement: &Placement<'_>) -> bool {
         let clients = placement.listener.listener.clients.as_ref();
         clients.is_some_and(|it| it.mode == ClientValidationMode::AllowValidOnly || it.trust.is_empty())
             || self.listener_actions(placement).any(|action| action.own_filters().any(restricts))
@@ -176,10 +215,12 @@ impl Table {
 
     /// Whether the AuthorizationPolicies of a match's Gateway allow a path. Without a method, any will do.
     fn lets_enter(&self, placement: &Placement<'_>, method: Option<&Method>, path: &str) -> bool {
-        let permission = self.authorize_entering(placement.gateway, placement.listener.listener.port);
+        let permission = self.authorize_client(placement.gateway, placement.listener.listener.port, OUTSIDER);
         let conditions = permission.conditions();
         let listed = conditions.iter().flat_map(|(http, _)| http.methods.iter().chain(&http.not_methods));
         let methods = listed.map(String::as_str).chain(["GET", "POST"]);
+        let listed = conditions.iter().flat_map(|(http, _)| [&http.hosts, &http.not_hosts]);
+        let hosts = Vec::from_iter(listed.flat_map(|it| placement.hosts_among(it)).chain([placement.sample_host()]));
         // A client can send the headers that an ALLOW asks for, or that exempt it from a DENY.
         let named =
             conditions.iter().flat_map(|(http, _)| [&http.headers, &http.not_headers]).filter(|it| !it.is_empty());
@@ -187,12 +228,18 @@ impl Table {
             let mut requests = methods
                 .clone()
                 .map(|any| InspectedRequest::new(method.map_or(any, Method::as_str), path, Some(&headers)));
-            requests.any(|request| permission.of_request(request).denial.is_none())
+            requests.any(|request| {
+                hosts.iter().any(|host| permission.of_request(request.with_host(Some(host))).denial.is_none())
+            })
         })
     }
 
-    fn identity_headers_of<'a>(&'a self, placement: &'a Placement<'_>) -> impl Iterator<Item = String> {
-        self.listener_actions(placement).chain([placement.action()]).flat_map(identity_headers)
+    /// The lower-case names of the headers in which a match tells its backend who the client is.
+    pub(super) fn identity_headers_of<'a>(&'a self, placement: &'a Placement<'_>) -> impl Iterator<Item = String> {
+        self.listener_actions(placement)
+            .chain([placement.action()])
+            .flat_map(Action::identity_headers)
+            .map(str::to_ascii_lowercase)
     }
 
     fn forgeable_header(&self, service: &Key, open: &Placement<'_>, approaches: &Approaches<'_, '_>) -> Option<Bypass> {
@@ -239,7 +286,7 @@ impl Table {
 }
 
 impl Placement<'_> {
-    fn bypass(&self, kind: BypassKind, message: String) -> Option<Bypass> {
+    pub(super) fn bypass(&self, kind: BypassKind, message: String) -> Option<Bypass> {
         let rule = &self.candidate.rule;
         let field =
             if rule.route.kind == Kind::Ingress { "spec".to_owned() } else { format!("spec.rules[{}]", rule.number) };
@@ -247,10 +294,12 @@ impl Placement<'_> {
     }
 
     /// Whether a client from anywhere gets to a path without credentials.
-    fn admits_anyone(&self, path: &str) -> bool {
+    pub(super) fn admits_anyone(&self, method: &str, path: &str) -> bool {
         let is_open = |source: &Source| {
             let access = &source.details.access;
-            let exempts = |path: &str| self.with_request(path, |head| access.exempts(head.host, head.method, path));
+            let host = &self.sample_host();
+            let query = ExemptionQuery { host, method, overrides: &[], route: self.specificity };
+            let exempts = |path: &str| access.exempts(source.applied.scope, query, path);
             // An exemption must cover a request both before and after its rewrite.
             let is_exempt = || {
                 let sent = self.client_paths(path);
@@ -262,60 +311,27 @@ impl Placement<'_> {
         !self.action().own_filters().any(restricts) && self.action().sources().all(is_open)
     }
 
-    fn literal_wildcard(&self) -> Option<Bypass> {
+    fn misleading_path(&self) -> Option<Bypass> {
         let (PathMatch::Exact(path) | PathMatch::Prefix(path) | PathMatch::TextPrefix(path)) =
             &self.candidate.compiled().path
         else {
             return None;
         };
-        let (start, _) = path.split_once('*').filter(|_| self.action().selects_clients())?;
+        if !self.action().selects_clients() {
+            return None;
+        }
+        let Some((start, _)) = path.split_once('*') else {
+            let written = path.replace("%7B", "{").replace("%7D", "}").replace("%3F", "?");
+            let message =
+                format!("the restriction covers less than it seems to: {written} {}", misleading::path(&written)?);
+            return self.bypass(BypassKind::Path, message);
+        };
         let start = start.trim_end_matches('.');
         let message = format!(
             "the * in {path} is no wildcard, so the restriction does not cover the paths below {start}; use that as a prefix"
         );
         self.bypass(BypassKind::Path, message)
     }
-
-    fn unverified_claims(&self) -> Option<Bypass> {
-        let sources: Vec<&Source> = self.action().sources().collect();
-        let verifies = |source: &&Source| {
-            source.applied.policy.filters.iter().any(|it| matches!(it, Filter::Jwt(_) | Filter::Oidc(_)))
-        };
-        let first = sources.iter().find(|source| verifies(source)).map(|source| source.applied.scope);
-        let earlier = sources.iter().take_while(|source| Some(source.applied.scope) != first);
-        let policy = &earlier.into_iter().find(|source| !source.details.access.claims.is_empty())?.applied.key;
-        let message = format!(
-            "nothing verifies a token or a login before it for {}, so every request gets 403",
-            self.candidate.rule.route
-        );
-        Some(Bypass {
-            kind: BypassKind::NoClaims,
-            object: object_of(policy)?,
-            field: "spec.require".to_owned(),
-            message,
-        })
-    }
-}
-
-fn headers_that_meet(conditions: &[HeaderCondition]) -> HeaderMap {
-    let header = |it: &HeaderCondition| {
-        HeaderName::try_from(&it.name).ok().zip(HeaderValue::from_str(it.value.as_deref().unwrap_or_default()).ok())
-    };
-    conditions.iter().filter_map(header).collect()
-}
-
-/// The lower-case names of the headers in which a rule tells its backend who the client is.
-fn identity_headers(action: &Action) -> impl Iterator<Item = String> {
-    let reserved = action.reserved().flat_map(|reserved| reserved.identity_headers()).map(|name| name.as_str());
-    let of_rules = action.sources().flat_map(|source| source.details.access.identity_headers());
-    let filters = action.sources().flat_map(|source| &source.applied.policy.filters).chain(action.own_filters());
-    let of_services = filters.flat_map(|filter| match filter {
-        Filter::ExternalAuth(auth) => auth.headers.as_slice(),
-        _ => &[],
-    });
-    let all = reserved.chain(of_rules).chain(of_services.map(String::as_str)).map(str::to_ascii_lowercase);
-    // A backend verifies these itself.
-    all.filter(|name| name != "authorization" && name != "cookie")
 }
 
 /// Whether a filter keeps out a client from anywhere that has no credentials.
@@ -327,7 +343,7 @@ fn restricts(filter: &Filter) -> bool {
     }
 }
 
-fn object_of(route: &Key) -> Option<ObjectRef> {
+pub(super) fn object_of(route: &Key) -> Option<ObjectRef> {
     let kind = ObjectKind::ALL.iter().find(|kind| kind.name() == route.kind.name())?;
     // The default backend of a class is its operator's choice.
     (!route.namespace.is_empty()).then(|| ObjectRef::new(*kind, &route.namespace, &route.name))

@@ -5,6 +5,7 @@ pub(crate) mod client_body;
 pub(crate) mod compressor;
 pub(crate) mod editor;
 pub(crate) mod grpc;
+mod recorded_headers;
 pub(crate) mod rejected;
 pub(crate) mod reply;
 pub mod response_body;
@@ -18,13 +19,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use http::{Method, StatusCode, Version, header, request};
 use meshgate_core::balance::EndpointState;
 use meshgate_core::snapshot::{Backend, Key, Transport};
-use meshgate_core::table::{Action, Endpoint, Matched, OwnedMatch, Table};
+use meshgate_core::table::{Endpoint, Matched, OwnedMatch, Table};
 use meshgate_tunnel::StreamIdCell;
 
 use super::reason::{DENIED_BY_PEER, REVOKED};
 use super::state::context::{ConnectionInfo, LocalState, ProxyContext};
 use super::state::limits::ConcurrencyPermit;
-use super::telemetry::access_log::{BodyBytes, LogOutcome, MAX_TEXT, Record, pod_of, reporter, text, timestamp, trace};
+use super::telemetry::access_log::{BodyBytes, LogOutcome, Record, pod_of, reporter, text, timestamp, trace};
 use super::telemetry::log_selection::Selection;
 use super::telemetry::mesh_metrics::{MeshRequest, account_of, gateway_name};
 use super::telemetry::metrics::ZoneCounters;
@@ -188,7 +189,7 @@ impl Exchange {
     /// Records the rule that matched.
     pub(crate) fn record_match(&mut self, matched: &Matched<'_>) {
         self.rule = Some(matched.owned());
-        self.redact(matched.action);
+        self.redact(matched);
         if let Some(span) = &mut self.span {
             span.set_attribute("meshgate.route", format!("{}/{}", matched.route.namespace, matched.route.name));
         }
@@ -196,36 +197,6 @@ impl Exchange {
             record.listener = matched.listener.to_owned();
             record.route = format!("{}/{}", matched.route.namespace, matched.route.name);
             record.rule = Some(matched.rule());
-        }
-    }
-
-    /// Records the Gateway's choice of access log fields, and the headers among them.
-    pub(crate) fn select_log_fields(&mut self, table: &Table, headers: &http::HeaderMap) {
-        if self.record.is_some() {
-            self.selection = table.gateway_options(&self.connection.gateway).and_then(Selection::of);
-            self.selection.iter_mut().for_each(|selection| selection.copy_headers(headers, MAX_TEXT, |_| true));
-        }
-    }
-
-    /// Records the request ID that a filter may have added.
-    pub(crate) fn record_request_id(&mut self, headers: &http::HeaderMap) {
-        if let Some(selection) = &mut self.selection {
-            selection.copy_headers(headers, MAX_TEXT, |name| name == "x-request-id");
-        }
-    }
-
-    /// Removes a rule's credentials from the headers that were recorded when the request arrived.
-    pub(crate) fn redact(&mut self, action: &Action) {
-        if let Some(headers) = self.span.as_mut().and_then(|span| span.copied_headers()) {
-            action.reserved().for_each(|reserved| reserved.redact(headers));
-        }
-        if let Some(selection) = &mut self.selection {
-            action.reserved().for_each(|reserved| reserved.redact(&mut selection.headers));
-        }
-        if let Some(record) = &mut self.record
-            && action.reserved().any(|reserved| reserved.has_header(&header::USER_AGENT))
-        {
-            record.user_agent = None;
         }
     }
 

@@ -3,6 +3,7 @@
 use http::HeaderName;
 use meshgate_core::admission::Request as _;
 use meshgate_core::credential::Reserved;
+use meshgate_core::header_name::is_read_alike;
 use meshgate_core::template::Variable;
 
 use super::request::FilteredRequest;
@@ -48,20 +49,13 @@ pub(crate) fn remove_all(request: &mut FilteredRequest<'_>) {
 /// Removes a header that only the filter may set, in every spelling that a backend could take for it.
 fn remove_forged(name: &HeaderName, request: &mut FilteredRequest<'_>) {
     let headers = &mut request.parts.headers;
-    let forged: Vec<HeaderName> = headers.keys().filter(|found| is_read_alike(name, found)).cloned().collect();
+    let forged: Vec<HeaderName> =
+        headers.keys().filter(|found| is_read_alike(name.as_str(), found.as_str())).cloned().collect();
     forged.iter().for_each(|name| drop(headers.remove(name)));
     // After another filter has identified the client, the header may be that filter's.
     if !forged.is_empty() && request.identity.claims.is_none() && request.identity.api_client.is_none() {
         request.routed.local.context().policies.authentication.count(Event::ForgedHeader);
     }
-}
-
-/// CGI and PHP read `X-User`, `X_User` and `X.User` as the same variable.
-fn is_read_alike(one: &HeaderName, other: &HeaderName) -> bool {
-    let one = one.as_str();
-    let other = other.as_str();
-    let read = |byte: u8| if byte.is_ascii_alphanumeric() { byte } else { b'-' };
-    one.len() == other.len() && one.bytes().map(read).eq(other.bytes().map(read))
 }
 
 /// Removes the headers that an ACME server has no need for, so that none can make a backend serve another path.

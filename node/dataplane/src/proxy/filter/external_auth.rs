@@ -38,9 +38,14 @@ const DISCARD_TIMEOUT: Duration = Duration::from_millis(100);
 /// The statuses of the responses to which nginx adds the service's cookies by default.
 const WITH_COOKIES: [u16; 10] = [200, 201, 204, 206, 301, 302, 303, 304, 307, 308];
 
-/// Removes the headers that only the service may set, for a client that is admitted without it.
+/// Removes the headers that only the service may set, for a request that the service has not admitted.
 pub(super) fn skip(auth: &ExternalAuth, request: &mut FilteredRequest<'_>) {
-    verdict::remove_headers(&mut request.parts.headers, auth.headers.iter().map(String::as_str));
+    let action = request.routed.matched.action;
+    let headers = &mut request.parts.headers;
+    for name in &auth.headers {
+        let forged = verdict::present_headers(headers, name).into_iter().filter(|it| !action.is_set_beside(auth, it));
+        forged.for_each(|found| drop(headers.remove(found)));
+    }
 }
 
 pub(super) async fn apply(auth: &ExternalAuth, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {

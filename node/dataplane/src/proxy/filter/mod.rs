@@ -53,7 +53,7 @@ pub(super) async fn run(phase: Phase, request: &mut FilteredRequest<'_>) -> Resu
     let Routed { view, gateway_plan, matched, .. } = request.routed;
     let mut run =
         Run::new(&view.table, gateway_plan, matched, phase, request.progress).skipping(request.passed_policies);
-    let result = loop {
+    let mut result = loop {
         let need = match run.next_need(request) {
             Ok(Some(need)) => need,
             Ok(None) => break Ok(()),
@@ -64,7 +64,9 @@ pub(super) async fn run(phase: Phase, request: &mut FilteredRequest<'_>) -> Resu
         }
     };
     request.progress = run.progress();
-    if result.is_err() {
+    if let Err(reply) = &mut result {
+        run.offer_alternatives(reply);
+        run.unpassed_services().for_each(|auth| external_auth::skip(auth, request));
         run.unreached().for_each(|reserved| credentials::reserve(reserved, request));
         credentials::remove(request);
     }

@@ -1,8 +1,9 @@
 //! Says which code fulfils each need of the admission plan.
 
-use meshgate_core::admission::Need;
+use meshgate_core::admission::{Checkpoint, Need};
 use meshgate_core::filter::modify_headers;
 use meshgate_core::snapshot::Filter;
+use meshgate_core::table::Ruling;
 
 use super::request::{FilteredRequest, Routed};
 use super::{
@@ -17,6 +18,9 @@ pub(super) async fn fulfil<'a>(need: Need<'a>, request: &mut FilteredRequest<'a>
     match need {
         Need::Address { refusal, .. } => return Err(*refusal),
         Need::Authorization => authorize(request)?,
+        Need::Reauthorization(owner) => reauthorize(Checkpoint::after(request.routed.matched, owner), request)?,
+        Need::VerifiedMatch if request.routed.matched.holds_for_verified(&request.parts.headers) => {}
+        Need::VerifiedMatch => return Err(local_reply::HEADER_UNVERIFIED),
         Need::ClientCertificate(check) => client_certificate::verify(check, request)?,
         Need::ClientBudget(budget, status) => limits::charge(budget, status, request)?,
         Need::RateBudget(limit) => Box::pin(rate_limit::charge(limit, request)).await?,
@@ -74,8 +78,17 @@ fn apply<'a>(filter: &'a Filter, request: &mut FilteredRequest<'a>) -> Result<()
 
 /// Checks the Gateway's AuthorizationPolicies.
 pub(super) fn authorize(request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
+    let Routed { connection, view, canonical, matched, .. } = request.routed;
+    enforce(connection.authorize_gateway(&view.table, request.parts, canonical, Checkpoint::first(matched)), request)
+}
+
+fn reauthorize(checkpoint: Checkpoint<'_>, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
     let Routed { connection, view, canonical, .. } = request.routed;
-    let ruling = connection.authorize_gateway(&view.table, request.parts, &canonical.path);
+    let ruling = connection.reauthorize_gateway(&view.table, request.parts, canonical, checkpoint);
+    ruling.map_or(Ok(()), |ruling| enforce(ruling, request))
+}
+
+fn enforce(ruling: Ruling, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
     request.gateway_policy = ruling.policy;
     ruling.denial.map_or(Ok(()), Err).map_err(|denial| {
         request.is_denied_by_gateway = true;

@@ -15,8 +15,7 @@ use std::sync::Arc;
 
 use http::{HeaderName, HeaderValue, header, request};
 use meshgate_core::sanitize::Canonical;
-use meshgate_core::snapshot::{Filter, Kind, Oidc, RateLimitKey};
-use meshgate_core::table::{Action, Decision};
+use meshgate_core::snapshot::{Filter, Oidc, RateLimitKey};
 
 pub(crate) use self::owner::serve_call;
 use self::site::{Session, Site};
@@ -30,7 +29,7 @@ use crate::proxy::state::view::View;
 fn site_of(oidc: &Arc<Oidc>, request: &FilteredRequest<'_>) -> Result<Site, LocalReply> {
     let Routed { local, connection, view, canonical, .. } = request.routed;
     let mut site = Site::new(oidc, (local, connection, view), canonical, request.parts)?;
-    let layers = rule_of(request).policies.iter().flat_map(|policies| policies.layers_with_access());
+    let layers = request.serving_rule().policies.iter().flat_map(|policies| policies.layers_with_access());
     for (layer, access) in layers {
         site.required_claims.extend(access.claims.iter().map(|rule| rule.claim.clone()));
         for filter in &layer.policy.filters {
@@ -42,15 +41,6 @@ fn site_of(oidc: &Arc<Oidc>, request: &FilteredRequest<'_>) -> Result<Site, Loca
         }
     }
     Ok(site)
-}
-
-/// The rule whose policies read the session's claims. A listener filter runs before that is chosen.
-fn rule_of<'a>(request: &FilteredRequest<'a>) -> &'a Action {
-    let Routed { connection, view, canonical, matched, .. } = request.routed;
-    match (matched.route.kind == Kind::Gateway).then(|| connection.route(&view.table, canonical, request.parts)) {
-        Some(Decision::Rule(later)) => later.action,
-        _ => matched.action,
-    }
 }
 
 /// Ends the request with the redirect to the identity provider.

@@ -49,7 +49,7 @@ pub(super) async fn charge(limit: &RateLimit, request: &mut FilteredRequest<'_>)
 /// Hashes what the request is counted by, so that a key has a fixed size and a header's value never leaves this peer.
 /// The hash includes the rate: an edited limit starts with full buckets.
 fn key_of(limit: &RateLimit, request: &FilteredRequest<'_>) -> u64 {
-    let Routed { connection, matched, .. } = request.routed;
+    let Routed { connection, matched, view, .. } = request.routed;
     let headers = &request.parts.headers;
     let rate = [limit.requests.into(), limit.period.as_secs(), limit.burst.into()].map(u64::to_be_bytes);
     let route = matched.route;
@@ -61,9 +61,16 @@ fn key_of(limit: &RateLimit, request: &FilteredRequest<'_>) -> u64 {
         stable_hash(&[limit.id.as_bytes(), rate.as_flattened(), kind, namespace, name, source, value])
     };
     let named = |value: &[u8]| (!value.is_empty()).then(|| hash(b"name", value));
+    let is_set_later =
+        |name: &str| view.table.is_set_after_limits(&connection.gateway, matched, name, || request.serving_rule());
     let key = match &limit.key {
         RateLimitKey::Global => Some(hash(b"global", b"")),
         RateLimitKey::Address => None,
+        RateLimitKey::Header(name) if is_set_later(name.as_str()) => None,
+        // On a route without authentication, a client could otherwise use up the budget of any user.
+        RateLimitKey::Header(name) if view.table.is_identity_header(&connection.gateway, matched, name.as_str()) => {
+            headers.get(name).filter(|value| !value.is_empty()).map(|value| hash(b"verified", value.as_bytes()))
+        }
         RateLimitKey::Header(name) => headers.get(name).and_then(|value| named(value.as_bytes())),
         RateLimitKey::Claim(claim) => request.identity.claim(claim).and_then(|value| named(value.as_bytes())),
         RateLimitKey::ApiKey => request.identity.api_client().and_then(|client| named(client.as_bytes())),

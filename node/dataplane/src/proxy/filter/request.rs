@@ -12,7 +12,7 @@ use meshgate_core::evaluate::Plan;
 use meshgate_core::sanitize::path::{escaped, is_spelling_of};
 use meshgate_core::sanitize::{Canonical, TARGET_TOO_LONG};
 use meshgate_core::snapshot::{Filter, Key, Kind};
-use meshgate_core::table::{AppliedPolicy, Matched};
+use meshgate_core::table::{Action, AppliedPolicy, Decision, Matched};
 use meshgate_core::template::{RequestVariables, Variable, Variables};
 use meshgate_http::{RawTarget, h1};
 use parking_lot::Mutex;
@@ -145,6 +145,15 @@ impl<'a> FilteredRequest<'a> {
             || self.planned.is_some()
             || self.progress.is_pending()
             || !self.withheld.is_empty()
+    }
+
+    /// The rule that will serve the request. A listener filter runs before that rule is chosen.
+    pub(super) fn serving_rule(&self) -> &'a Action {
+        let Routed { connection, view, canonical, matched, .. } = self.routed;
+        match (matched.route.kind == Kind::Gateway).then(|| connection.route(&view.table, canonical, self.parts)) {
+            Some(Decision::Rule(later)) => later.action,
+            _ => matched.action,
+        }
     }
 
     /// The filters of the rule.

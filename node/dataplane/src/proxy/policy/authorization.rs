@@ -13,8 +13,9 @@ use meshgate_core::table::{Denial, Endpoint, Flow, Origin, Permission, Ruling, T
 use parking_lot::Mutex;
 
 use super::admitted::PassedRules;
+use super::gateway::OriginalTarget;
 use crate::proxy::origin::is_captured;
-use crate::proxy::state::context::{ConnectionInfo, ProxyContext};
+use crate::proxy::state::context::ProxyContext;
 use crate::proxy::state::plain_text::allows_plain_text;
 use crate::proxy::state::request_origin::RequestOrigin;
 use crate::proxy::state::view::View;
@@ -98,39 +99,8 @@ fn origin<'a>(context: &'a ProxyContext, table: &Table, gateway: &'a Key, client
 }
 
 /// The verdict of the policies for a Gateway, if those in audit mode were enforced too.
-fn audit_entering(table: &Table, gateway: &Key, port: u16) -> Permission {
-    if is_captured(gateway) { Permission::default() } else { table.authorize_entering_audited(gateway, port) }
-}
-
-impl ConnectionInfo {
-    /// Decides whether a request may enter the Gateway. `path` is the path before any rewrite.
-    #[inline]
-    pub(crate) fn authorize_gateway(&self, table: &Table, parts: &mut request::Parts, path: &str) -> Ruling {
-        if is_captured(&self.gateway) {
-            return Ruling::default();
-        }
-        // Filters may change the headers before the Gateway's policies are checked again.
-        if InspectedRequest::overrides_method(&parts.headers)
-            || table.has_header_policies() && self.reads_headers(table)
-        {
-            parts.extensions.get_or_insert_with(|| SavedHeaders::of(&parts.headers));
-        }
-        if !table.has_policies(false) {
-            return Ruling::default();
-        }
-        let request = InspectedRequest::new(parts.method.as_str(), path, Some(&parts.headers));
-        let evaluate = || table.authorize_entering(&self.gateway, self.port);
-        self.verdicts.with_verdict(table, (None, false), evaluate, |verdict| verdict.of_request(request).clone())
-    }
-
-    /// Whether a policy of the Gateway has a condition on headers.
-    fn reads_headers(&self, table: &Table) -> bool {
-        let enforced = || table.authorize_entering(&self.gateway, self.port);
-        let audited = || table.authorize_entering_audited(&self.gateway, self.port);
-        self.verdicts.with_verdict(table, (None, false), enforced, Permission::reads_headers)
-            || table.has_audit_policies()
-                && self.verdicts.with_verdict(table, (None, true), audited, Permission::reads_headers)
-    }
+fn audit_entering(table: &Table, gateway: &Key, port: u16, client: IpAddr) -> Permission {
+    if is_captured(gateway) { Permission::default() } else { table.authorize_client_audited(gateway, port, client) }
 }
 
 impl RequestOrigin<'_> {
@@ -143,13 +113,13 @@ impl RequestOrigin<'_> {
         context: &ProxyContext,
         table: &Table,
         endpoint: &Endpoint,
-        (parts, original_path): (&request::Parts, &str),
+        parts: &request::Parts,
+        original: OriginalTarget<'_>,
     ) -> Result<(), Denial> {
         self.ruling(context, table, endpoint, parts).result()?;
         if table.has_audit_policies() {
-            let headers = parts.extensions.get::<SavedHeaders>().map_or(&parts.headers, SavedHeaders::get);
-            let original = InspectedRequest::new(parts.method.as_str(), original_path, Some(headers));
-            let enters = audit_entering(table, self.gateway, self.port()).of_request(original).clone();
+            let enters = audit_entering(table, self.gateway, self.port(), self.client_address(parts));
+            let enters = original.ruling(&enters, &parts.method, parts.extensions.get(), Some(&parts.headers));
             let evaluate = || table.authorize_audited(&self.flow(context, table, endpoint), context.source);
             let decide = |verdict: &Permission| verdict.of_request(as_sent(parts)).clone();
             let reaches = || self.verdicts.with_verdict(table, (Some(endpoint.address), true), evaluate, decide);
@@ -188,12 +158,17 @@ fn as_sent(parts: &request::Parts) -> InspectedRequest<'_> {
 
 /// A copy of a request's headers, which does not keep the connection's buffer.
 #[derive(Clone, Debug)]
-pub(crate) struct SavedHeaders(Arc<HeaderMap>);
+pub(crate) struct SavedHeaders {
+    pub(super) current: Arc<HeaderMap>,
+    /// The headers before another team than the Gateway's has set identity headers. They must pass too.
+    pub(super) earlier: Option<Arc<HeaderMap>>,
+}
 
 impl SavedHeaders {
-    fn of(headers: &HeaderMap) -> Self {
+    pub(super) fn of(headers: &HeaderMap) -> Self {
         let copy = |value: &HeaderValue| HeaderValue::from_bytes(value.as_bytes()).unwrap_or_else(|_| value.clone());
-        SavedHeaders(Arc::new(headers.iter().map(|(name, value)| (name.clone(), copy(value))).collect()))
+        let current = Arc::new(headers.iter().map(|(name, value)| (name.clone(), copy(value))).collect());
+        SavedHeaders { current, earlier: None }
     }
 
     /// Copies them only if some policy has a condition on headers, or a later one on methods would read them.
@@ -201,30 +176,47 @@ impl SavedHeaders {
         (table.has_header_policies() || InspectedRequest::overrides_method(headers)).then(|| SavedHeaders::of(headers))
     }
 
-    fn get(&self) -> &HeaderMap {
-        &self.0
+    pub(super) fn get(&self) -> &HeaderMap {
+        &self.current
     }
 }
 
 impl PolicyRequest {
+    /// Describes a request that this peer sends. `parts` is the head that the pod gets.
+    pub(crate) fn outbound(
+        table: &Table,
+        parts: &request::Parts,
+        original: OriginalTarget<'_>,
+        client: IpAddr,
+    ) -> Self {
+        PolicyRequest {
+            method: parts.method.clone(),
+            original_path: original.path.to_owned(),
+            original_host: original.host.map(str::to_owned),
+            client: Some(client),
+            sent_path: parts.uri.path().to_owned(),
+            original_headers: parts.extensions.get().cloned(),
+            sent_headers: SavedHeaders::if_needed(table, &parts.headers),
+        }
+    }
+
     /// Describes a request from another node. Only that node knows the path before rewrites, so it is left empty.
     pub(crate) fn inbound(method: &Method, uri: &Uri, sent_headers: Option<SavedHeaders>) -> Self {
         let sent_path = uri.path().to_owned();
         PolicyRequest {
             method: method.clone(),
             original_path: String::new(),
+            original_host: None,
+            client: None,
             sent_path,
             original_headers: None,
             sent_headers,
         }
     }
 
-    fn original(&self) -> InspectedRequest<'_> {
-        InspectedRequest::new(
-            self.method.as_str(),
-            &self.original_path,
-            self.original_headers.as_ref().map(SavedHeaders::get),
-        )
+    fn original_ruling(&self, of_gateway: &Permission) -> Ruling {
+        let target = OriginalTarget { host: self.original_host.as_deref(), path: &self.original_path };
+        target.ruling(of_gateway, &self.method, self.original_headers.as_ref(), None)
     }
 
     fn sent(&self) -> InspectedRequest<'_> {
@@ -280,9 +272,13 @@ pub(crate) struct PolicyRequest {
     pub method: Method,
     /// The path before any rewrite, which policies for Gateways match.
     pub original_path: String,
+    /// The host before any rewrite, if this peer has received the client's request.
+    pub original_host: Option<String>,
+    /// The client's address as trusted proxies report it, if this peer has received the client's request.
+    pub client: Option<IpAddr>,
     /// The path that was sent to the pod.
     pub sent_path: String,
-    /// The headers before any change, if a policy of the Gateway has read them or they override the method.
+    /// The headers before any change but that of identity headers, if a policy of the Gateway has read them or they override the method.
     pub original_headers: Option<SavedHeaders>,
     /// The headers that were sent to the pod, if there was any policy for headers or they override the method.
     pub sent_headers: Option<SavedHeaders>,
@@ -316,11 +312,12 @@ impl ActiveStream {
         let enters = if is_captured(&self.gateway) {
             Permission::default()
         } else {
-            table.authorize_entering(&self.gateway, self.port)
+            let client = self.request.as_ref().and_then(|request| request.client).unwrap_or(self.client);
+            table.authorize_client(&self.gateway, self.port, client)
         };
         match &self.request {
             Some(request) => {
-                enters.of_request(request.original()).clone().followed_by(|| reaches.of_request(request.sent()).clone())
+                request.original_ruling(&enters).followed_by(|| reaches.of_request(request.sent()).clone())
             }
             None => enters.of_bytes().clone().followed_by(|| reaches.of_bytes().clone()),
         }
@@ -329,7 +326,7 @@ impl ActiveStream {
     /// Reports a new connection or flow if policies in audit mode would deny it.
     pub(crate) fn audit(&self, context: &ProxyContext, table: &Table) {
         if table.has_audit_policies() && !self.leaves_the_mesh(table) {
-            let enters = audit_entering(table, &self.gateway, self.port).of_bytes().clone();
+            let enters = audit_entering(table, &self.gateway, self.port, self.client).of_bytes().clone();
             let ruling = enters.followed_by(|| {
                 let origin = origin(context, table, &self.gateway, self.client);
                 let flow = flow(context, table, origin, (self.to, self.transport), self.node.as_deref());

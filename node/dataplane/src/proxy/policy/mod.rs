@@ -2,5 +2,6 @@
 
 pub(crate) mod admitted;
 pub(crate) mod authorization;
+pub(crate) mod gateway;
 pub(crate) mod permits;
 pub(crate) mod revocation;

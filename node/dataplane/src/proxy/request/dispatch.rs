@@ -69,7 +69,7 @@ pub(super) async fn to_backend(
             connection,
             interim: Some(interim),
             table: &view.table,
-            original_path: &canonical.path,
+            original: canonical.into(),
             admitted: Some(admitted),
             app,
             tls: secure,

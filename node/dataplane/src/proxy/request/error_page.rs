@@ -79,7 +79,7 @@ async fn fetch(
             connection,
             interim: None,
             table: &view.table,
-            original_path: &canonical.path,
+            original: canonical.into(),
             admitted: None,
             app: port.app,
             tls,

@@ -43,6 +43,7 @@ pub(super) async fn serve(
     mut exchange: Box<Exchange>,
 ) -> Response<ResponseBody> {
     let Arrival { local, connection, view, canonical, .. } = arrival;
+    filters.iter().for_each(|rule| exchange.redact(rule));
     // The listener of the host must not serve a connection that another listener's TLS settings have accepted.
     if let Decision::Reject(status @ StatusCode::MISDIRECTED_REQUEST, reason) =
         connection.route(&view.table, canonical, parts)
@@ -52,7 +53,6 @@ pub(super) async fn serve(
     let (Some(first), Some(of_listener)) = (filters.first(), arrival.unrouted_rule()) else {
         return send_local_reply(local.context(), exchange, &local_reply::RULE_BROKEN);
     };
-    exchange.redact(of_listener.action);
     let (version, mut matched) = (parts.version, None);
     let mut request = FilteredRequest::new(arrival.routed(first, version), parts);
     request.put_body(body);
@@ -65,6 +65,8 @@ pub(super) async fn serve(
         }
         match arrival.route(request.parts) {
             Ok((rule, planned)) => {
+                // The rule removes the values again that its policies have yet to verify.
+                filters.iter().for_each(|filter| exchange.record_set_headers(filter, &request.parts.headers, true));
                 request.routed = arrival.routed(matched.insert(rule), version);
                 request.follow(planned);
                 return routed::serve(&mut request, interim, exchange).await;
@@ -86,7 +88,7 @@ pub(super) async fn reject(
     let Some(rule) = arrival.unrouted_rule() else {
         return send_local_reply(arrival.local.context(), exchange, unrouted.reply());
     };
-    exchange.redact(rule.action);
+    exchange.redact(&rule);
     // Boxed, to keep the future of every other request small.
     Box::pin(async move {
         let mut request = FilteredRequest::new(arrival.routed(&rule, parts.version), parts);

@@ -84,9 +84,11 @@ async fn serve(
         Ok(canonical) => canonical,
         Err(refused) => {
             exchange.record_rejected(&view.table, || RejectedHead::of_parts(&parts));
+            exchange.redact_malformed(&view.table);
             return send_local_reply(context, exchange, &local_reply::refused(refused));
         }
     };
+    exchange.record_sanitized(&parts.headers);
     exchange.record_target(&canonical.host, &canonical.path, &view.table);
     let arrival = Arrival {
         local: &local,

@@ -26,7 +26,7 @@ pub(super) async fn serve(
     // Requests that arrived together are then also written together.
     coop::yield_once().await;
     let admitted = filter::admit(request).await;
-    exchange.record_request_id(&request.parts.headers);
+    exchange.record_set_headers(matched, &request.parts.headers, admitted.is_ok());
     exchange.record_policy(|| request.gateway_policy.take());
     let response = match admitted {
         Ok(()) => dispatch::to_backend(request, interim, exchange).await,

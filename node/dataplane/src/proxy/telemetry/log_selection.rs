@@ -23,10 +23,11 @@ impl Selection {
         (!gateway.log_fields.is_empty()).then(new)
     }
 
-    /// Copies the start of the first value of each chosen header for which `is_wanted` holds.
+    /// Copies the start of the first value of each chosen header for which `is_wanted` holds, in place of an earlier copy.
     pub(crate) fn copy_headers(&mut self, request: &HeaderMap, max_bytes: usize, is_wanted: impl Fn(&str) -> bool) {
         let names = self.gateway.log_fields.iter().filter_map(|field| header_of(field));
         for name in names.filter(|name| is_wanted(name.as_str())) {
+            self.headers.remove(&name);
             let Some(mut value) = request.get(&name).map(http::HeaderValue::as_bytes) else { continue };
             // A query may have a credential.
             if name == http::header::REFERER {

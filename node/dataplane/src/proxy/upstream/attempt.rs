@@ -23,7 +23,8 @@ use tokio_util::sync::CancellationToken;
 use crate::proxy::exchange::response_body::BodySource;
 use crate::proxy::origin::is_captured;
 use crate::proxy::policy::admitted::Admitted;
-use crate::proxy::policy::authorization::{ActiveStream, Leg, PolicyRequest, SavedHeaders};
+use crate::proxy::policy::authorization::{ActiveStream, Leg, PolicyRequest};
+use crate::proxy::policy::gateway::OriginalTarget;
 use crate::proxy::policy::permits::Permit;
 use crate::proxy::policy::revocation::{REGISTRATION_DELAY, before_deadline};
 use crate::proxy::reason::{DENIED_BY_PEER, STRICT_NO_TUNNEL};
@@ -169,8 +170,8 @@ pub(crate) struct Sender<'a> {
     pub interim: Option<&'a Interim>,
     /// The table that routed the request.
     pub table: &'a Table,
-    /// The path before any rewrite.
-    pub original_path: &'a str,
+    /// The host and path before any rewrite.
+    pub original: OriginalTarget<'a>,
     /// The rules that have admitted a client's request; `None` for a request of the proxy's own.
     pub admitted: Option<Admitted<'a>>,
     /// The application protocol of the port.
@@ -216,7 +217,7 @@ impl<'a> Sender<'a> {
     ) -> AttemptResult {
         let endpoint = attempt.endpoint;
         let origin = self.connection.origin();
-        origin.authorize_endpoint(self.local.context(), self.table, endpoint, (parts, self.original_path))?;
+        origin.authorize_endpoint(self.local.context(), self.table, endpoint, parts, self.original)?;
         origin.check_producers(self.table, endpoint.address, self.admitted)?;
         if self.local.recorder.interest().calls() {
             let protocol = CallProtocol::Http;
@@ -273,13 +274,7 @@ impl<'a> Sender<'a> {
             transport: Transport::Tcp,
             to: endpoint.address,
             node: endpoint.node.clone(),
-            request: Some(PolicyRequest {
-                method: parts.method.clone(),
-                original_path: self.original_path.to_owned(),
-                sent_path: parts.uri.path().to_owned(),
-                original_headers: parts.extensions.get().cloned(),
-                sent_headers: SavedHeaders::if_needed(self.table, &parts.headers),
-            }),
+            request: Some(PolicyRequest::outbound(self.table, parts, self.original, origin.client_address(parts))),
             leg: self.leg(endpoint, via),
             passed: origin.passed_rules(self.table, self.admitted, parts),
         }

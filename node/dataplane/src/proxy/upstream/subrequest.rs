@@ -20,6 +20,7 @@ use super::retry::{Purpose, RetryPolicy};
 use crate::proxy::exchange::InFlight;
 use crate::proxy::exchange::response_body::BodySource;
 use crate::proxy::local_reply::{BACKEND_INVALID, BACKEND_UNTRUSTED, LocalReply};
+use crate::proxy::policy::gateway::OriginalTarget;
 use crate::proxy::reason::OK;
 use crate::proxy::state::context::{ConnectionInfo, LocalState};
 use crate::proxy::state::request_origin::AsOrigin;
@@ -215,7 +216,7 @@ impl Subrequest<dyn AsOrigin> {
             connection: &self.connection,
             interim: None,
             table: &view.table,
-            original_path: self.parts.uri.path(),
+            original: OriginalTarget { host: None, path: self.parts.uri.path() },
             admitted: None,
             app: port.spoken(self.rpc),
             tls: upstream_tls(self.local.context(), (view, gateway, None), (&self.target, tls))?,

@@ -6,6 +6,7 @@ use super::details::{parent, reference};
 use super::{Compiler, route};
 use crate::compile::gateway::parameters;
 use crate::compile::objects::attached;
+use crate::compile::policy::authorization::class_problem;
 use crate::compile::route::routes;
 use crate::intent::PolicyTarget;
 use crate::object::{Object, ObjectKind, ObjectRef, Spec};
@@ -49,7 +50,12 @@ impl Compiler {
             }
         } else if name.kind == ObjectKind::AuthorizationPolicy {
             let gateways = targets(policy).into_iter().filter_map(|target| target.object(&name.namespace));
-            let reasons: Option<Vec<String>> = gateways.map(|gateway| self.missing_or_unserved(&gateway)).collect();
+            let why_inactive = |target: ObjectRef| {
+                let class = (target.kind == ObjectKind::IngressClass).then_some(&target.name);
+                self.missing_or_unserved(&target)
+                    .or_else(|| class_problem(&self.world.objects, &name.namespace, class?))
+            };
+            let reasons: Option<Vec<String>> = gateways.map(why_inactive).collect();
             summary.why_inactive = reasons.map(|reasons| reasons.join("; "));
         }
         if name.kind == ObjectKind::RoutePolicy && self.is_closed(&attached::policy_key(name)) {
@@ -105,7 +111,8 @@ impl Compiler {
     fn related_objects(&self, object: &Object) -> BTreeSet<ObjectRef> {
         let name = &object.meta.object;
         let gateways = self.sockets(name).into_iter().map(|it| it.gateway).filter(|key| key.kind == Kind::Gateway);
-        let gateways = gateways.map(|key| ObjectRef::new(ObjectKind::Gateway, &key.namespace, &key.name));
+        let kind = |key: &Key| if key.namespace.is_empty() { ObjectKind::IngressClass } else { ObjectKind::Gateway };
+        let gateways = gateways.map(|key| ObjectRef::new(kind(&key), &key.namespace, &key.name));
         let backends = if has_rules(name) { object.refers_to() } else { Vec::new() };
         gateways.chain(backends).chain([name.clone()]).collect()
     }
@@ -162,9 +169,9 @@ fn pod_selector(policy: &Object) -> Option<&LabelSelector> {
 }
 
 fn targets(policy: &Object) -> Vec<PolicyTarget> {
-    let gateway = |name| PolicyTarget {
-        group: ObjectKind::Gateway.group().to_owned(),
-        kind: ObjectKind::Gateway.name().to_owned(),
+    let target = |kind: ObjectKind, name| PolicyTarget {
+        group: kind.group().to_owned(),
+        kind: kind.name().to_owned(),
         name,
         section: None,
     };
@@ -175,7 +182,9 @@ fn targets(policy: &Object) -> Vec<PolicyTarget> {
                 AuthorizationTarget::Gateways(names) => names.clone(),
                 AuthorizationTarget::Pods(_) => declared.policy.rules.further_gateways.clone(),
             };
-            names.into_iter().map(gateway).collect()
+            let classes =
+                declared.policy.rules.classes.iter().map(|name| target(ObjectKind::IngressClass, name.clone()));
+            names.into_iter().map(|name| target(ObjectKind::Gateway, name)).chain(classes).collect()
         }
         other => other.targets().cloned().collect(),
     }
@@ -183,6 +192,7 @@ fn targets(policy: &Object) -> Vec<PolicyTarget> {
 
 fn target_text(target: &PolicyTarget, namespace: &str) -> String {
     let section = target.section.as_ref().map(|section| format!("#{section}")).unwrap_or_default();
+    let namespace = if target.kind == ObjectKind::IngressClass.name() { "" } else { namespace };
     format!("{}{section}", reference(&target.kind, namespace, &target.name))
 }
 

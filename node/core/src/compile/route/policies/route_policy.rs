@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::{Ancestor, Inputs, PolicyOutput, TargetProblem, users};
 use crate::admission;
 use crate::compile::codes::{self, Code};
+use crate::compile::diagnostics::status::with_advice;
 use crate::compile::objects::attached::{self, PolicyEffect};
 use crate::compile::route::backends::{self, ReferenceStyle};
 use crate::compile::route::routes::RouteProblem;
@@ -138,6 +139,10 @@ pub(super) fn compile(inputs: Inputs<'_>, meta: &Meta, policy: &object::RoutePol
         Ancestor { refusal, unresolved: unresolved.clone(), reference: ancestor.reference }
     });
     output.report(meta, ancestors);
+    if let Some(status) = &mut output.status {
+        status.conditions =
+            status.conditions.drain(..).map(|it| with_advice(it, policy.misleading.as_deref())).collect();
+    }
     output
 }
 

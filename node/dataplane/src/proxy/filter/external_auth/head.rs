@@ -2,6 +2,7 @@
 
 use http::{HeaderName, HeaderValue, Method, Request, Uri, header, request};
 use meshgate_core::filter::remove_lookalikes;
+use meshgate_core::header_name::is_read_alike;
 use meshgate_core::sanitize::path::normalise;
 use meshgate_core::snapshot::{ExternalAuth, Kind};
 use meshgate_core::template::{Template, Variable, Variables};
@@ -31,7 +32,7 @@ pub(super) fn build(auth: &ExternalAuth, request: &FilteredRequest<'_>) -> Optio
     }
     remove_lookalikes(headers, |name| {
         ["x-original-", "x-forwarded-", "x-auth-request-", "x-sent-from"].iter().any(|start| name.starts_with(start))
-            || options.set_headers.iter().any(|(ours, _)| is_read_as(ours, name))
+            || options.set_headers.iter().any(|(ours, _)| is_read_alike(ours, name))
     });
     // The host is as it was matched. In the client's spelling it could miss the rules of the service.
     let [scheme, host, client] = [Variable::Scheme, Variable::Authority, Variable::Client]
@@ -66,12 +67,6 @@ pub(super) fn build(auth: &ExternalAuth, request: &FilteredRequest<'_>) -> Optio
         }
     }
     Some(head)
-}
-
-/// Whether a backend could read the header `ours` under this name, which has only letters, digits and hyphens.
-pub(super) fn is_read_as(ours: &str, name: &str) -> bool {
-    let read = ours.bytes().map(|byte| if byte.is_ascii_alphanumeric() { byte.to_ascii_lowercase() } else { b'-' });
-    read.eq(name.bytes())
 }
 
 /// Expands the path. A value must not lead to another path of the service, such as one that always responds with 200.

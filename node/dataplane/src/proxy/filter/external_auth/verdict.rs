@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, StatusCode};
-use meshgate_core::filter::{modifiable, remove_lookalikes};
+use meshgate_core::filter::modifiable;
+use meshgate_core::header_name::is_covered;
 use meshgate_core::sanitize;
 
-use super::head::is_read_as;
 use crate::proxy::exchange::grpc::GrpcProtocol;
 use crate::proxy::filter::FilteredRequest;
 use crate::proxy::local_reply::{self, LocalReply};
@@ -68,21 +68,15 @@ pub(super) fn is_listed(names: &[String], header: &HeaderName) -> bool {
 
 /// Removes [listed](is_listed) headers under all names that a backend could read as theirs.
 pub(super) fn remove_headers<'n>(headers: &mut HeaderMap, names: impl Iterator<Item = &'n str>) {
-    let names: Vec<_> = names.collect();
-    let is_meant = |name: &str, found: &str| match name.strip_suffix('*') {
-        Some(start) => found.get(..start.len()).is_some_and(|found| is_read_as(start, found)),
-        None => is_read_as(name, found),
-    };
-    remove_lookalikes(headers, |found| names.iter().any(|name| is_meant(name, found)));
     for name in names {
-        if name.ends_with('*') {
-            let is_covered =
-                |found: &&HeaderName| is_meant(name, found.as_str()) && modifiable(found.as_str()).is_some();
-            let covered: Vec<HeaderName> = headers.keys().filter(is_covered).cloned().collect();
-            covered.iter().for_each(|found| drop(headers.remove(found)));
-        }
-        headers.remove(name);
+        present_headers(headers, name).into_iter().for_each(|found| drop(headers.remove(found)));
     }
+}
+
+/// The headers that a backend could read as one [listed](is_listed) name.
+pub(super) fn present_headers(headers: &HeaderMap, name: &str) -> Vec<HeaderName> {
+    let is_meant = |found: &str| is_covered(name, found) && (!name.ends_with('*') || modifiable(found).is_some());
+    headers.keys().filter(|found| is_meant(found.as_str())).cloned().collect()
 }
 
 fn admit(admission: Admission, request: &mut FilteredRequest<'_>) {

@@ -103,11 +103,6 @@ impl Span {
     pub(crate) fn copy_request_attributes(&mut self, parts: &request::Parts, client: IpAddr, port: u16) {
         let Some(destination) = &mut self.destination else { return };
         for (name, source) in &destination.policy.attributes {
-            if let Some(header) = header_of(source)
-                && let Some(value) = parts.headers.get(&header)
-            {
-                destination.headers.insert(header, value.clone());
-            }
             let value: Option<Value> = match source {
                 AttributeSource::Literal(value) => Some(value.clone().into()),
                 AttributeSource::Header(_) => None,
@@ -121,6 +116,19 @@ impl Span {
             if let Some(value) = value {
                 self.recorded.set_attribute(KeyValue::new(name.clone(), value));
             }
+        }
+        self.copy_headers(&parts.headers, |_| true);
+    }
+
+    /// Copies the request headers of the policy's attributes for which `is_wanted` holds, in place of earlier copies.
+    pub(crate) fn copy_headers(&mut self, headers: &http::HeaderMap, is_wanted: impl Fn(&str) -> bool) {
+        let Some(destination) = &mut self.destination else { return };
+        let names = destination.policy.attributes.iter().filter_map(|(_, source)| header_of(source));
+        for name in names.filter(|name| is_wanted(name.as_str())) {
+            match headers.get(&name) {
+                Some(value) => destination.headers.insert(name, value.clone()),
+                None => destination.headers.remove(name),
+            };
         }
         meshgate_core::credential::remove_login_cookies(&mut destination.headers);
     }
