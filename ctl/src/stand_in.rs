@@ -65,7 +65,8 @@ impl Expected {
                 revocations: Vec::new(),
             })
         } else {
-            Spec::OpaqueSecret(self.keys.iter().map(|key| (key.clone(), Passwords::Plain(content.clone()))).collect())
+            let value = |key: &str| Passwords::Plain([&content[..], b"/", key.as_bytes()].concat());
+            Spec::OpaqueSecret(self.keys.iter().map(|key| (key.clone(), value(key))).collect())
         };
         object(name, spec)
     }

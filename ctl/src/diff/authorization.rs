@@ -14,6 +14,8 @@ use super::text::{self, options};
 pub struct DeclaredPolicy<'c> {
     /// What it applies to.
     pub target: &'c AuthorizationTarget,
+    /// The IngressClasses that it applies to.
+    pub classes: &'c [String],
     /// Whether it is a DENY.
     pub denies: bool,
     /// Its rules.
@@ -27,7 +29,12 @@ impl<'c> DeclaredPolicy<'c> {
         let policy = (!declared.audit).then_some(&declared.rules)?;
         let reads_headers = policy.rules.iter().flat_map(|it| &it.http).any(|it| it.reads_headers());
         let is_compared = reads_headers || matches!(declared.target, AuthorizationTarget::Pods(_));
-        is_compared.then(|| Self { target: &declared.target, denies: policy.denies, rules: policy.rules.clone() })
+        is_compared.then(|| Self {
+            target: &declared.target,
+            classes: &policy.classes,
+            denies: policy.denies,
+            rules: policy.rules.clone(),
+        })
     }
 
     /// `the pods in shop`
@@ -42,7 +49,9 @@ impl<'c> DeclaredPolicy<'c> {
     pub fn text(&self) -> String {
         let target = match self.target {
             AuthorizationTarget::Pods(pods) => selected("pods", pods),
-            AuthorizationTarget::Gateways(names) => text::set(names),
+            AuthorizationTarget::Gateways(names) => {
+                text::set(names.iter().cloned().chain(self.classes.iter().map(|it| format!("ingressclass/{it}"))))
+            }
         };
         let action = if self.denies { "deny" } else { "allow" };
         format!("{target} {action} [{}]", text::set(self.rules.iter().map(rule)))
@@ -119,19 +128,32 @@ fn conditions(rule: &TrafficRule) -> String {
         PathRange::Prefix(path) => path.clone(),
         PathRange::Unknown => "unknown".to_owned(),
     };
+    let http = rule.http.as_deref();
+    let traffic = options(&[
+        ("ports", Some(text::set(&rule.ports))),
+        ("notPorts", Some(text::set(&rule.not_ports))),
+        ("protocol", http.map(|_| "HTTP".to_owned())),
+        ("on", rule.is_for_http_listeners.then(|| "all HTTP listeners".to_owned())),
+        ("hosts", http.map(|it| text::set(&it.hosts))),
+        ("notHosts", http.map(|it| text::set(&it.not_hosts))),
+        ("methods", http.map(|it| text::set(&it.methods))),
+        ("notMethods", http.map(|it| text::set(&it.not_methods))),
+        ("paths", http.map(|it| text::set(it.paths.iter().map(path)))),
+        ("notPaths", http.map(|it| text::set(it.not_paths.iter().map(path)))),
+    ]);
+    Vec::from_iter([traffic, client_conditions(rule)].into_iter().filter(|it| !it.is_empty())).join("; ")
+}
+
+/// The conditions of a rule on the client's address and headers. The text is empty if it has none.
+pub fn client_conditions(rule: &TrafficRule) -> String {
     // A value may be a credential.
     let header = |it: &HeaderCondition| {
         it.value.as_ref().map_or(it.name.clone(), |value| format!("{}={}", it.name, text::digest(value.as_bytes())))
     };
     let http = rule.http.as_deref();
     options(&[
-        ("ports", Some(text::set(&rule.ports))),
-        ("notPorts", Some(text::set(&rule.not_ports))),
-        ("protocol", http.map(|_| "HTTP".to_owned())),
-        ("methods", http.map(|it| text::set(&it.methods))),
-        ("notMethods", http.map(|it| text::set(&it.not_methods))),
-        ("paths", http.map(|it| text::set(it.paths.iter().map(path)))),
-        ("notPaths", http.map(|it| text::set(it.not_paths.iter().map(path)))),
+        ("clientAddresses", Some(text::ranges(&rule.clients))),
+        ("notClientAddresses", Some(text::ranges(&rule.not_clients))),
         ("headers", http.map(|it| text::set(it.headers.iter().map(header)))),
         ("notHeaders", http.map(|it| text::set(it.not_headers.iter().map(header)))),
     ])

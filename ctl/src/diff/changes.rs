@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::offers::Offers;
-use super::outcome::{Aspect, Ending, Facts, INGRESS_HEADERS, LOCATION, Outcome, REQUEST_ID};
+use super::outcome::{Aspect, BODY, Ending, Facts, INGRESS_HEADERS, LOCATION, Outcome, REQUEST_ID};
 use super::probes::Probe;
 use super::restrictions::OUTSIDE_ADDRESSES;
 use super::settings::{NGINX_BEHAVIOR, TRACE};
 use super::sites::{Site, Sites};
-use crate::output::diff::{ALL_HOSTS, Change, ChangeKind, Diff, Uncovered, UncoveredKind};
+use crate::output::diff::{ALL_HOSTS, Change, ChangeKind, Diff, Example, Uncovered, UncoveredKind};
 
 /// A difference without its place.
 struct Difference {
@@ -32,11 +32,13 @@ struct Identity {
 pub struct Changes {
     requests: usize,
     found: BTreeMap<Identity, Change>,
+    /// The differences between requests that have no route on either side.
+    unrouted: Vec<(String, Difference, Example)>,
     uncovered: BTreeSet<Uncovered>,
     /// The rules of each side that have served a request.
     reached: [BTreeSet<String>; 2],
-    /// For the budgets of the first side, those of the second that the first of their requests got.
-    budgets: BTreeMap<Vec<String>, Vec<String>>,
+    /// For the budgets of each side, the budgets that the first of their requests got on the other side.
+    budgets: [BTreeMap<Vec<String>, Vec<String>>; 2],
     /// Whether anything was compared without requests.
     pub has_declarations: bool,
 }
@@ -50,6 +52,10 @@ impl Changes {
     /// Compares what happens to one request.
     pub fn add(&mut self, site: &Site, probe: &Probe, before: &Outcome, after: &Outcome) {
         self.requests += 1;
+        if [before, after].iter().all(|side| side.ending == Ending::NoRoute && side.has_listener) {
+            let found = of_facts(&before.facts, &after.facts).into_iter();
+            return self.unrouted.extend(found.map(|it| (site.host.clone(), it, site.example(probe))));
+        }
         for (reached, outcome) in self.reached.iter_mut().zip([before, after]) {
             if let Some(rule) = outcome.rule.as_ref().filter(|rule| !reached.contains(*rule)) {
                 reached.insert(rule.clone());
@@ -59,7 +65,7 @@ impl Changes {
             let message = format!("{rule} responds with {} on both sides, which hides its changes", after.summary());
             self.uncovered.insert(Uncovered::new(UncoveredKind::Unserved, &site.host, message));
         }
-        for difference in differences(site, before, after).into_iter().chain(self.split_budget(before, after)) {
+        for difference in differences(site, before, after).into_iter().chain(self.regrouped_budget([before, after])) {
             let is_of_class = [NGINX_BEHAVIOR, TRACE].contains(&&*difference.subject);
             let common =
                 is_of_class && before.is_ingress != after.is_ingress || is_ingress_header(&difference, before, after);
@@ -70,19 +76,38 @@ impl Changes {
         }
     }
 
-    /// Returns a difference if requests that shared the budget of a rate limit now have several.
-    fn split_budget(&mut self, before: &Outcome, after: &Outcome) -> Option<Difference> {
-        before.budgets.first().and(after.budgets.first())?;
-        let first = self.budgets.entry(before.budgets.clone()).or_insert_with(|| after.budgets.clone());
-        let is_split = after.budgets.iter().all(|budget| !first.contains(budget));
-        is_split.then(|| Difference {
-            kind: ChangeKind::ChangedRestriction,
-            subject: "rate limit".to_owned(),
-            values: [
-                Some(format!("one budget, {}", before.budgets.join(", "))),
-                Some(format!("{}, apart from {}", after.budgets.join(", "), first.join(", "))),
-            ],
+    /// Returns a difference if requests share the budget of a rate limit on only one side.
+    fn regrouped_budget(&mut self, sides: [&Outcome; 2]) -> Option<Difference> {
+        sides[0].budgets.first().and(sides[1].budgets.first())?;
+        self.budgets.iter_mut().enumerate().find_map(|(side, known)| {
+            let shared = &sides[side].budgets;
+            let separate = &sides[1 - side].budgets;
+            let first = known.entry(shared.clone()).or_insert_with(|| separate.clone());
+            separate.iter().all(|budget| !first.contains(budget)).then(|| {
+                let mut values = [
+                    Some(format!("one budget, {}", shared.join(", "))),
+                    Some(format!("{}, apart from {}", separate.join(", "), first.join(", "))),
+                ];
+                values.rotate_left(side);
+                Difference { kind: ChangeKind::ChangedRestriction, subject: "rate limit".to_owned(), values }
+            })
         })
+    }
+
+    /// Adds the differences that only requests without a route show.
+    fn add_unrouted(&mut self) {
+        let content = |it: &Change| (it.subject.clone(), [it.before.clone(), it.after.clone()]);
+        let known = BTreeSet::from_iter(self.found.values().map(content));
+        let on_hosts = BTreeSet::from_iter(self.found.values().map(|it| (it.host.clone(), it.subject.clone())));
+        for (host, difference, example) in std::mem::take(&mut self.unrouted) {
+            let is_known = known.contains(&(difference.subject.clone(), difference.values.clone()))
+                && (host == ALL_HOSTS || on_hosts.contains(&(host.clone(), difference.subject.clone())));
+            if !is_known {
+                let change = self.entry(&host, difference, [None, None], false);
+                change.requests += 1;
+                change.example.get_or_insert(example);
+            }
+        }
     }
 
     /// Compares what two sides declare for something that no request was derived for.
@@ -125,6 +150,7 @@ impl Changes {
 
     /// The report, once the requests of all sites have been compared.
     pub fn finish(mut self, sides: [&Offers; 2], sites: Sites) -> Diff {
+        self.add_unrouted();
         self.uncovered.extend(sites.uncovered);
         for (host, from, to) in sites.moves {
             let values = [Some(from), Some(to)];
@@ -139,7 +165,8 @@ impl Changes {
                 }
             }
         }
-        if self.requests == 0 && !self.has_declarations {
+        let has_routes = sides.iter().flat_map(|side| side.hosts.values()).any(|offers| !offers.is_empty());
+        if !has_routes && !self.has_declarations {
             let message = "neither side serves a route, so nothing was compared; include the classes".to_owned();
             self.uncovered.insert(Uncovered::new(UncoveredKind::Empty, ALL_HOSTS, message));
         }
@@ -157,7 +184,7 @@ fn differences(site: &Site, before: &Outcome, after: &Outcome) -> Vec<Difference
     if is_same && (are_replies || before.ending == Ending::Forwarded) {
         return of_facts(&before.facts, &after.facts);
     }
-    if is_same {
+    if is_same && before.fact(Aspect::Setting, BODY) == after.fact(Aspect::Setting, BODY) {
         return Vec::new();
     }
     let is_opened = after.ending == Ending::Forwarded && keeps_out(site, before);

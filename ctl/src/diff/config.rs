@@ -14,6 +14,7 @@ use meshgate_core::snapshot::{Key, Kind, ServiceSelector, SnapshotId};
 use meshgate_core::table::Table;
 use serde_json::Value;
 
+use super::gateway_policies::{GatewayRules, for_admitted_client};
 use super::stand_ins;
 use crate::failure::Failure;
 use crate::manifests;
@@ -109,10 +110,12 @@ fn node_labels(paths: &[PathBuf]) -> Result<Option<LabelsByNode>, String> {
 
 /// A compiled side.
 pub struct Config {
-    /// The routing table that peers would build.
+    /// The routing table that peers would build, for a client that passes the policies of Gateways.
     pub table: Table,
     /// The resources that it is built from.
     pub resources: BTreeMap<Key, Arc<Resource>>,
+    /// The rules of each Gateway and class that has AuthorizationPolicies.
+    pub gateway_rules: BTreeMap<Key, GatewayRules>,
     /// The settings of the Service of each Gateway and class.
     pub services: BTreeMap<Key, ServiceParameters>,
     /// The pods that each Service selects.
@@ -171,10 +174,13 @@ impl Config {
         let present = BTreeMap::from_iter(present);
         let pods = stand_ins::default_backend_pods(&present);
         resources.extend(pods.into_iter().map(|(key, slice)| (key, Some(slice.into()))));
-        let (table, _) = Table::default().apply(SnapshotId::default(), &resources);
+        let resources = BTreeMap::from_iter(resources.into_iter().filter_map(|(key, resource)| Some((key, resource?))));
+        let traced = Vec::from_iter(resources.iter().map(|(key, it)| (key.clone(), Some(for_admitted_client(it)))));
+        let (table, _) = Table::default().apply(SnapshotId::default(), &traced);
         Config {
+            gateway_rules: gateway_rules(&table, &resources),
             table,
-            resources: resources.into_iter().filter_map(|(key, resource)| Some((key, resource?))).collect(),
+            resources,
             services: BTreeMap::new(),
             pods: BTreeMap::new(),
             enrollable: BTreeSet::new(),
@@ -226,6 +232,18 @@ impl Config {
             ..config
         }
     }
+}
+
+fn gateway_rules(table: &Table, resources: &BTreeMap<Key, Arc<Resource>>) -> BTreeMap<Key, GatewayRules> {
+    let gateways = Vec::from_iter(table.gateways().filter(|gateway| gateway.kind == Kind::Gateway));
+    let mut rules: BTreeMap<Key, GatewayRules> = BTreeMap::new();
+    for (key, resource) in resources {
+        let Resource::AuthorizationPolicy(policy) = &**resource else { continue };
+        for &gateway in gateways.iter().filter(|gateway| !policy.audit && policy.targets_gateway(key, gateway)) {
+            rules.entry(gateway.clone()).or_default().add(&policy.rules);
+        }
+    }
+    rules
 }
 
 /// The key and the selector of a Service, if it has a selector.

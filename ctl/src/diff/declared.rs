@@ -51,6 +51,9 @@ pub fn of(config: &Config, served: &[ServedMatch<'_>]) -> Declared {
         restrictions::of_filters(config, &Vec::from_iter(&action.filters), None, facts);
         let denial = table.authorize_entering(one.gateway, one.listener.port).of_bytes().denial;
         facts.restriction("refusal", denial.map(|denial| denial.name().to_owned()).unwrap_or_default());
+        if let Some(rules) = config.gateway_rules.get(one.gateway) {
+            rules.of_connection(one.gateway, one.listener.port, facts);
+        }
         facts.restriction("refusal", if action.broken { "the rule is closed".to_owned() } else { String::new() });
         settings::of_listener(table, one.listener, facts);
         config.services.get(one.gateway).into_iter().for_each(|service| restrictions::of_service(service, facts));

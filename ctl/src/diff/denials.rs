@@ -5,11 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use meshgate_core::snapshot::{AuthorizationTarget, PathRange, RequestMatch, SourceMatch, TrafficRule};
+use meshgate_core::sanitize::Cidr;
+use meshgate_core::snapshot::{AuthorizationTarget, HostPattern, PathRange, RequestMatch, SourceMatch, TrafficRule};
 
 use super::authorization::DeclaredPolicy;
 use super::changes::Changes;
 use super::config::Config;
+use super::text;
 use crate::output::diff::ChangeKind;
 
 /// Records where the second side denies less or more than the first.
@@ -40,7 +42,10 @@ pub fn compare(before: &Config, after: &Config, changes: &mut Changes) {
 }
 
 fn is_kept(policy: &DeclaredPolicy<'_>, others: &[DeclaredPolicy<'_>]) -> bool {
-    let rules = others.iter().filter(|other| covers_target(other.target, policy.target)).flat_map(|it| &it.rules);
+    let rules = others
+        .iter()
+        .filter(|other| covers_target(other.target, policy.target) && is_subset(policy.classes, other.classes))
+        .flat_map(|it| &it.rules);
     policy.rules.iter().all(|rule| {
         let mut wider = rules.clone().filter(|it| covers_clients(it, rule) && covers_requests(it, rule));
         if rule.ports.is_empty() {
@@ -50,7 +55,8 @@ fn is_kept(policy: &DeclaredPolicy<'_>, others: &[DeclaredPolicy<'_>]) -> bool {
     })
 }
 
-fn has_port(rule: &TrafficRule, port: u16) -> bool {
+/// Whether a rule applies on a port.
+pub fn has_port(rule: &TrafficRule, port: u16) -> bool {
     (rule.ports.is_empty() || rule.ports.contains(&port)) && !rule.not_ports.contains(&port)
 }
 
@@ -69,7 +75,18 @@ fn covers_clients(wide: &TrafficRule, narrow: &TrafficRule) -> bool {
         (Some(_), None) => false,
         (Some(wide), Some(narrow)) => covers_each(wide, narrow, covers_source),
     };
-    has_sources && covers_each(&narrow.not_sources, &wide.not_sources, covers_source)
+    has_sources
+        && covers_each(&narrow.not_sources, &wide.not_sources, covers_source)
+        && (wide.clients.is_empty() || !narrow.clients.is_empty() && covers_ranges(&wide.clients, &narrow.clients))
+        && covers_ranges(&narrow.not_clients, &wide.not_clients)
+}
+
+fn covers_ranges(wide: &[Cidr], narrow: &[Cidr]) -> bool {
+    text::ranges(&[wide, narrow].concat()) == text::ranges(wide)
+}
+
+fn covers_hosts(wide: &[String], narrow: &[String]) -> bool {
+    covers_each(wide, narrow, |wide, narrow| HostPattern::of_gateway(wide).covers(&HostPattern::of_gateway(narrow)))
 }
 
 fn covers_source(wide: &SourceMatch, narrow: &SourceMatch) -> bool {
@@ -82,13 +99,15 @@ fn covers_source(wide: &SourceMatch, narrow: &SourceMatch) -> bool {
 
 fn covers_requests(wide: &TrafficRule, narrow: &TrafficRule) -> bool {
     let Some(wide) = wide.http.as_deref() else { return true };
-    let Some(RequestMatch { methods, not_methods, paths, not_paths, headers, not_headers, .. }) =
+    let Some(RequestMatch { methods, not_methods, paths, not_paths, headers, not_headers, hosts, not_hosts, .. }) =
         narrow.http.as_deref()
     else {
         return false;
     };
     (wide.methods.is_empty() || !methods.is_empty() && is_subset(methods, &wide.methods))
         && (wide.paths.is_empty() || !paths.is_empty() && covers_each(&wide.paths, paths, covers_path))
+        && (wide.hosts.is_empty() || !hosts.is_empty() && covers_hosts(&wide.hosts, hosts))
+        && covers_hosts(not_hosts, &wide.not_hosts)
         && is_subset(&wide.not_methods, not_methods)
         && covers_each(not_paths, &wide.not_paths, covers_path)
         && is_subset(&wide.headers, headers)

@@ -11,6 +11,7 @@ mod config;
 mod declared;
 mod denials;
 mod enrollment;
+mod gateway_policies;
 mod live;
 mod nodes;
 mod offers;

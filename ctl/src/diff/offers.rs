@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use meshgate_core::resource::Resource;
 use meshgate_core::snapshot::rules::{LocationMatch, Statement, UNMATCHED};
 use meshgate_core::snapshot::{
-    Filter, Frontend, HeaderCondition, HostPattern, HttpMatch, Key, Parameters, PathMatch, PathRange, Protocol,
-    StringMatch, TlsHost, ValueMatch,
+    Filter, Frontend, HostPattern, HttpMatch, Key, Kind, Listener, Parameters, PathMatch, PathRange, Protocol,
+    RequestMatch, StringMatch, TlsHost, ValueMatch,
 };
 use meshgate_core::table::{DEFAULT_BACKEND_HOST, ServedMatch};
 
@@ -46,8 +46,6 @@ pub struct Offer {
     pub paths: Vec<PathMatch>,
     /// Likewise, methods.
     pub methods: Vec<String>,
-    /// The combinations of headers that its Gateway's AuthorizationPolicies test.
-    pub headers: Vec<Vec<HeaderCondition>>,
     /// Whether it has a redirect that a request skips if a trusted proxy has terminated its TLS.
     pub redirects_unless_tls: bool,
     /// Whether its Gateway names proxies that may report the client's scheme.
@@ -102,8 +100,10 @@ pub type Level<'o> = (&'o HostPattern, &'o Vec<Offer>);
 /// The matches of one side.
 #[derive(Default)]
 pub struct Offers {
-    /// By host, in order of precedence. A host that only a listener, a certificate or an exemption names has none.
+    /// By host, in order of precedence. A host that only a listener, a certificate or a policy names has none.
     pub hosts: BTreeMap<HostPattern, Vec<Offer>>,
+    /// The HTTP and HTTPS listeners, by their hostname.
+    pub listeners: BTreeMap<String, BTreeSet<(Entrance, Key)>>,
     /// The Gateways, with or without routes.
     pub gateways: BTreeSet<Key>,
 }
@@ -111,7 +111,7 @@ pub struct Offers {
 impl Offers {
     /// The offers of a compiled side, whose matches are `served`.
     pub fn of(config: &Config, served: &[ServedMatch<'_>]) -> Self {
-        let mut offers = Offers { hosts: BTreeMap::new(), gateways: config.table.gateways().cloned().collect() };
+        let mut offers = Offers { gateways: config.table.gateways().cloned().collect(), ..Offers::default() };
         let classes = Vec::from_iter(config.table.gateways().filter(|it| config.table.moved_hosts(it).is_some()));
         for one in served.iter().filter(|one| matches!(one.listener.protocol, Protocol::Http | Protocol::Https)) {
             let frontend = Frontend::of(one.gateway);
@@ -123,14 +123,14 @@ impl Offers {
                 rule: text::rule(&one.rule),
                 paths: Vec::new(),
                 methods: Vec::new(),
-                headers: Vec::new(),
                 redirects_unless_tls: false,
                 trusts_proxies: config.table.parameters(one.gateway).is_some_and(trusts_proxies),
             };
             add_policies(config, one, &mut offer);
             add_filters(one, &mut offer);
             let exempt = one.access.iter().flat_map(|access| &access.exemptions).flat_map(|it| &it.hosts);
-            exempt.for_each(|host| offers.name(HostPattern::of_gateway(host)));
+            let authorized = authorized_requests(config, one).flat_map(|it| it.hosts.iter().chain(&it.not_hosts));
+            exempt.chain(authorized).for_each(|host| offers.name(HostPattern::of_gateway(host)));
             let service = frontend.map(|it| HostPattern::Exact(format!("{}.{}.svc", it.service, it.namespace)));
             for at_class in classes.iter().filter_map(|class| offer.at_class(config, class, &one.host)) {
                 offers.add(one.host.clone(), at_class);
@@ -139,7 +139,7 @@ impl Offers {
         }
         for (key, resource) in &config.resources {
             match &**resource {
-                Resource::Gateway(gateway) => gateway.listeners.iter().for_each(|it| offers.name(it.hostname.clone())),
+                Resource::Gateway(gateway) => gateway.listeners.iter().for_each(|it| offers.add_listener(key, it)),
                 Resource::TlsHost(_) => TlsHost::place(key).into_iter().for_each(|(_, host)| offers.name(host)),
                 _ => {}
             }
@@ -158,6 +158,14 @@ impl Offers {
         }
         let is_default = matches!(&host, HostPattern::Exact(name) if name == DEFAULT_BACKEND_HOST);
         self.hosts.entry(if is_default { HostPattern::Any } else { host }).or_default().push(offer);
+    }
+
+    fn add_listener(&mut self, gateway: &Key, listener: &Listener) {
+        self.name(listener.hostname.clone());
+        if gateway.kind == Kind::Gateway && matches!(listener.protocol, Protocol::Http | Protocol::Https) {
+            let entrance = Entrance { tls: listener.protocol == Protocol::Https, port: listener.port, frontend: None };
+            self.listeners.entry(listener.hostname.to_string()).or_default().insert((entrance, gateway.clone()));
+        }
     }
 
     fn name(&mut self, host: HostPattern) {
@@ -181,6 +189,13 @@ fn trusts_proxies(parameters: &Parameters) -> bool {
         && forwarding.is_none_or(|forwarding| !forwarding.address_only)
 }
 
+/// The conditions that AuthorizationPolicies put on the requests of a listener.
+fn authorized_requests<'c>(config: &'c Config, served: &ServedMatch<'_>) -> impl Iterator<Item = &'c RequestMatch> {
+    let port = served.listener.port;
+    let rules = config.gateway_rules.get(served.gateway).into_iter().flat_map(move |rules| rules.on_port(port));
+    rules.filter_map(|rule| rule.http.as_deref())
+}
+
 fn add_policies(config: &Config, served: &ServedMatch<'_>, offer: &mut Offer) {
     for exemption in served.access.iter().flat_map(|access| &access.exemptions) {
         offer
@@ -188,9 +203,8 @@ fn add_policies(config: &Config, served: &ServedMatch<'_>, offer: &mut Offer) {
             .extend(exemption.exact_paths.iter().chain(&exemption.path_prefixes).cloned().map(PathMatch::Prefix));
         offer.methods.extend(exemption.methods.iter().cloned());
     }
-    for (http, _) in config.table.authorize_entering(served.gateway, served.listener.port).conditions() {
+    for http in authorized_requests(config, served) {
         offer.methods.extend(http.methods.iter().chain(&http.not_methods).cloned());
-        offer.headers.extend([&http.headers, &http.not_headers].into_iter().filter(|it| !it.is_empty()).cloned());
         offer.paths.extend(http.paths.iter().chain(&http.not_paths).filter_map(|range| match range {
             PathRange::Exact(path) | PathRange::Prefix(path) => Some(PathMatch::Prefix(path.clone())),
             PathRange::Unknown => None,

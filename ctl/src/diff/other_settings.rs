@@ -72,7 +72,7 @@ pub fn digest(resource: &Resource) -> Option<String> {
         ),
         Resource::AuthorizationPolicy(policy) => unlisted!(
             policy, AuthorizationPolicy::new(AuthorizationTarget::Gateways(Vec::new()), AuthorizationRules::default());
-            target, rules.denies, rules.rules, rules.further_gateways, audit, needs
+            target, rules.denies, rules.rules, rules.further_gateways, rules.classes, audit, needs
         ),
         // The types of these kinds cannot get fields.
         Resource::Certificate(_)

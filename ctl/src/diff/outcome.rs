@@ -92,9 +92,11 @@ impl Ending {
         }
     }
 
-    /// Whether the rule has no backend to forward to.
+    /// Whether the rule has no backend that it can forward to.
     pub fn lacks_backend(&self) -> bool {
-        self.has_reason(local_reply::BACKEND_INVALID.reason) || self.has_reason(local_reply::NO_BACKEND.reason)
+        [local_reply::BACKEND_INVALID, local_reply::BACKEND_UNTRUSTED, local_reply::NO_BACKEND]
+            .iter()
+            .any(|reply| self.has_reason(reply.reason))
     }
 
     /// Whether the reply is due to a mistake in the configuration.
@@ -114,8 +116,10 @@ pub struct Outcome {
     pub ending: Ending,
     /// The rule that serves it.
     pub rule: Option<String>,
-    /// Whether it gets the headers that every Ingress sets.
+    /// Whether an Ingress serves it.
     pub is_ingress: bool,
+    /// Whether a listener takes it.
+    pub has_listener: bool,
     /// The names of the rate limits' budgets that it counts against.
     pub budgets: Vec<String>,
     /// Everything else.
@@ -128,6 +132,8 @@ pub const BACKEND: &str = "backend";
 pub const PATH: &str = "path";
 /// The name of the fact that has a redirect's target.
 pub const LOCATION: &str = "location";
+/// The name of the fact that describes the body of a response.
+pub const BODY: &str = "response body";
 
 /// The value of a header that is removed.
 pub const REMOVED: &str = "(removed)";
@@ -146,7 +152,14 @@ pub const REQUEST_ID: (&str, &str) = ("x-request-id", "$request_id");
 impl Outcome {
     /// An outcome without a rule or facts.
     pub fn new(ending: Ending) -> Self {
-        Outcome { ending, rule: None, is_ingress: false, budgets: Vec::new(), facts: Facts::default() }
+        Outcome {
+            ending,
+            rule: None,
+            is_ingress: false,
+            has_listener: false,
+            budgets: Vec::new(),
+            facts: Facts::default(),
+        }
     }
 
     /// The first value of a fact.

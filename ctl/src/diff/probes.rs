@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::rc::Rc;
 
-use meshgate_core::snapshot::{HeaderCondition, HttpMatch, PathMatch, StringMatch};
+use meshgate_core::snapshot::{HttpMatch, PathMatch, StringMatch};
 
 use super::offers::Offer;
 use super::samples;
@@ -16,7 +16,7 @@ pub const OTHER: &str = "any-other";
 const OTHER_METHOD: &str = "PROPFIND";
 
 /// Up to this many requests, every condition of a host is tried on all of its paths, and not only on its own.
-const MAX_PRODUCT: usize = 512;
+const MAX_PRODUCT: usize = 1024;
 
 /// The most conditions of one path that are tried in pairs.
 const MAX_PAIRED: usize = 48;
@@ -108,7 +108,6 @@ pub fn of(offers: &[&Offer]) -> Probes {
     if !methods.is_empty() {
         methods.insert(OTHER_METHOD);
     }
-    let admitting = policy_headers(offers);
     let everywhere: BTreeSet<&Extras> = declared.values().flatten().collect();
     let is_small = everywhere.len() * by_path.len() <= MAX_PRODUCT;
     let mut all = BTreeSet::new();
@@ -121,7 +120,6 @@ pub fn of(offers: &[&Offer]) -> Probes {
             tried.extend(own.iter().take(index).map(|second| first.and(second)));
         }
         lacks_pairs |= own.len() > MAX_PAIRED;
-        tried.extend(Vec::from_iter(tried.iter().flat_map(|extras| admitting.iter().map(|it| extras.and(it)))));
         for extras in &tried {
             all.insert(extras.at(path));
             all.extend(methods.iter().filter(|_| extras.method.is_none()).map(|it| extras.with_method(it).at(path)));
@@ -132,18 +130,6 @@ pub fn of(offers: &[&Offer]) -> Probes {
     let has_tls = offers.iter().any(|offer| offer.entrance.tls);
     let is_behind_proxy = offers.iter().any(|offer| offer.redirects_unless_tls && (offer.trusts_proxies || !has_tls));
     Probes { all: all.into(), lacks_pairs, is_behind_proxy }
-}
-
-/// The headers that each condition of an AuthorizationPolicy tests, and all of them together. Without them, a policy may
-/// refuse every request and so hide the routes.
-fn policy_headers(offers: &[&Offer]) -> BTreeSet<Extras> {
-    let header = |it: &HeaderCondition| (it.name.clone(), it.value.clone().unwrap_or_else(|| OTHER.to_owned()));
-    let conditions = offers.iter().flat_map(|offer| &offer.headers);
-    let mut all = BTreeSet::from_iter(
-        conditions.map(|headers| Extras { headers: headers.iter().map(header).collect(), ..Extras::default() }),
-    );
-    all.extend(all.iter().cloned().reduce(|together, next| together.and(&next)));
-    all
 }
 
 /// Requests that meet the conditions of a match, and some that narrowly miss them.
@@ -187,13 +173,18 @@ fn values(value: &StringMatch) -> Vec<String> {
 /// Targets at, below and beside a path.
 fn paths(path: &PathMatch) -> Vec<String> {
     match path {
-        PathMatch::Exact(path) | PathMatch::Prefix(path) | PathMatch::TextPrefix(path) => around(path),
+        // The target below a prefix has a query.
+        PathMatch::Prefix(path) => around(path),
+        PathMatch::Exact(path) | PathMatch::TextPrefix(path) => {
+            around(path).into_iter().chain([with_query(&escaped(path, IN_PATH))]).collect()
+        }
         PathMatch::Regex(regex) | PathMatch::RegexPrefix(regex) => {
             let rooted = |it: String| if it.starts_with('/') { it } else { format!("/{it}") };
             let samples = Vec::from_iter(samples::of(regex).into_iter().map(rooted));
             let Some(plain) = samples.first() else { return Vec::new() };
             let mut all = around(plain);
             all.extend(samples.iter().chain([&plain.to_ascii_uppercase()]).map(|sample| escaped(sample, IN_PATH)));
+            all.extend(samples.iter().map(|sample| with_query(&escaped(sample, IN_PATH))));
             all
         }
         PathMatch::Rpc(rpc) => {
@@ -208,10 +199,14 @@ fn paths(path: &PathMatch) -> Vec<String> {
 /// The reserved characters that a path may have.
 const IN_PATH: &str = "/%!$&'()*+,;=:@";
 
+fn with_query(path: &str) -> String {
+    format!("{path}?{OTHER}=1")
+}
+
 fn around(path: &str) -> Vec<String> {
     let path = escaped(path, IN_PATH);
     let stem = path.trim_end_matches('/');
-    let mut all = vec![format!("{stem}/"), format!("{stem}/{OTHER}?{OTHER}=1")];
+    let mut all = vec![format!("{stem}/"), with_query(&format!("{stem}/{OTHER}"))];
     if !stem.is_empty() {
         all.extend([stem.to_owned(), format!("{stem}{OTHER}"), path.clone()]);
     }

@@ -1,6 +1,7 @@
 //! Describes restrictions by whom they admit, whether an annotation, a snippet, a policy or a listener declares them.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::time::Duration;
 
 use meshgate_core::admission::method_of;
@@ -12,7 +13,7 @@ use meshgate_core::snapshot::{
     ClientCertificateMode, ClientLimits, ClientValidation, ClientValidationMode, ExternalAccess, ExternalAuth, Filter,
     Jwt, JwtKeys, Key, KeySource, Oidc, RateLimit, RateLimitKey,
 };
-use meshgate_core::table::Table;
+use meshgate_core::table::{Guards, Table};
 use meshgate_core::template::Template;
 
 use super::config::Config;
@@ -76,6 +77,34 @@ pub fn of_filters(config: &Config, filters: &[&Filter], access: Option<&AccessRu
         let login = filters.iter().find_map(|it| if let Filter::Oidc(login) = it { Some(&**login) } else { None });
         of_access_rules(access, login.map_or("", login_scope), facts);
     }
+}
+
+/// Adds the credentials and identity headers that a policy removes even from a request that it exempts.
+pub fn of_exempting(policy: &Guards<'_>, facts: &mut Facts) {
+    let header = |name: &dyn Display| format!("the header {name}");
+    let of_claims = |rules: &ClaimRules| Vec::from_iter(rules.to_headers.iter().map(|(_, name)| header(name)));
+    let of_token = |jwt: &Jwt| {
+        let credentials = jwt.from.iter().filter(|_| !jwt.forward_token).map(Spell::spell);
+        Vec::from_iter(credentials.chain(of_claims(&jwt.claims)))
+    };
+    let of_access = policy.access.iter().flat_map(|it| it.user_header.iter().chain(&it.login.id_token_header));
+    let mut removed = Vec::from_iter(of_access.map(|name| header(name)));
+    for filter in &policy.filters {
+        match filter {
+            Filter::BasicAuth(_) => removed.push("the password".to_owned()),
+            Filter::ApiKeys(keys) => {
+                removed.extend(keys.from.iter().map(Spell::spell).chain([header(&keys.client_header)]));
+            }
+            Filter::Jwt(jwt) => removed.extend(of_token(jwt)),
+            Filter::Oidc(login) => {
+                removed.push("the login cookies".to_owned());
+                removed.extend(login.bearer.iter().flat_map(|jwt| of_token(jwt)).chain(of_claims(&login.claims)));
+            }
+            Filter::ExternalAuth(auth) => removed.extend(auth.headers.iter().map(|name| header(name))),
+            _ => {}
+        }
+    }
+    removed.into_iter().for_each(|it| facts.setting("removed from exempt requests", it));
 }
 
 /// Adds the destinations that a filter asks for a decision or for keys.

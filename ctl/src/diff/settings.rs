@@ -13,7 +13,7 @@ use meshgate_core::table::{Action, Branch, SettingLine, Table};
 use meshgate_core::template::{Template, Variable};
 
 use super::config::Config;
-use super::outcome::{Aspect, Facts};
+use super::outcome::{Aspect, BODY, Facts};
 use super::spelling::Spell;
 use super::text::{self, options};
 use super::{other_settings, restrictions};
@@ -53,7 +53,7 @@ fn present_size(bytes: usize) -> String {
 }
 
 /// Adds the settings of a rule that forwards, including those of its policies.
-pub fn of_rule(config: &Config, action: &Action, merged: &[SettingLine], facts: &mut Facts) {
+pub fn of_rule(action: &Action, merged: &[SettingLine], facts: &mut Facts) {
     let timeouts = action.timeouts();
     facts.setting("timeouts.request", timeouts.request.spell());
     facts.setting("timeouts.backendRequest", timeouts.backend_request.spell());
@@ -62,6 +62,16 @@ pub fn of_rule(config: &Config, action: &Action, merged: &[SettingLine], facts: 
     facts.setting("retry", action.retry.as_deref().spell());
     facts.setting("session persistence", action.effective_session().as_deref().spell());
     restrictions::of_body_limit(action.body_limit(), facts);
+    if let Some(policies) = &action.policies {
+        facts.setting("backend.healthCheck", policies.backend.health_check.spell());
+    }
+    for line in merged.iter().filter(|line| !DESCRIBED.iter().any(|start| line.name.starts_with(start))) {
+        facts.setting(&line.name, line.value.clone());
+    }
+}
+
+/// Adds all error pages of a rule.
+pub fn of_error_pages(config: &Config, action: &Action, facts: &mut Facts) {
     let pages = Vec::from_iter(action.error_pages().map(|pages| {
         of_auxiliary(config, &pages.pages.target, facts);
         let intercept = if pages.intercept { ", also for the backend's errors" } else { "" };
@@ -71,19 +81,19 @@ pub fn of_rule(config: &Config, action: &Action, merged: &[SettingLine], facts: 
     if let Some(policies) = &action.policies {
         facts.setting("error pages", policies.error_pages.spell());
         policies.error_pages.iter().for_each(|page| of_page(config, &page.content, facts));
-        facts.setting("backend.healthCheck", policies.backend.health_check.spell());
     }
-    for line in merged.iter().filter(|line| !DESCRIBED.iter().any(|start| line.name.starts_with(start))) {
-        facts.setting(&line.name, line.value.clone());
+}
+
+/// Adds whether a rule refuses the method TRACE.
+pub fn of_trace_method(action: &Action, gateway: Option<&GatewayPlan>, facts: &mut Facts) {
+    if action.refuses_trace() || gateway.is_some_and(GatewayPlan::replaces_nginx) {
+        facts.restriction(TRACE, "refused".to_owned());
     }
 }
 
 /// Adds the settings of a rule that depend on whether its class replaces ingress-nginx.
 pub fn of_behavior(action: &Action, gateway: Option<&GatewayPlan>, facts: &mut Facts) {
     facts.setting("requestBuffering", action.buffers_requests(gateway).then_some(true).spell());
-    if action.refuses_trace() || gateway.is_some_and(GatewayPlan::replaces_nginx) {
-        facts.restriction(TRACE, "refused".to_owned());
-    }
     let cookie = action.cookie_format();
     let attributes = [
         ("SameSite", cookie.omits_same_site.then(|| "omitted".to_owned())),
@@ -204,6 +214,10 @@ pub fn of_statements(statements: &[&Statement], facts: &mut Facts) {
             }
             Statement::Rewrite(_, to) => of_target(to.query.iter().chain([&to.path]), facts),
             Statement::Redirect(_, to) => of_target([to].into_iter(), facts),
+            Statement::Respond(_, body) => facts.setting("variables in the body", open_variables(body.iter())),
+            Statement::Set(name, value) if !open_variables([value].into_iter()).is_empty() => {
+                facts.setting("snippet", format!("set ${name} {value}"));
+            }
             Statement::HeadSize(bytes) => facts.setting(HEAD_SIZE, present_size(*bytes)),
             _ => {}
         }
@@ -215,11 +229,16 @@ pub fn of_statements(statements: &[&Statement], facts: &mut Facts) {
 
 /// Adds a rewritten path or a location if it has variables whose values the requests leave open.
 fn of_target<'t>(parts: impl Iterator<Item = &'t Template>, facts: &mut Facts) {
+    facts.setting("variables in the target", open_variables(parts));
+}
+
+/// The variables whose values the requests leave open.
+fn open_variables<'t>(parts: impl Iterator<Item = &'t Template>) -> String {
     use Variable::{Argument, Authority, Client, Cookie, Header};
     let is_open = |it: &&Variable| matches!(it, Argument(_) | Authority | Client | Cookie(_) | Header(_));
     let mut open = Vec::from_iter(parts.flat_map(Template::variables).filter(is_open).map(Spell::spell));
     open.dedup();
-    facts.setting("variables in the target", open.join(", "));
+    open.join(", ")
 }
 
 /// Adds the replacements in the bodies of responses.
@@ -248,7 +267,7 @@ pub fn of_substitutions(statements: &[&Statement], facts: &mut Facts) {
         ("only", only_first.then(|| "the first".to_owned())),
         ("keeps", keeps_validators.then(|| "validators".to_owned())),
     ];
-    facts.setting("response body", if replacements.is_empty() { String::new() } else { options(&how) });
+    facts.setting(BODY, if replacements.is_empty() { String::new() } else { options(&how) });
 }
 
 fn condition(condition: &Condition) -> String {

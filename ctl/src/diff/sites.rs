@@ -95,8 +95,16 @@ impl Sites {
             sites.note_regexes(host, &covering);
             let probes = sites.probes(host, &covering);
             let [before, after] = covering.each_ref().map(|levels| claims.of(levels));
-            for entrance in before.keys().chain(after.keys()).copied().collect::<BTreeSet<_>>() {
-                let pairs = pairs([before.get(entrance), after.get(entrance)]);
+            let entrances = before.keys().chain(after.keys()).copied();
+            let mut paired = BTreeMap::from_iter(entrances.map(|it| (it, pairs([before.get(it), after.get(it)]))));
+            // A listener responds even where it has no route.
+            for (entrance, gateway) in common_listeners(sides, host) {
+                let pairs = paired.entry(entrance).or_default();
+                if !pairs.iter().flatten().flatten().any(|known| known == gateway) {
+                    pairs.push([Some(gateway.clone()), Some(gateway.clone())]);
+                }
+            }
+            for (entrance, pairs) in paired {
                 pairs.iter().for_each(|pair| sites.note_move(host, pair, sides));
                 let probes = probes.at(entrance.tls, log.requests(name, entrance.tls));
                 sites.all.push(Site {
@@ -177,6 +185,12 @@ impl Sites {
             );
         }
     }
+}
+
+/// The listeners that have this hostname on both sides.
+fn common_listeners<'o>(sides: [&'o Offers; 2], hostname: &str) -> impl Iterator<Item = &'o (Entrance, Key)> {
+    let [before, after] = sides.map(|side| side.listeners.get(hostname));
+    before.zip(after).into_iter().flat_map(|(before, after)| before.intersection(after))
 }
 
 /// The Gateways that serve a host, by entrance.

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use meshgate_core::htpasswd;
-use meshgate_core::intent::{BackendRef, Filter, ObjectReference, TrustBundle};
-use meshgate_core::object::{Ingress, Object, ObjectKind, ObjectRef, RoutePolicy, Spec};
+use meshgate_core::intent::{BackendRef, DeclaredKeys, Filter, ObjectReference, TrustBundle};
+use meshgate_core::object::{ClientId, Ingress, Object, ObjectKind, ObjectRef, RoutePolicy, Spec};
 use meshgate_core::resource::Resource;
 use meshgate_core::snapshot::{BackendTarget, Endpoint, EndpointSlice, Key, Kind};
 
@@ -24,7 +24,7 @@ pub fn of<'o>(objects: impl Iterator<Item = &'o Object>) -> Wanted {
         // Only these name a ConfigMap for its CA certificates, whose content does not change routing.
         let names_issuers = matches!(
             object.meta.object.kind,
-            ObjectKind::Gateway | ObjectKind::BackendTlsPolicy | ObjectKind::XBackend
+            ObjectKind::Gateway | ObjectKind::BackendTlsPolicy | ObjectKind::XBackend | ObjectKind::RoutePolicy
         );
         for name in object.refers_to().into_iter().filter(|name| name.kind != ObjectKind::ConfigMap || names_issuers) {
             wanted.0.entry(name).or_default();
@@ -79,7 +79,11 @@ impl Wanted {
 
     fn of_policy(&mut self, namespace: &str, policy: &RoutePolicy) {
         if let Some(auth) = &policy.basic_auth {
-            self.secret(namespace, &auth.secret).passwords.get_or_insert(b"");
+            let secret = self.secret(namespace, &auth.secret);
+            match auth.key.as_ref().filter(|key| *key != "auth") {
+                Some(key) => _ = secret.keys.insert(key.clone()),
+                None => _ = secret.passwords.get_or_insert(b""),
+            }
         }
         for secret in policy.api_keys.iter().flat_map(|keys| &keys.secrets) {
             self.secret(namespace, secret).keys.insert("client".to_owned());
@@ -87,6 +91,16 @@ impl Wanted {
         for (secret, key) in policy.oidc.iter().flat_map(|login| &login.client_secret) {
             self.secret(namespace, secret).keys.insert(key.clone());
         }
+        if let Some(ClientId::Secret(entry)) = policy.oidc.as_ref().map(|login| &login.client_id) {
+            self.secret(namespace, &entry.secret()).keys.insert(entry.key().to_owned());
+        }
+        let of_tokens = policy.jwt.iter().flat_map(|jwt| &jwt.providers).filter_map(|provider| match &provider.keys {
+            DeclaredKeys::Inline(_) => None,
+            DeclaredKeys::Url(url) | DeclaredKeys::Discovery(url) => Some(url),
+        });
+        let providers = of_tokens.chain(policy.oidc.iter().map(|login| &login.issuer)).map(|url| &url.backend);
+        let pages = policy.error_pages.iter().map(|(_, backend)| backend);
+        providers.chain(pages).chain([&policy.auth_backend]).flatten().for_each(|it| self.port(namespace, it));
     }
 
     /// The stand-ins for the names that pass `is_missing`.

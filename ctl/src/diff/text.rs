@@ -74,6 +74,9 @@ pub fn secret(config: &Config, value: &Passwords) -> String {
 /// The digest of the certificates and revocation lists of some trust bundles, wherever they are stored.
 pub fn authorities(table: &Table, keys: &[Key]) -> String {
     let bundles = keys.iter().filter_map(|key| table.trust_bundle(key));
+    if bundles.clone().next().is_none() {
+        return "no CA".to_owned();
+    }
     let all = bundles.flat_map(|bundle| bundle.certificates.iter().chain(&bundle.revocations));
     format!("CAs {}", digest(set(all.map(|der| digest(der))).as_bytes()))
 }

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use meshgate_core::resource::{AuthorizationPolicy, Resource};
 use meshgate_core::snapshot::rules::Statement;
-use meshgate_core::snapshot::{Backend, BackendTarget, Filter, Key, Kind};
-use meshgate_core::table::{Branch, Trace};
+use meshgate_core::snapshot::{Backend, BackendTarget, Filter, InspectedRequest, Key, Kind};
+use meshgate_core::table::{Branch, Matched, Trace};
 
 use super::config::Config;
 use super::outcome::{
-    self, Aspect, BACKEND, Ending, Facts, INGRESS_HEADERS, LOCATION, Outcome, PATH, REMOVED, REQUEST_ID,
+    self, Aspect, BACKEND, BODY, Ending, Facts, INGRESS_HEADERS, LOCATION, Outcome, PATH, REMOVED, REQUEST_ID,
 };
 use super::probes::Probe;
 use super::settings::Spoken;
@@ -60,6 +60,12 @@ impl<'c> Tracer<'c> {
         let mut outcome = None;
         self.config.table.trace(serving, port, parts, &mut |trace| outcome = Some(self.describe(site, serving, trace)));
         let mut outcome = outcome?;
+        if let Some(rules) = self.config.gateway_rules.get(serving).filter(|_| outcome.rule.is_some()) {
+            let path = probe.target.split('?').next().unwrap_or_default();
+            let headers = http::HeaderMap::new();
+            let request = InspectedRequest::new(&probe.method, path, Some(&headers)).with_host(Some(&site.name));
+            rules.of_request(port, request, &mut outcome.facts);
+        }
         if let Some(service) = self.config.services.get(gateway).filter(|_| outcome.ending != Ending::NoRoute) {
             restrictions::of_service(service, &mut outcome.facts);
         }
@@ -72,10 +78,12 @@ impl<'c> Tracer<'c> {
         let reply = trace.branches.iter().find_map(|branch| branch.reply.as_ref()).filter(|_| !is_forwarded);
         let mut outcome = Outcome::new(reply.map_or(Ending::Forwarded, |it| Ending::of(it.status.as_u16(), it.reason)));
         outcome.rule = trace.rule.as_ref().map(text::rule);
+        outcome.has_listener = trace.listener.is_some();
         if outcome.ending == Ending::NoRoute {
+            self.of_unrouted(trace, &mut outcome.facts);
             return outcome;
         }
-        outcome.is_ingress = trace.branches.iter().any(|branch| branch.has_ingress_headers);
+        outcome.is_ingress = trace.rule.is_some_and(|rule| rule.route.kind == Kind::Ingress);
         let facts = &mut outcome.facts;
         // Other requests may pass a condition that has stopped this one.
         let is_conditional =
@@ -88,6 +96,11 @@ impl<'c> Tracer<'c> {
         if is_forwarded || is_conditional || trace.branches.iter().any(|branch| branch.is_checked) {
             let is_redirect = reply.is_some_and(|reply| reply.status.is_redirection()) && !is_conditional;
             self.of_guards(trace, is_redirect, facts);
+            if let Some(rule) = trace.rule.filter(|rule| !is_redirect || rule.route.kind != Kind::Ingress) {
+                settings::of_error_pages(self.config, rule.action, facts);
+                let filters = trace.guards.iter().flat_map(|guards| &guards.filters);
+                outcome.budgets = filters.filter_map(|filter| restrictions::budget(filter, rule.route)).collect();
+            }
         }
         settings::of_nodes(table.node_selector(gateway), facts);
         if let Some(listener) = trace.listener {
@@ -96,23 +109,18 @@ impl<'c> Tracer<'c> {
         if is_forwarded || trace.rule.is_some_and(|rule| rule.request_rules().is_some()) {
             settings::of_statements(&trace.statements, facts);
         }
-        if is_forwarded {
+        if is_forwarded || trace.branches.iter().any(|branch| branch.body.as_ref().is_some_and(|it| !it.is_empty())) {
             settings::of_substitutions(&trace.statements, facts);
-            let filters = trace.guards.iter().flat_map(|guards| &guards.filters);
-            outcome.budgets = filters.filter_map(|filter| restrictions::budget(filter, trace.rule?.route)).collect();
         }
         if let Some(rule) = trace.rule.filter(|_| is_forwarded || is_conditional) {
-            settings::of_rule(self.config, rule.action, &trace.settings, facts);
+            settings::of_rule(rule.action, &trace.settings, facts);
             settings::of_behavior(rule.action, table.gateway_plan(gateway, rule.route), facts);
-            [gateway, rule.route]
-                .iter()
-                .filter_map(|key| self.resources.get(key))
-                .for_each(|it| facts.merge(it.clone()));
+            trace.exempting.iter().for_each(|policy| restrictions::of_exempting(policy, facts));
         } else {
             restrictions::of_body_limit(checked_body_limit(trace), facts);
         }
         if let Some(rule) = trace.rule {
-            settings::of_cors_handling(rule.action, table.gateway_plan(gateway, rule.route), &trace.branches, facts);
+            self.of_any_rule(gateway, &rule, trace, facts);
             if is_forwarded {
                 settings::of_canary(rule.action, facts);
             } else if let Some(branch) = trace.branches.first().filter(|_| !is_conditional) {
@@ -121,6 +129,24 @@ impl<'c> Tracer<'c> {
         }
         self.of_branches(site, gateway, trace, facts);
         outcome
+    }
+
+    /// Adds the settings that apply whether the rule forwards or responds itself.
+    fn of_any_rule(&self, gateway: &Key, rule: &Matched<'_>, trace: &Trace<'_>, facts: &mut Facts) {
+        let plan = self.config.table.gateway_plan(gateway, rule.route);
+        settings::of_trace_method(rule.action, plan, facts);
+        settings::of_cors_handling(rule.action, plan, &trace.branches, facts);
+        [gateway, rule.route].iter().filter_map(|key| self.resources.get(key)).for_each(|it| facts.merge(it.clone()));
+    }
+
+    /// Adds the checks that precede the 404 for a request without a route, and the content of that response.
+    fn of_unrouted(&self, trace: &Trace<'_>, facts: &mut Facts) {
+        self.of_guards(trace, false, facts);
+        trace.listener.into_iter().for_each(|listener| settings::of_listener(&self.config.table, listener, facts));
+        for branch in &trace.branches {
+            headers(Aspect::ResponseHeader, &branch.response_headers, facts);
+            settings::of_reply(self.config, branch, facts);
+        }
     }
 
     fn of_guards(&self, trace: &Trace<'_>, is_redirect: bool, facts: &mut Facts) {
@@ -171,7 +197,7 @@ impl<'c> Tracer<'c> {
                 if location.starts_with('/') && !location.starts_with("//") { site.origin() } else { String::new() };
             facts.add(Aspect::Target, LOCATION, format!("{origin}{location}"));
             let configured = branch.body.as_deref().filter(|body| !body.is_empty());
-            facts.setting("response body", configured.map(text::digest).unwrap_or_default());
+            facts.setting(BODY, configured.map(text::digest).unwrap_or_default());
             // A browser follows a cross-origin redirect, even one to HTTPS, only if it has CORS headers.
             let of_reply = branch.applied.iter().copied().filter(|filter| match filter {
                 Filter::Cors(_) => true,

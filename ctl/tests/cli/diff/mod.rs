@@ -1,8 +1,10 @@
 //! `meshctl diff`.
 
 mod destinations;
+mod gateway_policies;
 mod labels;
 mod objects;
+mod responses;
 mod seeded;
 
 use std::fs;
@@ -289,7 +291,8 @@ fn a_removed_or_changed_node_selector_is_a_restriction() {
         two_routes(["p", "p"], &(parameters + &policy("p", "maxBodySize: 1Mi")))
             .replace("gatewayClassName", &format!("{named}, gatewayClassName"))
     };
-    assert_eq!(first_change(&with("edge: a"), &with("")), ["lost_restriction", "node selector"]);
+    let without_selector = replaced(&with(""), "nodeSelector: {matchLabels: {}}", "");
+    assert_eq!(first_change(&with("edge: a"), &without_selector), ["lost_restriction", "node selector"]);
     assert_eq!(first_change(&with("edge: a"), &with("edge: b")), ["changed_restriction", "node selector"]);
 }
 
