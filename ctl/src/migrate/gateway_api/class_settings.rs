@@ -191,7 +191,8 @@ impl ClassSettings {
 
 /// Fails if an object that may restrict the class's hosts was not read.
 fn check_complete(source: &Source<'_>, class: &Class<'_>) -> Result<(), Obstacle> {
-    if let Some(kind) = ["Ingress", "RoutePolicy"].iter().find(|it| source.inventory.hidden_kinds.contains(*it)) {
+    let restricting = ["Ingress", "RoutePolicy", "AuthorizationPolicy"];
+    if let Some(kind) = restricting.iter().find(|it| source.inventory.hidden_kinds.contains(*it)) {
         return Err(Obstacle(format!("you may not list every {kind}, and any of them may restrict this host")));
     }
     if let Some(finding) = source.inventory.findings.iter().find(|finding| may_hide_restriction(finding)) {
@@ -215,8 +216,13 @@ fn check_complete(source: &Source<'_>, class: &Class<'_>) -> Result<(), Obstacle
 
 /// Whether a finding is about a document that was left out, and that may concern any host.
 fn may_hide_restriction(finding: &Finding) -> bool {
-    const SHARED: [ObjectKind; 4] =
-        [ObjectKind::RoutePolicy, ObjectKind::IngressClass, ObjectKind::GatewayParameters, ObjectKind::ConfigMap];
+    const SHARED: [ObjectKind; 5] = [
+        ObjectKind::RoutePolicy,
+        ObjectKind::AuthorizationPolicy,
+        ObjectKind::IngressClass,
+        ObjectKind::GatewayParameters,
+        ObjectKind::ConfigMap,
+    ];
     match &finding.object {
         Some(object) => finding.code == code::DUPLICATE && SHARED.contains(&object.kind),
         None => finding.severity == Severity::Error,

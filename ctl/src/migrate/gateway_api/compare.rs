@@ -50,6 +50,8 @@ pub fn compare(plan: &Plan<'_>, output: &Objects<'_>) -> Comparison {
         }
         let mut before = shared.clone();
         before.extend(all.into_iter().map(|ingress| source.manifest(ingress).clone()));
+        // A copied policy has no effect without its Gateway, and would otherwise count as an added restriction.
+        before.extend(generated.iter().filter(|it| it["kind"] == ObjectKind::AuthorizationPolicy.name()).cloned());
         let mut after = [shared.clone(), generated].concat();
         after.extend(staying.into_iter().map(|ingress| without_hosts(source.manifest(ingress), is_converted)));
         comparison.add(plan, class, diff::compare(&before, &after, &certificates));

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshgate_core::object::{ObjectKind, ObjectRef, Spec};
+use meshgate_core::resource::Resource;
 use meshgate_core::snapshot::{HostPattern, Key};
 use serde_json::{Map, Value, json};
 
@@ -120,6 +121,7 @@ impl GatewayWriter<'_> {
             spec["targetRefs"] = json!([target(&gateway, None)]);
             companions.push(out.add(&named(ObjectKind::RoutePolicy, "-gateway"), spec));
         }
+        companions.extend(self.authorization_policies(&gateway, out));
         let mut https = BTreeMap::new();
         if has_default {
             let section = section(&HostPattern::Any);
@@ -127,6 +129,25 @@ impl GatewayWriter<'_> {
             https.insert(HostPattern::Any, Parent { object: gateway.clone(), section, companions: Vec::new() });
         }
         Listeners { http: Parent { object: gateway, section: "http".to_owned(), companions }, https }
+    }
+
+    /// Adds a copy for the Gateway of each AuthorizationPolicy that targets the class.
+    fn authorization_policies(&self, gateway: &ObjectRef, out: &mut Objects<'_>) -> Vec<ObjectRef> {
+        let mut copies = Vec::new();
+        for (key, resource) in self.source.compiled.resources() {
+            if let Resource::AuthorizationPolicy(policy) = resource
+                && policy.rules.classes.iter().any(|class| **class == *self.class.name)
+            {
+                let named = |name: &str| ObjectRef::new(ObjectKind::AuthorizationPolicy, &key.namespace, name);
+                let mut spec = self.source.manifest(&named(&key.name))["spec"].as_object().cloned().unwrap_or_default();
+                spec.insert("targetRefs".to_owned(), json!([target(gateway, None)]));
+                let copy = out.add(&named(&format!("{}-{}", key.name, gateway.name)), spec.into());
+                let audit = policy.audit.then(|| ("meshgate.dev/audit".to_owned(), json!("true")));
+                out.annotate(&copy, Map::from_iter(audit));
+                copies.push(copy);
+            }
+        }
+        copies
     }
 
     fn certificates(&self, host: &HostPattern) -> &[Key] {

@@ -16,7 +16,8 @@ const CREATOR: &str = "meshctl-migrate";
 const MAX_NAME: usize = 63;
 
 /// The order within a file. Whatever an object needs is applied before it.
-const ORDER: [ObjectKind; 6] = [
+const ORDER: [ObjectKind; 7] = [
+    ObjectKind::AuthorizationPolicy,
     ObjectKind::ReferenceGrant,
     ObjectKind::RoutePolicy,
     ObjectKind::GatewayParameters,
@@ -71,7 +72,7 @@ impl<'a> Objects<'a> {
             name.name = shortened(&format!("{}-{number}", wanted.name)).into();
         }
         let version = match name.kind {
-            ObjectKind::RoutePolicy | ObjectKind::GatewayParameters => "v1alpha1",
+            ObjectKind::AuthorizationPolicy | ObjectKind::RoutePolicy | ObjectKind::GatewayParameters => "v1alpha1",
             ObjectKind::ReferenceGrant => "v1beta1",
             _ => "v1",
         };

@@ -124,6 +124,10 @@ fn advice(plan: &Plan<'_>, manifests: &[Value]) -> Vec<Step> {
             let message = "has sessionPersistence, which needs the experimental channel of the Gateway API";
             steps.push(Step::new(Severity::Note, &subject, message));
         }
+        if manifest["kind"] == "AuthorizationPolicy" {
+            let message = "is a copy of a policy of the IngressClass; change both while the class serves hosts";
+            steps.push(Step::new(Severity::Note, &subject, message));
+        }
         if !manifest["spec"]["service"]["annotations"].is_null() {
             let message = "has the annotations of the class's Service; remove any that claims an address";
             steps.push(Step::new(Severity::Note, &subject, message));

@@ -370,6 +370,32 @@ fn a_class_of_meshgate_passes_on_its_default_policy_and_certificate() {
 }
 
 #[test]
+fn the_authorization_policies_of_a_class_are_copied_for_its_gateway() {
+    let mut class = class("nginx", "meshgate.dev/ingress-controller");
+    class["spec"]["parameters"] = json!({
+        "apiGroup": "meshgate.dev", "kind": "GatewayParameters", "scope": "Namespace", "namespace": "edge", "name": "p",
+    });
+    let rules = json!([
+        {"networkAttributes": {"notClientAddresses": ["10.0.0.0/8"]}, "httpAttributes": {"paths": [{"value": "/admin"}]}},
+        {"httpAttributes": {"headers": [{"name": "x-debug", "present": true}]}},
+    ]);
+    let spec = json!({"action": "DENY", "targetRefs": [{"kind": "IngressClass", "name": "nginx"}], "rules": rules});
+    let deny = |name| object(POLICY, "AuthorizationPolicy", name, spec.clone());
+    let mut audited = deny("edge/trial");
+    audited["metadata"]["annotations"] = json!({"meshgate.dev/audit": "true"});
+    let parameters = object(POLICY, "GatewayParameters", "edge/p", json!({}));
+    let objects = [class, parameters, deny("edge/admin"), audited, deny("shop/misplaced"), ingress("shop/a", &[])];
+    let report = Place::new(&objects).conversion("-f all.json");
+    assert_eq!(host(&report, "shop-a.example")["verdict"], "converted", "{report:#}");
+    assert_eq!(names(&report, "AuthorizationPolicy"), ["admin-nginx-gateway", "trial-nginx-gateway"]);
+    let target = json!({"group": "gateway.networking.k8s.io", "kind": "Gateway", "name": "nginx-gateway"});
+    let copy = find(&report, "AuthorizationPolicy", "admin-nginx-gateway");
+    assert_eq!(copy["spec"], json!({"action": "DENY", "targetRefs": [target], "rules": rules}));
+    let trial = find(&report, "AuthorizationPolicy", "trial-nginx-gateway");
+    assert_eq!(trial["metadata"]["annotations"], json!({"meshgate.dev/audit": "true"}));
+}
+
+#[test]
 fn a_cors_wildcard_still_stands_for_one_label() {
     let cors = [("enable-cors", "true"), ("cors-allow-origin", "https://a.example, https://*.a.example")];
     let mut ours = ingress("shop/a", &cors);
