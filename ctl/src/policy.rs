@@ -11,6 +11,7 @@ use serde_json::json;
 use tokio::time::{Instant, timeout};
 
 use crate::connect::Mesh;
+use crate::describe::client::references;
 use crate::failure::{Failure, Outcome};
 use crate::feed::{Feed, Update};
 use crate::flags::{Format, parse_duration};
@@ -71,7 +72,17 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
     let mut request = WatchCallsRequest::default();
     request.namespace.clone_from(&namespace);
     let mut feed = Feed::new(mesh, request);
-    let first = feed.try_next().await?;
+    let first = match feed.try_next().await {
+        Err(Failure::Usage(_)) if lacks_first_policy(mesh, &namespace).await => {
+            print(screen, &namespace, &HashSet::new())?;
+            note(&format!(
+                "warning: no call was watched, because peers learn of the pods in {namespace} only once a policy \
+                 exists. Apply this one, which is in audit mode and denies nothing, and run the command again"
+            ));
+            return Ok(Outcome::Finding);
+        }
+        first => first?,
+    };
     let nodes = human::count(first.nodes as usize, "node");
     note(&format!("Watching calls to {namespace} on {nodes} for {}.", human::age(duration)));
     let mut observed = Observed::default();
@@ -89,16 +100,29 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
     if observed.calls.is_empty() {
         observed.warn(format!("warning: no call to a pod of {namespace} was seen, so the policy allows nothing"));
     }
-    let policies = manifests::policies(&namespace, &observed.calls, Timestamp::now());
+    print(screen, &namespace, &observed.calls)?;
+    if let Some(bypass) = bypass(mesh, &namespace, duration).await {
+        observed.warn(format!("warning: calls that bypass meshgate have no rule, and {bypass}"));
+    }
+    Ok(Outcome::finding_if(!observed.warnings.is_empty()))
+}
+
+fn print(screen: &Screen, namespace: &str, calls: &HashSet<ObservedCall>) -> Result<(), Failure> {
+    let policies = manifests::policies(namespace, calls, Timestamp::now());
     if screen.format == Format::Json {
         screen.document(&json!({"apiVersion": "v1", "kind": "List", "items": policies}))?;
     } else {
         screen.write(&policies.iter().map(yaml).collect::<Result<Vec<_>, _>>()?.join("---\n"))?;
     }
-    if let Some(bypass) = bypass(mesh, &namespace, duration).await {
-        observed.warn(format!("warning: calls that bypass meshgate have no rule, and {bypass}"));
-    }
-    Ok(Outcome::finding_if(!observed.warnings.is_empty()))
+    Ok(())
+}
+
+/// Whether the namespace has Services, and the mesh no AuthorizationPolicy. The leader reads pods only while a policy, a
+/// mesh route or an enrollment needs them.
+async fn lacks_first_policy(mesh: &Mesh, namespace: &str) -> bool {
+    !namespace.is_empty()
+        && references(mesh, "Service", namespace).await.is_ok_and(|services| !services.is_empty())
+        && references(mesh, "AuthorizationPolicy", "").await.is_ok_and(|policies| policies.is_empty())
 }
 
 /// Why there may have been calls that no peer has seen.
