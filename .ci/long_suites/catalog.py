@@ -16,6 +16,7 @@ MESH = cluster(install="--bin {bin} --mesh")
 AMBIENT = cluster(2, "--bin {bin} --ambient")
 
 NAMESPACES = ("root", "ip", "nft")
+API_SERVER = ("root", "go", "ip", "openssl")
 WORKLOADS = ("tcpdump", "pg_ctlcluster", "redis-server", "dnsmasq", "dig", "iperf3", "socat")
 CILIUM = (*WORKLOADS, "ipset", "clang-19", "helm")
 PROXIES = ("root", "nginx", "haproxy", "h2load", "wrk", "openssl")
@@ -26,8 +27,8 @@ OFFICIAL = "conformance/run --release {release} --all-profiles --report {out} --
 
 COMPATIBILITY = [
     Suite("released-tests", "0.3.0's integration tests, against today's libraries", 30, [".ci/released-tests"], ("cargo",)),
-    Suite("mixed-0.3.0", "Peers beside 0.3.0 under load and restrictions, with either as the leader", 1,
-          [CHAOS_AMBIENT + " --old-bin {0.3.0}/meshgate shared-restrictions"], NAMESPACES, measured=True),
+    Suite("mixed-0.3.0", "Peers beside 0.3.0 under load and restrictions, with either as the leader", 3,
+          [CHAOS_AMBIENT + " --old-bin {0.3.0}/meshgate shared-restrictions new-conditions"], NAMESPACES),
     Suite("streams-0.3.0", "Pods' open connections through an upgrade from 0.3.0, and back", 5,
           [CHAOS_AMBIENT + " --old-bin {0.3.0}/meshgate helpers-first peers-first"], NAMESPACES),
     Suite("mixed-0.2.0", "Peers beside 0.2.0, which must close routes whose restrictions it lacks", 5,
@@ -54,6 +55,10 @@ KUBERNETES = [
           cluster=Cluster(("conformance/cluster up --proxy-mode iptables",))),
     Suite("ci-cluster", "The tests that need an API server, and a short form of this group", 45, ["bash .ci/run cluster"], ("cargo",), OWN_CLUSTER),
     Suite("tutorial", "Getting started, from the release folder", 5, ["conformance/getting-started --release {release}"], ("helm",), EMPTY),
+    Suite("helm-values", "Helm 3 and 4 apply every change of values", 8,
+          ["conformance/cluster build", "conformance/helm-values --bin {bin}"], API_SERVER),
+    Suite("namespaces", "Reconcilers that are limited to a list of namespaces", 3,
+          ["conformance/cluster build", "conformance/namespaces --bin {bin}"], (*API_SERVER, "helm")),
     Suite("rollouts", "Restarts, broken versions and stalls of gateways under load", 20, ["conformance/upgrade --release {release}"], cluster=EMPTY),
     Suite("faults", "Failures of the leader, the API server and etcd", 12, ["conformance/faults --slack {slack}"], cluster=GATEWAYS),
     Suite("lifecycle", "Backend rollouts, certificate renewal, a new CA and a new installation", 20,
@@ -87,7 +92,7 @@ FAULTS = [
     Suite("chaos-gateways", "The faults of gateways", 15,
           [CHAOS + " --all --skip soak --skip stall-runtime --skip deadly-route"], (*NAMESPACES, "openssl")),
     Suite("chaos-ambient", "The checks of the ambient mesh", 45,
-          [CHAOS_AMBIENT + " --skip soak --skip helpers-first --skip peers-first --skip new-restrictions --skip shared-restrictions"],
+          [CHAOS_AMBIENT + " --skip soak --skip helpers-first --skip peers-first --skip new-restrictions --skip shared-restrictions --skip new-conditions"],
           (*NAMESPACES, "node")),
     Suite("differential", "The mesh against the plain network, through every outage", 10,
           ["chaos/differential --bin {bin}/meshgate --outages --timeout 60"], NAMESPACES),
@@ -96,6 +101,7 @@ FAULTS = [
     Suite("stock-kernel", "The short fault tests on Debian's kernel", 60, ["chaos/vm --bin {bin}"], (*NAMESPACES, "qemu-system-x86_64"), expected_skips=2),
     Suite("simulation", "The replication simulation, with as many seeds as fit", 10,
           ["env MESHGATE_SIM_SEEDS=100000 MESHGATE_SIM_SECONDS=600 cargo test --workspace --locked --test simulation"], ("cargo",)),
+    Suite("diff-mutations", "meshctl diff against live peers, on every mutant", 15, [".ci/live-diff {bin} --all"], (*NAMESPACES, "openssl")),
     Suite("fuzz", "Each fuzz target for ten minutes", 100, ["node/fuzz/run --seconds 600"], ("cargo", "c++")),
 ]
 

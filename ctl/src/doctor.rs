@@ -13,6 +13,7 @@ mod permissions;
 mod pod_network;
 pub mod report;
 mod tunnels;
+mod watch_scope;
 mod workloads;
 
 use self::cluster::{Access, Cluster};
@@ -90,7 +91,7 @@ async fn cluster_checks(cluster: Option<&Cluster>, peer: Option<&Peer>) -> Vec<C
     let (permissions, placement, addresses, pod_network) = tokio::join!(
         permissions::check(cluster, &workloads, &definitions),
         workloads::check(cluster, &workloads, peer),
-        addresses::in_cluster(cluster),
+        addresses::in_cluster(cluster, &workloads),
         pod_network::check(cluster, &workloads),
     );
     let mut checks = Vec::from(crds::check(&definitions));

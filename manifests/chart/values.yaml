@@ -4,6 +4,9 @@
 enabled: true
 # The namespace to run in, which must exist. If empty, the release's.
 namespaceOverride: ""
+# Serves only these namespaces, which must exist, and meshgate's own. Reconcilers then get a Role in each, and cannot read
+# Secrets elsewhere. If empty, all are served. See docs/guides/namespaces.md.
+watchNamespaces: []
 # Labels for all of the chart's objects and pods. They are never part of a selector.
 commonLabels: {}
 

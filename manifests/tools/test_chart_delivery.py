@@ -83,6 +83,14 @@ class Releases(WithFolder):
         self.assertEqual(result.returncode, 0, result.stderr)
         self.assertEqual(self.api.objects[PARAMETERS]["spec"], {"timeouts": {"idle": "1s"}})
 
+    def test_a_job_checks_an_adoption_only_if_it_changes_the_parameters(self) -> None:
+        self.release("--set=parameters.timeouts.idle=1s")
+        self.assertNotIn("post-upgrade,post-rollback", self.release("--set=parameters.timeouts.idle=1s", "--dry-run=server"))
+        self.assertNotIn("Job/meshgate-apply-values", self.api.created)
+        self.release("--set=parameters.timeouts.idle=2s")
+        self.assertIn("Job/meshgate-apply-values", self.api.created)
+        self.assertEqual([key for key in self.api.objects if key.endswith("/meshgate-apply-values")], [])
+
     def test_a_crd_that_an_older_chart_gave_to_another_release_is_left_alone(self) -> None:
         crd = yaml.safe_load((CHART / "files/crd-parameters.yaml").read_text())
         del crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]["properties"]["trustedHops"]

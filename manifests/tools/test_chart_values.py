@@ -4,7 +4,7 @@ import json
 import unittest
 
 import yaml
-from rendering import GATEWAY, HELPER, HOOK, RECONCILER, chart, config, containers, merged, pod
+from rendering import GATEWAY, HELPER, HOOK, RECONCILER, chart, config, containers, helm, merged, pod
 from sources import CHART, MANIFESTS
 
 EVERYTHING = {
@@ -146,6 +146,34 @@ class Roles(unittest.TestCase):
         self.assertEqual([rule["resources"] for rule in edit["rules"]], [["authorizationpolicies", "routepolicies"]])
         self.assertNotIn("rbac.authorization.k8s.io/aggregate-to-view", edit["metadata"]["labels"])
         self.assertNotIn("aggregate-to", json.dumps(chart("--set=rbac.aggregate=false")))
+
+
+class WatchNamespaces(unittest.TestCase):
+    def permissions(self, role: str, *arguments: str) -> set[tuple[str, str]]:
+        return {(verb, resource) for rule in chart(*arguments)[role]["rules"] for verb in rule["verbs"] for resource in rule["resources"]}
+
+    def test_secrets_and_writes_move_from_the_cluster_role_to_roles(self) -> None:
+        for ambient in ("false", "true"):
+            values = f"--set=watchNamespaces={{shop}},ambient.enabled={ambient}"
+            cluster = self.permissions("ClusterRole/meshgate-reconciler", values)
+            namespaced = self.permissions("Role/meshgate-reconciler-watch", values)
+            self.assertEqual(cluster ^ namespaced, self.permissions("ClusterRole/meshgate-reconciler"))
+            self.assertFalse({resource for _, resource in cluster} & {"secrets", "configmaps"})
+            written = {resource for verb, resource in cluster if verb not in ("get", "list", "watch")}
+            self.assertEqual(written, {"gatewayclasses/status", "xmeshes/status", "tokenreviews"})
+            self.assertEqual(("list", "services") in cluster, ambient == "true")
+
+    def test_the_own_namespace_is_watched_once(self) -> None:
+        expected = ["123", "meshgate-system"]
+        for names in (["123"], ["meshgate-system", "123", "123"]):
+            values = {"watchNamespaces": names}
+            metadata = [one["metadata"] for one in yaml.safe_load_all(helm("--show-only=templates/rbac.yaml", values=values).stdout)]
+            self.assertEqual([one["namespace"] for one in metadata if one["name"] == "meshgate-reconciler-watch"], expected * 2)
+            self.assertEqual(config(chart(values=values), "reconciler.yaml", RECONCILER)["kubernetes"]["watchNamespaces"], expected)
+
+    def test_patterns_and_a_list_without_roles_are_refused(self) -> None:
+        for value in ("watchNamespaces={team-*}", "watchNamespaces=shop", "reconciler.config.kubernetes.watchNamespaces={shop}"):
+            self.assertIn("watchNamespaces", helm(f"--set={value}").stderr)
 
 
 class Uninstall(unittest.TestCase):

@@ -159,7 +159,7 @@ NARROWER: dict[str, Schema] = {
 RESERVED = {
     "node", "roles", "number", "address", "moreAddresses", "source", "listen", "run", "state", "seeds", "ports",
     "drainLeadSeconds", "drainSeconds", "kubernetes.namespace", "kubernetes.kubeconfig", "kubernetes.trust", "kubernetes.token",
-    "kubernetes.gatewayAddresses", "kubernetes.ambient", "ambient",
+    "kubernetes.gatewayAddresses", "kubernetes.ambient", "kubernetes.watchNamespaces", "ambient",
 }
 
 
@@ -338,6 +338,7 @@ def values() -> Schema:
         # Helm passes it to every subchart.
         "global": OBJECT,
         "namespaceOverride": OPTIONAL_NAMESPACE,
+        "watchNamespaces": array(OPTIONAL_NAMESPACE | {"minLength": 1}),
         "commonLabels": LABELS,
         # Peers may lack the capability for lower ports.
         "ports": fields(dict.fromkeys(configuration("ports")["properties"], integer(1024, 65535))),

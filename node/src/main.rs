@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use anyhow::Context as _;
 use clap::{Parser, Subcommand};
 use meshgate_config::{ExtendedConfig, Overrides};
-use meshgate_control::kubernetes::{PolicyName, addresses, client, daemonset};
+use meshgate_control::kubernetes::{PolicyName, addresses, client, daemonset, release_specs};
 use meshgate_node::app;
 use meshgate_runtime::socket_buffers;
 use meshgate_version::{Build, OPTIMIZE_ADVICE};
@@ -70,6 +70,16 @@ enum Command {
         /// The Services that stay.
         #[arg(long, env = "MESHGATE_KEEP_SERVICES", value_name = "NAMESPACE/NAME", value_delimiter = ',')]
         keep: Vec<String>,
+        /// Delete Services only in these namespaces.
+        #[arg(long, value_name = "NAMESPACE", value_delimiter = ',')]
+        namespaces: Option<Vec<String>>,
+    },
+    /// Make the changes to custom resources that Helm has left out of an upgrade or a rollback.
+    #[command(hide = true)]
+    ApplyValues {
+        /// The objects as the chart rendered them.
+        #[arg(required = true, value_name = "JSON")]
+        manifests: Vec<String>,
     },
     /// Run three peers and their backends on this machine, without a cluster.
     Demo(meshgate_demo::Flags),
@@ -160,6 +170,7 @@ impl Run {
         options.release_memory = Some(|| allocator::mi_collect(true));
         options.exclude_outbound = loaded.exclude_outbound;
         options.issuer_secret = loaded.issuer_secret;
+        options.watch_namespaces = loaded.watch_namespaces;
         app::run_with(loaded.config, options)
     }
 }
@@ -177,11 +188,26 @@ fn run_helper(options: &meshgate_ambient::helper::Options) -> anyhow::Result<()>
     meshgate_ambient::helper::run(options, |namespace, name| daemonset::has_left(namespace, name, node.as_deref()))
 }
 
-fn remove_services(deployment: &str, keep: &[String]) -> anyhow::Result<()> {
-    let (namespace, name) = deployment.split_once('/').context("--deployment: expected NAMESPACE/NAME")?;
+/// Runs one of the chart's Jobs.
+fn run_job(job: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<ExitCode> {
     install_crypto();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    match runtime.block_on(async { addresses::remove_services(client::in_pod()?, namespace, name, keep).await })? {
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(job)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn apply_values(manifests: &[String]) -> anyhow::Result<()> {
+    let client = client::in_pod()?;
+    for manifest in manifests {
+        if let Some(object) = release_specs::apply(client.clone(), manifest).await? {
+            println!("patched {object}");
+        }
+    }
+    Ok(())
+}
+
+async fn remove_services(deployment: &str, keep: &[String], served: Option<&[String]>) -> anyhow::Result<()> {
+    let (namespace, name) = deployment.split_once('/').context("--deployment: expected NAMESPACE/NAME")?;
+    match addresses::remove_services_in(client::in_pod()?, namespace, name, keep, served).await? {
         Some(deleted) => deleted.iter().for_each(|service| println!("deleted Service {service}")),
         None => println!("Deployment {deployment} still exists, so its Services stay"),
     }
@@ -215,7 +241,10 @@ fn main() -> ExitCode {
         Command::Run(run) => run.run().map(|()| ExitCode::SUCCESS),
         Command::Started { startup_file } => app::check_started(&startup_file).map(|()| ExitCode::SUCCESS),
         Command::Helper(options) => run_helper(&options).map(|()| ExitCode::SUCCESS),
-        Command::RemoveServices { deployment, keep } => remove_services(&deployment, &keep).map(|()| ExitCode::SUCCESS),
+        Command::RemoveServices { deployment, keep, namespaces } => {
+            run_job(remove_services(&deployment, &keep, namespaces.as_deref()))
+        }
+        Command::ApplyValues { manifests } => run_job(apply_values(&manifests)),
         Command::RaiseSocketBuffers => socket_buffers::raise().map(|()| ExitCode::SUCCESS).map_err(Into::into),
         Command::Cni => Ok(meshgate_ambient::cni::run()),
         Command::Own { user, folders } => app::own(user, &folders).map(|()| ExitCode::SUCCESS),

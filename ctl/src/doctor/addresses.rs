@@ -10,6 +10,8 @@ use serde_json::Value;
 use super::cluster::{self, Cluster, MANAGED, explanation, is_true, items, name, reference, text};
 use super::peer::Peer;
 use super::report::{self, Check, Status};
+use super::watch_scope;
+use super::workloads::{self, RECONCILER, Workloads};
 use crate::kubectl::Error;
 use crate::{human, kinds};
 
@@ -18,7 +20,7 @@ const NAMED_NODES: usize = 3;
 const BIND_ADVICE: &str = "If the address is in use, find the program on that node with `ss -lntup` and stop it, or \
     change the listener's port. For a port below 1024, add the component low-ports or set lowPorts.enabled in the chart.";
 
-pub(super) async fn in_cluster(cluster: &Cluster) -> [Check; 3] {
+pub(super) async fn in_cluster(cluster: &Cluster, workloads: &Workloads) -> [Check; 3] {
     let (mut gateway_classes, mut ingress_classes, gateways, services) = tokio::join!(
         cluster.list(ObjectKind::GatewayClass),
         cluster.list(ObjectKind::IngressClass),
@@ -35,8 +37,10 @@ pub(super) async fn in_cluster(cluster: &Cluster) -> [Check; 3] {
         (Ok(gateway_classes), Ok(ingress_classes)) => classes(gateway_classes, ingress_classes),
         (Err(error), _) | (_, Err(error)) => Check::new(report::CLASSES).unreadable(error),
     };
+    let served =
+        workloads::of_part(workloads.as_deref().unwrap_or_default(), RECONCILER).find_map(watch_scope::namespaces);
     let addresses = match (&gateway_classes, &gateways) {
-        (Ok(gateway_classes), Ok(gateways)) => addresses(gateway_classes, gateways),
+        (Ok(gateway_classes), Ok(gateways)) => addresses(gateway_classes, gateways, served.as_deref()),
         (Err(error), _) | (_, Err(error)) => Check::new(report::ADDRESSES).unreadable(error),
     };
     [classes, addresses, load_balancers(services)]
@@ -74,7 +78,7 @@ fn classes(gateway_classes: &[Value], ingress_classes: &[Value]) -> Check {
         )
 }
 
-fn addresses(classes: &[Value], gateways: &[Value]) -> Check {
+fn addresses(classes: &[Value], gateways: &[Value], served: Option<&[&str]>) -> Check {
     let is_ours = |gateway: &&Value| classes.iter().any(|class| name(class) == text(gateway, "/spec/gatewayClassName"));
     let ours: Vec<&Value> = gateways.iter().filter(is_ours).collect();
     let check = Check::new(report::ADDRESSES);
@@ -82,9 +86,12 @@ fn addresses(classes: &[Value], gateways: &[Value]) -> Check {
         return check.skipped("meshgate has no Gateway");
     }
     let (mut without, mut unprogrammed) = (Vec::new(), Vec::new());
+    let mut unlisted = Vec::new();
     for gateway in &ours {
         let line = format!("{}: {}", reference("Gateway", gateway), explanation(gateway, "Programmed"));
-        if items(gateway, "/status/addresses").is_empty() {
+        if served.is_some_and(|served| !served.contains(&text(gateway, "/metadata/namespace"))) {
+            unlisted.push(reference("Gateway", gateway));
+        } else if items(gateway, "/status/addresses").is_empty() {
             without.push(line);
         } else if !is_true(gateway, "Programmed") {
             unprogrammed.push(line);
@@ -92,6 +99,12 @@ fn addresses(classes: &[Value], gateways: &[Value]) -> Check {
     }
     check
         .passes(format!("each Gateway has an address and is programmed ({})", ours.len()))
+        .problem(
+            Status::Failed,
+            format!("{} outside the reconcilers' namespaces", human::count(unlisted.len(), "Gateway")),
+            unlisted,
+            "Add its namespace to watchNamespaces, or delete the Gateway. Its status and Service are not kept up to date.",
+        )
         .problem(
             Status::Failed,
             format!("{} without an address", human::count(without.len(), "Gateway")),

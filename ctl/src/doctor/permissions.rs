@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::cluster::{self, Cluster, items, text};
 use super::crds::{self, Definitions};
 use super::report::{self, Check, Status};
+use super::watch_scope;
 use super::workloads::{self, HELPER, RECONCILER, Workloads};
 use crate::human;
 use crate::kubectl;
@@ -16,17 +17,21 @@ use crate::kubectl;
 /// Verbs, an API group, a resource with its subresource, and an object's name, which is empty for all objects.
 type Rule = (&'static [&'static str], &'static str, &'static str, &'static str);
 
+/// The most reviews that one kubectl command creates, so that it ends within its timeout.
+const REVIEWS_AT_ONCE: usize = 400;
+
 const READ: &[&str] = &["get", "list", "watch"];
 const WRITE: &[&str] = &["create", "delete", "patch"];
 
 /// What a reconciler needs in all namespaces, besides reading each [`ObjectKind`] and writing statuses.
 const EVERYWHERE: &[Rule] = &[
     (READ, "", "nodes", ""),
-    (WRITE, "", "services", ""),
-    (WRITE, "discovery.k8s.io", "endpointslices", ""),
     (&["create"], "authentication.k8s.io", "tokenreviews", ""),
     (&["get"], "apiextensions.k8s.io", "customresourcedefinitions", "gateways.gateway.networking.k8s.io"),
 ];
+
+/// What a reconciler needs in each namespace that it serves.
+const SERVED_NAMESPACES: &[Rule] = &[(WRITE, "", "services", ""), (WRITE, "discovery.k8s.io", "endpointslices", "")];
 
 /// What a reconciler needs in its own namespace.
 const OWN_NAMESPACE: &[Rule] = &[
@@ -134,12 +139,21 @@ fn needs(all: &[Value], definitions: &Definitions, own_namespace: &str) -> Vec<N
         };
     let has_helper = workloads::of_part(all, HELPER).next().is_some();
     for reconciler in workloads::of_part(all, RECONCILER) {
+        let is_ambient = has_helper || enrolls(reconciler);
+        let served = watch_scope::namespaces(reconciler).unwrap_or_else(|| vec![""]);
+        let namespaces = |is_everywhere: bool| if is_everywhere { &[""] } else { served.as_slice() };
         for &kind in ObjectKind::ALL.iter().filter(|&&kind| !crds::is_absent(definitions, kind)) {
-            add(reconciler, "", READ, kind.group(), kind.plural(), "");
-            add(reconciler, "", status_verb(kind).as_slice(), kind.group(), &format!("{}/status", kind.plural()), "");
+            for namespace in namespaces(watch_scope::is_read_everywhere(kind, is_ambient)) {
+                add(reconciler, namespace, READ, kind.group(), kind.plural(), "");
+            }
+            let status = format!("{}/status", kind.plural());
+            for namespace in namespaces(!kind.is_namespaced()) {
+                add(reconciler, namespace, status_verb(kind).as_slice(), kind.group(), &status, "");
+            }
         }
-        let ambient: &[Rule] = if has_helper || enrolls(reconciler) { AMBIENT } else { &[] };
-        for (namespace, rules) in [("", EVERYWHERE), (own_namespace, OWN_NAMESPACE), ("", ADMISSION), ("", ambient)] {
+        let ambient: &[Rule] = if is_ambient { AMBIENT } else { &[] };
+        let in_served = served.iter().flat_map(|&namespace| [(namespace, SERVED_NAMESPACES), (namespace, ADMISSION)]);
+        for (namespace, rules) in in_served.chain([("", EVERYWHERE), (own_namespace, OWN_NAMESPACE), ("", ambient)]) {
             for &(verbs, group, resource, name) in rules {
                 add(reconciler, namespace, verbs, group, resource, name);
             }
@@ -157,6 +171,18 @@ fn enrolls(reconciler: &Value) -> bool {
     containers.flat_map(|it| items(it, "/env")).any(|it| it["name"] == "MESHGATE_ENROLLMENT" && it["value"] == "true")
 }
 
+/// Creates a SubjectAccessReview for each need, and returns the results.
+async fn review(cluster: &Cluster, needs: &[Need]) -> Result<Vec<Value>, kubectl::Error> {
+    let arguments = ["create", "--filename=-", "--validate=false", "--output=json"];
+    let mut results = Vec::new();
+    for chunk in needs.chunks(REVIEWS_AT_ONCE) {
+        let reviews: Vec<Value> = chunk.iter().map(|need| need.review(&cluster.namespace)).collect();
+        let list = json!({"apiVersion": "v1", "kind": "List", "items": reviews}).to_string();
+        results.extend(kubectl::objects(&cluster.run(&arguments, Some(list.as_bytes())).await?)?);
+    }
+    Ok(results)
+}
+
 pub(super) async fn check(cluster: &Cluster, workloads: &Workloads, definitions: &Definitions) -> Check {
     let check = Check::new(report::PERMISSIONS);
     let needs = match workloads {
@@ -166,11 +192,7 @@ pub(super) async fn check(cluster: &Cluster, workloads: &Workloads, definitions:
     if needs.is_empty() {
         return check.skipped("no reconciler is installed");
     }
-    let reviews: Vec<Value> = needs.iter().map(|need| need.review(&cluster.namespace)).collect();
-    let list = json!({"apiVersion": "v1", "kind": "List", "items": reviews}).to_string();
-    let arguments = ["create", "--filename=-", "--validate=false", "--output=json"];
-    let output = cluster.run(&arguments, Some(list.as_bytes())).await;
-    let answers = match output.and_then(|output| kubectl::objects(&output)) {
+    let answers = match review(cluster, &needs).await {
         Ok(answers) if answers.len() == needs.len() => answers,
         Ok(answers) => {
             return check.unreadable(format!("kubectl returned {} of {} reviews", answers.len(), needs.len()));

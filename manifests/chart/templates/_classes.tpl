@@ -33,6 +33,18 @@ and the name (`parametersName`) and merged `spec` of its GatewayParameters.
 {{- toJson $classes }}
 {{- end }}
 
+{{/* The spec of a GatewayClass. Takes the root context, and a `class` of meshgate.classes. */}}
+{{- define "meshgate.gatewayClassSpec" -}}
+controllerName: meshgate.dev/gateway-controller
+{{- if .class.spec }}
+parametersRef:
+  group: meshgate.dev
+  kind: GatewayParameters
+  namespace: {{ include "meshgate.namespace" .root | quote }}
+  name: {{ .class.parametersName }}
+{{- end }}
+{{- end }}
+
 {{/* Not empty if Helm is about to create the CRD of GatewayParameters in a cluster. `helm template` sees no cluster. */}}
 {{- define "meshgate.createsParametersCrd" -}}
 {{- if and .Values.crds.install (lookup "v1" "Namespace" "" "kube-system") }}

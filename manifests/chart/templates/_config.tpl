@@ -43,6 +43,9 @@
 {{- if not (deepEqual .Values.addresses (dict "mode" "service")) }}
 {{- $_ = set $own.kubernetes "gatewayAddresses" .Values.addresses }}
 {{- end }}
+{{- with include "meshgate.watchNamespaces" . | fromJsonArray }}
+{{- $_ = set $own.kubernetes "watchNamespaces" . }}
+{{- end }}
 {{- with .Values.issuerSecret }}
 {{- $_ = set $own.kubernetes "issuerSecret" . }}
 {{- end }}

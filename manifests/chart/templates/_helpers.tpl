@@ -9,6 +9,11 @@ a value that release 0.2.0 lacks.
 {{ .Values.namespaceOverride | default .Release.Namespace }}
 {{- end }}
 
+{{/* The namespaces that are served, with meshgate's own, as a JSON array. It is empty if all are served. */}}
+{{- define "meshgate.watchNamespaces" -}}
+{{ with .Values.watchNamespaces }}{{ append . (include "meshgate.namespace" $) | uniq | sortAlpha | toJson }}{{ else }}[]{{ end }}
+{{- end }}
+
 {{/* A map of labels. Takes the root context, and optionally the chart's labels (`own`) and the user's (`extra`). */}}
 {{- define "meshgate.labelMap" -}}
 {{- $labels := dict "app.kubernetes.io/version" .root.Chart.AppVersion }}

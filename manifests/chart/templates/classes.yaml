@@ -9,15 +9,7 @@ kind: GatewayClass
 metadata:
   name: {{ .values.name | quote }}
   {{- include "meshgate.labels" $ | nindent 2 }}
-spec:
-  controllerName: meshgate.dev/gateway-controller
-  {{- if .spec }}
-  parametersRef:
-    group: meshgate.dev
-    kind: GatewayParameters
-    namespace: {{ $namespace | quote }}
-    name: {{ .parametersName }}
-  {{- end }}
+spec: {{- include "meshgate.gatewayClassSpec" (dict "root" $ "class" .) | nindent 2 }}
 {{- else }}
 apiVersion: networking.k8s.io/v1
 kind: IngressClass

@@ -1,6 +1,7 @@
 {{- /*
 Helm refuses a release with an object whose CRD the cluster lacks. So the revision that creates the CRD creates these as
 hooks, and marks them for the next revision to adopt. Until they exist, their class gets no Service and responds with 500.
+apply-values.yaml makes the changes that Helm leaves out of an adoption.
 
 A rollback to that revision runs the hooks again, and `keep` stops it from then deleting what its manifest lacks.
 */}}

@@ -8,6 +8,11 @@ kind: Deployment
 metadata:
   name: meshgate-reconciler
   {{- include "meshgate.componentMetadata" (dict "root" . "name" "meshgate-reconciler") | nindent 2 }}
+  {{- with include "meshgate.watchNamespaces" . | fromJsonArray }}
+  annotations:
+    {{- /* `meshctl doctor` checks the permissions in these namespaces. */}}
+    meshgate.dev/watch-namespaces: {{ join "," . | quote }}
+  {{- end }}
 spec:
   replicas: {{ int .Values.reconciler.replicas }}
   selector:

@@ -1,5 +1,6 @@
 //! The keys that [`Config`], which is frozen, has no field for. See `docs/design/compatibility.md`.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context, anyhow};
@@ -20,6 +21,8 @@ pub struct ExtendedConfig {
     pub exclude_outbound: Vec<OutboundExclusion>,
     /// `kubernetes.issuerSecret`.
     pub issuer_secret: Option<String>,
+    /// `kubernetes.watchNamespaces`, with meshgate's own namespace added.
+    pub watch_namespaces: Option<BTreeSet<String>>,
 }
 
 /// The sections that have further keys.
@@ -47,6 +50,7 @@ impl ExtendedConfig {
         Ok(ExtendedConfig {
             config,
             exclude_outbound: sections.ambient.unwrap_or_default().exclusions()?,
+            watch_namespaces: sections.kubernetes.as_ref().map_or(Ok(None), KubernetesSection::watch_namespaces)?,
             issuer_secret: sections.kubernetes.map_or(Ok(None), KubernetesSection::issuer_secret)?,
         })
     }
@@ -76,5 +80,24 @@ mod tests {
     fn a_bad_exclusion_is_named() {
         assert!(excluded("80, db").unwrap_err().to_string().starts_with("ambient.excludeOutbound[1]: \"db\""));
         assert!(excluded(&"80,".repeat(65)).unwrap_err().to_string().contains("at most 64"));
+    }
+
+    fn watched(section: &str) -> anyhow::Result<Option<Vec<String>>> {
+        let text = format!("{{node: a, address: 10.0.0.1, run: /r, state: /t, kubernetes: {{{section}}}}}");
+        Ok(ExtendedConfig::parse(&text, Overrides::default())?.watch_namespaces.map(Vec::from_iter))
+    }
+
+    #[test]
+    fn the_watched_namespaces_include_the_own_one() {
+        assert_eq!(watched("namespace: edge, watchNamespaces: [shop, shop]").unwrap().unwrap(), ["edge", "shop"]);
+        assert_eq!(watched("namespace: edge").unwrap(), None);
+    }
+
+    #[test]
+    fn an_invalid_list_of_namespaces_is_refused() {
+        for list in ["", "''", "'team-*'", "'a,b'", "shop, Bank", "a/b", "a.b", &"a".repeat(64)] {
+            let error = watched(&format!("watchNamespaces: [{list}]")).unwrap_err().to_string();
+            assert!(error.starts_with("kubernetes.watchNamespaces"), "{list}: {error}");
+        }
     }
 }

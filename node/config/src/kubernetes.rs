@@ -1,5 +1,6 @@
 //! The `kubernetes` section.
 
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
@@ -10,6 +11,9 @@ use crate::{GatewayAddresses, Lease, Publish};
 
 /// The longest name of a Secret.
 const MAX_SECRET_NAME: usize = 253;
+
+/// The longest name of a namespace.
+const MAX_NAMESPACE_NAME: usize = 63;
 
 /// Settings for running on a cluster. Only reconcilers contact the API server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -85,6 +89,10 @@ pub(super) struct KubernetesSection {
     /// certificates. If unset, the mesh generates a CA. Only reconcilers use it.
     #[serde(default)]
     issuer_secret: Option<String>,
+    /// Serves only [these namespaces](../guides/namespaces.md) and `namespace`. If unset, all are served. Only
+    /// reconcilers use it.
+    #[serde(default)]
+    watch_namespaces: Option<Vec<String>>,
 }
 
 impl From<KubernetesSection> for Kubernetes {
@@ -106,13 +114,20 @@ impl From<KubernetesSection> for Kubernetes {
 }
 
 impl KubernetesSection {
+    pub(super) fn watch_namespaces(&self) -> anyhow::Result<Option<BTreeSet<String>>> {
+        let Some(names) = &self.watch_namespaces else { return Ok(None) };
+        ensure!(!names.is_empty(), "kubernetes.watchNamespaces: must not be empty; remove it to serve all namespaces");
+        for (i, name) in names.iter().enumerate() {
+            ensure!(
+                name.len() <= MAX_NAMESPACE_NAME && is_label(name),
+                "kubernetes.watchNamespaces[{i}]: {name:?} is not the name of a namespace"
+            );
+        }
+        Ok(Some(names.iter().chain([&self.namespace]).cloned().collect()))
+    }
+
     pub(super) fn issuer_secret(self) -> anyhow::Result<Option<String>> {
         let Some(name) = self.issuer_secret else { return Ok(None) };
-        let is_label = |label: &str| {
-            !label.is_empty()
-                && label.trim_matches('-') == label
-                && label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
-        };
         ensure!(
             name.len() <= MAX_SECRET_NAME && name.split('.').all(is_label),
             "kubernetes.issuerSecret: {name:?} is not the name of a Secret; give it without a namespace"
@@ -123,6 +138,12 @@ impl KubernetesSection {
         );
         Ok(Some(name))
     }
+}
+
+fn is_label(label: &str) -> bool {
+    !label.is_empty()
+        && label.trim_matches('-') == label
+        && label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
 }
 
 fn our_mesh() -> bool {

@@ -260,11 +260,16 @@ impl Config {
     /// # Errors
     /// The file is unreadable or invalid. The message names the file and the key.
     pub fn load(path: &Path, overrides: Overrides) -> anyhow::Result<Self> {
-        let ExtendedConfig { config, exclude_outbound, issuer_secret } = ExtendedConfig::load(path, overrides)?;
+        let ExtendedConfig { config, exclude_outbound, issuer_secret, watch_namespaces } =
+            ExtendedConfig::load(path, overrides)?;
         let path = path.display();
         ensure!(
             exclude_outbound.is_empty(),
             "configuration {path}: ambient.excludeOutbound: needs `ExtendedConfig::load`"
+        );
+        ensure!(
+            watch_namespaces.is_none(),
+            "configuration {path}: kubernetes.watchNamespaces: needs `ExtendedConfig::load`"
         );
         ensure!(issuer_secret.is_none(), "configuration {path}: kubernetes.issuerSecret: needs `ExtendedConfig::load`");
         Ok(config)

@@ -431,7 +431,7 @@ impl<'a> Base<'a> {
         let announced = Box::new(move || views::newest(&others.borrow()).epoch);
         let standing = candidate::ElectionInputs {
             config: self.config,
-            accepted_policies: self.options.accepted_policies.clone(),
+            options: self.options,
             run: &self.config.run,
             node: self.node.clone(),
             instance: self.member.identity.instance(),

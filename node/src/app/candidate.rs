@@ -18,12 +18,12 @@ use meshgate_runtime::drain::Drain;
 use tokio::sync::watch;
 
 use super::published_state::Published;
-use super::{Tasks, views};
+use super::{RunOptions, Tasks, views};
 
 /// The inputs for joining the election.
 pub(super) struct ElectionInputs<'a> {
     pub config: &'a Config,
-    pub accepted_policies: Vec<api_server::PolicyName>,
+    pub options: &'a RunOptions,
     /// The run folder, which in directory mode all processes share.
     pub run: &'a Path,
     pub node: NodeName,
@@ -44,13 +44,16 @@ pub(super) async fn join_election(
     terms: watch::Sender<Option<Term>>,
     tasks: &mut Tasks,
 ) -> anyhow::Result<SourceConfig> {
-    let ElectionInputs { config, accepted_policies, run, node, instance, epochs, members, drain } = standing;
+    let ElectionInputs { config, options, run, node, instance, epochs, members, drain } = standing;
     if let Some(kubernetes) = &config.kubernetes {
         let requests = api_server::client::requests(kubernetes).await?;
         let Kubernetes { namespace, .. } = kubernetes.clone();
         let watches = api_server::client::watches(kubernetes).await?;
-        let (source, reading) =
-            api_server::start_accepting(requests.clone(), watches, kubernetes.into(), accepted_policies, drain.clone());
+        let mut source_options = api_server::SourceOptions::default();
+        source_options.features = kubernetes.into();
+        source_options.accepted_policies.clone_from(&options.accepted_policies);
+        source_options.namespaces.clone_from(&options.watch_namespaces);
+        let (source, reading) = api_server::start_source(requests.clone(), watches, source_options, drain.clone());
         tasks.spawn_ok("API server", reading);
         let own = node.clone();
         let is_next = Box::new(move || views::next_leader(&members.borrow()).is_none_or(|next| next == own));

@@ -74,6 +74,8 @@ pub struct RunOptions {
     pub accepted_policies: Vec<meshgate_control::kubernetes::PolicyName>,
     /// The Secret from which a reconciler takes the mesh's CA.
     pub issuer_secret: Option<String>,
+    /// The namespaces that a reconciler serves, which must include its own. `None` stands for all.
+    pub watch_namespaces: Option<std::collections::BTreeSet<String>>,
 }
 
 /// Runs a peer until SIGTERM, SIGINT or, if `with_parent` is set, the end of standard input.

@@ -15,27 +15,18 @@ use meshgate_api::translation::{PrivateKey, Translated};
 use meshgate_core::object::{Finding, Object, ObjectKind, ObjectRef, ObjectRejection};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use pending::note_change;
+use progress::Progress;
 use tokio::sync::{Notify, watch};
 
 use super::kinds::is_meshed;
 use super::view::{ObjectsView, ObservedObject, ViewWriter};
 use super::watch_request::WatchRequest;
+use super::watch_scope::{Collection, WatchScope};
 use super::watermarks::{Watermarks, is_older};
 use crate::references::{References, TARGETS};
 
 /// How long a change is delayed while newly referenced Secrets and ConfigMaps are fetched.
 const HOLD: Duration = Duration::from_secs(1);
-
-/// The sync state of one kind.
-#[derive(Debug, Default)]
-struct KindProgress {
-    /// The last round in which it was read completely.
-    round: u64,
-    /// The current read error, and when reads began to fail.
-    trouble: Option<(String, Instant)>,
-    /// A list is in progress, so objects do not arrive in version order.
-    listing: bool,
-}
 
 /// The last version read of an object.
 #[derive(Debug)]
@@ -52,7 +43,10 @@ struct CachedObject {
 #[derive(Debug)]
 pub(super) struct CacheState {
     session: u64,
-    kinds: HashMap<ObjectKind, KindProgress>,
+    scope: Arc<WatchScope>,
+    progress: HashMap<Collection, Progress>,
+    /// The collections of single namespaces that the API server has denied since their last list.
+    denied: BTreeSet<Collection>,
     entries: HashMap<ObjectRef, CachedObject>,
     changes: BTreeMap<ObjectRef, Option<Object>>,
     keys: BTreeMap<ObjectRef, Option<PrivateKey>>,
@@ -66,8 +60,6 @@ pub(super) struct CacheState {
     collected: Arc<Vec<Finding>>,
     pub(super) references: References,
     mesh: bool,
-    /// Whether the ambient mesh is enabled, for which pods are always watched.
-    ambient: bool,
     /// The objects that make it necessary to watch pods.
     meshing: BTreeSet<ObjectRef>,
     held_since: Option<Instant>,
@@ -91,17 +83,21 @@ pub(super) struct Cache {
     meshed: watch::Sender<bool>,
     /// Signals that a Secret or ConfigMap needs fetching.
     pub(super) fetch: Notify,
-    kinds: Vec<ObjectKind>,
+    pub(super) scope: Arc<WatchScope>,
+    collections: Vec<Collection>,
 }
 
 impl Cache {
     /// `mesh` says whether meshgate handles mesh routes.
-    pub(super) fn new(kinds: Vec<ObjectKind>, mesh: bool) -> Self {
+    pub(super) fn new(kinds: &[ObjectKind], scope: WatchScope, mesh: bool) -> Self {
+        let collections = kinds.iter().flat_map(|kind| scope.split(&Collection::all(*kind))).collect();
+        let scope = Arc::new(scope);
         let state = CacheState {
             mesh,
-            ambient: false,
+            scope: Arc::clone(&scope),
             session: 0,
-            kinds: HashMap::new(),
+            progress: HashMap::new(),
+            denied: BTreeSet::new(),
             entries: HashMap::new(),
             changes: BTreeMap::new(),
             keys: BTreeMap::new(),
@@ -121,7 +117,7 @@ impl Cache {
         };
         let (wanted, changed) = (watch::Sender::new(WatchRequest::default()), Condvar::new());
         let meshed = watch::Sender::new(false);
-        Cache { state: Mutex::new(state), changed, wanted, meshed, fetch: Notify::new(), kinds }
+        Cache { state: Mutex::new(state), changed, wanted, meshed, fetch: Notify::new(), scope, collections }
     }
 
     fn lock(&self) -> MutexGuard<'_, CacheState> {
@@ -220,15 +216,14 @@ impl Cache {
         let deadline = Instant::now() + within;
         let mut state = self.lock();
         loop {
-            let complete = |kind| state.kinds.get(kind).is_some_and(|progress| progress.round >= round);
-            let matters = |kind: &&ObjectKind| state.needs_pods() || !is_meshed(**kind);
-            if self.kinds.iter().filter(matters).all(complete) && state.references.is_complete() {
+            let mut needed = self.collections.iter().filter(|it| state.needs_pods() || !is_meshed(it.kind));
+            if needed.all(|collection| state.round(collection) >= round) && state.references.is_complete() {
                 state.view.complete();
                 return Ok(true);
             }
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
-                return state.trouble(grace_period).map_or(Ok(false), Err);
+                return state.read_errors(grace_period).map_or(Ok(false), Err);
             }
             self.changed.wait_for(&mut state, left);
         }
@@ -279,7 +274,7 @@ impl Cache {
 
     /// The read errors that have lasted longer than `grace_period`.
     pub(super) fn read_errors(&self, grace_period: Duration) -> Option<String> {
-        self.lock().trouble(grace_period)
+        self.lock().read_errors(grace_period)
     }
 
     /// Waits for changes. Returns `false` on timeout or when woken.
@@ -318,7 +313,8 @@ impl Cache {
 impl CacheState {
     fn forget(&mut self) {
         self.session = 0;
-        self.kinds.clear();
+        self.progress.clear();
+        self.denied.clear();
         self.entries = HashMap::new();
         self.changes.clear();
         self.keys.clear();
@@ -342,16 +338,6 @@ impl CacheState {
             return false;
         }
         self.held_since.get_or_insert_with(Instant::now).elapsed() < HOLD
-    }
-
-    fn trouble(&self, grace_period: Duration) -> Option<String> {
-        let lasting = self.kinds.iter().filter_map(|(kind, progress)| {
-            let (trouble, _) = progress.trouble.as_ref().filter(|(_, since)| since.elapsed() >= grace_period)?;
-            Some(format!("{} can't be read: {trouble}", kind.name()))
-        });
-        let mut lasting: Vec<_> = lasting.collect();
-        lasting.sort();
-        (!lasting.is_empty()).then(|| lasting.join("; "))
     }
 
     fn shows(&self, object: &ObjectRef, there: Option<&str>, before: Option<&str>) -> bool {
@@ -460,39 +446,5 @@ impl CacheState {
     /// Updates the object in the writers' view.
     pub(super) fn show(&mut self, object: &ObjectRef, seen: Option<ObservedObject>) {
         self.view.put(object, seen);
-    }
-
-    /// Completes the list of a kind, and removes the objects that were not in it.
-    pub(super) fn listed(&mut self, kind: ObjectKind, round: u64, listed: &BTreeSet<ObjectRef>) {
-        let unlisted = |object: &&ObjectRef| object.kind == kind && !listed.contains(*object);
-        let gone: Vec<ObjectRef> = self.entries.keys().filter(unlisted).cloned().collect();
-        for object in gone {
-            self.remove(&object);
-        }
-        self.kinds.insert(kind, KindProgress { round, ..KindProgress::default() });
-    }
-
-    /// Completes the list of a kind that is fetched by name. Cached objects that were not in it are fetched again.
-    pub(super) fn listed_names(&mut self, kind: ObjectKind, round: u64, listed: &BTreeSet<ObjectRef>) {
-        let unlisted = |object: &&ObjectRef| object.kind == kind && !listed.contains(*object);
-        let gone: Vec<ObjectRef> = self.entries.keys().filter(unlisted).cloned().collect();
-        for object in gone {
-            self.references.mark_deleted(&object);
-        }
-        self.kinds.insert(kind, KindProgress { round, ..KindProgress::default() });
-    }
-
-    /// Sets or clears the read error of a kind.
-    pub(super) fn set_read_error(&mut self, kind: ObjectKind, trouble: Option<String>) {
-        let progress = self.kinds.entry(kind).or_default();
-        progress.trouble = trouble.map(|trouble| {
-            let since = progress.trouble.as_ref().map_or_else(Instant::now, |(_, since)| *since);
-            (trouble, since)
-        });
-    }
-
-    /// How many objects of a kind are known.
-    pub(super) fn count(&self, kind: ObjectKind) -> usize {
-        self.entries.keys().filter(|object| object.kind == kind).count()
     }
 }

@@ -1,49 +1,43 @@
 //! Watches the API server while this process is the leader or the standby.
 //!
-//! Each kind has one watch. For Secrets and ConfigMaps it covers only metadata, and referenced ones are fetched by
-//! name.
+//! Each kind has one watch, or one in each listed namespace. For Secrets and ConfigMaps it covers only metadata, and
+//! referenced ones are fetched by name.
 
 mod by_name;
 mod confirm;
 mod errors;
+mod follow;
 
 use std::collections::BTreeSet;
-use std::fmt::Debug;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use backon::{BackoffBuilder as _, ExponentialBackoff};
-use futures_util::StreamExt as _;
-use futures_util::future::join_all;
-use kube::core::{ApiResource, PartialObjectMeta};
-use kube::runtime::watcher::{self, Event, watcher};
-use kube::{Api, Client, Resource};
+use futures_util::future::{join_all, select_all};
+use kube::Client;
+use kube::core::ApiResource;
 use meshgate_api::translation::translate;
 use meshgate_config::Kubernetes;
 use meshgate_core::intent::Severity;
 use meshgate_core::object::{ObjectKind, ObjectRef};
 use meshgate_runtime::drain::{Drain, Phase};
-use serde::de::DeserializeOwned;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{debug, info};
 
 pub(super) use self::errors::explain;
-use self::errors::{is_expired, is_not_found};
+use self::follow::Watch;
 use super::cache::{Cache, CacheState};
-use super::client::{MAX_READ_DELAY, READ_BACKOFF, WATCH_SECONDS};
+use super::client::{MAX_READ_DELAY, READ_BACKOFF};
 use super::foreign_policies::{PolicyName, PolicySearch};
 use super::kinds::{KINDS, WatchPolicy, WatchedKind};
 use super::raw::Raw;
 use super::source::KubeSource;
 use super::view::ObservedObject;
 use super::watch_request::WatchRequest;
+use super::watch_scope::{Collection, WatchScope};
 use super::{nodes, own_objects, ranges};
 use crate::source::Nodes;
-
-/// Page size of lists.
-const PAGE: u32 = 500;
 
 /// Timeout for one page of a list.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -58,9 +52,6 @@ const LOGGED: u32 = 1 << 16;
 
 /// A watch counts as recovered after this long without an error.
 const WORKS_AFTER: Duration = Duration::from_secs(8);
-
-/// Events to process before yielding to other tasks.
-const YIELD_EVERY: usize = 32;
 
 /// The features for which objects are read.
 #[derive(Clone, Copy, Debug, Default)]
@@ -78,6 +69,18 @@ impl From<&Kubernetes> for WatchOptions {
         let foreign_policies = config.ambient && !config.accept_bypassed_policies;
         WatchOptions { mesh: config.mesh, ambient: config.ambient, foreign_policies }
     }
+}
+
+/// Everything that decides what the source reads.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct SourceOptions {
+    /// The features for which objects are read.
+    pub features: WatchOptions,
+    /// The policies of the pod network that do not keep pods out of the ambient mesh.
+    pub accepted_policies: Vec<PolicyName>,
+    /// The namespaces that are served, which must include meshgate's own. `None` stands for all.
+    pub namespaces: Option<BTreeSet<String>>,
 }
 
 /// Like [`start_with`], without the ambient mesh. Mesh routes are handled only if `mesh` is set.
@@ -109,10 +112,26 @@ pub fn start_accepting(
     accepted: Vec<PolicyName>,
     drain: Drain,
 ) -> (KubeSource, impl Future<Output = ()> + Send) {
-    let cache = Cache::new(KINDS.iter().map(|watched| watched.kind).collect(), options.mesh);
-    let cache = Arc::new(cache.with_ambient(options.ambient));
+    start_source(
+        requests,
+        watches,
+        SourceOptions { features: options, accepted_policies: accepted, namespaces: None },
+        drain,
+    )
+}
+
+/// Like [`start_with`], with all options.
+pub fn start_source(
+    requests: Client,
+    watches: Client,
+    options: SourceOptions,
+    drain: Drain,
+) -> (KubeSource, impl Future<Output = ()> + Send) {
+    let SourceOptions { features, accepted_policies, namespaces } = options;
+    let scope = WatchScope::new(namespaces.as_ref(), features.ambient);
+    let cache = Arc::new(Cache::new(ObjectKind::ALL, scope, features.mesh));
     let (names, nodes) = watch::channel(None);
-    let search = options.foreign_policies.then(|| PolicySearch::new(accepted));
+    let search = features.foreign_policies.then(|| PolicySearch::new(accepted_policies));
     let source = KubeSource {
         cache: Arc::clone(&cache),
         requests: requests.clone(),
@@ -128,7 +147,7 @@ pub fn start_accepting(
         tokio::select! {
             () = run(cache, names, search, requests, watches, drain) => {}
             () = whole_nodes => {}
-            () = ranges, if options.ambient => {}
+            () = ranges, if features.ambient => {}
         }
     };
     (source, reading)
@@ -161,16 +180,6 @@ async fn run(
             () = drain.reached(Phase::Draining) => return,
         }
     }
-}
-
-/// Why the watch of a kind ended.
-enum WatchEnd {
-    /// A relist is needed.
-    Relist,
-    /// The API server no longer serves the kind in this version.
-    Gone,
-    /// The list or the watch failed.
-    Failed(String),
 }
 
 /// The watches of one session.
@@ -222,23 +231,29 @@ impl Reader<'_> {
                 () = self.read(watched, wanted.clone()) => {}
                 _ = over => {}
             }
-            self.with(|state| state.listed(watched.kind, 0, &BTreeSet::new()));
+            self.with(|state| state.listed(&Collection::all(watched.kind), 0, &BTreeSet::new()));
         }
     }
 
     async fn read(&self, watched: &WatchedKind, mut wanted: watch::Receiver<WatchRequest>) {
         let mut backoff = READ_BACKOFF.build();
         let mut missing = 0;
+        let all = Collection::all(watched.kind);
+        let collections = self.cache.scope.split(&all);
+        if collections.is_empty() {
+            return;
+        }
         loop {
             let round = wanted.borrow_and_update().round;
             let served = match timeout(PAGE_TIMEOUT, watched.served(self.requests)).await {
                 Ok(Ok(served)) => served,
                 Ok(Err(error)) => {
-                    self.report_and_pause(watched, explain(&error), &mut backoff).await;
+                    self.report_and_pause(watched, &all, explain(&error), &mut backoff).await;
                     continue;
                 }
                 Err(_) => {
-                    self.report_and_pause(watched, format!("no response within {PAGE_TIMEOUT:?}"), &mut backoff).await;
+                    self.report_and_pause(watched, &all, format!("no response within {PAGE_TIMEOUT:?}"), &mut backoff)
+                        .await;
                     continue;
                 }
             };
@@ -247,29 +262,34 @@ impl Reader<'_> {
                 continue;
             };
             missing = 0;
-            let ended = match watched.keep {
-                WatchPolicy::Referenced => {
-                    self.follow::<PartialObjectMeta<Raw>>(watched, &resource, &mut wanted, &mut backoff).await
-                }
-                _ => self.follow::<Raw>(watched, &resource, &mut wanted, &mut backoff).await,
-            };
-            match ended {
-                WatchEnd::Relist => {}
-                WatchEnd::Gone => sleep(backoff.next().unwrap_or(MAX_READ_DELAY)).await,
-                WatchEnd::Failed(error) => self.report_and_pause(watched, error, &mut backoff).await,
+            let started = Instant::now();
+            let mut watches = Vec::new();
+            for collection in &collections {
+                watches.push(Box::pin(self.follow(Watch { watched, resource: &resource, collection })));
             }
+            drop(select_all(watches).await);
+            if started.elapsed() >= WORKS_AFTER {
+                backoff = READ_BACKOFF.build();
+            }
+            sleep(backoff.next().unwrap_or(MAX_READ_DELAY)).await;
         }
     }
 
-    async fn report_and_pause(&self, watched: &WatchedKind, error: String, backoff: &mut ExponentialBackoff) {
+    async fn report_and_pause(
+        &self,
+        watched: &WatchedKind,
+        collection: &Collection,
+        error: String,
+        backoff: &mut ExponentialBackoff,
+    ) {
         debug!(kind = watched.kind.name(), "{error}");
-        let has_objects = self.with(|state| state.count(watched.kind)) != Some(0);
+        let has_objects = self.with(|state| state.count(collection)) != Some(0);
         if watched.kind.is_supported() && (has_objects || !watched.is_denied_and_optional(&error)) {
-            self.with(|state| state.set_read_error(watched.kind, Some(error)));
+            self.with(|state| state.set_read_error(collection, Some(&error)));
         } else {
             // Nothing is served from this kind, so nothing must wait for it, for example for want of a permission.
             let round = self.cache.wanted().borrow().round;
-            self.with(|state| state.listed(watched.kind, round, &BTreeSet::new()));
+            self.with(|state| state.listed(collection, round, &BTreeSet::new()));
         }
         self.pause(backoff).await;
     }
@@ -294,12 +314,12 @@ impl Reader<'_> {
         times: &mut u32,
         wanted: &mut watch::Receiver<WatchRequest>,
     ) {
-        let nothing = BTreeSet::new();
+        let all = Collection::all(watched.kind);
         *times = times.saturating_add(1);
         let given_up = self.with(|state| {
-            let given_up = *times >= MISSING_TIMES || state.count(watched.kind) == 0;
+            let given_up = *times >= MISSING_TIMES || state.count(&all) == 0;
             if given_up {
-                state.listed(watched.kind, round, &nothing);
+                state.listed(&all, round, &BTreeSet::new());
             }
             given_up
         });
@@ -323,140 +343,16 @@ impl Reader<'_> {
         }
     }
 
-    /// Lists and watches a kind until that fails or a relist is needed.
-    async fn follow<K>(
-        &self,
-        watched: &WatchedKind,
-        resource: &ApiResource,
-        wanted: &mut watch::Receiver<WatchRequest>,
-        backoff: &mut ExponentialBackoff,
-    ) -> WatchEnd
-    where
-        K: Resource<DynamicType = ApiResource> + Into<Raw> + Clone + Debug + DeserializeOwned + Send + 'static,
-    {
-        let round = wanted.borrow().round;
-        let config = watcher::Config::default().timeout(WATCH_SECONDS).page_size(PAGE);
-        let mut stream = pin!(watcher(Api::<K>::all_with(self.watches.clone(), resource), config));
-        // The objects listed so far; `None` once the list is complete.
-        let mut listing = Some(BTreeSet::new());
-        let mut works_at = None;
-        let mut outdated = pin!(self.outdated(watched, resource, wanted.clone(), round));
-        for count in 1_usize.. {
-            if count.is_multiple_of(YIELD_EVERY) {
-                tokio::task::yield_now().await;
-            }
-            let give_up = Instant::now() + PAGE_TIMEOUT;
-            let event = tokio::select! {
-                event = stream.next() => event,
-                () = &mut outdated => return WatchEnd::Relist,
-                () = sleep_until(give_up), if listing.is_some() => {
-                    return WatchEnd::Failed(format!("the list did not respond within {PAGE_TIMEOUT:?}"));
-                }
-                () = sleep_until(works_at.unwrap_or(give_up)), if works_at.is_some() => {
-                    works_at = None;
-                    self.with(|state| state.set_read_error(watched.kind, None));
-                    *backoff = READ_BACKOFF.build();
-                    continue;
-                }
-            };
-            match event {
-                None => return WatchEnd::Failed("the watch ended".to_owned()),
-                Some(Ok(event)) => {
-                    let done = matches!(event, Event::InitDone);
-                    self.take_in(watched, resource, round, event, &mut listing);
-                    if done {
-                        *backoff = READ_BACKOFF.build();
-                        works_at = None;
-                    }
-                }
-                Some(Err(error)) if is_not_found(&error) => return WatchEnd::Gone,
-                // The API server is working, so the delay that grew while it was down no longer applies.
-                Some(Err(error)) if is_expired(&error) => {
-                    *backoff = READ_BACKOFF.build();
-                    self.pause(backoff).await;
-                }
-                Some(Err(error)) => {
-                    self.report_and_pause(watched, explain(&error), backoff).await;
-                    works_at = Some(Instant::now() + WORKS_AFTER);
-                }
-            }
-        }
-        WatchEnd::Relist
-    }
-
-    fn take_in<K: Into<Raw>>(
-        &self,
-        watched: &WatchedKind,
-        resource: &ApiResource,
-        round: u64,
-        event: Event<K>,
-        listing: &mut Option<BTreeSet<ObjectRef>>,
-    ) {
-        let named = watched.keep == WatchPolicy::Referenced;
-        match event {
-            Event::Init => {
-                *listing = Some(BTreeSet::new());
-                self.with(|state| state.begin_list(watched.kind));
-            }
-            Event::InitApply(object) => {
-                let name = self.accept(watched, resource, object.into());
-                if let (Some(listed), Some(name)) = (listing, name) {
-                    listed.insert(name);
-                }
-            }
-            Event::InitDone => {
-                let listed = listing.take().unwrap_or_default();
-                self.with(|state| {
-                    // A later round may have been confirmed in the meantime.
-                    let round = round.max(state.round(watched.kind));
-                    match named {
-                        true => state.listed_names(watched.kind, round, &listed),
-                        false => state.listed(watched.kind, round, &listed),
-                    }
-                });
-            }
-            Event::Apply(object) => {
-                self.accept(watched, resource, object.into());
-            }
-            Event::Delete(object) => {
-                let raw = object.into();
-                let Some(name) = raw.name(watched.kind) else { return };
-                self.with(|state| {
-                    match named {
-                        true => state.references.mark_deleted(&name),
-                        false => state.remove(&name),
-                    }
-                    state.watermarks.reached(watched.kind, &raw.version());
-                });
-            }
-        }
-    }
-
-    /// Processes the current version of an object. Returns its name, if it has one.
-    fn accept(&self, watched: &WatchedKind, resource: &ApiResource, raw: Raw) -> Option<ObjectRef> {
-        let (name, version) = (raw.name(watched.kind)?, raw.version());
-        if watched.keep == WatchPolicy::Referenced {
-            self.with(|state| {
-                state.references.mark_found(&name);
-                if !state.is_known(&name, &version) {
-                    state.references.refetch(&name);
-                }
-            });
-        } else {
-            self.put(watched, resource, &name, raw);
-        }
-        // Advance the watermark only after the object is stored.
-        self.with(|state| state.watermarks.reached(watched.kind, &version));
-        Some(name)
-    }
-
     /// Translates and stores a complete object. Translation runs outside the lock.
     fn put(&self, watched: &WatchedKind, resource: &ApiResource, name: &ObjectRef, raw: Raw) {
         let version = raw.version();
         if self.with(|state| state.is_known(name, &version)) != Some(false) {
             return;
         }
+        let scope = &self.cache.scope;
         let seen = match watched.keep {
+            // The writers change and delete only what they see.
+            _ if !scope.is_listed(name) => None,
             WatchPolicy::Status => Some(ObservedObject::new(&raw.value, false)),
             WatchPolicy::Own if raw.is_own() => Some(ObservedObject::new(&raw.value, true)),
             _ => None,
@@ -469,8 +365,8 @@ impl Reader<'_> {
             state.differs(name, &version, digest)
         });
         if other == Some(true) {
-            let is_ambient = || self.with(|state| state.is_ambient()) == Some(true);
-            let mut read = if own { own_objects::read(value, is_ambient()) } else { translate(value, "") };
+            let mut read = if own { own_objects::read(value, scope.is_ambient) } else { translate(value, "") };
+            read.findings.extend(read.object.iter().flat_map(|object| scope.findings(object)));
             let refused = read.name.is_some() && read.object.is_none();
             self.with(|state| {
                 if refused {

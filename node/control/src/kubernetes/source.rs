@@ -94,6 +94,9 @@ impl KubeSource {
     /// object is not stored directly, because the watch could then overwrite it with an older version.
     async fn wait_for_object(&self, object: &ObjectRef) -> Result<bool, String> {
         let Some(watched) = KINDS.iter().find(|watched| watched.kind == object.kind) else { return Ok(false) };
+        if self.cache.scope.collection_of(object).is_none() {
+            return Err(format!("{object} is not read: the reconcilers' watchNamespaces does not list its namespace"));
+        }
         let before = self.cache.version(object);
         let there = watched.version_of(&self.requests, object).await;
         let there = there.map_err(|error| format!("{object} can't be read: {}", explain(&error)))?;

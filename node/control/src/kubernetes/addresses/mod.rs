@@ -27,7 +27,7 @@ use meshgate_core::compile::Allocations;
 use meshgate_core::object::ObjectKind;
 use meshgate_core::snapshot::{GatewayAddress, Key, SnapshotId, Transport};
 
-pub use removal::remove_services;
+pub use removal::{remove_services, remove_services_in};
 pub use resolve::{Address, AddressError, Addresses};
 pub use writer::ServiceWriter;
 

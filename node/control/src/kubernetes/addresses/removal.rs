@@ -20,13 +20,34 @@ pub async fn remove_services(
     deployment: &str,
     keep: &[String],
 ) -> anyhow::Result<Option<Vec<String>>> {
+    remove_services_in(client, namespace, deployment, keep, None).await
+}
+
+/// Like [`remove_services`], but only in the `served` namespaces. `None` stands for all.
+///
+/// # Errors
+/// A request failed.
+pub async fn remove_services_in(
+    client: Client,
+    namespace: &str,
+    deployment: &str,
+    keep: &[String],
+    served: Option<&[String]>,
+) -> anyhow::Result<Option<Vec<String>>> {
     let reconcilers = Api::<Deployment>::namespaced(client.clone(), namespace).get_metadata_opt(deployment).await;
     let reconcilers = reconcilers.with_context(|| format!("cannot read Deployment {namespace}/{deployment}"))?;
     if reconcilers.is_some_and(|found| found.metadata.deletion_timestamp.is_none()) {
         return Ok(None);
     }
     let managed = ListParams::default().labels(&format!("{}={}", MANAGED_BY.0, MANAGED_BY.1));
-    let services = Api::<Service>::all(client.clone()).list_metadata(&managed).await.context("cannot list Services")?;
+    let apis: Vec<Api<Service>> = match served {
+        Some(served) => served.iter().map(|namespace| Api::namespaced(client.clone(), namespace)).collect(),
+        None => vec![Api::all(client.clone())],
+    };
+    let mut services = Vec::new();
+    for api in apis {
+        services.extend(api.list_metadata(&managed).await.context("cannot list Services")?);
+    }
     let mut deleted = Vec::new();
     for service in services.iter().filter(|service| service.annotations().contains_key(names::GATEWAY)) {
         let (namespace, name) = (service.namespace().unwrap_or_default(), service.name_any());

@@ -9,14 +9,9 @@ use meshgate_core::snapshot::AuthorizationTarget;
 
 use super::{Cache, CacheState};
 use crate::kubernetes::kinds::is_meshed;
+use crate::kubernetes::watch_scope::Collection;
 
 impl Cache {
-    /// Sets whether the ambient mesh is enabled.
-    pub(in crate::kubernetes) fn with_ambient(mut self, ambient: bool) -> Self {
-        self.state.get_mut().ambient = ambient;
-        self
-    }
-
     /// Whether exactly one change is pending.
     pub(in crate::kubernetes) fn has_one_change(&self) -> bool {
         let state = self.lock();
@@ -39,14 +34,9 @@ pub(super) fn note_change<T>(
 }
 
 impl CacheState {
-    /// Whether the ambient mesh is enabled.
-    pub(in crate::kubernetes) fn is_ambient(&self) -> bool {
-        self.ambient
-    }
-
     /// Whether pods must be watched.
     pub(super) fn needs_pods(&self) -> bool {
-        self.ambient || !self.meshing.is_empty()
+        self.scope.is_ambient || !self.meshing.is_empty()
     }
 
     /// Takes the changes since the last call.
@@ -71,13 +61,25 @@ impl CacheState {
 
     /// Whether a batch would contain anything.
     pub(super) fn has_pending(&self) -> bool {
-        let may_capture = self.may_capture();
-        let changes = self.changes.iter().any(|(object, now)| may_capture || !self.waits(object, now.as_ref()));
+        let changes = self.changes.iter().any(|(object, now)| !self.waits(object, now.as_ref()));
         changes || !self.keys.is_empty() || !self.refusals.is_empty() || self.stale
     }
 
-    /// Whether the change must wait until pods are listed: a mesh route, which turns on capture, or a policy for pods.
+    /// Whether a change must stay in the queue.
     fn waits(&self, object: &ObjectRef, now: Option<&Object>) -> bool {
+        self.waits_for_pods(object, now) && !self.may_capture() || now.is_some() && self.waits_for_role(object)
+    }
+
+    /// Whether the object admits traffic in a namespace that cannot be read completely. When a Role comes or goes, the
+    /// watches notice at different times, and a route must not be served before its policies are known.
+    fn waits_for_role(&self, object: &ObjectRef) -> bool {
+        let admits_traffic = object.kind.is_route()
+            || matches!(object.kind, ObjectKind::Gateway | ObjectKind::ListenerSet | ObjectKind::Ingress);
+        admits_traffic && self.denied.iter().any(|denied| denied.namespace.as_ref() == Some(&object.namespace))
+    }
+
+    /// Whether the change must wait until pods are listed: a mesh route, which turns on capture, or a policy for pods.
+    fn waits_for_pods(&self, object: &ObjectRef, now: Option<&Object>) -> bool {
         match now.map(|object| &object.spec) {
             Some(Spec::AuthorizationPolicy(declared)) => matches!(declared.policy.target, AuthorizationTarget::Pods(_)),
             // Pods that are being relisted must not appear deleted.
@@ -89,14 +91,14 @@ impl CacheState {
     /// Whether pods and the kinds that apply to them have been read. Before that, capture would bypass NetworkPolicies,
     /// and a policy for pods would make every pod in its namespace unreachable.
     fn may_capture(&self) -> bool {
-        let read = |kind: &ObjectKind| self.kinds.get(kind).is_some_and(|progress| progress.round > 0);
+        let read = |kind: &ObjectKind| self.round(&Collection::all(*kind)) > 0;
         !self.needs_pods() || [ObjectKind::Pod, ObjectKind::NetworkPolicy].iter().all(read)
     }
 
     /// Takes the changes that need not wait.
     pub(super) fn take_changes(&mut self) -> Vec<(ObjectRef, Option<Object>)> {
         let mut now = std::mem::take(&mut self.changes);
-        if !self.may_capture() {
+        if !self.may_capture() || !self.denied.is_empty() {
             (self.changes, now) = now.into_iter().partition(|(object, now)| self.waits(object, now.as_ref()));
         }
         now.into_iter().collect()
@@ -111,10 +113,31 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::kubernetes::watch_scope::WatchScope;
+
+    #[test]
+    fn a_route_waits_until_the_policies_of_its_namespace_can_be_read() {
+        let namespaces = BTreeSet::from(["bank", "shop"].map(str::to_owned));
+        let cache = Cache::new(&[], WatchScope::new(Some(&namespaces), false), false);
+        let session = cache.begin().session;
+        let policies = Collection { kind: ObjectKind::RoutePolicy, namespace: Some("bank".into()) };
+        cache.with(session, |state| state.mark_denied(&policies));
+        for namespace in &namespaces {
+            let route = json!({"apiVersion": "gateway.networking.k8s.io/v1", "kind": "HTTPRoute",
+                "metadata": {"name": "web", "namespace": namespace}, "spec": {}});
+            let name = ObjectRef::new(ObjectKind::HttpRoute, namespace, "web");
+            cache.with(session, |state| state.put(&name, "1", [0; 32], translate(route, "")));
+        }
+        let taken = || Vec::from_iter(cache.take(session).changes.iter().map(|(name, _)| name.namespace.to_string()));
+        assert_eq!(taken(), ["shop"]);
+        assert!(!cache.lock().has_pending());
+        cache.with(session, |state| state.listed(&policies, 1, &BTreeSet::new()));
+        assert_eq!(taken(), ["bank"]);
+    }
 
     #[test]
     fn what_came_and_went_before_anybody_took_anything_leaves_nothing() {
-        let cache = Cache::new(Vec::new(), false);
+        let cache = Cache::new(&[], WatchScope::default(), false);
         let session = cache.begin().session;
         let name = ObjectRef::new(ObjectKind::Namespace, "", "shop");
         let come = |state: &mut CacheState| {
@@ -133,7 +156,7 @@ mod tests {
 
     #[test]
     fn policies_for_pods_wait_until_pods_were_read() {
-        let cache = Cache::new(Vec::new(), false);
+        let cache = Cache::new(&[], WatchScope::default(), false);
         let session = cache.begin().session;
         let put = |name: &str, target: serde_json::Value| {
             let object = ObjectRef::new(ObjectKind::AuthorizationPolicy, "shop", name);
@@ -150,7 +173,7 @@ mod tests {
         assert_eq!(taken(), ["gateways"]);
         assert!(!cache.lock().has_pending());
         for kind in [ObjectKind::Pod, ObjectKind::NetworkPolicy] {
-            cache.with(session, |state| state.listed(kind, 1, &BTreeSet::new()));
+            cache.with(session, |state| state.listed(&Collection::all(kind), 1, &BTreeSet::new()));
         }
         assert!(cache.lock().has_pending());
         assert_eq!(taken(), ["pods"]);
@@ -161,9 +184,9 @@ mod tests {
             "spec": {"nodeName": "n1"}, "status": {"phase": "Running", "podIPs": [{"ip": "10.0.0.1"}]}});
         cache.with(session, |state| state.put(&pod, "1", [0; 32], translate(read, "")));
         assert_eq!(taken(), ["cart"]);
-        cache.with(session, |state| state.listed(ObjectKind::Pod, 0, &BTreeSet::new()));
+        cache.with(session, |state| state.listed(&Collection::all(ObjectKind::Pod), 0, &BTreeSet::new()));
         assert_eq!(taken(), Vec::<String>::new());
-        cache.with(session, |state| state.listed(ObjectKind::Pod, 2, &BTreeSet::new()));
+        cache.with(session, |state| state.listed(&Collection::all(ObjectKind::Pod), 2, &BTreeSet::new()));
         assert_eq!(taken(), ["cart"]);
     }
 }

@@ -18,6 +18,7 @@ use super::{Reader, explain};
 use crate::kubernetes::client::READ_BACKOFF;
 use crate::kubernetes::kinds::{KINDS, WatchedKind, is_name};
 use crate::kubernetes::raw::Raw;
+use crate::kubernetes::watch_scope::Collection;
 
 /// One missing permission can deny thousands of objects.
 static DENIALS: LogThrottle = LogThrottle::new();
@@ -63,6 +64,11 @@ impl Reader<'_> {
     /// Fetches one object. Returns it if access was denied and it must be retried later.
     async fn get(&self, target: ObjectRef) -> Option<ObjectRef> {
         let watched = KINDS.iter().find(|watched| watched.kind == target.kind)?;
+        let Some(collection) = self.cache.scope.collection_of(&target) else {
+            // It counts as missing, even if a role would allow the request.
+            self.with(|state| state.references.fetched(&target));
+            return None;
+        };
         let resource = watched.resource("v1");
         let api: Api<Raw> = Api::namespaced_with(self.requests.clone(), &target.namespace, &resource);
         let mut backoff = READ_BACKOFF.build();
@@ -76,12 +82,12 @@ impl Reader<'_> {
             };
             match answer {
                 Ok(Ok(raw)) => {
-                    self.got(watched, &resource, &target, raw);
+                    self.got(watched, &resource, &collection, &target, raw);
                     return None;
                 }
                 Ok(Err(kube::Error::Api(status))) if (400..500).contains(&status.code) && status.code != 429 => {
                     if times == DENIED_TIMES {
-                        self.denied(&target, &status.message);
+                        self.denied(&collection, &target, &status.message);
                         return Some(target);
                     }
                     times += 1;
@@ -91,14 +97,14 @@ impl Reader<'_> {
                 Err(_) => break format!("no response within {GET_WITHIN:?}"),
             }
         };
-        self.with(|state| state.set_read_error(target.kind, Some(failed)));
+        self.with(|state| state.set_read_error(&collection, Some(&failed)));
         self.pause(&mut backoff).await;
         self.with(|state| state.references.failed(&target));
         None
     }
 
     /// Handles denied access. The previous version stays in use, unless the object was deleted.
-    fn denied(&self, target: &ObjectRef, why: &str) {
+    fn denied(&self, collection: &Collection, target: &ObjectRef, why: &str) {
         let mut read = Translated::default();
         read.name = Some(target.clone());
         read.refusal = Some(ObjectRejection::new(0, format!("it can't be read: {why}")));
@@ -108,7 +114,7 @@ impl Reader<'_> {
                 true => state.remove(target),
                 false => state.put(target, "", [0; 32], read),
             }
-            state.set_read_error(target.kind, None);
+            state.set_read_error(collection, None);
             state.references.fetched(target);
             is_new
         });
@@ -119,7 +125,14 @@ impl Reader<'_> {
         }
     }
 
-    fn got(&self, watched: &WatchedKind, resource: &ApiResource, target: &ObjectRef, raw: Option<Raw>) {
+    fn got(
+        &self,
+        watched: &WatchedKind,
+        resource: &ApiResource,
+        collection: &Collection,
+        target: &ObjectRef,
+        raw: Option<Raw>,
+    ) {
         let raw = raw.filter(|raw| raw.name(target.kind).as_ref() == Some(target));
         let wanted = self.with(|state| state.references.has(target));
         match raw {
@@ -129,7 +142,7 @@ impl Reader<'_> {
             }
         }
         self.with(|state| {
-            state.set_read_error(target.kind, None);
+            state.set_read_error(collection, None);
             state.references.fetched(target);
         });
     }

@@ -7,16 +7,18 @@ use std::time::Duration;
 use kube::Resource as _;
 use kube::api::ListParams;
 use kube::core::{ApiResource, ListMeta, Request};
-use meshgate_core::object::{ObjectKind, ObjectRef};
+use meshgate_core::object::ObjectRef;
 use serde::Deserialize;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::info;
 
+use super::follow::Watch;
 use super::{PAGE_TIMEOUT, Reader, newer};
-use crate::kubernetes::kinds::{WatchPolicy, WatchedKind};
+use crate::kubernetes::kinds::WatchPolicy;
 use crate::kubernetes::raw::Raw;
 use crate::kubernetes::watch_request::WatchRequest;
+use crate::kubernetes::watch_scope::Collection;
 use crate::kubernetes::watermarks::is_older;
 
 /// Page size of metadata lists.
@@ -53,32 +55,33 @@ impl Reader<'_> {
     /// needed.
     pub(super) async fn outdated(
         &self,
-        watched: &WatchedKind,
-        resource: &ApiResource,
+        Watch { watched, resource, collection }: Watch<'_>,
         mut wanted: watch::Receiver<WatchRequest>,
         mut round: u64,
     ) {
         loop {
             newer(&mut wanted, round).await;
             let asked = wanted.borrow_and_update().round;
-            let listed = self.with(|state| state.round(watched.kind) >= round) == Some(true);
+            let listed = self.with(|state| state.round(collection) >= round) == Some(true);
             // Kinds that are fetched by name list only metadata anyway, so a relist costs no more.
             if !listed || watched.keep == WatchPolicy::Referenced {
                 return;
             }
-            if !self.is_current(watched.kind, resource).await {
-                info!("the watch of {} is behind; relisting", watched.kind.name());
+            if !self.is_current(collection, resource).await {
+                info!("the watch of {collection} is behind; relisting");
                 return;
             }
-            self.with(|state| state.confirm(watched.kind, asked));
+            self.with(|state| state.confirm(collection, asked));
             round = asked;
         }
     }
 
-    /// Whether the watch has delivered everything that the API server now holds of a kind.
-    async fn is_current(&self, kind: ObjectKind, resource: &ApiResource) -> bool {
-        let before = self.with(|state| state.watermarks.of(kind));
-        let Ok(Ok((at, there))) = timeout(PAGE_TIMEOUT, self.versions(kind, resource)).await else { return false };
+    /// Whether the watch has delivered everything that the API server now holds of a collection.
+    async fn is_current(&self, collection: &Collection, resource: &ApiResource) -> bool {
+        let before = self.with(|state| state.watermarks.of(collection));
+        let Ok(Ok((at, there))) = timeout(PAGE_TIMEOUT, self.versions(collection, resource)).await else {
+            return false;
+        };
         // The version goes back when etcd is restored from a backup. The watch then waits for version numbers that will
         // be reused, and may have delivered changes that no longer exist.
         let went_back = |before: &str| at.as_deref().is_none_or(|at| is_older(at, before));
@@ -87,27 +90,27 @@ impl Reader<'_> {
         }
         let give_up = Instant::now() + BEHIND;
         loop {
-            match self.with(|state| state.has_caught_up(kind, at.as_deref(), &there)) {
+            match self.with(|state| state.has_caught_up(collection, at.as_deref(), &there)) {
                 Some(false) if Instant::now() < give_up => sleep(POLL_INTERVAL).await,
                 held => return held == Some(true),
             }
         }
     }
 
-    /// The version of every object of a kind, and that of the whole list.
+    /// The version of every object of a collection, and that of the whole list.
     async fn versions(
         &self,
-        kind: ObjectKind,
+        collection: &Collection,
         resource: &ApiResource,
     ) -> kube::Result<(Option<String>, BTreeMap<ObjectRef, String>)> {
-        let request = Request::new(Raw::url_path(resource, None));
+        let request = Request::new(Raw::url_path(resource, collection.namespace.as_deref()));
         let (mut page, mut there) = (ListParams::default().limit(PAGE), BTreeMap::new());
         loop {
             let list = request.list_metadata(&page).map_err(kube::Error::BuildRequest)?;
             let Page { metadata, items } = self.requests.request(list).await?;
             there.extend(items.into_iter().flatten().map(
                 |Item { metadata: Named { name, namespace, resource_version } }| {
-                    (ObjectRef::new(kind, &namespace, &name), resource_version)
+                    (ObjectRef::new(collection.kind, &namespace, &name), resource_version)
                 },
             ));
             match metadata.continue_.filter(|token| !token.is_empty()) {
