@@ -6,10 +6,11 @@ import shutil
 import signal
 import threading
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 import transcript
-from inpod import client
+from inpod import client, edge_conditions
 from inpod.check import Call, Run, Skipped, check, direct
 from inpod.checks.kills import Scene
 from inpod.cluster import Cluster
@@ -219,6 +220,28 @@ def allow_beside_deny(target: Object) -> list[Object]:
             for action, rule in rules.items()]
 
 
+@contextlib.contextmanager
+def one_old_peer(run: Run) -> Iterator[None]:
+    cluster = run.cluster
+    old = old_program(cluster)
+    new = cluster.files.program
+    with contextlib.ExitStack() as cleanup:
+        cleanup.callback(install, cluster, new)
+        install(cluster, old)
+        restart(cluster.nodes[1].peer, new)
+        restart(cluster.reconciler, new)
+        run.did("installed the old version, and upgraded the reconciler and the second peer")
+        yield
+
+
+def old_reconciler_must_not_lead(run: Run, epoch: Path) -> None:
+    marked = epoch.read_text()
+    restart(run.cluster.reconciler, old_program(run.cluster))
+    run.broke("rolled the reconciler back, and waited for longer than a lease")
+    time.sleep(20)
+    run.equal("the epoch is unchanged", epoch.read_text() == marked, True)
+
+
 @check(short=False)
 def new_restrictions(run: Run) -> None:
     """A 0.2.0 peer closes a route whose restriction it lacks, and a 0.2.0 reconciler leads only once that is removed."""
@@ -231,12 +254,7 @@ def new_restrictions(run: Run) -> None:
     def statuses() -> list[int]:
         return [client.get(node.netns, node.gateway, "/")[0] for node in cluster.nodes]
 
-    with contextlib.ExitStack() as cleanup:
-        cleanup.callback(install, cluster, new)
-        install(cluster, old)
-        restart(cluster.nodes[1].peer, new)
-        restart(cluster.reconciler, new)
-        run.did("installed the old version, and upgraded the reconciler and the second peer")
+    with one_old_peer(run):
         for name, (spec, status) in NEW_RESTRICTIONS.items():
             cluster.policies = [users, make(MESHGATE_API, "RoutePolicy", "vault/edge", spec={**EDGE_ROUTE, **spec})]
             cluster.apply()
@@ -256,11 +274,7 @@ def new_restrictions(run: Run) -> None:
             found = [client.get(node.netns, gateway, "/")[0] for node, gateway in zip(cluster.nodes, second, strict=True)]
             run.equal(f"statuses of the old and the new peer with {name}", found, [500, 200])
         run.eventually("the epoch is marked", lambda: "needs-access-rules" not in epoch.read_text())
-        marked = epoch.read_text()
-        restart(cluster.reconciler, old)
-        run.broke("rolled the reconciler back, and waited for longer than a lease")
-        time.sleep(20)
-        run.equal("the epoch is unchanged", epoch.read_text() == marked, True)
+        old_reconciler_must_not_lead(run, epoch)
         run.equal("the old peer's status", statuses()[0], 500)
         restart(cluster.reconciler, new)
         cluster.policies = []
@@ -269,3 +283,40 @@ def new_restrictions(run: Run) -> None:
         restart(cluster.reconciler, old)
         cluster.apply()
         run.equal("statuses under the old reconciler", statuses(), [200, 200])
+
+
+@check(short=False)
+def new_conditions(run: Run) -> None:
+    """A 0.3.0 peer closes the target of an AuthorizationPolicy that it cannot enforce, and a 0.3.0 reconciler leads only without one."""
+    cluster = run.cluster
+    epoch = cluster.files.folders["run"] / "epoch"
+
+    def apply(case: edge_conditions.Case | None) -> None:
+        cluster.policies = edge_conditions.manifests(case)
+        cluster.publish()
+        cluster.wait_for_objects()
+        run.equal(f"{case or 'no policy'}: wrong statuses", edge_conditions.problems(case, *cluster.nodes), [])
+        run.eventually(f"the epoch {'has' if case else 'lacks'} {edge_conditions.MARKER}",
+                       lambda: (edge_conditions.MARKER in epoch.read_text()) != bool(case))
+
+    with one_old_peer(run), contextlib.ExitStack() as cleanup:
+        for node in cluster.nodes:
+            node.netns.sysctl({"ipv4/ip_unprivileged_port_start": edge_conditions.INGRESS_PORT})
+            cleanup.callback(node.netns.sysctl, {"ipv4/ip_unprivileged_port_start": 1024})
+        cluster.policies = edge_conditions.manifests(None)
+        cluster.apply()
+        cluster.wait("both peers serve the targets", lambda: edge_conditions.problems(None, *cluster.nodes))
+        cases = edge_conditions.cases()
+        for case in cases:
+            apply(None)
+            apply(case)
+        old_reconciler_must_not_lead(run, epoch)
+        run.equal("the old reconciler runs", cluster.reconciler.running, True)
+        run.equal("wrong statuses without a leader", edge_conditions.problems(cases[-1], *cluster.nodes), [])
+        restart(cluster.reconciler, cluster.files.program)
+        apply(None)
+        unmarked = epoch.read_text()
+        restart(cluster.reconciler, old_program(cluster))
+        run.did("deleted the policy under the new reconciler, and rolled that back again")
+        apply(None)
+        run.must("the old reconciler leads in a new epoch", epoch.read_text() != unmarked, epoch.read_text().strip())
