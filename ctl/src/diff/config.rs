@@ -10,12 +10,12 @@ use meshgate_core::compile::{Allocations, Compiler, KEY_GENERATION_ANNOTATION, S
 use meshgate_core::intent::{ServiceParameters, Severity};
 use meshgate_core::object::{Finding, Object, ObjectKind, ObjectRef, Spec};
 use meshgate_core::resource::{Resource, ResourceChange};
-use meshgate_core::snapshot::{Key, Kind, ServiceSelector, SnapshotId};
+use meshgate_core::snapshot::{Key, Kind, Passwords, ServiceSelector, SnapshotId};
 use meshgate_core::table::Table;
 use serde_json::Value;
 
 use super::gateway_policies::{GatewayRules, for_admitted_client};
-use super::stand_ins;
+use super::{stand_ins, text};
 use crate::failure::Failure;
 use crate::manifests;
 use crate::output::diff::{ALL_HOSTS, Uncovered, UncoveredKind};
@@ -133,6 +133,14 @@ pub struct Config {
 }
 
 impl Config {
+    /// The digest of a Secret's content, unless that cannot be compared.
+    pub fn secret_digest(&self, value: &Passwords) -> String {
+        match value {
+            Passwords::Plain(bytes) if !self.is_sealed => text::digest(bytes),
+            _ => "(sealed)".to_owned(),
+        }
+    }
+
     /// Compiles both sides. An object that only one of them lacks is missing there, and gets no stand-in.
     pub fn pair(inputs: [Input; 2]) -> [Config; 2] {
         let [before, after] = inputs;

@@ -51,13 +51,8 @@ fn is_kept(policy: &DeclaredPolicy<'_>, others: &[DeclaredPolicy<'_>]) -> bool {
         if rule.ports.is_empty() {
             return wider.any(|it| it.ports.is_empty() && is_subset(&it.not_ports, &rule.not_ports));
         }
-        rule.ports.iter().all(|port| !has_port(rule, *port) || wider.clone().any(|it| has_port(it, *port)))
+        rule.ports.iter().all(|port| !rule.has_port(*port) || wider.clone().any(|it| it.has_port(*port)))
     })
-}
-
-/// Whether a rule applies on a port.
-pub fn has_port(rule: &TrafficRule, port: u16) -> bool {
-    (rule.ports.is_empty() || rule.ports.contains(&port)) && !rule.not_ports.contains(&port)
 }
 
 fn covers_target(wide: &AuthorizationTarget, narrow: &AuthorizationTarget) -> bool {

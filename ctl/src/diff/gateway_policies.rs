@@ -9,7 +9,6 @@ use meshgate_core::resource::{AuthorizationPolicy, Resource};
 use meshgate_core::snapshot::{AuthorizationRules, AuthorizationTarget, InspectedRequest, Key, TrafficRule};
 
 use super::authorization::client_conditions;
-use super::denials::has_port;
 use super::outcome::Facts;
 use super::text;
 
@@ -59,7 +58,7 @@ impl GatewayRules {
 
     /// The rules for a port, without their conditions on the client.
     pub fn on_port(&self, port: u16) -> impl Iterator<Item = &TrafficRule> {
-        self.0.iter().map(|rule| &rule.traffic).filter(move |rule| has_port(rule, port))
+        self.0.iter().map(|rule| &rule.traffic).filter(move |rule| rule.has_port(port))
     }
 
     /// Adds the clients that may send a request.
@@ -79,7 +78,7 @@ impl GatewayRules {
     }
 
     fn describe(&self, port: u16, applies: impl Fn(&Rule) -> bool, facts: &mut Facts) {
-        let rules = self.0.iter().filter(|rule| has_port(&rule.traffic, port) && applies(rule));
+        let rules = self.0.iter().filter(|rule| rule.traffic.has_port(port) && applies(rule));
         let (denying, allowing): (Vec<_>, Vec<_>) = rules.partition(|rule| rule.denies);
         denying.iter().for_each(|rule| facts.restriction("denied clients", rule.clients.clone()));
         if allowing.iter().all(|rule| !rule.clients.is_empty()) {

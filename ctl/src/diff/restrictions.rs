@@ -178,13 +178,13 @@ fn of_filter(config: &Config, filter: &Filter, facts: &mut Facts) {
         Filter::Limits(limits) => client_limits(limits, facts),
         Filter::RateLimit(limit) => rate_limit(limit, facts),
         Filter::BasicAuth(auth) => {
-            facts.restriction(PASSWORD, format!("users {}", text::secret(config, &auth.users)));
+            facts.restriction(PASSWORD, format!("users {}", config.secret_digest(&auth.users)));
             facts.setting("realm", auth.realm.clone());
         }
         Filter::ApiKeys(keys) => {
             facts.restriction(
                 "API key",
-                format!("keys {} in {}", text::secret(config, &keys.digests), keys.from.spell()),
+                format!("keys {} in {}", config.secret_digest(&keys.digests), keys.from.spell()),
             );
             facts.setting("identity headers", keys.client_header.to_string());
         }
@@ -338,7 +338,7 @@ fn oidc(config: &Config, login: &Oidc, facts: &mut Facts) {
     let who = [
         ("issuer", Some(key_source(table, &login.provider))),
         ("client", Some(login.client_id.clone())),
-        ("secret", login.client_secret.as_ref().map(|secret| text::secret(config, secret))),
+        ("secret", login.client_secret.as_ref().map(|secret| config.secret_digest(secret))),
         ("or a token of", login.bearer.as_ref().map(|bearer| token(table, bearer, facts))),
     ];
     facts.restriction("login", options(&who));

@@ -4,10 +4,9 @@ use std::fmt::{Debug, Display};
 
 use ipnet::IpNet;
 use meshgate_core::sanitize::Cidr;
-use meshgate_core::snapshot::{BackendTarget, Key, Labels, Passwords};
+use meshgate_core::snapshot::{BackendTarget, Key, Labels};
 use meshgate_core::table::{Matched, Table};
 
-use super::config::Config;
 use crate::kinds;
 
 /// `httproute/shop/cart`
@@ -61,14 +60,6 @@ pub fn ranges(ranges: &[Cidr]) -> String {
 /// Stands for content that is long or secret.
 pub fn digest(bytes: &[u8]) -> String {
     blake3::hash(bytes).to_hex().chars().take(10).collect()
-}
-
-/// The digest of a Secret's content, unless that cannot be compared.
-pub fn secret(config: &Config, value: &Passwords) -> String {
-    match value {
-        Passwords::Plain(bytes) if !config.is_sealed => digest(bytes),
-        _ => "(sealed)".to_owned(),
-    }
 }
 
 /// The digest of the certificates and revocation lists of some trust bundles, wherever they are stored.
