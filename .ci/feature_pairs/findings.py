@@ -7,7 +7,7 @@ from enum import Enum
 from typing import NamedTuple
 
 from feature_pairs import oracle, requests
-from feature_pairs.model import ADMIN, TCP_PORT, USER, WITH_CLAIMS, Authorization, Level, Policy, Route, World
+from feature_pairs.model import ADMIN, APP_HOST, TCP_PORT, USER, WITH_CLAIMS, Authorization, Level, Policy, Route, World
 from feature_pairs.oracle import Way
 
 
@@ -99,7 +99,8 @@ def in_require(world: World, way: Way) -> Found:
         if not active:
             yield Situation.REQUIRE_EXEMPT if verifiers else Situation.NO_VERIFIER, policy
         elif all(set(other.any_of) - set(WITH_CLAIMS) for other in active):
-            is_mistake = any(other is policy or "addresses" in other.any_of for other in active)
+            # A token is tried before the address, so only a user with a login is locked out.
+            is_mistake = any(other is policy or ("addresses" in other.any_of and "jwt" not in other.any_of) for other in active)
             yield Situation.REQUIRE_ANY_OF if is_mistake else Situation.REQUIRE_NARROWS, policy
 
 
@@ -108,7 +109,8 @@ def in_policies(world: World) -> Found:
         for entry in policy.exemptions:
             if entry.prefix == "/":
                 yield Situation.EXEMPT_ROOT, policy
-            if oracle.needs_named_host(policy, entry) and all(route.host != entry.host for route in world.routes):
+            is_served = world.app.host != APP_HOST
+            if is_served and oracle.needs_named_host(policy, entry) and all(route.host != entry.host for route in world.routes):
                 yield Situation.HOST_UNNAMED, policy
     for allow in (policy for policy in world.authorizations if policy.action == "ALLOW"):
         closes_tcp = TCP_PORT in world.ports and all(any(condition.is_http for condition in rule) for rule in allow.rules)
