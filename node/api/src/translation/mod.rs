@@ -95,7 +95,7 @@ pub mod code {
     /// A field of an object in a file is misspelt, misplaced or unknown.
     pub const UNKNOWN_FIELD: &str = "MG0017";
     /// A value in a restriction is written like a pattern, or covers more than it seems to.
-    pub const MISLEADING: &str = "MG0018";
+    pub(crate) const MISLEADING: &str = "MG0018";
     /// A certificate or its key cannot be used.
     pub const CERTIFICATE: &str = "MG0020";
     /// A private key does not belong to its certificate.

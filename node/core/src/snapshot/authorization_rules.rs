@@ -130,7 +130,7 @@ impl SourceMatch {
 
 impl TrafficRule {
     /// Whether it has a condition on the client's address.
-    pub fn reads_address(&self) -> bool {
+    pub(crate) fn reads_address(&self) -> bool {
         !self.clients.is_empty() || !self.not_clients.is_empty()
     }
 

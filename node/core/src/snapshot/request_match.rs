@@ -137,7 +137,7 @@ impl RequestMatch {
     }
 
     /// Whether it has a condition on the host.
-    pub fn reads_host(&self) -> bool {
+    pub(crate) fn reads_host(&self) -> bool {
         !self.hosts.is_empty() || !self.not_hosts.is_empty()
     }
 
