@@ -28,7 +28,11 @@ impl<'c> DeclaredPolicy<'c> {
         let Resource::AuthorizationPolicy(declared) = resource else { return None };
         let policy = (!declared.audit).then_some(&declared.rules)?;
         let reads_headers = policy.rules.iter().flat_map(|it| &it.http).any(|it| it.reads_headers());
-        let is_compared = reads_headers || matches!(declared.target, AuthorizationTarget::Pods(_));
+        let is_compared = match &declared.target {
+            AuthorizationTarget::Pods(_) => true,
+            // The compiler drops a class that accepts no policies from this namespace, which may leave no target.
+            AuthorizationTarget::Gateways(names) => reads_headers && !(names.is_empty() && policy.classes.is_empty()),
+        };
         is_compared.then(|| Self {
             target: &declared.target,
             classes: &policy.classes,

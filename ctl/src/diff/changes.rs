@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::clients::Clients;
 use super::offers::Offers;
 use super::outcome::{Aspect, BODY, Ending, Facts, INGRESS_HEADERS, LOCATION, Outcome, REQUEST_ID};
 use super::probes::Probe;
@@ -210,9 +211,9 @@ fn of_facts(before: &Facts, after: &Facts) -> Vec<Difference> {
         return Vec::new();
     }
     let none = BTreeSet::new();
-    let mut all = Vec::new();
-    for name in before.0.keys().chain(after.0.keys()).collect::<BTreeSet<_>>() {
-        let [old, new] = [before, after].map(|facts| facts.0.get(name).unwrap_or(&none));
+    let mut all = of_verified_headers(&before.clients, &after.clients);
+    for name in before.values.keys().chain(after.values.keys()).collect::<BTreeSet<_>>() {
+        let [old, new] = [before, after].map(|facts| facts.values.get(name).unwrap_or(&none));
         let (aspect, subject) = name;
         let kind = match aspect {
             _ if old == new => continue,
@@ -220,7 +221,9 @@ fn of_facts(before: &Facts, after: &Facts) -> Vec<Difference> {
             _ if subject.starts_with(OUTSIDE_ADDRESSES) && (old.is_empty() || new.is_empty()) => continue,
             Aspect::Restriction if new.is_subset(old) => ChangeKind::LostRestriction,
             Aspect::Restriction if old.is_subset(new) => ChangeKind::AddedRestriction,
-            Aspect::Restriction => ChangeKind::ChangedRestriction,
+            Aspect::Restriction => {
+                before.clients.change_to(&after.clients, subject).unwrap_or(ChangeKind::ChangedRestriction)
+            }
             Aspect::Backend => ChangeKind::Backend,
             Aspect::Target => ChangeKind::Target,
             Aspect::RequestHeader => ChangeKind::RequestHeader,
@@ -232,6 +235,21 @@ fn of_facts(before: &Facts, after: &Facts) -> Vec<Difference> {
         all.push(Difference { kind, subject: subject.clone(), values });
     }
     all
+}
+
+/// A difference for each header that policies read on both sides, and that a client can forge on only one side.
+fn of_verified_headers(before: &Clients, after: &Clients) -> Vec<Difference> {
+    const VERIFIED: &str = "the verified value";
+    const FORGEABLE: &str = "the client's own value";
+    let difference = |kind, name: &str, values: [&str; 2]| Difference {
+        kind,
+        subject: format!("{name} in AuthorizationPolicies"),
+        values: values.map(|value| Some(value.to_owned())),
+    };
+    let lost = before.forgeable_in(after).map(|it| difference(ChangeKind::LostRestriction, it, [VERIFIED, FORGEABLE]));
+    let added =
+        after.forgeable_in(before).map(|it| difference(ChangeKind::AddedRestriction, it, [FORGEABLE, VERIFIED]));
+    lost.chain(added).collect()
 }
 
 /// Whether a difference is only that one side is an Ingress.

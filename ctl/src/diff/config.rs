@@ -248,7 +248,7 @@ fn gateway_rules(table: &Table, resources: &BTreeMap<Key, Arc<Resource>>) -> BTr
     for (key, resource) in resources {
         let Resource::AuthorizationPolicy(policy) = &**resource else { continue };
         for &gateway in gateways.iter().filter(|gateway| !policy.audit && policy.targets_gateway(key, gateway)) {
-            rules.entry(gateway.clone()).or_default().add(&policy.rules);
+            rules.entry(gateway.clone()).or_default().add(key, policy);
         }
     }
     rules

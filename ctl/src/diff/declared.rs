@@ -150,12 +150,14 @@ pub fn compare(before: &Declared, after: &Declared, changes: &mut Changes) {
         let [old, new] = [before, after].map(|side| side.get(place).unwrap_or(&none));
         let (host, what) = place;
         // The restrictions of a route that is gone protect nothing.
-        let is_route = |facts: &Facts| facts.0.contains_key(&(Aspect::Backend, BACKEND.to_owned()));
+        let is_route = |facts: &Facts| facts.values.contains_key(&(Aspect::Backend, BACKEND.to_owned()));
         if is_route(old) == is_route(new) {
             changes.add_declared(host, what, old, new);
         } else {
             let [old, new] = [old, new].map(|facts| {
-                Facts(facts.0.clone().into_iter().filter(|((aspect, _), _)| *aspect == Aspect::Backend).collect())
+                let mut facts = facts.clone();
+                facts.values.retain(|(aspect, _), _| *aspect == Aspect::Backend);
+                facts
             });
             changes.add_declared(host, what, &old, &new);
         }

@@ -47,7 +47,7 @@ fn is_kept(policy: &DeclaredPolicy<'_>, others: &[DeclaredPolicy<'_>]) -> bool {
         .filter(|other| covers_target(other.target, policy.target) && is_subset(policy.classes, other.classes))
         .flat_map(|it| &it.rules);
     policy.rules.iter().all(|rule| {
-        let mut wider = rules.clone().filter(|it| covers_clients(it, rule) && covers_requests(it, rule));
+        let mut wider = rules.clone().filter(|it| covers_traffic(it, rule));
         if rule.ports.is_empty() {
             return wider.any(|it| it.ports.is_empty() && is_subset(&it.not_ports, &rule.not_ports));
         }
@@ -62,6 +62,11 @@ fn covers_target(wide: &AuthorizationTarget, narrow: &AuthorizationTarget) -> bo
         (Gateways(wide), Gateways(narrow)) => is_subset(narrow, wide),
         _ => false,
     }
+}
+
+/// Whether `wide` matches every client and request that `narrow` matches, on a port that both rules have.
+pub fn covers_traffic(wide: &TrafficRule, narrow: &TrafficRule) -> bool {
+    covers_clients(wide, narrow) && covers_requests(wide, narrow)
 }
 
 fn covers_clients(wide: &TrafficRule, narrow: &TrafficRule) -> bool {
@@ -118,7 +123,8 @@ fn covers_path(wide: &PathRange, narrow: &PathRange) -> bool {
     }
 }
 
-fn covers_each<T>(wide: &[T], narrow: &[T], covers: fn(&T, &T) -> bool) -> bool {
+/// Whether each item of `narrow` is covered by one item of `wide`.
+pub fn covers_each<T>(wide: &[T], narrow: &[T], covers: fn(&T, &T) -> bool) -> bool {
     narrow.iter().all(|narrow| wide.iter().any(|wide| covers(wide, narrow)))
 }
 

@@ -6,9 +6,11 @@
 use std::sync::Arc;
 
 use meshgate_core::resource::{AuthorizationPolicy, Resource};
-use meshgate_core::snapshot::{AuthorizationRules, AuthorizationTarget, InspectedRequest, Key, TrafficRule};
+use meshgate_core::snapshot::{AuthorizationTarget, InspectedRequest, Key, RequestMatch, SnapshotId, TrafficRule};
+use meshgate_core::table::Table;
 
 use super::authorization::client_conditions;
+use super::clients::{ALLOWED, DENIED};
 use super::outcome::Facts;
 use super::text;
 
@@ -34,6 +36,27 @@ fn without_client_conditions(rule: &TrafficRule) -> TrafficRule {
     rule
 }
 
+fn only_client_conditions(rule: &TrafficRule) -> TrafficRule {
+    let mut http = RequestMatch::default();
+    if let Some(declared) = &rule.http {
+        http.headers.clone_from(&declared.headers);
+        http.not_headers.clone_from(&declared.not_headers);
+    }
+    let mut only = TrafficRule::default();
+    only.clients.clone_from(&rule.clients);
+    only.not_clients.clone_from(&rule.not_clients);
+    only.http = Some(Arc::new(http));
+    only
+}
+
+/// A table that has nothing but one rule of a policy, and so tells whether that rule applies.
+fn table_of(key: &Key, policy: &AuthorizationPolicy, rule: TrafficRule) -> Table {
+    let mut policy = policy.clone();
+    policy.rules.rules = vec![rule];
+    let resource = Arc::new(Resource::AuthorizationPolicy(policy));
+    Table::default().apply(SnapshotId::default(), &[(key.clone(), Some(resource))]).0
+}
+
 /// The rules of the enforced policies of one Gateway or class.
 #[derive(Default)]
 pub struct GatewayRules(Vec<Rule>);
@@ -42,17 +65,23 @@ struct Rule {
     denies: bool,
     /// The conditions that requests show.
     traffic: TrafficRule,
-    /// The conditions on the client's address and headers, if it has any.
-    clients: String,
+    /// A table whose only rule is `traffic`.
+    table: Table,
+    /// The conditions on the client's address and headers.
+    clients: Arc<TrafficRule>,
+    /// The text of `clients`, which is empty if the rule is for any client.
+    text: String,
 }
 
 impl GatewayRules {
     /// Adds the rules of a policy.
-    pub fn add(&mut self, policy: &AuthorizationRules) {
-        self.0.extend(policy.rules.iter().map(|rule| Rule {
-            denies: policy.denies,
+    pub fn add(&mut self, key: &Key, policy: &AuthorizationPolicy) {
+        self.0.extend(policy.rules.rules.iter().map(|rule| Rule {
+            denies: policy.rules.denies,
             traffic: without_client_conditions(rule),
-            clients: client_conditions(rule),
+            table: table_of(key, policy, without_client_conditions(rule)),
+            clients: Arc::new(only_client_conditions(rule)),
+            text: client_conditions(rule),
         }));
     }
 
@@ -69,20 +98,21 @@ impl GatewayRules {
 
     /// Adds the clients that may open a connection that is not read as HTTP.
     pub fn of_connection(&self, gateway: &Key, port: u16, facts: &mut Facts) {
-        // A class passes TLS through on its HTTPS port.
-        let is_http_port = gateway.namespace.is_empty() && port == 443;
-        let applies = |rule: &Rule| {
-            rule.traffic.http.is_none() || rule.denies && (is_http_port || !rule.traffic.is_for_http_listeners)
-        };
+        let is_denied = |rule: &Rule| rule.table.authorize_entering(gateway, port).of_bytes().denial.is_some();
+        let applies = |rule: &Rule| is_denied(rule) == rule.denies;
         self.describe(port, applies, facts);
     }
 
     fn describe(&self, port: u16, applies: impl Fn(&Rule) -> bool, facts: &mut Facts) {
         let rules = self.0.iter().filter(|rule| rule.traffic.has_port(port) && applies(rule));
         let (denying, allowing): (Vec<_>, Vec<_>) = rules.partition(|rule| rule.denies);
-        denying.iter().for_each(|rule| facts.restriction("denied clients", rule.clients.clone()));
-        if allowing.iter().all(|rule| !rule.clients.is_empty()) {
-            facts.restriction("allowed clients", text::set(allowing.iter().map(|rule| format!("({})", rule.clients))));
+        for rule in denying {
+            facts.restriction(DENIED, rule.text.clone());
+            facts.clients.denied.push(Arc::clone(&rule.clients));
+        }
+        if allowing.iter().all(|rule| !rule.text.is_empty()) {
+            facts.restriction(ALLOWED, text::set(allowing.iter().map(|rule| format!("({})", rule.text))));
+            facts.clients.allowed.extend(allowing.iter().map(|rule| Arc::clone(&rule.clients)));
         }
     }
 }

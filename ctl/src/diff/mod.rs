@@ -7,6 +7,7 @@
 mod access_log;
 mod authorization;
 mod changes;
+mod clients;
 mod config;
 mod declared;
 mod denials;

@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meshgate_core::local_reply;
 
+use super::clients::Clients;
+
 /// The kinds of facts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Aspect {
@@ -17,13 +19,18 @@ pub enum Aspect {
 
 /// Named facts about a request. A name may have several values, such as one for each of two address lists.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Facts(pub BTreeMap<(Aspect, String), BTreeSet<String>>);
+pub struct Facts {
+    /// The values of each name.
+    pub values: BTreeMap<(Aspect, String), BTreeSet<String>>,
+    /// The rules behind the allowed and denied clients, whose text does not show which side admits more.
+    pub clients: Clients,
+}
 
 impl Facts {
     /// Adds a value, unless it is empty.
     pub fn add(&mut self, aspect: Aspect, name: &str, value: String) {
         if !value.is_empty() {
-            self.0.entry((aspect, name.to_owned())).or_default().insert(value);
+            self.values.entry((aspect, name.to_owned())).or_default().insert(value);
         }
     }
 
@@ -39,25 +46,25 @@ impl Facts {
 
     /// Adds all values of `other`.
     pub fn merge(&mut self, other: Facts) {
-        for (name, values) in other.0 {
-            self.0.entry(name).or_default().extend(values);
+        for (name, values) in other.values {
+            self.values.entry(name).or_default().extend(values);
         }
     }
 
     /// Likewise, with `of OWNER` after each name.
     pub fn merge_named(&mut self, owner: &str, other: Facts) {
-        for ((aspect, name), values) in other.0 {
-            self.0.entry((aspect, format!("{name} of {owner}"))).or_default().extend(values);
+        for ((aspect, name), values) in other.values {
+            self.values.entry((aspect, format!("{name} of {owner}"))).or_default().extend(values);
         }
     }
 
     /// Adds the facts of each backend of a rule. A value that not all of them have names its backend.
     pub fn merge_backends(&mut self, backends: &[(String, Facts)]) {
         for (backend, facts) in backends {
-            for (name, values) in &facts.0 {
-                let is_shared = backends.iter().all(|(_, other)| other.0.get(name) == Some(values));
+            for (name, values) in &facts.values {
+                let is_shared = backends.iter().all(|(_, other)| other.values.get(name) == Some(values));
                 let spell = |value: &String| if is_shared { value.clone() } else { format!("{value} (for {backend})") };
-                self.0.entry(name.clone()).or_default().extend(values.iter().map(spell));
+                self.values.entry(name.clone()).or_default().extend(values.iter().map(spell));
             }
         }
     }
@@ -164,7 +171,7 @@ impl Outcome {
 
     /// The first value of a fact.
     pub fn fact(&self, aspect: Aspect, name: &str) -> Option<&str> {
-        self.facts.0.get(&(aspect, name.to_owned()))?.first().map(String::as_str)
+        self.facts.values.get(&(aspect, name.to_owned()))?.first().map(String::as_str)
     }
 
     /// The ending as a phrase.

@@ -31,8 +31,8 @@ pub fn print(screen: &Screen, diff: &Diff) -> Result<(), Failure> {
         lines.push(Vec::new());
     }
     let requests = human::count(diff.requests, "request");
-    let lost = diff.changes.iter().filter(|change| change.kind == ChangeKind::LostRestriction).count();
-    lines.push(vec![match diff.changes.len() {
+    let lost = groups.iter().filter(|(change, _)| change.kind == ChangeKind::LostRestriction).count();
+    lines.push(vec![match groups.len() {
         0 if uncovered.is_empty() => Cell::new(format!("No difference in {requests}."), Tint::Good),
         0 => Cell::new(format!("No difference in {requests}, but not everything was covered."), Tint::Warn),
         all => {

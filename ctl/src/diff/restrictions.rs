@@ -56,7 +56,7 @@ pub fn of_filters(config: &Config, filters: &[&Filter], access: Option<&AccessRu
         }
     }
     of_changes_before_authorization(filters, facts);
-    let is_offered = |name: &str| alternatives.0.contains_key(&(Aspect::Restriction, name.to_owned()));
+    let is_offered = |name: &str| alternatives.values.contains_key(&(Aspect::Restriction, name.to_owned()));
     if is_offered(PASSWORD) && is_offered(EXTERNAL_AUTH) {
         // `satisfy: any` tries both methods, but a policy's `anyOf` chooses one by what the request presents.
         let handling = match access {
@@ -67,8 +67,8 @@ pub fn of_filters(config: &Config, filters: &[&Filter], access: Option<&AccessRu
     }
     // No other method admits a denied address.
     let is_alternative = |(aspect, name): &(Aspect, String)| *aspect == Aspect::Restriction && name != DENIED;
-    if alternatives.0.keys().filter(|name| is_alternative(name)).count() > 1 {
-        let methods = alternatives.0.extract_if(.., |name, _| is_alternative(name));
+    if alternatives.values.keys().filter(|name| is_alternative(name)).count() > 1 {
+        let methods = alternatives.values.extract_if(.., |name, _| is_alternative(name));
         let methods = Vec::from_iter(methods.map(|((_, name), values)| format!("{name} ({})", text::set(values))));
         facts.restriction("any of", methods.join(" or "));
     }

@@ -58,14 +58,20 @@ impl<'c> Tracer<'c> {
         let serving = successor.as_ref().map_or(gateway, |successor| &successor.gateway);
         let port = successor.as_ref().map_or(site.entrance.port, |successor| successor.port);
         let mut outcome = None;
-        self.config.table.trace(serving, port, parts, &mut |trace| outcome = Some(self.describe(site, serving, trace)));
+        let table = &self.config.table;
+        table.trace(serving, port, parts, &mut |trace| {
+            let facts = &mut outcome.insert(self.describe(site, serving, trace)).facts;
+            if let Some((rules, matched)) = self.config.gateway_rules.get(serving).zip(trace.rule) {
+                let path = probe.target.split('?').next().unwrap_or_default();
+                let headers = http::HeaderMap::new();
+                let request = InspectedRequest::new(&probe.method, path, Some(&headers)).with_host(Some(&site.name));
+                rules.of_request(port, request, facts);
+                let is_verified =
+                    |name: &str| matched.sets_header(name) || table.is_identity_header(serving, &matched, name);
+                facts.clients.note_headers(is_verified);
+            }
+        });
         let mut outcome = outcome?;
-        if let Some(rules) = self.config.gateway_rules.get(serving).filter(|_| outcome.rule.is_some()) {
-            let path = probe.target.split('?').next().unwrap_or_default();
-            let headers = http::HeaderMap::new();
-            let request = InspectedRequest::new(&probe.method, path, Some(&headers)).with_host(Some(&site.name));
-            rules.of_request(port, request, &mut outcome.facts);
-        }
         if let Some(service) = self.config.services.get(gateway).filter(|_| outcome.ending != Ending::NoRoute) {
             restrictions::of_service(service, &mut outcome.facts);
         }

@@ -78,6 +78,7 @@ fn a_restriction_that_one_rule_loses_on_several_hosts_is_printed_once() {
     let run = Sides::new(&before, &without(&before, "network")).compare("");
     assert_eq!(run.stdout.matches("Lost restriction").count(), 1, "{}", run.stdout);
     assert!(run.stdout.contains("on admin.example, staff.example:"), "{}", run.stdout);
+    assert!(run.stdout.contains("\n1 change in ") && run.stdout.contains("; 1 lost restriction."), "{}", run.stdout);
 }
 
 #[test]
