@@ -143,7 +143,7 @@ fn needs(all: &[Value], definitions: &Definitions, own_namespace: &str) -> Vec<N
         let served = watch_scope::namespaces(reconciler).unwrap_or_else(|| vec![""]);
         let namespaces = |is_everywhere: bool| if is_everywhere { &[""] } else { served.as_slice() };
         for &kind in ObjectKind::ALL.iter().filter(|&&kind| !crds::is_absent(definitions, kind)) {
-            for namespace in namespaces(watch_scope::is_read_everywhere(kind, is_ambient)) {
+            for namespace in namespaces(kind.is_read_in_all_namespaces(is_ambient)) {
                 add(reconciler, namespace, READ, kind.group(), kind.plural(), "");
             }
             let status = format!("{}/status", kind.plural());

@@ -1,6 +1,5 @@
 //! The namespaces to which the reconcilers are limited.
 
-use meshgate_core::object::ObjectKind;
 use serde_json::Value;
 
 use super::cluster::text;
@@ -17,13 +16,4 @@ pub(super) fn namespaces(reconciler: &Value) -> Option<Vec<&str>> {
     names.sort_unstable();
     names.dedup();
     Some(names)
-}
-
-/// Whether limited reconcilers still read a kind in the whole cluster.
-pub(super) fn is_read_everywhere(kind: ObjectKind, is_ambient: bool) -> bool {
-    match kind {
-        ObjectKind::Pod | ObjectKind::NetworkPolicy | ObjectKind::AuthorizationPolicy => true,
-        ObjectKind::Service | ObjectKind::EndpointSlice => is_ambient,
-        _ => !kind.is_namespaced(),
-    }
 }

@@ -51,16 +51,9 @@ impl WatchScope {
         WatchScope { namespaces, is_ambient }
     }
 
-    /// The namespaces to which a kind is limited. The chart's roles and `meshctl doctor` have the same exceptions.
+    /// The namespaces to which a kind is limited.
     fn limit(&self, kind: ObjectKind) -> Option<&BTreeSet<Arc<str>>> {
-        let is_read_everywhere = match kind {
-            // Any pod can be a client, and an EndpointSlice can lead to any pod. Unread policies would allow both.
-            ObjectKind::Pod | ObjectKind::NetworkPolicy | ObjectKind::AuthorizationPolicy => true,
-            // An enrolled pod would reach the pods of an unread Service in plain text.
-            ObjectKind::Service | ObjectKind::EndpointSlice => self.is_ambient,
-            _ => !kind.is_namespaced(),
-        };
-        self.namespaces.as_ref().filter(|_| !is_read_everywhere)
+        self.namespaces.as_ref().filter(|_| !kind.is_read_in_all_namespaces(self.is_ambient))
     }
 
     /// The watched collections that make up `whole`.

@@ -121,6 +121,18 @@ impl ObjectKind {
         matches!(self.row().scope, Scope::Namespaced)
     }
 
+    /// Whether reconcilers that are limited to some namespaces still read this kind in the whole cluster. The chart's
+    /// roles repeat this list.
+    pub const fn is_read_in_all_namespaces(self, is_ambient: bool) -> bool {
+        match self {
+            // Any pod can be a client, and an EndpointSlice can lead to any pod. Unread policies would allow both.
+            ObjectKind::Pod | ObjectKind::NetworkPolicy | ObjectKind::AuthorizationPolicy => true,
+            // An enrolled pod would reach the pods of an unread Service in plain text.
+            ObjectKind::Service | ObjectKind::EndpointSlice => is_ambient,
+            _ => !self.is_namespaced(),
+        }
+    }
+
     /// Whether objects of this kind can be served. The others are read only to report that they have no effect.
     pub const fn is_supported(self) -> bool {
         !matches!(self, ObjectKind::ExperimentalListenerSet)
