@@ -19,6 +19,7 @@ use meshgate_wire::{Snapshot, decode_resource};
 use crate::publish::PendingChange;
 use crate::status_store::key_of;
 use default_policies::DefaultPolicies;
+pub(crate) use default_policies::parameters_of_class;
 use ingress::RetainedSecrets;
 
 /// Resources that stay as the previous leader published them.
@@ -39,7 +40,7 @@ pub(super) struct LastGood {
 }
 
 /// A published resource in the form in which it can be published again.
-fn resource(published: &Snapshot, key: &Key) -> Option<Resource> {
+pub(crate) fn resource(published: &Snapshot, key: &Key) -> Option<Resource> {
     decode_resource(key.kind, &published.get(key)?.value).ok()
 }
 

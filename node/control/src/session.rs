@@ -1,5 +1,8 @@
 //! The leader's main loop for one term: reads the whole source, compiles and commits it, then follows its changes.
 
+mod closed_routes;
+mod first_read;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,10 +14,11 @@ use meshgate_core::object::{Finding, ObjectKind, ObjectRef, Spec};
 use meshgate_core::replica::first_rev;
 use meshgate_core::snapshot::{Key, Kind, SnapshotId};
 use meshgate_runtime::drain::{Drain, Phase};
-use meshgate_runtime::throttle::LogThrottle;
 use tokio::sync::{mpsc, watch};
-use tracing::{info, warn};
+use tracing::info;
 
+use self::closed_routes::ClosedRoutes;
+use self::first_read::{LastReadError, first};
 use super::elect::Term;
 use super::private_keys::PrivateKeys;
 use super::publish::{PendingChange, Publisher, Resources};
@@ -94,6 +98,7 @@ pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut LeaderState
         claims,
         first: true,
         last_good: kept,
+        closed_routes: ClosedRoutes::default(),
         older_until,
         older_because: None,
         pending: Resources::new(),
@@ -106,47 +111,6 @@ pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut LeaderState
     let ended = published.and_then(|()| session.follow(source.as_mut(), &mut desk.waiting, &mut desk.queries, drain));
     source.leave(session.read());
     ended
-}
-
-/// Reads the whole source. Returns `None` if the term ends first; a partial read is never published.
-fn first(
-    config: &ReconcileConfig,
-    term: &Term,
-    book: &StatusStore,
-    source: &mut dyn ObjectSource,
-    trouble: &mut LastReadError,
-    drain: &Drain,
-) -> Option<Batch> {
-    while term.holds() && drain.phase() < Phase::Draining {
-        match source.first(POLL_INTERVAL) {
-            Ok(Some(batch)) => return Some(batch),
-            Ok(None) => {}
-            Err(error) => {
-                trouble.unreadable(config, book, &error);
-            }
-        }
-    }
-    None
-}
-
-/// The last error in reading the source; empty after a successful read.
-#[derive(Default)]
-struct LastReadError(String, LogThrottle);
-
-impl LastReadError {
-    /// Reports a read error, then pauses, because the cause may persist.
-    fn unreadable(&mut self, config: &ReconcileConfig, book: &StatusStore, error: &anyhow::Error) -> String {
-        let error = format!("{error:#}");
-        if self.0 != error {
-            self.0.clone_from(&error);
-            book.complain(&config.source.name(), &error);
-        }
-        if let Some(suppressed) = self.1.allow() {
-            warn!(suppressed, "the source can't be read; the published configuration stays in use: {error}");
-        }
-        std::thread::sleep(AFTER_FAULT);
-        error
-    }
 }
 
 /// How long this peer's own replica may take to apply what was published.
@@ -227,6 +191,7 @@ struct LeaderSession<'a> {
     claims: Option<Ledger>,
     first: bool,
     last_good: LastGood,
+    closed_routes: ClosedRoutes,
     /// Until this instant, there may be older peers that gossip has not reported yet.
     older_until: Option<Instant>,
     /// The result of [`LeaderSession::older_peers`] that was last logged.
@@ -352,11 +317,12 @@ impl LeaderSession<'_> {
         resources.extend(freed.iter().map(|key| (key.clone(), compiled.get(key).cloned())));
         ready_since::stamp(&mut resources, self.publisher.snapshot(), ready_since::now());
         resources.extend(key_sets);
-        resources.extend(self.last_good.take_class_defaults());
+        self.pending.extend(resources.into_iter().chain(self.last_good.take_class_defaults()));
+        self.closed_routes.release(source, &self.compiler, &refused, &mut self.pending);
         if self.first {
-            resources.extend(self.left_over());
+            self.pending.extend(self.left_over());
+            self.closed_routes = ClosedRoutes::close(source, self.publisher.snapshot(), &mut self.pending);
         }
-        self.pending.extend(resources);
         self.node_sets.complete(&mut self.pending, self.publisher.snapshot());
         let of_keys = if self.node_sets.excludes_older_leaders() { Marker::AccessRules } else { Marker::None };
         self.term.set_marker(marker.max(of_keys));

@@ -62,6 +62,15 @@ pub(crate) trait ObjectSource: Send {
         drop(read);
     }
 
+    /// Lets [`ObjectSource::first`] leave out the namespaces that cannot be read. The caller must then close their
+    /// restricted mesh routes.
+    fn allow_unread_namespaces(&mut self) {}
+
+    /// Whether all reads so far have left out a namespace.
+    fn is_unread(&self, _namespace: &str) -> bool {
+        false
+    }
+
     /// The Gateways' address allocations that are recorded in the source.
     fn allocations(&self) -> Allocations {
         Allocations::new()

@@ -21,7 +21,7 @@ use crate::placement::Placements;
 pub const POD_LIMITED: &str = "MG0507";
 
 /// Code of the finding about a source that can't be read.
-const SOURCE_UNREADABLE: &str = "MG0502";
+pub(crate) const SOURCE_UNREADABLE: &str = "MG0502";
 /// Code of the finding about a pass that can't be published.
 const UNPUBLISHED: &str = "MG0503";
 

@@ -3,6 +3,7 @@
 //! The async watches write to the cache, and the session blocks on it from its own thread. A *session* number
 //! identifies one run of the watches. A *round* is one request to bring every kind up to date.
 
+mod denials;
 mod pending;
 mod progress;
 
@@ -10,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use denials::Denial;
 use meshgate_api::manifests::Batch;
 use meshgate_api::translation::{PrivateKey, Translated};
 use meshgate_core::object::{Finding, Object, ObjectKind, ObjectRef, ObjectRejection};
@@ -46,7 +48,9 @@ pub(super) struct CacheState {
     scope: Arc<WatchScope>,
     progress: HashMap<Collection, Progress>,
     /// The collections of single namespaces that the API server has denied since their last list.
-    denied: BTreeSet<Collection>,
+    denied: BTreeMap<Collection, Denial>,
+    /// The namespaces that all batches so far have left out.
+    unread: BTreeSet<Arc<str>>,
     entries: HashMap<ObjectRef, CachedObject>,
     changes: BTreeMap<ObjectRef, Option<Object>>,
     keys: BTreeMap<ObjectRef, Option<PrivateKey>>,
@@ -55,7 +59,7 @@ pub(super) struct CacheState {
     refused: BTreeSet<ObjectRef>,
     /// Rejections that are new, changed or lifted since the last batch.
     refusals: BTreeMap<ObjectRef, Option<ObjectRejection>>,
-    /// Whether `findings` has changed since `collected` was built.
+    /// Whether `findings` or the denials have changed since `collected` was built.
     stale: bool,
     collected: Arc<Vec<Finding>>,
     pub(super) references: References,
@@ -97,7 +101,8 @@ impl Cache {
             scope: Arc::clone(&scope),
             session: 0,
             progress: HashMap::new(),
-            denied: BTreeSet::new(),
+            denied: BTreeMap::new(),
+            unread: BTreeSet::new(),
             entries: HashMap::new(),
             changes: BTreeMap::new(),
             keys: BTreeMap::new(),
@@ -210,14 +215,16 @@ impl Cache {
         self.changed.notify_all();
     }
 
-    /// Waits until every kind has been read completely in `round` or later. On timeout, returns the read errors that
-    /// have lasted longer than `grace_period`, or `Ok(false)` if there are none.
+    /// Waits until every collection has been read completely in `round` or later, or has a lasting denial. On timeout,
+    /// returns the read errors that have lasted longer than `grace_period`, or `Ok(false)` if there are none.
     pub(super) fn wait_complete(&self, round: u64, within: Duration, grace_period: Duration) -> Result<bool, String> {
         let deadline = Instant::now() + within;
         let mut state = self.lock();
         loop {
             let mut needed = self.collections.iter().filter(|it| state.needs_pods() || !is_meshed(it.kind));
-            if needed.all(|collection| state.round(collection) >= round) && state.references.is_complete() {
+            if needed.all(|it| state.round(it) >= round || state.has_lasting_denial(it))
+                && state.references.is_complete()
+            {
                 state.view.complete();
                 return Ok(true);
             }
@@ -315,6 +322,7 @@ impl CacheState {
         self.session = 0;
         self.progress.clear();
         self.denied.clear();
+        self.unread.clear();
         self.entries = HashMap::new();
         self.changes.clear();
         self.keys.clear();

@@ -283,8 +283,7 @@ impl Reader<'_> {
         backoff: &mut ExponentialBackoff,
     ) {
         debug!(kind = watched.kind.name(), "{error}");
-        let has_objects = self.with(|state| state.count(collection)) != Some(0);
-        if watched.kind.is_supported() && (has_objects || !watched.is_denied_and_optional(&error)) {
+        if self.is_required(watched, collection, &error) {
             self.with(|state| state.set_read_error(collection, Some(&error)));
         } else {
             // Nothing is served from this kind, so nothing must wait for it, for example for want of a permission.
@@ -292,6 +291,12 @@ impl Reader<'_> {
             self.with(|state| state.listed(collection, round, &BTreeSet::new()));
         }
         self.pause(backoff).await;
+    }
+
+    /// Whether the configuration is incomplete while a collection fails with `error`.
+    fn is_required(&self, watched: &WatchedKind, collection: &Collection, error: &str) -> bool {
+        let has_objects = self.with(|state| state.count(collection)) != Some(0);
+        watched.kind.is_supported() && (has_objects || !watched.is_denied_and_optional(error))
     }
 
     /// Waits out the retry delay. Returns early if the API server is reachable again or a new round starts.

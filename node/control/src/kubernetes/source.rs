@@ -129,6 +129,7 @@ impl KubeSource {
             policy_checks,
             enrolled,
             next,
+            allows_unread: false,
             released: LastFindings::default(),
         }
     }
@@ -197,6 +198,8 @@ pub struct OpenedSource {
     policy_checks: Option<PolicyChecks>,
     enrolled: Arc<Mutex<Enrolled>>,
     next: Weak<Mutex<Option<OpenedSource>>>,
+    /// See [`ObjectSource::allow_unread_namespaces`].
+    allows_unread: bool,
     pub(crate) released: LastFindings,
 }
 
@@ -231,7 +234,9 @@ impl ObjectSource for OpenedSource {
             // The last changes may reference objects that still need fetching.
             return Ok(None);
         }
-        let (mut batch, read) = (self.cache.take(self.wanted.session), std::mem::take(&mut self.read));
+        let mut batch =
+            self.cache.take_first(self.wanted.session, self.allows_unread).map_err(|error| anyhow!(error))?;
+        let read = std::mem::take(&mut self.read);
         if read.changes.is_empty() {
             let (objects, ms) = (batch.changes.len(), self.opened.elapsed().as_millis());
             info!(objects, ms, "read everything from the API server");
@@ -267,6 +272,14 @@ impl ObjectSource for OpenedSource {
             Some(trouble) => Err(anyhow!(trouble)),
             None => Ok(self.cache.take(self.wanted.session)),
         }
+    }
+
+    fn allow_unread_namespaces(&mut self) {
+        self.allows_unread = true;
+    }
+
+    fn is_unread(&self, namespace: &str) -> bool {
+        self.cache.is_unread(self.wanted.session, namespace)
     }
 
     fn allocations(&self) -> Allocations {

@@ -1,6 +1,6 @@
 //! A shared view of the watched objects that meshgate writes to, for the status and address writers.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use meshgate_core::object::{ObjectKind, ObjectRef};
@@ -78,6 +78,8 @@ struct Objects {
     kinds: HashMap<ObjectKind, HashMap<ObjectRef, Arc<ObservedObject>>>,
     /// The objects added or changed since the last [`ObjectsView::take_changed`].
     pending: HashSet<ObjectRef>,
+    /// The namespaces that the leader leaves out, because it cannot read them.
+    unread: BTreeSet<Arc<str>>,
 }
 
 /// The kinds that the Services of Gateways depend on.
@@ -103,6 +105,11 @@ impl ObjectsView {
     /// The object, if it is there.
     pub(crate) fn observed(&self, object: &ObjectRef) -> Option<Arc<ObservedObject>> {
         self.objects.read().kinds.get(&object.kind)?.get(object).cloned()
+    }
+
+    /// Whether the leader cannot read a namespace, so that an object may exist without being in the view.
+    pub(super) fn is_unread(&self, namespace: &str) -> bool {
+        self.objects.read().unread.contains(namespace)
     }
 
     /// All objects of a kind, in no order.
@@ -197,7 +204,7 @@ impl ViewWriter {
     /// Stores an object, or removes it if `seen` is `None`.
     pub(super) fn put(&mut self, object: &ObjectRef, seen: Option<ObservedObject>) {
         let mut objects = self.objects.write();
-        let Objects { kinds, pending: news } = &mut *objects;
+        let Objects { kinds, pending: news, .. } = &mut *objects;
         let of_kind = kinds.entry(object.kind).or_default();
         if of_kind.get(object).map(Arc::as_ref) == seen.as_ref() {
             return;
@@ -215,6 +222,12 @@ impl ViewWriter {
         if self.complete && OF_ADDRESSES.contains(&object.kind) {
             self.of_addresses.send_replace(());
         }
+    }
+
+    /// Sets the namespaces for which [`ObjectsView::is_unread`] holds.
+    pub(super) fn set_unread(&mut self, namespaces: &BTreeSet<Arc<str>>) {
+        self.objects.write().unread.clone_from(namespaces);
+        self.of_addresses.send_replace(());
     }
 
     /// Marks the initial read as finished.

@@ -43,7 +43,8 @@ fn name_in(parameters: &ObjectRef, policy: &Key) -> String {
     if policy.namespace == parameters.namespace { &*policy.name } else { GatewayParameters::UNKNOWN_POLICY }.to_owned()
 }
 
-fn parameters_of_class(object: &Object) -> Option<ObjectRef> {
+/// The GatewayParameters that an object names, if it is a class.
+pub(crate) fn parameters_of_class(object: &Object) -> Option<ObjectRef> {
     match &object.spec {
         Spec::GatewayClass(class) => class.parameters.as_ref()?.intended_parameters_object(""),
         Spec::IngressClass(class) => class.parameters.as_ref()?.intended_parameters_object(""),

@@ -198,7 +198,11 @@ impl ServiceWriter {
 
     /// Whether an unpublished Gateway may come back: it exists, and is ours or its class is missing and may be
     /// recreated. An IngressClass may if its parameters do not resolve, because they could ask to keep the Service.
+    /// A Gateway that the leader has not read or compiled yet may too.
     fn may_return(&self, gateway: &ObjectRef) -> bool {
+        if self.view.is_unread(&gateway.namespace) {
+            return true;
+        }
         let book = self.leader.book();
         if gateway.kind == ObjectKind::IngressClass {
             return book
@@ -210,7 +214,7 @@ impl ServiceWriter {
             found.iter().any(|finding| finding.code == codes::CLASS_NOT_FOUND.id)
         };
         let there = self.view.observed(gateway).is_some_and(|seen| !seen.deleting);
-        there && (book.status_of(gateway).is_some() || without_class())
+        there && (!book.has_object(gateway) || book.status_of(gateway).is_some() || without_class())
     }
 }
 

@@ -42,8 +42,13 @@ impl CacheState {
     /// Takes the changes since the last call.
     pub(super) fn take(&mut self) -> Batch {
         self.taken = true;
+        // A namespace must come with its mesh routes, which wait for pods.
+        if self.may_capture() {
+            self.admit_readable_namespaces();
+        }
         if std::mem::take(&mut self.stale) {
             let mut findings: Vec<Finding> = self.findings.values().flatten().cloned().collect();
+            findings.extend(self.denial_findings());
             findings.sort();
             if *self.collected != findings {
                 self.collected = Arc::new(findings);
@@ -67,7 +72,8 @@ impl CacheState {
 
     /// Whether a change must stay in the queue.
     fn waits(&self, object: &ObjectRef, now: Option<&Object>) -> bool {
-        self.waits_for_pods(object, now) && !self.may_capture() || now.is_some() && self.waits_for_role(object)
+        self.waits_for_pods(object, now) && !self.may_capture()
+            || now.is_some() && (self.is_left_out(object) || self.waits_for_role(object))
     }
 
     /// Whether the object admits traffic in a namespace that cannot be read completely. When a Role comes or goes, the
@@ -75,7 +81,7 @@ impl CacheState {
     fn waits_for_role(&self, object: &ObjectRef) -> bool {
         let admits_traffic = object.kind.is_route()
             || matches!(object.kind, ObjectKind::Gateway | ObjectKind::ListenerSet | ObjectKind::Ingress);
-        admits_traffic && self.denied.iter().any(|denied| denied.namespace.as_ref() == Some(&object.namespace))
+        admits_traffic && self.denied_in(&object.namespace).next().is_some()
     }
 
     /// Whether the change must wait until pods are listed: a mesh route, which turns on capture, or a policy for pods.

@@ -53,6 +53,7 @@ impl CacheState {
     /// Records a complete list. Returns the cached objects that were not in it.
     fn end_list(&mut self, collection: &Collection, round: u64, listed: &BTreeSet<ObjectRef>) -> Vec<ObjectRef> {
         for part in self.scope.split(collection) {
+            self.stale |= self.has_lasting_denial(&part);
             self.denied.remove(&part);
             self.progress.insert(part, Progress { round, ..Progress::default() });
         }
@@ -65,11 +66,6 @@ impl CacheState {
             progress.round = round;
             progress.error = None;
         }
-    }
-
-    /// Records that the API server denies a collection of one namespace. The next complete list ends that.
-    pub(in crate::kubernetes) fn mark_denied(&mut self, collection: &Collection) {
-        self.denied.insert(collection.clone());
     }
 
     /// Sets or clears the read error of a collection.

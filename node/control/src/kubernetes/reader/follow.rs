@@ -67,22 +67,20 @@ impl Reader<'_> {
         }
     }
 
-    /// Reports a missing permission, unless the namespace is deleted. That takes its Role with it, and must not keep the
-    /// other namespaces from being published.
+    /// Records a missing permission, or that the namespace is deleted, which takes its Role with it.
     async fn denied_in_namespace(&self, watch: Watch<'_>, error: String, backoff: &mut ExponentialBackoff) {
         let Watch { watched, collection, .. } = watch;
+        if !self.is_required(watched, collection, &error) {
+            return self.report_and_pause(watched, collection, error, backoff).await;
+        }
         self.with(|state| state.mark_denied(collection));
         let round = self.cache.wanted().borrow().round;
         let namespaces = Api::<Namespace>::all(self.requests.clone());
         let namespace = namespaces.get_metadata_opt(collection.namespace.as_deref().unwrap_or_default()).await;
         let is_deleted = namespace.is_ok_and(|found| found.is_none_or(|it| it.metadata.deletion_timestamp.is_some()));
-        if !is_deleted {
-            return self.report_and_pause(watched, collection, error, backoff).await;
-        }
-        self.with(|state| {
-            state.listed(collection, round, &BTreeSet::new());
-            // The namespace may be created again.
-            state.mark_denied(collection);
+        self.with(|state| match is_deleted {
+            true => state.mark_namespace_deleted(collection, round),
+            false => state.mark_permission_missing(collection),
         });
         self.pause(backoff).await;
     }
