@@ -39,9 +39,9 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let socket = folder.path().join("helper.sock");
         let prepare = Prepare { namespace: "shop".into(), name: "cart".into(), netns: folder.path().into() };
-        let send = || prepare.send(&socket, Duration::from_millis(10)).unwrap_err().kind();
-        assert_eq!(send(), ErrorKind::NotFound);
+        let send = |timeout| prepare.send(&socket, timeout).unwrap_err().kind();
+        assert_eq!(send(Duration::from_secs(60)), ErrorKind::NotFound);
         let _listener = std::os::unix::net::UnixListener::bind(&socket).unwrap();
-        assert_eq!(send(), ErrorKind::TimedOut);
+        assert_eq!(send(Duration::from_millis(10)), ErrorKind::TimedOut);
     }
 }

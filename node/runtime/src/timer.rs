@@ -253,12 +253,12 @@ mod tests {
     fn fires_at_a_tick_after_its_time_and_not_before() {
         let timer = CoarseTimer::default();
         let start = Instant::now();
-        let mut soon = timer.at(start + Duration::from_millis(20));
+        let mut soon = timer.at(start + Duration::from_secs(1));
         let mut later = timer.at(start + Duration::from_secs(3600));
         timer.tick();
         assert!((&mut soon).now_or_never().is_none());
-        while start.elapsed() < Duration::from_millis(25) {
-            std::thread::yield_now();
+        while start.elapsed() < Duration::from_millis(1005) {
+            std::thread::park_timeout(Duration::from_millis(100));
         }
         assert!((&mut soon).now_or_never().is_none(), "time passes by ticks only");
         timer.tick();

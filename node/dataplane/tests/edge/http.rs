@@ -190,7 +190,7 @@ async fn upstream_connections_are_used_again() {
 #[tokio::test]
 async fn a_late_backend_is_a_504_and_a_lost_client_ends_its_request() {
     let a = Backend::start("a").await;
-    let timeouts = Timeouts { request: Some(Duration::from_millis(150)), ..Timeouts::default() };
+    let timeouts = Timeouts { request: Some(Duration::from_millis(800)), ..Timeouts::default() };
     let hasty = Rule { timeouts, ..prefix("/hasty", "a") };
     let (mesh, address) = one(&[("a", &a)], vec![hasty, prefix("/", "a")]).await;
     let answer = get(address, "http://s/hasty/hang").await;

@@ -128,8 +128,8 @@ async fn a_pause_that_outlasts_the_request_ends_it() {
     let shaky = Shaky::start(&[Act::Status(500)]).await;
     let ms = |ms| Some(Duration::from_millis(ms));
     let late = Rule {
-        timeouts: Timeouts { request: ms(100), ..Timeouts::default() },
-        retry: Some(Retry { backoff: ms(300), ..retry(5, &[500]) }),
+        timeouts: Timeouts { request: ms(800), ..Timeouts::default() },
+        retry: Some(Retry { backoff: ms(2_400), ..retry(5, &[500]) }),
         ..prefix("/", "a")
     };
     let spend = Rule { retry: Some(retry(5, &[500])), ..prefix("/spend", "a") };

@@ -27,14 +27,14 @@ async fn timed(request: Option<u64>, backend_request: Option<u64>, act: Act) -> 
 
 #[tokio::test]
 async fn a_backend_that_does_not_answer_in_time_is_a_504() {
-    for (request, backend_request) in [(Some(150), None), (None, Some(150)), (Some(0), Some(150)), (Some(150), Some(0))]
+    for (request, backend_request) in [(Some(600), None), (None, Some(600)), (Some(0), Some(600)), (Some(600), Some(0))]
     {
         let (mesh, address, shaky) = timed(request, backend_request, Act::Hang).await;
         let started = Instant::now();
         let answer = get(address, "http://s/x").await;
         assert_eq!(answer.status, 504);
         assert!(answer.text().starts_with("timeout"), "{}", answer.text());
-        assert!(started.elapsed() >= Duration::from_millis(150), "{:?}", started.elapsed());
+        assert!(started.elapsed() >= Duration::from_millis(600), "{:?}", started.elapsed());
         assert_eq!(shaky.requests(), 1);
         until("it is counted", || mesh.metrics().contains("reason=\"timeout\"")).await;
         mesh.stop().await;
@@ -43,7 +43,7 @@ async fn a_backend_that_does_not_answer_in_time_is_a_504() {
 
 #[tokio::test]
 async fn a_client_that_sends_too_slowly_is_a_408_and_no_fault_of_the_backend() {
-    let (mesh, address, shaky) = timed(Some(150), None, Act::Hang).await;
+    let (mesh, address, shaky) = timed(Some(600), None, Act::Hang).await;
     for _ in 0..6 {
         let mut stream = TcpStream::connect(address).await.unwrap();
         stream.write_all(b"POST /x HTTP/1.1\r\nHost: s\r\nContent-Length: 10\r\n\r\nhalf").await.unwrap();
@@ -88,7 +88,7 @@ async fn zero_is_no_timeout() {
 #[tokio::test]
 async fn silence_is_bounded_and_slow_progress_is_not() {
     let (a, shaky) = (Backend::start("a").await, Shaky::start(&[Act::Hang]).await);
-    let timeouts = Timeouts { idle: Some(Duration::from_millis(200)), ..Timeouts::default() };
+    let timeouts = Timeouts { idle: Some(Duration::from_millis(800)), ..Timeouts::default() };
     let (mut mesh, address) = one(&[("a", &a)], vec![Rule { timeouts, ..prefix("/", "a") }]).await;
     // A body that comes slowly, for longer than silence may last: the time begins anew with each part.
     let mut stream = TcpStream::connect(address).await.unwrap();
@@ -98,7 +98,7 @@ async fn silence_is_bounded_and_slow_progress_is_not() {
         .unwrap();
     for _ in 0..14 {
         stream.write_all(b"x").await.unwrap();
-        tokio::time::sleep(Duration::from_millis(60)).await;
+        tokio::time::sleep(Duration::from_millis(150)).await;
     }
     let answer = read_to_end(&mut stream).await;
     assert!(answer.starts_with("HTTP/1.1 200") && answer.ends_with("xxxxxxxxxxxxxx"), "{answer}");
@@ -106,11 +106,11 @@ async fn silence_is_bounded_and_slow_progress_is_not() {
     mesh.apply().await;
     let started = Instant::now();
     assert_eq!(get(address, "http://s/x").await.status, 504);
-    assert!(started.elapsed() >= Duration::from_millis(200), "{:?}", started.elapsed());
+    assert!(started.elapsed() >= Duration::from_millis(800), "{:?}", started.elapsed());
     // A byte every 20 ms is no silence: the client leaves first.
     shaky.act(&[Act::Drip]);
     let mut client = Client::h1(address).await;
-    let dripping = tokio::time::timeout(Duration::from_millis(700), client.get("http://s/x")).await;
+    let dripping = tokio::time::timeout(Duration::from_millis(2000), client.get("http://s/x")).await;
     assert!(dripping.is_err(), "{dripping:?}");
     mesh.stop().await;
 }
@@ -126,7 +126,7 @@ async fn an_answer_that_never_pauses_is_cut_too() {
 
 #[tokio::test]
 async fn the_read_and_send_timeouts_each_limit_their_own_phase() {
-    let (short, long) = (Some(Duration::from_millis(150)), Some(Duration::from_secs(60)));
+    let (short, long) = (Some(Duration::from_millis(600)), Some(Duration::from_secs(60)));
     let (a, deaf) = (Backend::start("a").await, tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap());
     let rule =
         |path, to, idle, send| Rule { timeouts: Timeouts { idle, send, ..Timeouts::default() }, ..prefix(path, to) };
@@ -136,7 +136,7 @@ async fn the_read_and_send_timeouts_each_limit_their_own_phase() {
     mesh.resources.service("deaf", AppProtocol::Http1, &[(deaf.local_addr().unwrap(), None)]);
     mesh.apply().await;
     let post = async |url| Client::h1(address).await.send(Method::POST, url, &[], "body".into()).await.unwrap().status;
-    assert_eq!(post("http://s/send/slow?900").await, 200);
+    assert_eq!(post("http://s/send/slow?1500").await, 200);
     assert_eq!(post("http://s/read/hang").await, 504);
     // A pause of the client is longer than the read timeout, and no fault of the backend.
     let mut stream = TcpStream::connect(address).await.unwrap();
@@ -144,7 +144,7 @@ async fn the_read_and_send_timeouts_each_limit_their_own_phase() {
         .write_all(b"POST /read/x HTTP/1.1\r\nHost: s\r\nConnection: close\r\nContent-Length: 2\r\n\r\na")
         .await
         .unwrap();
-    tokio::time::sleep(Duration::from_millis(700)).await;
+    tokio::time::sleep(Duration::from_millis(1500)).await;
     stream.write_all(b"b").await.unwrap();
     assert!(read_to_end(&mut stream).await.starts_with("HTTP/1.1 200"));
     // A backend that reads nothing stops an upload once the socket buffers are full.
