@@ -499,6 +499,9 @@ spec:
           status:
             type: object
             properties:
+              fieldsIntact:
+                description: Set beside the condition NeedsCurrentCRD. An older CRD drops it, together with the hosts and client addresses of the rules.
+                type: boolean
               conditions:
                 type: array
                 items:

@@ -15,7 +15,7 @@ apiVersion: networking.k8s.io/v1
 kind: IngressClass
 metadata:
   name: {{ .values.name | quote }}
-  {{- include "meshgate.labels" $ | nindent 2 }}
+  labels: {{- include "meshgate.labelMap" (dict "root" $ "own" (dict "meshgate.dev/policy-namespace" $namespace)) | nindent 4 }}
   {{- if or .values.default $keeps }}
   annotations:
     {{- if .values.default }}

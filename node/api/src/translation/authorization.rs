@@ -23,7 +23,8 @@ pub(super) fn policy(value: Value, check: &mut Checker) -> AuthorizationPolicy {
     let audit = is_audited(&value, check);
     let may_deny = may_deny(&value);
     let intended = IntendedTargets::of(&value);
-    let needs_current_crd = needs_current_crd(&value, check);
+    let has_lost_fields = refuse_lost_fields(&value, check);
+    let needs_current_crd = has_lost_fields || has_newer_fields(&value);
     let mut target = AuthorizationTarget::Pods(LabelSelector::default());
     let mut rules = AuthorizationRules::default();
     if let Some(mut object) = decode::<types::AuthorizationPolicy>(value, check) {
@@ -61,14 +62,14 @@ pub(super) fn policy(value: Value, check: &mut Checker) -> AuthorizationPolicy {
     object.policy.audit = audit;
     object.broken = broken;
     object.needs_current_crd = needs_current_crd;
+    object.has_lost_fields = has_lost_fields;
     object.policy.needs.extend(needs_current_crd.then_some(feature::EDGE_CONDITIONS));
     object.misleading = check.advice();
     object
 }
 
-/// Whether a policy has fields that an older CRD drops. Refuses a policy that has lost them, which its reader notes in the
-/// status: see [`AuthorizationPolicy::NEEDS_CURRENT_CRD`].
-fn needs_current_crd(value: &Value, check: &mut Checker) -> bool {
+/// Whether a policy has fields that an older CRD drops.
+fn has_newer_fields(value: &Value) -> bool {
     const FIELDS: [&str; 4] = [
         "/httpAttributes/hosts",
         "/httpAttributes/notHosts",
@@ -76,14 +77,19 @@ fn needs_current_crd(value: &Value, check: &mut Checker) -> bool {
         "/networkAttributes/notClientAddresses",
     ];
     let mut rules = value["spec"]["rules"].as_array().into_iter().flatten();
-    let has_fields = rules.any(|rule| FIELDS.iter().any(|field| rule.pointer(field).is_some()));
-    let had_fields = value["status"][AuthorizationPolicy::NEEDS_CURRENT_CRD] == true;
-    if had_fields && !has_fields {
+    rules.any(|rule| FIELDS.iter().any(|field| rule.pointer(field).is_some()))
+}
+
+/// Refuses a policy whose fields an older CRD has dropped, which its reader notes in the status: see
+/// [`AuthorizationPolicy::NEEDS_CURRENT_CRD`]. Returns whether it has refused the policy.
+fn refuse_lost_fields(value: &Value, check: &mut Checker) -> bool {
+    let are_lost = value["status"][AuthorizationPolicy::NEEDS_CURRENT_CRD] == true && !has_newer_fields(value);
+    if are_lost {
         let message = "has lost its conditions on hosts or client addresses under an older CRD; install the current \
-                       CRD and apply the policy again, or delete the policy";
+                       CRD and apply those conditions again, or replace the policy with a new one";
         check.refuse(code::REQUIRED, "spec.rules", message);
     }
-    has_fields || had_fields
+    are_lost
 }
 
 /// Whether a requirement is invalid in such a way that no pod meets it.

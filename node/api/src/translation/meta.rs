@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use meshgate_core::intent::Severity;
-use meshgate_core::object::{Finding, Meta, ObjectKind, ObjectRef};
+use meshgate_core::object::{AuthorizationPolicy, Finding, Meta, ObjectKind, ObjectRef};
 use meshgate_core::snapshot::Frontend;
 use serde_json::Value;
 
@@ -139,7 +139,8 @@ pub(super) fn read(value: &Value, kind: ObjectKind, check: &mut Checker) -> Opti
     Some(read)
 }
 
-/// The labels of an object, if its kind can be selected by them. A Service keeps the one that meshgate reads.
+/// The labels of an object, if its kind can be selected by them. A Service and an IngressClass keep the one label
+/// that meshgate reads.
 pub(super) fn labels(value: &Value, object: &ObjectRef) -> BTreeMap<String, String> {
     let mut labels = BTreeMap::new();
     if matches!(object.kind, ObjectKind::Namespace | ObjectKind::Pod)
@@ -149,11 +150,12 @@ pub(super) fn labels(value: &Value, object: &ObjectRef) -> BTreeMap<String, Stri
         labels.extend(declared.filter_map(|(name, value)| Some((name.clone(), value.as_str()?.to_owned()))));
         labels.remove(RESERVED_LABEL);
     }
-    if object.kind == ObjectKind::Service
-        && let Some(label) = value["metadata"]["labels"][Frontend::HTTP_LABEL].as_str()
-    {
-        labels.insert(Frontend::HTTP_LABEL.to_owned(), label.to_owned());
-    }
+    let own = match object.kind {
+        ObjectKind::Service => Some(Frontend::HTTP_LABEL),
+        ObjectKind::IngressClass => Some(AuthorizationPolicy::NAMESPACE_LABEL),
+        _ => None,
+    };
+    labels.extend(own.and_then(|name| Some((name.to_owned(), value["metadata"]["labels"][name].as_str()?.to_owned()))));
     if object.kind == ObjectKind::Namespace {
         labels.insert("kubernetes.io/metadata.name".to_owned(), object.name.to_string());
     }

@@ -92,17 +92,18 @@ impl Raw {
         labels.and_then(|labels| labels.get(MANAGED_BY.0)).and_then(Value::as_str) == Some(MANAGED_BY.1)
     }
 
-    /// Whether the status has a condition of this type for the object's generation.
+    /// Whether the status has a condition of this type.
     fn has_condition(&self, kind: &str) -> bool {
         let mut conditions = self.value["status"]["conditions"].as_array().into_iter().flatten();
-        conditions.any(|it| it["type"] == kind && it["observedGeneration"] == self.value["metadata"]["generation"])
+        conditions.any(|it| it["type"] == kind)
     }
 
     /// The fields to translate, and their digest. A status update changes neither, except for a pod, for the load balancer
     /// addresses of a Service, and for [`AuthorizationPolicy::NEEDS_CURRENT_CRD`].
     pub(super) fn into_translatable(mut self, resource: &ApiResource) -> (Value, [u8; 32]) {
         let needs_current_crd = resource.kind == ObjectKind::AuthorizationPolicy.name()
-            && self.has_condition(AuthorizationPolicy::NEEDS_CURRENT_CRD);
+            && self.has_condition(AuthorizationPolicy::NEEDS_CURRENT_CRD)
+            && self.value["status"][AuthorizationPolicy::FIELDS_INTACT] != true;
         if let Some(fields) = self.value.as_object_mut() {
             if resource.kind != ObjectKind::Pod.name() {
                 let status = fields.remove("status").filter(|_| resource.kind == ObjectKind::Service.name());

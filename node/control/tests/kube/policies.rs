@@ -71,7 +71,11 @@ async fn policies_are_read_and_what_they_may_not_say_is_refused_at_once() {
     let targets = json!([gateway[0], {"kind": "IngressClass", "name": "web"}]);
     let edit = json!({"spec": {"action": "DENY", "targetRefs": targets, "rules": [{"httpAttributes": http}]}});
     objects.send("PATCH", &format!("{path}/good"), edit).await.unwrap();
-    seen.until("an edit opens it", |seen| !is_closed(seen));
+    seen.until("the edit", |seen| seen.objects[&name].meta.generation == 2);
+    assert!(is_closed(&seen), "an unrelated edit has opened the policy");
+    // This is how it looks after its owner has removed the client addresses.
+    objects.send("PATCH", &format!("{path}/good/status"), json!({"status": {"fieldsIntact": true}})).await.unwrap();
+    seen.until("the policy is valid", |seen| !is_closed(seen));
     // While there is one, pods are read everywhere, which other tests would notice.
     objects.send("DELETE", &format!("{path}/good"), json!({})).await.unwrap();
 }

@@ -22,16 +22,25 @@ pub struct AuthorizationPolicy {
     pub misleading: Option<String>,
     /// Its manifest has a condition on hosts or client addresses. See [`Self::NEEDS_CURRENT_CRD`].
     pub needs_current_crd: bool,
+    /// An older CRD has dropped its conditions on hosts and client addresses.
+    pub has_lost_fields: bool,
 }
 
 impl AuthorizationPolicy {
     /// The type of a status condition. If a rollback restores the CRD of 0.3.0, the API server drops the conditions on hosts
-    /// and client addresses, and an ALLOW would admit everyone. The status and the generation stay, and so reveal the loss.
+    /// and client addresses, and an ALLOW would admit everyone. It drops [`Self::FIELDS_INTACT`] too, but keeps
+    /// this condition, and so reveals the loss.
     pub const NEEDS_CURRENT_CRD: &str = "NeedsCurrentCRD";
+    /// The reason of [`Self::NEEDS_CURRENT_CRD`] while nothing is lost.
+    pub const HAS_FIELDS: &str = "HostsOrAddresses";
+    /// The field of the status that is written with the reason [`Self::HAS_FIELDS`].
+    pub const FIELDS_INTACT: &str = "fieldsIntact";
+    /// The label of an IngressClass without parameters that names the namespace of its policies.
+    pub const NAMESPACE_LABEL: &str = "meshgate.dev/policy-namespace";
 
     /// A policy that can be enforced as declared.
     pub fn new(policy: resource::AuthorizationPolicy) -> Self {
-        AuthorizationPolicy { policy, broken: None, misleading: None, needs_current_crd: false }
+        AuthorizationPolicy { policy, broken: None, misleading: None, needs_current_crd: false, has_lost_fields: false }
     }
 }
 

@@ -81,9 +81,10 @@ pub(crate) fn evaluate(objects: &Objects, object: &Object, coverage: Coverage) -
     }
     let message =
         "remove the conditions on hosts and client addresses before a rollback to 0.3.0, whose CRD drops them";
+    let reason = if declared.has_lost_fields { "FieldsLost" } else { AuthorizationPolicy::HAS_FIELDS };
     let needs_crd = declared
         .needs_current_crd
-        .then(|| condition_true_with("", AuthorizationPolicy::NEEDS_CURRENT_CRD, "HostsOrAddresses", message));
+        .then(|| condition_true_with("", AuthorizationPolicy::NEEDS_CURRENT_CRD, reason, message));
     Some((status(meta, Some(key), [accepted].into_iter().chain(needs_crd).collect()), findings))
 }
 
@@ -106,20 +107,20 @@ fn target_problem(
 }
 
 /// Why the policies of a namespace do not apply to an IngressClass. A class serves all teams, so only the namespace that
-/// its operator has chosen for its parameters may restrict it.
+/// its operator has chosen, for its parameters or else in a label, may restrict it.
 pub(crate) fn class_problem(objects: &Objects, namespace: &str, class: &str) -> Option<String> {
     let name = ObjectRef::new(ObjectKind::IngressClass, "", class);
     let Some(object) = objects.named(&name).or_else(|| objects.rejections.get(&name)?.draft.as_deref()) else {
         return Some(format!("{name} does not exist, so it is not protected"));
     };
-    let advice = match parameters::reference(object).and_then(|it| it.namespace.as_deref()) {
+    let label = AuthorizationPolicy::NAMESPACE_LABEL;
+    let of_parameters = parameters::reference(object).and_then(|it| it.namespace.as_deref());
+    let advice = match of_parameters.or(object.meta.labels.get(label).map(String::as_str)) {
         Some(own) if own == namespace => return None,
         Some(own) => format!("move the policy to {own}"),
-        None => "set spec.parameters in the class".to_owned(),
+        None => format!("give the class spec.parameters, or the label {label}={namespace}"),
     };
-    Some(format!(
-        "{name} is not protected, because a policy must be in the namespace of its GatewayParameters; {advice}"
-    ))
+    Some(format!("{name} is not protected, because only its operator's namespace may restrict it; {advice}"))
 }
 
 /// Whether an object is an AuthorizationPolicy that names an IngressClass as a target.
