@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from urllib.parse import parse_qsl, urlencode, urlsplit
 
 from feature_pairs.mocks import Mocks
-from feature_pairs.model import ADMIN, INTRUDER, PLAIN_HEADER, Method, Request, World
+from feature_pairs.model import ADMIN, INTRUDER, PLAIN_HEADER, Method, Request, World, misspelt
 from feature_pairs.oracle import CLOSED
 from feature_pairs.requests import is_grpc
 from testkit.objects import Object
@@ -60,7 +60,7 @@ class Client:
     def headers(self, request: Request) -> dict[str, str]:
         headers = {self.world.credential_headers[method]: self.credential(method, owner) for method, owner in request.credentials}
         if request.forged:
-            for name in (*self.world.identity_headers, PLAIN_HEADER):
+            for name in (*self.world.identity_headers, *map(misspelt, self.world.identity_headers), PLAIN_HEADER):
                 headers[name.title()] = headers[name.replace("-", "_")] = request.forged
         if request.override:
             headers[OVERRIDE_HEADERS[self.world.seed % len(OVERRIDE_HEADERS)]] = request.override

@@ -7,7 +7,7 @@ from enum import Enum
 from typing import NamedTuple
 
 from feature_pairs import oracle, requests
-from feature_pairs.model import ADMIN, APP_HOST, TCP_PORT, USER, WITH_CLAIMS, Authorization, Level, Policy, Route, World
+from feature_pairs.model import ADMIN, APP_HOST, OFFICE, TCP_PORT, USER, WITH_CLAIMS, Authorization, Level, Policy, Route, World, misspelt
 from feature_pairs.oracle import Way
 
 
@@ -24,6 +24,9 @@ class Situation(Enum):
     HEADER_UNSET = "MG0361", "a condition covers a route on which nothing sets its header"
     HEADER_FOREIGN = "MG0361", "a condition reads a header that another namespace sets"
     HEADER_EXEMPT = "MG0361", "a condition covers requests for which the setter of its header is exempt"
+    HEADER_MISSPELT = "MG0361", "a condition has a misspelling of an identity header"
+    ADDRESS_FIRST = "MG0361", "a condition needs a header that a client at an allowed address does not get"
+    LOGIN_OR_TOKEN = "MG0361", "a condition reads a header that a policy sets for only one of jwt and oidc"
     LATE_MATCH = "MG0361", "a match reads a header that is set after routing"
     MATCH_UNSET = "MG0361", "a match reads a header that is set only for other requests"
     HOST_UNNAMED = "MG0362", "no route names an exempt host"
@@ -32,6 +35,7 @@ class Situation(Enum):
     REQUIRE_ANY_OF = "MG0362", "`require` refuses an alternative of `anyOf`"
     REQUIRE_NARROWS = "MG0362", "`require` refuses a credential that another policy accepts"
     TCP_CLOSED = "MG0362", "an ALLOW rule with only negated HTTP conditions closes a TCP listener"
+    DENIES_ALL = "MG0362", "each of two DENY rules refuses the user whom the other leaves out"
     NOT_PATHS_CANCEL = "MG0363", "the notPaths of two rules cancel each other"
     HOST_OPENS_WILDCARD = "MG0375", "the exemption of another route's host opens a wildcard route"
     REWRITE_AROUND_DENY = "MG0375", "a rewrite leads around a DENY"
@@ -53,21 +57,36 @@ def policies_of(world: World, way: Way) -> list[Policy]:
     return oracle.covering(world, way.request.port, way)
 
 
+def is_locked_out_at_office(world: World, way: Way, setter: Policy, header: str) -> bool:
+    request = way.request._replace(address=OFFICE, forged=None)
+    is_skipped = any(method not in oracle.deciding_methods(setter, request._replace(credentials=((method, ADMIN),)))
+                     for method, name in setter.identity_headers.items() if name == header)
+    anonymous, admin = (all(oracle.permits(policy, request, {header: value}) for policy in world.authorizations) for value in (None, ADMIN))
+    return is_skipped and admin and not anonymous
+
+
 def in_conditions(world: World, way: Way) -> Found:
     for policy in world.authorizations:
         for rule in policy.rules:
             if not all(oracle.holds(condition, policy, way.request, None) for condition in rule if condition.on != "header"):
                 continue
+            if any(condition.header == misspelt(header) for condition in rule
+                   for covering in policies_of(world, way) for header in covering.identity_headers.values()):
+                yield Situation.HEADER_MISSPELT, policy
             for header in {condition.header for condition in rule} & set(world.identity_headers):
                 setter = oracle.setter_of(header, policies_of(world, way))
                 if not setter:
                     yield Situation.HEADER_UNSET, policy
                 elif oracle.is_foreign(world, setter):
                     yield Situation.HEADER_FOREIGN, policy
+                elif {setter.identity_headers[method] == header for method in WITH_CLAIMS if method in setter.methods} == {True, False}:
+                    yield Situation.LOGIN_OR_TOKEN, policy
                 elif oracle.is_exempt(setter, way):
                     denies_paths = policy.action == "DENY" and any(condition.on == "path" for condition in rule)
                     if denies_paths or not oracle.permits(policy, way.request, {header: None}):
                         yield Situation.HEADER_EXEMPT, policy
+                elif is_locked_out_at_office(world, way, setter, header):
+                    yield Situation.ADDRESS_FIRST, policy
 
 
 def in_match(world: World, way: Way) -> Found:
@@ -112,6 +131,7 @@ def in_policies(world: World) -> Found:
             is_served = world.app.host != APP_HOST
             if is_served and oracle.needs_named_host(policy, entry) and all(route.host != entry.host for route in world.routes):
                 yield Situation.HOST_UNNAMED, policy
+    yield from ((Situation.DENIES_ALL, policy) for policy in world.authorizations if policy.action == "DENY" and len(policy.rules) > 1)
     for allow in (policy for policy in world.authorizations if policy.action == "ALLOW"):
         closes_tcp = TCP_PORT in world.ports and all(any(condition.is_http for condition in rule) for rule in allow.rules)
         if closes_tcp and any(all(condition.negated for condition in rule) for rule in allow.rules):

@@ -20,6 +20,10 @@ ADMIN, USER, INTRUDER = "admin", "user", "intruder"
 PLAIN_HEADER = "x-plain"
 
 
+def misspelt(header: str) -> str:
+    return header[:-1]
+
+
 class Level(IntEnum):
     """Where a RoutePolicy is attached, in the order in which policies run."""
 

@@ -8,7 +8,7 @@ from random import Random
 
 from feature_pairs.model import (ADMIN, APP_HOST, LEGACY_HOST, LOGIN_HOST, MAIN_PORT, METHODS, OFFICE, OTHER_HOST, PLAIN_HEADER, SECOND_PORT,
                                  SET_PORT, TCP_PORT, USER, WILDCARD, WITH_CLAIMS, Authorization, Condition, Exemption, Level, Method,
-                                 Policy, Route, Rule, World)
+                                 Policy, Route, Rule, World, misspelt)
 
 EXEMPTIONS = ("exempt-path", "exempt-host", "exempt-method")
 LISTENERS = {"second-listener": SECOND_PORT, "ListenerSet": SET_PORT, "tcp-listener": TCP_PORT}
@@ -156,6 +156,14 @@ def deny_rule(world: World, header: str | None, random: Random) -> list[Conditio
     return rule
 
 
+def deny_rules(world: World, header: str | None, random: Random) -> list[list[Condition]]:
+    rules = [deny_rule(world, header, random)]
+    if not header or random.random() < 0.7:
+        return rules
+    mistake = random.choice([[(header, ADMIN), (header, USER)], [(misspelt(header), ADMIN)]])
+    return [[path("/admin"), Condition("header", (user,), True, name)] for name, user in mistake]
+
+
 def allow_rules(header: str | None, random: Random) -> list[list[Condition]]:
     not_admin = [path("/admin", negated=True)]
     if header:
@@ -182,4 +190,4 @@ def add_authorizations(world: World, random: Random) -> None:
     if "ALLOW" in actions:
         world.authorizations.append(Authorization("ALLOW", allow_rules(headers.get("ALLOW"), random)))
     if "DENY" in actions:
-        world.authorizations.append(Authorization("DENY", [deny_rule(world, headers.get("DENY"), random)]))
+        world.authorizations.append(Authorization("DENY", deny_rules(world, headers.get("DENY"), random)))

@@ -22,7 +22,6 @@ mod print;
 mod probes;
 mod requests;
 mod restrictions;
-mod samples;
 mod settings;
 mod sites;
 mod spelling;

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::rc::Rc;
 
+use meshgate_core::regex_samples;
 use meshgate_core::snapshot::{HttpMatch, PathMatch, StringMatch};
 
 use super::offers::Offer;
-use super::samples;
 
 /// A label or path segment that no configuration is expected to name.
 pub const OTHER: &str = "any-other";
@@ -162,7 +162,7 @@ fn values(value: &StringMatch) -> Vec<String> {
     match value {
         StringMatch::Exact(text) => vec![text.clone()],
         StringMatch::Regex(regex) => {
-            let mut all = samples::of(regex);
+            let mut all = regex_samples::of(regex);
             let plain = all.first().cloned().unwrap_or_default();
             all.extend([format!("x{plain}"), format!("{plain}x")]);
             all
@@ -180,7 +180,7 @@ fn paths(path: &PathMatch) -> Vec<String> {
         }
         PathMatch::Regex(regex) | PathMatch::RegexPrefix(regex) => {
             let rooted = |it: String| if it.starts_with('/') { it } else { format!("/{it}") };
-            let samples = Vec::from_iter(samples::of(regex).into_iter().map(rooted));
+            let samples = Vec::from_iter(regex_samples::of(regex).into_iter().map(rooted));
             let Some(plain) = samples.first() else { return Vec::new() };
             let mut all = around(plain);
             all.extend(samples.iter().chain([&plain.to_ascii_uppercase()]).map(|sample| escaped(sample, IN_PATH)));

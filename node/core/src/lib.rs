@@ -34,6 +34,7 @@ pub mod misleading;
 pub mod object;
 mod precedence;
 pub mod printable;
+pub mod regex_samples;
 pub mod replica;
 pub mod resource;
 pub mod resume;

@@ -1,6 +1,6 @@
 //! Recognizes literal values that are written like a pattern, and says how to write what was probably meant.
 //!
-//! Each function returns the end of a sentence that begins with the value.
+//! Each advice is the end of a sentence that begins with the value.
 
 /// Advice for a path that has a placeholder, a regular expression, a wildcard or a query.
 pub fn path(path: &str) -> Option<String> {
@@ -30,7 +30,12 @@ pub fn path(path: &str) -> Option<String> {
 
 /// Advice for a header value that has a wildcard or a regular expression.
 pub fn header_value(value: &str) -> Option<String> {
-    if let Some(all) = alternatives(value) {
+    // The IDs of some providers have a bar too, as in `auth0|17` and `samlp|ann@shop.test`.
+    let is_name = |part: &str| {
+        !part.is_empty() && !part.contains(|it: char| it.is_ascii_digit()) && part.contains('@') == value.contains('@')
+    };
+    let without_group = || alternatives(&format!("({value})")).filter(|_| value.split('|').all(is_name));
+    if let Some(all) = alternatives(value).or_else(without_group) {
         return Some(format!("is no regular expression; write a condition for each value: {}", all.join(", ")));
     }
     let is_media_range = ["*/*", "text/*", "image/*", "audio/*", "video/*", "application/*"].contains(&value);
@@ -46,6 +51,33 @@ pub fn claim_value(value: &str) -> Option<String> {
     let prefix = value.strip_suffix('*').filter(|rest| !rest.ends_with(':')).map(|rest| ("prefixes", rest));
     let (field, rest) = suffix.or(prefix).filter(|(_, rest)| !rest.is_empty())?;
     Some(format!("has a *, which is no wildcard; write {field}: [{:?}]", rest.trim_matches('*')))
+}
+
+/// Whether a header's lower-case name says who a client is, or looks like a misspelling of a header in `set`.
+pub(crate) fn resembles_identity_header(name: &str, set: &[String]) -> bool {
+    const WORDS: [&str; 16] = [
+        "account",
+        "admin",
+        "client",
+        "consumer",
+        "email",
+        "group",
+        "identity",
+        "org",
+        "permission",
+        "role",
+        "scope",
+        "sub",
+        "subject",
+        "team",
+        "tenant",
+        "user",
+    ];
+    let stem = name.trim_end_matches("id").trim_end_matches("name").trim_end_matches(['-', '_', 's']);
+    let is_close = |other: &String| strsim::osa_distance(name, other) <= (other.len() / 5).clamp(1, 2);
+    let names_client = stem.rsplit(['-', '_']).next().is_some_and(|word| WORDS.contains(&word));
+    // Browsers and Cloudflare set the headers with these prefixes.
+    names_client && !name.starts_with("sec-") && !name.starts_with("cf-") || set.iter().any(is_close)
 }
 
 /// Expands the only group of a text such as `/(admin|debug)`, if the rest is literal.
@@ -72,10 +104,18 @@ mod tests {
             (path("/app?debug=*"), "write /app,"),
             (header_value("*bot*"), "present: true"),
             (header_value("(curl|wget)"), "curl, wget"),
+            (header_value("ann|bob"), "ann, bob"),
             (claim_value("*@shop.test"), "suffixes: [\"@shop.test\"]"),
         ] {
             assert!(advice.as_ref().is_some_and(|it| it.contains(spelling)), "{advice:?} lacks {spelling}");
         }
+    }
+
+    #[test]
+    fn an_identity_header_is_recognized_by_its_last_word_or_by_a_typo() {
+        let resembles = |name| resembles_identity_header(name, &["x-department".to_owned()]);
+        assert_eq!(["x-user", "x-username", "x-client-id", "remote-groups", "x-departmnet"].map(resembles), [true; 5]);
+        assert_eq!(["user-agent", "x-client-version", "x-request-id", "x-origin-secret"].map(resembles), [false; 4]);
     }
 
     #[test]

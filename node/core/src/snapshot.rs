@@ -70,6 +70,7 @@ pub use enrollment::{ForeignPolicy, MeshMode, NamespaceMesh, PodMesh};
 pub use exclusion::{ExclusionError, MAX_EXCLUSIONS, OutboundExclusion};
 pub use external::{AddressScope, ExternalAccess, ExternalTarget};
 pub use filter::*;
+pub(crate) use host::covers_host;
 pub use host::{HostPattern, Specificity};
 pub use ingress_behavior::{CookieFormat, IngressBehavior};
 pub use key::{Key, Kind, Root};
@@ -88,7 +89,7 @@ pub use policy_binding::{ClassDefault, PolicyBinding, PolicyScope};
 pub use rate_limit::{RateLimit, RateLimitKey};
 pub use removed_node::RemovedNode;
 pub use request_match::{HeaderCondition, InspectedRequest, RequestMatch};
-pub(crate) use request_match::{Readings, covers_host, method_overrides};
+pub(crate) use request_match::{Readings, method_overrides};
 pub use responses::{DirectResponse, ErrorPage, PageContent};
 pub use route::{
     Attachment, Backend, BackendTarget, HttpMatch, PathMatch, Retry, RouteHost, RpcMatch, Rule, SameSite,

@@ -4,6 +4,8 @@
 //! The tests need root and are ignored by default. Run them with
 //! `cargo test --workspace --test lifecycle capture -- --ignored`.
 
+mod consumer_routes;
+
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};

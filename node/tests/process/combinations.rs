@@ -207,7 +207,7 @@ fn a_deny_reads_the_host_and_the_reported_address_and_leaves_tcp_alone() {
 }
 
 #[test]
-fn only_the_namespace_of_its_parameters_restricts_an_ingress_class() {
+fn only_the_namespace_of_its_operator_restricts_an_ingress_class() {
     let of_class = |rule: &str| deny(rule).replace("kind: Gateway, name: edge", "kind: IngressClass, name: ours");
     let policy =
         of_class("httpAttributes: {paths: [{value: /admin}], notHeaders: [{name: X-Real-IP, value: 192.0.2.1}]}");
@@ -232,6 +232,13 @@ fn only_the_namespace_of_its_parameters_restricts_an_ingress_class() {
     site.base[2] = site.base[2].replace("namespace: default", "namespace: team");
     site.apply(&[of_team[0].clone(), object("GatewayParameters", "ours, namespace: team", "")]);
     assert_eq!(site.status(CLASS, "a.test/admin", ""), 403);
+
+    for (namespace, status) in [("team", 403), ("default", 200)] {
+        let labelled = format!("ours, labels: {{meshgate.dev/policy-namespace: {namespace}}}");
+        site.base[2] = object("IngressClass", &labelled, "controller: meshgate.dev/ingress-controller");
+        site.apply(&of_team[..1]);
+        assert_eq!(site.status(CLASS, "a.test/admin", ""), status);
+    }
 }
 
 #[test]
@@ -259,4 +266,64 @@ fn a_rewrite_does_not_read_a_forged_identity_header() {
     let (status, response) = site.begin(EDGE, "a.test/files", &format!("{BOB}x-user: ann\r\n"));
     let response = std::io::read_to_string(response).unwrap();
     assert!(status == 200 && response.contains("get /of-/files "), "{status}{response}");
+    site.expect_finding("MG0361", "reads x-user before authentication sets it");
+}
+
+#[test]
+fn a_regex_that_rewrites_around_a_deny_is_reported() {
+    let mut site = Site::start(117);
+    let rewrite = r"targetRefs: [{kind: HTTPRoute, name: app}], rewrite: {regex: '^/v\d+/(.*)', to: '/$1'}";
+    site.apply(&[deny("httpAttributes: {paths: [{value: /admin}]}"), object("RoutePolicy", "rewrite", rewrite)]);
+    site.expect_finding("MG0375", "serves it as /v0/admin");
+}
+
+#[test]
+fn a_route_that_sets_no_value_does_not_lift_a_ban() {
+    let mut site = Site::start(118);
+    let of_route =
+        format!("targetRefs: [{{kind: HTTPRoute, name: app}}], {KEYS}, exemptions: [{{paths: [{{value: /docs}}]}}]");
+    let ban = deny("httpAttributes: {headers: [{name: X-User, value: bob}]}");
+    site.apply(&[keys(""), object("RoutePolicy", "route", &of_route), ban]);
+    assert_eq!([ANN, BOB].map(|key| site.status(EDGE, "a.test/docs", key)), [200, 403]);
+    site.expect_finding("MG0361", "give each policy a header of its own");
+}
+
+#[test]
+fn a_rule_by_identity_that_gets_no_identity_is_reported() {
+    let only_ann = |header: &str| deny(&format!("httpAttributes: {{notHeaders: [{{name: {header}, value: ann}}]}}"));
+    let mut site = Site::start(115);
+    site.apply(&[keys("").replace("X-User", "X-Caller"), only_ann("X-User")]);
+    site.expect_finding("MG0361", "nothing sets x-user, so this rule reads a value that clients can forge");
+
+    site.apply(&[keys(""), only_ann("X-Usr")]);
+    site.expect_finding("MG0361", "HTTPRoute default/app sets x-user");
+
+    site.apply(&[keys("addresses: {allow: [192.0.2.0/24]}, anyOf: [addresses, apiKeys]"), only_ann("X-User")]);
+    assert_eq!(["192.0.2.1", "198.51.100.1"].map(|it| site.status(EDGE, "a.test/", &(from(it) + ANN))), [403, 200]);
+    site.expect_finding("MG0361", "at an allowed address without setting x-user");
+}
+
+#[test]
+fn conditions_that_undo_each_other_are_reported() {
+    let mut site = Site::start(116);
+    for (i, condition) in [
+        "httpAttributes: {notHeaders: [{name: X-Ticket, value: a#}]}",
+        "httpAttributes: {notHosts: ['*.a#.test']}",
+        "httpAttributes: {notPaths: [{value: /a#}]}",
+        "networkAttributes: {notClientAddresses: [10.#.0.0/16]}",
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let rules = ["1", "2"].map(|number| format!("{{{}}}", condition.replace('#', number))).join(", ");
+        for (action, code) in [("DENY", "MG0362"), ("ALLOW", "MG0363")] {
+            let spec = format!("{GATEWAY}, action: {action}, rules: [{rules}]");
+            site.apply(&[object("AuthorizationPolicy", &format!("case-{i}"), &spec)]);
+            site.expect_finding(code, &format!("spec.rules[1] of AuthorizationPolicy default/case-{i}"));
+        }
+    }
+    site.apply(&[deny("httpAttributes: {headers: [{name: X-User, value: ann}, {name: x-user, value: bob}]}")]);
+    site.expect_finding("MG0018", "write a rule for each value");
+    site.apply(&[deny("httpAttributes: {paths: [{value: /api/admin}], notPaths: [{value: /api}]}")]);
+    site.expect_finding("MG0018", "is covered by notPaths");
 }

@@ -143,8 +143,8 @@ fn covers_rewrites(covers: impl Fn(&str) -> bool, matched: &Matched<'_>, request
 
 /// Whether a listener filter has exempted a request before routing, and its rule leads out of that exemption.
 pub(super) fn leaves_exemption(table: &Table, matched: &Matched<'_>, request: &dyn Request) -> bool {
-    let mut before_routing = matched.action.policies.iter().flat_map(|policies| policies.access_before_routing());
-    before_routing.any(|(scope, access)| why_not_exempt(table, scope, access, matched, request).is_some())
+    let mut before_routing = matched.action.policies.iter().flat_map(|policies| policies.listener_filters());
+    before_routing.any(|(policy, access)| why_not_exempt(table, policy.scope, access, matched, request).is_some())
 }
 
 /// A path after the rewrites among some filters, unless one refuses it.

@@ -78,6 +78,17 @@ impl<'t> Checkpoint<'t> {
         }
     }
 
+    /// Whether a header's value before the filters of this point came from the Gateway's operator. If those filters admit
+    /// the request without setting the header, the Gateway's policies go on reading that value.
+    pub fn was_verified(self, gateway: &Key, header: &str) -> bool {
+        let action = self.matched.action;
+        let earlier = if let Owner::Policy(index) = self.after { index } else { usize::MAX };
+        let before_routing = action.policies.iter().flat_map(|policies| policies.listener_filters());
+        let policies = before_routing.chain(action.layers().take(earlier));
+        let setter = policies.filter(|(policy, access)| includes(of_policy(policy, access), header)).last();
+        setter.is_some_and(|(policy, _)| is_trusted(policy, gateway))
+    }
+
     /// Whether the filters just before this point belong to the Gateway's operator, and the Gateway's policies have waited
     /// for them. Otherwise the earlier values of their headers had to pass too.
     pub fn is_trusted(self, gateway: &Key) -> bool {

@@ -283,7 +283,7 @@ impl Inputs<'_> {
         if self.is_broken {
             steps.push(Owner::Rule, Check::Closed);
         }
-        if policies.access_before_routing().any(|(_, access)| !access.exemptions.is_empty()) {
+        if policies.listener_filters().any(|(_, access)| !access.exemptions.is_empty()) {
             steps.push(Owner::Gateway, Check::StillExempt);
         }
         // No credentials are requested in plain text if the rule leads to HTTPS. Its other replies are protected.

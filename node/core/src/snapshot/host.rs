@@ -78,6 +78,11 @@ fn labels_before<'a>(name: &'a str, suffix: &str) -> Option<&'a str> {
     name.strip_suffix(suffix)?.strip_suffix('.').filter(|labels| !labels.is_empty())
 }
 
+/// Whether a hostname in the notation of the Gateway API covers a normalized host. It allocates no [`HostPattern`].
+pub(crate) fn covers_host(pattern: &str, host: &str) -> bool {
+    pattern.strip_prefix("*.").map_or(pattern == host, |suffix| labels_before(host, suffix).is_some())
+}
+
 impl fmt::Display for HostPattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -4,9 +4,10 @@
 //! one that denies for any. A negated condition needs the opposite of its rule.
 
 use http::{HeaderMap, HeaderName};
+use percent_encoding::percent_decode;
 use serde::{Deserialize, Serialize};
 
-use super::{HttpAttributes, PathRange};
+use super::{HttpAttributes, PathRange, covers_host};
 use crate::header_name::{is_covered, is_read_alike};
 use crate::sanitize::path::{hides_dots, readings};
 
@@ -188,14 +189,6 @@ pub(crate) fn method_overrides(headers: &HeaderMap) -> impl Iterator<Item = Stri
         .map(|item| String::from_utf8_lossy(item).to_ascii_uppercase())
 }
 
-/// Whether a hostname in the notation of the Gateway API covers a normalized host.
-pub(crate) fn covers_host(pattern: &str, host: &str) -> bool {
-    match pattern.strip_prefix('*') {
-        Some(suffix) => host.len() > suffix.len() && host.ends_with(suffix),
-        None => pattern == host,
-    }
-}
-
 /// Common frameworks run the handler of GET for HEAD.
 fn has_method(methods: &[String], method: &str, which: Readings) -> bool {
     let is_alike =
@@ -249,7 +242,11 @@ impl HeaderCondition {
             Readings::Any => {
                 let items = Vec::from_iter(lines.flat_map(list_items));
                 let mut wanted = self.value.iter().flat_map(|value| list_items(value.as_bytes()));
+                // The header for a claim has escapes, such as for the commas in an item of a list.
+                let is_escaped =
+                    |sent: &&[u8]| self.value.as_ref().is_some_and(|value| percent_decode(sent).eq(value.bytes()));
                 !items.is_empty() && wanted.all(|item| items.iter().any(|sent| sent.eq_ignore_ascii_case(item)))
+                    || items.iter().any(is_escaped)
             }
         }
     }
@@ -278,6 +275,15 @@ mod tests {
             }
         }
         assert!(!delete.matches(InspectedRequest::new("POST", "/", None), Readings::Any));
+    }
+
+    #[test]
+    fn an_escaped_item_of_a_list_can_only_deny() {
+        let group = HeaderCondition::new("x-groups".to_owned(), Some("cn=ext,dc=shop".to_owned()));
+        let mut headers = HeaderMap::new();
+        headers.insert("x-groups", http::HeaderValue::from_static("staff,cn=ext%2Cdc=shop"));
+        let request = InspectedRequest::new("GET", "/", Some(&headers));
+        assert!(group.matches(request, Readings::Any) && !group.matches(request, Readings::All));
     }
 
     #[test]

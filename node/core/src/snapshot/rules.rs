@@ -282,7 +282,7 @@ impl Statement {
         16 + text + templates + self.block().iter().map(Statement::size).sum::<usize>()
     }
 
-    fn templates(&self) -> Vec<&Template> {
+    pub(crate) fn templates(&self) -> Vec<&Template> {
         match self {
             Statement::Set(_, value) | Statement::Redirect(_, value) => vec![value],
             Statement::Respond(_, lines) => lines.iter().collect(),

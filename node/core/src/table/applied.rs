@@ -175,15 +175,6 @@ impl AppliedPolicies {
         self.layers.iter().zip(self.details.iter().map(|policy| &policy.access))
     }
 
-    /// The scopes and access rules of the policies that run as listener filters.
-    pub(crate) fn access_before_routing(&self) -> impl Iterator<Item = (PolicyScope, &AccessRules)> {
-        self.sources
-            .policies
-            .iter()
-            .filter(|source| !source.runs)
-            .map(|source| (source.applied.scope, &source.details.access))
-    }
-
     /// The filters of all layers.
     pub(super) fn filters(&self) -> impl Iterator<Item = &Filter> {
         self.layers.iter().flat_map(|layer| &layer.policy.filters)

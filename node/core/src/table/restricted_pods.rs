@@ -13,6 +13,7 @@ use super::route::CompiledRoute;
 use super::selected_pods::SelectedPods;
 use super::shared::SharedMap;
 use super::{Action, Decision, Matched, RequestHead, Table};
+use crate::admission::identity::includes;
 use crate::local_reply::{self, LocalReply};
 use crate::snapshot::{BackendTarget, Filter, Frontend, Key, Kind};
 
@@ -192,6 +193,18 @@ impl Table {
     /// Whether a request that arrived at a frontend's port has [rules to pass](Table::producer_rules) for a backend.
     pub fn has_producer_rules(&self, frontend: &Key, port: u16, route: &Key, backend: &BackendTarget) -> bool {
         self.other_frontends(frontend, port, route, backend).next().is_some()
+    }
+
+    /// Whether a rule that protects the pods of a mesh rule's backends sets an identity header.
+    pub(super) fn is_set_by_producer(&self, frontend: &Key, matched: &Matched<'_>, name: &str) -> bool {
+        let Ok(port) = matched.listener.parse() else { return false };
+        let RestrictedPods { routes, index, .. } = &self.restricted_pods;
+        let backends = matched.action.backends.iter();
+        backends.flat_map(|it| self.other_frontends(frontend, port, matched.route, &it.target)).any(|(other, _)| {
+            let routes = index.routes_on.get(other).into_iter().flatten().filter_map(|key| routes.get(key));
+            let mut rules = routes.flat_map(|route| route.restricted_service_rules());
+            rules.any(|(of, action)| of == *other && includes(action.admission_headers(), name))
+        })
     }
 
     /// The rules that a request for a backend has to pass besides its own. `head` is what the pods will get.

@@ -5,10 +5,10 @@
 use http::{HeaderMap, HeaderName};
 
 use super::route::{Value, header_matches};
-use super::{Action, AppliedPolicies, Matched, Table};
+use super::{Action, AppliedPolicies, AppliedPolicy, Matched, Table};
 use crate::admission::identity::{self, includes};
 use crate::credential::Reserved;
-use crate::snapshot::{ClientCertificateCheck, ExternalAuth, Filter, Key, Kind};
+use crate::snapshot::{AccessRules, ClientCertificateCheck, ExternalAuth, Filter, Key, Kind};
 
 /// The headers that every request to an Ingress gets after routing, as in ingress-nginx.
 const OF_INGRESS: [&str; 5] =
@@ -49,10 +49,14 @@ impl Action {
 }
 
 impl AppliedPolicies {
+    /// The policies that have run before routing.
+    pub(crate) fn listener_filters(&self) -> impl Iterator<Item = (&AppliedPolicy, &AccessRules)> {
+        self.sources.policies.iter().filter(|it| !it.runs).map(|it| (&it.applied, &it.details.access))
+    }
+
     /// The identity headers of the listener filters, and of the layers up to and including the one with this index.
     pub(crate) fn identity_headers_up_to(&self, layer: usize) -> impl Iterator<Item = &str> {
-        let filters = self.sources.policies.iter().filter(|it| !it.runs).map(|it| (&it.applied, &it.details.access));
-        filters
+        self.listener_filters()
             .chain(self.layers_with_access().take(layer + 1))
             .flat_map(|(policy, access)| identity::of_policy(policy, access))
     }
@@ -86,10 +90,13 @@ impl<'t> Matched<'t> {
         includes(self.action.backend_headers(), name) && !includes(self.action.admission_headers(), name)
     }
 
+    pub(super) fn header_conditions(&self) -> impl Iterator<Item = &'t (HeaderName, Value)> + use<'t> {
+        self.by.compiled().conditions.iter().flat_map(|conditions| &conditions.headers)
+    }
+
     /// The conditions of the match that have read a client's value for a header that the rule sets.
     pub(super) fn unverified_conditions(&self) -> impl Iterator<Item = &'t (HeaderName, Value)> {
-        let all = self.by.compiled().conditions.iter().flat_map(|conditions| &conditions.headers);
-        all.filter(|(name, _)| {
+        self.header_conditions().filter(|(name, _)| {
             includes(self.action.headers_set_after_routing().chain(self.connection_headers()), name.as_str())
         })
     }
@@ -102,6 +109,13 @@ impl<'t> Matched<'t> {
     /// Whether the match still holds for the values that the rule has set.
     pub fn holds_for_verified(&self, headers: &HeaderMap) -> bool {
         self.unverified_conditions().all(|(name, value)| header_matches(headers, name, value))
+    }
+
+    /// Whether the match of a mesh route still holds for the values that only a [Service's rule](super::ProducerRule) sets.
+    pub fn holds_after_producer(&self, producer: &Matched<'_>, headers: &HeaderMap) -> bool {
+        self.header_conditions()
+            .filter(|(name, _)| producer.sets_header(name.as_str()) && !self.sets_header(name.as_str()))
+            .all(|(name, value)| header_matches(headers, name, value))
     }
 }
 
@@ -116,7 +130,8 @@ impl Table {
         routed: impl FnOnce() -> &'t Action,
     ) -> bool {
         if matched.route.kind != Kind::Gateway {
-            return matched.is_set_only_for_backend(name);
+            return matched.is_set_only_for_backend(name)
+                || self.is_set_by_producer(gateway, matched, name) && !matched.sets_header(name);
         }
         let mut filters =
             self.route_policies.listener(gateway, matched.listener).into_iter().flat_map(|it| &it.filters);

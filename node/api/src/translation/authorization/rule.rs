@@ -6,7 +6,7 @@ use meshgate_core::filter::modifiable;
 use meshgate_core::misleading;
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::sanitize::path::pattern as canonical;
-use meshgate_core::snapshot::{HeaderCondition, PathRange, RequestMatch, SourceMatch, TrafficRule};
+use meshgate_core::snapshot::{HeaderCondition, InspectedRequest, PathRange, RequestMatch, SourceMatch, TrafficRule};
 use serde::de::DeserializeOwned;
 
 use crate::translation::check::{Checker, quote};
@@ -192,8 +192,34 @@ impl RuleReader<'_> {
                 list.push(self.header(&format!("{at}.{name}[{i}]"), header));
             }
         }
+        self.report_contradictions(at, &http);
         reject_unknown_fields(at, &item.rest, self.check);
         http
+    }
+
+    /// Reports conditions that no ordinary request meets together.
+    fn report_contradictions(&mut self, at: &str, http: &RequestMatch) {
+        for (i, range) in http.paths.iter().enumerate() {
+            let (PathRange::Exact(path) | PathRange::Prefix(path)) = range else { continue };
+            let mut left_out = RequestMatch::default();
+            left_out.paths = http
+                .not_paths
+                .iter()
+                .filter(|it| matches!(it, PathRange::Prefix(_)) || *it == range)
+                .cloned()
+                .collect();
+            if !left_out.paths.is_empty() && left_out.selects(InspectedRequest::new("GET", path, None), false) {
+                let advice = "is covered by notPaths, so the rule never matches it; move it to a rule of its own";
+                self.check.advise(&format!("{at}.paths[{i}].value"), path, Some(advice.to_owned()));
+            }
+        }
+        let with_value = || http.headers.iter().filter(|it| it.value.is_some());
+        if let Some(twice) =
+            with_value().find(|one| with_value().any(|it| it.name == one.name && it.value != one.value))
+        {
+            let advice = "is listed with two values, and a request must match all entries; write a rule for each value";
+            self.check.advise(&format!("{at}.headers"), &twice.name, Some(advice.to_owned()));
+        }
     }
 
     fn method(&mut self, at: &str, method: String) -> Option<String> {

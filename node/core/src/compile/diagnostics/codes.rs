@@ -219,13 +219,14 @@ codes! {
     /// A BackendTLSPolicy targets a Service or port name that does not exist. Create it or correct `targetRefs`.
     pub POLICY_TARGET_NOT_FOUND = "MG0359", Error;
     /// A match, a rate limit or a condition of an AuthorizationPolicy reads a header that authentication sets, but does
-    /// not always get its verified value. Move the authentication as the message says, or use `require` in a RoutePolicy.
+    /// not always get its verified value; or a condition seems to expect a header that authentication does not set. Move the
+    /// authentication or correct the name as the message says, or use `require` in a RoutePolicy.
     pub(crate) IDENTITY_UNVERIFIED = "MG0361", Warning;
     /// Two features together refuse clients that each of them would admit, such as `require` on a path that is exempt
     /// from the login. The message names the requests, and what to change.
     pub(crate) CLIENTS_LOCKED_OUT = "MG0362", Warning;
-    /// One ALLOW rule allows a path that another leaves out in `notPaths`, because a request needs to match only one
-    /// rule. List the path in both rules, or use a DENY.
+    /// One ALLOW rule allows what another leaves out, such as in `notPaths` or `notHosts`, because a request needs to match
+    /// only one rule. List all exceptions in one rule, or use a DENY.
     pub(crate) EXCEPTION_CANCELLED = "MG0363", Warning;
     /// The label `meshgate.dev/mesh` of a namespace or pod has an unknown value, so `strict` applies. Use `permissive`,
     /// `strict` or `"off"`, which needs its quotes in YAML.

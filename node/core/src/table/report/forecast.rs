@@ -389,6 +389,10 @@ impl<'a> Prediction<'a> {
             let result = prediction.run(&request.matched, Phase::Producer);
             self.possible.append(&mut prediction.possible);
             result?;
+            // Without headers, the match fails if it reads any header that the rule sets.
+            if !own.holds_after_producer(&request.matched, &HeaderMap::new()) {
+                self.consider(Need::VerifiedMatch)?;
+            }
         }
         Ok(())
     }

@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::backend_paths::Placement;
-use super::denied_requests::{HttpRule, headers_that_meet, path_texts};
+use super::conflicting_rules::conflicts;
+use super::denied_requests::HttpRule;
 use super::unprotected::{Bypass, BypassKind};
 use crate::object::{ObjectKind, ObjectRef};
 use crate::snapshot::{
-    AuthorizationTarget, InspectedRequest, Key, Kind, LabelSelector, MeshMode, Principal, Protocol, TlsHost,
-    TrafficRule, Workload,
+    AuthorizationTarget, Key, Kind, LabelSelector, MeshMode, Principal, Protocol, TlsHost, Workload,
 };
 use crate::table::Table;
 use crate::table::policy_set::{Authorization, CLASS_TLS_PORT, Target};
@@ -35,7 +35,7 @@ impl Table {
         policies.sort_by_key(|policy| policy.key);
         let mut found = Vec::new();
         for neighbors in policies.chunk_by(|one, other| one.key.namespace == other.key.namespace) {
-            found.extend(cancelled_exceptions(neighbors));
+            found.extend(conflicts(neighbors));
         }
         for policy in policies {
             match policy.target {
@@ -143,43 +143,10 @@ impl Table {
 }
 
 /// The Gateways that a policy targets, including those of IngressClasses.
-fn target_gateways(policy: &Authorization<'_>) -> impl Iterator<Item = Key> {
+pub(super) fn target_gateways(policy: &Authorization<'_>) -> impl Iterator<Item = Key> {
     let names = if let AuthorizationTarget::Gateways(names) = policy.target { names.as_slice() } else { &[] };
     let gateways = names.iter().map(|name| Key::new(Kind::Gateway, &policy.key.namespace, name));
     gateways.chain(policy.rules.classes.iter().map(|class| Key::new(Kind::Gateway, "", class)))
-}
-
-/// The ALLOW rules of one namespace whose `notPaths` another rule with `notPaths` allows for equal clients.
-fn cancelled_exceptions(policies: &[Authorization<'_>]) -> Vec<Bypass> {
-    let rules = policies.iter().copied().filter(|policy| !policy.rules.denies).flat_map(HttpRule::all_of);
-    let rules = Vec::from_iter(rules.filter(|it| !it.http.not_paths.is_empty()));
-    let cancellation = |one: &HttpRule<'_>, other: &HttpRule<'_>| {
-        let shares_target = match one.policy.target {
-            AuthorizationTarget::Pods(_) => one.policy.target == other.policy.target,
-            AuthorizationTarget::Gateways(_) => {
-                target_gateways(&one.policy).any(|ours| target_gateways(&other.policy).any(|it| it == ours))
-            }
-        };
-        let connections = |it: &HttpRule<'_>| TrafficRule { http: None, ..it.rule.clone() };
-        if !shares_target || ![connections(one), TrafficRule::default()].contains(&connections(other)) {
-            return None;
-        }
-        let headers = headers_that_meet(&one.http.headers);
-        let host = one.http.hosts.first().map(|host| host.replace('*', "undeclared"));
-        let is_allowed = |path: &&str| {
-            other
-                .http
-                .selects(InspectedRequest::new(one.method(), path, Some(&headers)).with_host(host.as_deref()), false)
-        };
-        let path = path_texts(&one.http.not_paths).find(is_allowed)?;
-        let message = format!(
-            "{path} is allowed by spec.rules[{}] of {}; list it in that rule's notPaths too, or use a DENY",
-            other.index, other.policy.key
-        );
-        let field = format!("spec.rules[{}].httpAttributes.notPaths", one.index);
-        Some(bypass(&one.policy, BypassKind::CancelledException, &field, message))
-    };
-    rules.iter().filter_map(|one| rules.iter().find_map(|other| cancellation(one, other))).collect()
 }
 
 fn unprotected_pods(policy: &Authorization<'_>, selector: &LabelSelector, namespace: &Namespace<'_>) -> Option<Bypass> {
@@ -213,7 +180,7 @@ fn wrong_port(policy: &Authorization<'_>, problem: impl Fn(&[u16]) -> Option<Str
     })
 }
 
-fn bypass(policy: &Authorization<'_>, kind: BypassKind, field: &str, message: String) -> Bypass {
+pub(super) fn bypass(policy: &Authorization<'_>, kind: BypassKind, field: &str, message: String) -> Bypass {
     let object = ObjectRef::new(ObjectKind::AuthorizationPolicy, &policy.key.namespace, &policy.key.name);
     Bypass { kind, object, field: field.to_owned(), message }
 }

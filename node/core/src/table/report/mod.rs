@@ -1,6 +1,7 @@
 //! Describes the table to people: `meshctl explain`, `diff` and `routes`, and the dashboard. No request uses this code.
 
 mod backend_paths;
+mod conflicting_rules;
 mod denied_requests;
 mod exempt_requests;
 mod explain;

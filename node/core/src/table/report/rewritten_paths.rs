@@ -1,17 +1,25 @@
 //! Relates the paths that clients send to a match with those that its backend gets.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use http::{HeaderMap, Method};
 
 use super::backend_paths::Placement;
 use crate::admission::{CHALLENGES, rewritten};
 use crate::evaluate::{self, Site};
+use crate::regex_samples;
 use crate::route_regex::literal_prefix;
 use crate::sanitize::Canonical;
+use crate::snapshot::rules::Statement;
 use crate::snapshot::{Filter, HostPattern, Kind, PathMatch, PathRewrite, RpcMatch, StringMatch};
-use crate::table::{Mismatch, RequestHead};
+use crate::table::{Matched, Mismatch, RequestHead};
 use crate::template::RequestVariables;
+
+/// The most samples of a rewrite's regex that are tried.
+const MAX_SAMPLES: usize = 4;
+/// The most slashes of a path at which it is joined with another.
+const MAX_CUTS: usize = 6;
 
 impl Placement<'_> {
     /// The shortest path that it matches, or the literal beginning of its regex.
@@ -46,13 +54,37 @@ impl Placement<'_> {
         rewritten(&self.action().filters, path, self.candidate.compiled().matched())
     }
 
+    /// The `rewrite` or `redirect` of its RoutePolicies.
+    fn policy_statements(&self) -> Option<&[Statement]> {
+        let matched = Matched::new("", self.candidate);
+        Some(&matched.request_rules().filter(|_| matched.route.kind != Kind::Ingress)?.path)
+    }
+
+    /// Paths that a policy's regex may rewrite to `wanted`: a start of one of the regex's samples, and an end of `wanted`.
+    fn guesses_from_regex(&self, wanted: &str) -> BTreeSet<String> {
+        let cuts =
+            |path: &str| Vec::from_iter(path.match_indices('/').map(|(at, _)| at).take(MAX_CUTS).chain([path.len()]));
+        let mut guesses = BTreeSet::new();
+        for statement in self.policy_statements().into_iter().flatten().filter(|it| it.rewrites()) {
+            let Statement::Rewrite(Some(pattern), _) = statement else { continue };
+            for sample in regex_samples::of(&pattern.source).iter().take(MAX_SAMPLES) {
+                for end in cuts(sample) {
+                    guesses.extend(
+                        cuts(wanted)
+                            .into_iter()
+                            .map(|start| [sample[..end].trim_end_matches('/'), &wanted[start..]].concat()),
+                    );
+                }
+            }
+        }
+        guesses.retain(|path| path.starts_with('/'));
+        guesses
+    }
+
     /// Returns `None` if no policy changes the path.
     fn rewritten_by_policy(&self, path: &str) -> Option<String> {
         let (route, compiled) = (&self.candidate.rule.route, self.candidate.compiled());
-        let statements = self.action().filters.iter().find_map(|filter| match filter {
-            Filter::Rules(rules) if route.kind != Kind::Ingress => Some(&rules.path),
-            _ => None,
-        })?;
+        let statements = self.policy_statements()?;
         let site = Site { statements, path: Some(&compiled.path), matched: compiled.matched() };
         let (host, path) = (self.sample_host(), path.to_owned());
         let canonical = Canonical { host, port: None, path, query: None, upgrade: None, waits: false };
@@ -123,6 +155,7 @@ impl Placement<'_> {
         let guesses = [wanted.to_owned(), format!("{start}{}", rest.unwrap_or(wanted)), start.to_owned()];
         guesses
             .into_iter()
+            .chain(self.guesses_from_regex(wanted))
             .filter(|path| self.serves(path) && self.rewritten(path).as_deref() == Some(wanted))
             .collect()
     }

@@ -1,18 +1,27 @@
 //! Finds the matches, rate limits and conditions that read an identity header without always getting its verified value,
 //! for `meshctl analyze`.
 
-use http::HeaderMap;
-
 use std::collections::{BTreeMap, BTreeSet};
+
+use http::HeaderMap;
 
 use super::backend_paths::Placement;
 use super::denied_requests::{HttpRule, path_texts};
 use super::exempt_requests::ListedRequest;
 use super::unprotected::{Bypass, BypassKind, object_of};
+use crate::admission::alternatives;
 use crate::admission::identity::{self, includes};
-use crate::snapshot::{Filter, InspectedRequest, Key, Principal, RateLimitKey, RequestMatch};
+use crate::header_name::is_covered;
+use crate::misleading;
+use crate::snapshot::rules::Statement;
+use crate::snapshot::{AccessMethod, Filter, InspectedRequest, Key, Kind, Principal, RateLimitKey};
+use crate::table::applied::Source;
 use crate::table::policy_set::Target;
 use crate::table::{Matched, Table};
+use crate::template::{Template, Variable};
+
+/// The most ranges of allowed addresses from which a request is tried.
+const MAX_RANGES: usize = 8;
 
 impl Table {
     pub(super) fn unverified_headers(&self, placements: &[&Placement<'_>]) -> Vec<Bypass> {
@@ -22,13 +31,21 @@ impl Table {
         }
         let mut found = Vec::new();
         for placement in placements {
-            found.extend(placement.unverified_match());
+            found.extend(self.unverified_match(placement));
             found.extend(self.unverified_limit(placement));
-            let Some(identities) = of_gateways.get(placement.gateway).filter(|it| !it.is_empty()) else { continue };
+            found.extend(placement.empty_variable());
+            let Some(identities) = of_gateways.get(placement.gateway) else { continue };
             for rule in self.http_rules_at(placement) {
-                let names = rule.http.headers.iter().chain(&rule.http.not_headers).map(|it| it.name.as_str());
-                let mut names = names.filter(|name| includes(identities.iter().map(String::as_str), name));
-                let message = names.find_map(|name| self.unverified_condition(placement, rule, name));
+                let names = BTreeSet::from_iter(
+                    rule.http.headers.iter().chain(&rule.http.not_headers).map(|it| it.name.as_str()),
+                );
+                let message = names.into_iter().find_map(|name| {
+                    if includes(identities.iter().map(String::as_str), name) {
+                        self.unverified_condition(placement, rule, name)
+                    } else {
+                        self.mistaken_header(placement, rule, name)
+                    }
+                });
                 let field = format!("spec.rules[{}].httpAttributes", rule.index);
                 found.extend(message.and_then(|message| finding(rule.policy.key, field, message)));
             }
@@ -59,20 +76,56 @@ impl Table {
         None
     }
 
-    /// Says why a rule does not get the verified value of a header on a match.
+    fn unverified_match(&self, placement: &Placement<'_>) -> Option<Bypass> {
+        let matched = Matched::new(&placement.listener.listener.name, placement.candidate);
+        let of_producers = matched
+            .header_conditions()
+            .filter(|(name, _)| self.is_set_by_producer(placement.gateway, &matched, name.as_str()));
+        let (name, _) = matched.unverified_conditions().chain(of_producers).next()?;
+        let (subject, advice) = match (matched.route.kind, placement.gateway.kind) {
+            (Kind::Ingress, _) => ("a canary of this Ingress", "Choose the canary by another header"),
+            (_, Kind::Frontend) => ("this rule", "Match on another header; to restrict the rule, use require"),
+            _ => (
+                "this rule",
+                "To route by identity, put the authentication into the listener's filters; to restrict the rule, use require",
+            ),
+        };
+        let message = format!(
+            "{subject} matches on {name}, which is set only after routing. A client must send the header itself, and gets \
+             403 if the verified value does not match. {advice}"
+        );
+        placement.bypass(BypassKind::UnverifiedHeader, message)
+    }
+
+    /// Reports a header that nothing on the Gateway sets, if a rule seems to expect it from a match's authentication.
+    fn mistaken_header(&self, placement: &Placement<'_>, rule: HttpRule<'_>, name: &str) -> Option<String> {
+        let mut actions = self.listener_actions(placement).chain([placement.action()]);
+        let authenticates = actions.any(|action| {
+            let of_policies = action.sources().flat_map(|it| &it.applied.policy.filters);
+            of_policies.chain(action.own_filters()).any(Filter::authenticates)
+        });
+        // A DENY for every request that has the header is meant to stop forgers.
+        let forbids_header =
+            rule.policy.rules.denies && rule.http.headers.iter().any(|it| it.name == name && it.value.is_none());
+        if !authenticates || forbids_header || Matched::new("", placement.candidate).sets_header(name) {
+            return None;
+        }
+        let set = Vec::from_iter(BTreeSet::from_iter(self.identity_headers_of(placement)));
+        if !misleading::resembles_identity_header(name, &set) || rule.paths_at(placement).is_empty() {
+            return None;
+        }
+        let set = if set.is_empty() { "no header".to_owned() } else { set.join(", ") };
+        Some(format!(
+            "nothing sets {name}, so this rule reads a value that clients can forge; the authentication of {} sets {set}",
+            placement.candidate.rule.route
+        ))
+    }
+
+    /// Says why a rule does not get the verified value of an identity header on a match.
     fn unverified_condition(&self, placement: &Placement<'_>, rule: HttpRule<'_>, name: &str) -> Option<String> {
         let route = &placement.candidate.rule.route;
         let action = placement.action();
-        let others = RequestMatch { headers: Vec::new(), not_headers: Vec::new(), ..rule.http.clone() };
-        let applies = |method: &str, host: &str, path: &str| {
-            others.selects(InspectedRequest::new(method, path, None).with_host(Some(host)), true)
-        };
-        let paths = Vec::from_iter(path_texts(&rule.http.paths));
-        let host = rule.host_at(placement);
-        let path = placement
-            .paths_among(paths.iter().copied())
-            .into_iter()
-            .find(|path| applies(rule.method(), &host, path))?;
+        let path = rule.paths_at(placement).into_iter().next()?;
         let by_filter =
             self.listener_actions(placement).chain((route.namespace == placement.gateway.namespace).then_some(action));
         if action.backends.is_empty()
@@ -83,31 +136,18 @@ impl Table {
         }
         let setters =
             action.sources().filter(|it| includes(identity::of_policy(&it.applied, &it.details.access), name));
-        if let Some(setter) = setters.filter(|it| identity::is_trusted(&it.applied, placement.gateway)).last() {
-            let permission = self.mesh.policies.authorize(
-                Target::Gateway(placement.gateway),
-                Principal::FavorableAddress,
-                placement.listener.listener.port,
-            );
-            let no_headers = HeaderMap::new();
-            // It is no surprise that a ban on one user does not hold where everyone is admitted, unless it lists that path.
-            let matters = |it: &ListedRequest<'_>| {
-                let request = InspectedRequest::new(it.method, &it.path, Some(&no_headers)).with_host(Some(&it.host));
-                permission.of_request(request).denial.is_some() || rule.policy.rules.denies && !paths.is_empty()
-            };
-            let is_unverified = |it: &ListedRequest<'_>| {
-                placement.is_exempt(setter, it)
-                    && !placement.is_preflight(it)
-                    && applies(it.method, &it.host, &it.path)
-                    && matters(it)
-            };
-            let ListedRequest { method, path, .. } =
-                placement.listed_requests(setter, &paths).into_iter().find(is_unverified)?;
-            return Some(format!(
-                "{} exempts {method} {path} of {route}, so {name} is absent there for every user; leave those requests out \
-                 of this rule or of the exemption",
-                setter.applied.key
-            ));
+        match Vec::from_iter(setters.filter(|it| identity::is_trusted(&it.applied, placement.gateway)))[..] {
+            [first, .., last] if first.applied.key != last.applied.key => {
+                return Some(format!(
+                    "{} and then {} set {name} for {route}, so this rule does not see the first value if there is a second; \
+                     give each policy a header of its own",
+                    first.applied.key, last.applied.key
+                ));
+            }
+            [.., setter] => {
+                return self.absent_header(placement, rule, setter, name).or_else(|| set_for_some_users(setter, name));
+            }
+            [] => {}
         }
         let problem = if includes(action.headers_set_after_routing(), name) {
             format!("{route} sets {name} itself, and cannot lift this rule, so the client's own {name} must pass too")
@@ -118,19 +158,129 @@ impl Table {
         };
         Some(format!("{problem}; set the header in a RoutePolicy of the Gateway, or in the class's defaultPolicy"))
     }
+
+    /// Reports requests that `setter` admits without setting a header that a rule reads.
+    fn absent_header(
+        &self,
+        placement: &Placement<'_>,
+        rule: HttpRule<'_>,
+        setter: &Source,
+        name: &str,
+    ) -> Option<String> {
+        let (route, policy) = (&placement.candidate.rule.route, &setter.applied.key);
+        let is_denied = |client: Principal<'_>, method: &str, host: &str, path: &str, pending: &[&str]| {
+            let port = placement.listener.listener.port;
+            let permission = self.mesh.policies.authorize(Target::Gateway(placement.gateway), client, port);
+            let no_headers = HeaderMap::new();
+            let request = InspectedRequest::new(method, path, Some(&no_headers)).with_host(Some(host));
+            permission.of_request(request.with_pending_headers(pending)).denial.is_some()
+        };
+        let needs_header = |client: Principal<'_>, method: &str, host: &str, path: &str| {
+            is_denied(client, method, host, path, &[]) && !is_denied(client, method, host, path, &[name])
+        };
+        let is_ban = rule.policy.rules.denies && rule.http.not_headers.is_empty();
+        let paths = Vec::from_iter(path_texts(&rule.http.paths));
+        // It is no surprise that a ban on one user does not hold where everyone is admitted, unless it lists that path.
+        let matters = |it: &ListedRequest<'_>| {
+            placement.is_exempt(setter, it)
+                && !placement.is_preflight(it)
+                && rule.may_apply(it.method, &it.host, &it.path)
+                && (rule.policy.rules.denies && !paths.is_empty()
+                    || !is_ban && is_denied(Principal::FavorableAddress, it.method, &it.host, &it.path, &[]))
+        };
+        if let Some(ListedRequest { method, path, .. }) =
+            placement.listed_requests(setter, &paths).into_iter().find(matters)
+        {
+            return Some(format!(
+                "{policy} exempts {method} {path} of {route}, so {name} is absent there for every user; leave those requests \
+                 out of this rule or of the exemption"
+            ));
+        }
+        if is_ban || !prefers_address(setter, name) {
+            return None;
+        }
+        let host = rule.host_at(placement);
+        let ranges = setter.applied.policy.filters.iter().find_map(|filter| match filter {
+            Filter::Clients(ranges) => Some(&ranges.allow),
+            _ => None,
+        })?;
+        let path = rule.paths_at(placement).into_iter().find(|path| {
+            let mut clients = ranges.iter().take(MAX_RANGES).map(|range| Principal::Address(range.host(0)));
+            clients.any(|client| needs_header(client, rule.method(), &host, path))
+        })?;
+        Some(format!(
+            "{policy} admits a client at an allowed address without setting {name}, so even a valid user there gets 403 for \
+             {path} of {route}; admit those addresses in this policy too, or remove addresses from anyOf"
+        ))
+    }
 }
 
 impl Placement<'_> {
-    fn unverified_match(&self) -> Option<Bypass> {
-        let matched = Matched::new("", self.candidate);
-        let (name, _) = matched.unverified_conditions().next()?;
+    /// Reports a rewrite, a redirect or a snippet's `if` or `set` that reads a header which authentication sets later.
+    fn empty_variable(&self) -> Option<Bypass> {
+        let rules = Matched::new("", self.candidate).request_rules()?;
+        let is_read = |pattern: &&str| {
+            let reads = |it: &Statement| {
+                let mut variables = it.templates().into_iter().flat_map(Template::variables);
+                matches!(it, Statement::Rewrite(..) | Statement::Redirect(..) | Statement::If(..) | Statement::Set(..))
+                    && variables.any(|it| matches!(it, Variable::Header(name) if is_covered(pattern, name)))
+            };
+            rules.host.iter().chain(&rules.path).any(|statement| statement.any(&reads))
+        };
+        let name = self.action().headers_set_after_routing().find(is_read)?;
         let message = format!(
-            "this rule matches on {name}, which is set only after routing. A client must send the header itself, and gets \
-             403 if the verified value does not match. To route by identity, put the authentication into the listener's \
-             filters; to restrict the rule, use require"
+            "a rewrite, redirect or snippet reads {name} before authentication sets it, and gets an empty value; let the \
+             backend read the header, or put the authentication into the filters of a Gateway's listener"
         );
         self.bypass(BypassKind::UnverifiedHeader, message)
     }
+}
+
+impl HttpRule<'_> {
+    /// Whether the rule matches a request with suitable headers.
+    fn may_apply(&self, method: &str, host: &str, path: &str) -> bool {
+        self.http.selects(InspectedRequest::new(method, path, None).with_host(Some(host)), true)
+    }
+
+    /// Examples of a match's paths to which the rule may apply.
+    fn paths_at(&self, placement: &Placement<'_>) -> Vec<String> {
+        let host = self.host_at(placement);
+        let mut paths = placement.paths_among(path_texts(&self.http.paths));
+        paths.retain(|path| self.may_apply(self.method(), &host, path));
+        paths
+    }
+}
+
+/// Reports a policy that admits a user by a login or by a token, and sets a header for only one of the two.
+fn set_for_some_users(policy: &Source, name: &str) -> Option<String> {
+    let (with, without) = policy.applied.policy.filters.iter().find_map(|filter| {
+        let Filter::Oidc(login) = filter else { return None };
+        match [&login.claims, &login.bearer.as_ref()?.claims]
+            .map(|it| it.to_headers.iter().any(|(_, header)| header == name))
+        {
+            [true, false] => Some(("oidc", "jwt")),
+            [false, true] => Some(("jwt", "oidc")),
+            _ => None,
+        }
+    })?;
+    Some(format!(
+        "{} sets {name} only for {with}, so this rule does not recognize a user who passes by {without}; add the header to \
+         {without}.claimsToHeaders",
+        policy.applied.key
+    ))
+}
+
+/// Whether an allowed address takes the place of a method that sets a header. Only a token comes before the address.
+fn prefers_address(policy: &Source, name: &str) -> bool {
+    let access = &policy.details.access;
+    let sets_header = |filter: &Filter| match filter {
+        Filter::Jwt(_) => false,
+        Filter::Oidc(login) => login.claims.to_headers.iter().any(|(_, header)| header == name),
+        Filter::BasicAuth(_) => includes(access.identity_headers(), name),
+        other => includes(identity::of_filters(std::slice::from_ref(other)), name),
+    };
+    let mut alternatives = alternatives(&access.any_of, &policy.applied.policy.filters);
+    access.any_of.contains(&AccessMethod::Addresses) && alternatives.any(sets_header)
 }
 
 fn finding(policy: &Key, field: String, message: String) -> Option<Bypass> {

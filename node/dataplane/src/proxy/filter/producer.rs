@@ -9,8 +9,9 @@ use meshgate_core::snapshot::BackendTarget;
 use meshgate_core::table::{AdmittedTraffic, ProducerRule};
 
 use super::request::{FilteredRequest, Routed};
+use super::upstream;
 use crate::proxy::exchange::response_body::ResponseBody;
-use crate::proxy::local_reply::LocalReply;
+use crate::proxy::local_reply::{HEADER_UNVERIFIED, LocalReply};
 use crate::proxy::state::context::ConnectionInfo;
 
 /// Returns the rules that have admitted the request. Its head must be final.
@@ -67,6 +68,10 @@ async fn run(
     nested.put_body(request.take_body());
     let result = async {
         super::run(Phase::Producer, &mut nested).await?;
+        if !own.matched.holds_after_producer(&rule.matched, &nested.parts.headers) {
+            return Err(HEADER_UNVERIFIED);
+        }
+        upstream::rehash(&rule.matched, &nested.parts.headers, request);
         super::run(Phase::ProducerHeaders, &mut nested).await?;
         nested.finish_head()
     };

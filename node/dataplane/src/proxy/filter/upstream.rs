@@ -3,6 +3,7 @@
 use http::{HeaderMap, HeaderValue, header};
 use meshgate_core::balance::Strategy;
 use meshgate_core::snapshot::{Balancing, ErrorBackend, Failover, Key};
+use meshgate_core::table::Matched;
 
 use super::request::FilteredRequest;
 
@@ -11,6 +12,8 @@ use super::request::FilteredRequest;
 pub(crate) struct UpstreamSettings<'a> {
     /// How the endpoint is chosen; `None` is the least loaded.
     pub strategy: Option<Strategy>,
+    /// The filter that has chosen the strategy.
+    balancing: Option<&'a Balancing>,
     /// When another endpoint is tried.
     pub failover: Option<&'a Failover>,
 }
@@ -23,8 +26,27 @@ pub(super) fn fallback(backend: &ErrorBackend, request: &mut FilteredRequest<'_>
     }
 }
 
-pub(super) fn balancing(how: &Balancing, request: &mut FilteredRequest<'_>) {
-    request.upstream.strategy = match how {
+pub(super) fn balancing<'a>(how: &'a Balancing, request: &mut FilteredRequest<'a>) {
+    request.upstream.balancing = Some(how);
+    request.upstream.strategy = strategy(how, request);
+}
+
+/// Copies the headers that a Service's own rule has set in `verified` to the request, and hashes again if the key has one.
+pub(super) fn rehash(producer: &Matched<'_>, verified: &HeaderMap, request: &mut FilteredRequest<'_>) {
+    let Some(how @ Balancing::Hash { .. }) = request.upstream.balancing else { return };
+    let before = strategy(how, request);
+    let kept = request.parts.headers.iter().filter(|(name, _)| !producer.sets_header(name.as_str()));
+    let set = verified.iter().filter(|(name, _)| producer.sets_header(name.as_str()));
+    request.parts.headers = kept.chain(set).map(|(name, value)| (name.clone(), value.clone())).collect();
+    let after = strategy(how, request);
+    // Any other key keeps its hash, although filters may have changed the request since.
+    if after != before {
+        request.upstream.strategy = after;
+    }
+}
+
+fn strategy(how: &Balancing, request: &FilteredRequest<'_>) -> Option<Strategy> {
+    match how {
         Balancing::LeastLoaded => None,
         Balancing::RoundRobin => Some(Strategy::RoundRobin),
         Balancing::Hash { key, subset } => {
@@ -34,7 +56,7 @@ pub(super) fn balancing(how: &Balancing, request: &mut FilteredRequest<'_>) {
                 request.routed.matched.action.policies.as_ref().and_then(|it| it.backend.balancing.as_ref());
             (!key.is_empty() || of_policy != Some(how)).then(|| Strategy::hash(&key, *subset))
         }
-    };
+    }
 }
 
 /// Sets the headers from which an error backend builds its page, in place of any that the client sent.

@@ -98,7 +98,10 @@ impl ConnectionInfo {
         }
         let saved = Arc::make_mut(current);
         let is_verified = |name: &HeaderName| checkpoint.has_verified(name.as_str());
-        for forged in Vec::from_iter(saved.keys().filter(|name| is_verified(name)).cloned()) {
+        let is_kept = |name: &HeaderName| {
+            !parts.headers.contains_key(name) && checkpoint.was_verified(&self.gateway, name.as_str())
+        };
+        for forged in Vec::from_iter(saved.keys().filter(|name| is_verified(name) && !is_kept(name)).cloned()) {
             saved.remove(forged);
         }
         for (name, value) in parts.headers.iter().filter(|(name, _)| is_verified(name)) {
