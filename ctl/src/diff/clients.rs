@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use meshgate_core::snapshot::TrafficRule;
 
-use super::denials::{covers_each, covers_traffic};
+use super::containment::{covers_each, covers_traffic};
 use crate::output::diff::ChangeKind;
 
 /// The name of the fact that lists the conditions of ALLOW rules on the client.

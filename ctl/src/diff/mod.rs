@@ -9,6 +9,7 @@ mod authorization;
 mod changes;
 mod clients;
 mod config;
+mod containment;
 mod declared;
 mod denials;
 mod enrollment;
