@@ -57,7 +57,7 @@ KUBERNETES = [
     Suite("tutorial", "Getting started, from the release folder", 5, ["conformance/getting-started --release {release}"], ("helm",), EMPTY),
     Suite("helm-values", "Helm 3 and 4 apply every change of values", 8,
           ["conformance/cluster build", "conformance/helm-values --bin {bin}"], API_SERVER),
-    Suite("namespaces", "Reconcilers that are limited to a list of namespaces", 3,
+    Suite("namespaces", "Reconcilers that are limited to a list of namespaces", 5,
           ["conformance/cluster build", "conformance/namespaces --bin {bin}"], (*API_SERVER, "helm")),
     Suite("rollouts", "Restarts, broken versions and stalls of gateways under load", 20, ["conformance/upgrade --release {release}"], cluster=EMPTY),
     Suite("faults", "Failures of the leader, the API server and etcd", 12, ["conformance/faults --slack {slack}"], cluster=GATEWAYS),

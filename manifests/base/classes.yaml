@@ -9,5 +9,8 @@ apiVersion: networking.k8s.io/v1
 kind: IngressClass
 metadata:
   name: meshgate
+  labels:
+    # The namespace whose AuthorizationPolicies may target the class, while it has no parameters.
+    meshgate.dev/policy-namespace: meshgate-system
 spec:
   controller: meshgate.dev/ingress-controller
