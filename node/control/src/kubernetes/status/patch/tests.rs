@@ -300,3 +300,15 @@ fn a_policy_has_our_ancestors_beside_those_of_others() {
     let taken_back = status_patch(ObjectKind::BackendTlsPolicy, None, &made, facts(&LIVE)).unwrap();
     assert_eq!(taken_back, json!({"ancestors": [theirs]}));
 }
+
+#[test]
+fn only_a_policy_that_has_its_newer_fields_is_marked_as_intact() {
+    let kind = ObjectKind::AuthorizationPolicy;
+    let policy = |reason| status(kind, vec![said("", "NeedsCurrentCRD", true, reason)]);
+    assert_eq!(after(&policy("FieldsLost"), &Value::Null, facts(&LIVE))["fieldsIntact"], Value::Null);
+    let intact = policy("HostsOrAddresses");
+    let written = after(&intact, &Value::Null, facts(&LIVE));
+    assert_eq!(written["fieldsIntact"], true);
+    let under_older_crd = json!({"conditions": written["conditions"]});
+    assert_eq!(status_patch(kind, Some(&intact), &under_older_crd, facts(&LIVE)), None);
+}
