@@ -3,6 +3,8 @@
 //! Backends differ in how they read a path or a repeated header. A rule that allows must hold for every reading, and
 //! one that denies for any. A negated condition needs the opposite of its rule.
 
+use std::borrow::Cow;
+
 use http::{HeaderMap, HeaderName};
 use percent_encoding::percent_decode;
 use serde::{Deserialize, Serialize};
@@ -243,8 +245,10 @@ impl HeaderCondition {
                 let items = Vec::from_iter(lines.flat_map(list_items));
                 let mut wanted = self.value.iter().flat_map(|value| list_items(value.as_bytes()));
                 // The header for a claim has escapes, such as for the commas in an item of a list.
-                let is_escaped =
-                    |sent: &&[u8]| self.value.as_ref().is_some_and(|value| percent_decode(sent).eq(value.bytes()));
+                let is_escaped = |sent: &&[u8]| {
+                    let decoded = Cow::<[u8]>::from(percent_decode(sent));
+                    self.value.as_ref().is_some_and(|value| decoded.eq_ignore_ascii_case(value.as_bytes()))
+                };
                 !items.is_empty() && wanted.all(|item| items.iter().any(|sent| sent.eq_ignore_ascii_case(item)))
                     || items.iter().any(is_escaped)
             }
@@ -281,7 +285,7 @@ mod tests {
     fn an_escaped_item_of_a_list_can_only_deny() {
         let group = HeaderCondition::new("x-groups".to_owned(), Some("cn=ext,dc=shop".to_owned()));
         let mut headers = HeaderMap::new();
-        headers.insert("x-groups", http::HeaderValue::from_static("staff,cn=ext%2Cdc=shop"));
+        headers.insert("x-groups", http::HeaderValue::from_static("staff,CN=ext%2CDC=shop"));
         let request = InspectedRequest::new("GET", "/", Some(&headers));
         assert!(group.matches(request, Readings::Any) && !group.matches(request, Readings::All));
     }
