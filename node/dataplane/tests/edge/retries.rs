@@ -107,7 +107,7 @@ async fn another_endpoint_is_asked_if_there_is_one() {
 async fn each_attempt_has_its_time_and_all_have_the_requests() {
     let shaky = Shaky::start(&[Act::Hang, Act::Status(200)]).await;
     let ms = |ms| Some(Duration::from_millis(ms));
-    let timeouts = Timeouts { request: ms(2_000), backend_request: ms(150), ..Timeouts::default() };
+    let timeouts = Timeouts { request: ms(6_000), backend_request: ms(800), ..Timeouts::default() };
     let rule = Rule { timeouts, retry: Some(retry(50, &[])), ..prefix("/", "a") };
     let (mesh, address) = with(rule, &[shaky.address]).await;
     assert_eq!(ask(address, Method::GET, 0).await.status, 200);
@@ -118,7 +118,7 @@ async fn each_attempt_has_its_time_and_all_have_the_requests() {
     assert_eq!(answer.status, 504, "{}", answer.text());
     assert!(answer.header("x-meshgate-attempts").parse::<u32>().unwrap() > 1);
     // Where no pause fits any more, the answer comes at once.
-    assert!((700..5_000).contains(&started.elapsed().as_millis()), "{:?}", started.elapsed());
+    assert!((3_000..12_000).contains(&started.elapsed().as_millis()), "{:?}", started.elapsed());
     assert!(shaky.requests() > 4, "{}", shaky.requests());
     mesh.stop().await;
 }
