@@ -34,6 +34,9 @@ pub(super) fn balancing<'a>(how: &'a Balancing, request: &mut FilteredRequest<'a
 /// Copies the headers that a Service's own rule has set in `verified` to the request, and hashes again if the key has one.
 pub(super) fn rehash(producer: &Matched<'_>, verified: &HeaderMap, request: &mut FilteredRequest<'_>) {
     let Some(how @ Balancing::Hash { .. }) = request.upstream.balancing else { return };
+    if !request.parts.headers.keys().chain(verified.keys()).any(|name| producer.sets_header(name.as_str())) {
+        return;
+    }
     let before = strategy(how, request);
     let kept = request.parts.headers.iter().filter(|(name, _)| !producer.sets_header(name.as_str()));
     let set = verified.iter().filter(|(name, _)| producer.sets_header(name.as_str()));
