@@ -7,7 +7,8 @@ from enum import Enum
 from typing import NamedTuple
 
 from feature_pairs import oracle, requests
-from feature_pairs.model import ADMIN, APP_HOST, OFFICE, TCP_PORT, USER, WITH_CLAIMS, Authorization, Level, Policy, Route, World, misspelt
+from feature_pairs.model import (ADMIN, APP_HOST, OFFICE, TCP_PORT, USER, WITH_CLAIMS, Authorization, Condition, Level, Policy, Route, World,
+                                 misspelt)
 from feature_pairs.oracle import Way
 
 
@@ -27,6 +28,7 @@ class Situation(Enum):
     HEADER_MISSPELT = "MG0361", "a condition has a misspelling of an identity header"
     ADDRESS_FIRST = "MG0361", "a condition needs a header that a client at an allowed address does not get"
     LOGIN_OR_TOKEN = "MG0361", "a condition reads a header that a policy sets for only one of jwt and oidc"
+    BAN_AVOIDED = "MG0361", "a ban reads a header that another method of `anyOf` does not set"
     LATE_MATCH = "MG0361", "a match reads a header that is set after routing"
     MATCH_UNSET = "MG0361", "a match reads a header that is set only for other requests"
     HOST_UNNAMED = "MG0362", "no route names an exempt host"
@@ -65,6 +67,12 @@ def is_locked_out_at_office(world: World, way: Way, setter: Policy, header: str)
     return is_skipped and admin and not anonymous
 
 
+def avoids_ban(setter: Policy, policy: Authorization, rule: list[Condition], header: str) -> bool:
+    is_ban = any(condition.header == header and condition.negated == (policy.action == "ALLOW") for condition in rule)
+    setting = {method for method, name in setter.identity_headers.items() if name == header}
+    return is_ban and setting < set(setter.any_of)
+
+
 def in_conditions(world: World, way: Way) -> Found:
     for policy in world.authorizations:
         for rule in policy.rules:
@@ -81,6 +89,8 @@ def in_conditions(world: World, way: Way) -> Found:
                     yield Situation.HEADER_FOREIGN, policy
                 elif {setter.identity_headers[method] == header for method in WITH_CLAIMS if method in setter.methods} == {True, False}:
                     yield Situation.LOGIN_OR_TOKEN, policy
+                elif avoids_ban(setter, policy, rule, header):
+                    yield Situation.BAN_AVOIDED, policy
                 elif oracle.is_exempt(setter, way):
                     denies_paths = policy.action == "DENY" and any(condition.on == "path" for condition in rule)
                     if denies_paths or not oracle.permits(policy, way.request, {header: None}):

@@ -311,6 +311,7 @@ fn conditions_that_undo_each_other_are_reported() {
         "httpAttributes: {notHosts: ['*.a#.test']}",
         "httpAttributes: {notPaths: [{value: /a#}]}",
         "networkAttributes: {notClientAddresses: [10.#.0.0/16]}",
+        "networkAttributes: {notPorts: [8#]}",
     ]
     .into_iter()
     .enumerate()
@@ -322,8 +323,35 @@ fn conditions_that_undo_each_other_are_reported() {
             site.expect_finding(code, &format!("spec.rules[1] of AuthorizationPolicy default/case-{i}"));
         }
     }
+    let overlapping =
+        ["a", "b"].map(|host| format!("{{httpAttributes: {{notHosts: [c.test, {host}.test]}}}}")).join(", ");
+    site.apply(&[object("AuthorizationPolicy", "allow", &format!("{GATEWAY}, rules: [{overlapping}]"))]);
+    site.expect_finding("MG0363", "a.test is allowed by spec.rules[1]");
     site.apply(&[deny("httpAttributes: {headers: [{name: X-User, value: ann}, {name: x-user, value: bob}]}")]);
     site.expect_finding("MG0018", "write a rule for each value");
     site.apply(&[deny("httpAttributes: {paths: [{value: /api/admin}], notPaths: [{value: /api}]}")]);
     site.expect_finding("MG0018", "is covered by notPaths");
+}
+
+#[test]
+fn a_ban_that_another_method_avoids_is_reported() {
+    let ban = deny("httpAttributes: {headers: [{name: X-User, value: bob}]}");
+    let mut site = Site::start(119);
+    site.apply(&[keys("addresses: {allow: [192.0.2.0/24]}, anyOf: [addresses, apiKeys]"), ban]);
+    assert_eq!(["192.0.2.1", "198.51.100.1"].map(|it| site.status(EDGE, "a.test/", &(from(it) + BOB))), [200, 403]);
+    site.expect_finding("MG0361", "does not recognize a user who passes by addresses");
+}
+
+#[test]
+fn a_snippet_that_leads_into_a_rule_by_identity_is_reported() {
+    let only_ann = deny("httpAttributes: {paths: [{value: /admin}], notHeaders: [{name: X-User, value: ann}]}");
+    let mut site = Site::start(129);
+    site.base[0] = object("GatewayParameters", "ours", "defaultPolicy: {name: keys}");
+    site.apply(&[
+        object("RoutePolicy", "keys", KEYS),
+        only_ann.replace("kind: Gateway, name: edge", "kind: IngressClass, name: ours"),
+        ingress("old", "/old", "app", &["configuration-snippet: 'rewrite ^/old/(.*) /admin/$1 last;'"]),
+    ]);
+    assert_eq!(["a.test/admin/x", "a.test/old/x"].map(|url| site.status(CLASS, url, ANN)), [200, 403]);
+    site.expect_finding("MG0361", "rewrites requests to a path of this rule");
 }

@@ -42,7 +42,8 @@ internal_structs! {
 policy_structs! {
     struct AuthorizationPolicySpec {
         /// The targets to protect. Either pods, by one selector, or Gateways and IngressClasses, by name. A policy for an
-        /// IngressClass must be in the namespace of the class's GatewayParameters.
+        /// IngressClass must be in the namespace of the class's GatewayParameters, or else of the class's label
+        /// `meshgate.dev/policy-namespace`.
         #[serde(deserialize_with = "or_default")]
         target_refs: Vec<Target> => [
             some_items(MAX_TARGETS),

@@ -80,7 +80,7 @@ pub(super) fn choose(
 }
 
 /// The filters of the listed methods.
-pub(crate) fn alternatives<'f>(listed: &[AccessMethod], filters: &'f [Filter]) -> impl Iterator<Item = &'f Filter> {
+fn alternatives<'f>(listed: &[AccessMethod], filters: &'f [Filter]) -> impl Iterator<Item = &'f Filter> {
     filters.iter().filter(|filter| method_of(filter).is_some_and(|it| listed.contains(&it)))
 }
 

@@ -18,7 +18,7 @@ mod run;
 mod tests;
 
 pub use any_of::method_of;
-pub(crate) use any_of::{alternatives, is_denied};
+pub(crate) use any_of::is_denied;
 pub use check::check_unrouted;
 pub use error_page::{ErrorResponse, Page};
 pub(crate) use exemption::{CHALLENGES, ExemptionQuery, is_exempt, rewritten, why_not_exempt};

@@ -202,8 +202,9 @@ codes! {
     /// the Service that they call.
     pub POLICY_UNSEEN = "MG0354", Warning;
     /// An AuthorizationPolicy targets a Gateway or IngressClass that does not exist, or is in the wrong namespace. Correct
-    /// the name, or move the policy to the namespace of the Gateway or of the class's GatewayParameters. It still applies
-    /// to its other targets.
+    /// the name, or move the policy to the namespace of the Gateway or of the class's GatewayParameters. A class without
+    /// parameters names that namespace in its label `meshgate.dev/policy-namespace`. The policy still applies to its other
+    /// targets.
     pub AUTHORIZATION_TARGET = "MG0355", Error;
     /// The selector of an AuthorizationPolicy matches no pod, so the policy protects nothing at present. Correct the
     /// selector, or move the policy to the pods' namespace. Files for a cluster usually have no Pods, and can ignore this.

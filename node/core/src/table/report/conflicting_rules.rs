@@ -8,13 +8,14 @@ use std::sync::Arc;
 use super::denied_requests::{HttpRule, headers_that_meet, path_texts};
 use super::ineffective_policies::{bypass, target_gateways};
 use super::unprotected::{Bypass, BypassKind};
-use crate::snapshot::{AuthorizationTarget, HostPattern, InspectedRequest, RequestMatch, TrafficRule};
+use crate::snapshot::{AuthorizationTarget, HostPattern, InspectedRequest, PathRange, RequestMatch, TrafficRule};
 use crate::table::policy_set::Authorization;
 
 /// A list of what a rule leaves out.
 #[derive(Clone, Copy)]
 enum Exceptions {
     Sources,
+    Ports,
     Clients,
     Hosts,
     Methods,
@@ -33,9 +34,9 @@ struct RuleWithExceptions<'t> {
 
 /// The conflicts among the policies of one namespace.
 pub(super) fn conflicts(policies: &[Authorization<'_>]) -> Vec<Bypass> {
-    use Exceptions::{Clients, Headers, Hosts, Methods, Paths, Sources};
-    let mut found = allowed_paths(policies);
-    for list in [Sources, Clients, Hosts, Methods, Paths, Headers] {
+    use Exceptions::{Clients, Headers, Hosts, Methods, Paths, Ports, Sources};
+    let mut found = Vec::new();
+    for list in [Sources, Ports, Clients, Hosts, Methods, Paths, Headers] {
         let rules = Vec::from_iter(policies.iter().flat_map(|&policy| {
             policy.rules.rules.iter().enumerate().filter_map(move |(index, rule)| {
                 Some(RuleWithExceptions { policy, index, rule, rest: list.removed_from(rule)? })
@@ -50,6 +51,7 @@ impl Exceptions {
     fn field(self) -> &'static str {
         match self {
             Exceptions::Sources => "notSources",
+            Exceptions::Ports => "networkAttributes.notPorts",
             Exceptions::Clients => "networkAttributes.notClientAddresses",
             Exceptions::Hosts => "httpAttributes.notHosts",
             Exceptions::Methods => "httpAttributes.notMethods",
@@ -63,6 +65,7 @@ impl Exceptions {
         let mut rest = rule.clone();
         match self {
             Exceptions::Sources => rest.not_sources.clear(),
+            Exceptions::Ports => rest.not_ports.clear(),
             Exceptions::Clients => rest.not_clients.clear(),
             Exceptions::Hosts => Arc::make_mut(rest.http.as_mut()?).not_hosts.clear(),
             Exceptions::Methods => Arc::make_mut(rest.http.as_mut()?).not_methods.clear(),
@@ -72,54 +75,117 @@ impl Exceptions {
         (rest != *rule).then_some(rest)
     }
 
-    /// Whether two rules leave out no common request. Lists that overlap may be meant to narrow each other.
-    fn are_disjoint(self, one: &TrafficRule, other: &TrafficRule) -> bool {
-        let may_be_equal = |a: &Option<String>, b: &Option<String>| a.is_none() || b.is_none() || a == b;
+    /// For each entry of one rule's list: its text, or `None` if the other rule leaves out all that the entry does.
+    fn uncovered(self, one: &TrafficRule, other: &TrafficRule) -> Vec<Option<String>> {
+        fn compare<T>(
+            ours: &[T],
+            theirs: &[T],
+            is_within: impl Fn(&T, &T) -> bool,
+            text: impl Fn(&T) -> String,
+        ) -> Vec<Option<String>> {
+            ours.iter().map(|a| (!theirs.iter().any(|b| is_within(a, b))).then(|| text(a))).collect()
+        }
+        let is_within = |a: &Option<String>, b: &Option<String>| b.is_none() || a == b;
+        let or_all = |name: &Option<String>| name.clone().unwrap_or_else(|| "*".to_owned());
         let no_conditions = RequestMatch::default();
         let [ours, theirs] = [one, other].map(|rule| rule.http.as_deref().unwrap_or(&no_conditions));
-        let leaves_out = |rule: &RequestMatch, of: &RequestMatch| {
-            let listed = RequestMatch { paths: rule.not_paths.clone(), ..RequestMatch::default() };
-            path_texts(&of.not_paths).any(|path| listed.selects(InspectedRequest::new("GET", path, None), true))
-        };
         match self {
-            Exceptions::Sources => none_overlap(&one.not_sources, &other.not_sources, |a, b| {
-                a.is_gateway == b.is_gateway
-                    && may_be_equal(&a.namespace, &b.namespace)
-                    && may_be_equal(&a.name, &b.name)
-            }),
-            Exceptions::Clients => none_overlap(&one.not_clients, &other.not_clients, |a, b| a.contains(b.host(0))),
-            Exceptions::Hosts => none_overlap(&ours.not_hosts, &theirs.not_hosts, |a, b| {
-                HostPattern::of_gateway(a).covers(&HostPattern::of_gateway(b))
-            }),
-            Exceptions::Methods => none_overlap(&ours.not_methods, &theirs.not_methods, |a, b| a == b),
-            Exceptions::Paths => !leaves_out(ours, theirs) && !leaves_out(theirs, ours),
-            // A request can have two different headers.
-            Exceptions::Headers => none_overlap(&ours.not_headers, &theirs.not_headers, |a, b| {
-                a.name != b.name || may_be_equal(&a.value, &b.value)
-            }),
+            Exceptions::Sources => compare(
+                &one.not_sources,
+                &other.not_sources,
+                |a, b| {
+                    a.is_gateway == b.is_gateway && is_within(&a.namespace, &b.namespace) && is_within(&a.name, &b.name)
+                },
+                |it| format!("{}/{}", or_all(&it.namespace), or_all(&it.name)),
+            ),
+            Exceptions::Ports => compare(&one.not_ports, &other.not_ports, u16::eq, u16::to_string),
+            Exceptions::Clients => compare(
+                &one.not_clients,
+                &other.not_clients,
+                |a, b| b.contains(a.host(0)) && b.prefix().1 <= a.prefix().1,
+                ToString::to_string,
+            ),
+            Exceptions::Hosts => compare(
+                &ours.not_hosts,
+                &theirs.not_hosts,
+                |a, b| HostPattern::of_gateway(b).covers(&HostPattern::of_gateway(a)),
+                String::clone,
+            ),
+            Exceptions::Methods => compare(&ours.not_methods, &theirs.not_methods, String::eq, String::clone),
+            Exceptions::Paths => {
+                let text = |range: &PathRange| path_texts(std::slice::from_ref(range)).collect::<String>();
+                let is_within = |a: &PathRange, b: &PathRange| {
+                    let listed = RequestMatch { paths: vec![b.clone()], ..RequestMatch::default() };
+                    !matches!((a, b), (PathRange::Prefix(_), PathRange::Exact(_)))
+                        && listed.selects(InspectedRequest::new("GET", &text(a), None), true)
+                };
+                compare(&ours.not_paths, &theirs.not_paths, is_within, text)
+            }
+            Exceptions::Headers => compare(
+                &ours.not_headers,
+                &theirs.not_headers,
+                |a, b| a.name == b.name && is_within(&a.value, &b.value),
+                |it| format!("{}: {}", it.name, or_all(&it.value)),
+            ),
         }
     }
 
     fn conflict(self, one: &RuleWithExceptions<'_>, other: &RuleWithExceptions<'_>) -> Option<Bypass> {
         let denies = one.policy.rules.denies;
-        let are_alike =
-            denies == other.policy.rules.denies && one.rest == other.rest && share_target(&one.policy, &other.policy);
-        if !are_alike || !self.are_disjoint(one.rule, other.rule) {
+        if denies != other.policy.rules.denies || !share_target(&one.policy, &other.policy) {
             return None;
         }
-        let (kind, verb) =
-            if denies { (BypassKind::LockedOut, "denies") } else { (BypassKind::CancelledException, "allows") };
-        let message = format!(
-            "spec.rules[{}] of {} {verb} all that this list leaves out; put the entries of both lists into one rule",
-            other.index, other.policy.key
-        );
+        let name = || format!("spec.rules[{}] of {}", other.index, other.policy.key);
+        let (kind, message) = if denies {
+            let message = || {
+                format!("{} denies all that this list leaves out; put the entries of both lists into one rule", name())
+            };
+            (BypassKind::LockedOut, (one.rest == other.rest && self.are_disjoint(one.rule, other.rule)).then(message)?)
+        } else {
+            let entry = self.allowed_entry(one, other)?;
+            (
+                BypassKind::CancelledException,
+                format!("{entry} is allowed by {}; leave it out of that rule too, or use a DENY", name()),
+            )
+        };
         Some(bypass(&one.policy, kind, &format!("spec.rules[{}].{}", one.index, self.field()), message))
     }
-}
 
-/// Whether `overlaps` holds for no entries of two lists, in either order.
-fn none_overlap<T>(one: &[T], other: &[T], overlaps: impl Fn(&T, &T) -> bool) -> bool {
-    !one.iter().any(|a| other.iter().any(|b| overlaps(a, b) || overlaps(b, a)))
+    /// Whether two rules leave out no common request. The lists of two DENY rules may be meant to narrow each other.
+    fn are_disjoint(self, one: &TrafficRule, other: &TrafficRule) -> bool {
+        let mut names =
+            [one, other].into_iter().flat_map(|it| &it.http).flat_map(|it| &it.not_headers).map(|it| &it.name);
+        let first = names.next();
+        // A request can have two different headers.
+        (!matches!(self, Exceptions::Headers) || names.all(|name| Some(name) == first))
+            && [(one, other), (other, one)].into_iter().all(|(a, b)| self.uncovered(a, b).iter().all(Option::is_some))
+    }
+
+    /// An entry of one ALLOW rule's list that another rule allows for equal clients. The two rules may differ in their
+    /// conditions on requests.
+    fn allowed_entry(self, one: &RuleWithExceptions<'_>, other: &RuleWithExceptions<'_>) -> Option<String> {
+        let connections = |it: &RuleWithExceptions<'_>| TrafficRule { http: None, ..it.rest.clone() };
+        if ![connections(one), TrafficRule::default()].contains(&connections(other)) {
+            return None;
+        }
+        let no_conditions = RequestMatch::default();
+        let [http, theirs] = [one, other].map(|it| it.rest.http.as_deref().unwrap_or(&no_conditions));
+        let headers = headers_that_meet(&http.headers);
+        let method = HttpRule { policy: one.policy, index: one.index, rule: one.rule, http }.method();
+        let (host, path) =
+            (http.hosts.first().map_or("*", String::as_str), path_texts(&http.paths).next().unwrap_or("/undeclared"));
+        let allows = |method: &str, host: &str, path: &str| {
+            let host = host.replace('*', "undeclared");
+            theirs.selects(InspectedRequest::new(method, path, Some(&headers)).with_host(Some(&host)), false)
+        };
+        // A rule that lists the entry itself is meant to allow it.
+        self.uncovered(one.rule, other.rule).into_iter().flatten().find(|entry| match self {
+            Exceptions::Hosts => !theirs.hosts.contains(entry) && allows(method, entry, path),
+            Exceptions::Methods => !theirs.methods.contains(entry) && allows(entry, host, path),
+            Exceptions::Paths => path_texts(&theirs.paths).all(|listed| listed != entry) && allows(method, host, entry),
+            _ => allows(method, host, path),
+        })
+    }
 }
 
 fn share_target(one: &Authorization<'_>, other: &Authorization<'_>) -> bool {
@@ -129,36 +195,4 @@ fn share_target(one: &Authorization<'_>, other: &Authorization<'_>) -> bool {
             target_gateways(one).any(|ours| target_gateways(other).any(|it| it == ours))
         }
     }
-}
-
-/// The ALLOW rules of one namespace whose `notPaths` another rule with `notPaths` allows for equal clients.
-/// The two rules may differ in their other conditions.
-fn allowed_paths(policies: &[Authorization<'_>]) -> Vec<Bypass> {
-    let rules = policies.iter().copied().filter(|policy| !policy.rules.denies).flat_map(HttpRule::all_of);
-    let rules = Vec::from_iter(rules.filter(|it| !it.http.not_paths.is_empty()));
-    let cancellation = |one: &HttpRule<'_>, other: &HttpRule<'_>| {
-        let connections = |it: &HttpRule<'_>| TrafficRule { http: None, ..it.rule.clone() };
-        if !share_target(&one.policy, &other.policy)
-            || ![connections(one), TrafficRule::default()].contains(&connections(other))
-        {
-            return None;
-        }
-        let headers = headers_that_meet(&one.http.headers);
-        let host = one.http.hosts.first().map(|host| host.replace('*', "undeclared"));
-        let is_allowed = |path: &&str| {
-            other
-                .http
-                .selects(InspectedRequest::new(one.method(), path, Some(&headers)).with_host(host.as_deref()), false)
-        };
-        // A rule that lists the path itself is meant to allow it.
-        let is_listed = |path: &&str| path_texts(&other.http.paths).any(|listed| listed == *path);
-        let path = path_texts(&one.http.not_paths).filter(|path| !is_listed(path)).find(is_allowed)?;
-        let message = format!(
-            "{path} is allowed by spec.rules[{}] of {}; list it in that rule's notPaths too, or use a DENY",
-            other.index, other.policy.key
-        );
-        let field = format!("spec.rules[{}].httpAttributes.notPaths", one.index);
-        Some(bypass(&one.policy, BypassKind::CancelledException, &field, message))
-    };
-    rules.iter().filter_map(|one| rules.iter().find_map(|other| cancellation(one, other))).collect()
 }

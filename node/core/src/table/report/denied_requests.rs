@@ -57,6 +57,19 @@ impl<'t> HttpRule<'t> {
     pub(super) fn host_at(&self, placement: &Placement<'_>) -> String {
         placement.hosts_among(&self.http.hosts).next().unwrap_or_else(|| placement.sample_host())
     }
+
+    /// Whether the rule matches a request with suitable headers.
+    pub(super) fn may_apply(&self, method: &str, host: &str, path: &str) -> bool {
+        self.http.selects(InspectedRequest::new(method, path, None).with_host(Some(host)), true)
+    }
+
+    /// Examples of a match's paths to which the rule may apply.
+    pub(super) fn paths_at(&self, placement: &Placement<'_>) -> Vec<String> {
+        let host = self.host_at(placement);
+        let mut paths = placement.paths_among(path_texts(&self.http.paths));
+        paths.retain(|path| self.may_apply(self.method(), &host, path));
+        paths
+    }
 }
 
 impl DeniedRequest<'_, '_> {

@@ -119,7 +119,7 @@ impl<'t> Placement<'t> {
                  wildcard; add the host to the route's hostnames, or add paths to the exemption"
             )
         };
-        locked_out(policy, format!("spec.exemptions[{index}]"), message)
+        Bypass::at(&policy.applied.key, BypassKind::LockedOut, format!("spec.exemptions[{index}]"), message)
     }
 
     /// Reports each `require` that some admitted requests reach without verified claims.
@@ -158,7 +158,7 @@ impl<'t> Placement<'t> {
                 "{verifier} exempts {method} {path} of {route} and verifies no claims there, so even a valid user gets 403; \
                  add that exemption to this policy"
             );
-            return locked_out(policy, field, message);
+            return Bypass::at(&policy.applied.key, BypassKind::LockedOut, field, message);
         }
         let method =
             verifiers.iter().map(|it| method_without_claims(it, policy)).collect::<Option<Vec<_>>>()?[0].field();
@@ -166,7 +166,7 @@ impl<'t> Placement<'t> {
             "a client that passes {verifier} by {method} has no claims, and gets 403; to apply the rules only to tokens or \
              logins, move them to jwt.require or oidc.require"
         );
-        locked_out(policy, field, message)
+        Bypass::at(&policy.applied.key, BypassKind::LockedOut, field, message)
     }
 }
 
@@ -184,8 +184,4 @@ fn method_without_claims(verifier: &Source, requiring: &Source) -> Option<Access
         .copied()
         .find(|method| !has_claims(method) && locks_out(method))
         .filter(|_| listed.iter().any(has_claims))
-}
-
-fn locked_out(policy: &Source, field: String, message: String) -> Option<Bypass> {
-    Some(Bypass { kind: BypassKind::LockedOut, object: object_of(&policy.applied.key)?, field, message })
 }

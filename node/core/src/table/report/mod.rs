@@ -1,5 +1,6 @@
 //! Describes the table to people: `meshctl explain`, `diff` and `routes`, and the dashboard. No request uses this code.
 
+mod absent_headers;
 mod backend_paths;
 mod conflicting_rules;
 mod denied_requests;

@@ -27,6 +27,13 @@ pub(crate) struct Bypass {
     pub message: String,
 }
 
+impl Bypass {
+    /// A finding for a field of a route or policy. Returns `None` if no object stands for the key.
+    pub(super) fn at(key: &Key, kind: BypassKind, field: String, message: String) -> Option<Bypass> {
+        Some(Bypass { kind, object: object_of(key)?, field, message })
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum BypassKind {
     Path,
@@ -290,7 +297,7 @@ impl Placement<'_> {
         let rule = &self.candidate.rule;
         let field =
             if rule.route.kind == Kind::Ingress { "spec".to_owned() } else { format!("spec.rules[{}]", rule.number) };
-        Some(Bypass { kind, object: object_of(&rule.route)?, field, message })
+        Bypass::at(&rule.route, kind, field, message)
     }
 
     /// Whether a client from anywhere gets to a path without credentials.

@@ -3,25 +3,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use http::HeaderMap;
-
+use super::absent_headers::IdentityCondition;
 use super::backend_paths::Placement;
 use super::denied_requests::{HttpRule, path_texts};
-use super::exempt_requests::ListedRequest;
-use super::unprotected::{Bypass, BypassKind, object_of};
-use crate::admission::alternatives;
+use super::unprotected::{Bypass, BypassKind};
 use crate::admission::identity::{self, includes};
 use crate::header_name::is_covered;
 use crate::misleading;
-use crate::snapshot::rules::Statement;
-use crate::snapshot::{AccessMethod, Filter, InspectedRequest, Key, Kind, Principal, RateLimitKey};
-use crate::table::applied::Source;
-use crate::table::policy_set::Target;
+use crate::snapshot::rules::{AfterRewrite, Statement};
+use crate::snapshot::{Filter, Key, Kind, RateLimitKey};
 use crate::table::{Matched, Table};
 use crate::template::{Template, Variable};
-
-/// The most ranges of allowed addresses from which a request is tried.
-const MAX_RANGES: usize = 8;
 
 impl Table {
     pub(super) fn unverified_headers(&self, placements: &[&Placement<'_>]) -> Vec<Bypass> {
@@ -42,12 +34,16 @@ impl Table {
                 let message = names.into_iter().find_map(|name| {
                     if includes(identities.iter().map(String::as_str), name) {
                         self.unverified_condition(placement, rule, name)
+                            .or_else(|| placement.refused_rewrite(rule, name))
                     } else {
                         self.mistaken_header(placement, rule, name)
                     }
                 });
                 let field = format!("spec.rules[{}].httpAttributes", rule.index);
-                found.extend(message.and_then(|message| finding(rule.policy.key, field, message)));
+                found.extend(
+                    message
+                        .and_then(|message| Bypass::at(rule.policy.key, BypassKind::UnverifiedHeader, field, message)),
+                );
             }
         }
         found
@@ -68,7 +64,12 @@ impl Table {
                              put the limit and the authentication into one policy",
                             placement.candidate.rule.route
                         );
-                        return finding(&layer.key, "spec.rateLimits".to_owned(), message);
+                        return Bypass::at(
+                            &layer.key,
+                            BypassKind::UnverifiedHeader,
+                            "spec.rateLimits".to_owned(),
+                            message,
+                        );
                     }
                 }
             }
@@ -145,7 +146,8 @@ impl Table {
                 ));
             }
             [.., setter] => {
-                return self.absent_header(placement, rule, setter, name).or_else(|| set_for_some_users(setter, name));
+                let condition = IdentityCondition { table: self, placement, rule, setter, name };
+                return condition.absent_header();
             }
             [] => {}
         }
@@ -158,64 +160,29 @@ impl Table {
         };
         Some(format!("{problem}; set the header in a RoutePolicy of the Gateway, or in the class's defaultPolicy"))
     }
-
-    /// Reports requests that `setter` admits without setting a header that a rule reads.
-    fn absent_header(
-        &self,
-        placement: &Placement<'_>,
-        rule: HttpRule<'_>,
-        setter: &Source,
-        name: &str,
-    ) -> Option<String> {
-        let (route, policy) = (&placement.candidate.rule.route, &setter.applied.key);
-        let is_denied = |client: Principal<'_>, method: &str, host: &str, path: &str, pending: &[&str]| {
-            let port = placement.listener.listener.port;
-            let permission = self.mesh.policies.authorize(Target::Gateway(placement.gateway), client, port);
-            let no_headers = HeaderMap::new();
-            let request = InspectedRequest::new(method, path, Some(&no_headers)).with_host(Some(host));
-            permission.of_request(request.with_pending_headers(pending)).denial.is_some()
-        };
-        let needs_header = |client: Principal<'_>, method: &str, host: &str, path: &str| {
-            is_denied(client, method, host, path, &[]) && !is_denied(client, method, host, path, &[name])
-        };
-        let is_ban = rule.policy.rules.denies && rule.http.not_headers.is_empty();
-        let paths = Vec::from_iter(path_texts(&rule.http.paths));
-        // It is no surprise that a ban on one user does not hold where everyone is admitted, unless it lists that path.
-        let matters = |it: &ListedRequest<'_>| {
-            placement.is_exempt(setter, it)
-                && !placement.is_preflight(it)
-                && rule.may_apply(it.method, &it.host, &it.path)
-                && (rule.policy.rules.denies && !paths.is_empty()
-                    || !is_ban && is_denied(Principal::FavorableAddress, it.method, &it.host, &it.path, &[]))
-        };
-        if let Some(ListedRequest { method, path, .. }) =
-            placement.listed_requests(setter, &paths).into_iter().find(matters)
-        {
-            return Some(format!(
-                "{policy} exempts {method} {path} of {route}, so {name} is absent there for every user; leave those requests \
-                 out of this rule or of the exemption"
-            ));
-        }
-        if is_ban || !prefers_address(setter, name) {
-            return None;
-        }
-        let host = rule.host_at(placement);
-        let ranges = setter.applied.policy.filters.iter().find_map(|filter| match filter {
-            Filter::Clients(ranges) => Some(&ranges.allow),
-            _ => None,
-        })?;
-        let path = rule.paths_at(placement).into_iter().find(|path| {
-            let mut clients = ranges.iter().take(MAX_RANGES).map(|range| Principal::Address(range.host(0)));
-            clients.any(|client| needs_header(client, rule.method(), &host, path))
-        })?;
-        Some(format!(
-            "{policy} admits a client at an allowed address without setting {name}, so even a valid user there gets 403 for \
-             {path} of {route}; admit those addresses in this policy too, or remove addresses from anyOf"
-        ))
-    }
 }
 
 impl Placement<'_> {
+    /// Reports a snippet that routes a request again, from outside a rule by identity to a path within the rule.
+    fn refused_rewrite(&self, rule: HttpRule<'_>, name: &str) -> Option<String> {
+        let rules = Matched::new("", self.candidate).request_rules()?;
+        let host = rule.host_at(self);
+        let applies = |path: &str| rule.may_apply(rule.method(), &host, path);
+        let enters_rule = |statement: &Statement| {
+            let Statement::Rewrite(_, to) = statement else { return false };
+            let start = to.path.as_str().split('$').next().unwrap_or_default();
+            matches!(to.then, AfterRewrite::Continue | AfterRewrite::Route) && start.len() > 1 && applies(start)
+        };
+        let is_refused = includes(self.action().headers_set_after_routing(), name)
+            && rules.host.iter().chain(&rules.path).any(|statement| statement.any(&enters_rule))
+            && !self.paths_among(path_texts(&rule.http.not_paths)).iter().all(|path| applies(path));
+        is_refused.then(|| format!(
+            "a snippet of {} rewrites requests to a path of this rule before {name} is verified, so every user gets 403; \
+             let the rule cover the original paths too, or redirect instead",
+            self.candidate.rule.route
+        ))
+    }
+
     /// Reports a rewrite, a redirect or a snippet's `if` or `set` that reads a header which authentication sets later.
     fn empty_variable(&self) -> Option<Bypass> {
         let rules = Matched::new("", self.candidate).request_rules()?;
@@ -234,55 +201,4 @@ impl Placement<'_> {
         );
         self.bypass(BypassKind::UnverifiedHeader, message)
     }
-}
-
-impl HttpRule<'_> {
-    /// Whether the rule matches a request with suitable headers.
-    fn may_apply(&self, method: &str, host: &str, path: &str) -> bool {
-        self.http.selects(InspectedRequest::new(method, path, None).with_host(Some(host)), true)
-    }
-
-    /// Examples of a match's paths to which the rule may apply.
-    fn paths_at(&self, placement: &Placement<'_>) -> Vec<String> {
-        let host = self.host_at(placement);
-        let mut paths = placement.paths_among(path_texts(&self.http.paths));
-        paths.retain(|path| self.may_apply(self.method(), &host, path));
-        paths
-    }
-}
-
-/// Reports a policy that admits a user by a login or by a token, and sets a header for only one of the two.
-fn set_for_some_users(policy: &Source, name: &str) -> Option<String> {
-    let (with, without) = policy.applied.policy.filters.iter().find_map(|filter| {
-        let Filter::Oidc(login) = filter else { return None };
-        match [&login.claims, &login.bearer.as_ref()?.claims]
-            .map(|it| it.to_headers.iter().any(|(_, header)| header == name))
-        {
-            [true, false] => Some(("oidc", "jwt")),
-            [false, true] => Some(("jwt", "oidc")),
-            _ => None,
-        }
-    })?;
-    Some(format!(
-        "{} sets {name} only for {with}, so this rule does not recognize a user who passes by {without}; add the header to \
-         {without}.claimsToHeaders",
-        policy.applied.key
-    ))
-}
-
-/// Whether an allowed address takes the place of a method that sets a header. Only a token comes before the address.
-fn prefers_address(policy: &Source, name: &str) -> bool {
-    let access = &policy.details.access;
-    let sets_header = |filter: &Filter| match filter {
-        Filter::Jwt(_) => false,
-        Filter::Oidc(login) => login.claims.to_headers.iter().any(|(_, header)| header == name),
-        Filter::BasicAuth(_) => includes(access.identity_headers(), name),
-        other => includes(identity::of_filters(std::slice::from_ref(other)), name),
-    };
-    let mut alternatives = alternatives(&access.any_of, &policy.applied.policy.filters);
-    access.any_of.contains(&AccessMethod::Addresses) && alternatives.any(sets_header)
-}
-
-fn finding(policy: &Key, field: String, message: String) -> Option<Bypass> {
-    Some(Bypass { kind: BypassKind::UnverifiedHeader, object: object_of(policy)?, field, message })
 }
