@@ -1,6 +1,6 @@
 //! Services, pods, nodes and their addresses.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -34,6 +34,8 @@ pub struct Service {
     pub selector: Option<Box<ServiceSelector>>,
     /// The ports that get an [implicit route](crate::snapshot::Kind::IMPLICIT_ROUTE).
     pub http_ports: BTreeSet<u16>,
+    /// The ALPN protocol ID of each TCP port whose `appProtocol` says more than [`ServicePort::app`].
+    pub alpn_protocols: BTreeMap<u16, String>,
 }
 
 /// A pod. Its namespace and name are in its key.

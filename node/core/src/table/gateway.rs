@@ -1,6 +1,6 @@
 //! Gateways: listeners by port and hostname, and the routes of each listener by host.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use super::host::HostMap;
@@ -59,6 +59,8 @@ struct ListenerIndex {
 struct Port {
     number: u16,
     listeners: HostMap<usize>,
+    /// The protocols of the listeners, without duplicates.
+    protocols: Vec<Protocol>,
 }
 
 /// The old and new versions of a changed route.
@@ -196,15 +198,22 @@ impl GatewayEntry {
         self.at(*position)
     }
 
+    /// The protocols of the listeners on a TCP port.
+    pub(super) fn protocols(&self, port: u16) -> &[Protocol] {
+        self.index.ports.iter().find(|it| it.number == port).map(|it| it.protocols.as_slice()).unwrap_or_default()
+    }
+
+    /// Whether a port has a listener for TLSRoutes.
+    pub(super) fn has_tls_listener(&self, port: u16) -> bool {
+        self.protocols(port).iter().any(|protocol| matches!(protocol, Protocol::Tls | Protocol::TlsPassthrough))
+    }
+
     /// The port and socket protocol of each listener. Listeners that are told apart by SNI share a socket, whose
     /// protocol is TLS unless all of them are HTTPS.
     pub(super) fn binds(&self) -> impl Iterator<Item = (u16, Protocol)> {
-        let declared = || self.listeners().filter(|entry| entry.listener.name != TlsHost::PASSTHROUGH);
-        let all = move || declared().map(|entry| (entry.listener.port, entry.listener.protocol));
-        let mixed: BTreeSet<u16> =
-            all().filter(|(_, of)| of.is_tls() && *of != Protocol::Https).map(|(port, _)| port).collect();
-        all().map(move |bind| match bind {
-            (port, protocol) if protocol.is_tls() && mixed.contains(&port) => (port, Protocol::Tls),
+        let declared = self.listeners().filter(|entry| entry.listener.name != TlsHost::PASSTHROUGH);
+        declared.map(move |entry| match (entry.listener.port, entry.listener.protocol) {
+            (port, protocol) if protocol.is_tls() && self.has_tls_listener(port) => (port, Protocol::Tls),
             other => other,
         })
     }
@@ -226,9 +235,12 @@ impl ListenerIndex {
                 continue;
             }
             let at = ports.iter().position(|port| port.number == number).unwrap_or_else(|| {
-                ports.push(Port { number, listeners: HostMap::default() });
+                ports.push(Port { number, listeners: HostMap::default(), protocols: Vec::new() });
                 ports.len() - 1
             });
+            if !ports[at].protocols.contains(&entry.listener.protocol) {
+                ports[at].protocols.push(entry.listener.protocol);
+            }
             // If two listeners have the same hostname, the first declared one serves. The compiler reports the
             // conflict.
             if ports[at].listeners.get(&entry.listener.hostname).is_none() {

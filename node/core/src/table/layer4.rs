@@ -7,7 +7,7 @@ use http::{HeaderMap, Method};
 
 use super::gateway::ListenerEntry;
 use super::{Matched, RequestHead, ServicePort, Table, server_name};
-use crate::snapshot::{Key, Listener};
+use crate::snapshot::{AppProtocol, Key, Listener, Protocol};
 
 /// The listener and route for a TCP connection or UDP flow.
 #[derive(Clone, Copy, Debug)]
@@ -29,6 +29,25 @@ impl Table {
         }
         let (entry, _) = self.select_listener(gateway, port, &name)?;
         Some(Layer4Match { listener: &entry.listener, route: route(entry, &name) })
+    }
+
+    /// Whether a Gateway's port has an HTTPS listener.
+    pub fn has_https_listener(&self, gateway: &Key, port: u16) -> bool {
+        self.gateways.get(gateway).is_some_and(|entry| entry.protocols(port).contains(&Protocol::Https))
+    }
+
+    /// Whether a Gateway's port has a listener for TLSRoutes, in either mode.
+    pub fn has_tls_listener(&self, gateway: &Key, port: u16) -> bool {
+        self.gateways.get(gateway).is_some_and(|entry| entry.has_tls_listener(port))
+    }
+
+    /// The ALPN protocol ID to select for a client whose decrypted bytes are relayed to a Service's port. A port with
+    /// upstream TLS has none, because the handshake with its pods negotiates no protocol.
+    pub fn alpn_protocol(&self, service: &Key, port: u16) -> Option<&str> {
+        match self.service(service, port).filter(|port| port.tls.is_none())?.app {
+            AppProtocol::H2c => Some("h2"),
+            AppProtocol::Http1 => self.services.alpn_protocol(service, port),
+        }
     }
 
     /// Routes a datagram sent to a Gateway's port.

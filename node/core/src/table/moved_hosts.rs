@@ -40,8 +40,8 @@ impl Table {
         let gateway = moved.gateway_key();
         let protocol = entry.binds().find(|(own, _)| *own == port)?.1;
         let ports = || {
-            let binds = self.gateways.get(&gateway).into_iter().flat_map(|entry| entry.binds());
-            binds.filter(|(_, theirs)| *theirs == protocol).map(|(port, _)| port)
+            let listeners = self.gateways.get(&gateway).into_iter().flat_map(|entry| entry.listeners());
+            listeners.filter(|it| it.listener.protocol == protocol).map(|it| it.listener.port)
         };
         // Where both listen on the nodes' own addresses, they cannot have the same ports.
         let port = if ports().any(|theirs| theirs == port) { port } else { ports().min().unwrap_or(port) };

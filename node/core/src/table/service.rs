@@ -150,6 +150,11 @@ impl Services {
         listed.unwrap_or_default()
     }
 
+    /// The ALPN protocol ID that a Service declares for a port.
+    pub(super) fn alpn_protocol(&self, service: &Key, port: u16) -> Option<&str> {
+        self.entries.get(service)?.service.as_deref()?.alpn_protocols.get(&port).map(String::as_str)
+    }
+
     /// The cluster addresses of a Service.
     pub(super) fn cluster_ips(&self, service: &Key) -> &[IpAddr] {
         let service = self.entries.get(service).and_then(|entry| entry.service.as_deref());

@@ -87,12 +87,13 @@ pub(super) async fn accept_tls(
         if stream.peek(&mut first).await? == 1 && first != [HANDSHAKE] && first[0].is_ascii_uppercase() {
             return Err(plain_http(worker, stream).await);
         }
-        handshake(worker, info, stream).await
+        handshake(worker, info, stream, None).await
     };
     with_timeout(worker, handshake).await
 }
 
-/// Like [`accept_tls`], for a stream that is known to begin with a ClientHello.
+/// Like [`accept_tls`], for a stream that is known to begin with a ClientHello. `alpn` is the protocol of a
+/// TLSRoute's backend, which is selected if the client offers it.
 ///
 /// # Errors
 /// The handshake failed. The failure has been counted.
@@ -100,11 +101,12 @@ pub(super) async fn accept_tls_prefixed<S>(
     worker: &Arc<Worker>,
     info: &mut ConnectionInfo,
     stream: S,
+    alpn: Option<&str>,
 ) -> io::Result<TlsConnection<SmallWrites<S>>>
 where
     S: End,
 {
-    with_timeout(worker, handshake(worker, info, stream)).await
+    with_timeout(worker, handshake(worker, info, stream, alpn)).await
 }
 
 async fn with_timeout<T>(
@@ -130,6 +132,7 @@ async fn handshake<S>(
     worker: &Arc<Worker>,
     info: &mut ConnectionInfo,
     stream: S,
+    alpn: Option<&str>,
 ) -> Result<TlsConnection<SmallWrites<S>>, HandshakeFailure>
 where
     S: End,
@@ -148,7 +151,14 @@ where
     info.sni = Some(name);
     match selected {
         Ok(made) => {
-            let mut accepting = pin!(start.into_stream(Arc::clone(&made.config)));
+            let mut config = Arc::clone(&made.config);
+            // rustls would reject a client that offers only other protocols.
+            if let Some(protocol) = alpn.map(str::as_bytes)
+                && start.client_hello().alpn().is_some_and(|mut offered| offered.any(|it| it == protocol))
+            {
+                Arc::make_mut(&mut config).alpn_protocols = vec![protocol.to_vec()];
+            }
+            let mut accepting = pin!(start.into_stream(config));
             let mut stream = match tokio::time::timeout(PERMIT_TIMEOUT, &mut accepting).await {
                 Ok(accepted) => accepted?,
                 Err(_) => {

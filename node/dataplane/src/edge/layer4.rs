@@ -81,7 +81,7 @@ pub(super) async fn tls(
     drop(table);
     if protocol == Protocol::Https {
         let stream = Prefixed { prefix, inner: stream };
-        let stream = Box::pin(accept_tls_prefixed(worker, &mut info, stream)).await?;
+        let stream = Box::pin(accept_tls_prefixed(worker, &mut info, stream, None)).await?;
         return serve::tls(worker, &bound.closing, Arc::new(info), stream).await;
     }
     let arrived = arrived(bound, (info.client, info.dialled), protocol, Some(name.clone()));
@@ -95,7 +95,8 @@ pub(super) async fn tls(
         }
         return Ok(());
     }
-    let mut stream = match Box::pin(accept_tls_prefixed(worker, &mut info, stream)).await {
+    let alpn = session.alpn_protocol();
+    let mut stream = match Box::pin(accept_tls_prefixed(worker, &mut info, stream, alpn.as_deref())).await {
         Ok(connection) => connection.stream,
         Err(error) => {
             session.ends("handshake", meshgate_http::relay::RelayedBytes::default());

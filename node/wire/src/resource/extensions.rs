@@ -3,6 +3,7 @@
 //! They follow the resource's own message, and protobuf reads the two as one. The messages are declared here, because
 //! generated types are public and could get no further field after a release.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meshgate_core::resource::{GatewayOptions, Pod, Resource};
@@ -64,6 +65,8 @@ struct ExtensionsMessage {
     pods: Option<SelectorMessage>,
     #[prost(uint32, repeated, tag = "37")]
     http_ports: Vec<u32>,
+    #[prost(btree_map = "uint32, string", tag = "47")]
+    alpn_protocols: BTreeMap<u32, String>,
     #[prost(bool, tag = "14")]
     has_foreign_policy: bool,
     #[prost(bool, tag = "15")]
@@ -150,6 +153,8 @@ fn encode(resource: &Resource) -> ExtensionsMessage {
             message.exposure = service.exposure.as_deref().map(exposure::encode).and_then(unless_empty);
             message.pods = service.selector.as_deref().map(service_selector::encode);
             message.http_ports = service.http_ports.iter().copied().map(u32::from).collect();
+            message.alpn_protocols =
+                service.alpn_protocols.iter().map(|(port, id)| (u32::from(*port), id.clone())).collect();
         }
         Resource::Pod(pod) => {
             message.excluded = exposure::texts(&pod.exclusions);
@@ -202,6 +207,8 @@ pub(super) fn read(kind: Kind, value: &[u8], resource: &mut Resource) -> Decoded
             service.exposure = message.exposure.map(exposure::decode).transpose()?.map(Box::new);
             service.selector = message.pods.map(service_selector::decode).transpose()?.map(Box::new);
             service.http_ports = message.http_ports.into_iter().filter_map(|port| port.try_into().ok()).collect();
+            let protocols = message.alpn_protocols.into_iter();
+            service.alpn_protocols = protocols.filter_map(|(port, id)| Some((u16::try_from(port).ok()?, id))).collect();
         }
         Resource::Pod(pod) => decode_pod(message, Arc::make_mut(pod))?,
         Resource::RoutePolicy(policy) => {

@@ -31,7 +31,18 @@ pub(crate) fn service(
         internal_local: declared.internal_local,
         cluster_ips: declared.cluster_ips.clone(),
         retry,
+        alpn_protocols: declared.ports.iter().filter_map(|it| Some((it.port, alpn_protocol(it)?.to_owned()))).collect(),
         ..Default::default()
+    }
+}
+
+/// The ALPN protocol ID that a port's `appProtocol` names, unless it names a transport or [`AppProtocol`] covers it.
+fn alpn_protocol(port: &ServicePort) -> Option<&str> {
+    match port.app_protocol.as_deref().filter(|_| port.protocol == "TCP") {
+        Some("http2") => Some("h2"),
+        Some("" | "tcp" | "TCP") => None,
+        name if is_plaintext_http(name) || is_tls(name) => None,
+        name => name,
     }
 }
 

@@ -211,6 +211,12 @@ impl Layer4Session {
         self.earlier_rule = Some(Arc::new(EarlierRule { gateway, port, sni, listener, route, client: client.ip() }));
     }
 
+    /// The ALPN protocol ID of the chosen backend.
+    pub(crate) fn alpn_protocol(&self) -> Option<String> {
+        let ChosenBackend { service, port, external: None, .. } = &self.chosen else { return None };
+        self.local.table().alpn_protocol(service, *port).map(str::to_owned)
+    }
+
     /// Records the TLS version after TLS was terminated here.
     pub fn speaks(&mut self, version: Option<&'static str>) {
         self.info.tls_version = version;
