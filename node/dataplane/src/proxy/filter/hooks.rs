@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 
-use http::{Response, request};
+use http::{Response, header, request};
 use http_body::Body as _;
 use meshgate_http::replay::Replay;
 
 use crate::proxy::exchange::client_body::ClientBody;
 use crate::proxy::exchange::response_body::ResponseBody;
 use crate::proxy::exchange::tee::{BodyCopy, TeeBody};
+use crate::proxy::state::context::ConnectionInfo;
 use crate::proxy::upstream::forward::ResponseHeadHook;
 
 type BodyHook<'a> = Box<dyn FnOnce(&request::Parts, &mut OutgoingBody) + Send + Sync + 'a>;
@@ -25,6 +26,17 @@ pub(crate) struct Hooks<'a> {
 }
 
 impl<'a> Hooks<'a> {
+    /// The hooks that every request of a connection starts with. Where HTTP/3 is advertised, a filter or policy may
+    /// replace the `Alt-Svc` header, but a backend may not.
+    #[inline]
+    pub(crate) fn new(connection: &ConnectionInfo) -> Self {
+        let mut hooks = Hooks::default();
+        if connection.alternative.is_some() {
+            hooks.on_upstream_response(|headers| drop(headers.remove(header::ALT_SVC)));
+        }
+        hooks
+    }
+
     /// Calls `hook` with the final request head and the body, just before they are sent to a backend.
     pub(super) fn on_request_body(&mut self, hook: impl FnOnce(&request::Parts, &mut OutgoingBody) + Send + Sync + 'a) {
         self.request_body.push(Box::new(hook));

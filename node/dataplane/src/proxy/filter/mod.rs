@@ -13,7 +13,7 @@ mod cors;
 mod credentials;
 mod default_headers;
 mod external_auth;
-mod hooks;
+pub(super) mod hooks;
 mod ingress_headers;
 mod jwt;
 mod limits;

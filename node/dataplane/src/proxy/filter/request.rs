@@ -107,7 +107,7 @@ impl<'a> FilteredRequest<'a> {
         FilteredRequest {
             routed,
             parts,
-            hooks: Hooks::default(),
+            hooks: Hooks::new(routed.connection),
             permit: None,
             upstream: UpstreamSettings::default(),
             identity: Identity::default(),

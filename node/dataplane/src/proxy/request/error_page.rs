@@ -10,6 +10,7 @@ use meshgate_http::replay::{self, Replay};
 use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::reply::send_local_reply;
 use crate::proxy::exchange::response_body::ResponseBody;
+use crate::proxy::filter::hooks::Hooks;
 use crate::proxy::filter::{FilteredRequest, Routed, describe_error};
 use crate::proxy::local_reply;
 use crate::proxy::upstream::attempt::Sender;
@@ -72,6 +73,7 @@ async fn fetch(
     let with_query = query.and_then(|query| Uri::try_from(format!("/?{query}")).ok());
     parts.uri = with_query.unwrap_or_default();
     parts.headers = headers(routed, &original.headers, (code, target), backend);
+    let hooks = Hooks::new(connection);
     let forward = Forward {
         context,
         sender: Sender {
@@ -90,7 +92,7 @@ async fn fetch(
         sticky: None,
         strategy: None,
         backend_policy: None,
-        response_hooks: &[],
+        response_hooks: hooks.upstream_response(),
         intercepted: &[],
         expected_status: StatusCode::from_u16(code).ok(),
         timeouts: Timeouts::default(),

@@ -17,8 +17,7 @@ use std::sync::Arc;
 use http::{HeaderValue, Request, Response, Version, header, request};
 use http_body::Body as _;
 use meshgate_core::admission::GatewayPlan;
-use meshgate_core::sanitize::{Canonical, Refused};
-use meshgate_core::table::Table;
+use meshgate_core::sanitize::{self, Canonical, Refused};
 use meshgate_http::h1;
 use meshgate_http::relay::Interim;
 
@@ -33,6 +32,7 @@ use super::exchange::{Exchange, grpc};
 use super::filter::{FilteredRequest, oidc};
 use super::local_reply;
 use super::state::context::{ConnectionInfo, LocalState};
+use super::state::view::View;
 use super::upstream::span_export::begin_span;
 
 /// Serves a client's request. A backend's interim responses are put into `interim`.
@@ -49,7 +49,7 @@ pub async fn handle(
     let alternative = connection.alternative.clone();
     let mut response = serve(local, connection, parts, body, interim).await;
     if let Some(alternative) = alternative {
-        response.headers_mut().insert(header::ALT_SVC, alternative);
+        response.headers_mut().entry(header::ALT_SVC).or_insert(alternative);
     }
     match call {
         Some(call) => grpc::to_grpc_reply(call, response),
@@ -80,7 +80,7 @@ async fn serve(
     let span = begin_span(context, &view.table, &connection, &mut parts);
     let mut exchange = Exchange::begin(&local, &connection, &parts, span);
     exchange.select_log_fields(&view.table, &parts.headers);
-    let canonical = match sanitized(&view.table, &connection, &mut parts) {
+    let canonical = match sanitized(&view, &connection, &mut parts) {
         Ok(canonical) => canonical,
         Err(refused) => {
             exchange.record_rejected(&view.table, || RejectedHead::of_parts(&parts));
@@ -122,8 +122,12 @@ async fn serve(
 }
 
 /// Checks and normalizes a request's head.
-fn sanitized(table: &Table, connection: &ConnectionInfo, parts: &mut request::Parts) -> Result<Canonical, Refused> {
-    let canonical = table.sanitize(
+fn sanitized(view: &View, connection: &ConnectionInfo, parts: &mut request::Parts) -> Result<Canonical, Refused> {
+    if connection.gateway.is_implicit_frontend() {
+        let inspection = view.inspection(&connection.gateway, connection.port, connection.client.ip());
+        return sanitize::implicit_request(parts, &connection.canonical, inspection);
+    }
+    let canonical = view.table.sanitize(
         (&connection.gateway, connection.port),
         parts,
         (&connection.canonical, connection.sni.as_deref()),
