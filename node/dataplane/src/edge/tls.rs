@@ -205,6 +205,9 @@ impl Certificates {
         let key = self.keys.get(&certificate.key_hash)?;
         let chain = certificate.chain.iter().map(|der| CertificateDer::from(der.clone())).collect();
         let certified = Arc::new(CertifiedKey::new(chain, key));
-        Some(CertifiedPair { fingerprint: print, certified, names: certificate.dns_names.as_slice().into() })
+        let leaf = certificate.chain.first().and_then(|der| x509_parser::parse_x509_certificate(der).ok());
+        let not_before = leaf.map_or(i64::MIN, |(_, leaf)| leaf.validity().not_before.timestamp());
+        let names = certificate.dns_names.as_slice().into();
+        Some(CertifiedPair { fingerprint: print, certified, names, validity: not_before..=certificate.not_after })
     }
 }

@@ -113,13 +113,46 @@ async fn the_certificate_is_one_that_the_client_can_check() {
         let stream = dial(address, "one.wild.example", &config).await.unwrap();
         assert_eq!(stream.get_ref().1.peer_certificates().unwrap()[0].to_vec(), rsa.0.chain[0]);
     }
-    // ECDSA costs less; of equals the first declared.
+    // ECDSA costs less, and the exact name beats a wildcard that is declared before it.
     assert_eq!(shown(address, "two.wild.example").await, ecdsa.0.chain[0]);
-    assert_eq!(shown(address, "one.wild.example").await, ecdsa.0.chain[0]);
+    assert_eq!(shown(address, "one.wild.example").await, exact.0.chain[0]);
     mesh.resources.all.remove(&certificate_key("ecdsa"));
     mesh.apply().await;
     assert_eq!(shown(address, "one.wild.example").await, exact.0.chain[0]);
     assert_eq!(shown(address, "two.wild.example").await, rsa.0.chain[0]);
+    mesh.stop().await;
+}
+
+#[tokio::test]
+async fn validity_and_the_exact_name_rank_above_order_and_key_type() {
+    let backend = Backend::start("a").await;
+    let (mut mesh, address, _) = two_hosts(Options::default(), &backend).await;
+    let mut expired = certificate("a.example");
+    expired.0.not_after = 1_000_000_000;
+    let mut future = certificate("a.example");
+    let mut parameters = rcgen::CertificateParams::new(vec!["a.example".to_owned()]).unwrap();
+    parameters.not_before = rcgen::date_time_ymd(3000, 1, 1);
+    future.0.chain = vec![parameters.self_signed(&future.1).unwrap().der().to_vec()];
+    let declared = [
+        ("other", certificate("other.test")),
+        ("expired", expired),
+        ("future", future),
+        ("wildcard", certificate("*.example")),
+        ("rsa", certificate_with("a.example", KeyPair::generate_for(&PKCS_RSA_SHA256).unwrap())),
+    ];
+    let mut https = listener("a", address.port(), None, Some("other"));
+    https.certificates = declared.iter().map(|(name, _)| certificate_key(name)).collect();
+    mesh.resources.gateway(vec![address.ip()], vec![https]);
+    for (name, (certificate, key)) in &declared {
+        keep(&mesh.keys, certificate, key);
+        mesh.resources.certificate(name, certificate.clone());
+    }
+    for best in ["rsa", "wildcard", "expired", "future", "other"] {
+        mesh.apply().await;
+        let leaf = shown(address, "a.example").await;
+        assert_eq!(declared.iter().find(|(_, (certificate, _))| certificate.chain[0] == leaf).unwrap().0, best);
+        mesh.resources.all.remove(&certificate_key(best));
+    }
     mesh.stop().await;
 }
 

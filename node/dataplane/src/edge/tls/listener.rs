@@ -1,6 +1,7 @@
 //! Builds one listener's TLS configuration: certificates, versions, session tickets and client authentication.
 
 use std::collections::HashMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use meshgate_core::snapshot::{
@@ -12,6 +13,7 @@ use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::server::{ClientHello, NoServerSessionStorage, ProducesTickets, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{ServerConfig, SignatureAlgorithm, SupportedProtocolVersion, version};
+use rustls_pki_types::UnixTime;
 
 use super::chain_collector::ChainCollector;
 use super::client_auth::ClientVerifier;
@@ -47,6 +49,8 @@ pub(super) struct CertifiedPair {
     pub certified: Arc<CertifiedKey>,
     /// DNS names of the leaf.
     pub names: Arc<[String]>,
+    /// The Unix seconds in which the leaf is valid.
+    pub validity: RangeInclusive<i64>,
 }
 
 /// A listener's TLS configuration, with the inputs that it was built from.
@@ -220,14 +224,16 @@ fn versions(wanted: TlsVersions) -> Vec<&'static SupportedProtocolVersion> {
 struct Resolver(Vec<CertifiedPair>);
 
 impl ResolvesServerCert for Resolver {
-    /// Prefers a certificate that the client can verify, then one that covers the name, then ECDSA over RSA, whose
-    /// signatures cost ten times as much.
+    /// Prefers a certificate that the client can verify, then one that covers the name, then one that is valid now,
+    /// then the exact name over a wildcard, then ECDSA over RSA, whose signatures cost ten times as much.
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let name = server_name(hello.server_name().unwrap_or_default());
+        let now = i64::try_from(UnixTime::now().as_secs()).unwrap_or(i64::MAX);
         let best = self.0.iter().min_by_key(|pair| {
             let able = pair.certified.key.choose_scheme(hello.signature_schemes()).is_some();
             let dear = pair.certified.key.algorithm() == SignatureAlgorithm::RSA;
-            (!able, !covers_name(&pair.names, &name), dear)
+            let is_exact = pair.names.iter().any(|own| own.eq_ignore_ascii_case(&name));
+            (!able, !covers_name(&pair.names, &name), !pair.validity.contains(&now), !is_exact, dear)
         });
         best.map(|pair| Arc::clone(&pair.certified))
     }
