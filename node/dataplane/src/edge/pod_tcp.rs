@@ -127,7 +127,7 @@ pub(super) async fn serve_held(worker: Arc<Worker>, opening: Opening) {
         Some(Ok(server)) => {
             let mode = worker.local.table().mesh_mode(client.ip());
             let Some(stream) = held.accept(&mut syn, mode).await else { return };
-            server.serve(&worker, pod, stream, client, open, share).await;
+            server.serve(&worker, &entrance, stream, client, open, share).await;
         }
         Some(Err(NotConnected::Refused)) => drop(held.send(PacketQueue::refuse)),
         Some(Err(NotConnected::Passed(steering))) => drop(held.send(|queue, syn| queue.pass_to(syn, steering))),
@@ -151,7 +151,7 @@ pub(super) async fn serve_accepted(worker: Arc<Worker>, entrance: Arc<PodEntranc
     if dialled.classify_accepted(&worker.local).await != Destination::Unknown {
         let frontend = worker.frontends.find(&worker.local.context().table, to, client.ip());
         if let Ok(server) = Box::pin(connect(&worker, pod, frontend, client, to, false)).await {
-            server.serve(&worker, pod, stream, client, open, share).await;
+            server.serve(&worker, &entrance, stream, client, open, share).await;
         }
     }
 }
@@ -181,17 +181,19 @@ impl Server {
     async fn serve(
         self,
         worker: &Arc<Worker>,
-        pod: &CapturedPod,
+        entrance: &Arc<PodEntrance>,
         stream: TcpStream,
         client: SocketAddr,
         open: OpenConnection,
         mut share: PodShare<'_>,
     ) {
+        let pod = &entrance.pod;
         match self {
             Server::Routes(bound) => {
                 // Undoes the acceptor's zero linger. HTTP decides for each response whether a close is a reset.
                 let _ = socket2::SockRef::from(&stream).set_linger(None);
-                let serving = serve::serve(Arc::clone(worker), Accepted { stream, client, bound, open });
+                let accepted = Accepted { stream, client, bound, open };
+                let serving = serve::serve_from(Arc::clone(worker), accepted, Some(Arc::clone(entrance)));
                 until_client_leaves(&pod.ended, Box::pin(serving)).await;
             }
             Server::Pod(session) => {

@@ -12,20 +12,27 @@ use http::{Response, request};
 use meshgate_core::sanitize;
 use meshgate_core::snapshot::{GatewayAddress, Kind, Parameters, Protocol};
 use meshgate_http::h1::{self, Closing, Interim, Socket};
-use meshgate_http::relay::SmallWrites;
+use meshgate_http::relay::{self, SmallWrites};
 use meshgate_runtime::memory::sockets;
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
-use super::bound::{Accepted, BoundSocket, original_destination};
+use super::bound::{Accepted, BoundSocket, PodEntrance, original_destination};
 use super::handshake::{TlsConnection, accept_tls};
 use super::sniff::sniff;
+use super::streams::{limit_reached, record_stall};
 use super::worker::Worker;
 use super::{http2, layer4, proxy_protocol};
+use crate::proxy::metrics::ClientLimit;
 use crate::proxy::{Caller, ClientBody, ConnectionInfo, ResponseBody, handle, refuse, refuse_input};
 
-/// Serves a connection until it ends.
-pub(super) async fn serve(worker: Arc<Worker>, accepted: Accepted) {
+/// Serves the connection of a client that is no enrolled pod, until it ends.
+pub(super) fn serve(worker: Arc<Worker>, accepted: Accepted) -> impl Future<Output = ()> {
+    serve_from(worker, accepted, None)
+}
+
+/// Serves a connection until it ends. An enrolled `pod` is bounded by its share, in place of the limits for the internet.
+pub(super) async fn serve_from(worker: Arc<Worker>, accepted: Accepted, pod: Option<Arc<PodEntrance>>) {
     let Accepted { stream, client, bound, open } = accepted;
     let Ok(mut stream) = prepare(stream) else { return };
     let (client, dialled) = match addresses(&worker, &bound, client, &mut stream).await {
@@ -35,7 +42,7 @@ pub(super) async fn serve(worker: Arc<Worker>, accepted: Accepted) {
     let mut info = connection_info(&worker, &bound, (client, dialled));
     let ended = match bound.protocol {
         // Each branch is boxed, so that a connection holds only the memory that its protocol needs.
-        Protocol::Http => Box::pin(plain(&worker, &bound.closing, Arc::new(info), stream)).await,
+        Protocol::Http => Box::pin(plain(&worker, &bound.closing, Arc::new(info), pod, stream)).await,
         Protocol::Https if worker.local.table().has_passthrough(&bound.gateway) => {
             Box::pin(layer4::tls(&worker, &bound, info, stream)).await
         }
@@ -88,7 +95,10 @@ async fn addresses(
         let said = tokio::select! {
             biased;
             said = Box::pin(header) => said?,
-            () = limit => return Err(io::ErrorKind::TimedOut.into()),
+            () = limit => {
+                limit_reached(worker, ClientLimit::FirstBytesTimeout, Some(client));
+                return Err(io::ErrorKind::TimedOut.into());
+            }
         };
         if let Some(ends) = said {
             return Ok(ends);
@@ -163,17 +173,23 @@ async fn plain(
     worker: &Arc<Worker>,
     closing: &Closing,
     info: Arc<ConnectionInfo>,
+    pod: Option<Arc<PodEntrance>>,
     stream: TcpStream,
 ) -> io::Result<()> {
-    let deadline = worker.local.timer.at(Instant::now() + info.header_timeout);
+    // Connection pools connect long before their first request, and do not retry it.
+    let timeout = if pod.is_some() { relay::IDLE } else { info.header_timeout };
+    let deadline = worker.local.timer.at(Instant::now() + timeout);
     let (is_h2, stream) = tokio::select! {
         biased;
         sniffed = sniff(SmallWrites::new(stream)) => sniffed?,
-        () = deadline => return Err(io::ErrorKind::TimedOut.into()),
+        () = deadline => {
+            limit_reached(worker, ClientLimit::FirstBytesTimeout, Some(info.client));
+            return Ok(());
+        }
         () = close_grace_elapsed(worker, closing) => return Ok(()),
     };
     if is_h2 {
-        Box::pin(http2::serve(worker, closing, info, stream)).await
+        Box::pin(http2::serve(worker, closing, info, pod, stream)).await
     } else {
         h1(worker, closing, info, stream.inner, stream.prefix).await
     }
@@ -222,7 +238,7 @@ where
 {
     let is_h2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
     if is_h2 {
-        Box::pin(http2::serve(worker, closing, info, stream)).await
+        Box::pin(http2::serve(worker, closing, info, None, stream)).await
     } else {
         h1(worker, closing, info, stream, BytesMut::new()).await
     }
@@ -251,7 +267,9 @@ where
         interim: &interim,
     };
     let client = ProxyService { worker: Arc::clone(worker), info, interim: interim.clone() };
-    h1::serve(stream, input, settings, &client).await
+    h1::serve(stream, input, settings, &client)
+        .await
+        .inspect_err(|error| record_stall(worker, error, client.info.client))
 }
 
 /// Passes a client's HTTP/1 requests to the proxy.

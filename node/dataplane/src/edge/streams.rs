@@ -1,9 +1,10 @@
 //! Tracks the streams of one HTTP/2 or HTTP/3 connection, for the idle timeout and to detect floods of aborted
-//! requests.
+//! requests, and reports the limits that clients reach.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use meshgate_http::upload::UploadMeter;
@@ -12,15 +13,23 @@ use tokio_util::sync::CancellationToken;
 
 use super::stats::count;
 use super::worker::Worker;
+use crate::proxy::metrics::ClientLimit;
 
-/// Maximum concurrent streams on a connection.
+/// Maximum concurrent streams on a connection, unless the client is an enrolled pod.
 pub(super) const MAX_STREAMS: u32 = 100;
 
-/// Requests that may be aborted before their response. Each request that gets a response earns one back.
+/// Requests that may be aborted before their response. Each response earns one back, and so does time.
 ///
 /// A client can also provoke the server into resetting a stream (MadeYouReset, CVE-2025-8671), which drops the request
-/// just the same. So all aborted requests are counted, whichever side reset them.
-const MAX_ABORTED: i64 = 256;
+/// just the same. So aborted requests are counted, whichever side reset them.
+pub(super) const MAX_ABORTED: u64 = 256;
+
+/// The time that earns one aborted request back.
+const ABORT_REFILL_NANOS: u64 = 5_000_000;
+
+/// A request that was open for this long has run into a deadline, and does not count as aborted. [`MAX_STREAMS`]
+/// bounds the rate of such requests.
+const MIN_DEADLINE_NANOS: u64 = 50_000_000;
 
 /// A connection's streams.
 pub(super) struct Streams {
@@ -28,8 +37,8 @@ pub(super) struct Streams {
     pub open: AtomicUsize,
     /// When a stream last ended, in nanoseconds of the context's clock.
     pub last: AtomicU64,
-    /// The remaining budget of aborted requests.
-    abort_budget: AtomicI64,
+    /// When the budget of aborted requests is full again, in nanoseconds of the context's clock.
+    refilled_at: AtomicU64,
     /// Cancelled when that budget is used up.
     pub abused: CancellationToken,
     /// Notified when a request body turns out to be large.
@@ -42,18 +51,23 @@ impl Streams {
         Arc::new(Streams {
             open: AtomicUsize::new(0),
             last: AtomicU64::new(now),
-            abort_budget: AtomicI64::new(MAX_ABORTED),
+            refilled_at: AtomicU64::new(0),
             abused: CancellationToken::new(),
             uploading: Arc::default(),
         })
     }
 
-    fn ended(&self, answered: bool) {
-        if answered {
-            let _ = self
-                .abort_budget
-                .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| (left < MAX_ABORTED).then_some(left + 1));
-        } else if self.abort_budget.fetch_sub(1, Ordering::Relaxed) <= 1 {
+    fn record_response(&self) {
+        let _ = self
+            .refilled_at
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |at| at.checked_sub(ABORT_REFILL_NANOS));
+    }
+
+    fn record_abort(&self, now: u64) {
+        // All streams of a connection run on one thread.
+        let refilled_at = self.refilled_at.load(Ordering::Relaxed).max(now) + ABORT_REFILL_NANOS;
+        self.refilled_at.store(refilled_at, Ordering::Relaxed);
+        if refilled_at - now > MAX_ABORTED * ABORT_REFILL_NANOS {
             self.abused.cancel();
         }
     }
@@ -63,6 +77,7 @@ impl Streams {
 pub(super) struct OpenStream {
     streams: Arc<Streams>,
     pub(super) worker: Arc<Worker>,
+    began: u64,
     answered: bool,
 }
 
@@ -70,7 +85,8 @@ impl OpenStream {
     /// Counts a new stream.
     pub(super) fn new(streams: &Arc<Streams>, worker: &Arc<Worker>) -> Self {
         streams.open.fetch_add(1, Ordering::Relaxed);
-        OpenStream { streams: Arc::clone(streams), worker: Arc::clone(worker), answered: false }
+        let began = worker.local.context().clock.now();
+        OpenStream { streams: Arc::clone(streams), worker: Arc::clone(worker), began, answered: false }
     }
 
     /// A meter for the request's body.
@@ -88,15 +104,35 @@ impl OpenStream {
 impl Drop for OpenStream {
     fn drop(&mut self) {
         self.streams.open.fetch_sub(1, Ordering::Relaxed);
-        self.streams.last.store(self.worker.local.context().clock.now(), Ordering::Relaxed);
-        self.streams.ended(self.answered);
+        let now = self.worker.local.context().clock.now();
+        self.streams.last.store(now, Ordering::Relaxed);
+        if self.answered {
+            self.streams.record_response();
+        } else if now.saturating_sub(self.began) < MIN_DEADLINE_NANOS {
+            self.streams.record_abort(now);
+        }
     }
 }
 
 /// Counts a connection that is [`Streams::abused`], and returns the error that ends it.
 pub(super) fn flooded(worker: &Worker) -> io::Result<()> {
-    count(&worker.stats.floods);
+    limit_reached(worker, ClientLimit::AbortedRequests, None);
     Err(io::Error::other("too many requests were aborted before their response"))
+}
+
+/// Counts and logs a limit that ends a connection or stream.
+pub(super) fn limit_reached(worker: &Worker, limit: ClientLimit, client: Option<SocketAddr>) {
+    if matches!(limit, ClientLimit::ControlFrames | ClientLimit::AbortedRequests) {
+        count(&worker.stats.floods);
+    }
+    worker.local.context().metrics.client_limits.record(limit, client);
+}
+
+/// Reports the error of a response or WebSocket if it is a timeout of the proxy, and not one of the kernel.
+pub(super) fn record_stall(worker: &Worker, error: &io::Error, client: SocketAddr) {
+    if error.kind() == io::ErrorKind::TimedOut && error.raw_os_error().is_none() {
+        limit_reached(worker, ClientLimit::StallTimeout, Some(client));
+    }
 }
 
 /// Resolves once a connection has had no open stream for `timeout`.
@@ -110,5 +146,22 @@ pub(super) async fn idle(worker: &Worker, streams: &Streams, timeout: Duration) 
         }
         let rest = if unused { limit - since } else { limit };
         worker.local.timer.at(Instant::now() + Duration::from_nanos(rest)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn time_and_responses_refill_the_budget_of_aborts() {
+        let streams = Streams::new(0);
+        (0..MAX_ABORTED).for_each(|_| streams.record_abort(0));
+        streams.record_response();
+        streams.record_abort(0);
+        streams.record_abort(ABORT_REFILL_NANOS);
+        assert!(!streams.abused.is_cancelled());
+        streams.record_abort(ABORT_REFILL_NANOS);
+        assert!(streams.abused.is_cancelled());
     }
 }

@@ -18,7 +18,9 @@ const PRIORITY: u8 = 2;
 const RST_STREAM: u8 = 3;
 const SETTINGS: u8 = 4;
 const PING: u8 = 6;
+const GOAWAY: u8 = 7;
 const WINDOW_UPDATE: u8 = 8;
+const CONTINUATION: u8 = 9;
 const UNKNOWN: u8 = 0x42;
 
 fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
@@ -137,10 +139,144 @@ async fn a_client_that_takes_nothing_of_its_answer_loses_the_stream() {
     let mut stream = storm(way.address, &settings, get(1, "/big?1000000")).await.expect("it is closed");
     let (reason, of) = next(&mut stream, RST_STREAM).await;
     assert_eq!((reason, of), (8_u32.to_be_bytes().to_vec(), 1), "CANCEL");
+    until_reached(&way, "stall_timeout").await;
     // The connection is as good as before for one that takes its answer.
     stream.write_all(&[frame(SETTINGS, 0, 0, &[0, 4, 0, 0, 0xff, 0xff]), get(3, "/x")].concat()).await.unwrap();
     assert_eq!(next(&mut stream, DATA).await.1, 3);
     until("the other is counted", || way.mesh.context.metrics.totals().requests == 2).await;
     drop(stream);
+    way.end().await;
+}
+
+async fn until_reached(way: &Way, limit: &str) {
+    let series = format!("meshgate_client_limits_reached_total{{limit=\"{limit}\"}} 1\n");
+    until(&series, || way.mesh.metrics().contains(&series)).await;
+}
+
+/// Opens a connection with a large window, and sends frames without reading.
+async fn connect(way: &Way, frames: &[u8]) -> TcpStream {
+    let mut stream = crate::client::connect_without_delay(way.address).await;
+    let window = frame(WINDOW_UPDATE, 0, 0, &[1, 0, 0, 0]);
+    stream.write_all(&[hello(&[]), window, frames.to_vec()].concat()).await.unwrap();
+    stream
+}
+
+/// The head of a POST whose body follows.
+fn post(stream: u32, path: &str) -> Vec<u8> {
+    frame(HEADERS, 0x4, stream, &[&[0x83][..], &get(stream, path)[10..]].concat())
+}
+
+fn cancel(stream: u32) -> Vec<u8> {
+    frame(RST_STREAM, 0, stream, &8_u32.to_be_bytes())
+}
+
+/// Requests that are each followed by their cancellation. Request n has the stream 2n + 1.
+fn cancelled(requests: std::ops::Range<u32>) -> Vec<u8> {
+    requests.flat_map(|n| [get(2 * n + 1, "/hang"), cancel(2 * n + 1)].concat()).collect()
+}
+
+#[tokio::test]
+async fn a_flood_gets_a_goaway_and_a_metric_names_its_limit() {
+    let a = Backend::start("a").await;
+    let way = Way::direct(a.address, AppProtocol::Http1).await;
+    let floods: [(&str, Vec<u8>); 5] = [
+        ("control_frames", frame(PING, 0, 0, &[7; 8]).repeat(3_000)),
+        ("aborted_requests", cancelled(0..900)),
+        ("stream_errors", (0..200).flat_map(|n| get(2 * n + 1, "/hang")).collect()),
+        ("small_data_frames", [post(1, "/hang"), frame(DATA, 0, 1, &[]).repeat(200)].concat()),
+        ("header_block", [frame(HEADERS, 0, 1, &[0x82]), frame(CONTINUATION, 0, 1, &[]).repeat(200)].concat()),
+    ];
+    for (limit, frames) in floods {
+        let mut stream = connect(&way, &frames).await;
+        assert_eq!(next(&mut stream, GOAWAY).await.0[4..8], [0, 0, 0, 11], "{limit}: ENHANCE_YOUR_CALM");
+        until_reached(&way, limit).await;
+    }
+    way.end().await;
+}
+
+#[tokio::test]
+async fn a_flood_of_aborts_in_small_bursts_ends_the_connection() {
+    let a = Backend::start("a").await;
+    let way = Way::direct(a.address, AppProtocol::Http1).await;
+    let mut stream = connect(&way, &[]).await;
+    for burst in 0..100 {
+        let frames = [cancelled(burst * 250..(burst + 1) * 250), frame(PING, 0, 0, &[7; 8])].concat();
+        if stream.write_all(&frames).await.is_err() || matches!(stream.read(&mut [0; 4096]).await, Ok(0) | Err(_)) {
+            break;
+        }
+    }
+    until_reached(&way, "aborted_requests").await;
+    way.end().await;
+}
+
+#[tokio::test]
+async fn a_ping_for_each_small_message_is_no_flood() {
+    let a = Backend::speaking("a", crate::backend::Speaks::H2c).await;
+    let way = Way::direct(a.address, AppProtocol::H2c).await;
+    let mut stream = connect(&way, &post(1, "/echo")).await;
+    for _ in 0..25 {
+        stream.write_all(&frame(DATA, 0, 1, b"hello").repeat(100)).await.unwrap();
+        let mut left = 500;
+        while left > 0 {
+            left -= next(&mut stream, DATA).await.0.len();
+            stream.write_all(&frame(PING, 0, 0, &[7; 8])).await.unwrap();
+        }
+    }
+    assert_eq!(way.mesh.stats.floods.load(Ordering::Relaxed), 0);
+    drop(stream);
+    way.end().await;
+}
+
+#[tokio::test]
+async fn a_window_full_of_small_messages_is_no_flood() {
+    let a = Backend::start("a").await;
+    let way = Way::direct(a.address, AppProtocol::Http1).await;
+    let frames = [post(1, "/x"), frame(DATA, 0, 1, &[0; 5]).repeat(13_000), frame(DATA, 1, 1, &[])];
+    let mut stream = connect(&way, &frames.concat()).await;
+    let body = String::from_utf8(next(&mut stream, DATA).await.0).unwrap();
+    assert!(body.contains("body 65000"), "{body}");
+    drop(stream);
+    way.end().await;
+}
+
+#[tokio::test]
+async fn a_burst_of_cancellations_spares_other_requests() {
+    let a = Backend::start("a").await;
+    let way = Way::direct(a.address, AppProtocol::Http1).await;
+    let mut stream = connect(&way, &[get(1, "/x"), cancelled(1..200)].concat()).await;
+    assert_eq!(next(&mut stream, DATA).await.1, 1);
+    drop(stream);
+    way.end().await;
+}
+
+#[tokio::test]
+async fn requests_that_reach_their_deadlines_are_no_flood() {
+    let a = Backend::speaking("a", crate::backend::Speaks::H2c).await;
+    let way = Way::direct(a.address, AppProtocol::H2c).await;
+    let mut stream = connect(&way, &[]).await;
+    for round in 0..8_u32 {
+        let ids = || (round * 90..(round + 1) * 90).map(|n| 2 * n + 1);
+        stream.write_all(&Vec::from_iter(ids().flat_map(|id| get(id, "/hang")))).await.unwrap();
+        until("the pod has the requests", || a.requests() == (round as usize + 1) * 90).await;
+        tokio::time::sleep(std::time::Duration::from_millis(60)).await;
+        stream.write_all(&Vec::from_iter(ids().flat_map(cancel))).await.unwrap();
+    }
+    stream.write_all(&get(9_999, "/x")).await.unwrap();
+    assert_eq!(next(&mut stream, DATA).await.1, 9_999);
+    drop(stream);
+    way.end().await;
+}
+
+#[tokio::test]
+async fn a_metric_names_the_timeouts_of_silent_and_stalled_clients() {
+    let a = Backend::start("a").await;
+    let config =
+        meshgate_dataplane::edge::EdgeConfig { header_timeout: std::time::Duration::from_secs(3), ..impatient() };
+    let way = Way::with(Options { config, ..Options::default() }, "direct", a.address, AppProtocol::Http1).await;
+    let _silent = TcpStream::connect(way.address).await.unwrap();
+    let mut stalled = TcpStream::connect(way.address).await.unwrap();
+    stalled.write_all(b"GET /big?100000000 HTTP/1.1\r\nhost: s\r\n\r\n").await.unwrap();
+    until_reached(&way, "first_bytes_timeout").await;
+    until_reached(&way, "stall_timeout").await;
     way.end().await;
 }

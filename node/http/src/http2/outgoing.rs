@@ -18,12 +18,13 @@ use super::BodyError;
 pub struct Outgoing {
     stream: SendStream<Bytes>,
     pub(super) ended: bool,
+    stalled: bool,
 }
 
 impl Outgoing {
     /// Wraps a stream whose head has been sent.
     pub fn new(stream: SendStream<Bytes>) -> Self {
-        Outgoing { stream, ended: false }
+        Outgoing { stream, ended: false, stalled: false }
     }
 
     /// Sends a whole body. At most one frame at a time waits for the receiver's window.
@@ -59,6 +60,11 @@ impl Outgoing {
         Ok(())
     }
 
+    /// Returns whether [`Outgoing::send`] has failed because of its write timeout.
+    pub fn has_stalled(&self) -> bool {
+        self.stalled
+    }
+
     /// Ends the stream in this direction. The other direction can still be read.
     pub fn end(mut self) {
         let _ = self.data(Bytes::new(), true);
@@ -84,6 +90,7 @@ impl Outgoing {
             waiting.get_or_insert_with(WaitingStream::count);
             let Some((timer, limit)) = write_timeout else { return Poll::Pending };
             let late = Pin::new(deadline.get_or_insert_with(|| timer.after(limit))).poll(cx);
+            self.stalled = late.is_ready();
             late.map(|()| Err(Reason::CANCEL.into()))
         })
         .await

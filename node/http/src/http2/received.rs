@@ -13,6 +13,10 @@ use tokio::sync::oneshot;
 use super::BodyError;
 use crate::upload::UploadMeter;
 
+/// Smaller DATA frames do not make the windows grow. Each buffered frame takes about 256 bytes, so a large window full
+/// of them would exceed the codec's memory limit, which ends the connection.
+const MIN_METERED_FRAME: usize = 64;
+
 /// An incoming body. Reading it releases flow-control capacity. Every reset before its end is an error, even one with
 /// NO_ERROR, because a truncated body must not look complete.
 #[derive(Debug)]
@@ -44,7 +48,9 @@ impl ReceivedBody {
         // This fails only for a closed stream, which needs no more capacity.
         let _ = self.stream.flow_control().release_capacity(data.len());
         self.left = self.left.map(|left| left.saturating_sub(data.len() as u64));
-        self.meter.count(data.len());
+        if data.len() >= MIN_METERED_FRAME {
+            self.meter.count(data.len());
+        }
         Poll::Ready(Ok(Some(data)))
     }
 }

@@ -2,6 +2,7 @@
 //! request hashes no labels.
 
 mod bounded;
+mod client_limits;
 mod route;
 mod rule;
 mod zones;
@@ -29,6 +30,8 @@ use super::stream_metrics::StreamMetrics;
 use super::workload_metrics::WorkloadMetrics;
 
 pub(crate) use bounded::{Bounded, Labels, OTHER, SeriesLimits};
+pub(crate) use client_limits::ClientLimit;
+use client_limits::ClientLimits;
 use route::RouteMetrics;
 pub use rule::RuleMetrics;
 pub(crate) use zones::ZoneCounters;
@@ -207,6 +210,8 @@ pub struct ProxyMetrics {
     pub workloads: WorkloadMetrics,
     /// The bytes that cross zones.
     pub(crate) zones: ZoneMetrics,
+    /// The limits that clients have reached.
+    pub(crate) client_limits: ClientLimits,
     /// Logs backends that fail and recover.
     pub(crate) backends: Arc<BackendLog>,
     picked: [Counter; 4],
@@ -309,6 +314,7 @@ impl ProxyMetrics {
             streams: StreamMetrics::new(registry, &limits, Arc::clone(&backends)),
             callers: CallerMetrics::new(registry, &limits),
             workloads: WorkloadMetrics::new(registry, &limits),
+            client_limits: ClientLimits::new(registry),
             zones: ZoneMetrics::new(registry, &limits),
             backends,
             total: Sums::default(),
