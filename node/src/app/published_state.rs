@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use meshgate_control::kubernetes::addresses::{PublishedGateway, PublishedState, ServingPeer};
-use meshgate_core::snapshot::{Key, Kind, Protocol, SnapshotId, Transport, feature};
+use meshgate_core::snapshot::{Key, Kind, SnapshotId, Transport, feature};
 use meshgate_core::table::{ListenerRequirements, Table};
 use meshgate_replica::gossip::Members;
 use meshgate_replica::replicate::{Applied, FollowerMap, Followers};
@@ -78,9 +78,10 @@ fn gateways(table: &Table, before: &BTreeMap<Key, PublishedGateway>, http3: bool
         table.gateways().map(|key| (key.clone(), Vec::new())).collect();
     for bind in table.binds() {
         let declined = table.parameters(&bind.gateway).is_some_and(|parameters| parameters.http3 == Some(false));
+        let has_https = table.has_https_listener(&bind.gateway, bind.port);
         let ports = ports.entry(bind.gateway).or_default();
         ports.push((bind.port, bind.protocol.transport()));
-        if http3 && !declined && bind.protocol == Protocol::Https {
+        if http3 && !declined && has_https {
             ports.push((bind.port, Transport::Udp));
         }
     }

@@ -55,6 +55,12 @@ pub(super) async fn unrouted(
     Ok(())
 }
 
+/// Whether a TLS socket serves anything besides HTTPS, so that the SNI must be read before the handshake.
+pub(super) fn relays_some_names(worker: &Worker, bound: &BoundSocket) -> bool {
+    let table = worker.local.table();
+    table.has_tls_listener(&bound.gateway, bound.port) || table.has_passthrough(&bound.gateway)
+}
+
 /// Serves a connection on a port where the SNI selects the listener, and with it the protocol.
 pub(super) async fn tls(
     worker: &Arc<Worker>,
@@ -73,7 +79,7 @@ pub(super) async fn tls(
     let is_moved = table.successor(&bound.gateway, bound.port, &name).is_some();
     let met = table.connection(&bound.gateway, bound.port, Some(&name)).filter(|_| !is_moved);
     // On a class's HTTPS port, the handshake rejects an unknown name with an alert.
-    let of_socket = (bound.protocol == Protocol::Https).then_some(Protocol::Https);
+    let of_socket = (!table.has_tls_listener(&bound.gateway, bound.port)).then_some(Protocol::Https);
     let Some(protocol) = met.map(|met| met.listener.protocol).or(of_socket) else {
         drop(table);
         return unknown(worker, &name);

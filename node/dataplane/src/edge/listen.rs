@@ -41,6 +41,8 @@ pub(super) struct Listeners {
 }
 
 /// Identifies a socket by its bind, transport and configured address. HTTPS over UDP is HTTP/3.
+///
+/// Every socket for TLS has the protocol HTTPS, so that it stays open while TLS listeners come and go.
 type SocketKey = (Bind, Transport, SocketAddr);
 
 /// A listening socket and the task that accepts on it.
@@ -137,7 +139,7 @@ impl Listeners {
         self.log_new(&errors);
         let complete = errors.is_empty() && missing_keys.is_empty();
         self.served = (complete && active).then(|| Arc::clone(table.listening()));
-        let report = LiveReport { head: table.head(), bound: self.bound(), errors, missing_keys };
+        let report = LiveReport { head: table.head(), bound: self.bound(&table), errors, missing_keys };
         self.report.send_if_modified(|now| {
             let new = *now != report;
             if new {
@@ -161,7 +163,9 @@ impl Listeners {
         let mut wanted = Vec::new();
         let binds = table.binds();
         for bind in binds.iter().filter(|bind| table.serves(&bind.gateway)) {
-            let transport = bind.protocol.transport();
+            let protocol = if bind.protocol.is_tls() { Protocol::Https } else { bind.protocol };
+            let bind = &Bind { protocol, ..bind.clone() };
+            let transport = protocol.transport();
             let addresses = self.addresses(table, bind, transport);
             if addresses.is_empty() {
                 let (gateway, port) = (bind.gateway.clone(), bind.port);
@@ -169,7 +173,7 @@ impl Listeners {
                 errors.push(BindError { gateway, port, address: None, message });
             }
             wanted.extend(addresses.into_iter().map(|address| (bind.clone(), transport, address)));
-            if self.serves_http3(bind, &binds) {
+            if self.serves_http3(table, bind, &binds) {
                 let beside = self.addresses(table, bind, Transport::Udp);
                 wanted.extend(beside.into_iter().map(|address| (bind.clone(), Transport::Udp, address)));
             }
@@ -177,12 +181,12 @@ impl Listeners {
         wanted
     }
 
-    /// Returns whether to serve HTTP/3 for an HTTPS bind: it is enabled, and no UDP listener uses the same port.
-    fn serves_http3(&self, bind: &Bind, binds: &[Bind]) -> bool {
+    /// Returns whether to serve HTTP/3 for a bind: it is enabled, and the port has an HTTPS listener but no UDP listener.
+    fn serves_http3(&self, table: &Table, bind: &Bind, binds: &[Bind]) -> bool {
         let taken = |other: &Bind| {
             other.protocol == Protocol::Udp && (&other.gateway, other.port) == (&bind.gateway, bind.port)
         };
-        self.shared.config.http3 && bind.protocol == Protocol::Https && !binds.iter().any(taken)
+        self.shared.config.http3 && table.has_https_listener(&bind.gateway, bind.port) && !binds.iter().any(taken)
     }
 
     /// Returns the addresses at which a Gateway's port is bound on this node.
@@ -267,11 +271,14 @@ impl Listeners {
         }
     }
 
-    fn bound(&self) -> Vec<BoundListener> {
+    fn bound(&self, table: &Table) -> Vec<BoundListener> {
         let bound = |open: &OpenSocket| BoundListener {
             gateway: open.bound.gateway.clone(),
             port: open.bound.port,
-            protocol: open.bound.protocol,
+            protocol: match open.bound.protocol {
+                Protocol::Https if table.has_tls_listener(&open.bound.gateway, open.bound.port) => Protocol::Tls,
+                other => other,
+            },
             address: open.bound.address,
         };
         // An HTTP/3 socket is not reported as a separate listener.

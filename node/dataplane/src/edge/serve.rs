@@ -43,7 +43,7 @@ pub(super) async fn serve_from(worker: Arc<Worker>, accepted: Accepted, pod: Opt
     let ended = match bound.protocol {
         // Each branch is boxed, so that a connection holds only the memory that its protocol needs.
         Protocol::Http => Box::pin(plain(&worker, &bound.closing, Arc::new(info), pod, stream)).await,
-        Protocol::Https if worker.local.table().has_passthrough(&bound.gateway) => {
+        Protocol::Https if layer4::relays_some_names(&worker, &bound) => {
             Box::pin(layer4::tls(&worker, &bound, info, stream)).await
         }
         Protocol::Https => match Box::pin(accept_tls(&worker, &mut info, stream)).await {
