@@ -83,9 +83,11 @@ impl Migration {
         self.0.as_ref().is_some_and(|shared| shared.handover.is_enabled() || shared.protector.is_some())
     }
 
-    /// Whether a connection that this process lacks may be with another of this node, or on its way from the helper.
+    /// Whether a connection that this process lacks may be with another of this node, or with the helper.
     pub fn expects_arrivals(&self) -> bool {
-        self.0.as_ref().is_some_and(|shared| shared.handover.has_other_process() || shared.expects_helper())
+        self.0.as_ref().is_some_and(|shared| {
+            shared.handover.has_other_process() || shared.expects_helper() || shared.leaves_recovery_to_successor()
+        })
     }
 
     /// Whether such a connection can only be on its way from the helper, so that no process relays it now.
@@ -130,10 +132,23 @@ impl Migration {
 
 impl Shared {
     fn expects_helper(&self) -> bool {
-        let last_exit = || self.handover.last_exit().unwrap_or(self.started);
         self.protector
             .as_ref()
-            .is_some_and(|protector| protector.is_recovering() || last_exit().elapsed() < HELPER_DELAY)
+            .is_some_and(|protector| protector.is_recovering() || self.since_last_exit() < HELPER_DELAY)
+    }
+
+    /// Whether the helper may keep a dead process's connections, which this draining process does not ask for.
+    fn leaves_recovery_to_successor(&self) -> bool {
+        self.drain.phase() >= Phase::Draining
+            && self
+                .protector
+                .as_ref()
+                .is_some_and(|protector| protector.has_keeper() && self.since_last_exit() < protector.hold)
+    }
+
+    /// The least time for which no process of this node has ended.
+    fn since_last_exit(&self) -> Duration {
+        self.handover.last_exit().unwrap_or(self.started).elapsed()
     }
 
     async fn follow_role(&self) {

@@ -20,6 +20,7 @@ use super::journal::Journal;
 use super::keeper::{self, Message};
 use super::recovery::Orphans;
 use super::{Migration, Saved, Shared, SocketLog};
+use crate::drain::Phase;
 use crate::link::{Link, Received};
 
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
@@ -32,7 +33,8 @@ const TRIM_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Protector {
     path: PathBuf,
-    hold: Duration,
+    /// How long the helper keeps connections after a crash.
+    pub hold: Duration,
     journal: Arc<Journal>,
     last_id: AtomicU64,
     session: watch::Sender<Option<Arc<Session>>>,
@@ -71,7 +73,7 @@ impl Migration {
 
     /// Whether a helper keeps connections now.
     pub fn has_keeper(&self) -> bool {
-        self.protector().is_some_and(|protector| protector.session.borrow().is_some())
+        self.protector().is_some_and(Protector::has_keeper)
     }
 
     /// Begins the log of a socket, which must keep urgent bytes in its stream. It may take the socket's error. Returns
@@ -121,6 +123,13 @@ impl Drop for Protection {
 }
 
 impl Session {
+    /// Resolves when the helper ends. It sends nothing on this link.
+    async fn closed(&self) -> io::Result<Infallible> {
+        loop {
+            self.link.receive(&mut [0]).await?;
+        }
+    }
+
     async fn has_room(&self) {
         sleep(RETRY_DELAY).await;
         self.link.writable().await;
@@ -144,15 +153,6 @@ impl Session {
             }
         }
     }
-
-    /// Only the active process can be reached by other nodes.
-    async fn ask_while_active(&self, shared: &Shared) -> Infallible {
-        loop {
-            shared.handover.active().await;
-            self.send(Message::Recover).await;
-            shared.handover.passive().await;
-        }
-    }
 }
 
 impl Protector {
@@ -173,6 +173,10 @@ impl Protector {
         self.last_id.fetch_add(1, Ordering::Relaxed) + 1
     }
 
+    pub(super) fn has_keeper(&self) -> bool {
+        self.session.borrow().is_some()
+    }
+
     pub(super) fn is_recovering(&self) -> bool {
         Arc::strong_count(&self.recoveries) > 1
     }
@@ -181,11 +185,8 @@ impl Protector {
     pub(super) async fn run(&self, shared: &Arc<Shared>) {
         let connecting = async {
             loop {
-                let mut recoveries = JoinSet::new();
                 // The helper is down, or is a release that keeps nothing.
-                let _ = self.converse(shared, &mut recoveries).await;
-                // It would send the same connections again.
-                recoveries.shutdown().await;
+                let _ = self.converse(shared).await;
                 self.first_recovery.lock().take();
                 self.session.send_if_modified(|session| session.take().is_some());
                 sleep(RECONNECT_DELAY).await;
@@ -200,28 +201,48 @@ impl Protector {
         tokio::join!(connecting, trimming);
     }
 
-    async fn converse(&self, shared: &Arc<Shared>, recoveries: &mut JoinSet<()>) -> io::Result<Infallible> {
+    async fn converse(&self, shared: &Arc<Shared>) -> io::Result<Infallible> {
         let link = Link::connect(&self.path)?;
         link.send(&Message::Journal(self.hold).encode(), &[self.journal.as_fd()]).await?;
         let session = Arc::new(Session { link, released: Mutex::default(), has_released: Notify::new() });
         self.session.send_replace(Some(Arc::clone(&session)));
         tokio::select! {
-            failed = self.receive(&session, shared, recoveries) => failed,
+            failed = session.closed() => failed,
             never = session.send_releases() => Ok(never),
-            never = session.ask_while_active(shared) => Ok(never),
+            never = self.recover_while_serving(shared) => Ok(never),
         }
     }
 
-    async fn receive(
-        &self,
-        session: &Arc<Session>,
-        shared: &Arc<Shared>,
-        recoveries: &mut JoinSet<()>,
-    ) -> io::Result<Infallible> {
+    /// Other nodes reach only the active process, and a draining one adopts nothing.
+    async fn recover_while_serving(&self, shared: &Arc<Shared>) -> Infallible {
+        let while_active = async {
+            loop {
+                shared.handover.active().await;
+                tokio::select! {
+                    _ = self.recover(shared) => sleep(RECONNECT_DELAY).await,
+                    () = shared.handover.passive() => {}
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            () = shared.drain.reached(Phase::Draining) => {}
+            () = while_active => {}
+        }
+        self.first_recovery.lock().take();
+        std::future::pending().await
+    }
+
+    /// Asks for the connections of dead peers, on a link of its own. Cancelling closes that link, and the helper then
+    /// offers the unfinished recoveries to the next process that asks.
+    async fn recover(&self, shared: &Arc<Shared>) -> io::Result<Infallible> {
+        let link = Arc::new(Link::connect(&self.path)?);
+        link.send(&Message::Recover.encode(), &[]).await?;
+        let mut recoveries = JoinSet::new();
         let mut buffer = vec![0; keeper::MAX_LENGTH];
         let mut received: Vec<Orphans> = Vec::new();
         loop {
-            let Received { length, mut descriptors } = session.link.receive(&mut buffer).await?;
+            let Received { length, mut descriptors } = link.receive(&mut buffer).await?;
             match (Message::decode(&buffer[..length]), received.last_mut()) {
                 (Some(Message::Orphans { id, uptime }), _) => {
                     received.push(Orphans::new(id, descriptors.pop(), uptime, Arc::clone(&self.recoveries)));
@@ -230,12 +251,14 @@ impl Protector {
                 (Some(Message::Done), _) => {
                     while recoveries.try_join_next().is_some() {}
                     for orphans in received.drain(..) {
-                        let (session, shared) = (Arc::clone(session), Arc::clone(shared));
+                        // The task holds the link open, so no other process gets connections that it may still adopt.
+                        let link = Arc::clone(&link);
+                        let shared = Arc::clone(shared);
                         recoveries.spawn(async move {
                             let recovered = Message::Recovered(orphans.id).encode();
                             orphans.recover(shared).await;
                             // After an error the helper keeps its copies until their time is over.
-                            let _ = session.link.send(&recovered, &[]).await;
+                            let _ = link.send(&recovered, &[]).await;
                         });
                     }
                     self.first_recovery.lock().take();
