@@ -21,7 +21,7 @@ use tokio_util::task::TaskTracker;
 use super::bound::BoundSocket;
 use super::flows::{Flow, FlowActivity, Flows};
 use super::worker::Worker;
-use crate::proxy::{Adoption, FlowClient, Layer4Session, SessionInfo, SessionOrigin, return_queued};
+use crate::proxy::{Adoption, FlowClient, FlowOutcome, Layer4Session, SessionInfo, SessionOrigin, return_queued};
 
 /// Bytes of datagrams queued in all flows of the process.
 pub(super) const MAX_WAITING: usize = 64 * 1024 * 1024;
@@ -76,12 +76,21 @@ struct Listener {
 /// The client's side of a flow.
 struct Client {
     incoming: mpsc::Receiver<Bytes>,
+    /// The datagram that has found its endpoint gone, and waits for the flow's next session.
+    unsent: Option<FlowMessage>,
     activity: Arc<FlowActivity>,
 }
 
 impl FlowClient for Client {
-    fn next(&mut self) -> impl Future<Output = Option<FlowMessage>> + Send {
-        self.incoming.next()
+    async fn next(&mut self) -> Option<FlowMessage> {
+        if self.unsent.is_some() {
+            return self.unsent.take();
+        }
+        self.incoming.next().await
+    }
+
+    fn put_back(&mut self, message: FlowMessage) {
+        self.unsent = Some(message);
     }
 
     fn is_established(&self) -> bool {
@@ -122,6 +131,22 @@ pub(super) async fn serve(worker: Arc<Worker>, datagrams: UdpListenerSocket, run
     }
     drop((socket, offer));
     drop(ended);
+}
+
+/// Routes a client's flow by the current table. Returns `None` if no route admits it.
+fn begin_session(worker: &Worker, bound: &BoundSocket, client: SocketAddr) -> Option<Box<Layer4Session>> {
+    let arrived = SessionInfo {
+        gateway: bound.gateway.clone(),
+        port: bound.port,
+        protocol: Protocol::Udp,
+        client,
+        dialled: bound.dialled(),
+        sni: None,
+        tls_version: None,
+    };
+    let mut session = Layer4Session::begin(&worker.local, arrived)?;
+    session.make_movable(&worker.migration, SessionOrigin::Listener(bound.address));
+    Some(Box::new(session))
 }
 
 impl Listener {
@@ -207,18 +232,8 @@ impl Listener {
         if meshgate_runtime::memory::is_shedding() || !self.flows.ensure_capacity(now) {
             return None;
         }
-        let arrived = SessionInfo {
-            gateway: self.bound.gateway.clone(),
-            port: self.bound.port,
-            protocol: Protocol::Udp,
-            client,
-            dialled: self.bound.dialled(),
-            sni: None,
-            tls_version: None,
-        };
-        let mut session = Layer4Session::begin(&self.worker.local, arrived)?;
-        session.make_movable(&self.worker.migration, SessionOrigin::Listener(self.bound.address));
-        Some(self.spawn(client, FlowActivity::begin(now), Start::New(Box::new(session))))
+        let session = begin_session(&self.worker, &self.bound, client)?;
+        Some(self.spawn(client, FlowActivity::begin(now), Start::New(session)))
     }
 
     fn adopt(&mut self, adoption: Box<Adoption>) {
@@ -232,24 +247,38 @@ impl Listener {
         }
     }
 
-    fn spawn(&mut self, client: SocketAddr, activity: Arc<FlowActivity>, start: Start) -> &Flow {
+    fn spawn(&mut self, client: SocketAddr, activity: Arc<FlowActivity>, mut start: Start) -> &Flow {
         let (sender, incoming) = mpsc::channel(MAX_FLOW_DATAGRAMS);
-        let mut incoming = Client { incoming, activity: Arc::clone(&activity) };
-        let (socket, local, told) = (Arc::clone(&self.socket), Arc::clone(&self.worker.local), Arc::clone(&activity));
+        let mut incoming = Client { incoming, unsent: None, activity: Arc::clone(&activity) };
+        let socket = Arc::clone(&self.socket);
+        let worker = Arc::clone(&self.worker);
+        let bound = Arc::clone(&self.bound);
+        let told = Arc::clone(&activity);
         let shared = self.shared.clone();
         let claim = shared.as_ref().map(|shared| shared.claim(client));
         self.running.spawn(async move {
+            let local = &worker.local;
             let back = |datagram: &[u8], _| {
                 told.answered(local.context().clock.now());
                 // If the socket's buffer is full the reply is dropped, which UDP allows.
                 let _ = socket.try_send_to(datagram, client);
             };
-            let outcome = match start {
-                Start::New(session) => Some(session.serve_flow(&mut incoming, back).await),
-                Start::Adopted(adoption) => Box::pin(adoption.serve_flow(&local, None, &mut incoming, back)).await,
+            let outcome = loop {
+                let outcome = match start {
+                    Start::New(session) => Some(session.serve_flow(&mut incoming, back).await),
+                    Start::Adopted(adoption) => Box::pin(adoption.serve_flow(local, None, &mut incoming, back)).await,
+                };
+                if outcome != Some(FlowOutcome::Moved) {
+                    break outcome;
+                }
+                let Some(session) = begin_session(&worker, &bound, client) else {
+                    local.context().metrics.streams.dropped();
+                    break outcome;
+                };
+                start = Start::New(session);
             };
             if let (None, Some(shared)) = (outcome, shared) {
-                return_queued(&local, &mut incoming.incoming, |datagram| shared.forward_claimed(client, &datagram));
+                return_queued(local, &mut incoming.incoming, |datagram| shared.forward_claimed(client, &datagram));
             }
             drop(claim);
         });

@@ -177,6 +177,61 @@ async fn a_pod_that_is_unreachable_is_left_for_another() {
 }
 
 #[tokio::test]
+async fn a_flow_moves_without_loss_when_its_pod_leaves_the_service() {
+    let old = Echo::start("old").await;
+    let new = Echo::start("new").await;
+    let (mut mesh, address) = one(Options::default(), &[("a", 1, old.address)], None).await;
+    let client = Client::of(address).await;
+    let first = client.ask(b"x").await;
+    service(&mut mesh.resources, "a", &[(old.address, None), (new.address, None)]);
+    mesh.apply().await;
+    assert_eq!(client.ask(b"x").await, first, "a further pod changes nothing");
+    service(&mut mesh.resources, "a", &[(new.address, None)]);
+    mesh.apply().await;
+    let moved = client.ask(b"y").await;
+    assert_eq!(moved.0, "new");
+    assert_eq!(client.ask(b"y").await, moved, "the flow keeps its new path");
+    mesh.stop().await;
+}
+
+#[tokio::test]
+async fn a_flow_stays_with_a_terminating_pod_until_it_stops_serving() {
+    let old = Echo::start("old").await;
+    let new = Echo::start("new").await;
+    let (mut mesh, address) = one(Options::default(), &[("a", 1, old.address)], None).await;
+    let client = Client::of(address).await;
+    assert_eq!(client.ask(b"x").await.0, "old");
+    service(&mut mesh.resources, "a", &[(new.address, None)]);
+    for (is_serving, expected) in [(true, "old"), (false, "new")] {
+        let mut endpoint = ready("a", 1, old.address.ip(), None);
+        endpoint.ready = false;
+        endpoint.terminating = true;
+        endpoint.serving = is_serving;
+        let udp = vec![("dns".into(), old.address.port())];
+        let slice = EndpointSlice { service: service_key("a"), ports: vec![], udp, endpoints: vec![endpoint] };
+        mesh.resources.put(Key::new(Kind::Endpoints, "default", "terminating"), Resource::Endpoints(slice));
+        mesh.apply().await;
+        assert_eq!(client.ask(b"x").await.0, expected);
+    }
+    mesh.stop().await;
+}
+
+#[tokio::test]
+async fn a_flow_that_moves_follows_the_current_route() {
+    let old = Echo::start("old").await;
+    let new = Echo::start("new").await;
+    let (mut mesh, address) = one(Options::default(), &[("a", 1, old.address)], None).await;
+    let client = Client::of(address).await;
+    assert_eq!(client.ask(b"x").await.0, "old");
+    stream_route(&mut mesh.resources, Kind::UdpRoute, "udp", HostPattern::Any, &[("b", 1)]);
+    service(&mut mesh.resources, "a", &[]);
+    service(&mut mesh.resources, "b", &[(new.address, None)]);
+    mesh.apply().await;
+    assert_eq!(client.ask(b"x").await.0, "new");
+    mesh.stop().await;
+}
+
+#[tokio::test]
 async fn more_clients_are_answered_than_have_room_at_a_time() {
     let a = Echo::start("a").await;
     let config = EdgeConfig { threads: 1, max_flows: 100, ..EdgeConfig::default() };

@@ -1,5 +1,5 @@
-//! UDP flows. All datagrams of a flow go to the same endpoint. An enrolled pod's flow moves when that endpoint
-//! leaves its Service or changes its mode, and when its peer returns.
+//! UDP flows. All datagrams of a flow go to the same endpoint, until it leaves its Service. An enrolled pod's flow
+//! also moves when the endpoint changes its mode, and when its peer returns.
 
 mod migration;
 mod path;
@@ -43,10 +43,10 @@ pub(crate) trait FlowClient {
     /// The next message, or `None` at the end of the flow. Cancellation is safe.
     fn next(&mut self) -> impl Future<Output = Option<FlowMessage>> + Send;
 
-    /// Takes back the last datagram before [`FlowOutcome::Moved`], which only an enrolled pod's flow has.
+    /// Takes back the last datagram before [`FlowOutcome::Moved`], for the next session.
     fn put_back(&mut self, _: FlowMessage) {}
 
-    /// Reads a path that the flow has left, beside its next one. Only an enrolled pod's flow changes its path so.
+    /// Reads a path that the flow has left, beside its next one. By default its late replies are dropped.
     fn keep_reading(&mut self, _: OldPath) {}
 
     /// Whether the flow is a conversation, which keeps its place when there are too many.
@@ -110,7 +110,8 @@ enum PathEnd {
 }
 
 impl Layer4Session {
-    /// Forwards a client's datagrams until `incoming` closes. `back` is called with each datagram from the pod.
+    /// Forwards a client's datagrams until `incoming` closes, or the pod fails or leaves its Service. `back` is called
+    /// with each datagram from the pod.
     pub async fn flow(self, mut incoming: mpsc::Receiver<Bytes>, back: impl Fn(&[u8])) {
         self.serve_flow(&mut incoming, move |payload, _| back(payload)).await;
     }
@@ -277,14 +278,20 @@ impl Layer4Session {
         Box::pin(flow_interrupted(events))
     }
 
-    /// Whether an enrolled pod's flow would now take another path. `checked` is the revision that was looked at last.
+    /// Whether the flow must take another path. `checked` is the revision that was looked at last.
     fn is_outdated(&self, next: &Candidate, checked: &mut SnapshotId) -> bool {
-        let Some(table) = self.pod.as_ref().map(|_| self.local.table()) else { return false };
-        if std::mem::replace(checked, table.head()) == table.head() {
+        if self.local.context().table.load().head() == *checked {
             return false;
         }
+        let table = self.local.table();
+        *checked = table.head();
         let address = next.endpoint.address;
         let is_listed = self.port(&table).is_some_and(|port| port.endpoints.iter().any(|it| it.address == address));
+        if self.pod.is_none() {
+            // As with kube-proxy, a terminating pod keeps its flows for as long as it serves.
+            let serving = || table.serving_endpoints(&self.chosen.service, self.chosen.port);
+            return !is_listed && !serving().iter().any(|it| !it.ready && it.endpoint.address == address);
+        }
         let is_new_service =
             self.chosen.resolved.is_some() && table.service_port_at(address, self.info.protocol.transport()).is_some();
         let is_enrolled = table.mesh_mode(address.ip()) != MeshMode::Off;
