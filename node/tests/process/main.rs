@@ -6,6 +6,7 @@
 mod access;
 mod admin;
 mod admission;
+mod alpn;
 #[allow(dead_code, reason = "this binary uses a part")]
 #[path = "../../control/tests/kube/server.rs"]
 mod api_server;
