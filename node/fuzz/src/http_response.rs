@@ -21,7 +21,7 @@ pub fn check(input: &[u8]) {
     let response = http_peer::fetch(&method, stream.whole());
     assert_eq!(response, http_peer::fetch(&method, stream.split()));
     let Some(response) = response else { return };
-    assert!(response.headers.keys_len() <= MAX_FIELDS && field_bytes(&response.headers) <= MAX_HEAD);
+    assert!(response.headers.len() <= sanitize::HEADER_LINES && field_bytes(&response.headers) <= MAX_HEAD);
     assert!(response.body.complete || !response.reusable);
     if response.body.complete && response.status != StatusCode::SWITCHING_PROTOCOLS {
         check_forwarding(&method, response);
@@ -34,6 +34,7 @@ fn check_forwarding(method: &Method, response: ParsedResponse) {
     if sanitize::response(&mut head).is_err() || http_peer::is_near_limit(&head.headers, &response.body) {
         return;
     }
+    assert!(head.headers.keys_len() <= MAX_FIELDS);
     let request = Bytes::from(format!("{method} / HTTP/1.1\r\n\r\n"));
     let served = http_peer::serve(vec![request], Response::from_parts(head.clone(), response.body.clone()));
     let mut forwarded = http_peer::fetch(method, vec![served.written]).expect("the encoded response parses");

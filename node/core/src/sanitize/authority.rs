@@ -83,6 +83,23 @@ fn port_number(digits: &str) -> Result<u16, &'static str> {
 /// # Errors
 /// A short reason for a 400 response.
 pub(super) fn of(parts: &request::Parts, tls: bool) -> Result<Authority, &'static str> {
+    find(parts, tls, Authority::parse)
+}
+
+/// Like [`of`], but text that is no valid authority counts as a host. Some gRPC clients send the name of their target.
+///
+/// # Errors
+/// A short reason for a 400 response.
+pub(super) fn of_any_syntax(parts: &request::Parts, tls: bool) -> Result<Authority, &'static str> {
+    let as_host = |text: &str| Authority { host: super::path::escaped(text.as_bytes(), |_| false), port: None };
+    find(parts, tls, |text| Ok(Authority::parse(text).unwrap_or_else(|_| as_host(text))))
+}
+
+fn find(
+    parts: &request::Parts,
+    tls: bool,
+    parse: impl Fn(&str) -> Result<Authority, &'static str>,
+) -> Result<Authority, &'static str> {
     let mut lines = parts.headers.get_all(HOST).iter();
     let host = lines.next();
     if lines.next().is_some() {
@@ -99,8 +116,8 @@ pub(super) fn of(parts: &request::Parts, tls: bool) -> Result<Authority, &'stati
         None if !modern && parts.uri.authority().is_some() => return Err("target_bad_form"),
         None => {}
     }
-    let host = host.map(parse_header).transpose()?;
-    let target = parts.uri.authority().map(|authority| Authority::parse(authority.as_str())).transpose()?;
+    let host = host.map(|value| value.to_str().map_or(Err("authority_bad_host"), &parse)).transpose()?;
+    let target = parts.uri.authority().map(|authority| parse(authority.as_str())).transpose()?;
     match (target, host) {
         (Some(target), Some(host)) if !target.same(&host, if tls { 443 } else { 80 }) => Err("host_disagrees"),
         (Some(authority), _) | (None, Some(authority)) => Ok(authority),
@@ -110,15 +127,12 @@ pub(super) fn of(parts: &request::Parts, tls: bool) -> Result<Authority, &'stati
 
 /// Makes the authority that [`of`] accepted the `Host` header, and returns its value. It keeps the client's spelling,
 /// because signatures cover it.
+#[inline(always)]
 pub(super) fn set_host(parts: &mut request::Parts) -> Option<HeaderValue> {
     let Some(target) = parts.uri.authority() else { return parts.headers.get(HOST).cloned() };
     let value = HeaderValue::from_str(target.as_str()).ok()?;
     parts.headers.insert(HOST, value.clone());
     Some(value)
-}
-
-fn parse_header(value: &HeaderValue) -> Result<Authority, &'static str> {
-    Authority::parse(value.to_str().map_err(|_| "authority_bad_host")?)
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use http::header::{
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Version};
 use smallvec::SmallVec;
 
-use super::{Connection, HEADER_COUNT, HEADER_LINES, Refused};
+use super::{Connection, HEADER_LINES, Inspection, Refused};
 
 const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
@@ -88,7 +88,7 @@ pub(super) struct HeaderScan {
     /// Several lines of `Cookie`.
     pub(super) cookies: bool,
     /// Headers that only a trusted proxy may send.
-    forwarded: bool,
+    pub(super) forwarded: bool,
 }
 
 impl HeaderScan {
@@ -121,8 +121,8 @@ impl HeaderScan {
     }
 
     /// Whether there are too many fields, or they need more than `bytes` with the empty line that ends them.
-    pub(super) fn exceeds(&self, bytes: usize) -> bool {
-        self.fields > HEADER_COUNT || self.lines > HEADER_LINES || self.bytes + 2 > bytes
+    pub(super) fn exceeds(&self, bytes: usize, max_fields: usize) -> bool {
+        self.fields > max_fields || self.lines > HEADER_LINES || self.bytes + 2 > bytes
     }
 }
 
@@ -132,7 +132,11 @@ impl HeaderScan {
 ///
 /// # Errors
 /// 400 if `Connection` is malformed, names an end-to-end header, or appears in HTTP/2 or HTTP/3.
-pub(super) fn remove_hop_by_hop(headers: &mut HeaderMap, version: Version) -> Result<Option<String>, Refused> {
+pub(super) fn remove_hop_by_hop(
+    headers: &mut HeaderMap,
+    version: Version,
+    inspection: Inspection,
+) -> Result<Option<String>, Refused> {
     let refuse = |reason| Refused { status: StatusCode::BAD_REQUEST, reason, close: false };
     let modern = matches!(version, Version::HTTP_2 | Version::HTTP_3);
     if modern && (headers.contains_key(CONNECTION) || headers.contains_key(UPGRADE)) {
@@ -144,16 +148,19 @@ pub(super) fn remove_hop_by_hop(headers: &mut HeaderMap, version: Version) -> Re
     }
     let upgrade = if version == Version::HTTP_11 && named.contains(&UPGRADE) { upgrade(headers) } else { None };
     let trailers = accepts_trailers(headers);
-    strip(headers, &named);
+    strip(headers, &named, inspection);
     if trailers {
         headers.insert(TE, HeaderValue::from_static("trailers"));
     }
     Ok(upgrade)
 }
 
-/// Removes the hop-by-hop fields and those in `named`.
-pub(super) fn strip(headers: &mut HeaderMap, named: &[HeaderName]) {
-    remove_where(headers, |name| HeaderClass::of(name.as_str()).hop || named.contains(name));
+/// Removes the hop-by-hop fields and those in `named`. A message that is not inspected keeps the fields for a proxy in the
+/// pod, such as `Proxy-Authorization`.
+pub(super) fn strip(headers: &mut HeaderMap, named: &[HeaderName], inspection: Inspection) {
+    let is_kept =
+        |name: &str| inspection == Inspection::Nothing && name.starts_with("proxy") && name != "proxy-connection";
+    remove_where(headers, |name| HeaderClass::of(name.as_str()).hop && !is_kept(name.as_str()) || named.contains(name));
 }
 
 /// The headers that `Connection` names, ignoring `keep-alive` and `close`. Returns `None` if it is malformed.
@@ -246,6 +253,7 @@ pub(super) fn join_cookies(headers: &mut HeaderMap) {
 
 /// Removes the forwarding headers of untrusted clients and sets our own. For a trusted client, only the identity
 /// headers that peers assert (`X-Meshgate-*`) are removed, and its `X-Forwarded-For` chain is extended.
+#[inline(always)]
 pub(super) fn forwarded(headers: &mut HeaderMap, survey: &HeaderScan, connection: &Connection, host: &HeaderValue) {
     let mut address = connection.address.clone();
     if survey.forwarded {

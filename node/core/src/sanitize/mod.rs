@@ -5,6 +5,7 @@ mod authority;
 mod framing;
 mod headers;
 mod hops;
+mod inspection;
 pub mod path;
 pub mod percent;
 mod response;
@@ -20,10 +21,12 @@ use headers::HeaderScan;
 pub use headers::parse_header_name;
 pub(crate) use hops::address as forwarded_address;
 pub use hops::{Cidr, client_address};
-pub use response::{interim, response, response_within, trailers};
+pub(crate) use inspection::PROXY_HEADERS;
+pub use inspection::{Inspection, UnverifiedProxyHeaders};
+pub use response::{implicit_response, interim, response, response_within, trailers};
 
 /// The maximum number of headers in a message. More cause a 431, or a 502 if they come from a backend. All `Cookie`
-/// lines count as one, and so do all `Set-Cookie` lines.
+/// lines count as one, and so do all `Set-Cookie` lines. An implicit route has only [`HEADER_LINES`].
 pub const HEADER_COUNT: usize = 100;
 
 /// The maximum number of header lines in a message, including those with cookies.
@@ -149,34 +152,72 @@ pub(crate) fn host(parts: &request::Parts, tls: bool) -> Option<String> {
 /// # Errors
 /// The client's fault: 400 (authority, path, framing), 405 (`CONNECT`), 414, 417, 431, 501.
 pub fn request(parts: &mut request::Parts, connection: &Connection) -> Result<Canonical, Refused> {
+    sanitize(parts, connection, Inspection::Everything, HEADER_COUNT)
+}
+
+/// Like [`request()`], for an implicit route. Framing is as strict, but the parts that no policy depends on stay as they
+/// were sent. With [`Inspection::Nothing`], the returned host and path may not be normal.
+///
+/// # Errors
+/// As [`request()`].
+pub fn implicit_request(
+    parts: &mut request::Parts,
+    connection: &Connection,
+    inspection: Inspection,
+) -> Result<Canonical, Refused> {
+    sanitize(parts, connection, inspection, HEADER_LINES)
+}
+
+/// Inlined, so that a declared route does not pay for the choices of an implicit one.
+#[inline(always)]
+fn sanitize(
+    parts: &mut request::Parts,
+    connection: &Connection,
+    inspection: Inspection,
+    max_fields: usize,
+) -> Result<Canonical, Refused> {
+    let is_inspected = inspection > Inspection::Nothing;
     let bad = |reason| Refused { status: StatusCode::BAD_REQUEST, reason, close: false };
     let survey = HeaderScan::of(&parts.headers);
     // Before any change, so that the request can be checked again with a larger limit.
-    check_size(parts, &survey, connection.max_head)?;
+    check_size(parts, &survey, connection.max_head, max_fields)?;
     if survey.framing {
         framing::request(&mut parts.headers, parts.version)?;
     }
     if parts.method == Method::CONNECT {
         return Err(Refused { status: StatusCode::METHOD_NOT_ALLOWED, reason: "connect", close: true });
     }
-    if survey.padded {
+    if survey.padded && is_inspected {
         return Err(bad("header_padded"));
     }
-    let authority = authority::of(parts, connection.tls).map_err(bad)?;
-    let path = target_path(parts, connection.hidden_dots).map_err(bad)?;
+    let authority = if is_inspected {
+        authority::of(parts, connection.tls)
+    } else {
+        authority::of_any_syntax(parts, connection.tls)
+    };
+    let authority = authority.map_err(bad)?;
+    let path = target_path(parts, connection.hidden_dots, inspection).map_err(bad)?;
     let query = parts.uri.query().map(path::printable_query);
     if survey.expect {
         headers::expect(&mut parts.headers)?;
     }
-    let upgrade = if survey.hop { headers::remove_hop_by_hop(&mut parts.headers, parts.version)? } else { None };
-    if survey.underscores {
+    let upgrade =
+        if survey.hop { headers::remove_hop_by_hop(&mut parts.headers, parts.version, inspection)? } else { None };
+    if survey.underscores && inspection == Inspection::Everything {
         headers::remove_underscores(&mut parts.headers, connection.underscores);
     }
     if survey.cookies {
         headers::join_cookies(&mut parts.headers);
     }
     let host = authority::set_host(parts).ok_or_else(|| bad("authority_bad_host"))?;
-    headers::forwarded(&mut parts.headers, &survey, connection, &host);
+    if inspection == Inspection::Everything {
+        headers::forwarded(&mut parts.headers, &survey, connection, &host);
+    } else {
+        if survey.forwarded || survey.underscores {
+            inspection::remove_reserved(&mut parts.headers, inspection, connection.trusted);
+        }
+        parts.extensions.insert(UnverifiedProxyHeaders);
+    }
     Ok(Canonical { host: authority.host, port: authority.port, path, query, upgrade, waits: survey.expect })
 }
 
@@ -185,14 +226,15 @@ pub const TARGET_TOO_LONG: Refused =
     Refused { status: StatusCode::URI_TOO_LONG, reason: "target_too_long", close: true };
 
 /// Applies the limits for a request head.
-fn check_size(parts: &request::Parts, survey: &HeaderScan, max_head: usize) -> Result<(), Refused> {
+#[inline(always)]
+fn check_size(parts: &request::Parts, survey: &HeaderScan, max_head: usize, max_fields: usize) -> Result<(), Refused> {
     let target = parts.uri.path_and_query().map_or(0, |target| target.as_str().len());
     let line = parts.method.as_str().len() + target + "  HTTP/1.1\r\n".len();
     if line > max_head {
         return Err(TARGET_TOO_LONG);
     }
     let host = parts.uri.authority().map_or(0, |authority| authority.as_str().len() + "host: \r\n".len());
-    if survey.exceeds(max_head.saturating_sub(line + host)) {
+    if survey.exceeds(max_head.saturating_sub(line + host), max_fields) {
         let status = StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
         return Err(Refused { status, reason: "headers_too_large", close: true });
     }
@@ -200,9 +242,11 @@ fn check_size(parts: &request::Parts, survey: &HeaderScan, max_head: usize) -> R
 }
 
 /// The normalised path of the request target; `*` only for `OPTIONS` (RFC 9112 3.2.4).
-fn target_path(parts: &request::Parts, hidden_dots: bool) -> Result<String, &'static str> {
+#[inline(always)]
+fn target_path(parts: &request::Parts, hidden_dots: bool, inspection: Inspection) -> Result<String, &'static str> {
     match parts.uri.path() {
         "*" if parts.method == Method::OPTIONS => Ok("*".to_owned()),
-        path => path::normalise_with(path, hidden_dots),
+        path if inspection == Inspection::Nothing && path.starts_with('/') => Ok(path::unresolved(path)),
+        path => path::normalise_with(path, hidden_dots || inspection < Inspection::Paths),
     }
 }

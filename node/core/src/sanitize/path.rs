@@ -36,6 +36,17 @@ pub fn normalise_with(path: &str, hidden_dots: bool) -> Result<String, &'static 
     remove_dot_segments(&decode(path.as_bytes())?, hidden_dots)
 }
 
+/// Makes a path printable, but keeps its dot segments and invalid escapes.
+pub(super) fn unresolved(path: &str) -> String {
+    decode(path.as_bytes()).unwrap_or_else(|_| escaped(path.as_bytes(), |_| false))
+}
+
+/// Whether a path has a dot segment or an invalid escape, which only an implicit route forwards.
+pub(crate) fn is_unresolved(path: &str) -> bool {
+    let lacks_dots = |decoded: String| decoded.split('/').all(|segment| !matches!(segment, "." | ".."));
+    !is_plain(path) && !decode(path.as_bytes()).is_ok_and(lacks_dots)
+}
+
 /// Whether `sent` differs from the normalised path `normal` only in what it escapes, and how.
 pub fn is_spelling_of(sent: &[u8], normal: &str) -> bool {
     sent == normal.as_bytes() || decode(sent).is_ok_and(|decoded| decoded == normal)

@@ -4,7 +4,7 @@ use http::header::{CONNECTION, CONTENT_LENGTH, TRAILER, UPGRADE};
 use http::{HeaderMap, HeaderValue, StatusCode, response};
 
 use super::headers::HeaderScan;
-use super::{Refused, framing, headers};
+use super::{HEADER_COUNT, HEADER_LINES, Inspection, Refused, framing, headers};
 
 /// Removes the hop-by-hop headers of a backend's response, and rejects framing that would corrupt the client's
 /// connection. A 101 keeps `Upgrade` and gets a plain `Connection: upgrade`; the caller must check that the client
@@ -21,9 +21,26 @@ pub fn response(parts: &mut response::Parts) -> Result<(), Refused> {
 /// # Errors
 /// The backend's fault: 502.
 pub fn response_within(parts: &mut response::Parts, max_head: usize) -> Result<(), Refused> {
+    sanitize(parts, max_head, Inspection::Everything, HEADER_COUNT)
+}
+
+/// Like [`response_within`], for an implicit route: more headers are allowed, and `Proxy-Authenticate` stays.
+///
+/// # Errors
+/// The backend's fault: 502.
+pub fn implicit_response(parts: &mut response::Parts, max_head: usize) -> Result<(), Refused> {
+    sanitize(parts, max_head, Inspection::Nothing, HEADER_LINES)
+}
+
+fn sanitize(
+    parts: &mut response::Parts,
+    max_head: usize,
+    inspection: Inspection,
+    max_fields: usize,
+) -> Result<(), Refused> {
     let refuse = |reason| Refused { status: StatusCode::BAD_GATEWAY, reason, close: true };
     let survey = HeaderScan::of(&parts.headers);
-    if survey.exceeds(max_head) {
+    if survey.exceeds(max_head, max_fields) {
         return Err(refuse("upstream_headers_too_large"));
     }
     if survey.framing {
@@ -39,7 +56,7 @@ pub fn response_within(parts: &mut response::Parts, max_head: usize) -> Result<(
     let mut named = headers::named_by_connection(&parts.headers).unwrap_or_default();
     // `Connection` must not strip the response's framing or content headers.
     named.retain(|name| !headers::is_end_to_end(name));
-    headers::strip(&mut parts.headers, &named);
+    headers::strip(&mut parts.headers, &named, inspection);
     if let Some(upgrade) = upgrade {
         parts.headers.insert(UPGRADE, upgrade);
         parts.headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
@@ -51,7 +68,7 @@ pub fn response_within(parts: &mut response::Parts, max_head: usize) -> Result<(
 /// hop-by-hop fields (RFC 9110 6.5.1).
 pub fn trailers(fields: &mut HeaderMap) {
     const HEAD_ONLY: [&str; 4] = ["content-encoding", "content-range", "set-cookie", "www-authenticate"];
-    headers::strip(fields, &[]);
+    headers::strip(fields, &[], Inspection::Everything);
     headers::remove_where(fields, |name| headers::is_end_to_end(name) || HEAD_ONLY.contains(&name.as_str()));
 }
 
@@ -59,7 +76,7 @@ pub fn trailers(fields: &mut HeaderMap) {
 /// the mesh's own `X-Meshgate-*` headers.
 pub fn interim(fields: &mut HeaderMap) {
     let named = headers::named_by_connection(fields).unwrap_or_default();
-    headers::strip(fields, &named);
+    headers::strip(fields, &named, Inspection::Everything);
     headers::remove_where(fields, |name| {
         *name == CONTENT_LENGTH || *name == TRAILER || name.as_str().starts_with("x-meshgate-")
     });

@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{HttpAttributes, PathRange, covers_host};
 use crate::header_name::{is_covered, is_read_alike};
-use crate::sanitize::path::{hides_dots, readings};
+use crate::sanitize::PROXY_HEADERS;
+use crate::sanitize::path::{hides_dots, is_unresolved, readings};
 
 /// The headers from which common frameworks take a request's method.
 const METHOD_OVERRIDES: [&str; 3] = ["x-http-method-override", "x-http-method", "x-method-override"];
@@ -68,6 +69,13 @@ impl<'a> InspectedRequest<'a> {
     /// Names headers whose values are not known. The request is denied if some value would be.
     pub(crate) fn with_unknown_headers(self, unknown: &'a [&'a str]) -> Self {
         InspectedRequest { unknown, ..self }
+    }
+
+    /// Says whether the proxy headers, such as `X-Forwarded-For`, are the client's own. If they are, the request is denied
+    /// if some value would be.
+    #[must_use]
+    pub fn with_unverified_proxy_headers(self, are_unverified: bool) -> Self {
+        if are_unverified { self.with_unknown_headers(&PROXY_HEADERS) } else { self }
     }
 
     /// Whether one of these headers asks the backend for another method.
@@ -201,6 +209,8 @@ fn has_method(methods: &[String], method: &str, which: Readings) -> bool {
 fn has_path(ranges: &[PathRange], path: &str, which: Readings) -> bool {
     let covered = |path: &str| ranges.iter().any(|range| covers(range, path, which));
     match which {
+        // The request is older than the policy, and a backend may take its path for any other.
+        _ if is_unresolved(path) => which == Readings::Any,
         // Only dot segments can lead out of a range.
         Readings::All => covered(path) && (!hides_dots(path) || readings(path).iter().all(|path| covered(path))),
         Readings::Any => covered(path) || readings(path).iter().any(|path| covered(path)),

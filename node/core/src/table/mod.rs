@@ -16,6 +16,7 @@ mod head_sizes;
 mod host;
 mod ingress_hosts;
 mod ingress_sessions;
+mod inspection;
 mod key_scope;
 mod layer4;
 mod listener_policies;

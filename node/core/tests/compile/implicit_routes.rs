@@ -99,6 +99,14 @@ fn the_protocol_of_a_port_decides_and_else_its_name() {
 }
 
 #[test]
+fn the_port_of_a_proxy_gets_no_route() {
+    let service = cart_with(&["http-proxy=1", "proxy=2", "http-haproxy=3"], |service| {
+        service.ports[1].app_protocol = Some("http".into());
+    });
+    assert_eq!(Mesh::of([shop("enabled"), service]).ports(), [3]);
+}
+
+#[test]
 fn the_label_of_a_service_wins_and_an_unknown_value_disables() {
     let mut mesh = Mesh::of([cart()]);
     for (object, is_routed, finding) in [

@@ -161,7 +161,7 @@ pub(super) fn connection_info(
         header_timeout: parameters.header_timeout.unwrap_or(worker.config.header_timeout),
         idle_timeout: parameters.idle_timeout.unwrap_or(worker.config.idle_timeout),
         logged: parameters.access_log.unwrap_or(true),
-        keep_case: parameters.preserve_header_case == Some(true),
+        keep_case: parameters.preserve_header_case == Some(true) || bound.gateway.is_implicit_frontend(),
         tls_version: None,
         alternative: worker.config.alt_svc(bound).filter(|_| parameters.http3 != Some(false)),
         verdicts: Arc::default(),
@@ -292,6 +292,10 @@ impl h1::Service for ProxyService {
 
     fn refuse_input(&self, refused: h1::Refused, input: &[u8]) -> Response<ResponseBody> {
         refuse_input(&self.worker.local, &self.info, refused, input)
+    }
+
+    fn allows_many_fields(&self) -> bool {
+        self.info.gateway.is_implicit_frontend()
     }
 
     fn leaves(&self) -> bool {

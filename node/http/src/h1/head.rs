@@ -55,7 +55,7 @@ impl Scan {
 }
 
 /// Takes a request head of at most `max_head` bytes from the input, once it is complete. `keep_case` records the case
-/// of its header names.
+/// of its header names. `allows_many_fields` is asked only about a head with more than [`MAX_FIELDS`] fields.
 ///
 /// # Errors
 /// The input does not begin with a request. It then still begins with the rejected head.
@@ -64,6 +64,7 @@ pub(super) fn take_request(
     input: &mut BytesMut,
     max_head: usize,
     keep_case: bool,
+    allows_many_fields: &dyn Fn() -> bool,
 ) -> Result<Option<Box<request::Parts>>, Refused> {
     // Empty lines before a request are ignored (RFC 9112 2.2).
     while scan.seen == 0 && input.starts_with(b"\r\n") {
@@ -78,7 +79,7 @@ pub(super) fn take_request(
     let Some(end) = end else { return check_incomplete(allowed, max_head).map(|()| None) };
     *scan = Scan::default();
     let head = input.split_to(end).freeze();
-    let mut parts = request(&head).inspect_err(|_| put_back(&head, input))?;
+    let mut parts = request(&head, allows_many_fields).inspect_err(|_| put_back(&head, input))?;
     if keep_case {
         parts.extensions.insert(HeaderCase::of(&head));
     }
@@ -107,12 +108,12 @@ fn check_incomplete(input: &[u8], max_head: usize) -> Result<(), Refused> {
 ///
 /// # Errors
 /// The head is malformed or exceeds a limit.
-fn request(head: &Bytes) -> Result<Box<request::Parts>, Refused> {
+fn request(head: &Bytes, allows_many_fields: &dyn Fn() -> bool) -> Result<Box<request::Parts>, Refused> {
     match request_with(head, &mut [const { MaybeUninit::uninit() }; MAX_FIELDS]) {
-        Err(refused::HEAD_TOO_LARGE) if has_many(head, b"cookie:") => {
+        Err(refused::HEAD_TOO_LARGE) if allows_many_fields() || has_many(head, b"cookie:") => {
             request_with(head, &mut vec![MaybeUninit::uninit(); HEADER_LINES])
         }
-        Err(refused::REQUEST_LINE) => request_not_utf8(head),
+        Err(refused::REQUEST_LINE) => request_not_utf8(head, allows_many_fields),
         result => result,
     }
 }
@@ -125,14 +126,15 @@ fn has_many(head: &[u8], name: &[u8]) -> bool {
 }
 
 /// Parses a head whose target is not UTF-8, which httparse requires, by escaping the target first.
-fn request_not_utf8(head: &Bytes) -> Result<Box<request::Parts>, Refused> {
+fn request_not_utf8(head: &Bytes, allows_many_fields: &dyn Fn() -> bool) -> Result<Box<request::Parts>, Refused> {
     let line = head.split(|byte| *byte == b'\n').next().unwrap_or_default();
     let mut words = line.split(|byte| *byte == b' ');
     let (Some(method), Some(target)) = (words.next(), words.next()) else { return Err(refused::REQUEST_LINE) };
     let raw = RawTarget::new(head.slice_ref(target)).filter(|_| str::from_utf8(target).is_err());
     let raw = raw.ok_or(refused::REQUEST_LINE)?;
     let rest = head.get(method.len() + 1 + target.len()..).unwrap_or_default();
-    let mut parts = request(&[method, b" ", escape_for_uri(target).as_bytes(), rest].concat().into())?;
+    let mut parts =
+        request(&[method, b" ", escape_for_uri(target).as_bytes(), rest].concat().into(), allows_many_fields)?;
     parts.extensions.insert(raw);
     Ok(parts)
 }
@@ -197,11 +199,10 @@ fn other_version(head: &[u8]) -> bool {
     }
 }
 
-/// Parses a response head. Returns `None` if it is malformed.
+/// Parses a response head. Returns `None` if it is malformed. The sanitizer applies the route's limit for fields.
 pub(super) fn response(head: Bytes) -> Option<response::Parts> {
-    response_with(&head, &mut [const { MaybeUninit::uninit() }; MAX_FIELDS]).or_else(|| {
-        has_many(&head, b"set-cookie:").then(|| response_with(&head, &mut vec![MaybeUninit::uninit(); HEADER_LINES]))?
-    })
+    response_with(&head, &mut [const { MaybeUninit::uninit() }; MAX_FIELDS])
+        .or_else(|| response_with(&head, &mut vec![MaybeUninit::uninit(); HEADER_LINES]))
 }
 
 fn response_with<'b>(head: &'b Bytes, fields: &mut [MaybeUninit<httparse::Header<'b>>]) -> Option<response::Parts> {

@@ -42,6 +42,11 @@ pub trait Service: Sync {
         self.refuse(refused)
     }
 
+    /// Returns whether a request may have more than [`MAX_FIELDS`](super::MAX_FIELDS) fields, up to the limit for lines.
+    fn allows_many_fields(&self) -> bool {
+        false
+    }
+
     /// Returns whether to close the connection after the response that is about to be written.
     fn leaves(&self) -> bool;
 }

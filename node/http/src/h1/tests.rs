@@ -19,7 +19,7 @@ use super::{MAX_EXTENSIONS, MAX_FIELDS, MAX_HEAD, MAX_TARGET, MAX_TRAILERS};
 
 /// Parses a head, or returns its rejection.
 fn parsed(bytes: &[u8]) -> Result<Option<String>, (u16, &'static str)> {
-    match head::take_request(&mut Scan::default(), &mut BytesMut::from(bytes), MAX_HEAD, false) {
+    match head::take_request(&mut Scan::default(), &mut BytesMut::from(bytes), MAX_HEAD, false, &|| false) {
         Ok(parts) => Ok(parts.map(|parts| format!("{} {} {:?}", parts.method, parts.uri, parts.version))),
         Err(refused) => Err((refused.status.as_u16(), refused.reason)),
     }
@@ -341,7 +341,7 @@ fn head_in_pieces(pieces: &[&[u8]]) -> Result<Option<(String, HeaderMap, Vec<u8>
     let (mut scan, mut input) = (Scan::default(), BytesMut::new());
     for (index, piece) in pieces.iter().enumerate() {
         input.extend_from_slice(piece);
-        match head::take_request(&mut scan, &mut input, MAX_HEAD, false) {
+        match head::take_request(&mut scan, &mut input, MAX_HEAD, false, &|| false) {
             Ok(None) => {}
             Ok(Some(parts)) => {
                 let rest = [&input[..], &pieces[index + 1..].concat()].concat();

@@ -16,6 +16,8 @@ const FIELD: &str = "metadata.labels[\"meshgate.dev/http\"]";
 const HTTP_WORDS: [&str; 4] = ["http", "http2", "h2c", "grpc"];
 /// Later words that contradict them, as in `grpc-tls`.
 const TLS_WORDS: [&str; 4] = ["tls", "mtls", "ssl", "https"];
+/// The word in the port name of a forward proxy, whose CONNECT requests and absolute targets no route passes on.
+const PROXY_WORD: &str = "proxy";
 const HTTPS_PORT: u16 = 443;
 
 fn label(object: &Object) -> Option<&str> {
@@ -75,13 +77,15 @@ fn http_ports(world: &World, meta: &Meta, service: &Service) -> Result<BTreeSet<
     let plain = service.ports.iter().filter(|port| is_http(port) && world.policies.of(&key, port).is_none());
     let ports = BTreeSet::from_iter(plain.map(|port| port.port));
     if ports.is_empty() {
-        return Err("no port is known to speak HTTP without TLS; give one appProtocol: http or grpc");
+        return Err(
+            "no port is known to speak HTTP without TLS; give one appProtocol: http or grpc, and no proxy in its name",
+        );
     }
     Ok(ports)
 }
 
 fn is_http(port: &ServicePort) -> bool {
-    if port.protocol != "TCP" {
+    if port.protocol != "TCP" || port.name.split('-').any(|word| word == PROXY_WORD) {
         return false;
     }
     if let Some(protocol) = &port.app_protocol {

@@ -289,6 +289,14 @@ impl Table {
             self.apply_trusted_hops(gateway, &mut parts.headers);
         }
         let canonical = match gateway {
+            Some(gateway) if gateway.is_implicit_frontend() => {
+                let inspection = address.map(|client| self.inspection(gateway, port, client));
+                sanitize::implicit_request(
+                    &mut parts,
+                    &connection,
+                    inspection.unwrap_or(sanitize::Inspection::Everything),
+                )
+            }
             Some(gateway) => {
                 self.sanitize((gateway, port), &mut parts, (&connection, sent.tls.then_some(&sent.server)))
             }

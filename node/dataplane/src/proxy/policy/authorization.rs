@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderValue, Method, Uri, request};
+use meshgate_core::sanitize::UnverifiedProxyHeaders;
 use meshgate_core::snapshot::{InspectedRequest, Key, MeshMode, Transport};
 use meshgate_core::table::{Denial, Endpoint, Flow, Origin, Permission, Ruling, Table};
 use parking_lot::Mutex;
@@ -154,6 +155,7 @@ impl RequestOrigin<'_> {
 
 fn as_sent(parts: &request::Parts) -> InspectedRequest<'_> {
     InspectedRequest::new(parts.method.as_str(), parts.uri.path(), Some(&parts.headers))
+        .with_unverified_proxy_headers(parts.extensions.get::<UnverifiedProxyHeaders>().is_some())
 }
 
 /// A copy of a request's headers, which does not keep the connection's buffer.
@@ -197,6 +199,7 @@ impl PolicyRequest {
             sent_path: parts.uri.path().to_owned(),
             original_headers: parts.extensions.get().cloned(),
             sent_headers: SavedHeaders::if_needed(table, &parts.headers),
+            has_unverified_proxy_headers: parts.extensions.get::<UnverifiedProxyHeaders>().is_some(),
         }
     }
 
@@ -211,6 +214,7 @@ impl PolicyRequest {
             sent_path,
             original_headers: None,
             sent_headers,
+            has_unverified_proxy_headers: false,
         }
     }
 
@@ -221,6 +225,7 @@ impl PolicyRequest {
 
     fn sent(&self) -> InspectedRequest<'_> {
         InspectedRequest::new(self.method.as_str(), &self.sent_path, self.sent_headers.as_ref().map(SavedHeaders::get))
+            .with_unverified_proxy_headers(self.has_unverified_proxy_headers)
     }
 }
 
@@ -282,6 +287,8 @@ pub(crate) struct PolicyRequest {
     pub original_headers: Option<SavedHeaders>,
     /// The headers that were sent to the pod, if there was any policy for headers or they override the method.
     pub sent_headers: Option<SavedHeaders>,
+    /// Whether an implicit route has passed on the client's own proxy headers. Only the sending peer knows.
+    pub has_unverified_proxy_headers: bool,
 }
 
 impl ActiveStream {

@@ -1,8 +1,10 @@
 //! A thread's view of one routing table, with its caches.
 
 use std::collections::HashMap;
+use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
+use meshgate_core::sanitize::Inspection;
 use meshgate_core::snapshot::{BackendTls, BasicAuth, Key, Passwords};
 use meshgate_core::table::Table;
 use meshgate_identity::KeyStore;
@@ -31,6 +33,8 @@ pub(crate) struct View {
     seal: OnceLock<Arc<TokenCipher>>,
     /// In its place if the table has node sets, by Gateway.
     seals: Mutex<HashMap<Key, Arc<TokenCipher>>>,
+    /// What policies read on implicit routes, by frontend, port and client.
+    inspections: Mutex<HashMap<(Key, u16, IpAddr), Inspection>>,
 }
 
 /// The upstream TLS configuration for one Gateway.
@@ -43,11 +47,35 @@ type PortTlsConfigs = (Arc<BackendTls>, Vec<GatewayTlsConfig>);
 /// The most ports whose TLS configurations a view remembers.
 const MAX_TLS_PORTS: usize = 65_536;
 
+/// The maximum number of inspections that a view remembers.
+const MAX_CACHED_INSPECTIONS: usize = 16_384;
+
 impl View {
     /// A view with empty caches.
     pub(crate) fn new(table: Arc<Table>) -> Self {
         let (authentication, unrouted, tls, users, seal) = Default::default();
-        View { table, authentication, unrouted, tls, users, seal, seals: Mutex::default() }
+        View {
+            table,
+            authentication,
+            unrouted,
+            tls,
+            users,
+            seal,
+            seals: Mutex::default(),
+            inspections: Mutex::default(),
+        }
+    }
+
+    /// The cached result of [`Table::inspection`], which visits every endpoint.
+    pub(crate) fn inspection(&self, frontend: &Key, port: u16, client: IpAddr) -> Inspection {
+        if !self.table.has_policies(true) {
+            return Inspection::Nothing;
+        }
+        let mut all = self.inspections.lock();
+        if all.len() >= MAX_CACHED_INSPECTIONS {
+            all.clear();
+        }
+        *all.entry((frontend.clone(), port, client)).or_insert_with(|| self.table.inspection(frontend, port, client))
     }
 
     /// The TLS configuration for a Gateway's connections to a port's pods. Returns `None` if none is usable.

@@ -46,7 +46,14 @@ where
     ) -> Poll<io::Result<Head>> {
         let mut inner = self.shared.lock();
         loop {
-            match head::take_request(scan, &mut inner.input, self.settings.max_head, self.settings.keep_case) {
+            let allows_many = || self.service.allows_many_fields();
+            match head::take_request(
+                scan,
+                &mut inner.input,
+                self.settings.max_head,
+                self.settings.keep_case,
+                &allows_many,
+            ) {
                 Ok(Some(parts)) => return Poll::Ready(Ok(Head::Request(parts))),
                 Ok(None) => {}
                 Err(refused) => return Poll::Ready(Ok(Head::Refused(refused))),

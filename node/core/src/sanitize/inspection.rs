@@ -1,0 +1,60 @@
+//! How much of a request policies depend on. An implicit route sanitizes only that much, because a client that no policy
+//! inspects could send the same bytes to the pod's address.
+
+use http::HeaderMap;
+
+use super::headers::remove_where;
+use crate::header_name::is_covered;
+
+/// Patterns for the headers that a client's proxy may pass on. Every declared route removes or replaces them.
+pub(crate) const PROXY_HEADERS: [&str; 6] =
+    ["forwarded", "x-forwarded-*", "x-real-ip", "x-envoy-*", "proxy", "proxy-*"];
+
+/// The proxy headers that describe only a connection. Others can name a user, or change the path or method that a
+/// backend sees.
+const CONNECTION_HEADERS: [&str; 7] = [
+    "forwarded",
+    "x-real-ip",
+    "x-forwarded-for",
+    "x-forwarded-host",
+    "x-forwarded-port",
+    "x-forwarded-proto",
+    "x-forwarded-scheme",
+];
+
+/// Patterns for the headers that state a verified certificate.
+const CERTIFICATE_HEADERS: [&str; 5] =
+    ["client-cert*", "ssl-client-*", "x-ssl-client-*", "x-client-cert", "x-forwarded-client-cert"];
+
+/// What the policies for a client's requests read. Each level includes the levels before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Inspection {
+    /// No policy reads requests.
+    Nothing,
+    /// The method, or headers that no route changes. The receiving peer then accepts only a normalized path.
+    Requests,
+    /// The path.
+    Paths,
+    /// Any part, so requests are sanitized as on a declared route.
+    Everything,
+}
+
+/// Marks a request whose proxy headers, such as `X-Forwarded-For`, are the client's own. A later policy must not trust them.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct UnverifiedProxyHeaders;
+
+/// Removes the headers that a client may not send even on an implicit route, in each spelling that a backend may accept.
+pub(super) fn remove_reserved(headers: &mut HeaderMap, inspection: Inspection, is_trusted_proxy: bool) {
+    remove_where(headers, |name| {
+        let name = name.as_str();
+        let is_among = |patterns: &[&str]| patterns.iter().any(|pattern| is_covered(pattern, name));
+        let is_respelled = name.contains('_');
+        let needs_trust = is_among(&CERTIFICATE_HEADERS)
+            || inspection > Inspection::Nothing && is_among(&PROXY_HEADERS) && !CONNECTION_HEADERS.contains(&name);
+        is_among(&["x-meshgate-*"])
+            || is_respelled && is_among(&["content-length", "transfer-encoding"])
+            || needs_trust && (is_respelled || !is_trusted_proxy)
+    });
+}
