@@ -23,7 +23,7 @@ use super::http3::Http3Socket;
 use super::pod_tcp::{Held, Opening};
 use super::pod_udp::{self, PodDatagrams};
 use super::pods::Entrances;
-use super::stats::{OpenConnection, count};
+use super::stats::{OpenConnection, Refusal, count};
 use super::udp::UdpListenerSocket;
 use super::worker::Shared;
 use super::worker_thread::{Work, WorkerHandle};
@@ -253,21 +253,21 @@ impl Dispatcher {
         let Err(stream) = bound.deliver_held(stream) else { return };
         let active = stats.active.load(Ordering::Relaxed);
         if active >= self.shared.config.max_connections {
-            return count(&stats.over_limit);
+            return stats.refused(Refusal::OverLimit, client);
         }
         if !meshgate_runtime::memory::is_shedding() {
             self.ceiling.store(usize::MAX, Ordering::Relaxed);
         } else if active >= self.ceiling.fetch_min(active + SHEDDING_ALLOWANCE, Ordering::Relaxed) {
-            return count(&stats.low_memory);
+            return stats.refused(Refusal::LowMemory, client);
         }
         if meshgate_runtime::limits::get().is_reserved(&stream) {
-            return count(&stats.no_descriptors);
+            return stats.refused(Refusal::NoDescriptors, client);
         }
         let Some(worker) = self.least_loaded() else { return };
         let open = OpenConnection::new(stats, &worker.load, &self.shared.proxy.metrics.connections);
         let accepted = Accepted { stream, client, bound: Arc::clone(bound), open };
         if worker.queue.try_send(Work::Connection(accepted)).is_err() {
-            count(&stats.queue_full);
+            stats.refused(Refusal::QueueFull, client);
         }
     }
 }

@@ -16,7 +16,7 @@ use super::bound::{Accepted, BoundSocket, PodEntrance, original_destination};
 use super::captured::refuse;
 use super::held_syns::HeldSyn;
 use super::pod_share::PodShare;
-use super::stats::{OpenConnection, count};
+use super::stats::{OpenConnection, Refusal, count};
 use super::worker::Worker;
 use super::{layer4, serve};
 use crate::proxy::{
@@ -118,10 +118,10 @@ pub(super) async fn serve_held(worker: Arc<Worker>, opening: Opening) {
     }
     // At a limit the client waits, as it does for a server whose backlog is full.
     let Some(share) = PodShare::take(&entrance, &worker) else {
-        return count(&worker.stats.over_limit);
+        return worker.stats.refused(Refusal::OverLimit, client);
     };
     if meshgate_runtime::memory::is_shedding() {
-        return count(&worker.stats.low_memory);
+        return worker.stats.refused(Refusal::LowMemory, client);
     }
     match pod.ended.run_until_cancelled(Box::pin(connect(&worker, pod, frontend, client, to, may_pass))).await {
         Some(Ok(server)) => {
@@ -140,7 +140,7 @@ pub(super) async fn serve_held(worker: Arc<Worker>, opening: Opening) {
 pub(super) async fn serve_accepted(worker: Arc<Worker>, entrance: Arc<PodEntrance>, accepted: Accepted) {
     let pod = &entrance.pod;
     let Some(share) = PodShare::take(&entrance, &worker) else {
-        return count(&worker.stats.over_limit);
+        return worker.stats.refused(Refusal::OverLimit, accepted.client);
     };
     let is_own = pod.addresses.contains(&accepted.client.ip());
     let Some(to) = original_destination(&accepted.stream, accepted.bound.address).filter(|_| is_own) else {

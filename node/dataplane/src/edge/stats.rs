@@ -1,5 +1,6 @@
 //! Connection counters, shared by all threads of the edge.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -39,7 +40,28 @@ pub struct EdgeStats {
     pub floods: AtomicU64,
 }
 
+/// The limit for which a new connection is not served.
+#[derive(Clone, Copy)]
+pub(super) enum Refusal {
+    OverLimit,
+    LowMemory,
+    QueueFull,
+    NoDescriptors,
+}
+
 impl EdgeStats {
+    /// Counts and logs a connection that is not served.
+    pub(super) fn refused(&self, refusal: Refusal, client: SocketAddr) {
+        let (reason, counter) = match refusal {
+            Refusal::OverLimit => ("over_limit", &self.over_limit),
+            Refusal::LowMemory => ("low_memory", &self.low_memory),
+            Refusal::QueueFull => ("queue_full", &self.queue_full),
+            Refusal::NoDescriptors => ("no_descriptors", &self.no_descriptors),
+        };
+        count(counter);
+        meshgate_runtime::warn_throttled!(reason, %client, "turned a new connection away at a limit");
+    }
+
     /// Registers the counters as metrics.
     pub fn register(self: &Arc<Self>, registry: &mut Registry) {
         registry.register_collector(Box::new(StatsCollector(Arc::clone(self))));
