@@ -22,18 +22,19 @@ class Pod:
         serial = next(SERIALS)
         self.veth, self.mac = f"veth{serial}", f"02:00:00:00:{serial >> 8:02x}:{serial & 255:02x}"
         self.netns = Netns(node.pod_folder / f"{self.namespace}-{self.name}-{serial}")
-        # A closed socket that still retransmits would keep the namespace of a deleted pod for minutes.
-        self.netns.sysctl({"ipv4/conf/all/rp_filter": 1, "ipv4/tcp_orphan_retries": 1})
+        self.netns.sysctl({"ipv4/conf/all/rp_filter": 1})
         node.netns.ip(f"""link add {self.veth} up type veth peer name eth0 address {self.mac} netns {self.netns.path}
             address add {node.routers[0]}/32 dev {self.veth}
             address add {node.routers[1]}/128 dev {self.veth} nodad
             address add fe80::1/64 dev {self.veth} nodad
             route replace {addresses[0]} dev {self.veth} src {node.routers[0]}
             route replace {addresses[1]} dev {self.veth}""")
+        # Without a link-local address the kernel cannot probe its router, and drops the first IPv6 packets after an idle minute.
         self.netns.ip(f"""link set lo up
             link set eth0 up
             address add {addresses[0]}/32 dev eth0
             address add {addresses[1]}/128 dev eth0 nodad
+            address add fe80::1:{serial:x}/64 dev eth0 nodad
             route add {node.routers[0]} dev eth0
             route add {node.routers[1]} dev eth0
             route add default via {node.routers[0]}

@@ -34,12 +34,12 @@ def guest_of(run: Run, pod: Pod) -> Iterator[Netns]:
     pod.netns.ip(f"""link add net1 up type veth peer name eth0 netns {guest.path}
         address add 10.88.0.1/24 dev net1
         address add fd00:88::1/64 dev net1 nodad
-        address add fe80::1/64 dev net1 nodad
-        address add fe80::2/64 dev eth0 nodad""")
+        address add fe80::1/64 dev net1 nodad""")
     guest.ip(f"""link set lo up
         link set eth0 up
         address add {GUEST[0]}/24 dev eth0
         address add {GUEST[1]}/64 dev eth0 nodad
+        address add fe80::2/64 dev eth0 nodad
         route add default via 10.88.0.1
         route add default via fd00:88::1""")
     application = server.Server(pod.key, guest)

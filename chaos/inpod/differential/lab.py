@@ -28,9 +28,9 @@ BATCH_PODS = 60
 OUTAGE_RUNS = 100
 # Above the mesh's own ports, and below the node ports.
 SERVER_PORTS = range(16000, 30000)
-# The model expects an ICMP error for each datagram to a closed port, and that a closed socket goes on sending. A host drops
+# The model expects an ICMP error for each datagram to a closed port. A host drops
 # fragments once too many others come between them, which concurrent scripts would cause.
-SYSCTLS: dict[str, int | str] = {"ipv4/icmp_ratemask": 0, "ipv6/icmp/ratemask": "\n", "ipv4/tcp_orphan_retries": 8, "ipv4/ipfrag_max_dist": 0}
+SYSCTLS: dict[str, int | str] = {"ipv4/icmp_ratemask": 0, "ipv6/icmp/ratemask": "\n", "ipv4/ipfrag_max_dist": 0}
 
 
 @dataclasses.dataclass(frozen=True)
