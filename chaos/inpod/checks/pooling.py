@@ -1,19 +1,32 @@
 """The peer's HTTP connections inside a pod end when the pod leaves the mesh, because they lose their way back."""
 
+import concurrent.futures
 import contextlib
 import http.client
 import socket
+import struct
 import time
+from collections.abc import Iterator
 
 from inpod import client, server
 from inpod.check import Run, check
 from inpod.checks.endings import DATA, prepared
-from inpod.checks.implicit_routes import CALLS, HTTP, grpc, publish, serving_grpc
+from inpod.checks.implicit_routes import CALLS, GRPC, HTTP, grpc, publish, serving_grpc
+from inpod.client import Target
 from inpod.objects import LABEL
 from inpod.pod import Pod
 from testkit.polling import poll
 
 CHUNK = 32 << 10
+POST = b"POST / HTTP/1.1\r\nhost: api\r\ncontent-length: 0\r\n\r\n"
+OK = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n"
+
+PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+DATA_FRAME, HEADERS, RESET, SETTINGS, WINDOW_UPDATE = 0, 1, 3, 4, 8
+END_STREAM, END_HEADERS = 1, 4
+INITIAL_WINDOW_SIZE = 4
+HPACK_POST = b"\x83\x86\x84\x01\x03api"
+HPACK_OK = b"\x88"
 
 
 def add_servers(run: Run, name: str) -> list[Pod]:
@@ -96,3 +109,147 @@ def finished_response(run: Run) -> None:
                     response.begin()
                     received = response.read()
                 run.must(f"all {len(body)} bytes of {pod} arrive", received == body, len(received))
+
+
+def add_silent_server(run: Run, key: str, node: int) -> Pod:
+    """The only endpoint of an implicit route. The check holds its sockets."""
+    pod = run.cluster.add_pod(key, run.cluster.nodes[node])
+    pod.server.close()
+    publish(run, [pod])
+    run.cluster.wait_for_tunnels()
+    return pod
+
+
+@contextlib.contextmanager
+def open_request(run: Run, pod: Pod, target: Target, request: bytes) -> Iterator[tuple[socket.socket, socket.socket]]:
+    """The client's and the server's end of a request that has begun to arrive."""
+    with pod.netns.entered():
+        listener = socket.create_server(("", target.port))
+    listener.settimeout(run.timeout)
+    with listener, client.connect(run.pods["open/client"].netns, target, run.timeout) as near:
+        near.sendall(request)
+        with listener.accept()[0] as far:
+            far.settimeout(run.timeout)
+            far.recv(1, socket.MSG_PEEK)
+            yield near, far
+
+
+def status(stream: socket.socket) -> str:
+    return client.read_line(stream).split()[1]
+
+
+def is_closed(stream: socket.socket) -> bool:
+    """Reads until the end of the stream, or until its timeout."""
+    try:
+        while stream.recv(65536):
+            pass
+    except OSError as error:
+        return isinstance(error, ConnectionResetError)
+    return True
+
+
+@check()
+def awaited_response(run: Run) -> None:
+    """A request to a pod that leaves the mesh goes on while the pod has its rules, and then ends on both sides."""
+    pod = add_silent_server(run, "vault/mute", 1)
+    with open_request(run, pod, HTTP, POST) as (near, far):
+        leave_mesh(run, [pod])
+        run.equal("the status without a response", status(near), "502")
+        run.equal("the pod sees the close", is_closed(far), True)
+    pod = add_silent_server(run, "vault/late", 1)
+    with open_request(run, pod, HTTP, POST) as (near, far), pod.node.helper.stopped():
+        pod.labels[LABEL] = "off"
+        run.cluster.publish()
+        run.cluster.wait_for_objects()
+        time.sleep(1)
+        far.sendall(OK)
+        run.equal("the status of a response while the helper is stopped", status(near), "200")
+
+
+@check()
+def dialled_from_node(run: Run) -> None:
+    """A request that was dialled from the node needs no rules, so it outlasts them."""
+    pod = add_silent_server(run, "open/late", 1)
+    pod.node.helper.kill()
+    with open_request(run, pod, HTTP, POST) as (near, far):
+        pod.node.helper.start()
+        leave_mesh(run, [pod])
+        time.sleep(1)
+        far.sendall(OK)
+        run.equal("the status", status(near), "200")
+
+
+def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
+    return len(payload).to_bytes(3, "big") + struct.pack("!BBI", kind, flags, stream) + payload
+
+
+def receive(stream: socket.socket, size: int) -> bytes:
+    received = b""
+    while len(received) < size:
+        if not (more := stream.recv(size - len(received))):
+            raise EOFError
+        received += more
+    return received
+
+
+def next_frame(stream: socket.socket, *kinds: int) -> tuple[int, int, bytes]:
+    """The kind, flags and payload of the next HTTP/2 frame of one of the kinds."""
+    while True:
+        head = receive(stream, 9)
+        payload = receive(stream, int.from_bytes(head[:3], "big"))
+        if head[3] in kinds:
+            return head[3], head[4], payload
+
+
+def http2_body(stream: socket.socket) -> bytes | None:
+    """The body of the only open response, or None if it is reset."""
+    body = b""
+    while True:
+        kind, flags, payload = next_frame(stream, DATA_FRAME, RESET)
+        if kind == RESET:
+            return None
+        body += payload
+        if flags & END_STREAM:
+            return body
+
+
+@check()
+def open_upload(run: Run) -> None:
+    """When a pod leaves the mesh under an HTTP/2 upload, a complete response still arrives, and any other is reset."""
+    # The closed window makes the response wait in the peer.
+    request = PREFACE + frame(SETTINGS, 0, 0, struct.pack("!HI", INITIAL_WINDOW_SIZE, 0)) + frame(HEADERS, END_HEADERS, 1, HPACK_POST)
+    for name, last_flags, expected in (("complete", END_STREAM, b"firstlast"), ("partial", 0, None)):
+        pod = add_silent_server(run, f"vault/{name}", 0)
+        with open_request(run, pod, GRPC, request) as (near, far):
+            receive(far, len(PREFACE))
+            next_frame(far, HEADERS)
+            head = frame(SETTINGS, 0, 0) + frame(HEADERS, END_HEADERS, 1, HPACK_OK)
+            far.sendall(head + frame(DATA_FRAME, 0, 1, b"first") + frame(DATA_FRAME, last_flags, 1, b"last"))
+            next_frame(near, HEADERS)
+            leave_mesh(run, [pod])
+            upload = "cut off"
+            with contextlib.suppress(EOFError, ConnectionResetError):
+                upload = "cut off" if http2_body(far) is None else "complete"
+            run.equal("the upload at the pod", upload, "cut off")
+            near.sendall(frame(WINDOW_UPDATE, 0, 1, struct.pack("!I", CHUNK)))
+            run.equal(f"the body of a {name} response", http2_body(near), expected)
+
+
+@check()
+def lagging_rules(run: Run) -> None:
+    """New connections and requests wait for a pod that has left the mesh, but still has its strict rules."""
+    for pod in add_servers(run, "lagging"):
+        service = run.cluster.add_service(pod.key, [pod])
+        publish(run, [pod])
+        targets = [HTTP, service.at("http"), service.at("tcp"), pod.at("tcp")]
+        with concurrent.futures.ThreadPoolExecutor(2 * len(targets)) as threads, pod.node.helper.stopped():
+            pod.labels[LABEL] = "off"
+            run.cluster.publish()
+            run.cluster.wait_for_objects()
+            calls = {
+                f"{source} > {target}": threads.submit(client.call, run.pods[source].netns, target, 2 * run.timeout)
+                for source in ("open/client", "vault/client") for target in targets
+            }
+            time.sleep(1)
+        failed = [f"{name}: {call.result()}" for name, call in calls.items() if call.result().server != pod.key]
+        run.equal(f"failed calls to {pod}", failed, [])

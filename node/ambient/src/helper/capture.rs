@@ -13,8 +13,9 @@ use crate::network::{
 };
 use crate::protocol::{DesiredPod, State};
 
-/// How long the rules of a pod that leaves the mesh stay, so that the peer's resets reach it.
-const LINGER: Duration = Duration::from_millis(100);
+/// How long the rules of a pod that leaves the mesh stay, so that its last responses reach the peer, and the peer's
+/// resets reach it.
+const LINGER: Duration = Duration::from_millis(500);
 
 /// The conditions under which all namespaces are brought up to date.
 #[derive(Clone, Copy)]
@@ -33,6 +34,8 @@ enum Installed {
     Unknown,
     Nothing,
     Rules(Box<Settings>),
+    /// The pod has left the mesh in this pass. The peer learns that from the report at its end.
+    Released,
     /// The pod has left the mesh, and its rules go at this time.
     Until(Instant),
 }
@@ -246,6 +249,10 @@ impl Capture {
                 let settings = Settings { pod: PodRules::default(), ..Settings::clone(has) };
                 // New connections go plain at once. If this fails, they do once the rules are removed.
                 let _ = namespace.enter(|| self.install(&settings, false, false));
+                self.installed = Installed::Released;
+                return Some(Instant::now());
+            }
+            Installed::Released => {
                 let at = Instant::now() + LINGER;
                 self.installed = Installed::Until(at);
                 return Some(at);

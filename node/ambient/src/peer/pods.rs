@@ -79,6 +79,9 @@ pub struct CapturedPod {
     pub addresses: Vec<IpAddr>,
     /// Canceled when the pod has left the mesh or is gone. Its rules stay a little longer, so resets still reach it.
     pub ended: CancellationToken,
+    /// Canceled when the helper has let go of the pod, and is about to remove its rules. Until then, the sockets inside
+    /// an ended pod still work.
+    pub released: CancellationToken,
     pub(super) netns: NamespaceId,
     pub(super) opener: Opener,
     pub(super) queue: ArcSwapOption<PacketQueue>,

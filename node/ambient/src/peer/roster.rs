@@ -15,7 +15,7 @@ use super::connection::{Helper, Opener};
 use super::pods::{CapturedPod, CapturedPods, LocalSandbox, PodListeners, PodStatus, View};
 use crate::network::{Listeners, PacketQueue};
 use crate::node_status::{NodeStatus, PluginState, PluginStatus};
-use crate::protocol::{DesiredPod, PodReport, Report, SandboxReport, State, Wanted, mode_of};
+use crate::protocol::{DesiredPod, NamespaceId, PodReport, Report, SandboxReport, State, Wanted, mode_of};
 
 /// A problem is logged once it has lasted this long. Every pod has a brief one when it starts and when it ends.
 const LOG_AFTER: Duration = Duration::from_secs(3);
@@ -28,6 +28,8 @@ pub(super) struct Roster {
     published: CapturedPods,
     opener: Opener,
     pods: BTreeMap<String, Entry>,
+    /// [`CapturedPod::released`] of each pod and namespace that the helper still reports, even if the pod has ended.
+    unreleased: BTreeMap<(String, NamespaceId), CancellationToken>,
     /// The last report. It stays while the helper is away.
     report: Arc<Report>,
     fallbacks: u64,
@@ -55,7 +57,7 @@ impl Entry {
 impl Roster {
     pub(super) fn new(published: CapturedPods, opener: Opener) -> Roster {
         let (pods, report, troubled) = Default::default();
-        Roster { published, opener, pods, report, fallbacks: 0, troubled }
+        Roster { published, opener, pods, unreleased: BTreeMap::new(), report, fallbacks: 0, troubled }
     }
 
     /// A process without a `state` is passive or has no table. It goes by the report alone, and holds no listeners.
@@ -101,6 +103,13 @@ impl Roster {
             }
             stays
         });
+        self.unreleased.retain(|(name, netns), released| {
+            let stays = self.report.pods.get(name).is_some_and(|now| now.netns == Some(*netns) && !now.is_refused);
+            if !stays {
+                released.cancel();
+            }
+            stays
+        });
         for (name, now) in self.report.pods.iter().filter(|(_, now)| reported && now.problem.is_none()) {
             if let Some(netns) = now.netns.filter(|_| !self.pods.contains_key(name) && wanted(name, &now.desired)) {
                 let (addresses, opener) = (now.desired.addresses.clone(), self.opener.clone());
@@ -108,6 +117,7 @@ impl Roster {
                     key: key(name),
                     addresses,
                     ended: CancellationToken::new(),
+                    released: self.unreleased.entry((name.clone(), netns)).or_default().clone(),
                     netns,
                     opener,
                     queue: Default::default(),

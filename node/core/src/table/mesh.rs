@@ -51,9 +51,17 @@ impl PodSet {
 
     /// The pods that a later set lacks, or has at other addresses. The cost is proportional to the changes between the two.
     pub fn missing_from(&self, later: &PodSet) -> Vec<PodRecord> {
-        let is_same = |one: &Arc<Pod>, other: &Arc<Pod>| one.workload.addresses == other.workload.addresses;
-        let missing = self.0.diff(&later.0, is_same).into_iter();
-        missing.map(|(key, resource)| PodRecord { key: key.clone(), resource: Arc::clone(resource) }).collect()
+        self.changed_in(later, |one, other| one.addresses == other.addresses)
+    }
+
+    /// The pods that a later set lacks, or has in another mesh mode. The cost is proportional to the changes between the two.
+    pub fn with_other_mode_in(&self, later: &PodSet) -> Vec<PodRecord> {
+        self.changed_in(later, |one, other| one.mesh.mode == other.mesh.mode)
+    }
+
+    fn changed_in(&self, later: &PodSet, is_same: impl Fn(&Workload, &Workload) -> bool) -> Vec<PodRecord> {
+        let changed = self.0.diff(&later.0, |one, other| is_same(&one.workload, &other.workload)).into_iter();
+        changed.map(|(key, resource)| PodRecord { key: key.clone(), resource: Arc::clone(resource) }).collect()
     }
 
     /// The pods on a node, with their keys.

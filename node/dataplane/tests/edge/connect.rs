@@ -12,6 +12,7 @@ use crate::backend::{Backend, Speaks};
 use crate::client::{TIMEOUT, until};
 use crate::h2c::{Pod, connect, exactly, next, send};
 use crate::paths::Way;
+use crate::serving::serving;
 use crate::upgrade::{WEBSOCKET, ask, rest, switching};
 
 /// Opens a WebSocket over HTTP/2.
@@ -88,6 +89,29 @@ async fn a_websocket_reaches_a_pod_that_speaks_h2_only() {
         let mut heard = [0; 5];
         tokio::time::timeout(TIMEOUT, stream.read_exact(&mut heard)).await.expect("no echo").unwrap();
         assert_eq!(&heard, b"hello");
+        stream.shutdown().await.unwrap();
+        assert_eq!(rest(stream).await, b"bye", "{}", way.name);
+        way.end().await;
+    }
+}
+
+#[tokio::test]
+async fn an_h2c_pod_without_extended_connect_gets_an_http1_upgrade() {
+    let http1 = switching().await;
+    let http2 = Backend::speaking("h2", Speaks::H2c).await;
+    let addresses = [http1.address, http2.address];
+    let pod = serving(move |mut stream| async move {
+        let mut first = [0];
+        stream.peek(&mut first).await?;
+        let mut server = tokio::net::TcpStream::connect(addresses[usize::from(&first == b"P")]).await?;
+        tokio::io::copy_bidirectional(&mut stream, &mut server).await
+    })
+    .await;
+    for way in Way::all(pod.address, AppProtocol::H2c).await {
+        let (response, stream) = open(way.address, "/", "websocket").await;
+        talk(&way, response, stream).await;
+        let (mut stream, head) = ask(way.address, "/", WEBSOCKET).await;
+        assert!(head.starts_with("HTTP/1.1 101 "), "{}: {head}", way.name);
         stream.shutdown().await.unwrap();
         assert_eq!(rest(stream).await, b"bye", "{}", way.name);
         way.end().await;

@@ -140,12 +140,43 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Connection<S> {
     where
         B: Body<Data = Bytes, Error = BodyError> + Unpin,
     {
+        self.send_until(head, body, interim, |_| Poll::Pending).await
+    }
+
+    /// Like [`Connection::send`], on a connection that can be lost without a reset. `lost` is polled whenever the
+    /// request has to wait.
+    ///
+    /// # Errors
+    /// No valid response was received before `lost` resolved. The connection is closed.
+    pub async fn send_until<B>(
+        self,
+        head: &request::Parts,
+        body: B,
+        interim: Option<&Interim>,
+        mut lost: impl FnMut(&mut Context<'_>) -> Poll<io::Error>,
+    ) -> Result<Response<Incoming<S, B>>, SendFailure>
+    where
+        B: Body<Data = Bytes, Error = BodyError> + Unpin,
+    {
         let mut exchange = Exchange::new(self, head, body);
-        let mut answer = poll_fn(|cx| exchange.poll_response(interim, cx)).await;
+        let mut answer = poll_fn(|cx| {
+            let mut polled = exchange.poll_response(interim, cx);
+            if polled.is_pending()
+                && let Poll::Ready(error) = lost(cx)
+            {
+                polled = Poll::Ready(Err(error.into()));
+            }
+            polled
+        })
+        .await;
         // The new protocol begins after the request's body (RFC 9110 7.8).
         if answer.as_ref().is_ok_and(|parts| parts.status == StatusCode::SWITCHING_PROTOCOLS)
             && head.headers.contains_key(http::header::UPGRADE)
-            && let Err(UploadFailed::Body(error)) = poll_fn(|cx| exchange.upload.poll(&mut exchange.stream, cx)).await
+            && let Err(UploadFailed::Body(error)) = poll_fn(|cx| match exchange.upload.poll(&mut exchange.stream, cx) {
+                Poll::Pending => lost(cx).map(|error| Err(UploadFailed::Body(error.into()))),
+                ready @ Poll::Ready(_) => ready,
+            })
+            .await
         {
             answer = Err(error);
         }

@@ -1,5 +1,6 @@
 //! Sends requests to a pod over a shared HTTP/2 connection.
 
+use std::borrow::BorrowMut;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use http::{Method, Request, Response};
 use http_body::Body;
 use http_body_util::BodyExt;
 use meshgate_runtime::timer::within;
-use tokio::sync::{Mutex, oneshot};
+use tokio::sync::{Mutex, oneshot, watch};
 
 use super::{BodyError, Outgoing, ReceivedBody, strip_connection_fields};
 use crate::relay::{Interim, MAX_INTERIM_READ};
@@ -35,6 +36,21 @@ struct Handles {
     /// Used only to query the connection's state.
     state: SendRequest<Bytes>,
     streams: AtomicUsize,
+    uploads: Option<OpenUploads>,
+}
+
+/// The request bodies that are being sent on a connection. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct OpenUploads(watch::Sender<bool>);
+
+impl OpenUploads {
+    /// Drops a connection so that its complete responses stay readable. The codec fails every stream that is open in
+    /// either direction, so the uploads are ended first. The pod never sees that end: the connection is not polled again.
+    pub async fn abandon<S>(self, connection: h2::client::Connection<S>) {
+        self.0.send_replace(true);
+        self.0.closed().await;
+        drop(connection);
+    }
 }
 
 /// Counts in a connection's [`Client::streams`] until dropped.
@@ -80,7 +96,17 @@ impl From<h2::Error> for StreamFailure {
 impl Client {
     /// Wraps the sender of a connection that another task drives.
     pub fn new(sender: SendRequest<Bytes>) -> Self {
-        Client(Arc::new(Handles { opener: Mutex::new(sender.clone()), state: sender, streams: AtomicUsize::new(0) }))
+        Client::build(sender, None)
+    }
+
+    /// Like [`Client::new`], for a connection that may end by [`OpenUploads::abandon`].
+    pub fn with_uploads(sender: SendRequest<Bytes>, uploads: OpenUploads) -> Self {
+        Client::build(sender, Some(uploads))
+    }
+
+    fn build(sender: SendRequest<Bytes>, uploads: Option<OpenUploads>) -> Self {
+        let opener = Mutex::new(sender.clone());
+        Client(Arc::new(Handles { opener, state: sender, streams: AtomicUsize::new(0), uploads }))
     }
 
     /// Counts a request. Hold the result until the response ends.
@@ -122,12 +148,22 @@ impl Client {
         if let Some(length) = body.size_hint().exact().filter(|length| *length > 0 || is_expected) {
             head.headers_mut().entry(CONTENT_LENGTH).or_insert_with(|| length.into());
         }
-        let (response, outgoing) = self.open(head, body.is_end_stream()).await?;
+        let (response, mut outgoing) = self.open(head, body.is_end_stream()).await?;
         if outgoing.ended {
             return final_response(response, interim).await;
         }
         let (whole, answered) = oneshot::channel();
-        tokio::spawn(self.clone().upload(outgoing, body, answered));
+        let client = self.clone();
+        match self.0.uploads.as_ref().map(|uploads| uploads.0.subscribe()) {
+            None => tokio::spawn(client.upload(outgoing, body, answered)),
+            Some(mut abandoned) => tokio::spawn(async move {
+                tokio::select! {
+                    biased;
+                    () = client.upload(&mut outgoing, body, answered) => {}
+                    true = async { abandoned.wait_for(|abandoned| *abandoned).await.is_ok() } => outgoing.end(),
+                }
+            }),
+        };
         let mut response = final_response(response, interim).await?;
         response.body_mut().whole = Some(whole);
         Ok(response)
@@ -135,13 +171,13 @@ impl Client {
 
     /// Sends a request body. Stops early if the response is dropped, or if the response is complete and the body
     /// stalls. Stopping early resets the stream, which the reader of the response sees.
-    async fn upload<B>(self, mut outgoing: Outgoing, body: B, answered: oneshot::Receiver<()>)
+    async fn upload<B>(self, mut outgoing: impl BorrowMut<Outgoing>, body: B, answered: oneshot::Receiver<()>)
     where
         B: Body<Data = Bytes, Error = BodyError> + Unpin,
     {
         let moved = AtomicBool::new(false);
         let body = body.inspect_frame(|_| moved.store(true, Ordering::Relaxed));
-        let mut sending = pin!(outgoing.send(body, None));
+        let mut sending = pin!(Outgoing::send(outgoing.borrow_mut(), body, None));
         let is_whole = tokio::select! {
             biased;
             whole = answered => whole.is_ok(),

@@ -11,7 +11,7 @@ mod outgoing;
 mod raw_paths;
 mod received;
 
-pub use client::{Client, Stream, StreamFailure};
+pub use client::{Client, OpenUploads, Stream, StreamFailure};
 pub use duplex::Duplex;
 pub use outgoing::Outgoing;
 pub use raw_paths::{RawPaths, RawPathsStream};

@@ -107,11 +107,21 @@ impl Dialled {
         if is_starting && mode == MeshMode::Strict && destination == Destination::Outside {
             return Destination::Unknown;
         }
+        if destination == Destination::Outside && self.may_meet_strict_rules(local, &table) {
+            destination = Destination::Mesh;
+        }
         let has_routes = || self.transport == Transport::Tcp && table.frontend(self.to, self.client).is_some();
         if provisional_client.is_some() && (destination == Destination::Mesh || has_routes()) {
             return Destination::Unknown;
         }
         destination
+    }
+
+    /// Whether a connection may reach a pod that has left the mesh, but still refuses plain text.
+    fn may_meet_strict_rules(&self, local: &LocalState, table: &Table) -> bool {
+        let endpoints = self.service_port(table).into_iter().flat_map(|port| port.endpoints.iter());
+        let addresses = endpoints.map(|endpoint| endpoint.address.ip()).chain([self.to.ip()]);
+        self.transport == Transport::Tcp && local.pool.leaving().has_any(addresses)
     }
 
     /// What a table says about the destination.

@@ -29,7 +29,7 @@ use crate::proxy::telemetry::backend_log::BackendId;
 use crate::proxy::telemetry::metrics::{OK, Via};
 use crate::proxy::transport::fault::Fault;
 use crate::proxy::transport::inside::{Inside, lacks_response};
-use crate::proxy::transport::pool::{Target, connect};
+use crate::proxy::transport::pool::Target;
 use crate::proxy::transport::proxy_protocol::ProxiedAddresses;
 use crate::proxy::transport::tls::UpstreamTlsConfig;
 use crate::proxy::transport::tunnel::RemoteError;
@@ -134,7 +134,9 @@ impl Layer4Session {
         let mut search = self.begin_search();
         loop {
             let next = self.next_candidate(&mut search).await?;
-            if may_pass && next.leg == Leg::OutOfPod {
+            // In the kernel, a refusal by a leaving pod's rules would reach the client.
+            if may_pass && next.leg == Leg::OutOfPod && !self.local.pool.leaving().has_any([next.endpoint.address.ip()])
+            {
                 self.record_connected();
                 let to = next.endpoint.address;
                 let is_enrolled = self.local.table().mesh_mode(to.ip()).is_enrolled();
@@ -377,7 +379,7 @@ impl Layer4Session {
                 let (address, tls, proxied) = (next.endpoint.address, next.tls.clone(), next.proxied);
                 let (app, inside) = (AppProtocol::default(), next.inside.clone());
                 let target = Target { address, app, tls, proxied, owner: None, max_head: 0, inside };
-                connect(&target, context.source).await.map(PodConnection::Direct).map_err(|error| {
+                self.local.pool.connect(&target).await.map(PodConnection::Direct).map_err(|error| {
                     search.lacks_response |= lacks_response(&error, &self.local.table(), address.ip());
                     AttemptError::of_dial(&error)
                 })

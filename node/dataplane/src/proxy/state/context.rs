@@ -206,6 +206,7 @@ impl LocalState {
         if !Arc::ptr_eq(&view.table, &current) {
             if self.context.pods.is_enabled() {
                 self.removed.lock().update(&view.table, &current, Instant::now());
+                self.pool.leaving().update(&view.table, &current);
             }
             *view = Arc::new(View::new(Arc::clone(&current)));
         }

@@ -82,38 +82,33 @@ impl Inside {
         }
     }
 
-    /// The pod in which a connection to `to` starts, while it is captured.
-    pub(super) fn pod(&self, to: IpAddr) -> Option<Arc<CapturedPod>> {
-        match self {
-            Inside::Destination { pods, .. } => pods.get(to),
-            Inside::Client(pod) => Some(Arc::clone(pod)),
-        }
-    }
-
-    /// Opens a TCP connection. `source` is the node's address.
+    /// Opens a TCP connection, and returns it with the pod that has its socket. `source` is the node's address.
     pub(super) async fn dial_tcp(
         &self,
         to: SocketAddr,
         source: Option<IpAddr>,
         timeout: Duration,
-    ) -> io::Result<TcpStream> {
-        let (socket, from, timeout) = match self {
-            Inside::Client(pod) => (pod.socket(SocketKind::TcpPlain, to.is_ipv6()).await?, None, OUTSIDE_TIMEOUT),
+    ) -> io::Result<(TcpStream, Option<Arc<CapturedPod>>)> {
+        let (pod, socket, from, timeout) = match self {
+            Inside::Client(pod) => {
+                (Arc::clone(pod), pod.socket(SocketKind::TcpPlain, to.is_ipv6()).await?, None, OUTSIDE_TIMEOUT)
+            }
             Inside::Destination { pods, client } => match inbound_socket(pods, SocketKind::TcpInbound, to).await {
-                Some(socket) => {
+                Some((pod, socket)) => {
                     // The socket has a port of the pod until its TIME_WAIT ends. A server must still be able to listen there.
                     socket.set_reuse_address(true)?;
-                    (socket, Some(seen_address(*client, source, to)?), timeout)
+                    (pod, socket, Some(seen_address(*client, source, to)?), timeout)
                 }
                 None => {
                     return dial_tcp(to, source, timeout)
                         .await
+                        .map(|stream| (stream, None))
                         .map_err(|error| io::Error::new(error.kind(), FromNode(error)));
                 }
             },
         };
         let connected = connect_tcp(Ok(TcpSocket::from_std_stream(socket.into())), from, to, timeout).await;
-        connected.map_err(|error| match (self, error.kind()) {
+        connected.map(|stream| (stream, Some(pod))).map_err(|error| match (self, error.kind()) {
             // No network lies in between, so the pod's own firewall has rejected it by ICMP.
             (Inside::Destination { .. }, HostUnreachable | NetworkUnreachable | PermissionDenied) => {
                 io::Error::new(io::ErrorKind::ConnectionRefused, error)
@@ -127,7 +122,7 @@ impl Inside {
         let (socket, ends) = match self {
             Inside::Client(pod) => (pod.socket(SocketKind::UdpPlain, to.is_ipv6()).await?, None),
             Inside::Destination { pods, client } => {
-                let Some(socket) = inbound_socket(pods, SocketKind::UdpInbound, to).await else {
+                let Some((_, socket)) = inbound_socket(pods, SocketKind::UdpInbound, to).await else {
                     return dial_udp(to, source);
                 };
                 // The pod itself may listen on the client's port.
@@ -194,10 +189,11 @@ pub(crate) async fn dial_udp_from(
     }
 }
 
-/// A socket in the pod at `to`, or `None` if the helper gives none. A dial from the node is then the best that is left:
+/// The pod at `to` and a socket in it, or `None` if the helper gives none. A dial from the node is then the best that is left:
 /// it stays on the node, and a strict pod's rules decide about it.
-async fn inbound_socket(pods: &CapturedPods, kind: SocketKind, to: SocketAddr) -> Option<Socket> {
-    let socket = pods.wait_for(to.ip()).await?.socket(kind, to.is_ipv6()).await;
+async fn inbound_socket(pods: &CapturedPods, kind: SocketKind, to: SocketAddr) -> Option<(Arc<CapturedPod>, Socket)> {
+    let pod = pods.wait_for(to.ip()).await?;
+    let socket = pod.socket(kind, to.is_ipv6()).await.map(|socket| (pod, socket));
     socket.inspect_err(|error| meshgate_runtime::warn_throttled!(%to, %error, "cannot open a socket in the pod")).ok()
 }
 

@@ -11,7 +11,7 @@ use meshgate_http::replay::AttemptBody;
 use meshgate_http::{BodyError, h1};
 use tokio::net::TcpStream;
 
-use super::departure::Departure;
+use super::departure::{Departure, poll_lost};
 use super::{H1, Pool, PoolKey};
 use crate::proxy::transport::sanitize_trailers;
 
@@ -91,23 +91,10 @@ impl H1Body {
     }
 
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        let polled = Pin::new(&mut self.incoming).poll_frame(cx);
-        match &mut self.departure {
-            Some(departure) if polled.is_pending() => {
-                return departure.poll_lost(cx).map(|error| Some(Err(error.into())));
-            }
-            Some(departure) => departure.progress(),
-            None => {}
+        match Pin::new(&mut self.incoming).poll_frame(cx) {
+            Poll::Pending => poll_lost(&mut self.departure, cx).map(|error| Some(Err(error.into()))),
+            ready @ Poll::Ready(_) => ready,
         }
-        polled
-    }
-
-    fn splice(&mut self, client: &TcpStream, cx: &mut Context<'_>) -> Result<Option<Spliced>, BodyError> {
-        // From then on, `poll_frame` must see all progress.
-        if self.departure.as_deref().is_some_and(Departure::has_happened) {
-            return Ok(None);
-        }
-        self.incoming.splice(client, cx)
     }
 }
 
@@ -159,7 +146,7 @@ impl PooledBody {
     /// Implements [`h1::ServerBody::splice`].
     pub(crate) fn splice(&mut self, client: &TcpStream, cx: &mut Context<'_>) -> Result<Option<Spliced>, BodyError> {
         match &mut self.0 {
-            Inner::H1(body) => body.splice(client, cx),
+            Inner::H1(body) => body.incoming.splice(client, cx),
             Inner::Whole(_) | Inner::H2 { .. } => Ok(None),
         }
     }

@@ -1,19 +1,19 @@
 //! Opens connections to pods: TCP, the PROXY protocol header, and the TLS and HTTP/2 handshakes.
 
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
 use h2::client::SendRequest;
-use http::{StatusCode, request};
+use h2::{Ping, PingPong};
+use http::{Response, StatusCode, request};
+use meshgate_ambient::peer::CapturedPod;
 use meshgate_core::snapshot::AppProtocol;
 use meshgate_http::h1::Connection;
-use meshgate_http::http2::{Client, header_list_size, ping_timed_out};
+use meshgate_http::http2::{Client, OpenUploads, ReceivedBody, header_list_size, ping_timed_out};
 use meshgate_http::relay::{PodStream, ResetOnDrop};
 use meshgate_runtime::memory::{buffers, sockets};
 use meshgate_tunnel::TlsFailure;
@@ -23,7 +23,7 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use super::departure::Departure;
+use super::departure::{Departure, poll_lost};
 use super::lease::absolute;
 use super::{H1, H2_STREAMS, RequestBody, Target};
 use crate::proxy::transport::fault::Fault;
@@ -54,9 +54,9 @@ const PING_INTERVAL: Duration = Duration::from_secs(6 * 60);
 
 /// A stream for a new HTTP connection.
 pub(super) struct Opened {
-    pub stream: PodStream,
+    stream: PodStream,
     /// Set if the stream starts inside a pod.
-    departure: Option<Box<Departure>>,
+    pub departure: Option<Box<Departure>>,
 }
 
 /// A new HTTP/1 connection.
@@ -66,21 +66,22 @@ pub(super) fn http1(target: &Target, Opened { stream, departure }: Opened) -> H1
 
 /// A new HTTP/2 connection, by prior knowledge.
 pub(super) async fn http2(target: &Target, Opened { stream, departure }: Opened) -> io::Result<Client> {
-    let (sender, connection) = h2_handshake(target, stream).await?;
-    Ok(drive(target.address, sender, connection, departure))
+    let (sender, mut connection) = h2_handshake(target, stream).await?;
+    Ok(drive(target.address, sender, connection.ping_pong(), connection, departure))
 }
 
 /// A new HTTP/2 connection for extended CONNECT. Returns `None` if the pod does not enable that in time.
 pub(super) async fn http2_connect(target: &Target, source: Option<IpAddr>) -> io::Result<Option<Client>> {
     let Opened { stream, departure } = open_stream(target, source).await?;
     let (sender, mut connection) = h2_handshake(target, stream).await?;
-    let settled = poll_fn(|cx| {
-        let ended = Pin::new(&mut connection).poll(cx).is_ready();
-        let allows = sender.is_extended_connect_protocol_enabled();
-        if ended || allows { Poll::Ready(allows && !ended) } else { Poll::Pending }
-    });
-    let allows = tokio::time::timeout(SETTINGS_TIMEOUT, settled).await.unwrap_or(false);
-    Ok(allows.then(|| drive(target.address, sender, connection, departure)))
+    let Some(mut pings) = connection.ping_pong() else { return Ok(None) };
+    // The pod's SETTINGS precede its reply to a PING.
+    tokio::select! {
+        _ = &mut connection => return Ok(None),
+        _ = tokio::time::timeout(SETTINGS_TIMEOUT, pings.ping(Ping::opaque())) => {}
+    }
+    let allows = sender.is_extended_connect_protocol_enabled();
+    Ok(allows.then(|| drive(target.address, sender, Some(pings), connection, departure)))
 }
 
 /// Sends a request without a body on a connection of its own, and returns the response's status.
@@ -89,17 +90,27 @@ pub(crate) async fn send_once(
     source: Option<IpAddr>,
     head: &request::Parts,
 ) -> io::Result<StatusCode> {
-    let stream = open_stream(target, source).await?;
     match target.app {
         AppProtocol::Http1 => {
+            let stream = open_stream(target, source).await?;
             let sent = http1(target, stream).http.send(head, RequestBody::Empty, None).await;
             sent.map(|response| response.status()).map_err(|failure| io::Error::other(failure.error))
         }
-        AppProtocol::H2c => {
-            let stream = http2(target, stream).await?.stream();
-            let sent = stream.client().send(absolute(head, target.tls.is_some()), RequestBody::Empty, None).await;
-            sent.map(|response| response.status()).map_err(|failure| io::Error::other(failure.error))
-        }
+        AppProtocol::H2c => Ok(target.send_once_http2(source, head, RequestBody::Empty).await?.status()),
+    }
+}
+
+impl Target {
+    /// Sends a request on an HTTP/2 connection of its own, which closes when the response is dropped.
+    pub(crate) async fn send_once_http2(
+        &self,
+        source: Option<IpAddr>,
+        head: &request::Parts,
+        body: RequestBody,
+    ) -> io::Result<Response<ReceivedBody>> {
+        let client = http2(self, open_stream(self, source).await?).await?;
+        let sent = client.send(absolute(head, self.tls.is_some()), body, None).await;
+        sent.map_err(|failure| io::Error::other(failure.error))
     }
 }
 
@@ -110,7 +121,8 @@ async fn h2_handshake(target: &Target, stream: PodStream) -> io::Result<(SendReq
     // The connection keeps its window, which must suit a distant server.
     let window = if sockets::is_near(target.address.ip()) { buffers::window(STREAM_WINDOW) } else { STREAM_WINDOW };
     h2::client::Builder::new()
-        .initial_max_send_streams(H2_STREAMS)
+        // Until the pod's SETTINGS arrive. A stream beyond its limit would wait for as long as the others stay open.
+        .initial_max_send_streams(1)
         .initial_window_size(window)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_header_list_size(header_list_size(target.max_head))
@@ -124,29 +136,32 @@ async fn h2_handshake(target: &Target, stream: PodStream) -> io::Result<(SendReq
 fn drive(
     address: SocketAddr,
     sender: SendRequest<Bytes>,
+    pings: Option<PingPong>,
     mut connection: H2Connection,
     mut departure: Option<Box<Departure>>,
 ) -> Client {
-    let lost = ping_timed_out(connection.ping_pong(), PING_INTERVAL, PROBE_TIMEOUT);
-    let pod_left = poll_fn(move |cx| departure.as_mut().map_or(Poll::Pending, |it| it.poll_lost(cx)));
+    let lost = ping_timed_out(pings, PING_INTERVAL, PROBE_TIMEOUT);
+    let uploads = OpenUploads::default();
+    let client = if departure.is_some() { Client::with_uploads(sender, uploads.clone()) } else { Client::new(sender) };
+    let pod_left = poll_fn(move |cx| poll_lost(&mut departure, cx));
     tokio::spawn(async move {
         tokio::select! {
             biased;
-            ended = connection => tracing::trace!(%address, ?ended, "upstream connection ended"),
+            ended = &mut connection => tracing::trace!(%address, ?ended, "upstream connection ended"),
             () = lost => tracing::debug!(%address, "HTTP/2 PING to pod timed out"),
-            error = pod_left => tracing::debug!(%address, %error, "upstream connection ended"),
+            error = pod_left => {
+                tracing::debug!(%address, %error, "upstream connection ended");
+                uploads.abandon(connection).await;
+            }
         }
     });
-    Client::new(sender)
+    client
 }
 
 /// Opens the stream for an HTTP connection, with TLS if the target requires it.
 pub(super) async fn open_stream(target: &Target, source: Option<IpAddr>) -> io::Result<Opened> {
-    let watch_pod = || target.inside.as_ref()?.pod(target.address.ip()).map(|pod| Departure::of(&pod));
-    let departure = watch_pod();
-    let stream = dial_with_proxy_header(target, source).await?;
-    // The dial may have waited for the pod's capture.
-    let departure = departure.or_else(watch_pod);
+    let (stream, pod) = dial_with_proxy_header(target, source).await?;
+    let departure = pod.as_deref().map(Departure::of);
     if target.app == AppProtocol::H2c {
         let socket = SockRef::from(&stream);
         socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(PROBE_TIMEOUT).with_interval(PROBE_TIMEOUT / 4))?;
@@ -165,24 +180,27 @@ pub(super) async fn open_stream(target: &Target, source: Option<IpAddr>) -> io::
 /// # Errors
 /// [`dial_tcp`] fails, or the TLS handshake does.
 pub(crate) async fn connect(target: &Target, source: Option<IpAddr>) -> io::Result<PodStream<ResetOnDrop>> {
-    let stream = ResetOnDrop::new(dial_with_proxy_header(target, source).await?);
+    let stream = ResetOnDrop::new(dial_with_proxy_header(target, source).await?.0);
     match &target.tls {
         Some(tls) => tls_handshake(target.address, stream, tls, &tls.bytes).await,
         None => Ok(PodStream::Plain(stream)),
     }
 }
 
-/// Dials the target, and sends the PROXY protocol header if it wants one.
-async fn dial_with_proxy_header(target: &Target, source: Option<IpAddr>) -> io::Result<TcpStream> {
-    let mut stream = match &target.inside {
+/// Dials the target, and sends the PROXY protocol header if it wants one. Also returns the pod that has the socket.
+async fn dial_with_proxy_header(
+    target: &Target,
+    source: Option<IpAddr>,
+) -> io::Result<(TcpStream, Option<Arc<CapturedPod>>)> {
+    let (mut stream, pod) = match &target.inside {
         Some(inside) => Box::pin(inside.dial_tcp(target.address, source, CONNECT_TIMEOUT)).await?,
-        None => dial_tcp(target.address, source, CONNECT_TIMEOUT).await?,
+        None => (dial_tcp(target.address, source, CONNECT_TIMEOUT).await?, None),
     };
     if let Some(ends) = target.proxied {
         // The header fits the send buffer of any new socket, so this needs no timeout.
         stream.write_all(&ends.of_connection()?).await?;
     }
-    Ok(stream)
+    Ok((stream, pod))
 }
 
 /// Performs the TLS handshake on `stream`.

@@ -9,42 +9,42 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use meshgate_ambient::peer::CapturedPod;
-use tokio::time::Sleep;
-use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+use tokio_util::sync::CancellationToken;
 
-/// How long a connection must be silent after its pod has left. Until then, what the pod has sent is still read. It is
-/// shorter than the time for which the helper keeps the rules, so the pod sees the close.
-const SILENCE: Duration = Duration::from_millis(50);
+/// How long open requests may go on after the helper has released their pod. It is shorter than the time for which the
+/// helper keeps the rules, so the pod sees the close.
+const GRACE: Duration = Duration::from_millis(250);
 
-/// Watches the pod in which a connection starts.
+/// Watches the pod that has a connection's socket.
 pub(super) struct Departure {
-    ended: CancellationToken,
-    waiting: Pin<Box<WaitForCancellationFutureOwned>>,
-    silence: Option<Pin<Box<Sleep>>>,
+    /// Canceled when the connection must take no further request.
+    pub ended: CancellationToken,
+    /// Resolves at the end of [`GRACE`], and is `None` from then on.
+    grace: Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>,
 }
 
 impl Departure {
     pub(super) fn of(pod: &CapturedPod) -> Box<Departure> {
-        // A token of its own, so that the connections of a busy pod share no lock.
-        let ended = pod.ended.child_token();
-        Box::new(Departure { waiting: Box::pin(ended.clone().cancelled_owned()), ended, silence: None })
+        // Tokens of its own, so that the connections of a busy pod share no lock.
+        let released = pod.released.child_token();
+        let grace = async move {
+            released.cancelled().await;
+            tokio::time::sleep(GRACE).await;
+        };
+        Box::new(Departure { ended: pod.ended.child_token(), grace: Some(Box::pin(grace)) })
     }
 
-    pub(super) fn has_happened(&self) -> bool {
-        self.ended.is_cancelled()
-    }
-
-    /// Records that bytes have arrived.
-    pub(super) fn progress(&mut self) {
-        self.silence = None;
-    }
-
-    /// Resolves once no more bytes will arrive. Poll it when the connection is pending.
-    pub(super) fn poll_lost(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
-        if self.silence.is_none() {
-            ready!(self.waiting.as_mut().poll(cx));
+    fn poll_lost(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
+        if let Some(grace) = &mut self.grace {
+            ready!(grace.as_mut().poll(cx));
+            self.grace = None;
         }
-        ready!(self.silence.get_or_insert_with(|| Box::pin(tokio::time::sleep(SILENCE))).as_mut().poll(cx));
         Poll::Ready(io::Error::new(io::ErrorKind::ConnectionReset, "the pod has left the mesh"))
     }
+}
+
+/// Resolves once no more bytes will arrive. Poll it only when the connection is pending, so that all bytes that have
+/// arrived are read first.
+pub(super) fn poll_lost(departure: &mut Option<Box<Departure>>, cx: &mut Context<'_>) -> Poll<io::Error> {
+    departure.as_mut().map_or(Poll::Pending, |departure| departure.poll_lost(cx))
 }

@@ -1,7 +1,6 @@
 //! A connection that is checked out of the pool for one request.
 
 use std::fmt;
-use std::future::poll_fn;
 
 use http::uri::{Authority, Parts as UriParts, PathAndQuery, Scheme};
 use http::{Request, Response, Uri, Version, header, request};
@@ -9,6 +8,7 @@ use meshgate_http::h1::{Interim, SendFailure};
 use meshgate_http::http2::{self, Stream};
 use meshgate_http::{BodyError, RawTarget};
 
+use super::departure::poll_lost;
 use super::login::{asks_for_login, logs_in};
 use super::{H1, Keys, Owner, Pool, PoolKey, PooledBody, RequestBody, Target, websocket};
 
@@ -90,17 +90,7 @@ impl<'a> Lease<'a> {
         let reused = self.reused;
         match self.connection {
             LeasedConnection::H1(pool, keys, H1 { http, mut departure }) => {
-                let sent = match &mut departure {
-                    None => http.send(head, body, self.interim).await,
-                    Some(departure) => tokio::select! {
-                        biased;
-                        sent = http.send(head, body, self.interim) => sent,
-                        error = poll_fn(|cx| departure.poll_lost(cx)) => {
-                            Err(SendFailure { written: true, heard: false, error: error.into() })
-                        }
-                    },
-                };
-                match sent {
+                match http.send_until(head, body, self.interim, |cx| poll_lost(&mut departure, cx)).await {
                     Ok(response) => {
                         let key = keys.after(head, &response);
                         Ok(response.map(|incoming| PooledBody::h1(incoming, departure, pool, key)))
@@ -111,7 +101,7 @@ impl<'a> Lease<'a> {
                 }
             }
             LeasedConnection::H2 { pool, target, stream, .. } if websocket::is_requested(head) => {
-                Box::pin(websocket::send(pool.0.source, &target, stream, head)).await
+                Box::pin(websocket::send(pool, &target, stream, head)).await
             }
             LeasedConnection::H2 { pool, target, mut stream, private } => {
                 let mut reused = reused;

@@ -8,6 +8,7 @@ mod connect;
 mod departure;
 mod idle;
 mod lease;
+mod leaving;
 pub(crate) mod login;
 mod websocket;
 
@@ -22,6 +23,7 @@ use foldhash::fast::RandomState;
 use meshgate_core::snapshot::AppProtocol;
 use meshgate_runtime::limits;
 use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
 
 pub(crate) use connect::{connect, send_once};
 
@@ -34,9 +36,10 @@ use super::proxy_protocol::ProxiedAddresses;
 use super::tls::UpstreamTlsConfig;
 use departure::Departure;
 use idle::{IdleConnection, IdleConnections};
+use leaving::LeavingPods;
 use meshgate_http::h1::Connection;
 use meshgate_http::http2;
-use meshgate_http::relay::PodStream;
+use meshgate_http::relay::{PodStream, ResetOnDrop};
 
 /// How long a connection may stay idle by default. Many servers close sooner, and not all announce it. So a connection
 /// is checked before it is reused, and a request that meets the close is retried if that is safe.
@@ -48,11 +51,8 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// Streams on one HTTP/2 connection before another is opened, unless the pod allows fewer.
 const H2_STREAMS: usize = 100;
 
-/// Once an endpoint's HTTP/2 connections can carry this many streams, no more are opened and requests share them.
-const H2_STREAMS_PER_ENDPOINT: usize = 4 * H2_STREAMS;
-
-/// The most HTTP/2 connections to one endpoint.
-const MAX_H2_CONNECTIONS: usize = 64;
+/// A sweep keeps enough idle HTTP/2 connections to one endpoint for this many streams. A burst dials many more.
+const IDLE_H2_STREAMS: usize = 4 * H2_STREAMS;
 
 /// The number of pools in this process.
 static POOLS: AtomicUsize = AtomicUsize::new(0);
@@ -124,13 +124,9 @@ impl Target {
 
     /// Whether a connection comes from the node instead of the client, because the helper was down. If it were reused, the
     /// pod would keep seeing the node.
-    fn hides_client(&self, stream: &PodStream) -> bool {
-        let Some(Inside::Destination { client: Some(client), .. }) = self.inside.as_deref() else { return false };
-        let socket = match stream {
-            PodStream::Plain(socket) => socket,
-            PodStream::Tls(tls) => tls.get_ref().0,
-        };
-        socket.local_addr().is_ok_and(|local| local.ip() != client.ip())
+    fn hides_client(&self, opened: &connect::Opened) -> bool {
+        opened.departure.is_none()
+            && matches!(self.inside.as_deref(), Some(Inside::Destination { client: Some(_), .. }))
     }
 }
 
@@ -142,6 +138,7 @@ struct Inner {
     source: Option<IpAddr>,
     idle_timeout: Duration,
     state: Mutex<State>,
+    leaving: LeavingPods,
 }
 
 impl Drop for Inner {
@@ -166,15 +163,16 @@ struct H1 {
 impl H1 {
     /// Whether it can carry another request.
     fn is_usable(&mut self) -> bool {
-        !self.departure.as_deref().is_some_and(Departure::has_happened) && self.http.stream().is_idle()
+        !self.departure.as_deref().is_some_and(|it| it.ended.is_cancelled()) && self.http.stream().is_idle()
     }
 }
 
 /// An HTTP/2 connection.
-#[derive(Clone)]
 struct SharedH2Connection {
     sender: http2::Client,
     used: Instant,
+    /// Set if the connection starts inside a pod.
+    pod_ended: Option<CancellationToken>,
 }
 
 impl Pool {
@@ -186,7 +184,7 @@ impl Pool {
     /// An empty pool that keeps idle connections for `idle_timeout`.
     pub(crate) fn with_idle_timeout(source: Option<IpAddr>, idle_timeout: Duration) -> Self {
         POOLS.fetch_add(1, Ordering::Relaxed);
-        Pool(Arc::new(Inner { source, idle_timeout, state: Mutex::new(State::default()) }))
+        Pool(Arc::new(Inner { source, idle_timeout, state: Mutex::default(), leaving: LeavingPods::default() }))
     }
 
     /// A live connection for one request: an idle one, else a new one.
@@ -208,9 +206,9 @@ impl Pool {
     pub async fn fresh(&self, target: &Target) -> io::Result<Lease<'static>> {
         match target.app {
             AppProtocol::Http1 => {
-                let opened = connect::open_stream(target, self.0.source).await?;
+                let opened = self.open_stream(target).await?;
                 let mut keys = target.keys();
-                keys.is_shareable &= !target.hides_client(&opened.stream);
+                keys.is_shareable &= !target.hides_client(&opened);
                 Ok(Lease::h1(self.clone(), keys, connect::http1(target, opened), false))
             }
             AppProtocol::H2c => {
@@ -220,14 +218,30 @@ impl Pool {
         }
     }
 
+    async fn open_stream(&self, target: &Target) -> io::Result<connect::Opened> {
+        self.0.leaving.redial(target.address.ip(), || connect::open_stream(target, self.0.source)).await
+    }
+
+    /// Opens a client's layer 4 connection, which is never pooled.
+    pub(crate) async fn connect(&self, target: &Target) -> io::Result<PodStream<ResetOnDrop>> {
+        self.0.leaving.redial(target.address.ip(), || connect(target, self.0.source)).await
+    }
+
+    /// The pods whose refusals this pool does not take as final.
+    pub(crate) fn leaving(&self) -> &LeavingPods {
+        &self.0.leaving
+    }
+
     /// A stream on a new HTTP/2 connection, which is kept under `key`.
     async fn fresh_h2(&self, target: &Target, key: Option<PoolKey>) -> io::Result<http2::Stream> {
-        let opened = connect::open_stream(target, self.0.source).await?;
-        let key = key.filter(|key| key.owner.is_some() || !target.hides_client(&opened.stream));
+        let opened = self.open_stream(target).await?;
+        let key = key.filter(|key| key.owner.is_some() || !target.hides_client(&opened));
+        let pod_ended = opened.departure.as_ref().map(|it| it.ended.clone());
         let sender = connect::http2(target, opened).await?;
         let stream = sender.stream();
         if let Some(key) = key {
-            self.share(key, SharedH2Connection { sender, used: Instant::now() });
+            let connection = SharedH2Connection { sender, used: Instant::now(), pod_ended };
+            self.0.state.lock().h2.entry(key).or_default().push(connection);
         }
         Ok(stream)
     }
@@ -256,8 +270,15 @@ impl Pool {
         state.h1.sweep(now);
         let mut free_slots = 0..idle_limit().saturating_sub(state.h1.count());
         state.h2.retain(|key, shared| {
-            shared.retain(|shared| !shared.sender.is_closed() && shared.is_in_use(now, self.idle_timeout(key)));
-            shared.retain(|shared| shared.sender.streams() > 0 || free_slots.next().is_some());
+            shared.retain(|shared| shared.is_usable() && shared.is_in_use(now, self.idle_timeout(key)));
+            let mut idle_streams = 0;
+            shared.retain(|shared| {
+                if shared.sender.streams() > 0 {
+                    return true;
+                }
+                idle_streams += shared.capacity();
+                idle_streams <= IDLE_H2_STREAMS && free_slots.next().is_some()
+            });
             !shared.is_empty()
         });
     }
@@ -288,26 +309,17 @@ impl Pool {
         }
     }
 
-    /// Opens a stream on the least loaded connection. Returns `None` if that one is full and another may be opened.
+    /// Opens a stream on the oldest connection that has room, so that surplus connections become idle.
     fn shared_h2(&self, key: PoolKey) -> Option<http2::Stream> {
         let mut state = self.0.state.lock();
         let shared = state.h2.get_mut(&key)?;
-        shared.retain(|shared| !shared.sender.is_closed());
-        let full = is_full(shared);
-        let least = shared.iter_mut().min_by_key(|shared| shared.sender.streams())?;
-        if least.sender.streams() >= least.capacity() && !full {
-            return None;
-        }
-        least.used = Instant::now();
-        Some(least.sender.stream())
-    }
-
-    fn share(&self, key: PoolKey, connection: SharedH2Connection) {
-        let mut state = self.0.state.lock();
-        let shared = state.h2.entry(key).or_default();
-        // After concurrent dials, a surplus connection serves only the request that dialled it.
-        if !is_full(shared) {
-            shared.push(connection);
+        loop {
+            let index = shared.iter().position(|shared| shared.sender.streams() < shared.capacity())?;
+            if let Some(connection) = shared.get_mut(index).filter(|shared| shared.is_usable()) {
+                connection.used = Instant::now();
+                return Some(connection.sender.stream());
+            }
+            shared.remove(index);
         }
     }
 
@@ -327,13 +339,12 @@ impl Pool {
     }
 }
 
-/// Whether no more HTTP/2 connections may be opened to this endpoint.
-fn is_full(shared: &[SharedH2Connection]) -> bool {
-    shared.len() >= MAX_H2_CONNECTIONS
-        || shared.iter().map(SharedH2Connection::capacity).sum::<usize>() >= H2_STREAMS_PER_ENDPOINT
-}
-
 impl SharedH2Connection {
+    /// Whether it can carry another request, once it has room.
+    fn is_usable(&self) -> bool {
+        !self.pod_ended.as_ref().is_some_and(CancellationToken::is_cancelled) && !self.sender.is_closed()
+    }
+
     /// The streams that this connection carries before another is opened. A pod that allows none for now counts as
     /// allowing one.
     fn capacity(&self) -> usize {
