@@ -5,14 +5,18 @@
 
 mod body;
 mod connection_ids;
+mod transport;
 
 use std::fmt;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::select;
+use futures_util::FutureExt as _;
+use futures_util::future::{Either, select};
+use h3::error::Code;
 use h3::server::RequestResolver;
 use http_body_util::BodyExt as _;
 use meshgate_http::http2::header_list_size;
@@ -25,6 +29,7 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
+use tokio::time::error::Elapsed;
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
@@ -33,18 +38,24 @@ use super::handshake::count_failure;
 use super::responses::{self, NextResponse};
 use super::serve::connection_info;
 use super::stats::{OpenConnection, count};
-use super::streams::{MAX_STREAMS, OpenStream, Streams, flooded, idle};
+use super::streams::{MAX_STREAMS, OpenStream, Streams, flooded, idle, limit_reached};
 use super::windows::{CONNECTION_WINDOW, HTTP3_STREAM_WINDOW, UploadWindows};
 use super::worker::Worker;
+use crate::proxy::metrics::ClientLimit;
 use crate::proxy::{ClientBody, ConnectionInfo};
-use body::{Http3Body, ResponseWriter};
+use body::{DISCARD_TIMEOUT, Http3Body, ResponseWriter, discard};
 use connection_ids::GenerationIds;
+use transport::{LastAccepted, StreamEvents, Transport, error_code};
 
 /// The ALPN protocol ID (RFC 9114 3.1).
 const ALPN: &[u8] = b"h3";
 
 /// Unidirectional streams that a client may open: its control stream, two for QPACK, and a few that are ignored.
 const MAX_CONTROL_STREAMS: u32 = 8;
+
+/// Failed streams after which a connection gets GOAWAY. Until the connection ends, quinn keeps an entry for each stream
+/// that this side resets, and h3 for each stream whose head is never read.
+const MAX_FAILED_STREAMS: usize = 4096;
 
 /// The QUIC idle timeout and the keep-alive interval.
 const IDLE_AND_KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(10));
@@ -194,32 +205,52 @@ async fn requests(worker: &Arc<Worker>, bound: &BoundSocket, connection: &quinn:
     let usual = connection_info(worker, bound, (connection.remote_address(), bound.dialled())).canonical.max_head;
     let max_head = worker.local.table().largest_head(&bound.gateway, usual);
     codec.max_field_section_size(header_list_size(max_head).into()).send_grease(false);
-    let mut http = codec.build::<_, Bytes>(h3_quinn::Connection::new(connection.clone())).await?;
+    let last_accepted = LastAccepted::default();
+    let mut http = codec.build::<_, Bytes>(Transport::new(connection, &last_accepted)).await?;
     let mut known = info(worker, bound, connection);
     let mut tasks = JoinSet::new();
     let (mut leaves, mut windows) = (false, None);
+    let mut failed_streams = 0;
     while !(leaves && tasks.is_empty()) {
         let ends = select(Box::pin(bound.closing.closed()), Box::pin(idle(worker, &streams, known.idle_timeout)));
+        let ends = async move {
+            if failed_streams < MAX_FAILED_STREAMS {
+                ends.await;
+            }
+        };
         tokio::select! {
             accepted = http.accept() => {
                 let Some(request) = accepted? else { break };
+                let mut events = last_accepted.lock().take().ok_or("a request has no stream")?;
                 // A QUIC client may migrate to another address.
                 if connection.remote_address() != known.client {
                     known = info(worker, bound, connection);
                 }
                 let busy = OpenStream::new(&streams, worker);
-                tasks.spawn(exchange(request, Arc::clone(worker), Arc::clone(&known), busy));
+                // A request that arrives with its cancellation counts as aborted, and costs no pod anything.
+                if events.stopped.as_mut().now_or_never().is_some() {
+                    failed_streams += 1;
+                    continue;
+                }
+                let exchange = Box::pin(exchange(request, Arc::clone(worker), Arc::clone(&known), busy));
+                tasks.spawn(serve_stream(exchange, events));
             }
             Some(ended) = tasks.join_next() => match ended {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::debug!(client = %known.client, %error, "HTTP/3 request aborted"),
+                Ok(Err(error)) => {
+                    tracing::debug!(client = %known.client, %error, "HTTP/3 request aborted");
+                    failed_streams += 1;
+                }
                 Err(error) => tracing::error!(client = %known.client, %error, "HTTP/3 request task panicked"),
             },
-            () = streams.abused.cancelled() => return flooded(worker).map_err(Into::into),
+            () = streams.abused.cancelled() => {
+                connection.close(error_code(Code::H3_EXCESSIVE_LOAD.value()), b"too many aborted requests");
+                return flooded(worker).map_err(Into::into);
+            }
             () = streams.uploading.notified(), if windows.is_none() => {
                 connection.set_receive_window(windows.insert(UploadWindows::take()).connection().into());
             }
-            _ = ends, if !leaves => {
+            () = ends, if !leaves => {
                 leaves = true;
                 http.shutdown(0).await?;
             }
@@ -230,9 +261,37 @@ async fn requests(worker: &Arc<Worker>, bound: &BoundSocket, connection: &quinn:
     Ok(())
 }
 
+/// Runs an exchange until it ends or the client cancels it, and discards the part of the request that it leaves unread.
+async fn serve_stream(
+    exchange: impl Future<Output = Result<(), Http3Error>> + Unpin,
+    events: StreamEvents,
+) -> Result<(), Http3Error> {
+    let StreamEvents { stopped, unread } = events;
+    let responding = pin!(async move {
+        match select(exchange, stopped).await {
+            Either::Left((result, _)) => result,
+            Either::Right(_) => Ok(()),
+        }
+    });
+    let discarding = pin!(async move {
+        if let Ok(upload) = unread.await {
+            discard(upload).await;
+        }
+    });
+    match select(responding, discarding).await {
+        Either::Left((result, discarding)) => {
+            result?;
+            // A pod may still be reading the body, which then outlives this task.
+            let _ = timeout(DISCARD_TIMEOUT, discarding).await;
+            Ok(())
+        }
+        Either::Right(((), responding)) => responding.await,
+    }
+}
+
 /// Serves one request, from its head to the end of its response.
 async fn exchange(
-    request: RequestResolver<h3_quinn::Connection, Bytes>,
+    request: RequestResolver<Transport, Bytes>,
     worker: Arc<Worker>,
     info: Arc<ConnectionInfo>,
     busy: OpenStream,
@@ -243,6 +302,7 @@ async fn exchange(
     let body = timeout(info.header_timeout, Http3Body::of(&request, receive, busy.meter())).await??;
     let (head, ()) = request.into_parts();
     let body = ClientBody::Other(body.boxed_unsync());
+    let client = info.client;
     let interim = Interim::default();
     let mut responses = responses::to(&worker, info, Box::new(head), body, &interim);
     let response = loop {
@@ -254,7 +314,11 @@ async fn exchange(
     let _busy = busy.answered();
     if response.extensions().get::<meshgate_http::Abort>().is_some() {
         // Dropping the writer resets the stream.
-        return Ok(());
+        return Err("the request gets no response".into());
     }
-    answer.write(response).await
+    answer.write(response).await.inspect_err(|error| {
+        if error.is::<Elapsed>() {
+            limit_reached(&worker, ClientLimit::StallTimeout, Some(client));
+        }
+    })
 }

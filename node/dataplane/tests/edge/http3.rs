@@ -8,27 +8,33 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use futures_util::future::BoxFuture;
 use h3::client::{RequestStream, SendRequest};
-use h3::error::StreamError;
+use h3::error::{Code, StreamError};
 use http::{HeaderMap, Method, Request, Response, request};
 use http_body_util::BodyExt as _;
-use meshgate_core::snapshot::{AppProtocol, ClientValidationMode};
+use meshgate_core::snapshot::{
+    AppProtocol, ClientValidationMode, Filter, HeaderModifier, HostPattern, Listener, Protocol, RoutePolicy,
+};
 use meshgate_dataplane::edge::EdgeConfig;
 use meshgate_dataplane::proxy::{Remote, RemoteError};
 use meshgate_http::Body;
 use meshgate_http::replay::{AttemptBody, empty};
 use meshgate_identity::NodeName;
 use meshgate_runtime::drain::Phase;
+use meshgate_testkit::cpu::reserve_cores;
 use meshgate_tunnel::StreamHeader;
 use quinn::crypto::rustls::QuicClientConfig;
 use rustls_pki_types::CertificateDer;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::backend::Backend;
 use crate::client::{Answer, Client, TIMEOUT, until};
 use crate::flaky_backend::{Act, Shaky};
 use crate::interim::Hinting;
 use crate::log::{Log, lines};
-use crate::mesh::Options;
+use crate::mesh::{Mesh, Options};
 use crate::rejected::{next_event, tap};
+use crate::resources::{filtered, listener, prefix};
+use crate::serving::{Serving, serving};
 use crate::stream::settled;
 use crate::tls::{client, connect as over_tcp, two_hosts};
 use crate::tls_clients::{Authority, start, trust};
@@ -196,8 +202,8 @@ async fn what_breaks_in_one_request_leaves_the_others_alone() {
         let mut stream = client.begin(Method::POST, "https://a.example/echo").await;
         stream.send_data(Bytes::from_static(b"some")).await.unwrap();
         assert_eq!(stream.recv_response().await.unwrap().status(), 200);
-        stream.stop_stream(h3::error::Code::H3_REQUEST_CANCELLED);
-        stream.stop_sending(h3::error::Code::H3_REQUEST_CANCELLED);
+        stream.stop_stream(Code::H3_REQUEST_CANCELLED);
+        stream.stop_sending(Code::H3_REQUEST_CANCELLED);
     }
     // Answered without a look at a body that does not end.
     let mut stream = client.begin(Method::POST, "https://a.example/status?200").await;
@@ -331,5 +337,137 @@ async fn a_tap_shows_the_target_of_a_rejected_request() {
     let mut client = H3::connect(address, "a.example").await.unwrap();
     client.send(Method::DELETE, "https://a.example/100%?secret", Bytes::new()).await;
     assert_eq!(next_event(&mut tap).await, "400 DELETE a.example/100%");
+    mesh.stop().await;
+}
+
+/// A pod that writes fixed bytes when a request begins, and then only reads.
+struct FixedPod {
+    serving: Serving,
+    /// Its connections that have had a request and are still open.
+    open: Arc<AtomicUsize>,
+}
+
+async fn with_fixed_pod(response: &'static str) -> (Mesh, SocketAddr, FixedPod) {
+    let open = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&open);
+    let serving = serving(move |mut stream| {
+        let open = Arc::clone(&counter);
+        async move {
+            if stream.read_u8().await.is_ok() && stream.write_all(response.as_bytes()).await.is_ok() {
+                open.fetch_add(1, Ordering::SeqCst);
+                let _ = tokio::io::copy(&mut stream, &mut tokio::io::sink()).await;
+                open.fetch_sub(1, Ordering::SeqCst);
+            }
+        }
+    });
+    let pod = FixedPod { serving: serving.await, open };
+    let (mut mesh, address, _) = two_hosts(options(EdgeConfig::default()), &Backend::start("a").await).await;
+    mesh.resources.endpoints("a", &[(pod.serving.address, None)]);
+    mesh.apply().await;
+    (mesh, address, pod)
+}
+
+#[tokio::test]
+async fn cancelled_requests_end_at_a_silent_pod_and_free_their_streams() {
+    for head in ["", "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n"] {
+        let (mesh, address, pod) = with_fixed_pod(head).await;
+        let mut client = H3::connect(address, "a.example").await.unwrap();
+        // The rounds together exceed the limit of concurrent streams.
+        for _ in 0..3 {
+            let mut streams = Vec::new();
+            for _ in 0..40 {
+                let mut stream = client.begin(Method::GET, "https://a.example/events").await;
+                stream.finish().await.unwrap();
+                if !head.is_empty() {
+                    assert_eq!(stream.recv_response().await.unwrap().status(), 200);
+                }
+                streams.push(stream);
+            }
+            until("the pod has the requests", || pod.open.load(Ordering::SeqCst) == 40).await;
+            // Dropping a stream sends STOP_SENDING.
+            drop(streams);
+            until("the pod's requests end", || pod.open.load(Ordering::SeqCst) == 0).await;
+        }
+        mesh.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn a_flood_of_cancellations_closes_the_connection_with_excessive_load() {
+    let _cores = reserve_cores(2);
+    let (mesh, address, _pod) = with_fixed_pod("").await;
+    let mut client = H3::connect(address, "a.example").await.unwrap();
+    let request = || Request::get("https://a.example/").body(()).unwrap();
+    let flood = async { while client.sender.send_request(request()).await.is_ok() {} };
+    tokio::time::timeout(TIMEOUT, flood).await.expect("the flood is not stopped");
+    let reason = client.connection.closed().await;
+    let quinn::ConnectionError::ApplicationClosed(close) = &reason else { panic!("{reason}") };
+    assert_eq!(close.error_code.into_inner(), Code::H3_EXCESSIVE_LOAD.value());
+    mesh.stop().await;
+}
+
+#[tokio::test]
+async fn a_refused_upload_can_be_sent_to_its_end() {
+    let (mesh, address, _pod) =
+        with_fixed_pod("HTTP/1.1 413 Too Large\r\nconnection: close\r\ncontent-length: 0\r\n\r\n").await;
+    let mut client = H3::connect(address, "a.example").await.unwrap();
+    for (url, status) in [("https://a.example/", 413), ("https://b.example/", 421)] {
+        let mut stream = client.begin(Method::POST, url).await;
+        stream.send_data(Bytes::from_static(b"some")).await.unwrap();
+        assert_eq!(read(&mut stream).await.unwrap().status, status);
+        // It is larger than the stream's window.
+        stream.send_data(vec![0; 2_000_000].into()).await.unwrap();
+        stream.finish().await.unwrap();
+    }
+    mesh.stop().await;
+}
+
+#[tokio::test]
+async fn policies_and_filters_replace_alt_svc_and_pods_do_not() {
+    const OTHER_PORT: &str = "h3=\":444\"";
+    let (mut mesh, address, _pod) =
+        with_fixed_pod("HTTP/1.1 204 No Content\r\nconnection: close\r\nalt-svc: h3=\":1\"\r\n\r\n").await;
+    let modifier = HeaderModifier { set: vec![("alt-svc".into(), "clear".into())], ..Default::default() };
+    let rules = vec![prefix("/", "a"), filtered("/filter", "a", Filter::ResponseHeaders(modifier))];
+    mesh.resources.route("a", &[("a", HostPattern::Exact("a.example".into()))], rules);
+    let mut policy = RoutePolicy::default();
+    policy.settings.response_headers = vec![(http::header::ALT_SVC, Some(http::HeaderValue::from_static(OTHER_PORT)))];
+    mesh.resources.route_policy("b", "port", policy);
+    mesh.apply().await;
+    let own = format!("h3=\":{}\"; ma=86400", address.port());
+    for (host, path, expected) in
+        [("a.example", "/", own.as_str()), ("a.example", "/filter", "clear"), ("b.example", "/", OTHER_PORT)]
+    {
+        let mut client = Client::h2_over(over_tcp(address, host, &[b"h2"], TLS13).await.unwrap()).await;
+        let response = client.get(&format!("https://{host}{path}")).await;
+        assert_eq!((response.status.as_u16(), response.header("alt-svc")), (204, expected));
+    }
+    mesh.stop().await;
+}
+
+#[tokio::test]
+async fn a_tls_listener_comes_and_goes_without_disturbing_https() {
+    let a = Backend::start("a").await;
+    let (mut mesh, address, _) = two_hosts(options(EdgeConfig::default()), &a).await;
+    let connect = async || {
+        let h2 = Client::h2_over(over_tcp(address, "a.example", &[b"h2"], TLS13).await.unwrap()).await;
+        (h2, H3::connect(address, "a.example").await.unwrap())
+    };
+    let mut clients = vec![connect().await];
+    for (protocol, reported) in
+        [(Protocol::Tls, Protocol::Tls), (Protocol::Https, Protocol::Https), (Protocol::TlsPassthrough, Protocol::Tls)]
+    {
+        let other = Listener { protocol, ..listener("b", address.port(), Some("b.example"), Some("b")) };
+        mesh.resources
+            .gateway(vec![address.ip()], vec![listener("a", address.port(), Some("a.example"), Some("a")), other]);
+        mesh.apply().await;
+        assert_eq!(mesh.live.borrow().bound[0].protocol, reported);
+        assert_eq!(H3::connect(address, "b.example").await.is_ok(), protocol == Protocol::Https);
+        clients.push(connect().await);
+        for (h2, h3) in &mut clients {
+            assert!(h2.get("https://a.example/x").await.header("alt-svc").starts_with("h3="), "{protocol:?}");
+            assert_eq!(h3.get("https://a.example/x").await.status, 200, "{protocol:?}");
+        }
+    }
     mesh.stop().await;
 }

@@ -17,11 +17,29 @@ use meshgate_http::upload::UploadMeter;
 use tokio::time::timeout;
 
 use super::Http3Error;
+use super::transport::{RecvStream, SendStream, Upload};
 use crate::proxy::ResponseBody;
+
+/// How long the rest of an upload is discarded.
+pub(super) const DISCARD_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The pause in an upload that ends its discarding.
+const DISCARD_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Discards the rest of an upload that nothing reads. Chromium shows a response only once it has sent the whole request,
+/// and hangs if it is asked to stop.
+pub(super) async fn discard(mut upload: Upload) {
+    let reading = async {
+        while let Ok(Ok(Some(_))) = timeout(DISCARD_IDLE_TIMEOUT, upload.read()).await {
+            tokio::task::consume_budget().await;
+        }
+    };
+    let _ = timeout(DISCARD_TIMEOUT, reading).await;
+}
 
 /// A request's body.
 pub(super) struct Http3Body {
-    stream: RequestStream<h3_quinn::RecvStream, Bytes>,
+    stream: RequestStream<RecvStream, Bytes>,
     /// Data that was read ahead to find out whether there is a body.
     first: Option<Bytes>,
     /// Bytes still expected, if the request has a `Content-Length`.
@@ -45,7 +63,7 @@ impl Http3Body {
     /// The client aborted the stream.
     pub(super) async fn of(
         request: &Request<()>,
-        stream: RequestStream<h3_quinn::RecvStream, Bytes>,
+        stream: RequestStream<RecvStream, Bytes>,
         meter: UploadMeter,
     ) -> Result<Http3Body, Http3Error> {
         let length = request.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
@@ -114,7 +132,7 @@ impl Body for Http3Body {
 
 /// Writes a response. Dropping it early resets the stream, because QUIC would otherwise end the stream normally.
 pub(super) struct ResponseWriter {
-    stream: RequestStream<h3_quinn::SendStream<Bytes>, Bytes>,
+    stream: RequestStream<SendStream, Bytes>,
     /// The request's method is `HEAD`, so no body is sent.
     is_head: bool,
     /// Timeout for each write to the client.
@@ -124,11 +142,7 @@ pub(super) struct ResponseWriter {
 
 impl ResponseWriter {
     /// Wraps a stream on which nothing has been written yet.
-    pub(super) fn new(
-        stream: RequestStream<h3_quinn::SendStream<Bytes>, Bytes>,
-        method: &Method,
-        patience: Duration,
-    ) -> ResponseWriter {
+    pub(super) fn new(stream: RequestStream<SendStream, Bytes>, method: &Method, patience: Duration) -> ResponseWriter {
         ResponseWriter { stream, is_head: *method == Method::HEAD, write_timeout: patience, complete: false }
     }
 
