@@ -9,12 +9,14 @@ pub mod h1;
 pub mod http2;
 pub mod relay;
 pub mod replay;
+mod reset;
 mod spelling;
 pub mod upload;
 
 use bytes::Bytes;
 use http_body_util::combinators::UnsyncBoxBody;
 
+pub use reset::{reset_code, reset_error};
 pub use spelling::{HeaderCase, RawTarget, ReasonPhrase, keep_spelling};
 
 /// The error that ended a body early.

@@ -29,7 +29,7 @@ impl ChunkSource for Packets {
 /// Reads frames until an error, which the end of the stream also is. Returns each frame's kind and content, and the
 /// error.
 pub fn read_frames(packets: Vec<Bytes>) -> (Vec<(u8, Bytes)>, String) {
-    let (mut reader, mut frames) = (FrameReader::new(Packets(packets.into_iter())), Vec::new());
+    let (mut reader, mut frames) = (FrameReader::on(Packets(packets.into_iter())), Vec::new());
     loop {
         match reader.next().now_or_never().expect("all packets have arrived") {
             Ok(Incoming::Frame(kind, content)) => frames.push((kind as u8, content)),
@@ -41,7 +41,7 @@ pub fn read_frames(packets: Vec<Bytes>) -> (Vec<(u8, Bytes)>, String) {
 
 /// Reads the stream as a body. Returns its data, its trailers, and the error if there is one.
 pub fn read_body(packets: Vec<Bytes>) -> (Vec<u8>, Vec<HeaderMap>, Option<String>) {
-    let (mut reader, mut data, mut trailers) = (FrameReader::new(Packets(packets.into_iter())), Vec::new(), Vec::new());
+    let (mut reader, mut data, mut trailers) = (FrameReader::on(Packets(packets.into_iter())), Vec::new(), Vec::new());
     loop {
         match reader.next_body().now_or_never().expect("all packets have arrived") {
             Ok(Some(frame)) => match frame.into_data() {

@@ -1,6 +1,7 @@
 //! The receiving side: accepts streams from peers and connects them to this node's pods through [`InboundConnector`].
 
 mod adopt;
+mod deferred;
 mod flow;
 mod opening;
 mod relay;
@@ -32,6 +33,7 @@ use meshgate_runtime::timer::{CoarseTimer, Deadline, within};
 use quinn::{Connection, RecvStream, SendStream};
 use tokio_util::sync::CancellationToken;
 
+use crate::inbound::deferred::DeferredRequest;
 use crate::inbound::flow::AdmittedFlow;
 use crate::inbound::opening::{Opened, OpenedRequest, Opening, opening};
 use crate::inbound::relay::{Admission, CUT, InboundRelay, RelayKind};
@@ -42,8 +44,8 @@ use crate::principals::VerifiedPrincipals;
 use crate::protocol::codec;
 use crate::protocol::flow::Flows;
 use crate::protocol::frame::{
-    ABANDONED, ACCESS_REVOKED, FrameReader, FrameWriter, FramedBody, INVALID_RESPONSE, Kind, MALFORMED, REVOKED,
-    StreamError, TIMED_OUT, TLS_FAILED, TLS_UNSENT, UNSENT, UPSTREAM_FAILED,
+    ABANDONED, ACCESS_REVOKED, FrameReader, FrameWriter, FramedBody, INVALID_RESPONSE, Kind, MALFORMED, POD_RESET,
+    REVOKED, StreamError, TIMED_OUT, TLS_FAILED, TLS_UNSENT, UNSENT, UPSTREAM_FAILED,
 };
 use crate::protocol::options::{Framing, StreamOptions};
 use crate::shared::Shared;
@@ -75,6 +77,8 @@ enum Served {
     Relay(Box<InboundRelay>),
     /// It goes on as a UDP flow.
     Flow(Box<AdmittedFlow>),
+    /// It goes on as a resumable request.
+    Deferred(Box<DeferredRequest>),
     /// It takes the place of an earlier stream.
     Resume(Box<Resuming>),
 }
@@ -85,6 +89,7 @@ impl Served {
         match self {
             Served::Relay(relay) => Some(&mut relay.admission),
             Served::Flow(flow) => Some(&mut flow.admission),
+            Served::Deferred(request) => Some(&mut request.admission),
             Served::Done(_) | Served::Resume(_) => None,
         }
     }
@@ -150,6 +155,7 @@ impl StreamServer {
             Ok(Served::Done(word)) => self.metrics.hosted(word),
             Ok(Served::Relay(relay)) => relay.spawn(writer, self.tunnel.clone()),
             Ok(Served::Flow(flow)) => flow.spawn(&origin, writer, self.tunnel.clone()),
+            Ok(Served::Deferred(request)) => request.spawn(Arc::clone(&self), Arc::clone(&origin), writer),
             Ok(Served::Resume(resuming)) => resuming.hand_on(&origin, writer),
             Err(StreamError::Malformed(error)) => {
                 tracing::debug!(%peer, %connection, stream, %error, "stream refused");
@@ -195,6 +201,9 @@ impl StreamServer {
         let open = OpenStream::count();
         let stream = self.stream(origin, header, opened, (&mut *writer, reader));
         let mut served = until(ended.as_ref(), pin!(stream)).await;
+        if let Some(Ok(Served::Deferred(request))) = &mut served {
+            request.expired.clone_from(&ended);
+        }
         if let Some(admission) = served.as_mut().and_then(|served| served.as_mut().ok()?.admission()) {
             admission.share = share;
             admission.open = Some(open);
@@ -233,6 +242,9 @@ impl StreamServer {
             // Boxed, so that these large futures do not enlarge the future of every request.
             Opened::Connection(offer) => {
                 return Box::pin(self.connection(origin, header, offer, writer, reader)).await;
+            }
+            Opened::Deferred(offer) => {
+                return Box::pin(self.accept_deferred(origin, header, offer, writer, reader)).await;
             }
             Opened::Flow(offer) => return Box::pin(self.flow(origin, header, offer, writer, reader)).await,
         };
@@ -428,6 +440,7 @@ async fn refuse(writer: &mut FrameWriter, refusal: StreamRefusal) -> Result<Serv
 
 /// Reports an upstream failure with a frame, because a reset would overtake and discard earlier data.
 async fn failed(writer: &mut FrameWriter, error: &BodyError) -> Result<Served, StreamError> {
+    let reset = meshgate_http::reset_code(error).map(|code| [&[POD_RESET][..], &code.to_be_bytes()[..]].concat());
     let (content, word): (&[u8], _) = match error {
         error if error.downcast_ref().is_some_and(|Unsent(cause)| cause.is::<TlsFailure>()) => {
             (TLS_UNSENT, refusal_reason(StreamRefusal::TlsFailed))
@@ -436,7 +449,7 @@ async fn failed(writer: &mut FrameWriter, error: &BodyError) -> Result<Served, S
         error if error.is::<Unsent>() => (UNSENT, "upstream_failed"),
         error if error.is::<InvalidResponse>() => (INVALID_RESPONSE, "upstream_failed"),
         error if error.is::<Revoked>() => (REVOKED, "revoked"),
-        _ => (&[], "upstream_failed"),
+        _ => (reset.as_deref().unwrap_or_default(), "upstream_failed"),
     };
     writer.queue(Kind::Failed, |buffer| buffer.extend_from_slice(content));
     writer.finish().await?;

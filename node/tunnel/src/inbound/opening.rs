@@ -13,6 +13,8 @@ use crate::{ClientConnection, StreamHeader};
 pub(super) enum Opened {
     /// An HTTP request.
     Request(Box<OpenedRequest>),
+    /// An HTTP request that is sent once the stream is resumable.
+    Deferred(StreamOptions),
     /// A TCP connection.
     Connection(StreamOptions),
     /// A UDP flow.
@@ -35,7 +37,7 @@ pub(super) enum Opening {
     Proof(Bytes),
     /// A call from the peer itself.
     Call(Bytes),
-    /// A request to resume a TCP connection or UDP flow.
+    /// A request to resume a stream.
     Resume(ResumeRequest),
     /// The question whether this node may still resume streams.
     Presence,
@@ -83,10 +85,19 @@ pub(super) async fn opening(reader: &mut FrameReader) -> Result<Opening, StreamE
         Kind::Flow => return Ok(Opening::Stream(header, speaker, Opened::Flow(offer()))),
         _ => {}
     }
-    let Incoming::Frame(Kind::Head, content) = reader.next().await? else {
+    let opened = match reader.next().await? {
+        Incoming::Frame(Kind::Deferred, _) => Opened::Deferred(offer()),
+        head => request(head, || offer().framing())?,
+    };
+    Ok(Opening::Stream(header, speaker, opened))
+}
+
+/// Decodes the head of a request. `framing` applies if it asks for an upgrade.
+pub(super) fn request(head: Incoming, framing: impl FnOnce() -> Framing) -> Result<Opened, StreamError> {
+    let Incoming::Frame(Kind::Head, content) = head else {
         return Err(codec::Malformed("expected a request head after the stream header").into());
     };
     let (request, end) = codec::decode_request(content)?;
-    let upgrade = request.headers().contains_key(http::header::UPGRADE).then(|| offer().framing());
-    Ok(Opening::Stream(header, speaker, Opened::Request(Box::new(OpenedRequest { request, end, upgrade }))))
+    let upgrade = request.headers().contains_key(http::header::UPGRADE).then(framing);
+    Ok(Opened::Request(Box::new(OpenedRequest { request, end, upgrade })))
 }

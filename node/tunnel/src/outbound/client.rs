@@ -1,8 +1,10 @@
 //! The sender's side of HTTP: one stream for each request, which stays replayable until the peer accepts it.
 
 use std::pin::pin;
+use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::Either;
 use http::{Response, StatusCode, header, request};
 use http_body::{Body as _, Frame};
 use http_body_util::BodyExt as _;
@@ -13,7 +15,8 @@ use meshgate_identity::NodeName;
 use meshgate_runtime::coop;
 use tokio::task::AbortHandle;
 
-use crate::outbound::open::Opened;
+use crate::outbound::remote::IsPodGone;
+use crate::outbound::request_stream::{FixedConnection, RequestStream};
 use crate::pool::class::Class;
 use crate::pool::peers::Slot;
 use crate::protocol::byte_stream::ByteStream;
@@ -37,11 +40,26 @@ impl Tunnel {
         head: &request::Parts,
         body: AttemptBody,
     ) -> Result<Response<Body>, TunnelFailure> {
-        let result = self.exchange(node, header, head, body).await;
-        if let Err(failure) = &result {
-            self.shared.metrics.failed(node, &failure.kind);
-        }
-        result
+        self.exchange(node, header, head, body, None)
+            .await
+            .inspect_err(|failure| self.shared.metrics.failed(node, &failure.kind))
+    }
+
+    /// Like [`Tunnel::http`], but the exchange outlives its QUIC connection if both peers
+    /// [resume streams](Tunnel::set_resume_timeout). That costs a round trip before the request is sent.
+    ///
+    /// An exchange without a connection stops waiting once `is_pod_gone` returns true.
+    pub async fn http_resumable(
+        &self,
+        node: &NodeName,
+        header: StreamHeader,
+        head: &request::Parts,
+        body: AttemptBody,
+        is_pod_gone: impl Fn() -> bool + Send + Sync + 'static,
+    ) -> Result<Response<Body>, TunnelFailure> {
+        let is_pod_gone: IsPodGone = Arc::new(is_pod_gone);
+        let result = self.exchange(node, header, head, body, Some(is_pod_gone)).await;
+        result.inspect_err(|failure| self.shared.metrics.failed(node, &failure.kind))
     }
 
     async fn exchange(
@@ -50,17 +68,23 @@ impl Tunnel {
         header: StreamHeader,
         head: &request::Parts,
         mut body: AttemptBody,
+        resumes_until: Option<IsPodGone>,
     ) -> Result<Response<Body>, TunnelFailure> {
-        let opened = self.open(node, Class::Http, Some(&header)).await;
-        let Opened { shard, slot, speaker, send, receive } =
+        let opened = match resumes_until {
+            None => self.open(node, Class::Http, Some(&header)).await.map(RequestStream::from),
+            Some(is_pod_gone) => Box::pin(self.open_resumable(node, &header, is_pod_gone)).await,
+        };
+        let RequestStream { send, receive, connection } =
             opened.map_err(|kind| TunnelFailure { kind, accepted: false })?;
-        let mut writer = FrameWriter::new(send, &slot.link().backlog, CLIENT_GONE);
-        let mut reader = FrameReader::new(receive);
+        let mut writer = FrameWriter::on(send, CLIENT_GONE);
+        let mut reader = FrameReader::on(receive);
         let ended = body.is_end_stream();
         let interim = body.take_interim();
         // An upgraded request continues after its head, so the stream must stay open.
         let upgrades = head.headers.contains_key(header::UPGRADE);
-        writer.queue_opening(Kind::Open, &header, speaker, if upgrades { Framing::Framed } else { Framing::Raw });
+        if let Some(FixedConnection { speaker, .. }) = &connection {
+            writer.queue_opening(Kind::Open, &header, *speaker, if upgrades { Framing::Framed } else { Framing::Raw });
+        }
         writer.queue(Kind::Head, |buffer| codec::encode_request(head, ended, interim.is_some(), buffer));
         let mut upload = Upload { writer, ended, upgrades, has_body: !ended };
         if ended && !upgrades {
@@ -68,14 +92,15 @@ impl Tunnel {
         }
         let login = header.connection.is_some_and(|connection| connection.login);
         let peer = || self.shared.peers.get(node);
-        let framing = accepted(
-            shard.request_failure(slot.link(), &head.method, peer),
-            &mut upload,
-            &mut reader,
-            &mut body,
-            login,
-        )
-        .await?;
+        let gives_up = match &connection {
+            Some(FixedConnection { shard, slot, .. }) => {
+                Either::Left(shard.request_failure(slot.link(), &head.method, peer))
+            }
+            // A resumable stream fails by itself when it has waited for too long.
+            None => Either::Right(std::future::pending()),
+        };
+        let framing = accepted(gives_up, &mut upload, &mut reader, &mut body, login).await?;
+        let slot = connection.map(|connection| connection.slot);
         let responded = if upgrades {
             Box::pin(upgrade_response(reader, slot, framing, (upload, body), interim.as_ref())).await
         } else {
@@ -94,6 +119,9 @@ impl Tunnel {
             StreamError::UpstreamTls => TunnelFailure { kind: TunnelFailureKind::PodTls, accepted: true },
             StreamError::UpstreamBroke { heard } => {
                 TunnelFailure { kind: TunnelFailureKind::Pod { heard }, accepted: true }
+            }
+            StreamError::UpstreamReset(_) => {
+                TunnelFailure { kind: TunnelFailureKind::Pod { heard: false }, accepted: true }
             }
             StreamError::Revoked(_) => TunnelFailure { kind: TunnelFailureKind::Revoked, accepted: true },
             error => TunnelFailure { kind: TunnelFailureKind::Broken(error.to_string()), accepted: true },
@@ -241,7 +269,7 @@ pub(crate) fn failure_before_reply(error: StreamError) -> TunnelFailure {
 /// Waits for the response head. The returned body reads the rest of the stream.
 async fn respond(
     mut reader: FrameReader,
-    slot: Slot,
+    slot: Option<Slot>,
     upload: Option<AbortOnDrop>,
     interim: Option<&Interim>,
 ) -> Result<Response<Body>, StreamError> {
@@ -252,7 +280,7 @@ async fn respond(
 /// Waits for the response to an upgrade request. After a 101 the stream carries only bytes.
 async fn upgrade_response(
     mut reader: FrameReader,
-    slot: Slot,
+    slot: Option<Slot>,
     framing: Framing,
     (mut upload, mut body): (Upload, AttemptBody),
     interim: Option<&Interim>,

@@ -5,5 +5,6 @@ mod flow;
 pub(crate) mod open;
 mod prove;
 pub(crate) mod remote;
+mod request_stream;
 mod resume;
 mod stream;

@@ -51,6 +51,9 @@ impl WaitingOpeners {
     }
 }
 
+/// Tells whether the pod at the other end of a stream has left the routing table.
+pub(crate) type IsPodGone = Arc<dyn Fn() -> bool + Send + Sync>;
+
 /// The process at the other end of a stream.
 #[derive(Clone)]
 pub(crate) struct RemoteProcess {
@@ -62,12 +65,14 @@ pub(crate) struct RemoteProcess {
     is_protected: bool,
     /// Whether it is up to that end to resume. Otherwise the attempts of this one find out whether it still exists.
     is_opener: bool,
+    /// Set for a request. A relay tells its stream by itself.
+    pub is_pod_gone: Option<IsPodGone>,
 }
 
 impl Remote for RemoteProcess {
     fn given_up(&self) -> BoxFuture<'static, Lost> {
         let gone = timeout(self.tunnel.shared.resume_timeout(), self.clone().gone());
-        gone.map(|gone| gone.map_or(Lost::Timeout, |()| Lost::PeerGone)).boxed()
+        gone.map(|gone| gone.unwrap_or(Lost::Timeout)).boxed()
     }
 
     fn shutting_down(&self) -> BoxFuture<'static, ()> {
@@ -87,6 +92,7 @@ impl RemoteProcess {
             peer: tunnel.shared.peers.get(&stream.node),
             is_protected: stream.is_other_protected,
             is_opener: false,
+            is_pod_gone: None,
         })
     }
 
@@ -97,19 +103,23 @@ impl RemoteProcess {
     }
 
     /// Resolves once the other end is known to be gone.
-    async fn gone(self) {
+    async fn gone(self) -> Lost {
         let _waiting = (!self.is_opener).then(|| self.tunnel.shared.waiting_openers.add(&self.node));
         sleep(FIRST_PROBE_DELAY).await;
         let mut idle_probes = 0;
         while idle_probes < IDLE_PROBES {
             idle_probes = match self.presence().await {
-                Some(Presence::Unsupported) => return,
-                Some(Presence::Absent) if !self.is_protected => return,
+                Some(Presence::Unsupported) => break,
+                Some(Presence::Absent) if !self.is_protected => break,
                 Some(Presence::Idle) if self.is_opener => idle_probes + 1,
                 _ => 0,
             };
             sleep(PROBE_INTERVAL).await;
+            if self.is_pod_gone.as_ref().is_some_and(|is_gone| is_gone()) {
+                return Lost::PodGone;
+            }
         }
+        Lost::PeerGone
     }
 
     /// `None` if the node does not respond.

@@ -60,6 +60,7 @@ enum Step {
 
 pub(crate) struct Opener {
     target: Arc<Target>,
+    class: Class,
     /// The connection of the attachment, unless that has failed.
     link: Option<Arc<Link>>,
     /// The one that was proven there. This node has no other once the client's last pod is gone.
@@ -72,13 +73,14 @@ impl Opener {
     /// A stream that has come from another process has no link.
     pub(crate) fn new(tunnel: Tunnel, stream: Description, link: Option<Arc<Link>>) -> Self {
         let target = Arc::new(Target { tunnel, stream });
-        let mut opener = Opener { target, link, certificate: None, step: Step::Staying, pause: Duration::ZERO };
+        let class = link.as_ref().map_or(Class::Tcp, |link| link.class);
+        let mut opener = Opener { target, class, link, certificate: None, step: Step::Staying, pause: Duration::ZERO };
         opener.search(opener.link.clone());
         opener
     }
 
     fn search(&mut self, current: Option<Arc<Link>>) {
-        let search = search(Arc::clone(&self.target), current, self.certificate.clone(), self.pause);
+        let search = search(Arc::clone(&self.target), self.class, current, self.certificate.clone(), self.pause);
         self.step = Step::Searching(search.boxed());
     }
 
@@ -150,6 +152,7 @@ pub(super) fn longer(pause: Duration) -> Duration {
 /// Resolves once the stream should leave its connection, if it has one, and a better one has room.
 async fn search(
     target: Arc<Target>,
+    class: Class,
     current: Option<Arc<Link>>,
     mut certificate: Option<Arc<WorkloadCertificate>>,
     mut pause: Duration,
@@ -165,7 +168,7 @@ async fn search(
         let is_better =
             |found: &Candidate| current.as_ref().is_none_or(|it| it.should_be_left() && !found.link.should_be_left());
         // Boxed, because every stream holds this future.
-        if let Some(candidate) = Box::pin(target.open(Class::Tcp, certificate.as_ref())).await.filter(is_better) {
+        if let Some(candidate) = Box::pin(target.open(class, certificate.as_ref())).await.filter(is_better) {
             return candidate;
         }
         pause = longer(pause);

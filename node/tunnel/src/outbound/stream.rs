@@ -19,7 +19,7 @@ use crate::pool::class::Class;
 use crate::principals::UNSPECIFIED;
 use crate::protocol::byte_stream::ByteStream;
 use crate::protocol::codec;
-use crate::protocol::frame::{CLIENT_GONE, FrameReader, FrameWriter, Incoming, Kind};
+use crate::protocol::frame::{CLIENT_GONE, FrameReader, FrameWriter, Incoming, Kind, StreamError};
 use crate::protocol::options::{Framing, Resumable, StreamOptions};
 use crate::resume::{Attachment, Description, ResumableStream};
 use crate::{StreamHeader, StreamPrincipal, StreamRefusal, Tunnel, TunnelFailure, TunnelFailureKind};
@@ -119,7 +119,13 @@ impl Tunnel {
     }
 }
 
-fn describe(node: &NodeName, header: StreamHeader, speaker: u32, ours: Resumable, theirs: Resumable) -> Description {
+pub(super) fn describe(
+    node: &NodeName,
+    header: StreamHeader,
+    speaker: u32,
+    ours: Resumable,
+    theirs: Resumable,
+) -> Description {
     // An identity that was not proven now must not be claimed later.
     let speaker = if speaker == UNSPECIFIED { StreamPrincipal::Unsaid } else { header.speaker };
     let header = StreamHeader { speaker, carriage: None, ..header };
@@ -138,17 +144,30 @@ async fn await_acceptance(
     writer: &mut FrameWriter,
     reader: &mut FrameReader,
 ) -> Result<StreamOptions, TunnelFailureKind> {
-    let broken = |why: &str| TunnelFailureKind::Broken(why.to_owned());
+    acceptance(await_reply(gives_up, writer, reader).await?)
+}
+
+/// Sends the queued header and waits for the receiver's first frame, or for the end of the stream.
+pub(super) async fn await_reply(
+    gives_up: impl Future<Output = TunnelFailureKind>,
+    writer: &mut FrameWriter,
+    reader: &mut FrameReader,
+) -> Result<Result<Incoming, StreamError>, TunnelFailureKind> {
     timeout(OPENING, writer.flush())
         .await
         .map_err(|_| TunnelFailureKind::Refused(StreamRefusal::Overloaded))?
         .map_err(|error| failure_before_reply(error).kind)?;
-    let answer = tokio::select! {
+    tokio::select! {
         biased;
-        answer = reader.next() => answer,
-        kind = gives_up => return Err(kind),
-    };
-    match answer {
+        reply = reader.next() => Ok(reply),
+        kind = gives_up => Err(kind),
+    }
+}
+
+/// The options that the receiver has agreed to. Any reply but `Accepted` is an error.
+pub(super) fn acceptance(reply: Result<Incoming, StreamError>) -> Result<StreamOptions, TunnelFailureKind> {
+    let broken = |why: &str| TunnelFailureKind::Broken(why.to_owned());
+    match reply {
         Ok(Incoming::Frame(Kind::Accepted, content)) => Ok(StreamOptions::read(&content)),
         Ok(Incoming::Frame(Kind::Refused, content)) => match codec::decode_refusal(content) {
             Ok(refusal) => Err(TunnelFailureKind::Refused(refusal)),

@@ -1,10 +1,10 @@
 //! Reads and writes the frames of a stream: a one-byte kind, a four-byte length, then the content. See `tunnel.proto`.
 
 mod body;
+mod halves;
 mod relayed;
 
 use std::future::poll_fn;
-use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
@@ -19,9 +19,10 @@ use smallvec::SmallVec;
 
 use crate::protocol::codec::{self, Malformed};
 use crate::protocol::options::StreamOptions;
-use crate::socket::backlog::{Backlog, Position};
+use crate::socket::backlog::Backlog;
 use crate::{Revoked, StreamHeader, StreamRefusal};
 pub(crate) use body::FramedBody;
+pub(crate) use halves::{ReceiveHalf, SendHalf, SplitStream};
 
 /// Reset code: the client is gone.
 pub(crate) const CLIENT_GONE: VarInt = VarInt::from_u32(1);
@@ -39,6 +40,9 @@ pub(crate) const REVOKED: &[u8] = &[3];
 pub(crate) const TLS_UNSENT: &[u8] = &[4];
 /// Content of a `Failed` frame: TLS to the pod failed later. Older peers read it as a pod failure.
 pub(crate) const TLS_FAILED: &[u8] = &[5];
+/// First byte of a `Failed` frame: the pod reset its HTTP/2 stream, with the code that follows. Older peers read it as
+/// a pod failure.
+pub(crate) const POD_RESET: u8 = 6;
 /// Reset code: the stream was abandoned before it was accepted.
 pub(crate) const ABANDONED: VarInt = VarInt::from_u32(5);
 /// Reset code: a deadline passed.
@@ -97,12 +101,14 @@ pub(crate) enum Kind {
     Resume = 24,
     Presence = 25,
     Moved = 26,
+    Deferred = 27,
 }
 
 impl Kind {
     fn of(code: u8) -> Option<Self> {
         use Kind::*;
-        let openings = [Open, OpenSecure, Connect, ConnectSecure, Flow, Proxied, Prove, Accepted, Refused, Failed];
+        let openings =
+            [Open, OpenSecure, Connect, ConnectSecure, Flow, Proxied, Prove, Accepted, Refused, Failed, Deferred];
         let others = [
             Head, Data, End, Trailers, Interim, Datagram, Login, Call, Reply, Urgent, Finish, Status, Resume, Presence,
             Moved,
@@ -128,6 +134,8 @@ pub(crate) enum StreamError {
     UpstreamTls,
     #[error("the upstream connection failed")]
     UpstreamBroke { heard: bool },
+    #[error("the upstream reset its stream with code {0}")]
+    UpstreamReset(u32),
     #[error("{0}")]
     Revoked(#[from] Revoked),
     #[error("reset with code {0}")]
@@ -159,29 +167,23 @@ impl From<WriteError> for StreamError {
 /// Writes frames. Queued frames survive a cancelled flush. Dropping an unfinished writer resets the stream, because
 /// quinn would otherwise finish it cleanly.
 pub(crate) struct FrameWriter {
-    /// `None` once finished or reset. Dropping a quinn stream finishes and releases it in one step.
-    stream: Option<SendStream>,
+    /// `None` once finished or reset.
+    stream: Option<SendHalf>,
     scratch: BytesMut,
     queue: SmallVec<[Bytes; 2]>,
     /// Bytes in `queue`.
     queued: usize,
     drop_code: VarInt,
-    backlog: Arc<Backlog>,
-    position: Position,
 }
 
 impl FrameWriter {
     /// `backlog` is that of the stream's connection.
     pub(crate) fn new(stream: SendStream, backlog: &Arc<Backlog>, drop_code: VarInt) -> Self {
-        FrameWriter {
-            stream: Some(stream),
-            scratch: BytesMut::new(),
-            queue: SmallVec::new(),
-            queued: 0,
-            drop_code,
-            backlog: Arc::clone(backlog),
-            position: Position::default(),
-        }
+        FrameWriter::on(SendHalf::quic(stream, backlog), drop_code)
+    }
+
+    pub(crate) fn on(stream: SendHalf, drop_code: VarInt) -> Self {
+        FrameWriter { stream: Some(stream), scratch: BytesMut::new(), queue: SmallVec::new(), queued: 0, drop_code }
     }
 
     /// Queues a frame whose content `write` appends.
@@ -282,8 +284,7 @@ impl FrameWriter {
         self.queue_scratch();
         while !self.queue.is_empty() {
             let stream = self.stream.as_mut().ok_or(WriteError::ClosedStream)?;
-            let written = stream.write_chunks(&mut self.queue).await?;
-            self.backlog.add(&mut self.position, written.bytes);
+            let written = poll_fn(|cx| stream.poll_chunks(&mut self.queue, cx)).await?;
             self.queued -= written.bytes;
             self.queue.drain(..written.chunks);
         }
@@ -298,7 +299,9 @@ impl FrameWriter {
     /// Flushes and closes the stream.
     pub(crate) async fn finish(&mut self) -> Result<(), StreamError> {
         self.flush().await?;
-        self.stream = None;
+        if let Some(stream) = self.stream.take() {
+            stream.finish();
+        }
         Ok(())
     }
 
@@ -312,8 +315,8 @@ impl FrameWriter {
     }
 
     pub(crate) fn reset(&mut self, code: VarInt) {
-        if let Some(mut stream) = self.stream.take() {
-            let _ = stream.reset(code);
+        if let Some(stream) = self.stream.take() {
+            stream.reset(code);
         }
     }
 }
@@ -333,7 +336,7 @@ pub(crate) enum Incoming {
     Data(Bytes),
 }
 
-/// The stream under a [`FrameReader`]: a QUIC stream, or packets in memory when fuzzing.
+/// The stream under a [`FrameReader`]: a [`ReceiveHalf`], or packets in memory when fuzzing.
 pub(crate) trait ChunkSource {
     /// Fills `chunks` from the start and returns how many it filled, or `None` at the end of the stream.
     fn poll_chunks(&mut self, chunks: &mut [Bytes], cx: &mut Context<'_>) -> Poll<Result<Option<usize>, ReadError>>;
@@ -342,18 +345,8 @@ pub(crate) trait ChunkSource {
     fn take_end(&mut self);
 }
 
-impl ChunkSource for RecvStream {
-    fn poll_chunks(&mut self, chunks: &mut [Bytes], cx: &mut Context<'_>) -> Poll<Result<Option<usize>, ReadError>> {
-        pin!(self.read_chunks(chunks)).poll(cx)
-    }
-
-    fn take_end(&mut self) {
-        let _ = self.read_chunk(1, true).now_or_never();
-    }
-}
-
 /// Reads frames. Body data is passed on as it arrives. `next` is cancel-safe.
-pub(crate) struct FrameReader<S = RecvStream> {
+pub(crate) struct FrameReader<S = ReceiveHalf> {
     stream: S,
     buffer: Bytes,
     data_left: usize,
@@ -362,14 +355,18 @@ pub(crate) struct FrameReader<S = RecvStream> {
 }
 
 impl FrameReader {
-    /// The stream's number, the same on both sides.
+    pub(crate) fn new(stream: RecvStream) -> Self {
+        FrameReader::on(ReceiveHalf::Quic(stream))
+    }
+
+    /// The QUIC stream's number, the same on both sides. A resumable stream gets one that no QUIC stream has.
     pub(crate) fn number(&self) -> u64 {
-        self.stream.id().index()
+        if let ReceiveHalf::Quic(stream) = &self.stream { stream.id().index() } else { u64::MAX }
     }
 }
 
 impl<S: ChunkSource> FrameReader<S> {
-    pub(crate) fn new(stream: S) -> Self {
+    pub(crate) fn on(stream: S) -> Self {
         FrameReader { stream, buffer: Bytes::new(), data_left: 0, has_small_packets: false }
     }
 
@@ -406,6 +403,7 @@ impl<S: ChunkSource> FrameReader<S> {
                     TLS_UNSENT => StreamError::UpstreamUnsent(StreamRefusal::TlsFailed),
                     TLS_FAILED => StreamError::UpstreamTls,
                     REVOKED => Revoked.into(),
+                    &[POD_RESET, a, b, c, d] => StreamError::UpstreamReset(u32::from_be_bytes([a, b, c, d])),
                     content => StreamError::UpstreamBroke { heard: content == INVALID_RESPONSE },
                 }));
             }

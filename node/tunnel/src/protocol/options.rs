@@ -21,7 +21,7 @@ pub(crate) struct StreamOptions {
     pub resumable: Option<Resumable>,
 }
 
-/// Makes a TCP connection or UDP flow [resumable](crate::resume).
+/// Makes a TCP connection, UDP flow or request [resumable](crate::resume).
 #[derive(Clone, Copy, Message)]
 pub(crate) struct Resumable {
     /// The sender's name for the stream.

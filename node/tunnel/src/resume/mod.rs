@@ -1,4 +1,4 @@
-//! TCP connections that outlive their QUIC connection, and UDP flows that outlive their process. See `docs/design/resume.md`.
+//! TCP connections and requests that outlive their QUIC connection, and UDP flows that outlive their process. See `docs/design/resume.md`.
 //!
 //! [`meshgate_core::resume`] has the protocol. Here a [`stream`] runs it on its current [`attachment`]. When that fails, the
 //! [`acceptor`] waits to be given another, which `outbound::resume` looks for.

@@ -1,5 +1,7 @@
 //! A resumable stream as an end of a relay. Whichever of its methods is polled also does the protocol's work.
 
+mod split;
+
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -152,16 +154,21 @@ impl<R> ResumableStream<R> {
         self.role = None;
         self.state.abandon();
     }
-}
 
-impl<R> Drop for ResumableStream<R> {
-    fn drop(&mut self) {
+    /// Closes the stream, without a reset if its output has ended.
+    fn finish(&mut self) {
         if let Path::Attached(attachment) = &mut self.path
             && self.state.has_ended()
         {
             attachment.try_finish(&mut self.state);
         }
         self.close(CLIENT_GONE);
+    }
+}
+
+impl<R> Drop for ResumableStream<R> {
+    fn drop(&mut self) {
+        self.finish();
     }
 }
 

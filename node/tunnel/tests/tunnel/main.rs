@@ -7,6 +7,7 @@ mod gossip;
 mod nodes;
 mod probe;
 mod relay;
+mod resumable;
 mod tcp;
 mod windows;
 mod workers;

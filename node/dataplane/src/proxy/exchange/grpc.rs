@@ -101,10 +101,22 @@ fn parse_timeout(text: &[u8]) -> Option<Duration> {
     Some(timeout.max(Duration::from_nanos(1)))
 }
 
-/// Converts a local error reply into a gRPC status. Responses from a backend are not changed.
+/// The trailers that end a call after its response head, where a local reply would have had `status`.
+pub(super) fn failure_trailers(status: StatusCode, message: &'static str) -> HeaderMap {
+    HeaderMap::from_iter([
+        (GRPC_STATUS, HeaderValue::from(grpc_code(status))),
+        (GRPC_MESSAGE, HeaderValue::from_static(message)),
+    ])
+}
+
+/// Converts a local error reply into a gRPC status. A backend's response gets a status only if it is cut short.
 pub(crate) fn to_grpc_reply(call: GrpcProtocol, mut response: Response<ResponseBody>) -> Response<ResponseBody> {
     let status = response.status();
     if !status.is_client_error() && !status.is_server_error() {
+        let variant = response.headers().get(CONTENT_TYPE).and_then(parse_content_type).map(|(variant, _)| variant);
+        if variant == Some(GrpcVariant::Grpc) || response.body().is_grpc_web() {
+            response.body_mut().fail_with_grpc_status();
+        }
         return response;
     }
     let code =

@@ -8,6 +8,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use http::StatusCode;
 use http_body::{Body, Frame, SizeHint};
 use meshgate_http::BodyError;
 use meshgate_http::h1::ServerBody;
@@ -18,7 +19,7 @@ use tokio::net::TcpStream;
 
 use super::compressor::Compressor;
 use super::editor::Editor;
-use super::grpc::Encoder;
+use super::grpc::{Encoder, failure_trailers};
 use super::{Exchange, InFlight};
 use crate::proxy::policy::revocation::RevocationWatch;
 use crate::proxy::reason::REVOKED;
@@ -83,6 +84,8 @@ pub(crate) struct BodyLimits {
     pub idle: Option<(Duration, Deadline)>,
     /// Set if the body may outlive a policy change.
     pub revocation: Option<RevocationWatch>,
+    /// Whether a timeout or a lost backend ends the body with a gRPC status.
+    pub is_grpc: bool,
 }
 
 impl BodyLimits {
@@ -145,6 +148,19 @@ impl ResponseBody {
         self
     }
 
+    /// Whether the body is translated to gRPC-Web.
+    pub(super) fn is_grpc_web(&self) -> bool {
+        self.web.is_some()
+    }
+
+    /// Makes a timeout or a lost backend end the body with a gRPC status. A client would report a reset as INTERNAL.
+    /// A body with a declared length cannot end early.
+    pub(super) fn fail_with_grpc_status(&mut self) {
+        if let Some(limits) = &mut self.limits {
+            limits.is_grpc = self.left.is_none();
+        }
+    }
+
     /// Compresses or edits the body.
     pub(crate) fn recode(&mut self, coder: Coder) {
         let source = std::mem::replace(self, ResponseBody::none());
@@ -189,6 +205,14 @@ impl ResponseBody {
             exchange.add_sent_bytes(read);
         }
         self.left = self.left.map(|left| left.saturating_sub(read));
+    }
+
+    /// Drops the backend's body of a gRPC call, and returns the trailers that end it. `None` for any other response.
+    #[cold]
+    fn end_grpc_call(&mut self, status: StatusCode, message: &'static str) -> Option<Frame<Bytes>> {
+        self.limits.as_ref().filter(|limits| limits.is_grpc)?;
+        self.inner = BodySource::Own(Bytes::new());
+        Some(Frame::trailers(failure_trailers(status, message)))
     }
 
     fn abort(&mut self, reason: &'static str) {
@@ -236,8 +260,10 @@ impl ResponseBody {
         }
         match &polled {
             Poll::Pending if over || self.limits.as_mut().is_some_and(|limits| limits.poll_expired(cx)) => {
+                let message = "timed out reading the response body from the backend";
+                let trailers = self.end_grpc_call(StatusCode::GATEWAY_TIMEOUT, message);
                 self.abort("timeout");
-                return Poll::Ready(Some(Err("timed out reading the response body from the backend".into())));
+                return Poll::Ready(Some(trailers.ok_or_else(|| message.into())));
             }
             Poll::Pending => {}
             Poll::Ready(None) => self.finish(),
@@ -248,8 +274,16 @@ impl ResponseBody {
                     self.finish();
                 }
             }
+            Poll::Ready(Some(Err(error))) if error.is::<Revoked>() => self.abort(REVOKED),
             Poll::Ready(Some(Err(error))) => {
-                self.abort(if error.is::<Revoked>() { REVOKED } else { Fault::of(error).reply().reason });
+                let fault = Fault::of(error);
+                let is_lost = fault != Fault::InvalidResponse && meshgate_http::reset_code(error).is_none();
+                let message = "the connection to the backend was lost";
+                let trailers = if is_lost { self.end_grpc_call(StatusCode::BAD_GATEWAY, message) } else { None };
+                self.abort(fault.reply().reason);
+                if let Some(trailers) = trailers {
+                    return Poll::Ready(Some(Ok(trailers)));
+                }
             }
         }
         polled

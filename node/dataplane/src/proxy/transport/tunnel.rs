@@ -24,6 +24,18 @@ pub trait Remote: Send + Sync + 'static {
         body: AttemptBody,
     ) -> BoxFuture<'a, Result<Response<Body>, RemoteError>>;
 
+    /// Like [`Remote::send`], but the exchange outlives an outage, unless `is_pod_gone` returns true meanwhile.
+    fn send_resumable<'a>(
+        &'a self,
+        node: &'a NodeName,
+        header: StreamHeader,
+        head: &'a request::Parts,
+        body: AttemptBody,
+        _is_pod_gone: Box<dyn Fn() -> bool + Send + Sync>,
+    ) -> BoxFuture<'a, Result<Response<Body>, RemoteError>> {
+        self.send(node, header, head, body)
+    }
+
     /// Opens a connection to a pod of `node`. Resolves once the remote peer has connected to the pod.
     fn connect<'a>(&'a self, _: &'a NodeName, _: StreamHeader) -> BoxFuture<'a, Result<Stream, RemoteError>> {
         Box::pin(async { Err(RemoteError::Unreachable("this tunnel carries requests only".into())) })
@@ -93,6 +105,17 @@ impl Remote for Tunnel {
         body: AttemptBody,
     ) -> BoxFuture<'a, Result<Response<Body>, RemoteError>> {
         boxed(|| self.http(node, header, head, body).err_into())
+    }
+
+    fn send_resumable<'a>(
+        &'a self,
+        node: &'a NodeName,
+        header: StreamHeader,
+        head: &'a request::Parts,
+        body: AttemptBody,
+        is_pod_gone: Box<dyn Fn() -> bool + Send + Sync>,
+    ) -> BoxFuture<'a, Result<Response<Body>, RemoteError>> {
+        boxed(|| self.http_resumable(node, header, head, body, is_pod_gone).err_into())
     }
 
     fn connect<'a>(&'a self, node: &'a NodeName, header: StreamHeader) -> BoxFuture<'a, Result<Stream, RemoteError>> {

@@ -229,7 +229,17 @@ impl<'a> Sender<'a> {
             (Via::Tunnel, Some(node)) => {
                 let node = NodeName(Arc::clone(node));
                 let header = self.stream_header(origin, endpoint, has_credentials, stream_id);
-                match self.local.context().remote.send(&node, header, parts, body.interim(self.interim)).await {
+                let context = self.local.context();
+                let body = body.interim(self.interim);
+                let sending = if origin.gateway.is_implicit_frontend() {
+                    let table = Arc::clone(&context.table);
+                    let pod = endpoint.address.ip();
+                    let is_pod_gone = Box::new(move || table.load().workload(pod).is_none());
+                    context.remote.send_resumable(&node, header, parts, body, is_pod_gone)
+                } else {
+                    context.remote.send(&node, header, parts, body)
+                };
+                match sending.await {
                     Ok(response) => Ok(response.map(BodySource::Remote).into_parts()),
                     Err(error) => {
                         if let RemoteError::Broken(error) = &error {

@@ -3,6 +3,7 @@
 //! A caller asks [`Attempts::next`] what to do, sends or waits, and passes each result to [`Attempts::record`]. All
 //! times are nanoseconds of the proxy's clock.
 
+mod outage;
 mod plan;
 mod record;
 #[cfg(test)]
@@ -43,6 +44,7 @@ pub(crate) enum Next<'a> {
 enum Pending {
     Backoff(Duration),
     Table { newer_than: SnapshotId, until: u64 },
+    CurrentTable,
     Fail(Failure),
 }
 
@@ -72,6 +74,8 @@ pub(crate) struct Attempts {
     maybe_received: bool,
     /// Policies denied it at an endpoint. Unlike a refusal, that is no sign of a rollout.
     denied: bool,
+    /// An endpoint has neither accepted nor refused.
+    is_in_outage: bool,
 }
 
 impl Attempts {
@@ -83,6 +87,10 @@ impl Attempts {
             Some(Pending::Backoff(pause)) => {
                 self.pending = None;
                 return Next::Backoff(pause);
+            }
+            Some(Pending::CurrentTable) => {
+                self.pending = None;
+                return Next::AwaitTable;
             }
             Some(Pending::Table { .. }) if !plan.has_time_for(Duration::ZERO, now) => {
                 return Next::Fail(Failure::Timeout);
@@ -175,6 +183,9 @@ impl Attempts {
     /// No endpoint is left. Waits if a newer table may soon bring one.
     fn wait_or_fail(&mut self, plan: &Plan<'_>, failure: Failure, now: u64) -> Next<'static> {
         let failure = *self.failure.get_or_insert(failure);
+        if let Some(wait) = self.wait_out_outage(plan, now) {
+            return wait;
+        }
         let has_attempts = plan.policy.is_default() || self.count < plan.policy.attempts();
         let grace = if plan.awaits_unknown_pods && !self.unknown_pods.is_empty() && !self.maybe_received && has_attempts
         {

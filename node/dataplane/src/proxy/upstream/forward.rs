@@ -2,6 +2,7 @@
 
 mod timeout;
 
+use std::ops::ControlFlow;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Instant;
@@ -84,7 +85,10 @@ pub(crate) struct Forward<'a> {
 
 /// Forwards the request. Returns the backend's response, or a local reply.
 pub(crate) async fn forward(forward: &Forward<'_>, exchange: Box<Exchange>) -> Response<ResponseBody> {
-    attempt_loop(forward, Attempts::default(), exchange.now(), exchange).await
+    match attempt_loop(forward, Attempts::default(), exchange.now(), exchange).await {
+        ControlFlow::Break(response) => response,
+        ControlFlow::Continue(next) => continue_with(forward, next).await,
+    }
 }
 
 /// Forwards a request that has waited, to the endpoints that its backend has now.
@@ -92,25 +96,36 @@ pub(crate) fn forward_late<'f>(
     forward: &'f Forward<'_>,
     exchange: Box<Exchange>,
 ) -> BoxFuture<'f, Response<ResponseBody>> {
-    continue_with(forward, forward.sender.local.view(), Attempts::default(), exchange)
+    continue_with(
+        forward,
+        Box::new(NewerTable { view: forward.sender.local.view(), attempts: Attempts::default(), exchange }),
+    )
 }
 
-/// Continues with the endpoints of a newer table.
-fn continue_with<'f>(
-    forward: &'f Forward<'_>,
+/// A request that goes on with another table.
+struct NewerTable {
     view: Arc<View>,
     attempts: Attempts,
     exchange: Box<Exchange>,
-) -> BoxFuture<'f, Response<ResponseBody>> {
+}
+
+/// Continues with the endpoints of newer tables. A request that waits out an outage may see many.
+fn continue_with<'f>(forward: &'f Forward<'_>, mut next: Box<NewerTable>) -> BoxFuture<'f, Response<ResponseBody>> {
     Box::pin(async move {
-        let Ok(port) = Destination::find(forward.context, &view.table, forward.backend).await else {
-            let failure = attempts.give_up(&forward.plan(&exchange));
-            return forward.fail(exchange, &failure.reply(), attempts.count());
-        };
-        let mut newer = forward.clone();
-        newer.port = &port;
-        newer.sender.table = &view.table;
-        attempt_loop(&newer, attempts, forward.context.clock.now(), exchange).await
+        loop {
+            let NewerTable { view, attempts, exchange } = *next;
+            let Ok(port) = Destination::find(forward.context, &view.table, forward.backend).await else {
+                let failure = attempts.give_up(&forward.plan(&exchange));
+                return forward.fail(exchange, &failure.reply(), attempts.count());
+            };
+            let mut newer = forward.clone();
+            newer.port = &port;
+            newer.sender.table = &view.table;
+            next = match attempt_loop(&newer, attempts, forward.context.clock.now(), exchange).await {
+                ControlFlow::Break(response) => return response,
+                ControlFlow::Continue(next) => next,
+            };
+        }
     })
 }
 
@@ -119,7 +134,7 @@ async fn attempt_loop(
     mut attempts: Attempts,
     mut now: u64,
     mut exchange: Box<Exchange>,
-) -> Response<ResponseBody> {
+) -> ControlFlow<Response<ResponseBody>, Box<NewerTable>> {
     let plan = forward.plan(&exchange);
     let failure = loop {
         // The waits are boxed because they are rare.
@@ -142,27 +157,32 @@ async fn attempt_loop(
                     Err(error) => Outcome::Error(*error),
                 };
                 let timing = Timing { sent: exchange.sent(), now: exchange.now() };
+                if let Err(error) = &result {
+                    attempts.detect_outage(*error, timing);
+                }
                 let recorded = attempts.record(&plan, attempt, outcome, timing);
                 if let Recorded::Retry(reason) = recorded {
                     exchange.record_retry(reason);
                 } else if recorded == Recorded::Accepted
                     && let Ok((parts, inner)) = result
                 {
-                    return forward.finish_response(attempt, attempts.count(), parts, inner, in_flight, exchange);
+                    let response =
+                        forward.finish_response(attempt, attempts.count(), parts, inner, in_flight, exchange);
+                    return ControlFlow::Break(response);
                 }
             }
             // On Tokio's timer, because the pause may be shorter than a tick of the thread's timer.
             Next::Backoff(pause) => Box::pin(tokio::time::sleep(pause)).await,
             Next::AwaitTable => {
                 if let Some(view) = Box::pin(poll_newer_table(forward.sender.local, forward.sender.table)).await {
-                    return continue_with(forward, view, attempts, exchange).await;
+                    return ControlFlow::Continue(Box::new(NewerTable { view, attempts, exchange }));
                 }
             }
             Next::Fail(failure) => break failure,
         }
         now = forward.context.clock.now();
     };
-    forward.fail(exchange, &failure.reply(), attempts.count())
+    ControlFlow::Break(forward.fail(exchange, &failure.reply(), attempts.count()))
 }
 
 impl Forward<'_> {
@@ -250,7 +270,7 @@ impl Forward<'_> {
             RevocationWatch::new(timer, |_| stream)
         });
         let limits = deadline.is_some() || idle.is_some() || revocation.is_some();
-        let limits = limits.then(|| Box::new(BodyLimits { deadline, idle, revocation }));
+        let limits = limits.then(|| Box::new(BodyLimits { deadline, idle, revocation, is_grpc: false }));
         let guards = Guards { exchange, in_flight, limits };
         Response::from_parts(parts, ResponseBody::backend(inner, guards, length))
     }

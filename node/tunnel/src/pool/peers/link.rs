@@ -39,7 +39,9 @@ pub(crate) struct Link {
     pub flows: Flows,
     /// The service accounts that this node has proven on it.
     pub proven: ProvenAccounts,
-    pub(super) class: Class,
+    /// Set once the peer has declined to make a request resumable.
+    pub declines_resumable_requests: AtomicBool,
+    pub class: Class,
     pub(super) window: Window,
     pub underlay: Underlay,
     pub(super) streams: AtomicUsize,
@@ -130,6 +132,7 @@ impl Link {
             connection,
             flows,
             proven: ProvenAccounts::default(),
+            declines_resumable_requests: AtomicBool::new(false),
             class,
             window,
             underlay: below,

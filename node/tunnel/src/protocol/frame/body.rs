@@ -32,6 +32,7 @@ impl<T: Unpin> Body for FramedBody<T> {
         }
         let told = |error| match error {
             StreamError::Revoked(revoked) => BodyError::from(revoked),
+            StreamError::UpstreamReset(code) => meshgate_http::reset_error(code),
             error @ StreamError::UpstreamBroke { heard: true } => InvalidResponse(error.into()).into(),
             error => error.into(),
         };

@@ -1,28 +1,21 @@
 //! The reads and writes that only relayed connections need.
 
 use std::io;
-use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use futures_util::future::BoxFuture;
 use meshgate_http::relay::Loss;
-use quinn::{SendStream, VarInt, WriteError};
-use tokio::io::{AsyncRead as _, ReadBuf};
+use quinn::WriteError;
+use tokio::io::ReadBuf;
 
-use super::{CLIENT_GONE, END, FrameReader, FrameWriter, HEADER, Kind, StreamError};
+use super::{END, FrameReader, FrameWriter, HEADER, Kind, StreamError};
 use crate::protocol::codec::Malformed;
-
-/// `STOP_SENDING` code for [`Loss::Silent`].
-const POD_LEFT: VarInt = VarInt::from_u32(7);
 
 impl FrameWriter {
     /// Writes unframed bytes. The queue must have been flushed.
     pub(crate) fn poll_raw(&mut self, bytes: &[u8], cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        let stream = self.stream.as_mut().ok_or(WriteError::ClosedStream)?;
-        let written = ready!(Pin::new(stream).poll_write(cx, bytes))?;
-        self.backlog.add(&mut self.position, written);
-        Poll::Ready(Ok(written))
+        self.stream.as_mut().ok_or(WriteError::ClosedStream)?.poll_write(bytes, cx)
     }
 
     /// Leaves the buffer to the queued frames, so that an idle stream holds none.
@@ -33,14 +26,10 @@ impl FrameWriter {
 
     /// Resolves when the other side has acknowledged the whole stream, or to an error when it never will.
     pub(crate) fn acknowledged(&self) -> BoxFuture<'static, Result<(), Loss>> {
-        let stopped = self.stream.as_ref().map(SendStream::stopped);
-        Box::pin(async move {
-            match stopped.ok_or(Loss::Reset)?.await {
-                Ok(None) => Ok(()),
-                Ok(Some(POD_LEFT)) => Err(Loss::Silent),
-                _ => Err(Loss::Reset),
-            }
-        })
+        match &self.stream {
+            Some(stream) => stream.acknowledged(),
+            None => Box::pin(async { Err(Loss::Reset) }),
+        }
     }
 }
 
@@ -48,7 +37,7 @@ impl FrameReader {
     /// Reads the unframed bytes that follow the last frame.
     pub(crate) fn poll_raw(&mut self, into: &mut ReadBuf<'_>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.buffer.is_empty() {
-            return Pin::new(&mut self.stream).poll_read(cx, into);
+            return self.stream.poll_read(into, cx);
         }
         let part = self.buffer.split_to(self.buffer.len().min(into.remaining()));
         into.put_slice(&part);
@@ -92,7 +81,6 @@ impl FrameReader {
 
     /// Tells the other side to stop sending.
     pub(crate) fn stop(&mut self, loss: Loss) {
-        // An error means that the stream has ended.
-        let _ = self.stream.stop(if loss == Loss::Silent { POD_LEFT } else { CLIENT_GONE });
+        self.stream.stop(loss);
     }
 }

@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use meshgate_core::snapshot::Timeouts;
+use http::HeaderMap;
+use meshgate_core::snapshot::{AppProtocol, Timeouts};
 
 use super::Forward;
 use crate::proxy::exchange::Exchange;
@@ -16,24 +17,22 @@ impl Forward<'_> {
     /// The timeouts of the current attempt. If the rule sets none, the default is an idle timeout, so that a long
     /// upload is not cut off.
     pub(super) fn attempt_timeouts(&self, exchange: &Exchange) -> AttemptTimeouts<'_> {
-        let Timeouts { request, backend_request, idle, send } = self.timeouts;
-        let silence = match (request, backend_request, idle) {
-            (_, _, Some(idle)) => positive(idle),
-            (None, None, None) => Some(DEFAULT_HEAD_TIMEOUT),
-            _ => None,
-        };
+        let silence = head_timeout(&self.timeouts, self.sender.app, &self.parts.headers);
         let sent = self.context.clock.instant(exchange.sent());
         let deadline = self.deadline(exchange);
         // Disabling timeouts is meant for slow backends, so a client that stalls in its body still times out. gRPC is
-        // exempt, because either side of a stream may be idle.
-        let of_client = silence.is_none() && deadline.is_none() && GrpcProtocol::of(&self.parts.headers).is_none();
+        // exempt, because either side of a stream may be idle. On an implicit route, the server decides.
+        let of_client = silence.is_none()
+            && deadline.is_none()
+            && GrpcProtocol::of(&self.parts.headers).is_none()
+            && !self.sender.connection.origin().gateway.is_implicit_frontend();
         let silence = if of_client { Some(DEFAULT_HEAD_TIMEOUT) } else { silence };
         AttemptTimeouts {
             timer: &self.sender.local.timer,
             sent,
             deadline,
             idle: silence,
-            send: send.and_then(positive),
+            send: self.timeouts.send.and_then(positive),
             client: if self.body.is_empty() { None } else { self.client_body_timeout() },
             client_only: of_client,
             body: &self.body,
@@ -67,7 +66,36 @@ impl Forward<'_> {
     }
 }
 
+/// How long an attempt may be silent before its response head. A gRPC call has no default, because a server sends the
+/// head only with its first message, which a stream may await for hours.
+#[inline]
+fn head_timeout(timeouts: &Timeouts, app: AppProtocol, headers: &HeaderMap) -> Option<Duration> {
+    let is_grpc = || app == AppProtocol::H2c && GrpcProtocol::of(headers).is_some();
+    match (timeouts.request, timeouts.backend_request, timeouts.idle) {
+        (_, _, Some(idle)) => positive(idle),
+        (None, None, None) if !is_grpc() => Some(DEFAULT_HEAD_TIMEOUT),
+        _ => None,
+    }
+}
+
 /// Returns `None` for zero, which disables a timeout.
 pub(crate) fn positive(timeout: Duration) -> Option<Duration> {
     (!timeout.is_zero()).then_some(timeout)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_grpc_call_to_an_http2_pod_has_no_default_timeout() {
+        let mut grpc = HeaderMap::new();
+        grpc.insert("content-type", http::HeaderValue::from_static("application/grpc"));
+        let unset = Timeouts::default();
+        assert_eq!(head_timeout(&unset, AppProtocol::H2c, &grpc), None);
+        assert_eq!(head_timeout(&unset, AppProtocol::Http1, &grpc), Some(DEFAULT_HEAD_TIMEOUT));
+        assert_eq!(head_timeout(&unset, AppProtocol::H2c, &HeaderMap::new()), Some(DEFAULT_HEAD_TIMEOUT));
+        let idle = Some(Duration::from_secs(5));
+        assert_eq!(head_timeout(&Timeouts { idle, ..unset }, AppProtocol::H2c, &grpc), idle);
+    }
 }

@@ -1,0 +1,80 @@
+//! How a gRPC call ends if it fails after its response head.
+
+use bytes::Bytes;
+use h2::{Reason, RecvStream};
+use meshgate_core::snapshot::AppProtocol;
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::grpc::{answer, call, grpc_route};
+use crate::h2c::{Pod, connect, exactly, next, send};
+use crate::paths::Way;
+use crate::resources::prefix;
+
+async fn final_status(mut body: RecvStream) -> String {
+    while let Some(piece) = next(&mut body).await {
+        piece.unwrap();
+    }
+    body.trailers().await.unwrap().unwrap()["grpc-status"].to_str().unwrap().to_owned()
+}
+
+#[tokio::test]
+async fn a_stream_that_loses_its_pod_ends_with_unavailable() {
+    let pod = Pod::start().await;
+    let relay = TcpListener::bind((pod.address.ip(), 0)).await.unwrap();
+    for way in Way::all(relay.local_addr().unwrap(), AppProtocol::H2c).await {
+        let mut sender = connect(way.address).await;
+        let (response, _stream) = sender.send_request(call("/echo"), false).unwrap();
+        let relaying = async {
+            let mut near = relay.accept().await.unwrap().0;
+            let mut far = TcpStream::connect(pod.address).await.unwrap();
+            tokio::io::copy_bidirectional(&mut near, &mut far).await
+        };
+        let response = tokio::select! {
+            response = answer(response) => response,
+            ended = relaying => panic!("the connection ended early: {ended:?}"),
+        };
+        assert_eq!(final_status(response.into_body()).await, "14", "{}", way.name);
+        way.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_stream_that_outlasts_its_deadline_ends_with_deadline_exceeded() {
+    let pod = Pod::start().await;
+    let mut way = Way::direct(pod.address, AppProtocol::H2c).await;
+    grpc_route(&mut way.mesh.resources, vec![prefix("/", "a")]);
+    way.mesh.apply().await;
+    let mut sender = connect(way.address).await;
+    let mut request = call("/deaf");
+    request.headers_mut().insert("grpc-timeout", "4S".parse().unwrap());
+    let response = answer(sender.send_request(request, true).unwrap().0).await;
+    assert_eq!(final_status(response.into_body()).await, "4");
+    way.end().await;
+}
+
+#[tokio::test]
+async fn a_pods_reset_keeps_its_code() {
+    let pod = Pod::start().await;
+    for way in Way::all(pod.address, AppProtocol::H2c).await {
+        let mut sender = connect(way.address).await;
+        let (response, mut stream) = sender.send_request(call("/reset"), false).unwrap();
+        let mut body = answer(response).await.into_body();
+        exactly(&mut body, 4).await;
+        send(&mut stream, Bytes::from_static(b"x"), false).await;
+        assert_eq!(next(&mut body).await.unwrap().unwrap_err().reason(), Some(Reason::CANCEL), "{}", way.name);
+        way.end().await;
+    }
+}
+
+#[tokio::test]
+#[ignore = "it takes over two minutes"]
+async fn a_stream_may_wait_for_its_first_message() {
+    let pod = Pod::start().await;
+    let way = Way::direct(pod.address, AppProtocol::H2c).await;
+    let mut sender = connect(way.address).await;
+    let (response, mut stream) = sender.send_request(call("/hang"), false).unwrap();
+    send(&mut stream, Bytes::from_static(&[0; 5]), true).await;
+    assert!(tokio::time::timeout(std::time::Duration::from_secs(130), response).await.is_err());
+    drop(stream);
+    way.end().await;
+}
