@@ -123,8 +123,10 @@ const SPAWNS: &[(&str, &str)] = &[
     ("node/replica/src/replicate/store/mod.rs", "the disk writer's thread: joined by the replica's future"),
     ("node/runtime/src/migration/turns.rs", "spaces the moves of connections: bounded in number and time"),
     ("node/runtime/src/watchdog.rs", "logs the last message before the process exits"),
+    ("node/tunnel/src/inbound/deferred.rs", "serves one resumable request: ends with it"),
     ("node/tunnel/src/inbound/relay.rs", "relays one connection: ends with it, once its last bytes are delivered"),
     ("node/tunnel/src/outbound/client.rs", "uploads one request's body: aborted with its response"),
+    ("node/tunnel/src/resume/stream/split.rs", "drives one request's stream: ends once its last bytes have arrived"),
     ("node/tunnel/src/socket/udp.rs", "sends the packets that a socket holds back: one at a time, and ends with that"),
 ];
 
