@@ -231,7 +231,9 @@ impl Forward<'_> {
             Ok(upgraded) => upgraded,
             Err(refused) => return self.fail(exchange, &refused, attempts),
         };
-        if let Err(refused) = sanitize::response_within(&mut parts, self.context.max_header_bytes) {
+        let is_implicit = self.sender.connection.gateway.is_implicit_frontend();
+        let sanitize = if is_implicit { sanitize::implicit_response } else { sanitize::response_within };
+        if let Err(refused) = sanitize(&mut parts, self.context.max_header_bytes) {
             Fault::InvalidResponse.log(endpoint.address, &refused.reason);
             return self.fail(exchange, &local_reply::RESPONSE_REFUSED, attempts);
         }
