@@ -96,6 +96,8 @@ FAULTS = [
           (*NAMESPACES, "node")),
     Suite("differential", "The mesh against the plain network, through every outage", 10,
           ["chaos/differential --bin {bin}/meshgate --outages --timeout 60"], NAMESPACES),
+    Suite("real-clients", "2,000 scripts of gRPC clients and Chromium, against direct calls", 75,
+          ["chaos/clients --bin {bin}/meshgate --scripts 2000"], (*NAMESPACES, "openssl", "go", "javac", "mvn", "npm", "chromium-headless-shell")),
     Suite("soak-gateways", "Leaks in gateways", 32, [CHAOS + " --soak 30m"], (*NAMESPACES, "curl", "openssl")),
     Suite("soak-ambient", "Leaks in the ambient mesh", 35, [CHAOS_AMBIENT + " --soak 30m"], NAMESPACES),
     Suite("stock-kernel", "The short fault tests on Debian's kernel", 60, ["chaos/vm --bin {bin}"], (*NAMESPACES, "qemu-system-x86_64"), expected_skips=2),

@@ -10,7 +10,7 @@ CLUSTER = ("root", "go", "runc", "ip", "nft", "iptables", "openssl")
 # The Debian package of a program, if their names differ.
 PACKAGES = {
     "c++": "g++", "cc": "gcc", "dig": "bind9-dnsutils", "dnsmasq": "dnsmasq-base", "h2load": "nghttp2-client", "ip": "iproute2",
-    "nft": "nftables", "pg_ctlcluster": "postgresql", "qemu-system-x86_64": "qemu-system-x86",
+    "javac": "default-jdk-headless", "mvn": "maven", "nft": "nftables", "pg_ctlcluster": "postgresql", "qemu-system-x86_64": "qemu-system-x86",
 }
 NOT_IN_DEBIAN = {
     "root": "run as root", "cargo": "install Rust", "rustc": "install Rust", "go": "install Go 1.26", "node": "install Node.js 20",

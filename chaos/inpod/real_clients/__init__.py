@@ -1,0 +1,1 @@
+"""The differential test with real gRPC clients and a browser, which `chaos/clients` runs."""

@@ -1,0 +1,60 @@
+// The server of chaos/clients. Each call carries a plan, which says how to respond. SIGTERM starts a graceful shutdown.
+//
+// Usage: pod CERTIFICATE KEY
+package main
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"net"
+	"net/http"
+	"os"
+	"os/signal"
+	"sync"
+	"syscall"
+
+	"google.golang.org/grpc"
+)
+
+// lab.py has these ports too.
+const (
+	grpcPort        = 7100
+	limitedGRPCPort = 7101
+	httpPort        = 7102
+	h2cPort         = 7103
+	httpsPort       = 7104
+	controlPort     = 7105
+)
+
+func listen(port int) net.Listener {
+	listener, err := net.Listen("tcp", fmt.Sprintf(":%d", port))
+	if err != nil {
+		log.Fatal(err)
+	}
+	return listener
+}
+
+func main() {
+	terminated, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
+	defer stop()
+	unlimited := newGRPCServer()
+	limited := newGRPCServer(grpc.MaxConcurrentStreams(100))
+	plain := newWebServer()
+	secure := newWebServer()
+	go unlimited.Serve(listen(grpcPort))
+	go limited.Serve(listen(limitedGRPCPort))
+	go plain.Serve(listen(httpPort))
+	go plain.Serve(listen(h2cPort))
+	go secure.ServeTLS(listen(httpsPort), os.Args[1], os.Args[2])
+	go http.Serve(listen(controlPort), http.HandlerFunc(reportOpenCalls))
+
+	<-terminated.Done()
+	var servers sync.WaitGroup
+	servers.Go(unlimited.GracefulStop)
+	servers.Go(limited.GracefulStop)
+	servers.Go(func() { plain.Shutdown(context.Background()) })
+	servers.Go(func() { secure.Shutdown(context.Background()) })
+	servers.Wait()
+	webSockets.Wait()
+}

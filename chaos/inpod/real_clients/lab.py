@@ -1,0 +1,166 @@
+"""The four ways from a client to a pod. Each client has its own pods and Service for each way, so all can run side by side."""
+
+import dataclasses
+import itertools
+import json
+import signal
+import threading
+
+from inpod.client import Target, get
+from inpod.cluster import Cluster
+from inpod.node import Process
+from inpod.real_clients import programs
+from inpod.real_clients.driver import Driver
+from inpod.real_clients.script import Script
+from testkit import objects, polling
+from testkit.objects import Object
+from testkit.tls import self_signed
+
+HOST = "app.test"
+# go/pod/main.go has these ports too. `grpc-limited` allows 100 streams on a connection, as many servers do.
+PORTS = {"grpc": 7100, "grpc-limited": 7101, "http": 7102, "h2c": 7103}
+HTTPS_PORT = 7104
+CONTROL = Target("http", "127.0.0.1", 7105)
+# The address of the second Gateway on node 1. The cluster has its own before this test adds one.
+GATEWAY = "127.1.2.1"
+
+
+@dataclasses.dataclass(frozen=True)
+class Way:
+    name: str
+    # Where the pods are. Clients are on node 1.
+    namespace: str
+    node: int
+    has_gateway: bool = False
+
+
+DIRECT = Way("direct", "legacy", 2)
+IMPLICIT = Way("implicit", "vault", 2)
+WAYS = (DIRECT, Way("one-node", "legacy", 1, has_gateway=True), Way("two-nodes", "legacy", 2, has_gateway=True), IMPLICIT)
+
+
+class Backend:
+    """A Service with one endpoint, and a spare pod for the next rollout."""
+
+    def __init__(self, lab: "Lab", client: str, way: Way) -> None:
+        self.lab = lab
+        self.way = way
+        self.name = f"{client}-{way.name}"
+        self.key = f"{way.namespace}/{self.name}"
+        self.address = f"10.96.2.{next(lab.cluster.numbers)}"
+        self.pod, self.spare = (lab.cluster.add_pod(f"{self.key}-{letter}", lab.cluster.nodes[way.node - 1]) for letter in "ab")
+        command = [*map(str, (programs.pod(), lab.certificate.chain, lab.certificate.key))]
+        self.servers = {pod: Process(pod.netns, lab.cluster.folder / f"pod-{pod.name}.log", command) for pod in (self.pod, self.spare)}
+        self.ports = {name: port for name, port in PORTS.items() if name.startswith("grpc") != (client == "chromium")}
+        # The Gateway's port, by the name of the pod's port and the listener's protocol.
+        self.listeners = {key: next(lab.listener_ports) for key in itertools.product(self.ports, ("HTTP", "HTTPS")) if way.has_gateway}
+
+    def objects(self) -> list[Object]:
+        ports: list[Object] = [{"name": name, "port": port, "appProtocol": "http" if name == "http" else "kubernetes.io/h2c"}
+                               for name, port in self.ports.items()]
+        reference = {"kind": "Pod", "namespace": self.pod.namespace, "name": self.pod.name}
+        found = [
+            objects.make("v1", "Service", self.key, spec={"clusterIP": self.address, "ports": ports}),
+            objects.endpoint_slice(self.key, ports, [objects.endpoint(self.pod.address(4), self.pod.node.name, targetRef=reference)]),
+        ]
+        for (name, _), port in self.listeners.items():
+            kind = "GRPCRoute" if name.startswith("grpc") else "HTTPRoute"
+            found.append(objects.route(f"{self.key}-{port}", [{"name": "clients", "port": port}], [objects.forward(self.name, PORTS[name])], kind))
+        return found
+
+    def destination(self, script: Script) -> Object | None:
+        """The fields of the command `connect`, or None if the script cannot go this way."""
+        is_secure = script.transport in ("h2", "h3")
+        if self.way.has_gateway:
+            return {"target": f"{GATEWAY}:{self.listeners[script.backend, 'HTTPS' if is_secure else 'HTTP']}", "transport": script.transport}
+        if script.client == "chromium" and is_secure:
+            # Chromium has no HTTP/2 without TLS, which an implicit route needs. HTTP/3 must behave like the pod's HTTP/2.
+            return {"target": f"{self.address}:{HTTPS_PORT}", "transport": "h2"} if self.way is DIRECT else None
+        return {"target": f"{self.address}:{PORTS[script.backend]}", "transport": "h2c" if is_secure else script.transport}
+
+    def start_spare(self) -> None:
+        """Makes the spare pod the endpoint, once it listens."""
+        server = self.servers[self.spare]
+        server.kill()
+        server.start()
+        polling.wait_until("listen", lambda: get(server.netns, CONTROL, "/")[0] == 200, [server])
+        self.pod, self.spare = self.spare, self.pod
+
+    def roll_out(self) -> None:
+        """The old pod starts to drain when the proxies have dropped it, as after a preStop hook."""
+        with self.lab.publishing:
+            self.start_spare()
+            self.lab.publish()
+        self.servers[self.spare].signal(signal.SIGTERM)
+
+    def leftovers(self, run: int) -> str:
+        """What the pods still do for a run whose calls have ended."""
+        self.servers[self.pod].check_running()
+        status, counts = get(self.pod.netns, CONTROL, "/")
+        if status != 200:
+            return "the pod does not respond"
+        if json.loads(counts).get(str(run)):
+            return "calls stay open at the pod"
+        return "the old pod cannot finish its drain" if self.servers[self.spare].running else ""
+
+
+class Lab:
+    def __init__(self, cluster: Cluster, clients: list[str], ways: list[Way]) -> None:
+        self.cluster = cluster
+        self.certificate = self_signed(cluster.folder, HOST)
+        self.listener_ports = itertools.count(9000)
+        self.publishing = threading.Lock()
+        self.start_mesh()
+        self.backends = {(client, way): Backend(self, client, way) for client in clients for way in ways}
+        self.listeners = {port: protocol for backend in self.backends.values() for (_, protocol), port in backend.listeners.items()}
+        for backend in self.backends.values():
+            backend.start_spare()
+        self.publish()
+        cluster.wait_for_rules()
+        cluster.wait("the Gateway listens", lambda: [port for port in self.listeners if not cluster.nodes[0].netns.tcp_listeners(port)])
+        self.drivers: dict[tuple[str, Way], Driver] = {}
+        for client in clients:
+            self.start_client(client, ways)
+        for driver in self.drivers.values():
+            driver.wait_until_ready()
+
+    def start_mesh(self) -> None:
+        cluster = self.cluster
+        for node in cluster.nodes:
+            config = node.peer.log.with_suffix(".json")
+            config.write_text(json.dumps({**json.loads(config.read_text()), "http3": True}))
+        cluster.services.clear()
+        cluster.restore()
+        cluster.wait_for_tunnels()
+        cluster.namespace_labels[IMPLICIT.namespace] = {"meshgate.dev/http": "enabled"}
+        cluster.nodes[0].netns.ip(f"route add 10.96.2.0/24 via {cluster.nodes[1].addresses[0]}")
+
+    def start_client(self, client: str, ways: list[Way]) -> None:
+        """Starts one process in the network of node 1, and one in an enrolled pod."""
+        folder = self.cluster.folder
+        command = ["env", f"TMPDIR={folder}", *programs.command(client), self.certificate.chain, HOST]
+        if client == "chromium":
+            command += [f"--host-resolver-rules=MAP {HOST} {GATEWAY}, MAP * ~NOTFOUND, EXCLUDE {GATEWAY}, EXCLUDE 10.96.2.*",
+                        "--origin-to-force-quic-on=" + ",".join(f"{HOST}:{port}" for port in self.listeners)]
+        outside = Driver(command, self.cluster.nodes[0].netns, folder / f"{client}.log")
+        enrolled = self.cluster.pods[f"{IMPLICIT.namespace}/client"].netns
+        for way in ways:
+            self.drivers[client, way] = Driver(command, enrolled, folder / f"{client}-enrolled.log") if way is IMPLICIT else outside
+
+    def publish(self) -> None:
+        """Returns when every way leads to the current endpoints. The direct way has only NAT, as kube-proxy sets it up."""
+        listeners = [objects.listener(f"port-{port}", port, protocol) for port, protocol in self.listeners.items()]
+        self.cluster.policies = [item for backend in self.backends.values() for item in backend.objects()]
+        if listeners:
+            self.cluster.policies += [objects.gateway("legacy/clients", listeners), objects.tls_secret("legacy/tls", self.certificate)]
+        self.cluster.publish()
+        rules = [f"ip daddr {one.address} dnat to {one.pod.address(4)}" for one in self.backends.values() if one.way is DIRECT]
+        self.cluster.nodes[0].netns.nft("\n".join([
+            "add table ip direct", "flush table ip direct",
+            "table ip direct { chain services { type nat hook output priority -100;", *rules, "}", "}",
+        ]))
+        self.cluster.wait_for_objects()
+
+    def has_routed_implicitly(self, client: str) -> bool:
+        """Whether the client's requests were read, and not only relayed."""
+        return self.cluster.nodes[0].metric("meshgate_mesh_requests_total", f'service="{self.backends[client, IMPLICIT].key}"') > 0

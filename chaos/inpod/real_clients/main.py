@@ -1,0 +1,152 @@
+"""The command line."""
+
+import argparse
+import collections
+import dataclasses
+import itertools
+import time
+from pathlib import Path
+
+from inpod.check import in_parallel
+from inpod.cluster import Cluster
+from inpod.main import print_logs, require_program, require_tools
+from inpod.real_clients import programs
+from inpod.real_clients.compare import Difference, differences
+from inpod.real_clients.generator import CLIENTS, SCENES, generate
+from inpod.real_clients.lab import DIRECT, IMPLICIT, WAYS, Lab, Way
+from inpod.real_clients.script import Event, Script
+from inpod.real_clients.session import Session
+from testkit import Failure, namespaces, polling
+from testkit.process import raise_open_files
+
+# Each hang takes a whole timeout, so a client stops after this many scripts with a difference.
+MAX_FAILED_SCRIPTS = 50
+
+
+@dataclasses.dataclass(frozen=True)
+class Outcome:
+    script: Script
+    calls: int
+    # The ways that the script went, each with one example of every kind of difference.
+    differences: dict[Way, list[Difference]]
+
+    @property
+    def has_failed(self) -> bool:
+        return any(self.differences.values())
+
+
+def arguments() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(
+        prog="chaos/clients",
+        description="Run random scripts with real clients straight to a pod, through a Gateway on one node and across two, and on an\n"
+                    "implicit route, and report each difference. Needs what chaos/ambient needs, openssl, Go, Maven, a JDK, npm and Chromium.",
+        epilog="scenes:\n" + "\n".join(f"  {scene.__name__:<15}{scene.__doc__}" for scene in SCENES),
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    parser.add_argument("--bin", type=Path, metavar="FILE", help="the meshgate binary")
+    parser.add_argument("--scripts", type=int, default=len(CLIENTS) * len(SCENES), metavar="N",
+                        help="how many to generate [default: %(default)s, which gives each client each scene]")
+    parser.add_argument("--seed", type=int, default=0, metavar="N", help="of the first script; the others count up [default: 0]")
+    parser.add_argument("--replay", type=int, nargs="+", metavar="SEED", help="run the scripts with these seeds instead")
+    parser.add_argument("--client", action="append", choices=CLIENTS, help="skip the scripts of other clients; repeatable")
+    parser.add_argument("--way", action="append", choices=[way.name for way in WAYS], help="beside the direct way; repeatable [default: all]")
+    parser.add_argument("--timeout", type=float, default=90, metavar="SECONDS", help="without progress, for a hang; above 11 [default: 90]")
+    parser.add_argument("--show", action="store_true", help="only print the scripts")
+    parser.add_argument("--install", action="store_true", help="only install the clients, which a run otherwise does first")
+    parser.add_argument("--keep", action="store_true", help="keep the logs")
+    parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
+    options = parser.parse_args()
+    scripts = map(generate, options.replay or range(options.seed, options.seed + options.scripts))
+    options.selected = [script for script in scripts if script.client in (options.client or CLIENTS)]
+    options.clients = sorted({script.client for script in options.selected})
+    options.ways = [way for way in WAYS if way is DIRECT or not options.way or way.name in options.way]
+    if not options.selected:
+        parser.error("no script is selected")
+    if options.timeout <= 0:
+        parser.error("--timeout must be positive")
+    if not options.show and not options.install:
+        require_program(parser, "--bin", options.bin)
+        require_tools(parser)
+    return options
+
+
+def main() -> int:
+    options = arguments()
+    if options.show:
+        for script in options.selected:
+            show(script)
+        return 0
+    try:
+        if options.inside:
+            return run_isolated(options)
+        programs.install(options.clients)
+        return 0 if options.install else namespaces.rerun_isolated(options.keep)
+    except Failure as failure:
+        print(f"FAILED, because the test cannot run: {failure}\n0 passed, 1 failed")
+        return 1
+
+
+def show(script: Script) -> None:
+    print(script)
+    for number, stage in enumerate(script.stages):
+        if isinstance(stage, Event):
+            print(f"{number:4}  {stage.value}")
+            continue
+        for call, group in itertools.groupby(stage):
+            print(f"{number:4}  {len([*group])} on connection {call.connection}: {call}")
+
+
+def run_isolated(options: argparse.Namespace) -> int:
+    namespaces.prepare_isolated(options.inside, options.bin)
+    raise_open_files()
+    cluster = Cluster(options.inside, slack=6, capture=False)
+    try:
+        lab = Lab(cluster, options.clients, options.ways)
+        outcomes = in_parallel(lambda client: run_client(lab, client, options), options.clients)
+    except Failure:
+        print_logs(cluster)
+        raise
+    return report([*itertools.chain(*outcomes)])
+
+
+def run_client(lab: Lab, client: str, options: argparse.Namespace) -> list[Outcome]:
+    outcomes = []
+    for script in (script for script in options.selected if script.client == client):
+        started = time.monotonic()
+        outcome = run_script(lab, script, options.ways, options.timeout)
+        outcomes.append(outcome)
+        lines = [f"{'FAIL' if outcome.has_failed else 'ok  '} {script}, {time.monotonic() - started:.0f} s\n"]
+        lines += [f"       {way.name}: {one.kind}. {one.details}\n" for way, found in outcome.differences.items() for one in found]
+        print("".join(lines), end="", flush=True)
+        if sum(one.has_failed for one in outcomes) == MAX_FAILED_SCRIPTS:
+            print(f"The remaining scripts of {client} are not run.")
+            break
+    if any(IMPLICIT in one.differences for one in outcomes) and not polling.poll(lambda: lab.has_routed_implicitly(client), options.timeout):
+        raise Failure(f"the calls of {client} took no implicit route")
+    return outcomes
+
+
+def run_script(lab: Lab, script: Script, ways: list[Way], timeout: float) -> Outcome:
+    sessions = {way: Session(script, lab.drivers[script.client, way], backend, timeout)
+                for way in ways if (backend := lab.backends[script.client, way]).destination(script)}
+    transcripts = dict(zip(sessions, in_parallel(Session.run, sessions.values()), strict=True))
+    for process in lab.cluster.processes():
+        process.check_running()
+    found = {way: [*{one.kind: one for one in differences(transcript, transcripts[DIRECT])}.values()] for way, transcript in transcripts.items()}
+    return Outcome(script, sum(len(transcript.results) for transcript in transcripts.values()), found)
+
+
+def report(outcomes: list[Outcome]) -> int:
+    seeds = collections.defaultdict(set)
+    for outcome in outcomes:
+        for way, found in outcome.differences.items():
+            for difference in found:
+                seeds[difference.kind, way.name].add(outcome.script.seed)
+    print(f"\n{len(outcomes)} scripts made {sum(outcome.calls for outcome in outcomes)} calls.")
+    for (kind, name), numbers in sorted(seeds.items()):
+        print(f"FAILED {kind}: --way {name} --replay {' '.join(map(str, sorted(numbers)))}")
+    if any(outcome.differences[DIRECT] for outcome in outcomes):
+        print("A failure of the direct way is a fault of the test, the client or the machine.")
+    failed = sum(outcome.has_failed for outcome in outcomes)
+    print(f"{len(outcomes) - failed} passed, {failed} failed", flush=True)
+    return 1 if failed else 0
