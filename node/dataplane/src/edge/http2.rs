@@ -97,7 +97,7 @@ impl Client {
     }
 
     fn reached(&self, limit: ClientLimit) {
-        limit_reached(&self.worker, limit, Some(self.info.client));
+        limit_reached(&self.worker, limit, self.info.client);
     }
 }
 

@@ -37,8 +37,8 @@ use super::bound::BoundSocket;
 use super::handshake::count_failure;
 use super::responses::{self, NextResponse};
 use super::serve::connection_info;
-use super::stats::{OpenConnection, count};
-use super::streams::{MAX_STREAMS, OpenStream, Streams, flooded, idle, limit_reached};
+use super::stats::{OpenConnection, Refusal, count};
+use super::streams::{MAX_STREAMS, OpenStream, Streams, idle, limit_reached};
 use super::windows::{CONNECTION_WINDOW, HTTP3_STREAM_WINDOW, UploadWindows};
 use super::worker::Worker;
 use crate::proxy::metrics::ClientLimit;
@@ -95,10 +95,10 @@ pub(super) async fn serve(worker: Arc<Worker>, quic: Http3Socket, running: TaskT
         let stats = &worker.stats;
         count(&stats.accepted);
         if stats.active.load(Ordering::Relaxed) >= worker.config.max_connections {
-            count(&stats.over_limit);
+            stats.refused(Refusal::OverLimit, incoming.remote_address());
             incoming.refuse();
         } else if meshgate_runtime::memory::is_shedding() {
-            count(&stats.low_memory);
+            stats.refused(Refusal::LowMemory, incoming.remote_address());
             incoming.refuse();
         } else if worker.handshakes.available_permits() == 0 && incoming.may_retry() {
             // Under load, make the client prove its address with a Retry packet, which needs no state here.
@@ -245,7 +245,8 @@ async fn requests(worker: &Arc<Worker>, bound: &BoundSocket, connection: &quinn:
             },
             () = streams.abused.cancelled() => {
                 connection.close(error_code(Code::H3_EXCESSIVE_LOAD.value()), b"too many aborted requests");
-                return flooded(worker).map_err(Into::into);
+                limit_reached(worker, ClientLimit::AbortedRequests, known.client);
+                return Ok(());
             }
             () = streams.uploading.notified(), if windows.is_none() => {
                 connection.set_receive_window(windows.insert(UploadWindows::take()).connection().into());
@@ -296,13 +297,17 @@ async fn exchange(
     info: Arc<ConnectionInfo>,
     busy: OpenStream,
 ) -> Result<(), Http3Error> {
-    let (request, stream) = timeout(info.header_timeout, request.resolve_request()).await??;
+    let client = info.client;
+    let record_timeout = |_: &Elapsed| limit_reached(&worker, ClientLimit::FirstBytesTimeout, client);
+    let (request, stream) =
+        timeout(info.header_timeout, request.resolve_request()).await.inspect_err(record_timeout)??;
     let (send, receive) = stream.split();
     let mut answer = ResponseWriter::new(send, request.method(), info.idle_timeout);
-    let body = timeout(info.header_timeout, Http3Body::of(&request, receive, busy.meter())).await??;
+    let body = timeout(info.header_timeout, Http3Body::of(&request, receive, busy.meter()))
+        .await
+        .inspect_err(record_timeout)??;
     let (head, ()) = request.into_parts();
     let body = ClientBody::Other(body.boxed_unsync());
-    let client = info.client;
     let interim = Interim::default();
     let mut responses = responses::to(&worker, info, Box::new(head), body, &interim);
     let response = loop {
@@ -318,7 +323,7 @@ async fn exchange(
     }
     answer.write(response).await.inspect_err(|error| {
         if error.is::<Elapsed>() {
-            limit_reached(&worker, ClientLimit::StallTimeout, Some(client));
+            limit_reached(&worker, ClientLimit::StallTimeout, client);
         }
     })
 }

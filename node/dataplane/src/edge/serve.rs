@@ -96,7 +96,7 @@ async fn addresses(
             biased;
             said = Box::pin(header) => said?,
             () = limit => {
-                limit_reached(worker, ClientLimit::FirstBytesTimeout, Some(client));
+                limit_reached(worker, ClientLimit::FirstBytesTimeout, client);
                 return Err(io::ErrorKind::TimedOut.into());
             }
         };
@@ -183,7 +183,7 @@ async fn plain(
         biased;
         sniffed = sniff(SmallWrites::new(stream)) => sniffed?,
         () = deadline => {
-            limit_reached(worker, ClientLimit::FirstBytesTimeout, Some(info.client));
+            limit_reached(worker, ClientLimit::FirstBytesTimeout, info.client);
             return Ok(());
         }
         () = close_grace_elapsed(worker, closing) => return Ok(()),

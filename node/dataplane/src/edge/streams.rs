@@ -114,14 +114,8 @@ impl Drop for OpenStream {
     }
 }
 
-/// Counts a connection that is [`Streams::abused`], and returns the error that ends it.
-pub(super) fn flooded(worker: &Worker) -> io::Result<()> {
-    limit_reached(worker, ClientLimit::AbortedRequests, None);
-    Err(io::Error::other("too many requests were aborted before their response"))
-}
-
 /// Counts and logs a limit that ends a connection or stream.
-pub(super) fn limit_reached(worker: &Worker, limit: ClientLimit, client: Option<SocketAddr>) {
+pub(super) fn limit_reached(worker: &Worker, limit: ClientLimit, client: SocketAddr) {
     if matches!(limit, ClientLimit::ControlFrames | ClientLimit::AbortedRequests) {
         count(&worker.stats.floods);
     }
@@ -131,7 +125,7 @@ pub(super) fn limit_reached(worker: &Worker, limit: ClientLimit, client: Option<
 /// Reports the error of a response or WebSocket if it is a timeout of the proxy, and not one of the kernel.
 pub(super) fn record_stall(worker: &Worker, error: &io::Error, client: SocketAddr) {
     if error.kind() == io::ErrorKind::TimedOut && error.raw_os_error().is_none() {
-        limit_reached(worker, ClientLimit::StallTimeout, Some(client));
+        limit_reached(worker, ClientLimit::StallTimeout, client);
     }
 }
 

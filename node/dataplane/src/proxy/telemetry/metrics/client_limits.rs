@@ -22,7 +22,7 @@ pub(crate) enum ClientLimit {
     HeaderBlock,
     /// An enrolled pod's share of connections and streams.
     PodShare,
-    /// The time until a connection's first bytes.
+    /// The time until a connection's first bytes, or until the head of an HTTP/3 request.
     FirstBytesTimeout,
     /// The time until a PING is acknowledged.
     PingTimeout,
@@ -67,12 +67,11 @@ impl ClientLimits {
     }
 
     /// Counts and logs that a limit has ended a connection or stream.
-    pub(crate) fn record(&self, limit: ClientLimit, client: Option<SocketAddr>) {
+    pub(crate) fn record(&self, limit: ClientLimit, client: SocketAddr) {
         let Some(series) = self.0.iter().find(|series| series.limit == limit) else { return };
         series.counter.inc();
         if let Some(suppressed) = series.throttle.allow() {
-            let client = client.map(tracing::field::display);
-            tracing::info!(limit = series.name, client, suppressed, "ended a client's connection or stream at a limit");
+            tracing::info!(limit = series.name, %client, suppressed, "ended a client's connection or stream at a limit");
         }
     }
 }
