@@ -50,6 +50,7 @@ const CONSTANTS: &[(&str, Unit, &str, &str)] = &[
     ("Cached responses of authentication services", size, "dataplane/src/proxy/state/auth_cache.rs", "MAX_BYTES"),
     ("Idle WebSocket, TCP or TLS stream", time, "http/src/relay/upgrade.rs", "IDLE"),
     ("Wait for the first request on an enrolled pod's connection", time, "http/src/relay/upgrade.rs", "IDLE"),
+    ("Unsent request in an outage", time, "dataplane/src/proxy/upstream/attempts/outage.rs", "MAX_WAIT"),
     ("TCP or TLS stream without a tunnel", time, "src/app/data_plane.rs", "RESUME_TIMEOUT"),
     ("Crashes in a row that a connection outlives", count, "runtime/src/migration/recovery.rs", "MAX_CRASHES"),
     ("Recovery of a connection after a crash", time, "runtime/src/migration/recovery.rs", "ADOPTION_TIMEOUT"),

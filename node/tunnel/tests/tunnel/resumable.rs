@@ -6,7 +6,7 @@ use http::Response;
 use http_body_util::BodyExt as _;
 use meshgate_http::Body;
 use meshgate_testkit::poll::eventually;
-use meshgate_tunnel::{Transport, TunnelFailure};
+use meshgate_tunnel::{Transport, TunnelFailure, TunnelFailureKind};
 use tokio::time::timeout;
 
 use crate::nodes::{Mesh, TestNode};
@@ -33,7 +33,19 @@ impl Pair {
         Pair { mesh, far, relay }
     }
 
+    /// Tries again while the node is unreachable, because a dial can time out on a slow machine.
     async fn post(&self, port: u16, path: &str, bytes: &[u8]) -> Result<Response<Body>, TunnelFailure> {
+        let started = std::time::Instant::now();
+        loop {
+            match self.post_once(port, path, bytes).await {
+                Err(TunnelFailure { kind: TunnelFailureKind::Unreachable(_), .. }) if started.elapsed() < LONG => {}
+                result => return result,
+            }
+            eventually("the node is reachable", || self.mesh.tunnel("a").alive(&"b".into())).await;
+        }
+    }
+
+    async fn post_once(&self, port: u16, path: &str, bytes: &[u8]) -> Result<Response<Body>, TunnelFailure> {
         let body = full(bytes.to_vec());
         let node = "b".into();
         let head = head("POST", path);
@@ -72,7 +84,7 @@ async fn a_request_whose_acceptance_is_lost_reaches_no_pod() {
     pair.relay.refuse_tcp();
     read(pair.post(80, "/count", b"first").await.unwrap()).await;
     pair.relay.pass_udp(true, false);
-    match pair.post(80, "/count", b"second").await {
+    match pair.post_once(80, "/count", b"second").await {
         Err(failure) => assert!(failure.certainly_unsent() && pair.requests() == 1, "{failure}"),
         // A slow machine had opened the fallback before TCP was refused.
         Ok(_) => assert_eq!(pair.requests(), 2),
