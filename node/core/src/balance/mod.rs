@@ -1,9 +1,10 @@
-//! Load balancing. A backend is chosen by weight, then an endpoint by the power of two choices on requests in flight
-//! and peak-EWMA latency ([`pick()`]). Endpoints that are ejected or full are skipped ([`EndpointState`]).
+//! Load balancing. A backend is chosen by weight, then an endpoint by the power of two choices on requests in flight,
+//! peak-EWMA latency and error rate ([`pick()`]). Endpoints that are ejected or full are skipped ([`EndpointState`]).
 //! A [`Balancer`] does the same with the backend settings of a route.
 //!
 //! Peak-EWMA jumps at once to a latency above the average and then decays. A slow endpoint is therefore avoided after
-//! its first slow response, and tried again after it has been idle for a while.
+//! its first slow response, and tried again after it has been idle for a while. Until several slow responses in a row
+//! confirm a peak, it does little more than break ties.
 
 mod balancer;
 mod budget;

@@ -147,6 +147,10 @@ impl Selection<'_> {
         endpoint.state.with_record(self.ejection, FailureRecord::is_ejected)
     }
 
+    fn better<'p>(&self, one: &'p Endpoint, two: &'p Endpoint) -> &'p Endpoint {
+        if one.state.beats(&two.state, self.request.now, self.request.entropy) { one } else { two }
+    }
+
     fn claim(&self, endpoint: &Endpoint) -> bool {
         endpoint.state.with_record(self.ejection, |record| record.claim(self.request.now))
     }
@@ -184,7 +188,7 @@ fn quick<'p>(port: &ServicePort, endpoints: &'p [Endpoint], asked: &Selection<'_
     }
     match (good(&one), good(&two)) {
         // Ties go to the first draw, which is random.
-        (true, true) => Some(if one.state.beats(&two.state, asked.request.now) { one } else { two }),
+        (true, true) => Some(asked.better(one, two)),
         (true, false) => Some(one),
         (false, true) => Some(two),
         (false, false) => None,
@@ -213,7 +217,7 @@ fn best<'p>(
     let Some(two) = candidates.nth(high - low - 1) else { return Some(one) };
     // Ties go to the first draw, which is random.
     let (one, two) = if first < second { (one, two) } else { (two, one) };
-    Some(if one.state.beats(&two.state, asked.request.now) { one } else { two })
+    Some(asked.better(one, two))
 }
 
 /// Two distinct random indices below `count`, which is at least two.

@@ -11,6 +11,30 @@ pub const TAU: u64 = 10_000_000_000;
 /// drop out of the comparison once an average decays to zero.
 const FLOOR: f64 = 1_000.0;
 
+/// The most by which a peak in latency outweighs load, until further responses confirm it. A slow response may be due to
+/// its request, and an endpoint that gets no more requests cannot show that.
+const MAX_UNCONFIRMED_RATIO: f64 = 1.05;
+
+/// The latency that a single response can confirm, in nanoseconds.
+const CONFIRMED_AT_ONCE: u64 = 1_000_000;
+
+/// The latency that is recorded for a refusal, in nanoseconds.
+const REFUSAL_LATENCY: u64 = 1_000_000_000;
+
+/// Roughly the number of recent requests that an error rate covers.
+const ERROR_WINDOW: u32 = 16;
+
+/// The error rate of an endpoint whose requests all fail.
+const ALL_ERRORS: u32 = 1 << 16;
+
+/// The power of the success rate by which an endpoint's cost is divided. The first power only makes up for the load
+/// that fast errors do not cause.
+const ERROR_EXPONENT: i32 = 4;
+
+/// One in this many comparisons ignores errors. An endpoint therefore keeps a part of its requests: its recovery
+/// is noticed, and a client that provokes errors cannot take it out of service.
+const IGNORE_ERRORS_EVERY: u64 = 4;
+
 /// Live state of an endpoint as seen from this peer. Outlives tables. All times are nanoseconds on
 /// the caller's monotonic clock.
 #[derive(Debug, Default)]
@@ -23,6 +47,11 @@ pub struct EndpointState {
     pub ewma: AtomicU64,
     /// When `ewma` was last updated.
     pub updated: AtomicU64,
+    /// The moving average of the share of requests that did not succeed, in parts of [`ALL_ERRORS`].
+    error_rate: AtomicU32,
+    /// The latency that all recent successes had at least, in nanoseconds. It falls at once, and rises by at most half
+    /// with each response.
+    confirmed_latency: AtomicU64,
     /// The failures of requests with the default ejection settings.
     pub(super) record: FailureRecord,
     /// The failures of requests with other settings.
@@ -47,11 +76,40 @@ pub(super) enum Availability {
 }
 
 impl EndpointState {
-    /// Records a response that took `latency` nanoseconds.
+    /// Records a successful response that took `latency` nanoseconds.
     ///
     /// Threads may record concurrently. Every response is counted, but its age may be off by the time between the
     /// calls.
     pub fn observe(&self, now: u64, latency: u64) {
+        let confirmed = self.confirmed_latency.load(Relaxed);
+        let limit = confirmed.saturating_add(confirmed / 2).max(CONFIRMED_AT_ONCE);
+        self.confirmed_latency.store(latency.min(limit), Relaxed);
+        let lower = |rate: u32| (rate != 0).then(|| rate - rate.div_ceil(ERROR_WINDOW));
+        let _ = self.error_rate.fetch_update(Relaxed, Relaxed, lower);
+        self.record_latency(now, latency);
+    }
+
+    /// Records a response with an error status. It can raise the latency but never lowers it, and ejects nothing.
+    pub fn observe_error(&self, now: u64, latency: u64) {
+        self.count_error();
+        if self.latency(now).is_some_and(|average| latency as f64 > average) {
+            self.record_latency(now, latency);
+        }
+    }
+
+    /// Raises the error rate, as for a request that broke, timed out or was cancelled before its response.
+    pub fn count_error(&self) {
+        let raise = |rate: u32| Some(rate + (ALL_ERRORS - rate) / ERROR_WINDOW);
+        let _ = self.error_rate.fetch_update(Relaxed, Relaxed, raise);
+    }
+
+    /// Records that the endpoint or its peer did not take a request. Other endpoints are then preferred for a while.
+    pub fn observe_refusal(&self, now: u64) {
+        self.confirmed_latency.store(REFUSAL_LATENCY, Relaxed);
+        self.record_latency(now, REFUSAL_LATENCY);
+    }
+
+    fn record_latency(&self, now: u64, latency: u64) {
         // A latency above 2^53 ns (104 days) may lose its last digits.
         let latency = latency as f64;
         let weight = decay(now.saturating_sub(self.updated.fetch_max(now, Relaxed)));
@@ -125,15 +183,34 @@ impl EndpointState {
         }
     }
 
-    /// Whether this endpoint is the better choice of two at `now`.
-    pub(super) fn beats(&self, other: &Self, now: u64) -> bool {
+    /// Whether this endpoint is the better choice of two at `now`. Only the lowest bits of `entropy` are used.
+    pub(super) fn beats(&self, other: &Self, now: u64, entropy: u64) -> bool {
         let load = |state: &Self| f64::from(state.in_flight.load(Relaxed)) + 1.0;
-        match (self.latency(now), other.latency(now)) {
-            (Some(mine), Some(theirs)) => load(self) * mine <= load(other) * theirs,
-            // An endpoint without a latency sample is assumed to be as fast as the other, so that it is neither flooded
-            // nor starved.
-            _ => load(self) <= load(other),
+        let mut cost = load(self) * self.latency_ratio(other, now);
+        if !entropy.is_multiple_of(IGNORE_ERRORS_EVERY) {
+            cost *= self.error_penalty(other) / other.error_penalty(self);
         }
+        cost <= load(other)
+    }
+
+    /// The factor by which errors raise this endpoint's cost in a comparison with `other`.
+    fn error_penalty(&self, other: &Self) -> f64 {
+        let rate = self.error_rate.load(Relaxed);
+        // Clients cause errors on all endpoints, at rates that differ by chance.
+        let usual = other.error_rate.load(Relaxed);
+        let excess = f64::from(rate.saturating_sub(usual + usual / 2)) / f64::from(ALL_ERRORS);
+        (1.0 - excess).powi(-ERROR_EXPONENT)
+    }
+
+    /// How many times as slow as `other` this endpoint counts.
+    fn latency_ratio(&self, other: &Self, now: u64) -> f64 {
+        // An endpoint without a latency sample is assumed to be as fast as the other, so that it is neither flooded
+        // nor starved.
+        let Some((mine, theirs)) = self.latency(now).zip(other.latency(now)) else { return 1.0 };
+        let bounded = |slower: &Self, peak: f64, faster: f64| {
+            peak.min((slower.confirmed_latency.load(Relaxed) as f64).max(faster * MAX_UNCONFIRMED_RATIO))
+        };
+        if mine > theirs { bounded(self, mine, theirs) / theirs } else { mine / bounded(other, theirs, mine) }
     }
 }
 

@@ -71,6 +71,8 @@ pub struct PortCheck {
     pub check: HealthCheck,
     /// Whether the rule sends TLS even if the port has no TLS settings.
     pub uses_unverified_tls: bool,
+    /// Whether the rule is in a GRPCRoute, and so uses HTTP/2 whatever the port declares.
+    pub is_grpc_route: bool,
 }
 
 impl AppliedPolicy {
@@ -231,6 +233,7 @@ fn health_checks(rule: &CompiledRule) -> impl Iterator<Item = PortCheck> {
             port: *port,
             check: check.clone(),
             uses_unverified_tls: rule.action.uses_unverified_tls(),
+            is_grpc_route: rule.route.kind == Kind::GrpcRoute,
         }),
         _ => None,
     })

@@ -14,6 +14,7 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "an integration test")]
 
+mod balancing;
 mod faults;
 mod lead;
 mod model;

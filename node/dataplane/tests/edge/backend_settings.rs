@@ -14,8 +14,10 @@ use meshgate_dataplane::proxy::run_health_checks;
 use tokio::net::TcpStream;
 
 use crate::backend::{Backend, Speaks};
+use crate::balance::grpc_pod;
 use crate::client::{Client, until};
 use crate::flaky_backend::{Act, Shaky};
+use crate::grpc::grpc_route;
 use crate::http::one_with;
 use crate::layer4::{self, Echo, exchanged, listening, stream_route};
 use crate::mesh::{Direct, Mesh, Options};
@@ -319,5 +321,45 @@ async fn unverified_tls_of_one_rule_does_not_fail_the_same_check_of_another() {
     until("the check with TLS fails", || is_unhealthy(&mesh, pod.address)).await;
     assert_eq!(count(address, "/plain", 200).await, 10);
     assert!(mesh.metrics().contains("meshgate_health_checks_ignored_total 0"));
+    mesh.stop().await;
+}
+
+const SERVING: &[u8] = b"\0\0\0\0\x02\x08\x01";
+
+#[tokio::test]
+async fn a_grpc_check_passes_only_if_the_service_is_serving() {
+    let requests: [(&str, &[u8]); 2] = [("", b"\0\0\0\0\0"), ("?service=a.B", b"\0\0\0\0\x05\x0a\x03a.B")];
+    for (query, expected) in requests {
+        let pods = [
+            grpc_pod(move |sent| (if sent == expected { 0 } else { 5 }, SERVING)).await,
+            grpc_pod(|_| (0, b"\0\0\0\0\x02\x08\x02")).await,
+            grpc_pod(|_| (0, b"\0\0\0\0\x03\x08\x01")).await,
+            grpc_pod(|_| (0, &[0; 4096])).await,
+            grpc_pod(|_| (12, b"")).await,
+        ];
+        let routes = [("rpc", checked(Some(&format!("/grpc.health.v1.Health/Check{query}")), 399))];
+        let (mesh, _) = start(Options::default(), &pods.each_ref().map(|it| (it.address, None)), &routes).await;
+        until_metric(&mesh, "meshgate_health_probes_total{result=\"passed\"}").await;
+        let failing = || pods.each_ref().map(|pod| is_unhealthy(&mesh, pod.address));
+        until("only the first pod passes", || failing() == [false, true, true, true, true]).await;
+        mesh.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn the_check_of_a_grpc_route_uses_http2_without_an_app_protocol() {
+    let good = grpc_pod(|_| (0, SERVING)).await;
+    let only_http1 = Shaky::start(&[Act::Status(200)]).await;
+    let backend = BackendSettings { eject_after: Some(0), ..checked(Some("/"), 399) };
+    let (mut mesh, address) = start(Options::default(), &[], &[("shop", backend)]).await;
+    grpc_route(&mut mesh.resources, vec![prefix("/", "a")]);
+    mesh.resources.endpoints("a", &[(good.address, None), (only_http1.address, None)]);
+    mesh.apply().await;
+    let failing = || [good.address, only_http1.address].map(|pod| is_unhealthy(&mesh, pod));
+    until("only the pod without HTTP/2 fails", || failing() == [false, true]).await;
+    for _ in 0..4 {
+        let response = send(address, "/a.B/C", &[]).await;
+        assert_eq!((response.status.as_u16(), response.header("x-meshgate-attempts")), (200, "1"));
+    }
     mesh.stop().await;
 }

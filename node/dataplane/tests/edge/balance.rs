@@ -6,15 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::Method;
+use http::{HeaderMap, HeaderValue, Method, Response};
 use meshgate_core::snapshot::{AppProtocol, Resource, Service, SessionAffinity, TrafficDistribution};
 
-use crate::backend::Backend;
+use crate::backend::{Backend, Speaks};
 use crate::client::{Client, get, until};
 use crate::flaky_backend::{Act, Shaky, refusing};
 use crate::http::{one, one_with};
 use crate::mesh::{Mesh, Options};
 use crate::resources::{prefix, service_key};
+use crate::serving::{Serving, serving};
 
 /// Changes what is declared of Service `a`.
 fn declare(mesh: &mut Mesh, change: impl FnOnce(&mut Service)) {
@@ -44,7 +45,6 @@ async fn an_endpoint_that_fails_again_and_again_is_left_out_across_tables() {
     mesh.resources.endpoints("a", &endpoints);
     mesh.apply().await;
     let mut client = Client::h1(address).await;
-    // The others are slow, so that whoever fails quickly is preferred.
     let mut seen = 0;
     for _ in 0..200 {
         seen += usize::from(client.get("http://s/slow?50").await.status == 503);
@@ -146,5 +146,86 @@ async fn the_own_node_is_preferred_and_others_stand_in() {
     for _ in 0..10 {
         assert_eq!(client.get("http://s/x").await.header("x-backend"), "b");
     }
+    mesh.stop().await;
+}
+
+/// A gRPC pod that ends each call with a status and, if the status is 0, a body. Both depend on the request's body.
+pub async fn grpc_pod(reply: impl Fn(&[u8]) -> (u16, &'static [u8]) + Copy + Send + Sync + 'static) -> Serving {
+    serving(move |stream| async move {
+        let mut connection = h2::server::handshake(stream).await.ok()?;
+        while let Some(Ok((request, mut respond))) = connection.accept().await {
+            tokio::spawn(async move {
+                let sent = request.into_body().data().await.and_then(Result::ok).unwrap_or_default();
+                let (code, body) = reply(&sent);
+                let mut status = HeaderMap::new();
+                status.insert("grpc-status", HeaderValue::from(code));
+                let mut head = Response::new(());
+                if code != 0 {
+                    *head.headers_mut() = status;
+                    return respond.send_response(head, true).map(drop);
+                }
+                let mut stream = respond.send_response(head, false)?;
+                stream.send_data(Bytes::from_static(body), false)?;
+                stream.send_trailers(status)
+            });
+        }
+        Some(())
+    })
+    .await
+}
+
+/// Sends 200 requests to a healthy and a failing pod. Returns the number of errors, and whether a pod was ejected.
+async fn errors_beside(good: &Backend, bad: SocketAddr, app: AppProtocol) -> (usize, bool) {
+    let (mut mesh, address) = one(&[], vec![prefix("/", "a")]).await;
+    mesh.resources.service("a", app, &[(good.address, None), (bad, None)]);
+    mesh.apply().await;
+    let mut client = Client::h2(address).await;
+    let mut errors = 0;
+    for _ in 0..200 {
+        errors += usize::from(client.get("http://s/slow?5").await.header("x-backend").is_empty());
+    }
+    let was_ejected = mesh.metrics().contains("meshgate_endpoint_ejections_total{");
+    mesh.stop().await;
+    (errors, was_ejected)
+}
+
+#[tokio::test]
+async fn fast_application_errors_neither_attract_requests_nor_eject() {
+    let good = Backend::start("good").await;
+    for status in [404, 429, 500] {
+        let bad = Shaky::start(&[Act::Status(status)]).await;
+        let (errors, was_ejected) = errors_beside(&good, bad.address, AppProtocol::Http1).await;
+        assert!((6..70).contains(&errors) && !was_ejected, "{errors} times {status}");
+    }
+}
+
+#[tokio::test]
+async fn grpc_errors_attract_no_calls_and_only_unavailable_ejects() {
+    let good = Backend::speaking("good", Speaks::H2c).await;
+    for code in [8, 14] {
+        let bad = grpc_pod(move |_| (code, b"")).await;
+        let (errors, was_ejected) = errors_beside(&good, bad.address, AppProtocol::H2c).await;
+        assert!((5..70).contains(&errors), "{errors} times {code}");
+        assert_eq!(was_ejected, code == 14);
+    }
+}
+
+#[tokio::test]
+async fn a_pod_that_hangs_until_clients_give_up_gets_fewer_requests() {
+    let good = Backend::start("good").await;
+    let bad = Shaky::start(&[Act::Hang]).await;
+    let (mut mesh, address) = one(&[("a", &good)], vec![prefix("/", "a")]).await;
+    mesh.resources.endpoints("a", &[(good.address, None), (bad.address, None)]);
+    mesh.apply().await;
+    let mut client = Client::h2(address).await;
+    for sent in 1..=200 {
+        let before = bad.requests();
+        tokio::select! {
+            _ = client.get("http://s/x") => {}
+            () = until("the request hangs", || bad.requests() > before) => {}
+        }
+        until("the request has ended", || mesh.context.metrics.totals().requests == sent).await;
+    }
+    assert!((6..70).contains(&bad.requests()), "{}", bad.requests());
     mesh.stop().await;
 }

@@ -9,16 +9,20 @@ use http::Method;
 use meshgate_core::session;
 use meshgate_core::snapshot::{
     AppProtocol, Certificate, HostPattern, Key, Kind, PathMatch, Resource, Rule, SessionCookie, SessionPersistence,
+    SnapshotId,
 };
+use meshgate_core::table::LocalEndpointState;
+use meshgate_dataplane::proxy::PodHost;
 use meshgate_identity::{CaFiles, MeshCa};
+use prometheus_client::registry::Registry;
 
 use crate::backend::Backend;
 use crate::client::{Answer, Client};
 use crate::flaky_backend::refusing;
 use crate::http::one_with;
-use crate::mesh::{Mesh, Options};
+use crate::mesh::{Direct, Mesh, Options, context};
 use crate::node_sets::{confine, two_generations};
-use crate::resources::rule;
+use crate::resources::{Resources, prefix, rule};
 use crate::tunnel::{Wire, host_of};
 
 fn by_cookie() -> SessionPersistence {
@@ -214,4 +218,53 @@ async fn a_cookie_moves_to_the_new_key_during_a_grace_period() {
     let second = cookie_after(&[new, old], &first).await;
     assert_eq!(cookie_after(&[new], &second).await, "");
     assert_ne!(cookie_after(&[new], &first).await, "");
+}
+
+/// Marks the first pod of the Service `a` as terminating.
+fn terminate(mesh: &mut Mesh, is_serving: bool) {
+    let Some(Resource::Endpoints(slice)) = mesh.resources.all.get_mut(&slice("a", 0)).map(Arc::make_mut) else {
+        panic!("no slice");
+    };
+    slice.endpoints[0].ready = false;
+    slice.endpoints[0].terminating = true;
+    slice.endpoints[0].serving = is_serving;
+}
+
+#[tokio::test]
+async fn a_session_stays_on_a_terminating_pod_while_it_is_serving() {
+    let old = Backend::start("old").await;
+    let new = Backend::start("new").await;
+    for node in ["n1", "n2"] {
+        let far = context("n2", Resources::default().table(1), &Options::default(), &mut Registry::default());
+        let (_, applied) = tokio::sync::watch::channel(SnapshotId::default());
+        let remote = Arc::new(Direct(PodHost::new(Arc::clone(&far), applied)));
+        let options = Options { remote, expected: vec!["n2"], ..Options::default() };
+        let (mut mesh, address) = peer(&ca(), options, sticky(by_cookie(), &[("a", 1)]), &[]).await;
+        let apply = async |mesh: &mut Mesh| {
+            mesh.apply().await;
+            far.table.store(mesh.context.table.load_full());
+        };
+        mesh.resources.service("a", AppProtocol::Http1, &[(old.address, Some(node))]);
+        apply(&mut mesh).await;
+        let mut client = Client::h1(address).await;
+        let token = cookie(&ask(&mut client, ("x-other", "1")).await);
+        mesh.resources.endpoints("a", &[(old.address, Some(node)), (new.address, None)]);
+        terminate(&mut mesh, true);
+        apply(&mut mesh).await;
+        for _ in 0..10 {
+            let kept = ask(&mut client, ("cookie", &token)).await;
+            assert_eq!((kept.header("x-backend"), kept.header("set-cookie")), ("old", ""), "{node}");
+            assert_eq!(kept.header("x-meshgate-via").starts_with("tunnel"), node == "n2");
+            assert_eq!(ask(&mut client, ("x-other", "1")).await.header("x-backend"), "new");
+        }
+        terminate(&mut mesh, false);
+        apply(&mut mesh).await;
+        assert_eq!(ask(&mut client, ("cookie", &token)).await.header("x-backend"), "new");
+        // Without session persistence, the pod's peer refuses requests again.
+        terminate(&mut mesh, true);
+        mesh.resources.route("shop", &[("http", HostPattern::Any)], vec![prefix("/", "a")]);
+        apply(&mut mesh).await;
+        assert_eq!(far.table.load().hosted_http(node, old.address), LocalEndpointState::Terminating);
+        mesh.stop().await;
+    }
 }

@@ -163,7 +163,7 @@ impl Host {
         header: StreamHeader,
     ) -> Result<Admitted<Box<dyn PodConnection>>, StreamRefusal> {
         let owner = Owner::remote(&peer, header.connection.map(|connection| connection.id), header.client);
-        let target = self.target(&header, Self::look_up).await?;
+        let target = self.target(&header, Self::look_up_http).await?;
         let source = self.source(&peer, &header, Transport::Tcp).await?;
         let target = Target { owner: Some(owner), inside: self.inside(&source, &header, Transport::Tcp), ..target };
         let (verdict, opener) = self.authorize(&source, &header, Transport::Tcp).await?;
@@ -317,12 +317,13 @@ impl Host {
         if is_silent && self.look_up_enrolled(&table, header).is_some() { StreamRefusal::Overloaded } else { refusal }
     }
 
-    fn look_up(&self, header: &StreamHeader) -> Known {
-        self.context.table.load().hosted(&self.context.node.0, header.endpoint)
+    fn look_up_http(&self, header: &StreamHeader) -> Known {
+        self.context.table.load().hosted_http(&self.context.node.0, header.endpoint)
     }
 
     fn look_up_tcp(&self, header: &StreamHeader) -> Known {
-        self.look_up_enrolled(&self.context.table.load(), header).unwrap_or_else(|| self.look_up(header))
+        let table = self.context.table.load();
+        self.look_up_enrolled(&table, header).unwrap_or_else(|| table.hosted(&self.context.node.0, header.endpoint))
     }
 
     fn look_up_udp(&self, source: &Source, header: &StreamHeader) -> Known {

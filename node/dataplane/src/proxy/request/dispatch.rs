@@ -41,10 +41,11 @@ pub(super) async fn to_backend(
         Err(reply) => return send_local_reply(context, exchange, &reply),
     };
     exchange.record_backend(choice.index, choice.backend);
-    let (secure, destination) = match find_destination(request.routed, choice.target, choice.port).await {
+    let (secure, mut destination) = match find_destination(request.routed, choice.target, choice.port).await {
         Ok(found) => found,
         Err(reply) => return send_local_reply(context, exchange, &reply),
     };
+    sticky.iter().for_each(|sticky| destination.keep_session(&view.table, choice.target, sticky));
     let port = &*destination;
     let errors = request.progress.error_pages().filter(|errors| errors.intercept);
     let app = upstream_protocol(&request.routed, port);
@@ -79,7 +80,7 @@ pub(super) async fn to_backend(
         backend: choice.target,
         sticky,
         strategy: request.upstream.strategy,
-        backend_policy: BackendPolicy::of(context, action, choice.target, port),
+        backend_policy: BackendPolicy::of(context, matched.route, action, choice.target, port),
         intercepted: errors.map_or(&[][..], |errors| errors.codes.as_slice()),
         expected_status: None,
         response_hooks: request.hooks.upstream_response(),

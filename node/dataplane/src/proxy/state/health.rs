@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use meshgate_core::snapshot::{HealthCheck, Key};
+use meshgate_core::snapshot::{AppProtocol, HealthCheck, Key, Kind};
 use meshgate_core::table::{Action, Endpoint, PortCheck, Table};
 use meshgate_identity::NodeName;
 use parking_lot::Mutex;
@@ -108,11 +108,14 @@ impl Health {
     }
 
     /// The sorted addresses that fail the check of a rule, if there are any.
-    pub(crate) fn unhealthy(&self, service: &Key, port: u16, rule: &Action) -> Option<Arc<[SocketAddr]>> {
+    pub(crate) fn unhealthy(&self, service: &Key, port: u16, route: Kind, rule: &Action) -> Option<Arc<[SocketAddr]>> {
         let check = rule.policies.as_ref()?.backend.health_check.as_ref()?.as_ref()?;
         let all = self.0.unhealthy.load();
         let known = all.get(service)?.iter().find(|Unhealthy { of, .. }| {
-            of.port == port && of.check == *check && of.uses_unverified_tls == rule.uses_unverified_tls()
+            of.port == port
+                && of.check == *check
+                && of.uses_unverified_tls == rule.uses_unverified_tls()
+                && of.is_grpc_route == (route == Kind::GrpcRoute)
         })?;
         Some(Arc::clone(&known.addresses))
     }
@@ -141,12 +144,13 @@ impl Health {
         let mut all: HashMap<Key, Vec<Unhealthy>> = HashMap::new();
         let reports = self.0.reports.lock();
         for of_port @ PortCheck { service, port, .. } in checks.iter().filter(|_| !reports.is_empty()) {
+            let Some(port) = table.service(service, *port) else { continue };
             let fails = |endpoint: &&Endpoint| {
                 let report = reports.get(endpoint.node.as_deref().unwrap_or(&own.0));
-                report.is_some_and(|report| report.failing.contains(&probe_id(of_port, endpoint)))
+                report.is_some_and(|report| report.failing.contains(&probe_id(of_port, port.app, endpoint)))
             };
-            let endpoints = table.service(service, *port).into_iter().flat_map(|port| &port.endpoints);
-            let addresses: BTreeSet<SocketAddr> = endpoints.filter(fails).map(|endpoint| endpoint.address).collect();
+            let addresses: BTreeSet<SocketAddr> =
+                port.endpoints.iter().filter(fails).map(|endpoint| endpoint.address).collect();
             if !addresses.is_empty() {
                 let addresses = addresses.into_iter().collect();
                 all.entry(service.clone()).or_default().push(Unhealthy { of: of_port.clone(), addresses });
@@ -172,8 +176,17 @@ impl Health {
     }
 }
 
+/// The method of gRPC's health checking protocol.
+pub(crate) const GRPC_CHECK: &str = "/grpc.health.v1.Health/Check";
+
+/// The service to ask about, if the path of a check is [`GRPC_CHECK`]. In gRPC, the empty name is the whole server.
+pub(crate) fn grpc_service(check: &HealthCheck) -> Option<&str> {
+    let query = check.path.as_ref()?.strip_prefix(GRPC_CHECK)?;
+    if query.is_empty() { Some("") } else { query.strip_prefix("?service=") }
+}
+
 /// The ID of a probe. It covers the pod's name, so a new pod that reuses an address starts as healthy.
-pub(crate) fn probe_id(of_port: &PortCheck, endpoint: &Endpoint) -> ProbeId {
+pub(crate) fn probe_id(of_port: &PortCheck, declared: AppProtocol, endpoint: &Endpoint) -> ProbeId {
     let PortCheck { service, port, check, uses_unverified_tls, .. } = of_port;
     let HealthCheck { path, host, statuses, interval, timeout, unhealthy_after, healthy_after } = check;
     let (path, host) = (path.as_deref().unwrap_or_default(), host.as_deref().unwrap_or_default());
@@ -189,6 +202,10 @@ pub(crate) fn probe_id(of_port: &PortCheck, endpoint: &Endpoint) -> ProbeId {
     }
     if *uses_unverified_tls {
         hasher.update(b"tls");
+    }
+    // Peers before 0.4.0 send another request for these checks, so their results must not count.
+    if grpc_service(check).is_some() || of_port.is_grpc_route && declared != AppProtocol::H2c {
+        hasher.update(b"grpc");
     }
     hasher.finalize().as_bytes().first_chunk().copied().unwrap_or_default()
 }

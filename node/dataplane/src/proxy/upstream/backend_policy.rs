@@ -6,7 +6,7 @@ use std::time::UNIX_EPOCH;
 
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use meshgate_core::balance::Balancer;
-use meshgate_core::snapshot::{BackendSettings, BackendTarget};
+use meshgate_core::snapshot::{BackendSettings, BackendTarget, Key};
 use meshgate_core::table::{Action, ServicePort};
 
 use crate::proxy::local_reply::LocalReply;
@@ -24,6 +24,7 @@ impl<'a> BackendPolicy<'a> {
     #[inline]
     pub(crate) fn of(
         context: &ProxyContext,
+        route: &Key,
         rule: &'a Action,
         target: &BackendTarget,
         endpoints: &ServicePort,
@@ -31,7 +32,7 @@ impl<'a> BackendPolicy<'a> {
         let settings = &rule.policies.as_ref()?.backend;
         let health = &context.policies.health;
         let unhealthy = match target {
-            BackendTarget::Service { service, port } => health.unhealthy(service, *port, rule),
+            BackendTarget::Service { service, port } => health.unhealthy(service, *port, route.kind, rule),
             _ => None,
         };
         let policy = BackendPolicy { settings, unhealthy };

@@ -10,6 +10,7 @@ use meshgate_core::table::{ServicePort, Table};
 use super::attempt::ServiceTls;
 use crate::proxy::local_reply::{self, LocalReply};
 use crate::proxy::state::context::{LocalState, ProxyContext};
+use crate::proxy::state::session::StickySession;
 use crate::proxy::state::view::View;
 
 /// A Gateway that presents no client certificate, neither here nor on the peer of the pod's node.
@@ -47,6 +48,8 @@ pub(crate) enum Destination<'t> {
     Service(&'t ServicePort),
     /// The checked addresses of a host outside the cluster.
     External(Arc<ServicePort>),
+    /// A Service's port with one more endpoint, which is terminating and has the client's session.
+    Draining(Arc<ServicePort>),
 }
 
 impl<'t> Destination<'t> {
@@ -67,6 +70,19 @@ impl<'t> Destination<'t> {
             BackendTarget::Invalid { .. } => Err(local_reply::BACKEND_INVALID),
         }
     }
+
+    /// Adds the endpoint of the client's session, if it is terminating but still serving.
+    pub(crate) fn keep_session(&mut self, table: &Table, target: &BackendTarget, sticky: &StickySession<'_>) {
+        let Some(session) = sticky.session else { return };
+        if self.endpoints.iter().any(|endpoint| endpoint.id == session.endpoint) {
+            return;
+        }
+        if let Some(endpoint) = table.draining_endpoints(target).into_iter().find(|it| it.id == session.endpoint) {
+            let mut port = ServicePort::clone(self);
+            port.endpoints.push(endpoint);
+            *self = Destination::Draining(Arc::new(port));
+        }
+    }
 }
 
 impl Deref for Destination<'_> {
@@ -75,7 +91,7 @@ impl Deref for Destination<'_> {
     fn deref(&self) -> &ServicePort {
         match self {
             Destination::Service(port) => port,
-            Destination::External(port) => port,
+            Destination::External(port) | Destination::Draining(port) => port,
         }
     }
 }

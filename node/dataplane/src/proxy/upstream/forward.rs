@@ -1,5 +1,6 @@
 //! Forwards a client's request: makes the attempts that [`Attempts`] asks for, and prepares the response.
 
+mod cancellation;
 mod timeout;
 
 use std::ops::ControlFlow;
@@ -32,6 +33,7 @@ use crate::proxy::telemetry::metrics::OK;
 use crate::proxy::transport::fault::Fault;
 use crate::proxy::transport::pool::PooledBody;
 use crate::proxy::transport::upgrade;
+use cancellation::CancellationGuard;
 
 pub(crate) use timeout::{DEFAULT_HEAD_TIMEOUT, positive};
 
@@ -114,10 +116,11 @@ fn continue_with<'f>(forward: &'f Forward<'_>, mut next: Box<NewerTable>) -> Box
     Box::pin(async move {
         loop {
             let NewerTable { view, attempts, exchange } = *next;
-            let Ok(port) = Destination::find(forward.context, &view.table, forward.backend).await else {
+            let Ok(mut port) = Destination::find(forward.context, &view.table, forward.backend).await else {
                 let failure = attempts.give_up(&forward.plan(&exchange));
                 return forward.fail(exchange, &failure.reply(), attempts.count());
             };
+            forward.sticky.iter().for_each(|sticky| port.keep_session(&view.table, forward.backend, sticky));
             let mut newer = forward.clone();
             newer.port = &port;
             newer.sender.table = &view.table;
@@ -146,10 +149,12 @@ async fn attempt_loop(
                 let timeouts = forward.attempt_timeouts(&exchange);
                 let sending = pin!(forward.sender.send(attempt, exchange.carriage(), forward.parts, body));
                 let permit = || forward.sender.permit((attempt.endpoint, attempt.via), forward.parts);
+                let cancellation = CancellationGuard(&attempt.endpoint.state);
                 let result = timeouts.wait(sending, permit).await;
+                cancellation.disarm();
                 exchange.record_attempt_end();
                 let outcome = match &result {
-                    Ok((parts, _)) => Outcome::of_status(parts.status, forward.expected_status),
+                    Ok((parts, _)) => Outcome::of_response(parts, forward.sender.app, forward.expected_status),
                     // Otherwise any client could eject endpoints with a short deadline.
                     Err(AttemptError::TimedOut) if forward.is_client_deadline(&exchange) => {
                         Outcome::ClientSideError(AttemptError::TimedOut)
@@ -231,7 +236,7 @@ impl Forward<'_> {
             Ok(upgraded) => upgraded,
             Err(refused) => return self.fail(exchange, &refused, attempts),
         };
-        let is_implicit = self.sender.connection.gateway.is_implicit_frontend();
+        let is_implicit = self.sender.connection.origin().gateway.is_implicit_frontend();
         let sanitize = if is_implicit { sanitize::implicit_response } else { sanitize::response_within };
         if let Err(refused) = sanitize(&mut parts, self.context.max_header_bytes) {
             Fault::InvalidResponse.log(endpoint.address, &refused.reason);

@@ -1,6 +1,7 @@
 //! Active health checks. Each peer probes the pods of its own node, once for each distinct check, and reports the
 //! failing ones to the other peers. An endpoint that has no node is probed by every peer for itself.
 
+mod grpc;
 mod probe;
 
 use std::collections::{BTreeSet, HashMap};
@@ -141,13 +142,16 @@ impl Schedule<'_> {
                 endpoint.node.as_ref().is_none_or(|node| *node == self.context.node.0)
                     && pod().is_none_or(|(pod, _)| pod.namespace == service.namespace)
             };
-            let endpoints = table.service(service, *port).into_iter().flat_map(|port| &port.endpoints);
+            let Some(port) = table.service(service, *port) else { continue };
             let mut shared = None;
-            for endpoint in endpoints.filter(is_own) {
+            for endpoint in port.endpoints.iter().filter(is_own) {
                 let shared = Arc::clone(shared.get_or_insert_with(|| Arc::new(check.clone())));
-                wanted.push((&*service.namespace, probe_id(check, endpoint), (shared, endpoint)));
+                wanted.push((&*service.namespace, probe_id(check, port.app, endpoint), (shared, endpoint)));
             }
         }
+        // A GRPCRoute and an HTTPRoute share a probe if the port declares HTTP/2.
+        wanted.sort_unstable_by_key(|(_, id, _)| *id);
+        wanted.dedup_by_key(|(_, id, _)| *id);
         let count = wanted.len();
         let mut before = std::mem::take(&mut self.probes);
         for (id, (check, endpoint)) in fair_share(wanted, MAX_PROBES) {

@@ -186,7 +186,7 @@ impl Subrequest<dyn AsOrigin> {
                 let sending = timeout_at(deadline, sender.send(attempt, None, &self.parts, body));
                 let result = sending.await.unwrap_or(Err(AttemptError::TimedOut));
                 let outcome = match &result {
-                    Ok((head, _)) => Outcome::of_status(head.status, options.expected_status),
+                    Ok((head, _)) => Outcome::of_response(head, sender.app, options.expected_status),
                     Err(error) => Outcome::Error(*error),
                 };
                 match (attempts.record(&plan, attempt, outcome, Timing { sent, now: context.clock.now() }), result) {

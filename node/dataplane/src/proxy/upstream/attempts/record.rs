@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use http::StatusCode;
+use http::{HeaderValue, StatusCode, response};
+use meshgate_core::snapshot::AppProtocol;
 use meshgate_core::table::{Denial, Endpoint};
 
 use super::{Attempts, Pending, Plan};
@@ -13,17 +14,18 @@ use crate::proxy::upstream::attempt::{Attempt, AttemptError, Broken, NodeFailure
 use crate::proxy::upstream::failure::Failure;
 use crate::proxy::upstream::retry::Purpose;
 
-/// The latency that is recorded for a refusal, in nanoseconds. Refusals are fast, so without a penalty the load
-/// balancer would prefer their endpoint.
-const PENALTY: u64 = 1_000_000_000;
+const GRPC_OK: &[u8] = b"0";
+const GRPC_UNAVAILABLE: &[u8] = b"14";
 
 /// How an attempt ended.
 #[derive(Clone, Copy)]
 pub(crate) enum Outcome {
     /// The endpoint accepted the connection, or responded with the status that it was asked for.
     Success,
-    /// The endpoint responded. Only 502, 503 and 504 count against it.
+    /// The endpoint responded. Every error lowers its share, but only 502, 503 and 504 count towards its ejection.
     Response(StatusCode),
+    /// The endpoint ended a gRPC call with an error in the response's head. `UNAVAILABLE` counts like 503.
+    GrpcError { is_unavailable: bool },
     /// There is no response or connection.
     Error(AttemptError),
     /// The same, but the client may have caused that, so it does not count against the endpoint.
@@ -31,9 +33,17 @@ pub(crate) enum Outcome {
 }
 
 impl Outcome {
-    /// That of a response. An error page may have the `expected` status of the error that it describes.
-    pub(crate) fn of_status(status: StatusCode, expected: Option<StatusCode>) -> Self {
-        if Some(status) == expected { Outcome::Success } else { Outcome::Response(status) }
+    /// The outcome of a response, which over HTTP/2 may carry a gRPC status. An error page may have the `expected`
+    /// status of the error that it describes.
+    pub(crate) fn of_response(head: &response::Parts, app: AppProtocol, expected: Option<StatusCode>) -> Self {
+        if app == AppProtocol::H2c
+            && head.status == StatusCode::OK
+            && let Some(code) = head.headers.get("grpc-status").map(HeaderValue::as_bytes)
+            && code != GRPC_OK
+        {
+            return Outcome::GrpcError { is_unavailable: code == GRPC_UNAVAILABLE };
+        }
+        if Some(head.status) == expected { Outcome::Success } else { Outcome::Response(head.status) }
     }
 }
 
@@ -78,22 +88,29 @@ impl Attempts {
         // A policy may have denied this client alone.
         let is_client_side = matches!(outcome, Outcome::ClientSideError(_)) || plan.peers.dials_from_client(endpoint);
         let ended = Ended { plan, endpoint, via, now, blames_endpoint: !is_client_side };
-        let status = match outcome {
-            Outcome::Success => None,
-            Outcome::Response(status) => Some(status),
+        let (is_error, failure) = match outcome {
+            Outcome::Success => (false, None),
+            Outcome::Response(status) => {
+                (status.as_u16() >= 400, matches!(status.as_u16(), 502..=504).then(|| status_reason(status)))
+            }
+            Outcome::GrpcError { is_unavailable } => (true, is_unavailable.then_some("grpc_unavailable")),
             Outcome::Error(error) | Outcome::ClientSideError(error) => {
                 return self.on_error(&ended, error).unwrap_or_else(|failure| self.fail(failure));
             }
         };
         // A UDP flow can still fail after it has opened, and is counted then.
         self.count += u32::from(!plan.is_connection());
-        plan.report_latency(endpoint, now, now.saturating_sub(sent));
-        if let Some(status) = status.filter(|status| matches!(status.as_u16(), 502..=504)) {
-            plan.report_failure(endpoint, status_reason(status), now);
+        if is_error {
+            endpoint.state.observe_error(now, now.saturating_sub(sent));
+        } else {
+            plan.report_latency(endpoint, now, now.saturating_sub(sent));
+        }
+        if let Some(reason) = failure {
+            plan.report_failure(endpoint, reason, now);
         } else if plan.policy.purpose().reports_health() {
             plan.balancer.succeeded(endpoint, now, sent);
         }
-        if status.is_some_and(|status| plan.policy.covers(status.as_u16())) {
+        if matches!(outcome, Outcome::Response(status) if plan.policy.covers(status.as_u16())) {
             return self.on_retryable_status(&ended).unwrap_or_else(|failure| self.fail(failure));
         }
         Recorded::Accepted
@@ -201,6 +218,7 @@ impl Attempts {
         // The pod may only have closed an idle connection.
         let was_idle = broken.reused && broken.silent;
         if !was_idle {
+            ended.count_error();
             ended.blame(failure);
         }
         if !ended.plan.policy.retries_abort(broken) || !self.may_resend(ended) {
@@ -227,6 +245,7 @@ impl Attempts {
         if plan.request.is_some_and(|request| request.body.awaited()) {
             return Err(Failure::ClientSlow);
         }
+        ended.count_error();
         if !ended.blames_endpoint || !plan.policy.purpose().reports_health() {
             return Err(Failure::Timeout);
         }
@@ -305,13 +324,22 @@ impl Attempts {
 
     /// Excludes an endpoint, and makes the load balancer prefer others for a while.
     fn exclude_refusing(&mut self, ended: &Ended<'_>, endpoint: &Endpoint) {
-        ended.plan.report_latency(endpoint, ended.now, PENALTY);
+        if !ended.plan.is_connection() {
+            endpoint.state.observe_refusal(ended.now);
+        }
         self.refusals += 1;
         self.excluded.push(endpoint.address);
     }
 }
 
 impl Ended<'_> {
+    /// Lowers the endpoint's share of the requests. Connections are balanced by their number alone.
+    fn count_error(&self) {
+        if !self.plan.is_connection() {
+            self.endpoint.state.count_error();
+        }
+    }
+
     fn blame(&self, failure: Failure) {
         if self.blames_endpoint {
             let reason = if self.plan.is_connection() { failure.connection_reason() } else { failure.reply().reason };
