@@ -39,7 +39,7 @@ use crate::proxy::state::peer_calls::Topic;
 use crate::proxy::state::{health, rate_limits};
 use crate::proxy::transport::fault::Fault;
 use crate::proxy::transport::inside::{Inside, dial_udp_from, enter_udp, lacks_response};
-use crate::proxy::transport::pool::{Owner, Pool, Target, connect};
+use crate::proxy::transport::pool::{Owner, Pool, Target};
 use crate::proxy::transport::proxy_protocol::ProxiedAddresses;
 use crate::proxy::transport::socket::is_overload;
 use crate::proxy::transport::tls::UpstreamTlsConfig;
@@ -358,7 +358,7 @@ impl InboundConnector for PodHost {
             let target = Target { inside: host.inside(&source, &header, Transport::Tcp), ..target };
             let (verdict, opener) = host.authorize(&source, &header, Transport::Tcp).await?;
             verdict.of_bytes().result().map_err(|denial| deny_stream(&header, denial))?;
-            let pod = connect(&target, host.context.source).await.map_err(|error| host.tcp_refusal(&header, &error))?;
+            let pod = host.pool.connect(&target).await.map_err(|error| host.tcp_refusal(&header, &error))?;
             Ok(host.admit(pod, &inbound_stream(&source, &header, Transport::Tcp), opener, target.inside.is_some()))
         };
         connected.boxed()
