@@ -15,7 +15,6 @@ mod gateway;
 mod head_sizes;
 mod host;
 mod ingress_hosts;
-mod ingress_sessions;
 mod inspection;
 mod key_scope;
 mod layer4;
@@ -48,6 +47,7 @@ mod settings;
 mod shared;
 mod spare;
 mod steer;
+mod sticky_sessions;
 mod tls;
 mod topology;
 mod update;
@@ -129,7 +129,7 @@ pub struct Table {
     head_sizes: head_sizes::HeadSizes,
     route_policies: route_policies::RoutePolicies,
     restricted_pods: restricted_pods::RestrictedPods,
-    ingress_sessions: ingress_sessions::IngressSessions,
+    sticky_sessions: sticky_sessions::StickySessions,
     /// The options of the Gateways that have any.
     gateway_options: SharedMap<Key, Arc<GatewayOptions>>,
     services: Services,
@@ -326,7 +326,7 @@ impl Table {
             head_sizes: head_sizes::HeadSizes::default(),
             route_policies: route_policies::RoutePolicies::default(),
             restricted_pods: restricted_pods::RestrictedPods::default(),
-            ingress_sessions: ingress_sessions::IngressSessions::default(),
+            sticky_sessions: sticky_sessions::StickySessions::default(),
             gateway_options: SharedMap::default(),
             services,
             datagrams,

@@ -286,7 +286,7 @@ impl Table {
         self.gateways_by_service.replace(before.as_deref(), compiled.as_deref());
         self.attachments.replace(before.as_deref(), compiled.as_deref());
         self.head_sizes.replace(before.as_deref(), compiled.as_deref());
-        self.ingress_sessions.replace(key, before.as_deref(), compiled.as_deref());
+        self.sticky_sessions.replace(key, before.as_deref(), compiled.as_deref());
         self.route_policies.replace_route(key, before.as_deref(), compiled.as_deref());
         self.restricted_pods.put_route(key, compiled.as_ref());
         changed.insert(key.clone(), (before, compiled));

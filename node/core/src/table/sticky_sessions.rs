@@ -15,14 +15,14 @@ use crate::snapshot::{BackendTarget, Key, Kind, SessionPersistence};
 
 /// The rules with session persistence, by backend.
 #[derive(Clone, Debug, Default)]
-pub(super) struct IngressSessions {
+pub(super) struct StickySessions {
     /// One rule of each Ingress that has any.
     of_ingresses: SharedMap<BackendTarget, BTreeMap<Key, Arc<CompiledRule>>>,
     /// The number of rules in HTTPRoutes and GRPCRoutes.
     of_routes: SharedMap<BackendTarget, usize>,
 }
 
-impl IngressSessions {
+impl StickySessions {
     /// Records that a route was added, changed or removed.
     pub(super) fn replace(&mut self, key: &Key, before: Option<&CompiledRoute>, after: Option<&CompiledRoute>) {
         if key.kind != Kind::Ingress {
@@ -57,7 +57,7 @@ impl Table {
     /// The endpoints of a backend that are terminating but still serve their sessions.
     pub fn draining_endpoints(&self, backend: &BackendTarget) -> Vec<Endpoint> {
         let BackendTarget::Service { service, port } = backend else { return Vec::new() };
-        if self.ingress_sessions.of_routes.get(backend).is_none() {
+        if self.sticky_sessions.of_routes.get(backend).is_none() {
             return Vec::new();
         }
         self.services.serving(service, *port).into_iter().filter(|it| !it.ready).map(|it| it.endpoint).collect()
@@ -81,7 +81,7 @@ impl Table {
 
     /// The session persistence that an Ingress has for the backend of a rule.
     pub fn session_of_backend(&self, action: &Action) -> Option<&SessionPersistence> {
-        let backend = action.backends.first().filter(|_| !self.ingress_sessions.of_ingresses.is_empty())?;
-        self.ingress_sessions.of_ingresses.get(&backend.target)?.values().next()?.action.session.as_deref()
+        let backend = action.backends.first().filter(|_| !self.sticky_sessions.of_ingresses.is_empty())?;
+        self.sticky_sessions.of_ingresses.get(&backend.target)?.values().next()?.action.session.as_deref()
     }
 }
