@@ -17,8 +17,8 @@ mod run;
 #[cfg(test)]
 mod tests;
 
-pub use any_of::method_of;
 pub(crate) use any_of::is_denied;
+pub use any_of::method_of;
 pub use check::check_unrouted;
 pub use error_page::{ErrorResponse, Page};
 pub(crate) use exemption::{CHALLENGES, ExemptionQuery, is_exempt, rewritten, why_not_exempt};

@@ -145,7 +145,7 @@ impl Exceptions {
             let entry = self.allowed_entry(one, other)?;
             (
                 BypassKind::CancelledException,
-                format!("{entry} is allowed by {}; leave it out of that rule too, or use a DENY", name()),
+                format!("{entry} is allowed by {}; leave it out of that rule too, or move it to a DENY", name()),
             )
         };
         Some(bypass(&one.policy, kind, &format!("spec.rules[{}].{}", one.index, self.field()), message))
@@ -183,7 +183,8 @@ impl Exceptions {
             Exceptions::Hosts => !theirs.hosts.contains(entry) && allows(method, entry, path),
             Exceptions::Methods => !theirs.methods.contains(entry) && allows(entry, host, path),
             Exceptions::Paths => path_texts(&theirs.paths).all(|listed| listed != entry) && allows(method, host, entry),
-            _ => allows(method, host, path),
+            // A rule for fewer requests, such as for reading, may be meant to allow more clients.
+            _ => theirs == http || *theirs == no_conditions,
         })
     }
 }
