@@ -46,7 +46,7 @@ fn round_robin() -> BackendSettings {
 }
 
 /// Round robin, with a check that accepts the statuses from 200 to `highest`.
-fn checked(path: Option<&str>, highest: u16) -> BackendSettings {
+pub fn checked(path: Option<&str>, highest: u16) -> BackendSettings {
     let check = HealthCheck {
         path: path.map(str::to_owned),
         host: None,

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use http::Method;
 use meshgate_core::session;
 use meshgate_core::snapshot::{
-    AppProtocol, Certificate, HostPattern, Key, Kind, PathMatch, Resource, Rule, SessionCookie, SessionPersistence,
-    SnapshotId,
+    AppProtocol, Certificate, HostPattern, Key, Kind, PathMatch, PolicySettings, Resource, Rule, SessionCookie,
+    SessionPersistence, SnapshotId,
 };
 use meshgate_core::table::LocalEndpointState;
 use meshgate_dataplane::proxy::PodHost;
@@ -260,8 +260,14 @@ async fn a_session_stays_on_a_terminating_pod_while_it_is_serving() {
         terminate(&mut mesh, false);
         apply(&mut mesh).await;
         assert_eq!(ask(&mut client, ("cookie", &token)).await.header("x-backend"), "new");
-        // Without session persistence, the pod's peer refuses requests again.
+        // No health check covers a terminating pod.
         terminate(&mut mesh, true);
+        let settings =
+            PolicySettings { backend: crate::backend_settings::checked(None, 399), ..PolicySettings::default() };
+        mesh.resources.route_policy("shop", "shop", crate::route_policies::with_settings(settings));
+        apply(&mut mesh).await;
+        assert_eq!(ask(&mut client, ("cookie", &token)).await.header("x-backend"), "new");
+        // Without session persistence, the pod's peer refuses requests again.
         mesh.resources.route("shop", &[("http", HostPattern::Any)], vec![prefix("/", "a")]);
         apply(&mut mesh).await;
         assert_eq!(far.table.load().hosted_http(node, old.address), LocalEndpointState::Terminating);

@@ -71,10 +71,12 @@ impl<'t> Destination<'t> {
         }
     }
 
-    /// Adds the endpoint of the client's session, if it is terminating but still serving.
+    /// Adds the endpoint of the client's session, if it is terminating but still serving. Terminating endpoints get no
+    /// probes, so a rule with a health check does not use them.
     pub(crate) fn keep_session(&mut self, table: &Table, target: &BackendTarget, sticky: &StickySession<'_>) {
-        let Some(session) = sticky.session else { return };
-        if self.endpoints.iter().any(|endpoint| endpoint.id == session.endpoint) {
+        let Some((session, rule)) = sticky.session.zip(sticky.writer) else { return };
+        let is_checked = rule.policies.as_ref().is_some_and(|it| matches!(it.backend.health_check, Some(Some(_))));
+        if is_checked || self.endpoints.iter().any(|endpoint| endpoint.id == session.endpoint) {
             return;
         }
         if let Some(endpoint) = table.draining_endpoints(target).into_iter().find(|it| it.id == session.endpoint) {
