@@ -116,7 +116,8 @@ fn continue_with<'f>(forward: &'f Forward<'_>, mut next: Box<NewerTable>) -> Box
     Box::pin(async move {
         loop {
             let NewerTable { view, attempts, exchange } = *next;
-            let Ok(mut port) = Destination::find(forward.context, &view.table, forward.backend).await else {
+            let found = Destination::find(forward.context, &view.table, forward.backend).await.ok();
+            let Some(mut port) = found.filter(|_| forward.is_sanitized_for(&view)) else {
                 let failure = attempts.give_up(&forward.plan(&exchange));
                 return forward.fail(exchange, &failure.reply(), attempts.count());
             };
@@ -191,6 +192,14 @@ async fn attempt_loop(
 }
 
 impl Forward<'_> {
+    /// Whether the request was sanitized as far as the policies of a newer table need.
+    fn is_sanitized_for(&self, newer: &View) -> bool {
+        let origin = self.sender.connection.origin();
+        let (frontend, port, client) = (origin.gateway, origin.port(), origin.client.ip());
+        !frontend.is_implicit_frontend()
+            || newer.inspection(frontend, port, client) <= self.sender.table.inspection(frontend, port, client)
+    }
+
     /// Ends the request with a local reply after `attempts` attempts.
     #[cold]
     fn fail(&self, exchange: Box<Exchange>, reply: &LocalReply, attempts: u32) -> Response<ResponseBody> {

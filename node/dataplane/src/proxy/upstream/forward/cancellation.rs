@@ -8,7 +8,7 @@ pub(super) struct CancellationGuard<'a>(pub &'a EndpointState);
 impl CancellationGuard<'_> {
     /// Counts nothing, because the attempt has ended and its outcome is recorded.
     pub(super) fn disarm(self) {
-        std::mem::forget(self);
+        let _ = std::mem::ManuallyDrop::new(self);
     }
 }
 

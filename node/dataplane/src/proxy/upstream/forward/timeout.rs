@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use http::HeaderMap;
 use meshgate_core::snapshot::{AppProtocol, Timeouts};
+use meshgate_http::relay;
 
 use super::Forward;
 use crate::proxy::exchange::Exchange;
@@ -66,14 +67,14 @@ impl Forward<'_> {
     }
 }
 
-/// How long an attempt may be silent before its response head. A gRPC call has no default, because a server sends the
-/// head only with its first message, which a stream may await for hours.
+/// How long an attempt may be silent before its response head. A gRPC server sends the head only with its first
+/// message, so a call gets as long as an idle WebSocket. Any client can claim gRPC, so that wait must end too.
 #[inline]
 fn head_timeout(timeouts: &Timeouts, app: AppProtocol, headers: &HeaderMap) -> Option<Duration> {
     let is_grpc = || app == AppProtocol::H2c && GrpcProtocol::of(headers).is_some();
     match (timeouts.request, timeouts.backend_request, timeouts.idle) {
         (_, _, Some(idle)) => positive(idle),
-        (None, None, None) if !is_grpc() => Some(DEFAULT_HEAD_TIMEOUT),
+        (None, None, None) => Some(if is_grpc() { relay::IDLE } else { DEFAULT_HEAD_TIMEOUT }),
         _ => None,
     }
 }
@@ -88,11 +89,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_grpc_call_to_an_http2_pod_has_no_default_timeout() {
+    fn only_a_grpc_call_to_an_http2_pod_has_a_long_default_timeout() {
         let mut grpc = HeaderMap::new();
         grpc.insert("content-type", http::HeaderValue::from_static("application/grpc"));
         let unset = Timeouts::default();
-        assert_eq!(head_timeout(&unset, AppProtocol::H2c, &grpc), None);
+        assert_eq!(head_timeout(&unset, AppProtocol::H2c, &grpc), Some(relay::IDLE));
         assert_eq!(head_timeout(&unset, AppProtocol::Http1, &grpc), Some(DEFAULT_HEAD_TIMEOUT));
         assert_eq!(head_timeout(&unset, AppProtocol::H2c, &HeaderMap::new()), Some(DEFAULT_HEAD_TIMEOUT));
         let idle = Some(Duration::from_secs(5));
