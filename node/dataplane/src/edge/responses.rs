@@ -18,7 +18,7 @@ use meshgate_runtime::future::boxed;
 use tokio::sync::oneshot;
 
 use super::worker::Worker;
-use crate::proxy::{ClientBody, ConnectionInfo, ResponseBody, handle};
+use crate::proxy::{ClientBody, ConnectionInfo, ResponseBody, handle, is_trailers_only};
 
 /// The next response to send.
 pub(super) enum NextResponse {
@@ -73,7 +73,9 @@ impl<F: Future<Output = Response<ResponseBody>> + Unpin> Responses<'_, F> {
             }
             let Some(mut response) = Pin::new(&mut self.response).take_output() else { return Poll::Pending };
             http2::strip_connection_fields(response.headers_mut());
-            response.headers_mut().entry(DATE).or_insert_with(h1::date);
+            if !is_trailers_only(&response) {
+                response.headers_mut().entry(DATE).or_insert_with(h1::date);
+            }
             Poll::Ready(NextResponse::Final(response))
         })
     }

@@ -37,6 +37,7 @@ mod trust_anchors;
 mod upstream;
 
 pub use exchange::client_body::ClientBody;
+pub(crate) use exchange::grpc::{GrpcProtocol, is_trailers_only};
 pub use exchange::response_body::{self, ResponseBody};
 pub use inbound::pod_host::PodHost;
 pub use inbound::source::{PodSource, Source};

@@ -53,6 +53,24 @@ async fn a_stream_that_outlasts_its_deadline_ends_with_deadline_exceeded() {
 }
 
 #[tokio::test]
+async fn a_grpc_web_status_does_not_complete_a_partial_message() {
+    let pod = Pod::start().await;
+    let mut way = Way::direct(pod.address, AppProtocol::H2c).await;
+    grpc_route(&mut way.mesh.resources, vec![prefix("/", "a")]);
+    way.mesh.apply().await;
+    let mut sender = connect(way.address).await;
+    let mut request = call("/echo");
+    request.headers_mut().insert("content-type", "application/grpc-web".parse().unwrap());
+    request.headers_mut().insert("grpc-timeout", "4S".parse().unwrap());
+    let (response, mut stream) = sender.send_request(request, false).unwrap();
+    send(&mut stream, Bytes::from_static(&[0, 0, 0, 0, 9, 1]), false).await;
+    let mut body = answer(response).await.into_body();
+    exactly(&mut body, 6).await;
+    assert!(next(&mut body).await.unwrap().is_err());
+    way.end().await;
+}
+
+#[tokio::test]
 async fn a_pods_reset_keeps_its_code() {
     let pod = Pod::start().await;
     for way in Way::all(pod.address, AppProtocol::H2c).await {

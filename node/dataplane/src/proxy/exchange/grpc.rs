@@ -101,6 +101,11 @@ fn parse_timeout(text: &[u8]) -> Option<Duration> {
     Some(timeout.max(Duration::from_nanos(1)))
 }
 
+/// Whether a response ends a gRPC call in its head. The client takes every header of such a response for a trailer.
+pub(crate) fn is_trailers_only(response: &Response<ResponseBody>) -> bool {
+    http_body::Body::is_end_stream(response.body()) && response.headers().contains_key(GRPC_STATUS)
+}
+
 /// The trailers that end a call after its response head, where a local reply would have had `status`.
 pub(super) fn failure_trailers(status: StatusCode, message: &'static str) -> HeaderMap {
     HeaderMap::from_iter([
@@ -114,7 +119,8 @@ pub(crate) fn to_grpc_reply(call: GrpcProtocol, mut response: Response<ResponseB
     let status = response.status();
     if !status.is_client_error() && !status.is_server_error() {
         let variant = response.headers().get(CONTENT_TYPE).and_then(parse_content_type).map(|(variant, _)| variant);
-        if variant == Some(GrpcVariant::Grpc) || response.body().is_grpc_web() {
+        // gRPC-Web has its status in the body, where it would be read as the rest of an incomplete message.
+        if variant == Some(GrpcVariant::Grpc) {
             response.body_mut().fail_with_grpc_status();
         }
         return response;

@@ -148,11 +148,6 @@ impl ResponseBody {
         self
     }
 
-    /// Whether the body is translated to gRPC-Web.
-    pub(super) fn is_grpc_web(&self) -> bool {
-        self.web.is_some()
-    }
-
     /// Makes a timeout or a lost backend end the body with a gRPC status. A client would report a reset as INTERNAL.
     /// A body with a declared length cannot end early.
     pub(super) fn fail_with_grpc_status(&mut self) {

@@ -48,7 +48,7 @@ pub async fn handle(
     let call = grpc::GrpcProtocol::of(&parts.headers);
     let alternative = connection.alternative.clone();
     let mut response = serve(local, connection, parts, body, interim).await;
-    if let Some(alternative) = alternative {
+    if let Some(alternative) = alternative.filter(|_| !grpc::is_trailers_only(&response)) {
         response.headers_mut().entry(header::ALT_SVC).or_insert(alternative);
     }
     match call {
