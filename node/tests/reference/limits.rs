@@ -38,6 +38,8 @@ const CONSTANTS: &[(&str, Unit, &str, &str)] = &[
     ("HTTP/2 streams reset for errors", count, "dataplane/src/edge/http2.rs", "MAX_ERROR_RESETS"),
     ("Aborted HTTP/2 or HTTP/3 requests", count, "dataplane/src/edge/streams.rs", "MAX_ABORTED"),
     ("Memory for small HTTP/2 DATA frames", size, "dataplane/src/edge/http2.rs", "SMALL_FRAME_MEMORY"),
+    ("Discarding a refused HTTP/3 upload", time, "dataplane/src/edge/http3/body.rs", "DISCARD_TIMEOUT"),
+    ("Failed HTTP/3 streams", count, "dataplane/src/edge/http3.rs", "MAX_FAILED_STREAMS"),
     ("HTTP/2 streams on an enrolled pod's connection", count, "dataplane/src/edge/http2.rs", "MAX_POD_STREAMS"),
     ("Time for 1,000 HTTP/2 control frames and resets of an enrolled pod", time, "dataplane/src/edge/flood_limit.rs", "POD_WINDOW"),
     ("HTTP/2 frame with an unescaped target", size, "http/src/http2/raw_paths.rs", "MAX_PAYLOAD"),

@@ -27,17 +27,20 @@ use super::bound::PodEntrance;
 use super::flood_limit::{FloodLimit, OnFlood};
 use super::pod_share::PodShare;
 use super::responses::{self, NextResponse};
-use super::streams::{MAX_ABORTED, MAX_STREAMS, OpenStream, Streams, idle, limit_reached, record_stall};
+use super::streams::{MAX_STREAMS, OpenStream, Streams, idle, limit_reached, record_stall};
 use super::windows::{CONNECTION_WINDOW, DISTANT, UploadWindows};
 use super::worker::Worker;
 use crate::proxy::metrics::ClientLimit;
-use crate::proxy::{ClientBody, ConnectionInfo, WEBSOCKET};
+use crate::proxy::{ClientBody, ConnectionInfo, GrpcProtocol, WEBSOCKET};
 
 /// Response bytes buffered per stream.
 const SEND_BUFFER: usize = 64 * 1024;
 
 /// Streams that may be reset because of a client's errors before the connection is closed.
-const MAX_ERROR_RESETS: usize = 32;
+const MAX_ERROR_RESETS: usize = 256;
+
+/// Streams that a client may reset before they have been accepted.
+const MAX_PENDING_RESETS: usize = 1_024;
 
 /// Concurrent streams on an enrolled pod's connection. Each beyond [`MAX_STREAMS`] is charged to the pod's share.
 const MAX_POD_STREAMS: u32 = 4_096;
@@ -48,7 +51,7 @@ const REMEMBERED_RESETS: usize = 1_024;
 
 /// Memory for DATA frames that wait for the pod, beyond their payload. A stream's initial window takes 3.2 MiB if it is
 /// full of empty gRPC messages.
-const SMALL_FRAME_MEMORY: usize = 8 * 1024 * 1024;
+const SMALL_FRAME_MEMORY: usize = 4 * 1024 * 1024;
 
 /// The time for sending the GOAWAY at a limit, and then again for the client to close its end.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -76,7 +79,7 @@ impl Client {
         codec
             .max_concurrent_streams(if is_pod { MAX_POD_STREAMS } else { MAX_STREAMS })
             .max_local_error_reset_streams(Some(if is_pod { MAX_POD_STREAMS as usize } else { MAX_ERROR_RESETS }))
-            .max_pending_accept_reset_streams(if is_pod { MAX_POD_STREAMS as usize } else { MAX_ABORTED as usize })
+            .max_pending_accept_reset_streams(if is_pod { MAX_POD_STREAMS as usize } else { MAX_PENDING_RESETS })
             .max_concurrent_reset_streams(REMEMBERED_RESETS)
             .data_frame_budget(SMALL_FRAME_MEMORY)
             .max_header_list_size(header_list_size(max_head))
@@ -245,7 +248,15 @@ async fn exchange(
         return Ok(());
     };
     let Client { worker, info, streams, .. } = client;
-    let busy = OpenStream::new(streams, worker);
+    let mut busy = OpenStream::new(streams, worker);
+    if client.pod.is_none() {
+        busy.is_grpc = head.method == Method::POST && GrpcProtocol::of(&head.headers).is_some();
+        tokio::select! {
+            biased;
+            () = busy.wait_for_budget() => {}
+            _ = poll_fn(|cx| respond.poll_reset(cx)) => return Ok(()),
+        }
+    }
     let mut received = ReceivedBody::new(stream, &head.headers);
     if !received.is_end_stream() {
         received.set_meter(busy.meter());

@@ -219,43 +219,46 @@ async fn requests(worker: &Arc<Worker>, bound: &BoundSocket, connection: &quinn:
             }
         };
         tokio::select! {
-            accepted = http.accept() => {
-                let Some(request) = accepted? else { break };
-                let mut events = last_accepted.lock().take().ok_or("a request has no stream")?;
-                // A QUIC client may migrate to another address.
-                if connection.remote_address() != known.client {
-                    known = info(worker, bound, connection);
-                }
-                let busy = OpenStream::new(&streams, worker);
-                // A request that arrives with its cancellation counts as aborted, and costs no pod anything.
-                if events.stopped.as_mut().now_or_never().is_some() {
-                    failed_streams += 1;
-                    continue;
-                }
-                let exchange = Box::pin(exchange(request, Arc::clone(worker), Arc::clone(&known), busy));
-                tasks.spawn(serve_stream(exchange, events));
-            }
-            Some(ended) = tasks.join_next() => match ended {
-                Ok(Ok(())) => {}
-                Ok(Err(error)) => {
-                    tracing::debug!(client = %known.client, %error, "HTTP/3 request aborted");
-                    failed_streams += 1;
-                }
-                Err(error) => tracing::error!(client = %known.client, %error, "HTTP/3 request task panicked"),
-            },
-            () = streams.abused.cancelled() => {
-                connection.close(error_code(Code::H3_EXCESSIVE_LOAD.value()), b"too many aborted requests");
-                limit_reached(worker, ClientLimit::AbortedRequests, known.client);
-                return Ok(());
-            }
-            () = streams.uploading.notified(), if windows.is_none() => {
-                connection.set_receive_window(windows.insert(UploadWindows::take()).connection().into());
-            }
-            () = ends, if !leaves => {
-                leaves = true;
-                http.shutdown(0).await?;
-            }
+                    accepted = http.accept() => {
+                        let Some(request) = accepted? else { break };
+                        let mut events = last_accepted.lock().take().ok_or("a request has no stream")?;
+                        // A QUIC client may migrate to another address.
+                        if connection.remote_address() != known.client {
+                            known = info(worker, bound, connection);
+                        }
+                        let busy = OpenStream::new(&streams, worker);
+                        // A request that arrives with its cancellation counts as aborted, and costs no pod anything.
+                        if events.stopped.as_mut().now_or_never().is_some() {
+                            failed_streams += 1;
+                            continue;
+                        }
+                        let exchange = Box::pin(exchange(request, Arc::clone(worker), Arc::clone(&known), busy));
+                        tasks.spawn(serve_stream(exchange, events));
+                    }
+                    Some(ended) = tasks.join_next() => match ended {
+                        Ok(Ok(())) => {}
+                        Ok(Err(error)) => {
+                            tracing::debug!(client = %known.client, %error, "HTTP/3 request aborted");
+                            failed_streams += 1;
+                        }
+                        Err(error) => tracing::error!(client = %known.client, %error, "HTTP/3 request task panicked"),
+                    },
+                    () = streams.abused.cancelled() => {
+                        connection.close(error_code(Code::H3_EXCESSIVE_LOAD.value()), b"too many aborted requests");
+                        limit_reached(worker, ClientLimit::AbortedRequests, known.client);
+                        return Ok(());
+                    }
+                    () = streams.uploading.notified(), if windows.is_none() => {
+                        connection.set_receive_window(windows.insert(UploadWindows::take()).connection().into());
+                    }
+                    () = ends, if !leaves => {
+                        leaves = true;
+                        if failed_streams >= MAX_FAILED_STREAMS {
+         limit_reached(worker, ClientLimit::StreamErrors, known.client);
         }
+                        http.shutdown(0).await?;
+                    }
+                }
     }
     // The last response may still be in flight, and closing the connection would discard it.
     let _ = timeout(worker.config.last_words, connection.closed()).await;
@@ -271,7 +274,7 @@ async fn serve_stream(
     let responding = pin!(async move {
         match select(exchange, stopped).await {
             Either::Left((result, _)) => result,
-            Either::Right(_) => Ok(()),
+            Either::Right(_) => Err("the client has cancelled the request".into()),
         }
     });
     let discarding = pin!(async move {
@@ -295,8 +298,9 @@ async fn exchange(
     request: RequestResolver<Transport, Bytes>,
     worker: Arc<Worker>,
     info: Arc<ConnectionInfo>,
-    busy: OpenStream,
+    mut busy: OpenStream,
 ) -> Result<(), Http3Error> {
+    busy.wait_for_budget().await;
     let client = info.client;
     let record_timeout = |_: &Elapsed| limit_reached(&worker, ClientLimit::FirstBytesTimeout, client);
     let (request, stream) =

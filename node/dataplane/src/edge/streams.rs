@@ -22,14 +22,18 @@ pub(super) const MAX_STREAMS: u32 = 100;
 ///
 /// A client can also provoke the server into resetting a stream (MadeYouReset, CVE-2025-8671), which drops the request
 /// just the same. So aborted requests are counted, whichever side reset them.
-pub(super) const MAX_ABORTED: u64 = 256;
+const MAX_ABORTED: u64 = 256;
 
 /// The time that earns one aborted request back.
 const ABORT_REFILL_NANOS: u64 = 5_000_000;
 
-/// A request that was open for this long has run into a deadline, and does not count as aborted. [`MAX_STREAMS`]
-/// bounds the rate of such requests.
+/// A request that was open for this long may have run into a healthy client's deadline. Too many such aborts delay
+/// further requests, and do not close the connection.
 const MIN_DEADLINE_NANOS: u64 = 50_000_000;
+
+/// So many quick aborts of gRPC calls count as one, because healthy clients cancel hundreds of calls at once. Pods get no
+/// more of them, because each also counts as a late abort.
+const GRPC_CALLS_PER_ABORT: u64 = 8;
 
 /// A connection's streams.
 pub(super) struct Streams {
@@ -37,9 +41,10 @@ pub(super) struct Streams {
     pub open: AtomicUsize,
     /// When a stream last ended, in nanoseconds of the context's clock.
     pub last: AtomicU64,
-    /// When the budget of aborted requests is full again, in nanoseconds of the context's clock.
-    refilled_at: AtomicU64,
-    /// Cancelled when that budget is used up.
+    /// For requests that are aborted within [`MIN_DEADLINE_NANOS`].
+    quick_aborts: AbortBudget,
+    late_aborts: AbortBudget,
+    /// Cancelled when the budget of quick aborts is used up.
     pub abused: CancellationToken,
     /// Notified when a request body turns out to be large.
     pub uploading: Arc<Notify>,
@@ -51,25 +56,44 @@ impl Streams {
         Arc::new(Streams {
             open: AtomicUsize::new(0),
             last: AtomicU64::new(now),
-            refilled_at: AtomicU64::new(0),
+            quick_aborts: AbortBudget::default(),
+            late_aborts: AbortBudget::default(),
             abused: CancellationToken::new(),
             uploading: Arc::default(),
         })
     }
 
-    fn record_response(&self) {
-        let _ = self
-            .refilled_at
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |at| at.checked_sub(ABORT_REFILL_NANOS));
+    /// Records a request that has ended without a response, `age` after it began.
+    fn record_abort(&self, now: u64, age: u64, is_delayed: bool, is_grpc: bool) {
+        let is_quick = age < MIN_DEADLINE_NANOS;
+        if is_quick {
+            self.quick_aborts.spend(now, ABORT_REFILL_NANOS / if is_grpc { GRPC_CALLS_PER_ABORT } else { 1 });
+            if self.quick_aborts.overdrawn_for(now) > 0 {
+                self.abused.cancel();
+            }
+        }
+        if !is_delayed && (is_grpc || !is_quick) {
+            self.late_aborts.spend(now, ABORT_REFILL_NANOS);
+        }
+    }
+}
+
+/// A budget of [`MAX_ABORTED`] requests, as the time at which it is full again. Times are nanoseconds of the context's clock.
+#[derive(Default)]
+struct AbortBudget(AtomicU64);
+
+impl AbortBudget {
+    fn earn(&self) {
+        let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |at| at.checked_sub(ABORT_REFILL_NANOS));
     }
 
-    fn record_abort(&self, now: u64) {
+    fn spend(&self, now: u64, cost: u64) {
         // All streams of a connection run on one thread.
-        let refilled_at = self.refilled_at.load(Ordering::Relaxed).max(now) + ABORT_REFILL_NANOS;
-        self.refilled_at.store(refilled_at, Ordering::Relaxed);
-        if refilled_at - now > MAX_ABORTED * ABORT_REFILL_NANOS {
-            self.abused.cancel();
-        }
+        self.0.store(self.0.load(Ordering::Relaxed).max(now) + cost, Ordering::Relaxed);
+    }
+
+    fn overdrawn_for(&self, now: u64) -> u64 {
+        self.0.load(Ordering::Relaxed).saturating_sub(now + MAX_ABORTED * ABORT_REFILL_NANOS)
     }
 }
 
@@ -78,6 +102,9 @@ pub(super) struct OpenStream {
     streams: Arc<Streams>,
     pub(super) worker: Arc<Worker>,
     began: u64,
+    /// The request waits for the budget of late aborts, so no pod has it.
+    is_delayed: bool,
+    pub(super) is_grpc: bool,
     answered: bool,
 }
 
@@ -86,7 +113,24 @@ impl OpenStream {
     pub(super) fn new(streams: &Arc<Streams>, worker: &Arc<Worker>) -> Self {
         streams.open.fetch_add(1, Ordering::Relaxed);
         let began = worker.local.context().clock.now();
-        OpenStream { streams: Arc::clone(streams), worker: Arc::clone(worker), began, answered: false }
+        OpenStream {
+            streams: Arc::clone(streams),
+            worker: Arc::clone(worker),
+            began,
+            is_delayed: false,
+            is_grpc: false,
+            answered: false,
+        }
+    }
+
+    /// Waits while the budget of late aborts is overdrawn, which [`MAX_STREAMS`] bounds to about half a second.
+    pub(super) async fn wait_for_budget(&mut self) {
+        let delay = self.streams.late_aborts.overdrawn_for(self.began);
+        if delay > 0 {
+            self.is_delayed = true;
+            Box::pin(tokio::time::sleep(Duration::from_nanos(delay))).await;
+            self.is_delayed = false;
+        }
     }
 
     /// A meter for the request's body.
@@ -107,9 +151,10 @@ impl Drop for OpenStream {
         let now = self.worker.local.context().clock.now();
         self.streams.last.store(now, Ordering::Relaxed);
         if self.answered {
-            self.streams.record_response();
-        } else if now.saturating_sub(self.began) < MIN_DEADLINE_NANOS {
-            self.streams.record_abort(now);
+            self.streams.quick_aborts.earn();
+            self.streams.late_aborts.earn();
+        } else {
+            self.streams.record_abort(now, now.saturating_sub(self.began), self.is_delayed, self.is_grpc);
         }
     }
 }
@@ -150,12 +195,23 @@ mod tests {
     #[test]
     fn time_and_responses_refill_the_budget_of_aborts() {
         let streams = Streams::new(0);
-        (0..MAX_ABORTED).for_each(|_| streams.record_abort(0));
-        streams.record_response();
-        streams.record_abort(0);
-        streams.record_abort(ABORT_REFILL_NANOS);
+        let abort = |now| streams.record_abort(now, 0, false, false);
+        (0..MAX_ABORTED).for_each(|_| abort(0));
+        streams.quick_aborts.earn();
+        abort(0);
+        abort(ABORT_REFILL_NANOS);
         assert!(!streams.abused.is_cancelled());
-        streams.record_abort(ABORT_REFILL_NANOS);
+        abort(ABORT_REFILL_NANOS);
         assert!(streams.abused.is_cancelled());
+    }
+
+    #[test]
+    fn late_aborts_delay_requests_unless_they_have_reached_no_pod() {
+        let streams = Streams::new(0);
+        for is_delayed in [false, true] {
+            (0..MAX_ABORTED + 3).for_each(|_| streams.record_abort(0, MIN_DEADLINE_NANOS, is_delayed, false));
+            assert_eq!(streams.late_aborts.overdrawn_for(0), 3 * ABORT_REFILL_NANOS);
+        }
+        assert!(!streams.abused.is_cancelled());
     }
 }

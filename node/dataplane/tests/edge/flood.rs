@@ -182,7 +182,7 @@ async fn a_flood_gets_a_goaway_and_a_metric_names_its_limit() {
     let floods: [(&str, Vec<u8>); 5] = [
         ("control_frames", frame(PING, 0, 0, &[7; 8]).repeat(3_000)),
         ("aborted_requests", cancelled(0..900)),
-        ("stream_errors", (0..200).flat_map(|n| get(2 * n + 1, "/hang")).collect()),
+        ("stream_errors", (0..500).flat_map(|n| get(2 * n + 1, "/hang")).collect()),
         ("small_data_frames", [post(1, "/hang"), frame(DATA, 0, 1, &[]).repeat(200)].concat()),
         ("header_block", [frame(HEADERS, 0, 1, &[0x82]), frame(CONTINUATION, 0, 1, &[]).repeat(200)].concat()),
     ];
@@ -250,10 +250,24 @@ async fn a_burst_of_cancellations_spares_other_requests() {
 }
 
 #[tokio::test]
+async fn hundreds_of_cancelled_grpc_calls_are_no_flood() {
+    let a = Backend::start("a").await;
+    let way = Way::direct(a.address, AppProtocol::Http1).await;
+    let block = [&post(1, "/hang")[9..], &[0x0f, 0x10, 16], b"application/grpc"].concat();
+    let calls = (0..900).flat_map(|n| [frame(HEADERS, 0x4, 2 * n + 1, &block), cancel(2 * n + 1)].concat());
+    let mut stream = connect(&way, &Vec::from_iter(calls.chain(get(9_999, "/x")))).await;
+    assert_eq!(next(&mut stream, DATA).await.1, 9_999);
+    assert!(a.requests() <= 356);
+    drop(stream);
+    way.end().await;
+}
+
+#[tokio::test]
 async fn requests_that_reach_their_deadlines_are_no_flood() {
     let a = Backend::speaking("a", crate::backend::Speaks::H2c).await;
     let way = Way::direct(a.address, AppProtocol::H2c).await;
     let mut stream = connect(&way, &[]).await;
+    let started = std::time::Instant::now();
     for round in 0..8_u32 {
         let ids = || (round * 90..(round + 1) * 90).map(|n| 2 * n + 1);
         stream.write_all(&Vec::from_iter(ids().flat_map(|id| get(id, "/hang")))).await.unwrap();
@@ -263,6 +277,8 @@ async fn requests_that_reach_their_deadlines_are_no_flood() {
     }
     stream.write_all(&get(9_999, "/x")).await.unwrap();
     assert_eq!(next(&mut stream, DATA).await.1, 9_999);
+    // Beyond the first 256, the pod gets 200 such requests a second.
+    assert!(started.elapsed().as_millis() >= (6 * 90 - 256) * 5);
     drop(stream);
     way.end().await;
 }

@@ -14,7 +14,7 @@ pub(crate) enum ClientLimit {
     ControlFrames,
     /// Requests that were aborted at once.
     AbortedRequests,
-    /// HTTP/2 streams that were malformed or beyond the announced number.
+    /// HTTP/2 streams that were malformed or beyond the announced number, or HTTP/3 streams that failed.
     StreamErrors,
     /// Empty DATA frames, or small ones that wait for the pod.
     SmallDataFrames,
