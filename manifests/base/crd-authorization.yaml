@@ -407,7 +407,8 @@ spec:
                 description: >-
                   The targets to protect. Either pods, by one selector, or Gateways and
                   IngressClasses, by name. A policy for an IngressClass must be in the namespace of the
-                  class's GatewayParameters.
+                  class's GatewayParameters, or else of the class's label
+                  `meshgate.dev/policy-namespace`.
                 items:
                   properties:
                     group:

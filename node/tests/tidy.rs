@@ -81,6 +81,7 @@ const HOMES: &[(&str, &[&str])] = &[
             "node/fuzz",
             "node/dataplane/src/proxy/filter/external_auth/grpc.rs",
             "node/dataplane/src/proxy/filter/external_auth/grpc_fields.rs",
+            "node/dataplane/src/proxy/upstream/health_checks/grpc.rs",
             "node/dataplane/src/proxy/telemetry",
         ],
     ),

@@ -203,7 +203,9 @@ spec:
                         - message: must be 1s to 1h
                           rule: duration(self) >= duration('1s') && duration(self) <= duration('1h')
                       path:
-                        description: The path of a GET request. Without it, the probe only opens a connection.
+                        description: >-
+                          The path of a GET request, or /grpc.health.v1.Health/Check for a gRPC health
+                          check. Without it, the probe only opens a connection.
                         maxLength: 1024
                         pattern: ^/([^/\\#\s][^\\#\s]*)?$
                         type: string

@@ -380,7 +380,8 @@ crd_structs! {
     struct HealthCheck {
         /// The default is true.
         enabled: Option<bool>,
-        /// The path of a GET request. Without it, the probe only opens a connection.
+        /// The path of a GET request, or /grpc.health.v1.Health/Check for a gRPC health check. Without it, the probe only
+        /// opens a connection.
         path: Option<String> => [matching(MAX_PATH, r"^/([^/\\#\s][^\\#\s]*)?$")],
         /// The Host of that request. The default is the endpoint's address.
         host: Option<String> => [text(MAX_HOST)],
