@@ -14,7 +14,7 @@ PRELUDE = "extern crate alloc; use std::{fmt::{Debug, Display}, hash::Hash, sync
 # Rustdoc names a third-party item by the module that defines it. These are private, and their parents export the items.
 PRIVATE_MODULES = """
     alloc::collections::btree::map alloc::collections::btree bytes::bytes std::io::error tokio::io::async_read tokio::io::async_write
-    tonic::client::service tonic::request
+    core::task::poll core::task::wake tonic::client::service tonic::request
 """.split()
 # Associated types of generic arguments that a future may hold.
 ASSOCIATED = {"Future": "Output", "GrpcService": "Future", "Body": "Error"}
