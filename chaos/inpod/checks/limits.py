@@ -9,18 +9,11 @@ from collections.abc import Iterator
 from inpod import client
 from inpod.check import Run, check, direct
 from inpod.checks.implicit_routes import GRPC, HTTP, publish, serving_grpc
+from inpod.frames import CANCEL, DATA_FRAME, END_HEADERS, END_STREAM, HEADERS, HPACK_POST, PREFACE, REFUSED_STREAM, RESET, SETTINGS, frame, receive
 from inpod.node import Process
 
 # The peer derives its limit of connections from this.
 OPEN_FILES = 512
-# HTTP/2 frame types, flags and error codes.
-DATA, HEADERS, RST_STREAM, SETTINGS = 0, 1, 3, 4
-END_STREAM, END_HEADERS = 1, 4
-REFUSED_STREAM, CANCEL = 7, 8
-
-
-def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
-    return len(payload).to_bytes(3, "big") + struct.pack("!BBI", kind, flags, stream) + payload
 
 
 class Channel:
@@ -29,41 +22,33 @@ class Channel:
     def __init__(self, stream: socket.socket) -> None:
         self.socket = stream
         self.last = -1
-        stream.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + frame(SETTINGS, 0, 0))
+        stream.sendall(PREFACE + frame(SETTINGS, 0, 0))
 
     def begin(self, count: int, cancelled: bool = False) -> int:
         """Begins calls, and returns the stream of the last. The server waits for their ends."""
         frames = b""
         for _ in range(count):
             self.last += 2
-            frames += frame(HEADERS, END_HEADERS, self.last, b"\x83\x86\x84\x01\x03api")
+            frames += frame(HEADERS, END_HEADERS, self.last, HPACK_POST)
             if cancelled:
-                frames += frame(RST_STREAM, 0, self.last, struct.pack("!I", CANCEL))
+                frames += frame(RESET, 0, self.last, struct.pack("!I", CANCEL))
         self.socket.sendall(frames)
         return self.last
 
     def finish(self, call: int) -> str:
         """Ends a call, and returns its outcome."""
         try:
-            self.socket.sendall(frame(DATA, END_STREAM, call))
+            self.socket.sendall(frame(DATA_FRAME, END_STREAM, call))
             while True:
-                head = self.read(9)
+                head = receive(self.socket, 9)
                 kind, _, stream = struct.unpack("!BBI", head[3:])
-                payload = self.read(int.from_bytes(head[:3], "big"))
-                if stream == call and kind == DATA:
+                payload = receive(self.socket, int.from_bytes(head[:3], "big"))
+                if stream == call and kind == DATA_FRAME:
                     return "works" if payload == bytes(5) else repr(payload)
-                if stream == call and kind == RST_STREAM:
+                if stream == call and kind == RESET:
                     return f"reset {int.from_bytes(payload, 'big')}"
         except (OSError, EOFError) as error:
             return type(error).__name__
-
-    def read(self, size: int) -> bytes:
-        data = b""
-        while len(data) < size:
-            if not (part := self.socket.recv(size - len(data))):
-                raise EOFError
-            data += part
-        return data
 
 
 @contextlib.contextmanager

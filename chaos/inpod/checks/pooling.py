@@ -13,6 +13,8 @@ from inpod.check import Run, check
 from inpod.checks.endings import DATA, prepared
 from inpod.checks.implicit_routes import CALLS, GRPC, HTTP, grpc, publish, serving_grpc
 from inpod.client import Target
+from inpod.frames import (DATA_FRAME, END_HEADERS, END_STREAM, HEADERS, HPACK_OK, HPACK_POST, INITIAL_WINDOW_SIZE, PREFACE, RESET, SETTINGS,
+                          WINDOW_UPDATE, frame, receive)
 from inpod.objects import LABEL
 from inpod.pod import Pod
 from testkit.polling import poll
@@ -20,13 +22,6 @@ from testkit.polling import poll
 CHUNK = 32 << 10
 POST = b"POST / HTTP/1.1\r\nhost: api\r\ncontent-length: 0\r\n\r\n"
 OK = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n"
-
-PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
-DATA_FRAME, HEADERS, RESET, SETTINGS, WINDOW_UPDATE = 0, 1, 3, 4, 8
-END_STREAM, END_HEADERS = 1, 4
-INITIAL_WINDOW_SIZE = 4
-HPACK_POST = b"\x83\x86\x84\x01\x03api"
-HPACK_OK = b"\x88"
 
 
 def add_servers(run: Run, name: str) -> list[Pod]:
@@ -177,19 +172,6 @@ def dialled_from_node(run: Run) -> None:
         time.sleep(1)
         far.sendall(OK)
         run.equal("the status", status(near), "200")
-
-
-def frame(kind: int, flags: int, stream: int, payload: bytes = b"") -> bytes:
-    return len(payload).to_bytes(3, "big") + struct.pack("!BBI", kind, flags, stream) + payload
-
-
-def receive(stream: socket.socket, size: int) -> bytes:
-    received = b""
-    while len(received) < size:
-        if not (more := stream.recv(size - len(received))):
-            raise EOFError
-        received += more
-    return received
 
 
 def next_frame(stream: socket.socket, *kinds: int) -> tuple[int, int, bytes]:
