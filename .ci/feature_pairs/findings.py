@@ -38,7 +38,7 @@ class Situation(Enum):
     REQUIRE_NARROWS = "MG0362", "`require` refuses a credential that another policy accepts"
     TCP_CLOSED = "MG0362", "an ALLOW rule with only negated HTTP conditions closes a TCP listener"
     DENIES_ALL = "MG0362", "each of two DENY rules refuses the user whom the other leaves out"
-    NOT_PATHS_CANCEL = "MG0363", "the notPaths of two rules cancel each other"
+    EXCEPTIONS_CANCEL = "MG0363", "the negated lists of two rules cancel each other"
     HOST_OPENS_WILDCARD = "MG0375", "the exemption of another route's host opens a wildcard route"
     REWRITE_AROUND_DENY = "MG0375", "a rewrite leads around a DENY"
     LISTENER_AROUND_DENY = "MG0375", "a listener leads around a DENY"
@@ -146,8 +146,8 @@ def in_policies(world: World) -> Found:
         closes_tcp = TCP_PORT in world.ports and all(any(condition.is_http for condition in rule) for rule in allow.rules)
         if closes_tcp and any(all(condition.negated for condition in rule) for rule in allow.rules):
             yield Situation.TCP_CLOSED, allow
-        if len({rule[0] for rule in allow.rules if len(rule) == 1 and rule[0].on == "path" and rule[0].negated}) > 1:
-            yield Situation.NOT_PATHS_CANCEL, allow
+        if len({rule[0] for rule in allow.rules if len(rule) == 1 and rule[0].negated}) > 1:
+            yield Situation.EXCEPTIONS_CANCEL, allow
 
 
 def around(world: World, protected: Way, other: Way) -> Found:

@@ -172,6 +172,7 @@ def allow_rules(header: str | None, random: Random) -> list[list[Condition]]:
     return random.choice([
         [not_admin],
         [not_admin, [path("/public", negated=True)]],
+        [not_admin, [Condition("method", ("DELETE",), True)]],
         [not_admin, [Condition("address", (OFFICE,))]],
         [[path("/home", "/public", "/realms", "/v1/home")]],
         [[Condition("method", ("GET", "POST"))]],

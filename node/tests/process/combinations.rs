@@ -103,12 +103,13 @@ impl Site {
         found.unwrap()["http_x_user"].clone()
     }
 
+    fn has_finding(&self, code: &str, text: &str) -> bool {
+        let all = self.admin.runtime.block_on(self.admin.client.clone().list_findings(ListFindingsRequest::default()));
+        all.unwrap().into_inner().findings.iter().any(|it| it.code == code && it.message.contains(text))
+    }
+
     fn expect_finding(&self, code: &str, text: &str) {
-        self.admin.peer.eventually(&format!("{code} says {text}"), || {
-            let all =
-                self.admin.runtime.block_on(self.admin.client.clone().list_findings(ListFindingsRequest::default()));
-            all.unwrap().into_inner().findings.iter().any(|it| it.code == code && it.message.contains(text))
-        });
+        self.admin.peer.eventually(&format!("{code} says {text}"), || self.has_finding(code, text));
     }
 
     fn explain(&self, path: &str) -> String {
@@ -354,4 +355,28 @@ fn a_snippet_that_leads_into_a_rule_by_identity_is_reported() {
     ]);
     assert_eq!(["a.test/admin/x", "a.test/old/x"].map(|url| site.status(CLASS, url, ANN)), [200, 403]);
     site.expect_finding("MG0361", "rewrites requests to a path of this rule");
+}
+
+#[test]
+fn an_exception_that_a_wide_rule_undoes_is_reported_unless_it_is_denied() {
+    let mut site = Site::start(177);
+    let allow = |path: &str, others: &str| {
+        let first = format!("{{httpAttributes: {{notPaths: [{{value: /denied/a}}, {{value: {path}}}]}}}}");
+        object("AuthorizationPolicy", "allow", &format!("{GATEWAY}, rules: [{first}, {others}]"))
+    };
+    let denial = || deny("httpAttributes: {paths: [{value: /denied}]}");
+    let narrow = "{httpAttributes: {methods: [HEAD]}}, {networkAttributes: {clientAddresses: [10.0.0.0/8]}}";
+    for (path, wide) in [
+        ("/a", "httpAttributes: {notMethods: [DELETE]}"),
+        ("/b", "httpAttributes: {paths: [{value: /}]}"),
+        ("/c", "networkAttributes: {notClientAddresses: [10.0.0.0/8]}"),
+    ] {
+        site.apply(&[allow(path, &format!("{narrow}, {{{wide}}}")), denial()]);
+        assert_eq!(site.status(EDGE, &format!("a.test{path}"), ""), 200);
+        site.expect_finding("MG0363", &format!("{path} is allowed by spec.rules[3]"));
+        assert!(!site.has_finding("MG0363", "/denied"));
+    }
+    let only_posts = deny("httpAttributes: {paths: [{value: /denied}], methods: [POST]}");
+    site.apply(&[allow("/d", "{httpAttributes: {notMethods: [DELETE]}}"), only_posts]);
+    site.expect_finding("MG0363", "/denied/a is allowed by spec.rules[1]");
 }

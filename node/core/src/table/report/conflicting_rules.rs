@@ -3,12 +3,15 @@
 //! A request needs to match only one rule. So a request that one rule leaves out is still allowed or denied by a second
 //! rule that leaves out something else.
 
+use std::mem::swap;
 use std::sync::Arc;
 
 use super::denied_requests::{HttpRule, headers_that_meet, path_texts};
 use super::ineffective_policies::{bypass, target_gateways};
 use super::unprotected::{Bypass, BypassKind};
-use crate::snapshot::{AuthorizationTarget, HostPattern, InspectedRequest, PathRange, RequestMatch, TrafficRule};
+use crate::snapshot::{
+    AuthorizationTarget, HostPattern, InspectedRequest, LabelSelector, PathRange, RequestMatch, TrafficRule,
+};
 use crate::table::policy_set::Authorization;
 
 /// A list of what a rule leaves out.
@@ -23,7 +26,7 @@ enum Exceptions {
     Headers,
 }
 
-/// A rule that has exceptions of one kind.
+/// A rule, and its exceptions of one kind, which may be none.
 struct RuleWithExceptions<'t> {
     policy: Authorization<'t>,
     index: usize,
@@ -32,17 +35,28 @@ struct RuleWithExceptions<'t> {
     rest: TrafficRule,
 }
 
+impl RuleWithExceptions<'_> {
+    fn has_exceptions(&self) -> bool {
+        self.rest != *self.rule
+    }
+}
+
 /// The conflicts among the policies of one namespace.
 pub(super) fn conflicts(policies: &[Authorization<'_>]) -> Vec<Bypass> {
     use Exceptions::{Clients, Headers, Hosts, Methods, Paths, Ports, Sources};
     let mut found = Vec::new();
     for list in [Sources, Ports, Clients, Hosts, Methods, Paths, Headers] {
         let rules = Vec::from_iter(policies.iter().flat_map(|&policy| {
-            policy.rules.rules.iter().enumerate().filter_map(move |(index, rule)| {
-                Some(RuleWithExceptions { policy, index, rule, rest: list.removed_from(rule)? })
+            policy.rules.rules.iter().enumerate().map(move |(index, rule)| RuleWithExceptions {
+                policy,
+                index,
+                rule,
+                rest: list.removed_from(rule),
             })
         }));
-        found.extend(rules.iter().filter_map(|one| rules.iter().find_map(|other| list.conflict(one, other))));
+        for one in rules.iter().filter(|it| it.has_exceptions()) {
+            found.extend(rules.iter().find_map(|other| list.conflict(one, other, &rules)));
+        }
     }
     found
 }
@@ -60,19 +74,38 @@ impl Exceptions {
         }
     }
 
-    /// Returns `None` if the rule has no such exceptions.
-    fn removed_from(self, rule: &TrafficRule) -> Option<TrafficRule> {
+    fn removed_from(self, rule: &TrafficRule) -> TrafficRule {
         let mut rest = rule.clone();
-        match self {
-            Exceptions::Sources => rest.not_sources.clear(),
-            Exceptions::Ports => rest.not_ports.clear(),
-            Exceptions::Clients => rest.not_clients.clear(),
-            Exceptions::Hosts => Arc::make_mut(rest.http.as_mut()?).not_hosts.clear(),
-            Exceptions::Methods => Arc::make_mut(rest.http.as_mut()?).not_methods.clear(),
-            Exceptions::Paths => Arc::make_mut(rest.http.as_mut()?).not_paths.clear(),
-            Exceptions::Headers => Arc::make_mut(rest.http.as_mut()?).not_headers.clear(),
+        match (self, &mut rest.http) {
+            (Exceptions::Sources, _) => rest.not_sources.clear(),
+            (Exceptions::Ports, _) => rest.not_ports.clear(),
+            (Exceptions::Clients, _) => rest.not_clients.clear(),
+            (_, None) => {}
+            (Exceptions::Hosts, Some(http)) => Arc::make_mut(http).not_hosts.clear(),
+            (Exceptions::Methods, Some(http)) => Arc::make_mut(http).not_methods.clear(),
+            (Exceptions::Paths, Some(http)) => Arc::make_mut(http).not_paths.clear(),
+            (Exceptions::Headers, Some(http)) => Arc::make_mut(http).not_headers.clear(),
         }
-        (rest != *rule).then_some(rest)
+        rest
+    }
+
+    /// Turns a rule whose only condition is a list of this kind, such as `paths`, into a rule that leaves its entries out.
+    fn negated(self, rule: &TrafficRule) -> Option<TrafficRule> {
+        let mut negated = TrafficRule { is_for_http_listeners: false, ..rule.clone() };
+        let http = Arc::make_mut(negated.http.get_or_insert_default());
+        match self {
+            Exceptions::Sources if rule.not_sources.is_empty() => negated.not_sources = negated.sources.take()?,
+            Exceptions::Ports => swap(&mut negated.ports, &mut negated.not_ports),
+            Exceptions::Clients => swap(&mut negated.clients, &mut negated.not_clients),
+            Exceptions::Hosts => swap(&mut http.hosts, &mut http.not_hosts),
+            Exceptions::Methods => swap(&mut http.methods, &mut http.not_methods),
+            Exceptions::Paths => swap(&mut http.paths, &mut http.not_paths),
+            // A request needs all of several headers.
+            Exceptions::Headers if http.headers.len() == 1 => swap(&mut http.headers, &mut http.not_headers),
+            Exceptions::Sources | Exceptions::Headers => return None,
+        }
+        let no_conditions = TrafficRule { http: Some(Arc::default()), ..TrafficRule::default() };
+        (self.removed_from(&negated) == no_conditions).then_some(negated)
     }
 
     /// For each entry of one rule's list: its text, or `None` if the other rule leaves out all that the entry does.
@@ -130,7 +163,12 @@ impl Exceptions {
         }
     }
 
-    fn conflict(self, one: &RuleWithExceptions<'_>, other: &RuleWithExceptions<'_>) -> Option<Bypass> {
+    fn conflict(
+        self,
+        one: &RuleWithExceptions<'_>,
+        other: &RuleWithExceptions<'_>,
+        all: &[RuleWithExceptions<'_>],
+    ) -> Option<Bypass> {
         let denies = one.policy.rules.denies;
         if denies != other.policy.rules.denies || !share_target(&one.policy, &other.policy) {
             return None;
@@ -140,9 +178,10 @@ impl Exceptions {
             let message = || {
                 format!("{} denies all that this list leaves out; put the entries of both lists into one rule", name())
             };
-            (BypassKind::LockedOut, (one.rest == other.rest && self.are_disjoint(one.rule, other.rule)).then(message)?)
+            let is_alike = other.has_exceptions() && one.rest == other.rest;
+            (BypassKind::LockedOut, (is_alike && self.are_disjoint(one.rule, other.rule)).then(message)?)
         } else {
-            let entry = self.allowed_entry(one, other)?;
+            let entry = self.allowed_entry(one, other, all)?;
             (
                 BypassKind::CancelledException,
                 format!("{entry} is allowed by {}; leave it out of that rule too, or move it to a DENY", name()),
@@ -162,14 +201,23 @@ impl Exceptions {
     }
 
     /// An entry of one ALLOW rule's list that another rule allows for equal clients. The two rules may differ in their
-    /// conditions on requests.
-    fn allowed_entry(self, one: &RuleWithExceptions<'_>, other: &RuleWithExceptions<'_>) -> Option<String> {
-        let connections = |it: &RuleWithExceptions<'_>| TrafficRule { http: None, ..it.rest.clone() };
-        if ![connections(one), TrafficRule::default()].contains(&connections(other)) {
+    /// conditions on requests. An entry that a DENY among `all` closes does not count.
+    fn allowed_entry(
+        self,
+        one: &RuleWithExceptions<'_>,
+        other: &RuleWithExceptions<'_>,
+        all: &[RuleWithExceptions<'_>],
+    ) -> Option<String> {
+        if !shares_connections(&one.rest, &other.rest) {
             return None;
         }
         let no_conditions = RequestMatch::default();
         let [http, theirs] = [one, other].map(|it| it.rest.http.as_deref().unwrap_or(&no_conditions));
+        // A rule for fewer requests, such as for reading, may be meant to allow what the first rule leaves out.
+        let is_as_wide = is_as_wide(theirs, http);
+        if !is_as_wide && !other.has_exceptions() {
+            return None;
+        }
         let headers = headers_that_meet(&http.headers);
         let method = HttpRule { policy: one.policy, index: one.index, rule: one.rule, http }.method();
         let (host, path) =
@@ -178,14 +226,55 @@ impl Exceptions {
             let host = host.replace('*', "undeclared");
             theirs.selects(InspectedRequest::new(method, path, Some(&headers)).with_host(Some(&host)), false)
         };
+        let is_denied = |entry: &String| {
+            let denials = all.iter().filter(|it| it.policy.rules.denies && covers_target(&it.policy, &one.policy));
+            let mut lists = denials.filter_map(|it| self.negated(it.rule));
+            lists.any(|denied| !self.uncovered(one.rule, &denied).iter().flatten().any(|it| it == entry))
+        };
         // A rule that lists the entry itself is meant to allow it.
-        self.uncovered(one.rule, other.rule).into_iter().flatten().find(|entry| match self {
+        let is_allowed = |entry: &String| match self {
             Exceptions::Hosts => !theirs.hosts.contains(entry) && allows(method, entry, path),
             Exceptions::Methods => !theirs.methods.contains(entry) && allows(entry, host, path),
             Exceptions::Paths => path_texts(&theirs.paths).all(|listed| listed != entry) && allows(method, host, entry),
-            // A rule for fewer requests, such as for reading, may be meant to allow more clients.
-            _ => theirs == http || *theirs == no_conditions,
-        })
+            _ => theirs == http || is_as_wide && allows(method, host, path),
+        };
+        self.uncovered(one.rule, other.rule).into_iter().flatten().find(|entry| is_allowed(entry) && !is_denied(entry))
+    }
+}
+
+/// Whether the other rule lists no source, port or address of its own, and leaves out none that the first rule lists.
+fn shares_connections(one: &TrafficRule, other: &TrafficRule) -> bool {
+    (other.sources.is_none() || other.sources == one.sources)
+        && is_empty_or_equal(&other.ports, &one.ports)
+        && is_empty_or_equal(&other.clients, &one.clients)
+        && (one.sources.is_none() || is_empty_or_equal(&other.not_sources, &one.not_sources))
+        && (one.ports.is_empty() || is_empty_or_equal(&other.not_ports, &one.not_ports))
+        && (one.clients.is_empty() || is_empty_or_equal(&other.not_clients, &one.not_clients))
+}
+
+/// Whether `theirs` lists no method, host, header or path of its own. Negated lists do not count.
+fn is_as_wide(theirs: &RequestMatch, ours: &RequestMatch) -> bool {
+    let is_root = |range: &PathRange| matches!(range, PathRange::Prefix(prefix) if matches!(&**prefix, "" | "/"));
+    is_empty_or_equal(&theirs.methods, &ours.methods)
+        && is_empty_or_equal(&theirs.hosts, &ours.hosts)
+        && is_empty_or_equal(&theirs.headers, &ours.headers)
+        && (is_empty_or_equal(&theirs.paths, &ours.paths) || theirs.paths.iter().any(is_root))
+}
+
+fn is_empty_or_equal<T: PartialEq>(list: &[T], other: &[T]) -> bool {
+    list.is_empty() || list == other
+}
+
+/// Whether a policy applies to every target of the other policy.
+fn covers_target(wide: &Authorization<'_>, other: &Authorization<'_>) -> bool {
+    match (wide.target, other.target) {
+        (AuthorizationTarget::Pods(all), AuthorizationTarget::Pods(some)) => {
+            all == some || *all == LabelSelector::default()
+        }
+        (AuthorizationTarget::Gateways(all), AuthorizationTarget::Gateways(some)) => {
+            some.iter().all(|it| all.contains(it))
+        }
+        _ => false,
     }
 }
 
