@@ -94,6 +94,9 @@ class Caller:
         line, *received = body.split("\n")
         return Response(int(head.split()[1]), head.split("\r\n")[1:], line.removeprefix("GET ").removesuffix(" HTTP/1.1"), received)
 
+    def await_status(self, target: str, status: int) -> None:
+        self.run.eventually(f"{target} gets {status}", lambda: self.get(target).status != status)
+
     def must_keep_targets(self) -> None:
         targets = [*DISGUISED, "/bucket/a%2F..%2Fb", "/100%?q=%", "/%7e/../é"]
         self.run.equal("changed targets", [target for target in targets if self.get(target).target != target], [])
@@ -189,14 +192,24 @@ def call_from_stale_node(run: Run) -> None:
             run.broke("blocked replication to the client's node, and denied /admin")
             run.cluster.policies.append(policy("DENY", paths=ADMIN))
             run.cluster.publish()
-            run.eventually("/admin is denied", lambda: caller.get("/admin").status != 403)
+            caller.await_status("/admin", 403)
             caller.must_not_reach_admin()
             run.equal("the status of a path that an informed sender would normalize", caller.get("/./public").status, 403)
+            received = caller.get("/public", *OTHER_PROXY).received
+            run.equal("headers that an informed sender would remove", sorted({*received} & {*OTHER_PROXY}), [])
+            for forged in ("x-forwarded-user: ann", "x-forwarded-proto: https"):
+                name, value = forged.split(": ")
+                rule = policy("ALLOW", headers=[{"name": name, "value": value}])
+                rule["spec"]["rules"].append({"httpAttributes": {"paths": [{"value": f"/admin/{name}"}]}})
+                run.cluster.policies[-1] = rule
+                run.cluster.publish()
+                caller.await_status(f"/admin/{name}", 200)
+                run.equal(f"the status with a forged {name}", caller.get("/", forged).status, 403)
 
 
 @check()
 def implicit_stale_sender(run: Run) -> None:
-    """The pod's node refuses disguised paths while the client's node lacks the policy."""
+    """The pod's node refuses disguised paths and forged proxy headers while the client's node lacks the policy."""
     call_from_stale_node(run)
 
 

@@ -43,7 +43,29 @@ pub enum Inspection {
 /// Marks a request whose proxy headers, such as `X-Forwarded-For`, are the client's own. A later policy must not trust them.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
-pub struct UnverifiedProxyHeaders;
+pub struct UnverifiedProxyHeaders {
+    /// How far the request was sanitized.
+    pub inspection: Inspection,
+}
+
+impl UnverifiedProxyHeaders {
+    /// Marks a request that was sanitized only for this level.
+    pub fn new(inspection: Inspection) -> Self {
+        UnverifiedProxyHeaders { inspection }
+    }
+
+    /// Removes the headers that can change what a backend sees, for a policy that the sending node did not have.
+    pub fn sanitize_for_policy(self, headers: &mut HeaderMap) {
+        if self.inspection == Inspection::Nothing {
+            remove_reserved(headers, Inspection::Requests, false);
+        }
+    }
+
+    /// Removes all proxy headers, for a receiver that would take them for verified.
+    pub fn remove(headers: &mut HeaderMap) {
+        remove_where(headers, |name| PROXY_HEADERS.iter().any(|pattern| is_covered(pattern, name.as_str())));
+    }
+}
 
 /// Removes the headers that a client may not send even on an implicit route, in each spelling that a backend may accept.
 pub(super) fn remove_reserved(headers: &mut HeaderMap, inspection: Inspection, is_trusted_proxy: bool) {

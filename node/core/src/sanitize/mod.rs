@@ -216,7 +216,7 @@ fn sanitize(
         if survey.forwarded || survey.underscores {
             inspection::remove_reserved(&mut parts.headers, inspection, connection.trusted);
         }
-        parts.extensions.insert(UnverifiedProxyHeaders);
+        parts.extensions.insert(UnverifiedProxyHeaders::new(inspection));
     }
     Ok(Canonical { host: authority.host, port: authority.port, path, query, upgrade, waits: survey.expect })
 }

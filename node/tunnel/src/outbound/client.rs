@@ -85,7 +85,10 @@ impl Tunnel {
         if let Some(FixedConnection { speaker, .. }) = &connection {
             writer.queue_opening(Kind::Open, &header, *speaker, if upgrades { Framing::Framed } else { Framing::Raw });
         }
-        writer.queue(Kind::Head, |buffer| codec::encode_request(head, ended, interim.is_some(), buffer));
+        writer.queue(Kind::Head, |buffer| {
+            let changed = connection.as_ref().and_then(|connection| connection.head_for_old_receiver(head));
+            codec::encode_request(changed.as_deref().unwrap_or(head), ended, interim.is_some(), buffer);
+        });
         let mut upload = Upload { writer, ended, upgrades, has_body: !ended };
         if ended && !upgrades {
             upload.writer.queue_end();

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use http::request;
 use meshgate_core::resume::StreamState;
+use meshgate_core::sanitize::UnverifiedProxyHeaders;
 use meshgate_identity::NodeName;
 
 use crate::outbound::open::Opened;
@@ -20,6 +22,9 @@ use crate::protocol::options::{Framing, StreamOptions};
 use crate::resume::{Attachment, ResumableStream};
 use crate::{StreamHeader, Tunnel, TunnelFailureKind};
 
+/// The most connections to a peer on which one request offers to be resumable.
+const MAX_OFFERS: usize = 8;
+
 /// A stream on which no part of the request has been sent.
 pub(super) struct RequestStream<'t> {
     pub send: SendHalf,
@@ -34,6 +39,19 @@ pub(super) struct FixedConnection<'t> {
     pub slot: Slot,
     /// The principal's number on the connection.
     pub speaker: u32,
+}
+
+impl FixedConnection<'_> {
+    /// The head to send instead, if the receiver may be so old that its policies would trust the client's proxy headers.
+    pub(super) fn head_for_old_receiver(&self, head: &request::Parts) -> Option<Box<request::Parts>> {
+        head.extensions.get::<UnverifiedProxyHeaders>()?;
+        if self.slot.link().knows_deferred.get() == Some(&true) {
+            return None;
+        }
+        let mut head = Box::new(head.clone());
+        UnverifiedProxyHeaders::remove(&mut head.headers);
+        Some(head)
+    }
 }
 
 impl<'t> From<Opened<'t>> for RequestStream<'t> {
@@ -55,35 +73,52 @@ impl Tunnel {
         header: &StreamHeader,
         is_pod_gone: IsPodGone,
     ) -> Result<RequestStream<'_>, TunnelFailureKind> {
-        let opened = self.open(node, Class::Http, Some(header)).await?;
+        for _ in 0..MAX_OFFERS {
+            let opened = self.open(node, Class::Http, Some(header)).await?;
+            if let Some(stream) = self.offer_resumable(opened, node, header, &is_pod_gone).await? {
+                return Ok(stream);
+            }
+        }
+        self.open(node, Class::Http, Some(header)).await.map(RequestStream::from)
+    }
+
+    /// Returns `None` if the stream was used up to learn that its connection carries only ordinary requests.
+    async fn offer_resumable<'t>(
+        &self,
+        opened: Opened<'t>,
+        node: &NodeName,
+        header: &StreamHeader,
+        is_pod_gone: &IsPodGone,
+    ) -> Result<Option<RequestStream<'t>>, TunnelFailureKind> {
         let link = Arc::clone(opened.slot.link());
         let offer = self.resume_options(rand::random(), link.window_bytes(), false);
-        let Some(ours) = offer.filter(|_| !link.declines_resumable_requests.load(Ordering::Relaxed)) else {
-            return Ok(opened.into());
-        };
+        let offer = offer.filter(|_| !link.declines_resumable_requests.load(Ordering::Relaxed));
+        if offer.is_none() && link.knows_deferred.get().is_some() {
+            return Ok(Some(opened.into()));
+        }
         let Opened { shard, slot, speaker, send, receive } = opened;
         let mut writer = FrameWriter::new(send, &link.backlog, CLIENT_GONE);
         let mut reader = FrameReader::new(receive);
-        writer.queue_opening(Kind::Open, header, speaker, StreamOptions::new(Framing::Framed, Some(ours)));
+        writer.queue_opening(Kind::Open, header, speaker, StreamOptions::new(Framing::Framed, offer));
         writer.queue(Kind::Deferred, |_| {});
         let agreed = match await_reply(shard.accept_failure(&link), &mut writer, &mut reader).await {
             // A peer before 0.4.0 does not know the frame.
             Ok(Err(StreamError::Reset(MALFORMED))) => None,
-            reply => reply.and_then(acceptance).map_err(unsent)?.resumable,
+            reply => Some(reply.and_then(acceptance).map_err(unsent)?),
         };
-        let Some(theirs) = agreed else {
-            link.declines_resumable_requests.store(true, Ordering::Relaxed);
-            drop((writer, reader, slot));
-            return self.open(node, Class::Http, Some(header)).await.map(RequestStream::from);
+        link.knows_deferred.get_or_init(|| agreed.is_some());
+        let Some((ours, theirs)) = offer.zip(agreed.and_then(|options| options.resumable)) else {
+            link.declines_resumable_requests.fetch_or(offer.is_some(), Ordering::Relaxed);
+            return Ok(None);
         };
         let description = describe(node, header.clone(), speaker, ours, theirs);
         let mut remote = RemoteProcess::acceptor_of(self, &description);
-        remote.is_pod_gone = Some(is_pod_gone);
+        remote.is_pod_gone = Some(Arc::clone(is_pod_gone));
         let opener = Opener::new(self.clone(), description, Some(link));
         let state = StreamState::new(ours.window, theirs.window);
         let attachment = Attachment::on_slot(writer, reader, slot);
         let (send, receive) = ResumableStream::new(state, opener, Some(attachment), remote).split(());
-        Ok(RequestStream { send, receive, connection: None })
+        Ok(Some(RequestStream { send, receive, connection: None }))
     }
 }
 

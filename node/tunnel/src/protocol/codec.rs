@@ -7,7 +7,7 @@ use std::num::NonZeroU64;
 use bytes::{Bytes, BytesMut};
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, request};
-use meshgate_core::sanitize::parse_header_name;
+use meshgate_core::sanitize::{Inspection, UnverifiedProxyHeaders, parse_header_name};
 use meshgate_core::snapshot::{AppProtocol, Key, Kind, SnapshotId};
 use meshgate_http::relay::Interim;
 use meshgate_http::{HeaderCase, RawTarget, ReasonPhrase};
@@ -19,6 +19,10 @@ use rustls_pki_types::CertificateDer;
 use self::wire::stream_header::App;
 use super::protobuf::{next_field, put_always, put_bytes, put_ip, put_length, put_number};
 use crate::{ClientConnection, StreamHeader, StreamPrincipal, StreamRefusal, UpstreamTlsTarget};
+
+/// The values of the option `unverified_proxy_headers` of a request head.
+const UNINSPECTED: u64 = 1;
+const INSPECTED: u64 = 2;
 
 /// A message or frame that violates the protocol.
 #[derive(Debug, thiserror::Error)]
@@ -164,6 +168,9 @@ pub(crate) fn encode_request(head: &request::Parts, end: bool, interim: bool, bu
     if let Some(case) = head.extensions.get::<HeaderCase>() {
         put_always(9, case.as_bytes(), buffer);
     }
+    if let Some(mark) = head.extensions.get::<UnverifiedProxyHeaders>() {
+        put_number(100, if mark.inspection == Inspection::Nothing { UNINSPECTED } else { INSPECTED }, buffer);
+    }
 }
 
 /// Decodes a request head, and whether the request has no body. If the sender wants 1xx responses, the request gets an
@@ -184,6 +191,10 @@ pub(crate) fn decode_request(bytes: Bytes) -> Result<(Request<()>, bool), Malfor
             7 => interim = value.number()? != 0,
             8 => raw_target = value.bytes()?,
             9 => header_case = Some(value.bytes()?),
+            100 => {
+                let inspection = if value.number()? == INSPECTED { Inspection::Requests } else { Inspection::Nothing };
+                request.extensions_mut().insert(UnverifiedProxyHeaders::new(inspection));
+            }
             _ => {}
         }
     }

@@ -10,6 +10,7 @@ use http::header::{TRANSFER_ENCODING, UPGRADE};
 use http::{Request, Response, Version, request};
 use http_body::Body as _;
 use http_body_util::{BodyExt, Full};
+use meshgate_core::sanitize::UnverifiedProxyHeaders;
 use meshgate_core::sanitize::path::{is_spelling_of, normalise_with};
 use meshgate_core::snapshot::InspectedRequest;
 use meshgate_core::snapshot::Transport;
@@ -68,7 +69,8 @@ impl Connected {
         let (host, source, client, to) = (self.host.clone(), self.source.clone(), self.client, self.target.address);
         let opener = self.initiator.clone();
         let headers = SavedHeaders::if_needed(&host.context.table.load(), request.headers());
-        let described = PolicyRequest::inbound(request.method(), request.uri(), headers);
+        let described =
+            PolicyRequest::inbound(request.method(), request.uri(), headers, request.extensions().get().copied());
         let mut response = self.exchange(request).await?;
         if let Some(upgraded) = response.extensions_mut().remove::<Upgraded>() {
             let stream = InboundStream { source: &source, client, to, transport: Transport::Tcp };
@@ -84,8 +86,8 @@ impl Connected {
         // The target and the verdict are large, and stay in the box.
         let Connected { ref host, ref target, lease, ref verdict, initiator: opener, source, client } = *self;
         host.context.metrics.hosted();
-        let (parts, body) = request.into_parts();
-        if let Err(denial) = authorize_request(verdict, &parts) {
+        let (mut parts, body) = request.into_parts();
+        if let Err(denial) = authorize_request(verdict, &mut parts) {
             return Ok(denied_response(denial.name()));
         }
         let (context, to) = (&host.context, target.address);
@@ -95,7 +97,9 @@ impl Connected {
         };
         let save_headers = || SavedHeaders::if_needed(&context.table.load(), &parts.headers);
         let permit = || {
-            let active = describe(context, &source, PolicyRequest::inbound(&parts.method, &parts.uri, save_headers()));
+            let mark = parts.extensions.get().copied();
+            let active =
+                describe(context, &source, PolicyRequest::inbound(&parts.method, &parts.uri, save_headers(), mark));
             host.authorizer.permits.grant(active, context, CancellationToken::new())
         };
         let result = {
@@ -107,10 +111,10 @@ impl Connected {
         if response.body().is_end_stream() || !may_be_long_lived(response.body().size_hint().exact()) {
             return Ok(response);
         }
-        let headers = save_headers();
+        let (headers, mark) = (save_headers(), parts.extensions.get().copied());
         let request::Parts { method, uri, .. } = parts;
         let revocation = RevocationWatch::new(&host.timer, move |context| {
-            describe(context, &source, PolicyRequest::inbound(&method, &uri, headers))
+            describe(context, &source, PolicyRequest::inbound(&method, &uri, headers, mark))
         });
         let (authorizer, context) = (Arc::clone(&host.authorizer), Arc::clone(context));
         Ok(response.map(|body| RevocableBody { body, revocation, authorizer, context }.boxed_unsync()))
@@ -165,17 +169,24 @@ fn denied_response(reason: &'static str) -> Response<Body> {
 /// Checks a request against the verdict. The sending peer may be compromised. So if rules inspect requests, the path
 /// may differ from its normal form only in escapes, and an `h2c` upgrade is denied because the requests after it
 /// would not be inspected.
-fn authorize_request(verdict: &Permission, parts: &request::Parts) -> Result<(), Denial> {
+///
+/// A sender that lacks the policy passes on the client's own proxy headers, which must not meet a condition.
+fn authorize_request(verdict: &Permission, parts: &mut request::Parts) -> Result<(), Denial> {
     let (method, path) = (parts.method.as_str(), parts.uri.path());
     if !verdict.depends_on_request() {
         return verdict.denial().map_or(Ok(()), Err);
+    }
+    let mark = parts.extensions.get::<UnverifiedProxyHeaders>();
+    if let Some(mark) = mark {
+        mark.sanitize_for_policy(&mut parts.headers);
     }
     // Peers of the first release leave some characters unescaped, such as braces.
     let normal = normalise_with(path, true).ok().filter(|normal| is_spelling_of(path.as_bytes(), normal));
     let mut protocols = parts.headers.get_all(UPGRADE).iter().flat_map(|line| line.as_bytes().split(|b| *b == b','));
     match normal {
         Some(normal) if !protocols.any(|protocol| protocol.trim_ascii().eq_ignore_ascii_case(b"h2c")) => {
-            verdict.of_request(InspectedRequest::new(method, &normal, Some(&parts.headers))).result()
+            let request = InspectedRequest::new(method, &normal, Some(&parts.headers));
+            verdict.of_request(request.with_unverified_proxy_headers(mark.is_some())).result()
         }
         _ => Err(Denial::Authorization),
     }

@@ -204,7 +204,12 @@ impl PolicyRequest {
     }
 
     /// Describes a request from another node. Only that node knows the path before rewrites, so it is left empty.
-    pub(crate) fn inbound(method: &Method, uri: &Uri, sent_headers: Option<SavedHeaders>) -> Self {
+    pub(crate) fn inbound(
+        method: &Method,
+        uri: &Uri,
+        sent_headers: Option<SavedHeaders>,
+        mark: Option<UnverifiedProxyHeaders>,
+    ) -> Self {
         let sent_path = uri.path().to_owned();
         PolicyRequest {
             method: method.clone(),
@@ -214,7 +219,7 @@ impl PolicyRequest {
             sent_path,
             original_headers: None,
             sent_headers,
-            has_unverified_proxy_headers: false,
+            has_unverified_proxy_headers: mark.is_some(),
         }
     }
 
@@ -287,7 +292,7 @@ pub(crate) struct PolicyRequest {
     pub original_headers: Option<SavedHeaders>,
     /// The headers that were sent to the pod, if there was any policy for headers or they override the method.
     pub sent_headers: Option<SavedHeaders>,
-    /// Whether an implicit route has passed on the client's own proxy headers. Only the sending peer knows.
+    /// Whether an implicit route has passed on the client's own proxy headers.
     pub has_unverified_proxy_headers: bool,
 }
 

@@ -12,6 +12,7 @@ use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Version, header, request, response};
 use meshgate_core::balance::Strategy;
 use meshgate_core::sanitize;
+use meshgate_core::sanitize::UnverifiedProxyHeaders;
 use meshgate_core::snapshot::{BackendTarget, Key, Kind, Timeouts};
 use meshgate_core::table::{Endpoint, ServicePort};
 use meshgate_http::replay::Replay;
@@ -194,10 +195,9 @@ async fn attempt_loop(
 impl Forward<'_> {
     /// Whether the request was sanitized as far as the policies of a newer table need.
     fn is_sanitized_for(&self, newer: &View) -> bool {
+        let Some(mark) = self.parts.extensions.get::<UnverifiedProxyHeaders>() else { return true };
         let origin = self.sender.connection.origin();
-        let (frontend, port, client) = (origin.gateway, origin.port(), origin.client.ip());
-        !frontend.is_implicit_frontend()
-            || newer.inspection(frontend, port, client) <= self.sender.table.inspection(frontend, port, client)
+        newer.inspection(origin.gateway, origin.port(), origin.client.ip()) <= mark.inspection
     }
 
     /// Ends the request with a local reply after `attempts` attempts.

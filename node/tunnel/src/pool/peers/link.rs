@@ -1,7 +1,7 @@
 //! One outgoing connection: its streams, its liveness and its rank for new streams.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use meshgate_identity::NodeName;
@@ -41,6 +41,8 @@ pub(crate) struct Link {
     pub proven: ProvenAccounts,
     /// Set once the peer has declined to make a request resumable.
     pub declines_resumable_requests: AtomicBool,
+    /// Whether the peer is of 0.4.0 or later. Its reply to the first `Deferred` frame tells.
+    pub knows_deferred: OnceLock<bool>,
     pub class: Class,
     pub(super) window: Window,
     pub underlay: Underlay,
@@ -133,6 +135,7 @@ impl Link {
             flows,
             proven: ProvenAccounts::default(),
             declines_resumable_requests: AtomicBool::new(false),
+            knows_deferred: OnceLock::new(),
             class,
             window,
             underlay: below,
