@@ -379,4 +379,9 @@ fn an_exception_that_a_wide_rule_undoes_is_reported_unless_it_is_denied() {
     let only_posts = deny("httpAttributes: {paths: [{value: /denied}], methods: [POST]}");
     site.apply(&[allow("/d", "{httpAttributes: {notMethods: [DELETE]}}"), only_posts]);
     site.expect_finding("MG0363", "/denied/a is allowed by spec.rules[1]");
+
+    let of_class = "targetRefs: [{group: networking.k8s.io, kind: IngressClass, name: ours}], rules: [\
+                    {httpAttributes: {methods: [GET], notPaths: [{value: /denied/b}]}}, {httpAttributes: {methods: [GET, PUT]}}]";
+    site.apply(&[object("AuthorizationPolicy", "allow", of_class), denial()]);
+    site.expect_finding("MG0363", "/denied/b is allowed by spec.rules[1]");
 }

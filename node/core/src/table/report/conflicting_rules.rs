@@ -90,8 +90,12 @@ impl Exceptions {
     }
 
     /// Turns a rule whose only condition is a list of this kind, such as `paths`, into a rule that leaves its entries out.
-    fn negated(self, rule: &TrafficRule) -> Option<TrafficRule> {
+    /// A condition on ports that includes all of `ports` does not count.
+    fn negated(self, rule: &TrafficRule, ports: &[u16]) -> Option<TrafficRule> {
         let mut negated = TrafficRule { is_for_http_listeners: false, ..rule.clone() };
+        if !matches!(self, Exceptions::Ports) && includes(&rule.ports, ports) {
+            negated.ports.clear();
+        }
         let http = Arc::make_mut(negated.http.get_or_insert_default());
         match self {
             Exceptions::Sources if rule.not_sources.is_empty() => negated.not_sources = negated.sources.take()?,
@@ -228,7 +232,7 @@ impl Exceptions {
         };
         let is_denied = |entry: &String| {
             let denials = all.iter().filter(|it| it.policy.rules.denies && covers_target(&it.policy, &one.policy));
-            let mut lists = denials.filter_map(|it| self.negated(it.rule));
+            let mut lists = denials.filter_map(|it| self.negated(it.rule, &one.rule.ports));
             lists.any(|denied| !self.uncovered(one.rule, &denied).iter().flatten().any(|it| it == entry))
         };
         // A rule that lists the entry itself is meant to allow it.
@@ -242,27 +246,35 @@ impl Exceptions {
     }
 }
 
-/// Whether the other rule lists no source, port or address of its own, and leaves out none that the first rule lists.
+/// Whether the other rule includes every source, port and address that the first rule lists.
 fn shares_connections(one: &TrafficRule, other: &TrafficRule) -> bool {
-    (other.sources.is_none() || other.sources == one.sources)
-        && is_empty_or_equal(&other.ports, &one.ports)
-        && is_empty_or_equal(&other.clients, &one.clients)
-        && (one.sources.is_none() || is_empty_or_equal(&other.not_sources, &one.not_sources))
-        && (one.ports.is_empty() || is_empty_or_equal(&other.not_ports, &one.not_ports))
-        && (one.clients.is_empty() || is_empty_or_equal(&other.not_clients, &one.not_clients))
+    other
+        .sources
+        .as_ref()
+        .is_none_or(|all| !all.is_empty() && includes(all, one.sources.as_deref().unwrap_or_default()))
+        && includes(&other.ports, &one.ports)
+        && includes(&other.clients, &one.clients)
+        && (one.sources.is_none() || is_subset(&other.not_sources, &one.not_sources))
+        && (one.ports.is_empty() || is_subset(&other.not_ports, &one.not_ports))
+        && (one.clients.is_empty() || is_subset(&other.not_clients, &one.not_clients))
 }
 
-/// Whether `theirs` lists no method, host, header or path of its own. Negated lists do not count.
+/// Whether `theirs` includes the methods, hosts and paths of `ours`, and needs no further header. Negated lists do not count.
 fn is_as_wide(theirs: &RequestMatch, ours: &RequestMatch) -> bool {
     let is_root = |range: &PathRange| matches!(range, PathRange::Prefix(prefix) if matches!(&**prefix, "" | "/"));
-    is_empty_or_equal(&theirs.methods, &ours.methods)
-        && is_empty_or_equal(&theirs.hosts, &ours.hosts)
-        && is_empty_or_equal(&theirs.headers, &ours.headers)
-        && (is_empty_or_equal(&theirs.paths, &ours.paths) || theirs.paths.iter().any(is_root))
+    includes(&theirs.methods, &ours.methods)
+        && includes(&theirs.hosts, &ours.hosts)
+        && is_subset(&theirs.headers, &ours.headers)
+        && (includes(&theirs.paths, &ours.paths) || theirs.paths.iter().any(is_root))
 }
 
-fn is_empty_or_equal<T: PartialEq>(list: &[T], other: &[T]) -> bool {
-    list.is_empty() || list == other
+/// Whether one list of alternatives matches all that another does. An empty list matches everything.
+fn includes<T: PartialEq>(wide: &[T], narrow: &[T]) -> bool {
+    wide.is_empty() || !narrow.is_empty() && is_subset(narrow, wide)
+}
+
+fn is_subset<T: PartialEq>(some: &[T], all: &[T]) -> bool {
+    some.iter().all(|it| all.contains(it))
 }
 
 /// Whether a policy applies to every target of the other policy.
@@ -271,16 +283,17 @@ fn covers_target(wide: &Authorization<'_>, other: &Authorization<'_>) -> bool {
         (AuthorizationTarget::Pods(all), AuthorizationTarget::Pods(some)) => {
             all == some || *all == LabelSelector::default()
         }
-        (AuthorizationTarget::Gateways(all), AuthorizationTarget::Gateways(some)) => {
-            some.iter().all(|it| all.contains(it))
+        (AuthorizationTarget::Gateways(_), AuthorizationTarget::Gateways(_)) => {
+            target_gateways(other).all(|theirs| target_gateways(wide).any(|it| it == theirs))
         }
         _ => false,
     }
 }
 
+/// Whether the other policy has one of the first policy's Gateways, or all of its pods.
 fn share_target(one: &Authorization<'_>, other: &Authorization<'_>) -> bool {
     match one.target {
-        AuthorizationTarget::Pods(_) => one.target == other.target,
+        AuthorizationTarget::Pods(_) => covers_target(other, one),
         AuthorizationTarget::Gateways(_) => {
             target_gateways(one).any(|ours| target_gateways(other).any(|it| it == ours))
         }
