@@ -72,6 +72,7 @@ variants:
   responseBody: {replace: [{text: a, with: b}], onlyFirst: true, types: [text/css]}
   maxHeadSize: 128Ki
   refuseTrace: true
+  underscoresInHeaders: true
   hideErrors: {codes: [403, "502-504"], interceptBackend: true}
   corsHandling: IngressNginx
   backend: {unverifiedTLS: true, loadBalancing: {type: ConsistentHash, hashKey: {type: URI}}}

@@ -59,6 +59,7 @@ parameters:
     GatewayParameters/own:
       allowHiddenDotSegments: true
       defaultPolicy: {name: default}
+      generateRequestID: true
       headerRegexMatch: Full
       preserveHeaderCase: true
       proxyProtocol: {mode: Required, from: [127.0.0.4/31]}

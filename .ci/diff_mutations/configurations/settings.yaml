@@ -27,11 +27,13 @@ messages:
       successHeaders: [{name: x-fine, value: sure}, {name: x-cookie, template: $cookie_c}]
       responseBody: {replace: [{text: old, with: new}], onlyFirst: true, types: [text/css]}
       requestBuffering: true
+      underscoresInHeaders: true
       refuseTrace: true
       maxHeadSize: 100Ki
   requests:
     - {url: "/?q=1", headers: [{x-debug: one, x-in: two, cookie: c=3}, {mock-status: 404}, {mock-type: text/css}, {a: <padding>, b: <padding>}]}
     - {method: TRACE}
+    - {headers: {x-meta_name: one, x_debug: two}}
     - {method: POST, body_size: 5, chunked: true}
 
 compression:

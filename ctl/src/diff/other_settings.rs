@@ -48,7 +48,7 @@ pub fn digest(resource: &Resource) -> Option<String> {
             gateway, Gateway::new(GatewayAddress::Captured, Vec::new());
             generation, address, listeners, tls_hosts, client_certificate, parameters,
             options.trusted_hops, options.log_fields, options.node_selector, options.network_identity,
-            options.replaces_nginx, options.moved_hosts
+            options.replaces_nginx, options.moved_hosts, options.generates_request_id
         ),
         Resource::Route(route) => unlisted!(
             route, Route::default();
@@ -68,7 +68,7 @@ pub fn digest(resource: &Resource) -> Option<String> {
             settings.backend, settings.request_buffering, settings.session_cookie, settings.rewrite, settings.redirect,
             settings.request_headers, settings.response_templates, settings.success_headers, settings.response_body,
             settings.max_head_size, settings.refuses_trace, settings.has_nginx_cors, settings.uses_unverified_tls,
-            settings.hidden_errors
+            settings.hidden_errors, settings.keeps_underscores
         ),
         Resource::AuthorizationPolicy(policy) => unlisted!(
             policy, AuthorizationPolicy::new(AuthorizationTarget::Gateways(Vec::new()), AuthorizationRules::default());

@@ -368,6 +368,7 @@ pub fn of_resource(resource: &Resource) -> Facts {
     facts.setting(other_settings::NAME, other_settings::digest(resource).unwrap_or_default());
     let Resource::Gateway(gateway) = resource else { return facts };
     facts.setting("trusted hops", gateway.options.trusted_hops.spell());
+    facts.setting("generateRequestID", gateway.options.generates_request_id.then_some(true).spell());
     if gateway.options.replaces_nginx {
         facts.setting(NGINX_BEHAVIOR, "as in ingress-nginx".to_owned());
     }

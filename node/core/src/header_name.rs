@@ -6,6 +6,11 @@ pub fn is_read_alike(one: &str, other: &str) -> bool {
     one.len() == other.len() && one.bytes().map(fold).eq(other.bytes().map(fold))
 }
 
+/// A name with `-` in place of all other punctuation.
+pub(crate) fn hyphenated(name: &str) -> String {
+    name.replace(|c: char| !c.is_ascii_alphanumeric(), "-")
+}
+
 /// Like [`is_read_alike`], but a `pattern` that ends with `*` stands for all names that begin with the rest.
 pub fn is_covered(pattern: &str, name: &str) -> bool {
     match pattern.strip_suffix('*') {

@@ -14,7 +14,7 @@ use crate::peer::{HTTP, Peer, declare};
 /// The port of a Gateway whose class has parameters.
 const CONFINED: u16 = HTTP + 1;
 
-/// It never ends its response to `/stream`.
+/// It never ends its response to `/stream`, and responds to `/head` with the head of the request.
 fn pod(number: u8) -> SocketAddr {
     let listener = TcpListener::bind(format!("127.{number}.1.1:0")).unwrap();
     let address = listener.local_addr().unwrap();
@@ -22,6 +22,9 @@ fn pod(number: u8) -> SocketAddr {
         let head =
             Vec::from_iter(BufReader::new(&stream).lines().map_while(Result::ok).take_while(|it| !it.is_empty()));
         let _ = write!(stream, "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n");
+        if head.concat().starts_with("GET /head ") {
+            let _ = stream.write_all(head.join("\n").as_bytes());
+        }
         while head.concat().contains("/stream") && stream.write_all(b"tick\n").is_ok() {
             std::thread::sleep(std::time::Duration::from_millis(100));
         }
@@ -127,6 +130,22 @@ impl Mesh {
         assert_eq!(allowed.take(more as u64).read_to_end(&mut Vec::new()).unwrap(), more);
     }
 
+    /// Checks that a header with `_` reaches the pod from both nodes, and leads around neither a DENY nor a filter.
+    fn assert_underscores_evade_nothing(&self) {
+        let policy = "spec: {targetRefs: [{kind: HTTPRoute, name: app}], underscoresInHeaders: true}";
+        self.apply(&[
+            manifest("RoutePolicy", "app", policy),
+            self.deny("role", "{headers: [{name: x-role, value: a}]}"),
+        ]);
+        self.until(HTTP, "/", [200; 2]);
+        self.sender.eventually("a look-alike is denied", || self.statuses(HTTP, "/", "x_role: a\r\n") == [403; 2]);
+        for peer in [&self.sender, &self.host.peer] {
+            let sent = "file_name: a\r\nx_ticket: forged\r\nx_forwarded_for: forged\r\n";
+            let head = exchange(connect(&peer.at(HTTP)).unwrap(), "/head", sent).unwrap();
+            assert!(head.contains("file_name: a") && !head.contains("forged"), "{head}");
+        }
+    }
+
     fn has_finding(&self, code: &str) -> bool {
         let response =
             self.host.runtime.block_on(self.host.client.clone().list_findings(ListFindingsRequest::default()));
@@ -189,6 +208,8 @@ fn a_deny_wins_and_is_named() {
     mesh.until(HTTP, "/", [403; 2]);
     assert_eq!(mesh.statuses(HTTP, "/both", ""), [403; 2]);
     assert!(mesh.logged("/both")["dst"].is_null(), "the Gateway refuses it, before a pod is chosen");
+
+    mesh.assert_underscores_evade_nothing();
 }
 
 #[test]

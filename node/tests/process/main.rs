@@ -33,6 +33,8 @@ mod peer;
 mod policy_secrets;
 mod ports;
 mod rate_limits;
+mod request_headers;
+mod revocation;
 mod standalone;
 #[path = "../support/mod.rs"]
 mod support;

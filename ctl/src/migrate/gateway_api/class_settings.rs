@@ -130,7 +130,7 @@ impl ClassSettings {
         self.policy.extend((*head_size > 0).then(|| ("maxHeadSize".to_owned(), policy::size(*head_size as u64))));
         let caveats = [
             (hide_chain, "pods get the whole chain of a trusted proxy in X-Forwarded-For"),
-            (*keep_underscores, "enable-underscores-in-headers is lost: the peers' configuration decides"),
+            (*keep_underscores, "enable-underscores-in-headers is lost: set underscoresInHeaders in a RoutePolicy"),
             (client_body_timeout.is_some(), "client-body-timeout is lost: the peers' timeout applies"),
         ];
         self.caveats.extend(caveats.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()));

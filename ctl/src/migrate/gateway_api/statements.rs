@@ -180,8 +180,9 @@ impl RuleConverter<'_> {
         unsupported_if(is_conditional, "a header for some statuses or media types")?;
         let is_request_id = |it: &Variable| matches!(it, Variable::Header(name) if name == REQUEST_ID);
         if value.variables().any(is_request_id) && (*action != HeaderAction::SetUpstream || name != REQUEST_ID) {
-            self.caveats
-                .insert(format!("{name} is set only if the client sends X-Request-ID: a Gateway generates none"));
+            self.caveats.insert(format!(
+                "{name} is set only if the client sends X-Request-ID: a Gateway needs generateRequestID"
+            ));
         }
         match (action, value.as_literal()) {
             (HeaderAction::SetResponse, _) => of_policy.response.set(name, value),

@@ -330,6 +330,7 @@ fn each_change_that_a_policy_makes_to_messages_is_noticed() {
         ("responseBody: {replace: [{text: a, with: b}]}", ["setting", "response body"]),
         ("backend: {unverifiedTLS: true}", ["setting", "backend TLS"]),
         ("maxHeadSize: 256Ki", ["setting", "request head size"]),
+        ("underscoresInHeaders: true", ["setting", "underscoresInHeaders"]),
         ("refuseTrace: true", ["added_restriction", "TRACE"]),
     ];
     for (spec, expected) in cases {

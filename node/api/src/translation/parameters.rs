@@ -69,6 +69,8 @@ fn deferred_fields(spec: &types::GatewayParametersSpec, check: &mut Checker) -> 
     );
     parameters.ingress.is_tls_offloaded = is_offloaded.unwrap_or(false);
     parameters.log_fields = log_fields(spec, check);
+    parameters.generates_request_id =
+        strict::decode_nullable("spec.generateRequestID", &spec.generate_request_id, "must be true or false", check);
     parameters.ingress.moved_hosts = moved_hosts::read(&spec.ingress.moved_hosts, check);
     parameters.node_selector = confinement::node_selector(spec, check);
     parameters.network_identity = confinement::network_identity(spec, check);

@@ -50,7 +50,7 @@ const CONDITIONS: [&str; 10] =
     ["allow", "deny", "audiences", "require", "values", "prefixes", "suffixes", "hosts", "paths", "methods"];
 
 /// The other fields of `spec`.
-const SETTINGS: [&str; 15] = [
+const SETTINGS: [&str; 16] = [
     "targetRefs",
     "targetSelectors",
     "compression",
@@ -64,6 +64,7 @@ const SETTINGS: [&str; 15] = [
     "successHeaders",
     "responseBody",
     "maxHeadSize",
+    "underscoresInHeaders",
     "corsHandling",
     "backend",
 ];
@@ -165,6 +166,7 @@ fn declared(spec: RoutePolicySpec, check: &mut Checker) -> RoutePolicy {
     policy.settings.success_headers = spec.success_headers.map(|items| changes::success_headers(&items, check));
     policy.settings.response_body = spec.response_body.map(|item| changes::response_body(item, check));
     policy.settings.max_head_size = spec.max_head_size.and_then(|size| changes::head_size(&size, check));
+    policy.settings.keeps_underscores = spec.underscores_in_headers;
     policy.settings.refuses_trace = spec.refuse_trace.filter(|refuses| *refuses);
     policy.settings.has_nginx_cors =
         check.choice("spec.corsHandling", spec.cors_handling.as_deref(), &types::CORS_HANDLING);

@@ -65,8 +65,15 @@ const PARAMETERS: Narrowing = &[
 ];
 
 /// The fields of GatewayParameters that the hint for an unknown field does not list, as in the recorded findings of 0.3.0.
-const UNLISTED: [&str; 6] =
-    ["trustedHops", "accessLogFields", "nodeSelector", "networkPolicy", "tlsOffloaded", "movedHosts"];
+const UNLISTED: [&str; 7] = [
+    "trustedHops",
+    "accessLogFields",
+    "nodeSelector",
+    "networkPolicy",
+    "tlsOffloaded",
+    "movedHosts",
+    "generateRequestID",
+];
 
 /// Fields whose whole content is conditions or restrictions, so that no part of it may be ignored.
 const CONDITIONS: &str = "matches filters parentRefs allowedRoutes allowedListeners frontend from to proxyProtocol \

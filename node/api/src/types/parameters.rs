@@ -45,6 +45,10 @@ schema_structs! {
         /// The fields of the access log for the Gateway's HTTP requests, in order. A name such as http_referer or
         /// http_x_request_id stands for a request header. By default, a line has all fields and no such header.
         access_log_fields: Deferred<Vec<String>> => [max_items(MAX_ITEMS), each(max_length(128))],
+        /// Whether each HTTP request gets a random X-Request-ID before it is routed. It replaces a client's value, but
+        /// not that of a trusted proxy. A change applies to new connections.
+        #[serde(rename = "generateRequestID")]
+        generate_request_id: Deferred<bool>,
         /// Timeouts for client connections, each at least 1s. A change applies to new connections.
         #[serde(deserialize_with = "or_default")]
         timeouts: ClientTimeouts,

@@ -134,6 +134,9 @@ crd_structs! {
         max_head_size: Option<Value> => [minimum(1), number_or("^[1-9][0-9]{0,9}([KMG]i)?$")],
         /// Whether requests with the method TRACE get 405. `false` does not lift that of another policy.
         refuse_trace: Option<bool>,
+        /// Whether request headers with _ in their name are forwarded, except those that a backend could mistake for a header
+        /// that meshgate sets, removes or checks. `false` does not override the setting of the peers or of an IngressClass.
+        underscores_in_headers: Option<bool>,
         /// With IngressNginx, a rule's CORS filter works like the annotation enable-cors: any OPTIONS of an allowed origin gets 204,
         /// the backend's other CORS headers are kept, and a * in an origin is one label.
         cors_handling: Option<String> => [one_of(&CORS_HANDLING.map(|(name, _)| name))],

@@ -109,4 +109,6 @@ pub enum Need<'t> {
     RuleHeaders,
     /// Make a filter's changes to the request, to its response or to how it is forwarded.
     Apply(&'t Filter),
+    /// [Restore](crate::table::Table::restore_underscore_headers) the headers with `_` in their name.
+    UnderscoreHeaders,
 }

@@ -93,6 +93,7 @@ pub(super) enum Check {
     Trace,
     /// Redirects a request that lacks only the last slash of the rule's prefix.
     LastSlash,
+    UnderscoreHeaders,
     RequestId,
     Authorization,
     /// Repeats the authorization after the owner has set its identity headers.
@@ -125,6 +126,7 @@ impl Plan {
             is_ingress: route == Kind::Ingress,
             is_directory: action.ingress.is_directory,
             refuses_trace: action.refuses_trace(),
+            keeps_underscores: action.keeps_underscores(),
             has_gateway_steps: GatewayPlan::applies_to(route),
         };
         let plan = inputs.plan(options);
@@ -203,6 +205,7 @@ struct Inputs<'a> {
     is_ingress: bool,
     is_directory: bool,
     refuses_trace: bool,
+    keeps_underscores: bool,
     has_gateway_steps: bool,
 }
 
@@ -231,6 +234,9 @@ impl Inputs<'_> {
     }
 
     fn entry(&self, steps: &mut Steps) {
+        if self.keeps_underscores {
+            steps.push(Owner::Rule, Check::UnderscoreHeaders);
+        }
         if self.is_ingress {
             steps.push(Owner::Rule, Check::RequestId);
         }

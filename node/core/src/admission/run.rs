@@ -273,6 +273,7 @@ impl<'t> Run<'t> {
             Check::Trace if request.parts().method == http::Method::TRACE => Err(TRACE_DENIED),
             Check::Trace => Ok(None),
             Check::LastSlash => self.context.last_slash(request),
+            Check::UnderscoreHeaders => Ok(Some(Need::UnderscoreHeaders)),
             Check::RequestId if gateway.is_some_and(|gateway| gateway.settings.omit_request_id) => Ok(None),
             Check::RequestId => Ok(Some(Need::RequestId)),
             Check::Authorization => Ok(Some(Need::Authorization)),

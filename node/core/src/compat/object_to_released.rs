@@ -199,6 +199,7 @@ pub(super) fn parameters(new: object::GatewayParameters, extensions: &mut Object
         external,
         default_policy,
         is_placeholder,
+        ..
     } = new;
     extensions.trusted_hops = trusted_hops;
     extensions.log_fields = log_fields;

@@ -46,8 +46,7 @@ pub fn auth_header(name: &str, value: Template) -> Result<Option<(String, Templa
 pub fn remove_lookalikes(headers: &mut HeaderMap, is_protected: impl Fn(&str) -> bool) {
     let is_odd = |byte: u8| !byte.is_ascii_alphanumeric() && byte != b'-';
     let is_lookalike = |name: &&HeaderName| {
-        name.as_str().bytes().any(is_odd)
-            && is_protected(&name.as_str().replace(|c: char| !c.is_ascii_alphanumeric(), "-"))
+        name.as_str().bytes().any(is_odd) && is_protected(&crate::header_name::hyphenated(name.as_str()))
     };
     let found: Vec<HeaderName> = headers.keys().filter(is_lookalike).cloned().collect();
     found.iter().for_each(|name| drop(headers.remove(name)));

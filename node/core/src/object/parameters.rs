@@ -28,6 +28,8 @@ pub struct GatewayParameters {
     pub trusted_hops: Option<u32>,
     /// `spec.accessLogFields`.
     pub log_fields: Vec<String>,
+    /// `spec.generateRequestID`.
+    pub generates_request_id: Option<bool>,
     /// `spec.nodeSelector`.
     pub node_selector: Option<LabelSelector>,
     /// `spec.networkPolicy`.

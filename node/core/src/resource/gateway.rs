@@ -62,6 +62,8 @@ pub struct GatewayOptions {
     pub trusted_hops: Option<u32>,
     /// The [fields](crate::log_fields) of its requests in the access log. Empty is the default.
     pub log_fields: Vec<String>,
+    /// Whether its requests get an `X-Request-ID` before they are routed.
+    pub generates_request_id: bool,
     /// The nodes that serve it, unless all do.
     pub node_selector: Option<NodeSelector>,
     /// The pod that it counts as, if NetworkPolicies apply to its traffic.

@@ -87,6 +87,8 @@ pub struct PolicySettings {
     pub max_head_size: Option<u64>,
     /// `refuseTrace`.
     pub refuses_trace: Option<bool>,
+    /// `underscoresInHeaders`.
+    pub keeps_underscores: Option<bool>,
     /// Whether `corsHandling` is `IngressNginx`.
     pub has_nginx_cors: Option<bool>,
     /// `backend.unverifiedTLS`.

@@ -4,15 +4,18 @@ use http::header::{
     AUTHORIZATION, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, DATE, EXPECT, HOST, TE, TRAILER,
     TRANSFER_ENCODING, UPGRADE,
 };
-use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Version};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Version, request};
 use smallvec::SmallVec;
 
 use super::{Connection, HEADER_LINES, Inspection, Refused};
+use crate::filter::remove_lookalikes;
+use crate::header_name::hyphenated;
 
 const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const X_FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
 /// Parses a header name. Those that nearly every message has take a shortcut, which for some also saves an allocation.
 #[inline]
@@ -203,27 +206,56 @@ fn accepts_trailers(headers: &HeaderMap) -> bool {
     lines.flat_map(|line| line.split(',')).any(|coding| coding.trim().eq_ignore_ascii_case("trailers"))
 }
 
-/// Checks and removes `Expect`. The code that reads the client's body sends the 100 response.
+/// Whether the client waits for a 100 before it sends the body.
+pub fn expects_continue(headers: &HeaderMap) -> bool {
+    let mut items = headers.get_all(EXPECT).iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b','));
+    items.any(|item| item.trim_ascii().eq_ignore_ascii_case(b"100-continue"))
+}
+
+/// Removes `Expect: 100-continue`, and returns whether the client waits for a 100. The code that reads the client's body
+/// sends that response.
 ///
 /// # Errors
-/// 417 for anything but `100-continue`.
-pub(super) fn expect(headers: &mut HeaderMap) -> Result<(), Refused> {
+/// 417 for any other expectation in an inspected request. A backend that refuses one may read the body as a request.
+pub(super) fn expect(headers: &mut HeaderMap, inspection: Inspection) -> Result<bool, Refused> {
     let known = |value: &HeaderValue| value.as_bytes().eq_ignore_ascii_case(b"100-continue");
     if !headers.get_all(EXPECT).iter().all(known) {
+        if inspection == Inspection::Nothing {
+            return Ok(expects_continue(headers));
+        }
         return Err(Refused { status: StatusCode::EXPECTATION_FAILED, reason: "expect_unknown", close: true });
     }
     headers.remove(EXPECT);
-    Ok(())
+    Ok(true)
+}
+
+/// The headers with `_` in their name that were removed from a request, and that its rule may restore.
+#[derive(Clone)]
+pub(crate) struct UnderscoreHeaders(Vec<(HeaderName, HeaderValue)>);
+
+impl UnderscoreHeaders {
+    /// The headers that cannot pass for one that sanitizing sets or removes.
+    pub(crate) fn restorable(self) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
+        self.0.into_iter().filter(|(name, _)| {
+            let name = hyphenated(name.as_str());
+            !is_protected(&name) && !HeaderClass::of(&name).hop
+        })
+    }
 }
 
 /// Removes headers with `_` in their name, which many backends cannot tell from `-`. If `keep` is set, and for gRPC
 /// metadata, only those that could pass for a security-relevant header are removed.
-pub(super) fn remove_underscores(headers: &mut HeaderMap, keep: bool) {
+pub(super) fn remove_underscores(parts: &mut request::Parts, keep: bool) {
+    let headers = &mut parts.headers;
     let grpc = || headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
     let keep = keep || grpc();
+    if !keep {
+        let found = headers.iter().filter(|(name, _)| name.as_str().contains('_'));
+        parts.extensions.insert(UnderscoreHeaders(found.map(|(name, value)| (name.clone(), value.clone())).collect()));
+    }
     remove_where(headers, |name| {
         let name = name.as_str();
-        name.contains('_') && (!keep || is_protected(&name.replace('_', "-")))
+        name.contains('_') && (!keep || is_protected(&hyphenated(name)))
     });
 }
 
@@ -232,7 +264,7 @@ fn is_protected(name: &str) -> bool {
 }
 
 /// Joins cookies that HTTP/2 split (RFC 9113 8.2.3).
-pub(super) fn join_cookies(headers: &mut HeaderMap) {
+pub fn join_cookies(headers: &mut HeaderMap) {
     let lines = headers.get_all(COOKIE);
     if lines.iter().nth(1).is_none() {
         return;
@@ -274,6 +306,14 @@ pub(super) fn forwarded(headers: &mut HeaderMap, survey: &HeaderScan, connection
     headers.entry(X_FORWARDED_PROTO).or_insert(proto);
     headers.entry(X_FORWARDED_HOST).or_insert_with(|| host.clone());
     headers.entry(X_FORWARDED_PORT).or_insert_with(|| connection.port.clone());
+}
+
+/// Gives a sanitized request exactly one `X-Request-ID`: the last that a trusted proxy has sent, or else a new one.
+pub fn assign_request_id(headers: &mut HeaderMap, connection: &Connection, generate: fn() -> HeaderValue) {
+    remove_lookalikes(headers, |name| name == "x-request-id");
+    let sent = headers.get_all(X_REQUEST_ID).iter().next_back();
+    let id = sent.filter(|id| connection.trusted && !id.is_empty()).cloned().unwrap_or_else(generate);
+    headers.insert(X_REQUEST_ID, id);
 }
 
 /// Removes all fields whose names fulfil a condition.

@@ -18,12 +18,13 @@ use std::net::IpAddr;
 use http::{HeaderValue, Method, StatusCode, request};
 
 use headers::HeaderScan;
-pub use headers::parse_header_name;
+pub(crate) use headers::UnderscoreHeaders;
+pub use headers::{assign_request_id, expects_continue, join_cookies, parse_header_name};
 pub(crate) use hops::address as forwarded_address;
 pub use hops::{Cidr, client_address};
 pub(crate) use inspection::PROXY_HEADERS;
 pub use inspection::{Inspection, UnverifiedProxyHeaders};
-pub use response::{implicit_response, interim, response, response_within, trailers};
+pub use response::{implicit_response, implicit_response_trailers, interim, response, response_within, trailers};
 
 /// The maximum number of headers in a message. More cause a 431, or a 502 if they come from a backend. All `Cookie`
 /// lines count as one, and so do all `Set-Cookie` lines. An implicit route has only [`HEADER_LINES`].
@@ -49,6 +50,8 @@ pub struct Connection {
     pub underscores: bool,
     /// Accept path segments that only some backends read as `.` or `..`.
     pub hidden_dots: bool,
+    /// The Gateway gives each request an ID.
+    pub generates_request_id: bool,
     /// The maximum size of a request head, including the target.
     pub max_head: usize,
     /// The client's address, for `X-Forwarded-For`.
@@ -71,6 +74,7 @@ impl Connection {
             trusted: false,
             underscores: false,
             hidden_dots: false,
+            generates_request_id: false,
             max_head: HEADER_BYTES,
             address,
             port: port.into(),
@@ -198,16 +202,14 @@ fn sanitize(
     let authority = authority.map_err(bad)?;
     let path = target_path(parts, connection.hidden_dots, inspection).map_err(bad)?;
     let query = parts.uri.query().map(path::printable_query);
-    if survey.expect {
-        headers::expect(&mut parts.headers)?;
-    }
+    let waits = survey.expect && headers::expect(&mut parts.headers, inspection)?;
     let upgrade =
         if survey.hop { headers::remove_hop_by_hop(&mut parts.headers, parts.version, inspection)? } else { None };
     if survey.underscores && inspection == Inspection::Everything {
-        headers::remove_underscores(&mut parts.headers, connection.underscores);
+        headers::remove_underscores(parts, connection.underscores);
     }
-    if survey.cookies {
-        headers::join_cookies(&mut parts.headers);
+    if survey.cookies && is_inspected {
+        join_cookies(&mut parts.headers);
     }
     let host = authority::set_host(parts).ok_or_else(|| bad("authority_bad_host"))?;
     if inspection == Inspection::Everything {
@@ -216,9 +218,9 @@ fn sanitize(
         if survey.forwarded || survey.underscores {
             inspection::remove_reserved(&mut parts.headers, inspection, connection.trusted);
         }
-        parts.extensions.insert(UnverifiedProxyHeaders::new(inspection));
+        parts.extensions.insert(UnverifiedProxyHeaders { inspection, port: Some(connection.port()) });
     }
-    Ok(Canonical { host: authority.host, port: authority.port, path, query, upgrade, waits: survey.expect })
+    Ok(Canonical { host: authority.host, port: authority.port, path, query, upgrade, waits })
 }
 
 /// The rejection of a target that alone exceeds the limit for a head.

@@ -99,6 +99,11 @@ impl Action {
         self.settings().is_some_and(|it| it.uses_unverified_tls == Some(true))
     }
 
+    /// Whether a policy lets headers with `_` in their name through.
+    pub fn keeps_underscores(&self) -> bool {
+        self.settings().is_some_and(|it| it.keeps_underscores == Some(true))
+    }
+
     /// Whether a policy refuses the method TRACE.
     pub fn refuses_trace(&self) -> bool {
         self.settings().is_some_and(|it| it.refuses_trace == Some(true))

@@ -47,6 +47,11 @@ impl Table {
         self.gateway_options.get(gateway)
     }
 
+    /// Whether a Gateway has `generateRequestID`.
+    pub fn generates_request_id(&self, gateway: &Key) -> bool {
+        self.gateway_options.get(gateway).is_some_and(|it| it.generates_request_id)
+    }
+
     /// Leaves only the client in a trusted proxy's `X-Forwarded-For`, if the Gateway has `trustedHops`.
     pub fn apply_trusted_hops(&self, gateway: &Key, headers: &mut HeaderMap) {
         let Some(hops) = self.gateway_options.get(gateway).and_then(|it| it.trusted_hops) else { return };

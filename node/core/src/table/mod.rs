@@ -50,6 +50,7 @@ mod steer;
 mod sticky_sessions;
 mod tls;
 mod topology;
+mod underscores;
 mod update;
 mod verdict;
 mod zones;

@@ -59,6 +59,7 @@ settings! {
     "hideErrors" => hidden_errors: HiddenErrors = settings.hidden_errors, |errors| list(errors.codes);
     "maxHeadSize" => max_head_size: u64 = settings.max_head_size, size;
     "refuseTrace" => refuses_trace: bool = settings.refuses_trace, plain;
+    "underscoresInHeaders" => keeps_underscores: bool = settings.keeps_underscores, plain;
     "corsHandling" => has_nginx_cors: bool = settings.has_nginx_cors, cors_handling;
     "backend.unverifiedTLS" => uses_unverified_tls: bool = settings.uses_unverified_tls, plain;
     "timeouts.request" => request_timeout: Duration = settings.timeouts.request, duration;

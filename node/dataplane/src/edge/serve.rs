@@ -19,6 +19,7 @@ use tokio_rustls::server::TlsStream;
 
 use super::bound::{Accepted, BoundSocket, PodEntrance, original_destination};
 use super::handshake::{TlsConnection, accept_tls};
+use super::pod_share::allows_pauses;
 use super::sniff::sniff;
 use super::streams::{limit_reached, record_stall};
 use super::worker::Worker;
@@ -40,6 +41,11 @@ pub(super) async fn serve_from(worker: Arc<Worker>, accepted: Accepted, pod: Opt
         Err(error) => return tracing::debug!(%client, %error, "cannot read the PROXY protocol header"),
     };
     let mut info = connection_info(&worker, &bound, (client, dialled));
+    if allows_pauses(&info, pod.as_deref()) {
+        // A server cannot close the connections that its client has leaked, and they would use up the pod's share.
+        info.header_timeout = relay::IDLE;
+        info.idle_timeout = relay::IDLE;
+    }
     let ended = match bound.protocol {
         // Each branch is boxed, so that a connection holds only the memory that its protocol needs.
         Protocol::Http => Box::pin(plain(&worker, &bound.closing, Arc::new(info), pod, stream)).await,
@@ -137,6 +143,7 @@ pub(super) fn connection_info(
     }
     canonical.trusted = trusted.is_some();
     canonical.underscores = worker.local.context().keep_underscores || traffic.is_some_and(|it| it.keep_underscores);
+    canonical.generates_request_id = table.generates_request_id(&bound.gateway);
     canonical.hidden_dots = parameters.allow_hidden_dot_segments == Some(true);
     canonical.max_head = worker.local.context().max_header_bytes.max(traffic.map_or(0, |it| it.head_size));
     ConnectionInfo {
@@ -191,7 +198,7 @@ async fn plain(
     if is_h2 {
         Box::pin(http2::serve(worker, closing, info, pod, stream)).await
     } else {
-        h1(worker, closing, info, stream.inner, stream.prefix).await
+        h1(worker, closing, info, pod.as_deref(), stream.inner, stream.prefix).await
     }
 }
 
@@ -240,7 +247,7 @@ where
     if is_h2 {
         Box::pin(http2::serve(worker, closing, info, None, stream)).await
     } else {
-        h1(worker, closing, info, stream, BytesMut::new()).await
+        h1(worker, closing, info, None, stream, BytesMut::new()).await
     }
 }
 
@@ -248,6 +255,7 @@ async fn h1<S>(
     worker: &Arc<Worker>,
     closing: &Closing,
     info: Arc<ConnectionInfo>,
+    pod: Option<&PodEntrance>,
     stream: S,
     input: BytesMut,
 ) -> io::Result<()>
@@ -266,7 +274,8 @@ where
         closing,
         interim: &interim,
     };
-    let client = ProxyService { worker: Arc::clone(worker), info, interim: interim.clone() };
+    let allows_pauses = allows_pauses(&info, pod);
+    let client = ProxyService { worker: Arc::clone(worker), info, interim: interim.clone(), allows_pauses };
     h1::serve(stream, input, settings, &client)
         .await
         .inspect_err(|error| record_stall(worker, error, client.info.client))
@@ -277,6 +286,7 @@ struct ProxyService {
     worker: Arc<Worker>,
     info: Arc<ConnectionInfo>,
     interim: Interim,
+    allows_pauses: bool,
 }
 
 impl h1::Service for ProxyService {
@@ -296,6 +306,10 @@ impl h1::Service for ProxyService {
 
     fn allows_many_fields(&self) -> bool {
         self.info.gateway.is_implicit_frontend()
+    }
+
+    fn allows_pauses(&self) -> bool {
+        self.allows_pauses
     }
 
     fn leaves(&self) -> bool {

@@ -34,6 +34,8 @@ pub(super) struct SettingsMessage {
     success_headers: Option<HeadersMessage>,
     #[prost(message, optional, tag = "13")]
     hidden_errors: Option<ErrorsMessage>,
+    #[prost(bool, optional, tag = "14")]
+    keeps_underscores: Option<bool>,
 }
 
 #[derive(Message)]
@@ -115,6 +117,7 @@ pub(super) fn encode(settings: &PolicySettings) -> SettingsMessage {
         response_body: settings.response_body.clone().map(body),
         max_head_size: settings.max_head_size,
         refuses_trace: settings.refuses_trace,
+        keeps_underscores: settings.keeps_underscores,
         has_nginx_cors: settings.has_nginx_cors,
         uses_unverified_tls: settings.uses_unverified_tls,
         hidden_errors: settings
@@ -136,6 +139,7 @@ pub(super) fn decode(message: SettingsMessage, settings: &mut PolicySettings) {
     settings.response_body = message.response_body.map(decode_body);
     settings.max_head_size = message.max_head_size;
     settings.refuses_trace = message.refuses_trace;
+    settings.keeps_underscores = message.keeps_underscores;
     settings.has_nginx_cors = message.has_nginx_cors;
     settings.uses_unverified_tls = message.uses_unverified_tls;
     settings.hidden_errors = message.hidden_errors.map(|it| {

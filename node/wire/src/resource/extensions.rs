@@ -55,6 +55,8 @@ struct ExtensionsMessage {
     ingress: Option<BehaviorMessage>,
     #[prost(string, repeated, tag = "9")]
     log_fields: Vec<String>,
+    #[prost(bool, tag = "53")]
+    generates_request_id: bool,
     #[prost(message, optional, tag = "10")]
     exposure: Option<ExposureMessage>,
     #[prost(string, repeated, tag = "11")]
@@ -143,6 +145,7 @@ fn encode(resource: &Resource) -> ExtensionsMessage {
             let options = gateway.options.clone();
             message.trusted_hops = options.trusted_hops;
             message.log_fields = options.log_fields;
+            message.generates_request_id = options.generates_request_id;
             message.replaces_nginx = options.replaces_nginx;
             message.moved_hosts = options.moved_hosts.map(encode_moved_hosts);
             message.node_selector = options.node_selector.as_ref().map(node_set::encode_selector);
@@ -256,6 +259,7 @@ pub(super) fn read(kind: Kind, value: &[u8], resource: &mut Resource) -> Decoded
 fn decode_options(message: ExtensionsMessage, options: &mut GatewayOptions) -> Decoded<()> {
     options.trusted_hops = message.trusted_hops;
     options.log_fields = message.log_fields;
+    options.generates_request_id = message.generates_request_id;
     options.replaces_nginx = message.replaces_nginx;
     options.moved_hosts = message.moved_hosts.map(decode_moved_hosts);
     options.node_selector = message.node_selector.map(node_set::decode_selector).transpose()?;

@@ -121,6 +121,7 @@ pub(crate) fn options(objects: &Objects, gateway: &Key) -> GatewayOptions {
     GatewayOptions {
         trusted_hops: trusted_hops(objects, gateway),
         log_fields: log_fields.cloned().unwrap_or_default(),
+        generates_request_id: named_by(objects, gateway).find_map(|it| it.generates_request_id).unwrap_or(false),
         node_selector: node_selector(objects, gateway),
         // A Gateway cannot replace the identity that its class sets.
         network_identity: intended_for(objects, gateway).filter_map(|it| it.network_identity.clone()).last(),

@@ -302,6 +302,9 @@ impl Table {
             }
             None => sanitize::request(&mut parts, &connection),
         }?;
+        if gateway.is_some_and(|gateway| self.generates_request_id(gateway)) {
+            sanitize::assign_request_id(&mut parts.headers, &connection, || HeaderValue::from_static("$request_id"));
+        }
         Ok(Received { parts, canonical, trusted })
     }
 

@@ -58,6 +58,15 @@ impl Prediction<'_> {
                 self.keys(&login.provider.key, &login.provider.url);
                 return Err(local_reply::LOGIN_STARTED);
             }
+            Need::UnderscoreHeaders => {
+                request.table.restore_underscore_headers(
+                    request.gateway,
+                    request.port,
+                    &request.matched,
+                    request.canonical,
+                    &mut self.parts,
+                );
+            }
             Need::Logout(_) => return Err(local_reply::LOGOUT),
             Need::Subrequest(auth) | Need::ForwardAuth(auth) => self.subrequest(auth)?,
             Need::Apply(Filter::RequestHeaders(modifier)) => modify_headers(modifier, &mut self.parts.headers),

@@ -144,7 +144,7 @@ impl<'a> RoutedRequest<'a> {
         let action = self.matched.action;
         let mut prediction = self.prediction();
         let mut tracer = Tracer {
-            branch: Branch::default(),
+            branch: Branch { has_request_id: self.table.generates_request_id(self.gateway), ..Branch::default() },
             headers: HeaderTrace::new(variables, plan, self.tls),
             is_challenge: false,
         };
@@ -248,7 +248,7 @@ impl<'a> Tracer<'a> {
             // A trace takes the request's identity headers for verified.
             Need::Authorization => prediction.authorize(&[])?,
             Need::Reauthorization(_) | Need::VerifiedMatch => {}
-            Need::Logout(_) => prediction.consider(need)?,
+            Need::Logout(_) | Need::UnderscoreHeaders => prediction.consider(need)?,
             Need::Challenge => self.is_challenge = true,
             // They follow from the settings of the access filters.
             Need::SkipSubrequest(_) | Need::Reserve(_) | Need::RemoveCredentials => {}

@@ -30,15 +30,19 @@ impl Exchange {
         self.span.iter_mut().for_each(|span| span.copy_headers(headers, &is_replaced));
     }
 
-    /// Records the headers that describe the connection, once the request is sanitized. What a trusted proxy has sent stays.
+    /// Records a generated ID and the headers that describe the connection, once the request is sanitized. What a trusted
+    /// proxy has sent stays.
     #[inline]
     pub(crate) fn record_sanitized(&mut self, headers: &HeaderMap) {
         if self.records_headers() {
             let is_direct = self.connection.trusted.is_none();
+            let has_id = self.connection.canonical.generates_request_id;
             let describes_hop =
                 |name: &str| name.starts_with("x-forwarded-") || matches!(name, "forwarded" | "x-real-ip");
             let describes_certificate = |name: &str| name.starts_with("client-cert") || name.starts_with("ssl-client-");
-            self.replace_headers(headers, |name| is_direct && describes_hop(name) || describes_certificate(name));
+            self.replace_headers(headers, |name| {
+                is_direct && describes_hop(name) || describes_certificate(name) || has_id && name == "x-request-id"
+            });
         }
     }
 

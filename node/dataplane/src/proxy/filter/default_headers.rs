@@ -12,18 +12,22 @@ const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 /// Headers to set. One without a value is to be removed.
 type Changes = Vec<(HeaderName, Option<HeaderValue>)>;
 
-/// Gives a request an `X-Request-ID` of 32 hexadecimal digits, unless it has one.
+/// Gives a request an `X-Request-ID`, unless it has one.
 pub(super) fn add_request_id(headers: &mut HeaderMap) {
     if headers.get(REQUEST_ID).is_none_or(HeaderValue::is_empty) {
-        let id: u128 = rand::random();
-        let digits: [u8; 32] = std::array::from_fn(|index| match (id >> (4 * index)) as u8 & 15 {
-            digit @ ..10 => b'0' + digit,
-            digit => b'a' + digit - 10,
-        });
-        if let Ok(id) = HeaderValue::from_bytes(&digits) {
-            headers.insert(REQUEST_ID, id);
-        }
+        headers.insert(REQUEST_ID, new_request_id());
     }
+}
+
+/// A request ID of 32 random hexadecimal digits.
+pub(crate) fn new_request_id() -> HeaderValue {
+    let id: u128 = rand::random();
+    let digits: [u8; 32] = std::array::from_fn(|index| match (id >> (4 * index)) as u8 & 15 {
+        digit @ ..10 => b'0' + digit,
+        digit => b'a' + digit - 10,
+    });
+    // Digits are always a valid header value.
+    HeaderValue::from_bytes(&digits).unwrap_or_else(|_| HeaderValue::from_static("unknown"))
 }
 
 pub(super) fn on_request(headers: &[(HeaderName, Template)], request: &mut FilteredRequest<'_>) {

@@ -38,6 +38,7 @@ use super::local_reply::LocalReply;
 
 use backend::Choice;
 pub(super) use credentials::remove_all as remove_all_credentials;
+pub(super) use default_headers::new_request_id;
 pub(super) use request::{FilteredRequest, Routed};
 pub(super) use rules::{Planned, steer};
 pub(super) use unrouted::reject;

@@ -41,6 +41,16 @@ pub(super) async fn fulfil<'a>(need: Need<'a>, request: &mut FilteredRequest<'a>
         Need::SkipSubrequest(auth) => external_auth::skip(auth, request),
         Need::Reserve(reserved) => credentials::reserve(reserved, request),
         Need::RemoveCredentials => credentials::remove(request),
+        Need::UnderscoreHeaders => {
+            let Routed { connection, view, matched, canonical, .. } = request.routed;
+            view.table.restore_underscore_headers(
+                &connection.gateway,
+                connection.port,
+                matched,
+                canonical,
+                request.parts,
+            );
+        }
         Need::RequestId => default_headers::add_request_id(&mut request.parts.headers),
         Need::IngressHeaders => ingress_headers::set(request),
         Need::PolicyHeaders(headers) => default_headers::of_policy(headers, request),

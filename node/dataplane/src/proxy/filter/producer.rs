@@ -57,6 +57,9 @@ async fn run(
     let connection =
         Arc::new(ConnectionInfo { gateway: rule.frontend.clone(), port: rule.port, ..(**own.connection).clone() });
     let mut parts = request.parts.clone();
+    if own.matched.action.keeps_underscores() {
+        own.view.table.remove_lookalike_headers(rule.frontend, &rule.matched, &mut parts.headers);
+    }
     parts.headers.extend(request.removed_credentials.as_deref().cloned().unwrap_or_default());
     let mut nested =
         FilteredRequest::new(Routed { connection: &connection, matched: &rule.matched, canonical, ..own }, &mut parts);

@@ -29,7 +29,7 @@ use super::exchange::rejected::RejectedHead;
 use super::exchange::reply::send_local_reply;
 use super::exchange::response_body::ResponseBody;
 use super::exchange::{Exchange, grpc};
-use super::filter::{FilteredRequest, oidc};
+use super::filter::{FilteredRequest, new_request_id, oidc};
 use super::local_reply;
 use super::state::context::{ConnectionInfo, LocalState};
 use super::state::view::View;
@@ -80,7 +80,7 @@ async fn serve(
     let span = begin_span(context, &view.table, &connection, &mut parts);
     let mut exchange = Exchange::begin(&local, &connection, &parts, span);
     exchange.select_log_fields(&view.table, &parts.headers);
-    let canonical = match sanitized(&view, &connection, &mut parts) {
+    let canonical = match sanitized(&view, &connection, &mut parts, interim) {
         Ok(canonical) => canonical,
         Err(refused) => {
             exchange.record_rejected(&view.table, || RejectedHead::of_parts(&parts));
@@ -121,9 +121,15 @@ async fn serve(
     Box::pin(accel_redirect::follow(arrival, &matched, original, response, interim)).await
 }
 
-/// Checks and normalizes a request's head.
-fn sanitized(view: &View, connection: &ConnectionInfo, parts: &mut request::Parts) -> Result<Canonical, Refused> {
+/// Checks and normalizes a request's head, and decides how its interim responses are sanitized.
+fn sanitized(
+    view: &View,
+    connection: &ConnectionInfo,
+    parts: &mut request::Parts,
+    interim: &Interim,
+) -> Result<Canonical, Refused> {
     if connection.gateway.is_implicit_frontend() {
+        interim.keep_end_to_end_headers();
         let inspection = view.inspection(&connection.gateway, connection.port, connection.client.ip());
         return sanitize::implicit_request(parts, &connection.canonical, inspection);
     }
@@ -132,6 +138,9 @@ fn sanitized(view: &View, connection: &ConnectionInfo, parts: &mut request::Part
         parts,
         (&connection.canonical, connection.sni.as_deref()),
     )?;
+    if connection.canonical.generates_request_id {
+        sanitize::assign_request_id(&mut parts.headers, &connection.canonical, new_request_id);
+    }
     if let Some(forwarded) = &connection.forwarded_certificate {
         forwarded.apply(&mut parts.headers, connection.canonical.underscores);
     }

@@ -20,6 +20,7 @@ pub(super) fn connection(table: &Table, own: Arc<ConnectionInfo>, parts: &reques
             connection.forwarded_certificate = ForwardedCertificate::new(parameters.forward_client_certificate);
         }
     }
+    connection.canonical.generates_request_id = table.generates_request_id(&successor.gateway);
     connection.gateway = successor.gateway;
     connection.port = successor.port;
     connection.verdicts = Arc::default();

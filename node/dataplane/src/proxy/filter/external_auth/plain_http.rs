@@ -24,7 +24,9 @@ pub(super) fn check_request(
     head.uri = format!("{}{target}", auth.path.trim_end_matches('/')).parse().ok()?;
     let headers = &mut head.headers;
     for (name, value) in sent {
-        if name == AUTHORIZATION || standard.request_headers.iter().any(|allowed| allowed == name.as_str()) {
+        let is_own_id = connection.canonical.generates_request_id && name == "x-request-id";
+        if name == AUTHORIZATION || is_own_id || standard.request_headers.iter().any(|allowed| allowed == name.as_str())
+        {
             headers.append(name, value.clone());
         }
     }

@@ -1,0 +1,176 @@
+//! Lets headers with `_` in their name through on a rule with `underscoresInHeaders`.
+//!
+//! A request is sanitized before its rule is known, so those headers are set aside, and the rule's first step restores them.
+//! AuthorizationPolicies need no protection here, because their conditions read every spelling of a name.
+
+use http::{HeaderMap, HeaderName, HeaderValue, request};
+
+use super::{Action, Matched, RequestHead, Table};
+use crate::header_name::{hyphenated, is_covered, is_read_alike};
+use crate::sanitize::path::readings;
+use crate::sanitize::{Canonical, UnderscoreHeaders};
+use crate::snapshot::rules::{HeaderAction, Statement};
+use crate::snapshot::{Balancing, CredentialSource, ExternalAuth, Filter, Key, RateLimitKey};
+use crate::template::{Template, Variable};
+
+impl Table {
+    /// Restores the headers that sanitizing has set aside, unless a backend could mistake them for a header that the
+    /// request has, that selects another rule, or that a filter sets, removes or reads.
+    pub fn restore_underscore_headers(
+        &self,
+        gateway: &Key,
+        port: u16,
+        matched: &Matched<'_>,
+        canonical: &Canonical,
+        parts: &mut request::Parts,
+    ) {
+        if let Some(removed) = parts.extensions.remove::<UnderscoreHeaders>() {
+            let listener = self.route_policies.listener(gateway, matched.listener);
+            let earlier = || listener.iter().flat_map(|it| &it.filters).flat_map(|it| filters_of(&it.rule.action));
+            // A listener's authorization service has not seen these headers, and may refuse or remove any name.
+            let is_unchecked = earlier().any(|filter| matches!(filter, Filter::ExternalAuth(_)));
+            let checked = Vec::from_iter(earlier().flat_map(headers_of));
+            let is_taken = |name: &str| {
+                matched.sets_header(name)
+                    || checked.iter().any(|known| is_covered(known, name))
+                    || parts.headers.keys().any(|present| is_read_alike(present.as_str(), name))
+            };
+            let restored =
+                Vec::from_iter(removed.restorable().filter(|(name, _)| !is_unchecked && !is_taken(name.as_str())));
+            if !self.select_another_rule(gateway, port, &RequestHead::new(canonical, parts, None, None), &restored) {
+                parts.headers.extend(restored);
+            }
+        }
+        self.remove_lookalike_headers(gateway, matched, &mut parts.headers);
+    }
+
+    /// Whether the request would take another match if it also had these headers, spelled with hyphens.
+    fn select_another_rule(
+        &self,
+        gateway: &Key,
+        port: u16,
+        head: &RequestHead<'_>,
+        added: &[(HeaderName, HeaderValue)],
+    ) -> bool {
+        let Some((listener, _)) = self.select_listener(gateway, port, head.host) else { return true };
+        let mut as_read = head.headers.clone();
+        as_read.extend(
+            added.iter().filter_map(|(name, value)| {
+                Some((HeaderName::try_from(hyphenated(name.as_str())).ok()?, value.clone()))
+            }),
+        );
+        readings(head.path).iter().map(String::as_str).chain([head.path]).any(|path| {
+            let [before, after] = [head.headers, &as_read]
+                .map(|headers| listener.find(&RequestHead { path, headers, ..*head }).map(std::ptr::from_ref));
+            before != after
+        })
+    }
+
+    /// Removes the other spellings of the headers that a rule's filters set, remove or read.
+    pub fn remove_lookalike_headers(&self, gateway: &Key, matched: &Matched<'_>, headers: &mut HeaderMap) {
+        let is_respelled =
+            |name: &&HeaderName| name.as_str().contains(|c: char| !c.is_ascii_alphanumeric() && c != '-');
+        let respelled = Vec::from_iter(headers.keys().filter(is_respelled).cloned());
+        if respelled.is_empty() {
+            return;
+        }
+        let of_class = self.traffic(gateway, matched.route).into_iter().flat_map(|traffic| &traffic.filters);
+        let known = Vec::from_iter(filters_of(matched.action).chain(of_class).flat_map(headers_of));
+        for name in respelled {
+            if known.iter().any(|known| is_covered(known, name.as_str()) && !known.eq_ignore_ascii_case(name.as_str()))
+            {
+                headers.remove(name);
+            }
+        }
+    }
+}
+
+/// The filters of a rule, of its policies and of its backends.
+fn filters_of(action: &Action) -> impl Iterator<Item = &Filter> {
+    let of_policies = action.policies.iter().flat_map(|policies| policies.filters().chain(policies.settings.iter()));
+    let of_backends = action.backends.iter().flat_map(|backend| backend.filters.iter());
+    of_policies.chain(action.filters.iter()).chain(of_backends)
+}
+
+/// The request headers that a filter sets, removes or decides by. Identity headers are left out, because their filter
+/// removes every spelling itself. A name may end with `*`.
+fn headers_of(filter: &Filter) -> Vec<&str> {
+    match filter {
+        Filter::RequestHeaders(modifier) => {
+            let written = modifier.set.iter().chain(&modifier.add).map(|(name, _)| name);
+            written.chain(&modifier.remove).map(String::as_str).collect()
+        }
+        Filter::RequestDefaults(headers) => headers.iter().map(|(name, _)| name.as_str()).collect(),
+        Filter::Rules(rules) => rules.host.iter().chain(&rules.path).flat_map(of_statement).collect(),
+        Filter::Block(_) => vec!["user-agent"],
+        Filter::Jwt(jwt) => of_credentials(&jwt.from).collect(),
+        Filter::Oidc(login) => login.bearer.iter().flat_map(|jwt| of_credentials(&jwt.from)).collect(),
+        Filter::ApiKeys(keys) => of_credentials(&keys.from).collect(),
+        Filter::ExternalAuth(auth) => of_authorization_service(auth),
+        Filter::RateLimit(limit) => {
+            if let RateLimitKey::Header(name) = &limit.key {
+                vec![name.as_str()]
+            } else {
+                Vec::new()
+            }
+        }
+        Filter::Balancing(Balancing::Hash { key, .. }) => of_template(key).collect(),
+        Filter::ErrorPages(_) => {
+            vec![
+                "x-code",
+                "x-format",
+                "x-original-uri",
+                "x-namespace",
+                "x-ingress-name",
+                "x-service-name",
+                "x-service-port",
+            ]
+        }
+        Filter::Compress(_)
+        | Filter::ResponseDefaults(_)
+        | Filter::ResponseHeaders(_)
+        | Filter::ResponseRewrite(_)
+        | Filter::Redirect(_)
+        | Filter::Rewrite(_)
+        | Filter::Mirror(_)
+        | Filter::Fallback(_)
+        | Filter::Balancing(_)
+        | Filter::Failover(_)
+        | Filter::Cors(_)
+        | Filter::ClientCertificate(_)
+        | Filter::Clients(_)
+        | Filter::Limits(_)
+        | Filter::BasicAuth(_)
+        | Filter::BodySize(_)
+        | Filter::DirectResponse(_) => Vec::new(),
+    }
+}
+
+fn of_authorization_service(auth: &ExternalAuth) -> Vec<&str> {
+    let options = &auth.options;
+    let listed = options.standard.iter().flat_map(|standard| &standard.request_headers).map(String::as_str);
+    let values = options.set_headers.iter().map(|(_, value)| value);
+    let templates = values.chain(&options.path).chain(options.cache.iter().map(|cache| &cache.key));
+    listed.chain(templates.flat_map(of_template)).chain(options.rules.iter().flat_map(of_statement)).collect()
+}
+
+fn of_statement(statement: &Statement) -> Vec<&str> {
+    let mut names = Vec::from_iter(statement.templates().into_iter().flat_map(of_template));
+    if let Statement::Header(rule) = statement
+        && matches!(rule.action, HeaderAction::SetRequest | HeaderAction::SetUpstream)
+    {
+        names.push(rule.name.as_str());
+    }
+    names.extend(statement.block().iter().flat_map(of_statement));
+    names
+}
+
+fn of_template(template: &Template) -> impl Iterator<Item = &str> {
+    template.variables().filter_map(|it| if let Variable::Header(name) = it { Some(name.as_str()) } else { None })
+}
+
+fn of_credentials(sources: &[CredentialSource]) -> impl Iterator<Item = &str> {
+    sources
+        .iter()
+        .filter_map(|it| if let CredentialSource::Header { name, .. } = it { Some(name.as_str()) } else { None })
+}
