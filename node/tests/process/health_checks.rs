@@ -5,7 +5,9 @@ use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 
+use meshgate_api::translation::translate;
 use meshgate_testkit::manifests::Service;
+use serde_json::json;
 
 use crate::peer::{HTTP, declare};
 use crate::support::{Process, eventually, get};
@@ -106,5 +108,31 @@ fn only_the_pods_own_peer_probes_and_every_peer_learns_the_result() {
     for (pod, node) in [(&a, first), (&b, second)] {
         let probes = pod.probes.lock().unwrap();
         assert!(!probes.is_empty() && probes.iter().all(|from| *from == IpAddr::from([127, node, 0, 1])), "{probes:?}");
+    }
+}
+
+#[test]
+fn a_mistyped_grpc_path_gets_a_finding_with_the_right_spelling() {
+    const SERVER: &str = "/grpc.health.v1.Health/Check";
+    const CART: &str = "/grpc.health.v1.Health/Check?service=shop.Cart";
+    for (path, expected) in [
+        ("/grpc.health.v1.health/check", Some(SERVER)),
+        ("/grpc.helth.v1.Health/Check", Some(SERVER)),
+        ("/grpc.health.v1.Health/Watch", Some(SERVER)),
+        ("/grpc.health.v1.Health/Check/", Some(SERVER)),
+        ("/grpc.health.v1.Health/Check/shop.Cart", Some(CART)),
+        ("/grpc.health.v1.Health/Check?Service=shop.Cart", Some(CART)),
+        ("/grpc/health", None),
+        (SERVER, None),
+        (CART, None),
+    ] {
+        let policy = json!({
+            "apiVersion": "meshgate.dev/v1alpha1", "kind": "RoutePolicy", "metadata": {"namespace": "shop", "name": "a"},
+            "spec": {"backend": {"healthCheck": {"path": path}}},
+        });
+        let read = translate(policy, "");
+        let advised = Vec::from_iter(read.findings.iter().map(|finding| finding.message.split('"').nth(1).unwrap()));
+        assert_eq!(advised, expected.as_slice(), "{path}");
+        assert!(read.object.is_some(), "{path}");
     }
 }

@@ -42,3 +42,14 @@ pub struct HealthCheck {
     /// The consecutive successes that make it healthy again.
     pub healthy_after: u32,
 }
+
+impl HealthCheck {
+    /// The path that selects gRPC's health checking protocol.
+    pub const GRPC_PATH: &str = "/grpc.health.v1.Health/Check";
+
+    /// The service to ask about, if the path is [`Self::GRPC_PATH`]. In gRPC, the empty name is the whole server.
+    pub fn grpc_service(&self) -> Option<&str> {
+        let query = self.path.as_ref()?.strip_prefix(Self::GRPC_PATH)?;
+        if query.is_empty() { Some("") } else { query.strip_prefix("?service=") }
+    }
+}

@@ -10,6 +10,7 @@ use crate::translation::check::Checker;
 use crate::translation::code;
 use crate::translation::duration::bounded;
 use crate::translation::pattern::StringConstraints;
+use crate::translation::spelling::is_close;
 use crate::types::route_policy::{self as types, HashKey, LoadBalancing};
 
 /// The name of a cookie or query parameter to hash.
@@ -102,5 +103,23 @@ fn health_check(at: &str, item: types::HealthCheck, check: &mut Checker) -> Opti
             .number(&field("healthyThreshold"), item.healthy_threshold, types::HEALTH_THRESHOLD)
             .unwrap_or(1),
     };
+    if let Some(intended) = intended_grpc_path(&health_check) {
+        let message = format!("is probed with a plain GET; for a gRPC health check, write {intended:?}");
+        check.warn(code::VALUE, &field("path"), message);
+    }
     item.enabled.unwrap_or(true).then_some(health_check)
+}
+
+/// The right spelling of a path that resembles that of a gRPC health check, but does not select one.
+fn intended_grpc_path(health_check: &HealthCheck) -> Option<String> {
+    const GRPC_PATH: &str = HealthCheck::GRPC_PATH;
+    let target = health_check.path.as_deref().filter(|_| health_check.grpc_service().is_none())?;
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    if !is_close(path, GRPC_PATH) && !path.to_ascii_lowercase().contains("grpc.health.") {
+        return None;
+    }
+    let in_path = path.strip_prefix(GRPC_PATH).and_then(|rest| rest.strip_prefix('/'));
+    let in_query = query.split('&').next().and_then(|parameter| parameter.rsplit('=').next());
+    let service = in_query.into_iter().chain(in_path).find(|name| !name.is_empty());
+    Some(service.map_or_else(|| GRPC_PATH.to_owned(), |name| format!("{GRPC_PATH}?service={name}")))
 }

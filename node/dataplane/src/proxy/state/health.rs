@@ -176,15 +176,6 @@ impl Health {
     }
 }
 
-/// The method of gRPC's health checking protocol.
-pub(crate) const GRPC_CHECK: &str = "/grpc.health.v1.Health/Check";
-
-/// The service to ask about, if the path of a check is [`GRPC_CHECK`]. In gRPC, the empty name is the whole server.
-pub(crate) fn grpc_service(check: &HealthCheck) -> Option<&str> {
-    let query = check.path.as_ref()?.strip_prefix(GRPC_CHECK)?;
-    if query.is_empty() { Some("") } else { query.strip_prefix("?service=") }
-}
-
 /// The ID of a probe. It covers the pod's name, so a new pod that reuses an address starts as healthy.
 pub(crate) fn probe_id(of_port: &PortCheck, declared: AppProtocol, endpoint: &Endpoint) -> ProbeId {
     let PortCheck { service, port, check, uses_unverified_tls, .. } = of_port;
@@ -204,7 +195,7 @@ pub(crate) fn probe_id(of_port: &PortCheck, declared: AppProtocol, endpoint: &En
         hasher.update(b"tls");
     }
     // Peers before 0.4.0 send another request for these checks, so their results must not count.
-    if grpc_service(check).is_some() || of_port.is_grpc_route && declared != AppProtocol::H2c {
+    if check.grpc_service().is_some() || of_port.is_grpc_route && declared != AppProtocol::H2c {
         hasher.update(b"grpc");
     }
     hasher.finalize().as_bytes().first_chunk().copied().unwrap_or_default()

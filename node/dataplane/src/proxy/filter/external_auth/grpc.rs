@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, TE};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, Version, request};
 use meshgate_core::snapshot::{BackendTarget, ExternalAuth, StandardAuth};
@@ -15,14 +15,11 @@ use prost::Message;
 
 use super::grpc_fields::{self as fields, ADD_IF_ABSENT, OVERWRITE_IF_EXISTS, OVERWRITE_IF_EXISTS_OR_ADD};
 use super::verdict::{Admission, Verdict};
-use crate::proxy::exchange::grpc::GrpcProtocol;
+use crate::proxy::exchange::grpc::{GrpcProtocol, unary};
 use crate::proxy::filter::{FilteredRequest, Routed};
 use crate::proxy::upstream::subrequest::FullResponse;
 
 const CHECK: &str = "/envoy.service.auth.v3.Authorization/Check";
-
-/// The length of a gRPC message's prefix: a flag for compression, and the length.
-const PREFIX: usize = 5;
 
 /// The most headers that are taken from one list of a response.
 const MAX_HEADERS: usize = meshgate_core::sanitize::HEADER_LINES;
@@ -45,13 +42,9 @@ pub(super) fn check_request(
     let message = pb::CheckRequest { attributes: Some(attributes(standard, request, body)) };
     let more =
         fields::CheckRequest::new(principal(request.routed).unwrap_or_default(), request_id(&request.parts.headers));
-    let length = message.encoded_len() + more.encoded_len();
-    let mut framed = BytesMut::with_capacity(PREFIX + length);
-    framed.put_u8(0);
-    framed.put_u32(length.try_into().ok()?);
-    message.encode(&mut framed).ok()?;
-    more.encode(&mut framed).ok()?;
-    Some((head, framed.freeze()))
+    let mut encoded = message.encode_to_vec();
+    more.encode(&mut encoded).ok()?;
+    Some((head, unary::frame(&encoded)?))
 }
 
 /// The identity in the client's certificate, as Envoy picks it: the first URI, else the first DNS name, else the subject.
@@ -125,10 +118,7 @@ pub(super) fn verdict(FullResponse { head, body, trailers }: FullResponse, sent:
     if head.status != StatusCode::OK || trailers?.get("grpc-status")? != "0" {
         return None;
     }
-    let ([0, length @ ..], message) = body.as_ref()?.split_first_chunk::<PREFIX>()? else { return None };
-    if u32::from_be_bytes(*length) as usize != message.len() {
-        return None;
-    }
+    let message = unary::message(body.as_ref()?)?;
     let response = pb::CheckResponse::decode(message).ok()?;
     match (response.status.map(|status| status.code), response.denied_response, response.ok_response) {
         (None, None, None) => None,
@@ -225,7 +215,7 @@ mod tests {
         assert_eq!(admission.set["a"], "b");
         assert_eq!(admission.set_parameters, [("t".to_owned(), "x".to_owned())]);
 
-        let message = &response[PREFIX..];
+        let message = unary::message(response).unwrap();
         let changes = pb::CheckResponse::decode(message).unwrap().ok_response.unwrap();
         let more = fields::CheckResponse::decode(message).unwrap().ok_response.unwrap();
         let sent = HeaderMap::from_iter([(HeaderName::from_static("a"), HeaderValue::from_static("own"))]);

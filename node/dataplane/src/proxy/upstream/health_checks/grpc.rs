@@ -3,12 +3,12 @@
 use std::io;
 use std::net::IpAddr;
 
-use bytes::{BufMut, Bytes};
 use http::{Method, StatusCode, header, request};
 use http_body_util::{BodyExt, Full, Limited};
+use meshgate_core::snapshot::HealthCheck;
 use prost::Message;
 
-use crate::proxy::state::health::GRPC_CHECK;
+use crate::proxy::exchange::grpc::unary;
 use crate::proxy::transport::pool::{RequestBody, Target};
 
 /// The longest response body that is read, in bytes.
@@ -36,10 +36,12 @@ pub(super) async fn check(
     request: request::Builder,
     service: &str,
 ) -> io::Result<()> {
-    let request = request.method(Method::POST).uri(GRPC_CHECK);
+    let request = request.method(Method::POST).uri(HealthCheck::GRPC_PATH);
     let request = request.header(header::CONTENT_TYPE, "application/grpc").header(header::TE, "trailers");
     let (head, ()) = request.body(()).map_err(io::Error::other)?.into_parts();
-    let body = Full::new(encode(service)?).map_err(meshgate_http::BodyError::from).boxed_unsync();
+    let message = HealthCheckRequest { service: service.to_owned() }.encode_to_vec();
+    let body = unary::frame(&message).ok_or(io::ErrorKind::InvalidInput)?;
+    let body = Full::new(body).map_err(meshgate_http::BodyError::from).boxed_unsync();
     let (head, body) = target.send_once_http2(source, &head, RequestBody::Other(body)).await?.into_parts();
     if head.status != StatusCode::OK {
         return Err(io::Error::other(format!("status {}", head.status.as_u16())));
@@ -58,18 +60,7 @@ pub(super) async fn check(
     }
 }
 
-/// A request as an uncompressed gRPC message.
-fn encode(service: &str) -> io::Result<Bytes> {
-    let message = HealthCheckRequest { service: service.to_owned() }.encode_to_vec();
-    let mut framed = vec![0_u8];
-    framed.put_u32(u32::try_from(message.len()).map_err(io::Error::other)?);
-    framed.extend(message);
-    Ok(framed.into())
-}
-
 /// The health status in a body of exactly one uncompressed message.
 fn decode(body: &[u8]) -> Option<i32> {
-    let (length, message) = body.strip_prefix(&[0])?.split_first_chunk::<4>()?;
-    let response = HealthCheckResponse::decode(message).ok()?;
-    (u32::from_be_bytes(*length) as usize == message.len()).then_some(response.status)
+    Some(HealthCheckResponse::decode(unary::message(body)?).ok()?.status)
 }

@@ -9,7 +9,6 @@ use meshgate_core::table::PortCheck;
 
 use super::grpc;
 use crate::proxy::state::context::ProxyContext;
-use crate::proxy::state::health::grpc_service;
 use crate::proxy::transport::inside::Inside;
 use crate::proxy::transport::pool::{self, Target};
 use crate::proxy::transport::proxy_protocol::ProxiedAddresses;
@@ -63,7 +62,7 @@ fn target(context: &ProxyContext, of_port: &PortCheck, address: SocketAddr) -> O
         false => None,
     };
     let inside = Inside::destination((&context.pods, &table, &context.node.0), None, address.ip());
-    let app = port.spoken(of_port.is_grpc_route || grpc_service(check).is_some());
+    let app = port.spoken(of_port.is_grpc_route || check.grpc_service().is_some());
     Some(Target { address, app, tls, proxied, owner: None, max_head: context.max_header_bytes, inside })
 }
 
@@ -74,7 +73,7 @@ async fn send(context: &ProxyContext, check: &HealthCheck, target: &Target) -> i
     };
     let host = check.host.clone().unwrap_or_else(|| target.address.to_string());
     let request = Request::get(path).header(header::HOST, host).header(header::USER_AGENT, "meshgate-health-check");
-    if let Some(service) = grpc_service(check) {
+    if let Some(service) = check.grpc_service() {
         return grpc::check(target, context.source, request, service).await;
     }
     let (head, ()) = request.body(()).map_err(io::Error::other)?.into_parts();
