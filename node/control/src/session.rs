@@ -282,6 +282,17 @@ impl LeaderSession<'_> {
         Reading { head: self.publisher.head(), not_served, sockets }
     }
 
+    /// The epoch's marker for the restrictions that no single object shows.
+    fn marker_of_resources(&self) -> Marker {
+        if self.compiler.gateways_have_revocation_lists() {
+            Marker::EdgeConditions
+        } else if self.node_sets.excludes_older_leaders() {
+            Marker::AccessRules
+        } else {
+            Marker::None
+        }
+    }
+
     /// Compiles and publishes one batch. Records the result even if publishing fails, because the compiler reports each
     /// change only once.
     fn pass(&mut self, source: &dyn ObjectSource, batch: Batch, read_at: Instant) -> anyhow::Result<()> {
@@ -324,8 +335,7 @@ impl LeaderSession<'_> {
             self.closed_routes = ClosedRoutes::close(source, self.publisher.snapshot(), &mut self.pending);
         }
         self.node_sets.complete(&mut self.pending, self.publisher.snapshot());
-        let of_keys = if self.node_sets.excludes_older_leaders() { Marker::AccessRules } else { Marker::None };
-        self.term.set_marker(marker.max(of_keys));
+        self.term.set_marker(marker.max(self.marker_of_resources()));
         let quiet = quiet && self.pending.is_empty();
         let mut keys: BTreeSet<Key> = self.pending.keys().cloned().collect();
         let published = if quiet { Ok(Vec::new()) } else { self.publish() };

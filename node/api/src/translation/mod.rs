@@ -37,6 +37,7 @@ mod pattern;
 mod pem;
 mod pod;
 mod probe;
+mod revocation;
 mod route;
 mod route_policy;
 mod secret;

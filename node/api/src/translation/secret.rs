@@ -16,7 +16,7 @@ use serde_json::Value;
 use x509_parser::prelude::{FromDer as _, GeneralName, X509Certificate};
 
 use super::check::Checker;
-use super::{code, keypair, pem};
+use super::{code, keypair, pem, revocation};
 
 const CHAIN: &str = "data[\"tls.crt\"]";
 const KEY: &str = "data[\"tls.key\"]";
@@ -139,38 +139,32 @@ fn certificate(secret: Secret, check: &mut Checker) -> Option<(Certificate, Priv
     let key_hash = public.hash;
     let not_after = leaf.validity().not_after.timestamp();
     let dns_names = dns_names(&leaf);
-    let revocations = revocations(data.get(CRL).map(|bytes| bytes.0.as_slice()), check);
+    let revocations = revocation::lists(data.get(CRL).map(|bytes| bytes.0.as_slice()), &authorities, check);
     let certificate = Certificate { key_hash, dns_names, not_after, chain, authorities, revocations };
     Some((certificate, PrivateKey { key_hash, der: Arc::new(key) }))
 }
 
 /// Reads the CA bundle of a ConfigMap.
 pub(super) fn config_map(map: ConfigMap, check: &mut Checker) -> Option<TrustBundle> {
-    let text = map.data.unwrap_or_default().remove(CA)?;
-    Some(TrustBundle {
-        certificates: bundle(&format!("data[{CA:?}]"), text.as_bytes(), check)?,
-        revocations: Vec::new(),
-    })
+    bundle_with_lists(map.data.unwrap_or_default(), map.binary_data.unwrap_or_default(), check)
 }
 
 /// Reads the CA bundle of a Secret that is not a TLS Secret.
 pub(super) fn trust_bundle(secret: Secret, check: &mut Checker) -> Option<TrustBundle> {
-    let (mut texts, mut data) = (secret.string_data.unwrap_or_default(), secret.data.unwrap_or_default());
+    bundle_with_lists(secret.string_data.unwrap_or_default(), secret.data.unwrap_or_default(), check)
+}
+
+/// Reads `ca.crt` and `ca.crl` from the text and binary entries of an object.
+fn bundle_with_lists(
+    mut texts: BTreeMap<String, String>,
+    mut data: BTreeMap<String, ByteString>,
+    check: &mut Checker,
+) -> Option<TrustBundle> {
     let mut take =
         |key: &str| texts.remove(key).map(String::into_bytes).or_else(|| data.remove(key).map(|bytes| bytes.0));
     let certificates = bundle(&format!("data[{CA:?}]"), &take(CA)?, check)?;
-    Some(TrustBundle { certificates, revocations: revocations(take(CRL).as_deref(), check) })
-}
-
-/// Parses `ca.crl`. An invalid file yields one empty list, which covers no CA, so that every client is rejected.
-fn revocations(file: Option<&[u8]>, check: &mut Checker) -> Vec<Vec<u8>> {
-    let Some(file) = file.filter(|file| !file.is_empty()) else { return Vec::new() };
-    pem::revocation_lists(file).unwrap_or_else(|| {
-        let message = "is not a certificate revocation list, so an Ingress that names this Secret in auth-tls-secret \
-                       rejects every certificate";
-        check.warn(code::CERTIFICATE, &format!("data[{CRL:?}]"), message);
-        vec![Vec::new()]
-    })
+    let revocations = revocation::lists(take(CRL).as_deref(), &certificates, check);
+    Some(TrustBundle { certificates, revocations })
 }
 
 /// Whether a Secret or ConfigMap has a CA bundle.

@@ -27,7 +27,7 @@ pub struct Certificate {
 pub struct TrustBundle {
     /// DER certificates, in declared order; never empty.
     pub certificates: Vec<Vec<u8>>,
-    /// DER revocation lists from a Secret's `ca.crl`.
+    /// DER revocation lists from the `ca.crl` of a Secret or ConfigMap.
     pub revocations: Vec<Vec<u8>>,
 }
 

@@ -57,6 +57,8 @@ features! {
     REMOVED_NODES = 75;
     /// In an AuthorizationPolicy: hosts, client addresses, a DENY for all HTTP listeners, and IngressClasses as targets.
     EDGE_CONDITIONS = 76;
+    /// The revocation lists of the CAs by which the route's listener verifies clients.
+    LISTENER_REVOCATIONS = 77;
 }
 
 /// Whether a policy with these needs cannot be enforced on connections. Settings do not apply to those.

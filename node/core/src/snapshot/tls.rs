@@ -79,6 +79,6 @@ pub enum ClientValidationMode {
 pub struct TrustBundle {
     /// DER certificates, in declared order; never empty.
     pub certificates: Vec<Vec<u8>>,
-    /// DER revocation lists, which only a [`ClientCertificateCheck`](super::ClientCertificateCheck) applies.
+    /// DER revocation lists, which apply only to the certificates of clients.
     pub revocations: Vec<Vec<u8>>,
 }

@@ -65,6 +65,25 @@ fn trusting(refs: &[(&str, &str)]) -> Listener {
 }
 
 #[test]
+fn older_peers_close_only_the_routes_of_listeners_with_revocation_lists() {
+    let mut world = World::of([
+        gateway_class("meshgate"),
+        secret("gw/cert"),
+        authorities("gw/ca"),
+        gateway("gw/g", vec![trusting(&[("ConfigMap", "gw/ca")]), tls("b HTTPS 444", &["cert"])]),
+        route("gw/a", "gw/g/a", &[], vec![rule("/", &["web:80"])]),
+        route("gw/b", "gw/g/b", &[], vec![rule("/", &["web:80"])]),
+    ]);
+    let needs =
+        |world: &World| ["gw/a", "gw/b"].map(|name| world.route(Kind::HttpRoute, name).expect("served").needs.len());
+    let with_lists = Spec::TrustBundle(TrustBundle { certificates: vec![vec![9]], revocations: vec![vec![1]] });
+    world.apply(vec![put(object(ObjectKind::ConfigMap, "gw/ca", with_lists))]);
+    assert_eq!(needs(&world), [1, 0]);
+    world.apply(vec![put(authorities("gw/ca"))]);
+    assert_eq!(needs(&world), [0, 0]);
+}
+
+#[test]
 fn client_certificates_need_somebody_to_trust() {
     let of = |refs: &[(&str, &str)]| {
         let gateway = gateway("gw/g", vec![trusting(refs), tls("b HTTPS 444", &["cert"])]);

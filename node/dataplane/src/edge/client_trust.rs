@@ -24,7 +24,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct TrustedClient {
     chain: Vec<CertificateDer<'static>>,
     /// A later check may also pass for this time, so that an unrelated edit does not close a connection whose
-    /// certificate has expired.
+    /// certificate or revocation list has expired.
     handshake_time: UnixTime,
     /// The CAs that last accepted the chain.
     anchors: Arc<TrustAnchors>,
@@ -64,7 +64,7 @@ impl TrustedClient {
         let name = info.sni.as_deref().unwrap_or_default();
         let config = worker.certificates.select_at(&worker.local.table(), &info.gateway, info.port, name).ok();
         let Some(verifier) = config.as_ref().and_then(|config| config.clients.as_ref()) else { return false };
-        let is_trusted = *verifier.anchors() == self.anchors
+        let is_trusted = verifier.trusts_all_of(&self.anchors)
             || [UnixTime::now(), self.handshake_time].into_iter().any(|time| verifier.accepts(&self.chain, time));
         self.anchors = Arc::clone(verifier.anchors());
         self.verifier_replaced = verifier.replaced();

@@ -7,6 +7,7 @@
 mod chain_collector;
 mod client_auth;
 mod listener;
+mod revocation;
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, PoisonError, RwLock};
@@ -18,6 +19,7 @@ use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::CertificateDer;
 
+use crate::proxy::RevocationCache;
 use chain_collector::ChainCollector;
 pub(super) use client_auth::ClientVerifier;
 pub(super) use listener::HandshakeConfig;
@@ -27,6 +29,7 @@ use listener::{CertifiedPair, Fingerprint, ListenerTlsState};
 pub(super) struct Certificates {
     keys: Arc<KeyStore>,
     provider: Arc<CryptoProvider>,
+    revocations: RevocationCache,
     /// Read-locked once per handshake, and write-locked only while changed listeners are rebuilt.
     served: RwLock<TlsState>,
 }
@@ -81,7 +84,12 @@ impl TlsState {
 impl Certificates {
     /// Creates an empty set.
     pub(super) fn new(keys: Arc<KeyStore>) -> Self {
-        Certificates { keys, provider: Arc::new(aws_lc_rs::default_provider()), served: RwLock::default() }
+        Certificates {
+            keys,
+            provider: Arc::new(aws_lc_rs::default_provider()),
+            revocations: RevocationCache::default(),
+            served: RwLock::default(),
+        }
     }
 
     /// Applies a table, in time proportional to its difference from the last one. Returns the certificates whose
@@ -117,13 +125,27 @@ impl Certificates {
         let users: HashSet<&ListenerId> = changed.iter().filter_map(|key| served.users.get(key)).flatten().collect();
         for name in users {
             if let Some((listener, offer)) = served.offers.get_mut(name) {
-                *offer = ListenerTlsState::new(&self.provider, table, listener, &served.pairs, Some(offer));
+                *offer = ListenerTlsState::new(
+                    &self.provider,
+                    &self.revocations,
+                    table,
+                    listener,
+                    &served.pairs,
+                    Some(offer),
+                );
             }
         }
 
         for (gateway, listener) in now.listeners_unlike(&before) {
             let name = name((gateway, listener));
-            let offer = ListenerTlsState::new(&self.provider, table, listener, &served.pairs, earlier.get(&name));
+            let offer = ListenerTlsState::new(
+                &self.provider,
+                &self.revocations,
+                table,
+                listener,
+                &served.pairs,
+                earlier.get(&name),
+            );
             served.put(name, listener, offer);
         }
     }

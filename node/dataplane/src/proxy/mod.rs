@@ -36,6 +36,7 @@ mod transport;
 mod trust_anchors;
 mod upstream;
 
+pub(crate) use client_chain::{RevocationCache, Revocations, parse as parse_certificate};
 pub use exchange::client_body::ClientBody;
 pub(crate) use exchange::grpc::{GrpcProtocol, is_trailers_only};
 pub use exchange::response_body::{self, ResponseBody};
@@ -57,6 +58,7 @@ pub use state::context::{ConnectionInfo, ExpectedPeers, LocalState, ProxyContext
 pub use state::external_hosts::ExternalHosts;
 pub use state::health::Health;
 pub use state::limits::ClientLimiter;
+pub(crate) use state::limits::client_key;
 pub use state::logins::Logins;
 pub use state::peer_calls::{Owners, PeerCalls};
 pub(crate) use state::plain_text::allows_plain_text;
@@ -76,6 +78,7 @@ pub use transport::tls::UpstreamTls;
 pub use transport::tunnel::{Remote, RemoteError};
 pub use transport::upgrade::WEBSOCKET;
 pub(crate) use transport::verifier::verify_tls12_with_key;
+pub(crate) use transport::{collecting, frames};
 pub(crate) use trust_anchors::TrustAnchors;
 pub use upstream::health_checks::run_health_checks;
 pub use upstream::span_export::run_span_export;

@@ -44,7 +44,7 @@ impl TrustAnchors {
         self.periods.iter().all(|period| period.contains(&now.as_secs()))
     }
 
-    /// Finds a path from `leaf` to a CA that is within its validity period.
+    /// Finds a path from `leaf` to a CA that is within its validity period. The path must also pass `check_path`.
     ///
     /// # Errors
     /// There is no such path. A CA outside its period counts as an unknown issuer.
@@ -55,9 +55,11 @@ impl TrustAnchors {
         now: UnixTime,
         usage: KeyUsage,
         algorithms: &WebPkiSupportedAlgorithms,
+        check_path: impl Fn(&VerifiedPath<'_>) -> Result<(), webpki::Error>,
     ) -> Result<VerifiedPath<'p>, webpki::Error> {
         let check_anchor = |path: &VerifiedPath<'_>| {
-            self.anchor_expiry(path.anchor(), now).map(drop).ok_or(webpki::Error::UnknownIssuer)
+            self.anchor_expiry(path.anchor(), now).ok_or(webpki::Error::UnknownIssuer)?;
+            check_path(path)
         };
         leaf.verify_for_usage(algorithms.all, &self.anchors, intermediates, now, usage, None, Some(&check_anchor))
     }

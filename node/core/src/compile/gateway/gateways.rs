@@ -31,6 +31,8 @@ pub(crate) struct Gateways {
     full_header_match: BTreeSet<Key>,
     /// The Gateways that set `Client-Cert`. An older peer must not serve their routes.
     pub(crate) forwarding_certificates: BTreeSet<Key>,
+    /// Whether any listener checks client certificates against revocation lists.
+    pub(crate) have_revocation_lists: bool,
     /// The Gateways whose class allows backends outside the cluster.
     external: BTreeMap<Key, ExternalAccess>,
 }

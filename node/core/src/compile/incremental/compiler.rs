@@ -261,6 +261,11 @@ impl Compiler {
         &self.resources
     }
 
+    /// Returns whether a Gateway checks client certificates against revocation lists.
+    pub fn gateways_have_revocation_lists(&self) -> bool {
+        self.world.gateways.have_revocation_lists
+    }
+
     /// Returns the current Gateway addresses, to be passed to the next compiler.
     pub fn allocations(&self) -> &Allocations {
         &self.allocations

@@ -300,9 +300,13 @@ fn same_use(old: Option<&Object>, new: Option<&Object>) -> bool {
     match (old.map(|object| &object.spec), new.map(|object| &object.spec)) {
         (Some(Spec::Certificate(old)), Some(Spec::Certificate(new))) => {
             // The names decide which of an Ingress's unlisted hosts the certificate serves.
-            old.authorities.is_empty() == new.authorities.is_empty() && old.dns_names == new.dns_names
+            old.authorities.is_empty() == new.authorities.is_empty()
+                && old.revocations.is_empty() == new.revocations.is_empty()
+                && old.dns_names == new.dns_names
         }
-        (Some(Spec::TrustBundle(_)), Some(Spec::TrustBundle(_))) => true,
+        (Some(Spec::TrustBundle(old)), Some(Spec::TrustBundle(new))) => {
+            old.revocations.is_empty() == new.revocations.is_empty()
+        }
         _ => false,
     }
 }

@@ -19,6 +19,8 @@ pub(crate) struct PolicyEffect {
     pub(crate) counts_hops: bool,
     /// The Gateway has a `nodeSelector`.
     pub(crate) selects_nodes: bool,
+    /// The listener checks client certificates against revocation lists.
+    pub(crate) checks_revocation: bool,
     /// They respond in place of a backend.
     pub(crate) responds: bool,
     /// A policy with a restriction that can be enforced only on HTTP requests.
@@ -38,6 +40,7 @@ impl PolicyEffect {
         self.restricts |= other.restricts;
         self.counts_hops |= other.counts_hops;
         self.selects_nodes |= other.selects_nodes;
+        self.checks_revocation |= other.checks_revocation;
         self.responds |= other.responds;
         self.needs_http = self.needs_http.take().or(other.needs_http);
         self.problem = self.problem.take().or(other.problem);

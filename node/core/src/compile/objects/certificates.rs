@@ -175,15 +175,30 @@ pub(crate) fn resource(objects: &Objects, key: &Key) -> Option<Resource> {
         let (_, certificate) = objects.certificate(&key.namespace, &key.name)?;
         return Some(convert::certificate(certificate));
     }
-    let (kind, name) = key.name.split_once('/')?;
+    let holder = holder_of(objects, key)?;
+    let ObjectRef { kind, namespace, name } = &holder.meta.object;
+    Some(convert::trust_bundle(objects.authorities(*kind, namespace, name)?, revocation_lists(holder)))
+}
+
+/// Whether the CA bundle with this key has revocation lists, even malformed ones.
+pub(crate) fn has_revocation_lists(objects: &Objects, bundle: &Key) -> bool {
+    holder_of(objects, bundle).is_some_and(|holder| !revocation_lists(holder).is_empty())
+}
+
+/// The object that holds the CA bundle with this key.
+fn holder_of<'a>(objects: &'a Objects, bundle: &Key) -> Option<&'a Object> {
+    let (kind, name) = bundle.name.split_once('/')?;
     let kind = BUNDLE_KINDS.into_iter().find(|known| known.name().eq_ignore_ascii_case(kind))?;
-    let revocations = match &objects.get(kind, &key.namespace, name)?.spec {
+    objects.get(kind, &bundle.namespace, name)
+}
+
+fn revocation_lists(holder: &Object) -> &[Vec<u8>] {
+    match &holder.spec {
         Spec::TrustBundle(TrustBundle { revocations, .. }) | Spec::Certificate(Certificate { revocations, .. }) => {
             revocations
         }
-        _ => return None,
-    };
-    Some(convert::trust_bundle(objects.authorities(kind, &key.namespace, name)?, revocations))
+        _ => &[],
+    }
 }
 
 /// The key of a Secret's resource.

@@ -100,6 +100,8 @@ pub(crate) fn compile(
     let counts_hops = parents.effects.iter().any(|effect| effect.counts_hops) && !key(&meta.object).kind.is_layer4();
     let needs = needs.chain(parents.effects.iter().any(|it| it.selects_nodes).then_some(feature::NODE_SETS));
     let needs = needs.chain(restricted.then_some(feature::ROUTE_POLICIES));
+    let checks_revocation = parents.effects.iter().any(|effect| effect.checks_revocation);
+    let needs = needs.chain(checks_revocation.then_some(feature::LISTENER_REVOCATIONS));
     let needs = needs.chain(counts_hops.then_some(feature::TRUSTED_HOPS)).collect();
     let is_stand_in = route.is_stand_in;
     let is_served = !is_stand_in || policies.effect.restricts || !broken.is_empty();

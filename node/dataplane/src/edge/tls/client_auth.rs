@@ -13,7 +13,8 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 use rustls_pki_types::{CertificateDer, UnixTime};
 use tokio_util::sync::CancellationToken;
 
-use crate::proxy::TrustAnchors;
+use super::revocation::ListenerRevocations;
+use crate::proxy::{RevocationCache, TrustAnchors};
 
 /// Maximum number of CA names sent to a client. With more CAs none are sent, which lets the client try any certificate
 /// (RFC 8446 4.2.4).
@@ -35,7 +36,12 @@ impl Drop for ClientVerifier {
 
 impl ClientVerifier {
     /// Builds the verifier from the table's CA bundles. Returns `None` if they contain no usable CA.
-    pub(crate) fn new(provider: &Arc<CryptoProvider>, table: &Table, validation: &ClientValidation) -> Option<Self> {
+    pub(crate) fn new(
+        provider: &Arc<CryptoProvider>,
+        lists: &RevocationCache,
+        table: &Table,
+        validation: &ClientValidation,
+    ) -> Option<Self> {
         let mut anchors = TrustAnchors::default();
         for key in &validation.trust {
             let Some(bundle) = table.trust_bundle(key) else {
@@ -58,6 +64,7 @@ impl ClientVerifier {
             inner: inner.inspect_err(|error| tracing::warn!(%error, "cannot verify client certificates")).ok()?,
             is_optional: validation.mode == ClientValidationMode::AllowInsecureFallback,
             anchors: Arc::new(anchors),
+            revocations: ListenerRevocations::new(table, &validation.trust, lists),
             algorithms: provider.signature_verification_algorithms,
         });
         Some(ClientVerifier { checks, trust: validation.trust.as_slice().into(), replaced: CancellationToken::new() })
@@ -77,6 +84,11 @@ impl ClientVerifier {
         &self.checks.anchors
     }
 
+    /// Whether this verifier accepts every chain that `anchors` have accepted.
+    pub(crate) fn trusts_all_of(&self, anchors: &Arc<TrustAnchors>) -> bool {
+        self.checks.revocations.is_none() && self.checks.anchors == *anchors
+    }
+
     /// Returns a token that is cancelled once neither the listener nor a handshake uses this verifier.
     pub(crate) fn replaced(&self) -> CancellationToken {
         // A child has its own lock, which the connection takes each time that it is polled.
@@ -85,7 +97,7 @@ impl ClientVerifier {
 
     /// Whether a chain, leaf first, is valid at `time`.
     pub(crate) fn accepts(&self, chain: &[CertificateDer<'_>], time: UnixTime) -> bool {
-        chain.split_first().is_some_and(|(leaf, others)| self.checks.path(leaf, others, time).is_some())
+        chain.split_first().is_some_and(|(leaf, others)| self.checks.path(leaf, others, time).is_ok())
     }
 
     /// Returns the client's certificate after the handshake. Returns `None` if the client sent none, or was admitted
@@ -96,23 +108,31 @@ impl ClientVerifier {
     }
 }
 
-/// Extends rustls' verifier with the validity periods of CAs, and with optional verification.
+/// Extends rustls' verifier with the validity periods of CAs, revocation lists and optional verification.
 #[derive(Debug)]
 struct HandshakeVerifier {
     inner: Arc<dyn ClientCertVerifier>,
     /// Whether clients without a valid certificate are admitted too.
     is_optional: bool,
     anchors: Arc<TrustAnchors>,
+    revocations: Option<ListenerRevocations>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl HandshakeVerifier {
-    /// Returns the intermediates on a path from `leaf` to a valid CA, or `None` if there is no such path.
-    fn path(&self, leaf: &CertificateDer<'_>, others: &[CertificateDer<'_>], now: UnixTime) -> Option<Vec<Vec<u8>>> {
-        let leaf = webpki::EndEntityCert::try_from(leaf).ok()?;
+    /// Returns the intermediates on a path from `leaf` to a valid CA. Nothing on the path is revoked.
+    fn path(
+        &self,
+        leaf: &CertificateDer<'_>,
+        others: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<Vec<Vec<u8>>, webpki::Error> {
+        let leaf = webpki::EndEntityCert::try_from(leaf)?;
         let usage = webpki::KeyUsage::client_auth();
-        let path = self.anchors.verify(&leaf, others, now, usage, &self.algorithms).ok()?;
-        Some(path.intermediate_certificates().map(|one| one.der().to_vec()).collect())
+        let path = self.anchors.verify(&leaf, others, now, usage, &self.algorithms, |path| {
+            self.revocations.as_ref().map_or(Ok(()), |lists| lists.check(path, now))
+        })?;
+        Ok(path.intermediate_certificates().map(|one| one.der().to_vec()).collect())
     }
 
     /// Enforces the handshake signature for any certificate that parses. Such a certificate may be valid, and a client
@@ -146,8 +166,12 @@ impl ClientCertVerifier for HandshakeVerifier {
     ) -> Result<ClientCertVerified, Error> {
         if !self.is_optional {
             self.inner.verify_client_cert(leaf, others, now)?;
-            if !self.anchors.are_all_valid(now) && self.path(leaf, others, now).is_none() {
-                return Err(CertificateError::Expired.into());
+            if self.revocations.is_some() || !self.anchors.are_all_valid(now) {
+                self.path(leaf, others, now).map_err(|error| match error {
+                    webpki::Error::CertRevoked => CertificateError::Revoked,
+                    webpki::Error::UnknownRevocationStatus => CertificateError::UnknownRevocationStatus,
+                    _ => CertificateError::Expired,
+                })?;
             }
         }
         Ok(ClientCertVerified::assertion())

@@ -17,6 +17,7 @@ use rustls_pki_types::UnixTime;
 
 use super::chain_collector::ChainCollector;
 use super::client_auth::ClientVerifier;
+use crate::proxy::RevocationCache;
 
 /// A content hash, used to detect changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,8 +114,11 @@ impl ResumptionPolicy {
     fn of(table: &Table, listener: &Listener) -> Self {
         let clients = listener.clients.as_ref().map(|clients| {
             let bundles = clients.trust.iter().filter_map(|key| table.trust_bundle(key));
-            let certificates = bundles.flat_map(|TrustBundle { certificates, .. }| certificates);
-            (clients.clone(), Fingerprint::of(certificates.map(Vec::as_slice)))
+            // Lists belong to their bundle, so the hash also covers where each bundle ends.
+            let parts = bundles.flat_map(|TrustBundle { certificates, revocations }| {
+                certificates.iter().chain(revocations).map(Vec::as_slice).chain([b"end".as_slice()])
+            });
+            (clients.clone(), Fingerprint::of(parts))
         });
         ResumptionPolicy {
             protocol: listener.protocol,
@@ -131,6 +135,7 @@ impl ListenerTlsState {
     /// ticket keys are reused for as long as the [`ResumptionPolicy`] is the same.
     pub(super) fn new(
         provider: &Arc<CryptoProvider>,
+        lists: &RevocationCache,
         table: &Table,
         listener: &Listener,
         pairs: &HashMap<Key, CertifiedPair>,
@@ -152,7 +157,7 @@ impl ListenerTlsState {
             _ if shown.is_empty() => None,
             _ => {
                 let tickets = known.and_then(|known| known.config.as_ref()?.tickets.clone());
-                make(provider, table, listener, shown, tickets).map(Arc::new)
+                make(provider, lists, table, listener, shown, tickets).map(Arc::new)
             }
         };
         ListenerTlsState { policy, pairs: prints, awaited, config: made }
@@ -161,6 +166,7 @@ impl ListenerTlsState {
 
 fn make(
     provider: &Arc<CryptoProvider>,
+    lists: &RevocationCache,
     table: &Table,
     listener: &Listener,
     pairs: Vec<CertifiedPair>,
@@ -168,7 +174,7 @@ fn make(
 ) -> Option<HandshakeConfig> {
     let clients = match &listener.clients {
         // Fail closed: without a CA to verify clients with, there is no handshake.
-        Some(validation) => Some(ClientVerifier::new(provider, table, validation)?),
+        Some(validation) => Some(ClientVerifier::new(provider, lists, table, validation)?),
         None => None,
     };
     let builder = ServerConfig::builder_with_provider(Arc::clone(provider))

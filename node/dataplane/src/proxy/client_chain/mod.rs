@@ -14,8 +14,7 @@ use webpki::{EndEntityCert, KeyUsage, RawPublicKeyEntity, VerifiedPath};
 use x509_parser::prelude::{FromDer as _, X509Certificate, X509Version};
 
 pub(crate) use name::rfc2253;
-pub(crate) use revocation::RevocationCache;
-use revocation::Revocations;
+pub(crate) use revocation::{RevocationCache, Revocations};
 
 /// The most certificates besides its own that are taken from a client.
 const MAX_INTERMEDIATES: usize = 8;

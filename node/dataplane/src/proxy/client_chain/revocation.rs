@@ -1,22 +1,26 @@
 //! The revocation lists of a CA bundle, which are parsed once for all connections.
 //!
-//! The lists come from the Secret that holds the CAs, so their signatures need no check.
+//! The lists come from the object that holds the CAs, so their signatures need no check.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, OnceLock, Weak};
 
 use meshgate_core::resource::Resource;
 use parking_lot::Mutex;
+use rustls_pki_types::UnixTime;
 use x509_parser::num_bigint::BigUint;
-use x509_parser::prelude::{ASN1Time, CertificateRevocationList, FromDer as _, X509Certificate};
+use x509_parser::prelude::{CertificateRevocationList, FromDer as _, X509Certificate};
 
 /// The readable lists of one bundle.
+#[derive(Debug)]
 pub(crate) struct Revocations(Vec<RevocationList>);
 
+#[derive(Debug)]
 struct RevocationList {
     /// The issuer's name, in DER.
     issuer: Vec<u8>,
-    next_update: Option<ASN1Time>,
+    /// In Unix seconds.
+    next_update: Option<i64>,
     serials: HashSet<BigUint>,
 }
 
@@ -25,7 +29,7 @@ impl Revocations {
         let readable = lists.iter().filter_map(|der| CertificateRevocationList::from_der(der).ok());
         let parsed = readable.map(|(_, list)| RevocationList {
             issuer: list.issuer().as_raw().to_vec(),
-            next_update: list.next_update(),
+            next_update: list.next_update().map(|time| time.timestamp()),
             serials: list.iter_revoked_certificates().map(|revoked| revoked.serial().clone()).collect(),
         });
         Revocations(parsed.collect())
@@ -33,9 +37,27 @@ impl Revocations {
 
     /// Whether the certificate's issuer has a list that has not expired, and has not revoked the certificate in any list.
     pub(super) fn admit(&self, certificate: &X509Certificate<'_>) -> bool {
-        let of_issuer = || self.0.iter().filter(|list| list.issuer == certificate.issuer().as_raw());
-        of_issuer().any(|list| list.next_update.is_none_or(|next| next >= ASN1Time::now()))
-            && !of_issuer().any(|list| list.serials.contains(&certificate.serial))
+        self.cover(certificate, UnixTime::now()) && !self.revoke(certificate)
+    }
+
+    /// Whether the certificate's issuer has a list that has not expired at `time`.
+    pub(crate) fn cover(&self, certificate: &X509Certificate<'_>, time: UnixTime) -> bool {
+        let seconds = time.as_secs().cast_signed();
+        self.of_issuer(certificate.issuer().as_raw()).any(|list| list.next_update.is_none_or(|next| next >= seconds))
+    }
+
+    /// Whether any list, even an expired one, revokes the certificate.
+    pub(crate) fn revoke(&self, certificate: &X509Certificate<'_>) -> bool {
+        self.of_issuer(certificate.issuer().as_raw()).any(|list| list.serials.contains(&certificate.serial))
+    }
+
+    /// Whether none of the bundle's lists could be read.
+    pub(crate) fn are_malformed(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    fn of_issuer(&self, name: &[u8]) -> impl Iterator<Item = &RevocationList> {
+        self.0.iter().filter(move |list| list.issuer == name)
     }
 }
 

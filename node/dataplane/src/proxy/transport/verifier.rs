@@ -110,7 +110,9 @@ impl ServerCertVerifier for Verifier {
             (has_name, *validity_period(&named).end())
         } else {
             let certificate = certificate.map_err(untrusted)?;
-            let path = self.roots.verify(&certificate, intermediates, now, KeyUsage::server_auth(), &self.algorithms);
+            let path =
+                self.roots
+                    .verify(&certificate, intermediates, now, KeyUsage::server_auth(), &self.algorithms, |_| Ok(()));
             (self.has_name(&certificate, server_name), self.roots.path_expiry(&path.map_err(untrusted)?, now))
         };
         if !has_name {

@@ -9,6 +9,7 @@ use crate::compile::gateway::gateways::Output;
 use crate::compile::gateway::listeners::declared_name;
 use crate::compile::gateway::parameters;
 use crate::compile::objects::attached::{self, PolicyEffect};
+use crate::compile::objects::certificates;
 use crate::compile::route::backends::{self, ReferenceStyle};
 use crate::compile::route::routes::RouteProblem;
 use crate::compile::world::World;
@@ -44,13 +45,16 @@ pub(crate) fn apply(world: &World, output: &mut Output) {
                 _ => name.clone(),
             };
             let section = declared_name(listener).to_owned();
+            let mut bundles = listener.clients.iter().flat_map(|clients| &clients.trust);
+            let checks_revocation = bundles.any(|bundle| certificates::has_revocation_lists(objects, bundle));
+            output.gateways.have_revocation_lists |= checks_revocation;
             let mut compiler = ListenerCompiler {
                 world,
                 owner: &owner,
                 section: &section,
                 findings: &mut output.findings,
                 policies: ListenerPolicies::default(),
-                effect: PolicyEffect { counts_hops, selects_nodes, ..PolicyEffect::default() },
+                effect: PolicyEffect { counts_hops, selects_nodes, checks_revocation, ..PolicyEffect::default() },
                 unresolved: None,
             };
             compiler.filters(&access);

@@ -126,8 +126,7 @@ pub(super) fn compile(inputs: Inputs<'_>, meta: &Meta, policy: &object::RoutePol
             || policy.filters.iter().any(|it| matches!(it, Filter::DirectResponse(_))),
         needs_http: needs_http.then(|| name.clone()),
         problem,
-        counts_hops: false,
-        selects_nodes: false,
+        ..PolicyEffect::default()
     });
     output.resources.push((attached::policy_key(name), Resource::RoutePolicy(Arc::new(compiled))));
     let invalid = broken.map(|why| ("Invalid", format!("{why}; requests get 500 until this is fixed")));
