@@ -118,6 +118,7 @@ const SPAWNS: &[(&str, &str)] = &[
     ),
     ("node/dataplane/src/proxy/filter/mirror.rs", "sends one mirrored request: bounded in number and time"),
     ("node/dataplane/src/proxy/state/external_hosts.rs", "looks up one host: bounded in number and time"),
+    ("node/dataplane/src/proxy/transport/collecting.rs", "collects unread HTTP/2 data once: never waits"),
     ("node/dataplane/src/proxy/transport/pool/connect.rs", "drives one upstream connection: ends with it"),
     ("node/http/src/http2/client.rs", "uploads one request's body: ends with its stream"),
     ("node/http/src/http2/duplex.rs", "delays a reset: bounded in time"),

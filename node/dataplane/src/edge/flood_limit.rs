@@ -3,13 +3,16 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
+use h2::Reason;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::Notify;
 use tokio::time::{Sleep, sleep_until};
 
+use crate::proxy::frames::{CONTINUATION, DATA, GOAWAY, HEADERS, RST_STREAM, Scanner, WINDOW_UPDATE};
 use crate::proxy::metrics::ClientLimit;
 
 /// Control frames allowed per [`WINDOW`]. The clock is read only when they are used up.
@@ -28,20 +31,6 @@ const MIN_PAUSE: Duration = Duration::from_millis(1);
 /// estimate bandwidth with a PING whenever data arrives.
 const BYTES_PER_FRAME: usize = 1024;
 
-/// Bytes before the first frame (RFC 9113 3.4).
-const PREFACE: usize = 24;
-
-/// Bytes of a frame's header (RFC 9113 4.1).
-const HEADER: usize = 9;
-
-// Frame types (RFC 9113 6).
-const DATA: u8 = 0;
-const HEADERS: u8 = 1;
-const RST_STREAM: u8 = 3;
-const GOAWAY: u8 = 7;
-const WINDOW_UPDATE: u8 = 8;
-const CONTINUATION: u8 = 9;
-
 /// Bytes of a GOAWAY's payload before its debug data.
 const GOAWAY_FIELDS: usize = 8;
 
@@ -54,21 +43,22 @@ pub(super) enum OnFlood {
     Pause,
 }
 
+/// What a [`FloodLimit`] reports while the codec owns it.
+#[derive(Default)]
+pub(super) struct FloodSignals {
+    /// Notified when the client is no longer read.
+    pub stopped: Notify,
+    /// The streams that this side has reset for an error. The codec does not reveal its own count.
+    pub failed_streams: AtomicUsize,
+    /// Set while a write or flush waits for the client to read.
+    pub is_socket_full: AtomicBool,
+}
+
 /// Wraps a client's stream, and holds back reads once the client floods it with control frames.
 pub(super) struct FloodLimit<'a, S> {
     inner: S,
     frames: Frames,
-    stopped: &'a Notify,
-}
-
-/// Finds the frames in one direction of a connection.
-#[derive(Default)]
-struct Scanner {
-    /// Bytes until the next frame's header.
-    skip: usize,
-    header: [u8; HEADER],
-    /// Bytes of the header seen so far.
-    have: usize,
+    signals: &'a FloodSignals,
 }
 
 struct Frames {
@@ -78,15 +68,21 @@ struct Frames {
     left: u32,
     since: Instant,
     sent: usize,
+    failed_streams: usize,
     flooded: bool,
     pause: Option<Pin<Box<Sleep>>>,
     codec_limit: Option<ClientLimit>,
 }
 
 impl<'a, S> FloodLimit<'a, S> {
-    /// Wraps a stream that begins with the HTTP/2 preface. `stopped` is notified when it is no longer read.
-    pub(super) fn new(inner: S, on_flood: OnFlood, stopped: &'a Notify) -> Self {
-        FloodLimit { inner, frames: Frames::new(on_flood), stopped }
+    /// Wraps a stream that begins with the HTTP/2 preface.
+    pub(super) fn new(inner: S, on_flood: OnFlood, signals: &'a FloodSignals) -> Self {
+        FloodLimit { inner, frames: Frames::new(on_flood), signals }
+    }
+
+    fn wrote(&mut self, bytes: &[u8]) {
+        self.frames.wrote(bytes);
+        self.signals.failed_streams.store(self.frames.failed_streams, Ordering::Relaxed);
     }
 
     /// The limit for which the codec has sent a GOAWAY of its own.
@@ -95,35 +91,16 @@ impl<'a, S> FloodLimit<'a, S> {
     }
 }
 
-impl Scanner {
-    /// Advances `bytes` past the next frame header, and returns the frame's type.
-    fn next_frame(&mut self, bytes: &mut &[u8]) -> Option<u8> {
-        let skipped = self.skip.min(bytes.len());
-        self.skip -= skipped;
-        *bytes = bytes.get(skipped..).filter(|rest| !rest.is_empty())?;
-        let (part, rest) = bytes.split_at((HEADER - self.have).min(bytes.len()));
-        self.header.get_mut(self.have..self.have + part.len())?.copy_from_slice(part);
-        self.have += part.len();
-        *bytes = rest;
-        if self.have < HEADER {
-            return None;
-        }
-        let [a, b, c, kind, ..] = self.header;
-        self.have = 0;
-        self.skip = usize::from(a) << 16 | usize::from(b) << 8 | usize::from(c);
-        Some(kind)
-    }
-}
-
 impl Frames {
     fn new(on_flood: OnFlood) -> Self {
         Frames {
-            input: Scanner { skip: PREFACE, ..Scanner::default() },
+            input: Scanner::after_preface(),
             output: Scanner::default(),
             on_flood,
             left: LIMIT,
             since: Instant::now(),
             sent: 0,
+            failed_streams: 0,
             flooded: false,
             pause: None,
             codec_limit: None,
@@ -167,12 +144,20 @@ impl Frames {
         while let Some(kind) = self.output.next_frame(&mut bytes) {
             match kind {
                 DATA | HEADERS => earned += 1,
+                RST_STREAM if is_stream_error(bytes) => self.failed_streams += 1,
                 GOAWAY => self.codec_limit = bytes.get(GOAWAY_FIELDS..self.output.skip).and_then(limit_named),
                 _ => {}
             }
         }
         self.left = self.left.saturating_add(u32::try_from(earned).unwrap_or(LIMIT)).min(LIMIT);
     }
+}
+
+/// Returns whether the codec may count a reset with this payload as the client's error. A code that is split across writes
+/// is taken for one.
+fn is_stream_error(payload: &[u8]) -> bool {
+    let reason = payload.first_chunk().map(|code| Reason::from(u32::from_be_bytes(*code)));
+    !matches!(reason, Some(Reason::NO_ERROR | Reason::CANCEL | Reason::INTERNAL_ERROR))
 }
 
 /// The limit that the debug data of a GOAWAY names. The h2 crate returns one and the same error for all of its limits.
@@ -199,7 +184,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for FloodLimit<'_, S> {
         ready!(Pin::new(&mut self.inner).poll_read(cx, buf))?;
         self.frames.read(buf.filled().get(before..).unwrap_or_default());
         if self.frames.flooded {
-            self.stopped.notify_one();
+            self.signals.stopped.notify_one();
         }
         Poll::Ready(Ok(()))
     }
@@ -208,8 +193,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for FloodLimit<'_, S> {
 impl<S: AsyncWrite + Unpin> AsyncWrite for FloodLimit<'_, S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.inner).poll_write(cx, buf);
+        self.signals.is_socket_full.store(written.is_pending(), Ordering::Relaxed);
         if let Poll::Ready(Ok(bytes)) = written {
-            self.frames.wrote(buf.get(..bytes).unwrap_or_default());
+            self.wrote(buf.get(..bytes).unwrap_or_default());
         }
         written
     }
@@ -220,11 +206,12 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for FloodLimit<'_, S> {
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.inner).poll_write_vectored(cx, bufs);
+        self.signals.is_socket_full.store(written.is_pending(), Ordering::Relaxed);
         if let Poll::Ready(Ok(mut left)) = written {
             for buf in bufs {
                 let part = buf.get(..left.min(buf.len())).unwrap_or_default();
                 left -= part.len();
-                self.frames.wrote(part);
+                self.wrote(part);
             }
         }
         written
@@ -235,7 +222,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for FloodLimit<'_, S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_flush(cx)
+        let flushed = Pin::new(&mut self.inner).poll_flush(cx);
+        self.signals.is_socket_full.store(flushed.is_pending(), Ordering::Relaxed);
+        flushed
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -246,6 +235,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for FloodLimit<'_, S> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::proxy::frames::{HEADER, PREFACE};
 
     fn frame(kind: u8, length: usize) -> Vec<u8> {
         let mut frame = vec![0, (length >> 8) as u8, length as u8, kind, 0, 0, 0, 0, 0];

@@ -5,6 +5,7 @@ use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -12,46 +13,45 @@ use h2::ext::Protocol;
 use h2::server::{Builder, Connection, SendResponse};
 use h2::{Ping, PingPong, Reason, RecvStream};
 use http::header::{CONTENT_LENGTH, SEC_WEBSOCKET_ACCEPT};
-use http::{Method, Response, StatusCode, request};
+use http::{Method, Response, StatusCode, request, response};
 use http_body::Body as _;
+use http_body_util::BodyExt as _;
+use meshgate_core::sanitize::HEADER_LINES;
 use meshgate_http::BodyError;
-use meshgate_http::h1::Closing;
-use meshgate_http::http2::{Duplex, Outgoing, RawPaths, ReceivedBody, header_list_size, ping_timed_out};
+use meshgate_http::h1::{Closing, ServerBody as _};
+use meshgate_http::http2::{Backlog, Duplex, Outgoing, RawPaths, ReceivedBody, header_list_size, ping_timed_out};
 use meshgate_http::relay::{self, Interim, Upgraded};
 use meshgate_runtime::future::boxed;
+use meshgate_runtime::timer::CoarseTimer;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::bound::PodEntrance;
-use super::flood_limit::{FloodLimit, OnFlood};
-use super::pod_share::PodShare;
+use super::flood_limit::{FloodLimit, FloodSignals, OnFlood};
+use super::pod_share::allows_pauses;
 use super::responses::{self, NextResponse};
-use super::streams::{MAX_STREAMS, OpenStream, Streams, idle, limit_reached, record_stall};
-use super::windows::{CONNECTION_WINDOW, DISTANT, UploadWindows};
+use super::stream_slots::{MAX_STREAMS, ResponseSlot, StreamSlot, StreamSlots};
+use super::streams::{MAX_FAILED_STREAMS, OpenStream, Streams, idle, limit_reached, record_stall};
+use super::windows::{CONNECTION_WINDOW, ConnectionWindow, DISTANT, UploadWindows};
 use super::worker::Worker;
+use crate::proxy::collecting::{CollectingStream, NO_FRAME_BUDGET};
 use crate::proxy::metrics::ClientLimit;
-use crate::proxy::{ClientBody, ConnectionInfo, GrpcProtocol, WEBSOCKET};
+use crate::proxy::{ClientBody, ConnectionInfo, GrpcProtocol, WEBSOCKET, client_key};
 
 /// Response bytes buffered per stream.
 const SEND_BUFFER: usize = 64 * 1024;
 
-/// Streams that may be reset because of a client's errors before the connection is closed.
-const MAX_ERROR_RESETS: usize = 256;
-
-/// Streams that a client may reset before they have been accepted.
-const MAX_PENDING_RESETS: usize = 1_024;
-
-/// Concurrent streams on an enrolled pod's connection. Each beyond [`MAX_STREAMS`] is charged to the pod's share.
-const MAX_POD_STREAMS: u32 = 4_096;
+/// Streams that the codec may reset for errors in a connection's life, before it closes the connection. Nothing else bounds
+/// the resets that are queued for a client that does not read.
+///
+/// The codec counts malformed frames, streams beyond [`MAX_STREAMS`], and DATA on a closed stream, which grpc-java sends
+/// when it cancels a call. So this leaves room for each stream that is open at the graceful GOAWAY to fail too.
+const MAX_ERROR_RESETS: usize = MAX_FAILED_STREAMS + MAX_STREAMS as usize;
 
 /// Streams that the codec remembers for a second after it has reset them, as it does after an early response. Frames
 /// that are still in flight for any other closed stream count as the client's errors.
 const REMEMBERED_RESETS: usize = 1_024;
-
-/// Memory for DATA frames that wait for the pod, beyond their payload. A stream's initial window takes 3.2 MiB if it is
-/// full of empty gRPC messages.
-const SMALL_FRAME_MEMORY: usize = 4 * 1024 * 1024;
 
 /// The time for sending the GOAWAY at a limit, and then again for the client to close its end.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -67,6 +67,9 @@ struct Client {
     worker: Arc<Worker>,
     info: Arc<ConnectionInfo>,
     streams: Arc<Streams>,
+    slots: StreamSlots,
+    backlog: Backlog,
+    signals: FloodSignals,
     /// Set if the client is an enrolled pod.
     pod: Option<Arc<PodEntrance>>,
 }
@@ -74,14 +77,13 @@ struct Client {
 impl Client {
     fn codec(&self) -> Builder {
         let max_head = self.worker.local.table().largest_head(&self.info.gateway, self.info.canonical.max_head);
-        let is_pod = self.pod.is_some();
         let mut codec = Builder::new();
         codec
-            .max_concurrent_streams(if is_pod { MAX_POD_STREAMS } else { MAX_STREAMS })
-            .max_local_error_reset_streams(Some(if is_pod { MAX_POD_STREAMS as usize } else { MAX_ERROR_RESETS }))
-            .max_pending_accept_reset_streams(if is_pod { MAX_POD_STREAMS as usize } else { MAX_PENDING_RESETS })
+            .max_concurrent_streams(MAX_STREAMS)
+            .max_local_error_reset_streams(Some(MAX_ERROR_RESETS))
+            .max_pending_accept_reset_streams(MAX_STREAMS as usize)
             .max_concurrent_reset_streams(REMEMBERED_RESETS)
-            .data_frame_budget(SMALL_FRAME_MEMORY)
+            .data_frame_budget(NO_FRAME_BUDGET)
             .max_header_list_size(header_list_size(max_head))
             .initial_connection_window_size(CONNECTION_WINDOW)
             .max_send_buffer_size(SEND_BUFFER)
@@ -89,14 +91,30 @@ impl Client {
         codec
     }
 
-    /// Charges a new stream to an enrolled pod's share, unless the share of its connection covers it.
-    fn charge_stream(&self) -> Result<Option<PodShare<'_>>, ClientLimit> {
-        match &self.pod {
-            Some(pod) if self.streams.open.load(Ordering::Relaxed) >= MAX_STREAMS as usize => {
-                PodShare::take(pod, &self.worker).map(Some).ok_or(ClientLimit::PodShare)
+    /// The timeout for a pause in an open stream, unless the client may pause for any time.
+    fn pause_timeout(&self, limit: Duration) -> Option<(&CoarseTimer, Duration)> {
+        (!self.allows_pauses()).then_some((&self.worker.local.timer, limit))
+    }
+
+    fn allows_pauses(&self) -> bool {
+        allows_pauses(&self.info, self.pod.as_deref())
+    }
+
+    /// Takes a slot for a request, or refuses it with the code that allows a retry.
+    fn admit(&self, head: &request::Parts, respond: &mut SendResponse<Bytes>) -> Option<StreamSlot> {
+        let refuse = |limit: &ClientLimit| {
+            self.reached(*limit);
+            // A stream that is reset already gets no refusal that would count as a failure, so it counts as aborted.
+            if respond.poll_reset(&mut Context::from_waker(Waker::noop())).is_ready() {
+                drop(OpenStream::new(&self.streams, &self.worker));
             }
-            _ => Ok(None),
-        }
+            respond.send_reset(Reason::REFUSED_STREAM);
+        };
+        self.slots.take(&self.worker, &self.info, self.pod.as_deref(), Some(head)).inspect_err(refuse).ok()
+    }
+
+    fn is_socket_full(&self) -> bool {
+        self.signals.is_socket_full.load(Ordering::Relaxed)
     }
 
     fn reached(&self, limit: ClientLimit) {
@@ -115,14 +133,24 @@ pub(super) async fn serve<S>(
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let flooded = Notify::new();
-    let mut limited =
-        FloodLimit::new(&mut stream, if pod.is_some() { OnFlood::Pause } else { OnFlood::Stop }, &flooded);
+    let on_flood = if pod.is_some() { OnFlood::Pause } else { OnFlood::Stop };
     let streams = Streams::new(worker.local.context().clock.now());
-    let client = Arc::new(Client { worker: Arc::clone(worker), info, streams, pod });
-    let ended = drive(&client, closing, &mut limited, &flooded).await;
+    let client = Arc::new(Client {
+        worker: Arc::clone(worker),
+        info,
+        streams,
+        slots: StreamSlots::default(),
+        backlog: Backlog::default(),
+        signals: FloodSignals::default(),
+        pod,
+    });
+    let mut limited = FloodLimit::new(&mut stream, on_flood, &client.signals);
+    let ended = drive(&client, closing, &mut limited).await;
     match (limited.codec_limit(), ended) {
-        (Some(limit), _) | (None, Ok(Some(limit))) => client.reached(limit),
+        (Some(limit), _) | (None, Ok(Some(limit))) => {
+            client.info.set_closed_for(limit);
+            client.reached(limit);
+        }
         (None, ended) => return ended.map(drop),
     }
     drop(limited);
@@ -136,11 +164,11 @@ async fn drive<S: AsyncRead + AsyncWrite + Unpin>(
     client: &Arc<Client>,
     closing: &Closing,
     stream: S,
-    flooded: &Notify,
 ) -> io::Result<Option<ClientLimit>> {
-    let Client { worker, info, streams, pod } = &**client;
+    let Client { worker, info, streams, signals, pod, .. } = &**client;
     let timer = &worker.local.timer;
     let paths = RawPaths::default();
+    let stream = CollectingStream::of_client(stream, client.backlog.clone());
     // Boxed, or the handshake's state would occupy memory for the whole life of the connection.
     let handshake = Box::pin(client.codec().handshake::<_, Bytes>(paths.wrap(stream)));
     let mut connection = tokio::select! {
@@ -148,26 +176,32 @@ async fn drive<S: AsyncRead + AsyncWrite + Unpin>(
         connection = handshake => connection.map_err(io::Error::other)?,
         () = timer.after(info.header_timeout) => return Ok(Some(ClientLimit::FirstBytesTimeout)),
     };
-    let (pings, distant) = (connection.ping_pong(), Notify::new());
+    let (pings, distant) = (connection.ping_pong().filter(|_| !client.allows_pauses()), Notify::new());
     let mut reached = pin!(async {
         tokio::select! {
             biased;
-            () = flooded.notified() => ClientLimit::ControlFrames,
+            () = signals.stopped.notified() => ClientLimit::ControlFrames,
             () = streams.abused.cancelled(), if pod.is_none() => ClientLimit::AbortedRequests,
             () = ping(pings, &streams.uploading, &distant) => ClientLimit::PingTimeout,
         }
     });
     let mut windows = None;
+    // The pods of a node share an IPv6 /64.
+    let mut window = ConnectionWindow::new(if pod.is_some() { info.client.ip() } else { client_key(info.client.ip()) });
     let idled = loop {
         tokio::select! {
             biased;
-            ended = accept(&mut connection, client, &paths) => return ended.map(|()| None),
-            limit = &mut reached => return Ok(Some(go_away(&mut connection, limit).await)),
+            ended = accept(&mut connection, client, &paths, &mut window) => return ended.map(|()| None),
+            limit = &mut reached => return Ok(Some(go_away(&mut connection, info, limit).await)),
+            () = too_many_failed(signals, MAX_FAILED_STREAMS) => {
+                client.reached(ClientLimit::StreamErrors);
+                break false;
+            }
             () = closing.closed() => break false,
             () = idle(worker, streams, info.idle_timeout) => break true,
             () = distant.notified(), if windows.is_none() => {
                 let grown = windows.insert(UploadWindows::take());
-                connection.set_target_window_size(grown.connection());
+                connection.set_target_window_size(window.grow(grown));
                 // This fails only if the client has not acknowledged the first SETTINGS. Its window then stays small.
                 let _ = connection.set_initial_window_size(grown.stream());
             }
@@ -175,18 +209,34 @@ async fn drive<S: AsyncRead + AsyncWrite + Unpin>(
     };
     connection.graceful_shutdown();
     tokio::select! {
-        ended = accept(&mut connection, client, &paths) => ended.map(|()| None),
-        limit = reached => Ok(Some(go_away(&mut connection, limit).await)),
+        biased;
+        ended = accept(&mut connection, client, &paths, &mut window) => ended.map(|()| None),
+        limit = reached => Ok(Some(go_away(&mut connection, info, limit).await)),
+        // The codec does not count the streams that are refused for want of a slot.
+        () = too_many_failed(signals, MAX_ERROR_RESETS) => {
+            Ok(Some(go_away(&mut connection, info, ClientLimit::StreamErrors).await))
+        }
         // All responses have been queued. Do not wait forever for a client that does not read the last one.
         () = timer.after(info.idle_timeout), if idled => Ok(None),
     }
 }
 
+/// Resolves at `limit` failed streams. It registers no waker, so poll it after the codec, whose writes change the count.
+fn too_many_failed(signals: &FloodSignals, limit: usize) -> impl Future<Output = ()> {
+    poll_fn(
+        move |_| {
+            if signals.failed_streams.load(Ordering::Relaxed) < limit { Poll::Pending } else { Poll::Ready(()) }
+        },
+    )
+}
+
 /// Ends all streams, sends the GOAWAY for a limit, and returns the limit.
 async fn go_away<S: AsyncRead + AsyncWrite + Unpin>(
     connection: &mut Connection<S, Bytes>,
+    info: &ConnectionInfo,
     limit: ClientLimit,
 ) -> ClientLimit {
+    info.set_closed_for(limit);
     let reason = if limit == ClientLimit::PingTimeout { Reason::NO_ERROR } else { Reason::ENHANCE_YOUR_CALM };
     connection.abrupt_shutdown(reason);
     let _ = timeout(CLOSE_TIMEOUT, poll_fn(|cx| connection.poll_closed(cx))).await;
@@ -220,8 +270,16 @@ async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
     connection: &mut Connection<S, Bytes>,
     client: &Arc<Client>,
     paths: &RawPaths,
+    window: &mut ConnectionWindow,
 ) -> io::Result<()> {
-    while let Some(accepted) = connection.accept().await {
+    let mut poll_accept = |cx: &mut Context<'_>| {
+        // This comes first, or the codec would announce the capacity that was released from the extension.
+        if let Some(size) = window.cover(client.backlog.bytes(), cx) {
+            connection.set_target_window_size(size);
+        }
+        connection.poll_accept(cx)
+    };
+    while let Some(accepted) = poll_fn(&mut poll_accept).await {
         let (request, respond) = accepted.map_err(io::Error::other)?;
         let (mut head, stream) = request.into_parts();
         paths.restore(&mut head);
@@ -243,21 +301,21 @@ async fn exchange(
     (mut respond, stream): (SendResponse<Bytes>, RecvStream),
     client: &Client,
 ) -> Result<(), BodyError> {
-    let Ok(_share) = client.charge_stream().inspect_err(|limit| client.reached(*limit)) else {
-        respond.send_reset(Reason::REFUSED_STREAM);
-        return Ok(());
-    };
-    let Client { worker, info, streams, .. } = client;
+    let Client { worker, info, streams, pod, .. } = client;
+    let Some(slot) = client.admit(&head, &mut respond) else { return Ok(()) };
+    let mut received = ReceivedBody::with_backlog(stream, &head.headers, Some(&client.backlog));
     let mut busy = OpenStream::new(streams, worker);
-    if client.pod.is_none() {
-        busy.is_grpc = head.method == Method::POST && GrpcProtocol::of(&head.headers).is_some();
+    // A head with too many lines gets 431, and is too large to keep waiting for that.
+    if pod.is_none() && head.headers.len() <= HEADER_LINES {
+        if head.method == Method::POST && GrpcProtocol::of(&head.headers).is_some() {
+            busy.set_grpc();
+        }
         tokio::select! {
             biased;
             () = busy.wait_for_budget() => {}
             _ = poll_fn(|cx| respond.poll_reset(cx)) => return Ok(()),
         }
     }
-    let mut received = ReceivedBody::new(stream, &head.headers);
     if !received.is_end_stream() {
         received.set_meter(busy.meter());
     }
@@ -280,29 +338,28 @@ async fn exchange(
             }
         }
     };
-    let busy = busy.answered();
+    let _busy = busy.answered();
     if head.extensions.get::<meshgate_http::Abort>().is_some() {
         respond.send_reset(Reason::CANCEL);
         return Ok(());
     }
-    let timer = &busy.worker.local.timer;
     if let Some((received, upgraded)) = websocket.zip(head.extensions.remove::<Upgraded>()) {
-        head.status = StatusCode::OK;
-        head.headers.remove(SEC_WEBSOCKET_ACCEPT);
-        head.headers.remove(CONTENT_LENGTH);
-        let outgoing = Outgoing::new(respond.send_response(Response::from_parts(head, ()), false)?);
-        let ended = Box::pin(upgraded.serve(Duplex::new(outgoing, received), timer, relay::IDLE)).await;
+        let outgoing = Outgoing::new(respond.send_response(websocket_accepted(head), false)?);
+        let ended =
+            Box::pin(upgraded.serve_with(Duplex::new(outgoing, received), client.pause_timeout(relay::IDLE))).await;
         return Ok(ended.inspect_err(|error| record_stall(worker, error, info.client))?);
     }
     if body.is_end_stream() {
-        respond.send_response(Response::from_parts(head, ()), true)?;
-        return Ok(());
+        return Ok(respond.send_response(Response::from_parts(head, ()), true).map(drop)?);
     }
     if let Some(length) = body.size_hint().exact() {
         head.headers.entry(CONTENT_LENGTH).or_insert_with(|| length.into());
     }
     let mut outgoing = Outgoing::new(respond.send_response(Response::from_parts(head, ()), false)?);
-    let sent = outgoing.send(body, Some((timer, info.idle_timeout))).await;
+    let mut slot = ResponseSlot::new(slot);
+    let body = body.map_frame(|frame| frame.map_data(|data| slot.attach_to(data, client.is_socket_full())));
+    let timeout = client.pause_timeout(info.idle_timeout);
+    let sent = outgoing.send_until(body, timeout, |body, cx| body.get_mut().poll_aborted(cx)).await;
     if outgoing.has_stalled() {
         client.reached(ClientLimit::StallTimeout);
     }
@@ -314,4 +371,12 @@ fn opens_websocket(head: &request::Parts) -> bool {
     head.method == Method::CONNECT
         && head.extensions.get::<Protocol>().is_some_and(|protocol| protocol.as_str().eq_ignore_ascii_case(WEBSOCKET))
         && head.headers.get(CONTENT_LENGTH).is_none_or(|length| length == "0")
+}
+
+/// Turns the 101 of an upgrade into the response to an extended CONNECT.
+fn websocket_accepted(mut head: response::Parts) -> Response<()> {
+    head.status = StatusCode::OK;
+    head.headers.remove(SEC_WEBSOCKET_ACCEPT);
+    head.headers.remove(CONTENT_LENGTH);
+    Response::from_parts(head, ())
 }

@@ -3,9 +3,15 @@
 //! A client can upload one stream window in each round trip, and the connection window is what the peer may have to
 //! buffer. So connections start small, and those that upload get a larger window from a budget for the whole process.
 
+use std::net::IpAddr;
+use std::pin::Pin;
+use std::sync::{Arc, LazyLock};
+use std::task::Context;
 use std::time::Duration;
 
+use meshgate_runtime::shares::{Owner, Share, Shares};
 use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Sleep, sleep};
 
 /// The connection window at the start.
 pub(super) const CONNECTION_WINDOW: u32 = 1024 * 1024;
@@ -16,8 +22,7 @@ const LARGE_CONNECTION_WINDOW: u32 = 8 * 1024 * 1024;
 /// The sum of all large connection windows.
 const BUDGET: u32 = 256 * 1024 * 1024;
 
-/// After it has grown, an HTTP/2 stream's window is this fraction of the connection's. It takes that many stalled
-/// uploads to block the others.
+/// After it has grown, an HTTP/2 stream's window is this fraction of the connection's.
 const STREAMS_IN_WINDOW: u32 = 4;
 
 /// The stream window of HTTP/3. It cannot change after the handshake, so only the connection window grows. It is below
@@ -27,6 +32,17 @@ pub(super) const HTTP3_STREAM_WINDOW: u32 = 896 * 1024;
 /// An HTTP/2 client with a shorter round-trip time is fast enough with the initial windows, and keeps them. That leaves
 /// the budget to distant clients, rather than to long-lived gRPC connections within the cluster.
 pub(super) const DISTANT: Duration = Duration::from_millis(2);
+
+/// The unread data of all HTTP/2 uploads that may wait outside their connections' windows.
+const STALLED_BUDGET: u32 = 128 * 1024 * 1024;
+
+/// The bytes of [`STALLED_BUDGET`] that a connection takes at a time.
+const STALLED_UNIT: u32 = 128 * 1024;
+
+/// The time after which a connection asks again for a part of [`STALLED_BUDGET`] that it was refused.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+
+static STALLED_UPLOADS: LazyLock<Arc<Shares>> = LazyLock::new(|| Shares::new((STALLED_BUDGET / STALLED_UNIT) as usize));
 
 static LARGE_WINDOWS: Semaphore = Semaphore::const_new((BUDGET / LARGE_CONNECTION_WINDOW) as usize);
 
@@ -54,9 +70,73 @@ impl UploadWindows {
     }
 }
 
+/// The window of an HTTP/2 connection. It is extended by the data that waits for slow pods, so that stalled uploads do
+/// not block the other streams. The extension only covers data that has arrived, so it can be taken back.
+pub(super) struct ConnectionWindow {
+    client: IpAddr,
+    base: u32,
+    /// Each is one [`STALLED_UNIT`].
+    shares: Vec<Share>,
+    /// Wakes the connection after a refusal. Its client may be unable to send anything that would.
+    retry: Option<Pin<Box<Sleep>>>,
+}
+
+impl ConnectionWindow {
+    pub(super) fn new(client: IpAddr) -> Self {
+        ConnectionWindow { client, base: CONNECTION_WINDOW, shares: Vec::new(), retry: None }
+    }
+
+    /// Changes to the window of an uploading client, and returns the new size.
+    pub(super) fn grow(&mut self, windows: &UploadWindows) -> u32 {
+        self.base = windows.connection();
+        self.size()
+    }
+
+    /// Fits the extension to the `unread` bytes, as far as the client's share allows. Returns the size if it has changed.
+    pub(super) fn cover(&mut self, unread: usize, cx: &mut Context<'_>) -> Option<u32> {
+        let before = self.shares.len();
+        let wanted = unread / STALLED_UNIT as usize;
+        if wanted == before {
+            return None;
+        }
+        let client = self.client;
+        self.shares.truncate(wanted);
+        self.shares.extend((before..wanted).map_while(|_| STALLED_UPLOADS.take(1, 0, || vec![Owner::new(client, 1)])));
+        while self.shares.len() < wanted
+            && self.retry.get_or_insert_with(|| Box::pin(sleep(RETRY_INTERVAL))).as_mut().poll(cx).is_ready()
+        {
+            self.retry = None;
+        }
+        (self.shares.len() != before).then(|| self.size())
+    }
+
+    fn size(&self) -> u32 {
+        self.base + self.shares.len() as u32 * STALLED_UNIT
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use std::future::poll_fn;
+    use std::task::{Poll, Waker};
+
     use super::*;
+
+    #[tokio::test]
+    async fn stalled_uploads_of_one_client_leave_room_for_another() {
+        let cx = &mut Context::from_waker(Waker::noop());
+        let [mut first, mut same_client, mut other] =
+            [1_u8, 1, 2].map(|host| ConnectionWindow::new([10, 0, 0, host].into()));
+        assert!(first.cover(usize::MAX, cx).is_some_and(|size| size < STALLED_BUDGET));
+        assert_eq!(other.cover(1 << 20, cx), Some(2 << 20));
+        let refused =
+            tokio::spawn(poll_fn(move |cx| same_client.cover(1 << 20, cx).map_or(Poll::Pending, Poll::Ready)));
+        sleep(2 * RETRY_INTERVAL).await;
+        assert!(!refused.is_finished());
+        assert_eq!(first.cover(0, cx), Some(CONNECTION_WINDOW));
+        let size = tokio::time::timeout(Duration::from_secs(30), refused).await.expect("the connection is not woken");
+        assert_eq!(size.ok(), Some(2 << 20));
+    }
 
     #[test]
     fn beyond_the_budget_only_the_stream_window_grows() {

@@ -18,7 +18,7 @@ use http_body_util::BodyExt;
 use meshgate_runtime::timer::within;
 use tokio::sync::{Mutex, oneshot, watch};
 
-use super::{BodyError, Outgoing, ReceivedBody, strip_connection_fields};
+use super::{Backlog, BodyError, Outgoing, ReceivedBody, strip_connection_fields};
 use crate::relay::{Interim, MAX_INTERIM_READ};
 
 /// How long a request body may stall after its response is complete. It is cancelled after one to two such periods.
@@ -36,6 +36,7 @@ struct Handles {
     /// Used only to query the connection's state.
     state: SendRequest<Bytes>,
     streams: AtomicUsize,
+    backlog: Option<Backlog>,
     uploads: Option<OpenUploads>,
 }
 
@@ -96,17 +97,17 @@ impl From<h2::Error> for StreamFailure {
 impl Client {
     /// Wraps the sender of a connection that another task drives.
     pub fn new(sender: SendRequest<Bytes>) -> Self {
-        Client::build(sender, None)
+        Client::build(sender, None, None)
     }
 
-    /// Like [`Client::new`], for a connection that may end by [`OpenUploads::abandon`].
-    pub fn with_uploads(sender: SendRequest<Bytes>, uploads: OpenUploads) -> Self {
-        Client::build(sender, Some(uploads))
+    /// Like [`Client::new`], for a connection with a backlog. With `uploads`, it may end by [`OpenUploads::abandon`].
+    pub fn with_backlog(sender: SendRequest<Bytes>, backlog: Backlog, uploads: Option<OpenUploads>) -> Self {
+        Client::build(sender, Some(backlog), uploads)
     }
 
-    fn build(sender: SendRequest<Bytes>, uploads: Option<OpenUploads>) -> Self {
+    fn build(sender: SendRequest<Bytes>, backlog: Option<Backlog>, uploads: Option<OpenUploads>) -> Self {
         let opener = Mutex::new(sender.clone());
-        Client(Arc::new(Handles { opener, state: sender, streams: AtomicUsize::new(0), uploads }))
+        Client(Arc::new(Handles { opener, state: sender, streams: AtomicUsize::new(0), backlog, uploads }))
     }
 
     /// Counts a request. Hold the result until the response ends.
@@ -150,7 +151,7 @@ impl Client {
         }
         let (response, mut outgoing) = self.open(head, body.is_end_stream()).await?;
         if outgoing.ended {
-            return final_response(response, interim).await;
+            return final_response(response, self.0.backlog.as_ref(), interim).await;
         }
         let (whole, answered) = oneshot::channel();
         let client = self.clone();
@@ -164,7 +165,7 @@ impl Client {
                 }
             }),
         };
-        let mut response = final_response(response, interim).await?;
+        let mut response = final_response(response, self.0.backlog.as_ref(), interim).await?;
         response.body_mut().whole = Some(whole);
         Ok(response)
     }
@@ -196,7 +197,7 @@ impl Client {
     /// No response was received.
     pub async fn connect(&self, head: Request<()>) -> Result<(Response<ReceivedBody>, Outgoing), StreamFailure> {
         let (response, outgoing) = self.open(head, false).await?;
-        Ok((final_response(response, None).await?, outgoing))
+        Ok((final_response(response, self.0.backlog.as_ref(), None).await?, outgoing))
     }
 
     /// Opens a stream, waiting while the pod's stream limit is reached.
@@ -220,12 +221,13 @@ impl Client {
 /// Waits for the final response. Interim responses go to `interim`.
 async fn final_response(
     mut response: ResponseFuture,
+    backlog: Option<&Backlog>,
     interim: Option<&Interim>,
 ) -> Result<Response<ReceivedBody>, StreamFailure> {
     for _ in 0..=MAX_INTERIM_READ {
         let Some(early) = poll_fn(|cx| response.poll_informational(cx)).await else {
             let (head, stream) = response.await?.into_parts();
-            let body = ReceivedBody::new(stream, &head.headers);
+            let body = ReceivedBody::with_backlog(stream, &head.headers, backlog);
             return Ok(Response::from_parts(head, body));
         };
         let (head, ()) = early?.into_parts();

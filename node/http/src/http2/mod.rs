@@ -5,15 +5,17 @@
 //! [`ReceivedBody`] is an incoming body, [`Outgoing`] is the sending half of a stream, and [`Duplex`] joins both into a
 //! byte stream. [`Client`] sends requests to a pod. The server is `edge::http2` in the data plane.
 
+mod backlog;
 mod client;
 mod duplex;
 mod outgoing;
 mod raw_paths;
 mod received;
 
+pub use backlog::{Backlog, SMALL_FRAME};
 pub use client::{Client, OpenUploads, Stream, StreamFailure};
 pub use duplex::Duplex;
-pub use outgoing::Outgoing;
+pub use outgoing::{Outgoing, SMALL_CHUNK};
 pub use raw_paths::{RawPaths, RawPathsStream};
 pub use received::ReceivedBody;
 

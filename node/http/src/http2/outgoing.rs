@@ -10,8 +10,27 @@ use h2::{Reason, SendStream};
 use http_body::{Body, Frame};
 use meshgate_runtime::memory::buffers::WaitingStream;
 use meshgate_runtime::timer::CoarseTimer;
+use tokio::sync::oneshot;
 
-use super::BodyError;
+use super::{BodyError, SMALL_FRAME};
+
+/// The small frames of one stream that may wait in the codec, whose own limit counts only their payload.
+const MAX_SMALL_FRAMES: u8 = 64;
+
+/// A body's chunk of up to this size is queued only as far as the receiver's window allows. Its sender waits with the rest.
+pub const SMALL_CHUNK: usize = 2 * 1024;
+
+/// The payload of a frame. It closes a channel when the codec has written or discarded it.
+struct TrackedPayload {
+    data: Bytes,
+    _queued: oneshot::Sender<()>,
+}
+
+impl AsRef<[u8]> for TrackedPayload {
+    fn as_ref(&self) -> &[u8] {
+        &self.data
+    }
+}
 
 /// Sends the body that follows a head. Dropping it before the body ends resets the stream with CANCEL.
 #[derive(Debug)]
@@ -19,22 +38,38 @@ pub struct Outgoing {
     stream: SendStream<Bytes>,
     pub(super) ended: bool,
     stalled: bool,
+    /// Small frames queued since the last [`TrackedPayload`].
+    small_frames: u8,
+    /// No further data is queued until this channel of a [`TrackedPayload`] closes.
+    written: Option<oneshot::Receiver<()>>,
 }
 
 impl Outgoing {
     /// Wraps a stream whose head has been sent.
     pub fn new(stream: SendStream<Bytes>) -> Self {
-        Outgoing { stream, ended: false, stalled: false }
+        Outgoing { stream, ended: false, stalled: false, small_frames: 0, written: None }
     }
 
     /// Sends a whole body. At most one frame at a time waits for the receiver's window.
     ///
     /// # Errors
     /// The body failed, the receiver reset the stream, or its window stayed closed for `write_timeout`.
-    pub async fn send<B>(
+    pub async fn send<B>(&mut self, body: B, write_timeout: Option<(&CoarseTimer, Duration)>) -> Result<(), BodyError>
+    where
+        B: Body<Data = Bytes, Error = BodyError> + Unpin,
+    {
+        self.send_until(body, write_timeout, |_, _| Poll::Pending).await
+    }
+
+    /// Like [`Outgoing::send`], and calls `poll_aborted` while the receiver's window is closed.
+    ///
+    /// # Errors
+    /// As [`Outgoing::send`], or the error of `poll_aborted`.
+    pub async fn send_until<B>(
         &mut self,
         mut body: B,
         write_timeout: Option<(&CoarseTimer, Duration)>,
+        poll_aborted: fn(&mut B, &mut Context<'_>) -> Poll<BodyError>,
     ) -> Result<(), BodyError>
     where
         B: Body<Data = Bytes, Error = BodyError> + Unpin,
@@ -46,10 +81,14 @@ impl Outgoing {
             });
             match next.await.transpose()?.map(Frame::into_data) {
                 None => self.data(Bytes::new(), true)?,
-                Some(Ok(data)) if data.is_empty() => {}
-                Some(Ok(data)) => {
-                    self.wait_for_capacity(write_timeout).await?;
-                    self.data(data, body.is_end_stream())?;
+                Some(Ok(mut data)) => {
+                    while !data.is_empty() {
+                        let wanted = if data.len() <= SMALL_CHUNK { data.len() } else { 1 };
+                        let granted =
+                            self.wait_for_capacity(wanted, write_timeout, |cx| poll_aborted(&mut body, cx)).await?;
+                        let part = if granted < wanted { data.split_to(granted) } else { std::mem::take(&mut data) };
+                        self.data(part, data.is_empty() && body.is_end_stream())?;
+                    }
                 }
                 Some(Err(frame)) => {
                     self.stream.send_trailers(frame.into_trailers().unwrap_or_default())?;
@@ -80,36 +119,57 @@ impl Outgoing {
         });
     }
 
-    async fn wait_for_capacity(&mut self, write_timeout: Option<(&CoarseTimer, Duration)>) -> Result<(), h2::Error> {
+    async fn wait_for_capacity(
+        &mut self,
+        wanted: usize,
+        write_timeout: Option<(&CoarseTimer, Duration)>,
+        mut poll_aborted: impl FnMut(&mut Context<'_>) -> Poll<BodyError>,
+    ) -> Result<usize, BodyError> {
         let mut deadline = None;
         let mut waiting = None;
         poll_fn(|cx| {
-            if let Poll::Ready(granted) = self.poll_send_capacity(cx) {
-                return Poll::Ready(granted);
+            if let Poll::Ready(granted) = self.poll_send_capacity(wanted, cx) {
+                return Poll::Ready(granted.map_err(BodyError::from));
+            }
+            if let Poll::Ready(error) = poll_aborted(cx) {
+                return Poll::Ready(Err(error));
             }
             waiting.get_or_insert_with(WaitingStream::count);
             let Some((timer, limit)) = write_timeout else { return Poll::Pending };
             let late = Pin::new(deadline.get_or_insert_with(|| timer.after(limit))).poll(cx);
             self.stalled = late.is_ready();
-            late.map(|()| Err(Reason::CANCEL.into()))
+            late.map(|()| Err(h2::Error::from(Reason::CANCEL).into()))
         })
         .await
     }
 
-    /// Ready when the window has capacity beyond the data already queued. Call it only with data to send, because
+    /// Returns up to `wanted` bytes of the window beyond the data already queued. Call it only with data to send, because
     /// capacity that one stream reserves is unavailable to the connection's other streams.
-    pub(super) fn poll_send_capacity(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), h2::Error>> {
-        self.stream.reserve_capacity(1);
-        if self.stream.capacity() > 0 {
-            return Poll::Ready(Ok(()));
+    pub(super) fn poll_send_capacity(&mut self, wanted: usize, cx: &mut Context<'_>) -> Poll<Result<usize, h2::Error>> {
+        if let Some(written) = &mut self.written {
+            if Pin::new(written).poll(cx).is_pending() {
+                return self.poll_reset(cx).map(Err);
+            }
+            self.written = None;
+        }
+        self.stream.reserve_capacity(wanted);
+        if let granted @ 1.. = self.stream.capacity() {
+            return Poll::Ready(Ok(granted));
         }
         let granted = ready!(self.stream.poll_capacity(cx));
-        Poll::Ready(granted.unwrap_or_else(|| Err(Reason::STREAM_CLOSED.into())).map(drop))
+        Poll::Ready(granted.unwrap_or_else(|| Err(Reason::STREAM_CLOSED.into())))
     }
 
     /// Queues data in the codec.
-    pub(super) fn data(&mut self, data: Bytes, last: bool) -> Result<(), h2::Error> {
+    pub(super) fn data(&mut self, mut data: Bytes, last: bool) -> Result<(), h2::Error> {
         self.ended |= last;
+        self.small_frames += u8::from(data.len() < SMALL_FRAME);
+        if self.small_frames == MAX_SMALL_FRAMES {
+            let (queued, written) = oneshot::channel();
+            data = Bytes::from_owner(TrackedPayload { data, _queued: queued });
+            self.written = Some(written);
+            self.small_frames = 0;
+        }
         self.stream.send_data(data, last)
     }
 

@@ -1,6 +1,7 @@
 //! A body received on an HTTP/2 stream.
 
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
@@ -8,20 +9,18 @@ use h2::RecvStream;
 use http::HeaderMap;
 use http::header::CONTENT_LENGTH;
 use http_body::{Body, Frame, SizeHint};
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::BodyError;
+use super::backlog::{Backlog, BufferedStream};
 use crate::upload::UploadMeter;
-
-/// Smaller DATA frames do not make the windows grow. Each buffered frame takes about 256 bytes, so a large window full
-/// of them would exceed the codec's memory limit, which ends the connection.
-const MIN_METERED_FRAME: usize = 64;
 
 /// An incoming body. Reading it releases flow-control capacity. Every reset before its end is an error, even one with
 /// NO_ERROR, because a truncated body must not look complete.
 #[derive(Debug)]
 pub struct ReceivedBody {
-    stream: RecvStream,
+    source: Source,
     /// Bytes still expected, if known. The codec rejects a body of any other length.
     left: Option<u64>,
     /// For a response: tells the task that uploads the request that the response was read completely.
@@ -29,12 +28,43 @@ pub struct ReceivedBody {
     meter: UploadMeter,
 }
 
+#[derive(Debug)]
+enum Source {
+    Codec(RecvStream),
+    Backlog(Arc<Mutex<BufferedStream>>),
+}
+
+impl Source {
+    fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, h2::Error>>> {
+        match self {
+            Source::Codec(stream) => stream.poll_data(cx),
+            Source::Backlog(buffered) => buffered.lock().poll_data(cx),
+        }
+    }
+
+    fn with_stream<T>(&mut self, action: impl FnOnce(&mut RecvStream) -> T) -> T {
+        match self {
+            Source::Codec(stream) => action(stream),
+            Source::Backlog(buffered) => action(&mut buffered.lock().stream),
+        }
+    }
+}
+
 impl ReceivedBody {
     /// Creates the body that follows a head with these headers.
     pub fn new(stream: RecvStream, headers: &HeaderMap) -> Self {
-        let said = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
-        let left = said.or_else(|| stream.is_end_stream().then_some(0));
-        ReceivedBody { left, stream, whole: None, meter: UploadMeter::default() }
+        ReceivedBody::with_backlog(stream, headers, None)
+    }
+
+    /// Like [`ReceivedBody::new`], and lets the connection's backlog collect the data that is not read in time.
+    pub fn with_backlog(stream: RecvStream, headers: &HeaderMap, backlog: Option<&Backlog>) -> Self {
+        let declared = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+        let is_empty = stream.is_end_stream();
+        let source = match backlog {
+            Some(backlog) if !is_empty => Source::Backlog(backlog.add(stream)),
+            _ => Source::Codec(stream),
+        };
+        ReceivedBody { left: declared.or(is_empty.then_some(0)), source, whole: None, meter: UploadMeter::default() }
     }
 
     /// Counts what is read from now on.
@@ -44,13 +74,11 @@ impl ReceivedBody {
 
     /// Polls the next data. Returns `None` after the last.
     pub(super) fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, h2::Error>> {
-        let Some(data) = ready!(self.stream.poll_data(cx)?) else { return Poll::Ready(Ok(None)) };
+        let Some(data) = ready!(self.source.poll_data(cx)?) else { return Poll::Ready(Ok(None)) };
         // This fails only for a closed stream, which needs no more capacity.
-        let _ = self.stream.flow_control().release_capacity(data.len());
+        let _ = self.source.with_stream(|stream| stream.flow_control().release_capacity(data.len()));
         self.left = self.left.map(|left| left.saturating_sub(data.len() as u64));
-        if data.len() >= MIN_METERED_FRAME {
-            self.meter.count(data.len());
-        }
+        self.meter.count(data.len());
         Poll::Ready(Ok(Some(data)))
     }
 }
@@ -58,7 +86,7 @@ impl ReceivedBody {
 impl Drop for ReceivedBody {
     /// The request's upload continues after a complete response, and is cancelled with an abandoned one.
     fn drop(&mut self) {
-        if let Some(whole) = self.whole.take().filter(|_| self.left == Some(0) || self.stream.is_end_stream()) {
+        if let Some(whole) = self.whole.take().filter(|_| self.left == Some(0) || self.is_end_stream()) {
             // The upload may have finished already.
             let _ = whole.send(());
         }
@@ -72,13 +100,16 @@ impl Body for ReceivedBody {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let frame = match ready!(self.poll_data(cx))? {
             Some(data) => Some(Frame::data(data)),
-            None => ready!(self.stream.poll_trailers(cx))?.map(Frame::trailers),
+            None => ready!(self.source.with_stream(|stream| stream.poll_trailers(cx)))?.map(Frame::trailers),
         };
         Poll::Ready(frame.map(Ok))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.stream.is_end_stream()
+        match &self.source {
+            Source::Codec(stream) => stream.is_end_stream(),
+            Source::Backlog(buffered) => buffered.lock().is_end_stream(),
+        }
     }
 
     fn size_hint(&self) -> SizeHint {

@@ -1,7 +1,9 @@
 //! The connections that carry a request to a pod: pooled ones, with TLS or the PROXY protocol, and the tunnel.
 
+pub(crate) mod collecting;
 pub(crate) mod dns;
 pub(crate) mod fault;
+pub(crate) mod frames;
 pub(crate) mod inside;
 pub(crate) mod pod_ports;
 pub mod pool;
@@ -17,16 +19,17 @@ pub(crate) mod verifier;
 use std::task::Poll;
 
 use bytes::Bytes;
+use http::HeaderMap;
 use http_body::Frame;
-use meshgate_core::sanitize;
 
-/// Removes from a body's trailers the fields that are only allowed in headers.
+/// Applies `sanitize` to a frame that holds a body's trailers.
 pub(crate) fn sanitize_trailers<E>(
     polled: Poll<Option<Result<Frame<Bytes>, E>>>,
+    sanitize: impl FnOnce(&mut HeaderMap),
 ) -> Poll<Option<Result<Frame<Bytes>, E>>> {
     polled.map_ok(|mut frame| {
         if let Some(trailers) = frame.trailers_mut() {
-            sanitize::trailers(trailers);
+            sanitize(trailers);
         }
         frame
     })

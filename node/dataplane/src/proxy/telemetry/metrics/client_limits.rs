@@ -14,14 +14,16 @@ pub(crate) enum ClientLimit {
     ControlFrames,
     /// Requests that were aborted at once.
     AbortedRequests,
-    /// HTTP/2 streams that were malformed or beyond the announced number, or HTTP/3 streams that failed.
+    /// Streams that have failed in a connection's life.
     StreamErrors,
-    /// Empty DATA frames, or small ones that wait for the pod.
+    /// Empty DATA frames that do not end their stream.
     SmallDataFrames,
     /// An HTTP/2 head that is too large even to be read and refused.
     HeaderBlock,
     /// An enrolled pod's share of connections and streams.
     PodShare,
+    /// The share of streams of a client's address or of its Gateway.
+    StreamShare,
     /// The time until a connection's first bytes, or until the head of an HTTP/3 request.
     FirstBytesTimeout,
     /// The time until a PING is acknowledged.
@@ -31,24 +33,31 @@ pub(crate) enum ClientLimit {
 }
 
 /// The values of the label and log field `limit`.
-const NAMES: [(ClientLimit, &str); 9] = [
+const NAMES: [(ClientLimit, &str); 10] = [
     (ClientLimit::ControlFrames, "control_frames"),
     (ClientLimit::AbortedRequests, "aborted_requests"),
     (ClientLimit::StreamErrors, "stream_errors"),
     (ClientLimit::SmallDataFrames, "small_data_frames"),
     (ClientLimit::HeaderBlock, "header_block"),
     (ClientLimit::PodShare, "pod_share"),
+    (ClientLimit::StreamShare, "stream_share"),
     (ClientLimit::FirstBytesTimeout, "first_bytes_timeout"),
     (ClientLimit::PingTimeout, "ping_timeout"),
     (ClientLimit::StallTimeout, "stall_timeout"),
 ];
+
+impl ClientLimit {
+    /// The value of the label `limit`, which is also the reason of the requests that end with their connection.
+    pub(crate) fn name(self) -> &'static str {
+        NAMES.iter().find(|(limit, _)| *limit == self).map_or("", |(_, name)| name)
+    }
+}
 
 /// Each limit has its own throttle, so that a frequent one does not hide a rare one.
 pub(crate) struct ClientLimits([Series; NAMES.len()]);
 
 struct Series {
     limit: ClientLimit,
-    name: &'static str,
     counter: Counter,
     throttle: LogThrottle,
 }
@@ -60,7 +69,6 @@ impl ClientLimits {
         registry.register("meshgate_client_limits_reached", help, family.clone());
         ClientLimits(NAMES.map(|(limit, name)| Series {
             limit,
-            name,
             counter: family.get_or_create_owned(&[("limit", name)]),
             throttle: LogThrottle::new(),
         }))
@@ -71,7 +79,7 @@ impl ClientLimits {
         let Some(series) = self.0.iter().find(|series| series.limit == limit) else { return };
         series.counter.inc();
         if let Some(suppressed) = series.throttle.allow() {
-            tracing::info!(limit = series.name, %client, suppressed, "ended a client's connection or stream at a limit");
+            tracing::info!(limit = limit.name(), %client, suppressed, "ended a client's connection or stream at a limit");
         }
     }
 }

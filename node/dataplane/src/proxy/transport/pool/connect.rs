@@ -13,7 +13,7 @@ use http::{Response, StatusCode, request};
 use meshgate_ambient::peer::CapturedPod;
 use meshgate_core::snapshot::AppProtocol;
 use meshgate_http::h1::Connection;
-use meshgate_http::http2::{Client, OpenUploads, ReceivedBody, header_list_size, ping_timed_out};
+use meshgate_http::http2::{Backlog, Client, OpenUploads, ReceivedBody, header_list_size, ping_timed_out};
 use meshgate_http::relay::{PodStream, ResetOnDrop};
 use meshgate_runtime::memory::{buffers, sockets};
 use meshgate_tunnel::TlsFailure;
@@ -26,6 +26,7 @@ use tokio_rustls::TlsConnector;
 use super::departure::{Departure, poll_lost};
 use super::lease::absolute;
 use super::{H1, H2_STREAMS, RequestBody, Target};
+use crate::proxy::transport::collecting::{CollectingStream, NO_FRAME_BUDGET};
 use crate::proxy::transport::fault::Fault;
 use crate::proxy::transport::socket::dial_tcp;
 use crate::proxy::transport::tls::UpstreamTlsConfig;
@@ -66,14 +67,16 @@ pub(super) fn http1(target: &Target, Opened { stream, departure }: Opened) -> H1
 
 /// A new HTTP/2 connection, by prior knowledge.
 pub(super) async fn http2(target: &Target, Opened { stream, departure }: Opened) -> io::Result<Client> {
-    let (sender, mut connection) = h2_handshake(target, stream).await?;
-    Ok(drive(target.address, sender, connection.ping_pong(), connection, departure))
+    let backlog = Backlog::default();
+    let (sender, mut connection) = h2_handshake(target, stream, backlog.clone()).await?;
+    Ok(drive(target.address, sender, connection.ping_pong(), connection, backlog, departure))
 }
 
 /// A new HTTP/2 connection for extended CONNECT. Returns `None` if the pod does not enable that in time.
 pub(super) async fn http2_connect(target: &Target, source: Option<IpAddr>) -> io::Result<Option<Client>> {
     let Opened { stream, departure } = open_stream(target, source).await?;
-    let (sender, mut connection) = h2_handshake(target, stream).await?;
+    let backlog = Backlog::default();
+    let (sender, mut connection) = h2_handshake(target, stream, backlog.clone()).await?;
     let Some(mut pings) = connection.ping_pong() else { return Ok(None) };
     // The pod's SETTINGS precede its reply to a PING.
     tokio::select! {
@@ -81,7 +84,7 @@ pub(super) async fn http2_connect(target: &Target, source: Option<IpAddr>) -> io
         _ = tokio::time::timeout(SETTINGS_TIMEOUT, pings.ping(Ping::opaque())) => {}
     }
     let allows = sender.is_extended_connect_protocol_enabled();
-    Ok(allows.then(|| drive(target.address, sender, Some(pings), connection, departure)))
+    Ok(allows.then(|| drive(target.address, sender, Some(pings), connection, backlog, departure)))
 }
 
 /// Sends a request without a body on a connection of its own, and returns the response's status.
@@ -115,9 +118,13 @@ impl Target {
 }
 
 /// The future that drives an HTTP/2 connection.
-type H2Connection = h2::client::Connection<PodStream>;
+type H2Connection = h2::client::Connection<CollectingStream<PodStream>>;
 
-async fn h2_handshake(target: &Target, stream: PodStream) -> io::Result<(SendRequest<Bytes>, H2Connection)> {
+async fn h2_handshake(
+    target: &Target,
+    stream: PodStream,
+    backlog: Backlog,
+) -> io::Result<(SendRequest<Bytes>, H2Connection)> {
     // The connection keeps its window, which must suit a distant server.
     let window = if sockets::is_near(target.address.ip()) { buffers::window(STREAM_WINDOW) } else { STREAM_WINDOW };
     h2::client::Builder::new()
@@ -127,7 +134,8 @@ async fn h2_handshake(target: &Target, stream: PodStream) -> io::Result<(SendReq
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_header_list_size(header_list_size(target.max_head))
         .enable_push(false)
-        .handshake(stream)
+        .data_frame_budget(NO_FRAME_BUDGET)
+        .handshake(CollectingStream::of_server(stream, backlog))
         .await
         .map_err(io::Error::other)
 }
@@ -138,11 +146,12 @@ fn drive(
     sender: SendRequest<Bytes>,
     pings: Option<PingPong>,
     mut connection: H2Connection,
+    backlog: Backlog,
     mut departure: Option<Box<Departure>>,
 ) -> Client {
     let lost = ping_timed_out(pings, PING_INTERVAL, PROBE_TIMEOUT);
     let uploads = OpenUploads::default();
-    let client = if departure.is_some() { Client::with_uploads(sender, uploads.clone()) } else { Client::new(sender) };
+    let client = Client::with_backlog(sender, backlog, departure.is_some().then(|| uploads.clone()));
     let pod_left = poll_fn(move |cx| poll_lost(&mut departure, cx));
     tokio::spawn(async move {
         tokio::select! {

@@ -355,3 +355,31 @@ impl SharedH2Connection {
         self.sender.streams() > 0 || now.duration_since(self.used) < idle_timeout
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_http2_connection_takes_no_request_after_its_pod_has_left() {
+        let pod = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = pod.local_addr().unwrap();
+        let target = Target {
+            address,
+            app: AppProtocol::H2c,
+            tls: None,
+            proxied: None,
+            owner: None,
+            max_head: 1024,
+            inside: None,
+        };
+        let pool = Pool::new(None);
+        drop(pool.fresh(&target).await.unwrap());
+        let ended = CancellationToken::new();
+        pool.0.state.lock().h2.values_mut().flatten().for_each(|shared| shared.pod_ended = Some(ended.clone()));
+        assert!(pool.idle(&target).is_some());
+        ended.cancel();
+        assert!(pool.idle(&target).is_none());
+        assert_eq!(pool.idle_connections(), (0, 0));
+    }
+}

@@ -1,0 +1,151 @@
+//! Bounds the DATA frames and request heads that wait in an HTTP/2 codec.
+//!
+//! The codec reads for as long as it has input, and no body is read meanwhile. So its input is interrupted after each
+//! batch of frames, until the [`Backlog`] has collected those that their readers have not taken.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::Bytes;
+use meshgate_http::http2::{Backlog, SMALL_FRAME};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::task::JoinHandle;
+
+use super::frames::{CONTINUATION, DATA, HEADERS, Scanner};
+
+/// Turns off the codec's own limit on small DATA frames. That limit closes the whole connection, and it never forgets the
+/// frames that arrive for a cancelled stream.
+pub(crate) const NO_FRAME_BUDGET: usize = usize::MAX;
+
+/// The small DATA frames in a batch. A connection with more open bodies gets one for each, because collecting visits all.
+const BATCH_FRAMES: usize = 128;
+
+/// The payload of a client's batch. A new stream misses one collection, so two batches must leave room in the
+/// connection window.
+const CLIENT_BATCH_BYTES: usize = 256 * 1024;
+
+/// A byte of a header block counts as this much payload. It can decode to a hundred bytes, so the heads of a batch take up
+/// to about 7 MiB. The server accepts them all before the next batch.
+const HEADER_BLOCK_WEIGHT: usize = 4;
+
+/// The stream under an HTTP/2 codec. Every body of the connection must belong to its backlog.
+pub(crate) struct CollectingStream<S> {
+    inner: S,
+    backlog: Backlog,
+    scanner: Scanner,
+    batch_bytes: usize,
+    frames_left: usize,
+    bytes_left: usize,
+    /// Input that was read beyond the end of a batch.
+    held: Bytes,
+    /// It is a task, so that the readers that the batch has woken run first.
+    collection: Option<JoinHandle<usize>>,
+}
+
+impl<S> CollectingStream<S> {
+    /// Wraps a client's stream, which begins with the preface.
+    pub(crate) fn of_client(inner: S, backlog: Backlog) -> Self {
+        CollectingStream::new(inner, backlog, Scanner::after_preface(), CLIENT_BATCH_BYTES)
+    }
+
+    /// Wraps the stream to a server. Only small frames end a batch, because the connection window covers all streams.
+    pub(crate) fn of_server(inner: S, backlog: Backlog) -> Self {
+        CollectingStream::new(inner, backlog, Scanner::default(), usize::MAX)
+    }
+
+    fn new(inner: S, backlog: Backlog, scanner: Scanner, batch_bytes: usize) -> Self {
+        CollectingStream {
+            inner,
+            backlog,
+            scanner,
+            batch_bytes,
+            frames_left: BATCH_FRAMES,
+            bytes_left: batch_bytes,
+            held: Bytes::new(),
+            collection: None,
+        }
+    }
+
+    fn is_batch_full(&self) -> bool {
+        self.frames_left == 0 || self.bytes_left == 0
+    }
+
+    /// Adds input to the batch, and returns the part that does not fit.
+    fn fill_batch<'a>(&mut self, mut input: &'a [u8]) -> &'a [u8] {
+        while !self.is_batch_full() {
+            let Some(kind) = self.scanner.next_frame(&mut input) else { return &[] };
+            if kind == DATA {
+                self.frames_left -= usize::from(self.scanner.skip < SMALL_FRAME);
+                self.bytes_left = self.bytes_left.saturating_sub(self.scanner.skip);
+            } else if matches!(kind, HEADERS | CONTINUATION) {
+                self.bytes_left = self.bytes_left.saturating_sub(self.scanner.skip * HEADER_BLOCK_WEIGHT);
+            }
+        }
+        input
+    }
+
+    fn poll_next_batch(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let collection = self.collection.get_or_insert_with(|| {
+            let backlog = self.backlog.clone();
+            tokio::spawn(async move { backlog.collect() })
+        });
+        let bodies = ready!(Pin::new(collection).poll(cx));
+        self.collection = None;
+        self.frames_left = bodies?.max(BATCH_FRAMES);
+        self.bytes_left = self.batch_bytes;
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for CollectingStream<S> {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if self.is_batch_full() {
+            ready!(self.poll_next_batch(cx))?;
+        }
+        if !self.held.is_empty() {
+            let mut held = std::mem::take(&mut self.held);
+            let offered = held.len().min(buf.remaining());
+            let taken = offered - self.fill_batch(&held.slice(..offered)).len();
+            buf.put_slice(&held.split_to(taken));
+            if !held.is_empty() {
+                self.held = held;
+            }
+            return Poll::Ready(Ok(()));
+        }
+        let before = buf.filled().len();
+        ready!(Pin::new(&mut self.inner).poll_read(cx, buf))?;
+        let excess = self.fill_batch(buf.filled().get(before..).unwrap_or_default());
+        if !excess.is_empty() {
+            self.held = Bytes::copy_from_slice(excess);
+            buf.set_filled(buf.filled().len() - self.held.len());
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for CollectingStream<S> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.inner).poll_write(cx, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        pieces: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.inner).poll_write_vectored(cx, pieces)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.inner.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.inner).poll_shutdown(cx)
+    }
+}

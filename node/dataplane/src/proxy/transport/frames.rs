@@ -1,0 +1,50 @@
+//! Finds the HTTP/2 frames in the bytes that pass to or from the codec.
+
+/// Bytes before the first frame (RFC 9113 3.4).
+pub(crate) const PREFACE: usize = 24;
+
+/// Bytes of a frame's header (RFC 9113 4.1).
+pub(crate) const HEADER: usize = 9;
+
+// Frame types (RFC 9113 6).
+pub(crate) const DATA: u8 = 0;
+pub(crate) const HEADERS: u8 = 1;
+pub(crate) const RST_STREAM: u8 = 3;
+pub(crate) const GOAWAY: u8 = 7;
+pub(crate) const WINDOW_UPDATE: u8 = 8;
+pub(crate) const CONTINUATION: u8 = 9;
+
+/// Finds the frames in one direction of a connection.
+#[derive(Default)]
+pub(crate) struct Scanner {
+    /// Bytes until the next frame's header.
+    pub skip: usize,
+    header: [u8; HEADER],
+    /// Bytes of the header seen so far.
+    have: usize,
+}
+
+impl Scanner {
+    /// A scanner for what a client sends, which begins with the preface.
+    pub(crate) fn after_preface() -> Self {
+        Scanner { skip: PREFACE, ..Scanner::default() }
+    }
+
+    /// Advances `bytes` past the next frame header, and returns the frame's type.
+    pub(crate) fn next_frame(&mut self, bytes: &mut &[u8]) -> Option<u8> {
+        let skipped = self.skip.min(bytes.len());
+        self.skip -= skipped;
+        *bytes = bytes.get(skipped..).filter(|rest| !rest.is_empty())?;
+        let (part, rest) = bytes.split_at((HEADER - self.have).min(bytes.len()));
+        self.header.get_mut(self.have..self.have + part.len())?.copy_from_slice(part);
+        self.have += part.len();
+        *bytes = rest;
+        if self.have < HEADER {
+            return None;
+        }
+        let [a, b, c, kind, ..] = self.header;
+        self.have = 0;
+        self.skip = usize::from(a) << 16 | usize::from(b) << 8 | usize::from(c);
+        Some(kind)
+    }
+}
