@@ -22,7 +22,8 @@ PROGRAMS = {**dict.fromkeys(("unshare", "nsenter", "setpriv", "prlimit"), "util-
 # The modules of `checks`, in the order in which they run.
 TOPICS = ("enrollment", "starting", "applications", "handshakes", "interfaces", "datagrams", "last_datagrams", "policies", "tap",
           "plaintext", "suggestions", "deny", "implicit_routes", "destinations", "endings", "pooling", "outages", "migration",
-          "drain_crashes", "routed_outages", "limits", "shares", "kills", "versions", "implicit_heads", "memory", "soak")
+          "drain_crashes", "routed_outages", "limits", "shares", "kills", "versions", "implicit_heads",
+          "implicit_messages", "memory", "soak")
 
 
 def arguments() -> argparse.Namespace:

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 use super::{Connection, HEADER_LINES, Inspection, Refused};
 use crate::filter::remove_lookalikes;
-use crate::header_name::hyphenated;
+use crate::header_name::{hyphenated, is_respelled};
 
 const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
@@ -86,8 +86,8 @@ pub(super) struct HeaderScan {
     pub(super) hop: bool,
     /// `Expect`.
     pub(super) expect: bool,
-    /// Names with `_`.
-    pub(super) underscores: bool,
+    /// Names with other punctuation than `-`, such as `_`.
+    pub(super) respelled: bool,
     /// Several lines of `Cookie`.
     pub(super) cookies: bool,
     /// Headers that only a trusted proxy may send.
@@ -105,7 +105,7 @@ impl HeaderScan {
             survey.lines += 1;
             survey.bytes += text.len() + value.len() + 4;
             survey.padded |= blank(value.first()) || blank(value.last());
-            survey.underscores |= text.bytes().fold(false, |found, byte| found | (byte == b'_'));
+            survey.respelled |= is_respelled(text);
             let sort = HeaderClass::of(text);
             survey.framing |= sort.framing;
             survey.hop |= sort.hop;
@@ -244,7 +244,8 @@ impl UnderscoreHeaders {
 }
 
 /// Removes headers with `_` in their name, which many backends cannot tell from `-`. If `keep` is set, and for gRPC
-/// metadata, only those that could pass for a security-relevant header are removed.
+/// metadata, only those that could pass for a security-relevant header are removed. So is such a header with any other
+/// punctuation, such as `X.Forwarded.For`.
 pub(super) fn remove_underscores(parts: &mut request::Parts, keep: bool) {
     let headers = &mut parts.headers;
     let grpc = || headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
@@ -255,7 +256,7 @@ pub(super) fn remove_underscores(parts: &mut request::Parts, keep: bool) {
     }
     remove_where(headers, |name| {
         let name = name.as_str();
-        name.contains('_') && (!keep || is_protected(&hyphenated(name)))
+        !keep && name.contains('_') || is_respelled(name) && is_protected(&hyphenated(name))
     });
 }
 

@@ -1,10 +1,14 @@
 //! How much of a request policies depend on. An implicit route sanitizes only that much, because a client that no policy
 //! inspects could send the same bytes to the pod's address.
 
-use http::HeaderMap;
+use std::net::IpAddr;
 
-use super::headers::remove_where;
-use crate::header_name::is_covered;
+use http::HeaderMap;
+use http::header::{EXPECT, HOST};
+
+use super::Connection;
+use super::headers::{HeaderScan, forwarded, join_cookies, remove_where};
+use crate::header_name::{is_covered, is_respelled};
 
 /// Patterns for the headers that a client's proxy may pass on. Every declared route removes or replaces them.
 pub(crate) const PROXY_HEADERS: [&str; 6] =
@@ -46,25 +50,39 @@ pub enum Inspection {
 pub struct UnverifiedProxyHeaders {
     /// How far the request was sanitized.
     pub inspection: Inspection,
+    /// The port that the client dialled. Only the client's node knows it.
+    pub(super) port: Option<u16>,
 }
 
 impl UnverifiedProxyHeaders {
     /// Marks a request that was sanitized only for this level.
     pub fn new(inspection: Inspection) -> Self {
-        UnverifiedProxyHeaders { inspection }
+        UnverifiedProxyHeaders { inspection, port: None }
     }
 
     /// Removes the headers that can change what a backend sees, for a policy that the sending node did not have.
     pub fn sanitize_for_policy(self, headers: &mut HeaderMap) {
         if self.inspection == Inspection::Nothing {
             remove_reserved(headers, Inspection::Requests, false);
+            normalize_for_policy(headers);
         }
     }
 
-    /// Removes all proxy headers, for a receiver that would take them for verified.
-    pub fn remove(headers: &mut HeaderMap) {
+    /// Replaces the proxy headers as a declared route does, for a receiver that would take them for verified, and prepares
+    /// the other headers for its policies.
+    pub fn replace(self, headers: &mut HeaderMap, client: IpAddr) {
         remove_where(headers, |name| PROXY_HEADERS.iter().any(|pattern| is_covered(pattern, name.as_str())));
+        if let Some((port, host)) = self.port.zip(headers.get(HOST).cloned()) {
+            forwarded(headers, &HeaderScan::default(), &Connection::new(client, port), &host);
+        }
+        normalize_for_policy(headers);
     }
+}
+
+/// Joins the cookies and removes the unknown expectations, which only a request that no policy reads may keep.
+fn normalize_for_policy(headers: &mut HeaderMap) {
+    join_cookies(headers);
+    headers.remove(EXPECT);
 }
 
 /// Removes the headers that a client may not send even on an implicit route, in each spelling that a backend may accept.
@@ -72,7 +90,7 @@ pub(super) fn remove_reserved(headers: &mut HeaderMap, inspection: Inspection, i
     remove_where(headers, |name| {
         let name = name.as_str();
         let is_among = |patterns: &[&str]| patterns.iter().any(|pattern| is_covered(pattern, name));
-        let is_respelled = name.contains('_');
+        let is_respelled = is_respelled(name);
         let needs_trust = is_among(&CERTIFICATE_HEADERS)
             || inspection > Inspection::Nothing && is_among(&PROXY_HEADERS) && !CONNECTION_HEADERS.contains(&name);
         is_among(&["x-meshgate-*"])

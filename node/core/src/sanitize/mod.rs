@@ -205,7 +205,7 @@ fn sanitize(
     let waits = survey.expect && headers::expect(&mut parts.headers, inspection)?;
     let upgrade =
         if survey.hop { headers::remove_hop_by_hop(&mut parts.headers, parts.version, inspection)? } else { None };
-    if survey.underscores && inspection == Inspection::Everything {
+    if survey.respelled && inspection == Inspection::Everything {
         headers::remove_underscores(parts, connection.underscores);
     }
     if survey.cookies && is_inspected {
@@ -215,7 +215,7 @@ fn sanitize(
     if inspection == Inspection::Everything {
         headers::forwarded(&mut parts.headers, &survey, connection, &host);
     } else {
-        if survey.forwarded || survey.underscores {
+        if survey.forwarded || survey.respelled {
             inspection::remove_reserved(&mut parts.headers, inspection, connection.trusted);
         }
         parts.extensions.insert(UnverifiedProxyHeaders { inspection, port: Some(connection.port()) });

@@ -72,6 +72,11 @@ pub fn trailers(fields: &mut HeaderMap) {
     headers::remove_where(fields, |name| headers::is_end_to_end(name) || HEAD_ONLY.contains(&name.as_str()));
 }
 
+/// Like [`trailers`], for a response on an implicit route: only framing and hop-by-hop fields are removed.
+pub fn implicit_response_trailers(fields: &mut HeaderMap) {
+    headers::strip(fields, &[CONTENT_LENGTH, TRAILER], Inspection::Nothing);
+}
+
 /// Removes from an interim (1xx) response the hop-by-hop headers, those that `Connection` names, framing headers, and
 /// the mesh's own `X-Meshgate-*` headers.
 pub fn interim(fields: &mut HeaderMap) {

@@ -1,31 +1,33 @@
 //! Divides the peer's connections among enrolled pods and their workloads.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use meshgate_ambient::peer::CapturedPod;
 use meshgate_runtime::shares::{Owner, Share};
-use tokio::sync::SemaphorePermit;
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::bound::PodEntrance;
 use super::worker::Worker;
+use crate::proxy::ConnectionInfo;
 
 /// The pods of a workload may hold this many times the connections that are free.
 const WORKLOAD_RATIO: usize = 4;
 
 /// A connection is charged for the client's socket and the server's, so that descriptors do not run out first.
-const SOCKETS: usize = 2;
+pub(super) const SOCKETS: usize = 2;
 
 /// Counts a connection against its pod and its workload until dropped.
-pub(super) struct PodShare<'a> {
-    _of_pod: SemaphorePermit<'a>,
+pub(super) struct PodShare {
+    _of_pod: OwnedSemaphorePermit,
     of_workload: Share,
 }
 
-impl<'a> PodShare<'a> {
+impl PodShare {
     /// Returns `None` if the pod, its workload or the peer is at its limit.
-    pub(super) fn take(entrance: &'a PodEntrance, worker: &Worker) -> Option<Self> {
+    pub(super) fn take(entrance: &PodEntrance, worker: &Worker) -> Option<Self> {
         let PodEntrance { pod, room, shares, .. } = entrance;
-        let of_pod = room.try_acquire().ok()?;
+        let of_pod = Arc::clone(room).try_acquire_owned().ok()?;
         // The clients of Gateways have the same limit.
         let used_elsewhere = worker.stats.active.load(Ordering::Relaxed).saturating_sub(shares.used());
         let of_workload = shares.take(SOCKETS, used_elsewhere, || vec![workload_of(pod, worker, WORKLOAD_RATIO)])?;
@@ -36,6 +38,12 @@ impl<'a> PodShare<'a> {
     pub(super) fn release_server_socket(&mut self) {
         self.of_workload.shrink_to(1);
     }
+}
+
+/// Whether a client may pause in an open request for as long as its server lets it. Its pod's share bounds what it holds,
+/// and its end is noticed without a timeout, because its socket is on this node.
+pub(super) fn allows_pauses(info: &ConnectionInfo, pod: Option<&PodEntrance>) -> bool {
+    pod.is_some() && info.gateway.is_implicit_frontend()
 }
 
 /// The pod's service account, as an owner that may hold `ratio` times what is free.

@@ -8,10 +8,11 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::{MaybeDone, maybe_done};
-use http::header::{DATE, EXPECT};
+use http::header::DATE;
 use http::{HeaderMap, Response, StatusCode, request};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
+use meshgate_core::sanitize::expects_continue;
 use meshgate_http::relay::Interim;
 use meshgate_http::{BodyError, h1, http2};
 use meshgate_runtime::future::boxed;
@@ -45,8 +46,7 @@ pub(super) fn to<'a>(
     interim: &'a Interim,
 ) -> Responses<'a, impl Future<Output = Response<ResponseBody>> + Unpin + use<'a>> {
     let mut asked = None;
-    // The proxy rejects any expectation other than `100-continue` before it polls the body.
-    if head.headers.contains_key(EXPECT) && !body.is_end_stream() {
+    if !body.is_end_stream() && expects_continue(&head.headers) {
         let (tell, told) = oneshot::channel();
         (body, asked) = (ClientBody::Other(ExpectContinueBody { body, tell: Some(tell) }.boxed_unsync()), Some(told));
     }

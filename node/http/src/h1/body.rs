@@ -17,6 +17,11 @@ pub trait ServerBody: http_body::Body<Data = Bytes, Error = BodyError> + Unpin {
     /// this while the client is not reading and the body is therefore not polled.
     fn poll_upload(&mut self, cx: &mut Context<'_>);
 
+    /// Ready if the response must end although its client is not reading. The body must not be polled afterwards.
+    fn poll_aborted(&mut self, _cx: &mut Context<'_>) -> Poll<BodyError> {
+        Poll::Pending
+    }
+
     /// Moves the next bytes to the client's socket inside the kernel, but never the last one, so that every body ends
     /// with a frame. Returns `None` if the body must be polled instead.
     ///

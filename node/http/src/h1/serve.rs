@@ -47,6 +47,11 @@ pub trait Service: Sync {
         false
     }
 
+    /// Returns whether the client may stop reading a response, or leave an upgraded connection idle, for any time.
+    fn allows_pauses(&self) -> bool {
+        false
+    }
+
     /// Returns whether to close the connection after the response that is about to be written.
     fn leaves(&self) -> bool;
 }

@@ -26,6 +26,7 @@ struct State {
     queue: VecDeque<(StatusCode, HeaderMap)>,
     /// Interim responses of this request so far, including those already written.
     count: usize,
+    keeps_end_to_end_headers: bool,
 }
 
 impl Interim {
@@ -37,8 +38,10 @@ impl Interim {
         }
         // Remove hop-by-hop and framing headers.
         sanitize::interim(&mut headers);
-        sanitize::trailers(&mut headers);
         let mut state = self.lock();
+        if !state.keeps_end_to_end_headers {
+            sanitize::trailers(&mut headers);
+        }
         if state.count < MAX_INTERIM {
             state.count += 1;
             state.queue.push_back((status, headers));
@@ -46,10 +49,16 @@ impl Interim {
         }
     }
 
+    /// Lets the current request's interim responses keep the headers that belong in a final one, such as `Set-Cookie`.
+    pub fn keep_end_to_end_headers(&self) {
+        self.lock().keeps_end_to_end_headers = true;
+    }
+
     /// Resets the queue for a new request.
     pub fn begin(&self) {
         let mut state = self.lock();
         state.count = 0;
+        state.keeps_end_to_end_headers = false;
         state.queue.clear();
         self.0.waiting.store(0, Ordering::Relaxed);
     }

@@ -201,7 +201,11 @@ pub(crate) fn decode_request(bytes: Bytes) -> Result<(Request<()>, bool), Malfor
     *request.method_mut() = Method::from_bytes(method).map_err(|_| Malformed("invalid request method"))?;
     *request.uri_mut() = uri(bytes.slice_ref(path), bytes.slice_ref(authority), scheme)?;
     if interim {
-        request.extensions_mut().insert(Interim::default());
+        let interim = Interim::default();
+        if request.extensions().get::<UnverifiedProxyHeaders>().is_some() {
+            interim.keep_end_to_end_headers();
+        }
+        request.extensions_mut().insert(interim);
     }
     if !raw_target.is_empty() {
         // Policies inspect the URI, so the pod must not get anything else.

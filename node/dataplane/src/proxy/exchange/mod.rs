@@ -156,6 +156,10 @@ impl Exchange {
         &self.local
     }
 
+    pub(crate) fn is_on_implicit_route(&self) -> bool {
+        self.connection.gateway.is_implicit_frontend()
+    }
+
     /// When the request head arrived, in nanoseconds of the context's clock.
     pub(crate) fn started(&self) -> u64 {
         self.started
@@ -335,6 +339,11 @@ impl Exchange {
     }
 
     fn end(&mut self) {
+        if self.reason == CLIENT_GONE
+            && let Some(limit) = self.connection.closed_for()
+        {
+            self.reason = limit.name();
+        }
         let now = self.local.context().clock.now();
         let responded = if self.responded == 0 { now } else { self.responded };
         let outcome = RequestOutcome {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::StatusCode;
 use http_body::{Body, Frame, SizeHint};
+use meshgate_core::sanitize;
 use meshgate_http::BodyError;
 use meshgate_http::h1::ServerBody;
 use meshgate_http::relay::{Copied, Spliced};
@@ -38,6 +39,8 @@ pub struct ResponseBody {
     left: Option<u64>,
     /// Set if the body is translated to gRPC-Web.
     web: Option<Box<Encoder>>,
+    /// Decides which trailers stay. They can arrive after the exchange has ended.
+    is_on_implicit_route: bool,
 }
 
 /// The source of a response body.
@@ -171,14 +174,17 @@ impl ResponseBody {
             limits: None,
             left: None,
             web: None,
+            is_on_implicit_route: false,
         }
     }
 
     /// A backend's body of `length` bytes, if that is known. With a length of zero the exchange ends at once.
     pub(crate) fn backend(inner: BodySource, guards: Guards, length: Option<u64>) -> Self {
         let Guards { exchange, in_flight, limits } = guards;
+        let is_on_implicit_route = exchange.is_on_implicit_route();
         let (exchange, in_flight) = (Some(exchange), Some(in_flight));
-        let mut body = ResponseBody { inner, exchange, in_flight, limits, left: length, web: None };
+        let mut body =
+            ResponseBody { inner, exchange, in_flight, limits, left: length, web: None, is_on_implicit_route };
         if length == Some(0) || body.is_end_stream() {
             body.finish();
         }
@@ -208,6 +214,14 @@ impl ResponseBody {
         self.limits.as_ref().filter(|limits| limits.is_grpc)?;
         self.inner = BodySource::Own(Bytes::new());
         Some(Frame::trailers(failure_trailers(status, message)))
+    }
+
+    /// Drops the backend's body at once, so that no upload goes on while the client does not read.
+    #[cold]
+    fn revoke(&mut self) -> BodyError {
+        self.inner = BodySource::Own(Bytes::new());
+        self.abort(REVOKED);
+        Revoked.into()
     }
 
     fn abort(&mut self, reason: &'static str) {
@@ -248,10 +262,13 @@ impl ResponseBody {
     /// Polls the backend for the next frame, and enforces timeouts and revocation.
     fn poll_backend(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let over = self.limits.as_ref().is_some_and(|limits| limits.is_past_deadline());
-        let polled = if over { Poll::Pending } else { sanitize_trailers(Pin::new(&mut self.inner).poll_frame(cx)) };
+        let polled = if over { Poll::Pending } else { Pin::new(&mut self.inner).poll_frame(cx) };
+        let polled = sanitize_trailers(polled, |fields| match self.is_on_implicit_route {
+            true => sanitize::implicit_response_trailers(fields),
+            false => sanitize::trailers(fields),
+        });
         if self.is_revoked(polled.is_pending(), cx) {
-            self.abort(REVOKED);
-            return Poll::Ready(Some(Err(Revoked.into())));
+            return Poll::Ready(Some(Err(self.revoke())));
         }
         match &polled {
             Poll::Pending if over || self.limits.as_mut().is_some_and(|limits| limits.poll_expired(cx)) => {
@@ -329,10 +346,16 @@ impl ServerBody for ResponseBody {
         }
     }
 
+    fn poll_aborted(&mut self, cx: &mut Context<'_>) -> Poll<BodyError> {
+        if let BodySource::Recoded(body) = &mut self.inner {
+            return body.source.poll_aborted(cx);
+        }
+        if self.is_revoked(true, cx) { Poll::Ready(self.revoke()) } else { Poll::Pending }
+    }
+
     fn splice(&mut self, client: &TcpStream, cx: &mut Context<'_>) -> Result<Option<Spliced>, BodyError> {
         if self.is_revoked(false, cx) {
-            self.abort(REVOKED);
-            return Err(Revoked.into());
+            return Err(self.revoke());
         }
         let over = self.limits.as_ref().is_some_and(|limits| limits.is_past_deadline());
         let spliced = match &mut self.inner {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderValue, Method, Uri, request};
-use meshgate_core::sanitize::UnverifiedProxyHeaders;
+use meshgate_core::sanitize::{UnverifiedProxyHeaders, join_cookies};
 use meshgate_core::snapshot::{InspectedRequest, Key, MeshMode, Transport};
 use meshgate_core::table::{Denial, Endpoint, Flow, Origin, Permission, Ruling, Table};
 use parking_lot::Mutex;
@@ -169,8 +169,10 @@ pub(crate) struct SavedHeaders {
 impl SavedHeaders {
     pub(super) fn of(headers: &HeaderMap) -> Self {
         let copy = |value: &HeaderValue| HeaderValue::from_bytes(value.as_bytes()).unwrap_or_else(|_| value.clone());
-        let current = Arc::new(headers.iter().map(|(name, value)| (name.clone(), copy(value))).collect());
-        SavedHeaders { current, earlier: None }
+        let mut current: HeaderMap = headers.iter().map(|(name, value)| (name.clone(), copy(value))).collect();
+        // An implicit route joins them only for the policies that exist already.
+        join_cookies(&mut current);
+        SavedHeaders { current: Arc::new(current), earlier: None }
     }
 
     /// Copies them only if some policy has a condition on headers, or a later one on methods would read them.

@@ -245,7 +245,7 @@ impl Forward<'_> {
             Ok(upgraded) => upgraded,
             Err(refused) => return self.fail(exchange, &refused, attempts),
         };
-        let is_implicit = self.sender.connection.origin().gateway.is_implicit_frontend();
+        let is_implicit = exchange.is_on_implicit_route();
         let sanitize = if is_implicit { sanitize::implicit_response } else { sanitize::response_within };
         if let Err(refused) = sanitize(&mut parts, self.context.max_header_bytes) {
             Fault::InvalidResponse.log(endpoint.address, &refused.reason);

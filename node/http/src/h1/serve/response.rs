@@ -157,7 +157,13 @@ where
                 (Poll::Ready(Ok(())), Step::Full) => {}
                 (Poll::Ready(Ok(())), Step::Waits) => return self.poll_client(cx),
                 (Poll::Pending, _) => {
+                    if let Poll::Ready(error) = writing.body.poll_aborted(cx) {
+                        return Poll::Ready(Err(io::Error::other(error)));
+                    }
                     writing.body.poll_upload(cx);
+                    if self.service.allows_pauses() {
+                        return Poll::Pending;
+                    }
                     let late = std::future::Future::poll(Pin::new(&mut self.deadline), cx);
                     return late.map(|()| Err(io::ErrorKind::TimedOut.into()));
                 }
@@ -224,7 +230,8 @@ where
         let Some(shared) = Arc::into_inner(self.shared) else { return Ok(()) };
         let inner = shared.into_inner();
         let client = Prefixed { prefix: inner.input, inner: relay::carried_by(inner.stream, S::upgrade_carrier) };
-        let copied = upgraded.serve(client, self.settings.timer, relay::IDLE).await;
+        let idle = (!self.service.allows_pauses()).then_some((self.settings.timer, relay::IDLE));
+        let copied = upgraded.serve_with(client, idle).await;
         // The body holds the request's accounting, which must last as long as the upgraded connection.
         drop(body);
         copied

@@ -5,6 +5,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
+use meshgate_core::sanitize;
 use meshgate_http::http2::{ReceivedBody, Stream};
 use meshgate_http::relay::{PodStream, Spliced};
 use meshgate_http::replay::AttemptBody;
@@ -38,8 +39,8 @@ impl Body for RequestBody {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         match &mut *self {
             RequestBody::Empty => Poll::Ready(None),
-            RequestBody::Attempt(body) => sanitize_trailers(Pin::new(body).poll_frame(cx)),
-            RequestBody::Other(body) => sanitize_trailers(Pin::new(body).poll_frame(cx)),
+            RequestBody::Attempt(body) => sanitize_trailers(Pin::new(body).poll_frame(cx), sanitize::trailers),
+            RequestBody::Other(body) => sanitize_trailers(Pin::new(body).poll_frame(cx), sanitize::trailers),
         }
     }
 

@@ -4,6 +4,7 @@
 use h2::ext::Protocol;
 use http::header::{CONNECTION, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, UPGRADE};
 use http::{HeaderValue, Method, Response, StatusCode, request};
+use meshgate_core::sanitize::join_cookies;
 use meshgate_core::snapshot::AppProtocol;
 use meshgate_http::http2::{Duplex, Stream};
 use meshgate_http::relay::Upgraded;
@@ -54,7 +55,10 @@ async fn upgrade_by_http1(pool: Pool, target: &Target, head: &request::Parts) ->
     let target = Target { app: AppProtocol::Http1, ..target.clone() };
     let opened = connect::open_stream(&target, pool.0.source).await.ok()?;
     let H1 { http, mut departure } = connect::http1(&target, opened);
-    let response = http.send_until(head, RequestBody::Empty, None, |cx| poll_lost(&mut departure, cx)).await.ok()?;
+    // An implicit route leaves cookies as HTTP/2 has split them.
+    let mut head = head.clone();
+    join_cookies(&mut head.headers);
+    let response = http.send_until(&head, RequestBody::Empty, None, |cx| poll_lost(&mut departure, cx)).await.ok()?;
     Some(response.map(|incoming| PooledBody::h1(incoming, departure, pool, None)))
 }
 

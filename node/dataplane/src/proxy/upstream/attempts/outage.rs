@@ -14,7 +14,8 @@ const MAX_WAIT: Duration = Duration::from_secs(120);
 const MIN_PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(2);
 
-/// A refusal that takes this long is a dial that has timed out. The tunnel reports both alike.
+/// A refusal that takes this long is a dial that has timed out. The tunnel reports both as `NotHere`, because
+/// `Overloaded` would exclude the node's other pods and never eject this one.
 const SLOW_REFUSAL: Duration = Duration::from_millis(1500);
 
 impl Attempts {

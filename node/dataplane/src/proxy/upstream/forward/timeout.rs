@@ -26,7 +26,7 @@ impl Forward<'_> {
         let of_client = silence.is_none()
             && deadline.is_none()
             && GrpcProtocol::of(&self.parts.headers).is_none()
-            && !self.sender.connection.origin().gateway.is_implicit_frontend();
+            && !exchange.is_on_implicit_route();
         let silence = if of_client { Some(DEFAULT_HEAD_TIMEOUT) } else { silence };
         AttemptTimeouts {
             timer: &self.sender.local.timer,

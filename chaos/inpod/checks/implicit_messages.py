@@ -1,0 +1,146 @@
+"""An implicit route leaves trailers, cookies, expectations and a client's pauses to the two applications."""
+
+import contextlib
+import select
+import socket
+import struct
+import time
+
+from inpod import client, frames
+from inpod.check import Run, check
+from inpod.checks.endings import DATA, Transfer, prepared
+from inpod.checks.implicit_heads import MIRROR, Caller, has_ended, mirroring, policy
+from inpod.checks.implicit_routes import publish
+from inpod.checks.routed_outages import OK, POST, TIMEOUT, Service, read_head
+from inpod.frames import DATA_FRAME, END_HEADERS, HEADERS, SETTINGS, frame, receive
+from testkit.objects import MESHGATE_API, make
+
+COOKIES = ["cookie: a=1", "cookie: b=2"]
+JOINED = "cookie: a=1; b=2"
+EXPECT = "expect: receipt"
+END_TO_END = [b"authorization: a", b"content-type: a/b", b"retry-after: 1", b"set-cookie: a=1", b"www-authenticate: Bearer"]
+FRAMING = [b"content-length: 1", b"transfer-encoding: chunked", b"connection: close", b"trailer: a"]
+RESERVED = [b"x-meshgate-via: a", b"client-cert: :YQ==:", b"host: other"]
+CHUNKED = b"transfer-encoding: chunked\r\n\r\n"
+# Seconds. It is longer than a Gateway's timeouts for heads, PINGs, idle connections and stalled readers.
+PAUSE = 80
+
+
+def section(*lines: bytes) -> bytes:
+    return b"\r\n".join([*lines, b"", b""])
+
+
+def read_fields(stream: socket.socket) -> list[bytes]:
+    return sorted(line for line in read_head(stream).split(b"\r\n") if b": " in line)
+
+
+def await_frame(stream: socket.socket, *kinds: int) -> bytes | None:
+    """The payload of the next frame of these kinds, or `None` if none comes."""
+    with contextlib.suppress(EOFError, OSError):
+        while True:
+            head = receive(stream, 9)
+            payload = receive(stream, int.from_bytes(head[:3], "big"))
+            if head[3] in kinds:
+                return payload
+    return None
+
+
+def stall_http1(service: Service) -> Transfer:
+    """A response that has filled every buffer on its way."""
+    near, far = service.open(response=section(b"HTTP/1.1 200 OK", b"content-length: %d" % len(DATA)))
+    transfer = Transfer("the response", far, near)
+    transfer.send(len(DATA) - 1)
+    return transfer
+
+
+def stall_http2(service: Service) -> tuple[socket.socket, socket.socket]:
+    """The client's and the server's socket of a stream whose data waits for the client's window."""
+    no_window = frame(SETTINGS, 0, 0, struct.pack("!HI", frames.INITIAL_WINDOW_SIZE, 0))
+    near = service.request(frames.PREFACE + no_window + frame(HEADERS, END_HEADERS, 1, frames.HPACK_POST))
+    far = service.fixture.stack.enter_context(service.listener.accept()[0])
+    far.settimeout(TIMEOUT)
+    receive(far, len(frames.PREFACE))
+    far.sendall(frame(SETTINGS, 0, 0))
+    await_frame(far, HEADERS)
+    far.sendall(frame(HEADERS, END_HEADERS, 1, frames.HPACK_OK) + frame(DATA_FRAME, 0, 1, b"late"))
+    await_frame(near, HEADERS)
+    return near, far
+
+
+@check()
+def implicit_trailers(run: Run) -> None:
+    """A response keeps its trailers and interim headers, except for framing. A request's trailers lose reserved names too."""
+    with prepared(run) as fixture:
+        for server in fixture.servers:
+            service = Service(fixture, server)
+            near = service.request(b"POST / HTTP/1.1\r\nhost: api\r\n" + CHUNKED + section(b"1\r\nx\r\n0", b"sum: 7", *FRAMING, *RESERVED))
+            far = service.respond(b"")
+            run.equal("the request's trailers", read_fields(far), [b"sum: 7"])
+            far.sendall(section(b"HTTP/1.1 103 Early Hints", *END_TO_END))
+            run.equal("the interim headers", read_fields(near), END_TO_END)
+            far.sendall(b"HTTP/1.1 200 OK\r\n" + CHUNKED + section(b"1\r\nx\r\n0", *END_TO_END, *FRAMING))
+            read_head(near)
+            run.equal("the response's trailers", read_fields(near), END_TO_END)
+
+
+@check()
+def implicit_cookies(run: Run) -> None:
+    """Cookies and an unknown expectation change only under a policy, even if only the pod's node has it."""
+    caller = Caller(run, run.pods["open/far"], MIRROR)
+    rule = policy("DENY", headers=[{"name": "cookie", "value": "c=3; d=4"}])
+    denied = ["cookie: c=3", "cookie: d=4"]
+    for pod in (run.pods["vault/far"], run.pods["vault/near"]):
+        with mirroring(run, pod):
+            for lines in (COOKIES, [EXPECT]):
+                run.equal("what arrives without a policy", sorted(caller.get("/", *lines).received), [*lines, "host: api"])
+            publish(run, [pod], rule)
+            run.equal("statuses with a policy", [caller.get("/", *lines).status for lines in (COOKIES, denied, [EXPECT])], [200, 403, 417])
+    with mirroring(run, run.pods["vault/near"]), run.cluster.cut("meta l4proto tcp"):
+        run.broke("blocked replication to the client's node, and denied a pair of cookies")
+        run.cluster.policies.append(rule)
+        run.cluster.publish()
+        run.eventually("the split pair is denied", lambda: caller.get("/", *denied).status != 403)
+        run.equal("what arrives of another request", sorted(caller.get("/", *COOKIES, EXPECT).received), [JOINED, "host: api"])
+
+
+@check()
+def implicit_stalled_reader(run: Run) -> None:
+    """A response that its client does not read ends when the client closes, and when a policy denies it."""
+    spec = {"targetRefs": [{"kind": "Pod", "selector": {}}], "rules": [{"httpAttributes": {"methods": ["GET"]}}]}
+    with prepared(run) as fixture:
+        for server in fixture.servers:
+            service = Service(fixture, server)
+            transfer = stall_http1(service)
+            transfer.reader.close()
+            run.must("the server notices a client that has closed", has_ended(transfer.sender), transfer.written)
+            transfer = stall_http1(service)
+            _, far = stall_http2(service)
+            publish(run, [server], make(MESHGATE_API, "AuthorizationPolicy", "vault/reading", spec=spec))
+            run.did(f"denied two stalled responses of {server}")
+            reset = await_frame(far, frames.RESET)
+            run.must("the server's HTTP/2 stream is reset", reset, reset)
+            transfer.sender.settimeout(run.timeout)
+            run.must("its HTTP/1.1 connection ends", has_ended(transfer.sender), transfer.written)
+
+
+@check(short=False)
+def implicit_pauses(run: Run) -> None:
+    """A client goes on after a pause, as in a debugger, that would end its connections to a Gateway."""
+    with prepared(run) as fixture:
+        service = Service(fixture, fixture.servers[1])
+        transfer = stall_http1(service)
+        stream, _ = stall_http2(service)
+        idle, _ = service.open(response=OK + b"done")
+        receive(idle, 4)
+        begun = service.request(POST[:10])
+        run.broke(f"paused the client for {PAUSE} s")
+        time.sleep(PAUSE)
+        for name, near, rest in (("between requests", idle, POST), ("within a head", begun, POST[10:])):
+            if not select.select([near], [], [], 0)[0]:
+                near.sendall(rest)
+                service.respond(OK + b"done")
+            run.equal(f"the response after a pause {name}", read_head(near)[:12], OK[:12])
+        transfer.sender.close()
+        run.equal("the bytes of a stalled response", len(client.read_all(transfer.reader)), transfer.written)
+        stream.sendall(frame(frames.WINDOW_UPDATE, 0, 1, struct.pack("!I", 4)))
+        run.equal("the data of a stalled HTTP/2 stream", await_frame(stream, DATA_FRAME, frames.RESET), b"late")
