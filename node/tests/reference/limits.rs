@@ -39,6 +39,7 @@ const CONSTANTS: &[(&str, Unit, &str, &str)] = &[
     ("Aborted HTTP/2 or HTTP/3 requests", count, "dataplane/src/edge/streams.rs", "MAX_ABORTED"),
     ("Requests aborted within 50 ms", count, "dataplane/src/edge/streams.rs", "MAX_QUICK_ABORTS"),
     ("Request head that counts as another stream", size, "dataplane/src/edge/stream_slots.rs", "HEAD_BYTES_PER_SHARE"),
+    ("Request trailers beyond the included HTTP/2 streams", size, "dataplane/src/edge/stream_slots.rs", "MAX_TRAILER_BYTES"),
     ("All stalled HTTP/2 uploads", size, "dataplane/src/edge/windows.rs", "STALLED_BUDGET"),
     ("Discarding a refused HTTP/3 upload", time, "dataplane/src/edge/http3/body.rs", "DISCARD_TIMEOUT"),
     ("Failed HTTP/2 or HTTP/3 streams", count, "dataplane/src/edge/streams.rs", "MAX_FAILED_STREAMS"),

@@ -42,7 +42,7 @@ pub(super) struct PodEntrance {
     /// The pod.
     pub pod: Arc<CapturedPod>,
     /// One permit for each further connection that it may open.
-    pub room: Semaphore,
+    pub room: Arc<Semaphore>,
     /// The connections of all enrolled pods.
     pub shares: Arc<Shares>,
     /// The connections that it is opening.

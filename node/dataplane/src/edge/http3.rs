@@ -17,6 +17,7 @@ use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::{Either, select};
 use h3::error::Code;
+use h3::quic::SendStream as _;
 use h3::server::RequestResolver;
 use http_body_util::BodyExt as _;
 use meshgate_http::http2::header_list_size;
@@ -38,7 +39,8 @@ use super::handshake::count_failure;
 use super::responses::{self, NextResponse};
 use super::serve::connection_info;
 use super::stats::{OpenConnection, Refusal, count};
-use super::streams::{MAX_STREAMS, OpenStream, Streams, idle, limit_reached};
+use super::stream_slots::{INCLUDED_STREAMS, MAX_STREAMS, StreamSlot, StreamSlots};
+use super::streams::{MAX_FAILED_STREAMS, OpenStream, Streams, idle, limit_reached};
 use super::windows::{CONNECTION_WINDOW, HTTP3_STREAM_WINDOW, UploadWindows};
 use super::worker::Worker;
 use crate::proxy::metrics::ClientLimit;
@@ -52,10 +54,6 @@ const ALPN: &[u8] = b"h3";
 
 /// Unidirectional streams that a client may open: its control stream, two for QPACK, and a few that are ignored.
 const MAX_CONTROL_STREAMS: u32 = 8;
-
-/// Failed streams after which a connection gets GOAWAY. Until the connection ends, quinn keeps an entry for each stream
-/// that this side resets, and h3 for each stream whose head is never read.
-const MAX_FAILED_STREAMS: usize = 4096;
 
 /// The QUIC idle timeout and the keep-alive interval.
 const IDLE_AND_KEEP_ALIVE: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(10));
@@ -132,7 +130,7 @@ fn config(worker: &Arc<Worker>, bound: &Arc<BoundSocket>) -> Result<ServerConfig
     tls.alpn_protocols = vec![ALPN.to_vec()];
     let mut transport = TransportConfig::default();
     transport
-        .max_concurrent_bidi_streams(MAX_STREAMS.into())
+        .max_concurrent_bidi_streams(INCLUDED_STREAMS.into())
         .max_concurrent_uni_streams(MAX_CONTROL_STREAMS.into())
         .stream_receive_window(HTTP3_STREAM_WINDOW.into())
         .receive_window(CONNECTION_WINDOW.into())
@@ -198,19 +196,24 @@ fn info(worker: &Worker, bound: &BoundSocket, connection: &quinn::Connection) ->
     })
 }
 
+fn codec(worker: &Worker, info: &ConnectionInfo) -> h3::server::Builder {
+    let max_head = worker.local.table().largest_head(&info.gateway, info.canonical.max_head);
+    let mut codec = h3::server::builder();
+    codec.max_field_section_size(header_list_size(max_head).into()).send_grease(false);
+    codec
+}
+
 /// Serves a connection's requests until it ends, reaches its idle timeout, or its listener closes.
 async fn requests(worker: &Arc<Worker>, bound: &BoundSocket, connection: &quinn::Connection) -> Result<(), Http3Error> {
     let streams = Streams::new(worker.local.context().clock.now());
-    let mut codec = h3::server::builder();
-    let usual = connection_info(worker, bound, (connection.remote_address(), bound.dialled())).canonical.max_head;
-    let max_head = worker.local.table().largest_head(&bound.gateway, usual);
-    codec.max_field_section_size(header_list_size(max_head).into()).send_grease(false);
-    let last_accepted = LastAccepted::default();
-    let mut http = codec.build::<_, Bytes>(Transport::new(connection, &last_accepted)).await?;
     let mut known = info(worker, bound, connection);
+    let last_accepted = LastAccepted::default();
+    let mut http = codec(worker, &known).build::<_, Bytes>(Transport::new(connection, &last_accepted)).await?;
     let mut tasks = JoinSet::new();
     let (mut leaves, mut windows) = (false, None);
     let mut failed_streams = 0;
+    let slots = StreamSlots::default();
+    let mut stream_limit = INCLUDED_STREAMS;
     while !(leaves && tasks.is_empty()) {
         let ends = select(Box::pin(bound.closing.closed()), Box::pin(idle(worker, &streams, known.idle_timeout)));
         let ends = async move {
@@ -219,56 +222,101 @@ async fn requests(worker: &Arc<Worker>, bound: &BoundSocket, connection: &quinn:
             }
         };
         tokio::select! {
-                    accepted = http.accept() => {
-                        let Some(request) = accepted? else { break };
-                        let mut events = last_accepted.lock().take().ok_or("a request has no stream")?;
-                        // A QUIC client may migrate to another address.
-                        if connection.remote_address() != known.client {
-                            known = info(worker, bound, connection);
-                        }
-                        let busy = OpenStream::new(&streams, worker);
-                        // A request that arrives with its cancellation counts as aborted, and costs no pod anything.
-                        if events.stopped.as_mut().now_or_never().is_some() {
-                            failed_streams += 1;
-                            continue;
-                        }
-                        let exchange = Box::pin(exchange(request, Arc::clone(worker), Arc::clone(&known), busy));
-                        tasks.spawn(serve_stream(exchange, events));
-                    }
-                    Some(ended) = tasks.join_next() => match ended {
-                        Ok(Ok(())) => {}
-                        Ok(Err(error)) => {
-                            tracing::debug!(client = %known.client, %error, "HTTP/3 request aborted");
-                            failed_streams += 1;
-                        }
-                        Err(error) => tracing::error!(client = %known.client, %error, "HTTP/3 request task panicked"),
-                    },
-                    () = streams.abused.cancelled() => {
-                        connection.close(error_code(Code::H3_EXCESSIVE_LOAD.value()), b"too many aborted requests");
-                        limit_reached(worker, ClientLimit::AbortedRequests, known.client);
-                        return Ok(());
-                    }
-                    () = streams.uploading.notified(), if windows.is_none() => {
-                        connection.set_receive_window(windows.insert(UploadWindows::take()).connection().into());
-                    }
-                    () = ends, if !leaves => {
-                        leaves = true;
-                        if failed_streams >= MAX_FAILED_STREAMS {
-         limit_reached(worker, ClientLimit::StreamErrors, known.client);
-        }
-                        http.shutdown(0).await?;
-                    }
+            accepted = http.accept(), if !leaves => {
+                let Some(mut request) = accepted? else { break };
+                let mut events = last_accepted.lock().take().ok_or("a request has no stream")?;
+                // A QUIC client may migrate to another address.
+                if connection.remote_address() != known.client {
+                    known = info(worker, bound, connection);
                 }
+                let Some(slot) = admit(&mut request, &slots, worker, &known) else {
+                    failed_streams += 1;
+                    continue;
+                };
+                let busy = OpenStream::new(&streams, worker);
+                // A request that arrives with its cancellation counts as aborted, and costs no pod anything.
+                if events.stopped.as_mut().now_or_never().is_some() {
+                    failed_streams += 1;
+                    continue;
+                }
+                let exchange = Box::pin(exchange(request, Arc::clone(worker), Arc::clone(&known), busy));
+                tasks.spawn(serve_stream(exchange, events, slot));
+                raise_stream_limit(connection, &mut stream_limit, tasks.len());
+            }
+            rejected = reject_request(connection), if leaves => rejected?,
+            Some(ended) = tasks.join_next() => match ended {
+                Ok(Ok(())) => {}
+                Ok(Err(error)) => {
+                    tracing::debug!(client = %known.client, %error, "HTTP/3 request aborted");
+                    failed_streams += 1;
+                }
+                Err(error) => tracing::error!(client = %known.client, %error, "HTTP/3 request task panicked"),
+            },
+            () = streams.abused.cancelled() => {
+                close_for_aborts(connection, worker, &known);
+                return Ok(());
+            }
+            () = streams.uploading.notified(), if windows.is_none() => {
+                connection.set_receive_window(windows.insert(UploadWindows::take()).connection().into());
+            }
+            () = ends, if !leaves => {
+                leaves = true;
+                if failed_streams >= MAX_FAILED_STREAMS {
+                    limit_reached(worker, ClientLimit::StreamErrors, known.client);
+                }
+                // GOAWAY names the first unprocessed stream (RFC 9114 5.2), and h3 counts from the last accepted one.
+                http.shutdown(1).await?;
+            }
+        }
     }
     // The last response may still be in flight, and closing the connection would discard it.
     let _ = timeout(worker.config.last_words, connection.closed()).await;
     Ok(())
 }
 
+/// Rejects the next request after GOAWAY, so that its client can repeat it. h3 would still accept the one that GOAWAY names.
+async fn reject_request(connection: &quinn::Connection) -> Result<(), quinn::ConnectionError> {
+    let (mut send, mut receive) = connection.accept_bi().await?;
+    let code = error_code(Code::H3_REQUEST_REJECTED.value());
+    let _ = send.reset(code);
+    let _ = receive.stop(code);
+    Ok(())
+}
+
+fn close_for_aborts(connection: &quinn::Connection, worker: &Worker, info: &ConnectionInfo) {
+    info.set_closed_for(ClientLimit::AbortedRequests);
+    connection.close(error_code(Code::H3_EXCESSIVE_LOAD.value()), b"too many aborted requests");
+    limit_reached(worker, ClientLimit::AbortedRequests, info.client);
+}
+
+/// Takes a slot for a request, or rejects it with the code that allows a retry.
+fn admit(
+    request: &mut RequestResolver<Transport, Bytes>,
+    slots: &StreamSlots,
+    worker: &Worker,
+    info: &ConnectionInfo,
+) -> Option<StreamSlot> {
+    let reject = |limit: &ClientLimit| {
+        request.frame_stream.reset(Code::H3_REQUEST_REJECTED.value());
+        limit_reached(worker, *limit, info.client);
+    };
+    slots.take(worker, info, None, None).inspect_err(reject).ok()
+}
+
+/// Doubles a connection's limit of streams once half of them are open. The limit starts low, because quinn allocates an
+/// entry for each stream that the client may open.
+fn raise_stream_limit(connection: &quinn::Connection, limit: &mut u32, open: usize) {
+    if *limit < MAX_STREAMS && open > *limit as usize / 2 {
+        *limit = (*limit * 2).min(MAX_STREAMS);
+        connection.set_max_concurrent_bi_streams((*limit).into());
+    }
+}
+
 /// Runs an exchange until it ends or the client cancels it, and discards the part of the request that it leaves unread.
 async fn serve_stream(
     exchange: impl Future<Output = Result<(), Http3Error>> + Unpin,
     events: StreamEvents,
+    _slot: StreamSlot,
 ) -> Result<(), Http3Error> {
     let StreamEvents { stopped, unread } = events;
     let responding = pin!(async move {
@@ -279,7 +327,7 @@ async fn serve_stream(
     });
     let discarding = pin!(async move {
         if let Ok(upload) = unread.await {
-            discard(upload).await;
+            discard(upload.into_chunks()).await;
         }
     });
     match select(responding, discarding).await {

@@ -30,6 +30,7 @@ mod serve;
 mod sniff;
 mod sockets;
 mod stats;
+mod stream_slots;
 mod streams;
 mod tls;
 mod udp;
@@ -45,6 +46,7 @@ use futures_util::future::BoxFuture;
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::KeyStore;
 use meshgate_runtime::drain::Drain;
+use meshgate_runtime::shares::Shares;
 use meshgate_runtime::timer;
 use meshgate_runtime::watchdog::{CHECK_INTERVAL, Heartbeat, LivenessCheck, Watchdog};
 use meshgate_tunnel::TunnelWorker;
@@ -125,6 +127,7 @@ impl Edge {
         let migration = tunnel.first().map(|part| part.worker.tunnel().migration()).unwrap_or_default();
         let (threads, mut tunnel) = (config.worker_threads(), tunnel.into_iter());
         let shared = Shared {
+            stream_shares: Shares::new(config.max_connections),
             config: Arc::new(config),
             proxy: deps.proxy,
             certificates: Arc::new(Certificates::new(deps.keys)),

@@ -185,7 +185,7 @@ impl Server {
         stream: TcpStream,
         client: SocketAddr,
         open: OpenConnection,
-        mut share: PodShare<'_>,
+        mut share: PodShare,
     ) {
         let pod = &entrance.pod;
         match self {

@@ -40,7 +40,7 @@ impl Entrances {
         let room = Semaphore::new((dispatcher.max_connections() / POD_SHARE).min(Semaphore::MAX_PERMITS));
         let entrance = Arc::new(PodEntrance {
             pod: Arc::clone(pod),
-            room,
+            room: Arc::new(room),
             shares: Arc::clone(shares),
             held: Arc::default(),
             datagrams: Default::default(),

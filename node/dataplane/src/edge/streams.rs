@@ -12,17 +12,24 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::stats::count;
+use super::stream_slots::INCLUDED_STREAMS;
 use super::worker::Worker;
 use crate::proxy::metrics::ClientLimit;
 
-/// Maximum concurrent streams on a connection, unless the client is an enrolled pod.
-pub(super) const MAX_STREAMS: u32 = 100;
+/// Failed streams after which a connection gets a graceful GOAWAY, so that its client moves to a new one and loses no
+/// request. The codecs never forget them: h2 counts them towards a limit, quinn keeps an entry for each stream that this
+/// side resets, and h3 for each stream whose head is never read.
+pub(super) const MAX_FAILED_STREAMS: usize = 4_096;
 
-/// Requests that may be aborted before their response. Each response earns one back, and so does time.
+/// Requests that may be aborted before their response. More delay further requests. Each response earns one back, and so
+/// does time.
 ///
 /// A client can also provoke the server into resetting a stream (MadeYouReset, CVE-2025-8671), which drops the request
 /// just the same. So aborted requests are counted, whichever side reset them.
 const MAX_ABORTED: u64 = 256;
+
+/// Requests that may be aborted within [`MIN_DEADLINE_NANOS`]. More close the connection.
+const MAX_QUICK_ABORTS: u64 = 512;
 
 /// The time that earns one aborted request back.
 const ABORT_REFILL_NANOS: u64 = 5_000_000;
@@ -31,9 +38,9 @@ const ABORT_REFILL_NANOS: u64 = 5_000_000;
 /// further requests, and do not close the connection.
 const MIN_DEADLINE_NANOS: u64 = 50_000_000;
 
-/// So many quick aborts of gRPC calls count as one, because healthy clients cancel hundreds of calls at once. Pods get no
-/// more of them, because each also counts as a late abort.
-const GRPC_CALLS_PER_ABORT: u64 = 8;
+/// So many quick aborts of a fan-out count as one, because a healthy client may cancel all of its streams at once. Each
+/// still counts in full towards [`MAX_ABORTED`].
+const FAN_OUT_PER_ABORT: u64 = 16;
 
 /// A connection's streams.
 pub(super) struct Streams {
@@ -42,8 +49,11 @@ pub(super) struct Streams {
     /// When a stream last ended, in nanoseconds of the context's clock.
     pub last: AtomicU64,
     /// For requests that are aborted within [`MIN_DEADLINE_NANOS`].
-    quick_aborts: AbortBudget,
-    late_aborts: AbortBudget,
+    quick_aborts: AbortBudget<MAX_QUICK_ABORTS>,
+    /// For aborted requests that may have reached a pod.
+    aborts: AbortBudget<MAX_ABORTED>,
+    /// The requests that wait because `aborts` is overdrawn.
+    delayed: AtomicU64,
     /// Cancelled when the budget of quick aborts is used up.
     pub abused: CancellationToken,
     /// Notified when a request body turns out to be large.
@@ -57,32 +67,42 @@ impl Streams {
             open: AtomicUsize::new(0),
             last: AtomicU64::new(now),
             quick_aborts: AbortBudget::default(),
-            late_aborts: AbortBudget::default(),
+            aborts: AbortBudget::default(),
+            delayed: AtomicU64::new(0),
             abused: CancellationToken::new(),
             uploading: Arc::default(),
         })
     }
 
-    /// Records a request that has ended without a response, `age` after it began.
-    fn record_abort(&self, now: u64, age: u64, is_delayed: bool, is_grpc: bool) {
-        let is_quick = age < MIN_DEADLINE_NANOS;
-        if is_quick {
-            self.quick_aborts.spend(now, ABORT_REFILL_NANOS / if is_grpc { GRPC_CALLS_PER_ABORT } else { 1 });
+    /// Records a request that has ended without a response.
+    fn record_abort(&self, now: u64, request: &PendingRequest) {
+        if now.saturating_sub(request.began) < MIN_DEADLINE_NANOS {
+            self.quick_aborts.spend(now, ABORT_REFILL_NANOS / if request.is_fan_out { FAN_OUT_PER_ABORT } else { 1 });
             if self.quick_aborts.overdrawn_for(now) > 0 {
                 self.abused.cancel();
             }
         }
-        if !is_delayed && (is_grpc || !is_quick) {
-            self.late_aborts.spend(now, ABORT_REFILL_NANOS);
+        if !request.is_delayed {
+            self.aborts.spend(now, ABORT_REFILL_NANOS);
         }
     }
 }
 
-/// A budget of [`MAX_ABORTED`] requests, as the time at which it is full again. Times are nanoseconds of the context's clock.
+/// What decides the cost of aborting a request.
 #[derive(Default)]
-struct AbortBudget(AtomicU64);
+struct PendingRequest {
+    began: u64,
+    /// The request waits for the budget of aborts, so no pod has it.
+    is_delayed: bool,
+    /// The request is a gRPC call, or began while [`INCLUDED_STREAMS`] others were open.
+    is_fan_out: bool,
+}
 
-impl AbortBudget {
+/// A budget of `MAX` requests, as the time at which it is full again. Times are nanoseconds of the context's clock.
+#[derive(Default)]
+struct AbortBudget<const MAX: u64>(AtomicU64);
+
+impl<const MAX: u64> AbortBudget<MAX> {
     fn earn(&self) {
         let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |at| at.checked_sub(ABORT_REFILL_NANOS));
     }
@@ -93,7 +113,7 @@ impl AbortBudget {
     }
 
     fn overdrawn_for(&self, now: u64) -> u64 {
-        self.0.load(Ordering::Relaxed).saturating_sub(now + MAX_ABORTED * ABORT_REFILL_NANOS)
+        self.0.load(Ordering::Relaxed).saturating_sub(now + MAX * ABORT_REFILL_NANOS)
     }
 }
 
@@ -101,35 +121,43 @@ impl AbortBudget {
 pub(super) struct OpenStream {
     streams: Arc<Streams>,
     pub(super) worker: Arc<Worker>,
-    began: u64,
-    /// The request waits for the budget of late aborts, so no pod has it.
-    is_delayed: bool,
-    pub(super) is_grpc: bool,
+    request: PendingRequest,
     answered: bool,
 }
 
 impl OpenStream {
     /// Counts a new stream.
     pub(super) fn new(streams: &Arc<Streams>, worker: &Arc<Worker>) -> Self {
-        streams.open.fetch_add(1, Ordering::Relaxed);
+        let is_fan_out = streams.open.fetch_add(1, Ordering::Relaxed) >= INCLUDED_STREAMS as usize;
         let began = worker.local.context().clock.now();
         OpenStream {
             streams: Arc::clone(streams),
             worker: Arc::clone(worker),
-            began,
-            is_delayed: false,
-            is_grpc: false,
+            request: PendingRequest { began, is_fan_out, ..PendingRequest::default() },
             answered: false,
         }
     }
 
-    /// Waits while the budget of late aborts is overdrawn, which [`MAX_STREAMS`] bounds to about half a second.
+    /// Records that the request is a gRPC call.
+    pub(super) fn set_grpc(&mut self) {
+        self.request.is_fan_out = true;
+    }
+
+    /// While the budget of aborts is overdrawn, lets requests pass at the rate at which it refills. So a single request
+    /// hardly waits, however large the debt is.
     pub(super) async fn wait_for_budget(&mut self) {
-        let delay = self.streams.late_aborts.overdrawn_for(self.began);
-        if delay > 0 {
-            self.is_delayed = true;
-            Box::pin(tokio::time::sleep(Duration::from_nanos(delay))).await;
-            self.is_delayed = false;
+        let debt = self.streams.aborts.overdrawn_for(self.request.began);
+        if debt > 0 {
+            self.request.is_delayed = true;
+            let position = self.streams.delayed.fetch_add(1, Ordering::Relaxed) + 1;
+            Box::pin(tokio::time::sleep(Duration::from_nanos(debt.min(position * ABORT_REFILL_NANOS)))).await;
+            self.end_delay();
+        }
+    }
+
+    fn end_delay(&mut self) {
+        if std::mem::take(&mut self.request.is_delayed) {
+            self.streams.delayed.fetch_sub(1, Ordering::Relaxed);
         }
     }
 
@@ -152,9 +180,10 @@ impl Drop for OpenStream {
         self.streams.last.store(now, Ordering::Relaxed);
         if self.answered {
             self.streams.quick_aborts.earn();
-            self.streams.late_aborts.earn();
+            self.streams.aborts.earn();
         } else {
-            self.streams.record_abort(now, now.saturating_sub(self.began), self.is_delayed, self.is_grpc);
+            self.streams.record_abort(now, &self.request);
+            self.end_delay();
         }
     }
 }
@@ -195,8 +224,8 @@ mod tests {
     #[test]
     fn time_and_responses_refill_the_budget_of_aborts() {
         let streams = Streams::new(0);
-        let abort = |now| streams.record_abort(now, 0, false, false);
-        (0..MAX_ABORTED).for_each(|_| abort(0));
+        let abort = |now| streams.record_abort(now, &PendingRequest { began: now, ..PendingRequest::default() });
+        (0..MAX_QUICK_ABORTS).for_each(|_| abort(0));
         streams.quick_aborts.earn();
         abort(0);
         abort(ABORT_REFILL_NANOS);
@@ -209,9 +238,12 @@ mod tests {
     fn late_aborts_delay_requests_unless_they_have_reached_no_pod() {
         let streams = Streams::new(0);
         for is_delayed in [false, true] {
-            (0..MAX_ABORTED + 3).for_each(|_| streams.record_abort(0, MIN_DEADLINE_NANOS, is_delayed, false));
-            assert_eq!(streams.late_aborts.overdrawn_for(0), 3 * ABORT_REFILL_NANOS);
+            let request = PendingRequest { is_delayed, ..PendingRequest::default() };
+            (0..MAX_ABORTED + 3).for_each(|_| streams.record_abort(MIN_DEADLINE_NANOS, &request));
+            assert_eq!(streams.aborts.overdrawn_for(MIN_DEADLINE_NANOS), 3 * ABORT_REFILL_NANOS);
         }
+        (0..4_000).for_each(|_| streams.record_abort(MIN_DEADLINE_NANOS, &PendingRequest::default()));
+        assert_eq!(streams.aborts.overdrawn_for(MIN_DEADLINE_NANOS), 4_003 * ABORT_REFILL_NANOS);
         assert!(!streams.abused.is_cancelled());
     }
 }

@@ -7,6 +7,7 @@ use meshgate_core::snapshot::SnapshotId;
 use meshgate_runtime::drain::Drain;
 use meshgate_runtime::handover::Handover;
 use meshgate_runtime::migration::Migration;
+use meshgate_runtime::shares::Shares;
 use meshgate_runtime::watchdog::Watchdog;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
@@ -32,6 +33,8 @@ pub(super) struct Shared {
     pub frontends: Arc<Frontends>,
     /// Signals that the proxy's table was replaced.
     pub table_changed: watch::Receiver<SnapshotId>,
+    /// The streams that clients hold beyond those that their connections include. Enrolled pods have their own shares.
+    pub stream_shares: Arc<Shares>,
     /// The shutdown phase.
     pub drain: Drain,
     /// Whether this process is the one that accepts connections.
@@ -58,6 +61,8 @@ pub(super) struct Worker {
     pub frontends: Arc<Frontends>,
     /// Signals that the proxy's table was replaced.
     pub table_changed: watch::Receiver<SnapshotId>,
+    /// The streams that clients hold beyond those that their connections include. Enrolled pods have their own shares.
+    pub stream_shares: Arc<Shares>,
     /// Limits concurrent TLS handshakes.
     pub handshakes: Semaphore,
     /// Whether this process is the one that reads the UDP sockets.

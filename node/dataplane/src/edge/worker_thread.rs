@@ -107,6 +107,7 @@ async fn run(
         stats: shared.stats,
         frontends: shared.frontends,
         table_changed: shared.table_changed,
+        stream_shares: shared.stream_shares,
         handshakes: Semaphore::new(HANDSHAKES),
         handover: shared.handover,
         migration: shared.migration,

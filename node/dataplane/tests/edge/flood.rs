@@ -9,21 +9,24 @@ use tokio::net::TcpStream;
 
 use crate::backend::Backend;
 use crate::client::{Client, TIMEOUT, until};
+use crate::log::{Log, lines};
 use crate::mesh::{Options, impatient};
+use crate::open_streams::few_connections;
 use crate::paths::Way;
+use crate::serving::serving;
 
-const DATA: u8 = 0;
-const HEADERS: u8 = 1;
+pub const DATA: u8 = 0;
+pub const HEADERS: u8 = 1;
 const PRIORITY: u8 = 2;
-const RST_STREAM: u8 = 3;
-const SETTINGS: u8 = 4;
-const PING: u8 = 6;
-const GOAWAY: u8 = 7;
-const WINDOW_UPDATE: u8 = 8;
+pub const RST_STREAM: u8 = 3;
+pub const SETTINGS: u8 = 4;
+pub const PING: u8 = 6;
+pub const GOAWAY: u8 = 7;
+pub const WINDOW_UPDATE: u8 = 8;
 const CONTINUATION: u8 = 9;
 const UNKNOWN: u8 = 0x42;
 
-fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let mut frame = (payload.len() as u32).to_be_bytes()[1..].to_vec();
     frame.extend([kind, flags]);
     frame.extend(stream.to_be_bytes());
@@ -32,7 +35,7 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 }
 
 /// A GET for a path of the host `s`, from the static table and literals without Huffman's code.
-fn get(stream: u32, path: &str) -> Vec<u8> {
+pub fn get(stream: u32, path: &str) -> Vec<u8> {
     let mut block = vec![0x82, 0x86, 0x01, 1, b's', 0x04, path.len() as u8];
     block.extend(path.as_bytes());
     frame(HEADERS, 0x5, stream, &block)
@@ -89,7 +92,7 @@ async fn floods_of_control_frames_end_the_connection() {
 }
 
 /// Reads frames up to one of a kind; its payload and stream.
-async fn next(stream: &mut TcpStream, kind: u8) -> (Vec<u8>, u32) {
+pub async fn next(stream: &mut TcpStream, kind: u8) -> (Vec<u8>, u32) {
     let reading = async {
         loop {
             let mut header = [0; 9];
@@ -148,13 +151,13 @@ async fn a_client_that_takes_nothing_of_its_answer_loses_the_stream() {
     way.end().await;
 }
 
-async fn until_reached(way: &Way, limit: &str) {
+pub async fn until_reached(way: &Way, limit: &str) {
     let series = format!("meshgate_client_limits_reached_total{{limit=\"{limit}\"}} 1\n");
     until(&series, || way.mesh.metrics().contains(&series)).await;
 }
 
 /// Opens a connection with a large window, and sends frames without reading.
-async fn connect(way: &Way, frames: &[u8]) -> TcpStream {
+pub async fn connect(way: &Way, frames: &[u8]) -> TcpStream {
     let mut stream = crate::client::connect_without_delay(way.address).await;
     let window = frame(WINDOW_UPDATE, 0, 0, &[1, 0, 0, 0]);
     stream.write_all(&[hello(&[]), window, frames.to_vec()].concat()).await.unwrap();
@@ -162,16 +165,16 @@ async fn connect(way: &Way, frames: &[u8]) -> TcpStream {
 }
 
 /// The head of a POST whose body follows.
-fn post(stream: u32, path: &str) -> Vec<u8> {
+pub fn post(stream: u32, path: &str) -> Vec<u8> {
     frame(HEADERS, 0x4, stream, &[&[0x83][..], &get(stream, path)[10..]].concat())
 }
 
-fn cancel(stream: u32) -> Vec<u8> {
+pub fn cancel(stream: u32) -> Vec<u8> {
     frame(RST_STREAM, 0, stream, &8_u32.to_be_bytes())
 }
 
 /// Requests that are each followed by their cancellation. Request n has the stream 2n + 1.
-fn cancelled(requests: std::ops::Range<u32>) -> Vec<u8> {
+pub fn cancelled(requests: std::ops::Range<u32>) -> Vec<u8> {
     requests.flat_map(|n| [get(2 * n + 1, "/hang"), cancel(2 * n + 1)].concat()).collect()
 }
 
@@ -179,10 +182,9 @@ fn cancelled(requests: std::ops::Range<u32>) -> Vec<u8> {
 async fn a_flood_gets_a_goaway_and_a_metric_names_its_limit() {
     let a = Backend::start("a").await;
     let way = Way::direct(a.address, AppProtocol::Http1).await;
-    let floods: [(&str, Vec<u8>); 5] = [
+    let floods: [(&str, Vec<u8>); 4] = [
         ("control_frames", frame(PING, 0, 0, &[7; 8]).repeat(3_000)),
         ("aborted_requests", cancelled(0..900)),
-        ("stream_errors", (0..500).flat_map(|n| get(2 * n + 1, "/hang")).collect()),
         ("small_data_frames", [post(1, "/hang"), frame(DATA, 0, 1, &[]).repeat(200)].concat()),
         ("header_block", [frame(HEADERS, 0, 1, &[0x82]), frame(CONTINUATION, 0, 1, &[]).repeat(200)].concat()),
     ];
@@ -295,4 +297,107 @@ async fn a_metric_names_the_timeouts_of_silent_and_stalled_clients() {
     until_reached(&way, "first_bytes_timeout").await;
     until_reached(&way, "stall_timeout").await;
     way.end().await;
+}
+
+#[tokio::test]
+async fn a_flood_of_malformed_requests_ends_the_connection() {
+    let a = Backend::start("a").await;
+    let way = Way::direct(a.address, AppProtocol::Http1).await;
+    let malformed = (0..9_000).flat_map(|n| frame(HEADERS, 0x5, 2 * n + 1, &[0x82]));
+    let mut stream = connect(&way, &Vec::from_iter(malformed)).await;
+    // A graceful GOAWAY may precede the one with ENHANCE_YOUR_CALM.
+    while next(&mut stream, GOAWAY).await.0[4..8] != [0, 0, 0, 11] {}
+    until("it is closed", || way.mesh.stats.active.load(Ordering::Relaxed) == 0).await;
+    let metrics = way.mesh.metrics();
+    assert!([1, 2].iter().any(|count| metrics.contains(&format!("limit=\"stream_errors\"}} {count}\n"))), "{metrics}");
+    way.end().await;
+}
+
+/// grpc-java sends an empty DATA frame after the RST_STREAM of a cancelled call.
+#[tokio::test]
+async fn empty_data_after_crossing_resets_leaves_the_connection_open() {
+    let a = Backend::speaking("a", crate::backend::Speaks::H2c).await;
+    let way = Way::direct(a.address, AppProtocol::H2c).await;
+    let mut stream = connect(&way, &post(1, "/echo")).await;
+    next(&mut stream, HEADERS).await;
+    // The overflow makes the codec queue a reset, as an early response does.
+    let overflow = frame(WINDOW_UPDATE, 0, 3, &0x7fff_ffff_u32.to_be_bytes());
+    let frames = [post(3, "/echo"), overflow, cancel(3), frame(DATA, 1, 3, &[]), frame(DATA, 0, 1, b"still open")];
+    stream.write_all(&frames.concat()).await.unwrap();
+    assert_eq!(next(&mut stream, DATA).await, (b"still open".to_vec(), 1));
+    drop(stream);
+    way.end().await;
+}
+
+#[tokio::test]
+async fn data_after_cancellations_leads_only_to_a_graceful_goaway() {
+    let a = Backend::speaking("a", crate::backend::Speaks::H2c).await;
+    let way = Way::direct(a.address, AppProtocol::H2c).await;
+    let mut stream = connect(&way, &post(1, "/echo")).await;
+    next(&mut stream, HEADERS).await;
+    for round in 0..64 {
+        let ids = || (round * 64..(round + 1) * 64).map(|n| 2 * n + 3);
+        stream.write_all(&Vec::from_iter(ids().flat_map(|id| post(id, "/echo")))).await.unwrap();
+        for _ in ids() {
+            next(&mut stream, HEADERS).await;
+        }
+        let late = ids().flat_map(|id| [cancel(id), frame(DATA, 1, id, b"late")].concat());
+        stream.write_all(&Vec::from_iter(late)).await.unwrap();
+        for _ in ids() {
+            assert_eq!(next(&mut stream, RST_STREAM).await.0, [0, 0, 0, 5], "STREAM_CLOSED");
+        }
+    }
+    assert_eq!(next(&mut stream, GOAWAY).await.0[4..8], [0; 4], "NO_ERROR");
+    stream.write_all(&frame(DATA, 0, 1, b"still open")).await.unwrap();
+    assert_eq!(next(&mut stream, DATA).await, (b"still open".to_vec(), 1));
+    drop(stream);
+    way.end().await;
+}
+
+#[tokio::test]
+async fn unread_responses_count_against_the_share_of_streams() {
+    let pod = serving(|mut stream| async move {
+        let response = [&b"HTTP/1.1 200 OK\r\ncontent-length: 3000\r\n\r\n"[..], &[0; 3_000]].concat();
+        while matches!(stream.read(&mut [0; 4096]).await, Ok(1..)) && stream.write_all(&response).await.is_ok() {}
+    })
+    .await;
+    let options = Options { config: few_connections(), ..Options::default() };
+    let way = Way::with(options, "direct", pod.address, AppProtocol::Http1).await;
+    // With a window of one byte, a whole response is queued, and its request ends.
+    let mut stream = connect(&way, &frame(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 1])).await;
+    for n in 0..110 {
+        stream.write_all(&get(2 * n + 1, "/")).await.unwrap();
+        next(&mut stream, DATA).await;
+    }
+    stream.write_all(&Vec::from_iter((110..200).flat_map(|n| get(2 * n + 1, "/")))).await.unwrap();
+    assert_eq!(next(&mut stream, RST_STREAM).await.0, [0, 0, 0, 7], "REFUSED_STREAM");
+    drop(stream);
+    way.end().await;
+}
+
+#[tokio::test]
+async fn the_access_log_names_the_limit_that_closed_a_connection() {
+    let a = Backend::speaking("a", crate::backend::Speaks::H2c).await;
+    let cases = [
+        ("control_frames", frame(PING, 0, 0, &[7; 8]).repeat(3_000), 11),
+        ("header_block", [frame(HEADERS, 0, 5, &[0x82]), frame(CONTINUATION, 0, 5, &[]).repeat(200)].concat(), 11),
+        // A large upload makes the gateway send its first PING at once. This client acknowledges none.
+        ("ping_timeout", frame(DATA, 0, 3, &[0; 16_000]).repeat(3), 0),
+    ];
+    for (limit, frames, code) in cases {
+        let (log, access_log) = Log::start();
+        let way = Way::with(Options { access_log, ..Options::default() }, "direct", a.address, AppProtocol::H2c).await;
+        let mut stream = connect(&way, &[get(1, "/hang"), post(3, "/echo")].concat()).await;
+        next(&mut stream, HEADERS).await;
+        stream.write_all(&frames).await.unwrap();
+        if limit == "ping_timeout" {
+            tokio::time::sleep(std::time::Duration::from_secs(28)).await;
+        }
+        assert_eq!(next(&mut stream, GOAWAY).await.0[4..8], [0, 0, 0, code], "{limit}");
+        until_reached(&way, limit).await;
+        drop(stream);
+        way.end().await;
+        let lines = lines(&log.text());
+        assert_eq!(Vec::from_iter(lines.iter().map(|line| line["reason"].as_str().unwrap())), [limit; 2]);
+    }
 }

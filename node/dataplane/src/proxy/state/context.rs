@@ -35,7 +35,7 @@ use crate::proxy::origin::is_captured;
 use crate::proxy::policy::authorization::ConnectionVerdicts;
 use crate::proxy::policy::permits::Permits;
 use crate::proxy::telemetry::access_log::AccessLog;
-use crate::proxy::telemetry::metrics::ProxyMetrics;
+use crate::proxy::telemetry::metrics::{ClientLimit, ProxyMetrics};
 use crate::proxy::telemetry::spans::Spans;
 use crate::proxy::telemetry::watch::{Recorder, TrafficWatch};
 use crate::proxy::transport::pool::Pool;
@@ -224,6 +224,16 @@ impl LocalState {
 }
 
 impl ConnectionInfo {
+    /// Records that the connection is being closed for a limit. Call it before its open requests are dropped.
+    pub(crate) fn set_closed_for(&self, limit: ClientLimit) {
+        let _ = self.logins.closed_for.set(limit);
+    }
+
+    /// The limit for which the connection was closed.
+    pub(crate) fn closed_for(&self) -> Option<ClientLimit> {
+        self.logins.closed_for.get().copied()
+    }
+
     /// Finds the rule for a sanitized request on this connection.
     pub(crate) fn route<'t>(&self, table: &'t Table, canonical: &Canonical, parts: &request::Parts) -> Decision<'t> {
         table.decide(&self.gateway, self.port, &self.head(canonical, parts))

@@ -10,6 +10,7 @@ use meshgate_core::snapshot::Backend;
 use meshgate_core::table::{Endpoint, ServicePort, Table};
 use parking_lot::Mutex;
 
+use crate::proxy::telemetry::metrics::ClientLimit;
 use crate::proxy::transport::pool::{Owner, Pool};
 
 /// The most endpoints that are remembered for one client connection.
@@ -20,6 +21,9 @@ pub struct Logins {
     id: NonZeroU64,
     /// Unset for nearly all clients.
     known: OnceLock<Known>,
+    /// The limit for which the connection was closed. It is kept here because `ConnectionInfo` is a released type that
+    /// cannot get a field, and all of its copies share this value.
+    pub(super) closed_for: OnceLock<ClientLimit>,
 }
 
 struct Known {
@@ -36,7 +40,11 @@ struct Login {
 
 impl Default for Logins {
     fn default() -> Self {
-        Logins { id: NonZeroU64::new(rand::random()).unwrap_or(NonZeroU64::MIN), known: OnceLock::new() }
+        Logins {
+            id: NonZeroU64::new(rand::random()).unwrap_or(NonZeroU64::MIN),
+            known: OnceLock::new(),
+            closed_for: OnceLock::new(),
+        }
     }
 }
 
