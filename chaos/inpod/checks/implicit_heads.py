@@ -205,6 +205,10 @@ def call_from_stale_node(run: Run) -> None:
                 run.cluster.publish()
                 caller.await_status(f"/admin/{name}", 200)
                 run.equal(f"the status with a forged {name}", caller.get("/", forged).status, 403)
+            run.cluster.policies[-1] = policy("DENY", paths=PUBLIC, headers=[{"name": "x-forwarded-for", "value": caller.pod.address(4)}])
+            run.cluster.publish()
+            caller.await_status("/", 200)
+            run.equal("the status of a denied client that states another address", caller.get("/public", *CONNECTION).status, 403)
 
 
 @check()

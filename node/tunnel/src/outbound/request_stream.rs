@@ -43,13 +43,17 @@ pub(super) struct FixedConnection<'t> {
 
 impl FixedConnection<'_> {
     /// The head to send instead, if the receiver may be so old that its policies would trust the client's proxy headers.
-    pub(super) fn head_for_old_receiver(&self, head: &request::Parts) -> Option<Box<request::Parts>> {
-        head.extensions.get::<UnverifiedProxyHeaders>()?;
+    pub(super) fn head_for_old_receiver(
+        &self,
+        head: &request::Parts,
+        header: &StreamHeader,
+    ) -> Option<Box<request::Parts>> {
+        let mark = head.extensions.get::<UnverifiedProxyHeaders>()?;
         if self.slot.link().knows_deferred.get() == Some(&true) {
             return None;
         }
         let mut head = Box::new(head.clone());
-        UnverifiedProxyHeaders::remove(&mut head.headers);
+        mark.replace(&mut head.headers, header.client.ip());
         Some(head)
     }
 }
