@@ -369,6 +369,7 @@ fn an_exception_that_a_wide_rule_undoes_is_reported_unless_it_is_denied() {
     for (path, wide) in [
         ("/a", "httpAttributes: {notMethods: [DELETE]}"),
         ("/b", "httpAttributes: {paths: [{value: /}]}"),
+        ("/e", "networkAttributes: {clientAddresses: [0.0.0.0/0]}"),
         ("/c", "networkAttributes: {notClientAddresses: [10.0.0.0/8]}"),
     ] {
         site.apply(&[allow(path, &format!("{narrow}, {{{wide}}}")), denial()]);

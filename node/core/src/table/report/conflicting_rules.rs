@@ -253,7 +253,7 @@ fn shares_connections(one: &TrafficRule, other: &TrafficRule) -> bool {
         .as_ref()
         .is_none_or(|all| !all.is_empty() && includes(all, one.sources.as_deref().unwrap_or_default()))
         && includes(&other.ports, &one.ports)
-        && includes(&other.clients, &one.clients)
+        && (includes(&other.clients, &one.clients) || other.clients.iter().any(|range| range.prefix().1 == 0))
         && (one.sources.is_none() || is_subset(&other.not_sources, &one.not_sources))
         && (one.ports.is_empty() || is_subset(&other.not_ports, &one.not_ports))
         && (one.clients.is_empty() || is_subset(&other.not_clients, &one.not_clients))
