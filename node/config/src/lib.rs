@@ -166,7 +166,7 @@ pub struct Config {
     #[serde(default)]
     pub http3: bool,
     /// Forwards request headers whose names contain `_`, except those that a backend could mistake for a header that
-    /// meshgate sets, such as `x_forwarded_for`. gRPC metadata is always forwarded.
+    /// meshgate sets, such as `x_forwarded_for`. For gRPC calls this is always on.
     #[serde(default)]
     pub underscores_in_headers: bool,
     /// At shutdown, the seconds for which the peer keeps accepting connections after it reports that it is not ready.

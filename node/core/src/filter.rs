@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use http::header::{CONNECTION, CONTENT_LENGTH, HOST, TE, TRAILER, TRANSFER_ENCODING, UPGRADE};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 
+use crate::header_name::remove_other_spellings;
 use crate::route_regex::RouteRegex;
 use crate::sanitize::Refused;
 use crate::sanitize::path::{assembled, decoded, hides_dots, rewritten};
@@ -170,6 +171,14 @@ pub fn modify_headers(modifier: &HeaderModifier, headers: &mut HeaderMap) {
     for name in modifier.remove.iter().filter_map(|name| modifiable(name)) {
         headers.remove(name);
     }
+}
+
+/// Like [`modify_headers`], and removes the other spellings of the headers that the modifier sets or removes.
+pub fn modify_request_headers(modifier: &HeaderModifier, headers: &mut HeaderMap) {
+    for name in modifier.set.iter().map(|(name, _)| name).chain(&modifier.remove) {
+        remove_other_spellings(headers, name);
+    }
+    modify_headers(modifier, headers);
 }
 
 fn field(name: &str, value: &str) -> Option<(HeaderName, HeaderValue)> {

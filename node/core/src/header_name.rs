@@ -1,9 +1,34 @@
 //! Compares header names as backends do. CGI and PHP read `X-User`, `X_User` and `X.User` as one variable.
 
+use http::HeaderMap;
+
 /// Whether a backend could take one name for the other.
 pub fn is_read_alike(one: &str, other: &str) -> bool {
     let fold = |byte: u8| if byte.is_ascii_alphanumeric() { byte.to_ascii_lowercase() } else { b'-' };
     one.len() == other.len() && one.bytes().map(fold).eq(other.bytes().map(fold))
+}
+
+/// Whether a name has other punctuation than `-`. It runs for every header of every request, so it uses a table.
+#[inline]
+pub(crate) fn is_respelled(name: &str) -> bool {
+    #[allow(clippy::indexing_slicing, reason = "a wrong index fails the build")]
+    static IS_OTHER: [bool; 256] = {
+        let (mut table, mut byte) = ([true; 256], 0_u8);
+        while byte.is_ascii() {
+            table[byte as usize] = !byte.is_ascii_alphanumeric() && byte != b'-';
+            byte += 1;
+        }
+        table
+    };
+    name.bytes().fold(false, |found, byte| found | (IS_OTHER.get(usize::from(byte)) == Some(&true)))
+}
+
+/// Removes the other spellings of a request header that a filter is about to set or remove.
+pub fn remove_other_spellings(headers: &mut HeaderMap, name: &str) {
+    let is_other = |it: &str| is_read_alike(it, name) && is_respelled(it) && !it.eq_ignore_ascii_case(name);
+    for found in Vec::from_iter(headers.keys().filter(|it| is_other(it.as_str())).cloned()) {
+        headers.remove(found);
+    }
 }
 
 /// A name with `-` in place of all other punctuation.

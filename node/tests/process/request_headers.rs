@@ -75,6 +75,7 @@ fn declare(folder: &Path, pod: SocketAddr, parameters: &str) {
         route("matched", "{name: x-request-id, value: forged}", "", echo),
         route("bucket", "", "", "underscoresInHeaders: true"),
         route("staff", "{name: x-group, value: staff}", AUTH, echo).map(|it| it.replace("/staff", "/bucket")),
+        route("modified", "", modifier, "requestHeaders: {remove: [x-admin]}"),
         route("guarded", "", &format!("{AUTH}, {modifier}"), &guarded),
     ];
     let mut objects = objects.concat();
@@ -132,6 +133,17 @@ impl Site {
         assert_eq!(ids(&heads[0]), ids(&heads[1]));
     }
 
+    /// Any client can have its underscores kept, by stating gRPC's content type.
+    fn assert_no_other_spelling_passes(&self) {
+        for name in ["X.Forwarded.For", "Client~Cert", "X_Site", "X.Debug", "X_Admin"] {
+            let lines = format!("content-type: application/grpc\r\n{name}: forged\r\na.b_c: kept\r\n");
+            for lines in [lines.replace("b_c", "b"), lines] {
+                let head = self.forwarded(HTTP, "/modified", &lines);
+                assert!(head.contains("kept") && !head.contains("forged"), "{head}");
+            }
+        }
+    }
+
     fn assert_only_harmless_underscores_pass(&self) {
         let metadata = "x-amz-meta-a_b: 1\r\nx-amz-meta-a_b: 2\r\n";
         assert!(!self.forwarded(HTTP, "/plain", metadata).contains("a_b"));
@@ -169,6 +181,7 @@ fn request_ids_and_underscores_are_opt_in_and_let_no_forged_header_through() {
     }
     site.assert_one_generated_id();
     site.assert_only_harmless_underscores_pass();
+    site.assert_no_other_spelling_passes();
 
     let forwarded = |lines| site.forwarded(HTTP, "/plain", lines);
     declare(site.folder.path(), pod, "generateRequestID: true, trustedProxies: [127.0.0.0/8]");

@@ -4,6 +4,7 @@ use http::header::{CONNECTION, HOST};
 use http::{HeaderMap, HeaderName};
 
 use super::modifiable;
+use crate::header_name::{hyphenated, is_respelled};
 use crate::template::{Template, Variable};
 
 /// The variables that the filter provides besides those of every template, as well as `$upstream_cookie_NAME`.
@@ -44,10 +45,7 @@ pub fn auth_header(name: &str, value: Template) -> Result<Option<(String, Templa
 /// Removes the headers that a backend could take for a protected one. CGI and PHP read both `X_User` and `X.User` as
 /// `X-User`.
 pub fn remove_lookalikes(headers: &mut HeaderMap, is_protected: impl Fn(&str) -> bool) {
-    let is_odd = |byte: u8| !byte.is_ascii_alphanumeric() && byte != b'-';
-    let is_lookalike = |name: &&HeaderName| {
-        name.as_str().bytes().any(is_odd) && is_protected(&crate::header_name::hyphenated(name.as_str()))
-    };
+    let is_lookalike = |name: &&HeaderName| is_respelled(name.as_str()) && is_protected(&hyphenated(name.as_str()));
     let found: Vec<HeaderName> = headers.keys().filter(is_lookalike).cloned().collect();
     found.iter().for_each(|name| drop(headers.remove(name)));
 }

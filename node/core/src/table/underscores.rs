@@ -6,7 +6,7 @@
 use http::{HeaderMap, HeaderName, HeaderValue, request};
 
 use super::{Action, Matched, RequestHead, Table};
-use crate::header_name::{hyphenated, is_covered, is_read_alike};
+use crate::header_name::{hyphenated, is_covered, is_read_alike, is_respelled};
 use crate::sanitize::path::readings;
 use crate::sanitize::{Canonical, UnderscoreHeaders};
 use crate::snapshot::rules::{HeaderAction, Statement};
@@ -68,9 +68,7 @@ impl Table {
 
     /// Removes the other spellings of the headers that a rule's filters set, remove or read.
     pub fn remove_lookalike_headers(&self, gateway: &Key, matched: &Matched<'_>, headers: &mut HeaderMap) {
-        let is_respelled =
-            |name: &&HeaderName| name.as_str().contains(|c: char| !c.is_ascii_alphanumeric() && c != '-');
-        let respelled = Vec::from_iter(headers.keys().filter(is_respelled).cloned());
+        let respelled = Vec::from_iter(headers.keys().filter(|name| is_respelled(name.as_str())).cloned());
         if respelled.is_empty() {
             return;
         }

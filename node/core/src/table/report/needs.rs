@@ -6,7 +6,7 @@ use http::header::AUTHORIZATION;
 
 use super::forecast::Prediction;
 use crate::admission::{Need, denied, invalid_certificate, missing_certificate};
-use crate::filter::{apply_rewrite, modify_headers};
+use crate::filter::{apply_rewrite, modify_request_headers};
 use crate::local_reply::{self, LocalReply};
 use crate::snapshot::{
     BackendTarget, ClientCertificateCheck, ClientCertificateMode, ExternalAuth, Filter, InspectedRequest, Jwt, JwtKeys,
@@ -69,7 +69,7 @@ impl Prediction<'_> {
             }
             Need::Logout(_) => return Err(local_reply::LOGOUT),
             Need::Subrequest(auth) | Need::ForwardAuth(auth) => self.subrequest(auth)?,
-            Need::Apply(Filter::RequestHeaders(modifier)) => modify_headers(modifier, &mut self.parts.headers),
+            Need::Apply(Filter::RequestHeaders(modifier)) => modify_request_headers(modifier, &mut self.parts.headers),
             Need::Apply(Filter::Rewrite(rewrite)) => {
                 let gateway = request.table.gateway_plan(request.gateway, request.matched.route);
                 let decoded = gateway.and_then(|plan| plan.path_to_rewrite(&self.path, request.matched.path()));

@@ -2,6 +2,7 @@
 
 use http::header::STRICT_TRANSPORT_SECURITY;
 use http::{HeaderMap, HeaderName, HeaderValue};
+use meshgate_core::header_name::remove_other_spellings;
 use meshgate_core::snapshot::ResponseDefaults;
 use meshgate_core::template::{RequestVariables, Template};
 
@@ -32,6 +33,9 @@ pub(crate) fn new_request_id() -> HeaderValue {
 
 pub(super) fn on_request(headers: &[(HeaderName, Template)], request: &mut FilteredRequest<'_>) {
     let headers = expand(headers, || request.variables());
+    for (name, _) in &headers {
+        remove_other_spellings(&mut request.parts.headers, name.as_str());
+    }
     set(&headers, &mut request.parts.headers);
 }
 

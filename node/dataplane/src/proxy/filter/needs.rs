@@ -1,7 +1,7 @@
 //! Says which code fulfils each need of the admission plan.
 
 use meshgate_core::admission::{Checkpoint, Need};
-use meshgate_core::filter::modify_headers;
+use meshgate_core::filter::{modify_headers, modify_request_headers};
 use meshgate_core::snapshot::Filter;
 use meshgate_core::table::Ruling;
 
@@ -75,7 +75,7 @@ fn apply<'a>(filter: &'a Filter, request: &mut FilteredRequest<'a>) -> Result<()
         Filter::ResponseRewrite(config) => response_rewrite::apply(config, request),
         Filter::Fallback(backend) => upstream::fallback(backend, request),
         Filter::RequestDefaults(headers) => default_headers::on_request(headers, request),
-        Filter::RequestHeaders(modifier) => modify_headers(modifier, &mut request.parts.headers),
+        Filter::RequestHeaders(modifier) => modify_request_headers(modifier, &mut request.parts.headers),
         Filter::Rewrite(config) => rewrite::apply(config, request)?,
         Filter::Mirror(config) => mirror::apply(config, request),
         Filter::ResponseHeaders(modifier) => {
