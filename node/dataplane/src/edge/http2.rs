@@ -31,7 +31,7 @@ use super::bound::PodEntrance;
 use super::flood_limit::{FloodLimit, FloodSignals, OnFlood};
 use super::pod_share::allows_pauses;
 use super::responses::{self, NextResponse};
-use super::stream_slots::{MAX_STREAMS, MAX_TRAILER_BYTES, ResponseSlot, StreamSlot, StreamSlots};
+use super::stream_slots::{MAX_STREAMS, ResponseSlot, StreamSlot, StreamSlots};
 use super::streams::{MAX_FAILED_STREAMS, OpenStream, Streams, idle, limit_reached, record_stall};
 use super::windows::{CONNECTION_WINDOW, ConnectionWindow, DISTANT, UploadWindows};
 use super::worker::Worker;
@@ -304,9 +304,7 @@ async fn exchange(
     let Client { worker, info, streams, pod, .. } = client;
     let Some(slot) = client.admit(&head, &mut respond) else { return Ok(()) };
     let mut received = ReceivedBody::with_backlog(stream, &head.headers, Some(&client.backlog));
-    if !matches!(slot, StreamSlot::Included { .. }) {
-        received.limit_trailers(MAX_TRAILER_BYTES);
-    }
+    slot.limit_trailers(&mut received);
     let mut busy = OpenStream::new(streams, worker);
     // A head with too many lines gets 431, and is too large to keep waiting for that.
     if pod.is_none() && head.headers.len() <= HEADER_LINES {

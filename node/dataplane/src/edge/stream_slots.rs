@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use http::request;
-use meshgate_http::http2::{SMALL_CHUNK, decoded_size};
+use meshgate_http::http2::{ReceivedBody, SMALL_CHUNK, decoded_size};
 use meshgate_runtime::shares::{Owner, Share};
 
 use super::bound::PodEntrance;
@@ -31,7 +31,7 @@ const GATEWAY_RATIO: usize = 4;
 const HEAD_BYTES_PER_SHARE: usize = 32 * 1024;
 
 /// The memory that a share covers for a request's trailers. They arrive too late to be charged.
-pub(super) const MAX_TRAILER_BYTES: usize = 32 * 1024;
+const MAX_TRAILER_BYTES: usize = 32 * 1024;
 
 /// Hands out the slots of one connection.
 #[derive(Default)]
@@ -45,6 +45,15 @@ pub(super) enum StreamSlot {
     Included { _reference: Arc<()> },
     OfPod { _shares: Box<[PodShare]> },
     OfAddress { _share: Box<Share> },
+}
+
+impl StreamSlot {
+    /// Limits a request's trailers to what its share covers, if it has one.
+    pub(super) fn limit_trailers(&self, body: &mut ReceivedBody) {
+        if !matches!(self, StreamSlot::Included { .. }) {
+            body.limit_trailers(MAX_TRAILER_BYTES);
+        }
+    }
 }
 
 impl StreamSlots {

@@ -9,8 +9,11 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use h2::RecvStream;
+use h2::{Reason, RecvStream};
+use http::HeaderMap;
 use parking_lot::Mutex;
+
+use super::decoded_size;
 
 /// A DATA frame with a shorter payload takes much more memory in the codec than flow control counts.
 pub const SMALL_FRAME: usize = 1024;
@@ -43,8 +46,14 @@ impl Backlog {
     }
 
     pub(super) fn add(&self, stream: RecvStream) -> Arc<Mutex<BufferedStream>> {
-        let buffered =
-            BufferedStream { stream, chunks: VecDeque::new(), tail: Vec::new(), bytes: 0, backlog: self.clone() };
+        let buffered = BufferedStream {
+            stream,
+            chunks: VecDeque::new(),
+            tail: Vec::new(),
+            bytes: 0,
+            trailers: None,
+            backlog: self.clone(),
+        };
         let buffered = Arc::new(Mutex::new(buffered));
         let mut streams = self.0.streams.lock();
         if streams.len() == streams.capacity() {
@@ -67,11 +76,46 @@ pub(super) struct BufferedStream {
     tail: Vec<u8>,
     /// The total length of `chunks` and `tail`.
     bytes: usize,
+    trailers: Option<Box<LimitedTrailers>>,
     backlog: Backlog,
 }
 
+/// The state of a stream whose trailers have a size limit.
+#[derive(Debug)]
+struct LimitedTrailers {
+    max_bytes: usize,
+    /// Only polling reveals trailers, and it replaces the waker in the codec. So collecting polls with the reader's.
+    reader: Waker,
+    collected: Option<Result<HeaderMap, h2::Error>>,
+}
+
+impl LimitedTrailers {
+    fn check(&self, trailers: HeaderMap) -> Result<HeaderMap, h2::Error> {
+        if decoded_size(&trailers) <= self.max_bytes { Ok(trailers) } else { Err(Reason::ENHANCE_YOUR_CALM.into()) }
+    }
+}
+
 impl BufferedStream {
+    pub(super) fn limit_trailers(&mut self, max_bytes: usize) {
+        self.trailers = Some(Box::new(LimitedTrailers { max_bytes, reader: Waker::noop().clone(), collected: None }));
+    }
+
+    fn collect_with_trailers(&mut self, limited: &mut LimitedTrailers) {
+        let cx = &mut Context::from_waker(&limited.reader);
+        while let Poll::Ready(Some(Ok(data))) = self.stream.poll_data(cx) {
+            self.push(&data);
+        }
+        if let Poll::Ready(Ok(Some(trailers))) = self.stream.poll_trailers(cx) {
+            limited.collected = Some(limited.check(trailers));
+        }
+    }
+
     fn collect(&mut self) {
+        if let Some(mut limited) = self.trailers.take() {
+            self.collect_with_trailers(&mut limited);
+            self.trailers = Some(limited);
+            return;
+        }
         // Polling a stream that has no data would replace its reader's waker.
         let unread = self.stream.flow_control().used_capacity();
         while self.bytes < unread {
@@ -98,6 +142,9 @@ impl BufferedStream {
 
     pub(super) fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, h2::Error>>> {
         if self.bytes == 0 {
+            if let Some(limited) = &mut self.trailers {
+                limited.reader.clone_from(cx.waker());
+            }
             return self.stream.poll_data(cx);
         }
         let data = self.chunks.pop_front().unwrap_or_else(|| std::mem::take(&mut self.tail).into());
@@ -106,8 +153,18 @@ impl BufferedStream {
         Poll::Ready(Some(Ok(data)))
     }
 
+    pub(super) fn poll_trailers(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<HeaderMap>, h2::Error>> {
+        let Some(limited) = &mut self.trailers else { return self.stream.poll_trailers(cx) };
+        if let Some(collected) = limited.collected.take() {
+            return Poll::Ready(collected.map(Some));
+        }
+        self.stream.poll_trailers(cx).map(|polled| polled?.map(|trailers| limited.check(trailers)).transpose())
+    }
+
     pub(super) fn is_end_stream(&self) -> bool {
-        self.bytes == 0 && self.stream.is_end_stream()
+        self.bytes == 0
+            && self.trailers.as_ref().is_none_or(|limited| limited.collected.is_none())
+            && self.stream.is_end_stream()
     }
 }
 

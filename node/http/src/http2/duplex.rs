@@ -52,7 +52,9 @@ impl End for Duplex {
 impl Multiplexed for Duplex {
     /// Waits until flow control holds back none of the data. The reset follows when the stream is dropped.
     fn poll_abort(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.outgoing.as_mut().map_or(Poll::Ready(Ok(())), |outgoing| outgoing.poll_send_capacity(cx).map_err(broken))
+        self.outgoing
+            .as_mut()
+            .map_or(Poll::Ready(Ok(())), |outgoing| outgoing.poll_send_capacity(1, cx).map_ok(drop).map_err(broken))
     }
 }
 
@@ -85,7 +87,7 @@ impl AsyncWrite for Duplex {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let outgoing = self.outgoing.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
         let sent =
-            ready!(outgoing.poll_send_capacity(cx)).and_then(|()| outgoing.data(Bytes::copy_from_slice(buf), false));
+            ready!(outgoing.poll_send_capacity(1, cx)).and_then(|_| outgoing.data(Bytes::copy_from_slice(buf), false));
         Poll::Ready(ignore_graceful_reset(sent, outgoing, cx).map(|()| buf.len()))
     }
 

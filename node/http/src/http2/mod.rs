@@ -48,6 +48,12 @@ pub fn header_list_size(max_head: usize) -> u32 {
     u32::try_from(max_head + overhead).unwrap_or(u32::MAX)
 }
 
+/// Estimates the bytes that decoded headers take. On the wire, a whole header can be a single byte.
+pub fn decoded_size(headers: &HeaderMap) -> usize {
+    const OVERHEAD: usize = 128;
+    headers.iter().map(|(name, value)| OVERHEAD + name.as_str().len() + value.len()).sum()
+}
+
 /// Sends a PING at the interval `every`. Resolves when one is not acknowledged `within` the timeout.
 pub async fn ping_timed_out(pings: Option<PingPong>, every: Duration, within: Duration) {
     let Some(mut pings) = pings else { return std::future::pending().await };

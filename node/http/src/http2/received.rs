@@ -42,6 +42,13 @@ impl Source {
         }
     }
 
+    fn poll_trailers(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<HeaderMap>, h2::Error>> {
+        match self {
+            Source::Codec(stream) => stream.poll_trailers(cx),
+            Source::Backlog(buffered) => buffered.lock().poll_trailers(cx),
+        }
+    }
+
     fn with_stream<T>(&mut self, action: impl FnOnce(&mut RecvStream) -> T) -> T {
         match self {
             Source::Codec(stream) => action(stream),
@@ -65,6 +72,14 @@ impl ReceivedBody {
             _ => Source::Codec(stream),
         };
         ReceivedBody { left: declared.or(is_empty.then_some(0)), source, whole: None, meter: UploadMeter::default() }
+    }
+
+    /// Makes a body with a backlog fail at trailers whose [`decoded_size`](super::decoded_size) exceeds `max_bytes`. The
+    /// backlog frees them even if the body is not read. Call this before the first read.
+    pub fn limit_trailers(&mut self, max_bytes: usize) {
+        if let Source::Backlog(buffered) = &self.source {
+            buffered.lock().limit_trailers(max_bytes);
+        }
     }
 
     /// Counts what is read from now on.
@@ -100,7 +115,7 @@ impl Body for ReceivedBody {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let frame = match ready!(self.poll_data(cx))? {
             Some(data) => Some(Frame::data(data)),
-            None => ready!(self.source.with_stream(|stream| stream.poll_trailers(cx)))?.map(Frame::trailers),
+            None => ready!(self.source.poll_trailers(cx))?.map(Frame::trailers),
         };
         Poll::Ready(frame.map(Ok))
     }
