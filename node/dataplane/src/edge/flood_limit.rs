@@ -1,10 +1,6 @@
 //! Stops floods of HTTP/2 PING, SETTINGS, PRIORITY or unknown frames. Each such frame costs work but belongs to no
 //! request. An enrolled pod is slowed down, and any other client is no longer read.
-//!
-//! It also hides one frame from the codec. grpc-java follows the RST_STREAM of a cancelled call with an empty DATA frame,
-//! and h2 closes the whole connection for that if its own reset of the stream is still queued.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -37,15 +33,6 @@ const BYTES_PER_FRAME: usize = 1024;
 
 /// Bytes of a GOAWAY's payload before its debug data.
 const GOAWAY_FIELDS: usize = 8;
-
-/// The distance from a frame's type to the end of its header.
-const TYPE_TO_PAYLOAD: usize = 6;
-
-/// Cancelled streams that are remembered for each connection.
-const MAX_CANCELLED: usize = 1_024;
-
-/// An unassigned frame type, which the codec ignores.
-const IGNORED: u8 = 0xff;
 
 /// What happens to a client that has used up its control frames.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -82,8 +69,6 @@ struct Frames {
     since: Instant,
     sent: usize,
     failed_streams: usize,
-    /// The highest streams that the client has reset. One empty DATA frame of each is hidden.
-    cancelled: BTreeSet<u32>,
     flooded: bool,
     pause: Option<Pin<Box<Sleep>>>,
     codec_limit: Option<ClientLimit>,
@@ -116,41 +101,20 @@ impl Frames {
             since: Instant::now(),
             sent: 0,
             failed_streams: 0,
-            cancelled: BTreeSet::new(),
             flooded: false,
             pause: None,
             codec_limit: None,
         }
     }
 
-    fn read(&mut self, bytes: &mut [u8]) {
-        let mut scanned = 0;
-        loop {
-            let mut rest = bytes.get(scanned..).unwrap_or_default();
-            let Some(kind) = self.input.next_frame(&mut rest) else { return };
-            scanned = bytes.len() - rest.len();
+    fn read(&mut self, mut bytes: &[u8]) {
+        while let Some(kind) = self.input.next_frame(&mut bytes) {
             match kind {
-                DATA if self.input.skip == 0 && self.cancelled.remove(&self.input.stream()) => {
-                    // If the header is split across reads, the codec may have the type already.
-                    if let Some(kind) = scanned.checked_sub(TYPE_TO_PAYLOAD).and_then(|at| bytes.get_mut(at)) {
-                        *kind = IGNORED;
-                    }
-                }
                 DATA | HEADERS | WINDOW_UPDATE | CONTINUATION => {}
-                RST_STREAM => self.read_reset(),
+                // The budget of aborted requests limits them.
+                RST_STREAM if self.on_flood == OnFlood::Stop => {}
                 _ => self.spend(),
             }
-        }
-    }
-
-    fn read_reset(&mut self) {
-        if self.cancelled.len() >= MAX_CANCELLED {
-            self.cancelled.pop_first();
-        }
-        self.cancelled.insert(self.input.stream());
-        // The budget of aborted requests limits the resets of other clients.
-        if self.on_flood == OnFlood::Pause {
-            self.spend();
         }
     }
 
@@ -218,7 +182,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for FloodLimit<'_, S> {
         }
         let before = buf.filled().len();
         ready!(Pin::new(&mut self.inner).poll_read(cx, buf))?;
-        self.frames.read(buf.filled_mut().get_mut(before..).unwrap_or_default());
+        self.frames.read(buf.filled().get(before..).unwrap_or_default());
         if self.frames.flooded {
             self.signals.stopped.notify_one();
         }
@@ -288,10 +252,10 @@ mod tests {
                 all.extend(frame(6, 8));
                 all.extend(frame(0, 300));
             }
-            all.chunks_mut(cut).for_each(|part| guard.read(part));
+            all.chunks(cut).for_each(|part| guard.read(part));
             assert_eq!((guard.left, guard.flooded), (LIMIT / 2, false), "{cut}");
             for _ in 0..LIMIT / 2 {
-                guard.read(&mut frame(2, 5));
+                guard.read(&frame(2, 5));
             }
             assert!(guard.flooded, "{cut}");
         }
@@ -303,7 +267,7 @@ mod tests {
         guard.input.skip = 0;
         guard.output.skip = usize::MAX;
         for _ in 0..5 * LIMIT {
-            guard.read(&mut frame(6, 8));
+            guard.read(&frame(6, 8));
             guard.wrote(&[0; BYTES_PER_FRAME]);
         }
         assert!(!guard.flooded);
