@@ -44,6 +44,15 @@ const TLS13: &rustls::SupportedProtocolVersion = &rustls::version::TLS13;
 type Sender = SendRequest<h3_quinn::OpenStreams, Bytes>;
 type Stream = RequestStream<h3_quinn::BidiStream<Bytes>, Bytes>;
 
+pub async fn connect_quic(address: SocketAddr, name: &str) -> Result<quinn::Connection, quinn::ConnectionError> {
+    let mut tls = client(TLS13, &[]).with_no_client_auth();
+    tls.alpn_protocols = vec![b"h3".to_vec()];
+    let config = quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls).unwrap()));
+    let endpoint = quinn::Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
+    let connecting = endpoint.connect_with(config, address, name).unwrap();
+    tokio::time::timeout(TIMEOUT, connecting).await.expect("no handshake in time")
+}
+
 /// A client's connection.
 struct H3 {
     sender: Sender,
@@ -52,12 +61,7 @@ struct H3 {
 
 impl H3 {
     async fn connect(address: SocketAddr, name: &str) -> Result<H3, quinn::ConnectionError> {
-        let mut tls = client(TLS13, &[]).with_no_client_auth();
-        tls.alpn_protocols = vec![b"h3".to_vec()];
-        let config = quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls).unwrap()));
-        let endpoint = quinn::Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
-        let connecting = endpoint.connect_with(config, address, name).unwrap();
-        let connection = tokio::time::timeout(TIMEOUT, connecting).await.expect("no handshake in time")?;
+        let connection = connect_quic(address, name).await?;
         let (mut driver, sender) = h3::client::new(h3_quinn::Connection::new(connection.clone())).await.unwrap();
         tokio::spawn(async move { std::future::poll_fn(|cx| driver.poll_close(cx)).await });
         Ok(H3 { sender, connection })
@@ -101,7 +105,7 @@ async fn read<S: h3::quic::RecvStream>(stream: &mut RequestStream<S, Bytes>) -> 
     Ok(Answer { status: parts.status, headers: parts.headers, trailers, body: body.into() })
 }
 
-fn options(config: EdgeConfig) -> Options {
+pub fn options(config: EdgeConfig) -> Options {
     Options { config: EdgeConfig { http3: true, ..config }, ..Options::default() }
 }
 

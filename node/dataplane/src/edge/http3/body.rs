@@ -6,7 +6,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes};
-use futures_util::FutureExt as _;
+use futures_util::{FutureExt as _, Stream, StreamExt as _};
 use h3::error::Code;
 use h3::server::RequestStream;
 use http::header::CONTENT_LENGTH;
@@ -17,7 +17,7 @@ use meshgate_http::upload::UploadMeter;
 use tokio::time::timeout;
 
 use super::Http3Error;
-use super::transport::{RecvStream, SendStream, Upload};
+use super::transport::{RecvStream, SendStream};
 use crate::proxy::ResponseBody;
 
 /// How long the rest of an upload is discarded.
@@ -28,9 +28,9 @@ const DISCARD_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Discards the rest of an upload that nothing reads. Chromium shows a response only once it has sent the whole request,
 /// and hangs if it is asked to stop.
-pub(super) async fn discard(mut upload: Upload) {
+pub(super) async fn discard(mut upload: impl Stream + Unpin) {
     let reading = async {
-        while let Ok(Ok(Some(_))) = timeout(DISCARD_IDLE_TIMEOUT, upload.read()).await {
+        while timeout(DISCARD_IDLE_TIMEOUT, upload.next()).await.is_ok_and(|chunk| chunk.is_some()) {
             tokio::task::consume_budget().await;
         }
     };
@@ -142,8 +142,12 @@ pub(super) struct ResponseWriter {
 
 impl ResponseWriter {
     /// Wraps a stream on which nothing has been written yet.
-    pub(super) fn new(stream: RequestStream<SendStream, Bytes>, method: &Method, patience: Duration) -> ResponseWriter {
-        ResponseWriter { stream, is_head: *method == Method::HEAD, write_timeout: patience, complete: false }
+    pub(super) fn new(
+        stream: RequestStream<SendStream, Bytes>,
+        method: &Method,
+        write_timeout: Duration,
+    ) -> ResponseWriter {
+        ResponseWriter { stream, is_head: *method == Method::HEAD, write_timeout, complete: false }
     }
 
     /// Writes an interim or final response head.
@@ -182,6 +186,24 @@ impl Drop for ResponseWriter {
     fn drop(&mut self) {
         if !self.complete {
             self.stream.stop_stream(Code::H3_INTERNAL_ERROR);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{Instant, sleep};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn discarding_ends_with_the_upload_after_a_pause_or_at_its_time_limit() {
+        // The seconds before each chunk, and the seconds until the discarding ends.
+        for (pauses, expected) in [(&[4, 4, 4][..], 12), (&[4, 4, 60], 13), (&[4; 100], 30)] {
+            let upload = futures_util::stream::iter(pauses).then(|pause| sleep(Duration::from_secs(*pause)));
+            let started = Instant::now();
+            discard(Box::pin(upload)).await;
+            assert_eq!(started.elapsed().as_secs(), expected, "{pauses:?}");
         }
     }
 }

@@ -162,8 +162,13 @@ pub(super) struct Upload(quinn::RecvStream);
 
 impl Upload {
     /// Reads the next bytes, or `None` at the end. It is cancel-safe.
-    pub(super) async fn read(&mut self) -> Result<Option<Bytes>, ReadError> {
+    async fn read(&mut self) -> Result<Option<Bytes>, ReadError> {
         Ok(self.0.read_chunk(usize::MAX, true).await?.map(|chunk| chunk.bytes))
+    }
+
+    /// The remaining bytes, up to the end or the first error.
+    pub(super) fn into_chunks(mut self) -> impl futures_util::Stream<Item = Bytes> + Unpin {
+        futures_util::stream::poll_fn(move |cx| pin!(self.read()).poll(cx).map(|read| read.ok().flatten()))
     }
 }
 
