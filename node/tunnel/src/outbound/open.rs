@@ -11,15 +11,17 @@ use quinn::{RecvStream, SendStream};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::time::timeout;
 
+use crate::liveness::TICK;
 use crate::pool::class::Class;
 use crate::pool::peers::{Peer, Slot};
 use crate::pool::shard::{self, DialRequest, Shard};
 use crate::socket::endpoint::CONNECT_TIMEOUT;
 use crate::{StreamHeader, StreamName, StreamPrincipal, StreamRefusal, Tunnel, TunnelFailureKind};
 
-/// How long a request waits for a free stream when all connections are full.
-const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
-/// Maximum attempts to open a stream. An attempt is repeated when its connection closes or a new one comes up.
+/// How long a request waits for a free stream when all connections are full. It allows for several dials, because a burst
+/// can need many connections and they are dialled one after another.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum attempts to open a stream. An attempt is repeated when there is no connection or it closes.
 const OPEN_ATTEMPTS: usize = 8;
 
 /// A new stream.
@@ -59,8 +61,8 @@ impl Tunnel {
         let login = header.and_then(|header| header.connection).is_some_and(|connection| connection.login);
         let mut attempts = 0;
         while attempts < OPEN_ATTEMPTS {
-            attempts += 1;
             let Some((shard, pool, slot)) = self.slot(&peer, class, login).await else {
+                attempts += 1;
                 Box::pin(self.connected(&peer, class)).await?;
                 continue;
             };
@@ -71,14 +73,11 @@ impl Tunnel {
             let speaker = self.shared.principal_number(slot.link(), principal, earlier).await?;
             let opened = tokio::select! {
                 biased;
-                opened = within(OPEN_TIMEOUT, slot.link().connection.open_bi()) => opened,
-                // Another connection may have a free stream. Each is skipped once, which is not an attempt.
-                true = async { slot.link().mark_exhausted() && started.elapsed() < OPEN_TIMEOUT } => {
-                    attempts -= 1;
-                    continue;
-                }
-                // The new connection has capacity, while this one may stay full as long as its streams last.
-                () = pool.grows_beyond(class, links) => continue,
+                // This connection may stay full as long as its streams last, so the choice is made again on each tick.
+                opened = within(TICK, slot.link().connection.open_bi()) => opened,
+                // Another connection may have a free stream already.
+                true = async { slot.link().mark_exhausted() } => None,
+                () = pool.grows_beyond(class, links) => None,
             };
             match opened {
                 Some(Ok((send, receive))) => {
@@ -89,7 +88,11 @@ impl Tunnel {
                     self.shared.metrics.stream_open_wait.observe(started.elapsed().as_secs_f64());
                     return Ok(Opened { shard, slot, speaker, send, receive });
                 }
-                Some(Err(_)) => slot.link().close(),
+                Some(Err(_)) => {
+                    attempts += 1;
+                    slot.link().close();
+                }
+                None if started.elapsed() < OPEN_TIMEOUT => {}
                 None => return Err(TunnelFailureKind::Refused(StreamRefusal::Overloaded)),
             }
         }

@@ -290,7 +290,7 @@ async fn stalled_readers_do_not_stop_other_streams() {
 
 #[tokio::test]
 async fn a_thousand_requests_at_once() {
-    // A request that gets no stream within a second is refused, so no other heavy test may run meanwhile.
+    // A request that gets no stream in time is refused, so no other heavy test may run meanwhile.
     let _cores = reserve_cores(usize::MAX);
     let mesh = Mesh::of(&["a", "b"]).await;
     let requests: Vec<_> = (0..1000)
@@ -316,21 +316,25 @@ struct Talk {
 }
 
 impl Talk {
+    /// Retries while the tunnel is overloaded, because a busy machine may take any time to dial further connections.
     async fn begin(tunnel: &Tunnel) -> Talk {
+        loop {
+            match Talk::try_begin(tunnel).await {
+                Err(TunnelFailure { kind: TunnelFailureKind::Refused(StreamRefusal::Overloaded), .. }) => {}
+                result => return result.unwrap(),
+            }
+        }
+    }
+
+    async fn try_begin(tunnel: &Tunnel) -> Result<Talk, TunnelFailure> {
         let (say, mut said) = mpsc::channel::<Bytes>(1);
         let said = futures_util::stream::poll_fn(move |cx| {
             said.poll_recv(cx).map(|bytes| bytes.map(|bytes| Ok::<_, BodyError>(Frame::data(bytes))))
         });
         let body = replay(StreamBody::new(said).boxed_unsync());
         let (node, head) = ("b".into(), head("POST", "/echo"));
-        loop {
-            match tunnel.http(&node, header(), &head, body.attempt().unwrap()).await {
-                Ok(answer) => return Talk { say, heard: answer.into_body() },
-                // There is no room before more connections are, which takes what it takes on a busy machine.
-                Err(TunnelFailure { kind: TunnelFailureKind::Refused(StreamRefusal::Overloaded), .. }) => {}
-                Err(failure) => panic!("{failure:?}"),
-            }
-        }
+        let response = tunnel.http(&node, header(), &head, body.attempt().unwrap()).await?;
+        Ok(Talk { say, heard: response.into_body() })
     }
 
     async fn exchange(&mut self, bytes: &Bytes) {
@@ -342,6 +346,27 @@ impl Talk {
         }
         assert_eq!(heard, **bytes);
     }
+}
+
+#[tokio::test]
+async fn streams_beyond_a_full_connection_wait_for_a_slow_dial() {
+    let _cores = reserve_cores(1);
+    let mesh = Mesh::of(&["a"]).await;
+    let receiver = mesh.join("b").await;
+    let relay = relay::Relay::before(receiver.listen, true).await;
+    relay.refuse_tcp();
+    mesh.introduce(&[("b", relay.address)]);
+    eventually("they are connected", || mesh.tunnel("a").alive(&"b".into())).await;
+    relay.drop_handshakes(true);
+    let recovery = async {
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        assert!(receiver.host.connects.load(Ordering::SeqCst) < 300, "no stream had to wait");
+        relay.drop_handshakes(false);
+    };
+    let (talks, ()) = tokio::join!(join_all((0..300).map(|_| Talk::try_begin(mesh.tunnel("a")))), recovery);
+    let mut talks = Vec::from_iter(talks.into_iter().map(Result::unwrap));
+    let message = Bytes::from_static(b"hello");
+    timeout(LONG, join_all(talks.iter_mut().map(|talk| talk.exchange(&message)))).await.unwrap();
 }
 
 #[tokio::test]

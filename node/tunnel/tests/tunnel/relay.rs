@@ -60,6 +60,11 @@ impl Relay {
         self.to_node.only_initial.store(is_stalled, Ordering::Relaxed);
     }
 
+    /// While set, only established connections reach the node.
+    pub fn drop_handshakes(&self, is_dropped: bool) {
+        self.to_node.only_established.store(is_dropped, Ordering::Relaxed);
+    }
+
     /// While set, only new connections reach the node.
     pub fn stall_known_connections(&self, is_stalled: bool) {
         self.to_node.only_new.store(is_stalled, Ordering::Relaxed);
@@ -75,6 +80,7 @@ struct Direction {
     max_bytes: AtomicUsize,
     only_initial: AtomicBool,
     only_new: AtomicBool,
+    only_established: AtomicBool,
     connection_ids: Mutex<HashSet<Vec<u8>>>,
     queue: mpsc::Sender<Packet>,
 }
@@ -101,6 +107,7 @@ impl Direction {
             max_bytes: MAX_PACKET.into(),
             only_initial: false.into(),
             only_new: false.into(),
+            only_established: false.into(),
             connection_ids: Mutex::default(),
             queue,
         })
@@ -116,6 +123,8 @@ impl Direction {
             } else if self.connection_ids.lock().contains(id) {
                 return;
             }
+        } else if self.only_established.load(Ordering::Relaxed) {
+            return;
         }
         if bytes.len() <= self.max_bytes.load(Ordering::Relaxed) {
             let packet = Packet { received: Instant::now(), bytes: bytes.to_vec(), socket: socket.clone(), to };
