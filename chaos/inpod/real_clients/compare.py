@@ -48,5 +48,7 @@ def differences(transcript: Transcript, direct: Transcript) -> Iterator[Differen
                                  f"stage {position.stage}, {call}: expected {expected.get(name)!r:.200}, got {seen.get(name)!r:.200}")
     if hung := transcript.hung:
         yield Difference("calls hang", f"stage {hung[0].stage}, {hung[0].call}: {len(hung)} made no progress")
+    if cut := transcript.cut:
+        yield Difference("calls end early at the pod", f"stage {cut[0].stage}, {cut[0].call}")
     if transcript.leftovers:
         yield Difference(transcript.leftovers)

@@ -9,10 +9,11 @@ import threading
 from inpod.client import Target, get
 from inpod.cluster import Cluster
 from inpod.node import Process
+from inpod.pod import Pod
 from inpod.real_clients import programs
 from inpod.real_clients.driver import Driver
 from inpod.real_clients.script import Script
-from testkit import objects, polling
+from testkit import Failure, objects, polling
 from testkit.objects import Object
 from testkit.tls import self_signed
 
@@ -21,6 +22,7 @@ HOST = "app.test"
 PORTS = {"grpc": 7100, "grpc-limited": 7101, "http": 7102, "h2c": 7103}
 HTTPS_PORT = 7104
 CONTROL = Target("http", "127.0.0.1", 7105)
+CONTROL_SECONDS = 60
 # The address of the second Gateway on node 1. The cluster has its own before this test adds one.
 GATEWAY = "127.1.2.1"
 
@@ -33,10 +35,27 @@ class Way:
     node: int
     has_gateway: bool = False
 
+    def takes(self, script: Script) -> bool:
+        """An implicit route needs plain text, and Chromium has HTTP/2 and HTTP/3 only with TLS."""
+        return self is not IMPLICIT or script.client != "chromium" or script.transport == "http/1.1"
+
 
 DIRECT = Way("direct", "legacy", 2)
 IMPLICIT = Way("implicit", "vault", 2)
 WAYS = (DIRECT, Way("one-node", "legacy", 1, has_gateway=True), Way("two-nodes", "legacy", 2, has_gateway=True), IMPLICIT)
+
+
+def open_calls(server: Process) -> list[int]:
+    """A pod that has exited has none."""
+    status, counts = polling.poll(lambda: get(server.netns, CONTROL, "/"), CONTROL_SECONDS,
+                                  until=lambda response: response[0] == 200 or not server.running)
+    if status != 200 and server.running:
+        raise server.failure("does not respond")
+    return [*map(int, json.loads(counts))] if status == 200 else []
+
+
+def endpoint(pod: Pod) -> Object:
+    return objects.endpoint(pod.address(4), pod.node.name, targetRef={"kind": "Pod", "namespace": pod.namespace, "name": pod.name})
 
 
 class Backend:
@@ -58,24 +77,26 @@ class Backend:
     def objects(self) -> list[Object]:
         ports: list[Object] = [{"name": name, "port": port, "appProtocol": "http" if name == "http" else "kubernetes.io/h2c"}
                                for name, port in self.ports.items()]
-        reference = {"kind": "Pod", "namespace": self.pod.namespace, "name": self.pod.name}
+        endpoints = [endpoint(self.pod)]
+        if self.servers[self.spare].running:
+            endpoints.append(endpoint(self.spare) | {"conditions": {"ready": False, "serving": True, "terminating": True}})
         found = [
             objects.make("v1", "Service", self.key, spec={"clusterIP": self.address, "ports": ports}),
-            objects.endpoint_slice(self.key, ports, [objects.endpoint(self.pod.address(4), self.pod.node.name, targetRef=reference)]),
+            objects.endpoint_slice(self.key, ports, endpoints),
         ]
         for (name, _), port in self.listeners.items():
             kind = "GRPCRoute" if name.startswith("grpc") else "HTTPRoute"
             found.append(objects.route(f"{self.key}-{port}", [{"name": "clients", "port": port}], [objects.forward(self.name, PORTS[name])], kind))
         return found
 
-    def destination(self, script: Script) -> Object | None:
-        """The fields of the command `connect`, or None if the script cannot go this way."""
+    def destination(self, script: Script) -> Object:
+        """The fields of the command `connect`."""
         is_secure = script.transport in ("h2", "h3")
         if self.way.has_gateway:
             return {"target": f"{GATEWAY}:{self.listeners[script.backend, 'HTTPS' if is_secure else 'HTTP']}", "transport": script.transport}
         if script.client == "chromium" and is_secure:
-            # Chromium has no HTTP/2 without TLS, which an implicit route needs. HTTP/3 must behave like the pod's HTTP/2.
-            return {"target": f"{self.address}:{HTTPS_PORT}", "transport": "h2"} if self.way is DIRECT else None
+            # HTTP/3 must behave like the pod's HTTP/2.
+            return {"target": f"{self.address}:{HTTPS_PORT}", "transport": "h2"}
         return {"target": f"{self.address}:{PORTS[script.backend]}", "transport": "h2c" if is_secure else script.transport}
 
     def start_spare(self) -> None:
@@ -87,19 +108,20 @@ class Backend:
         self.pod, self.spare = self.spare, self.pod
 
     def roll_out(self) -> None:
-        """The old pod starts to drain when the proxies have dropped it, as after a preStop hook."""
+        """The old pod is listed as terminating, and starts to drain when the proxies have dropped it, as after a preStop hook."""
         with self.lab.publishing:
             self.start_spare()
             self.lab.publish()
         self.servers[self.spare].signal(signal.SIGTERM)
 
-    def leftovers(self, run: int) -> str:
-        """What the pods still do for a run whose calls have ended."""
+    def open_calls(self) -> set[int]:
+        """The numbers of the calls that the pod and its draining predecessor are serving."""
         self.servers[self.pod].check_running()
-        status, counts = get(self.pod.netns, CONTROL, "/")
-        if status != 200:
-            return "the pod does not respond"
-        if json.loads(counts).get(str(run)):
+        return {call for server in self.servers.values() for call in open_calls(server)}
+
+    def leftovers(self, calls: set[int]) -> str:
+        """What the pods still do after these calls have ended."""
+        if calls & self.open_calls():
             return "calls stay open at the pod"
         return "the old pod cannot finish its drain" if self.servers[self.spare].running else ""
 
@@ -161,6 +183,17 @@ class Lab:
         ]))
         self.cluster.wait_for_objects()
 
-    def has_routed_implicitly(self, client: str) -> bool:
-        """Whether the client's requests were read, and not only relayed."""
-        return self.cluster.nodes[0].metric("meshgate_mesh_requests_total", f'service="{self.backends[client, IMPLICIT].key}"') > 0
+    def implicit_requests(self, client: str) -> float:
+        """How many of the client's requests were read, and not only relayed."""
+        return self.cluster.nodes[0].metric("meshgate_mesh_requests_total", f'service="{self.backends[client, IMPLICIT].key}"')
+
+    def check_peers(self) -> None:
+        """Fails for what no client sees: a task that has panicked, and a Gateway that has mostly bypassed the tunnel."""
+        for process in self.cluster.processes():
+            with process.log.open(errors="replace") as log:
+                if panic := next((line for line in log if "panicked" in line), None):
+                    raise Failure(f"{process.log.stem} has panicked: {panic}")
+        picks = {via: self.cluster.nodes[0].metric("meshgate_picks_total", f'via="{via}"') for via in ("tunnel", "direct", "fallback")}
+        # A stalled machine causes a few fallbacks.
+        if picks["direct"] + picks["fallback"] > picks["tunnel"] / 2:
+            raise Failure(f"calls to the other node have bypassed the tunnel: {picks}")

@@ -57,9 +57,10 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
     options = parser.parse_args()
     scripts = map(generate, options.replay or range(options.seed, options.seed + options.scripts))
-    options.selected = [script for script in scripts if script.client in (options.client or CLIENTS)]
+    ways = [way for way in WAYS if not options.way or way.name in options.way]
+    options.selected = [script for script in scripts if script.client in (options.client or CLIENTS) and any(way.takes(script) for way in ways)]
     options.clients = sorted({script.client for script in options.selected})
-    options.ways = [way for way in WAYS if way is DIRECT or not options.way or way.name in options.way]
+    options.ways = [*dict.fromkeys([DIRECT, *ways])]
     if not options.selected:
         parser.error("no script is selected")
     if options.timeout <= 0:
@@ -103,6 +104,7 @@ def run_isolated(options: argparse.Namespace) -> int:
     try:
         lab = Lab(cluster, options.clients, options.ways)
         outcomes = in_parallel(lambda client: run_client(lab, client, options), options.clients)
+        lab.check_peers()
     except Failure:
         print_logs(cluster)
         raise
@@ -121,18 +123,19 @@ def run_client(lab: Lab, client: str, options: argparse.Namespace) -> list[Outco
         if sum(one.has_failed for one in outcomes) == MAX_FAILED_SCRIPTS:
             print(f"The remaining scripts of {client} are not run.")
             break
-    if any(IMPLICIT in one.differences for one in outcomes) and not polling.poll(lambda: lab.has_routed_implicitly(client), options.timeout):
-        raise Failure(f"the calls of {client} took no implicit route")
     return outcomes
 
 
 def run_script(lab: Lab, script: Script, ways: list[Way], timeout: float) -> Outcome:
-    sessions = {way: Session(script, lab.drivers[script.client, way], backend, timeout)
-                for way in ways if (backend := lab.backends[script.client, way]).destination(script)}
+    sessions = {way: Session(script, lab.drivers[script.client, way], lab.backends[script.client, way], timeout)
+                for way in ways if way.takes(script)}
+    routed = lab.implicit_requests(script.client) if IMPLICIT in sessions else None
     transcripts = dict(zip(sessions, in_parallel(Session.run, sessions.values()), strict=True))
     for process in lab.cluster.processes():
         process.check_running()
     found = {way: [*{one.kind: one for one in differences(transcript, transcripts[DIRECT])}.values()] for way, transcript in transcripts.items()}
+    if routed is not None and not polling.poll(lambda: lab.implicit_requests(script.client) > routed, timeout):
+        found[IMPLICIT].append(Difference("no call took the implicit route"))
     return Outcome(script, sum(len(transcript.results) for transcript in transcripts.values()), found)
 
 

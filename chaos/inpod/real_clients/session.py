@@ -13,7 +13,7 @@ from inpod.real_clients.script import Call, Event, Script
 from testkit import polling
 from testkit.objects import Object
 
-# Numbers runs, connections and calls.
+# Numbers connections and calls.
 SERIALS = itertools.count(1)
 PROBE_SECONDS = 0.02
 
@@ -32,6 +32,8 @@ class Transcript:
     results: list[tuple[Position, Object]] = dataclasses.field(default_factory=list)
     # The calls that made no progress, which ended the run.
     hung: list[Position] = dataclasses.field(default_factory=list)
+    # The calls that ended at the pod while the client held them open.
+    cut: list[Position] = dataclasses.field(default_factory=list)
     leftovers: str = ""
 
 
@@ -41,7 +43,6 @@ class Session:
         self.driver = driver
         self.backend = backend
         self.timeout = timeout
-        self.number = next(SERIALS)
         self.inbox: queue.SimpleQueue[Object] = queue.SimpleQueue()
         self.transcript = Transcript()
         # The driver's number of each of the script's connections.
@@ -49,6 +50,7 @@ class Session:
         # By the driver's number of the call.
         self.running: dict[int, Position] = {}
         self.holding: dict[int, Position] = {}
+        self.started: set[int] = set()
         self.released: set[int] = set()
 
     def run(self) -> Transcript:
@@ -59,10 +61,11 @@ class Session:
                 elif stage is Event.ROLLOUT:
                     self.roll_out(number)
                 else:
+                    self.find_cut_calls()
                     self.release([call for call, position in self.holding.items() if position.stage or stage is Event.RELEASE_ALL])
                 self.wait()
             # The connections are still open, so only the end of a call can have told the pod.
-            self.transcript.leftovers = polling.remaining(lambda: self.backend.leftovers(self.number), self.timeout)
+            self.transcript.leftovers = polling.remaining(lambda: self.backend.leftovers(self.started), self.timeout)
         except queue.Empty:
             self.transcript.hung = [*self.running.values()]
             self.holding |= self.running
@@ -75,7 +78,6 @@ class Session:
         if call.connection not in self.connections:
             number = self.connections[call.connection] = next(SERIALS)
             destination = self.backend.destination(self.script)
-            assert destination
             self.driver.send([{"do": "connect", "connection": number, "keepalive": self.script.keepalive, **destination}])
         return self.connections[call.connection]
 
@@ -83,12 +85,18 @@ class Session:
         commands = []
         for index, call in enumerate(calls):
             number = next(SERIALS)
+            self.started.add(number)
             self.running[number] = Position(stage, index, call)
             self.driver.inboxes[number] = self.inbox
-            plan = json.dumps({**vars(call.plan), "run": self.number, "call": number})
+            plan = json.dumps({**vars(call.plan), "call": number})
             commands.append({"do": "start", "connection": self.connection(call), "call": number, "shape": call.shape,
                              "steps": [*map(vars, call.steps)], "deadline": call.deadline, "plan": plan})
         self.driver.send(commands)
+
+    def find_cut_calls(self) -> None:
+        """The client's own cancellation would hide that a proxy has ended a call before."""
+        open_calls = self.backend.open_calls()
+        self.transcript.cut += [position for call, position in self.holding.items() if position.call.is_abandoned and call not in open_calls]
 
     def release(self, calls: list[int]) -> None:
         self.running |= {call: self.holding.pop(call) for call in calls}

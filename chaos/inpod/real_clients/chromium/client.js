@@ -6,6 +6,7 @@ import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { chromium } from "playwright-core";
 
+const QUIC_HANDSHAKE_IDLE_MS = 4000;
 const [certificate, host, ...flags] = process.argv.slice(2);
 const key = new X509Certificate(readFileSync(certificate)).publicKey.export({ type: "spki", format: "der" });
 const trust = `--ignore-certificate-errors-spki-list=${createHash("sha256").update(key).digest("base64")}`;
@@ -17,6 +18,22 @@ async function newPage() {
   await page.exposeFunction("emit", (events) => JSON.parse(events).forEach(emit));
   await page.addInitScript({ path: "page.js" });
   return page;
+}
+
+/** On a stalled machine, Chromium gives up a QUIC handshake. It would then use TCP, but HTTP/3 is forced, so this tries again. */
+async function load(page, url) {
+  for (let attempt = 1; ; attempt++) {
+    const started = performance.now();
+    const loaded = new Promise((resolve) => page.once("load", resolve));
+    try {
+      return await page.goto(url, { timeout: 0 });
+    } catch (error) {
+      if (attempt === 3 || !error.message.includes("ERR_QUIC_") || performance.now() - started < QUIC_HANDSHAKE_IDLE_MS) throw error;
+      console.error(error.message);
+      // Chromium's error page would interrupt the next load.
+      await loaded;
+    }
+  }
 }
 
 class Connection {
@@ -34,7 +51,7 @@ class Connection {
     const page = await this.#blankPage;
     // Chromium accepts the certificate for QUIC only under the host name, so Alt-Svc does not move HTTP/2 scripts to HTTP/3.
     const origins = { "http/1.1": `http://${target}`, h2: `https://${target}`, h3: `https://${host}:${target.split(":")[1]}` };
-    await page.goto(origins[transport], { timeout: 0 });
+    await load(page, origins[transport]);
     const protocol = await page.evaluate(() => performance.getEntriesByType("navigation")[0].nextHopProtocol);
     if (protocol !== transport) throw new Error(`the page was loaded with ${protocol}`);
     return page;

@@ -12,9 +12,9 @@ import (
 	"meshgate.dev/chaos/clients/message"
 )
 
-// plan is the class Plan of script.py, with the numbers of its run and call.
+// plan is the class Plan of script.py, with the number of its call.
 type plan struct {
-	Run, Call                             int
+	Call                                  int
 	Replies, Size, Pause, Status, Padding int
 	Collect                               bool
 	Then, Reason                          string
@@ -29,7 +29,7 @@ type stream struct {
 
 var (
 	countsLock    sync.Mutex
-	openByRun     = map[int]int{}
+	openByCall    = map[int]int{}
 	arrivalByCall = map[int]int{}
 )
 
@@ -40,7 +40,7 @@ func begin(encoded string) (p plan, arrival int, err error) {
 	}
 	countsLock.Lock()
 	defer countsLock.Unlock()
-	openByRun[p.Run]++
+	openByCall[p.Call]++
 	arrivalByCall[p.Call]++
 	return p, arrivalByCall[p.Call], nil
 }
@@ -48,13 +48,15 @@ func begin(encoded string) (p plan, arrival int, err error) {
 func (p plan) end() {
 	countsLock.Lock()
 	defer countsLock.Unlock()
-	openByRun[p.Run]--
+	if openByCall[p.Call]--; openByCall[p.Call] == 0 {
+		delete(openByCall, p.Call)
+	}
 }
 
 func reportOpenCalls(response http.ResponseWriter, _ *http.Request) {
 	countsLock.Lock()
 	defer countsLock.Unlock()
-	json.NewEncoder(response).Encode(openByRun)
+	json.NewEncoder(response).Encode(openByCall)
 }
 
 // follow exchanges the messages of a call, and returns the digest of the received ones.
