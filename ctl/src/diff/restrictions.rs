@@ -264,7 +264,7 @@ fn client_certificate(table: &Table, check: &ClientCertificateCheck, facts: &mut
         ClientCertificateMode::Optional => &[VERIFIED],
         ClientCertificateMode::OptionalAnyIssuer => &[],
     };
-    certificate(demands, text::authorities(table, std::slice::from_ref(&check.trust)), facts);
+    certificate(table, demands, std::slice::from_ref(&check.trust), facts);
     facts.restriction("client certificate subject", check.rules.subject.clone().unwrap_or_default());
     let rest = [
         ("depth", Some(check.rules.depth.to_string())),
@@ -291,13 +291,19 @@ pub fn of_listener(table: &Table, clients: &ClientValidation, facts: &mut Facts)
         ClientValidationMode::AllowValidOnly => &[REQUIRED, VERIFIED],
         ClientValidationMode::AllowInsecureFallback => &[],
     };
-    certificate(demands, text::authorities(table, &clients.trust), facts);
+    certificate(table, demands, &clients.trust, facts);
 }
 
 /// Each demand is a value of its own, so that a weaker mode is a lost restriction.
-fn certificate(demands: &[&str], authorities: String, facts: &mut Facts) {
+fn certificate(table: &Table, demands: &[&str], trust: &[Key], facts: &mut Facts) {
     demands.iter().for_each(|demand| facts.restriction(CERTIFICATE, (*demand).to_owned()));
-    facts.restriction("client certificate issuers", authorities);
+    facts.restriction("client certificate issuers", text::authorities(table, trust));
+    // A CA needs a list only if its own bundle has lists, so each value also names the bundle's CAs.
+    for bundle in trust.iter().filter_map(|key| table.trust_bundle(key)).filter(|it| !it.revocations.is_empty()) {
+        let lists = text::digest_of_set(&bundle.revocations);
+        let authorities = text::digest_of_set(&bundle.certificates);
+        facts.restriction("revocation lists", format!("lists {lists} for CAs {authorities}"));
+    }
 }
 
 /// Spells whom an outside host's certificate must be issued by.

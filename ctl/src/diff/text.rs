@@ -62,14 +62,18 @@ pub fn digest(bytes: &[u8]) -> String {
     blake3::hash(bytes).to_hex().chars().take(10).collect()
 }
 
-/// The digest of the certificates and revocation lists of some trust bundles, wherever they are stored.
+/// The digest of the certificates of some trust bundles, wherever they are stored.
 pub fn authorities(table: &Table, keys: &[Key]) -> String {
     let bundles = keys.iter().filter_map(|key| table.trust_bundle(key));
     if bundles.clone().next().is_none() {
         return "no CA".to_owned();
     }
-    let all = bundles.flat_map(|bundle| bundle.certificates.iter().chain(&bundle.revocations));
-    format!("CAs {}", digest(set(all.map(|der| digest(der))).as_bytes()))
+    format!("CAs {}", digest_of_set(bundles.flat_map(|bundle| &bundle.certificates)))
+}
+
+/// The digest of some DER values, in any order.
+pub fn digest_of_set<'a>(values: impl IntoIterator<Item = &'a Vec<u8>>) -> String {
+    digest(set(values.into_iter().map(|der| digest(der))).as_bytes())
 }
 
 /// Stands for all fields of a value that is too large to spell.

@@ -5,6 +5,7 @@ mod gateway_policies;
 mod labels;
 mod objects;
 mod responses;
+mod revocation;
 mod seeded;
 
 use std::fs;
