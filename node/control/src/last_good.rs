@@ -10,10 +10,10 @@ mod policies;
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshgate_api::manifests::Batch;
-use meshgate_core::compile::restore_certificate_object;
+use meshgate_core::compile::{Compiler, restore_certificate_object};
 use meshgate_core::object::{Meta, Object, ObjectChange, ObjectKind, ObjectRef, Spec};
 use meshgate_core::resource::Resource;
-use meshgate_core::snapshot::{Key, Kind};
+use meshgate_core::snapshot::{Key, Kind, feature};
 use meshgate_wire::{Snapshot, decode_resource};
 
 use crate::publish::PendingChange;
@@ -35,6 +35,8 @@ pub(super) struct LastGood {
     secrets: RetainedSecrets,
     /// Retained Ingresses that were compiled for older peers.
     older: Vec<Key>,
+    /// The CA bundles by which each retained Gateway verifies clients.
+    client_bundles: BTreeMap<Key, BTreeSet<Key>>,
     /// The default policies of classes, which outlive their GatewayParameters.
     default_policies: DefaultPolicies,
 }
@@ -104,6 +106,8 @@ impl LastGood {
                     let Some(because) = gateways.get(key) else { continue };
                     keep(key, because);
                     gateway.references().for_each(|key| keep(key, because));
+                    let clients = gateway.listeners.iter().filter_map(|listener| listener.clients.as_ref());
+                    self.client_bundles.insert(key.clone(), clients.flat_map(|it| &it.trust).cloned().collect());
                 }
                 Some(Resource::Route(route)) => {
                     let because = route.attachments.iter().find_map(|one| gateways.get(&one.gateway));
@@ -150,8 +154,16 @@ impl LastGood {
             };
             before.attachments.retain(|one| self.has(&one.gateway) && !elsewhere.contains(&one.gateway));
             match now.as_mut() {
-                Some(Resource::Route(route)) => route.attachments.append(&mut before.attachments),
                 _ if before.attachments.is_empty() => {}
+                Some(Resource::Route(route)) => {
+                    route.attachments.append(&mut before.attachments);
+                    // The compiler does not see the retained listeners, whose lists older peers would ignore.
+                    let need = feature::LISTENER_REVOCATIONS;
+                    if before.needs.contains(&need) && !route.needs.contains(&need) {
+                        route.needs.push(need);
+                        route.needs.sort_unstable();
+                    }
+                }
                 _ => *now = Some(retained),
             }
             true
@@ -166,6 +178,16 @@ impl LastGood {
     /// Whether the resource is retained in its published version.
     pub(super) fn has(&self, key: &Key) -> bool {
         self.resources.contains_key(key)
+    }
+
+    /// Whether a retained Gateway checks client certificates against revocation lists.
+    pub(super) fn has_revocation_lists(&self, compiler: &Compiler, published: &Snapshot) -> bool {
+        let has_lists = |bundle: &Resource| matches!(bundle, Resource::TrustBundle(it) if !it.revocations.is_empty());
+        let retained = self.client_bundles.iter().filter(|(gateway, _)| self.has(gateway));
+        retained.flat_map(|(_, bundles)| bundles).any(|key| match compiler.compiled_resources().get(key) {
+            Some(bundle) => has_lists(bundle),
+            None => resource(published, key).as_ref().is_some_and(has_lists),
+        })
     }
 
     /// Whether a retained Ingress needs the listeners that are generated for older peers.

@@ -284,7 +284,9 @@ impl LeaderSession<'_> {
 
     /// The epoch's marker for the restrictions that no single object shows.
     fn marker_of_resources(&self) -> Marker {
-        if self.compiler.gateways_have_revocation_lists() {
+        if self.compiler.gateways_have_revocation_lists()
+            || self.last_good.has_revocation_lists(&self.compiler, self.publisher.snapshot())
+        {
             Marker::EdgeConditions
         } else if self.node_sets.excludes_older_leaders() {
             Marker::AccessRules

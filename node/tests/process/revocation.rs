@@ -97,7 +97,7 @@ struct Site {
 }
 
 impl Site {
-    fn start(folder: &Path) -> Site {
+    fn start(folder: &Path, number: u8) -> Site {
         let key = KeyPair::generate().unwrap();
         let server = CertificateParams::new(["a.test".to_owned()]).unwrap().self_signed(&key).unwrap();
         let data = json!({"tls.crt": server.pem(), "tls.key": key.serialize_pem()});
@@ -120,12 +120,12 @@ impl Site {
             format!("{}\n", manifests::gateway_class()),
             manifest("Secret", "a", &format!("type: kubernetes.io/tls, stringData: {data}")),
             manifest("GatewayParameters", "web", "spec: {forwardClientCertificate: Leaf}"),
-            manifest("Gateway", "web", &format!("spec: {spec}")),
             route("HTTPRoute", "strict", pod()),
             route("HTTPRoute", "fallback", pod()),
         ];
         manifests::write(folder, "all", &manifests::join(&objects));
-        Site { peer: Peer::start(folder, 138, &[], ""), server }
+        manifests::write(folder, "gateway", &manifest("Gateway", "web", &format!("spec: {spec}")));
+        Site { peer: Peer::start(folder, number, &[], ""), server }
     }
 
     /// A client that resumes its sessions if it can. `chain` begins with its issuer.
@@ -165,7 +165,7 @@ impl Site {
 #[test]
 fn a_gateway_rejects_revoked_client_certificates() {
     let folder = tempfile::tempdir().unwrap();
-    let site = Site::start(folder.path());
+    let site = Site::start(folder.path(), 138);
     let root = authority("root", None);
     let middle = authority("middle", Some(&root));
     let team = authority("team", Some(&middle));
@@ -218,4 +218,64 @@ fn a_gateway_rejects_revoked_client_certificates() {
     theirs(json!({"ca.crt": partner.pem(), "ca.crl": of_intermediates}));
     site.wait_for("a CA without a list verifies no client", &clients, [true, true, true, false]);
     site.wait_for_finding("add its list");
+}
+
+/// Writes the two bundles of a [`Site`]. Only `ours` has lists.
+fn write_bundles(folder: &Path, authorities: &str, lists: &str) {
+    let ours = manifest("ConfigMap", "ours", &format!("data: {}", json!({"ca.crt": authorities, "ca.crl": lists})));
+    let theirs = manifest("Secret", "theirs", &format!("stringData: {{ca.crt: {:?}}}", authority("other", None).pem()));
+    manifests::write(folder, "bundles", &manifests::join(&[ours, theirs]));
+}
+
+#[test]
+fn a_list_covers_only_the_ca_that_signed_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let site = Site::start(folder.path(), 130);
+    let [old, new] = ["root"; 2].map(|name| authority(name, None));
+    let [old_team, new_team] = ["team"; 2].map(|name| authority(name, Some(&new)));
+    let clients = [&old, &new, &old_team, &new_team].map(|issuer| site.client(7, &[issuer]));
+    let empty = |issuer: &Authority, year: i32| list(issuer, &[], year).pem().unwrap();
+    let of_new_keys = empty(&new, FUTURE) + &empty(&new_team, FUTURE);
+    let write = |more: &str| write_bundles(folder.path(), &(old.pem() + &new.pem()), &format!("{of_new_keys}{more}"));
+
+    write(&(empty(&old, FUTURE) + &empty(&old_team, FUTURE)));
+    site.wait_for("every key has a list", &clients, [true; 4]);
+    assert!(site.peer.logged("add its list").is_empty());
+    write("");
+    site.wait_for("the old keys have no lists", &clients, [false, true, false, true]);
+    site.wait_for_finding("add its list");
+    write(&(empty(&old, PAST) + &empty(&old_team, FUTURE)));
+    site.wait_for("the old root's list has expired", &clients, [false, true, true, true]);
+    site.wait_for_finding("renew the list");
+}
+
+#[test]
+fn the_lists_of_an_invalid_gateway_exclude_older_leaders_after_a_failover() {
+    let folder = tempfile::tempdir().unwrap();
+    let folder = folder.path();
+    let root = authority("root", None);
+    write_bundles(folder, &root.pem(), &list(&root, &[7], FUTURE).pem().unwrap());
+    let mut site = Site::start(folder, 134);
+    let clients = [7, 8, 9, 10].map(|serial| site.client(serial, &[&root]));
+    let epoch = || std::fs::read_to_string(folder.join("run/epoch")).unwrap();
+    site.wait_for("one client is revoked", &clients, [false, true, true, true]);
+    let follower = Peer::start(folder, 137, &[], "seeds: [134]\n");
+    let leader = std::mem::replace(&mut site.peer, follower);
+    site.wait_for("the follower has the lists", &clients, [false, true, true, true]);
+    manifests::write(
+        folder,
+        "gateway",
+        &manifest("Gateway", "web", "spec: {gatewayClassName: meshgate, listeners: 5}"),
+    );
+    drop(leader);
+    site.wait_for_finding("spec.listeners");
+
+    // The leader stores the marker in the background.
+    for _ in 0..30 {
+        assert!(epoch().contains("needs-edge-conditions"), "{}", epoch());
+        std::thread::sleep(std::time::Duration::from_millis(100));
+    }
+    site.wait_for("the Gateway is retained", &clients, [false, true, true, true]);
+    manifests::write(folder, "gateway", &manifest("ConfigMap", "unrelated", "data: {}"));
+    site.peer.eventually("the marker goes with the Gateway", || !epoch().contains("needs-edge-conditions"));
 }

@@ -226,11 +226,16 @@ async fn depth_subject_error_page_and_revocation_apply() {
         revoked_certs: vec![revoked],
         key_identifier_method: KeyIdMethod::Sha256,
     };
-    let list = list.signed_by(&site.root).unwrap().der().to_vec();
-    site.revoke(vec![list]).await;
+    let signed_by = |issuer: &Issuer| list.signed_by(issuer).unwrap().der().to_vec();
+    site.revoke(vec![signed_by(&site.root)]).await;
     assert_eq!(with_own_headers(&mut open).await.status, 302, "also on an open connection");
     assert_eq!(site.ask(&caller(&named("me"), &[&site.root], &TLS13)).await.status, 200);
     assert_eq!(site.ask(&caller(&named("you"), &[&first], &TLS13)).await.status, 302, "its issuer has no list");
+    let namesake = authority("first", Some(&site.root));
+    for (signer, status) in [(&first, 200), (&namesake, 302)] {
+        site.revoke(vec![signed_by(&site.root), signed_by(signer)]).await;
+        assert_eq!(site.ask(&caller(&named("you"), &[&first], &TLS13)).await.status, status);
+    }
     site.mesh.stop().await;
 }
 

@@ -69,10 +69,10 @@ impl ListenerRevocations {
             if is_revoked(&self.bundles, &certificate) {
                 return Err(Error::CertRevoked);
             }
-            let lacks_list = |bundle: &BundleLists| ends_in(&bundle.anchors) && !bundle.lists.cover(&certificate, time);
-            if self.bundles.iter().any(|bundle| bundle.lists.are_malformed() || lacks_list(bundle)) {
-                return Err(Error::UnknownRevocationStatus);
-            }
+        }
+        let lacks_list = |bundle: &BundleLists| ends_in(&bundle.anchors) && !bundle.lists.cover_path(path, time);
+        if self.bundles.iter().any(|bundle| bundle.lists.are_malformed() || lacks_list(bundle)) {
+            return Err(Error::UnknownRevocationStatus);
         }
         Ok(())
     }

@@ -44,13 +44,13 @@ pub(crate) fn verify(
         .filter(|(_, authority)| authority.validity().is_valid())
         .partition(|(_, authority)| authority.subject().as_raw() == authority.issuer().as_raw());
     let algorithms = aws_lc_rs::default_provider().signature_verification_algorithms.all;
-    let check_revocation = |certificate: &X509Certificate<'_>| {
-        revocations.is_none_or(|lists| lists.admit(certificate)).then_some(()).ok_or(ChainError::Invalid)
-    };
+    let now = UnixTime::now();
     // webpki rejects these two kinds, which `openssl x509 -req` and `openssl req -x509` make by default.
     if leaf.version() == X509Version::V1 || leaf.is_ca() {
-        let is_issued = roots.iter().any(|(_, root)| is_signed_by(&leaf, root, algorithms));
-        return if is_issued { check_revocation(&leaf) } else { Err(ChainError::UnknownIssuer) };
+        let issuer = roots.iter().find(|(_, root)| is_signed_by(&leaf, root, algorithms));
+        let (_, root) = issuer.ok_or(ChainError::UnknownIssuer)?;
+        let admit = |lists: &Revocations| lists.cover(&leaf, root.public_key().raw, now) && !lists.revoke(&leaf);
+        return revocations.is_none_or(admit).then_some(()).ok_or(ChainError::Invalid);
     }
     // webpki would let any anchor issue certificates, even a client's own that the bundle lists.
     let issuers = roots.iter().filter(|(_, root)| may_issue(root));
@@ -61,13 +61,15 @@ pub(crate) fn verify(
         if path.intermediate_certificates().count() > depth as usize {
             return Err(webpki::Error::UnknownIssuer);
         }
-        let is_good = |der: CertificateDer<'_>| parse(&der).is_some_and(|one| check_revocation(&one).is_ok());
-        let all_good =
-            check_revocation(&leaf).is_ok() && path.intermediate_certificates().all(|one| is_good(one.der()));
+        let is_revoked = |one: &X509Certificate<'_>| revocations.is_some_and(|lists| lists.revoke(one));
+        let is_good = |der: CertificateDer<'_>| parse(&der).is_some_and(|one| !is_revoked(&one));
+        let all_good = !is_revoked(&leaf)
+            && path.intermediate_certificates().all(|one| is_good(one.der()))
+            && revocations.is_none_or(|lists| lists.cover_path(path, now));
         if all_good { Ok(()) } else { Err(webpki::Error::CertRevoked) }
     };
     let entity = EndEntityCert::try_from(der).map_err(|_| ChainError::Invalid)?;
-    let (now, usage) = (UnixTime::now(), KeyUsage::client_auth());
+    let usage = KeyUsage::client_auth();
     match entity.verify_for_usage(algorithms, &anchors, &intermediates, now, usage, None, Some(&check_path)) {
         Ok(_) => Ok(()),
         Err(webpki::Error::UnknownIssuer | webpki::Error::InvalidSignatureForPublicKey) => {
@@ -99,8 +101,13 @@ fn is_signed_by(certificate: &X509Certificate<'_>, issuer: &X509Certificate<'_>,
     if !may_vouch || certificate.issuer().as_raw() != issuer.subject().as_raw() {
         return false;
     }
-    let key = issuer.public_key().raw.into();
+    let signed = certificate.tbs_certificate.as_ref();
+    is_signature_of(issuer.public_key().raw, signed, &certificate.signature_value.data, algorithms)
+}
+
+/// Verifies a signature with a DER SubjectPublicKeyInfo.
+fn is_signature_of(key: &[u8], signed: &[u8], signature: &[u8], algorithms: Algorithms) -> bool {
+    let key = key.into();
     let Ok(key) = RawPublicKeyEntity::try_from(&key) else { return false };
-    let (signed, signature) = (certificate.tbs_certificate.as_ref(), &certificate.signature_value.data);
     algorithms.iter().any(|algorithm| key.verify_signature(*algorithm, signed, signature).is_ok())
 }
