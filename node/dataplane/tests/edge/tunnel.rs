@@ -16,7 +16,7 @@ use meshgate_identity::NodeName;
 use meshgate_runtime::drain::Phase;
 use meshgate_tunnel::{InboundConnector, StreamHeader, StreamPrincipal, StreamRefusal};
 use prometheus_client::registry::Registry;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use crate::backend::Backend;
@@ -171,6 +171,56 @@ async fn a_peer_that_takes_nothing_costs_no_request_however_many_pods_it_has() {
         let status = if index == 1 { 503 } else { 200 };
         assert_eq!(answer.status, status, "{}", answer.text());
         assert!(index == 1 || answer.header("x-meshgate-via").starts_with("fallback"));
+        mesh.stop().await;
+    }
+}
+
+/// A peer that refuses a request when the test lets it.
+struct Gated {
+    refusal: StreamRefusal,
+    asked: Notify,
+    may_refuse: Notify,
+}
+
+impl Remote for Gated {
+    fn send<'a>(
+        &'a self,
+        _: &'a NodeName,
+        _: StreamHeader,
+        _: &'a request::Parts,
+        _: AttemptBody,
+    ) -> BoxFuture<'a, Result<Response<Body>, RemoteError>> {
+        Box::pin(async move {
+            self.asked.notify_one();
+            self.may_refuse.notified().await;
+            Err(RemoteError::Refused(self.refusal))
+        })
+    }
+}
+
+#[tokio::test]
+async fn a_request_reaches_a_pods_successor_if_the_table_or_the_refusal_is_late() {
+    let old = Backend::start("old").await;
+    let new = Backend::start("new").await;
+    for (refusal, is_refusal_late) in [(StreamRefusal::Terminating, false), (StreamRefusal::NotHere, true)] {
+        let peer = Arc::new(Gated { refusal, asked: Notify::new(), may_refuse: Notify::new() });
+        let options = Options { remote: peer.clone(), expected: vec!["n2"], ..Options::default() };
+        let (mut mesh, address) = one_with(options, &[("a", &old)], vec![prefix("/", "a")]).await;
+        mesh.resources.endpoints("a", &[(old.address, Some("n2"))]);
+        mesh.apply().await;
+        let rollout = async {
+            peer.asked.notified().await;
+            if !is_refusal_late {
+                peer.may_refuse.notify_one();
+            }
+            // Longer than the usual search for another endpoint.
+            tokio::time::sleep(Duration::from_millis(700)).await;
+            mesh.resources.endpoints("a", &[(new.address, None)]);
+            mesh.apply().await;
+            peer.may_refuse.notify_one();
+        };
+        let (response, ()) = tokio::join!(crate::client::get(address, "http://s/x"), rollout);
+        assert_eq!(response.header("x-backend"), "new", "{refusal:?}: {}", response.text());
         mesh.stop().await;
     }
 }

@@ -1,6 +1,5 @@
 //! One attempt: sends a request to one endpoint, directly or through the tunnel, and waits for the response head.
 
-use std::future::Future;
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -66,6 +65,8 @@ pub(crate) type AttemptResult = Result<(response::Parts, BodySource), AttemptErr
 pub(crate) enum AttemptError {
     /// The endpoint refused before anything was sent. Another one may be tried.
     Refused(&'static str),
+    /// The endpoint's peer refused because the pod is terminating, so a newer table has a ready one.
+    Terminating,
     /// The TLS handshake with the endpoint failed. Another one may be tried.
     Handshake,
     /// The endpoint's peer is unavailable for all pods of its node. Nothing was sent.
@@ -110,18 +111,18 @@ impl AttemptError {
     /// Classifies the error of a request through the tunnel.
     pub(crate) fn of_tunnel(error: &RemoteError) -> Self {
         let broken = Broken { silent: true, reused: false, peer_lost: false, fault: Fault::Connection };
+        let invalid = Broken { silent: false, fault: Fault::InvalidResponse, ..broken };
         match error {
             RemoteError::Refused(StreamRefusal::Draining) => AttemptError::Node(NodeFailure::Draining),
             RemoteError::Refused(StreamRefusal::Overloaded) => AttemptError::Node(NodeFailure::Full),
             RemoteError::Refused(StreamRefusal::Denied) => AttemptError::Denied(DENIED_BY_PEER),
             RemoteError::Refused(StreamRefusal::TlsFailed) => AttemptError::Handshake,
+            RemoteError::Refused(StreamRefusal::Terminating) => AttemptError::Terminating,
             RemoteError::Refused(_) => AttemptError::Refused("refused"),
             RemoteError::Unreachable(_) => AttemptError::Node(NodeFailure::Dead),
             RemoteError::Broken(_) => AttemptError::Broken(Broken { peer_lost: true, ..broken }),
             RemoteError::Revoked => AttemptError::Revoked,
-            RemoteError::Pod { heard: true } => {
-                AttemptError::Broken(Broken { silent: false, fault: Fault::InvalidResponse, ..broken })
-            }
+            RemoteError::Pod { heard: true } => AttemptError::Broken(invalid),
             RemoteError::Pod { heard: false } => AttemptError::Broken(broken),
             RemoteError::PodTls => AttemptError::Broken(Broken { fault: Fault::Tls, ..broken }),
         }

@@ -18,7 +18,7 @@ use meshgate_core::table::Endpoint;
 
 use super::attempt::Attempt;
 use super::failure::Failure;
-use super::retry::{DEFAULT_ATTEMPTS, DEFAULT_REFUSALS, Purpose, ROLLOUT_GRACE};
+use super::retry::{DEFAULT_ATTEMPTS, DEFAULT_REFUSALS, OUTDATED_TABLE_GRACE, Purpose, ROLLOUT_GRACE};
 use crate::proxy::exchange::InFlight;
 use crate::proxy::policy::authorization::UNKNOWN_POD_GRACE;
 use crate::proxy::telemetry::metrics::Via;
@@ -76,6 +76,10 @@ pub(crate) struct Attempts {
     denied: bool,
     /// An endpoint has neither accepted nor refused.
     is_in_outage: bool,
+    /// An endpoint's peer knows that the pod is terminating, and that another is ready.
+    is_table_outdated: bool,
+    /// The caller has been told to look for a newer table.
+    has_awaited_table: bool,
 }
 
 impl Attempts {
@@ -191,14 +195,16 @@ impl Attempts {
         {
             UNKNOWN_POD_GRACE
         } else if plan.awaits_rollout && self.may_be_rollout(plan) {
-            ROLLOUT_GRACE
+            if self.is_table_outdated { OUTDATED_TABLE_GRACE } else { ROLLOUT_GRACE }
         } else {
             return Next::Fail(failure);
         };
         let until = after(plan.started, grace);
-        if now >= until {
+        // A slow refusal can use up the grace while the newer table arrives, so the current one is always checked once.
+        if now >= until && self.has_awaited_table {
             return Next::Fail(failure);
         }
+        self.has_awaited_table = true;
         self.pending = Some(Pending::Table { newer_than: plan.table, until });
         Next::AwaitTable
     }
@@ -212,6 +218,8 @@ impl Attempts {
             failure: (!self.denied && !self.excluded.is_empty()).then(|| self.refusal()),
             excluded: std::mem::take(&mut self.excluded),
             tls_failed: self.tls_failed,
+            is_table_outdated: self.is_table_outdated,
+            has_awaited_table: self.has_awaited_table,
             ..Attempts::default()
         };
     }

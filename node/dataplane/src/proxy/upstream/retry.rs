@@ -33,6 +33,9 @@ const MAX_RETRIES: u32 = 32;
 /// How long after its start a request or connection keeps looking for other endpoints when all have refused.
 pub(super) const ROLLOUT_GRACE: Duration = Duration::from_millis(500);
 
+/// How long after its start a request or connection waits for a table that a terminating pod's peer already has.
+pub(super) const OUTDATED_TABLE_GRACE: Duration = Duration::from_secs(5);
+
 /// The first pause if the rule sets no backoff.
 const BACKOFF: Duration = Duration::from_millis(25);
 

@@ -155,6 +155,10 @@ impl Attempts {
             }
             AttemptError::Node(cause) => Ok(self.on_peer_failure(ended, cause)),
             AttemptError::Refused(reason) => self.on_refusal(ended, reason),
+            AttemptError::Terminating => {
+                self.is_table_outdated = true;
+                self.on_refusal(ended, if ended.plan.is_connection() { "connect" } else { "refused" })
+            }
             AttemptError::Handshake => {
                 self.tls_failed = true;
                 self.failure.take_if(|failure| *failure == Failure::Refused);

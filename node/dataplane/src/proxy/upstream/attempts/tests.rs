@@ -179,6 +179,24 @@ fn a_rollout_wait_ends_with_a_newer_table_the_grace_or_the_deadline() {
 }
 
 #[test]
+fn the_wait_after_a_late_refusal_or_a_terminating_pod_ends_although_tables_keep_coming() {
+    let fixture = Fixture::new(1, Method::POST);
+    let old = fixture.plan(Purpose::Request);
+    let newer = Plan { table: NEWER, ..fixture.plan(Purpose::Request) };
+    let terminating = Outcome::Error(AttemptError::Terminating);
+    for (outcome, milliseconds, expected) in [
+        (REFUSED, 600, Step::Fail(Failure::Refused)),
+        (terminating, 4_999, Step::AwaitTable),
+        (terminating, 5_000, Step::Fail(Failure::Refused)),
+    ] {
+        let mut attempts = Attempts::default();
+        assert_eq!(step(&mut attempts, &old, 600 * MS, outcome), Step::Sent(0));
+        assert_eq!(step(&mut attempts, &old, 600 * MS, outcome), Step::AwaitTable);
+        assert_eq!(step(&mut attempts, &newer, milliseconds * MS, outcome), expected);
+    }
+}
+
+#[test]
 fn an_unknown_pod_is_awaited_for_two_seconds() {
     let fixture = Fixture::new(1, Method::GET);
     let plan = fixture.plan(Purpose::Request);
