@@ -161,6 +161,10 @@ async fn attempt_loop(
                     Err(AttemptError::TimedOut) if forward.is_client_deadline(&exchange) => {
                         Outcome::ClientSideError(AttemptError::TimedOut)
                     }
+                    // A gRPC server resets the stream at the deadline, and that can be seen before the timer fires.
+                    Err(AttemptError::Broken(_)) if forward.is_past_client_deadline(&exchange) => {
+                        Outcome::ClientSideError(AttemptError::TimedOut)
+                    }
                     Err(error) => Outcome::Error(*error),
                 };
                 let timing = Timing { sent: exchange.sent(), now: exchange.now() };

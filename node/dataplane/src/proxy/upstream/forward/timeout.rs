@@ -49,6 +49,11 @@ impl Forward<'_> {
         self.has_client_deadline && self.deadline(exchange) == self.request_deadline(exchange)
     }
 
+    /// Whether the deadline that the client has set is over.
+    pub(super) fn is_past_client_deadline(&self, exchange: &Exchange) -> bool {
+        self.is_client_deadline(exchange) && self.deadline(exchange).is_some_and(|deadline| deadline <= Instant::now())
+    }
+
     /// The earlier of the attempt's deadline and the request's.
     pub(super) fn deadline(&self, exchange: &Exchange) -> Option<Instant> {
         [self.attempt_deadline(exchange), self.request_deadline(exchange)].into_iter().flatten().min()
