@@ -100,6 +100,12 @@ spec:
                 - Leaf
                 - Chain
                 type: string
+              generateRequestID:
+                description: >-
+                  Whether each HTTP request gets a random X-Request-ID before it is routed. It
+                  replaces a client's value, but not that of a trusted proxy. A change applies to
+                  new connections.
+                type: boolean
               headerRegexMatch:
                 description: >-
                   How the regular expressions in header matches of HTTPRoutes and GRPCRoutes

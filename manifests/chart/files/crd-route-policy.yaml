@@ -1809,6 +1809,12 @@ spec:
                 x-kubernetes-validations:
                 - message: backendRequest must not be longer than request
                   rule: "!has(self.request) || !has(self.backendRequest) || duration(self.request) == duration('0s') || duration(self.backendRequest) <= duration(self.request)"
+              underscoresInHeaders:
+                description: >-
+                  Whether request headers with _ in their name are forwarded, except those that a
+                  backend could mistake for a header that meshgate sets, removes or checks.
+                  `false` does not override the setting of the peers or of an IngressClass.
+                type: boolean
             type: object
           status:
             type: object
