@@ -37,6 +37,7 @@ use super::windows::{CONNECTION_WINDOW, ConnectionWindow, DISTANT, UploadWindows
 use super::worker::Worker;
 use crate::proxy::collecting::{CollectingStream, NO_FRAME_BUDGET};
 use crate::proxy::metrics::ClientLimit;
+use crate::proxy::reset_gate::ResetGate;
 use crate::proxy::{ClientBody, ConnectionInfo, GrpcProtocol, WEBSOCKET, client_key};
 
 /// Response bytes buffered per stream.
@@ -69,6 +70,7 @@ struct Client {
     streams: Arc<Streams>,
     slots: StreamSlots,
     backlog: Backlog,
+    resets: ResetGate,
     signals: FloodSignals,
     /// Set if the client is an enrolled pod.
     pod: Option<Arc<PodEntrance>>,
@@ -141,6 +143,7 @@ where
         streams,
         slots: StreamSlots::default(),
         backlog: Backlog::default(),
+        resets: ResetGate::default(),
         signals: FloodSignals::default(),
         pod,
     });
@@ -168,7 +171,7 @@ async fn drive<S: AsyncRead + AsyncWrite + Unpin>(
     let Client { worker, info, streams, signals, pod, .. } = &**client;
     let timer = &worker.local.timer;
     let paths = RawPaths::default();
-    let stream = CollectingStream::of_client(stream, client.backlog.clone());
+    let stream = CollectingStream::of_client(stream, client.backlog.clone(), client.resets.clone());
     // Boxed, or the handshake's state would occupy memory for the whole life of the connection.
     let handshake = Box::pin(client.codec().handshake::<_, Bytes>(paths.wrap(stream)));
     let mut connection = tokio::select! {
@@ -277,7 +280,7 @@ async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         if let Some(size) = window.cover(client.backlog.bytes(), cx) {
             connection.set_target_window_size(size);
         }
-        connection.poll_accept(cx)
+        client.resets.drive(|| connection.poll_accept(cx))
     };
     while let Some(accepted) = poll_fn(&mut poll_accept).await {
         let (request, respond) = accepted.map_err(io::Error::other)?;

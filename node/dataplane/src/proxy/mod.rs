@@ -78,7 +78,7 @@ pub use transport::tls::UpstreamTls;
 pub use transport::tunnel::{Remote, RemoteError};
 pub use transport::upgrade::WEBSOCKET;
 pub(crate) use transport::verifier::verify_tls12_with_key;
-pub(crate) use transport::{collecting, frames};
+pub(crate) use transport::{collecting, frames, reset_gate};
 pub(crate) use trust_anchors::TrustAnchors;
 pub use upstream::health_checks::run_health_checks;
 pub use upstream::span_export::run_span_export;

@@ -313,6 +313,21 @@ async fn a_flood_of_malformed_requests_ends_the_connection() {
     way.end().await;
 }
 
+#[tokio::test]
+async fn data_after_crossing_resets_leaves_the_connection_open() {
+    let a = Backend::speaking("a", crate::backend::Speaks::H2c).await;
+    let way = Way::direct(a.address, AppProtocol::H2c).await;
+    let mut stream = connect(&way, &post(1, "/echo")).await;
+    next(&mut stream, HEADERS).await;
+    // The overflow makes the codec queue a reset, as an early response does.
+    let overflow = frame(WINDOW_UPDATE, 0, 3, &0x7fff_ffff_u32.to_be_bytes());
+    let frames = [post(3, "/echo"), overflow, cancel(3), frame(DATA, 1, 3, b"late"), frame(DATA, 0, 1, b"still open")];
+    stream.write_all(&frames.concat()).await.unwrap();
+    assert_eq!(next(&mut stream, DATA).await, (b"still open".to_vec(), 1));
+    drop(stream);
+    way.end().await;
+}
+
 /// grpc-java sends the queued DATA of a cancelled call after its RST_STREAM.
 #[tokio::test]
 async fn data_after_cancellations_leads_only_to_a_graceful_goaway() {

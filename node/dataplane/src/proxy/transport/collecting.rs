@@ -12,7 +12,8 @@ use meshgate_http::http2::{Backlog, SMALL_FRAME};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::JoinHandle;
 
-use super::frames::{CONTINUATION, DATA, HEADERS, Scanner};
+use super::frames::{CONTINUATION, DATA, HEADERS, RST_STREAM, Scanner};
+use super::reset_gate::ResetGate;
 
 /// Turns off the codec's own limit on small DATA frames. That limit closes the whole connection, and it never forgets the
 /// frames that arrive for a cancelled stream.
@@ -39,14 +40,19 @@ pub(crate) struct CollectingStream<S> {
     bytes_left: usize,
     /// Input that was read beyond the end of a batch.
     held: Bytes,
+    /// Set for a client's stream.
+    gate: Option<ResetGate>,
+    /// The input has paused before the payload of a RST_STREAM.
+    is_at_reset: bool,
     /// It is a task, so that the readers that the batch has woken run first.
     collection: Option<JoinHandle<usize>>,
 }
 
 impl<S> CollectingStream<S> {
     /// Wraps a client's stream, which begins with the preface.
-    pub(crate) fn of_client(inner: S, backlog: Backlog) -> Self {
-        CollectingStream::new(inner, backlog, Scanner::after_preface(), CLIENT_BATCH_BYTES)
+    pub(crate) fn of_client(inner: S, backlog: Backlog, gate: ResetGate) -> Self {
+        let stream = CollectingStream::new(inner, backlog, Scanner::after_preface(), CLIENT_BATCH_BYTES);
+        CollectingStream { gate: Some(gate), ..stream }
     }
 
     /// Wraps the stream to a server. Only small frames end a batch, because the connection window covers all streams.
@@ -63,6 +69,8 @@ impl<S> CollectingStream<S> {
             frames_left: BATCH_FRAMES,
             bytes_left: batch_bytes,
             held: Bytes::new(),
+            gate: None,
+            is_at_reset: false,
             collection: None,
         }
     }
@@ -80,6 +88,9 @@ impl<S> CollectingStream<S> {
                 self.bytes_left = self.bytes_left.saturating_sub(self.scanner.skip);
             } else if matches!(kind, HEADERS | CONTINUATION) {
                 self.bytes_left = self.bytes_left.saturating_sub(self.scanner.skip * HEADER_BLOCK_WEIGHT);
+            } else if kind == RST_STREAM && self.gate.as_ref().is_some_and(|gate| !gate.is_open()) {
+                self.is_at_reset = true;
+                break;
             }
         }
         input
@@ -102,6 +113,12 @@ impl<S: AsyncRead + Unpin> AsyncRead for CollectingStream<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if self.is_batch_full() {
             ready!(self.poll_next_batch(cx))?;
+        }
+        if self.is_at_reset
+            && let Some(gate) = &self.gate
+        {
+            ready!(gate.poll_pass());
+            self.is_at_reset = false;
         }
         if !self.held.is_empty() {
             let mut held = std::mem::take(&mut self.held);

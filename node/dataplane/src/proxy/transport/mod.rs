@@ -8,6 +8,7 @@ pub(crate) mod inside;
 pub(crate) mod pod_ports;
 pub mod pool;
 pub(crate) mod proxy_protocol;
+pub(crate) mod reset_gate;
 pub(crate) mod socket;
 pub(crate) mod tls;
 mod tls_sessions;
