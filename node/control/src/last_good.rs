@@ -180,14 +180,17 @@ impl LastGood {
         self.resources.contains_key(key)
     }
 
-    /// Whether a retained Gateway checks client certificates against revocation lists.
-    pub(super) fn has_revocation_lists(&self, compiler: &Compiler, published: &Snapshot) -> bool {
-        let has_lists = |bundle: &Resource| matches!(bundle, Resource::TrustBundle(it) if !it.revocations.is_empty());
+    /// The current CA bundles by which retained Gateways verify clients. They are not retained, because a revocation must
+    /// apply at once. A bundle that is no longer read is `None`, which closes its listeners.
+    pub(super) fn client_bundles(&self, compiler: &Compiler) -> impl Iterator<Item = PendingChange> {
         let retained = self.client_bundles.iter().filter(|(gateway, _)| self.has(gateway));
-        retained.flat_map(|(_, bundles)| bundles).any(|key| match compiler.compiled_resources().get(key) {
-            Some(bundle) => has_lists(bundle),
-            None => resource(published, key).as_ref().is_some_and(has_lists),
-        })
+        retained.flat_map(|(_, bundles)| bundles).map(|key| (key.clone(), compiler.trust_bundle(key)))
+    }
+
+    /// Whether a retained Gateway checks client certificates against revocation lists.
+    pub(super) fn has_revocation_lists(&self, compiler: &Compiler) -> bool {
+        self.client_bundles(compiler)
+            .any(|(_, bundle)| matches!(bundle, Some(Resource::TrustBundle(it)) if !it.revocations.is_empty()))
     }
 
     /// Whether a retained Ingress needs the listeners that are generated for older peers.

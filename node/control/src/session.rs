@@ -284,9 +284,7 @@ impl LeaderSession<'_> {
 
     /// The epoch's marker for the restrictions that no single object shows.
     fn marker_of_resources(&self) -> Marker {
-        if self.compiler.gateways_have_revocation_lists()
-            || self.last_good.has_revocation_lists(&self.compiler, self.publisher.snapshot())
-        {
+        if self.compiler.gateways_have_revocation_lists() || self.last_good.has_revocation_lists(&self.compiler) {
             Marker::EdgeConditions
         } else if self.node_sets.excludes_older_leaders() {
             Marker::AccessRules
@@ -328,6 +326,9 @@ impl LeaderSession<'_> {
         retained_targets.into_iter().for_each(|target| target.bind(&mut resources, self.publisher.snapshot()));
         let compiled = self.compiler.compiled_resources();
         resources.extend(freed.iter().map(|key| (key.clone(), compiled.get(key).cloned())));
+        if !quiet {
+            resources.extend(self.last_good.client_bundles(&self.compiler));
+        }
         ready_since::stamp(&mut resources, self.publisher.snapshot(), ready_since::now());
         resources.extend(key_sets);
         self.pending.extend(resources.into_iter().chain(self.last_good.take_class_defaults()));

@@ -403,6 +403,10 @@ impl CacheState {
                 note_change(&mut self.keys, self.taken, object, key);
             }
         }
+        if refused && !handed_out && object.kind == ObjectKind::Gateway {
+            // The version that an earlier leader has published still needs the current CAs and revocation lists.
+            self.references.refer(object, refusal.as_ref().and_then(|refusal| refusal.draft.as_deref()));
+        }
         if refused || was_refused {
             note_change(&mut self.refusals, self.taken, object, refusal);
         }

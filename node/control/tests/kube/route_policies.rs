@@ -11,7 +11,7 @@ use meshgate_wire::{Snapshot, decode};
 use serde_json::{Value, json};
 
 use super::election::candidate;
-use super::reads::route;
+use super::reads::{certificate, gateway, route};
 use super::seen::{Seen, watching};
 use super::server::{Objects, Server, UP};
 use super::session::{Applied, class, lead, lead_in};
@@ -328,4 +328,42 @@ async fn an_older_crd_is_refused_until_the_binding_is_deleted() {
     objects.send("DELETE", &binding, json!({})).await.unwrap();
     until_refused_is(false).await;
     objects.send("PATCH", &path, older).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
+async fn a_rejected_gateway_that_an_earlier_leader_published_gets_new_revocation_lists() {
+    let server = Server::separate("retained-lists");
+    let (objects, applied) = (server.namespace("shop").await, Applied::default());
+    class(&objects).await;
+    let authority = rcgen::generate_simple_self_signed(["ca.example".to_owned()]).unwrap().cert.pem();
+    objects.create("configmaps", "clients", json!({"data": {"ca.crt": authority}})).await;
+    objects.create("secrets", "shop", certificate()).await;
+    let mut web = gateway("shop");
+    let references = json!([{"group": "", "kind": "ConfigMap", "name": "clients"}]);
+    web["spec"]["tls"] = json!({"frontend": {"default": {"validation": {"caCertificateRefs": references}}}});
+    objects.create("gateways", "web", web.clone()).await;
+    let lists = |snapshot: &Snapshot| {
+        snapshot.iter().find_map(|(key, leaf)| match decode(key.kind, &leaf.value) {
+            Ok(Resource::TrustBundle(bundle)) => Some(bundle.revocations.len()),
+            _ => None,
+        })
+    };
+    let first = watching(&server.config(server.port)).await;
+    let leading = lead(&first.source, 1, &applied);
+    leading.until(&applied, "the bundle is published", |snapshot| lists(snapshot) == Some(0)).await;
+    leading.end().await;
+
+    web["spec"]["listeners"][0]["name"] = json!("NO NAME");
+    objects.merge("gateways", "web", web).await;
+    let second = watching(&server.config(server.port)).await;
+    let leading = lead(&second.source, 2, &applied);
+    leading
+        .until(&applied, "the bundle stays", |snapshot| leading.leader.book().entered(2) && lists(snapshot) == Some(0))
+        .await;
+    objects.merge("configmaps", "clients", json!({"data": {"ca.crl": "a malformed list revokes everyone"}})).await;
+    leading.until(&applied, "the list is published", |snapshot| lists(snapshot) == Some(1)).await;
+    objects.delete("configmaps", "clients").await;
+    leading.until(&applied, "the bundle is gone", |snapshot| lists(snapshot).is_none()).await;
+    leading.end().await;
 }

@@ -261,6 +261,11 @@ impl Compiler {
         &self.resources
     }
 
+    /// Returns the CA bundle with this key, even if nothing that is compiled refers to it.
+    pub fn trust_bundle(&self, key: &Key) -> Option<Resource> {
+        certificates::resource(&self.world.objects, key)
+    }
+
     /// Returns whether a Gateway checks client certificates against revocation lists.
     pub fn gateways_have_revocation_lists(&self) -> bool {
         self.world.gateways.have_revocation_lists
