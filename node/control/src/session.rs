@@ -326,9 +326,7 @@ impl LeaderSession<'_> {
         retained_targets.into_iter().for_each(|target| target.bind(&mut resources, self.publisher.snapshot()));
         let compiled = self.compiler.compiled_resources();
         resources.extend(freed.iter().map(|key| (key.clone(), compiled.get(key).cloned())));
-        if !quiet {
-            resources.extend(self.last_good.client_bundles(&self.compiler));
-        }
+        resources.extend(self.last_good.client_bundles(&self.compiler).take_while(|_| !quiet));
         ready_since::stamp(&mut resources, self.publisher.snapshot(), ready_since::now());
         resources.extend(key_sets);
         self.pending.extend(resources.into_iter().chain(self.last_good.take_class_defaults()));

@@ -66,11 +66,15 @@ fn trusting(refs: &[(&str, &str)]) -> Listener {
 
 #[test]
 fn older_peers_close_only_the_routes_of_listeners_with_revocation_lists() {
+    let listener = trusting(&[("ConfigMap", "gw/ca")]);
+    let mut verifying = gateway("gw/g", vec![listener.clone(), tls("b HTTPS 444", &["cert"])]);
+    let Spec::Gateway(spec) = &mut verifying.spec else { unreachable!() };
+    spec.frontend.ports.insert(443, listener.clients);
     let mut world = World::of([
         gateway_class("meshgate"),
         secret("gw/cert"),
         authorities("gw/ca"),
-        gateway("gw/g", vec![trusting(&[("ConfigMap", "gw/ca")]), tls("b HTTPS 444", &["cert"])]),
+        verifying,
         route("gw/a", "gw/g/a", &[], vec![rule("/", &["web:80"])]),
         route("gw/b", "gw/g/b", &[], vec![rule("/", &["web:80"])]),
     ]);

@@ -130,13 +130,13 @@ fn needs_reach_the_table_or_hold_the_resource_back() {
         created: None,
         attachments: vec![],
         rules: vec![],
-        needs: vec![77],
+        needs: vec![127],
         policies: Vec::new(),
     };
     let value = encode(&Resource::Route(route.clone()));
     assert_eq!(decode(Kind::Ingress, &value).unwrap(), Resource::Route(route));
-    let value = pb::Service { needs: vec![77], ..Default::default() }.encode_to_vec();
-    assert_eq!(decode(Kind::Service, &value.into()), Err(DecodeError::Needs(vec![77])));
+    let value = pb::Service { needs: vec![127], ..Default::default() }.encode_to_vec();
+    assert_eq!(decode(Kind::Service, &value.into()), Err(DecodeError::Needs(vec![127])));
 }
 
 #[test]
@@ -195,7 +195,7 @@ fn to_a_peer_that_knows_no_unchecked_certificates_nobody_is_trusted() {
 #[test]
 fn a_policy_that_needs_more_than_is_known_allows_nothing() {
     for (key, resource) in examples::policies() {
-        let value = [&encode(&resource)[..], &[0x08, 0x4d]].concat();
+        let value = [&encode(&resource)[..], &[0x08, 0x7f]].concat();
         match (decode(key.kind, &value.into()), resource) {
             (Ok(Resource::NetworkPolicy(read)), Resource::NetworkPolicy(declared)) => {
                 assert_eq!((read.pods, read.ingress, read.egress), (declared.pods, Some(vec![]), Some(vec![])));
