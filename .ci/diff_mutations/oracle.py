@@ -35,6 +35,9 @@ def differences(before: Observation, after: Observation) -> Iterator[Difference]
             old, new = (side.details.get((aspect, name)) for side in (before, after))
             if old != new:
                 subject = "CORS" if name.startswith("access-control-") or name == "vary" else name
+                if aspect == "request_header":
+                    # Setting or removing a request header also removes its spelling with underscores.
+                    subject = subject.replace("_", "-")
                 if (aspect, name) == ("content", "response"):
                     # The media type decides whether a body is edited or compressed.
                     subject = "content-type"
