@@ -93,9 +93,9 @@ impl Client {
         codec
     }
 
-    /// The timeout for a pause in an open stream, unless the client may pause for any time.
-    fn pause_timeout(&self, limit: Duration) -> Option<(&CoarseTimer, Duration)> {
-        (!self.allows_pauses()).then_some((&self.worker.local.timer, limit))
+    /// The timer that limits a pause in an open stream, unless the client may pause for any time.
+    fn pause_timer(&self) -> Option<&CoarseTimer> {
+        (!self.allows_pauses()).then_some(&self.worker.local.timer)
     }
 
     fn allows_pauses(&self) -> bool {
@@ -350,7 +350,7 @@ async fn exchange(
     if let Some((received, upgraded)) = websocket.zip(head.extensions.remove::<Upgraded>()) {
         let outgoing = Outgoing::new(respond.send_response(websocket_accepted(head), false)?);
         let ended =
-            Box::pin(upgraded.serve_with(Duplex::new(outgoing, received), client.pause_timeout(relay::IDLE))).await;
+            Box::pin(upgraded.serve_with(Duplex::new(outgoing, received), client.pause_timer(), relay::IDLE)).await;
         return Ok(ended.inspect_err(|error| record_stall(worker, error, info.client))?);
     }
     if body.is_end_stream() {
@@ -362,8 +362,8 @@ async fn exchange(
     let mut outgoing = Outgoing::new(respond.send_response(Response::from_parts(head, ()), false)?);
     let mut slot = ResponseSlot::new(slot);
     let body = body.map_frame(|frame| frame.map_data(|data| slot.attach_to(data, client.is_socket_full())));
-    let timeout = client.pause_timeout(info.idle_timeout);
-    let sent = outgoing.send_until(body, timeout, |body, cx| body.get_mut().poll_aborted(cx)).await;
+    let timer = client.pause_timer();
+    let sent = outgoing.send_until(body, timer, info.idle_timeout, |body, cx| body.get_mut().poll_aborted(cx)).await;
     if outgoing.has_stalled() {
         client.reached(ClientLimit::StallTimeout);
     }

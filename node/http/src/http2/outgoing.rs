@@ -1,6 +1,7 @@
 //! The sending half of an HTTP/2 stream.
 
 use std::future::poll_fn;
+use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -41,7 +42,7 @@ pub struct Outgoing {
     /// Small frames queued since the last [`TrackedPayload`].
     small_frames: u8,
     /// No further data is queued until this channel of a [`TrackedPayload`] closes.
-    written: Option<oneshot::Receiver<()>>,
+    written: Option<AssertUnwindSafe<oneshot::Receiver<()>>>,
 }
 
 impl Outgoing {
@@ -58,17 +59,20 @@ impl Outgoing {
     where
         B: Body<Data = Bytes, Error = BodyError> + Unpin,
     {
-        self.send_until(body, write_timeout, |_, _| Poll::Pending).await
+        let (timer, limit) = write_timeout.unzip();
+        self.send_until(body, timer, limit.unwrap_or_default(), |_, _| Poll::Pending).await
     }
 
-    /// Like [`Outgoing::send`], and calls `poll_aborted` while the receiver's window is closed.
+    /// Like [`Outgoing::send`], and calls `poll_aborted` while the receiver's window is closed. Without a timer,
+    /// `write_timeout` does not apply.
     ///
     /// # Errors
     /// As [`Outgoing::send`], or the error of `poll_aborted`.
     pub async fn send_until<B>(
         &mut self,
         mut body: B,
-        write_timeout: Option<(&CoarseTimer, Duration)>,
+        timer: Option<&CoarseTimer>,
+        write_timeout: Duration,
         poll_aborted: fn(&mut B, &mut Context<'_>) -> Poll<BodyError>,
     ) -> Result<(), BodyError>
     where
@@ -84,8 +88,9 @@ impl Outgoing {
                 Some(Ok(mut data)) => {
                     while !data.is_empty() {
                         let wanted = if data.len() <= SMALL_CHUNK { data.len() } else { 1 };
-                        let granted =
-                            self.wait_for_capacity(wanted, write_timeout, |cx| poll_aborted(&mut body, cx)).await?;
+                        let granted = self
+                            .wait_for_capacity(wanted, timer.zip(Some(write_timeout)), |cx| poll_aborted(&mut body, cx))
+                            .await?;
                         let part = if granted < wanted { data.split_to(granted) } else { std::mem::take(&mut data) };
                         self.data(part, data.is_empty() && body.is_end_stream())?;
                     }
@@ -167,7 +172,7 @@ impl Outgoing {
         if self.small_frames == MAX_SMALL_FRAMES {
             let (queued, written) = oneshot::channel();
             data = Bytes::from_owner(TrackedPayload { data, _queued: queued });
-            self.written = Some(written);
+            self.written = Some(AssertUnwindSafe(written));
             self.small_frames = 0;
         }
         self.stream.send_data(data, last)

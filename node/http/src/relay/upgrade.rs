@@ -110,15 +110,20 @@ impl Upgraded {
     /// # Errors
     /// A connection failed or was denied, or nothing was copied for `idle`.
     pub async fn serve(&self, client: impl End, timer: &CoarseTimer, idle: Duration) -> io::Result<()> {
-        self.serve_with(client, Some((timer, idle))).await
+        self.serve_with(client, Some(timer), idle).await
     }
 
-    /// Like [`Upgraded::serve`], with an optional idle timeout.
+    /// Like [`Upgraded::serve`]. Without a timer, the connection may be idle for any time.
     ///
     /// # Errors
     /// As [`Upgraded::serve`].
-    pub async fn serve_with(&self, mut client: impl End, idle: Option<(&CoarseTimer, Duration)>) -> io::Result<()> {
-        let result = self.relay(&mut client, idle).await;
+    pub async fn serve_with(
+        &self,
+        mut client: impl End,
+        timer: Option<&CoarseTimer>,
+        idle: Duration,
+    ) -> io::Result<()> {
+        let result = self.relay(&mut client, timer.zip(Some(idle))).await;
         result.ok_or(io::ErrorKind::ConnectionAborted)?.map_err(|error| match error {
             RelayError::Client(error) | RelayError::Pod(error) => error,
             RelayError::Idle => io::ErrorKind::TimedOut.into(),

@@ -230,8 +230,8 @@ where
         let Some(shared) = Arc::into_inner(self.shared) else { return Ok(()) };
         let inner = shared.into_inner();
         let client = Prefixed { prefix: inner.input, inner: relay::carried_by(inner.stream, S::upgrade_carrier) };
-        let idle = (!self.service.allows_pauses()).then_some((self.settings.timer, relay::IDLE));
-        let copied = upgraded.serve_with(client, idle).await;
+        let timer = (!self.service.allows_pauses()).then_some(self.settings.timer);
+        let copied = upgraded.serve_with(client, timer, relay::IDLE).await;
         // The body holds the request's accounting, which must last as long as the upgraded connection.
         drop(body);
         copied
