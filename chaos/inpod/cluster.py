@@ -52,7 +52,7 @@ class Cluster:
         two.route_to(one)
         self.reconciler = one.new_reconciler()
         self.wire = Wire([one.netns, two.netns] if capture else [])
-        self.version, self.numbers = 0, itertools.count(10)
+        self.version, self.numbers = 0, filter(self.is_unused, itertools.cycle(range(10, 255)))
         self.modes = dict(MODES)
         self.namespace_labels: dict[str, Object] = {}
         self.pods: dict[str, Pod] = {}
@@ -70,6 +70,11 @@ class Cluster:
         self.pods["shop/client"].netns.nft("table inet own { chain input { type filter hook input priority 10; tcp dport 1 drop; }; }")
         self.pods["shop/client"].netns.ip("rule add to 192.0.2.0/24 lookup 7\nroute add blackhole default table 7")
         self.listings = {key: pod.netns.listing() for key, pod in self.pods.items() if pod.namespace != "legacy"}
+
+    def is_unused(self, number: int) -> bool:
+        """Whether no pod or Service has an address that ends with this number. A long run uses each number more than once."""
+        return (all(service.number != number for service in self.services.values())
+                and not any(pod.address(4).endswith(f".{number}") for pod in self.pods.values()))
 
     def add_pod(self, key: str, node: Node, addresses: tuple[str, str] | None = None) -> Pod:
         if addresses is None:
