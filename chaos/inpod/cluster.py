@@ -29,6 +29,7 @@ from testkit.objects import Object
 from testkit.peers import MeshFolder
 
 MODES = {"shop": None, "open": "permissive", "vault": "strict", "legacy": None}
+HOST_NUMBERS = range(10, 255)
 
 
 class Broken(Failure):
@@ -52,7 +53,8 @@ class Cluster:
         two.route_to(one)
         self.reconciler = one.new_reconciler()
         self.wire = Wire([one.netns, two.netns] if capture else [])
-        self.version, self.numbers = 0, filter(self.is_unused, itertools.cycle(range(10, 255)))
+        self.version, self.candidates = 0, itertools.cycle(HOST_NUMBERS)
+        self.numbers = iter(self.free_number, None)
         self.modes = dict(MODES)
         self.namespace_labels: dict[str, Object] = {}
         self.pods: dict[str, Pod] = {}
@@ -70,6 +72,13 @@ class Cluster:
         self.pods["shop/client"].netns.nft("table inet own { chain input { type filter hook input priority 10; tcp dport 1 drop; }; }")
         self.pods["shop/client"].netns.ip("rule add to 192.0.2.0/24 lookup 7\nroute add blackhole default table 7")
         self.listings = {key: pod.netns.listing() for key, pod in self.pods.items() if pod.namespace != "legacy"}
+
+    def free_number(self) -> int:
+        """The last part of the address of a new pod or Service."""
+        for number in itertools.islice(self.candidates, len(HOST_NUMBERS)):
+            if self.is_unused(number):
+                return number
+        raise Failure(f"all {len(HOST_NUMBERS)} addresses for pods and Services are in use")
 
     def is_unused(self, number: int) -> bool:
         """Whether no pod or Service has an address that ends with this number. A long run uses each number more than once."""
