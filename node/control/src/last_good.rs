@@ -5,6 +5,7 @@
 
 mod default_policies;
 mod ingress;
+mod needs;
 mod policies;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +14,7 @@ use meshgate_api::manifests::Batch;
 use meshgate_core::compile::{Compiler, restore_certificate_object};
 use meshgate_core::object::{Meta, Object, ObjectChange, ObjectKind, ObjectRef, Spec};
 use meshgate_core::resource::Resource;
-use meshgate_core::snapshot::{Key, Kind, feature};
+use meshgate_core::snapshot::{Key, Kind};
 use meshgate_wire::{Snapshot, decode_resource};
 
 use crate::publish::PendingChange;
@@ -37,6 +38,8 @@ pub(super) struct LastGood {
     older: Vec<Key>,
     /// The CA bundles by which each retained Gateway verifies clients.
     client_bundles: BTreeMap<Key, BTreeSet<Key>>,
+    /// Whether any of the `client_bundles` had revocation lists when they were last read.
+    has_revocation_lists: bool,
     /// The default policies of classes, which outlive their GatewayParameters.
     default_policies: DefaultPolicies,
 }
@@ -44,6 +47,11 @@ pub(super) struct LastGood {
 /// A published resource in the form in which it can be published again.
 pub(crate) fn resource(published: &Snapshot, key: &Key) -> Option<Resource> {
     decode_resource(key.kind, &published.get(key)?.value).ok()
+}
+
+/// Whether the resource is a CA bundle with revocation lists.
+fn has_revocations(resource: Option<&Resource>) -> bool {
+    matches!(resource, Some(Resource::TrustBundle(bundle)) if !bundle.revocations.is_empty())
 }
 
 /// The rejected GatewayParameters that a Gateway references directly, if any. The Gateway cannot be served without
@@ -155,15 +163,7 @@ impl LastGood {
             before.attachments.retain(|one| self.has(&one.gateway) && !elsewhere.contains(&one.gateway));
             match now.as_mut() {
                 _ if before.attachments.is_empty() => {}
-                Some(Resource::Route(route)) => {
-                    route.attachments.append(&mut before.attachments);
-                    // The compiler does not see the retained listeners, whose lists older peers would ignore.
-                    let need = feature::LISTENER_REVOCATIONS;
-                    if before.needs.contains(&need) && !route.needs.contains(&need) {
-                        route.needs.push(need);
-                        route.needs.sort_unstable();
-                    }
-                }
+                Some(Resource::Route(route)) => route.attachments.append(&mut before.attachments),
                 _ => *now = Some(retained),
             }
             true
@@ -182,15 +182,17 @@ impl LastGood {
 
     /// The current CA bundles by which retained Gateways verify clients. They are not retained, because a revocation must
     /// apply at once. A bundle that is no longer read is `None`, which closes its listeners.
-    pub(super) fn client_bundles(&self, compiler: &Compiler) -> impl Iterator<Item = PendingChange> {
+    pub(super) fn read_client_bundles(&mut self, compiler: &Compiler) -> Vec<PendingChange> {
         let retained = self.client_bundles.iter().filter(|(gateway, _)| self.has(gateway));
-        retained.flat_map(|(_, bundles)| bundles).map(|key| (key.clone(), compiler.trust_bundle(key)))
+        let keys = retained.flat_map(|(_, bundles)| bundles);
+        let bundles: Vec<PendingChange> = keys.map(|key| (key.clone(), compiler.trust_bundle(key))).collect();
+        self.has_revocation_lists = bundles.iter().any(|(_, bundle)| has_revocations(bundle.as_ref()));
+        bundles
     }
 
     /// Whether a retained Gateway checks client certificates against revocation lists.
-    pub(super) fn has_revocation_lists(&self, compiler: &Compiler) -> bool {
-        self.client_bundles(compiler)
-            .any(|(_, bundle)| matches!(bundle, Some(Resource::TrustBundle(it)) if !it.revocations.is_empty()))
+    pub(super) fn has_revocation_lists(&self) -> bool {
+        self.has_revocation_lists
     }
 
     /// Whether a retained Ingress needs the listeners that are generated for older peers.

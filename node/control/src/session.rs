@@ -284,7 +284,7 @@ impl LeaderSession<'_> {
 
     /// The epoch's marker for the restrictions that no single object shows.
     fn marker_of_resources(&self) -> Marker {
-        if self.compiler.gateways_have_revocation_lists() || self.last_good.has_revocation_lists(&self.compiler) {
+        if self.compiler.gateways_have_revocation_lists() || self.last_good.has_revocation_lists() {
             Marker::EdgeConditions
         } else if self.node_sets.excludes_older_leaders() {
             Marker::AccessRules
@@ -326,16 +326,13 @@ impl LeaderSession<'_> {
         retained_targets.into_iter().for_each(|target| target.bind(&mut resources, self.publisher.snapshot()));
         let compiled = self.compiler.compiled_resources();
         resources.extend(freed.iter().map(|key| (key.clone(), compiled.get(key).cloned())));
-        resources.extend(self.last_good.client_bundles(&self.compiler).take_while(|_| !quiet));
+        if !quiet {
+            resources.extend(self.last_good.read_client_bundles(&self.compiler));
+        }
         ready_since::stamp(&mut resources, self.publisher.snapshot(), ready_since::now());
         resources.extend(key_sets);
         self.pending.extend(resources.into_iter().chain(self.last_good.take_class_defaults()));
-        self.closed_routes.release(source, &self.compiler, &refused, &mut self.pending);
-        if self.first {
-            self.pending.extend(self.left_over());
-            self.closed_routes = ClosedRoutes::close(source, self.publisher.snapshot(), &mut self.pending);
-        }
-        self.node_sets.complete(&mut self.pending, self.publisher.snapshot());
+        self.complete_pending(source, &refused);
         self.term.set_marker(marker.max(self.marker_of_resources()));
         let quiet = quiet && self.pending.is_empty();
         let mut keys: BTreeSet<Key> = self.pending.keys().cloned().collect();
@@ -364,6 +361,17 @@ impl LeaderSession<'_> {
         });
         log_findings(&new);
         published.map(|_| ())
+    }
+
+    /// Adds the changes that follow from the pending ones and from what is already published.
+    fn complete_pending(&mut self, source: &dyn ObjectSource, refused: &BTreeSet<ObjectRef>) {
+        self.closed_routes.release(source, &self.compiler, refused, &mut self.pending);
+        if self.first {
+            self.pending.extend(self.left_over());
+            self.closed_routes = ClosedRoutes::close(source, self.publisher.snapshot(), &mut self.pending);
+        }
+        self.last_good.add_listener_needs(&mut self.pending, self.publisher.snapshot());
+        self.node_sets.complete(&mut self.pending, self.publisher.snapshot());
     }
 
     /// The reason to publish TLS hosts in the format for older peers, if there is one.

@@ -22,6 +22,7 @@ mod parameters;
 mod policies;
 mod proxy;
 mod reads;
+mod retained;
 mod route_policies;
 mod seen;
 mod server;

@@ -11,14 +11,14 @@ use meshgate_wire::{Snapshot, decode};
 use serde_json::{Value, json};
 
 use super::election::candidate;
-use super::reads::{certificate, gateway, route};
+use super::reads::route;
 use super::seen::{Seen, watching};
 use super::server::{Objects, Server, UP};
 use super::session::{Applied, class, lead, lead_in};
 use super::statuses::{Running, says, until};
 
 const ADMISSION: &str = "/apis/admissionregistration.k8s.io/v1";
-const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+pub const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 
 /// The experimental kinds with their plurals.
 const EXPERIMENTAL: [(&str, &str); 3] = [
@@ -28,7 +28,7 @@ const EXPERIMENTAL: [(&str, &str); 3] = [
 ];
 
 /// Creates the Gateway `web`, and the route `cart` with its Service.
-async fn shop(server: &Server) -> Objects {
+pub async fn shop(server: &Server) -> Objects {
     let objects = server.namespace("shop").await;
     class(&objects).await;
     let listeners = json!([{"name": "http", "port": 80, "protocol": "HTTP"}]);
@@ -38,7 +38,7 @@ async fn shop(server: &Server) -> Objects {
     objects
 }
 
-async fn install_route_policy(objects: &Objects) {
+pub async fn install_route_policy(objects: &Objects) {
     let crd = serde_saphyr::from_str(include_str!("../../../../manifests/base/crd-route-policy.yaml")).unwrap();
     objects.put(CRDS, crd).await;
 }
@@ -182,43 +182,6 @@ async fn the_schema_accepts_every_field_and_rejects_invalid_policies() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 #[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
-async fn a_new_policy_covers_a_rejected_object_that_an_earlier_leader_published() {
-    let server = Server::separate("retained-targets");
-    let (objects, applied) = (shop(&server).await, Applied::default());
-    install_route_policy(&objects).await;
-    let targets = [(Kind::HttpRoute, "cart"), (Kind::Gateway, "web")];
-    let all_have = |snapshot: &Snapshot, count: usize| {
-        targets.iter().all(|(kind, name)| {
-            let leaf = snapshot.get(&Key::new(*kind, &objects.namespace, name));
-            match leaf.map(|leaf| decode(*kind, &leaf.value).unwrap()) {
-                Some(Resource::Route(route)) => route.policies.len() == count,
-                Some(Resource::Gateway(gateway)) => gateway.listeners[0].policies.bindings.len() == count,
-                _ => false,
-            }
-        })
-    };
-    let first = watching(&server.config(server.port)).await;
-    let leading = lead(&first.source, 1, &applied);
-    leading.until(&applied, "both are published", |snapshot| all_have(snapshot, 0)).await;
-    leading.end().await;
-
-    let listeners = json!([{"name": "NO NAME", "port": 80, "protocol": "HTTP"}]);
-    objects.merge("gateways", "web", json!({"spec": {"listeners": listeners}})).await;
-    objects.merge("httproutes", "cart", route("NO HOST")).await;
-    let second = watching(&server.config(server.port)).await;
-    let leading = lead(&second.source, 2, &applied);
-    leading
-        .until(&applied, "both are retained", |snapshot| leading.leader.book().entered(2) && all_have(snapshot, 0))
-        .await;
-    let references = targets.map(|(kind, name)| json!({"kind": kind.name(), "name": name}));
-    let spec = json!({"targetRefs": references, "addresses": {"allow": ["10.0.0.0/8"]}});
-    objects.create("routepolicies", "office", json!({"spec": spec})).await;
-    leading.until(&applied, "both have the policy", |snapshot| all_have(snapshot, 1)).await;
-    leading.end().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
 async fn the_default_policy_of_a_class_outlives_its_parameters_and_the_leader() {
     const CLASS: &str = "/apis/gateway.networking.k8s.io/v1/gatewayclasses/meshgate";
     let server = Server::separate("lost-default");
@@ -328,42 +291,4 @@ async fn an_older_crd_is_refused_until_the_binding_is_deleted() {
     objects.send("DELETE", &binding, json!({})).await.unwrap();
     until_refused_is(false).await;
     objects.send("PATCH", &path, older).await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
-async fn a_rejected_gateway_that_an_earlier_leader_published_gets_new_revocation_lists() {
-    let server = Server::separate("retained-lists");
-    let (objects, applied) = (server.namespace("shop").await, Applied::default());
-    class(&objects).await;
-    let authority = rcgen::generate_simple_self_signed(["ca.example".to_owned()]).unwrap().cert.pem();
-    objects.create("configmaps", "clients", json!({"data": {"ca.crt": authority}})).await;
-    objects.create("secrets", "shop", certificate()).await;
-    let mut web = gateway("shop");
-    let references = json!([{"group": "", "kind": "ConfigMap", "name": "clients"}]);
-    web["spec"]["tls"] = json!({"frontend": {"default": {"validation": {"caCertificateRefs": references}}}});
-    objects.create("gateways", "web", web.clone()).await;
-    let lists = |snapshot: &Snapshot| {
-        snapshot.iter().find_map(|(key, leaf)| match decode(key.kind, &leaf.value) {
-            Ok(Resource::TrustBundle(bundle)) => Some(bundle.revocations.len()),
-            _ => None,
-        })
-    };
-    let first = watching(&server.config(server.port)).await;
-    let leading = lead(&first.source, 1, &applied);
-    leading.until(&applied, "the bundle is published", |snapshot| lists(snapshot) == Some(0)).await;
-    leading.end().await;
-
-    web["spec"]["listeners"][0]["name"] = json!("NO NAME");
-    objects.merge("gateways", "web", web).await;
-    let second = watching(&server.config(server.port)).await;
-    let leading = lead(&second.source, 2, &applied);
-    leading
-        .until(&applied, "the bundle stays", |snapshot| leading.leader.book().entered(2) && lists(snapshot) == Some(0))
-        .await;
-    objects.merge("configmaps", "clients", json!({"data": {"ca.crl": "a malformed list revokes everyone"}})).await;
-    leading.until(&applied, "the list is published", |snapshot| lists(snapshot) == Some(1)).await;
-    objects.delete("configmaps", "clients").await;
-    leading.until(&applied, "the bundle is gone", |snapshot| lists(snapshot).is_none()).await;
-    leading.end().await;
 }

@@ -31,7 +31,7 @@ pub struct RoutePolicy {
 
 impl RoutePolicy {
     /// Whether a peer that ignored this policy would serve requests that must not reach the backend.
-    pub(crate) fn restricts(&self) -> bool {
+    pub fn restricts(&self) -> bool {
         self.broken || !self.needs.is_empty() || self.filters.iter().any(Filter::restricts)
     }
 
