@@ -25,8 +25,13 @@ pub(crate) fn is_respelled(name: &str) -> bool {
 
 /// Removes the other spellings of a request header that a filter is about to set or remove.
 pub fn remove_other_spellings(headers: &mut HeaderMap, name: &str) {
-    let is_other = |it: &str| is_read_alike(it, name) && is_respelled(it) && !it.eq_ignore_ascii_case(name);
-    for found in Vec::from_iter(headers.keys().filter(|it| is_other(it.as_str())).cloned()) {
+    remove_respelled(headers, |it| is_read_alike(it, name) && !it.eq_ignore_ascii_case(name));
+}
+
+/// Removes the unwanted headers among those whose names have other punctuation than `-`.
+pub(crate) fn remove_respelled(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
+    let unwanted = headers.keys().filter(|name| is_respelled(name.as_str()) && is_unwanted(name.as_str()));
+    for found in Vec::from_iter(unwanted.cloned()) {
         headers.remove(found);
     }
 }

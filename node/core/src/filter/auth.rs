@@ -4,7 +4,7 @@ use http::header::{CONNECTION, HOST};
 use http::{HeaderMap, HeaderName};
 
 use super::modifiable;
-use crate::header_name::{hyphenated, is_respelled};
+use crate::header_name::{hyphenated, remove_respelled};
 use crate::template::{Template, Variable};
 
 /// The variables that the filter provides besides those of every template, as well as `$upstream_cookie_NAME`.
@@ -45,7 +45,5 @@ pub fn auth_header(name: &str, value: Template) -> Result<Option<(String, Templa
 /// Removes the headers that a backend could take for a protected one. CGI and PHP read both `X_User` and `X.User` as
 /// `X-User`.
 pub fn remove_lookalikes(headers: &mut HeaderMap, is_protected: impl Fn(&str) -> bool) {
-    let is_lookalike = |name: &&HeaderName| is_respelled(name.as_str()) && is_protected(&hyphenated(name.as_str()));
-    let found: Vec<HeaderName> = headers.keys().filter(is_lookalike).cloned().collect();
-    found.iter().for_each(|name| drop(headers.remove(name)));
+    remove_respelled(headers, |name| is_protected(&hyphenated(name)));
 }

@@ -3,10 +3,12 @@
 //! A request is sanitized before its rule is known, so those headers are set aside, and the rule's first step restores them.
 //! AuthorizationPolicies need no protection here, because their conditions read every spelling of a name.
 
+use std::cell::LazyCell;
+
 use http::{HeaderMap, HeaderName, HeaderValue, request};
 
 use super::{Action, Matched, RequestHead, Table};
-use crate::header_name::{hyphenated, is_covered, is_read_alike, is_respelled};
+use crate::header_name::{hyphenated, is_covered, is_read_alike, remove_respelled};
 use crate::sanitize::path::readings;
 use crate::sanitize::{Canonical, UnderscoreHeaders};
 use crate::snapshot::rules::{HeaderAction, Statement};
@@ -68,18 +70,11 @@ impl Table {
 
     /// Removes the other spellings of the headers that a rule's filters set, remove or read.
     pub fn remove_lookalike_headers(&self, gateway: &Key, matched: &Matched<'_>, headers: &mut HeaderMap) {
-        let respelled = Vec::from_iter(headers.keys().filter(|name| is_respelled(name.as_str())).cloned());
-        if respelled.is_empty() {
-            return;
-        }
-        let of_class = self.traffic(gateway, matched.route).into_iter().flat_map(|traffic| &traffic.filters);
-        let known = Vec::from_iter(filters_of(matched.action).chain(of_class).flat_map(headers_of));
-        for name in respelled {
-            if known.iter().any(|known| is_covered(known, name.as_str()) && !known.eq_ignore_ascii_case(name.as_str()))
-            {
-                headers.remove(name);
-            }
-        }
+        let known = LazyCell::new(|| {
+            let of_class = self.traffic(gateway, matched.route).into_iter().flat_map(|traffic| &traffic.filters);
+            Vec::from_iter(filters_of(matched.action).chain(of_class).flat_map(headers_of))
+        });
+        remove_respelled(headers, |name| known.iter().any(|it| is_covered(it, name) && !it.eq_ignore_ascii_case(name)));
     }
 }
 
