@@ -157,6 +157,30 @@ def implicit_policies(run: Run) -> None:
         run.equal("the status with that address in headers", restricted.get("/admin", *CONNECTION).status, 403)
 
 
+@check()
+def implicit_audit(run: Run) -> None:
+    """A policy in audit mode changes no request, and reports those that it would deny."""
+    caller = Caller(run, run.pods["open/client"], MIRROR)
+    pod = run.pods["vault/far"]
+    requests = [["/public"], ["/a/../public"], ["/public/../admin"], ["/public", *CONNECTION], ["/", "cookie: c=3", "cookie: d=4"]]
+    rules = [policy("ALLOW", paths=PUBLIC), policy("DENY", paths=ADMIN), policy("DENY", headers=[{"name": "cookie", "value": "c=3; d=4"}])]
+    rules += [policy("ALLOW", headers=[{"name": "x-forwarded-for", "value": value}]) for value in (caller.pod.address(4), "198.51.100.7")]
+
+    def is_reported(request: list[str]) -> bool:
+        before = caller.pod.node.metric("meshgate_workload_audit_denials_total")
+        caller.get(*request)
+        return caller.pod.node.metric("meshgate_workload_audit_denials_total") > before
+
+    with mirroring(run, pod):
+        for rule in rules:
+            publish(run, [pod], rule)
+            denied = [caller.get(*request).status == 403 for request in requests]
+            rule["metadata"]["annotations"] = {"meshgate.dev/audit": "true"}
+            publish(run, [pod], rule)
+            run.equal("which requests are reported", [*map(is_reported, requests)], denied)
+            caller.must_keep_targets()
+
+
 def has_ended(stream: socket.socket) -> bool:
     try:
         while stream.recv(4096):

@@ -8,12 +8,13 @@ import time
 
 from inpod import client, frames
 from inpod.check import Run, check
-from inpod.checks.endings import DATA, Transfer, prepared
-from inpod.checks.implicit_heads import MIRROR, Caller, has_ended, mirroring, policy
-from inpod.checks.implicit_routes import publish
+from inpod.checks.endings import DATA, Fixture, Transfer, prepared
+from inpod.checks.implicit_heads import ADMIN, MIRROR, Caller, has_ended, mirroring, policy
+from inpod.checks.implicit_routes import HTTP, publish
 from inpod.checks.routed_outages import OK, POST, TIMEOUT, Service, read_head
+from inpod.checks.versions import install, old_program, replace
 from inpod.frames import DATA_FRAME, END_HEADERS, HEADERS, SETTINGS, frame, receive
-from testkit.objects import MESHGATE_API, make
+from testkit.objects import MESHGATE_API, Object, make
 
 COOKIES = ["cookie: a=1", "cookie: b=2"]
 JOINED = "cookie: a=1; b=2"
@@ -22,6 +23,11 @@ END_TO_END = [b"authorization: a", b"content-type: a/b", b"retry-after: 1", b"se
 FRAMING = [b"content-length: 1", b"transfer-encoding: chunked", b"connection: close", b"trailer: a"]
 RESERVED = [b"x-meshgate-via: a", b"client-cert: :YQ==:", b"host: other"]
 CHUNKED = b"transfer-encoding: chunked\r\n\r\n"
+UPLOAD = b"PUT / HTTP/1.1\r\nhost: api\r\nexpect: 100-continue\r\ncontent-length: 4\r\n\r\n"
+CONTINUE = b"HTTP/1.1 100 Continue\r\n\r\n"
+TOO_LARGE = b"HTTP/1.1 413 Too Large\r\ncontent-length: 0\r\n\r\n"
+DEBUG = [{"name": "x-debug", "present": True}]
+REPLICATION = "meta l4proto tcp"
 # Seconds. It is longer than a Gateway's timeouts for heads, PINGs, idle connections and stalled readers.
 PAUSE = 80
 
@@ -45,6 +51,55 @@ def await_frame(stream: socket.socket, *kinds: int) -> bytes | None:
     return None
 
 
+def deny(**attributes: object) -> Object:
+    """A policy for the port of `Service`."""
+    denial = policy("DENY", "vault", **attributes)
+    denial["spec"]["rules"][0]["networkAttributes"]["ports"] = [HTTP.port]
+    return denial
+
+
+def service_for_follower(fixture: Fixture) -> Service:
+    """A server on the leader's node, for a client whose node can be cut off from replication."""
+    fixture.client = fixture.servers[1]
+    return Service(fixture, fixture.servers[0])
+
+
+def accept(service: Service) -> socket.socket:
+    far = service.fixture.stack.enter_context(service.listener.accept()[0])
+    far.settimeout(TIMEOUT)
+    return far
+
+
+def accept_http2(service: Service) -> socket.socket:
+    """The server's socket, after the head of the first request."""
+    far = accept(service)
+    receive(far, len(frames.PREFACE))
+    far.sendall(frame(SETTINGS, 0, 0))
+    await_frame(far, HEADERS)
+    return far
+
+
+def must_guard_policy(run: Run, service: Service) -> None:
+    """While `x-debug` is denied, meshgate sends the 100, and no trailer passes for a header that policies read."""
+    near = service.request(b"PUT / HTTP/1.1\r\nhost: api\r\nexpect: 100-continue\r\n" + CHUNKED)
+    far = accept(service)
+    run.equal("the pod sees the expectation", b"expect" in read_head(far), False)
+    run.equal("what the waiting client gets", read_head(near), CONTINUE)
+    near.sendall(section(b"0", b"sum: 7", b"x-debug: 1", b"x_debug: 1", b"x-http-method: GET", b"x-forwarded-user: ann", *RESERVED))
+    run.equal("the trailers under a policy", read_fields(far), [b"sum: 7"])
+    far.sendall(OK + b"done")
+    run.equal("the next response", read_head(near)[:12], OK[:12])
+
+
+def add_stale_policy(run: Run, denial: Object) -> None:
+    """Publishes a policy, and waits only for the leader's node."""
+    cluster = run.cluster
+    node = cluster.nodes[0]
+    cluster.policies.append(denial)
+    cluster.publish()
+    cluster.wait("it has the policy", lambda: not client.get(node.netns, node.gateway, "/", "version.test")[1].endswith(f"/{cluster.version}"))
+
+
 def stall_http1(service: Service) -> Transfer:
     """A response that has filled every buffer on its way."""
     near, far = service.open(response=section(b"HTTP/1.1 200 OK", b"content-length: %d" % len(DATA)))
@@ -57,11 +112,7 @@ def stall_http2(service: Service) -> tuple[socket.socket, socket.socket]:
     """The client's and the server's socket of a stream whose data waits for the client's window."""
     no_window = frame(SETTINGS, 0, 0, struct.pack("!HI", frames.INITIAL_WINDOW_SIZE, 0))
     near = service.request(frames.PREFACE + no_window + frame(HEADERS, END_HEADERS, 1, frames.HPACK_POST))
-    far = service.fixture.stack.enter_context(service.listener.accept()[0])
-    far.settimeout(TIMEOUT)
-    receive(far, len(frames.PREFACE))
-    far.sendall(frame(SETTINGS, 0, 0))
-    await_frame(far, HEADERS)
+    far = accept_http2(service)
     far.sendall(frame(HEADERS, END_HEADERS, 1, frames.HPACK_OK) + frame(DATA_FRAME, 0, 1, b"late"))
     await_frame(near, HEADERS)
     return near, far
@@ -73,14 +124,105 @@ def implicit_trailers(run: Run) -> None:
     with prepared(run) as fixture:
         for server in fixture.servers:
             service = Service(fixture, server)
-            near = service.request(b"POST / HTTP/1.1\r\nhost: api\r\n" + CHUNKED + section(b"1\r\nx\r\n0", b"sum: 7", *FRAMING, *RESERVED))
+            near = service.request(b"POST / HTTP/1.1\r\nhost: api\r\n" + CHUNKED + section(b"1\r\nx\r\n0", *END_TO_END, *FRAMING, *RESERVED))
             far = service.respond(b"")
-            run.equal("the request's trailers", read_fields(far), [b"sum: 7"])
+            run.equal("the request's trailers", read_fields(far), END_TO_END)
             far.sendall(section(b"HTTP/1.1 103 Early Hints", *END_TO_END))
             run.equal("the interim headers", read_fields(near), END_TO_END)
             far.sendall(b"HTTP/1.1 200 OK\r\n" + CHUNKED + section(b"1\r\nx\r\n0", *END_TO_END, *FRAMING))
-            read_head(near)
+            run.equal("the response has gained a date", b"date:" in read_head(near).lower(), False)
             run.equal("the response's trailers", read_fields(near), END_TO_END)
+
+
+@check()
+def implicit_continue(run: Run) -> None:
+    """The pod accepts or refuses an upload before it is sent, unless a policy reads requests."""
+    with prepared(run) as fixture:
+        for server in fixture.servers:
+            service = Service(fixture, server)
+            near = service.request(UPLOAD)
+            far = accept(service)
+            run.equal("the pod sees the expectation", b"expect: 100-continue" in read_head(far), True)
+            run.equal("responses before the pod's", len(select.select([near], [], [], run.silence)[0]), 0)
+            far.sendall(CONTINUE)
+            run.equal("the pod's consent", read_head(near), CONTINUE)
+            near.sendall(b"body")
+            run.equal("the upload", receive(far, 4), b"body")
+            far.sendall(section(b"HTTP/1.1 204 No Content", b"connection: close"))
+            run.equal("the next response", read_head(near)[:12], b"HTTP/1.1 204")
+            for name, request in (("waits", UPLOAD), ("does not wait", UPLOAD + b"body")):
+                near = service.request(request)
+                far = service.respond(TOO_LARGE)
+                run.equal(f"the first response to a refused client that {name}", read_head(near)[:12], TOO_LARGE[:12])
+                far.settimeout(run.timeout)
+                run.equal("the pod's connection is closed", has_ended(far), True)
+                far.close()
+            expecting = frames.HPACK_POST + b"\x00\x06expect\x0c100-continue"
+            near = service.request(frames.PREFACE + frame(SETTINGS, 0, 0) + frame(HEADERS, END_HEADERS, 1, expecting))
+            far = accept_http2(service)
+            near.settimeout(run.silence)
+            run.equal("an HTTP/2 response before the pod's", await_frame(near, HEADERS), None)
+            near.settimeout(run.timeout)
+            far.sendall(frame(HEADERS, END_HEADERS, 1, b"\x08\x03100"))
+            run.equal("its 100 arrives", bool(await_frame(near, HEADERS)), True)
+            far.sendall(frame(HEADERS, END_HEADERS, 1, frames.HPACK_OK))
+            run.equal("its final head, without a date", await_frame(near, HEADERS), frames.HPACK_OK)
+            publish(run, [server], deny(headers=DEBUG))
+            must_guard_policy(run, service)
+
+
+@check(short=False)
+def implicit_old_continue(run: Run) -> None:
+    """A client that waits for a 100 gets one if the pod's node has 0.3.0."""
+    cluster = run.cluster
+    old = old_program(cluster)
+    with prepared(run) as fixture:
+        fixture.stack.callback(install, cluster, cluster.files.program)
+        replace(cluster, fixture.stack, "peer", cluster.nodes[0], old)
+        service = service_for_follower(fixture)
+        near = service.request(UPLOAD)
+        run.equal("what the waiting client gets", read_head(near), CONTINUE)
+        near.sendall(b"body")
+        run.equal("the upload", receive(service.respond(b""), 4), b"body")
+        publish(run, fixture.servers[:1], deny(headers=DEBUG))
+        must_guard_policy(run, service)
+
+
+@check()
+def implicit_stale_messages(run: Run) -> None:
+    """The pod's node alone ends a denied response that nobody reads, and guards its policy against trailers."""
+    with prepared(run) as fixture:
+        service = service_for_follower(fixture)
+        _, far = service.open(response=section(b"HTTP/1.1 200 OK", b"content-length: %d" % (1 << 40)))
+        far.settimeout(2)
+        with contextlib.suppress(TimeoutError):
+            while True:
+                far.send(DATA[:1 << 16])
+        with run.cluster.cut(REPLICATION):
+            run.broke("blocked replication to the client's node, and denied a response that has filled every buffer")
+            denial = deny(methods=["POST"])
+            denial["spec"]["rules"] += deny(headers=DEBUG)["spec"]["rules"]
+            add_stale_policy(run, denial)
+            far.settimeout(run.timeout)
+            run.equal("the server's connection ends", has_ended(far), True)
+            must_guard_policy(run, service)
+
+
+@check()
+def implicit_waiting_request(run: Run) -> None:
+    """A request that waits out a partition fails if a new policy needs more sanitizing than it has had."""
+    with prepared(run) as fixture:
+        service = Service(fixture, fixture.servers[1])
+        with run.cluster.cut():
+            early = service.request()
+            run.equal("responses in a partition", len(select.select([early], [], [], run.cluster.slack)[0]), 0)
+            add_stale_policy(run, deny(paths=ADMIN))
+            late = service.request()
+            run.equal("the response to a request from before the policy", read_head(early)[:12], b"HTTP/1.1 503")
+            run.cluster.publish()
+            run.equal("responses to a later request after another change", len(select.select([late], [], [], 3)[0]), 0)
+        service.respond(OK + b"done")
+        run.equal("its response after the partition", read_head(late)[:12], OK[:12])
 
 
 @check()
@@ -95,7 +237,7 @@ def implicit_cookies(run: Run) -> None:
                 run.equal("what arrives without a policy", sorted(caller.get("/", *lines).received), [*lines, "host: api"])
             publish(run, [pod], rule)
             run.equal("statuses with a policy", [caller.get("/", *lines).status for lines in (COOKIES, denied, [EXPECT])], [200, 403, 417])
-    with mirroring(run, run.pods["vault/near"]), run.cluster.cut("meta l4proto tcp"):
+    with mirroring(run, run.pods["vault/near"]), run.cluster.cut(REPLICATION):
         run.broke("blocked replication to the client's node, and denied a pair of cookies")
         run.cluster.policies.append(rule)
         run.cluster.publish()

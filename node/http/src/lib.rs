@@ -29,6 +29,10 @@ pub type Body = UnsyncBoxBody<Bytes, BodyError>;
 #[derive(Clone, Copy, Debug)]
 pub struct Abort;
 
+/// An extension of a response to which the server adds no `Date`.
+#[derive(Clone, Copy, Debug)]
+pub struct Undated;
+
 /// The pod's response is not valid HTTP.
 #[derive(Debug, thiserror::Error)]
 #[error("invalid response: {0}")]

@@ -24,6 +24,9 @@ pub const RETAIN_TOTAL: usize = 64 * 1024 * 1024;
 /// Overhead charged per buffered frame, so that a client cannot use more memory by sending single bytes.
 pub const FRAME_OVERHEAD: usize = 64;
 
+/// Removes the unwanted fields from a request's trailers.
+pub type TrailerFilter = Box<dyn Fn(&mut HeaderMap) + Send>;
+
 /// A request body that each attempt reads from its start. Cheap to clone.
 #[derive(Clone)]
 pub struct Replay(Option<Arc<Mutex<State>>>);
@@ -36,6 +39,7 @@ struct State {
     /// Total bytes read from the client.
     read: u64,
     trailers: Option<HeaderMap>,
+    trailer_filter: Option<TrailerFilter>,
     ended: bool,
     /// The last poll of the body was pending, so the request is waiting for the client.
     awaited: bool,
@@ -80,6 +84,7 @@ impl Replay {
             buffered_bytes: 0,
             read: 0,
             trailers: None,
+            trailer_filter: None,
             ended: false,
             awaited: false,
             forgotten: false,
@@ -99,6 +104,13 @@ impl Replay {
             shared.lock().waits = true;
         }
         self
+    }
+
+    /// Sets the filter that the trailers pass when they arrive.
+    pub fn filter_trailers(&self, filter: TrailerFilter) {
+        if let Some(shared) = &self.0 {
+            shared.lock().trailer_filter = Some(filter);
+        }
     }
 
     /// Sets the maximum body size. The body fails as soon as it exceeds it.
@@ -200,6 +212,11 @@ impl AttemptBody {
         self.state.is_none()
     }
 
+    /// Returns whether the body has a [filter for its trailers](Replay::filter_trailers).
+    pub fn filters_trailers(&self) -> bool {
+        self.state.as_ref().is_some_and(|shared| shared.lock().trailer_filter.is_some())
+    }
+
     /// Returns whether another frame can be read while the body stays replayable. A sender that is still waiting for
     /// the tunnel's `accepted` stops reading when this is false.
     pub fn has_room(&self) -> bool {
@@ -251,9 +268,9 @@ impl State {
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        let polled = Pin::new(&mut self.body).poll_frame(cx);
+        let mut polled = Pin::new(&mut self.body).poll_frame(cx);
         self.awaited = polled.is_pending();
-        match &polled {
+        match &mut polled {
             Poll::Ready(Some(Ok(frame))) => {
                 if let Some(data) = frame.data_ref() {
                     let data = data.clone();
@@ -263,7 +280,10 @@ impl State {
                         return Poll::Ready(Some(Err("the body is too large".into())));
                     }
                     self.keep(&data);
-                } else if let Some(trailers) = frame.trailers_ref() {
+                } else if let Some(trailers) = frame.trailers_mut() {
+                    if let Some(filter) = &self.trailer_filter {
+                        filter(trailers);
+                    }
                     self.ended = true;
                     self.trailers = Some(trailers.clone());
                 }

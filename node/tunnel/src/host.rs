@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, Shared};
 use http::{Request, Response};
 use meshgate_core::snapshot::Transport;
 use meshgate_http::relay::{Flow, PodStream, ResetOnDrop, SocketFlow};
@@ -126,3 +126,14 @@ pub struct TlsFailure(pub BodyError);
 #[derive(Debug, thiserror::Error)]
 #[error("a policy change denies the request")]
 pub struct Revoked;
+
+/// An extension of a pod's response. The tunnel watches it even while flow control keeps it from polling the body.
+#[derive(Clone)]
+pub struct Revocation(pub(crate) Shared<BoxFuture<'static, ()>>);
+
+impl Revocation {
+    /// `revoked` resolves when a policy change denies the request.
+    pub fn new(revoked: Shared<BoxFuture<'static, ()>>) -> Self {
+        Revocation(revoked)
+    }
+}

@@ -50,7 +50,9 @@ mod worker;
 pub use call::MAX_CALL_BODY;
 pub use gossip::{GossipChannel, MAX_GOSSIP_MESSAGE, Received};
 pub use handle::Tunnel;
-pub use host::{Admitted, AdoptedStream, Connected, InboundConnector, PodConnection, Revoked, TlsFailure, Unsent};
+pub use host::{
+    Admitted, AdoptedStream, Connected, InboundConnector, PodConnection, Revocation, Revoked, TlsFailure, Unsent,
+};
 pub use meshgate_http::InvalidResponse;
 pub use metrics::TunnelMetrics;
 pub use probe::{PROBE_TIMEOUT, TunnelProbe};

@@ -212,17 +212,17 @@ pub fn expects_continue(headers: &HeaderMap) -> bool {
     items.any(|item| item.trim_ascii().eq_ignore_ascii_case(b"100-continue"))
 }
 
-/// Removes `Expect: 100-continue`, and returns whether the client waits for a 100. The code that reads the client's body
-/// sends that response.
+/// Returns whether the client waits for a 100. An inspected request loses `Expect: 100-continue`, and the code that reads
+/// the client's body sends that response.
 ///
 /// # Errors
 /// 417 for any other expectation in an inspected request. A backend that refuses one may read the body as a request.
 pub(super) fn expect(headers: &mut HeaderMap, inspection: Inspection) -> Result<bool, Refused> {
+    if inspection == Inspection::Nothing {
+        return Ok(expects_continue(headers));
+    }
     let known = |value: &HeaderValue| value.as_bytes().eq_ignore_ascii_case(b"100-continue");
     if !headers.get_all(EXPECT).iter().all(known) {
-        if inspection == Inspection::Nothing {
-            return Ok(expects_continue(headers));
-        }
         return Err(Refused { status: StatusCode::EXPECTATION_FAILED, reason: "expect_unknown", close: true });
     }
     headers.remove(EXPECT);

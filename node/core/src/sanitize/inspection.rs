@@ -3,11 +3,11 @@
 
 use std::net::IpAddr;
 
-use http::HeaderMap;
-use http::header::{EXPECT, HOST};
+use http::header::{CONTENT_LENGTH, EXPECT, HOST, TRAILER};
+use http::{HeaderMap, HeaderName};
 
 use super::Connection;
-use super::headers::{HeaderScan, forwarded, join_cookies, remove_where};
+use super::headers::{HeaderScan, forwarded, join_cookies, remove_where, strip};
 use crate::header_name::{is_covered, is_respelled};
 
 /// Patterns for the headers that a client's proxy may pass on. Every declared route removes or replaces them.
@@ -79,10 +79,24 @@ impl UnverifiedProxyHeaders {
     }
 }
 
-/// Joins the cookies and removes the unknown expectations, which only a request that no policy reads may keep.
+/// Joins the cookies and removes the expectations, which only a request that no policy reads may keep.
 fn normalize_for_policy(headers: &mut HeaderMap) {
     join_cookies(headers);
     headers.remove(EXPECT);
+}
+
+/// Sanitizes a request's trailers like its head. A backend may merge the two, so the fields that a policy reads go too.
+pub(crate) fn implicit_request_trailers(
+    fields: &mut HeaderMap,
+    inspection: Inspection,
+    is_read: impl Fn(&HeaderName) -> bool,
+) {
+    if inspection == Inspection::Everything {
+        super::trailers(fields);
+    }
+    strip(fields, &[CONTENT_LENGTH, HOST, TRAILER], inspection);
+    remove_reserved(fields, inspection, false);
+    remove_where(fields, is_read);
 }
 
 /// Removes the headers that a client may not send even on an implicit route, in each spelling that a backend may accept.

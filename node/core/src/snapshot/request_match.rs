@@ -185,7 +185,7 @@ impl HttpAttributes {
     }
 }
 
-fn is_method_override(name: &HeaderName) -> bool {
+pub(crate) fn is_method_override(name: &HeaderName) -> bool {
     METHOD_OVERRIDES.iter().any(|known| is_read_alike(name.as_str(), known))
 }
 

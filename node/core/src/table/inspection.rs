@@ -2,10 +2,12 @@
 
 use std::net::IpAddr;
 
-use super::{Endpoint, Flow, Origin, Table};
-use crate::header_name::is_covered;
-use crate::sanitize::{Inspection, PROXY_HEADERS};
-use crate::snapshot::{BackendTarget, Frontend, Key, Kind, RequestMatch, Transport};
+use http::HeaderMap;
+
+use super::{Endpoint, Flow, Origin, Permission, Table};
+use crate::header_name::{is_covered, is_read_alike};
+use crate::sanitize::{Inspection, PROXY_HEADERS, implicit_request_trailers};
+use crate::snapshot::{BackendTarget, Frontend, Key, Kind, RequestMatch, Transport, is_method_override};
 
 impl Table {
     /// What the enforced policies and restricted routes read of a client's requests to a port of an implicit frontend. A
@@ -14,17 +16,28 @@ impl Table {
         let Some(Frontend { namespace, service, .. }) = Frontend::of(frontend) else { return Inspection::Everything };
         let route = Key::new(Kind::IMPLICIT_ROUTE, namespace, &format!("{service}:{port}"));
         let service = Key::new(Kind::Service, namespace, service);
-        let endpoints = self.service(&service, port).into_iter().flat_map(|port| &port.endpoints);
         if self.has_producer_rules(frontend, port, &route, &BackendTarget::Service { service, port }) {
             return Inspection::Everything;
         }
-        if self.mesh.policies.counts.authorization == 0 {
-            return Inspection::Nothing;
-        }
-        endpoints.map(|endpoint| self.inspection_at(endpoint, client)).fold(Inspection::Nothing, Ord::max)
+        self.endpoint_permissions(frontend, port, client).map(|it| it.inspection()).fold(Inspection::Nothing, Ord::max)
     }
 
-    fn inspection_at(&self, endpoint: &Endpoint, client: IpAddr) -> Inspection {
+    /// Sanitizes the trailers of a client's request to a port of an implicit frontend.
+    pub fn sanitize_trailers(&self, frontend: &Key, port: u16, client: IpAddr, fields: &mut HeaderMap) {
+        implicit_request_trailers(fields, self.inspection(frontend, port, client), |_| false);
+        self.endpoint_permissions(frontend, port, client).for_each(|it| it.sanitize_trailers(fields));
+    }
+
+    /// The client's permission at each endpoint, if there are AuthorizationPolicies.
+    fn endpoint_permissions(&self, frontend: &Key, port: u16, client: IpAddr) -> impl Iterator<Item = Permission> {
+        let frontend = Frontend::of(frontend).filter(|_| self.mesh.policies.counts.authorization > 0);
+        let port = frontend.and_then(|it| self.service(&Key::new(Kind::Service, it.namespace, it.service), port));
+        port.into_iter()
+            .flat_map(|port| &port.endpoints)
+            .map(move |endpoint| self.endpoint_permission(endpoint, client))
+    }
+
+    fn endpoint_permission(&self, endpoint: &Endpoint, client: IpAddr) -> Permission {
         let flow = Flow {
             origin: Origin::Client(client),
             to: endpoint.address,
@@ -33,9 +46,25 @@ impl Table {
             // A denial of egress would hide the conditions of a host-network pod that the client may reach.
             to_own_node: true,
         };
-        let permission = self.authorize(&flow, None);
-        let least = if permission.depends_on_request() { Inspection::Requests } else { Inspection::Nothing };
-        permission.conditions().into_iter().map(|(condition, _)| needed_by(condition)).fold(least, Ord::max)
+        self.authorize(&flow, None)
+    }
+}
+
+impl Permission {
+    /// Sanitizes the trailers of a request on an implicit route, so that none passes for a header that a condition reads.
+    pub fn sanitize_trailers(&self, fields: &mut HeaderMap) {
+        let conditions = self.conditions();
+        implicit_request_trailers(fields, self.inspection(), |name| {
+            let mut read = conditions.iter().flat_map(|(it, _)| it.headers.iter().chain(&it.not_headers));
+            self.depends_on_request() && is_method_override(name)
+                || read.any(|header| is_read_alike(&header.name, name.as_str()))
+        });
+    }
+
+    /// What the conditions read of a request.
+    pub fn inspection(&self) -> Inspection {
+        let least = if self.depends_on_request() { Inspection::Requests } else { Inspection::Nothing };
+        self.conditions().into_iter().map(|(condition, _)| needed_by(condition)).fold(least, Ord::max)
     }
 }
 

@@ -2,8 +2,11 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use meshgate_ambient::peer::CapturedPod;
+use meshgate_core::snapshot::Key;
+use meshgate_http::relay;
 use meshgate_runtime::shares::{Owner, Share};
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -46,9 +49,31 @@ pub(super) fn allows_pauses(info: &ConnectionInfo, pod: Option<&PodEntrance>) ->
     pod.is_some() && info.gateway.is_implicit_frontend()
 }
 
+/// How long an enrolled pod may take to begin a request's head, or to finish it. Even an implicit route has a limit: a server
+/// cannot close the connections that its client has leaked, and they would use up the pod's share.
+pub(super) fn head_timeout(frontend: &Key, configured: Duration) -> Duration {
+    if frontend.is_implicit_frontend() { relay::IDLE } else { configured }
+}
+
 /// The pod's service account, as an owner that may hold `ratio` times what is free.
 pub(super) fn workload_of(pod: &CapturedPod, worker: &Worker, ratio: usize) -> Owner {
     let table = worker.local.table();
     let workload = pod.addresses.iter().find_map(|address| table.workload(*address));
     Owner::new((&pod.key.namespace, workload.map(|(_, workload)| &workload.service_account)), ratio)
+}
+
+#[cfg(test)]
+mod tests {
+    use meshgate_core::snapshot::Frontend;
+
+    use super::*;
+
+    #[test]
+    fn only_an_implicit_route_waits_an_hour_for_a_head() {
+        let frontend = |routes| Frontend { namespace: "shop", service: "cart", routes }.key();
+        for configured in [10, 75, 7200].map(Duration::from_secs) {
+            assert_eq!(head_timeout(&frontend("enrolled pods"), configured).as_secs(), 3600);
+            assert_eq!(head_timeout(&frontend("shop"), configured), configured);
+        }
+    }
 }

@@ -14,7 +14,7 @@ use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use meshgate_core::sanitize::expects_continue;
 use meshgate_http::relay::Interim;
-use meshgate_http::{BodyError, h1, http2};
+use meshgate_http::{BodyError, Undated, h1, http2};
 use meshgate_runtime::future::boxed;
 use tokio::sync::oneshot;
 
@@ -25,7 +25,7 @@ use crate::proxy::{ClientBody, ConnectionInfo, ResponseBody, handle, is_trailers
 pub(super) enum NextResponse {
     /// An interim response; more will follow.
     Interim(Response<()>),
-    /// The final response, with a `Date` and without HTTP/1 connection headers.
+    /// The final response, with a `Date` unless it is [`Undated`], and without HTTP/1 connection headers.
     Final(Response<ResponseBody>),
 }
 
@@ -64,7 +64,7 @@ impl<F: Future<Output = Response<ResponseBody>> + Unpin> Responses<'_, F> {
             let _ = self.response.poll_unpin(cx);
             if let Some(Poll::Ready(asked)) = self.body_wanted.as_mut().map(|asked| asked.poll_unpin(cx)) {
                 self.body_wanted = None;
-                if asked.is_ok() {
+                if asked.is_ok() && !self.interim.relays_continue() {
                     return Poll::Ready(interim(StatusCode::CONTINUE, HeaderMap::new()));
                 }
             }
@@ -73,7 +73,7 @@ impl<F: Future<Output = Response<ResponseBody>> + Unpin> Responses<'_, F> {
             }
             let Some(mut response) = Pin::new(&mut self.response).take_output() else { return Poll::Pending };
             http2::strip_connection_fields(response.headers_mut());
-            if !is_trailers_only(&response) {
+            if !is_trailers_only(&response) && response.extensions().get::<Undated>().is_none() {
                 response.headers_mut().entry(DATE).or_insert_with(h1::date);
             }
             Poll::Ready(NextResponse::Final(response))

@@ -19,7 +19,7 @@ use tokio_rustls::server::TlsStream;
 
 use super::bound::{Accepted, BoundSocket, PodEntrance, original_destination};
 use super::handshake::{TlsConnection, accept_tls};
-use super::pod_share::allows_pauses;
+use super::pod_share::{allows_pauses, head_timeout};
 use super::sniff::sniff;
 use super::streams::{limit_reached, record_stall};
 use super::worker::Worker;
@@ -41,10 +41,9 @@ pub(super) async fn serve_from(worker: Arc<Worker>, accepted: Accepted, pod: Opt
         Err(error) => return tracing::debug!(%client, %error, "cannot read the PROXY protocol header"),
     };
     let mut info = connection_info(&worker, &bound, (client, dialled));
-    if allows_pauses(&info, pod.as_deref()) {
-        // A server cannot close the connections that its client has leaked, and they would use up the pod's share.
-        info.header_timeout = relay::IDLE;
-        info.idle_timeout = relay::IDLE;
+    if pod.is_some() {
+        info.header_timeout = head_timeout(&info.gateway, info.header_timeout);
+        info.idle_timeout = head_timeout(&info.gateway, info.idle_timeout);
     }
     let ended = match bound.protocol {
         // Each branch is boxed, so that a connection holds only the memory that its protocol needs.

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes, BytesMut};
-use http::header::UPGRADE;
+use http::header::{EXPECT, UPGRADE};
 use http::{Response, StatusCode, request, response};
 use http_body::{Body, Frame, SizeHint};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -71,6 +71,8 @@ struct Exchange<'a, S, B> {
     scan: LenientScan,
     /// The connection is not reused: a head needed repair, or the request is an upgrade with a body.
     single_use: bool,
+    /// No 100 has answered `Expect`. The pod may then read the body as a request, so the connection is not reused.
+    expects: bool,
     hint: Option<KeepAlive>,
     max_head: usize,
     received_any: bool,
@@ -198,6 +200,7 @@ where
         let mut out = WriteBuffer::default();
         let encoder = encode::request(head, body.is_end_stream(), body.size_hint().exact(), &mut out);
         let single_use = !encoder.is_full() && head.headers.contains_key(UPGRADE);
+        let expects = !encoder.is_full() && head.headers.contains_key(EXPECT);
         let upload = Upload { ended: false, body, encoder, out };
         let (input, scan) = (BytesMut::new(), LenientScan::default());
         Exchange {
@@ -207,6 +210,7 @@ where
             input,
             scan,
             single_use,
+            expects,
             hint,
             max_head,
             received_any: false,
@@ -234,6 +238,7 @@ where
                     return Poll::Ready(Ok(parts));
                 }
                 self.skip("too many interim responses")?;
+                self.expects &= parts.status != StatusCode::CONTINUE;
                 if let Some(interim) = interim {
                     interim.put(parts.status, parts.headers);
                 }
@@ -311,9 +316,10 @@ where
         }
         let timeout = said.idle_timeout().or(self.hint.map(|hint| hint.timeout));
         let framing = said.of_response(&self.head.method, parts.status, parts.version);
+        let single_use = self.single_use || self.expects;
         let known = !matches!(framing, Framing::Unknown | Framing::UntilClose);
         let body = Incoming {
-            keep: known && plain && !self.single_use && self.broken.is_none() && said.keeps_alive(parts.version),
+            keep: known && plain && !single_use && self.broken.is_none() && said.keeps_alive(parts.version),
             hint: timeout.map(|timeout| KeepAlive { timeout, since: Instant::now() }),
             connection: Some((self.stream, self.input)),
             upload: (self.broken.is_none() && !self.upload.is_done()).then(|| Box::new(self.upload)),

@@ -9,7 +9,7 @@ use http_body::Frame;
 use super::framing::{self, Framing, HeaderSummary};
 use super::write_buffer::WriteBuffer;
 use super::{BodyError, date};
-use crate::{HeaderCase, RawTarget, ReasonPhrase};
+use crate::{HeaderCase, RawTarget, ReasonPhrase, Undated};
 
 /// The header line that must accompany `Upgrade`.
 const UPGRADES: &[u8] = b"connection: upgrade\r\n";
@@ -161,7 +161,7 @@ pub(super) fn response(
         headers
     });
     let said = fields(without_length.as_ref().unwrap_or(&head.headers), buffer);
-    if !said.date {
+    if !said.date && head.extensions.get::<Undated>().is_none() {
         buffer.extend_from_slice(b"date: ");
         date::append(buffer);
         buffer.extend_from_slice(b"\r\n");

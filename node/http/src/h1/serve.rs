@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use http::header::EXPECT;
-use http::{Response, Version, request};
+use http::{Response, StatusCode, Version, request};
 use meshgate_runtime::future::boxed;
 use meshgate_runtime::timer::{CoarseTimer, Deadline};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -112,7 +112,7 @@ where
     V: Service,
 {
     let deadline = settings.timer.after(settings.header_timeout);
-    let shared = Arc::new(Shared::new(stream, input));
+    let shared = Arc::new(Shared::new(stream, input, settings.interim.clone()));
     let mut closing = pin!(settings.closing.closed());
     let mut server = Server { shared, service, settings: settings.clone(), deadline, served: false, watches: false };
     loop {
@@ -162,6 +162,7 @@ where
             let mut inner = shared.lock();
             // Interim responses that arrived together with the final one must be queued before it.
             while let Some((status, headers)) = settings.interim.take() {
+                inner.expects &= status != StatusCode::CONTINUE;
                 if version == Version::HTTP_11 {
                     super::encode::interim(status, &headers, &mut inner.out);
                 }

@@ -9,12 +9,12 @@ use http_body::{Frame, SizeHint};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::BodyError;
 use super::body::Source;
 use super::decode::{Decoded, Decoder};
 use super::framing::Framing;
 use super::input::poll_fill;
 use super::write_buffer::WriteBuffer;
+use super::{BodyError, Interim};
 
 /// Read size while waiting for a head.
 pub(super) const READ_HEAD: usize = 8 * 1024;
@@ -39,6 +39,8 @@ pub(super) struct Inner<S> {
     pub(super) request_number: u64,
     /// The client waits for a 100 before it sends the body.
     pub(super) expects: bool,
+    /// Tells whether the pod sends the 100.
+    interim: Interim,
     /// The client has closed its sending side.
     pub(super) ended: bool,
     /// The body was dropped before its end.
@@ -48,7 +50,7 @@ pub(super) struct Inner<S> {
 }
 
 impl<S> Shared<S> {
-    pub(super) fn new(stream: S, input: BytesMut) -> Self {
+    pub(super) fn new(stream: S, input: BytesMut, interim: Interim) -> Self {
         Shared(Mutex::new(Inner {
             stream,
             input,
@@ -56,6 +58,7 @@ impl<S> Shared<S> {
             body: Decoder::new(Framing::None),
             request_number: 0,
             expects: false,
+            interim,
             ended: false,
             abandoned: false,
             waiting: None,
@@ -93,7 +96,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Inner<S> {
                 Ok(Decoded::Frame(frame)) => return Poll::Ready(Some(Ok(frame))),
                 Ok(Decoded::More) => {}
             }
-            if std::mem::take(&mut self.expects) {
+            if self.expects && !self.interim.relays_continue() {
+                self.expects = false;
                 self.out.buffer().extend_from_slice(CONTINUE);
                 // Only the connection's task writes, because a socket remembers only one waker for writing.
                 if let Some(waiting) = self.waiting.take() {

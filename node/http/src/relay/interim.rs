@@ -27,18 +27,36 @@ struct State {
     /// Interim responses of this request so far, including those already written.
     count: usize,
     keeps_end_to_end_headers: bool,
+    continue_source: ContinueSource,
+}
+
+/// Who sends `100 Continue` to a client that expects it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum ContinueSource {
+    /// The code that reads the client's body.
+    #[default]
+    BodyReader,
+    Pod,
+    /// Nobody, because the pod's has been queued.
+    Done,
 }
 
 impl Interim {
-    /// Queues an interim response. Those beyond [`MAX_INTERIM`] per request are dropped, as are 100 and 101, which
-    /// concern only the connection that they arrived on.
+    /// Queues an interim response. Those beyond [`MAX_INTERIM`] per request are dropped, as is 101. So is 100, except
+    /// for the first after [`Interim::relay_continue`].
     pub fn put(&self, status: StatusCode, mut headers: HeaderMap) {
-        if !status.is_informational() || matches!(status, StatusCode::CONTINUE | StatusCode::SWITCHING_PROTOCOLS) {
+        if !status.is_informational() || status == StatusCode::SWITCHING_PROTOCOLS {
             return;
         }
         // Remove hop-by-hop and framing headers.
         sanitize::interim(&mut headers);
         let mut state = self.lock();
+        if status == StatusCode::CONTINUE {
+            if state.continue_source != ContinueSource::Pod {
+                return;
+            }
+            state.continue_source = ContinueSource::Done;
+        }
         if !state.keeps_end_to_end_headers {
             sanitize::trailers(&mut headers);
         }
@@ -54,11 +72,22 @@ impl Interim {
         self.lock().keeps_end_to_end_headers = true;
     }
 
+    /// Leaves the current request's `100 Continue` to the pod. Whoever removes `Expect` afterwards must put a 100.
+    pub fn relay_continue(&self) {
+        self.lock().continue_source = ContinueSource::Pod;
+    }
+
+    /// Returns whether the current request's `100 Continue` is left to the pod.
+    pub fn relays_continue(&self) -> bool {
+        self.lock().continue_source != ContinueSource::BodyReader
+    }
+
     /// Resets the queue for a new request.
     pub fn begin(&self) {
         let mut state = self.lock();
         state.count = 0;
         state.keeps_end_to_end_headers = false;
+        state.continue_source = ContinueSource::BodyReader;
         state.queue.clear();
         self.0.waiting.store(0, Ordering::Relaxed);
     }

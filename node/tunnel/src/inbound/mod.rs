@@ -52,8 +52,8 @@ use crate::shared::Shared;
 use crate::socket::backlog::Backlog;
 use crate::socket::window::Window;
 use crate::{
-    Admitted, Connected, ConnectionName, InboundConnector, InvalidResponse, PodConnection, Revoked, StreamHeader,
-    StreamPrincipal, StreamRefusal, TlsFailure, Tunnel, Unsent, call,
+    Admitted, Connected, ConnectionName, InboundConnector, InvalidResponse, PodConnection, Revocation, Revoked,
+    StreamHeader, StreamPrincipal, StreamRefusal, TlsFailure, Tunnel, Unsent, call,
 };
 
 /// Timeout for reading the opening frames of a stream.
@@ -298,7 +298,9 @@ impl StreamServer {
                 return failed(writer, &error).await;
             }
         };
-        if let (Some(upgraded), Some(body)) = (response.extensions_mut().remove::<Upgraded>(), upgrade.clone()) {
+        if let Some(body) = upgrade.clone()
+            && let Some(upgraded) = response.extensions_mut().remove::<Upgraded>()
+        {
             let reader = body.into_reader().await?;
             writer.queue(Kind::Head, |buffer| codec::encode_response(&response, false, buffer));
             writer.flush().await?;
@@ -307,6 +309,9 @@ impl StreamServer {
         }
         let end = response.is_end_stream();
         writer.queue(Kind::Head, |buffer| codec::encode_response(&response, end, buffer));
+        if let Some(revocation) = response.extensions_mut().remove() {
+            return Box::pin(respond_until(revocation, writer, response.into_body())).await;
+        }
         respond(writer, response.into_body()).await
     }
 
@@ -454,6 +459,16 @@ async fn failed(writer: &mut FrameWriter, error: &BodyError) -> Result<Served, S
     writer.queue(Kind::Failed, |buffer| buffer.extend_from_slice(content));
     writer.finish().await?;
     Ok(Served::Done(word))
+}
+
+/// Relays a response body. A revocation drops it at once, which ends the pod's request even if the sender is not reading.
+async fn respond_until(revocation: Revocation, writer: &mut FrameWriter, body: Body) -> Result<Served, StreamError> {
+    tokio::select! {
+        biased;
+        served = respond(writer, body) => served,
+        // If the last frame is already queued, the sender does not read past it.
+        () = revocation.0 => failed(writer, &Revoked.into()).await,
+    }
 }
 
 async fn respond(writer: &mut FrameWriter, mut body: Body) -> Result<Served, StreamError> {

@@ -86,7 +86,7 @@ impl Tunnel {
             writer.queue_opening(Kind::Open, &header, *speaker, if upgrades { Framing::Framed } else { Framing::Raw });
         }
         writer.queue(Kind::Head, |buffer| {
-            let changed = connection.as_ref().and_then(|connection| connection.head_for_old_receiver(head, &header));
+            let changed = connection.as_ref().and_then(|it| it.head_for_old_receiver(head, &header, interim.as_ref()));
             codec::encode_request(changed.as_deref().unwrap_or(head), ended, interim.is_some(), buffer);
         });
         let mut upload = Upload { writer, ended, upgrades, has_body: !ended };

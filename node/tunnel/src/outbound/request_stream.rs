@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use http::request;
+use http::{HeaderMap, StatusCode, request};
 use meshgate_core::resume::StreamState;
 use meshgate_core::sanitize::UnverifiedProxyHeaders;
+use meshgate_http::relay::Interim;
 use meshgate_identity::NodeName;
 
 use crate::outbound::open::Opened;
@@ -47,6 +48,7 @@ impl FixedConnection<'_> {
         &self,
         head: &request::Parts,
         header: &StreamHeader,
+        interim: Option<&Interim>,
     ) -> Option<Box<request::Parts>> {
         let mark = head.extensions.get::<UnverifiedProxyHeaders>()?;
         if self.slot.link().knows_deferred.get() == Some(&true) {
@@ -54,6 +56,10 @@ impl FixedConnection<'_> {
         }
         let mut head = Box::new(head.clone());
         mark.replace(&mut head.headers, header.client.ip());
+        if let Some(interim) = interim {
+            // `Expect` is removed, so the pod sends no 100 to a client that waits for one.
+            interim.put(StatusCode::CONTINUE, HeaderMap::new());
+        }
         Some(head)
     }
 }

@@ -7,7 +7,7 @@ use std::num::NonZeroU64;
 use bytes::{Bytes, BytesMut};
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, request};
-use meshgate_core::sanitize::{Inspection, UnverifiedProxyHeaders, parse_header_name};
+use meshgate_core::sanitize::{Inspection, UnverifiedProxyHeaders, expects_continue, parse_header_name};
 use meshgate_core::snapshot::{AppProtocol, Key, Kind, SnapshotId};
 use meshgate_http::relay::Interim;
 use meshgate_http::{HeaderCase, RawTarget, ReasonPhrase};
@@ -204,6 +204,9 @@ pub(crate) fn decode_request(bytes: Bytes) -> Result<(Request<()>, bool), Malfor
         let interim = Interim::default();
         if request.extensions().get::<UnverifiedProxyHeaders>().is_some() {
             interim.keep_end_to_end_headers();
+            if expects_continue(request.headers()) {
+                interim.relay_continue();
+            }
         }
         request.extensions_mut().insert(interim);
     }

@@ -4,17 +4,19 @@
 //! the sending node, which may be compromised. Such a stream gets the rights of the Gateways that route to the pod or,
 //! if there are none, the rights of a node.
 
+use std::future::poll_fn;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use http_body::{Frame, SizeHint};
 use meshgate_core::snapshot::{Frontend, SnapshotId, Transport};
 use meshgate_core::table::{Flow, Permission, Table};
 use meshgate_http::{Body, BodyError};
-use meshgate_tunnel::Revoked;
+use meshgate_tunnel::{Revocation, Revoked};
 
 use super::recent_routes::RecentRoutes;
 use super::source::Source;
@@ -134,6 +136,20 @@ pub(crate) struct RevocableBody {
     pub authorizer: Arc<InboundAuthorizer>,
     /// Provides the current table.
     pub context: Arc<ProxyContext>,
+}
+
+impl RevocableBody {
+    /// Shares the watch with the tunnel, for a client that may stop reading for any time.
+    pub(super) fn share_watch(self) -> (Self, Revocation) {
+        let mut watch = self.revocation;
+        let permits = self.authorizer.permits.clone();
+        let context = Arc::clone(&self.context);
+        let revoked =
+            poll_fn(move |cx| if watch.poll_revoked(&permits, &context, cx) { Poll::Ready(()) } else { Poll::Pending });
+        let revoked = revoked.boxed().shared();
+        let revocation = RevocationWatch::Registered(revoked.clone().boxed());
+        (RevocableBody { revocation, ..self }, Revocation::new(revoked))
+    }
 }
 
 impl http_body::Body for RevocableBody {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::header::{TRANSFER_ENCODING, UPGRADE};
-use http::{Request, Response, Version, request};
+use http::{HeaderMap, Request, Response, StatusCode, Version, request};
 use http_body::Body as _;
 use http_body_util::{BodyExt, Full};
 use meshgate_core::sanitize::UnverifiedProxyHeaders;
@@ -17,7 +17,7 @@ use meshgate_core::snapshot::Transport;
 use meshgate_core::table::{Denial, Permission};
 use meshgate_http::h1::Interim;
 use meshgate_http::relay::Upgraded;
-use meshgate_http::replay::Replay;
+use meshgate_http::replay::{Replay, TrailerFilter};
 use meshgate_http::{Body, BodyError};
 use meshgate_runtime::future::boxed;
 use meshgate_tunnel::{InvalidResponse, PodConnection, Revoked, TlsFailure, Unsent};
@@ -103,7 +103,8 @@ impl Connected {
             host.authorizer.permits.grant(active, context, CancellationToken::new())
         };
         let result = {
-            let sending = pin!(host.send_to_pod(target, lease, &parts, body));
+            let filter = || host.trailer_filter(source.clone(), client, to);
+            let sending = pin!(host.send_to_pod(target, lease, &parts, body, filter));
             while_allowed(&host.timer, sending, permit).await
         };
         let Some(result) = result else { return Err(Revoked.into()) };
@@ -111,17 +112,38 @@ impl Connected {
         if response.body().is_end_stream() || !may_be_long_lived(response.body().size_hint().exact()) {
             return Ok(response);
         }
-        let (headers, mark) = (save_headers(), parts.extensions.get().copied());
+        let headers = save_headers();
+        let mark = parts.extensions.get::<UnverifiedProxyHeaders>().copied();
+        let is_from_pod = mark.is_some() || !matches!(source, Source::Node(_));
         let request::Parts { method, uri, .. } = parts;
         let revocation = RevocationWatch::new(&host.timer, move |context| {
             describe(context, &source, PolicyRequest::inbound(&method, &uri, headers, mark))
         });
         let (authorizer, context) = (Arc::clone(&host.authorizer), Arc::clone(context));
-        Ok(response.map(|body| RevocableBody { body, revocation, authorizer, context }.boxed_unsync()))
+        let (mut head, body) = response.into_parts();
+        let body = RevocableBody { body, revocation, authorizer, context };
+        if !is_from_pod {
+            return Ok(Response::from_parts(head, body.boxed_unsync()));
+        }
+        let (body, revocation) = body.share_watch();
+        head.extensions.insert(revocation);
+        Ok(Response::from_parts(head, body.boxed_unsync()))
     }
 }
 
 impl Host {
+    /// Sanitizes the trailers of a request on an implicit route, for the policies that exist when they arrive.
+    fn trailer_filter(&self, source: Source, client: IpAddr, to: SocketAddr) -> TrailerFilter {
+        let authorizer = Arc::clone(&self.authorizer);
+        let context = Arc::clone(&self.context);
+        Box::new(move |fields| {
+            let table = context.table.load();
+            let stream = InboundStream { source: &source, client, to, transport: Transport::Tcp };
+            let (permission, _) = authorizer.authorize(&context, &table, &stream, table.head());
+            permission.sanitize_trailers(fields);
+        })
+    }
+
     /// Sends a request to a pod. Retries once on a new connection if the pooled one was stale and a retry is safe.
     async fn send_to_pod(
         &self,
@@ -129,6 +151,7 @@ impl Host {
         lease: Checkout,
         parts: &request::Parts,
         body: Body,
+        trailer_filter: impl FnOnce() -> TrailerFilter,
     ) -> Result<Response<Body>, BodyError> {
         let interim = parts.extensions.get::<Interim>();
         let lease = match lease {
@@ -137,13 +160,18 @@ impl Host {
         };
         let lease = lease.interim(interim);
         let into_tunnel_result = |sent, unsent| into_tunnel_result(target.address, sent, unsent);
-        if !lease.reused() {
+        let is_implicit = || parts.extensions.get::<UnverifiedProxyHeaders>().is_some();
+        let is_reused = lease.reused();
+        if !is_reused && !is_implicit() {
             return into_tunnel_result(lease.send(parts, RequestBody::Other(body)).await, true);
         }
         let replay = Replay::new(body, &self.context.retained);
         let first = replay.attempt().ok_or("cannot read the request body")?;
+        if !replay.is_empty() && is_implicit() {
+            replay.filter_trailers(trailer_filter());
+        }
         let failed = match lease.send(parts, RequestBody::from(first)).await {
-            Err(failed) => failed,
+            Err(failed) if is_reused => failed,
             sent => {
                 replay.forget();
                 return into_tunnel_result(sent, true);
@@ -186,7 +214,12 @@ fn authorize_request(verdict: &Permission, parts: &mut request::Parts) -> Result
     match normal {
         Some(normal) if !protocols.any(|protocol| protocol.trim_ascii().eq_ignore_ascii_case(b"h2c")) => {
             let request = InspectedRequest::new(method, &normal, Some(&parts.headers));
-            verdict.of_request(request.with_unverified_proxy_headers(mark.is_some())).result()
+            verdict.of_request(request.with_unverified_proxy_headers(mark.is_some())).result()?;
+            if let Some(interim) = mark.and_then(|_| parts.extensions.get::<Interim>()) {
+                // `Expect` is removed, so the pod sends no 100 to a client that waits for one.
+                interim.put(StatusCode::CONTINUE, HeaderMap::new());
+            }
+            Ok(())
         }
         _ => Err(Denial::Authorization),
     }

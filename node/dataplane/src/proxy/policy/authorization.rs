@@ -7,8 +7,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{HeaderMap, HeaderValue, Method, Uri, request};
-use meshgate_core::sanitize::{UnverifiedProxyHeaders, join_cookies};
+use http::header::UPGRADE;
+use http::{HeaderMap, HeaderValue, Method, Uri, Version, request};
+use meshgate_core::sanitize::{UnverifiedProxyHeaders, implicit_request, join_cookies};
 use meshgate_core::snapshot::{InspectedRequest, Key, MeshMode, Transport};
 use meshgate_core::table::{Denial, Endpoint, Flow, Origin, Permission, Ruling, Table};
 use parking_lot::Mutex;
@@ -122,12 +123,31 @@ impl RequestOrigin<'_> {
             let enters = audit_entering(table, self.gateway, self.port(), self.client_address(parts));
             let enters = original.ruling(&enters, &parts.method, parts.extensions.get(), Some(&parts.headers));
             let evaluate = || table.authorize_audited(&self.flow(context, table, endpoint), context.source);
-            let decide = |verdict: &Permission| verdict.of_request(as_sent(parts)).clone();
+            let decide = |verdict: &Permission| {
+                self.ruling_if_sanitized(verdict, parts).unwrap_or_else(|| verdict.of_request(as_sent(parts)).clone())
+            };
             let reaches = || self.verdicts.with_verdict(table, (Some(endpoint.address), true), evaluate, decide);
             let ruling = enters.followed_by(reaches);
             context.metrics.workloads.audit(table, self.client.ip(), endpoint.address, &ruling);
         }
         Ok(())
+    }
+
+    /// The ruling about the head that an implicit route would send if `audited` were enforced. Returns `None` if that is
+    /// the same head, or if the request would be refused as malformed.
+    #[cold]
+    fn ruling_if_sanitized(&self, audited: &Permission, parts: &request::Parts) -> Option<Ruling> {
+        let mark = parts.extensions.get::<UnverifiedProxyHeaders>()?;
+        let needed = Some(audited.inspection()).filter(|needed| *needed > mark.inspection)?;
+        let mut head = parts.clone();
+        head.version = Version::HTTP_11;
+        let canonical = implicit_request(&mut head, &self.connection?.canonical, needed).ok()?;
+        head.headers.extend(parts.headers.get(UPGRADE).map(|protocol| (UPGRADE, protocol.clone())));
+        Some(
+            audited
+                .of_request(InspectedRequest::new(head.method.as_str(), &canonical.path, Some(&head.headers)))
+                .clone(),
+        )
     }
 
     /// What the enforced policies decide about that request.

@@ -1,10 +1,13 @@
 //! Hands an admitted request to a backend: the last filters, gRPC-Web, upgrades and timeouts.
 
+use std::sync::Arc;
+
 use http::{Response, request};
 use http_body::Body as _;
 use meshgate_core::snapshot::{AppProtocol, BackendTarget};
 use meshgate_core::table::ServicePort;
 use meshgate_http::relay::Interim;
+use meshgate_http::replay::Replay;
 
 use super::buffering;
 use crate::proxy::exchange::client_body::ClientBody;
@@ -87,11 +90,27 @@ pub(super) async fn to_backend(
         timeouts,
         has_client_deadline: timeouts.request != action.timeouts().request,
         policy: RetryPolicy::new(action.retry.as_deref()).or_failover(request.upstream.failover),
-        body: body.asked_for(canonical.waits),
+        body: prepare_body(&request.routed, body),
         parts,
     };
     let response = if is_buffered { forward_late(&plan, exchange).await } else { forward(&plan, exchange).await };
     if let Some(web) = web { web.translate_response(response) } else { response }
+}
+
+/// On an implicit route, trailers are sanitized only for the policies that exist when they arrive.
+#[inline]
+fn prepare_body(routed: &Routed<'_>, body: Replay) -> Replay {
+    if body.is_empty() {
+        return body;
+    }
+    if routed.connection.gateway.is_implicit_frontend() {
+        let table = Arc::clone(&routed.local.context().table);
+        let connection = Arc::clone(routed.connection);
+        body.filter_trailers(Box::new(move |fields| {
+            table.load().sanitize_trailers(&connection.gateway, connection.port, connection.client.ip(), fields);
+        }));
+    }
+    body.asked_for(routed.canonical.waits)
 }
 
 /// An implicit route keeps the client's version, whatever the port declares.

@@ -131,7 +131,11 @@ fn sanitized(
     if connection.gateway.is_implicit_frontend() {
         interim.keep_end_to_end_headers();
         let inspection = view.inspection(&connection.gateway, connection.port, connection.client.ip());
-        return sanitize::implicit_request(parts, &connection.canonical, inspection);
+        let canonical = sanitize::implicit_request(parts, &connection.canonical, inspection)?;
+        if canonical.waits && parts.headers.contains_key(header::EXPECT) {
+            interim.relay_continue();
+        }
+        return Ok(canonical);
     }
     let canonical = view.table.sanitize(
         (&connection.gateway, connection.port),
