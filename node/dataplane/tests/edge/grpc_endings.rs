@@ -1,4 +1,4 @@
-//! How a gRPC call ends if it fails after its response head.
+//! How a gRPC call ends if it fails at its pod or at its deadline.
 
 use bytes::Bytes;
 use h2::{Reason, RecvStream};
@@ -9,6 +9,7 @@ use crate::grpc::{answer, call, grpc_route};
 use crate::h2c::{Pod, connect, exactly, next, send};
 use crate::paths::Way;
 use crate::resources::prefix;
+use crate::serving::serving;
 
 async fn final_status(mut body: RecvStream) -> String {
     while let Some(piece) = next(&mut body).await {
@@ -93,6 +94,48 @@ async fn a_stream_may_wait_for_its_first_message() {
     let (response, mut stream) = sender.send_request(call("/hang"), false).unwrap();
     send(&mut stream, Bytes::from_static(&[0; 5]), true).await;
     assert!(tokio::time::timeout(std::time::Duration::from_secs(130), response).await.is_err());
+    drop(stream);
+    way.end().await;
+}
+
+#[tokio::test]
+async fn a_pods_reset_at_the_deadline_ends_the_call_with_deadline_exceeded() {
+    let pod = serving(|socket| async move {
+        let mut connection = h2::server::handshake(socket).await.unwrap();
+        while let Some(Ok((_, mut respond))) = connection.accept().await {
+            tokio::spawn(async move {
+                tokio::time::sleep(std::time::Duration::from_millis(110)).await;
+                respond.send_reset(Reason::CANCEL);
+            });
+        }
+    })
+    .await;
+    let mut way = Way::direct(pod.address, AppProtocol::H2c).await;
+    grpc_route(&mut way.mesh.resources, vec![prefix("/", "a")]);
+    way.mesh.apply().await;
+    let mut sender = connect(way.address).await;
+    // The gateway's timer is coarse, so most of these resets precede it.
+    for _ in 0..10 {
+        let mut request = call("/");
+        request.headers_mut().insert("grpc-timeout", "110m".parse().unwrap());
+        let response = answer(sender.send_request(request, true).unwrap().0).await;
+        assert_eq!(response.headers()["grpc-status"], "4");
+    }
+    way.end().await;
+}
+
+#[tokio::test]
+async fn a_deadline_during_the_clients_stream_ends_the_call_with_deadline_exceeded() {
+    let pod = Pod::start().await;
+    let mut way = Way::direct(pod.address, AppProtocol::H2c).await;
+    grpc_route(&mut way.mesh.resources, vec![prefix("/", "a")]);
+    way.mesh.apply().await;
+    let mut sender = connect(way.address).await;
+    let mut request = call("/hang");
+    request.headers_mut().insert("grpc-timeout", "1S".parse().unwrap());
+    let (response, mut stream) = sender.send_request(request, false).unwrap();
+    send(&mut stream, Bytes::from_static(&[0; 5]), false).await;
+    assert_eq!(answer(response).await.headers()["grpc-status"], "4");
     drop(stream);
     way.end().await;
 }

@@ -154,14 +154,15 @@ pub(crate) fn to_grpc_reply(call: GrpcProtocol, mut response: Response<ResponseB
     response
 }
 
-/// Maps an HTTP status to a gRPC status as a gRPC client would, except for 504 and 500.
+/// Maps an HTTP status to a gRPC status as a gRPC client would, except for the timeouts and 500.
 fn grpc_code(status: StatusCode) -> u16 {
     match status {
         StatusCode::BAD_REQUEST => 13,
         StatusCode::UNAUTHORIZED => 16,
         StatusCode::FORBIDDEN => 7,
         StatusCode::NOT_FOUND => 12,
-        StatusCode::GATEWAY_TIMEOUT => 4,
+        // A timeout is a 408 while the client has more to send, which is normal in a stream.
+        StatusCode::REQUEST_TIMEOUT | StatusCode::GATEWAY_TIMEOUT => 4,
         // 500 means an invalid rule or an unresolved backend, for which `GRPCRouteRule.backendRefs` requires
         // UNAVAILABLE.
         StatusCode::INTERNAL_SERVER_ERROR
