@@ -1,4 +1,4 @@
-//! Flow-control windows of uploads from a distant client.
+//! Flow-control windows of uploads.
 
 use std::future::poll_fn;
 use std::net::SocketAddr;
@@ -12,7 +12,8 @@ use tokio::net::TcpStream;
 
 use crate::backend::Backend;
 use crate::client::TIMEOUT;
-use crate::h2c::send;
+use crate::grpc::{answer, call};
+use crate::h2c::{Pod, connect, exactly, send};
 use crate::paths::Way;
 use crate::serving::{Serving, serving};
 
@@ -64,5 +65,33 @@ async fn the_window_of_a_distant_client_grows_when_it_uploads() {
         stream.send_data(vec![0; MIB].into(), true).unwrap();
         assert_eq!(large.await.unwrap().status(), 200, "{}", way.name);
         way.end().await;
+    }
+}
+
+#[tokio::test]
+async fn an_upload_that_fills_a_pods_window_does_not_stall_another_client() {
+    let pod = Pod::start().await;
+    // The pod's connection window is 65,535 bytes. The rest of the shorter upload fits into the codec's queue.
+    for length in [70_000, MIB] {
+        for way in Way::all(pod.address, AppProtocol::H2c).await {
+            let mut first = connect(way.address).await;
+            let (response, mut unread) = first.send_request(call("/deaf"), false).unwrap();
+            let response = answer(response).await;
+            unread.send_data(vec![0; length].into(), true).unwrap();
+            tokio::time::sleep(Duration::from_secs(2)).await;
+            // Each thread has a pool, and one of these clients shares the first one's.
+            let mut clients = Vec::new();
+            for _ in 0..4 {
+                clients.push(connect(way.address).await);
+            }
+            for mut client in clients {
+                let (echo, mut upload) = client.send_request(call("/echo"), false).unwrap();
+                send(&mut upload, Bytes::from_static(b"hello"), true).await;
+                assert_eq!(exactly(answer(echo).await.body_mut(), 5).await, b"hello", "{}", way.name);
+            }
+            unread.send_reset(h2::Reason::CANCEL);
+            drop((first, response, unread));
+            way.end().await;
+        }
     }
 }

@@ -18,6 +18,7 @@ use http_body_util::BodyExt;
 use meshgate_runtime::timer::within;
 use tokio::sync::{Mutex, oneshot, watch};
 
+use super::unsent::UnsentChunks;
 use super::{Backlog, BodyError, Outgoing, ReceivedBody, strip_connection_fields};
 use crate::relay::{Interim, MAX_INTERIM_READ};
 
@@ -36,6 +37,7 @@ struct Handles {
     /// Used only to query the connection's state.
     state: SendRequest<Bytes>,
     streams: AtomicUsize,
+    unsent: UnsentChunks,
     backlog: Option<Backlog>,
     uploads: Option<OpenUploads>,
 }
@@ -107,7 +109,8 @@ impl Client {
 
     fn build(sender: SendRequest<Bytes>, backlog: Option<Backlog>, uploads: Option<OpenUploads>) -> Self {
         let opener = Mutex::new(sender.clone());
-        Client(Arc::new(Handles { opener, state: sender, streams: AtomicUsize::new(0), backlog, uploads }))
+        let unsent = UnsentChunks::default();
+        Client(Arc::new(Handles { opener, state: sender, streams: AtomicUsize::new(0), unsent, backlog, uploads }))
     }
 
     /// Counts a request. Hold the result until the response ends.
@@ -124,6 +127,12 @@ impl Client {
     /// Returns whether the connection has ended or accepts no new streams.
     pub fn is_closed(&self) -> bool {
         matches!(self.0.state.clone().poll_ready(&mut Context::from_waker(Waker::noop())), Poll::Ready(Err(_)))
+    }
+
+    /// Returns whether the pod has stopped taking a request body. Its window for the whole connection may then be full.
+    #[inline]
+    pub fn has_stalled_upload(&self) -> bool {
+        self.0.unsent.is_stalled()
     }
 
     /// Returns the pod's current limit of concurrent streams.
@@ -177,7 +186,10 @@ impl Client {
         B: Body<Data = Bytes, Error = BodyError> + Unpin,
     {
         let moved = AtomicBool::new(false);
-        let body = body.inspect_frame(|_| moved.store(true, Ordering::Relaxed));
+        let body = body.map_frame(|frame| {
+            moved.store(true, Ordering::Relaxed);
+            frame.map_data(|data| self.0.unsent.track(data))
+        });
         let mut sending = pin!(Outgoing::send(outgoing.borrow_mut(), body, None));
         let is_whole = tokio::select! {
             biased;

@@ -11,6 +11,7 @@ mod duplex;
 mod outgoing;
 mod raw_paths;
 mod received;
+mod unsent;
 
 pub use backlog::{Backlog, SMALL_FRAME};
 pub use client::{Client, OpenUploads, Stream, StreamFailure};

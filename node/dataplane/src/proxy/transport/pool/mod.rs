@@ -314,7 +314,7 @@ impl Pool {
         let mut state = self.0.state.lock();
         let shared = state.h2.get_mut(&key)?;
         loop {
-            let index = shared.iter().position(|shared| shared.sender.streams() < shared.capacity())?;
+            let index = shared.iter().position(|shared| shared.has_room(&key))?;
             if let Some(connection) = shared.get_mut(index).filter(|shared| shared.is_usable()) {
                 connection.used = Instant::now();
                 return Some(connection.sender.stream());
@@ -343,6 +343,13 @@ impl SharedH2Connection {
     /// Whether it can carry another request, once it has room.
     fn is_usable(&self) -> bool {
         !self.pod_ended.as_ref().is_some_and(CancellationToken::is_cancelled) && !self.sender.is_closed()
+    }
+
+    /// Whether it takes another stream now. A stalled upload may block those of other clients, so only a login, which
+    /// needs its own connection, joins one.
+    fn has_room(&self, key: &PoolKey) -> bool {
+        let streams = self.sender.streams();
+        streams == 0 || (streams < self.capacity() && (!self.sender.has_stalled_upload() || key.owner.is_some()))
     }
 
     /// The streams that this connection carries before another is opened. A pod that allows none for now counts as
