@@ -1,5 +1,6 @@
 //! A peer that reaches its memory limit.
 
+use std::cell::Cell;
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 
@@ -24,6 +25,35 @@ fn is_refused(stream: &TcpStream) -> bool {
     !stream.peek(&mut [0]).is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock)
 }
 
+/// An HTTP/2 connection whose 100 included streams wait for the pod.
+struct BusyConnection {
+    socket: TcpStream,
+    next_stream: Cell<u32>,
+}
+
+impl BusyConnection {
+    fn open(peer: &Peer) -> Self {
+        let mut socket = connect(&peer.at(HTTP)).unwrap();
+        socket.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").unwrap();
+        let connection = BusyConnection { socket, next_stream: Cell::new(1) };
+        (0..100).for_each(|_| connection.get());
+        connection
+    }
+
+    fn get(&self) {
+        let id = self.next_stream.replace(self.next_stream.get() + 2).to_be_bytes();
+        (&self.socket).write_all(&[b"\0\0\x0b\x01\x05", &id[..], b"\x82\x86\x84\x01\x06a.test"].concat()).unwrap();
+    }
+
+    /// Sends a further request, and returns whether the next bytes hold a RST_STREAM with REFUSED_STREAM.
+    fn is_stream_refused(&self) -> bool {
+        self.get();
+        let mut input = [0; 4096];
+        let length = (&self.socket).read(&mut input).unwrap_or(0);
+        input[..length].windows(13).any(|frame| matches!(frame, [0, 0, 4, 3, .., 0, 0, 0, 7]))
+    }
+}
+
 #[test]
 fn near_its_memory_limit_a_peer_sheds_new_work_and_recovers() {
     let temporary = tempfile::tempdir().unwrap();
@@ -40,6 +70,8 @@ fn near_its_memory_limit_a_peer_sheds_new_work_and_recovers() {
     let running = TcpStream::connect(peer.at(HTTP)).unwrap();
     send(&running, "/");
     peer.eventually("the first request reaches the pod", || pod.connections() == 1);
+    let busy = BusyConnection::open(&peer);
+    peer.eventually("the streams reach the pod", || pod.connections() == 101);
 
     // Each look adds load until the peer sheds, so none depends on how long the memory stays high.
     let mut clients = Vec::new();
@@ -57,6 +89,8 @@ fn near_its_memory_limit_a_peer_sheds_new_work_and_recovers() {
             false
         });
     };
+    while_shedding("a further stream is refused", &|| busy.is_stream_refused());
+    assert!(peer.metric("meshgate_client_limits_reached_total{limit=\"stream_share\"}") > 0);
     while_shedding("a request gets 503", &|| {
         let response = connect(&peer.at(HTTP)).and_then(|stream| exchange(stream, "/redirect", ""));
         response
@@ -78,7 +112,7 @@ fn near_its_memory_limit_a_peer_sheds_new_work_and_recovers() {
     }
     assert!(head(&running).starts_with("HTTP/1.1 200"));
 
-    drop(clients);
+    drop((clients, busy));
     // No request arrives meanwhile, so the allocator does not return its memory by itself.
     peer.eventually("the memory is returned", || {
         pod.accepted.lock().clear();
