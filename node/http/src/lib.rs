@@ -5,6 +5,7 @@
 #![deny(unreachable_pub)]
 
 mod compat;
+mod forward_writes;
 pub mod h1;
 pub mod http2;
 pub mod relay;

@@ -3,8 +3,8 @@
 use std::future::poll_fn;
 use std::io;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
@@ -37,8 +37,8 @@ use super::windows::{CONNECTION_WINDOW, ConnectionWindow, DISTANT, UploadWindows
 use super::worker::Worker;
 use crate::proxy::collecting::{CollectingStream, NO_FRAME_BUDGET};
 use crate::proxy::metrics::ClientLimit;
-use crate::proxy::reset_gate::ResetGate;
-use crate::proxy::{ClientBody, ConnectionInfo, GrpcProtocol, WEBSOCKET, client_key};
+use crate::proxy::reset_gate::{ResetGate, sends_late_data};
+use crate::proxy::{ClientBody, ConnectionInfo, WEBSOCKET, client_key};
 
 /// Response bytes buffered per stream.
 const SEND_BUFFER: usize = 64 * 1024;
@@ -71,6 +71,8 @@ struct Client {
     slots: StreamSlots,
     backlog: Backlog,
     resets: ResetGate,
+    /// Whether the client sends DATA after its resets. The first request with a body decides.
+    sends_late_data: OnceLock<bool>,
     signals: FloodSignals,
     /// Set if the client is an enrolled pod.
     pod: Option<Arc<PodEntrance>>,
@@ -115,6 +117,12 @@ impl Client {
         self.slots.take(&self.worker, &self.info, self.pod.as_deref(), Some(head)).inspect_err(refuse).ok()
     }
 
+    /// Meters a request's body, and learns from the first how the client cancels.
+    fn begin_upload(&self, head: &request::Parts, body: &mut ReceivedBody, stream: &OpenStream) {
+        body.set_meter(stream.meter());
+        self.sends_late_data.get_or_init(|| sends_late_data(&head.headers));
+    }
+
     fn is_socket_full(&self) -> bool {
         self.signals.is_socket_full.load(Ordering::Relaxed)
     }
@@ -144,6 +152,7 @@ where
         slots: StreamSlots::default(),
         backlog: Backlog::default(),
         resets: ResetGate::default(),
+        sends_late_data: OnceLock::new(),
         signals: FloodSignals::default(),
         pod,
     });
@@ -280,7 +289,8 @@ async fn accept<S: AsyncRead + AsyncWrite + Unpin>(
         if let Some(size) = window.cover(client.backlog.bytes(), cx) {
             connection.set_target_window_size(size);
         }
-        client.resets.drive(|| connection.poll_accept(cx))
+        let must_wait = || client.is_socket_full() && client.sends_late_data.get() == Some(&true);
+        client.resets.drive(|| connection.poll_accept(cx), must_wait)
     };
     while let Some(accepted) = poll_fn(&mut poll_accept).await {
         let (request, respond) = accepted.map_err(io::Error::other)?;
@@ -311,17 +321,18 @@ async fn exchange(
     let mut busy = OpenStream::new(streams, worker);
     // A head with too many lines gets 431, and is too large to keep waiting for that.
     if pod.is_none() && head.headers.len() <= HEADER_LINES {
-        if head.method == Method::POST && GrpcProtocol::of(&head.headers).is_some() {
-            busy.set_grpc();
-        }
+        busy.detect_grpc(&head);
         tokio::select! {
             biased;
             () = busy.wait_for_budget() => {}
-            _ = poll_fn(|cx| respond.poll_reset(cx)) => return Ok(()),
+            is_cancelled = poll_fn(|cx| poll_cancelled(&mut respond, cx)) => {
+                busy.end_while_delayed(is_cancelled);
+                return Ok(());
+            }
         }
     }
     if !received.is_end_stream() {
-        received.set_meter(busy.meter());
+        client.begin_upload(&head, &mut received, &busy);
     }
     let (body, websocket) = if opens_websocket(&head) {
         // The proxy treats it like any other upgrade. Its `Protocol` stays in the extensions.
@@ -356,18 +367,29 @@ async fn exchange(
     if body.is_end_stream() {
         return Ok(respond.send_response(Response::from_parts(head, ()), true).map(drop)?);
     }
-    if let Some(length) = body.size_hint().exact() {
-        head.headers.entry(CONTENT_LENGTH).or_insert_with(|| length.into());
-    }
+    declare_length(&mut head, body.size_hint().exact());
     let mut outgoing = Outgoing::new(respond.send_response(Response::from_parts(head, ()), false)?);
     let mut slot = ResponseSlot::new(slot);
-    let body = body.map_frame(|frame| frame.map_data(|data| slot.attach_to(data, client.is_socket_full())));
+    let mut body = body.map_frame(|frame| frame.map_data(|data| slot.attach_to(data, client.is_socket_full())));
     let timer = client.pause_timer();
-    let sent = outgoing.send_until(body, timer, info.idle_timeout, |body, cx| body.get_mut().poll_aborted(cx)).await;
+    let sent = outgoing.send_until(&mut body, timer, info.idle_timeout, |it, cx| it.get_mut().poll_aborted(cx)).await;
     if outgoing.has_stalled() {
+        body.get_mut().record_stall();
         client.reached(ClientLimit::StallTimeout);
     }
     sent.inspect_err(|error| outgoing.fail(error))
+}
+
+/// Adds `Content-Length` to a response that lacks it, if the length is known.
+fn declare_length(head: &mut response::Parts, length: Option<u64>) {
+    if let Some(length) = length {
+        head.headers.entry(CONTENT_LENGTH).or_insert_with(|| length.into());
+    }
+}
+
+/// Ready when the stream is reset, with whether that is a cancellation and not an error.
+fn poll_cancelled(respond: &mut SendResponse<Bytes>, cx: &mut Context<'_>) -> Poll<bool> {
+    respond.poll_reset(cx).map(|reset| matches!(reset, Ok(Reason::CANCEL | Reason::NO_ERROR)))
 }
 
 /// Returns whether this is the extended CONNECT of a WebSocket (RFC 8441). The proxy rejects every other CONNECT.

@@ -41,10 +41,10 @@ use super::serve::connection_info;
 use super::stats::{OpenConnection, Refusal, count};
 use super::stream_slots::{INCLUDED_STREAMS, MAX_STREAMS, StreamSlot, StreamSlots};
 use super::streams::{MAX_FAILED_STREAMS, OpenStream, Streams, idle, limit_reached};
-use super::windows::{CONNECTION_WINDOW, HTTP3_STREAM_WINDOW, UploadWindows};
+use super::windows::{CONNECTION_WINDOW, HTTP3_STREAM_WINDOW, Http3Window};
 use super::worker::Worker;
 use crate::proxy::metrics::ClientLimit;
-use crate::proxy::{ClientBody, ConnectionInfo};
+use crate::proxy::{ClientBody, ConnectionInfo, client_key};
 use body::{DISCARD_TIMEOUT, Http3Body, ResponseWriter, discard};
 use connection_ids::GenerationIds;
 use transport::{LastAccepted, StreamEvents, Transport, error_code};
@@ -210,7 +210,8 @@ async fn requests(worker: &Arc<Worker>, bound: &BoundSocket, connection: &quinn:
     let last_accepted = LastAccepted::default();
     let mut http = codec(worker, &known).build::<_, Bytes>(Transport::new(connection, &last_accepted)).await?;
     let mut tasks = JoinSet::new();
-    let (mut leaves, mut windows) = (false, None);
+    let mut leaves = false;
+    let mut window = Http3Window::new(client_key(known.client.ip()));
     let mut failed_streams = 0;
     let slots = StreamSlots::default();
     let mut stream_limit = INCLUDED_STREAMS;
@@ -256,9 +257,7 @@ async fn requests(worker: &Arc<Worker>, bound: &BoundSocket, connection: &quinn:
                 close_for_aborts(connection, worker, &known);
                 return Ok(());
             }
-            () = streams.uploading.notified(), if windows.is_none() => {
-                connection.set_receive_window(windows.insert(UploadWindows::take()).connection().into());
-            }
+            size = window.grown(&streams), if !tasks.is_empty() => connection.set_receive_window(size.into()),
             () = ends, if !leaves => {
                 leaves = true;
                 if failed_streams >= MAX_FAILED_STREAMS {
@@ -355,9 +354,8 @@ async fn exchange(
         timeout(info.header_timeout, request.resolve_request()).await.inspect_err(record_timeout)??;
     let (send, receive) = stream.split();
     let mut answer = ResponseWriter::new(send, request.method(), info.idle_timeout);
-    let body = timeout(info.header_timeout, Http3Body::of(&request, receive, busy.meter()))
-        .await
-        .inspect_err(record_timeout)??;
+    let body =
+        timeout(info.header_timeout, Http3Body::of(&request, receive, &busy)).await.inspect_err(record_timeout)??;
     let (head, ()) = request.into_parts();
     let body = ClientBody::Other(body.boxed_unsync());
     let interim = Interim::default();

@@ -3,10 +3,11 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use http::{Method, request};
 use meshgate_http::upload::UploadMeter;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -14,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::stats::count;
 use super::stream_slots::INCLUDED_STREAMS;
 use super::worker::Worker;
+use crate::proxy::GrpcProtocol;
 use crate::proxy::metrics::ClientLimit;
 
 /// Failed streams after which a connection gets a graceful GOAWAY, so that its client moves to a new one and loses no
@@ -30,6 +32,10 @@ const MAX_ABORTED: u64 = 256;
 
 /// Requests that may be aborted within [`MIN_DEADLINE_NANOS`]. More close the connection.
 const MAX_QUICK_ABORTS: u64 = 512;
+
+/// Requests that a client may cancel within [`MIN_DEADLINE_NANOS`] while they wait for the budget of aborts. More close the
+/// connection. After a lost packet, all of a healthy client's streams can arrive together with their cancellations.
+const MAX_WITHDRAWN: u64 = 4_096;
 
 /// The time that earns one aborted request back.
 const ABORT_REFILL_NANOS: u64 = 5_000_000;
@@ -50,14 +56,18 @@ pub(super) struct Streams {
     pub last: AtomicU64,
     /// For requests that are aborted within [`MIN_DEADLINE_NANOS`].
     quick_aborts: AbortBudget<MAX_QUICK_ABORTS>,
+    /// For the quick aborts that [`MAX_WITHDRAWN`] limits.
+    withdrawn: AbortBudget<MAX_WITHDRAWN>,
     /// For aborted requests that may have reached a pod.
     aborts: AbortBudget<MAX_ABORTED>,
     /// The requests that wait because `aborts` is overdrawn.
     delayed: AtomicU64,
-    /// Cancelled when the budget of quick aborts is used up.
+    /// Cancelled when a budget of quick aborts is used up.
     pub abused: CancellationToken,
     /// Notified when a request body turns out to be large.
     pub uploading: Arc<Notify>,
+    /// Each HTTP/3 upload holds a reference while it waits for its pod.
+    pub waiting_uploads: Arc<()>,
 }
 
 impl Streams {
@@ -68,17 +78,25 @@ impl Streams {
             last: AtomicU64::new(now),
             quick_aborts: AbortBudget::default(),
             aborts: AbortBudget::default(),
+            withdrawn: AbortBudget::default(),
             delayed: AtomicU64::new(0),
             abused: CancellationToken::new(),
             uploading: Arc::default(),
+            waiting_uploads: Arc::default(),
         })
     }
 
     /// Records a request that has ended without a response.
     fn record_abort(&self, now: u64, request: &PendingRequest) {
         if now.saturating_sub(request.began) < MIN_DEADLINE_NANOS {
-            self.quick_aborts.spend(now, ABORT_REFILL_NANOS / if request.is_fan_out { FAN_OUT_PER_ABORT } else { 1 });
-            if self.quick_aborts.overdrawn_for(now) > 0 {
+            if request.is_fan_out {
+                self.quick_aborts.spend(now, ABORT_REFILL_NANOS / FAN_OUT_PER_ABORT);
+            } else if request.is_withdrawn {
+                self.withdrawn.spend(now, ABORT_REFILL_NANOS);
+            } else {
+                self.quick_aborts.spend(now, ABORT_REFILL_NANOS);
+            }
+            if self.quick_aborts.overdrawn_for(now) > 0 || self.withdrawn.overdrawn_for(now) > 0 {
                 self.abused.cancel();
             }
         }
@@ -94,6 +112,8 @@ struct PendingRequest {
     began: u64,
     /// The request waits for the budget of aborts, so no pod has it.
     is_delayed: bool,
+    /// The client has cancelled the request while it was delayed.
+    is_withdrawn: bool,
     /// The request is a gRPC call, or began while [`INCLUDED_STREAMS`] others were open.
     is_fan_out: bool,
 }
@@ -138,9 +158,17 @@ impl OpenStream {
         }
     }
 
-    /// Records that the request is a gRPC call.
-    pub(super) fn set_grpc(&mut self) {
-        self.request.is_fan_out = true;
+    /// Records whether the request is a gRPC call.
+    #[inline]
+    pub(super) fn detect_grpc(&mut self, head: &request::Parts) {
+        if head.method == Method::POST && GrpcProtocol::of(&head.headers).is_some() {
+            self.request.is_fan_out = true;
+        }
+    }
+
+    /// Ends a request that was reset during [`OpenStream::wait_for_budget`], by a cancellation or for an error.
+    pub(super) fn end_while_delayed(mut self, is_cancelled: bool) {
+        self.request.is_withdrawn = is_cancelled;
     }
 
     /// While the budget of aborts is overdrawn, lets requests pass at the rate at which it refills. So a single request
@@ -164,6 +192,11 @@ impl OpenStream {
     /// A meter for the request's body.
     pub(super) fn meter(&self) -> UploadMeter {
         UploadMeter::new(&self.streams.uploading)
+    }
+
+    /// A handle to [`Streams::waiting_uploads`].
+    pub(super) fn waiting_uploads(&self) -> Weak<()> {
+        Arc::downgrade(&self.streams.waiting_uploads)
     }
 
     /// Records that the request has its response, so it does not count as aborted.

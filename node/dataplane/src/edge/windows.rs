@@ -13,6 +13,8 @@ use meshgate_runtime::shares::{Owner, Share, Shares};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Sleep, sleep};
 
+use super::streams::Streams;
+
 /// The connection window at the start.
 pub(super) const CONNECTION_WINDOW: u32 = 1024 * 1024;
 
@@ -29,17 +31,22 @@ const STREAMS_IN_WINDOW: u32 = 4;
 /// [`CONNECTION_WINDOW`], so that one stalled upload does not block other requests.
 pub(super) const HTTP3_STREAM_WINDOW: u32 = 896 * 1024;
 
+/// The part of an HTTP/3 connection's window that a stalled upload needs. quinn announces no capacity until an eighth of the
+/// window is free.
+const HTTP3_STALLED_UPLOAD: u32 = HTTP3_STREAM_WINDOW / 7 * 8;
+
 /// An HTTP/2 client with a shorter round-trip time is fast enough with the initial windows, and keeps them. That leaves
 /// the budget to distant clients, rather than to long-lived gRPC connections within the cluster.
 pub(super) const DISTANT: Duration = Duration::from_millis(2);
 
-/// The unread data of all HTTP/2 uploads that may wait outside their connections' windows.
+/// The unread data of all uploads that may wait outside their connections' windows.
 const STALLED_BUDGET: u32 = 128 * 1024 * 1024;
 
 /// The bytes of [`STALLED_BUDGET`] that a connection takes at a time.
 const STALLED_UNIT: u32 = 128 * 1024;
 
-/// The time after which a connection asks again for a part of [`STALLED_BUDGET`] that it was refused.
+/// The time after which a connection asks again for a part of [`STALLED_BUDGET`] that it was refused, and
+/// after which HTTP/3 looks for stalled uploads again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 static STALLED_UPLOADS: LazyLock<Arc<Shares>> = LazyLock::new(|| Shares::new((STALLED_BUDGET / STALLED_UNIT) as usize));
@@ -99,9 +106,8 @@ impl ConnectionWindow {
         if wanted == before {
             return None;
         }
-        let client = self.client;
         self.shares.truncate(wanted);
-        self.shares.extend((before..wanted).map_while(|_| STALLED_UPLOADS.take(1, 0, || vec![Owner::new(client, 1)])));
+        self.extend_to(wanted);
         while self.shares.len() < wanted
             && self.retry.get_or_insert_with(|| Box::pin(sleep(RETRY_INTERVAL))).as_mut().poll(cx).is_ready()
         {
@@ -110,8 +116,43 @@ impl ConnectionWindow {
         (self.shares.len() != before).then(|| self.size())
     }
 
+    fn extend_to(&mut self, units: usize) {
+        let client = self.client;
+        let missing = self.shares.len()..units;
+        self.shares.extend(missing.map_while(|_| STALLED_UPLOADS.take(1, 0, || vec![Owner::new(client, 1)])));
+    }
+
     fn size(&self) -> u32 {
         self.base + self.shares.len() as u32 * STALLED_UNIT
+    }
+}
+
+/// The window of an HTTP/3 connection. quinn does not reveal how much data is unread, so the window covers all that the
+/// stalled uploads can hold. That capacity is announced, so it stays until the connection ends.
+pub(super) struct Http3Window {
+    window: ConnectionWindow,
+    uploads: Option<UploadWindows>,
+}
+
+impl Http3Window {
+    pub(super) fn new(client: IpAddr) -> Self {
+        Http3Window { window: ConnectionWindow::new(client), uploads: None }
+    }
+
+    /// Waits until the window grows, and returns its size. It is cancel-safe.
+    pub(super) async fn grown(&mut self, streams: &Streams) -> u32 {
+        if self.uploads.is_none() {
+            streams.uploading.notified().await;
+            return self.window.grow(self.uploads.insert(UploadWindows::take()));
+        }
+        let before = self.window.size();
+        while self.window.size() == before {
+            sleep(RETRY_INTERVAL).await;
+            // The connection's own reference leaves room for one more upload.
+            let needed = Arc::strong_count(&streams.waiting_uploads) * HTTP3_STALLED_UPLOAD as usize;
+            self.window.extend_to(needed.saturating_sub(self.window.base as usize) / STALLED_UNIT as usize);
+        }
+        self.window.size()
     }
 }
 

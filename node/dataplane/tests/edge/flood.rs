@@ -119,9 +119,9 @@ async fn who_makes_us_reset_streams_starts_little_work() {
         |stream, overflow| frame(WINDOW_UPDATE, 0, stream, overflow),
         |stream, _| frame(PRIORITY, 0, stream, &[&stream.to_be_bytes()[..], &[9]].concat()),
     ];
-    for (index, attack) in attacks.iter().enumerate() {
+    for (index, (attack, count)) in attacks.iter().zip([9_000_u32, 900, 900]).enumerate() {
         let before = a.requests();
-        let storms = (0..900_u32).map(|n| [get(2 * n + 1, "/hang"), attack(2 * n + 1, &overflow)].concat());
+        let storms = (0..count).map(|n| [get(2 * n + 1, "/hang"), attack(2 * n + 1, &overflow)].concat());
         let still = storm(way.address, &[], storms.collect::<Vec<_>>().concat()).await;
         until("it is closed", || way.mesh.stats.active.load(Ordering::Relaxed) == 0).await;
         drop(still);
@@ -143,6 +143,7 @@ async fn a_client_that_takes_nothing_of_its_answer_loses_the_stream() {
     let (reason, of) = next(&mut stream, RST_STREAM).await;
     assert_eq!((reason, of), (8_u32.to_be_bytes().to_vec(), 1), "CANCEL");
     until_reached(&way, "stall_timeout").await;
+    until("the reason is counted", || way.mesh.metrics().contains("reason=\"stall_timeout\"")).await;
     // The connection is as good as before for one that takes its answer.
     stream.write_all(&[frame(SETTINGS, 0, 0, &[0, 4, 0, 0, 0xff, 0xff]), get(3, "/x")].concat()).await.unwrap();
     assert_eq!(next(&mut stream, DATA).await.1, 3);
@@ -184,7 +185,7 @@ async fn a_flood_gets_a_goaway_and_a_metric_names_its_limit() {
     let way = Way::direct(a.address, AppProtocol::Http1).await;
     let floods: [(&str, Vec<u8>); 4] = [
         ("control_frames", frame(PING, 0, 0, &[7; 8]).repeat(3_000)),
-        ("aborted_requests", cancelled(0..900)),
+        ("aborted_requests", cancelled(0..9_000)),
         ("small_data_frames", [post(1, "/hang"), frame(DATA, 0, 1, &[]).repeat(200)].concat()),
         ("header_block", [frame(HEADERS, 0, 1, &[0x82]), frame(CONTINUATION, 0, 1, &[]).repeat(200)].concat()),
     ];
@@ -296,6 +297,7 @@ async fn a_metric_names_the_timeouts_of_silent_and_stalled_clients() {
     stalled.write_all(b"GET /big?100000000 HTTP/1.1\r\nhost: s\r\n\r\n").await.unwrap();
     until_reached(&way, "first_bytes_timeout").await;
     until_reached(&way, "stall_timeout").await;
+    until("the reason is counted", || way.mesh.metrics().contains("reason=\"stall_timeout\"")).await;
     way.end().await;
 }
 
@@ -400,4 +402,52 @@ async fn the_access_log_names_the_limit_that_closed_a_connection() {
         let lines = lines(&log.text());
         assert_eq!(Vec::from_iter(lines.iter().map(|line| line["reason"].as_str().unwrap())), [limit; 2]);
     }
+}
+
+#[tokio::test]
+async fn data_after_crossing_resets_behind_a_full_socket_leaves_the_connection_open() {
+    let a = Backend::speaking("a", crate::backend::Speaks::H2c).await;
+    let way = Way::direct(a.address, AppProtocol::H2c).await;
+    let block = [&post(1, "/echo")[9..], &[0x0f, 0x2b, 22], b"grpc-java-netty/1.70.0"].concat();
+    let window = frame(SETTINGS, 0, 0, &[0, 4, 1, 0, 0, 0]);
+    let mut stream = connect(&way, &[window, frame(HEADERS, 0x4, 1, &block), get(3, "/big?12000000")].concat()).await;
+    tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+    let overflow = frame(WINDOW_UPDATE, 0, 5, &0x7fff_ffff_u32.to_be_bytes());
+    let frames = [post(5, "/echo"), overflow, cancel(5), frame(DATA, 1, 5, b"late"), frame(DATA, 0, 1, b"still open")];
+    stream.write_all(&frames.concat()).await.unwrap();
+    tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+    while next(&mut stream, DATA).await != (b"still open".to_vec(), 1) {}
+    drop(stream);
+    way.end().await;
+}
+
+/// hyper sends each empty chunk of a body as a frame.
+#[tokio::test]
+async fn an_empty_frame_in_each_message_is_no_flood() {
+    let a = Backend::speaking("a", crate::backend::Speaks::H2c).await;
+    let way = Way::direct(a.address, AppProtocol::H2c).await;
+    let mut stream = connect(&way, &[]).await;
+    for id in (1..1_000).step_by(4) {
+        let upload = [post(id, "/echo"), frame(DATA, 0, id, &[]), frame(DATA, 1, id, b"hello")];
+        stream.write_all(&upload.concat()).await.unwrap();
+        while next(&mut stream, DATA).await != (b"hello".to_vec(), id) {}
+        // The pod's body is one empty chunk.
+        stream.write_all(&get(id + 2, "/big?0")).await.unwrap();
+        assert_eq!(next(&mut stream, HEADERS).await.1, id + 2);
+    }
+    assert_eq!(a.connections(), 1);
+    drop(stream);
+    way.end().await;
+}
+
+/// After a lost packet, requests arrive together with the cancellations at their deadlines.
+#[tokio::test]
+async fn thousands_of_requests_may_arrive_already_cancelled() {
+    let a = Backend::start("a").await;
+    let way = Way::direct(a.address, AppProtocol::Http1).await;
+    let mut stream = connect(&way, &[cancelled(0..4_000), get(9_999, "/x")].concat()).await;
+    assert_eq!(next(&mut stream, DATA).await.1, 9_999);
+    assert!(a.requests() <= 356);
+    drop(stream);
+    way.end().await;
 }

@@ -2,6 +2,7 @@
 
 use futures_util::future::join_all;
 use h3::error::Code;
+use meshgate_core::snapshot::AppProtocol;
 use meshgate_dataplane::edge::EdgeConfig;
 use meshgate_runtime::drain::Phase;
 use meshgate_testkit::cpu::reserve_cores;
@@ -10,9 +11,10 @@ use tokio::io::AsyncReadExt as _;
 use tokio::time::timeout;
 
 use crate::backend::Backend;
-use crate::client::TIMEOUT;
+use crate::client::{TIMEOUT, until};
+use crate::h2c::Pod;
 use crate::http3::{connect_quic, options};
-use crate::mesh::Mesh;
+use crate::mesh::{Mesh, impatient};
 use crate::tls::two_hosts;
 
 /// The HEADERS of `POST https://a.example/echo`, and one byte of DATA.
@@ -127,5 +129,39 @@ async fn a_refused_upload_that_pauses_is_stopped_without_an_error() {
     let (mesh, client) = RawClient::start(&pod, "b.example").await;
     let (send, _receive) = client.open_upload().await;
     assert_eq!(timeout(TIMEOUT, send.stopped()).await.unwrap(), Ok(Some(code(Code::H3_NO_ERROR))));
+    mesh.stop().await;
+}
+
+#[tokio::test]
+async fn stalled_uploads_do_not_block_their_connection() {
+    const LENGTH: u32 = 890 * 1024;
+    let pod = Pod::start().await;
+    let (mut mesh, client) = RawClient::start(&Backend::start("a").await, "a.example").await;
+    mesh.resources.service("a", AppProtocol::H2c, &[(pod.address, None)]);
+    mesh.apply().await;
+    let mut request = b"\x01\x16\x00\x00\xd4\xd7\x50\x09a.example\x51\x05/deaf\x00".to_vec();
+    request.extend((0x8000_0000 | LENGTH).to_be_bytes());
+    request.resize(request.len() + LENGTH as usize, 0);
+    let mut stalled = Vec::new();
+    for _ in 0..16 {
+        let (mut send, mut receive) = client.connection.open_bi().await.unwrap();
+        timeout(TIMEOUT, send.write_all(&request)).await.expect("the connection's window is full").unwrap();
+        assert_eq!(read_varint(&mut receive).await, HEADERS);
+        stalled.push((send, receive));
+    }
+    client.connection.close(code(Code::H3_NO_ERROR), b"");
+    mesh.stop().await;
+}
+
+#[tokio::test]
+async fn an_unread_response_has_the_stall_timeout_as_its_reason() {
+    let pod = Backend::start("a").await;
+    let (mesh, address, _) = two_hosts(options(impatient()), &pod).await;
+    let connection = connect_quic(address, "a.example").await.unwrap();
+    let (mut send, _unread) = connection.open_bi().await.unwrap();
+    send.write_all(b"\x01\x1d\x00\x00\xd1\xd7\x50\x09a.example\x51\x0c/big?9000000").await.unwrap();
+    send.finish().unwrap();
+    until("the reason is counted", || mesh.metrics().contains("reason=\"stall_timeout\"")).await;
+    connection.close(code(Code::H3_NO_ERROR), b"");
     mesh.stop().await;
 }

@@ -22,6 +22,9 @@ pub trait ServerBody: http_body::Body<Data = Bytes, Error = BodyError> + Unpin {
         Poll::Pending
     }
 
+    /// Records that the server ends the response because its client has stopped reading.
+    fn record_stall(&mut self) {}
+
     /// Moves the next bytes to the client's socket inside the kernel, but never the last one, so that every body ends
     /// with a frame. Returns `None` if the body must be polled instead.
     ///

@@ -2,6 +2,7 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -13,11 +14,13 @@ use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
+use meshgate_http::h1::ServerBody as _;
 use meshgate_http::upload::UploadMeter;
 use tokio::time::timeout;
 
 use super::Http3Error;
 use super::transport::{RecvStream, SendStream};
+use crate::edge::streams::OpenStream;
 use crate::proxy::ResponseBody;
 
 /// How long the rest of an upload is discarded.
@@ -46,6 +49,10 @@ pub(super) struct Http3Body {
     left: Option<u64>,
     phase: Phase,
     meter: UploadMeter,
+    /// The connection's count of uploads that wait for their pods.
+    waiting_uploads: Weak<()>,
+    /// Holds a place in that count from each chunk until the next is asked for.
+    waiting: Option<Arc<()>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -64,10 +71,18 @@ impl Http3Body {
     pub(super) async fn of(
         request: &Request<()>,
         stream: RequestStream<RecvStream, Bytes>,
-        meter: UploadMeter,
+        open: &OpenStream,
     ) -> Result<Http3Body, Http3Error> {
         let length = request.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
-        let mut body = Http3Body { stream, first: None, left: length, phase: Phase::Data, meter };
+        let mut body = Http3Body {
+            stream,
+            first: None,
+            left: length,
+            phase: Phase::Data,
+            meter: open.meter(),
+            waiting_uploads: open.waiting_uploads(),
+            waiting: None,
+        };
         let bare = matches!(*request.method(), Method::GET | Method::HEAD | Method::DELETE | Method::OPTIONS);
         if length.is_some_and(|length| length > 0) {
             return Ok(body);
@@ -85,6 +100,7 @@ impl Http3Body {
     }
 
     fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Bytes>, Http3Error>> {
+        self.waiting = None;
         let Some(mut data) = ready!(self.stream.poll_recv_data(cx))? else {
             let whole = self.left.is_none_or(|left| left == 0);
             return Poll::Ready(if whole { Ok(None) } else { Err("body is shorter than its Content-Length".into()) });
@@ -93,6 +109,9 @@ impl Http3Body {
         self.meter.count(data.len());
         if let Some(left) = &mut self.left {
             *left = left.checked_sub(data.len() as u64).ok_or("body is longer than its Content-Length")?;
+        }
+        if self.left != Some(0) {
+            self.waiting = self.waiting_uploads.upgrade();
         }
         Poll::Ready(Ok(Some(data)))
     }
@@ -168,7 +187,10 @@ impl ResponseWriter {
         self.head(Response::from_parts(parts, ())).await?;
         while !bare && let Some(frame) = body.frame().await {
             match frame?.into_data() {
-                Ok(data) => timeout(self.write_timeout, self.stream.send_data(data)).await??,
+                Ok(data) => {
+                    let sent = timeout(self.write_timeout, self.stream.send_data(data)).await;
+                    sent.inspect_err(|_| body.record_stall())??;
+                }
                 Err(frame) => {
                     let trailers = frame.into_trailers().unwrap_or_default();
                     timeout(self.write_timeout, self.stream.send_trailers(trailers)).await??;

@@ -23,7 +23,8 @@ use super::editor::Editor;
 use super::grpc::{Encoder, failure_trailers};
 use super::{Exchange, InFlight};
 use crate::proxy::policy::revocation::RevocationWatch;
-use crate::proxy::reason::REVOKED;
+use crate::proxy::reason::{OK, REVOKED};
+use crate::proxy::telemetry::metrics::ClientLimit;
 use crate::proxy::transport::fault::Fault;
 use crate::proxy::transport::pool::PooledBody;
 use crate::proxy::transport::sanitize_trailers;
@@ -351,6 +352,14 @@ impl ServerBody for ResponseBody {
             return body.source.poll_aborted(cx);
         }
         if self.is_revoked(true, cx) { Poll::Ready(self.revoke()) } else { Poll::Pending }
+    }
+
+    fn record_stall(&mut self) {
+        if let BodySource::Recoded(body) = &mut self.inner {
+            body.source.record_stall();
+        } else if let Some(exchange) = self.exchange.as_mut().filter(|exchange| exchange.reason == OK) {
+            exchange.reason = ClientLimit::StallTimeout.name();
+        }
     }
 
     fn splice(&mut self, client: &TcpStream, cx: &mut Context<'_>) -> Result<Option<Spliced>, BodyError> {

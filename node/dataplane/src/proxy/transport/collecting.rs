@@ -3,7 +3,7 @@
 //! The codec reads for as long as it has input, and no body is read meanwhile. So its input is interrupted after each
 //! batch of frames, until the [`Backlog`] has collected those that their readers have not taken.
 
-use std::io::{self, IoSlice};
+use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -12,7 +12,7 @@ use meshgate_http::http2::{Backlog, SMALL_FRAME};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::JoinHandle;
 
-use super::frames::{CONTINUATION, DATA, HEADERS, RST_STREAM, Scanner};
+use super::frames::{CONTINUATION, DATA, HEADERS, RST_STREAM, Scanner, hide_frame};
 use super::reset_gate::ResetGate;
 
 /// Turns off the codec's own limit on small DATA frames. That limit closes the whole connection, and it never forgets the
@@ -30,6 +30,10 @@ const CLIENT_BATCH_BYTES: usize = 256 * 1024;
 /// to about 7 MiB. The server accepts them all before the next batch.
 const HEADER_BLOCK_WEIGHT: usize = 4;
 
+/// The payload that earns one empty DATA frame, which is then hidden from the codec. The codec allows only 100 in a
+/// connection's life, and hyper sends one for each empty chunk of a body.
+const PAYLOAD_PER_EMPTY_FRAME: usize = 4;
+
 /// The stream under an HTTP/2 codec. Every body of the connection must belong to its backlog.
 pub(crate) struct CollectingStream<S> {
     inner: S,
@@ -38,6 +42,9 @@ pub(crate) struct CollectingStream<S> {
     batch_bytes: usize,
     frames_left: usize,
     bytes_left: usize,
+    /// The payload of all earlier batches.
+    earlier_bytes: usize,
+    hidden_frames: usize,
     /// Input that was read beyond the end of a batch.
     held: Bytes,
     /// Set for a client's stream.
@@ -68,6 +75,8 @@ impl<S> CollectingStream<S> {
             batch_bytes,
             frames_left: BATCH_FRAMES,
             bytes_left: batch_bytes,
+            earlier_bytes: 0,
+            hidden_frames: 0,
             held: Bytes::new(),
             gate: None,
             is_at_reset: false,
@@ -79,13 +88,16 @@ impl<S> CollectingStream<S> {
         self.frames_left == 0 || self.bytes_left == 0
     }
 
-    /// Adds input to the batch, and returns the part that does not fit.
-    fn fill_batch<'a>(&mut self, mut input: &'a [u8]) -> &'a [u8] {
+    /// Adds input to the batch, up to a frame header at which it must pause. Returns what follows that header.
+    fn fill_batch<'a>(&mut self, mut input: &'a [u8]) -> Option<&'a [u8]> {
         while !self.is_batch_full() {
-            let Some(kind) = self.scanner.next_frame(&mut input) else { return &[] };
+            let kind = self.scanner.next_frame(&mut input)?;
             if kind == DATA {
                 self.frames_left -= usize::from(self.scanner.skip < SMALL_FRAME);
                 self.bytes_left = self.bytes_left.saturating_sub(self.scanner.skip);
+                if self.scanner.is_at_empty_data() {
+                    break;
+                }
             } else if matches!(kind, HEADERS | CONTINUATION) {
                 self.bytes_left = self.bytes_left.saturating_sub(self.scanner.skip * HEADER_BLOCK_WEIGHT);
             } else if kind == RST_STREAM && self.gate.as_ref().is_some_and(|gate| !gate.is_open()) {
@@ -93,7 +105,16 @@ impl<S> CollectingStream<S> {
                 break;
             }
         }
-        input
+        Some(input)
+    }
+
+    /// Hides the frame at whose header `input` has paused, if it is an empty DATA frame that the sender has earned.
+    fn hide_if_empty(&mut self, input: &mut [u8]) {
+        let earned = (self.earlier_bytes + (self.batch_bytes - self.bytes_left)) / PAYLOAD_PER_EMPTY_FRAME;
+        if self.scanner.is_at_empty_data() && self.hidden_frames < earned {
+            self.hidden_frames += 1;
+            hide_frame(input);
+        }
     }
 
     fn poll_next_batch(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -104,6 +125,7 @@ impl<S> CollectingStream<S> {
         let bodies = ready!(Pin::new(collection).poll(cx));
         self.collection = None;
         self.frames_left = bodies?.max(BATCH_FRAMES);
+        self.earlier_bytes += self.batch_bytes - self.bytes_left;
         self.bytes_left = self.batch_bytes;
         Poll::Ready(Ok(()))
     }
@@ -120,49 +142,30 @@ impl<S: AsyncRead + Unpin> AsyncRead for CollectingStream<S> {
             ready!(gate.poll_pass());
             self.is_at_reset = false;
         }
+        let before = buf.filled().len();
         if !self.held.is_empty() {
             let mut held = std::mem::take(&mut self.held);
             let offered = held.len().min(buf.remaining());
-            let taken = offered - self.fill_batch(&held.slice(..offered)).len();
-            buf.put_slice(&held.split_to(taken));
+            let excess = self.fill_batch(&held.slice(..offered)).map(<[u8]>::len);
+            buf.put_slice(&held.split_to(offered - excess.unwrap_or(0)));
+            if excess.is_some() {
+                self.hide_if_empty(buf.filled_mut().get_mut(before..).unwrap_or_default());
+            }
             if !held.is_empty() {
                 self.held = held;
             }
             return Poll::Ready(Ok(()));
         }
-        let before = buf.filled().len();
         ready!(Pin::new(&mut self.inner).poll_read(cx, buf))?;
-        let excess = self.fill_batch(buf.filled().get(before..).unwrap_or_default());
-        if !excess.is_empty() {
+        if let Some(excess) = self.fill_batch(buf.filled().get(before..).unwrap_or_default()) {
             self.held = Bytes::copy_from_slice(excess);
             buf.set_filled(buf.filled().len() - self.held.len());
+            self.hide_if_empty(buf.filled_mut().get_mut(before..).unwrap_or_default());
         }
         Poll::Ready(Ok(()))
     }
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for CollectingStream<S> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.inner).poll_write(cx, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        pieces: &[IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.inner).poll_write_vectored(cx, pieces)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.inner.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_shutdown(cx)
-    }
+    meshgate_http::forward_writes!(inner);
 }

@@ -14,6 +14,16 @@ pub(crate) const GOAWAY: u8 = 7;
 pub(crate) const WINDOW_UPDATE: u8 = 8;
 pub(crate) const CONTINUATION: u8 = 9;
 
+/// An unknown frame type, which the codec ignores (RFC 9113 5.5).
+const IGNORED: u8 = 0xff;
+
+/// Makes the codec ignore the frame with whose header `input` ends, unless an earlier read has brought its type.
+pub(super) fn hide_frame(input: &mut [u8]) {
+    if let Some([kind, ..]) = input.last_chunk_mut::<6>() {
+        *kind = IGNORED;
+    }
+}
+
 /// Finds the frames in one direction of a connection.
 #[derive(Default)]
 pub(crate) struct Scanner {
@@ -28,6 +38,11 @@ impl Scanner {
     /// A scanner for what a client sends, which begins with the preface.
     pub(crate) fn after_preface() -> Self {
         Scanner { skip: PREFACE, ..Scanner::default() }
+    }
+
+    /// Returns whether the frame that was just found is DATA with neither payload nor flags.
+    pub(super) fn is_at_empty_data(&self) -> bool {
+        matches!(self.header, [0, 0, 0, DATA, 0, stream @ ..] if stream != [0; 4])
     }
 
     /// Advances `bytes` past the next frame header, and returns the frame's type.

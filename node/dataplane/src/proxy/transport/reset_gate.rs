@@ -8,6 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 use std::task::Poll;
 
+use http::HeaderMap;
+use http::header::USER_AGENT;
+
 const CLOSED: u8 = 0;
 const WAITING: u8 = 1;
 const OPEN: u8 = 2;
@@ -21,7 +24,7 @@ impl ResetGate {
         self.0.load(Relaxed) == OPEN
     }
 
-    /// Ready if the codec may read a reset. It registers no waker, because [`ResetGate::drive`] polls again at once.
+    /// Ready if the codec may read a reset. It registers no waker, because [`ResetGate::drive`] polls again.
     pub(super) fn poll_pass(&self) -> Poll<()> {
         if self.is_open() {
             return Poll::Ready(());
@@ -31,13 +34,25 @@ impl ResetGate {
     }
 
     /// Polls the codec, and again if it has paused at a reset. No stream's task can queue a frame in between.
-    pub(crate) fn drive<T>(&self, mut poll_codec: impl FnMut() -> Poll<T>) -> Poll<T> {
+    ///
+    /// The input stays paused if `must_wait`. That is only for a full socket, which wakes the task when it takes data again.
+    pub(crate) fn drive<T>(
+        &self,
+        mut poll_codec: impl FnMut() -> Poll<T>,
+        must_wait: impl FnOnce() -> bool,
+    ) -> Poll<T> {
         let mut polled = poll_codec();
-        if polled.is_pending() && self.0.load(Relaxed) == WAITING {
+        if polled.is_pending() && self.0.load(Relaxed) == WAITING && !must_wait() {
             self.0.store(OPEN, Relaxed);
             polled = poll_codec();
         }
         self.0.store(CLOSED, Relaxed);
         polled
     }
+}
+
+/// Returns whether a request is from a client that sends DATA after its RST_STREAM. Only such a client's resets wait for a full
+/// socket, because that delays the cancellation of a download by up to the client's window.
+pub(crate) fn sends_late_data(headers: &HeaderMap) -> bool {
+    headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok()).is_some_and(|agent| agent.contains("grpc-java"))
 }

@@ -164,8 +164,9 @@ where
                     if self.service.allows_pauses() {
                         return Poll::Pending;
                     }
-                    let late = std::future::Future::poll(Pin::new(&mut self.deadline), cx);
-                    return late.map(|()| Err(io::ErrorKind::TimedOut.into()));
+                    ready!(Pin::new(&mut self.deadline).poll(cx));
+                    writing.body.record_stall();
+                    return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
                 }
             }
         }
