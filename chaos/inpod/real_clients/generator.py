@@ -110,9 +110,13 @@ class Generator:
         return [*self.bursts(call), [self.watch()] * self.dice.randint(1, self.max_open), Event.RELEASE]
 
     def deadlines(self) -> list[Stage]:
-        """Calls to a silent pod that reach their deadline."""
+        """Calls to a silent pod that reach their deadline, also while the client has more to send."""
         shape = self.dice.choice(("unary_unary", "unary_stream"))
-        return self.bursts(self.call(shape, [Step("send", 10), CLOSE], Plan(then="hang"), deadline=self.dice.choice((1, 20, 100))))
+        call = self.call(shape, [Step("send", 10), CLOSE], Plan(then="hang"), deadline=self.dice.choice((1, 20, 100)))
+        stages = self.bursts(call)
+        if not self.is_browser:
+            stages.append([dataclasses.replace(call, shape="stream_stream", steps=(Step("send", 10),))])
+        return stages
 
     def crowd(self) -> list[Stage]:
         """Hundreds of open streams, on several connections, to a pod that limits the streams of a connection."""
@@ -134,6 +138,9 @@ class Generator:
     def silence(self) -> list[Stage]:
         """Streams that are silent for longer than the time between keepalive pings."""
         self.keepalive = self.dice.choice((1000, KEEPALIVE)) if self.client == "grpcio" else KEEPALIVE
+        if self.keepalive < KEEPALIVE:
+            # By default, grpc-go closes a connection after a few pings without data.
+            self.backend = "grpc-pinged"
         late = self.call("unary_stream", [Step("send"), CLOSE], Plan(replies=1, pause=KEEPALIVE + 1000))
         return [[self.conversation(Step("sleep", KEEPALIVE + 1000)), late]]
 

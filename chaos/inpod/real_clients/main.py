@@ -19,8 +19,8 @@ from inpod.real_clients.session import Session
 from testkit import Failure, namespaces, polling
 from testkit.process import raise_open_files
 
-# Each hang takes a whole timeout, so a client stops after this many scripts with a difference.
-MAX_FAILED_SCRIPTS = 50
+# Each job needs 12 of a Gateway's 64 listeners.
+MAX_JOBS = 5
 
 
 @dataclasses.dataclass(frozen=True)
@@ -50,6 +50,8 @@ def arguments() -> argparse.Namespace:
     parser.add_argument("--replay", type=int, nargs="+", metavar="SEED", help="run the scripts with these seeds instead")
     parser.add_argument("--client", action="append", choices=CLIENTS, help="skip the scripts of other clients; repeatable")
     parser.add_argument("--way", action="append", choices=[way.name for way in WAYS], help="beside the direct way; repeatable [default: all]")
+    parser.add_argument("--jobs", type=int, default=1, choices=range(1, MAX_JOBS + 1), metavar="N",
+                        help=f"how many scripts each client runs at a time; at most {MAX_JOBS} [default: 1]")
     parser.add_argument("--timeout", type=float, default=90, metavar="SECONDS", help="without progress, for a hang; above 11 [default: 90]")
     parser.add_argument("--show", action="store_true", help="only print the scripts")
     parser.add_argument("--install", action="store_true", help="only install the clients, which a run otherwise does first")
@@ -83,8 +85,7 @@ def main() -> int:
         programs.install(options.clients)
         return 0 if options.install else namespaces.rerun_isolated(options.keep)
     except Failure as failure:
-        print(f"FAILED, because the test cannot run: {failure}\n0 passed, 1 failed")
-        return 1
+        return report([], failure)
 
 
 def show(script: Script) -> None:
@@ -101,45 +102,55 @@ def run_isolated(options: argparse.Namespace) -> int:
     namespaces.prepare_isolated(options.inside, options.bin)
     raise_open_files()
     cluster = Cluster(options.inside, slack=6, capture=False)
+    outcomes: list[Outcome] = []
     try:
-        lab = Lab(cluster, options.clients, options.ways)
-        outcomes = in_parallel(lambda client: run_client(lab, client, options), options.clients)
+        lab = Lab(cluster, options.clients, options.ways, options.jobs)
+        run_scripts(lab, options, outcomes)
         lab.check_peers()
-    except Failure:
+    except Failure as failure:
         print_logs(cluster)
-        raise
-    return report([*itertools.chain(*outcomes)])
+        return report(outcomes, failure)
+    return report(outcomes)
 
 
-def run_client(lab: Lab, client: str, options: argparse.Namespace) -> list[Outcome]:
-    outcomes = []
-    for script in (script for script in options.selected if script.client == client):
-        started = time.monotonic()
-        outcome = run_script(lab, script, options.ways, options.timeout)
-        outcomes.append(outcome)
-        lines = [f"{'FAIL' if outcome.has_failed else 'ok  '} {script}, {time.monotonic() - started:.0f} s\n"]
-        lines += [f"       {way.name}: {one.kind}. {one.details}\n" for way, found in outcome.differences.items() for one in found]
-        print("".join(lines), end="", flush=True)
-        if sum(one.has_failed for one in outcomes) == MAX_FAILED_SCRIPTS:
-            print(f"The remaining scripts of {client} are not run.")
-            break
-    return outcomes
+def run_scripts(lab: Lab, options: argparse.Namespace, outcomes: list[Outcome]) -> None:
+    """Prints each outcome at once, and adds it to `outcomes`."""
+    # The jobs of a client share one iterator.
+    waiting = {client: iter([script for script in options.selected if script.client == client]) for client in options.clients}
+
+    def run_job(client: str, job: int) -> None:
+        for script in waiting[client]:
+            started = time.monotonic()
+            try:
+                outcome = run_script(lab, script, job, options)
+            except Failure as failure:
+                print(f"FAIL {script}: {failure}", flush=True)
+                raise
+            outcomes.append(outcome)
+            lines = [f"{'FAIL' if outcome.has_failed else 'ok  '} {script}, {time.monotonic() - started:.0f} s\n"]
+            lines += [f"       {way.name}: {one.kind}. {one.details}\n" for way, found in outcome.differences.items() for one in found]
+            print("".join(lines), end="", flush=True)
+
+    in_parallel(lambda key: run_job(*key), itertools.product(options.clients, range(options.jobs)))
 
 
-def run_script(lab: Lab, script: Script, ways: list[Way], timeout: float) -> Outcome:
-    sessions = {way: Session(script, lab.drivers[script.client, way], lab.backends[script.client, way], timeout)
-                for way in ways if way.takes(script)}
-    routed = lab.implicit_requests(script.client) if IMPLICIT in sessions else None
+def run_script(lab: Lab, script: Script, job: int, options: argparse.Namespace) -> Outcome:
+    sessions = {way: Session(script, lab.drivers[script.client, way], lab.backends[script.client, way, job], options.timeout)
+                for way in options.ways if way.takes(script)}
+    routed = sessions[IMPLICIT].backend.routed_requests() if IMPLICIT in sessions else 0
     transcripts = dict(zip(sessions, in_parallel(Session.run, sessions.values()), strict=True))
     for process in lab.cluster.processes():
         process.check_running()
     found = {way: [*{one.kind: one for one in differences(transcript, transcripts[DIRECT])}.values()] for way, transcript in transcripts.items()}
-    if routed is not None and not polling.poll(lambda: lab.implicit_requests(script.client) > routed, timeout):
-        found[IMPLICIT].append(Difference("no call took the implicit route"))
+    if IMPLICIT in sessions and not found[IMPLICIT]:
+        # An abandoned call may never have left the client.
+        routed += sum(not position.call.is_abandoned for position, _ in transcripts[IMPLICIT].results)
+        if not polling.poll(lambda: sessions[IMPLICIT].backend.routed_requests() >= routed, options.timeout):
+            found[IMPLICIT].append(Difference("calls bypass the implicit route"))
     return Outcome(script, sum(len(transcript.results) for transcript in transcripts.values()), found)
 
 
-def report(outcomes: list[Outcome]) -> int:
+def report(outcomes: list[Outcome], failure: Failure | None = None) -> int:
     seeds = collections.defaultdict(set)
     for outcome in outcomes:
         for way, found in outcome.differences.items():
@@ -150,6 +161,9 @@ def report(outcomes: list[Outcome]) -> int:
         print(f"FAILED {kind}: --way {name} --replay {' '.join(map(str, sorted(numbers)))}")
     if any(outcome.differences[DIRECT] for outcome in outcomes):
         print("A failure of the direct way is a fault of the test, the client or the machine.")
-    failed = sum(outcome.has_failed for outcome in outcomes)
-    print(f"{len(outcomes) - failed} passed, {failed} failed", flush=True)
+    if failure:
+        print(f"FAILED: {failure}")
+    passed = sum(not outcome.has_failed for outcome in outcomes)
+    failed = len(outcomes) - passed + bool(failure)
+    print(f"{passed} passed, {failed} failed", flush=True)
     return 1 if failed else 0

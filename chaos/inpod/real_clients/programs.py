@@ -16,9 +16,6 @@ INSTALL_SECONDS = 1500
 # The folder of each client's sources.
 SOURCES = {"grpc-go": HERE / "go", "grpcio": HERE / "grpcio", "grpc-java": HERE / "java", "chromium": HERE / "chromium"}
 TOOLS = {"grpc-go": ["go"], "grpcio": [], "grpc-java": ["mvn", "javac"], "chromium": ["npm", "chromium-headless-shell"]}
-# Goes before a command that needs the packages of chromium/package.json.
-IN_NODE_PROJECT = ["bash", "-ec", '. "$1"; enter_node_project "$2"; CHROMIUM="$(command -v chromium-headless-shell)" "${@:3}"', "bash",
-                   HERE.parents[2] / ".ci/browser.sh", SOURCES["chromium"]]
 
 
 def folder(client: str) -> Path:
@@ -42,7 +39,8 @@ def install_commands(client: str) -> list[list[object]]:
              "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"],
             ["javac", "-Xlint:all,-classfile", "-Werror", "-cp", f"{target}/*", "-d", target, source / "Client.java"],
         ],
-        "chromium": [[*IN_NODE_PROJECT, "node_modules/.bin/eslint", "--max-warnings", "0", "."]],
+        "chromium": [["bash", "-ec", '. "$1"; enter_node_project "$2"; node_modules/.bin/eslint --max-warnings 0 .', "bash",
+                      HERE.parents[2] / ".ci/browser.sh", source]],
     }
     return commands[client]
 
@@ -70,7 +68,7 @@ def command(client: str) -> list[object]:
         "grpcio": [target / "bin/python", SOURCES[client] / "client.py"],
         # The optimizing compiler costs a short run more CPU time than it saves.
         "grpc-java": ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-cp", f"{target}:{target}/*", "Client"],
-        "chromium": [*IN_NODE_PROJECT, "node", "client.js"],
+        "chromium": ["node", SOURCES[client] / "client.js"],
     }
     return commands[client]
 

@@ -4,57 +4,40 @@
 import { X509Certificate, createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { createInterface } from "node:readline";
-import { chromium } from "playwright-core";
+import { Browser } from "./browser.js";
 
-const QUIC_HANDSHAKE_IDLE_MS = 4000;
 const [certificate, host, ...flags] = process.argv.slice(2);
 const key = new X509Certificate(readFileSync(certificate)).publicKey.export({ type: "spki", format: "der" });
 const trust = `--ignore-certificate-errors-spki-list=${createHash("sha256").update(key).digest("base64")}`;
-const browser = await chromium.launch({ executablePath: process.env.CHROMIUM, args: ["--disable-gpu", trust, ...flags], timeout: 0 });
+const pageScript = readFileSync(new URL("page.js", import.meta.url), "utf8");
 const emit = (event) => console.log(JSON.stringify(event));
-
-async function newPage() {
-  const page = await browser.newPage();
-  await page.exposeFunction("emit", (events) => JSON.parse(events).forEach(emit));
-  await page.addInitScript({ path: "page.js" });
-  return page;
-}
-
-/** On a stalled machine, Chromium gives up a QUIC handshake. It would then use TCP, but HTTP/3 is forced, so this tries again. */
-async function load(page, url) {
-  for (let attempt = 1; ; attempt++) {
-    const started = performance.now();
-    const loaded = new Promise((resolve) => page.once("load", resolve));
-    try {
-      return await page.goto(url, { timeout: 0 });
-    } catch (error) {
-      if (attempt === 3 || !error.message.includes("ERR_QUIC_") || performance.now() - started < QUIC_HANDSHAKE_IDLE_MS) throw error;
-      console.error(error.message);
-      // Chromium's error page would interrupt the next load.
-      await loaded;
-    }
-  }
-}
+// Chromium's sandbox refuses to run as root.
+const browser = new Browser(["--no-sandbox", "--disable-gpu", trust, ...flags]);
+browser.on("Runtime.bindingCalled", ({ payload }) => console.log(payload));
 
 class Connection {
-  #blankPage = newPage();
-  #page;
+  #profile = browser.call("Target.createBrowserContext");
+  #session;
   #queued = [];
 
   constructor(command) {
-    this.#page = this.#open(command);
+    this.#session = this.#open(command);
     // The calls of the connection report the error.
-    this.#page.catch(() => {});
+    this.#session.catch(() => {});
   }
 
   async #open({ target, transport }) {
-    const page = await this.#blankPage;
+    const { targetId } = await browser.call("Target.createTarget", { url: "about:blank", ...(await this.#profile) });
+    const { sessionId } = await browser.call("Target.attachToTarget", { targetId, flatten: true });
     // Chromium accepts the certificate for QUIC only under the host name, so Alt-Svc does not move HTTP/2 scripts to HTTP/3.
     const origins = { "http/1.1": `http://${target}`, h2: `https://${target}`, h3: `https://${host}:${target.split(":")[1]}` };
-    await load(page, origins[transport]);
-    const protocol = await page.evaluate(() => performance.getEntriesByType("navigation")[0].nextHopProtocol);
-    if (protocol !== transport) throw new Error(`the page was loaded with ${protocol}`);
-    return page;
+    const { errorText } = await browser.call("Page.navigate", { url: origins[transport] }, sessionId);
+    if (errorText) throw new Error(errorText);
+    await browser.call("Runtime.enable", {}, sessionId);
+    await browser.call("Runtime.addBinding", { name: "printLines" }, sessionId);
+    const loaded = await browser.evaluate(`${pageScript}\ndescribeLoad()`, sessionId);
+    if (loaded !== `${transport} 200`) throw new Error(`the page was loaded with ${loaded}`);
+    return sessionId;
   }
 
   /** Commands that arrive together reach the page together, so that a burst stays one. */
@@ -63,18 +46,19 @@ class Connection {
     await new Promise(setImmediate);
     const commands = this.#queued.splice(0);
     try {
-      await (await this.#page).evaluate((text) => JSON.parse(text).forEach(globalThis.execute), JSON.stringify(commands));
+      await browser.evaluate(`${JSON.stringify(commands)}.forEach(execute)`, await this.#session);
     } catch (error) {
       for (const { call } of commands) emit({ call, result: { status: "no page", reason: error.message } });
     }
   }
 
   async close() {
-    await (await this.#blankPage).close();
+    await browser.call("Target.disposeBrowserContext", await this.#profile);
   }
 }
 
 const connections = new Map();
+await browser.call("Browser.getVersion");
 emit({ ready: true });
 for await (const line of createInterface({ input: process.stdin })) {
   const command = JSON.parse(line);
@@ -87,4 +71,4 @@ for await (const line of createInterface({ input: process.stdin })) {
     connections.get(command.connection).send(command);
   }
 }
-await browser.close();
+await browser.call("Browser.close");

@@ -3,6 +3,6 @@ import globals from "globals";
 
 export default [
   js.configs.recommended,
-  { files: ["client.js"], languageOptions: { globals: globals.node } },
+  { files: ["browser.js", "client.js"], languageOptions: { globals: globals.node } },
   { files: ["page.js"], languageOptions: { globals: globals.browser } },
 ];

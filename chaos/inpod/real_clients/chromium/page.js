@@ -5,13 +5,18 @@ const releases = new Map();
 const events = [];
 
 function emit(event) {
-  if (events.push(event) === 1) setTimeout(() => globalThis.emit(JSON.stringify(events.splice(0))));
+  if (events.push(JSON.stringify(event)) === 1) setTimeout(() => globalThis.printLines(events.splice(0).join("\n")));
 }
 
+/** Bytes that depend on their position and the message's, so that any change of order changes the pod's digest. */
 function newMessage(index, size) {
-  let text = "";
-  for (let number = index; text.length < size; number++) text += `${number},`;
-  return new TextEncoder().encode(text.slice(0, size));
+  const message = new Uint8Array(size);
+  for (let at = 0, state = index; at < size; at++) {
+    state = (Math.imul(state, 1664525) + 1013904223) | 0;
+    // The pod echoes a WebSocket's messages as text.
+    message[at] = 48 + (state >>> 26);
+  }
+  return message;
 }
 
 // Each shape has `send` and `close`, and an asynchronous generator `replies` that returns the call's status and reason.
@@ -106,5 +111,10 @@ async function run({ call, shape, plan, deadline, steps }) {
   while (!("status" in result)) await read();
   emit({ call, result });
 }
+
+globalThis.describeLoad = () => {
+  const [{ nextHopProtocol, responseStatus }] = performance.getEntriesByType("navigation");
+  return `${nextHopProtocol} ${responseStatus}`;
+};
 
 globalThis.execute = (command) => (command.do === "start" ? run(command) : releases.get(command.call)());

@@ -160,6 +160,8 @@ public final class Client {
     var connections = new HashMap<Integer, Connection>();
     var threads = Executors.newCachedThreadPool();
     var input = new BufferedReader(new InputStreamReader(System.in, UTF_8));
+    // Loading Netty and its TLS library takes seconds, which must not count as a hang of the first calls. An idle channel sends nothing.
+    Grpc.newChannelBuilder("127.0.0.1:1", TlsChannelCredentials.create()).build().shutdownNow();
     emit(Map.of("ready", true));
     for (var line = input.readLine(); line != null; line = input.readLine()) {
       var command = JSON.fromJson(line, Command.class);

@@ -3,19 +3,16 @@ package main
 import (
 	"fmt"
 	"strings"
-	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"meshgate.dev/chaos/clients/message"
 )
 
 func newGRPCServer(options ...grpc.ServerOption) *grpc.Server {
-	allowPings := grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Nanosecond, PermitWithoutStream: true})
-	return grpc.NewServer(append(options, allowPings, grpc.ForceServerCodec(message.Codec{}), grpc.UnknownServiceHandler(serveGRPC))...)
+	return grpc.NewServer(append(options, grpc.ForceServerCodec(message.Codec{}), grpc.UnknownServiceHandler(serveGRPC))...)
 }
 
 func serveGRPC(_ any, call grpc.ServerStream) error {

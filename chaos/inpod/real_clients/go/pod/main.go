@@ -13,8 +13,10 @@ import (
 	"os/signal"
 	"sync"
 	"syscall"
+	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/keepalive"
 )
 
 // lab.py has these ports too.
@@ -25,6 +27,7 @@ const (
 	h2cPort         = 7103
 	httpsPort       = 7104
 	controlPort     = 7105
+	pingedGRPCPort  = 7106
 )
 
 func listen(port int) net.Listener {
@@ -40,10 +43,12 @@ func main() {
 	defer stop()
 	unlimited := newGRPCServer()
 	limited := newGRPCServer(grpc.MaxConcurrentStreams(100))
+	pinged := newGRPCServer(grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Nanosecond}))
 	plain := newWebServer()
 	secure := newWebServer()
 	go unlimited.Serve(listen(grpcPort))
 	go limited.Serve(listen(limitedGRPCPort))
+	go pinged.Serve(listen(pingedGRPCPort))
 	go plain.Serve(listen(httpPort))
 	go plain.Serve(listen(h2cPort))
 	go secure.ServeTLS(listen(httpsPort), os.Args[1], os.Args[2])
@@ -53,6 +58,7 @@ func main() {
 	var servers sync.WaitGroup
 	servers.Go(unlimited.GracefulStop)
 	servers.Go(limited.GracefulStop)
+	servers.Go(pinged.GracefulStop)
 	servers.Go(func() { plain.Shutdown(context.Background()) })
 	servers.Go(func() { secure.Shutdown(context.Background()) })
 	servers.Wait()

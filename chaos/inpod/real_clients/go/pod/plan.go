@@ -66,8 +66,11 @@ func (p plan) follow(s stream) (received message.Digest, err error) {
 			return received, err
 		}
 	}
+	// A fixed schedule keeps the rate on a busy machine, where each sleep ends late.
+	due := time.Now()
 	for index := range p.Replies {
-		time.Sleep(time.Duration(p.Pause) * time.Millisecond)
+		due = due.Add(time.Duration(p.Pause) * time.Millisecond)
+		time.Sleep(time.Until(due))
 		if err := s.send(message.New(index, p.Size)); err != nil {
 			return received, err
 		}

@@ -74,24 +74,15 @@ func (c webCall) body(format string) stream {
 }
 
 func (c webCall) serveFetch() {
-	controller := http.NewResponseController(c.response)
-	controller.EnableFullDuplex()
 	c.response.Header().Set("Content-Type", "application/x-ndjson")
 	received, err := c.follow(c.body("%s\n"))
 	if err != nil {
 		panic(http.ErrAbortHandler)
 	}
-	summary := c.summary(received)
 	if c.Replies == 0 {
-		c.response.Header().Set("Content-Length", fmt.Sprint(len(summary)))
 		c.response.WriteHeader(c.Status)
 	}
-	io.WriteString(c.response, summary)
-	if c.request.ProtoMajor == 1 {
-		// Closing a connection with unread bytes resets it, and the reset can overtake the response.
-		controller.Flush()
-		io.Copy(io.Discard, c.request.Body)
-	}
+	io.WriteString(c.response, c.summary(received))
 }
 
 func (c webCall) serveEvents() {
