@@ -1,8 +1,8 @@
 //! Restrictions beside other features: rate limits, logs, rewrites, open streams, proxies and IngressClasses. The pairs of
 //! restrictions themselves are in `.ci/pairs`.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
 use meshgate_proto::admin::{ExplainRequest, GetStatusRequest, ListFindingsRequest};
@@ -385,4 +385,41 @@ fn an_exception_that_a_wide_rule_undoes_is_reported_unless_it_is_denied() {
                     {httpAttributes: {methods: [GET], notPaths: [{value: /denied/b}]}}, {httpAttributes: {methods: [GET, PUT]}}]";
     site.apply(&[object("AuthorizationPolicy", "allow", of_class), denial()]);
     site.expect_finding("MG0363", "/denied/b is allowed by spec.rules[1]");
+}
+
+/// A pod that responds to a chunked request with its trailers.
+fn trailer_pod() -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok).skip_while(|line| line != "0");
+            let trailers = Vec::from_iter(lines.skip(1).take_while(|line| !line.is_empty())).join(",");
+            let _ = write!(stream, "HTTP/1.1 200 OK\r\nconnection: close\r\nx-trailers: [{trailers}]\r\n\r\n");
+        }
+    });
+    address
+}
+
+#[test]
+fn a_trailer_cannot_pass_for_a_header_that_is_set_or_checked() {
+    let mut site = Site::start(253);
+    site.base.extend(service("uploads", trailer_pod()));
+    let modifier = "{type: RequestHeaderModifier, requestHeaderModifier: {remove: [X-Internal]}}";
+    let rule = format!("filters: [{modifier}], backendRefs: [{{name: uploads, port: 80}}]");
+    site.apply(&[
+        object(
+            "HTTPRoute",
+            "uploads",
+            &format!("parentRefs: [{{name: edge}}], hostnames: [up.test], rules: [{{{rule}}}]"),
+        ),
+        keys(""),
+        deny("httpAttributes: {headers: [{name: X-Debug, value: '1'}]}"),
+    ]);
+    for name in ["x-user", "x_user", "x-internal", "x-debug", "x-http-method-override", "x-forwarded-for"] {
+        let rest = format!("{ANN}transfer-encoding: chunked\r\n\r\n1\r\na\r\n0\r\n{name}: 1\r\nx-sum: 7\r\n");
+        let (status, stream) = site.begin(EDGE, "up.test/", &rest);
+        let response = std::io::read_to_string(stream).unwrap();
+        assert!(status == 200 && response.contains("[x-sum: 7]"), "{name}: {status}{response}");
+    }
 }

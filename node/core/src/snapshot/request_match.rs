@@ -119,6 +119,12 @@ pub struct HeaderCondition {
 }
 
 impl RequestMatch {
+    /// Whether a header with this name, in any spelling, is in a condition or overrides the method.
+    pub(crate) fn may_read_header(&self, name: &HeaderName) -> bool {
+        let mut conditions = self.headers.iter().chain(&self.not_headers);
+        is_method_override(name) || conditions.any(|header| is_read_alike(&header.name, name.as_str()))
+    }
+
     /// Whether it has a condition on headers.
     pub fn reads_headers(&self) -> bool {
         !self.headers.is_empty() || !self.not_headers.is_empty()
@@ -185,7 +191,7 @@ impl HttpAttributes {
     }
 }
 
-pub(crate) fn is_method_override(name: &HeaderName) -> bool {
+fn is_method_override(name: &HeaderName) -> bool {
     METHOD_OVERRIDES.iter().any(|known| is_read_alike(name.as_str(), known))
 }
 

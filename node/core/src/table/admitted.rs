@@ -13,7 +13,7 @@ use super::applied::Source;
 use super::listener_policies::BoundListener;
 use super::path::Candidate;
 use super::route::CompiledRule;
-use super::{Action, Matched, RequestHead, Successor, Table};
+use super::{Action, Matched, OwnedMatch, RequestHead, Successor, Table};
 use crate::admission::{ExemptionQuery, is_denied, method_of};
 use crate::sanitize::{Canonical, Cidr};
 use crate::snapshot::{
@@ -49,6 +49,11 @@ struct AdmittedRequest {
 }
 
 impl AdmittedTraffic {
+    /// The rule that has admitted the traffic.
+    pub(super) fn rule(&self) -> OwnedMatch {
+        OwnedMatch(self.rule.clone())
+    }
+
     /// Adds the request that started it. `sent` is the head that the backend gets.
     pub fn for_request(mut self, canonical: &Canonical, sent: &request::Parts) -> Self {
         self.request = Some(AdmittedRequest {

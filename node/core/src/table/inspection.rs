@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use http::HeaderMap;
 
 use super::{Endpoint, Flow, Origin, Permission, Table};
-use crate::header_name::{is_covered, is_read_alike};
+use crate::header_name::is_covered;
 use crate::sanitize::{Inspection, PROXY_HEADERS, implicit_request_trailers};
-use crate::snapshot::{BackendTarget, Frontend, Key, Kind, RequestMatch, Transport, is_method_override};
+use crate::snapshot::{BackendTarget, Frontend, Key, Kind, RequestMatch, Transport};
 
 impl Table {
     /// What the enforced policies and restricted routes read of a client's requests to a port of an implicit frontend. A
@@ -55,9 +55,7 @@ impl Permission {
     pub fn sanitize_trailers(&self, fields: &mut HeaderMap) {
         let conditions = self.conditions();
         implicit_request_trailers(fields, self.inspection(), |name| {
-            let mut read = conditions.iter().flat_map(|(it, _)| it.headers.iter().chain(&it.not_headers));
-            self.depends_on_request() && is_method_override(name)
-                || read.any(|header| is_read_alike(&header.name, name.as_str()))
+            conditions.iter().any(|(condition, _)| condition.may_read_header(name))
         });
     }
 

@@ -50,6 +50,7 @@ mod steer;
 mod sticky_sessions;
 mod tls;
 mod topology;
+mod trailers;
 mod underscores;
 mod update;
 mod verdict;
@@ -109,6 +110,7 @@ pub use settings::{MergedSettings, SettingLine};
 use shared::SharedMap;
 pub use spare::DEFAULT_BACKEND_HOST;
 pub use topology::Locality;
+pub use trailers::PassedRules;
 pub use verdict::{Denial, PolicyVerdict};
 
 pub use tls::{covers_name, server_name};

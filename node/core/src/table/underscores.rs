@@ -79,7 +79,7 @@ impl Table {
 }
 
 /// The filters of a rule, of its policies and of its backends.
-fn filters_of(action: &Action) -> impl Iterator<Item = &Filter> {
+pub(super) fn filters_of(action: &Action) -> impl Iterator<Item = &Filter> {
     let of_policies = action.policies.iter().flat_map(|policies| policies.filters().chain(policies.settings.iter()));
     let of_backends = action.backends.iter().flat_map(|backend| backend.filters.iter());
     of_policies.chain(action.filters.iter()).chain(of_backends)
@@ -87,7 +87,7 @@ fn filters_of(action: &Action) -> impl Iterator<Item = &Filter> {
 
 /// The request headers that a filter sets, removes or decides by. Identity headers are left out, because their filter
 /// removes every spelling itself. A name may end with `*`.
-fn headers_of(filter: &Filter) -> Vec<&str> {
+pub(super) fn headers_of(filter: &Filter) -> Vec<&str> {
     match filter {
         Filter::RequestHeaders(modifier) => {
             let written = modifier.set.iter().chain(&modifier.add).map(|(name, _)| name);

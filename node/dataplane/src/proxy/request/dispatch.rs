@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use http::{Response, request};
 use http_body::Body as _;
+use meshgate_core::sanitize;
 use meshgate_core::snapshot::{AppProtocol, BackendTarget};
-use meshgate_core::table::ServicePort;
+use meshgate_core::table::{AdmittedTraffic, ServicePort};
 use meshgate_http::relay::Interim;
 use meshgate_http::replay::Replay;
 
@@ -90,24 +91,34 @@ pub(super) async fn to_backend(
         timeouts,
         has_client_deadline: timeouts.request != action.timeouts().request,
         policy: RetryPolicy::new(action.retry.as_deref()).or_failover(request.upstream.failover),
-        body: prepare_body(&request.routed, body),
+        body: prepare_body(&request.routed, &passed, body),
         parts,
     };
     let response = if is_buffered { forward_late(&plan, exchange).await } else { forward(&plan, exchange).await };
     if let Some(web) = web { web.translate_response(response) } else { response }
 }
 
-/// On an implicit route, trailers are sanitized only for the policies that exist when they arrive.
+/// Arranges that trailers are sanitized for the request's rules, and for the policies that exist when the trailers arrive.
 #[inline]
-fn prepare_body(routed: &Routed<'_>, body: Replay) -> Replay {
+fn prepare_body(routed: &Routed<'_>, producers: &[AdmittedTraffic], body: Replay) -> Replay {
     if body.is_empty() {
         return body;
     }
-    if routed.connection.gateway.is_implicit_frontend() {
+    let is_implicit = routed.connection.gateway.is_implicit_frontend();
+    let passed = routed.view.table.passed_rules(&routed.connection.gateway, routed.matched, producers);
+    if is_implicit || passed.is_some() {
         let table = Arc::clone(&routed.local.context().table);
         let connection = Arc::clone(routed.connection);
         body.filter_trailers(Box::new(move |fields| {
-            table.load().sanitize_trailers(&connection.gateway, connection.port, connection.client.ip(), fields);
+            let table = table.load();
+            if is_implicit {
+                table.sanitize_trailers(&connection.gateway, connection.port, connection.client.ip(), fields);
+            } else {
+                sanitize::trailers(fields);
+            }
+            if let Some(passed) = &passed {
+                table.remove_checked_trailers(&connection.gateway, passed, fields);
+            }
         }));
     }
     body.asked_for(routed.canonical.waits)
