@@ -106,6 +106,12 @@ impl HeaderCase {
 
 /// Records the spelling of the HTTP/1 response head that `parts` was parsed from.
 pub(crate) fn record_response(head: &[u8], request: &request::Parts, parts: &mut response::Parts) {
+    if request.extensions.get::<HeaderCase>().is_some() {
+        parts.extensions.insert(HeaderCase::of(head));
+    }
+    if head.starts_with(b"HTTP/1.1 200 OK\r\n") {
+        return;
+    }
     let line = head.get(..memchr::memchr(b'\n', head).unwrap_or(0)).unwrap_or_default();
     let after_version = line.get("HTTP/1.1".len()..).unwrap_or_default().trim_ascii();
     let phrase = after_version.get("200".len()..).unwrap_or_default().trim_ascii_start();
@@ -113,9 +119,6 @@ pub(crate) fn record_response(head: &[u8], request: &request::Parts, parts: &mut
         && let Some(phrase) = ReasonPhrase::new(phrase)
     {
         parts.extensions.insert(phrase);
-    }
-    if request.extensions.get::<HeaderCase>().is_some() {
-        parts.extensions.insert(HeaderCase::of(head));
     }
 }
 

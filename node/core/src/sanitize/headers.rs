@@ -1,8 +1,8 @@
 //! Header fields: limits, hop-by-hop fields, forwarded fields, names with `_`, cookies.
 
 use http::header::{
-    AUTHORIZATION, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, DATE, EXPECT, HOST, TE, TRAILER,
-    TRANSFER_ENCODING, UPGRADE,
+    AUTHORIZATION, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, DATE, EXPECT, HOST, SERVER, TE, TRAILER,
+    TRANSFER_ENCODING, UPGRADE, USER_AGENT,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Version, request};
 use smallvec::SmallVec;
@@ -25,6 +25,9 @@ pub fn parse_header_name(name: &[u8]) -> Option<HeaderName> {
         b"content-length" | b"Content-Length" => CONTENT_LENGTH,
         b"content-type" | b"Content-Type" => CONTENT_TYPE,
         b"date" | b"Date" => DATE,
+        b"connection" | b"Connection" => CONNECTION,
+        b"server" | b"Server" => SERVER,
+        b"user-agent" | b"User-Agent" => USER_AGENT,
         b"x-forwarded-for" => X_FORWARDED_FOR,
         b"x-forwarded-host" => X_FORWARDED_HOST,
         b"x-forwarded-port" => X_FORWARDED_PORT,
@@ -95,7 +98,8 @@ pub(super) struct HeaderScan {
 }
 
 impl HeaderScan {
-    /// Scans all headers once.
+    /// Scans all headers once. It is inlined, so that a response does not pay for the checks that only requests need.
+    #[inline(always)]
     pub(super) fn of(headers: &HeaderMap) -> Self {
         let blank = |byte: Option<&u8>| matches!(byte, Some(b' ' | b'\t'));
         let mut survey = HeaderScan::default();

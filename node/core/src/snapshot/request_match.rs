@@ -191,8 +191,12 @@ impl HttpAttributes {
     }
 }
 
+/// Runs for every header of every request, so it first checks the letters with which [`METHOD_OVERRIDES`] begin.
+#[inline(always)]
 fn is_method_override(name: &HeaderName) -> bool {
-    METHOD_OVERRIDES.iter().any(|known| is_read_alike(name.as_str(), known))
+    let name = name.as_str();
+    matches!(name.as_bytes(), [b'x', _, b'h' | b'm', ..])
+        && METHOD_OVERRIDES.iter().any(|known| is_read_alike(name, known))
 }
 
 /// The methods that headers ask the backend for.

@@ -271,6 +271,9 @@ where
     }
 
     fn take_head(&mut self) -> Result<Option<response::Parts>, BodyError> {
+        if self.input.is_empty() {
+            return Ok(None);
+        }
         // The previous response may have left an empty line behind.
         while let [b'\n', rest @ ..] | [b'\r', b'\n', rest @ ..] = &self.input[..] {
             self.input.advance(self.input.len() - rest.len());

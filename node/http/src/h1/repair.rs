@@ -5,6 +5,8 @@ use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, TRANSFER_ENCODING};
 use http::{HeaderMap, HeaderName, HeaderValue, Version};
 
+use super::head::Scan;
+
 const PROTOCOL: &[u8] = b"HTTP/";
 
 /// Searches for the empty line that ends a response head or its trailers. A line may end with LF alone (RFC 9112 2.2).
@@ -20,6 +22,12 @@ pub(super) struct LenientScan {
 impl LenientScan {
     /// Returns the length of the section at the start of `bytes`, or `None` if it is incomplete.
     pub(super) fn end(&mut self, bytes: &[u8]) -> Option<usize> {
+        // Nearly every section arrives whole and clean, and the strict search is faster.
+        if self.seen == 0
+            && let Ok(Some(end)) = Scan::default().end(bytes)
+        {
+            return Some(end);
+        }
         let from = self.seen;
         for found in memchr::memchr_iter(b'\n', bytes.get(from..)?) {
             let line = bytes.get(self.line..from + found)?;

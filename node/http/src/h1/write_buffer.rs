@@ -36,7 +36,7 @@ impl WriteBuffer {
             return &mut self.behind;
         }
         if self.joined.capacity() == 0 {
-            self.joined.reserve(FIRST);
+            self.joined = Vec::with_capacity(FIRST);
         }
         &mut self.joined
     }

@@ -39,7 +39,9 @@ pub fn decoded(path: &str) -> Option<String> {
 
 /// The other paths that backends may take a normalised path for, in the form of [`super::pattern`]. Usually none.
 pub(crate) fn readings(path: &str) -> Vec<String> {
-    if !is_odd(path) && !path.contains("//") {
+    // Without an early exit, the compiler examines many bytes at a time.
+    let has_empty_segment = path.as_bytes().windows(2).fold(false, |found, pair| found | (pair == b"//"));
+    if !is_odd(path) && !has_empty_segment {
         return Vec::new();
     }
     let relevant = relevant(path);
