@@ -31,7 +31,8 @@ pub type Body = UnsyncBoxBody<Bytes, BodyError>;
 pub struct Abort;
 
 /// An extension of a response to which the server adds no `Date`.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
 pub struct Undated;
 
 /// The pod's response is not valid HTTP.

@@ -266,7 +266,7 @@ impl Forward<'_> {
         parts.version = Version::HTTP_11;
         parts.extensions = meshgate_http::keep_spelling(&parts.extensions);
         if is_implicit && !parts.headers.contains_key(header::DATE) {
-            parts.extensions.insert(meshgate_http::Undated);
+            parts.extensions.insert(meshgate_http::Undated::default());
         }
         exchange.record_response(parts.status, OK, false);
         if let Some(target) = self.take_accel_headers(&mut parts.headers).filter(|_| upgraded.is_none()) {
