@@ -207,6 +207,25 @@ fn check_golden(name: &str, bytes: &[u8]) {
 }
 
 #[test]
+fn golden_files_of_fields_that_the_released_types_lack() {
+    use meshgate_core::resource::{Resource, RoutePolicy};
+
+    let mut gateway = decode_resource(Kind::Gateway, &encode(&examples::tuned())).unwrap();
+    let Resource::Gateway(settings) = &mut gateway else { unreachable!() };
+    settings.options.generates_request_id = true;
+    let mut policy = RoutePolicy::default();
+    policy.settings.keeps_underscores = Some(true);
+    for (name, kind, resource) in [
+        ("gateway-request-id", Kind::Gateway, gateway),
+        ("routepolicy-underscores", Kind::RoutePolicy, Resource::RoutePolicy(policy.into())),
+    ] {
+        let bytes = encode_resource(&resource);
+        check_golden(name, &bytes);
+        assert_eq!(decode_resource(kind, &bytes).unwrap(), resource);
+    }
+}
+
+#[test]
 fn golden_files() {
     for (key, resource) in examples::resources().into_iter().chain(examples::policies()).chain(examples::tls_hosts()) {
         check_golden(&file_name(&key), &encode(&resource));
