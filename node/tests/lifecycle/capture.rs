@@ -202,6 +202,11 @@ impl Nodes {
         self.eventually(&format!("{to} is forbidden: {reason}"), || self.get(to).starts_with(&format!("{reason}: ")));
     }
 
+    fn wait_for_access_log(&self, text: &str) {
+        let log = || fs::read_to_string(self.folder.path().join("access.log")).unwrap_or_default();
+        self.eventually(&format!("the access log has {text}"), || log().contains(text));
+    }
+
     fn nft(&self, text: &str) -> String {
         run("ip", &format!("netns exec {} nft -f -", self.node()), text)
     }
@@ -358,9 +363,8 @@ fn connections_are_captured_and_fall_through_while_the_peer_stands_still() {
         let bytes = nodes.metric(&format!(r#"meshgate_mesh_bytes_total{{{pair},direction="received"}}"#));
         assert!(bytes.is_some_and(|bytes| bytes.parse::<usize>().unwrap() >= SERVED.len()));
     }
-    let log = fs::read_to_string(nodes.folder.path().join("access.log")).unwrap_or_default();
     for known in [r#""gateway":"shop/shop""#, r#""src_pod":"home/client""#, r#""dst_workload":"shop/keeper""#] {
-        assert!(log.contains(known), "{known}: {log}");
+        nodes.wait_for_access_log(known);
     }
 
     let mut captured = nodes.dial(SHOP).unwrap();
@@ -678,8 +682,8 @@ fn policies_hold_for_captured_connections_as_they_are_now() {
     nodes.is_denied(SHOP, "denied_authorization");
     nodes.declare("authorization", &allow("me"));
     nodes.gets(SHOP, SERVED);
-    let log = fs::read_to_string(nodes.folder.path().join("access.log")).unwrap_or_default();
-    assert!(log.contains(r#""reason":"denied_ingress""#) && log.contains(r#""reason":"denied_egress""#), "{log}");
+    nodes.wait_for_access_log(r#""reason":"denied_ingress""#);
+    nodes.wait_for_access_log(r#""reason":"denied_egress""#);
 }
 
 #[test]

@@ -281,10 +281,25 @@ async fn a_clients_deadline_ejects_no_endpoint() {
 async fn uploads_behind_whole_answers_keep_nobody_waiting_and_end_when_they_stand_still() {
     async fn by(pod: Pod, way: Way) {
         let mut sender = connect(way.address).await;
-        let mut open = Vec::new();
+        let mut open: Vec<(_, h2::SendStream<Bytes>)> = Vec::new();
+        let mut ticks = tokio::time::interval(std::time::Duration::from_millis(500));
         for _ in 0..2 * STREAMS {
-            let (response, stream) = sender.send_request(call("/early"), false).unwrap();
-            open.push((answer(response).await, stream));
+            let mut request = call("/early");
+            request.headers_mut().remove("x-large");
+            let (response, stream) = sender.send_request(request, false).unwrap();
+            let mut answered = std::pin::pin!(answer(response));
+            // Uploads that move keep their streams, so a call that waited for one would never be answered.
+            let response = loop {
+                tokio::select! {
+                    biased;
+                    _ = ticks.tick(), if way.name == "direct" => {}
+                    response = &mut answered => break response,
+                }
+                for (_, upload) in &mut open {
+                    upload.send_data(Bytes::from_static(b"x"), false).unwrap();
+                }
+            };
+            open.push((response, stream));
         }
         let ended = || pod.resets.lock().unwrap().len();
         if way.name == "direct" {

@@ -14,7 +14,7 @@ use crate::backend::Backend;
 use crate::client::{TIMEOUT, until};
 use crate::h2c::Pod;
 use crate::http3::{connect_quic, options};
-use crate::mesh::{Mesh, impatient};
+use crate::mesh::Mesh;
 use crate::tls::two_hosts;
 
 /// The HEADERS of `POST https://a.example/echo`, and one byte of DATA.
@@ -156,7 +156,9 @@ async fn stalled_uploads_do_not_block_their_connection() {
 #[tokio::test]
 async fn an_unread_response_has_the_stall_timeout_as_its_reason() {
     let pod = Backend::start("a").await;
-    let (mesh, address, _) = two_hosts(options(impatient()), &pod).await;
+    // The idle timeout also limits the wait for the first request.
+    let config = EdgeConfig { idle_timeout: TIMEOUT / 4, ..EdgeConfig::default() };
+    let (mesh, address, _) = two_hosts(options(config), &pod).await;
     let connection = connect_quic(address, "a.example").await.unwrap();
     let (mut send, _unread) = connection.open_bi().await.unwrap();
     send.write_all(b"\x01\x1d\x00\x00\xd1\xd7\x50\x09a.example\x51\x0c/big?9000000").await.unwrap();

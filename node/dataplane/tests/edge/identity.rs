@@ -186,8 +186,7 @@ async fn streams_end_with_their_certificate_unless_it_is_renewed() {
     let ended = tokio::time::timeout(TIMEOUT, cart.read_to_end(&mut rest)).await;
     assert!(ended.expect("the stream outlives its certificate").is_err(), "it looks whole");
     echoes(&mut web).await.unwrap();
-    let counted = wire.counted();
-    assert!(counted.contains("identities_heard_total{reason=\"ended\"} 1"), "{counted}");
+    until("it is counted", || wire.counted().contains("identities_heard_total{reason=\"ended\"} 1")).await;
     wire.cut().await;
 }
 

@@ -149,26 +149,27 @@ async fn bytes_go_both_ways_and_each_way_ends_by_itself() {
     let options = Options { access_log, ..Options::default() };
     let (mesh, address) = one(options, &[("a", 1, &[backend.address])], Some("n1")).await;
     let large: Vec<u8> = (0..3_000_000u32).map(|n| n as u8).collect();
-    for bytes in [&b""[..], b"x", &large] {
+    let labels = "gateway=\"default/web\",route=\"default/tcp\",backend=\"default/a:80\",protocol=\"tcp\"";
+    for (count, bytes) in (1..).zip([&b""[..], b"x", &large]) {
         let stream = TcpStream::connect(address).await.unwrap();
         assert!(exchanged(stream, bytes).await.unwrap() == answer("a", bytes), "{} bytes", bytes.len());
+        // A worker closes a connection, then logs it, then counts it. This wait keeps the log lines in order.
+        let ended = format!("meshgate_streams_total{{{labels},reason=\"ok\"}} {count}\n");
+        until(&ended, || mesh.metrics().contains(&ended)).await;
     }
-    let labels = "gateway=\"default/web\",route=\"default/tcp\",backend=\"default/a:80\",protocol=\"tcp\"";
-    let ended = format!("meshgate_streams_total{{{labels},reason=\"ok\"}} 3");
-    until("all are counted", || mesh.metrics().contains(&ended)).await;
+    until("none is active", || mesh.metrics().contains("meshgate_streams_active{protocol=\"tcp\"} 0")).await;
     let metrics = mesh.metrics();
-    assert!(metrics.contains("meshgate_streams_active{protocol=\"tcp\"} 0"), "{metrics}");
     assert!(metrics.contains(&format!("meshgate_stream_bytes_total{{{labels},direction=\"sent\"}} 3000001")));
     assert!(metrics.contains(&format!("meshgate_stream_bytes_total{{{labels},direction=\"received\"}} 3000013")));
     mesh.stop().await;
     let lines = lines(&log.text());
-    assert_eq!(lines.len(), 3);
+    let sizes = lines.iter().map(|line| ["req_bytes", "resp_bytes"].map(|field| line[field].as_u64().unwrap()));
+    assert_eq!(Vec::from_iter(sizes), [[0, 4], [1, 5], [3_000_000, 3_000_004]]);
     let last = &lines[2];
     assert_eq!(
         (&last["kind"], &last["route"], &last["backend"]),
         (&"tcp".into(), &"default/tcp".into(), &"default/a:80".into())
     );
-    assert_eq!((&last["req_bytes"], &last["resp_bytes"]), (&3_000_000.into(), &3_000_004.into()));
     assert_eq!((&last["reason"], &last["via"], &last["dst_pod"]), (&"ok".into(), &"local".into(), &"a-0".into()));
 }
 

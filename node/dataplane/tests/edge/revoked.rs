@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::backend::Backend;
-use crate::client::TIMEOUT;
+use crate::client::{TIMEOUT, until};
 use crate::flaky_backend::{Act, Shaky};
 use crate::http::one_with;
 use crate::identity::Far;
@@ -34,12 +34,13 @@ async fn what_the_peer_of_a_pod_ends_is_logged_as_revoked() {
         Options { access_log, remote: Arc::new(wire.near.clone()), expected: vec!["n2"], ..Options::default() };
     let (mut mesh, address) = one_with(options, &[("a", &a)], vec![prefix("/", "a")]).await;
     // One has not answered yet, the other goes on answering.
-    for to in [a.address, flood.address] {
+    for (earlier, to) in [a.address, flood.address].into_iter().enumerate() {
         mesh.resources.endpoints("a", &[(to, Some("n2"))]);
         mesh.apply().await;
         let mut stream = TcpStream::connect(address).await.unwrap();
         stream.write_all(b"GET /hang HTTP/1.1\r\nHost: s\r\nConnection: close\r\n\r\n").await.unwrap();
         let forbid = async {
+            until("the pod has the request", || a.requests() + flood.requests() > earlier).await;
             tokio::time::sleep(Duration::from_millis(1500)).await;
             let policy =
                 Resource::AuthorizationPolicy(AuthorizationPolicy { target: pods(), rules: Vec::new(), audit: false });

@@ -226,7 +226,7 @@ async fn silent_handshakes_are_cut() {
     let mut silent = TcpStream::connect(address).await.unwrap();
     crate::client::read_to_end(&mut silent).await;
     until("it is counted", || mesh.stats.handshakes_failed.load(Ordering::Relaxed) == 1).await;
-    assert!(mesh.metrics().contains(&failed("timeout", 1)), "{}", mesh.metrics());
+    until("its reason is counted", || mesh.metrics().contains(&failed("timeout", 1))).await;
     mesh.stop().await;
 }
 
