@@ -14,6 +14,9 @@ pub use meshgate_runtime::limits::{MAX_CONNECTIONS, MAX_FLOWS};
 
 use super::bound::BoundSocket;
 
+/// The default of [`EdgeConfig::header_timeout`].
+pub(super) const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// The edge's settings, fixed at startup.
 #[derive(Clone, Debug)]
 pub struct EdgeConfig {
@@ -93,7 +96,7 @@ impl Default for EdgeConfig {
             port_offset_below_1024: 0,
             max_connections: limits::get().connections,
             max_flows: limits::get().udp_flows,
-            header_timeout: Duration::from_secs(10),
+            header_timeout: HEADER_TIMEOUT,
             idle_timeout: Duration::from_secs(75),
             handshake_timeout: Duration::from_secs(10),
             last_words: Duration::from_secs(1),

@@ -28,6 +28,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::bound::PodEntrance;
+use super::first_byte::{close_grace_elapsed, first_byte_timeout};
 use super::flood_limit::{FloodLimit, FloodSignals, OnFlood};
 use super::pod_share::allows_pauses;
 use super::responses::{self, NextResponse};
@@ -183,10 +184,12 @@ async fn drive<S: AsyncRead + AsyncWrite + Unpin>(
     let stream = CollectingStream::of_client(stream, client.backlog.clone(), client.resets.clone());
     // Boxed, or the handshake's state would occupy memory for the whole life of the connection.
     let handshake = Box::pin(client.codec().handshake::<_, Bytes>(paths.wrap(stream)));
+    let silence = first_byte_timeout(worker, info).unwrap_or(info.header_timeout);
     let mut connection = tokio::select! {
         biased;
         connection = handshake => connection.map_err(io::Error::other)?,
-        () = timer.after(info.header_timeout) => return Ok(Some(ClientLimit::FirstBytesTimeout)),
+        () = timer.after(silence) => return Ok(Some(ClientLimit::FirstBytesTimeout)),
+        () = close_grace_elapsed(worker, closing) => return Ok(None),
     };
     let (pings, distant) = (connection.ping_pong().filter(|_| !client.allows_pauses()), Notify::new());
     let mut reached = pin!(async {

@@ -10,6 +10,7 @@ mod bound;
 mod captured;
 mod client_trust;
 mod config;
+mod first_byte;
 mod flood_limit;
 mod flows;
 mod frontends;

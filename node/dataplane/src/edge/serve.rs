@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use http::{Response, request};
@@ -18,6 +18,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
 use super::bound::{Accepted, BoundSocket, PodEntrance, original_destination};
+use super::first_byte::{close_grace_elapsed, first_byte_timeout};
 use super::handshake::{TlsConnection, accept_tls};
 use super::pod_share::{allows_pauses, head_timeout};
 use super::sniff::sniff;
@@ -183,7 +184,8 @@ async fn plain(
     stream: TcpStream,
 ) -> io::Result<()> {
     // Connection pools connect long before their first request, and do not retry it.
-    let timeout = if pod.is_some() { relay::IDLE } else { info.header_timeout };
+    let timeout =
+        if pod.is_some() { relay::IDLE } else { first_byte_timeout(worker, &info).unwrap_or(info.header_timeout) };
     let deadline = worker.local.timer.at(Instant::now() + timeout);
     let (is_h2, stream) = tokio::select! {
         biased;
@@ -199,12 +201,6 @@ async fn plain(
     } else {
         h1(worker, closing, info, pod.as_deref(), stream.inner, stream.prefix).await
     }
-}
-
-/// Resolves when the grace period after the listener's closing is over.
-async fn close_grace_elapsed(worker: &Worker, closing: &Closing) {
-    closing.closed().await;
-    worker.local.timer.at(Instant::now() + worker.config.last_words).await;
 }
 
 /// Serves HTTP on a connection whose TLS handshake is complete.
@@ -309,6 +305,10 @@ impl h1::Service for ProxyService {
 
     fn allows_pauses(&self) -> bool {
         self.allows_pauses
+    }
+
+    fn first_byte_timeout(&self) -> Option<Duration> {
+        first_byte_timeout(&self.worker, &self.info)
     }
 
     fn leaves(&self) -> bool {

@@ -22,6 +22,7 @@ mod external;
 mod external_auth;
 mod failover;
 mod families;
+mod first_byte;
 mod flaky_backend;
 mod flood;
 mod goaway;

@@ -52,6 +52,11 @@ pub trait Service: Sync {
         false
     }
 
+    /// Returns how long a new connection may stay silent, if that time does not count toward the header timeout.
+    fn first_byte_timeout(&self) -> Option<Duration> {
+        None
+    }
+
     /// Returns whether to close the connection after the response that is about to be written.
     fn leaves(&self) -> bool;
 }
@@ -62,7 +67,7 @@ pub struct Settings<'a> {
     /// The thread's timers.
     pub timer: &'a CoarseTimer,
     /// Timeout from the first byte of a request head to its last. For the first request it runs from the start of the
-    /// connection.
+    /// connection, unless there is a [`Service::first_byte_timeout`].
     pub header_timeout: Duration,
     /// How long a connection may be idle between requests, and how long a write to the client may stall.
     pub idle_timeout: Duration,
@@ -111,7 +116,7 @@ where
     S: Socket,
     V: Service,
 {
-    let deadline = settings.timer.after(settings.header_timeout);
+    let deadline = settings.timer.after(service.first_byte_timeout().unwrap_or(settings.header_timeout));
     let shared = Arc::new(Shared::new(stream, input, settings.interim.clone()));
     let mut closing = pin!(settings.closing.closed());
     let mut server = Server { shared, service, settings: settings.clone(), deadline, served: false, watches: false };

@@ -75,8 +75,8 @@ where
         }
         drop(inner);
         if !idle && *phase != Phase::Begun {
-            // The first head's timeout has been running since the connection began.
-            if self.served || *phase == Phase::Closing {
+            // Otherwise the first head's timeout has been running since the connection began.
+            if self.served || *phase == Phase::Closing || self.service.first_byte_timeout().is_some() {
                 self.deadline.push(self.settings.header_timeout);
             }
             *phase = Phase::Begun;
