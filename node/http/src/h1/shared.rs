@@ -6,6 +6,7 @@ use std::task::{Context, Poll, Waker, ready};
 
 use bytes::{Bytes, BytesMut};
 use http_body::{Frame, SizeHint};
+use meshgate_runtime::memory::buffers;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -14,7 +15,7 @@ use super::decode::{Decoded, Decoder};
 use super::framing::Framing;
 use super::input::poll_fill;
 use super::write_buffer::WriteBuffer;
-use super::{BodyError, Interim};
+use super::{BodyError, Interim, buffer_pool};
 
 /// Read size while waiting for a head.
 pub(super) const READ_HEAD: usize = 8 * 1024;
@@ -67,6 +68,17 @@ impl<S> Shared<S> {
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Inner<S>> {
         self.0.lock()
+    }
+
+    /// Returns an unused read buffer to the pool while buffers are small. The next read takes one again.
+    #[cold]
+    pub(super) fn release_input(&self) {
+        if buffers::are_small() {
+            let mut inner = self.lock();
+            if inner.input.is_empty() && inner.body.is_done() {
+                buffer_pool::give(&mut inner.input);
+            }
+        }
     }
 
     pub(super) fn into_inner(self) -> Inner<S> {

@@ -248,6 +248,18 @@ fn written(out: &mut WriteBuffer) -> String {
 }
 
 #[test]
+fn a_written_piece_is_freed_while_a_lower_layer_waits_for_the_reader() {
+    let (stream, _reader) = tokio::io::duplex(1);
+    let mut stream = tokio::io::BufWriter::with_capacity(8192, stream);
+    let (mut out, piece) = (WriteBuffer::default(), Bytes::from(vec![7_u8; 4096]));
+    out.data(piece.clone());
+    let mut cx = std::task::Context::from_waker(std::task::Waker::noop());
+    assert!(out.poll_write(&mut stream, &mut cx).is_pending());
+    assert!(piece.is_unique());
+    assert!(!out.is_empty(), "it must still be flushed");
+}
+
+#[test]
 fn answers_are_framed_by_what_is_known() {
     let answer = |status: u16, list: &[_], exact, version, method: Method| {
         let (mut parts, ()) = http::Response::new(()).into_parts();

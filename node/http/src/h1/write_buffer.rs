@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, Bytes};
+use meshgate_runtime::memory::buffers;
 use tokio::io::AsyncWrite;
 
 /// Pieces up to this size are copied into the buffer, which is cheaper than another slice in the system call.
@@ -50,9 +51,9 @@ impl WriteBuffer {
         }
     }
 
-    /// Whether more may be appended.
+    /// Whether more may be appended. While buffers are small, a lower layer must first pass on what it holds.
     pub(super) fn has_room(&self) -> bool {
-        self.large.is_empty() && self.joined.len() < HIGH_WATER_MARK
+        self.large.is_empty() && self.joined.len() < HIGH_WATER_MARK && !(self.unflushed && buffers::are_small())
     }
 
     /// Returns whether everything has been written and flushed.
@@ -87,7 +88,11 @@ impl WriteBuffer {
             self.total += written as u64;
             self.advance(written);
         }
-        ready!(Pin::new(stream).poll_flush(cx))?;
+        if Pin::new(stream).poll_flush(cx)?.is_pending() {
+            // A piece that has been written to its end still owns its memory.
+            self.large = Bytes::new();
+            return Poll::Pending;
+        }
         self.unflushed = false;
         Poll::Ready(Ok(()))
     }

@@ -161,6 +161,7 @@ where
                         return Poll::Ready(Err(io::Error::other(error)));
                     }
                     writing.body.poll_upload(cx);
+                    self.shared.release_input();
                     if self.service.allows_pauses() {
                         return Poll::Pending;
                     }
