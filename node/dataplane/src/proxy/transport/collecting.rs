@@ -12,7 +12,7 @@ use meshgate_http::http2::{Backlog, SMALL_FRAME};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::task::JoinHandle;
 
-use super::frames::{CONTINUATION, DATA, HEADERS, RST_STREAM, Scanner, hide_frame};
+use super::frames::{CONTINUATION, DATA, HEADER_TAIL, HEADERS, RST_STREAM, Scanner, hide_frame};
 use super::reset_gate::ResetGate;
 
 /// Turns off the codec's own limit on small DATA frames. That limit closes the whole connection, and it never forgets the
@@ -47,6 +47,8 @@ pub(crate) struct CollectingStream<S> {
     hidden_frames: usize,
     /// Input that was read beyond the end of a batch.
     held: Bytes,
+    /// The tail of an empty DATA frame's header that a read has split. It waits until the frame can be hidden.
+    split_tail: Vec<u8>,
     /// Set for a client's stream.
     gate: Option<ResetGate>,
     /// The input has paused before the payload of a RST_STREAM.
@@ -78,6 +80,7 @@ impl<S> CollectingStream<S> {
             earlier_bytes: 0,
             hidden_frames: 0,
             held: Bytes::new(),
+            split_tail: Vec::new(),
             gate: None,
             is_at_reset: false,
             collection: None,
@@ -133,6 +136,45 @@ impl<S> CollectingStream<S> {
 
 impl<S: AsyncRead + Unpin> AsyncRead for CollectingStream<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if self.split_tail.is_empty() {
+            let before = buf.filled().len();
+            ready!(self.poll_input(cx, buf))?;
+            let partial = self.scanner.partial_empty_data();
+            if partial == 0 {
+                return Poll::Ready(Ok(()));
+            }
+            let passed = buf.filled().len().saturating_sub(partial);
+            self.split_tail = buf.filled().get(passed..).unwrap_or_default().to_vec();
+            buf.set_filled(passed);
+            if passed > before {
+                return Poll::Ready(Ok(()));
+            }
+        }
+        self.poll_split_tail(cx, buf)
+    }
+}
+
+impl<S: AsyncRead + Unpin> CollectingStream<S> {
+    /// Reads the rest of a split header, and passes it on. If the input ends first, nothing is passed on.
+    #[cold]
+    fn poll_split_tail(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        while self.scanner.partial_empty_data() > 0 {
+            let mut tail = [0; HEADER_TAIL];
+            let mut tail = ReadBuf::new(&mut tail);
+            tail.put_slice(&self.split_tail);
+            ready!(self.poll_input(cx, &mut tail))?;
+            if tail.filled().len() == self.split_tail.len() {
+                return Poll::Ready(Ok(()));
+            }
+            self.split_tail = tail.filled().to_vec();
+        }
+        let length = self.split_tail.len().min(buf.remaining());
+        buf.put_slice(self.split_tail.drain(..length).as_slice());
+        Poll::Ready(Ok(()))
+    }
+
+    /// Reads up to the next frame header at which the input must pause.
+    fn poll_input(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if self.is_batch_full() {
             ready!(self.poll_next_batch(cx))?;
         }
@@ -149,7 +191,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for CollectingStream<S> {
             let excess = self.fill_batch(&held.slice(..offered)).map(<[u8]>::len);
             buf.put_slice(&held.split_to(offered - excess.unwrap_or(0)));
             if excess.is_some() {
-                self.hide_if_empty(buf.filled_mut().get_mut(before..).unwrap_or_default());
+                self.hide_if_empty(buf.filled_mut());
             }
             if !held.is_empty() {
                 self.held = held;
@@ -160,7 +202,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for CollectingStream<S> {
         if let Some(excess) = self.fill_batch(buf.filled().get(before..).unwrap_or_default()) {
             self.held = Bytes::copy_from_slice(excess);
             buf.set_filled(buf.filled().len() - self.held.len());
-            self.hide_if_empty(buf.filled_mut().get_mut(before..).unwrap_or_default());
+            self.hide_if_empty(buf.filled_mut());
         }
         Poll::Ready(Ok(()))
     }

@@ -17,9 +17,12 @@ pub(crate) const CONTINUATION: u8 = 9;
 /// An unknown frame type, which the codec ignores (RFC 9113 5.5).
 const IGNORED: u8 = 0xff;
 
-/// Makes the codec ignore the frame with whose header `input` ends, unless an earlier read has brought its type.
+/// Bytes of a frame's header from its type to its end.
+pub(super) const HEADER_TAIL: usize = 6;
+
+/// Makes the codec ignore the frame with whose header `input` ends.
 pub(super) fn hide_frame(input: &mut [u8]) {
-    if let Some([kind, ..]) = input.last_chunk_mut::<6>() {
+    if let Some([kind, ..]) = input.last_chunk_mut::<HEADER_TAIL>() {
         *kind = IGNORED;
     }
 }
@@ -43,6 +46,14 @@ impl Scanner {
     /// Returns whether the frame that was just found is DATA with neither payload nor flags.
     pub(super) fn is_at_empty_data(&self) -> bool {
         matches!(self.header, [0, 0, 0, DATA, 0, stream @ ..] if stream != [0; 4])
+    }
+
+    /// The bytes seen of a header's tail, if the header is incomplete and is that of a DATA frame without payload.
+    pub(super) fn partial_empty_data(&self) -> usize {
+        match self.header {
+            [0, 0, 0, DATA, ..] => self.have.saturating_sub(HEADER - HEADER_TAIL),
+            _ => 0,
+        }
     }
 
     /// Advances `bytes` past the next frame header, and returns the frame's type.
