@@ -23,7 +23,9 @@ def fields(call: Call, result: Object) -> Object:
     """
     found = {name: result.get(name) for name in ("status", "messages", "digest")}
     # At a deadline, the pod resets the stream. Also on a direct connection, grpcio may see the reset before its own timer.
-    if found["status"] == CANCELLED and result.get("is_past_deadline"):
+    # It also replaces the status if it sends a message just after its timer has ended the call.
+    is_late_send = result.get("reason") == "Internal error from Core"
+    if (found["status"] == CANCELLED or is_late_send) and result.get("is_past_deadline"):
         found["status"] = DEADLINE_EXCEEDED
     if not call.is_abandoned:
         found["reason"] = result["reason"]
