@@ -1,6 +1,7 @@
 //! Compares header names as backends do. CGI and PHP read `X-User`, `X_User` and `X.User` as one variable.
 
-use http::HeaderMap;
+use http::{HeaderMap, HeaderName};
+use smallvec::SmallVec;
 
 /// Whether a backend could take one name for the other.
 pub fn is_read_alike(one: &str, other: &str) -> bool {
@@ -30,10 +31,13 @@ pub fn remove_other_spellings(headers: &mut HeaderMap, name: &str) {
 
 /// Removes the unwanted headers among those whose names have other punctuation than `-`.
 pub(crate) fn remove_respelled(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -> bool) {
-    let unwanted = headers.keys().filter(|name| is_respelled(name.as_str()) && is_unwanted(name.as_str()));
-    for found in Vec::from_iter(unwanted.cloned()) {
-        headers.remove(found);
-    }
+    remove_where(headers, |name| is_respelled(name.as_str()) && is_unwanted(name.as_str()));
+}
+
+/// Removes all fields whose names fulfil a condition.
+pub(crate) fn remove_where(headers: &mut HeaderMap, condition: impl Fn(&HeaderName) -> bool) {
+    let unwanted: SmallVec<[HeaderName; 2]> = headers.keys().filter(|name| condition(name)).cloned().collect();
+    unwanted.iter().for_each(|name| drop(headers.remove(name)));
 }
 
 /// A name with `-` in place of all other punctuation.

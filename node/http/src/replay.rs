@@ -40,6 +40,8 @@ struct State {
     read: u64,
     trailers: Option<HeaderMap>,
     trailer_filter: Option<TrailerFilter>,
+    /// A second filter, for the pod of the current attempt.
+    attempt_filter: Option<TrailerFilter>,
     ended: bool,
     /// The last poll of the body was pending, so the request is waiting for the client.
     awaited: bool,
@@ -85,6 +87,7 @@ impl Replay {
             read: 0,
             trailers: None,
             trailer_filter: None,
+            attempt_filter: None,
             ended: false,
             awaited: false,
             forgotten: false,
@@ -131,6 +134,7 @@ impl Replay {
             return None;
         }
         state.current_attempt += 1;
+        state.attempt_filter = None;
         Some(AttemptBody {
             number: state.current_attempt,
             state: Some(Arc::clone(shared)),
@@ -212,9 +216,16 @@ impl AttemptBody {
         self.state.is_none()
     }
 
-    /// Returns whether the body has a [filter for its trailers](Replay::filter_trailers).
+    /// Sets a filter that the trailers pass in this attempt only.
+    pub fn filter_trailers(&self, filter: TrailerFilter) {
+        if let Some(shared) = &self.state {
+            shared.lock().attempt_filter = Some(filter);
+        }
+    }
+
+    /// Returns whether this attempt has its own [filter for trailers](AttemptBody::filter_trailers).
     pub fn filters_trailers(&self) -> bool {
-        self.state.as_ref().is_some_and(|shared| shared.lock().trailer_filter.is_some())
+        self.state.as_ref().is_some_and(|shared| shared.lock().attempt_filter.is_some())
     }
 
     /// Returns whether another frame can be read while the body stays replayable. A sender that is still waiting for
@@ -267,6 +278,15 @@ impl State {
         self.buffered_bytes -= bytes;
     }
 
+    /// The trailers as the current attempt sends them.
+    fn attempt_trailers(&self) -> Option<Frame<Bytes>> {
+        let mut trailers = self.trailers.clone()?;
+        if let Some(filter) = &self.attempt_filter {
+            filter(&mut trailers);
+        }
+        Some(Frame::trailers(trailers))
+    }
+
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let mut polled = Pin::new(&mut self.body).poll_frame(cx);
         self.awaited = polled.is_pending();
@@ -285,7 +305,8 @@ impl State {
                         filter(trailers);
                     }
                     self.ended = true;
-                    self.trailers = Some(trailers.clone());
+                    self.trailers = Some(std::mem::take(trailers));
+                    return Poll::Ready(self.attempt_trailers().map(Ok));
                 }
             }
             Poll::Ready(None) => self.ended = true,
@@ -323,7 +344,7 @@ impl Body for AttemptBody {
         }
         if state.ended {
             this.done = true;
-            return Poll::Ready(state.trailers.clone().map(|trailers| Ok(Frame::trailers(trailers))));
+            return Poll::Ready(state.attempt_trailers().map(Ok));
         }
         let polled = state.poll(cx);
         this.done = state.ended;

@@ -93,7 +93,7 @@ const CONSTANTS: &[(&str, Unit, &str, &str)] = &[
     ("Consecutive failures of an endpoint", count, "core/src/balance/ejection.rs", "FAILURES"),
     ("First ejection", time, "core/src/balance/ejection.rs", "EJECTION"),
     ("Longest ejection", time, "core/src/balance/ejection.rs", "EJECTION_MAX"),
-    ("Waiting for more of a request body", time, "dataplane/src/proxy/upstream/attempt.rs", "CLIENT_BODY_TIMEOUT"),
+    ("Waiting for more of a request body", time, "dataplane/src/proxy/upstream/attempt_timeouts.rs", "CLIENT_BODY_TIMEOUT"),
     ("Sending a request body to a pod", time, "core/src/compile/ingress/upstream.rs", "DEFAULT_SEND_TIMEOUT"),
     ("Attempts with proxy-next-upstream", count, "core/src/compile/ingress/upstream.rs", "DEFAULT_TRIES"),
     ("Pods that share a hash key in a subset", count, "api/src/translation/annotations/upstream.rs", "SUBSET_SIZE"),

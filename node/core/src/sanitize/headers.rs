@@ -5,11 +5,10 @@ use http::header::{
     TRANSFER_ENCODING, UPGRADE, USER_AGENT,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, Version, request};
-use smallvec::SmallVec;
 
 use super::{Connection, HEADER_LINES, Inspection, Refused};
 use crate::filter::remove_lookalikes;
-use crate::header_name::{hyphenated, is_respelled};
+use crate::header_name::{hyphenated, is_respelled, remove_where};
 
 const X_FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const X_FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
@@ -319,10 +318,4 @@ pub fn assign_request_id(headers: &mut HeaderMap, connection: &Connection, gener
     let sent = headers.get_all(X_REQUEST_ID).iter().next_back();
     let id = sent.filter(|id| connection.trusted && !id.is_empty()).cloned().unwrap_or_else(generate);
     headers.insert(X_REQUEST_ID, id);
-}
-
-/// Removes all fields whose names fulfil a condition.
-pub(super) fn remove_where(headers: &mut HeaderMap, condition: impl Fn(&HeaderName) -> bool) {
-    let unwanted: SmallVec<[HeaderName; 2]> = headers.keys().filter(|name| condition(name)).cloned().collect();
-    unwanted.iter().for_each(|name| drop(headers.remove(name)));
 }

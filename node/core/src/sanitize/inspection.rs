@@ -3,12 +3,13 @@
 
 use std::net::IpAddr;
 
+use http::HeaderMap;
 use http::header::{CONTENT_LENGTH, EXPECT, HOST, TRAILER};
-use http::{HeaderMap, HeaderName};
 
 use super::Connection;
-use super::headers::{HeaderScan, forwarded, join_cookies, remove_where, strip};
-use crate::header_name::{is_covered, is_respelled};
+use super::headers::{HeaderScan, forwarded, join_cookies, strip};
+use crate::header_name::{is_covered, is_respelled, remove_where};
+use crate::snapshot::is_method_override;
 
 /// Patterns for the headers that a client's proxy may pass on. Every declared route removes or replaces them.
 pub(crate) const PROXY_HEADERS: [&str; 6] =
@@ -85,18 +86,16 @@ fn normalize_for_policy(headers: &mut HeaderMap) {
     headers.remove(EXPECT);
 }
 
-/// Sanitizes a request's trailers like its head. A backend may merge the two, so the fields that a policy reads go too.
-pub(crate) fn implicit_request_trailers(
-    fields: &mut HeaderMap,
-    inspection: Inspection,
-    is_read: impl Fn(&HeaderName) -> bool,
-) {
+/// Sanitizes a request's trailers like its head, because a backend may merge the two.
+pub fn request_trailers(fields: &mut HeaderMap, inspection: Inspection) {
     if inspection == Inspection::Everything {
         super::trailers(fields);
     }
+    if inspection > Inspection::Nothing {
+        remove_where(fields, is_method_override);
+    }
     strip(fields, &[CONTENT_LENGTH, HOST, TRAILER], inspection);
     remove_reserved(fields, inspection, false);
-    remove_where(fields, is_read);
 }
 
 /// Removes the headers that a client may not send even on an implicit route, in each spelling that a backend may accept.

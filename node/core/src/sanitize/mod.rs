@@ -22,8 +22,8 @@ pub(crate) use headers::UnderscoreHeaders;
 pub use headers::{assign_request_id, expects_continue, join_cookies, parse_header_name};
 pub(crate) use hops::address as forwarded_address;
 pub use hops::{Cidr, client_address};
-pub use inspection::{Inspection, UnverifiedProxyHeaders};
-pub(crate) use inspection::{PROXY_HEADERS, implicit_request_trailers};
+pub(crate) use inspection::PROXY_HEADERS;
+pub use inspection::{Inspection, UnverifiedProxyHeaders, request_trailers};
 pub use response::{implicit_response, implicit_response_trailers, interim, response, response_within, trailers};
 
 /// The maximum number of headers in a message. More cause a 431, or a 502 if they come from a backend. All `Cookie`

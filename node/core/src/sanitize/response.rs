@@ -5,6 +5,7 @@ use http::{HeaderMap, HeaderValue, StatusCode, response};
 
 use super::headers::HeaderScan;
 use super::{HEADER_COUNT, HEADER_LINES, Inspection, Refused, framing, headers};
+use crate::header_name::remove_where;
 
 /// Removes the hop-by-hop headers of a backend's response, and rejects framing that would corrupt the client's
 /// connection. A 101 keeps `Upgrade` and gets a plain `Connection: upgrade`; the caller must check that the client
@@ -69,7 +70,7 @@ fn sanitize(
 pub fn trailers(fields: &mut HeaderMap) {
     const HEAD_ONLY: [&str; 4] = ["content-encoding", "content-range", "set-cookie", "www-authenticate"];
     headers::strip(fields, &[], Inspection::Everything);
-    headers::remove_where(fields, |name| headers::is_end_to_end(name) || HEAD_ONLY.contains(&name.as_str()));
+    remove_where(fields, |name| headers::is_end_to_end(name) || HEAD_ONLY.contains(&name.as_str()));
 }
 
 /// Like [`trailers`], for a response on an implicit route: only framing and hop-by-hop fields are removed.
@@ -82,7 +83,7 @@ pub fn implicit_response_trailers(fields: &mut HeaderMap) {
 pub fn interim(fields: &mut HeaderMap) {
     let named = headers::named_by_connection(fields).unwrap_or_default();
     headers::strip(fields, &named, Inspection::Everything);
-    headers::remove_where(fields, |name| {
+    remove_where(fields, |name| {
         *name == CONTENT_LENGTH || *name == TRAILER || name.as_str().starts_with("x-meshgate-")
     });
 }

@@ -119,10 +119,10 @@ pub struct HeaderCondition {
 }
 
 impl RequestMatch {
-    /// Whether a header with this name, in any spelling, is in a condition or overrides the method.
+    /// Whether a header with this name, in any spelling, is in a condition.
     pub(crate) fn may_read_header(&self, name: &HeaderName) -> bool {
         let mut conditions = self.headers.iter().chain(&self.not_headers);
-        is_method_override(name) || conditions.any(|header| is_read_alike(&header.name, name.as_str()))
+        conditions.any(|header| is_read_alike(&header.name, name.as_str()))
     }
 
     /// Whether it has a condition on headers.
@@ -193,7 +193,7 @@ impl HttpAttributes {
 
 /// Runs for every header of every request, so it first checks the letters with which [`METHOD_OVERRIDES`] begin.
 #[inline(always)]
-fn is_method_override(name: &HeaderName) -> bool {
+pub(crate) fn is_method_override(name: &HeaderName) -> bool {
     let name = name.as_str();
     matches!(name.as_bytes(), [b'x', _, b'h' | b'm', ..])
         && METHOD_OVERRIDES.iter().any(|known| is_read_alike(name, known))

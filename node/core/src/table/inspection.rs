@@ -2,11 +2,9 @@
 
 use std::net::IpAddr;
 
-use http::HeaderMap;
-
 use super::{Endpoint, Flow, Origin, Permission, Table};
 use crate::header_name::is_covered;
-use crate::sanitize::{Inspection, PROXY_HEADERS, implicit_request_trailers};
+use crate::sanitize::{Inspection, PROXY_HEADERS};
 use crate::snapshot::{BackendTarget, Frontend, Key, Kind, RequestMatch, Transport};
 
 impl Table {
@@ -20,12 +18,6 @@ impl Table {
             return Inspection::Everything;
         }
         self.endpoint_permissions(frontend, port, client).map(|it| it.inspection()).fold(Inspection::Nothing, Ord::max)
-    }
-
-    /// Sanitizes the trailers of a client's request to a port of an implicit frontend.
-    pub fn sanitize_trailers(&self, frontend: &Key, port: u16, client: IpAddr, fields: &mut HeaderMap) {
-        implicit_request_trailers(fields, self.inspection(frontend, port, client), |_| false);
-        self.endpoint_permissions(frontend, port, client).for_each(|it| it.sanitize_trailers(fields));
     }
 
     /// The client's permission at each endpoint, if there are AuthorizationPolicies.
@@ -51,14 +43,6 @@ impl Table {
 }
 
 impl Permission {
-    /// Sanitizes the trailers of a request on an implicit route, so that none passes for a header that a condition reads.
-    pub fn sanitize_trailers(&self, fields: &mut HeaderMap) {
-        let conditions = self.conditions();
-        implicit_request_trailers(fields, self.inspection(), |name| {
-            conditions.iter().any(|(condition, _)| condition.may_read_header(name))
-        });
-    }
-
     /// What the conditions read of a request.
     pub fn inspection(&self) -> Inspection {
         let least = if self.depends_on_request() { Inspection::Requests } else { Inspection::Nothing };

@@ -110,7 +110,7 @@ pub use settings::{MergedSettings, SettingLine};
 use shared::SharedMap;
 pub use spare::DEFAULT_BACKEND_HOST;
 pub use topology::Locality;
-pub use trailers::PassedRules;
+pub use trailers::TrailerRules;
 pub use verdict::{Denial, PolicyVerdict};
 
 pub use tls::{covers_name, server_name};

@@ -164,11 +164,6 @@ impl Policies {
         self.by_namespace.values().flat_map(|policies| policies.iter()).filter_map(|policy| policy.as_authorization())
     }
 
-    /// The AuthorizationPolicies of one namespace.
-    pub(super) fn authorizations_in(&self, namespace: &str) -> impl Iterator<Item = Authorization<'_>> {
-        self.of(namespace).filter_map(|policy| policy.as_authorization())
-    }
-
     /// Whether any policy could restrict inbound traffic to a pod in the namespace. NetworkPolicies count only if
     /// `network` is set.
     pub(super) fn may_select_pods(&self, namespace: &str, network: bool) -> bool {

@@ -7,13 +7,14 @@ use http::{HeaderMap, HeaderName};
 use super::listener_policies::BoundListener;
 use super::policy_set::Target;
 use super::underscores::{filters_of, headers_of};
-use super::{AdmittedTraffic, Matched, OwnedMatch, Table};
-use crate::header_name::is_covered;
-use crate::snapshot::{BackendTarget, Key, Kind};
+use super::{AdmittedTraffic, Matched, OwnedMatch, Permission, Table};
+use crate::header_name::{is_covered, remove_where};
+use crate::sanitize::{Inspection, request_trailers};
+use crate::snapshot::{Key, Kind};
 
 /// The listener and the rules that a request has passed. Their header names are collected only if trailers arrive.
 #[derive(Debug)]
-pub struct PassedRules {
+pub struct TrailerRules {
     listener: Option<Arc<BoundListener>>,
     rule: OwnedMatch,
     producers: Vec<OwnedMatch>,
@@ -21,28 +22,28 @@ pub struct PassedRules {
 
 impl Table {
     /// The rules that a request has passed, or `None` if no filter or policy can have set or checked a header.
-    pub fn passed_rules(
+    pub fn trailer_rules(
         &self,
         gateway: &Key,
         matched: &Matched<'_>,
         producers: &[AdmittedTraffic],
-    ) -> Option<PassedRules> {
+    ) -> Option<TrailerRules> {
         let listener = self.route_policies.listener(gateway, matched.listener);
         let is_checked = listener.is_some()
             || !producers.is_empty()
             || matched.route.kind == Kind::Ingress
             || matched.action.policies.is_some()
             || filters_of(matched.action).next().is_some()
-            || self.mesh.policies.counts.authorization > 0;
-        is_checked.then(|| PassedRules {
+            || self.has_header_policies();
+        is_checked.then(|| TrailerRules {
             listener: listener.cloned(),
             rule: matched.owned(),
             producers: producers.iter().map(AdmittedTraffic::rule).collect(),
         })
     }
 
-    /// Removes each trailer that is named like a header which a filter or an AuthorizationPolicy sets, removes or reads.
-    pub fn remove_checked_trailers(&self, gateway: &Key, passed: &PassedRules, fields: &mut HeaderMap) {
+    /// Removes each trailer that is named like a header which a filter or a Gateway's policy sets, removes or reads.
+    pub fn remove_checked_trailers(&self, gateway: &Key, passed: &TrailerRules, fields: &mut HeaderMap) {
         let own = passed.rule.matched();
         let rules = Vec::from_iter(passed.producers.iter().chain([&passed.rule]).map(OwnedMatch::matched));
         let of_listener = passed.listener.iter().flat_map(|it| &it.filters).map(|it| &it.rule.action);
@@ -51,31 +52,31 @@ impl Table {
         for action in of_listener.chain(rules.iter().map(|rule| rule.action)) {
             names.extend(filters_of(action).flat_map(headers_of).chain(action.identity_headers()));
         }
-        let is_checked = |name: &&HeaderName| {
+        remove_where(fields, |name| {
             names.iter().any(|known| is_covered(known, name.as_str()))
                 || rules.iter().any(|rule| rule.sets_header(name.as_str()))
-                || self.is_read_by_policy(gateway, &own, name)
-        };
-        for name in Vec::from_iter(fields.keys().filter(is_checked).cloned()) {
-            fields.remove(name);
-        }
+                || self.is_read_by_policy(gateway, name)
+        });
     }
 
-    /// Whether an AuthorizationPolicy of the Gateway, or in a backend's namespace, reads a header. An implicit route
-    /// considers only its client's policies, in [`Table::sanitize_trailers`].
-    fn is_read_by_policy(&self, gateway: &Key, matched: &Matched<'_>, name: &HeaderName) -> bool {
-        if gateway.is_implicit_frontend() {
-            return false;
-        }
-        let policies = &self.mesh.policies;
-        let namespaces = matched.action.backends.iter().filter_map(|backend| match &backend.target {
-            BackendTarget::Service { service, .. } => Some(&*service.namespace),
-            _ => None,
-        });
-        let of_backends = namespaces.flat_map(|namespace| policies.authorizations_in(namespace));
-        let of_gateway =
-            [false, true].into_iter().flat_map(|denies| policies.targeting(Target::Gateway(gateway), denies));
-        let rules = of_gateway.chain(of_backends).flat_map(|policy| &policy.rules.rules);
+    /// Whether an AuthorizationPolicy of the Gateway reads a header.
+    fn is_read_by_policy(&self, gateway: &Key, name: &HeaderName) -> bool {
+        let targeting = |denies| self.mesh.policies.targeting(Target::Gateway(gateway), denies);
+        let rules = [false, true].into_iter().flat_map(targeting).flat_map(|policy| &policy.rules.rules);
         rules.flat_map(|rule| &rule.http).any(|condition| condition.may_read_header(name))
+    }
+}
+
+impl Permission {
+    /// Sanitizes a request's trailers for the pod that this verdict is about, so that none passes for a header that a
+    /// condition reads. `head` says how far the request's head was sanitized.
+    pub fn sanitize_trailers(&self, fields: &mut HeaderMap, head: Inspection) {
+        if !self.depends_on_request() && self.denial().is_some() {
+            // The verdict has changed during the request, and no longer says which headers are read.
+            fields.clear();
+        }
+        request_trailers(fields, head.max(self.inspection()));
+        let conditions = self.conditions();
+        remove_where(fields, |name| conditions.iter().any(|(condition, _)| condition.may_read_header(name)));
     }
 }

@@ -26,6 +26,7 @@ mod request;
 mod response_rewrite;
 mod rewrite;
 mod rules;
+mod trailers;
 mod unrouted;
 mod upstream;
 

@@ -10,8 +10,8 @@ use http::header::{TRANSFER_ENCODING, UPGRADE};
 use http::{HeaderMap, Request, Response, StatusCode, Version, request};
 use http_body::Body as _;
 use http_body_util::{BodyExt, Full};
-use meshgate_core::sanitize::UnverifiedProxyHeaders;
 use meshgate_core::sanitize::path::{is_spelling_of, normalise_with};
+use meshgate_core::sanitize::{Inspection, UnverifiedProxyHeaders};
 use meshgate_core::snapshot::InspectedRequest;
 use meshgate_core::snapshot::Transport;
 use meshgate_core::table::{Denial, Permission};
@@ -29,6 +29,7 @@ use super::source::Source;
 use crate::proxy::local_reply;
 use crate::proxy::policy::authorization::{Initiator, PolicyRequest, SavedHeaders};
 use crate::proxy::policy::revocation::{RevocationWatch, may_be_long_lived, while_allowed};
+use crate::proxy::policy::trailers::head_inspection;
 use crate::proxy::state::context::ProxyContext;
 use crate::proxy::transport::fault::Fault;
 use crate::proxy::transport::pool::{Lease, PooledBody, RequestBody, SendError, Target};
@@ -103,7 +104,7 @@ impl Connected {
             host.authorizer.permits.grant(active, context, CancellationToken::new())
         };
         let result = {
-            let filter = || host.trailer_filter(source.clone(), client, to);
+            let filter = |head| host.trailer_filter(source.clone(), client, to, head);
             let sending = pin!(host.send_to_pod(target, lease, &parts, body, filter));
             while_allowed(&host.timer, sending, permit).await
         };
@@ -132,15 +133,15 @@ impl Connected {
 }
 
 impl Host {
-    /// Sanitizes the trailers of a request on an implicit route, for the policies that exist when they arrive.
-    fn trailer_filter(&self, source: Source, client: IpAddr, to: SocketAddr) -> TrailerFilter {
+    /// Sanitizes a request's trailers for the policies that the pod has when the trailers arrive.
+    fn trailer_filter(&self, source: Source, client: IpAddr, to: SocketAddr, head: Inspection) -> TrailerFilter {
         let authorizer = Arc::clone(&self.authorizer);
         let context = Arc::clone(&self.context);
         Box::new(move |fields| {
             let table = context.table.load();
             let stream = InboundStream { source: &source, client, to, transport: Transport::Tcp };
             let (permission, _) = authorizer.authorize(&context, &table, &stream, table.head());
-            permission.sanitize_trailers(fields);
+            permission.sanitize_trailers(fields, head);
         })
     }
 
@@ -151,7 +152,7 @@ impl Host {
         lease: Checkout,
         parts: &request::Parts,
         body: Body,
-        trailer_filter: impl FnOnce() -> TrailerFilter,
+        trailer_filter: impl Fn(Inspection) -> TrailerFilter,
     ) -> Result<Response<Body>, BodyError> {
         let interim = parts.extensions.get::<Interim>();
         let lease = match lease {
@@ -160,16 +161,20 @@ impl Host {
         };
         let lease = lease.interim(interim);
         let into_tunnel_result = |sent, unsent| into_tunnel_result(target.address, sent, unsent);
-        let is_implicit = || parts.extensions.get::<UnverifiedProxyHeaders>().is_some();
+        let head = if body.is_end_stream() { None } else { head_inspection(&self.context.table.load(), parts) };
         let is_reused = lease.reused();
-        if !is_reused && !is_implicit() {
+        if !is_reused && head.is_none() {
             return into_tunnel_result(lease.send(parts, RequestBody::Other(body)).await, true);
         }
         let replay = Replay::new(body, &self.context.retained);
-        let first = replay.attempt().ok_or("cannot read the request body")?;
-        if !replay.is_empty() && is_implicit() {
-            replay.filter_trailers(trailer_filter());
-        }
+        let attempt = || {
+            let body = replay.attempt()?;
+            if let Some(head) = head {
+                body.filter_trailers(trailer_filter(head));
+            }
+            Some(body)
+        };
+        let first = attempt().ok_or("cannot read the request body")?;
         let failed = match lease.send(parts, RequestBody::from(first)).await {
             Err(failed) if is_reused => failed,
             sent => {
@@ -178,7 +183,7 @@ impl Host {
             }
         };
         let safe = parts.method.is_safe() && replay.is_empty();
-        match (may_retry(&failed, safe), replay.attempt()) {
+        match (may_retry(&failed, safe), attempt()) {
             (true, Some(second)) => {
                 let lease = self.pool.fresh(target).await.map_err(|error| mark(error.into(), failed.unsent))?;
                 into_tunnel_result(lease.interim(interim).send(parts, RequestBody::from(second)).await, failed.unsent)

@@ -77,7 +77,7 @@ impl<K: Eq + Hash> VerdictCache<K> {
 
 /// Describes a connection to an endpoint whose EndpointSlice places it on `node`. The check for a local address costs
 /// system calls, so it is made only if it can affect the verdict.
-fn flow<'a>(
+pub(super) fn flow<'a>(
     context: &ProxyContext,
     table: &Table,
     origin: Origin<'a>,
@@ -90,7 +90,7 @@ fn flow<'a>(
 }
 
 /// The origin of a connection that this peer accepted.
-fn origin<'a>(context: &'a ProxyContext, table: &Table, gateway: &'a Key, client: IpAddr) -> Origin<'a> {
+pub(super) fn origin<'a>(context: &'a ProxyContext, table: &Table, gateway: &'a Key, client: IpAddr) -> Origin<'a> {
     if !is_captured(gateway) {
         Origin::Gateways(std::slice::from_ref(gateway))
     } else if table.workload(client).is_none() && is_local_address(client) {

@@ -5,3 +5,4 @@ pub(crate) mod authorization;
 pub(crate) mod gateway;
 pub(crate) mod permits;
 pub(crate) mod revocation;
+pub(crate) mod trailers;

@@ -1,14 +1,10 @@
 //! Hands an admitted request to a backend: the last filters, gRPC-Web, upgrades and timeouts.
 
-use std::sync::Arc;
-
 use http::{Response, request};
 use http_body::Body as _;
-use meshgate_core::sanitize;
 use meshgate_core::snapshot::{AppProtocol, BackendTarget};
-use meshgate_core::table::{AdmittedTraffic, ServicePort};
+use meshgate_core::table::ServicePort;
 use meshgate_http::relay::Interim;
-use meshgate_http::replay::Replay;
 
 use super::buffering;
 use crate::proxy::exchange::client_body::ClientBody;
@@ -91,37 +87,11 @@ pub(super) async fn to_backend(
         timeouts,
         has_client_deadline: timeouts.request != action.timeouts().request,
         policy: RetryPolicy::new(action.retry.as_deref()).or_failover(request.upstream.failover),
-        body: prepare_body(&request.routed, &passed, body),
+        body: request.routed.without_checked_trailers(&passed, body).asked_for(canonical.waits),
         parts,
     };
     let response = if is_buffered { forward_late(&plan, exchange).await } else { forward(&plan, exchange).await };
     if let Some(web) = web { web.translate_response(response) } else { response }
-}
-
-/// Arranges that trailers are sanitized for the request's rules, and for the policies that exist when the trailers arrive.
-#[inline]
-fn prepare_body(routed: &Routed<'_>, producers: &[AdmittedTraffic], body: Replay) -> Replay {
-    if body.is_empty() {
-        return body;
-    }
-    let is_implicit = routed.connection.gateway.is_implicit_frontend();
-    let passed = routed.view.table.passed_rules(&routed.connection.gateway, routed.matched, producers);
-    if is_implicit || passed.is_some() {
-        let table = Arc::clone(&routed.local.context().table);
-        let connection = Arc::clone(routed.connection);
-        body.filter_trailers(Box::new(move |fields| {
-            let table = table.load();
-            if is_implicit {
-                table.sanitize_trailers(&connection.gateway, connection.port, connection.client.ip(), fields);
-            } else {
-                sanitize::trailers(fields);
-            }
-            if let Some(passed) = &passed {
-                table.remove_checked_trailers(&connection.gateway, passed, fields);
-            }
-        }));
-    }
-    body.asked_for(routed.canonical.waits)
 }
 
 /// An implicit route keeps the client's version, whatever the port declares.

@@ -185,6 +185,11 @@ impl LocalState {
         &self.context
     }
 
+    /// The shared state, for work that may outlive a request's borrow.
+    pub(crate) fn owned_context(&self) -> Arc<ProxyContext> {
+        Arc::clone(&self.context)
+    }
+
     /// The current routing table.
     pub fn table(&self) -> Arc<Table> {
         Arc::clone(&self.view().table)

@@ -1,19 +1,15 @@
 //! One attempt: sends a request to one endpoint, directly or through the tunnel, and waits for the response head.
 
 use std::io;
-use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::Poll;
-use std::time::{Duration, Instant};
 
 use http::{request, response};
 use meshgate_core::snapshot::{AppProtocol, BackendTarget, Key, Transport};
 use meshgate_core::table::{Denial, Endpoint, Table};
 use meshgate_http::h1::Interim;
 use meshgate_http::relay::Upgraded;
-use meshgate_http::replay::{AttemptBody, Replay};
+use meshgate_http::replay::AttemptBody;
 use meshgate_identity::NodeName;
-use meshgate_runtime::timer::CoarseTimer;
 use meshgate_tunnel::{
     ClientConnection, StreamHeader, StreamIdCell, StreamPrincipal, StreamRefusal, UpstreamTlsTarget,
 };
@@ -25,7 +21,7 @@ use crate::proxy::policy::admitted::Admitted;
 use crate::proxy::policy::authorization::{ActiveStream, Leg, PolicyRequest};
 use crate::proxy::policy::gateway::OriginalTarget;
 use crate::proxy::policy::permits::Permit;
-use crate::proxy::policy::revocation::{REGISTRATION_DELAY, before_deadline};
+use crate::proxy::policy::trailers::head_inspection;
 use crate::proxy::reason::{DENIED_BY_PEER, STRICT_NO_TUNNEL};
 use crate::proxy::state::context::LocalState;
 use crate::proxy::state::plain_text::allows_plain_text;
@@ -41,12 +37,6 @@ use crate::proxy::transport::socket::is_overload;
 use crate::proxy::transport::tls::UpstreamTlsConfig;
 use crate::proxy::transport::tunnel::RemoteError;
 use crate::proxy::upstream::peers::Peers;
-
-/// How long an upload with a send timeout may wait for its client, at least.
-const CLIENT_BODY_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// How often an upload with a send timeout is checked for progress.
-const UPLOAD_CHECK: Duration = Duration::from_secs(1);
 
 /// An endpoint to try, and the path to it.
 #[derive(Clone, Copy)]
@@ -220,6 +210,11 @@ impl<'a> Sender<'a> {
         let origin = self.connection.origin();
         origin.authorize_endpoint(self.local.context(), self.table, endpoint, parts, self.original)?;
         origin.check_producers(self.table, endpoint.address, self.admitted)?;
+        if !body.is_empty()
+            && let Some(head) = head_inspection(self.table, parts)
+        {
+            body.filter_trailers(origin.trailer_filter(self.local.owned_context(), endpoint, head));
+        }
         if self.local.recorder.interest().calls() {
             let protocol = CallProtocol::Http;
             let call = Call { gateway: origin.gateway, client: origin.client.ip(), to: endpoint.address, protocol };
@@ -401,100 +396,5 @@ impl<'a> Sender<'a> {
             }),
             carriage: stream_id,
         }
-    }
-}
-
-/// The timeouts of one attempt, up to the response head.
-pub(crate) struct AttemptTimeouts<'a> {
-    /// The thread's timer.
-    pub timer: &'a CoarseTimer,
-    /// When the attempt was sent.
-    pub sent: Instant,
-    /// The absolute deadline.
-    pub deadline: Option<Instant>,
-    /// The idle timeout. It is checked once per period, so it fires after one to two periods without progress.
-    pub idle: Option<Duration>,
-    /// The limit that replaces `idle` while the body is being sent.
-    pub send: Option<Duration>,
-    /// The limit that replaces both while the proxy is waiting for more of the client's body.
-    pub client: Option<Duration>,
-    /// The idle timeout applies only while the proxy is waiting for more of the client's body.
-    pub client_only: bool,
-    /// The request body. Reading more of it counts as progress.
-    pub body: &'a Replay,
-}
-
-impl AttemptTimeouts<'_> {
-    /// How often progress is checked.
-    fn period(&self) -> Option<Duration> {
-        let send = self.send.filter(|_| self.idle.is_some() && !self.body.is_empty());
-        let upload = send.into_iter().chain(self.client).map(|limit| limit.min(UPLOAD_CHECK));
-        upload.chain(self.idle).min()
-    }
-
-    /// How long the attempt may now go without progress.
-    fn idle_timeout(&self) -> Duration {
-        if let Some(client) = self.client.filter(|_| !self.body.is_complete() && self.body.awaited()) {
-            return client;
-        }
-        let Some(idle) = self.idle else { return Duration::MAX };
-        match self.send {
-            Some(send) if !self.body.is_complete() => match self.body.awaited() || self.body.read() == 0 {
-                // It waits for the client or for a connection, so neither of the backend's limits shortens this.
-                true => idle.max(CLIENT_BODY_TIMEOUT),
-                false => send,
-            },
-            _ => idle,
-        }
-    }
-
-    /// Waits for the attempt within the timeouts. `permit` is called only if the attempt becomes long-lived.
-    pub(crate) async fn wait<F>(self, mut attempt: Pin<&mut F>, permit: impl FnOnce() -> Permit) -> AttemptResult
-    where
-        F: Future<Output = AttemptResult>,
-    {
-        // Nearly every response arrives before the earliest of these, so one timer entry is enough.
-        let silence = self.period().map(|period| self.sent + period);
-        let first = [self.deadline, silence].into_iter().flatten().fold(self.sent + REGISTRATION_DELAY, Instant::min);
-        match before_deadline(self.timer.at(first), attempt.as_mut()).await {
-            Some(attempted) => attempted,
-            // This path is rare, so it is boxed to keep every request's future small.
-            None => Box::pin(self.wait_long(attempt, permit())).await,
-        }
-    }
-
-    async fn wait_long<F>(self, mut attempt: Pin<&mut F>, permit: Permit) -> AttemptResult
-    where
-        F: Future<Output = AttemptResult>,
-    {
-        let AttemptTimeouts { timer, sent, deadline, client_only: of_client, body, .. } = self;
-        let mut deadline = deadline.map(|deadline| timer.at(deadline));
-        let mut silence = self.period().map(|period| (period, timer.at(sent + period)));
-        let mut revoked = pin!(permit.revoked());
-        let (mut seen, mut quiet) = ((0, body.is_empty()), Duration::ZERO);
-        std::future::poll_fn(|cx| {
-            if let Poll::Ready(attempted) = attempt.as_mut().poll(cx) {
-                return Poll::Ready(attempted);
-            }
-            if revoked.as_mut().poll(cx).is_ready() {
-                return Poll::Ready(Err(AttemptError::Revoked));
-            }
-            if deadline.as_mut().is_some_and(|deadline| Pin::new(deadline).poll(cx).is_ready()) {
-                return Poll::Ready(Err(AttemptError::TimedOut));
-            }
-            let Some((limit, silent)) = &mut silence else { return Poll::Pending };
-            if Pin::new(&mut *silent).poll(cx).is_pending() {
-                return Poll::Pending;
-            }
-            let progress = (body.read(), body.is_complete());
-            quiet = if progress == seen { quiet + *limit } else { Duration::ZERO };
-            if progress == seen && quiet >= self.idle_timeout() && (body.awaited() || !of_client) {
-                return Poll::Ready(Err(AttemptError::TimedOut));
-            }
-            seen = progress;
-            silent.push(*limit);
-            Pin::new(silent).poll(cx).map(|()| Err(AttemptError::TimedOut))
-        })
-        .await
     }
 }

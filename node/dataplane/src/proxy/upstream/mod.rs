@@ -2,6 +2,7 @@
 //! Health checks and the export of a Gateway's spans are here too, because they also call backends.
 
 pub(crate) mod attempt;
+pub(crate) mod attempt_timeouts;
 pub(crate) mod attempts;
 pub(crate) mod backend_policy;
 pub(crate) mod destination;

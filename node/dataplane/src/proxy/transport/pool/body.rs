@@ -5,7 +5,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
-use meshgate_core::sanitize;
+use meshgate_core::sanitize::{Inspection, request_trailers};
 use meshgate_http::http2::{ReceivedBody, Stream};
 use meshgate_http::relay::{PodStream, Spliced};
 use meshgate_http::replay::AttemptBody;
@@ -41,10 +41,12 @@ impl Body for RequestBody {
             RequestBody::Empty => Poll::Ready(None),
             RequestBody::Attempt(body) => sanitize_trailers(Pin::new(&mut *body).poll_frame(cx), |fields| {
                 if !body.filters_trailers() {
-                    sanitize::trailers(fields);
+                    request_trailers(fields, Inspection::Everything);
                 }
             }),
-            RequestBody::Other(body) => sanitize_trailers(Pin::new(body).poll_frame(cx), sanitize::trailers),
+            RequestBody::Other(body) => sanitize_trailers(Pin::new(body).poll_frame(cx), |fields| {
+                request_trailers(fields, Inspection::Everything);
+            }),
         }
     }
 

@@ -9,7 +9,7 @@ use meshgate_http::relay;
 use super::Forward;
 use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::grpc::GrpcProtocol;
-use crate::proxy::upstream::attempt::AttemptTimeouts;
+use crate::proxy::upstream::attempt_timeouts::AttemptTimeouts;
 
 /// How long to wait for a response head if the rule sets no timeout.
 pub(crate) const DEFAULT_HEAD_TIMEOUT: Duration = Duration::from_secs(60);
