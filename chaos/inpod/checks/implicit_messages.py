@@ -14,7 +14,7 @@ from inpod.checks.implicit_routes import HTTP, publish
 from inpod.checks.routed_outages import OK, POST, TIMEOUT, Service, read_head
 from inpod.checks.versions import install, old_program, replace
 from inpod.frames import DATA_FRAME, END_HEADERS, HEADERS, SETTINGS, frame, receive
-from testkit.objects import MESHGATE_API, Object, make
+from testkit.objects import MESHGATE_API, Object, make, route
 
 COOKIES = ["cookie: a=1", "cookie: b=2"]
 JOINED = "cookie: a=1; b=2"
@@ -206,6 +206,45 @@ def implicit_stale_messages(run: Run) -> None:
             far.settimeout(run.timeout)
             run.equal("the server's connection ends", has_ended(far), True)
             must_guard_policy(run, service)
+
+
+@check()
+def declared_stale_trailers(run: Run) -> None:
+    """On a Service's own route too, the pod's node alone guards its policy against trailers."""
+    parent = {"group": "", "kind": "Service", "name": "api", "port": HTTP.port}
+    with prepared(run) as fixture:
+        service = service_for_follower(fixture)
+        own_route = route("vault/api", [parent], [{"backendRefs": [parent]}])
+        publish(run, fixture.servers[:1], own_route, ports=[{"name": "web", "port": HTTP.port, "appProtocol": "http"}])
+        with run.cluster.cut(REPLICATION):
+            run.broke("blocked replication to the client's node, and denied a header")
+            add_stale_policy(run, deny(headers=DEBUG))
+            must_guard_policy(run, service)
+
+
+@check()
+def implicit_split_frames(run: Run) -> None:
+    """An empty DATA frame after each message is no flood, wherever a packet's end splits the frame."""
+    empty = frame(DATA_FRAME, 0, 1)
+    messages = 300
+    with prepared(run) as fixture:
+        service = Service(fixture, fixture.servers[0])
+        near = service.request(frames.PREFACE + frame(SETTINGS, 0, 0) + frame(HEADERS, END_HEADERS, 1, frames.HPACK_POST))
+        near.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        far = accept_http2(service)
+        delivered = 0
+        with contextlib.suppress(OSError):
+            while delivered < messages:
+                split = delivered % len(empty)
+                near.sendall(frame(DATA_FRAME, 0, 1, b"hello") + empty[:split])
+                while (payload := await_frame(far, DATA_FRAME)) == b"":
+                    pass
+                if payload != b"hello":
+                    break
+                delivered += 1
+                for byte in empty[split:]:
+                    near.sendall(bytes([byte]))
+        run.equal("messages at the pod", delivered, messages)
 
 
 @check()
