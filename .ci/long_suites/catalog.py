@@ -28,7 +28,8 @@ OFFICIAL = "conformance/run --release {release} --all-profiles --report {out} --
 COMPATIBILITY = [
     Suite("released-tests", "0.3.0's integration tests, against today's libraries", 30, [".ci/released-tests"], ("cargo",)),
     Suite("mixed-0.3.0", "Peers beside 0.3.0 under load and restrictions, with either as the leader", 3,
-          [CHAOS_AMBIENT + " --old-bin {0.3.0}/meshgate shared-restrictions new-conditions implicit-old-receiver implicit-old-continue"],
+          [CHAOS_AMBIENT + " --old-bin {0.3.0}/meshgate shared-restrictions new-conditions"
+           " implicit-old-receiver implicit-old-continue old-receiver-trailers"],
           NAMESPACES),
     Suite("streams-0.3.0", "Pods' open connections through an upgrade from 0.3.0, and back", 5,
           [CHAOS_AMBIENT + " --old-bin {0.3.0}/meshgate helpers-first peers-first"], NAMESPACES),

@@ -64,6 +64,13 @@ def service_for_follower(fixture: Fixture) -> Service:
     return Service(fixture, fixture.servers[0])
 
 
+def declare_route(run: Run, fixture: Fixture, *policies: Object) -> None:
+    """Gives the Service of `service_for_follower` an HTTPRoute."""
+    parent = {"group": "", "kind": "Service", "name": "api", "port": HTTP.port}
+    own_route = route("vault/api", [parent], [{"backendRefs": [parent]}])
+    publish(run, fixture.servers[:1], own_route, *policies, ports=[{"name": "web", "port": HTTP.port, "appProtocol": "http"}])
+
+
 def accept(service: Service) -> socket.socket:
     far = service.fixture.stack.enter_context(service.listener.accept()[0])
     far.settimeout(TIMEOUT)
@@ -188,6 +195,30 @@ def implicit_old_continue(run: Run) -> None:
         must_guard_policy(run, service)
 
 
+@check(short=False)
+def old_receiver_trailers(run: Run) -> None:
+    """If the pod's node has 0.3.0, the client's node removes a trailer that could override a denied method."""
+    cluster = run.cluster
+    old = old_program(cluster)
+    trailers = section(b"0", b"sum: 7", b"x-http-method-override: DELETE", b"x_forwarded_for: 10.0.0.1")
+    with prepared(run) as fixture:
+        fixture.stack.callback(install, cluster, cluster.files.program)
+        replace(cluster, fixture.stack, "peer", cluster.nodes[0], old)
+        service = service_for_follower(fixture)
+
+        def must_filter(kind: str) -> None:
+            near = service.request(b"POST / HTTP/1.1\r\nhost: api\r\n" + CHUNKED + trailers)
+            far = service.respond(b"")
+            run.equal(f"the trailers on {kind} route", read_fields(far), [b"sum: 7"])
+            far.sendall(OK + b"done")
+            run.equal("the response", read_head(near)[:12], OK[:12])
+
+        publish(run, fixture.servers[:1], deny(methods=["DELETE"]))
+        must_filter("an implicit")
+        declare_route(run, fixture, deny(methods=["DELETE"]))
+        must_filter("a declared")
+
+
 @check()
 def implicit_stale_messages(run: Run) -> None:
     """The pod's node alone ends a denied response that nobody reads, and guards its policy against trailers."""
@@ -211,11 +242,9 @@ def implicit_stale_messages(run: Run) -> None:
 @check()
 def declared_stale_trailers(run: Run) -> None:
     """On a Service's own route too, the pod's node alone guards its policy against trailers."""
-    parent = {"group": "", "kind": "Service", "name": "api", "port": HTTP.port}
     with prepared(run) as fixture:
         service = service_for_follower(fixture)
-        own_route = route("vault/api", [parent], [{"backendRefs": [parent]}])
-        publish(run, fixture.servers[:1], own_route, ports=[{"name": "web", "port": HTTP.port, "appProtocol": "http"}])
+        declare_route(run, fixture)
         with run.cluster.cut(REPLICATION):
             run.broke("blocked replication to the client's node, and denied a header")
             add_stale_policy(run, deny(headers=DEBUG))

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
+use meshgate_core::sanitize::{Inspection, request_trailers};
 use parking_lot::Mutex;
 
 use super::BodyError;
@@ -216,16 +217,11 @@ impl AttemptBody {
         self.state.is_none()
     }
 
-    /// Sets a filter that the trailers pass in this attempt only.
+    /// Sets a filter that the trailers pass in this attempt only. Without a filter, they are sanitized as on a Gateway.
     pub fn filter_trailers(&self, filter: TrailerFilter) {
         if let Some(shared) = &self.state {
             shared.lock().attempt_filter = Some(filter);
         }
-    }
-
-    /// Returns whether this attempt has its own [filter for trailers](AttemptBody::filter_trailers).
-    pub fn filters_trailers(&self) -> bool {
-        self.state.as_ref().is_some_and(|shared| shared.lock().attempt_filter.is_some())
     }
 
     /// Returns whether another frame can be read while the body stays replayable. A sender that is still waiting for
@@ -281,8 +277,9 @@ impl State {
     /// The trailers as the current attempt sends them.
     fn attempt_trailers(&self) -> Option<Frame<Bytes>> {
         let mut trailers = self.trailers.clone()?;
-        if let Some(filter) = &self.attempt_filter {
-            filter(&mut trailers);
+        match &self.attempt_filter {
+            Some(filter) => filter(&mut trailers),
+            None => request_trailers(&mut trailers, Inspection::Everything),
         }
         Some(Frame::trailers(trailers))
     }

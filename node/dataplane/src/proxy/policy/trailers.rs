@@ -12,8 +12,8 @@ use super::authorization::{flow, origin};
 use crate::proxy::state::context::ProxyContext;
 use crate::proxy::state::request_origin::RequestOrigin;
 
-/// How far a request's head was sanitized, if its trailers depend on the pod's policies. The pool sanitizes all other
-/// trailers in one fixed way.
+/// How far a request's head was sanitized, if its trailers depend on the pod's policies. All other trailers are
+/// sanitized in one fixed way, on both nodes.
 pub(crate) fn head_inspection(table: &Table, parts: &request::Parts) -> Option<Inspection> {
     let of_implicit_route = parts.extensions.get::<UnverifiedProxyHeaders>().map(|mark| mark.inspection);
     of_implicit_route.or(table.has_header_policies().then_some(Inspection::Everything))

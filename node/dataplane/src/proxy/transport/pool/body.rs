@@ -39,11 +39,7 @@ impl Body for RequestBody {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         match &mut *self {
             RequestBody::Empty => Poll::Ready(None),
-            RequestBody::Attempt(body) => sanitize_trailers(Pin::new(&mut *body).poll_frame(cx), |fields| {
-                if !body.filters_trailers() {
-                    request_trailers(fields, Inspection::Everything);
-                }
-            }),
+            RequestBody::Attempt(body) => Pin::new(body).poll_frame(cx),
             RequestBody::Other(body) => sanitize_trailers(Pin::new(body).poll_frame(cx), |fields| {
                 request_trailers(fields, Inspection::Everything);
             }),
