@@ -447,11 +447,11 @@ spec:
                   connections.
                 properties:
                   idle:
-                    description: How long an idle connection stays open between requests.
+                    description: How long an idle connection stays open before or between requests.
                     pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
                     type: string
                   requestHeaders:
-                    description: Maximum time from the first byte of a request to the end of its headers.
+                    description: Maximum time for a request's headers, and for a new connection's first bytes.
                     pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
                     type: string
                 type: object

@@ -153,10 +153,10 @@ schema_structs! {
 
     #[serde(default)]
     struct ClientTimeouts {
-        /// Maximum time from the first byte of a request to the end of its headers.
+        /// Maximum time for a request's headers, and for a new connection's first bytes.
         #[serde(deserialize_with = "lenient::text")]
         request_headers: Option<String> => [duration()],
-        /// How long an idle connection stays open between requests.
+        /// How long an idle connection stays open before or between requests.
         #[serde(deserialize_with = "lenient::text")]
         idle: Option<String> => [duration()],
     }

@@ -183,9 +183,9 @@ async fn plain(
     pod: Option<Arc<PodEntrance>>,
     stream: TcpStream,
 ) -> io::Result<()> {
+    let silence = first_byte_timeout(worker, &info);
     // Connection pools connect long before their first request, and do not retry it.
-    let timeout =
-        if pod.is_some() { relay::IDLE } else { first_byte_timeout(worker, &info).unwrap_or(info.header_timeout) };
+    let timeout = if pod.is_some() { relay::IDLE } else { silence.unwrap_or(info.header_timeout) };
     let deadline = worker.local.timer.at(Instant::now() + timeout);
     let (is_h2, stream) = tokio::select! {
         biased;
@@ -199,7 +199,7 @@ async fn plain(
     if is_h2 {
         Box::pin(http2::serve(worker, closing, info, pod, stream)).await
     } else {
-        h1(worker, closing, info, pod.as_deref(), stream.inner, stream.prefix).await
+        h1(worker, closing, info, pod.as_deref(), stream.inner, stream.prefix, silence).await
     }
 }
 
@@ -242,7 +242,8 @@ where
     if is_h2 {
         Box::pin(http2::serve(worker, closing, info, None, stream)).await
     } else {
-        h1(worker, closing, info, None, stream, BytesMut::new()).await
+        let silence = first_byte_timeout(worker, &info);
+        h1(worker, closing, info, None, stream, BytesMut::new(), silence).await
     }
 }
 
@@ -253,6 +254,7 @@ async fn h1<S>(
     pod: Option<&PodEntrance>,
     stream: S,
     input: BytesMut,
+    first_byte_timeout: Option<Duration>,
 ) -> io::Result<()>
 where
     S: Socket,
@@ -270,7 +272,8 @@ where
         interim: &interim,
     };
     let allows_pauses = allows_pauses(&info, pod);
-    let client = ProxyService { worker: Arc::clone(worker), info, interim: interim.clone(), allows_pauses };
+    let client =
+        ProxyService { worker: Arc::clone(worker), info, interim: interim.clone(), allows_pauses, first_byte_timeout };
     h1::serve(stream, input, settings, &client)
         .await
         .inspect_err(|error| record_stall(worker, error, client.info.client))
@@ -282,6 +285,7 @@ struct ProxyService {
     info: Arc<ConnectionInfo>,
     interim: Interim,
     allows_pauses: bool,
+    first_byte_timeout: Option<Duration>,
 }
 
 impl h1::Service for ProxyService {
@@ -308,7 +312,7 @@ impl h1::Service for ProxyService {
     }
 
     fn first_byte_timeout(&self) -> Option<Duration> {
-        first_byte_timeout(&self.worker, &self.info)
+        self.first_byte_timeout
     }
 
     fn leaves(&self) -> bool {

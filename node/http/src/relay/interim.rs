@@ -72,7 +72,8 @@ impl Interim {
         self.lock().keeps_end_to_end_headers = true;
     }
 
-    /// Leaves the current request's `100 Continue` to the pod. Whoever removes `Expect` afterwards must queue a `100 Continue`.
+    /// Leaves the current request's `100 Continue` to the pod. Code that removes `Expect` afterwards must queue a
+    /// `100 Continue`.
     pub fn relay_continue(&self) {
         self.lock().continue_source = ContinueSource::Pod;
     }

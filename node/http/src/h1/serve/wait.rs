@@ -75,7 +75,7 @@ where
         }
         drop(inner);
         if !idle && *phase != Phase::Begun {
-            // Otherwise the first head's timeout has been running since the connection began.
+            // Without a first-byte timeout, the first head's timeout has been running since the connection began.
             if self.served || *phase == Phase::Closing || self.service.first_byte_timeout().is_some() {
                 self.deadline.push(self.settings.header_timeout);
             }
