@@ -1,9 +1,10 @@
 //! Restrictions beside other features: rate limits, logs, rewrites, open streams, proxies and IngressClasses. The pairs of
 //! restrictions themselves are in `.ci/pairs`.
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::sync::mpsc::Receiver;
+mod trailers;
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::time::Duration;
 
 use meshgate_proto::admin::{ExplainRequest, GetStatusRequest, ListFindingsRequest};
@@ -70,8 +71,7 @@ impl Site {
         assert_eq!(self.admin.wait(&format!("HTTPRoute/{marker}")).result, "live");
     }
 
-    /// Returns the status, or 0 without a response, and the rest of the response. `url` is `host/path`.
-    fn begin(&self, port: u16, url: &str, headers: &str) -> (u16, TcpStream) {
+    fn connect(&self, port: u16) -> TcpStream {
         let mut stream = None;
         self.admin.peer.eventually("the port is open", || {
             let status =
@@ -80,7 +80,12 @@ impl Site {
             stream = bound.and_then(|bound| connect(&bound.address));
             stream.is_some()
         });
-        let mut stream = stream.unwrap();
+        stream.unwrap()
+    }
+
+    /// Returns the status, or 0 without a response, and the rest of the response. `url` is `host/path`.
+    fn begin(&self, port: u16, url: &str, headers: &str) -> (u16, TcpStream) {
+        let mut stream = self.connect(port);
         let (host, path) = url.split_at(url.find('/').unwrap());
         let _ = write!(stream, "GET {path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n{headers}\r\n");
         let mut start = [0; 12];
@@ -386,61 +391,4 @@ fn an_exception_that_a_wide_rule_undoes_is_reported_unless_it_is_denied() {
                     {httpAttributes: {methods: [GET], notPaths: [{value: /denied/b}]}}, {httpAttributes: {methods: [GET, PUT]}}]";
     site.apply(&[object("AuthorizationPolicy", "allow", of_class), denial()]);
     site.expect_finding("MG0363", "/denied/b is allowed by spec.rules[1]");
-}
-
-/// A pod that reports the trailers of each chunked request.
-fn trailer_pod(ip: &str, port: u16) -> (SocketAddr, Receiver<String>) {
-    let listener = TcpListener::bind((ip, port)).unwrap();
-    let address = listener.local_addr().unwrap();
-    let (report, reports) = std::sync::mpsc::channel();
-    std::thread::spawn(move || {
-        for mut stream in listener.incoming().flatten() {
-            let lines = BufReader::new(&stream).lines().map_while(Result::ok).skip_while(|line| line != "0");
-            let _ = report.send(Vec::from_iter(lines.skip(1).take_while(|line| !line.is_empty())).join(","));
-            let _ = write!(stream, "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n");
-        }
-    });
-    (address, reports)
-}
-
-/// Sends a request with these trailers through a mirroring route. Returns the trailers at the backend and at the mirror.
-/// Both are ports of one pod in the namespace `other`.
-fn delivered_trailers(number: u8, names: &[&str], policies: &[String]) -> [String; 2] {
-    let mut site = Site::start(number);
-    let ip = format!("127.{number}.201.1");
-    let pods = [trailer_pod(&ip, UPLOADS), trailer_pod(&ip, 0)];
-    let running = format!("spec: {{nodeName: n{number}}}, status: {{phase: Running, podIPs: [{{ip: {ip}}}]}}");
-    let filters = "{type: RequestHeaderModifier, requestHeaderModifier: {remove: [X-Internal]}}, \
-                   {type: RequestMirror, requestMirror: {backendRef: {name: copies, port: 80}}}";
-    let rules = format!("[{{filters: [{filters}], backendRefs: [{{name: uploads, port: 80}}]}}]");
-    site.base.extend(service("uploads", pods[0].0));
-    site.base.extend(service("copies", pods[1].0));
-    site.base.extend([
-        manifest("Pod", "uploads, namespace: other", &running),
-        object("HTTPRoute", "uploads", &format!("parentRefs: [{{name: edge}}], hostnames: [up.test], rules: {rules}")),
-    ]);
-    site.apply(policies);
-    let trailers = names.join(": 1\r\n");
-    let rest = format!("{ANN}transfer-encoding: chunked\r\n\r\n1\r\na\r\n0\r\n{trailers}: 1\r\n");
-    assert_eq!(site.status(EDGE, "up.test/", &rest), 200);
-    pods.map(|(_, reports)| reports.recv_timeout(Duration::from_secs(60)).unwrap())
-}
-
-/// The port of the backend that reports trailers.
-const UPLOADS: u16 = HTTP + 3;
-const DEBUG: &str = "httpAttributes: {headers: [{name: X-Debug, value: '1'}]}";
-
-#[test]
-fn a_trailer_cannot_pass_for_a_header_that_is_set_or_checked() {
-    let names =
-        ["x-sum", "x-user", "x_user", "x-internal", "x-debug", "x-http-method", "x-forwarded-for", "x_forwarded_for"];
-    assert_eq!(delivered_trailers(253, &names, &[keys(""), deny(DEBUG)]), ["x-sum: 1", ""]);
-}
-
-#[test]
-fn a_pods_policy_filters_trailers_behind_a_service_of_another_namespace() {
-    let rule = format!("networkAttributes: {{ports: [{UPLOADS}]}}, {DEBUG}");
-    let spec = format!("targetRefs: [{{kind: Pod, selector: {{}}}}], action: DENY, rules: [{{{rule}}}]");
-    let policy = object("AuthorizationPolicy", "deny, namespace: other", &spec);
-    assert_eq!(delivered_trailers(239, &["x-sum", "x-debug", "x_debug"], &[policy]), ["x-sum: 1", ""]);
 }
