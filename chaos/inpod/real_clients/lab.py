@@ -41,6 +41,10 @@ class Way:
         """An implicit route needs plain text, and Chromium has HTTP/2 and HTTP/3 only with TLS."""
         return self is not IMPLICIT or script.client != "chromium" or script.transport == "http/1.1"
 
+    def drains_last(self, script: Script) -> bool:
+        """Whether a replaced pod drains only after the script. Chromium loses a request that it is starting when a GOAWAY arrives."""
+        return self is DIRECT and script.client == "chromium" and script.transport != "http/1.1"
+
 
 DIRECT = Way("direct", "legacy", 2)
 IMPLICIT = Way("implicit", "vault", 2)
@@ -112,11 +116,16 @@ class Backend:
         polling.wait_until("listen", lambda: get(server.netns, CONTROL, "/")[0] == 200, [server])
         self.pod, self.spare = self.spare, self.pod
 
-    def roll_out(self) -> None:
+    def roll_out(self, script: Script) -> None:
         """The old pod is listed as terminating, and starts to drain when the proxies have dropped it, as after a preStop hook."""
         with self.lab.publishing:
             self.start_spare()
             self.lab.publish()
+        if not self.way.drains_last(script):
+            self.drain()
+
+    def drain(self) -> None:
+        """Starts the graceful shutdown of the old pod, if there is one."""
         self.servers[self.spare].signal(signal.SIGTERM)
 
     def open_calls(self) -> set[int]:

@@ -64,6 +64,8 @@ class Session:
                     self.find_cut_calls()
                     self.release([call for call, position in self.holding.items() if position.stage or stage is Event.RELEASE_ALL])
                 self.wait()
+            if self.backend.way.drains_last(self.script):
+                self.backend.drain()
             # The connections are still open, so only the end of a call can have told the pod.
             self.transcript.leftovers = polling.remaining(lambda: self.backend.leftovers(self.started), self.timeout)
         except queue.Empty:
@@ -116,7 +118,7 @@ class Session:
 
     def roll_out(self, stage: int) -> None:
         with concurrent.futures.ThreadPoolExecutor(1) as pool:
-            rollout = pool.submit(self.backend.roll_out)
+            rollout = pool.submit(self.backend.roll_out, self.script)
             is_done = False
             while not is_done:
                 is_done = rollout.done()
