@@ -42,8 +42,8 @@ class Way:
         return self is not IMPLICIT or script.client != "chromium" or script.transport == "http/1.1"
 
     def drains_last(self, script: Script) -> bool:
-        """Whether a replaced pod drains only after the script. Chromium loses a request that it is starting when a GOAWAY arrives."""
-        return self is DIRECT and script.client == "chromium" and script.transport != "http/1.1"
+        """Whether a replaced pod drains only after the script. Chromium can lose a request when a pod begins to drain."""
+        return self is DIRECT and script.client == "chromium"
 
 
 DIRECT = Way("direct", "legacy", 2)
