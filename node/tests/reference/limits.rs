@@ -39,6 +39,7 @@ const CONSTANTS: &[(&str, Unit, &str, &str)] = &[
     ("Aborted HTTP/2 or HTTP/3 requests", count, "dataplane/src/edge/streams.rs", "MAX_ABORTED"),
     ("Requests aborted within 50 ms", count, "dataplane/src/edge/streams.rs", "MAX_QUICK_ABORTS"),
     ("Delayed HTTP/2 requests cancelled within 50 ms", count, "dataplane/src/edge/streams.rs", "MAX_WITHDRAWN"),
+    ("Consecutive resets of the newest HTTP/2 stream", count, "dataplane/src/edge/flood_limit.rs", "RAPID_RESETS"),
     ("Request head that counts as another stream", size, "dataplane/src/edge/stream_slots.rs", "HEAD_BYTES_PER_SHARE"),
     ("Request trailers beyond the included HTTP/2 streams", size, "dataplane/src/edge/stream_slots.rs", "MAX_TRAILER_BYTES"),
     ("All stalled uploads", size, "dataplane/src/edge/windows.rs", "STALLED_BUDGET"),

@@ -31,6 +31,10 @@ const MIN_PAUSE: Duration = Duration::from_millis(1);
 /// estimate bandwidth with a PING whenever data arrives.
 const BYTES_PER_FRAME: usize = 1024;
 
+/// A client that resets its newest stream so many times in a row sends the pattern of Rapid Reset (CVE-2023-44487).
+/// Deadlines do not explain it: if hundreds expire while a packet is lost, the requests have overlapped.
+const RAPID_RESETS: u32 = 256;
+
 /// Bytes of a GOAWAY's payload before its debug data.
 const GOAWAY_FIELDS: usize = 8;
 
@@ -52,6 +56,8 @@ pub(super) struct FloodSignals {
     pub failed_streams: AtomicUsize,
     /// Set while a write or flush waits for the client to read.
     pub is_socket_full: AtomicBool,
+    /// Set while each of the client's last [`RAPID_RESETS`] resets was for its newest stream.
+    pub resets_rapidly: AtomicBool,
 }
 
 /// Wraps a client's stream, and holds back reads once the client floods it with control frames.
@@ -69,6 +75,9 @@ struct Frames {
     since: Instant,
     sent: usize,
     failed_streams: usize,
+    newest_stream: u32,
+    /// The consecutive resets that were for the newest stream.
+    rapid_resets: u32,
     flooded: bool,
     pause: Option<Pin<Box<Sleep>>>,
     codec_limit: Option<ClientLimit>,
@@ -101,6 +110,8 @@ impl Frames {
             since: Instant::now(),
             sent: 0,
             failed_streams: 0,
+            newest_stream: 0,
+            rapid_resets: 0,
             flooded: false,
             pause: None,
             codec_limit: None,
@@ -110,9 +121,13 @@ impl Frames {
     fn read(&mut self, mut bytes: &[u8]) {
         while let Some(kind) = self.input.next_frame(&mut bytes) {
             match kind {
-                DATA | HEADERS | WINDOW_UPDATE | CONTINUATION => {}
+                DATA | WINDOW_UPDATE | CONTINUATION => {}
+                HEADERS => self.newest_stream = self.newest_stream.max(self.input.stream_id()),
                 // The budget of aborted requests limits them.
-                RST_STREAM if self.on_flood == OnFlood::Stop => {}
+                RST_STREAM if self.on_flood == OnFlood::Stop => {
+                    let is_newest = self.input.stream_id() == self.newest_stream;
+                    self.rapid_resets = if is_newest { self.rapid_resets.saturating_add(1) } else { 0 };
+                }
                 _ => self.spend(),
             }
         }
@@ -183,6 +198,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for FloodLimit<'_, S> {
         let before = buf.filled().len();
         ready!(Pin::new(&mut self.inner).poll_read(cx, buf))?;
         self.frames.read(buf.filled().get(before..).unwrap_or_default());
+        self.signals.resets_rapidly.store(self.frames.rapid_resets >= RAPID_RESETS, Ordering::Relaxed);
         if self.frames.flooded {
             self.signals.stopped.notify_one();
         }

@@ -329,7 +329,7 @@ async fn exchange(
             biased;
             () = busy.wait_for_budget() => {}
             is_cancelled = poll_fn(|cx| poll_cancelled(&mut respond, cx)) => {
-                busy.end_while_delayed(is_cancelled);
+                busy.end_while_delayed(is_cancelled && !client.signals.resets_rapidly.load(Ordering::Relaxed));
                 return Ok(());
             }
         }

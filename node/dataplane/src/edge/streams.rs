@@ -112,7 +112,7 @@ struct PendingRequest {
     began: u64,
     /// The request waits for the budget of aborts, so no pod has it.
     is_delayed: bool,
-    /// The client has cancelled the request while it was delayed.
+    /// The client has cancelled the request while it was delayed, possibly at a deadline.
     is_withdrawn: bool,
     /// The request is a gRPC call, or began while [`INCLUDED_STREAMS`] others were open.
     is_fan_out: bool,
@@ -166,9 +166,10 @@ impl OpenStream {
         }
     }
 
-    /// Ends a request that was reset during [`OpenStream::wait_for_budget`], by a cancellation or for an error.
-    pub(super) fn end_while_delayed(mut self, is_cancelled: bool) {
-        self.request.is_withdrawn = is_cancelled;
+    /// Ends a request that was reset during [`OpenStream::wait_for_budget`]. It is withdrawn if a deadline can explain
+    /// the reset.
+    pub(super) fn end_while_delayed(mut self, is_withdrawn: bool) {
+        self.request.is_withdrawn = is_withdrawn;
     }
 
     /// While the budget of aborts is overdrawn, lets requests pass at the rate at which it refills. So a single request

@@ -119,9 +119,9 @@ async fn who_makes_us_reset_streams_starts_little_work() {
         |stream, overflow| frame(WINDOW_UPDATE, 0, stream, overflow),
         |stream, _| frame(PRIORITY, 0, stream, &[&stream.to_be_bytes()[..], &[9]].concat()),
     ];
-    for (index, (attack, count)) in attacks.iter().zip([9_000_u32, 900, 900]).enumerate() {
+    for (index, attack) in attacks.iter().enumerate() {
         let before = a.requests();
-        let storms = (0..count).map(|n| [get(2 * n + 1, "/hang"), attack(2 * n + 1, &overflow)].concat());
+        let storms = (0..900_u32).map(|n| [get(2 * n + 1, "/hang"), attack(2 * n + 1, &overflow)].concat());
         let still = storm(way.address, &[], storms.collect::<Vec<_>>().concat()).await;
         until("it is closed", || way.mesh.stats.active.load(Ordering::Relaxed) == 0).await;
         drop(still);
@@ -185,7 +185,7 @@ async fn a_flood_gets_a_goaway_and_a_metric_names_its_limit() {
     let way = Way::direct(a.address, AppProtocol::Http1).await;
     let floods: [(&str, Vec<u8>); 4] = [
         ("control_frames", frame(PING, 0, 0, &[7; 8]).repeat(3_000)),
-        ("aborted_requests", cancelled(0..9_000)),
+        ("aborted_requests", cancelled(0..900)),
         ("small_data_frames", [post(1, "/hang"), frame(DATA, 0, 1, &[]).repeat(200)].concat()),
         ("header_block", [frame(HEADERS, 0, 1, &[0x82]), frame(CONTINUATION, 0, 1, &[]).repeat(200)].concat()),
     ];
@@ -440,12 +440,28 @@ async fn an_empty_frame_in_each_message_is_no_flood() {
     way.end().await;
 }
 
+/// Requests that are each cancelled after the next has begun, as at a deadline.
+fn expired(count: u32) -> Vec<u8> {
+    let overlapping = (1..count).flat_map(|n| [get(2 * n + 1, "/hang"), cancel(2 * n - 1)].concat());
+    [get(1, "/hang"), overlapping.collect(), cancel(2 * count - 1)].concat()
+}
+
+#[tokio::test]
+async fn a_flood_of_overlapping_cancellations_ends_the_connection() {
+    let a = Backend::start("a").await;
+    let way = Way::direct(a.address, AppProtocol::Http1).await;
+    let still = storm(way.address, &[], expired(9_000)).await;
+    until_reached(&way, "aborted_requests").await;
+    drop(still);
+    way.end().await;
+}
+
 /// After a lost packet, requests arrive together with the cancellations at their deadlines.
 #[tokio::test]
 async fn thousands_of_requests_may_arrive_already_cancelled() {
     let a = Backend::start("a").await;
     let way = Way::direct(a.address, AppProtocol::Http1).await;
-    let mut stream = connect(&way, &[cancelled(0..4_000), get(9_999, "/x")].concat()).await;
+    let mut stream = connect(&way, &[expired(4_000), get(9_999, "/x")].concat()).await;
     assert_eq!(next(&mut stream, DATA).await.1, 9_999);
     assert!(a.requests() <= 356);
     drop(stream);

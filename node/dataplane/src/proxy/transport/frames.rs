@@ -43,6 +43,12 @@ impl Scanner {
         Scanner { skip: PREFACE, ..Scanner::default() }
     }
 
+    /// The stream of the frame that was just found.
+    pub(crate) fn stream_id(&self) -> u32 {
+        let [.., a, b, c, d] = self.header;
+        u32::from_be_bytes([a & 0x7f, b, c, d])
+    }
+
     /// Returns whether the frame that was just found is DATA with neither payload nor flags.
     pub(super) fn is_at_empty_data(&self) -> bool {
         matches!(self.header, [0, 0, 0, DATA, 0, stream @ ..] if stream != [0; 4])
