@@ -142,6 +142,13 @@ impl Site {
                 assert!(head.contains("kept") && !head.contains("forged"), "{head}");
             }
         }
+        for name in ["X.Group", "X_Group"] {
+            let forwarded = |group| {
+                self.forwarded(HTTP, "/bucket", &format!("content-type: application/grpc\r\n{name}: {group}\r\n"))
+            };
+            assert!(!forwarded("staff").contains("staff"), "{name} avoids the rule with authentication");
+            assert!(forwarded("guests").contains("guests"), "{name}");
+        }
     }
 
     fn assert_only_harmless_underscores_pass(&self) {

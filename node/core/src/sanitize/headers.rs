@@ -232,7 +232,8 @@ pub(super) fn expect(headers: &mut HeaderMap, inspection: Inspection) -> Result<
     Ok(true)
 }
 
-/// The headers with `_` in their name that were removed from a request, and that its rule may restore.
+/// The headers with `_` in their name that were removed from a request, and that its rule may restore. Every request
+/// that had a name with other punctuation than `-` has this extension, even if no header was removed.
 #[derive(Clone)]
 pub(crate) struct UnderscoreHeaders(Vec<(HeaderName, HeaderValue)>);
 
@@ -253,10 +254,8 @@ pub(super) fn remove_underscores(parts: &mut request::Parts, keep: bool) {
     let headers = &mut parts.headers;
     let grpc = || headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
     let keep = keep || grpc();
-    if !keep {
-        let found = headers.iter().filter(|(name, _)| name.as_str().contains('_'));
-        parts.extensions.insert(UnderscoreHeaders(found.map(|(name, value)| (name.clone(), value.clone())).collect()));
-    }
+    let removed = headers.iter().filter(|(name, _)| !keep && name.as_str().contains('_'));
+    parts.extensions.insert(UnderscoreHeaders(removed.map(|(name, value)| (name.clone(), value.clone())).collect()));
     remove_where(headers, |name| {
         let name = name.as_str();
         !keep && name.contains('_') || is_respelled(name) && is_protected(&hyphenated(name))

@@ -8,7 +8,7 @@ use http::{StatusCode, request};
 
 use super::route::CompiledRoute;
 use super::{RequestHead, Table};
-use crate::sanitize::{self, Canonical, Connection, Refused};
+use crate::sanitize::{self, Canonical, Connection, Refused, UnderscoreHeaders};
 use crate::snapshot::{Filter, Key, MovedHosts};
 
 /// For each Gateway, how many attachments of routes ask for each size.
@@ -57,10 +57,29 @@ impl Table {
         (connection, sni): (&Connection, Option<&str>),
     ) -> Result<Canonical, Refused> {
         const TOO_LARGE: [StatusCode; 2] = [StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, StatusCode::URI_TOO_LONG];
-        let refused = match sanitize::request(parts, connection) {
-            Err(refused) if TOO_LARGE.contains(&refused.status) => refused,
-            result => return result,
-        };
+        let mut result = sanitize::request(parts, connection);
+        if let Err(refused) = result
+            && TOO_LARGE.contains(&refused.status)
+        {
+            result = self.sanitize_large_head((gateway, port), parts, (connection, sni), refused);
+        }
+        if let Ok(canonical) = &result
+            && parts.extensions.get::<UnderscoreHeaders>().is_some()
+        {
+            self.remove_guarded_spellings((gateway, port), canonical, parts);
+        }
+        result
+    }
+
+    /// Sanitizes a head that was `refused` for its size, with the limit of its host.
+    #[cold]
+    fn sanitize_large_head(
+        &self,
+        (gateway, port): (&Key, u16),
+        parts: &mut request::Parts,
+        (connection, sni): (&Connection, Option<&str>),
+        refused: Refused,
+    ) -> Result<Canonical, Refused> {
         let mut larger = connection.clone();
         larger.max_head = self.largest_head(gateway, connection.max_head);
         if larger.max_head == connection.max_head {

@@ -1,6 +1,7 @@
 //! Lets headers with `_` in their name through on a rule with `underscoresInHeaders`.
 //!
 //! A request is sanitized before its rule is known, so those headers are set aside, and the rule's first step restores them.
+//! Names with other punctuation, and gRPC's with `_`, are not set aside, so they are checked before routing.
 //! AuthorizationPolicies need no protection here, because their conditions read every spelling of a name.
 
 use std::cell::LazyCell;
@@ -8,7 +9,7 @@ use std::cell::LazyCell;
 use http::{HeaderMap, HeaderName, HeaderValue, request};
 
 use super::{Action, Matched, RequestHead, Table};
-use crate::header_name::{hyphenated, is_covered, is_read_alike, remove_respelled};
+use crate::header_name::{hyphenated, is_covered, is_read_alike, is_respelled, remove_respelled};
 use crate::sanitize::path::readings;
 use crate::sanitize::{Canonical, UnderscoreHeaders};
 use crate::snapshot::rules::{HeaderAction, Statement};
@@ -55,17 +56,35 @@ impl Table {
         added: &[(HeaderName, HeaderValue)],
     ) -> bool {
         let Some((listener, _)) = self.select_listener(gateway, port, head.host) else { return true };
-        let mut as_read = head.headers.clone();
-        as_read.extend(
-            added.iter().filter_map(|(name, value)| {
-                Some((HeaderName::try_from(hyphenated(name.as_str())).ok()?, value.clone()))
-            }),
-        );
+        let as_read = with_hyphens(head.headers, added.iter().map(|(name, value)| (name, value)));
         readings(head.path).iter().map(String::as_str).chain([head.path]).any(|path| {
             let [before, after] = [head.headers, &as_read]
                 .map(|headers| listener.find(&RequestHead { path, headers, ..*head }).map(std::ptr::from_ref));
             before != after
         })
+    }
+
+    /// Removes the headers with other punctuation than `-`, if their spelling with hyphens would select a stricter rule.
+    #[cold]
+    pub(super) fn remove_guarded_spellings(
+        &self,
+        (gateway, port): (&Key, u16),
+        canonical: &Canonical,
+        parts: &mut request::Parts,
+    ) {
+        let mut respelled = parts.headers.iter().filter(|(name, _)| is_respelled(name.as_str())).peekable();
+        if respelled.peek().is_none() {
+            return;
+        }
+        let head = RequestHead::new(canonical, parts, None, None);
+        let Some((listener, _)) = self.select_listener(gateway, port, head.host) else { return };
+        let Some(taken) = listener.find(&head) else { return };
+        let headers = &with_hyphens(head.headers, respelled);
+        let is_guarded = |path| listener.guards(&RequestHead { path, headers, ..head }, taken);
+        let other_paths = readings(head.path);
+        if other_paths.iter().map(String::as_str).chain([head.path]).any(is_guarded) {
+            remove_respelled(&mut parts.headers, |_| true);
+        }
     }
 
     /// Removes the other spellings of the headers that a rule's filters set, remove or read.
@@ -76,6 +95,17 @@ impl Table {
         });
         remove_respelled(headers, |name| known.iter().any(|it| is_covered(it, name) && !it.eq_ignore_ascii_case(name)));
     }
+}
+
+/// A copy of `headers` that also has the `added` headers, spelled with hyphens.
+fn with_hyphens<'a>(headers: &HeaderMap, added: impl Iterator<Item = (&'a HeaderName, &'a HeaderValue)>) -> HeaderMap {
+    let mut as_read = headers.clone();
+    for (name, value) in added {
+        if let Ok(name) = HeaderName::try_from(hyphenated(name.as_str())) {
+            as_read.append(name, value.clone());
+        }
+    }
+    as_read
 }
 
 /// The filters of a rule, of its policies and of its backends.
