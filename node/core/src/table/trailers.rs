@@ -34,7 +34,8 @@ impl Table {
             || matched.route.kind == Kind::Ingress
             || matched.action.policies.is_some()
             || filters_of(matched.action).next().is_some()
-            || self.has_header_policies();
+            || self.has_header_policies()
+            || self.generates_request_id(gateway);
         is_checked.then(|| TrailerRules {
             listener: listener.cloned(),
             rule: matched.owned(),
@@ -42,13 +43,14 @@ impl Table {
         })
     }
 
-    /// Removes each trailer that is named like a header which a filter or a Gateway's policy sets, removes or reads.
+    /// Removes each trailer that is named like a header which a filter or the Gateway sets, removes or reads.
     pub fn remove_checked_trailers(&self, gateway: &Key, passed: &TrailerRules, fields: &mut HeaderMap) {
         let own = passed.rule.matched();
         let rules = Vec::from_iter(passed.producers.iter().chain([&passed.rule]).map(OwnedMatch::matched));
         let of_listener = passed.listener.iter().flat_map(|it| &it.filters).map(|it| &it.rule.action);
         let of_class = self.traffic(gateway, own.route).into_iter().flat_map(|traffic| &traffic.filters);
         let mut names = Vec::from_iter(of_class.flat_map(headers_of));
+        names.extend(self.generates_request_id(gateway).then_some("x-request-id"));
         for action in of_listener.chain(rules.iter().map(|rule| rule.action)) {
             names.extend(filters_of(action).flat_map(headers_of).chain(action.identity_headers()));
         }

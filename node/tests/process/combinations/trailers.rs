@@ -108,6 +108,17 @@ fn a_trailer_cannot_override_a_method_if_no_policy_reads_headers() {
 }
 
 #[test]
+fn a_trailer_cannot_replace_a_generated_request_id() {
+    let (mut site, [backend]) = start(213, "", ["other"]);
+    for (parameters, expected) in [("", "x-sum: 1,x-request-id: 1"), ("generateRequestID: true", "x-sum: 1")] {
+        site.base[0] = object("GatewayParameters", "ours", parameters);
+        site.apply(&[]);
+        upload(&site, &["x-sum", "x-request-id"]);
+        assert_eq!(backend.trailers(), expected);
+    }
+}
+
+#[test]
 fn a_pods_policy_filters_trailers_behind_a_service_of_another_namespace() {
     let policy = deny_at_pods("other", &header("X-Debug"));
     assert_eq!(delivered_trailers(239, &["x-sum", "x-debug", "x_debug"], &[policy]), ["x-sum: 1", ""]);
