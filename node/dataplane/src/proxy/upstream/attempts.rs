@@ -58,6 +58,8 @@ pub(crate) struct Attempts {
     failed_peers: u32,
     /// The number of endpoints that refused.
     refusals: usize,
+    /// Every endpoint of a table has refused.
+    all_refused: bool,
     /// Endpoints that are not picked again.
     excluded: Vec<SocketAddr>,
     /// Those of them whose pods are not known yet, so policies cannot be evaluated.
@@ -179,9 +181,12 @@ impl Attempts {
             || self.unknown_pods.len() >= DEFAULT_REFUSALS
     }
 
-    /// Whether all endpoints that were tried refused, and the policy allows for a rollout as the cause.
+    /// Whether all endpoints that were tried refused, and the policy allows for a rollout as the cause. A rule with its
+    /// own limit of retries allows for a rollout only after every endpoint has refused.
     fn may_be_rollout(&self, plan: &Plan<'_>) -> bool {
-        plan.policy.is_default() && !self.maybe_received && !self.denied && !self.excluded.is_empty()
+        let policy = plan.policy;
+        let is_allowed = policy.is_default() || self.all_refused && policy.has_retries() && policy.retries_refusal();
+        is_allowed && !self.maybe_received && !self.denied && !self.excluded.is_empty()
     }
 
     /// No endpoint is left. Waits if a newer table may soon bring one.
@@ -190,6 +195,7 @@ impl Attempts {
         if let Some(wait) = self.wait_out_outage(plan, now) {
             return wait;
         }
+        self.all_refused |= self.refusals >= plan.port.endpoints.len().max(1);
         let has_attempts = plan.policy.is_default() || self.count < plan.policy.attempts();
         let grace = if plan.awaits_unknown_pods && !self.unknown_pods.is_empty() && !self.maybe_received && has_attempts
         {
@@ -209,12 +215,14 @@ impl Attempts {
         Next::AwaitTable
     }
 
-    /// Begins again after a wait. The endpoints that refused stay excluded. The count is reset, unless the rule sets
-    /// its own limit.
+    /// Begins again after a wait. The endpoints that refused stay excluded. If the rule sets its own limit, the count
+    /// is reset only in a rollout.
     fn start_over(&mut self, plan: &Plan<'_>) {
+        let count = if plan.policy.is_default() || self.may_be_rollout(plan) { 0 } else { self.count };
         self.excluded.retain(|address| !self.unknown_pods.contains(address));
         *self = Attempts {
-            count: if plan.policy.is_default() { 0 } else { self.count },
+            count,
+            all_refused: self.all_refused,
             failure: (!self.denied && !self.excluded.is_empty()).then(|| self.refusal()),
             excluded: std::mem::take(&mut self.excluded),
             tls_failed: self.tls_failed,

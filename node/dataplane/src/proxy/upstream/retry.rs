@@ -5,7 +5,8 @@
 //!
 //! With an HTTPRoute `retry` (GEP-1731 as of v1.7), `attempts` bounds all retries. The listed status codes are retried
 //! for every method. Lost connections and per-attempt timeouts are retried if no response arrived and the method is
-//! idempotent (RFC 9110 9.2.2).
+//! idempotent (RFC 9110 9.2.2). If every endpoint has refused, the attempts begin again for the endpoints of a newer
+//! table.
 //!
 //! With a failover filter, the rule lists the failures that are retried, as nginx's `proxy_next_upstream` does.
 

@@ -229,6 +229,30 @@ fn a_newer_table_does_not_reset_the_attempts_of_a_rule() {
 }
 
 #[test]
+fn a_rule_with_retries_waits_for_a_successor_unless_a_pod_may_have_the_request() {
+    let (old, new) = (Fixture::new(1, Method::GET), Fixture::new(2, Method::GET));
+    for (retries, first, expected) in [
+        (2, REFUSED, Step::Sent(1)),
+        (0, REFUSED, Step::Fail(Failure::Refused)),
+        (2, closed(false), Step::Fail(Failure::Broken(Fault::Connection))),
+    ] {
+        let retry = Retry { codes: Vec::new(), attempts: retries, backoff: None };
+        let policy = RetryPolicy::new(Some(&retry));
+        let plan = Plan { policy, ..old.plan(Purpose::Request) };
+        let mut attempts = Attempts::default();
+        step(&mut attempts, &plan, 0, first);
+        let mut steps = std::iter::repeat_with(|| step(&mut attempts, &plan, 0, REFUSED)).take(9);
+        let mut last = steps.find(|step| matches!(step, Step::AwaitTable | Step::Fail(_))).unwrap();
+        assert_eq!(attempts.count(), retries + 1);
+        if last == Step::AwaitTable {
+            let newer = Plan { policy, table: NEWER, ..new.plan(Purpose::Request) };
+            last = step(&mut attempts, &newer, 100 * MS, Outcome::Success);
+        }
+        assert_eq!(last, expected);
+    }
+}
+
+#[test]
 fn a_later_failure_does_not_hide_that_a_pod_may_have_the_request() {
     for later in [UNKNOWN_POD, REFUSED, Outcome::Error(AttemptError::Node(NodeFailure::Full))] {
         let fixture = Fixture::new(2, Method::GET);
