@@ -63,12 +63,14 @@ fn reference_decode(mut rest: &[u8]) -> Option<Expected<'_>> {
     loop {
         let line = take_line(&mut rest)?;
         let (digits, extension) = line.split_at(line.iter().position(|byte| *byte == b';').unwrap_or(line.len()));
-        extension_bytes += extension.len();
         let valid = digits.len() <= 16
             && digits.iter().all(u8::is_ascii_hexdigit)
             && extension.iter().all(|byte| !byte.is_ascii_control() || *byte == b'\t')
-            && extension_bytes < MAX_EXTENSIONS;
+            && extension_bytes + extension.len() < MAX_EXTENSIONS;
         let size = usize::from_str_radix(str::from_utf8(digits).ok()?, 16).ok().filter(|_| valid)?;
+        if extension.len() > size {
+            extension_bytes += extension.len();
+        }
         if size == 0 {
             break;
         }

@@ -1,7 +1,8 @@
-//! Keeps programs that were written for 0.1.0 compiling. `.ci/api` fails without this.
+//! Keeps programs that were written for earlier releases compiling. `.ci/api` fails without this.
 
 use std::panic::{RefUnwindSafe, UnwindSafe};
 
+use crate::BodyFailure;
 use crate::h1::{Interim, Upgraded};
 use crate::replay::{AttemptBody, Replay};
 
@@ -14,3 +15,15 @@ impl RefUnwindSafe for Replay {}
 impl UnwindSafe for Replay {}
 impl RefUnwindSafe for Upgraded {}
 impl UnwindSafe for Upgraded {}
+
+impl Replay {
+    /// Returns whether the body failed because it exceeded its maximum size.
+    pub fn is_too_large(&self) -> bool {
+        self.failure() == Some(BodyFailure::TooLarge)
+    }
+
+    /// Returns whether the client's body failed, in which case the backend is not at fault.
+    pub fn broke(&self) -> bool {
+        self.failure().is_some()
+    }
+}

@@ -4,6 +4,7 @@
 
 #![deny(unreachable_pub)]
 
+mod body_failure;
 mod compat;
 mod forward_writes;
 pub mod h1;
@@ -17,6 +18,7 @@ pub mod upload;
 use bytes::Bytes;
 use http_body_util::combinators::UnsyncBoxBody;
 
+pub use body_failure::BodyFailure;
 pub use reset::{reset_code, reset_error};
 pub use spelling::{HeaderCase, RawTarget, ReasonPhrase, keep_spelling};
 

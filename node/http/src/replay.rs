@@ -2,8 +2,8 @@
 //! have been delivered.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use http_body_util::BodyExt;
 use meshgate_core::sanitize::{Inspection, request_trailers};
 use parking_lot::Mutex;
 
-use super::BodyError;
+use super::{BodyError, BodyFailure};
 use crate::relay::Interim;
 
 /// Maximum bytes buffered for one body.
@@ -27,6 +27,9 @@ pub const FRAME_OVERHEAD: usize = 64;
 
 /// Removes the unwanted fields from a request's trailers.
 pub type TrailerFilter = Box<dyn Fn(&mut HeaderMap) + Send>;
+
+/// Tells why a request body has failed, also after the body is dropped.
+pub type FailureWatch = Arc<OnceLock<BodyFailure>>;
 
 /// A request body that each attempt reads from its start. Cheap to clone.
 #[derive(Clone)]
@@ -48,8 +51,9 @@ struct State {
     awaited: bool,
     /// Buffering has stopped, because the request was delivered or a limit was reached.
     forgotten: bool,
-    /// The client's body failed.
-    broke: bool,
+    failure: Option<BodyFailure>,
+    /// Gets a copy of `failure`.
+    watch: Option<FailureWatch>,
     /// The maximum body size in bytes.
     max_size: u64,
     /// The number of the only attempt that may read.
@@ -92,7 +96,8 @@ impl Replay {
             ended: false,
             awaited: false,
             forgotten: false,
-            broke: false,
+            failure: None,
+            watch: None,
             max_size: u64::MAX,
             current_attempt: 0,
             budget: Arc::clone(budget),
@@ -180,17 +185,19 @@ impl Replay {
         self.0.as_ref().is_some_and(|shared| shared.lock().awaited)
     }
 
-    /// Returns whether the body failed because it exceeded its maximum size.
-    pub fn is_too_large(&self) -> bool {
-        self.0.as_ref().is_some_and(|shared| {
-            let state = shared.lock();
-            state.read > state.max_size
-        })
+    /// Returns why the client's body has failed, if it has.
+    pub fn failure(&self) -> Option<BodyFailure> {
+        self.0.as_ref()?.lock().failure
     }
 
-    /// Returns whether the client's body failed, in which case the backend is not at fault.
-    pub fn broke(&self) -> bool {
-        self.0.as_ref().is_some_and(|shared| shared.lock().broke)
+    /// Watches a body that the client is still sending. The watch does not keep the body open.
+    pub fn watch_failure(&self) -> Option<FailureWatch> {
+        let mut state = self.0.as_ref()?.lock();
+        match state.failure {
+            Some(failure) => Some(Arc::new(failure.into())),
+            None if state.ended || state.body.is_end_stream() => None,
+            None => Some(Arc::clone(state.watch.get_or_insert_default())),
+        }
     }
 }
 
@@ -284,6 +291,15 @@ impl State {
         Some(Frame::trailers(trailers))
     }
 
+    /// Records the first failure. A failed body cannot be sent again.
+    fn fail(&mut self, failure: BodyFailure) {
+        self.forgotten = true;
+        self.failure.get_or_insert(failure);
+        if let Some(watch) = &self.watch {
+            let _ = watch.set(failure);
+        }
+    }
+
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let mut polled = Pin::new(&mut self.body).poll_frame(cx);
         self.awaited = polled.is_pending();
@@ -293,8 +309,8 @@ impl State {
                     let data = data.clone();
                     self.read += data.len() as u64;
                     if self.read > self.max_size {
-                        (self.forgotten, self.broke) = (true, true);
-                        return Poll::Ready(Some(Err("the body is too large".into())));
+                        self.fail(BodyFailure::TooLarge);
+                        return Poll::Ready(Some(Err(BodyFailure::TooLarge.into())));
                     }
                     self.keep(&data);
                 } else if let Some(trailers) = frame.trailers_mut() {
@@ -307,8 +323,7 @@ impl State {
                 }
             }
             Poll::Ready(None) => self.ended = true,
-            // A failed body cannot be sent again.
-            Poll::Ready(Some(Err(_))) => (self.forgotten, self.broke) = (true, true),
+            Poll::Ready(Some(Err(error))) => self.fail(BodyFailure::of(error)),
             Poll::Pending => {}
         }
         polled

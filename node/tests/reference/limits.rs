@@ -31,6 +31,7 @@ const CONSTANTS: &[(&str, Unit, &str, &str)] = &[
     ("Header lines, including cookies", count, "core/src/sanitize/mod.rs", "HEADER_LINES"),
     ("Header names that keep their case", size, "http/src/spelling.rs", "MAX_NAMES"),
     ("HTTP/1.1 trailers", size, "http/src/h1/mod.rs", "MAX_TRAILERS"),
+    ("Chunk extensions of one body", size, "http/src/h1/mod.rs", "MAX_EXTENSIONS"),
     ("TLS ClientHello", size, "core/src/client_hello.rs", "MAX_HELLO"),
     ("Upload window of an HTTP/2 or HTTP/3 connection", size, "dataplane/src/edge/windows.rs", "LARGE_CONNECTION_WINDOW"),
     ("All upload windows", size, "dataplane/src/edge/windows.rs", "BUDGET"),

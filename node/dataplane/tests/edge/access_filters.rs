@@ -97,6 +97,23 @@ async fn a_body_that_grows_too_large_is_answered_as_well() {
 }
 
 #[tokio::test]
+async fn signed_chunks_reach_no_limit_and_a_reason_names_each_limit_of_a_chunked_body() {
+    let backend = Backend::start("a").await;
+    let (mesh, address) = one(&[("a", &backend)], vec![prefix("/", "a")]).await;
+    let signed = |size: usize| format!("{size:x};chunk-signature={}\r\n{}\r\n", "a".repeat(64), "x".repeat(size));
+    for (body, expected) in [
+        (signed(100).repeat(300) + "0\r\n\r\n", "HTTP/1.1 200"),
+        (signed(1).repeat(300) + "0\r\n\r\n", "chunk_extensions_too_large"),
+        (format!("0\r\nx-sum: {}\r\n\r\n", "a".repeat(9_000)), "trailers_too_large"),
+    ] {
+        let head = "POST / HTTP/1.1\r\nhost: s\r\nconnection: close\r\ntransfer-encoding: chunked\r\n\r\n";
+        let answer = raw(address, format!("{head}{body}").as_bytes()).await;
+        assert!(answer.contains(expected), "{expected}: {answer}");
+    }
+    mesh.stop().await;
+}
+
+#[tokio::test]
 async fn who_asks_for_too_much_waits() {
     let backend = Backend::start("a").await;
     let range = |text: &str| text.parse().unwrap();

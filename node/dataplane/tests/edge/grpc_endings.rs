@@ -1,17 +1,17 @@
-//! How a gRPC call ends if it fails at its pod or at its deadline.
+//! How a gRPC call ends if it fails at its pod, at its deadline or at a limit.
 
 use bytes::Bytes;
 use h2::{Reason, RecvStream};
-use meshgate_core::snapshot::AppProtocol;
+use meshgate_core::snapshot::{AppProtocol, Filter};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::grpc::{answer, call, grpc_route};
 use crate::h2c::{Pod, connect, exactly, next, send};
 use crate::paths::Way;
-use crate::resources::prefix;
+use crate::resources::{filtered, prefix};
 use crate::serving::serving;
 
-async fn final_status(mut body: RecvStream) -> String {
+pub async fn final_status(mut body: RecvStream) -> String {
     while let Some(piece) = next(&mut body).await {
         piece.unwrap();
     }
@@ -138,4 +138,28 @@ async fn a_deadline_during_the_clients_stream_ends_the_call_with_deadline_exceed
     assert_eq!(answer(response).await.headers()["grpc-status"], "4");
     drop(stream);
     way.end().await;
+}
+
+#[tokio::test]
+async fn a_call_that_exceeds_the_body_limit_ends_with_resource_exhausted() {
+    let pod = Pod::start().await;
+    for mut way in Way::all(pod.address, AppProtocol::H2c).await {
+        grpc_route(&mut way.mesh.resources, vec![filtered("/", "a", Filter::BodySize(10))]);
+        way.mesh.apply().await;
+        let mut sender = connect(way.address).await;
+        let (response, mut stream) = sender.send_request(call("/echo"), false).unwrap();
+        let mut body = answer(response).await.into_body();
+        send(&mut stream, Bytes::from_static(&[0; 10]), false).await;
+        exactly(&mut body, 10).await;
+        send(&mut stream, Bytes::from_static(&[0; 5]), false).await;
+        assert_eq!(final_status(body).await, "8", "{}", way.name);
+        let metrics = way.mesh.metrics();
+        assert!(metrics.contains("\"body_too_large\"") && !metrics.contains("\"upstream_broken\""), "{metrics}");
+
+        let (response, mut stream) = sender.send_request(call("/hang"), false).unwrap();
+        send(&mut stream, Bytes::from_static(&[0; 15]), false).await;
+        assert_eq!(answer(response).await.headers()["grpc-status"], "8", "{}", way.name);
+        drop(stream);
+        way.end().await;
+    }
 }

@@ -22,8 +22,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::backend::Backend;
-use crate::client::{Client, TIMEOUT};
+use crate::client::{Client, TIMEOUT, until};
 use crate::flaky_backend::{Act, Shaky};
+use crate::grpc_endings::final_status;
 use crate::http::one_with;
 use crate::identity::{Far, echoes, header};
 use crate::layer4::{self, Echo};
@@ -221,11 +222,13 @@ async fn connections_and_upgraded_streams_end_when_they_are_forbidden() {
     mesh.apply().await;
     let end = tokio::time::timeout(TIMEOUT, stream.read(&mut name)).await.expect("the upgraded stream stays open");
     assert!(matches!(end, Ok(0) | Err(_)), "{end:?}");
+    let is_revoked = |line: &str| line.starts_with("meshgate_http_requests_total") && line.contains("\"revoked\"");
+    until("the upgraded stream is counted as revoked", || mesh.metrics().lines().any(is_revoked)).await;
     mesh.stop().await;
 }
 
 #[tokio::test]
-async fn calls_that_go_on_end_when_they_are_forbidden() {
+async fn forbidden_calls_end_with_permission_denied() {
     let pods_own = h2c::Pod::start().await;
     // Before and after it is looked after.
     for wait in [Duration::ZERO, Duration::from_millis(1500)] {
@@ -240,8 +243,7 @@ async fn calls_that_go_on_end_when_they_are_forbidden() {
         assert_eq!(h2c::exactly(&mut body, 4).await, b"ping");
         allow(&mut way.mesh, "pods", pods(), vec![requests(&["POST"], "/a.B/Get")]);
         way.mesh.apply().await;
-        let end = h2c::next(&mut body).await;
-        assert!(matches!(end, Some(Err(_))), "{end:?}");
+        assert_eq!(final_status(body).await, "7");
         assert!(way.mesh.metrics().contains("reason=\"revoked\""));
         way.end().await;
     }

@@ -7,6 +7,7 @@ use super::framing::Framing;
 use super::head::{self, Scan};
 use super::repair::{self, LenientScan};
 use super::{MAX_EXTENSIONS, MAX_TRAILERS};
+use crate::BodyFailure;
 
 /// Maximum digits in a chunk size.
 const MAX_DIGITS: usize = 16;
@@ -16,12 +17,14 @@ const MAX_DIGITS: usize = 16;
 pub(super) enum BadBody {
     #[error("chunk size is not hexadecimal digits followed by CRLF")]
     Size,
-    #[error("the chunk extensions are too long or have control characters")]
+    #[error("a chunk extension has a control character")]
     Extension,
     #[error("a chunk does not end with CRLF")]
     ChunkEnd,
-    #[error("the trailers are too long or not valid")]
+    #[error("the trailers are not valid")]
     Trailers,
+    #[error("{0}")]
+    Limit(#[source] BodyFailure),
     #[error("the body is truncated")]
     Short,
 }
@@ -40,6 +43,7 @@ pub(super) enum Decoded {
 #[derive(Debug)]
 pub(super) struct Decoder {
     state: State,
+    /// The bytes that count towards [`MAX_EXTENSIONS`].
     extensions: usize,
     /// The body is a response, whose chunks may be sloppy.
     lenient: bool,
@@ -198,7 +202,7 @@ impl Decoder {
             return Err(BadBody::Size);
         }
         if self.extensions + rest.len() > MAX_EXTENSIONS {
-            return Err(BadBody::Extension);
+            return Err(BadBody::Limit(BodyFailure::ExtensionsTooLarge));
         }
         let blanks = rest.iter().take_while(|byte| self.lenient && matches!(byte, b' ' | b'\t')).count();
         if !matches!(rest.get(blanks), None | Some(b'\r' | b';')) {
@@ -211,17 +215,20 @@ impl Decoder {
         }
         self.bare_lf = extension.len() == rest.len();
         self.repaired |= self.bare_lf || blanks > 0;
-        // Some servers pad every size to a fixed width, so a few blanks do not count towards the limit.
-        self.extensions += extension.len() - blanks.min(MAX_DIGITS);
         let size = str::from_utf8(digits).ok().and_then(|digits| u64::from_str_radix(digits, 16).ok());
+        let size = size.ok_or(BadBody::Size)?;
+        if extension.len() as u64 > size {
+            // Some servers pad every size to a fixed width, so a few blanks do not count towards the limit.
+            self.extensions += extension.len() - blanks.min(MAX_DIGITS);
+        }
         input.advance(end + 1);
-        size.map(Some).ok_or(BadBody::Size)
+        Ok(Some(size))
     }
 
     /// Takes the trailer section from the input, if its `end` has been found.
     fn trailers(&mut self, input: &mut BytesMut, end: Option<usize>) -> Result<Decoded, BadBody> {
         if end.unwrap_or(input.len()) > MAX_TRAILERS {
-            return Err(BadBody::Trailers);
+            return Err(BadBody::Limit(BodyFailure::TrailersTooLarge));
         }
         let Some(end) = end else { return Ok(Decoded::More) };
         let section = input.split_to(end).freeze();

@@ -50,7 +50,8 @@ pub const MAX_HEAD: usize = meshgate_core::sanitize::HEADER_BYTES;
 /// Maximum header fields in a head, with all cookies as one. A request with more gets 431.
 pub const MAX_FIELDS: usize = 100;
 
-/// Maximum bytes in all chunk extensions of a body.
+/// Maximum bytes in all chunk extensions of a body. An extension that is no longer than its chunk's data is not added to
+/// the total, so a body of any length can have a signature in each chunk.
 pub const MAX_EXTENSIONS: usize = 16 * 1024;
 
 /// Maximum bytes in a body's trailers.

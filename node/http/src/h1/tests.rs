@@ -16,6 +16,7 @@ use super::framing::{Framing, HeaderSummary};
 use super::head::{self, Scan};
 use super::write_buffer::WriteBuffer;
 use super::{MAX_EXTENSIONS, MAX_FIELDS, MAX_HEAD, MAX_TARGET, MAX_TRAILERS};
+use crate::BodyFailure;
 
 /// Parses a head, or returns its rejection.
 fn parsed(bytes: &[u8]) -> Result<Option<String>, (u16, &'static str)> {
@@ -224,11 +225,11 @@ fn bodies_that_could_be_read_two_ways_are_refused() {
         (b"5\r\nhello\rX".to_vec(), BadBody::ChunkEnd),
         (b"10000000000000000\r\n".to_vec(), BadBody::Size),
         (long("0", 40), BadBody::Size),
-        (["5;".as_bytes(), &long("a", MAX_EXTENSIONS)].concat(), BadBody::Extension),
-        (long("1;aaaaaaaaaaaaaa\r\nx\r\n", MAX_EXTENSIONS / 15 + 1), BadBody::Extension),
+        (["5;".as_bytes(), &long("a", MAX_EXTENSIONS)].concat(), BadBody::Limit(BodyFailure::ExtensionsTooLarge)),
+        (long("1;aaaaaaaaaaaaaa\r\nx\r\n", MAX_EXTENSIONS / 15 + 1), BadBody::Limit(BodyFailure::ExtensionsTooLarge)),
         (b"0\r\nA: b\n\r\n".to_vec(), BadBody::Trailers),
         (b"0\r\nA : b\r\n\r\n".to_vec(), BadBody::Trailers),
-        (["0\r\nA: ".as_bytes(), &long("b", MAX_TRAILERS)].concat(), BadBody::Trailers),
+        (["0\r\nA: ".as_bytes(), &long("b", MAX_TRAILERS)].concat(), BadBody::Limit(BodyFailure::TrailersTooLarge)),
         (b"5\r\nhell".to_vec(), BadBody::Short),
         (b"5\r\nhello\r\n".to_vec(), BadBody::Short),
         (b"0\r\n".to_vec(), BadBody::Short),

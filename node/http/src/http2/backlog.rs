@@ -9,11 +9,12 @@ use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use h2::{Reason, RecvStream};
+use h2::RecvStream;
 use http::HeaderMap;
 use parking_lot::Mutex;
 
 use super::decoded_size;
+use crate::{BodyError, BodyFailure};
 
 /// A DATA frame with a shorter payload takes much more memory in the codec than flow control counts.
 pub const SMALL_FRAME: usize = 1024;
@@ -86,12 +87,12 @@ struct LimitedTrailers {
     max_bytes: usize,
     /// Only polling reveals trailers, and it replaces the waker in the codec. So collecting polls with the reader's.
     reader: Waker,
-    collected: Option<Result<HeaderMap, h2::Error>>,
+    collected: Option<Result<HeaderMap, BodyError>>,
 }
 
 impl LimitedTrailers {
-    fn check(&self, trailers: HeaderMap) -> Result<HeaderMap, h2::Error> {
-        if decoded_size(&trailers) <= self.max_bytes { Ok(trailers) } else { Err(Reason::ENHANCE_YOUR_CALM.into()) }
+    fn check(&self, trailers: HeaderMap) -> Result<HeaderMap, BodyError> {
+        if decoded_size(&trailers) <= self.max_bytes { Ok(trailers) } else { Err(BodyFailure::TrailersTooLarge.into()) }
     }
 }
 
@@ -153,8 +154,8 @@ impl BufferedStream {
         Poll::Ready(Some(Ok(data)))
     }
 
-    pub(super) fn poll_trailers(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<HeaderMap>, h2::Error>> {
-        let Some(limited) = &mut self.trailers else { return self.stream.poll_trailers(cx) };
+    pub(super) fn poll_trailers(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<HeaderMap>, BodyError>> {
+        let Some(limited) = &mut self.trailers else { return self.stream.poll_trailers(cx).map_err(Into::into) };
         if let Some(collected) = limited.collected.take() {
             return Poll::Ready(collected.map(Some));
         }

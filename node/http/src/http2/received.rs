@@ -42,9 +42,9 @@ impl Source {
         }
     }
 
-    fn poll_trailers(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<HeaderMap>, h2::Error>> {
+    fn poll_trailers(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<HeaderMap>, BodyError>> {
         match self {
-            Source::Codec(stream) => stream.poll_trailers(cx),
+            Source::Codec(stream) => stream.poll_trailers(cx).map_err(Into::into),
             Source::Backlog(buffered) => buffered.lock().poll_trailers(cx),
         }
     }

@@ -3,7 +3,7 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -34,6 +34,7 @@ pub type Stream = Pin<Box<dyn Io>>;
 pub struct Upgraded {
     stream: Arc<Mutex<Option<AbortableStream>>>,
     copied: Arc<Copied>,
+    is_denied: Arc<AtomicBool>,
 }
 
 /// Bytes that were copied between an upgraded stream and a client.
@@ -55,7 +56,7 @@ impl Upgraded {
     pub fn from_end(stream: impl End + Send + 'static) -> Self {
         let stream =
             AbortableStream { stream: Box::pin(stream), interruptions: Interruptions::default(), aborted: false };
-        Upgraded { stream: Arc::new(Mutex::new(Some(stream))), copied: Arc::default() }
+        Upgraded { stream: Arc::new(Mutex::new(Some(stream))), copied: Arc::default(), is_denied: Arc::default() }
     }
 
     /// Takes the stream. Only the first call returns it.
@@ -99,6 +100,7 @@ impl Upgraded {
             self.copied.received.store(moved.received, Ordering::Relaxed);
         };
         let result = between(client, &mut stream, interruptions, idle, count).await;
+        self.is_denied.store(result.is_none(), Ordering::Relaxed);
         if matches!(result, Some(Ok(()))) {
             reset_on_close([client, &mut stream], false);
         }
@@ -133,6 +135,11 @@ impl Upgraded {
     /// Returns the counters of bytes copied so far.
     pub fn copied(&self) -> &Arc<Copied> {
         &self.copied
+    }
+
+    /// Returns a flag that is set once [`Interruption::Denied`] has ended the relay.
+    pub fn denial_flag(&self) -> &Arc<AtomicBool> {
+        &self.is_denied
     }
 }
 

@@ -21,7 +21,7 @@ const GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 
-/// The gRPC status of a request that exceeds a rate limit of a policy.
+/// The gRPC status of a request that exceeds a rate limit or a size limit.
 const RESOURCE_EXHAUSTED: u16 = 8;
 
 /// The gRPC variant that a content type names.
@@ -154,13 +154,14 @@ pub(crate) fn to_grpc_reply(call: GrpcProtocol, mut response: Response<ResponseB
     response
 }
 
-/// Maps an HTTP status to a gRPC status as a gRPC client would, except for the timeouts and 500.
+/// Maps an HTTP status to a gRPC status as a gRPC client would, except for the timeouts, 413 and 500.
 fn grpc_code(status: StatusCode) -> u16 {
     match status {
         StatusCode::BAD_REQUEST => 13,
         StatusCode::UNAUTHORIZED => 16,
         StatusCode::FORBIDDEN => 7,
         StatusCode::NOT_FOUND => 12,
+        StatusCode::PAYLOAD_TOO_LARGE => RESOURCE_EXHAUSTED,
         // A timeout is a 408 while the client has more to send, which is normal in a stream.
         StatusCode::REQUEST_TIMEOUT | StatusCode::GATEWAY_TIMEOUT => 4,
         // 500 means an invalid rule or an unresolved backend, for which `GRPCRouteRule.backendRefs` requires

@@ -14,12 +14,13 @@ mod watched;
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use http::{Method, StatusCode, Version, header, request};
 use meshgate_core::balance::EndpointState;
 use meshgate_core::snapshot::{Backend, Key, Transport};
 use meshgate_core::table::{Endpoint, Matched, OwnedMatch, Table};
+use meshgate_http::replay::FailureWatch;
 use meshgate_tunnel::StreamIdCell;
 
 use super::reason::{DENIED_BY_PEER, REVOKED};
@@ -70,6 +71,10 @@ pub(crate) struct Exchange {
     zones: Option<Arc<ZoneCounters>>,
     /// Request body bytes read so far. `None` for a request without a body.
     read: Option<BodyBytes>,
+    /// Set only if the request body goes on after the response's head.
+    pub upload: Option<FailureWatch>,
+    /// Set only for an upgraded connection. It becomes true if a policy ends the connection.
+    upgrade_denied: Option<Arc<AtomicBool>>,
     /// Counts the request against the client's concurrency limit, if there is one.
     permit: Option<ConcurrencyPermit>,
     /// Set only if the request is sampled for tracing.
@@ -138,6 +143,8 @@ impl Exchange {
             policy: None,
             zones: None,
             read: None,
+            upload: None,
+            upgrade_denied: None,
             permit: None,
             span: span.map(Box::new),
             record: logged.then(|| Box::new(record(context, connection, parts))),

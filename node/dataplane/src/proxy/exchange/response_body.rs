@@ -13,7 +13,7 @@ use http_body::{Body, Frame, SizeHint};
 use meshgate_core::sanitize;
 use meshgate_http::BodyError;
 use meshgate_http::h1::ServerBody;
-use meshgate_http::relay::{Copied, Spliced};
+use meshgate_http::relay::{Copied, Spliced, Upgraded};
 use meshgate_runtime::timer::Deadline;
 use meshgate_tunnel::Revoked;
 use tokio::net::TcpStream;
@@ -22,6 +22,7 @@ use super::compressor::Compressor;
 use super::editor::Editor;
 use super::grpc::{Encoder, failure_trailers};
 use super::{Exchange, InFlight};
+use crate::proxy::local_reply;
 use crate::proxy::policy::revocation::RevocationWatch;
 use crate::proxy::reason::{OK, REVOKED};
 use crate::proxy::telemetry::metrics::ClientLimit;
@@ -88,7 +89,7 @@ pub(crate) struct BodyLimits {
     pub idle: Option<(Duration, Deadline)>,
     /// Set if the body may outlive a policy change.
     pub revocation: Option<RevocationWatch>,
-    /// Whether a timeout or a lost backend ends the body with a gRPC status.
+    /// Whether the body ends with a gRPC status if the proxy cuts it short.
     pub is_grpc: bool,
 }
 
@@ -114,9 +115,10 @@ impl ResponseBody {
     }
 
     /// The empty body of an upgraded connection. The exchange lasts as long as the connection, with no deadline.
-    pub(crate) fn upgraded(exchange: Box<Exchange>, in_flight: InFlight, copied: &Arc<Copied>) -> Self {
+    pub(crate) fn upgraded(mut exchange: Box<Exchange>, in_flight: InFlight, upgraded: &Upgraded) -> Self {
+        exchange.upgrade_denied = Some(Arc::clone(upgraded.denial_flag()));
         let mut body = ResponseBody::local(Bytes::new(), exchange);
-        body.inner = BodySource::Switched(Arc::clone(copied));
+        body.inner = BodySource::Switched(Arc::clone(upgraded.copied()));
         body.in_flight = Some(in_flight);
         body
     }
@@ -152,7 +154,7 @@ impl ResponseBody {
         self
     }
 
-    /// Makes a timeout or a lost backend end the body with a gRPC status. A client would report a reset as INTERNAL.
+    /// Makes the body end with a gRPC status if the proxy cuts it short. A client would report a reset as INTERNAL.
     /// A body with a declared length cannot end early.
     pub(super) fn fail_with_grpc_status(&mut self) {
         if let Some(limits) = &mut self.limits {
@@ -225,6 +227,37 @@ impl ResponseBody {
         Revoked.into()
     }
 
+    /// Ends a revoked body whose client is reading. A gRPC call gets `PERMISSION_DENIED`.
+    #[cold]
+    fn deny(&mut self) -> Result<Frame<Bytes>, BodyError> {
+        let trailers = self.end_grpc_call(StatusCode::FORBIDDEN, "a policy change has ended the call");
+        let error = self.revoke();
+        trailers.ok_or(error)
+    }
+
+    /// Ends the body after an error of its source, which may be the result of a failed request body.
+    #[cold]
+    fn fail(&mut self, error: BodyError) -> Result<Frame<Bytes>, BodyError> {
+        if error.is::<Revoked>() {
+            return self.deny();
+        }
+        if let Some(exchange) = &mut self.exchange
+            && let Some(failure) = exchange.upload.as_ref().and_then(|upload| upload.get())
+        {
+            let reply = local_reply::failed_body(*failure);
+            (exchange.reason, exchange.failed) = (reply.reason, reply.is_failure());
+            let trailers = self.end_grpc_call(reply.status, reply.reason);
+            self.finish();
+            return trailers.ok_or(error);
+        }
+        let fault = Fault::of(&error);
+        let is_lost = fault != Fault::InvalidResponse && meshgate_http::reset_code(&error).is_none();
+        let message = "the connection to the backend was lost";
+        let trailers = if is_lost { self.end_grpc_call(StatusCode::BAD_GATEWAY, message) } else { None };
+        self.abort(fault.reply().reason);
+        trailers.ok_or(error)
+    }
+
     fn abort(&mut self, reason: &'static str) {
         if let Some(exchange) = &mut self.exchange {
             exchange.record_abort(reason);
@@ -269,9 +302,9 @@ impl ResponseBody {
             false => sanitize::trailers(fields),
         });
         if self.is_revoked(polled.is_pending(), cx) {
-            return Poll::Ready(Some(Err(self.revoke())));
+            return Poll::Ready(Some(self.deny()));
         }
-        match &polled {
+        match polled {
             Poll::Pending if over || self.limits.as_mut().is_some_and(|limits| limits.poll_expired(cx)) => {
                 let message = "timed out reading the response body from the backend";
                 let trailers = self.end_grpc_call(StatusCode::GATEWAY_TIMEOUT, message);
@@ -280,24 +313,14 @@ impl ResponseBody {
             }
             Poll::Pending => {}
             Poll::Ready(None) => self.finish(),
-            Poll::Ready(Some(Ok(frame))) => {
+            Poll::Ready(Some(Ok(ref frame))) => {
                 self.record_progress(frame.data_ref().map_or(0, |data| data.len() as u64));
                 // The server does not poll again after trailers.
                 if self.left == Some(0) || frame.is_trailers() || self.inner_ended() {
                     self.finish();
                 }
             }
-            Poll::Ready(Some(Err(error))) if error.is::<Revoked>() => self.abort(REVOKED),
-            Poll::Ready(Some(Err(error))) => {
-                let fault = Fault::of(error);
-                let is_lost = fault != Fault::InvalidResponse && meshgate_http::reset_code(error).is_none();
-                let message = "the connection to the backend was lost";
-                let trailers = if is_lost { self.end_grpc_call(StatusCode::BAD_GATEWAY, message) } else { None };
-                self.abort(fault.reply().reason);
-                if let Some(trailers) = trailers {
-                    return Poll::Ready(Some(Ok(trailers)));
-                }
-            }
+            Poll::Ready(Some(Err(error))) => return Poll::Ready(Some(self.fail(error))),
         }
         polled
     }
@@ -415,6 +438,9 @@ impl Drop for ResponseBody {
             BodySource::Switched(copied) => {
                 exchange.add_sent_bytes(copied.received.load(Ordering::Relaxed));
                 exchange.count_body().fetch_add(copied.sent.load(Ordering::Relaxed), Ordering::Relaxed);
+                if exchange.upgrade_denied.as_ref().is_some_and(|is_denied| is_denied.load(Ordering::Relaxed)) {
+                    exchange.record_abort(REVOKED);
+                }
             }
             BodySource::Pooled(_) | BodySource::Remote(_) => exchange.record_client_gone(),
         }

@@ -9,7 +9,7 @@ use http::header::{CONTENT_LENGTH, CONTENT_TYPE, EXPECT, TRAILER, TRANSFER_ENCOD
 use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use meshgate_core::snapshot::AppProtocol;
-use meshgate_http::{BodyError, h1};
+use meshgate_http::{BodyError, BodyFailure, h1};
 use meshgate_runtime::spool::Spool;
 use tokio::time::timeout;
 
@@ -53,7 +53,8 @@ async fn buffer(request: &mut FilteredRequest<'_>, mut body: ClientBody) -> Resu
     headers.remove(EXPECT);
     let mut spool = Spool::new(Arc::clone(&matched.route.namespace), connection.client_address(headers));
     while let Some(frame) = timeout(pause, body.frame()).await.map_err(|_| local_reply::CLIENT_SLOW)? {
-        let Ok(data) = frame.map_err(|_| local_reply::CLIENT_BROKEN)?.into_data() else { continue };
+        let frame = frame.map_err(|error| local_reply::failed_body(BodyFailure::of(&error)))?;
+        let Ok(data) = frame.into_data() else { continue };
         if spool.length() + data.len() as u64 > limit {
             return Err(local_reply::BODY_TOO_LARGE);
         }

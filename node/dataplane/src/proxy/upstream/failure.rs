@@ -1,7 +1,7 @@
 //! Why no endpoint served a request or connection, and how clients and metrics are told.
 
 use http::StatusCode;
-use meshgate_http::replay::Replay;
+use meshgate_http::BodyFailure;
 
 use super::backend_policy::endpoint_limit_reply;
 use crate::proxy::local_reply::{self, LocalReply};
@@ -42,19 +42,12 @@ pub(crate) enum Failure {
     /// The budget of an XBackendTrafficPolicy denied a retry.
     BudgetSpent,
     /// The client's body failed.
-    ClientBroken,
+    Body(BodyFailure),
     /// The client's body stalled.
     ClientSlow,
-    /// The client's body exceeded its limit.
-    BodyTooLarge,
 }
 
 impl Failure {
-    /// The failure of the request's own body, if it has failed.
-    pub(super) fn of_body(body: &Replay) -> Option<Self> {
-        body.broke().then(|| if body.is_too_large() { Failure::BodyTooLarge } else { Failure::ClientBroken })
-    }
-
     /// The reply to an HTTP client.
     pub(crate) fn reply(self) -> LocalReply {
         match self {
@@ -69,9 +62,8 @@ impl Failure {
             Failure::Broken(fault) => fault.reply(),
             Failure::Timeout => local_reply::TIMEOUT,
             Failure::BudgetSpent => BUDGET_SPENT,
-            Failure::ClientBroken => local_reply::CLIENT_BROKEN,
+            Failure::Body(failure) => local_reply::failed_body(failure),
             Failure::ClientSlow => local_reply::CLIENT_SLOW,
-            Failure::BodyTooLarge => local_reply::BODY_TOO_LARGE,
         }
     }
 

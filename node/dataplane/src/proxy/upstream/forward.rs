@@ -278,10 +278,11 @@ impl Forward<'_> {
         exchange.record_zone(self.sender.table, endpoint);
         if let Some(upgraded) = upgraded {
             let upgraded = self.sender.revocable((endpoint, via), self.parts, upgraded);
-            let body = ResponseBody::upgraded(exchange, in_flight, upgraded.copied());
+            let body = ResponseBody::upgraded(exchange, in_flight, &upgraded);
             parts.extensions.insert(upgraded);
             return Response::from_parts(parts, body);
         }
+        exchange.upload = self.body.watch_failure();
         let timer = &self.sender.local.timer;
         let deadline = self.deadline(&exchange).map(|at| timer.at(at));
         let idle = self.timeouts.idle.and_then(positive).map(|idle| (idle, timer.at(Instant::now() + idle)));

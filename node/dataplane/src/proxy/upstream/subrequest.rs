@@ -94,9 +94,7 @@ impl SubrequestError {
             Self::Backend(reply) if [BACKEND_INVALID, BACKEND_UNTRUSTED].contains(reply) => "invalid",
             Self::Backend(reply) => reply.reason,
             Self::Failed(Failure::Timeout | Failure::ClientSlow) => "timeout",
-            Self::Failed(Failure::Broken(_) | Failure::Revoked | Failure::ClientBroken | Failure::BodyTooLarge) => {
-                "failed"
-            }
+            Self::Failed(Failure::Broken(_) | Failure::Revoked | Failure::Body(_)) => "failed",
             Self::Failed(_) => "refused",
         }
     }

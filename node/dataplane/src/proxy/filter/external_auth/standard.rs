@@ -9,6 +9,7 @@ use http_body::Body as _;
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use meshgate_core::sanitize;
 use meshgate_core::snapshot::{AuthProtocol, ExternalAuth, StandardAuth};
+use meshgate_http::BodyFailure;
 use meshgate_http::replay::Replay;
 
 use super::verdict::{Admission, Verdict, remove_headers};
@@ -85,7 +86,11 @@ async fn buffer_body(request: &mut FilteredRequest<'_>, max_size: u32) -> Result
     }
     let reading = tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, max_size as usize).collect());
     let collected = reading.await.map_err(|_| local_reply::CLIENT_SLOW)?.map_err(|error| {
-        if error.is::<LengthLimitError>() { local_reply::AUTH_BODY_TOO_LARGE } else { local_reply::CLIENT_BROKEN }
+        if error.is::<LengthLimitError>() {
+            local_reply::AUTH_BODY_TOO_LARGE
+        } else {
+            local_reply::failed_body(BodyFailure::of(&error))
+        }
     })?;
     let (trailers, bytes) = (collected.trailers().cloned(), collected.to_bytes());
     let copy = Full::new(bytes.clone()).map_err(|never| match never {});

@@ -187,7 +187,7 @@ impl<'a> Plan<'a> {
     }
 
     pub(super) fn body_failure(&self) -> Option<Failure> {
-        Failure::of_body(self.request?.body)
+        self.request?.body.failure().map(Failure::Body)
     }
 
     /// Records an endpoint's latency. Connections have none, and are balanced by their number alone.
