@@ -232,12 +232,12 @@ pub(super) fn expect(headers: &mut HeaderMap, inspection: Inspection) -> Result<
     Ok(true)
 }
 
-/// The headers with `_` in their name that were removed from a request, and that its rule may restore. Every request
-/// that had a name with other punctuation than `-` has this extension, even if no header was removed.
+/// Marks a request that had a header name with other punctuation than `-`. It holds the headers with `_` that were
+/// removed, if any, which the request's rule may restore.
 #[derive(Clone)]
-pub(crate) struct UnderscoreHeaders(Vec<(HeaderName, HeaderValue)>);
+pub(crate) struct RespelledHeaders(Vec<(HeaderName, HeaderValue)>);
 
-impl UnderscoreHeaders {
+impl RespelledHeaders {
     /// The headers that cannot pass for one that sanitizing sets or removes.
     pub(crate) fn restorable(self) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
         self.0.into_iter().filter(|(name, _)| {
@@ -255,7 +255,7 @@ pub(super) fn remove_underscores(parts: &mut request::Parts, keep: bool) {
     let grpc = || headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
     let keep = keep || grpc();
     let removed = headers.iter().filter(|(name, _)| !keep && name.as_str().contains('_'));
-    parts.extensions.insert(UnderscoreHeaders(removed.map(|(name, value)| (name.clone(), value.clone())).collect()));
+    parts.extensions.insert(RespelledHeaders(removed.map(|(name, value)| (name.clone(), value.clone())).collect()));
     remove_where(headers, |name| {
         let name = name.as_str();
         !keep && name.contains('_') || is_respelled(name) && is_protected(&hyphenated(name))

@@ -18,7 +18,7 @@ use std::net::IpAddr;
 use http::{HeaderValue, Method, StatusCode, request};
 
 use headers::HeaderScan;
-pub(crate) use headers::UnderscoreHeaders;
+pub(crate) use headers::RespelledHeaders;
 pub use headers::{assign_request_id, expects_continue, join_cookies, parse_header_name};
 pub(crate) use hops::address as forwarded_address;
 pub use hops::{Cidr, client_address};

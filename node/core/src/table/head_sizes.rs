@@ -8,7 +8,7 @@ use http::{StatusCode, request};
 
 use super::route::CompiledRoute;
 use super::{RequestHead, Table};
-use crate::sanitize::{self, Canonical, Connection, Refused, UnderscoreHeaders};
+use crate::sanitize::{self, Canonical, Connection, Refused, RespelledHeaders};
 use crate::snapshot::{Filter, Key, MovedHosts};
 
 /// For each Gateway, how many attachments of routes ask for each size.
@@ -64,7 +64,7 @@ impl Table {
             result = self.sanitize_large_head((gateway, port), parts, (connection, sni), refused);
         }
         if let Ok(canonical) = &result
-            && parts.extensions.get::<UnderscoreHeaders>().is_some()
+            && parts.extensions.get::<RespelledHeaders>().is_some()
         {
             self.remove_guarded_spellings((gateway, port), canonical, parts);
         }

@@ -11,7 +11,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, request};
 use super::{Action, Matched, RequestHead, Table};
 use crate::header_name::{hyphenated, is_covered, is_read_alike, is_respelled, remove_respelled};
 use crate::sanitize::path::readings;
-use crate::sanitize::{Canonical, UnderscoreHeaders};
+use crate::sanitize::{Canonical, RespelledHeaders};
 use crate::snapshot::rules::{HeaderAction, Statement};
 use crate::snapshot::{Balancing, CredentialSource, ExternalAuth, Filter, Key, RateLimitKey};
 use crate::template::{Template, Variable};
@@ -27,7 +27,7 @@ impl Table {
         canonical: &Canonical,
         parts: &mut request::Parts,
     ) {
-        if let Some(removed) = parts.extensions.remove::<UnderscoreHeaders>() {
+        if let Some(removed) = parts.extensions.remove::<RespelledHeaders>() {
             let listener = self.route_policies.listener(gateway, matched.listener);
             let earlier = || listener.iter().flat_map(|it| &it.filters).flat_map(|it| filters_of(&it.rule.action));
             // A listener's authorization service has not seen these headers, and may refuse or remove any name.
@@ -56,11 +56,9 @@ impl Table {
         added: &[(HeaderName, HeaderValue)],
     ) -> bool {
         let Some((listener, _)) = self.select_listener(gateway, port, head.host) else { return true };
-        let as_read = with_hyphens(head.headers, added.iter().map(|(name, value)| (name, value)));
-        readings(head.path).iter().map(String::as_str).chain([head.path]).any(|path| {
-            let [before, after] = [head.headers, &as_read]
-                .map(|headers| listener.find(&RequestHead { path, headers, ..*head }).map(std::ptr::from_ref));
-            before != after
+        let find = |head: &RequestHead<'_>| listener.find(head).map(std::ptr::from_ref);
+        any_reading(head, added.iter().map(|(name, value)| (name, value)), |reading| {
+            find(reading) != find(&RequestHead { headers: head.headers, ..*reading })
         })
     }
 
@@ -79,10 +77,7 @@ impl Table {
         let head = RequestHead::new(canonical, parts, None, None);
         let Some((listener, _)) = self.select_listener(gateway, port, head.host) else { return };
         let Some(taken) = listener.find(&head) else { return };
-        let headers = &with_hyphens(head.headers, respelled);
-        let is_guarded = |path| listener.guards(&RequestHead { path, headers, ..head }, taken);
-        let other_paths = readings(head.path);
-        if other_paths.iter().map(String::as_str).chain([head.path]).any(is_guarded) {
+        if any_reading(&head, respelled, |reading| listener.guards(reading, taken)) {
             remove_respelled(&mut parts.headers, |_| true);
         }
     }
@@ -97,15 +92,22 @@ impl Table {
     }
 }
 
-/// A copy of `headers` that also has the `added` headers, spelled with hyphens.
-fn with_hyphens<'a>(headers: &HeaderMap, added: impl Iterator<Item = (&'a HeaderName, &'a HeaderValue)>) -> HeaderMap {
-    let mut as_read = headers.clone();
+/// Whether `test` holds for any way in which a backend may read the request: with the `added` headers spelled with
+/// hyphens, and with each reading of its path.
+fn any_reading<'a>(
+    head: &RequestHead<'_>,
+    added: impl Iterator<Item = (&'a HeaderName, &'a HeaderValue)>,
+    test: impl Fn(&RequestHead<'_>) -> bool,
+) -> bool {
+    let mut as_read = head.headers.clone();
     for (name, value) in added {
         if let Ok(name) = HeaderName::try_from(hyphenated(name.as_str())) {
             as_read.append(name, value.clone());
         }
     }
-    as_read
+    let other_paths = readings(head.path);
+    let mut paths = other_paths.iter().map(String::as_str).chain([head.path]);
+    paths.any(|path| test(&RequestHead { path, headers: &as_read, ..*head }))
 }
 
 /// The filters of a rule, of its policies and of its backends.

@@ -155,7 +155,18 @@ async fn a_call_that_exceeds_the_body_limit_ends_with_resource_exhausted() {
         assert_eq!(final_status(body).await, "8", "{}", way.name);
         let metrics = way.mesh.metrics();
         assert!(metrics.contains("\"body_too_large\"") && !metrics.contains("\"upstream_broken\""), "{metrics}");
+        drop(stream);
+        way.end().await;
+    }
+}
 
+#[tokio::test]
+async fn a_call_that_exceeds_the_body_limit_before_its_response_is_resource_exhausted() {
+    let pod = Pod::start().await;
+    for mut way in Way::all(pod.address, AppProtocol::H2c).await {
+        grpc_route(&mut way.mesh.resources, vec![filtered("/", "a", Filter::BodySize(10))]);
+        way.mesh.apply().await;
+        let mut sender = connect(way.address).await;
         let (response, mut stream) = sender.send_request(call("/hang"), false).unwrap();
         send(&mut stream, Bytes::from_static(&[0; 15]), false).await;
         assert_eq!(answer(response).await.headers()["grpc-status"], "8", "{}", way.name);

@@ -250,6 +250,7 @@ async fn huge_trailers_fail_a_request_beyond_the_included_streams() {
     assert_eq!(next(&mut stream, DATA).await, (b"hello".to_vec(), 201));
     stream.write_all(&trailers(201, 300)).await.unwrap();
     assert_eq!(next(&mut stream, RST_STREAM).await.1, 201);
+    until("the limit is named", || way.mesh.metrics().contains("\"trailers_too_large\"")).await;
     drop(stream);
     way.end().await;
 }
