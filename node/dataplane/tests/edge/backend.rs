@@ -89,7 +89,8 @@ impl Backend {
     }
 }
 
-/// `/echo` returns the body, `/big?n` sends n bytes, `/status?n` a status, `/trailers` trailers,
+/// `/echo` returns the body, `/big?n` sends n bytes, `/status?n` a status, `/trailers` trailers
+/// (with `?1` also a length, and with `?2` a length and no `Trailer`),
 /// `/hang` never answers, `/slow?ms` late; all else says what was asked.
 async fn answer(name: &str, request: Request<Incoming>) -> Result<Response<BoxBody<Bytes, hyper::Error>>, Infallible> {
     let number = request.uri().query().and_then(|query| query.parse::<u64>().ok()).unwrap_or(0);
@@ -111,7 +112,12 @@ async fn answer(name: &str, request: Request<Incoming>) -> Result<Response<BoxBo
                 .collect();
             let frames = [Ok(Frame::data(Bytes::from_static(b"body"))), Ok(Frame::trailers(trailers))];
             let mut response = Response::new(BodyExt::boxed(StreamBody::new(futures_util::stream::iter(frames))));
-            response.headers_mut().insert("trailer", HeaderValue::from_static("x-sum, x-real-ip"));
+            if number != 2 {
+                response.headers_mut().insert("trailer", HeaderValue::from_static("x-sum, x-real-ip"));
+            }
+            if number > 0 {
+                response.headers_mut().insert("content-length", HeaderValue::from(4));
+            }
             response
         }
         "hang" => std::future::pending().await,

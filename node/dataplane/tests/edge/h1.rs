@@ -182,6 +182,47 @@ async fn trailers_and_chunks_reach_a_client_of_1_1() {
 }
 
 #[tokio::test]
+async fn trailers_after_a_body_with_a_length_reach_a_client_of_1_1() {
+    let a = Backend::speaking("a", crate::backend::Speaks::H2c).await;
+    for way in Way::all(a.address, AppProtocol::H2c).await {
+        let get = async |query: u8, fields: &str| {
+            let head = format!("GET /trailers?{query} HTTP/1.1\r\nHost: s\r\n{fields}Connection: close\r\n\r\n");
+            raw(way.address, head.as_bytes()).await
+        };
+        for answer in [get(1, "").await, get(2, "TE: trailers\r\n").await] {
+            assert!(answer.ends_with("\r\n\r\n4\r\nbody\r\n0\r\nx-sum: 7\r\n\r\n"), "{}: {answer}", way.name);
+            assert!(!answer.contains("content-length"), "{}: {answer}", way.name);
+        }
+        let answer = get(2, "").await;
+        assert!(answer.contains("content-length: 4\r\n") && answer.ends_with("\r\n\r\nbody"), "{answer}");
+        way.end().await;
+    }
+}
+
+#[tokio::test]
+async fn announced_trailers_after_a_body_with_a_length_reach_a_pod_of_1_1() {
+    let pod = crate::serving::serving(|mut stream| async move {
+        let seen = read_until(&mut stream, "x-sum: 7\r\n\r\n").await;
+        let answer = format!("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{seen}", seen.len());
+        stream.write_all(answer.as_bytes()).await.unwrap();
+    })
+    .await;
+    for way in Way::all(pod.address, AppProtocol::Http1).await {
+        let request = http::Request::post("http://s/").header("content-length", 4).header("trailer", "x-sum");
+        let mut sender = crate::h2c::connect(way.address).await;
+        let (response, mut stream) = sender.send_request(request.body(()).unwrap(), false).unwrap();
+        stream.send_data("body".into(), false).unwrap();
+        stream.send_trailers([("x-sum".parse().unwrap(), 7.into())].into_iter().collect()).unwrap();
+        let response = tokio::time::timeout(TIMEOUT, response).await.expect("the trailers never arrive").unwrap();
+        let seen = response.into_body().data().await.unwrap().unwrap();
+        let seen = String::from_utf8_lossy(&seen);
+        assert!(seen.ends_with("4\r\nbody\r\n0\r\nx-sum: 7\r\n\r\n") && !seen.contains("content-length"), "{seen}");
+        drop((stream, sender));
+        way.end().await;
+    }
+}
+
+#[tokio::test]
 async fn who_expects_100_gets_it_when_the_body_is_wanted_and_not_before() {
     let a = Backend::start("a").await;
     let (mesh, address) = one(&[("a", &a)], vec![prefix("/a", "a")]).await;

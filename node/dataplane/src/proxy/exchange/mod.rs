@@ -167,6 +167,11 @@ impl Exchange {
         self.connection.gateway.is_implicit_frontend()
     }
 
+    /// The client's HTTP version.
+    pub(crate) fn version(&self) -> Version {
+        self.version
+    }
+
     /// When the request head arrived, in nanoseconds of the context's clock.
     pub(crate) fn started(&self) -> u64 {
         self.started

@@ -353,6 +353,8 @@ impl Body for ResponseBody {
             BodySource::Own(bytes) => SizeHint::with_exact(bytes.len() as u64),
             BodySource::Switched(_) => SizeHint::with_exact(0),
             BodySource::Recoded(_) => SizeHint::default(),
+            // The head has no length, perhaps to leave room for trailers.
+            _ if self.left.is_none() && !self.inner_ended() => SizeHint::default(),
             BodySource::Pooled(body) => body.size_hint(),
             BodySource::Remote(body) => body.size_hint(),
         }

@@ -1,10 +1,12 @@
 //! Gives a request body of unknown length a `Content-Length`, as nginx's `proxy_request_buffering` does. CGI and many
-//! WSGI servers read such a body as empty otherwise. A body with a length is streamed.
+//! WSGI servers read such a body as empty otherwise. A body with a length is streamed. Where a rule does not buffer,
+//! a body that announces trailers loses its length instead, because over HTTP/1.1 only chunks can carry them.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
+use http::Version;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, EXPECT, TRAILER, TRANSFER_ENCODING};
 use http_body::{Body as _, Frame};
 use http_body_util::{BodyExt as _, BodyStream, StreamBody};
@@ -23,23 +25,33 @@ const MAX_BUFFERED_BYTES: u64 = 1024 * 1024 * 1024;
 /// How long the client may pause, unless the class sets that.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Buffers the body of a request to a pod that speaks `app` if that is needed, and returns whether it was.
-pub(super) async fn apply(request: &mut FilteredRequest<'_>, app: AppProtocol) -> Result<bool, LocalReply> {
+/// Buffers the body of a request to a pod that speaks `app` if that is needed, and returns whether it was. `client` is
+/// the client's HTTP version.
+pub(super) async fn apply(
+    request: &mut FilteredRequest<'_>,
+    client: Version,
+    app: AppProtocol,
+) -> Result<bool, LocalReply> {
     let body = request.take_body();
-    let is_needed = is_needed(request, &body, app);
+    if body.is_end_stream() || app != AppProtocol::Http1 {
+        request.put_body(body);
+        return Ok(false);
+    }
+    let buffers = request.routed.matched.action.buffers_requests(request.routed.gateway_plan);
+    if !buffers && client >= Version::HTTP_2 && request.parts.headers.contains_key(TRAILER) {
+        request.parts.headers.remove(CONTENT_LENGTH);
+    }
+    let is_needed = buffers && lacks_length(request);
     let body = if is_needed { Box::pin(buffer(request, body)).await? } else { body };
     request.put_body(body);
     Ok(is_needed)
 }
 
-fn is_needed(request: &FilteredRequest<'_>, body: &ClientBody, app: AppProtocol) -> bool {
-    let Routed { matched, gateway_plan, canonical, .. } = request.routed;
+/// Whether the request has no length, and is no upgrade or gRPC call, which must be streamed.
+fn lacks_length(request: &FilteredRequest<'_>) -> bool {
     let headers = &request.parts.headers;
-    !body.is_end_stream()
-        && matched.action.buffers_requests(gateway_plan)
-        && !headers.contains_key(CONTENT_LENGTH)
-        && app == AppProtocol::Http1
-        && canonical.upgrade.is_none()
+    !headers.contains_key(CONTENT_LENGTH)
+        && request.routed.canonical.upgrade.is_none()
         && !headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
 }
 

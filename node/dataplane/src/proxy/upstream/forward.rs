@@ -13,7 +13,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Ver
 use meshgate_core::balance::Strategy;
 use meshgate_core::sanitize;
 use meshgate_core::sanitize::UnverifiedProxyHeaders;
-use meshgate_core::snapshot::{BackendTarget, Key, Kind, Timeouts};
+use meshgate_core::snapshot::{AppProtocol, BackendTarget, Key, Kind, Timeouts};
 use meshgate_core::table::{Endpoint, ServicePort};
 use meshgate_http::replay::Replay;
 
@@ -286,7 +286,7 @@ impl Forward<'_> {
         let timer = &self.sender.local.timer;
         let deadline = self.deadline(&exchange).map(|at| timer.at(at));
         let idle = self.timeouts.idle.and_then(positive).map(|idle| (idle, timer.at(Instant::now() + idle)));
-        let length = self.length(&parts);
+        let mut length = self.length(&parts);
         // Over HTTP/2, a pod can send a body where none is allowed. Drop it.
         let inner = if self.has_no_body(parts.status) { BodySource::Pooled(PooledBody::none()) } else { inner };
         let revocation = may_be_long_lived(length).then(|| {
@@ -295,6 +295,10 @@ impl Forward<'_> {
         });
         let limits = deadline.is_some() || idle.is_some() || revocation.is_some();
         let limits = limits.then(|| Box::new(BodyLimits { deadline, idle, revocation, is_grpc: false }));
+        if length != Some(0) && self.needs_chunks(&parts, &exchange) {
+            parts.headers.remove(header::CONTENT_LENGTH);
+            length = None;
+        }
         let guards = Guards { exchange, in_flight, limits };
         Response::from_parts(parts, ResponseBody::backend(inner, guards, length))
     }
@@ -313,6 +317,14 @@ impl Forward<'_> {
             headers.remove(name);
         }
         target
+    }
+
+    /// Whether an HTTP/1.1 client is to get the trailers of an HTTP/2 pod, which only chunks can carry. `TE` is kept
+    /// only with the value `trailers`.
+    fn needs_chunks(&self, response: &response::Parts, exchange: &Exchange) -> bool {
+        self.sender.app == AppProtocol::H2c
+            && exchange.version() == Version::HTTP_11
+            && (self.parts.headers.contains_key(header::TE) || response.headers.contains_key(header::TRAILER))
     }
 
     /// The length of the response body, if it is known.
