@@ -26,8 +26,16 @@ impl Way {
 
     /// Through the peer of the pod's node.
     pub async fn tunnel(pod: SocketAddr, app: AppProtocol) -> Way {
+        Way::named(Options::default(), "tunnel", pod, app).await
+    }
+
+    /// The way "direct" or "tunnel", with options of its own.
+    pub async fn named(options: Options, name: &'static str, pod: SocketAddr, app: AppProtocol) -> Way {
+        if name != "tunnel" {
+            return Way::with(options, name, pod, app).await;
+        }
         let wire = Wire::between(host_of(pod, app), host_of(pod, app)).await;
-        let options = Options { remote: Arc::new(wire.near.clone()), expected: vec!["n2"], ..Options::default() };
+        let options = Options { remote: Arc::new(wire.near.clone()), expected: vec!["n2"], ..options };
         Way { wire: Some(wire), ..Way::with(options, "tunnel", pod, app).await }
     }
 

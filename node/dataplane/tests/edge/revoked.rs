@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meshgate_core::snapshot::{AuthorizationPolicy, Key, Kind, Resource};
+use meshgate_core::snapshot::{AppProtocol, AuthorizationPolicy, Key, Kind, Resource};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -18,6 +18,7 @@ use crate::mesh::Options;
 use crate::policy::{lead, pods};
 use crate::resources::prefix;
 use crate::tunnel::Wire;
+use crate::upgrade::{WEBSOCKET, ask, switching};
 
 #[tokio::test]
 async fn what_the_peer_of_a_pod_ends_is_logged_as_revoked() {
@@ -59,4 +60,32 @@ async fn what_the_peer_of_a_pod_ends_is_logged_as_revoked() {
     let lines = lines(&log.text());
     let revoked = lines.iter().filter(|line| line["reason"] == "revoked" && line["decision"] == "denied");
     assert_eq!((revoked.count(), lines.len()), (2, 2), "{lines:?}");
+}
+
+#[tokio::test]
+async fn a_websocket_that_the_peer_of_its_pod_ends_is_logged_as_revoked() {
+    let (pod, none) = (switching().await, Echo::start("none").await);
+    let (mut far, host) = Far::hosting(&none);
+    far.resources.pod("pod", "127.0.0.1", "n2", "pod");
+    far.resources.endpoints("a", &[(pod.address, Some("n2"))]);
+    lead(&mut far.resources);
+    far.apply();
+    let wire = Wire::between(host.clone(), host.clone()).await;
+    let maintained = tokio::spawn(host.maintain());
+    let (log, access_log) = Log::start();
+    let options =
+        Options { access_log, remote: Arc::new(wire.near.clone()), expected: vec!["n2"], ..Options::default() };
+    let (mut mesh, address) = one_with(options, &[], vec![prefix("/", "a")]).await;
+    mesh.resources.service("a", AppProtocol::Http1, &[(pod.address, Some("n2"))]);
+    mesh.apply().await;
+    let (mut stream, head) = ask(address, "/", WEBSOCKET).await;
+    assert!(head.starts_with("HTTP/1.1 101"), "{head}");
+    let policy = AuthorizationPolicy { target: pods(), rules: Vec::new(), audit: false };
+    far.resources.put(Key::new(Kind::AuthorizationPolicy, "default", "none"), Resource::AuthorizationPolicy(policy));
+    far.apply();
+    assert!(tokio::time::timeout(TIMEOUT, stream.read_u8()).await.expect("it goes on").is_err());
+    mesh.stop().await;
+    wire.cut().await;
+    maintained.abort();
+    assert_eq!(lines(&log.text())[0]["reason"], "revoked");
 }

@@ -13,6 +13,7 @@ use tokio::net::TcpStream;
 
 use crate::client::{TIMEOUT, raw, until};
 use crate::http::one_with;
+use crate::log::{Log, lines};
 use crate::mesh::Options;
 use crate::paths::Way;
 use crate::resources::prefix;
@@ -55,6 +56,11 @@ async fn serve(mut stream: TcpStream) {
         "/abort" => {
             stream.read_u8().await.unwrap();
             stream.write_all(b"last").await.unwrap();
+            stream.set_zero_linger().unwrap();
+        }
+        "/leave" => {
+            stream.shutdown().await.unwrap();
+            stream.read_u8().await.unwrap();
             stream.set_zero_linger().unwrap();
         }
         "/first" => {
@@ -215,4 +221,36 @@ async fn no_timeout_of_a_request_ends_an_upgraded_connection_but_the_cut_does() 
     let ended = tokio::time::timeout(TIMEOUT, stream.read(&mut heard)).await.expect("the cut spares it");
     assert!(matches!(ended, Ok(0) | Err(_)));
     mesh.ended().await;
+}
+
+#[tokio::test]
+async fn the_access_log_says_how_an_upgraded_connection_ended() {
+    let pod = switching().await;
+    // At `/leave` the pod has closed before its reset, as servers do that do not wait for the client's close frame.
+    let cases =
+        [("/", false, "ok"), ("/leave", false, "ok"), ("/abort", false, "upstream_broken"), ("/", true, "client_gone")];
+    for name in ["direct", "tunnel"] {
+        for (path, resets, expected) in cases {
+            let (log, access_log) = Log::start();
+            let way =
+                Way::named(Options { access_log, ..Options::default() }, name, pod.address, AppProtocol::Http1).await;
+            let (mut stream, _) = ask(way.address, path, WEBSOCKET).await;
+            if path == "/leave" {
+                assert_eq!(stream.read(&mut [0]).await.unwrap(), 0);
+            }
+            stream.write_all(b"x").await.unwrap();
+            if resets {
+                stream.read_u8().await.unwrap();
+                stream.set_zero_linger().unwrap();
+                drop(stream);
+            } else if path == "/" {
+                stream.shutdown().await.unwrap();
+                rest(stream).await;
+            } else {
+                until("the request is counted", || way.mesh.metrics().contains("code_class=\"1xx\"")).await;
+            }
+            way.end().await;
+            assert_eq!(lines(&log.text())[0]["reason"], expected, "{name} {path}");
+        }
+    }
 }

@@ -66,12 +66,25 @@ pub enum RelayError {
 pub async fn between(
     client: &mut impl End,
     pod: &mut impl End,
+    interruptions: Interruptions,
+    idle: Option<(&CoarseTimer, Duration)>,
+    moved: impl FnMut(RelayedBytes),
+) -> Option<Result<(), RelayError>> {
+    between_until_closed(client, pod, interruptions, idle, moved).await.0
+}
+
+/// Like [`between`], and also returns whether the client got all of the pod's bytes and their orderly end.
+pub(super) async fn between_until_closed(
+    client: &mut impl End,
+    pod: &mut impl End,
     mut interruptions: Interruptions,
     idle: Option<(&CoarseTimer, Duration)>,
     mut moved: impl FnMut(RelayedBytes),
-) -> Option<Result<(), RelayError>> {
+) -> (Option<Result<(), RelayError>>, bool) {
     interruptions.adopt_client();
-    Relay::default().run(client, pod, &mut interruptions, idle, &mut moved, |_, _, _| {}).await
+    let mut relay = Relay::default();
+    let result = relay.run(client, pod, &mut interruptions, idle, &mut moved, |_, _, _| {}).await;
+    (result, relay.down.is_complete())
 }
 
 /// Like [`between`], for any streams and without interruptions. `moved` is accurate however the copy ends.

@@ -85,6 +85,11 @@ pub trait Multiplexed {
         false
     }
 
+    /// Whether the other side has reset the stream because a policy denies it.
+    fn is_denied(&self) -> bool {
+        false
+    }
+
     /// Returns the stream if it can go on in another process.
     fn portable(&mut self) -> Option<&mut dyn Portable> {
         None

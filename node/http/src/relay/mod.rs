@@ -32,7 +32,7 @@ pub use small_writes::{SMALL_WRITE, SmallWrites};
 pub use splice::Spliced;
 pub(crate) use splice::splice;
 pub(crate) use tcp::reset_on_close;
-pub use upgrade::{Copied, IDLE, Io, Stream, Upgraded, copy};
+pub use upgrade::{Copied, Ending, IDLE, Io, Stream, Upgraded, copy};
 
 /// Maximum interim responses forwarded per request.
 pub const MAX_INTERIM: usize = 16;

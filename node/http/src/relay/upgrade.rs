@@ -2,8 +2,8 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use meshgate_runtime::timer::CoarseTimer;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::bidirectional::{RelayError, RelayedBytes, between};
-use super::end::{BoxedEnd, End, opaque};
+use super::bidirectional::{RelayError, RelayedBytes, between_until_closed};
+use super::end::{BoxedEnd, Carrier, End, opaque};
 use super::interruption::{Interruption, Interruptions};
 use super::tcp;
 
@@ -34,7 +34,23 @@ pub type Stream = Pin<Box<dyn Io>>;
 pub struct Upgraded {
     stream: Arc<Mutex<Option<AbortableStream>>>,
     copied: Arc<Copied>,
-    is_denied: Arc<AtomicBool>,
+    ending: Arc<OnceLock<Ending>>,
+}
+
+/// How the relay of an upgraded connection has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Ending {
+    /// The pod closed its side in order, and the client got all of its bytes.
+    Complete,
+    /// The client's connection failed.
+    ClientFailed,
+    /// The pod's connection failed before the pod had closed its side.
+    PodFailed,
+    /// The idle timeout expired.
+    Idle,
+    /// A policy ended the connection, here or on the pod's node.
+    Denied,
 }
 
 /// Bytes that were copied between an upgraded stream and a client.
@@ -56,7 +72,7 @@ impl Upgraded {
     pub fn from_end(stream: impl End + Send + 'static) -> Self {
         let stream =
             AbortableStream { stream: Box::pin(stream), interruptions: Interruptions::default(), aborted: false };
-        Upgraded { stream: Arc::new(Mutex::new(Some(stream))), copied: Arc::default(), is_denied: Arc::default() }
+        Upgraded { stream: Arc::new(Mutex::new(Some(stream))), copied: Arc::default(), ending: Arc::default() }
     }
 
     /// Takes the stream. Only the first call returns it.
@@ -86,7 +102,7 @@ impl Upgraded {
         self
     }
 
-    /// Takes the stream and relays it like [`between`]. Unless that ends normally, sockets are reset when they close.
+    /// Takes the stream and relays it like [`between`](super::between). Unless that ends normally, sockets are reset when they close.
     pub async fn relay(
         &self,
         client: &mut impl End,
@@ -99,8 +115,19 @@ impl Upgraded {
             self.copied.sent.store(moved.sent, Ordering::Relaxed);
             self.copied.received.store(moved.received, Ordering::Relaxed);
         };
-        let result = between(client, &mut stream, interruptions, idle, count).await;
-        self.is_denied.store(result.is_none(), Ordering::Relaxed);
+        let (result, has_pod_closed) = between_until_closed(client, &mut stream, interruptions, idle, count).await;
+        self.ending.get_or_init(|| match &result {
+            None => Ending::Denied,
+            Some(Ok(())) => Ending::Complete,
+            Some(Err(RelayError::Client(_))) => Ending::ClientFailed,
+            Some(Err(RelayError::Idle)) => Ending::Idle,
+            Some(Err(RelayError::Pod(_))) => match stream.carrier() {
+                Carrier::Multiplexed(stream) if stream.is_denied() => Ending::Denied,
+                // Many servers close without waiting for the client's close frame, which then causes a reset.
+                _ if has_pod_closed => Ending::Complete,
+                _ => Ending::PodFailed,
+            },
+        });
         if matches!(result, Some(Ok(()))) {
             reset_on_close([client, &mut stream], false);
         }
@@ -137,9 +164,9 @@ impl Upgraded {
         &self.copied
     }
 
-    /// Returns a flag that is set once [`Interruption::Denied`] has ended the relay.
-    pub fn denial_flag(&self) -> &Arc<AtomicBool> {
-        &self.is_denied
+    /// Returns a cell that is set when the relay ends. It stays empty if the relay is cancelled or never starts.
+    pub fn ending(&self) -> &Arc<OnceLock<Ending>> {
+        &self.ending
     }
 }
 

@@ -14,7 +14,7 @@ use meshgate_http::relay::{Carrier, End, Loss, Multiplexed};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
-use crate::protocol::frame::{FrameReader, FrameWriter, Kind, StreamError};
+use crate::protocol::frame::{ACCESS_REVOKED, FrameReader, FrameWriter, Kind, StreamError};
 use crate::protocol::options::Framing;
 
 /// The most bytes in one frame.
@@ -30,6 +30,8 @@ enum Input {
     Ending,
     Finished,
     Reset,
+    /// Reset because a policy denies the stream.
+    Denied,
     /// The other side was told to stop.
     Stopped,
 }
@@ -81,6 +83,7 @@ impl<T: Unpin> AsyncRead for ByteStream<T> {
             match self.reader.poll_data(buf, cx) {
                 Poll::Ready(Ok(Kind::End)) => self.input = Input::Ending,
                 Poll::Ready(Ok(kind)) => self.has_read_urgent = kind == Kind::Urgent,
+                Poll::Ready(Err(StreamError::Reset(ACCESS_REVOKED))) => self.input = Input::Denied,
                 Poll::Ready(Err(_)) => self.input = Input::Reset,
                 Poll::Pending => break,
             }
@@ -94,7 +97,7 @@ impl<T: Unpin> AsyncRead for ByteStream<T> {
                 Poll::Ready(Ok(()))
             }
             Input::Finished => Poll::Ready(Ok(())),
-            Input::Reset => Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())),
+            Input::Reset | Input::Denied => Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())),
         }
     }
 }
@@ -166,6 +169,10 @@ impl<T> Multiplexed for ByteStream<T> {
 
     fn has_read_urgent(&self) -> bool {
         self.has_read_urgent
+    }
+
+    fn is_denied(&self) -> bool {
+        matches!(self.input, Input::Denied)
     }
 
     fn is_relayed(&self) -> bool {

@@ -13,13 +13,14 @@ pub(crate) mod tee;
 mod watched;
 
 use std::net::IpAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use http::{Method, StatusCode, Version, header, request};
 use meshgate_core::balance::EndpointState;
 use meshgate_core::snapshot::{Backend, Key, Transport};
 use meshgate_core::table::{Endpoint, Matched, OwnedMatch, Table};
+use meshgate_http::relay::Ending;
 use meshgate_http::replay::FailureWatch;
 use meshgate_tunnel::StreamIdCell;
 
@@ -73,8 +74,8 @@ pub(crate) struct Exchange {
     read: Option<BodyBytes>,
     /// Set only if the request body goes on after the response's head.
     pub upload: Option<FailureWatch>,
-    /// Set only for an upgraded connection. It becomes true if a policy ends the connection.
-    upgrade_denied: Option<Arc<AtomicBool>>,
+    /// Set only for an upgraded connection.
+    upgrade_ending: Option<Arc<OnceLock<Ending>>>,
     /// Counts the request against the client's concurrency limit, if there is one.
     permit: Option<ConcurrencyPermit>,
     /// Set only if the request is sampled for tracing.
@@ -144,7 +145,7 @@ impl Exchange {
             zones: None,
             read: None,
             upload: None,
-            upgrade_denied: None,
+            upgrade_ending: None,
             permit: None,
             span: span.map(Box::new),
             record: logged.then(|| Box::new(record(context, connection, parts))),

@@ -13,7 +13,7 @@ use http_body::{Body, Frame, SizeHint};
 use meshgate_core::sanitize;
 use meshgate_http::BodyError;
 use meshgate_http::h1::ServerBody;
-use meshgate_http::relay::{Copied, Spliced, Upgraded};
+use meshgate_http::relay::{Copied, Ending, Spliced, Upgraded};
 use meshgate_runtime::timer::Deadline;
 use meshgate_tunnel::Revoked;
 use tokio::net::TcpStream;
@@ -116,7 +116,7 @@ impl ResponseBody {
 
     /// The empty body of an upgraded connection. The exchange lasts as long as the connection, with no deadline.
     pub(crate) fn upgraded(mut exchange: Box<Exchange>, in_flight: InFlight, upgraded: &Upgraded) -> Self {
-        exchange.upgrade_denied = Some(Arc::clone(upgraded.denial_flag()));
+        exchange.upgrade_ending = Some(Arc::clone(upgraded.ending()));
         let mut body = ResponseBody::local(Bytes::new(), exchange);
         body.inner = BodySource::Switched(Arc::clone(upgraded.copied()));
         body.in_flight = Some(in_flight);
@@ -440,8 +440,12 @@ impl Drop for ResponseBody {
             BodySource::Switched(copied) => {
                 exchange.add_sent_bytes(copied.received.load(Ordering::Relaxed));
                 exchange.count_body().fetch_add(copied.sent.load(Ordering::Relaxed), Ordering::Relaxed);
-                if exchange.upgrade_denied.as_ref().is_some_and(|is_denied| is_denied.load(Ordering::Relaxed)) {
-                    exchange.record_abort(REVOKED);
+                match exchange.upgrade_ending.as_ref().and_then(|ending| ending.get()) {
+                    Some(Ending::Complete) => {}
+                    Some(Ending::Denied) => exchange.record_abort(REVOKED),
+                    Some(Ending::PodFailed) => exchange.record_abort(local_reply::UPSTREAM_BROKEN.reason),
+                    Some(Ending::Idle) => exchange.reason = ClientLimit::StallTimeout.name(),
+                    _ => exchange.record_client_gone(),
                 }
             }
             BodySource::Pooled(_) | BodySource::Remote(_) => exchange.record_client_gone(),

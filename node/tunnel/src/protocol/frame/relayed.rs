@@ -68,7 +68,7 @@ impl FrameReader {
             self.data_left = header.get_u32() as usize;
         }
         let mut part = ReadBuf::new(into.initialize_unfilled_to(self.data_left.min(into.remaining())));
-        ready!(self.poll_raw(&mut part, cx)).map_err(|error| StreamError::Connection(error.to_string()))?;
+        ready!(self.poll_raw(&mut part, cx)).map_err(stream_error)?;
         let length = part.filled().len();
         into.advance(length);
         self.data_left -= length;
@@ -83,4 +83,9 @@ impl FrameReader {
     pub(crate) fn stop(&mut self, loss: Loss) {
         self.stream.stop(loss);
     }
+}
+
+/// Converts an error of reading bytes, and keeps the code of a reset.
+fn stream_error(error: io::Error) -> StreamError {
+    error.downcast::<quinn::ReadError>().map_or_else(|error| StreamError::Connection(error.to_string()), Into::into)
 }
