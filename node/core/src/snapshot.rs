@@ -89,7 +89,7 @@ pub use policy_binding::{ClassDefault, PolicyBinding, PolicyScope};
 pub use rate_limit::{RateLimit, RateLimitKey};
 pub use removed_node::RemovedNode;
 pub use request_match::{HeaderCondition, InspectedRequest, RequestMatch};
-pub(crate) use request_match::{Readings, is_method_override, method_overrides};
+pub(crate) use request_match::{Readings, is_method_override, method_overrides, names_method_override};
 pub use responses::{DirectResponse, ErrorPage, PageContent};
 pub use route::{
     Attachment, Backend, BackendTarget, HttpMatch, PathMatch, Retry, RouteHost, RpcMatch, Rule, SameSite,

@@ -39,7 +39,7 @@ pub fn parse_header_name(name: &[u8]) -> Option<HeaderName> {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct HeaderClass {
     /// A framing header.
-    framing: bool,
+    pub(super) framing: bool,
     /// A hop-by-hop header. This includes `Proxy`, which no specification defines and CGI maps to `HTTP_PROXY`.
     pub(super) hop: bool,
     /// Only a trusted proxy may send it. This includes `Client-Cert` and similar headers, which assert that a proxy
@@ -51,18 +51,23 @@ impl HeaderClass {
     /// Classifies a lower-case name. It runs for every header of every request, so it dispatches on the first letter.
     #[inline(always)]
     pub(super) fn of(name: &str) -> Self {
-        const X: [&str; 4] = ["x-forwarded-", "x-envoy-", "x-meshgate-", "x-ssl-client-"];
-        let (framing, hop, forwarded) = match name.as_bytes().first() {
-            Some(b'c') => (name == "content-length", name == "connection", name.starts_with("client-cert")),
-            Some(b'f') => (false, false, name == "forwarded"),
-            Some(b'h') => (false, name == "http2-settings", false),
-            Some(b'k') => (false, name == "keep-alive", false),
-            Some(b'p') => (false, name == "proxy" || name.starts_with("proxy-"), false),
-            Some(b's') => (false, false, name.starts_with("ssl-client-")),
-            Some(b't') => (name == "transfer-encoding", matches!(name, "te" | "transfer-encoding"), false),
-            Some(b'u') => (false, name == "upgrade", false),
+        HeaderClass::of_bytes(name.as_bytes())
+    }
+
+    #[inline(always)]
+    pub(super) fn of_bytes(name: &[u8]) -> Self {
+        const X: [&[u8]; 4] = [b"x-forwarded-", b"x-envoy-", b"x-meshgate-", b"x-ssl-client-"];
+        let (framing, hop, forwarded) = match name.first() {
+            Some(b'c') => (name == b"content-length", name == b"connection", name.starts_with(b"client-cert")),
+            Some(b'f') => (false, false, name == b"forwarded"),
+            Some(b'h') => (false, name == b"http2-settings", false),
+            Some(b'k') => (false, name == b"keep-alive", false),
+            Some(b'p') => (false, name == b"proxy" || name.starts_with(b"proxy-"), false),
+            Some(b's') => (false, false, name.starts_with(b"ssl-client-")),
+            Some(b't') => (name == b"transfer-encoding", matches!(name, b"te" | b"transfer-encoding"), false),
+            Some(b'u') => (false, name == b"upgrade", false),
             Some(b'x') => {
-                let known = matches!(name, "x-real-ip" | "x-client-cert");
+                let known = matches!(name, b"x-real-ip" | b"x-client-cert");
                 (false, false, known || X.iter().any(|prefix| name.starts_with(prefix)))
             }
             _ => (false, false, false),
@@ -305,7 +310,7 @@ pub(super) fn forwarded(headers: &mut HeaderMap, survey: &HeaderScan, connection
         }
     }
     headers.insert(X_FORWARDED_FOR, address);
-    let proto = HeaderValue::from_static(if connection.tls || connection.is_tls_offloaded { "https" } else { "http" });
+    let proto = HeaderValue::from_static(connection.scheme());
     headers.entry(X_FORWARDED_PROTO).or_insert(proto);
     headers.entry(X_FORWARDED_HOST).or_insert_with(|| host.clone());
     headers.entry(X_FORWARDED_PORT).or_insert_with(|| connection.port.clone());

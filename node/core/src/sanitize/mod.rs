@@ -6,6 +6,7 @@ mod framing;
 mod headers;
 mod hops;
 mod inspection;
+pub mod normal_form;
 pub mod path;
 pub mod percent;
 mod response;
@@ -98,6 +99,11 @@ impl Connection {
     #[inline]
     pub fn is_tls_offloaded(&self) -> bool {
         self.is_tls_offloaded
+    }
+
+    /// The value of `X-Forwarded-Proto`.
+    fn scheme(&self) -> &'static str {
+        if self.tls || self.is_tls_offloaded { "https" } else { "http" }
     }
 
     /// The client's address.

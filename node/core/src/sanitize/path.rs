@@ -66,7 +66,7 @@ pub fn escaped(bytes: &[u8], also: impl Fn(u8) -> bool) -> String {
 }
 
 /// The fast path: whether the path has no escapes, no segment that starts with a dot, and no byte to escape.
-fn is_plain(path: &str) -> bool {
+pub(super) fn is_plain(path: &str) -> bool {
     let mut before = 0;
     path.bytes().all(|byte| {
         let hidden = byte == b'.' && before == b'/';

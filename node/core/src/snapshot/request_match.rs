@@ -194,9 +194,14 @@ impl HttpAttributes {
 /// Runs for every header of every request, so it first checks the letters with which [`METHOD_OVERRIDES`] begin.
 #[inline(always)]
 pub(crate) fn is_method_override(name: &HeaderName) -> bool {
-    let name = name.as_str();
-    matches!(name.as_bytes(), [b'x', _, b'h' | b'm', ..])
-        && METHOD_OVERRIDES.iter().any(|known| is_read_alike(name, known))
+    names_method_override(name.as_str().as_bytes())
+}
+
+/// Like [`is_method_override`], for a name in lower case.
+#[inline(always)]
+pub(crate) fn names_method_override(name: &[u8]) -> bool {
+    matches!(name, [b'x', _, b'h' | b'm', ..])
+        && str::from_utf8(name).is_ok_and(|name| METHOD_OVERRIDES.iter().any(|known| is_read_alike(name, known)))
 }
 
 /// The methods that headers ask the backend for.

@@ -28,6 +28,7 @@ mod nginx;
 mod node_sets;
 mod path;
 mod permission;
+mod plain_rule;
 mod pods;
 mod policy;
 mod policy_filters;

@@ -188,13 +188,20 @@ impl CompiledMatch {
         self.conditions.is_none()
     }
 
+    /// Whether it has a condition on headers.
+    pub(super) fn reads_headers(&self) -> bool {
+        self.conditions.as_ref().is_some_and(|rest| !rest.headers.is_empty())
+    }
+
     /// The first method, header or query condition that the request fails.
     pub(super) fn failed_condition(&self, head: &RequestHead<'_>) -> Option<Mismatch<'_>> {
         let rest = self.conditions.as_deref()?;
         if let Some(method) = rest.method.as_ref().filter(|method| *method != head.method) {
             return Some(Mismatch::Method(method));
         }
-        if let Some((name, _)) = rest.headers.iter().find(|(name, value)| !header_matches(head.headers, name, value)) {
+        if let Some((name, _)) = rest.headers.iter().find(|(name, value)| !header_matches(head.headers, name, value))
+            && !head.has_unknown_headers()
+        {
             return Some(Mismatch::Header(name));
         }
         let missing = rest.query.iter().find(|(name, value)| {
