@@ -179,7 +179,7 @@ impl Service for Recorder {
 
 /// A body of unknown length, so that it is sent in chunks unless the head has a `Content-Length`.
 #[derive(Default)]
-struct Frames(VecDeque<Frame<Bytes>>);
+pub(crate) struct Frames(VecDeque<Frame<Bytes>>);
 
 impl Frames {
     fn of(content: &Content) -> Self {

@@ -10,6 +10,7 @@ pub mod gossip;
 pub mod http2_paths;
 pub mod http_request;
 pub mod http_response;
+pub mod indexed_head;
 pub mod path;
 pub mod snippet;
 pub mod stored_state;

@@ -6,6 +6,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use http_body::{Frame, SizeHint};
+use parking_lot::Mutex;
 use tokio::net::TcpStream;
 
 use super::BodyError;
@@ -50,6 +51,26 @@ pub(super) trait Source: Send + Sync {
     fn is_end(&self, request_number: u64) -> bool;
 }
 
+/// The unread bytes of a body that is in memory.
+struct Whole(Mutex<Bytes>);
+
+impl Source for Whole {
+    fn poll_frame(&self, _: u64, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let bytes = std::mem::take(&mut *self.0.lock());
+        Poll::Ready((!bytes.is_empty()).then(|| Ok(Frame::data(bytes))))
+    }
+
+    fn size_hint(&self, _: u64) -> SizeHint {
+        SizeHint::with_exact(self.0.lock().len() as u64)
+    }
+
+    fn abandon(&self, _: u64) {}
+
+    fn is_end(&self, _: u64) -> bool {
+        self.0.lock().is_empty()
+    }
+}
+
 /// The body of a client's request. It reads from the connection only when polled, and a client that waits for `100
 /// Continue` gets it then.
 pub struct Body(Option<(Arc<dyn Source>, u64)>);
@@ -58,6 +79,11 @@ impl Body {
     /// Returns an empty body.
     pub fn empty() -> Self {
         Body(None)
+    }
+
+    /// A body that has been read completely.
+    pub(super) fn whole(bytes: Bytes) -> Self {
+        if bytes.is_empty() { Body::empty() } else { Body::of(Arc::new(Whole(Mutex::new(bytes))), 0) }
     }
 
     pub(super) fn of(source: Arc<dyn Source>, request_number: u64) -> Self {

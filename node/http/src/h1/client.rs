@@ -1,10 +1,13 @@
 //! An HTTP/1.1 connection to a pod, used for one request at a time. It has no task of its own: the task that awaits the
 //! response drives it. Dropping it before the response ends closes it.
 
+mod encoded;
+mod upload;
+
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -15,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
 use super::decode::{Decoded, Decoder};
-use super::encode::{self, Encoder};
+use super::encode;
 use super::framing::{Framing, HeaderSummary};
 use super::head;
 use super::input::poll_fill;
@@ -25,6 +28,9 @@ use super::write_buffer::WriteBuffer;
 use super::{BodyError, Interim, MAX_HEAD, Upgraded, buffer_pool};
 use crate::InvalidResponse;
 use crate::relay::{self, Carrier, End, MAX_INTERIM_READ, PodStream, Spliced};
+use encoded::Begun;
+pub use encoded::Progress;
+use upload::{Upload, UploadFailed};
 
 /// Initial read size, enough for the head and body of most responses.
 const READ: usize = 16 * 1024;
@@ -41,6 +47,7 @@ pub struct Connection<S> {
     stream: S,
     max_head: usize,
     hint: Option<KeepAlive>,
+    begun: Option<Box<Begun>>,
 }
 
 /// The idle timeout that a pod has announced on a connection.
@@ -81,14 +88,6 @@ struct Exchange<'a, S, B> {
     broken: Option<io::Error>,
 }
 
-/// A request body that is being sent.
-struct Upload<B> {
-    body: B,
-    encoder: Encoder,
-    out: WriteBuffer,
-    ended: bool,
-}
-
 /// A response body. It owns the connection.
 pub struct Incoming<S, B> {
     connection: Option<(S, BytesMut)>,
@@ -119,7 +118,7 @@ impl<S> Connection<S> {
 impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Connection<S> {
     /// Wraps a connected stream.
     pub fn new(stream: S) -> Self {
-        Connection { stream, hint: None, max_head: MAX_HEAD }
+        Connection { stream, hint: None, max_head: MAX_HEAD, begun: None }
     }
 
     /// Sets the maximum bytes in the head of the next response.
@@ -151,7 +150,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Connection<S> {
     /// # Errors
     /// No valid response was received before `lost` resolved. The connection is closed.
     pub async fn send_until<B>(
-        self,
+        mut self,
         head: &request::Parts,
         body: B,
         interim: Option<&Interim>,
@@ -160,7 +159,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send + 'static> Connection<S> {
     where
         B: Body<Data = Bytes, Error = BodyError> + Unpin,
     {
+        let begun = self.begun.take();
         let mut exchange = Exchange::new(self, head, body);
+        if let Some(begun) = begun
+            && let Err(error) = Box::pin(exchange.resume(*begun)).await
+        {
+            return Err(SendFailure { written: true, heard: exchange.received_any, error });
+        }
         let mut answer = poll_fn(|cx| {
             let mut polled = exchange.poll_response(interim, cx);
             if polled.is_pending()
@@ -196,7 +201,7 @@ where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     B: Body<Data = Bytes, Error = BodyError> + Unpin,
 {
-    fn new(Connection { stream, hint, max_head }: Connection<S>, head: &'a request::Parts, body: B) -> Self {
+    fn new(Connection { stream, hint, max_head, .. }: Connection<S>, head: &'a request::Parts, body: B) -> Self {
         let mut out = WriteBuffer::default();
         let encoder = encode::request(head, body.is_end_stream(), body.size_hint().exact(), &mut out);
         let single_use = !encoder.is_full() && head.headers.contains_key(UPGRADE);
@@ -338,58 +343,6 @@ fn invalid(why: impl Into<BodyError>) -> BodyError {
     InvalidResponse(why.into()).into()
 }
 
-/// The reason why a request could not be sent.
-enum UploadFailed {
-    /// Writing to the pod failed.
-    Write(io::Error),
-    /// Reading the client's body failed.
-    Body(BodyError),
-}
-
-impl<B: Body<Data = Bytes, Error = BodyError> + Unpin> Upload<B> {
-    fn is_done(&self) -> bool {
-        self.ended && self.out.is_empty()
-    }
-
-    /// Sends as much of the body as is available.
-    fn poll<S>(&mut self, stream: &mut S, cx: &mut Context<'_>) -> Poll<Result<(), UploadFailed>>
-    where
-        S: AsyncWrite + Unpin,
-    {
-        loop {
-            let waits = self.collect(cx).map_err(UploadFailed::Body)?;
-            if !self.out.is_empty() {
-                ready!(self.out.poll_write(stream, cx)).map_err(UploadFailed::Write)?;
-            }
-            if self.ended {
-                return Poll::Ready(Ok(()));
-            }
-            if waits {
-                return Poll::Pending;
-            }
-        }
-    }
-
-    /// Queues the available frames. Returns whether the body is pending.
-    fn collect(&mut self, cx: &mut Context<'_>) -> Result<bool, BodyError> {
-        while !self.ended && self.out.has_room() {
-            if self.encoder.is_full() {
-                self.ended = true;
-                break;
-            }
-            match Pin::new(&mut self.body).poll_frame(cx) {
-                Poll::Ready(Some(frame)) => self.ended = self.encoder.frame(frame?, &mut self.out)?,
-                Poll::Ready(None) => {
-                    self.encoder.end(&mut self.out)?;
-                    self.ended = true;
-                }
-                Poll::Pending => return Ok(true),
-            }
-        }
-        Ok(false)
-    }
-}
-
 impl<S, B> Incoming<S, B>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -417,7 +370,7 @@ where
         let (stream, mut input) = self.connection.take()?;
         let idle = self.keep && sent && input.is_empty() && !self.decoder.is_repaired();
         buffer_pool::give(&mut input);
-        idle.then_some(Connection { stream, hint: self.hint, max_head: MAX_HEAD })
+        idle.then_some(Connection { stream, hint: self.hint, max_head: MAX_HEAD, begun: None })
     }
 
     /// Continues sending the request if the response began before the request ended. If the request body fails, so does

@@ -9,9 +9,11 @@ thread_local! {
     static LAST: RefCell<(u64, HeaderValue)> = const { RefCell::new((0, HeaderValue::from_static(""))) };
 }
 
-/// Appends the current date.
-pub(super) fn append(into: &mut Vec<u8>) {
+/// Appends the header's line with the current date.
+pub(super) fn append_line(into: &mut Vec<u8>) {
+    into.extend_from_slice(b"date: ");
     with(|date| into.extend_from_slice(date.as_bytes()));
+    into.extend_from_slice(b"\r\n");
 }
 
 /// Returns the current date.

@@ -19,6 +19,11 @@ const UPGRADES: &[u8] = b"connection: upgrade\r\n";
 pub(super) struct Encoder(Framing);
 
 impl Encoder {
+    /// The encoder of a message that needs no more bytes.
+    pub(super) fn none() -> Self {
+        Encoder(Framing::None)
+    }
+
     /// Returns whether the body is complete: the message has none, or its length has been reached.
     pub(super) fn is_full(&self) -> bool {
         matches!(self.0, Framing::None | Framing::Unknown | Framing::Length(0))
@@ -162,9 +167,7 @@ pub(super) fn response(
     });
     let said = fields(without_length.as_ref().unwrap_or(&head.headers), buffer);
     if !said.date && head.extensions.get::<Undated>().is_none() {
-        buffer.extend_from_slice(b"date: ");
-        date::append(buffer);
-        buffer.extend_from_slice(b"\r\n");
+        date::append_line(buffer);
     }
     let framing = match (said.length(), exact) {
         _ if !framing::has_body(&wire.method, head.status) => Framing::None,
@@ -196,7 +199,7 @@ pub(super) fn interim(status: StatusCode, headers: &HeaderMap, out: &mut WriteBu
     buffer.extend_from_slice(b"\r\n");
 }
 
-fn status_line(status: StatusCode, phrase: Option<&ReasonPhrase>, buffer: &mut Vec<u8>) {
+pub(super) fn status_line(status: StatusCode, phrase: Option<&ReasonPhrase>, buffer: &mut Vec<u8>) {
     if status == StatusCode::OK && phrase.is_none() {
         return buffer.extend_from_slice(b"HTTP/1.1 200 OK\r\n");
     }

@@ -79,12 +79,7 @@ impl<'a> HeaderSummary<'a> {
     /// Returns the `Content-Length`. Repeated lines with the same value count as one (RFC 9110 8.6).
     pub(super) fn length(&self) -> Result<Option<u64>, ()> {
         let Some(length) = self.length else { return Ok(None) };
-        if self.lengths_differ || length.is_empty() {
-            return Err(());
-        }
-        let append =
-            |number: u64, byte: &u8| number.checked_mul(10)?.checked_add(char::from(*byte).to_digit(10)?.into());
-        length.as_bytes().iter().try_fold(0, append).map(Some).ok_or(())
+        parse_length(length.as_bytes()).filter(|_| !self.lengths_differ).map(Some).ok_or(())
     }
 
     fn is_chunked(&self, version: Version) -> bool {
@@ -120,17 +115,28 @@ impl<'a> HeaderSummary<'a> {
 
     /// The `timeout` of `Keep-Alive`: how long the sender keeps an idle connection open.
     pub(super) fn idle_timeout(&self) -> Option<Duration> {
-        self.hint?.to_str().ok()?.split([',', ';']).find_map(|parameter| {
-            let (_, value) =
-                parameter.split_once('=').filter(|(name, _)| name.trim().eq_ignore_ascii_case("timeout"))?;
-            Duration::try_from_secs_f64(value.trim().trim_matches('"').parse().ok()?).ok()
-        })
+        keep_alive_timeout(self.hint?.as_bytes())
     }
 
     /// Returns whether the sender wants to keep the connection open.
     pub(super) fn keeps_alive(&self, version: Version) -> bool {
         !self.close && (version == Version::HTTP_11 || self.keep_alive)
     }
+}
+
+/// Parses the value of `Content-Length`.
+#[inline]
+pub(super) fn parse_length(value: &[u8]) -> Option<u64> {
+    let append = |number: u64, byte: &u8| number.checked_mul(10)?.checked_add(char::from(*byte).to_digit(10)?.into());
+    value.iter().try_fold(0, append).filter(|_| !value.is_empty())
+}
+
+/// The `timeout` in the value of `Keep-Alive`.
+pub(super) fn keep_alive_timeout(value: &[u8]) -> Option<Duration> {
+    str::from_utf8(value).ok()?.split([',', ';']).find_map(|parameter| {
+        let (_, value) = parameter.split_once('=').filter(|(name, _)| name.trim().eq_ignore_ascii_case("timeout"))?;
+        Duration::try_from_secs_f64(value.trim().trim_matches('"').parse().ok()?).ok()
+    })
 }
 
 /// Whether a response may have a body at all.

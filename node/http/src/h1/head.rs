@@ -29,6 +29,11 @@ pub(super) struct Scan {
 pub(super) struct BareLf;
 
 impl Scan {
+    /// Whether no bytes of the head have been examined.
+    pub(super) fn is_new(&self) -> bool {
+        self.seen == 0
+    }
+
     /// Returns the length of the head at the start of `bytes`, or `None` if it is incomplete.
     ///
     /// # Errors
@@ -108,7 +113,7 @@ fn check_incomplete(input: &[u8], max_head: usize) -> Result<(), Refused> {
 ///
 /// # Errors
 /// The head is malformed or exceeds a limit.
-fn request(head: &Bytes, allows_many_fields: &dyn Fn() -> bool) -> Result<Box<request::Parts>, Refused> {
+pub(super) fn request(head: &Bytes, allows_many_fields: &dyn Fn() -> bool) -> Result<Box<request::Parts>, Refused> {
     match request_with(head, &mut [const { MaybeUninit::uninit() }; MAX_FIELDS]) {
         Err(refused::HEAD_TOO_LARGE) if allows_many_fields() || has_many(head, b"cookie:") => {
             request_with(head, &mut vec![MaybeUninit::uninit(); HEADER_LINES])

@@ -4,7 +4,8 @@
 //!
 //! [`serve()`] passes the requests of a client's connection to a [`Service`], and [`Connection`] sends requests to a
 //! pod. Both use the same parts: [`head`] finds and parses heads, [`framing`] determines where bodies end, [`decode`]
-//! reads them, and [`encode`] writes heads and bodies into the [`write_buffer`].
+//! reads them, and [`encode`] writes heads and bodies into the [`write_buffer`]. A small message in normal form
+//! can skip these steps and stay bytes: see [`indexed`].
 //!
 //! A protocol error by a client gets an error response ([`Refused`]) and closes its connection. A protocol error by a
 //! pod closes the connection to the pod, and fails the request unless [`repair`] can correct the response.
@@ -18,6 +19,7 @@ mod decode;
 mod encode;
 mod framing;
 mod head;
+mod indexed;
 mod input;
 mod prefixed;
 mod refused;
@@ -30,12 +32,13 @@ mod tests;
 mod write_buffer;
 
 pub use body::{Body, ServerBody};
-pub use client::{Connection, Incoming, SendFailure};
+pub use client::{Connection, Incoming, Progress, SendFailure};
 pub use closing::Closing;
 pub use date::date;
+pub use indexed::{EncodedResponse, IndexedRequest};
 pub use prefixed::Prefixed;
 pub use refused::Refused;
-pub use serve::{Service, Settings, serve};
+pub use serve::{Reply, Service, Settings, serve};
 pub use socket::Socket;
 
 pub use crate::BodyError;

@@ -1,5 +1,6 @@
 //! The HTTP/1 server: reads a request and writes its response, until either side closes the connection.
 
+mod indexed;
 mod response;
 mod wait;
 
@@ -13,6 +14,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use http::header::EXPECT;
 use http::{Response, StatusCode, Version, request};
+use meshgate_core::sanitize;
 use meshgate_runtime::future::boxed;
 use meshgate_runtime::timer::{CoarseTimer, Deadline};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -21,7 +23,9 @@ use super::decode::Decoder;
 use super::encode::ResponseContext;
 use super::framing::{self, Framing, HeaderSummary};
 use super::shared::{Inner, READ_HEAD, Shared};
-use super::{Body, Closing, Interim, Refused, ServerBody, Socket};
+use super::{Body, Closing, IndexedRequest, Interim, Refused, ServerBody, Socket};
+use indexed::IndexBackoff;
+pub use indexed::Reply;
 
 /// Pipelined bytes that are read ahead while a request is being handled.
 const AHEAD: usize = 16 * 1024;
@@ -33,6 +37,21 @@ pub trait Service: Sync {
 
     /// Handles a request. The future is dropped if the client disconnects.
     fn call(&self, head: Box<request::Parts>, body: Body) -> impl Future<Output = Response<Self::Body>> + Send;
+
+    /// Returns how requests are sanitized, if those in normal form may go to [`Service::call_indexed`].
+    fn indexes_heads(&self) -> Option<&sanitize::Connection> {
+        None
+    }
+
+    /// Like [`Service::call`], for a request that has stayed bytes.
+    fn call_indexed(&self, request: &IndexedRequest) -> impl Future<Output = Reply<Self::Body>> + Send {
+        async {
+            Reply::Parsed(Box::new(match request.to_parts() {
+                Ok((head, body)) => self.call(head, body).await,
+                Err(refused) => self.refuse(refused),
+            }))
+        }
+    }
 
     /// Builds the response to a rejected request head.
     fn refuse(&self, refused: Refused) -> Response<Self::Body>;
@@ -93,15 +112,17 @@ struct Server<'a, S, V> {
     settings: Settings<'a>,
     /// The connection's only deadline. Each phase sets it for its own timeout.
     deadline: Deadline,
-    /// At least one request has been served.
+    /// At least one request has arrived.
     served: bool,
     /// The task's waker is registered with `closing`.
     watches: bool,
+    indexing: IndexBackoff,
 }
 
 /// The result of waiting for a request head.
 enum Head {
     Request(Box<request::Parts>),
+    Indexed(Box<IndexedRequest>),
     Refused(Refused),
     /// The connection has ended, or is to be closed without a response.
     End,
@@ -119,18 +140,42 @@ where
     let deadline = settings.timer.after(service.first_byte_timeout().unwrap_or(settings.header_timeout));
     let shared = Arc::new(Shared::new(stream, input, settings.interim.clone()));
     let mut closing = pin!(settings.closing.closed());
-    let mut server = Server { shared, service, settings: settings.clone(), deadline, served: false, watches: false };
+    let (settings, indexing) = (settings.clone(), IndexBackoff::default());
+    let mut server = Server { shared, service, settings, deadline, served: false, watches: false, indexing };
     loop {
-        let parts = match server.head(closing.as_mut()).await? {
+        let head = server.head(closing.as_mut()).await?;
+        server.served = true;
+        let (response, wire) = match head {
             Head::End => return server.end(false).await,
             Head::Refused(refused) => return Box::pin(server.refuse(refused)).await,
-            Head::Request(parts) => parts,
+            Head::Request(parts) => {
+                let said = HeaderSummary::from_headers(&parts.headers);
+                let framing = said.of_request(parts.version);
+                let keep = framing != Framing::Unknown && said.keeps_alive(parts.version);
+                let wire = ResponseContext { method: parts.method.clone(), version: parts.version, keep };
+                let body = server.begin(&parts, framing);
+                // Boxed, so that an idle connection does not hold the memory of this large future.
+                let answer = boxed(|| service.call(parts, body));
+                let Some(response) = server.wait_for(answer, wire.version).await? else { return Ok(()) };
+                (response, wire)
+            }
+            Head::Indexed(request) => {
+                let (method, version) = (request.method().clone(), Version::HTTP_11);
+                let wire = ResponseContext { method, version, keep: !request.closes() };
+                server.settings.interim.begin();
+                let Some(reply) = server.wait_for(boxed(|| service.call_indexed(&request)), version).await? else {
+                    return Ok(());
+                };
+                drop(request);
+                match reply {
+                    Reply::Parsed(response) => (*response, wire),
+                    Reply::Encoded(response) => match server.send_encoded(response, wire).await? {
+                        true => continue,
+                        false => return Ok(()),
+                    },
+                }
+            }
         };
-        let said = HeaderSummary::from_headers(&parts.headers);
-        let framing = said.of_request(parts.version);
-        let keep = framing != Framing::Unknown && said.keeps_alive(parts.version);
-        let wire = ResponseContext { method: parts.method.clone(), version: parts.version, keep };
-        let Some(response) = server.call_service(parts, framing).await? else { return Ok(()) };
         if response.extensions().get::<crate::Abort>().is_some() {
             return server.end(false).await;
         }
@@ -140,7 +185,6 @@ where
         if !server.send_response(response, wire).await? {
             return Ok(());
         }
-        server.served = true;
     }
 }
 
@@ -149,15 +193,12 @@ where
     S: Socket,
     V: Service,
 {
-    /// Calls the service while watching the client. Returns `None` if the client disconnects.
-    async fn call_service(
+    /// Waits for the service's answer while watching the client. Returns `None` if the client disconnects.
+    async fn wait_for<F: Future>(
         &mut self,
-        parts: Box<request::Parts>,
-        framing: Framing,
-    ) -> io::Result<Option<Response<V::Body>>> {
-        let (body, version) = (self.begin(&parts, framing), parts.version);
-        // Boxed, so that an idle connection does not hold the memory of this large future.
-        let mut answer = boxed(|| self.service.call(parts, body));
+        mut answer: Pin<Box<F>>,
+        version: Version,
+    ) -> io::Result<Option<F::Output>> {
         let Server { shared, settings, deadline, .. } = self;
         if shared.lock().ended {
             deadline.push(settings.half_closed);

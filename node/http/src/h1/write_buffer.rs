@@ -42,6 +42,15 @@ impl WriteBuffer {
         &mut self.joined
     }
 
+    /// Appends bytes, without a copy if nothing else is waiting.
+    pub(super) fn adopt(&mut self, bytes: Vec<u8>) {
+        if self.is_written() {
+            self.joined = bytes;
+        } else {
+            self.buffer().extend_from_slice(&bytes);
+        }
+    }
+
     /// Appends a piece of a body. Check [`WriteBuffer::has_room`] first.
     pub(super) fn data(&mut self, data: Bytes) {
         if data.len() <= COPIED || !self.large.is_empty() {

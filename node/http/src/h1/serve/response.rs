@@ -70,12 +70,18 @@ where
         mut wire: ResponseContext,
     ) -> io::Result<bool> {
         let asked_to_close = !wire.keep;
-        wire.keep = wire.keep
-            && !framing::has_token(response.headers(), CONNECTION, b"close")
-            && !self.service.leaves()
-            && !self.settings.closing.is_closed()
-            && self.may_keep();
+        wire.keep = wire.keep && !framing::has_token(response.headers(), CONNECTION, b"close") && self.stays_open();
         self.write(response, &mut wire).await?;
+        self.keep_or_close(wire.keep, asked_to_close).await
+    }
+
+    /// Whether the connection can take another request after the response that is about to be written.
+    pub(super) fn stays_open(&self) -> bool {
+        !self.service.leaves() && !self.settings.closing.is_closed() && self.may_keep()
+    }
+
+    /// Ends a request whose response is written. Returns true if the connection persists, and otherwise closes it.
+    pub(super) async fn keep_or_close(&mut self, keep: bool, asked_to_close: bool) -> io::Result<bool> {
         let (read, quiet) = {
             let mut inner = self.shared.lock();
             let read = inner.body.is_done();
@@ -85,7 +91,7 @@ where
             }
             (read, inner.input.is_empty())
         };
-        if wire.keep && (read || self.drain().await) {
+        if keep && (read || self.drain().await) {
             return Ok(true);
         }
         self.end(!(read && quiet && asked_to_close)).await?;
@@ -122,17 +128,26 @@ where
         if until_close {
             self.shared.lock().stream.reset_on_drop(true);
         }
-        let (ended, yield_once) = (encoder.is_full(), YieldOnce::default());
-        let mut writing = Writing { ended, body, encoder, broken: None, spliced: false, yield_once };
-        self.deadline.push(self.settings.idle_timeout);
-        poll_fn(|cx| self.poll_writing(&mut writing, cx)).await?;
+        self.write_body(body, encoder).await?;
         if until_close {
             self.shared.lock().stream.reset_on_drop(false);
         }
         Ok(())
     }
 
-    fn poll_writing(&mut self, writing: &mut Writing<V::Body>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    /// Writes what is buffered, and then a body.
+    pub(super) fn write_body<B: ServerBody>(
+        &mut self,
+        body: B,
+        encoder: Encoder,
+    ) -> impl Future<Output = io::Result<()>> {
+        let (ended, yield_once) = (encoder.is_full(), YieldOnce::default());
+        let mut writing = Writing { ended, body, encoder, broken: None, spliced: false, yield_once };
+        self.deadline.push(self.settings.idle_timeout);
+        poll_fn(move |cx| self.poll_writing(&mut writing, cx))
+    }
+
+    fn poll_writing(&mut self, writing: &mut Writing<impl ServerBody>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             // The lock is not held while the body is polled, because it may read this connection's request.
             let step = self.queue(writing, cx).unwrap_or_else(|error| {
@@ -180,7 +195,7 @@ where
     }
 
     /// Queues the body's available frames until the write buffer is full.
-    fn queue(&self, writing: &mut Writing<V::Body>, cx: &mut Context<'_>) -> Result<Step, BodyError> {
+    fn queue(&self, writing: &mut Writing<impl ServerBody>, cx: &mut Context<'_>) -> Result<Step, BodyError> {
         loop {
             if writing.ended {
                 return Ok(Step::Ended);
@@ -204,7 +219,7 @@ where
     }
 
     /// Lets a long body bypass the write buffer. Returns whether some of it did.
-    fn splice(&self, writing: &mut Writing<V::Body>, cx: &mut Context<'_>) -> Result<bool, BodyError> {
+    fn splice(&self, writing: &mut Writing<impl ServerBody>, cx: &mut Context<'_>) -> Result<bool, BodyError> {
         let Some(left) = writing.encoder.left_mut().filter(|left| **left >= SPLICED) else { return Ok(false) };
         // The lock is held while the body runs, so no request body may exist that could take it too.
         if Arc::strong_count(&self.shared) > 1 || writing.body.size_hint().exact() != Some(*left) {

@@ -1,0 +1,148 @@
+//! HTTP/1.1 messages that stay bytes, against the parser that builds a map and the sanitizer.
+//!
+//! - A request that is indexed is also accepted as a map. It ends at the same byte, is routed by the same host, path and
+//!   query, and gives the pod the same target, fields and body.
+//! - A response that is taken as bytes gives the client the same status, fields and body, and leaves the pod's
+//!   connection as reusable.
+//! - An exchange that is handed over writes its request once, and returns the same response.
+
+use std::future::poll_fn;
+use std::net::Ipv4Addr;
+
+use bytes::{Bytes, BytesMut};
+use http::header::{CONNECTION, CONTENT_LENGTH, DATE};
+use http::{Method, Request, Response, StatusCode};
+use meshgate_core::sanitize;
+use meshgate_core::snapshot::InspectedRequest;
+use meshgate_http::h1::{Connection, IndexedRequest, MAX_HEAD, Progress};
+
+use crate::http_peer::{self, Frames, MemorySocket, ParsedRequest, block_on, without_framing};
+use crate::stream::{Stream, long_seed, seed};
+
+/// The most bytes that one read takes from a pod.
+const ONE_READ: usize = 16 * 1024;
+
+/// Checks one input, as a request and as a response.
+pub fn check(input: &[u8]) {
+    let Some(stream) = Stream::from_input(input) else { return };
+    check_request(&stream.bytes);
+    if stream.bytes.len() <= ONE_READ {
+        check_response(&Method::GET, &stream.bytes);
+        check_response(&Method::HEAD, &stream.bytes);
+    }
+}
+
+/// Parses bytes that must be exactly one request.
+fn only_request(bytes: Bytes) -> ParsedRequest {
+    let mut served = http_peer::serve(vec![bytes], Response::default());
+    assert_eq!((served.requests.len(), served.rejected), (1, false));
+    let request = served.requests.remove(0);
+    assert!(request.body.complete);
+    request
+}
+
+fn check_request(bytes: &Bytes) {
+    let mut connection = sanitize::Connection::new(Ipv4Addr::LOCALHOST.into(), 80);
+    connection.max_head = sanitize::LARGEST_HEAD;
+    let mut rest = BytesMut::from(&bytes[..]);
+    let Some(indexed) = IndexedRequest::take(&mut rest, &connection) else { return };
+    let ParsedRequest { mut head, body } = only_request(bytes.slice(..bytes.len() - rest.len()));
+    let (converted, _) = indexed.to_parts().expect("an indexed request converts");
+    assert_eq!((&converted.method, &converted.uri, &converted.headers), (&head.method, &head.uri, &head.headers));
+    let value = |name: &str| head.headers.get(name).map(http::HeaderValue::as_bytes);
+    assert_eq!(
+        [indexed.authorization(), indexed.content_type(), indexed.user_agent(), indexed.traceparent()],
+        ["authorization", "content-type", "user-agent", "traceparent"].map(value)
+    );
+
+    let canonical = sanitize::request(&mut head, &connection).expect("the sanitizer accepts an indexed request");
+    assert_eq!(
+        (indexed.method(), indexed.host(), indexed.body_length()),
+        (&head.method, &*canonical.host, body.data.len())
+    );
+    assert_eq!(indexed.path_and_query(), (&*canonical.path, canonical.query.as_deref()));
+    assert!(canonical.upgrade.is_none() && !canonical.waits && head.extensions.is_empty());
+    assert!(!InspectedRequest::overrides_method(&head.headers));
+    // The forwarded headers can push a head over the limits of the parser that reads it here.
+    if !http_peer::is_near_limit(&head.headers, &body) && indexed.encoded().len() < MAX_HEAD / 2 {
+        let expected = only_request(http_peer::encode_request(&head, &body));
+        let sent = only_request(Bytes::copy_from_slice(indexed.encoded()));
+        assert_eq!((&sent.head.method, &sent.head.uri), (&expected.head.method, &expected.head.uri));
+        assert_eq!((&sent.head.headers, &sent.body), (&head.headers, &body));
+        assert_eq!(without_framing(&sent.head.headers), without_framing(&expected.head.headers));
+    }
+}
+
+fn check_response(method: &Method, bytes: &Bytes) {
+    const REQUEST: &[u8] = b"the encoded request";
+    let (socket, written) = MemorySocket::new(vec![bytes.clone()]);
+    let (mut connection, mut progress) = (Connection::new(socket), Progress::default());
+    block_on(poll_fn(|cx| connection.poll_encoded(REQUEST, &mut progress, cx)));
+    let parsed = http_peer::fetch(method, vec![bytes.clone()]);
+    let Some((response, is_reusable)) = connection.take_encoded(method, &mut progress, |_| true) else {
+        connection.continue_with(REQUEST, progress);
+        let (mut head, ()) = Request::new(()).into_parts();
+        head.method = method.clone();
+        let continued = block_on(connection.send(&head, Frames::default(), None)).ok();
+        let continued = continued.as_ref().map(|response| (response.status(), response.headers()));
+        assert_eq!(continued, parsed.as_ref().map(|parsed| (parsed.status, &parsed.headers)));
+        assert_eq!(&written.lock()[..], REQUEST);
+        return;
+    };
+
+    let parsed = parsed.expect("the parser accepts an encoded response");
+    assert!(parsed.interim.is_empty() && parsed.body.complete);
+    assert_eq!((response.status(), response.body_length()), (parsed.status, parsed.body.data.len()));
+    assert_eq!(is_reusable, parsed.reusable);
+    let (mut head, ()) = Response::new(()).into_parts();
+    (head.status, head.version, head.headers) = (parsed.status, parsed.version, parsed.headers);
+    sanitize::response(&mut head).expect("the sanitizer accepts an encoded response");
+    assert!(head.status != StatusCode::NO_CONTENT || !head.headers.contains_key(CONTENT_LENGTH));
+
+    let mut sent = http_peer::fetch(method, vec![response.into_bytes().into()]).expect("the encoded response parses");
+    assert!(sent.reusable && sent.headers.contains_key(DATE) && !sent.headers.contains_key(CONNECTION));
+    if !head.headers.contains_key(DATE) {
+        sent.headers.remove(DATE);
+    }
+    assert_eq!((sent.status, &sent.headers, &sent.body), (head.status, &head.headers, &parsed.body));
+}
+
+/// The initial corpus.
+pub fn seeds() -> Vec<Vec<u8>> {
+    let mut seeds = vec![
+        seed("GET /a/b?c=%64 HTTP/1.1\r\nHost: A.b:80\r\nA: 1\r\nB: \r\na: 2\r\nConnection: close\r\n\r\nGET"),
+        seed("PUT / HTTP/1.1\r\nhost: [::1]\r\nContent-Length: 02\r\nContent-Type: a\r\nAuthorization: b\r\n\r\nab"),
+        seed(
+            "GET /? HTTP/1.1\r\nHost: a\r\nX-Forwarded-For: b\r\nCookie: c\r\nUser-Agent: d\r\ntraceparent: e\r\n\r\n",
+        ),
+        seed("HTTP/1.1 200 OK\r\nContent-Length: 2\r\nConnection: keep-alive\r\nKeep-Alive: timeout=5\r\n\r\nab"),
+        seed("HTTP/1.1 304 \r\nDate: a\r\nSet-Cookie: b\r\nSet-Cookie: c\r\nConnection: Close\r\n\r\n"),
+        seed("HTTP/1.1 204 No Content\r\nContent-Length: 0\r\n\r\n"),
+        seed("HTTP/1.1 103 Early Hints\r\n\r\nHTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n"),
+        long_seed("GET /", 65_535, " HTTP/1.1\r\nHost: a\r\n\r\n"),
+    ];
+    // Each of these lines is one step away from the normal form.
+    let lines = [
+        "A:b\r\n",
+        "A:  b\r\n",
+        "A: b \r\n",
+        "A: b\n",
+        "A_b: c\r\n",
+        "X.Real.Ip: a\r\n",
+        "Host: b\r\n",
+        "Cookie: a\r\nCookie: b\r\n",
+        "Content-Length: 0\r\n",
+        "Transfer-Encoding: chunked\r\n",
+        "Connection: a\r\nA: b\r\n",
+        "Expect: 100-continue\r\n",
+        "TE: trailers\r\n",
+        "Proxy: a\r\n",
+        "X-HTTP-Method-Override: PUT\r\n",
+        "X-Meshgate-A: b\r\n",
+        "Client-Cert: a\r\n",
+    ];
+    for start in ["POST / HTTP/1.1\r\nHost: a", "HTTP/1.1 200 OK"] {
+        seeds.extend(lines.map(|line| seed(format!("{start}\r\nContent-Length: 0\r\n{line}\r\n"))));
+    }
+    seeds
+}

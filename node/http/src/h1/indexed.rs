@@ -1,0 +1,82 @@
+//! Messages that stay bytes. One pass validates a head, lowers its names and copies the lines that are forwarded.
+//!
+//! Only a complete message in [normal form](meshgate_core::sanitize::normal_form) qualifies: HTTP/1.1, lines that are
+//! written as an encoder writes them, and a body with a length that has arrived with the head. Any other message is left
+//! in its buffer for the parser that builds a map, so nothing here rejects one.
+
+mod request;
+mod response;
+
+use httparse::Header;
+use meshgate_core::sanitize::normal_form::lower_name;
+
+pub use request::IndexedRequest;
+pub use response::EncodedResponse;
+
+use super::framing;
+
+/// The most bytes in a head that stays bytes. A longer one could have a target or a name that a map cannot hold.
+const MAX_INDEXED: usize = super::MAX_TARGET;
+
+/// Copies the lines of a head.
+struct Lines<'a> {
+    input: &'a [u8],
+    /// Where the next line of the input begins.
+    at: usize,
+    output: Vec<u8>,
+    /// Where the last line of the output begins.
+    last: usize,
+    framing: Framing,
+}
+
+/// What the fields so far say about the body and the connection.
+#[derive(Default)]
+struct Framing {
+    length: Option<usize>,
+    closes: bool,
+}
+
+impl Lines<'_> {
+    /// Copies the next line, which holds `field`, and returns its name in lower case. Returns `None` unless the line
+    /// has one space before its value and CRLF right after it. httparse also accepts other white space and a bare LF.
+    #[inline(always)]
+    fn copy(&mut self, field: &Header<'_>) -> Option<&[u8]> {
+        let name = field.name.len();
+        let line = self.input.get(self.at..self.at + name + field.value.len() + ": \r\n".len())?;
+        if line.get(name + 1) != Some(&b' ') || !line.ends_with(b"\r\n") {
+            return None;
+        }
+        self.at += line.len();
+        self.last = self.output.len();
+        self.output.extend_from_slice(line);
+        let name = self.output.get_mut(self.last..self.last + name)?;
+        lower_name(name).then_some(&*name)
+    }
+
+    /// Takes back the last copy.
+    fn remove(&mut self) {
+        self.output.truncate(self.last);
+    }
+
+    /// Records the `Content-Length` that was just copied. Returns `None` if it is repeated or invalid.
+    fn record_length(&mut self, value: &[u8]) -> Option<()> {
+        let length = usize::try_from(framing::parse_length(value)?).ok()?;
+        self.framing.length.replace(length).is_none().then_some(())
+    }
+
+    /// Records and removes the `Connection` that was just copied. Returns `None` if it may name other fields.
+    fn record_connection(&mut self, value: &[u8]) -> Option<()> {
+        self.remove();
+        if value == b"keep-alive" {
+            return Some(());
+        }
+        let closes = value.eq_ignore_ascii_case(b"close");
+        self.framing.closes |= closes;
+        (closes || value.eq_ignore_ascii_case(b"keep-alive")).then_some(())
+    }
+
+    /// Whether the empty line that ends a head of `length` bytes follows.
+    fn is_at_end(&self, length: usize) -> bool {
+        self.input.get(self.at..length) == Some(b"\r\n")
+    }
+}

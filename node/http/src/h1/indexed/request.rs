@@ -1,0 +1,184 @@
+//! A client's request, and the bytes that a pod gets for it.
+
+use std::mem::MaybeUninit;
+use std::ops::Range;
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use http::{Method, request};
+use httparse::{Header, Status};
+use meshgate_core::sanitize::Connection;
+use meshgate_core::sanitize::normal_form::{self, Treatment};
+
+use super::{Framing, Lines, MAX_INDEXED};
+use crate::h1::{Body, MAX_FIELDS, Refused, head};
+
+/// Room for the forwarded headers, apart from the host.
+const FORWARDED_BYTES: usize = 160;
+
+/// A complete request that sanitizing accepts.
+#[derive(Debug)]
+pub struct IndexedRequest {
+    /// The head as the client sent it, then the sanitized head, then the body.
+    bytes: Vec<u8>,
+    sanitized_at: usize,
+    body_at: usize,
+    method: Method,
+    host: String,
+    /// The length of the path, with which the target begins.
+    path: usize,
+    target: Range<usize>,
+    index: Index,
+    closes: bool,
+}
+
+/// Where the values of some headers are in the client's head.
+#[derive(Debug, Default)]
+struct Index {
+    host: Option<Range<usize>>,
+    cookie: Option<Range<usize>>,
+    authorization: Option<Range<usize>>,
+    content_type: Option<Range<usize>>,
+    user_agent: Option<Range<usize>>,
+    traceparent: Option<Range<usize>>,
+}
+
+impl IndexedRequest {
+    /// Takes the request at the start of `input`, if it is complete and in normal form. `connection` must
+    /// [allow that](Connection::allows_normal_form).
+    pub fn take(input: &mut BytesMut, connection: &Connection) -> Option<Self> {
+        let request = IndexedRequest::parse(input, connection)?;
+        input.advance(request.sanitized_at + request.body_length());
+        Some(request)
+    }
+
+    fn parse(input: &[u8], connection: &Connection) -> Option<Self> {
+        let mut fields = [const { MaybeUninit::uninit() }; MAX_FIELDS];
+        let mut parsed = httparse::Request::new(&mut []);
+        let Status::Complete(length) = parsed.parse_with_uninit_headers(input, &mut fields).ok()? else { return None };
+        let (method, target) = (parsed.method?, parsed.path?);
+        let target_at = method.len() + 1..method.len() + 1 + target.len();
+        let first_line = input.get(..target_at.end + " HTTP/1.1\r\n".len())?;
+        // httparse skips empty lines before a request.
+        if length > connection.max_head.min(MAX_INDEXED)
+            || input.first()? <= &b' '
+            || !first_line.ends_with(b" HTTP/1.1\r\n")
+        {
+            return None;
+        }
+        let path = normal_form::path_length(target)?;
+        let method = Method::from_bytes(method.as_bytes()).ok()?;
+
+        let mut output = Vec::with_capacity(2 * length + FORWARDED_BYTES);
+        output.extend_from_slice(input.get(..length)?);
+        output.extend_from_slice(first_line);
+        let mut lines = Lines { input, at: first_line.len(), output, last: 0, framing: Framing::default() };
+        let mut index = Index::default();
+        parsed.headers.iter().try_for_each(|field| index.add(field, &mut lines))?;
+        // The encoder gives these methods a length of zero.
+        let lacks_length =
+            lines.framing.length.is_none() && matches!(method, Method::POST | Method::PUT | Method::PATCH);
+        if !lines.is_at_end(length) || lacks_length || method == Method::CONNECT {
+            return None;
+        }
+
+        let Lines { output: mut bytes, framing, .. } = lines;
+        let body = input.get(length..)?.get(..framing.length.unwrap_or(0))?;
+        let authority = input.get(index.host.clone()?)?;
+        let host = normal_form::host(authority)?;
+        connection.write_forwarded(authority, &mut bytes);
+        bytes.extend_from_slice(b"\r\n");
+        let body_at = bytes.len();
+        bytes.extend_from_slice(body);
+        let (sanitized_at, closes) = (length, framing.closes);
+        Some(IndexedRequest { bytes, sanitized_at, body_at, method, host, path, target: target_at, index, closes })
+    }
+
+    /// The method.
+    pub fn method(&self) -> &Method {
+        &self.method
+    }
+
+    /// The normalized host.
+    pub fn host(&self) -> &str {
+        &self.host
+    }
+
+    /// The path, which is normal, and the query without its `?`.
+    pub fn path_and_query(&self) -> (&str, Option<&str>) {
+        let target = self.bytes.get(self.target.clone()).and_then(|target| str::from_utf8(target).ok());
+        let (path, query) = target.and_then(|target| target.split_at_checked(self.path)).unwrap_or_default();
+        (path, query.strip_prefix('?'))
+    }
+
+    /// The value of the only `Authorization` header.
+    pub fn authorization(&self) -> Option<&[u8]> {
+        self.bytes.get(self.index.authorization.clone()?)
+    }
+
+    /// The value of the only `Content-Type` header.
+    pub fn content_type(&self) -> Option<&[u8]> {
+        self.bytes.get(self.index.content_type.clone()?)
+    }
+
+    /// The value of the only `User-Agent` header.
+    pub fn user_agent(&self) -> Option<&[u8]> {
+        self.bytes.get(self.index.user_agent.clone()?)
+    }
+
+    /// The value of the only `traceparent` header.
+    pub fn traceparent(&self) -> Option<&[u8]> {
+        self.bytes.get(self.index.traceparent.clone()?)
+    }
+
+    /// The length of the body.
+    pub fn body_length(&self) -> usize {
+        self.bytes.len() - self.body_at
+    }
+
+    /// The sanitized request with its body, as it is written to a pod.
+    pub fn encoded(&self) -> &[u8] {
+        self.bytes.get(self.sanitized_at..).unwrap_or_default()
+    }
+
+    /// Whether the client has asked to close the connection after the response.
+    pub(in crate::h1) fn closes(&self) -> bool {
+        self.closes
+    }
+
+    /// Returns the request as the server parses any other. It is not sanitized.
+    ///
+    /// # Errors
+    /// None are expected, because that parser accepts every head in normal form.
+    pub fn to_parts(&self) -> Result<(Box<request::Parts>, Body), Refused> {
+        let copy = |bytes: Option<&[u8]>| Bytes::copy_from_slice(bytes.unwrap_or_default());
+        let parts = head::request(&copy(self.bytes.get(..self.sanitized_at)), &|| false)?;
+        Ok((parts, Body::whole(copy(self.bytes.get(self.body_at..)))))
+    }
+}
+
+impl Index {
+    /// Copies and classifies a field. Returns `None` if the head is not in normal form.
+    #[inline(always)]
+    fn add(&mut self, field: &Header<'_>, lines: &mut Lines<'_>) -> Option<()> {
+        let value_at = lines.at + field.name.len() + ": ".len();
+        let place = match lines.copy(field)? {
+            b"host" => &mut self.host,
+            b"cookie" => &mut self.cookie,
+            b"authorization" => &mut self.authorization,
+            b"content-type" => &mut self.content_type,
+            b"user-agent" => &mut self.user_agent,
+            b"traceparent" => &mut self.traceparent,
+            b"content-length" => return lines.record_length(field.value),
+            b"connection" => return lines.record_connection(field.value),
+            name => {
+                match normal_form::request_field(name) {
+                    Treatment::Keep => {}
+                    Treatment::Remove => lines.remove(),
+                    _ => return None,
+                }
+                return Some(());
+            }
+        };
+        place.replace(value_at..value_at + field.value.len()).is_none().then_some(())
+    }
+}
