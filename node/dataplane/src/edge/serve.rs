@@ -26,7 +26,7 @@ use super::streams::{limit_reached, record_stall};
 use super::worker::Worker;
 use super::{http2, layer4, proxy_protocol};
 use crate::proxy::metrics::ClientLimit;
-use crate::proxy::{Caller, ClientBody, ConnectionInfo, ResponseBody, handle, refuse, refuse_input};
+use crate::proxy::{Caller, ClientBody, ConnectionInfo, ResponseBody, handle, refuse, refuse_input, short};
 
 /// Serves the connection of a client that is no enrolled pod, until it ends.
 pub(super) fn serve(worker: Arc<Worker>, accepted: Accepted) -> impl Future<Output = ()> {
@@ -272,8 +272,15 @@ where
         interim: &interim,
     };
     let allows_pauses = allows_pauses(&info, pod);
-    let client =
-        ProxyService { worker: Arc::clone(worker), info, interim: interim.clone(), allows_pauses, first_byte_timeout };
+    let (worker_handle, has_short_path) = (Arc::clone(worker), short::is_available(&info));
+    let client = ProxyService {
+        worker: worker_handle,
+        info,
+        interim: interim.clone(),
+        allows_pauses,
+        has_short_path,
+        first_byte_timeout,
+    };
     h1::serve(stream, input, settings, &client)
         .await
         .inspect_err(|error| record_stall(worker, error, client.info.client))
@@ -285,6 +292,7 @@ struct ProxyService {
     info: Arc<ConnectionInfo>,
     interim: Interim,
     allows_pauses: bool,
+    has_short_path: bool,
     first_byte_timeout: Option<Duration>,
 }
 
@@ -293,6 +301,14 @@ impl h1::Service for ProxyService {
 
     fn call(&self, head: Box<request::Parts>, body: h1::Body) -> impl Future<Output = Response<ResponseBody>> + Send {
         handle(Arc::clone(&self.worker.local), Arc::clone(&self.info), head, ClientBody::H1(body), &self.interim)
+    }
+
+    fn indexes_heads(&self) -> Option<&sanitize::Connection> {
+        self.has_short_path.then_some(&self.info.canonical)
+    }
+
+    fn call_indexed(&self, request: &h1::IndexedRequest) -> impl Future<Output = h1::Reply<ResponseBody>> + Send {
+        short::serve(&self.worker.local, &self.info, request, &self.interim)
     }
 
     fn refuse(&self, refused: h1::Refused) -> Response<ResponseBody> {

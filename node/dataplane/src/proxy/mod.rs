@@ -48,8 +48,8 @@ pub(crate) use layer4::{
 };
 pub use layer4::{Layer4Session, SessionInfo};
 pub use policy::authorization::UNKNOWN_POD_GRACE;
-pub(crate) use request::refuse_input;
 pub use request::{handle, refuse};
+pub(crate) use request::{refuse_input, short};
 pub use state::authentication::Authentication;
 pub use state::caller::Caller;
 pub use state::client_certificate::{ForwardedCertificate, PresentedChain};

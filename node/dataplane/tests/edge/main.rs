@@ -70,6 +70,7 @@ mod route_policies;
 mod scripted;
 mod serving;
 mod sessions;
+mod short_path;
 mod snippets;
 mod spelling;
 mod standard_auth;

@@ -35,6 +35,11 @@ enum GrpcVariant {
     WebText,
 }
 
+/// Whether a content type may name a variant of gRPC.
+pub(crate) fn may_be_grpc(content_type: &[u8]) -> bool {
+    content_type.get(..GRPC.len()).is_some_and(|start| start.eq_ignore_ascii_case(GRPC))
+}
+
 /// Splits a content type into its gRPC variant and its suffix, such as `+proto`.
 fn parse_content_type(value: &HeaderValue) -> Option<(GrpcVariant, &[u8])> {
     let (start, rest) = value.as_bytes().split_at_checked(GRPC.len())?;

@@ -5,6 +5,7 @@ pub(crate) mod client_body;
 pub(crate) mod compressor;
 pub(crate) mod editor;
 pub(crate) mod grpc;
+mod log_record;
 mod recorded_headers;
 pub(crate) mod rejected;
 pub(crate) mod reply;
@@ -16,7 +17,7 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use http::{Method, StatusCode, Version, header, request};
+use http::{Method, StatusCode, Version, request};
 use meshgate_core::balance::EndpointState;
 use meshgate_core::snapshot::{Backend, Key, Transport};
 use meshgate_core::table::{Endpoint, Matched, OwnedMatch, Table};
@@ -25,14 +26,15 @@ use meshgate_http::replay::FailureWatch;
 use meshgate_tunnel::StreamIdCell;
 
 use super::reason::{DENIED_BY_PEER, REVOKED};
-use super::state::context::{ConnectionInfo, LocalState, ProxyContext};
+use super::state::context::{ConnectionInfo, LocalState};
 use super::state::limits::ConcurrencyPermit;
-use super::telemetry::access_log::{BodyBytes, LogOutcome, Record, pod_of, reporter, text, timestamp, trace};
+use super::telemetry::access_log::{BodyBytes, LogOutcome, Record, pod_of, text};
 use super::telemetry::log_selection::Selection;
 use super::telemetry::mesh_metrics::{MeshRequest, account_of, gateway_name};
 use super::telemetry::metrics::ZoneCounters;
 use super::telemetry::metrics::{MeasuredRequest, OK, RequestOutcome, Via, backend_name};
-use super::telemetry::spans::{Span, TRACEPARENT};
+use super::telemetry::spans::Span;
+pub(crate) use log_record::LoggedHead;
 use watched::Watched;
 
 /// The default reason: the exchange was dropped before its response was complete.
@@ -118,17 +120,42 @@ impl Exchange {
         parts: &request::Parts,
         span: Option<Span>,
     ) -> Box<Self> {
-        let context = local.context();
-        let now = context.clock.now();
-        let logged = connection.logged && context.access_log.on();
+        let now = local.context().clock.now();
+        let mut exchange = Exchange::new(local, connection, now, parts.version, || LoggedHead::of(connection, parts));
+        exchange.omit_body = parts.version == Version::HTTP_2 && parts.method == Method::HEAD;
+        exchange.span = span.map(Box::new);
         let interest = local.recorder.interest();
+        exchange.watched = interest.any().then(|| Box::new(Watched::begin(interest, connection, parts)));
+        exchange
+    }
+
+    /// Starts the exchange of an HTTP/1.1 request that arrived at `now`, and that is neither traced nor watched.
+    pub(crate) fn begin_at(
+        local: &Arc<LocalState>,
+        connection: &Arc<ConnectionInfo>,
+        now: u64,
+        head: LoggedHead<'_>,
+    ) -> Box<Self> {
+        Exchange::new(local, connection, now, head.version, || head)
+    }
+
+    #[inline(always)]
+    fn new<'h>(
+        local: &Arc<LocalState>,
+        connection: &Arc<ConnectionInfo>,
+        now: u64,
+        version: Version,
+        head: impl FnOnce() -> LoggedHead<'h>,
+    ) -> Box<Self> {
+        let context = local.context();
+        let logged = connection.logged && context.access_log.on();
         Box::new(Exchange {
             local: Arc::clone(local),
             connection: Arc::clone(connection),
             started: now,
             now,
-            version: parts.version,
-            omit_body: parts.version == Version::HTTP_2 && parts.method == Method::HEAD,
+            version,
+            omit_body: false,
             rule: None,
             status: None,
             reason: CLIENT_GONE,
@@ -147,10 +174,10 @@ impl Exchange {
             upload: None,
             upgrade_ending: None,
             permit: None,
-            span: span.map(Box::new),
-            record: logged.then(|| Box::new(record(context, connection, parts))),
+            span: None,
+            record: logged.then(|| Box::new(log_record::record(context, connection, &head()))),
             selection: None,
-            watched: interest.any().then(|| Box::new(Watched::begin(interest, connection, parts))),
+            watched: None,
         })
     }
 
@@ -421,60 +448,5 @@ impl Exchange {
 impl Drop for Exchange {
     fn drop(&mut self) {
         self.end();
-    }
-}
-
-/// The `protocol` field of the access log.
-fn protocol_name(version: Version) -> &'static str {
-    match version {
-        Version::HTTP_3 => "HTTP/3.0",
-        Version::HTTP_2 => "HTTP/2.0",
-        _ => "HTTP/1.1",
-    }
-}
-
-fn record(context: &ProxyContext, connection: &ConnectionInfo, parts: &request::Parts) -> Record {
-    let trace = parts.headers.get(TRACEPARENT).and_then(|parent| trace(parent.as_bytes()));
-    Record {
-        ts: timestamp(context.clock.wall()),
-        kind: "http",
-        node: Arc::clone(&context.node.0),
-        reporter: reporter(&connection.gateway),
-        gateway: gateway_name(&connection.gateway),
-        listener: String::new(),
-        route: String::new(),
-        rule: None,
-        backend: None,
-        method: text(parts.method.as_str().as_bytes()),
-        host: String::new(),
-        path: String::new(),
-        status: 0,
-        dur_us: 0,
-        proxy_us: 0,
-        upstream_us: 0,
-        ttfb_us: 0,
-        req_bytes: BodyBytes::default(),
-        resp_bytes: 0,
-        retries: 0,
-        src_ip: connection.client_address(&parts.headers),
-        src_pod: None,
-        src_workload: None,
-        client_cert: connection.certificate.clone(),
-        dst: None,
-        dst_pod: None,
-        dst_workload: None,
-        dst_node: None,
-        via: None,
-        tunnel: None,
-        protocol: protocol_name(parts.version),
-        tls_version: connection.tls_version,
-        sni: connection.sni.as_deref().map(|name| text(name.as_bytes())),
-        reason: OK,
-        judged: LogOutcome::default(),
-        epoch: 0,
-        rev: 0,
-        trace_id: trace.as_ref().map(|(trace, _)| trace.clone()),
-        span_id: trace.map(|(_, span)| span),
-        user_agent: parts.headers.get(header::USER_AGENT).map(|agent| text(agent.as_bytes())),
     }
 }

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use http::{Method, request};
 use meshgate_core::table::Endpoint;
 
-use super::{Exchange, protocol_name};
+use super::Exchange;
+use super::log_record::protocol_name;
 use crate::proxy::state::context::ConnectionInfo;
 use crate::proxy::telemetry::access_log::text;
 use crate::proxy::telemetry::metrics::MeasuredRequest;

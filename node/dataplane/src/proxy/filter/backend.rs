@@ -21,36 +21,32 @@ pub(crate) struct Choice<'t> {
     pub port: Option<&'t ServicePort>,
 }
 
-/// Chooses a backend and resolves its Service.
-pub(super) fn choose<'t>(
+/// Resolves the Service of the backend that [`pick`] has returned.
+pub(crate) fn resolve<'t>(
     table: &'t Table,
     action: &'t Action,
-    client: (Option<&SessionToken>, &Logins),
+    picked: Option<usize>,
 ) -> Result<Choice<'t>, LocalReply> {
     if action.broken {
         return Err(local_reply::RULE_BROKEN);
     }
-    let Some((index, backend)) = pick(table, action, client) else { return Err(local_reply::NO_BACKEND) };
+    let Some((index, backend)) = picked.and_then(|index| Some((index, action.backends.get(index)?))) else {
+        return Err(local_reply::NO_BACKEND);
+    };
     let (index, backend) = table.instead_of_canary(action, backend).map_or((index, backend), |main| (0, main));
     let (target, port) = table.resolve_or_fallback(action, backend)?;
     Ok(Choice { backend, index, target, port })
 }
 
-/// The backend of the client's login or sticky session, or else one by weight.
-fn pick<'t>(
+/// The index of the backend of the client's login or sticky session, or else of one by weight.
+pub(crate) fn pick(
     table: &Table,
-    action: &'t Action,
+    action: &Action,
     (session, logins): (Option<&SessionToken>, &Logins),
-) -> Option<(usize, &'t Backend)> {
+) -> Option<usize> {
     let of_session = || session?.backend(&action.backends, table);
-    if let Some(index) = logins.backend(&action.backends, table).or_else(of_session) {
-        return Some((index, action.backends.get(index)?));
-    }
-    match action.backends.as_slice() {
-        [only] if only.weight > 0 => Some((0, only)),
-        several => {
-            let index = choose_backend(several, rand::random())?;
-            Some((index, several.get(index)?))
-        }
-    }
+    logins.backend(&action.backends, table).or_else(of_session).or_else(|| match action.backends.as_slice() {
+        [only] if only.weight > 0 => Some(0),
+        several => choose_backend(several, rand::random()),
+    })
 }

@@ -5,7 +5,7 @@
 //! body or on the response, it registers a hook on [`FilteredRequest::hooks`].
 
 mod api_keys;
-mod backend;
+pub(super) mod backend;
 mod basic_auth;
 mod client_certificate;
 mod compress;
@@ -81,7 +81,9 @@ pub(super) async fn prepare<'a>(
     session: Option<&SessionToken>,
 ) -> Result<Choice<'a>, LocalReply> {
     let logins = &request.routed.connection.logins;
-    let choice = backend::choose(&request.routed.view.table, request.routed.matched.action, (session, logins))?;
+    let (table, action) = (&request.routed.view.table, request.routed.matched.action);
+    let picked = request.chosen_backend.or_else(|| backend::pick(table, action, (session, logins)));
+    let choice = backend::resolve(table, action, picked)?;
     request.uses_fallback = !std::ptr::eq(choice.target, &choice.backend.target);
     if request.has_steps() {
         run(Phase::Forwarding(choice.index), request).await?;

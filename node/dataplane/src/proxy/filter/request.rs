@@ -75,6 +75,8 @@ pub(crate) struct FilteredRequest<'a> {
     pub is_denied_by_gateway: bool,
     /// The Gateway's AuthorizationPolicy that has decided about it.
     pub gateway_policy: Option<Arc<Key>>,
+    /// The index of the backend, if the short path has chosen it.
+    pub chosen_backend: Option<usize>,
     /// What the steps so far have decided.
     pub progress: Progress<'a>,
     /// For a subrequest, the policies that have admitted the client's request already.
@@ -114,6 +116,7 @@ impl<'a> FilteredRequest<'a> {
             relays_denial: false,
             is_denied_by_gateway: false,
             gateway_policy: None,
+            chosen_backend: None,
             progress: Progress::default(),
             passed_policies: &[],
             uses_fallback: false,

@@ -159,18 +159,50 @@ impl RequestOrigin<'_> {
         endpoint: &Endpoint,
         parts: &request::Parts,
     ) -> Ruling {
-        if !table.has_policies(is_captured(self.gateway)) {
-            return Ruling::default();
-        }
+        self.with_verdict(context, table, endpoint, |verdict| verdict.of_request(as_sent(parts)).clone())
+            .unwrap_or_default()
+    }
+
+    /// Like [`RequestOrigin::ruling`], for a request without a rewrite or a method override. Returns `None` if the
+    /// decision depends on headers.
+    #[inline]
+    pub(crate) fn ruling_without_headers(
+        &self,
+        context: &ProxyContext,
+        table: &Table,
+        endpoint: &Endpoint,
+        method: &Method,
+        target: OriginalTarget<'_>,
+    ) -> Option<Ruling> {
+        let decide = |verdict: &Permission| {
+            unless_headers_decide(verdict, InspectedRequest::new(method.as_str(), target.path, None))
+        };
+        self.with_verdict(context, table, endpoint, decide).unwrap_or(Some(Ruling::default()))
+    }
+
+    /// Reads the cached verdict of the enforced policies about an endpoint. Returns `None` if there are no policies.
+    #[inline]
+    fn with_verdict<T>(
+        &self,
+        context: &ProxyContext,
+        table: &Table,
+        endpoint: &Endpoint,
+        read: impl FnOnce(&Permission) -> T,
+    ) -> Option<T> {
         let evaluate = || table.authorize(&self.flow(context, table, endpoint), context.source);
-        let decide = |verdict: &Permission| verdict.of_request(as_sent(parts)).clone();
-        self.verdicts.with_verdict(table, (Some(endpoint.address), false), evaluate, decide)
+        let has_policies = table.has_policies(is_captured(self.gateway));
+        has_policies.then(|| self.verdicts.with_verdict(table, (Some(endpoint.address), false), evaluate, read))
     }
 
     fn flow<'f>(&'f self, context: &'f ProxyContext, table: &Table, endpoint: &'f Endpoint) -> Flow<'f> {
         let origin = origin(context, table, self.gateway, self.client.ip());
         flow(context, table, origin, (endpoint.address, Transport::Tcp), endpoint.node.as_deref())
     }
+}
+
+/// The decision about a request whose headers are not known, or `None` if they could change it.
+pub(super) fn unless_headers_decide(verdict: &Permission, request: InspectedRequest<'_>) -> Option<Ruling> {
+    (!verdict.reads_headers()).then(|| verdict.of_request(request).clone())
 }
 
 fn as_sent(parts: &request::Parts) -> InspectedRequest<'_> {

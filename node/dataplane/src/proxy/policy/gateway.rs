@@ -12,7 +12,7 @@ use meshgate_core::sanitize::Canonical;
 use meshgate_core::snapshot::InspectedRequest;
 use meshgate_core::table::{Permission, Ruling, Table};
 
-use super::authorization::SavedHeaders;
+use super::authorization::{SavedHeaders, unless_headers_decide};
 use crate::proxy::origin::is_captured;
 use crate::proxy::state::context::ConnectionInfo;
 use crate::proxy::state::request_origin::RequestOrigin;
@@ -80,6 +80,23 @@ impl ConnectionInfo {
             parts.extensions.insert(SavedHeaders::of(&parts.headers));
         }
         if table.has_policies(false) { self.decide(table, parts, canonical, checkpoint) } else { Ruling::default() }
+    }
+
+    /// Like [`ConnectionInfo::authorize_gateway`], for a request of a direct client without a method override. Returns
+    /// `None` if the decision depends on headers.
+    #[inline]
+    pub(crate) fn ruling_without_headers(
+        &self,
+        table: &Table,
+        method: &Method,
+        target: OriginalTarget<'_>,
+    ) -> Option<Ruling> {
+        if !table.has_policies(false) {
+            return Some(Ruling::default());
+        }
+        let request = InspectedRequest::new(method.as_str(), target.path, None).with_host(target.host);
+        let evaluate = || table.authorize_client(&self.gateway, self.port, self.client.ip());
+        self.verdicts.with_verdict(table, (None, false), evaluate, |verdict| unless_headers_decide(verdict, request))
     }
 
     /// Decides again with the identity headers that were just verified. Returns `None` if no policy reads headers.

@@ -19,14 +19,17 @@ use crate::proxy::transport::upgrade;
 use crate::proxy::upstream::attempt::{Sender, ServiceTls};
 use crate::proxy::upstream::backend_policy::BackendPolicy;
 use crate::proxy::upstream::destination::{Destination, UNVERIFIED, upstream_tls};
+use crate::proxy::upstream::first_attempt::FirstAttempt;
 use crate::proxy::upstream::forward::{Forward, forward, forward_late};
 use crate::proxy::upstream::retry::RetryPolicy;
 
-/// Chooses a backend, sends the request there and returns its response, or a local reply.
+/// Chooses a backend, sends the request there and returns its response, or a local reply. `first` is the attempt
+/// that the short path has handed over.
 pub(super) async fn to_backend(
     request: &mut FilteredRequest<'_>,
     interim: &Interim,
     mut exchange: Box<Exchange>,
+    first: Option<Box<FirstAttempt<'_>>>,
 ) -> Response<ResponseBody> {
     let Routed { local, connection, view, matched, canonical, rpc, .. } = request.routed;
     let (context, action) = (local.context(), matched.action);
@@ -90,7 +93,8 @@ pub(super) async fn to_backend(
         body: request.routed.without_checked_trailers(&passed, body).asked_for(canonical.waits),
         parts,
     };
-    let response = if is_buffered { forward_late(&plan, exchange).await } else { forward(&plan, exchange).await };
+    let response =
+        if is_buffered { forward_late(&plan, exchange).await } else { forward(&plan, first, exchange).await };
     if let Some(web) = web { web.translate_response(response) } else { response }
 }
 

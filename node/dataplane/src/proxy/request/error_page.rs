@@ -101,7 +101,7 @@ async fn fetch(
         parts: &parts,
         body: Replay::new(replay::empty(), &context.retained),
     };
-    forward::forward(&forward, exchange).await
+    forward::forward(&forward, None, exchange).await
 }
 
 /// The request's headers, and those that describe the error.

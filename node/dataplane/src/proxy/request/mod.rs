@@ -9,6 +9,7 @@ mod error_page;
 mod listener;
 mod policy_page;
 mod routed;
+pub(crate) mod short;
 mod successor;
 
 use std::net::IpAddr;
@@ -48,12 +49,17 @@ pub async fn handle(
     let call = grpc::GrpcProtocol::of(&parts.headers);
     let alternative = connection.alternative.clone();
     let mut response = serve(local, connection, parts, body, interim).await;
-    if let Some(alternative) = alternative.filter(|_| !grpc::is_trailers_only(&response)) {
-        response.headers_mut().entry(header::ALT_SVC).or_insert(alternative);
-    }
+    advertise(alternative, &mut response);
     match call {
         Some(call) => grpc::to_grpc_reply(call, response),
         None => response,
+    }
+}
+
+/// Adds the `Alt-Svc` header of a connection, unless a filter has set one.
+fn advertise(alternative: Option<HeaderValue>, response: &mut Response<ResponseBody>) {
+    if let Some(alternative) = alternative.filter(|_| !grpc::is_trailers_only(response)) {
+        response.headers_mut().entry(header::ALT_SVC).or_insert(alternative);
     }
 }
 

@@ -2,6 +2,7 @@
 
 use http::{HeaderValue, Response};
 use meshgate_core::admission::{ErrorResponse, Page};
+use meshgate_core::table::{Matched, Table};
 use meshgate_http::relay::Interim;
 use meshgate_runtime::{coop, memory};
 
@@ -11,6 +12,7 @@ use crate::proxy::exchange::reply::{VIA, send_local_reply};
 use crate::proxy::exchange::response_body::ResponseBody;
 use crate::proxy::filter::{self, FilteredRequest, Routed};
 use crate::proxy::local_reply;
+use crate::proxy::state::context::ProxyContext;
 
 /// Runs the pipeline, and returns the response of a backend or a local reply.
 pub(super) async fn serve(
@@ -29,16 +31,14 @@ pub(super) async fn serve(
     exchange.record_set_headers(matched, &request.parts.headers, admitted.is_ok());
     exchange.record_policy(|| request.gateway_policy.take());
     let response = match admitted {
-        Ok(()) => dispatch::to_backend(request, interim, exchange).await,
+        Ok(()) => dispatch::to_backend(request, interim, exchange, None).await,
         Err(reply) if request.is_denied_by_gateway && matched.action.policies.is_none() => {
             return send_local_reply(context, exchange, &reply);
         }
         Err(reply) => send_local_reply(context, exchange, &reply),
     };
     let mut response = complete(request, response).await;
-    if context.debug_headers {
-        add_route_to_debug_header(request.routed, &mut response);
-    }
+    add_route_to_debug_header(request.routed, &mut response);
     response
 }
 
@@ -64,14 +64,26 @@ pub(super) async fn complete(
     filter::finish(request, response)
 }
 
-/// Adds the node, the rule and the revision to the debug header.
-fn add_route_to_debug_header(routed: Routed<'_>, response: &mut Response<ResponseBody>) {
-    let (node, matched, head) = (&routed.local.context().node, routed.matched, routed.view.table.head());
-    let via = response.headers().get(VIA).and_then(|via| via.to_str().ok()).unwrap_or("none");
-    let way = via.split(' ').next().unwrap_or("none");
-    let (namespace, name) = (&matched.route.namespace, &matched.route.name);
-    let text = format!("{way} node={node} route={namespace}/{name}#{} rev={head}", matched.rule());
-    if let Ok(value) = HeaderValue::try_from(text) {
-        response.headers_mut().insert(VIA, value);
+/// Adds the node, the rule and the revision to the debug header, if that is enabled.
+#[inline]
+pub(super) fn add_route_to_debug_header(routed: Routed<'_>, response: &mut Response<ResponseBody>) {
+    let context = routed.local.context();
+    if context.debug_headers {
+        let via = response.headers().get(VIA).and_then(|via| via.to_str().ok()).unwrap_or("none");
+        let way = via.split(' ').next().unwrap_or("none");
+        if let Some(value) = debug_header(way, context, &routed.view.table, routed.matched) {
+            response.headers_mut().insert(VIA, value);
+        }
     }
+}
+
+/// The value of the debug header for a request that took this way.
+pub(super) fn debug_header(
+    way: &str,
+    context: &ProxyContext,
+    table: &Table,
+    matched: &Matched<'_>,
+) -> Option<HeaderValue> {
+    let (node, namespace, name) = (&context.node, &matched.route.namespace, &matched.route.name);
+    format!("{way} node={node} route={namespace}/{name}#{} rev={}", matched.rule(), table.head()).try_into().ok()
 }

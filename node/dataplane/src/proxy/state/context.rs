@@ -246,8 +246,13 @@ impl ConnectionInfo {
 
     /// A request on this connection, as the table sees it.
     pub(crate) fn head<'a>(&'a self, canonical: &'a Canonical, parts: &'a request::Parts) -> RequestHead<'a> {
+        self.with_handshake(RequestHead::new(canonical, parts, None, None))
+    }
+
+    /// Gives a head this connection's SNI and verified trust bundles.
+    pub(crate) fn with_handshake<'a>(&'a self, head: RequestHead<'a>) -> RequestHead<'a> {
         let verified = self.certificate.as_ref().map(|certificate| &*certificate.trust);
-        RequestHead::new(canonical, parts, self.sni.as_deref(), verified)
+        RequestHead { sni: self.sni.as_deref(), verified, ..head }
     }
 
     /// The client's address, as reported by trusted proxies if there are any.

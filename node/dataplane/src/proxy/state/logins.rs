@@ -80,6 +80,11 @@ impl Logins {
         logins.push(Login { endpoint, started });
     }
 
+    /// Whether any endpoint has asked the client for a login, or got one.
+    pub(crate) fn has_any(&self) -> bool {
+        self.known.get().is_some()
+    }
+
     /// Whether the client has sent credentials to this endpoint.
     pub(crate) fn has_started(&self, endpoint: SocketAddr) -> bool {
         let is_it = |login: &Login| login.started && login.endpoint == endpoint;

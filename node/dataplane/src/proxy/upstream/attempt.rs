@@ -36,6 +36,7 @@ use crate::proxy::transport::proxy_protocol::ProxiedAddresses;
 use crate::proxy::transport::socket::is_overload;
 use crate::proxy::transport::tls::UpstreamTlsConfig;
 use crate::proxy::transport::tunnel::RemoteError;
+use crate::proxy::upstream::first_attempt::BegunConnection;
 use crate::proxy::upstream::peers::Peers;
 
 /// An endpoint to try, and the path to it.
@@ -198,15 +199,8 @@ impl<'a> Sender<'a> {
         Peers { for_enrolled_client: is_enrolled.then_some(self.table), is_implicit, ..Peers::of(self.local.context()) }
     }
 
-    /// Sends a request. `stream_id` receives the ID of the tunnel stream.
-    pub(crate) async fn send(
-        &self,
-        attempt: Attempt<'_>,
-        stream_id: Option<StreamIdCell>,
-        parts: &request::Parts,
-        body: AttemptBody,
-    ) -> AttemptResult {
-        let endpoint = attempt.endpoint;
+    /// Checks that policies allow a request at an endpoint, and lets them filter its trailers.
+    fn admit(&self, endpoint: &Endpoint, parts: &request::Parts, body: &AttemptBody) -> Result<(), Denial> {
         let origin = self.connection.origin();
         origin.authorize_endpoint(self.local.context(), self.table, endpoint, parts, self.original)?;
         origin.check_producers(self.table, endpoint.address, self.admitted)?;
@@ -219,6 +213,24 @@ impl<'a> Sender<'a> {
             let protocol = CallProtocol::Http;
             let call = Call { gateway: origin.gateway, client: origin.client.ip(), to: endpoint.address, protocol };
             self.local.recorder.record_call(call, self.table);
+        }
+        Ok(())
+    }
+
+    /// Sends a request. `stream_id` receives the ID of the tunnel stream. An attempt that has `begun` was admitted before,
+    /// and must not be refused as unsent.
+    pub(crate) async fn send(
+        &self,
+        attempt: Attempt<'_>,
+        stream_id: Option<StreamIdCell>,
+        parts: &request::Parts,
+        body: AttemptBody,
+        begun: Option<BegunConnection>,
+    ) -> AttemptResult {
+        let endpoint = attempt.endpoint;
+        let origin = self.connection.origin();
+        if begun.is_none() {
+            self.admit(endpoint, parts, &body)?;
         }
         let has_credentials = logs_in(&parts.headers);
         let attempted = match (attempt.via, &endpoint.node) {
@@ -245,7 +257,7 @@ impl<'a> Sender<'a> {
                     }
                 }
             }
-            _ => self.direct(&origin, attempt, parts, body).await,
+            _ => self.direct(&origin, attempt, parts, body, begun).await,
         };
         if let Ok((head, _)) = &attempted
             && (has_credentials || asks_for_login(head.status, &head.headers))
@@ -329,15 +341,11 @@ impl<'a> Sender<'a> {
         Ok(Some(Box::new(Inside::Client(pod))))
     }
 
-    async fn direct(
-        &self,
-        origin: &RequestOrigin<'_>,
-        attempt: Attempt<'_>,
-        parts: &request::Parts,
-        body: AttemptBody,
-    ) -> AttemptResult {
-        let target = Target {
-            address: attempt.endpoint.address,
+    /// Describes a direct connection to an endpoint.
+    #[inline]
+    pub(super) fn target(&self, origin: &RequestOrigin<'_>, endpoint: &Endpoint) -> Result<Target, AttemptError> {
+        Ok(Target {
+            address: endpoint.address,
             app: self.app,
             tls: self.tls.as_ref().map(|secured| Arc::clone(&secured.tls)),
             proxied: self
@@ -345,11 +353,26 @@ impl<'a> Sender<'a> {
                 .then(|| ProxiedAddresses { client: *origin.client, dialled: origin.dialled() }),
             owner: origin.logins().map(|logins| Owner::local(logins.id())),
             max_head: self.local.context().max_header_bytes,
-            inside: self.inside(attempt.endpoint)?,
-        };
+            inside: self.inside(endpoint)?,
+        })
+    }
+
+    async fn direct(
+        &self,
+        origin: &RequestOrigin<'_>,
+        attempt: Attempt<'_>,
+        parts: &request::Parts,
+        body: AttemptBody,
+        begun: Option<BegunConnection>,
+    ) -> AttemptResult {
         let pool = &self.local.pool;
-        let lease =
-            if attempt.new_connection { Box::pin(pool.fresh(&target)).await } else { pool.checkout(&target).await };
+        let lease = match begun {
+            Some(connection) => connection.await,
+            None => {
+                let target = self.target(origin, attempt.endpoint)?;
+                if attempt.new_connection { Box::pin(pool.fresh(&target)).await } else { pool.checkout(&target).await }
+            }
+        };
         let lease = lease.map_err(|error| AttemptError::of_dial(&error))?.interim(self.interim);
         match lease.send(parts, RequestBody::from(body)).await {
             Ok(response) => {
@@ -363,7 +386,7 @@ impl<'a> Sender<'a> {
             Err(SendError { unsent: true, .. }) => Err(AttemptError::Refused("unsent")),
             Err(SendError { silent, reused, error, .. }) => {
                 let fault = Fault::of(&error);
-                fault.log(target.address, &error);
+                fault.log(attempt.endpoint.address, &error);
                 Err(AttemptError::Broken(Broken { silent, reused, peer_lost: false, fault }))
             }
         }

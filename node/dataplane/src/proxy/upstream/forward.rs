@@ -21,6 +21,7 @@ use super::attempt::{Attempt, AttemptError, Sender};
 use super::attempts::{Attempts, Next, Outcome, Plan, Recorded, Timing, after};
 use super::backend_policy::BackendPolicy;
 use super::destination::{Destination, poll_newer_table};
+use super::first_attempt::FirstAttempt;
 use super::retry::RetryPolicy;
 use crate::proxy::exchange::reply::{VIA, send_local_reply};
 use crate::proxy::exchange::response_body::{BodyLimits, BodySource, Guards, ResponseBody};
@@ -34,12 +35,12 @@ use crate::proxy::telemetry::metrics::OK;
 use crate::proxy::transport::fault::Fault;
 use crate::proxy::transport::pool::PooledBody;
 use crate::proxy::transport::upgrade;
-use cancellation::CancellationGuard;
+pub(super) use cancellation::CancellationGuard;
 
 pub(crate) use timeout::{DEFAULT_HEAD_TIMEOUT, positive};
 
 /// Debug header with the number of attempts. Set only with [`ProxyContext::debug_headers`].
-const ATTEMPTS: HeaderName = HeaderName::from_static("x-meshgate-attempts");
+pub(crate) const ATTEMPTS: HeaderName = HeaderName::from_static("x-meshgate-attempts");
 
 /// The response header in which a backend names another path to serve.
 const ACCEL_REDIRECT: HeaderName = HeaderName::from_static("x-accel-redirect");
@@ -86,9 +87,14 @@ pub(crate) struct Forward<'a> {
     pub body: Replay,
 }
 
-/// Forwards the request. Returns the backend's response, or a local reply.
-pub(crate) async fn forward(forward: &Forward<'_>, exchange: Box<Exchange>) -> Response<ResponseBody> {
-    match attempt_loop(forward, Attempts::default(), exchange.now(), exchange).await {
+/// Forwards the request, beginning with the `first` attempt if that is chosen. Returns the backend's response, or a
+/// local reply.
+pub(crate) async fn forward(
+    forward: &Forward<'_>,
+    first: Option<Box<FirstAttempt<'_>>>,
+    exchange: Box<Exchange>,
+) -> Response<ResponseBody> {
+    match attempt_loop(forward, Attempts::default(), first, exchange.now(), exchange).await {
         ControlFlow::Break(response) => response,
         ControlFlow::Continue(next) => continue_with(forward, next).await,
     }
@@ -126,7 +132,7 @@ fn continue_with<'f>(forward: &'f Forward<'_>, mut next: Box<NewerTable>) -> Box
             let mut newer = forward.clone();
             newer.port = &port;
             newer.sender.table = &view.table;
-            next = match attempt_loop(&newer, attempts, forward.context.clock.now(), exchange).await {
+            next = match attempt_loop(&newer, attempts, None, forward.context.clock.now(), exchange).await {
                 ControlFlow::Break(response) => return response,
                 ControlFlow::Continue(next) => next,
             };
@@ -137,19 +143,26 @@ fn continue_with<'f>(forward: &'f Forward<'_>, mut next: Box<NewerTable>) -> Box
 async fn attempt_loop(
     forward: &Forward<'_>,
     mut attempts: Attempts,
+    mut first: Option<Box<FirstAttempt<'_>>>,
     mut now: u64,
     mut exchange: Box<Exchange>,
 ) -> ControlFlow<Response<ResponseBody>, Box<NewerTable>> {
     let plan = forward.plan(&exchange);
     let failure = loop {
+        let (next, begun) = match first.take() {
+            Some(first) => first.resume(&mut attempts),
+            None => (attempts.next(&plan, now), None),
+        };
         // The waits are boxed because they are rare.
-        match attempts.next(&plan, now) {
+        match next {
             Next::Send(attempt, in_flight) => {
                 let Some(body) = forward.body.attempt() else { break attempts.give_up(&plan) };
-                exchange.record_attempt(attempt.endpoint, attempt.via);
-                exchange.record_policy(|| forward.deciding_policy(attempt.endpoint));
+                if begun.is_none() {
+                    exchange.record_attempt(attempt.endpoint, attempt.via);
+                    exchange.record_policy(|| forward.deciding_policy(attempt.endpoint));
+                }
                 let timeouts = forward.attempt_timeouts(&exchange);
-                let sending = pin!(forward.sender.send(attempt, exchange.carriage(), forward.parts, body));
+                let sending = pin!(forward.sender.send(attempt, exchange.carriage(), forward.parts, body, begun));
                 let permit = || forward.sender.permit((attempt.endpoint, attempt.via), forward.parts);
                 let cancellation = CancellationGuard(&attempt.endpoint.state);
                 let result = timeouts.wait(sending, permit).await;

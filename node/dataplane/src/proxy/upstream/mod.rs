@@ -7,6 +7,7 @@ pub(crate) mod attempts;
 pub(crate) mod backend_policy;
 pub(crate) mod destination;
 pub(crate) mod failure;
+pub(crate) mod first_attempt;
 pub(crate) mod forward;
 pub(crate) mod health_checks;
 pub(crate) mod peers;

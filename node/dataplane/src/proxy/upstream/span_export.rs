@@ -50,6 +50,12 @@ pub(crate) fn begin_span(
     }
 }
 
+/// Whether [`begin_span`] may start a span for a request of the connection.
+pub(crate) fn may_trace(context: &ProxyContext, table: &Table, connection: &ConnectionInfo) -> bool {
+    let policy = table.parameters(&connection.gateway).and_then(|parameters| parameters.tracing.as_ref());
+    policy.and_then(|policy| policy.enabled).unwrap_or(context.spans.is_some())
+}
+
 /// Exports the spans of XTelemetryPolicies. Each Gateway has one export at a time, so a slow collector delays no other.
 /// It runs until it is dropped.
 pub async fn run_span_export(context: Arc<ProxyContext>) {

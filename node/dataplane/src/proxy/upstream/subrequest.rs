@@ -181,7 +181,7 @@ impl Subrequest<dyn AsOrigin> {
                     attempt.via = Via::Direct;
                 }
                 let body = self.body.attempt().ok_or_else(|| SubrequestError::Failed(attempts.give_up(&plan)))?;
-                let sending = timeout_at(deadline, sender.send(attempt, None, &self.parts, body));
+                let sending = timeout_at(deadline, sender.send(attempt, None, &self.parts, body, None));
                 let result = sending.await.unwrap_or(Err(AttemptError::TimedOut));
                 let outcome = match &result {
                     Ok((head, _)) => Outcome::of_response(head, sender.app, options.expected_status),

@@ -1,10 +1,11 @@
 //! A connection that is checked out of the pool for one request.
 
 use std::fmt;
+use std::task::{Context, Poll};
 
 use http::uri::{Authority, Parts as UriParts, PathAndQuery, Scheme};
-use http::{Request, Response, Uri, Version, header, request};
-use meshgate_http::h1::{Interim, SendFailure};
+use http::{Request, Response, StatusCode, Uri, Version, header, request};
+use meshgate_http::h1::{EncodedResponse, IndexedRequest, Interim, Progress, SendFailure};
 use meshgate_http::http2::{self, Stream};
 use meshgate_http::{BodyError, RawTarget};
 
@@ -118,6 +119,39 @@ impl<'a> Lease<'a> {
                 Ok(response.map(|incoming| PooledBody::h2(incoming, stream)))
             }
         }
+    }
+}
+
+impl Lease<'_> {
+    /// Like [`Connection::poll_encoded`](meshgate_http::h1::Connection::poll_encoded), and also ready if the pod has left.
+    pub(crate) fn poll_encoded(&mut self, request: &[u8], progress: &mut Progress, cx: &mut Context<'_>) -> Poll<()> {
+        let LeasedConnection::H1(_, _, H1 { http, departure }) = &mut self.connection else { return Poll::Ready(()) };
+        match http.poll_encoded(request, progress, cx) {
+            Poll::Pending => poll_lost(departure, cx).map(drop),
+            ready @ Poll::Ready(()) => ready,
+        }
+    }
+
+    /// Takes the response to a request without a login, and returns the connection to the pool.
+    ///
+    /// # Errors
+    /// There is no complete, usual response that `is_wanted`. [`Lease::send`] then continues the exchange.
+    pub(crate) fn finish_encoded(
+        mut self,
+        request: &IndexedRequest,
+        mut progress: Progress,
+        is_wanted: impl FnOnce(StatusCode) -> bool,
+    ) -> Result<EncodedResponse, Box<Self>> {
+        let LeasedConnection::H1(_, keys, H1 { http, .. }) = &mut self.connection else { return Err(Box::new(self)) };
+        let is_wanted = |status| !keys.is_private && is_wanted(status);
+        let Some((response, is_reusable)) = http.take_encoded(request.method(), &mut progress, is_wanted) else {
+            http.continue_with(request.encoded(), progress);
+            return Err(Box::new(self));
+        };
+        if is_reusable && let LeasedConnection::H1(pool, keys, connection) = self.connection {
+            pool.checkin(keys.shared(), connection);
+        }
+        Ok(response)
     }
 }
 

@@ -52,7 +52,12 @@ impl Owner {
 
 /// Whether a request has credentials that authenticate its connection.
 pub(crate) fn logs_in(headers: &HeaderMap) -> bool {
-    headers.get_all(AUTHORIZATION).iter().any(|credentials| token(credentials.as_bytes()).is_some())
+    headers.get_all(AUTHORIZATION).iter().any(|credentials| is_login(credentials.as_bytes()))
+}
+
+/// Whether the value of `Authorization` has such credentials.
+pub(crate) fn is_login(credentials: &[u8]) -> bool {
+    token(credentials).is_some()
 }
 
 /// Whether a response asks for such credentials.

@@ -3,11 +3,11 @@
 use meshgate_core::balance::EndpointState;
 
 /// Counts an error when it is dropped. A pod that hangs until its clients give up would otherwise seem idle and fast.
-pub(super) struct CancellationGuard<'a>(pub &'a EndpointState);
+pub(crate) struct CancellationGuard<'a>(pub &'a EndpointState);
 
 impl CancellationGuard<'_> {
     /// Counts nothing, because the attempt has ended and its outcome is recorded.
-    pub(super) fn disarm(self) {
+    pub(crate) fn disarm(self) {
         let _ = std::mem::ManuallyDrop::new(self);
     }
 }
