@@ -71,9 +71,15 @@ def enter_private_network(mtu: int = 65536) -> None:
         Path("/proc/self/setgroups").write_text("deny")
         Path("/proc/self/uid_map").write_text(f"0 {user} 1")
         Path("/proc/self/gid_map").write_text(f"0 {group} 1")
+    set_loopback_mtu(mtu)
+    with socket.socket() as control:
+        fcntl.ioctl(control, SIOCSIFFLAGS, struct.pack("16sh22x", b"lo", IFF_UP))
+
+
+def set_loopback_mtu(mtu: int) -> None:
+    """Call it only in a private network."""
     with socket.socket() as control:
         fcntl.ioctl(control, SIOCSIFMTU, struct.pack("16si20x", b"lo", mtu))
-        fcntl.ioctl(control, SIOCSIFFLAGS, struct.pack("16sh22x", b"lo", IFF_UP))
 
 
 def rerun_isolated(keep: bool = False) -> int:

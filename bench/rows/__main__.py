@@ -16,12 +16,11 @@ from rows.options import Options, parse
 from rows.profile import Profile
 from rows.proxies import Lab
 from rows.scenarios import SCENARIOS
-from rows.table import ROWS, Row
+from rows.table import MTU, ROWS, Row
 from testkit import Failure, namespaces
 from testkit.process import raise_open_files
 
 FAILURES = (Failure, subprocess.TimeoutExpired, *client.ERRORS)
-MTU = 1500
 
 
 def enter_network(options: Options) -> bool:
@@ -56,7 +55,8 @@ def select(options: Options, name: str) -> Row:
 def measure(lab: Lab, row: Row) -> Iterator[list[report.Round]]:
     """Runs and prints one row, and yields the rounds so far after each. Every second round reverses the order of the contenders."""
     begun = time.monotonic()
-    names = [each for each in lab.options.programs if row.compared or each in ("meshgate", "baseline", row.peer)]
+    opponents = ("nginx", "haproxy") if row.compared else (row.peer, *row.more_peers)
+    names = [each for each in lab.options.programs if each in ("meshgate", "baseline", *opponents)]
     profile = Profile(lab.folder, lab.options.load_core)
     rounds = []
     for index in range(1 if row.once else lab.options.rounds):
@@ -87,6 +87,8 @@ def run(options: Options, folder: Path) -> bool:
         for name in options.rows:
             row = select(options, name)
             print(f"\n{name}: {row.title} ({row.unit})", flush=True)
+            if is_private:
+                namespaces.set_loopback_mtu(row.mtu)
             try:
                 for rounds in measure(lab, row):
                     results[name] = rounds

@@ -73,7 +73,7 @@ def send_waves(address: Address, workload: Workload, requests: int) -> None:
             begun = time.monotonic()
             wave = connections[:requests - sent]
             for connection in wave:
-                connection.request("GET", workload.path, headers={"Host": HOST})
+                connection.request("GET", workload.path, headers={"Host": HOST, **workload.headers})
             for connection in wave:
                 check_response(connection, workload)
             time.sleep(time.monotonic() - begun)

@@ -1,10 +1,27 @@
-"""Configures nginx and HAProxy: keep-alive to the next hop, X-Forwarded-For and no access log."""
+"""Configures nginx, HAProxy and Traefik: keep-alive to the next hop, X-Forwarded-For, and an access log only where a row has one."""
 
+import json
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from rows.workload import BACKEND_PORT, HOST, HUGE, IMAGE, KIB, LARGE, MEDIUM, PREFIXES, SMALL, VIDEO, Address, Workload, host_name
+from rows.workload import (
+    BACKEND_PORT,
+    HOST,
+    HUGE,
+    IMAGE,
+    KIB,
+    LARGE,
+    MEDIUM,
+    PAGE,
+    PAGE_HEADERS,
+    PREFIXES,
+    SMALL,
+    VIDEO,
+    Address,
+    Workload,
+    host_name,
+)
 
 CIPHER = "TLS_AES_128_GCM_SHA256"
 # The backend responds here with the serial number of the connection.
@@ -19,16 +36,18 @@ class Hop:
     target: str
     tls_in: bool
     tls_out: bool
+    is_logged: bool
 
 
 def hops(workload: Workload, proxies: Sequence[Address], backend: Address) -> list[Hop]:
     """Proxies in a row, with TLS between them."""
     chain = [f"{ip}:{port}" for ip, port in (*proxies, backend)]
-    return [Hop(chain[index], chain[index + 1], tls_in=index > 0 or workload.listener == "HTTPS", tls_out=index < len(proxies) - 1)
+    return [Hop(chain[index], chain[index + 1], tls_in=index > 0 or workload.listener == "HTTPS", tls_out=index < len(proxies) - 1,
+                is_logged=workload.has_access_log and index == 0)
             for index in range(len(proxies))]
 
 
-def nginx_command(program: Path, config: Path, http: str) -> list[str | Path]:
+def nginx_command(program: Path, config: Path, http: str, is_logged: bool = False) -> list[str | Path]:
     """Writes the configuration of a single nginx process, and returns the command that starts it."""
     kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
     temporary = " ".join(f"{kind}_temp_path {config.parent};" for kind in kinds)
@@ -36,7 +55,7 @@ def nginx_command(program: Path, config: Path, http: str) -> list[str | Path]:
 daemon off; master_process off; user root; pid {config}.pid; error_log stderr;
 events {{ worker_connections 4096; }}
 http {{
-  access_log off; keepalive_requests 1000000000; keepalive_timeout 3600; {temporary}
+  access_log {f"{config}.access" if is_logged else "off"}; keepalive_requests 1000000000; keepalive_timeout 3600; {temporary}
   {http}
 }}
 """)
@@ -51,8 +70,10 @@ def backend(program: Path, config: Path, ip: str = "*") -> list[str | Path]:
     with (folder / str(HUGE)).open("wb") as sparse:
         sparse.truncate(HUGE)
     inline = "\n".join(f"location = {prefix}/{size} {{ return 200 {'x' * size}; }}" for prefix in ("", *PREFIXES) for size in (SMALL, KIB))
+    page = " ".join(f'add_header {name} "{value}";' for name, value in PAGE_HEADERS.items())
     return nginx_command(program, config, f"""server {{
     listen {ip}:{BACKEND_PORT} backlog=4096; root {folder}; sendfile on; open_file_cache max=8;
+    location = /{PAGE} {{ {page} set $half {'x' * (PAGE // 2)}; return 200 $half$half; }}
     location = /{MEDIUM} {{ sendfile off; }}
     location = {CONNECTIONS_PATH} {{ return 200 $connection; }}
     {inline}
@@ -74,7 +95,7 @@ upstream next {{ server {hop.target}; keepalive 256; keepalive_requests 10000000
   proxy_ssl_protocols TLSv1.3; proxy_ssl_name {HOST}; proxy_http_version 1.1; {buffers}
   proxy_set_header Connection ""; proxy_set_header Host $host; proxy_set_header X-Forwarded-For $remote_addr;
   server_names_hash_max_size 262144; server_names_hash_bucket_size 128;
-  {servers or f"server {{ {listen} location / {forward} }}"}""")
+  {servers or f"server {{ {listen} location / {forward} }}"}""", hop.is_logged)
 
 
 def haproxy(program: Path, config: Path, workload: Workload, hop: Hop, pem: Path) -> list[str | Path]:
@@ -102,9 +123,24 @@ defaults
 frontend web
   bind {hop.listen} {tls_in * hop.tls_in} {"shards by-thread" * workload.socket_per_thread}
   {"option forwardfor" * http}
+  {"log stdout format raw daemon" * hop.is_logged}
+  {"option httplog" * hop.is_logged}
   {choice}
 backend next
   {"http-reuse always" * http}
   server next {hop.target} {tls_out * hop.tls_out}
 """)
     return [program, "-db", "-f", config]
+
+
+def traefik(program: Path, config: Path, _: Workload, hop: Hop, pem: Path) -> list[str | Path]:
+    """A Traefik that has one thread and one route, and speaks HTTP/2 wherever there is TLS."""
+    routes = config.with_suffix(".yaml")
+    routes.write_text(json.dumps({
+        "http": {"routers": {"all": {"rule": "PathPrefix(`/`)", "service": "next", **({"tls": {}} if hop.tls_in else {})}},
+                 "services": {"next": {"loadBalancer": {"servers": [{"url": f"{'https' if hop.tls_out else 'http'}://{hop.target}"}]}}}},
+        "tls": {"stores": {"default": {"defaultCertificate": {"certFile": str(pem), "keyFile": str(pem)}}}},
+    }))
+    return ["env", "GOMAXPROCS=1", program, "--global.checkNewVersion=false", f"--entryPoints.web.address={hop.listen}",
+            f"--providers.file.filename={routes}", "--serversTransport.insecureSkipVerify=true",
+            "--serversTransport.maxIdleConnsPerHost=256", *[f"--accessLog.filePath={config}.access"] * hop.is_logged]

@@ -57,7 +57,7 @@ def checked(turn: Turn, failed: int, received: int, workload: Workload, said: st
 
 def wrk_request(workload: Workload) -> str:
     """The Lua that makes wrk send a workload's requests."""
-    script = ""
+    script = "".join(f"wrk.headers[ [[{name}]] ] = [[{value}]]\n" for name, value in workload.headers.items())
     if workload.upload:
         script += f'wrk.method = "POST"\nwrk.body = string.rep("x", {workload.upload})\n'
     if not workload.keep_alive:
@@ -87,6 +87,8 @@ def run_h2load(address: Address, workload: Workload, seconds: int, flags: list[s
         command += ["--groups=X25519", f"--tls13-ciphers={CIPHER}"]
     if not workload.keep_alive:
         command += ["-H", "Connection: close"]
+    for name, value in workload.headers.items():
+        command += ["-H", f"{name}: {value}"]
     target = workload.targets()[0]
     said = output([*command, f"{scheme}://{target.host}{target.path}"], seconds * 10 + 30)
     if workload.http2 and "Application protocol: h2" not in said:

@@ -19,6 +19,13 @@ def route(name: str, backend: str, host: str) -> Object:
     return objects.route(f"bench/{name}", "web", [objects.forward(backend, BACKEND_PORT)], hostnames=[host])
 
 
+def ingress() -> list[Object]:
+    """An IngressClass, and an Ingress without annotations that sends everything for the host to the backend."""
+    path = {"path": "/", "pathType": "Prefix", "backend": {"service": {"name": "backend", "port": {"number": BACKEND_PORT}}}}
+    return [objects.make(objects.NETWORKING_API, "IngressClass", "meshgate", spec={"controller": objects.INGRESS_CONTROLLER}),
+            objects.ingress("bench/all", "meshgate", rules=[{"host": HOST, "http": {"paths": [path]}}])]
+
+
 def unrelated_policy(index: int) -> Object:
     """An ALLOW, a DENY for a header or a NetworkPolicy, in one of many other namespaces."""
     name = f"team{index // POLICIES_PER_NAMESPACE}/p{index}"
@@ -34,11 +41,14 @@ def unrelated_policy(index: int) -> Object:
 
 def generate(workload: Workload, node: int, backend: str, certificate: Certificate) -> Iterator[Object]:
     """A Gateway and its routes to the backend's address, which counts as being on the given node."""
+    yield from objects.service("bench/backend", BACKEND_PORT, node_name(node), [backend])
+    if workload.is_ingress:
+        yield from ingress()
+        return
     yield objects.gateway_class()
     if workload.listener == "HTTPS":
         yield objects.tls_secret("bench/tls", certificate)
     yield objects.gateway("bench/web", [objects.listener("web", PORT, workload.listener)])
-    yield from objects.service("bench/backend", BACKEND_PORT, node_name(node), [backend])
     rule = objects.forward("backend", BACKEND_PORT)
     if workload.listener == "TCP":
         yield objects.route("bench/all", "web", [rule], "TCPRoute")

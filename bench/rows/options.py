@@ -11,7 +11,7 @@ from pathlib import Path
 from testkit import Failure
 from testkit.process import output
 
-PEERS = ("nginx", "haproxy")
+PEERS = ("nginx", "haproxy", "traefik")
 NODE_NUMBERS = range(4, 255)
 QUICK_SCENARIOS = ["h1-128", "tls"]
 
@@ -27,7 +27,7 @@ class Options:
     seconds: int
     rate: int
     connections: int
-    # The programs by contender: meshgate, then baseline, nginx and haproxy if they take part.
+    # The programs by contender: meshgate, then baseline, nginx, haproxy and traefik if they take part.
     programs: dict[str, Path]
     # A line for each program that takes part, and for each that was asked for but does not.
     versions: list[str]
@@ -58,8 +58,8 @@ def names(text: str) -> list[str]:
 
 
 def version(program: Path) -> tuple[int, ...]:
-    """The version of nginx or HAProxy."""
-    found = re.search(r"\d+(\.\d+)+", output([program, "-v"]))
+    """The version of nginx, HAProxy or Traefik."""
+    found = re.search(r"\d+(\.\d+)+", output([program, "version" if "traefik" in program.name else "-v"]))
     return tuple(map(int, found[0].split("."))) if found else ()
 
 
@@ -85,7 +85,7 @@ def own_version() -> str:
 def parser(rows: Sequence[str], scenarios: Sequence[str]) -> argparse.ArgumentParser:
     """Declares the flags."""
     flags = argparse.ArgumentParser(prog="bench/run", allow_abbrev=False, description=(
-        "Compares meshgate end to end with nginx, HAProxy or another meshgate binary. See bench/README.md."))
+        "Compares meshgate end to end with nginx, HAProxy, Traefik or another meshgate binary. See bench/README.md."))
     add = flags.add_argument
     add("-V", "--version", action="version", version=f"%(prog)s {own_version()}")
     add("--row", type=names, action="extend", default=[], metavar="NAMES",
@@ -103,9 +103,10 @@ def parser(rows: Sequence[str], scenarios: Sequence[str]) -> argparse.ArgumentPa
     add("--meshgate", type=Path, metavar="FILE", help="the meshgate binary; nothing is built")
     add("--baseline", type=Path, metavar="FILE", help="a second meshgate binary to measure in the same rounds")
     add("--peers", type=names, action="extend", metavar="NAMES",
-        help="proxies to compare with, or meshgate for none (default: nginx,haproxy; with --baseline: none)")
+        help="proxies to compare with, or meshgate for none (default: nginx,haproxy,traefik; with --baseline: none)")
     add("--nginx", type=Path, metavar="FILE", help="default: the newest in PATH")
     add("--haproxy", type=Path, metavar="FILE", help="default: the newest in PATH")
+    add("--traefik", type=Path, metavar="FILE", help="default: the newest in PATH")
     add("--small-buffers", action="store_true", help="in the link rows, cap UDP socket buffers at 208 KiB, as most nodes do")
     add("--perf", action="store_true", help="profile meshgate during its turns and print the top symbols")
     add("--keep", action="store_true", help="keep the configurations, logs and profiles")
@@ -165,7 +166,9 @@ def parse(rows: Sequence[str], scenarios: Sequence[str], countable: Sequence[str
         raise Failure("nginx, which is the backend, is not installed: see bench/README.md")
     absent = ["skipping control: the benchmark has no bare proxy"] if "control" in peers else []
     for name in (name for name in peers if name in PEERS):
-        if program := installed[name]:
+        if name == "traefik" and given.count:
+            absent.append("skipping traefik, whose work is not on one thread that --count could name")
+        elif program := installed[name]:
             programs[name] = program
         else:
             absent.append(f"skipping {name}, which is not installed")

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from rows import client, configs, manifests
 from rows.options import NODE_NUMBERS, Options
-from rows.workload import BACKEND_PORT, HOP_PORT, HOST, PORT, Address, Workload
+from rows.workload import BACKEND_PORT, HOP_PORT, HOST, INGRESS_PORT, PORT, Address, Workload
 from testkit import tls
 from testkit.metrics import Metrics, scrape, total
 from testkit.objects import Object
@@ -18,7 +18,7 @@ from testkit.peers import MeshFolder, gateway_address, own_address
 from testkit.polling import wait_until
 from testkit.process import Process, pinned
 
-OTHERS = {"nginx": configs.nginx, "haproxy": configs.haproxy}
+OTHERS = {"nginx": configs.nginx, "haproxy": configs.haproxy, "traefik": configs.traefik}
 OBJECTS_PER_FILE = 500
 # Enough for 10,000 routes, or for a start under valgrind.
 START_SECONDS = 300
@@ -147,7 +147,7 @@ class Lab:
         return [*pinned(self.options.proxy_core, *second_core), *entry.valgrind.get(index, [])]
 
     def start_other(self, stack: contextlib.ExitStack, entry: Entry) -> Contender:
-        """Starts nginx or HAProxy."""
+        """Starts nginx, HAProxy or Traefik."""
         folder = self.new_folder(entry.program)
         workload = entry.workload
         numbers = self.reserve_numbers(stack, 1 + workload.cross)
@@ -189,7 +189,10 @@ class Lab:
         for index, number in enumerate(numbers):
             seeds = [other for other in numbers if other != number]
             # Reading its memory crashes a peer under valgrind, as a scrape does.
-            unlimited = {"memoryLimitBytes": 0} if index in entry.valgrind else {}
-            peer = mesh.peer(number, self.wrapper(entry, index), roles=roles[index], seeds=seeds, threads=workload.threads, **unlimited)
+            settings: Object = {"memoryLimitBytes": 0} if index in entry.valgrind else {}
+            if workload.has_access_log and index == 0:
+                settings["accessLog"] = mesh.path / "access.log"
+            peer = mesh.peer(number, self.wrapper(entry, index), roles=roles[index], seeds=seeds, threads=workload.threads, **settings)
             processes.append(stack.enter_context(peer))
-        return Contender(entry.name, workload, (gateway_address(numbers[0]), PORT), processes, numbers, frozenset(entry.valgrind))
+        address = (gateway_address(numbers[0]), INGRESS_PORT if workload.is_ingress else PORT)
+        return Contender(entry.name, workload, address, processes, numbers, frozenset(entry.valgrind))

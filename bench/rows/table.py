@@ -11,7 +11,9 @@ from rows.profile import Profile
 from rows.proxies import Lab
 from rows.sample import Sample
 from rows.traffic import Traffic
-from rows.workload import IMAGE, KIB, LARGE, PORT, VIDEO, Workload
+from rows.workload import IMAGE, KIB, LARGE, PAGE, PORT, VIDEO, Workload
+
+MTU, JUMBO_MTU = 1500, 9001
 
 
 @dataclass(frozen=True)
@@ -36,6 +38,8 @@ class Row:
     peer: str | None = None
     # The highest ratio to the peer or the published figure that meshgate aims for.
     target: float | None = None
+    # Further proxies that run in the same rounds. The target applies to each.
+    more_peers: Sequence[str] = ()
     # Whose figure it is, and the figure.
     published: tuple[str, float] | None = None
     # Whether further rounds would only repeat the result.
@@ -44,10 +48,12 @@ class Row:
     variants: dict[str, float | None] = field(default_factory=dict)
     # The lowest and the highest figure that meshgate aims for.
     band: tuple[float, float] | None = None
-    # If there are any, all programs take part, and these replace the ratios that `peer` and `variants` give.
+    # If there are any, nginx and HAProxy take part, and these replace the ratios that `peer` and `variants` give.
     compared: Sequence[Comparison] = ()
     # The highest figure with which the run succeeds.
     limit: float | None = None
+    # Of the private network.
+    mtu: int = MTU
     # A caveat, printed below the figures.
     note: str = ""
 
@@ -61,10 +67,21 @@ DISTANT_CLIENT = OverLink(Link(round_trip_ms=80), ports=[PORT])
 BOTTLENECK = OverLink(LINKS["bottleneck"], share_of_bottleneck)
 SHARE = "times the bytes of as many TCP flows"
 
+
+def against_all(title: str, workload: Workload, target: float | None) -> Row:
+    """A row of CPU time for which the cheapest of the other proxies counts."""
+    return Row(title, PER_REQUEST, CPU, workload, "nginx", target, more_peers=("haproxy", "traefik"))
+
+
 ROWS = {
-    "cross-128": Row("two nodes, 128 B, 64 connections", PER_REQUEST, CPU, Workload(cross=True), "haproxy", 1.0),
+    "cross-128": against_all("two nodes, 128 B, 64 connections", Workload(cross=True), 0.95),
+    "cross-web": against_all("two nodes, a browser's request for 4 KiB", Workload(cross=True, body=PAGE, is_browser=True), 0.95),
     "cross-1m": Row("two nodes, 1 MiB, 8 connections", PER_REQUEST, CPU,
                     Workload(cross=True, body=LARGE, connections=8), "nginx", 1.6),
+    "cross-1m-jumbo": Row("cross-1m with an MTU of 9,001", PER_REQUEST, CPU,
+                          Workload(cross=True, body=LARGE, connections=8), "nginx", 0.85, mtu=JUMBO_MTU),
+    "cross-tcp-jumbo": Row("cross-tcp with an MTU of 9,001", PER_MIB, CPU,
+                           Workload(cross=True, listener="TCP", body=LARGE, connections=8), "haproxy", mtu=JUMBO_MTU),
     "cross-latency": Row("two nodes, one request at a time", "µs at p50", Traffic(traffic.median_latency),
                          Workload(cross=True, connections=1), "nginx", 1.15),
     "cross-p99": Row("two nodes, 128 B at a fixed rate", "µs at p99", P99, Workload(cross=True), "nginx"),
@@ -88,9 +105,12 @@ ROWS = {
     "link-shared-one": Row("one download at a bottleneck", SHARE, BOTTLENECK, ONE_DOWNLOAD, band=(0.5, 1.5)),
     "link-client": Row("8 MiB to a client at a round trip of 80 ms", P50, DISTANT_CLIENT, Workload(body=VIDEO, connections=1), "nginx"),
     "link-client-cross": Row("the same across two nodes", P50, DISTANT_CLIENT, Workload(cross=True, body=VIDEO, connections=1), "nginx"),
-    "local-128": Row("one node, HTTP/1.1, 128 B, 64 connections", PER_REQUEST, CPU, Workload(), "nginx", 0.95),
-    "local-h2": Row("one node, HTTP/2 over TLS, 128 B, 8 connections of 32 streams", PER_REQUEST, CPU,
-                    Workload(listener="HTTPS", http2=True, connections=8), "haproxy", 1.0),
+    "local-128": against_all("one node, HTTP/1.1, 128 B, 64 connections", Workload(), 0.95),
+    "local-web": against_all("one node, a browser's request for 4 KiB", Workload(body=PAGE, is_browser=True), 0.95),
+    "local-ingress": against_all("local-web on an Ingress, with the access log on",
+                                 Workload(body=PAGE, is_browser=True, is_ingress=True, has_access_log=True), None),
+    "local-h2": against_all("one node, HTTP/2 over TLS, 128 B, 8 connections of 32 streams",
+                            Workload(listener="HTTPS", http2=True, connections=8), 1.0),
     "local-1m": Row("one node, 1 MiB without TLS, 8 connections", PER_REQUEST, CPU,
                     Workload(body=LARGE, connections=8), "nginx", 0.9),
     "local-p99": Row("one node, 128 B at a fixed rate", "µs at p99", P99, Workload(), "nginx"),

@@ -15,8 +15,8 @@ from rows.workload import Workload
 from testkit import Failure
 from testkit.process import raise_open_files
 
-TRAINED = ("local-128", "local-h2", "local-1m", "local-tcp", "h1-10k", "tls", "hs",
-           "cross-128", "cross-post", "cross-latency", "cross-1m", "cross-tcp")
+TRAINED = ("local-128", "local-web", "local-h2", "local-1m", "local-tcp", "h1-10k", "tls", "hs",
+           "cross-128", "cross-web", "cross-post", "cross-latency", "cross-1m", "cross-tcp")
 
 
 def train(lab: Lab, workload: Workload) -> None:

@@ -6,17 +6,46 @@ from typing import Literal
 HOST = "bench.example"
 BACKEND_PORT = 9080
 PORT = 8080
+INGRESS_PORT = 80
 # Of the second of two other proxies.
 HOP_PORT = 8081
 # The sizes of the backend's responses.
 SMALL = 128
 KIB = 1 << 10
+PAGE = 4 << 10
 MEDIUM = 10 << 10
 IMAGE = 64 << 10
 LARGE = 1 << 20
 VIDEO = 8 << 20
 HUGE = 256 << 20
 PREFIXES = ("/a", "/b")
+# With Host, a browser's request has 14 headers. Its cookies have 600 bytes.
+BROWSER_HEADERS = {
+    "User-Agent": "Mozilla/5.0 (Windows NT 10.0; Win64; x64) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/141.0.0.0 Safari/537.36",
+    "Accept": "text/html,application/xhtml+xml,application/xml;q=0.9,image/avif,image/webp,*/*;q=0.8",
+    "Accept-Encoding": "gzip, deflate, br, zstd",
+    "Accept-Language": "de-DE,de;q=0.9",
+    "Referer": f"https://{HOST}/catalog/shoes",
+    "Sec-Ch-Ua": '"Chromium";v="141", "Not?A_Brand";v="8"',
+    "Sec-Ch-Ua-Mobile": "?0",
+    "Sec-Ch-Ua-Platform": '"Windows"',
+    "Sec-Fetch-Dest": "document",
+    "Sec-Fetch-Mode": "navigate",
+    "Sec-Fetch-Site": "same-origin",
+    "Upgrade-Insecure-Requests": "1",
+    "Cookie": "; ".join(f"cookie{index}={'c' * 140}" for index in range(4)),
+}
+# With the backend's own five, the response with a page has 13 headers.
+PAGE_HEADERS = {
+    "Cache-Control": "private, no-cache",
+    "Content-Language": "de-DE",
+    "Content-Security-Policy": f"default-src https://{HOST}; img-src https: data:; object-src data:",
+    "Referrer-Policy": "strict-origin-when-cross-origin",
+    "Set-Cookie": f"visit={'v' * 32}; Path=/; Secure; HttpOnly; SameSite=Lax",
+    "Strict-Transport-Security": "max-age=63072000",
+    "Vary": "Accept-Encoding",
+    "X-Content-Type-Options": "nosniff",
+}
 
 Address = tuple[str, int]
 
@@ -44,6 +73,12 @@ class Workload:
     listener: Literal["HTTP", "HTTPS", "TCP"] = "HTTP"
     # Bytes in a response body.
     body: int = SMALL
+    # Whether requests have a browser's headers.
+    is_browser: bool = False
+    # Whether meshgate serves an Ingress instead of an HTTPRoute.
+    is_ingress: bool = False
+    # Whether the proxy that takes the client's connections writes an access log to a file, in its default format.
+    has_access_log: bool = False
     # Whether other clients fetch large bodies meanwhile.
     has_downloads: bool = False
     # Bytes in a request body. With any, the method is POST.
@@ -69,6 +104,11 @@ class Workload:
     def path(self) -> str:
         """The request path at which the backend has a body of this size."""
         return f"/{self.body}"
+
+    @property
+    def headers(self) -> dict[str, str]:
+        """The headers of a request, apart from Host."""
+        return BROWSER_HEADERS if self.is_browser else {}
 
     def targets(self) -> list[Target]:
         """A request for each rule."""
