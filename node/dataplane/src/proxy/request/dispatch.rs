@@ -5,6 +5,7 @@ use http_body::Body as _;
 use meshgate_core::snapshot::{AppProtocol, BackendTarget};
 use meshgate_core::table::ServicePort;
 use meshgate_http::relay::Interim;
+use meshgate_http::replay::Replay;
 
 use super::buffering;
 use crate::proxy::exchange::client_body::ClientBody;
@@ -57,13 +58,8 @@ pub(super) async fn to_backend(
         Err(reply) => return send_local_reply(context, exchange, &reply),
     };
     let (web, body) = translate_grpc_web(app, request);
-    let parts = &mut *request.parts;
-    // Extended CONNECT, which carries an upgrade to an HTTP/2 pod, has no place for a body.
-    let can_upgrade = app == AppProtocol::Http1 || body.is_end_stream();
-    let count = (!body.is_end_stream()).then(|| exchange.count_body());
-    let body = request.hooks.request_body(parts, body, count, &context.retained);
-    // After the body hooks, so that a mirrored copy does not ask for an upgrade.
-    upgrade::prepare_request(canonical, parts, can_upgrade);
+    let body = prepare_body(request, body, app, &mut exchange);
+    let parts = &*request.parts;
     let timeouts = if rpc { grpc::timeouts(action.timeouts(), &parts.headers) } else { action.timeouts() };
     let admitted = Admitted { matched, canonical, by_producers: &passed, identity: &request.identity };
     let plan = Forward {
@@ -96,6 +92,22 @@ pub(super) async fn to_backend(
     let response =
         if is_buffered { forward_late(&plan, exchange).await } else { forward(&plan, first, exchange).await };
     if let Some(web) = web { web.translate_response(response) } else { response }
+}
+
+/// Runs the body hooks, and then restores the headers of an upgrade, so that a mirrored copy does not ask for one.
+#[inline]
+fn prepare_body(
+    request: &mut FilteredRequest<'_>,
+    body: ClientBody,
+    app: AppProtocol,
+    exchange: &mut Exchange,
+) -> Replay {
+    // Extended CONNECT, which carries an upgrade to an HTTP/2 pod, has no place for a body.
+    let can_upgrade = app == AppProtocol::Http1 || body.is_end_stream();
+    let count = (!body.is_end_stream()).then(|| exchange.count_body());
+    let body = request.hooks.request_body(request.parts, body, count, &request.routed.local.context().retained);
+    upgrade::prepare_request(request.routed.canonical, request.parts, can_upgrade);
+    body
 }
 
 /// An implicit route keeps the client's version, whatever the port declares.

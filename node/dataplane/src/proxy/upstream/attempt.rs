@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use http::{request, response};
 use meshgate_core::snapshot::{AppProtocol, BackendTarget, Key, Transport};
 use meshgate_core::table::{Denial, Endpoint, Table};
@@ -31,12 +32,11 @@ use crate::proxy::telemetry::watch::{Call, CallProtocol};
 use crate::proxy::transport::fault::Fault;
 use crate::proxy::transport::inside::Inside;
 use crate::proxy::transport::pool::login::{asks_for_login, logs_in};
-use crate::proxy::transport::pool::{Owner, RequestBody, SendError, Target};
+use crate::proxy::transport::pool::{Lease, Owner, RequestBody, SendError, Target};
 use crate::proxy::transport::proxy_protocol::ProxiedAddresses;
 use crate::proxy::transport::socket::is_overload;
 use crate::proxy::transport::tls::UpstreamTlsConfig;
 use crate::proxy::transport::tunnel::RemoteError;
-use crate::proxy::upstream::first_attempt::BegunConnection;
 use crate::proxy::upstream::peers::Peers;
 
 /// An endpoint to try, and the path to it.
@@ -47,6 +47,9 @@ pub(crate) struct Attempt<'a> {
     /// No pooled connection may be used.
     pub new_connection: bool,
 }
+
+/// The connection of an attempt that has begun. It may still be dialled, and may already carry the request.
+pub(crate) type BegunConnection = BoxFuture<'static, io::Result<Lease<'static>>>;
 
 /// The result of an attempt.
 pub(crate) type AttemptResult = Result<(response::Parts, BodySource), AttemptError>;

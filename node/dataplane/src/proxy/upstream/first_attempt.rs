@@ -5,19 +5,18 @@
 //! implementation. The hand-over sends nothing twice.
 
 use std::future::{poll_fn, ready};
-use std::io;
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, Either, select};
+use futures_util::future::{Either, select};
 use http::StatusCode;
 use meshgate_core::snapshot::Timeouts;
 use meshgate_http::h1::{EncodedResponse, IndexedRequest, Progress};
 use meshgate_runtime::timer::Deadline;
 
-use super::attempt::{Attempt, Sender};
+use super::attempt::{Attempt, BegunConnection, Sender};
 use super::attempts::{Attempts, Next, Outcome, Plan, Timing};
 use super::forward::{CancellationGuard, positive};
 use crate::proxy::exchange::{Exchange, InFlight};
@@ -25,9 +24,6 @@ use crate::proxy::policy::revocation::REGISTRATION_DELAY;
 use crate::proxy::reason::OK;
 use crate::proxy::telemetry::metrics::Via;
 use crate::proxy::transport::pool::{Lease, Pool, Target};
-
-/// The connection of an attempt that has begun. It may still be dialled, and may already carry the request.
-pub(crate) type BegunConnection = BoxFuture<'static, io::Result<Lease<'static>>>;
 
 /// An attempt whose endpoint is picked.
 pub(crate) struct FirstAttempt<'a> {

@@ -4,19 +4,19 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use http::header::CONNECTION;
 use http::{HeaderValue, Response};
 use http_body::Frame;
 
 use super::{Server, Service};
 use crate::h1::encode::{Encoder, ResponseContext};
-use crate::h1::{BodyError, EncodedResponse, ServerBody, Socket};
+use crate::h1::{BodyError, EncodedResponse, IndexedRequest, ServerBody, Socket};
 
 /// The most requests that are parsed into a map before the next one is indexed again.
 const MAX_SKIPPED: u8 = 31;
 
-/// The response to an [`IndexedRequest`](crate::h1::IndexedRequest).
+/// The response to an [`IndexedRequest`].
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Reply<B> {
@@ -35,8 +35,15 @@ pub(super) struct IndexBackoff {
 }
 
 impl IndexBackoff {
+    /// Takes the request at the start of `input` as bytes, if the service allows that and it is worth trying.
+    #[inline]
+    pub(super) fn take_request(&mut self, input: &mut BytesMut, service: &impl Service) -> Option<Box<IndexedRequest>> {
+        let connection = service.indexes_heads().filter(|_| !input.is_empty() && self.allows())?;
+        IndexedRequest::take(input, connection).map(Box::new)
+    }
+
     /// Whether to index the next request. That counts as a miss until [`IndexBackoff::record_hit`].
-    pub(super) fn allows(&mut self) -> bool {
+    fn allows(&mut self) -> bool {
         if self.left > 0 {
             self.left -= 1;
             return false;

@@ -11,7 +11,7 @@ use tokio_util::sync::WaitForCancellationFuture;
 use super::{Head, Server, Service};
 use crate::h1::head::{self, Scan};
 use crate::h1::shared::READ_HEAD;
-use crate::h1::{IndexedRequest, Socket, buffer_pool, refused};
+use crate::h1::{Socket, buffer_pool, refused};
 
 /// Maximum bytes of an unread request body that are discarded to keep the connection reusable.
 pub(super) const DRAINED: u64 = 64 * 1024;
@@ -49,12 +49,9 @@ where
             // Only the first bytes are tried, so that a head that arrives slowly is not parsed again and again.
             if *phase != Phase::Begun
                 && scan.is_new()
-                && !inner.input.is_empty()
-                && let Some(connection) = self.service.indexes_heads()
-                && self.indexing.allows()
-                && let Some(request) = IndexedRequest::take(&mut inner.input, connection)
+                && let Some(request) = self.indexing.take_request(&mut inner.input, self.service)
             {
-                return Poll::Ready(Ok(Head::Indexed(Box::new(request))));
+                return Poll::Ready(Ok(Head::Indexed(request)));
             }
             let allows_many = || self.service.allows_many_fields();
             match head::take_request(
