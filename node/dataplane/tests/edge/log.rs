@@ -109,18 +109,23 @@ async fn a_line_names_the_stream_that_went_to_another_node() {
     mesh.resources.endpoints("a", &[(far.address, Some("n2"))]);
     mesh.apply().await;
     let mut client = Client::h1(address).await;
-    for status in [200, 503] {
+    for status in [200, 200, 200, 200, 200, 503] {
         assert_eq!(client.get(&format!("http://s/status?{status}")).await.status, status);
     }
     drop(client);
     mesh.stop().await;
     wire.cut().await;
     let lines = lines(&log.text());
-    let [one, other] = &lines[..] else { panic!("{lines:?}") };
-    let stream = |line: &serde_json::Value| line["tunnel"]["stream"].as_u64().unwrap();
-    assert!(one["tunnel"]["conn"].as_str().is_some_and(|name| name.len() == 8 && name != "00000000"), "{one}");
-    assert_eq!((&one["tunnel"]["conn"], stream(one) + 1), (&other["tunnel"]["conn"], stream(other)));
-    assert_eq!((&one["level"], &other["level"]), (&"info".into(), &"error".into()));
+    // Until the worker's own connection is up, requests take that of the tunnel's thread.
+    let mut last_streams = std::collections::HashMap::new();
+    for line in &lines {
+        let (name, stream) = (line["tunnel"]["conn"].as_str().unwrap(), line["tunnel"]["stream"].as_u64().unwrap());
+        assert!(name.len() == 8 && name != "00000000", "{line}");
+        assert!(last_streams.insert(name, stream).is_none_or(|last| last + 1 == stream), "{lines:?}");
+    }
+    assert!(last_streams.len() < lines.len(), "no two requests share a connection: {lines:?}");
+    let [first, _, _, _, _, last] = &lines[..] else { panic!("{lines:?}") };
+    assert_eq!((&first["level"], &last["level"]), (&"info".into(), &"error".into()));
 }
 
 #[tokio::test]
