@@ -1,7 +1,8 @@
 //! Recognizes the parts of an HTTP/1.1 head that are already in normal form, so that the head can be forwarded as bytes.
 //!
-//! Nothing here rejects a message. A head with any other part is parsed into a map, and [`request`](super::request) or
-//! [`response`](super::response()) decides about it. The fuzz target `indexed_head` compares the two ways.
+//! Nothing here rejects a message. A head with any other part is parsed into a map, and
+//! [`request`](super::request()) or [`response`](super::response()) decides about it. The fuzz target `indexed_head`
+//! compares the two ways.
 
 use super::Connection;
 use super::authority::Authority;

@@ -18,7 +18,7 @@ pub(crate) struct UpstreamSettings<'a> {
     pub failover: Option<&'a Failover>,
 }
 
-/// Tells the fallback why it gets the request. It is [chosen](super::backend::choose) like any backend.
+/// Tells the fallback why it gets the request. It is [chosen](super::backend::resolve) like any backend.
 pub(super) fn fallback(backend: &ErrorBackend, request: &mut FilteredRequest<'_>) {
     // The requests of a host without paths are no errors.
     if request.uses_fallback && !request.routed.matched.action.has_no_paths() {
