@@ -189,6 +189,26 @@ def slow_handover(run: Run) -> None:
             must_be_whole(run, traffic)
 
 
+@check()
+def late_replies(run: Run) -> None:
+    """A flow loses no reply if both of its ends move, and the server's old peer is the last to learn of it."""
+    one, two = run.cluster.nodes
+    with prepared(run) as fixture:
+        traffic = add_routed_and_flows(fixture, Traffic())
+        of_client, of_server = start_successor(fixture, one), start_successor(fixture, two)
+        of_client.signal(signal.SIGTERM)
+        with contextlib.ExitStack() as frozen:
+            with of_client.stopped():
+                of_server.signal(signal.SIGTERM)
+                time.sleep(3)
+                frozen.enter_context(of_server.stopped())
+            fixture.stack.enter_context(traffic.running())
+            time.sleep(2.5)
+        run.broke(f"froze the old peer of {two.name} from its own handover until after that of {one.name}")
+        run.eventually("the old peers exit", lambda: of_client.running or of_server.running, 10)
+        must_be_whole(run, traffic)
+
+
 @check(short=False)
 def refused_flows(run: Run) -> None:
     """A flow loses no datagram while its successor tries in vain to adopt it."""

@@ -16,16 +16,13 @@ use super::InboundConnection;
 use super::relay::{Admission, CUT, HANDED_OVER};
 use super::resume::Registered;
 use crate::Tunnel;
-use crate::protocol::flow::{FlowEnd, FlowEvent};
+use crate::protocol::flow::{END_DELAY, FlowEnd, FlowEvent};
 use crate::protocol::frame::{
     ABANDONED, ACCESS_REVOKED, CLIENT_GONE, FrameReader, FrameWriter, Kind, MOVED, StreamError,
 };
 use crate::protocol::options::{Framing, StreamOptions};
 use crate::protocol::resume::encode_status;
 use crate::resume::{Acceptor, Attachment, FlowEnds, Resumption, first_of};
-
-/// How long the end of a stream waits after replies, whose QUIC datagrams it could overtake.
-const END_DELAY: Duration = Duration::from_millis(50);
 
 /// How long both processes wait for the opening end to follow a flow that has moved. A silent connection ends sooner.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -49,7 +46,6 @@ pub(super) struct InboundFlow {
     turns: Turns,
     /// Set while the flow waits for the opening end, to come here or to leave.
     deadline: Option<Pin<Box<Sleep>>>,
-    has_moved: bool,
     has_replied: bool,
 }
 
@@ -83,7 +79,6 @@ impl InboundFlow {
             turns: acceptor.as_ref().map(|_| tunnel.migration().turns()).unwrap_or_default(),
             acceptor,
             deadline: None,
-            has_moved: false,
             has_replied: false,
         })
     }
@@ -104,7 +99,7 @@ impl InboundFlow {
             ending = self.relay() => ending,
         };
         match ending {
-            Ending::SenderClosed if self.has_moved => {
+            Ending::SenderClosed if self.ends.has_moved() => {
                 // The successor may have forwarded replies until just now.
                 self.pass_last_replies(END_DELAY).await;
                 self.finish(false).await;
@@ -201,7 +196,7 @@ impl InboundFlow {
         if turn.hand_over(&saved, sockets).await {
             self.pod.moved();
             self.acceptor = None;
-            self.has_moved = true;
+            self.ends.mark_moved();
             self.wait_for_opener();
             self.ends.current.iter_mut().for_each(|end| end.writer.queue(Kind::Moved, |_| {}));
         }

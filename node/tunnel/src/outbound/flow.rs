@@ -2,6 +2,7 @@
 
 use std::io;
 use std::os::fd::OwnedFd;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use futures_util::future::{BoxFuture, OptionFuture};
 use meshgate_core::resume::Status;
 use meshgate_http::relay::{Flow, FlowMessage, receive_payload};
 use meshgate_runtime::migration::Saved;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Sleep, sleep, timeout};
 
 use super::resume::{Failure, Target, longer};
 use crate::Tunnel;
@@ -23,6 +24,9 @@ use crate::resume::{Attachment, FlowEnds};
 
 /// How long a flow tries to resume while it has no stream. It is below the time that a transfer may take.
 const RESUME_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// How long a flow that has moved still sends its client's last datagrams to an end that has moved too.
+const LAST_SENDS: Duration = Duration::from_millis(250);
 
 /// The stream of a flow, and what counts it against its connection.
 pub(super) struct FlowStream {
@@ -45,13 +49,15 @@ pub(super) struct OutboundFlow {
     resuming: Option<BoxFuture<'static, Option<FlowStream>>>,
     /// Why the stream has ended, while `resuming` may still replace it.
     ended: Option<StreamError>,
+    /// Set if both ends have moved. No new stream then replaces the one between the old processes, so this end closes it.
+    closing: Option<Pin<Box<Sleep>>>,
 }
 
 impl OutboundFlow {
     pub(super) fn new(stream: FlowStream, target: Option<Arc<Target>>) -> Box<Self> {
         let mut ends = FlowEnds::default();
         ends.switch_to(stream.end);
-        Box::new(OutboundFlow { ends, slot: stream.slot, target, resuming: None, ended: None })
+        Box::new(OutboundFlow { ends, slot: stream.slot, target, resuming: None, ended: None, closing: None })
     }
 
     /// It tries for as long as the old stream lasts.
@@ -78,8 +84,13 @@ impl OutboundFlow {
                         (None, None) => {}
                     }
                 }
+                Some(()) = OptionFuture::from(self.closing.as_mut()) => {
+                    self.closing = None;
+                    self.ends.current.iter_mut().for_each(FlowEnd::close);
+                }
                 event = self.ends.next(), if self.ended.is_none() => match event {
                     Ok(FlowEvent::Message(message)) => return Ok(message),
+                    Ok(FlowEvent::Moved) if self.ends.has_moved() => self.closing = Some(Box::pin(sleep(LAST_SENDS))),
                     Ok(FlowEvent::Moved) => self.follow(),
                     Err(error) => self.stream_ended(error)?,
                 },
@@ -174,5 +185,6 @@ impl Flow for OutboundFlow {
 
     fn moved(&mut self) {
         self.target = None;
+        self.ends.mark_moved();
     }
 }

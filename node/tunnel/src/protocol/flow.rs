@@ -7,6 +7,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use futures_util::FutureExt as _;
@@ -15,6 +16,7 @@ use meshgate_runtime::ip_fields::IpFields;
 use parking_lot::{Mutex, MutexGuard};
 use quinn::{Connection, SendDatagramError};
 use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout_at};
 
 use crate::protocol::codec::Malformed;
 use crate::protocol::frame::{FrameReader, FrameWriter, Incoming, Kind, StreamError};
@@ -24,6 +26,9 @@ use crate::protocol::options::Framing;
 const MAX_WAITING: usize = 16 * 1024 * 1024;
 /// Length of the prefix that holds the flow's stream number.
 const HEADER: usize = 8;
+
+/// The time by which the end of a stream may overtake the QUIC datagrams that were sent before it.
+pub(crate) const END_DELAY: Duration = Duration::from_millis(50);
 
 /// The types of a framed payload.
 const DATAGRAM: u8 = 0;
@@ -110,8 +115,10 @@ pub(crate) struct FlowEnd {
     inbox: Inbox,
     /// The payloads for the stream. They wait here, or two ends that write at once would never read.
     unwritten: VecDeque<Bytes>,
-    /// Why the stream has ended. It is reported after the datagrams that came before.
-    ended: Option<StreamError>,
+    /// Why the stream has ended, and when to report that. It is reported after the datagrams that came before.
+    ended: Option<(StreamError, Instant)>,
+    /// How long the end of the stream waits for datagrams that it may have overtaken.
+    linger: Duration,
     pub writer: FrameWriter,
     reader: FrameReader,
 }
@@ -124,7 +131,19 @@ impl FlowEnd {
         reader: FrameReader,
         framing: Framing,
     ) -> Self {
-        FlowEnd { connection, framing, inbox, unwritten: VecDeque::new(), ended: None, writer, reader }
+        let (unwritten, linger) = (VecDeque::new(), Duration::ZERO);
+        FlowEnd { connection, framing, inbox, unwritten, ended: None, linger, writer, reader }
+    }
+
+    /// Makes the end of the stream wait for datagrams that it may have overtaken, because the flow goes on elsewhere.
+    pub(crate) fn linger(&mut self) {
+        self.linger = END_DELAY;
+    }
+
+    /// Ends the stream in order, if that can be done at once. It can still be read.
+    pub(crate) fn close(&mut self) {
+        let closing = async { self.flush().await.and(self.writer.finish().await) };
+        let _ = closing.now_or_never();
     }
 
     /// Sends a message, or drops it if the queue is full.
@@ -172,7 +191,7 @@ impl FlowEnd {
     async fn take(&mut self) -> Result<Option<Bytes>, StreamError> {
         if self.ended.is_none() {
             let writing = write(&mut self.writer, &mut self.unwritten).then(|_| std::future::pending());
-            self.ended = Some(tokio::select! {
+            let error = tokio::select! {
                 Some(datagram) = self.inbox.datagrams.recv() => return Ok(Some(datagram)),
                 frame = self.reader.next() => match frame {
                     Ok(Incoming::Frame(Kind::Datagram, datagram)) => return Ok(Some(datagram)),
@@ -181,13 +200,21 @@ impl FlowEnd {
                     Err(error) => error,
                 },
                 never = writing => never,
-            });
-            // The task that delivers the connection's datagrams may not have run since they arrived.
-            while let Some(Ok(datagram)) = self.connection.read_datagram().now_or_never() {
-                self.inbox.flows.deliver(datagram);
-            }
+            };
+            self.ended = Some((error, Instant::now() + self.linger));
         }
-        self.inbox.datagrams.try_recv().map(Some).map_err(|_| self.ended.take().unwrap_or(StreamError::Truncated))
+        if let Some((_, due)) = self.ended
+            && due > Instant::now()
+            && let Ok(Some(datagram)) = timeout_at(due, self.inbox.datagrams.recv()).await
+        {
+            return Ok(Some(datagram));
+        }
+        // The task that delivers the connection's datagrams may not have run since they arrived.
+        while let Some(Ok(datagram)) = self.connection.read_datagram().now_or_never() {
+            self.inbox.flows.deliver(datagram);
+        }
+        let late = self.inbox.datagrams.try_recv();
+        late.map(Some).map_err(|_| self.ended.take().map_or(StreamError::Truncated, |(error, _)| error))
     }
 
     /// Writes the payloads that wait, so that a frame can follow them.

@@ -3,7 +3,6 @@
 use std::future::pending;
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
 use futures_util::future::{OptionFuture, select_all};
 use meshgate_http::relay::FlowMessage;
 use tokio::time::{Instant, timeout_at};
@@ -21,6 +20,10 @@ pub(crate) struct FlowEnds {
     /// `None` while the flow waits to be resumed.
     pub current: Option<FlowEnd>,
     earlier: Vec<EarlierEnd>,
+    /// Whether the next process of this node has taken the flow.
+    has_moved: bool,
+    /// Why the current stream of a flow that has moved has ended, while earlier streams are still read.
+    ended: Option<StreamError>,
 }
 
 struct EarlierEnd {
@@ -38,10 +41,22 @@ impl FlowEnds {
     /// Sends nothing more on the current stream.
     pub(crate) fn close_current(&mut self) {
         let Some(mut end) = self.current.take() else { return };
-        // If that cannot be done at once, the other end learns of it when the overlap is over.
-        let closing = async { end.flush().await.and(end.writer.finish().await) };
-        let _ = closing.now_or_never();
+        // If that fails, the other end learns of it when the overlap is over.
+        end.close();
+        end.linger();
+        self.ended = None;
         self.earlier.push(EarlierEnd { end, deadline: Instant::now() + OVERLAP });
+    }
+
+    /// Records that the next process of this node has the flow. From now on the flow ends only with its last stream,
+    /// because the other node's earlier process may still send on an earlier one.
+    pub(crate) fn mark_moved(&mut self) {
+        self.has_moved = true;
+        self.current.iter_mut().for_each(FlowEnd::linger);
+    }
+
+    pub(crate) fn has_moved(&self) -> bool {
+        self.has_moved
     }
 
     /// Whether the flow may take another stream, besides `unconfirmed` ones that its caller holds.
@@ -61,17 +76,23 @@ impl FlowEnds {
     /// Never resolves without a stream. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Result<FlowEvent, StreamError> {
         loop {
+            if let Some(error) = self.ended.take_if(|_| self.earlier.is_empty()) {
+                return Err(error);
+            }
             let earlier = first_of(self.earlier.iter_mut().map(|it| timeout_at(it.deadline, it.end.next())));
-            let ended = tokio::select! {
+            let current = self.current.as_mut().filter(|_| self.ended.is_none());
+            tokio::select! {
                 biased;
                 (event, index) = earlier => match event {
                     Ok(Ok(FlowEvent::Message(message))) => return Ok(FlowEvent::Message(message)),
-                    Ok(Ok(FlowEvent::Moved)) => continue,
-                    _ => index,
+                    Ok(Ok(FlowEvent::Moved)) => {}
+                    _ => drop(self.earlier.remove(index)),
                 },
-                Some(event) = OptionFuture::from(self.current.as_mut().map(FlowEnd::next)) => return event,
-            };
-            self.earlier.remove(ended);
+                Some(event) = OptionFuture::from(current.map(FlowEnd::next)) => match event {
+                    Err(error) if self.has_moved => self.ended = Some(error),
+                    event => return event,
+                },
+            }
         }
     }
 }
