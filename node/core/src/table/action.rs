@@ -186,6 +186,12 @@ impl Action {
                 || of_backends.filter(|filter| filter.is_guard()).any(is_missing_on_backend))
     }
 
+    /// Whether the rule has no backend with a weight, and redirects nothing. Its owner may mean to close its paths.
+    pub(super) fn is_dead_end(&self) -> bool {
+        self.backends.iter().all(|backend| backend.weight == 0)
+            && !self.filters.iter().any(|filter| matches!(filter, Filter::Redirect(_) | Filter::Rules(_)))
+    }
+
     /// The policies that run with the rule, in their order.
     pub(crate) fn layers(&self) -> impl Iterator<Item = (&AppliedPolicy, &AccessRules)> {
         self.policies.iter().flat_map(|policies| policies.layers_with_access())

@@ -53,7 +53,10 @@ impl ListenerEntry {
     /// Whether a stricter rule than `taken` is meant for this other reading of a request.
     pub(super) fn guards(&self, reading: &RequestHead<'_>, taken: &Candidate) -> bool {
         let Some(first) = self.find(reading) else { return false };
-        let is_stricter = |other: &Candidate| other.rule.action.is_stricter_than(&taken.rule.action);
+        let is_stricter = |other: &Candidate| {
+            let (other, taken) = (&other.rule.action, &taken.rule.action);
+            other.is_stricter_than(taken) || other.is_dead_end() && !taken.is_dead_end()
+        };
         let is_own = |other: &Candidate| other.rule.route.namespace == taken.rule.route.namespace;
         // Another team's route must not hide such a rule.
         let hidden = |paths: &PathIndex| paths.matching(reading).any(|it| is_own(it) && is_stricter(it)).then_some(());

@@ -247,6 +247,18 @@ fn another_reading_of_a_path_does_not_bypass_a_policy() {
 }
 
 #[test]
+fn another_reading_of_a_path_does_not_bypass_a_rule_without_backends() {
+    let backend = |weight| Backend { target: service(), weight, filters: Vec::new() };
+    for (backends, is_closed) in [(vec![], true), (vec![backend(0)], true), (vec![backend(0), backend(1)], false)] {
+        let open = route(0, "/", |route| route.rules[0].backends = vec![backend(1)]);
+        let admin = route(1, "/admin", |route| route.rules[0].backends = backends);
+        let table = update(&Table::default(), &[under("outer"), policy("outer", |_| {}), open, admin]);
+        assert_eq!(matches!(decide(&table, "all.test", "//admin"), Decision::Reject(_, "path_of_guarded")), is_closed);
+        assert!(matches!(decide(&table, "all.test", "//other"), Decision::Rule(_)));
+    }
+}
+
+#[test]
 fn connections_get_address_lists_and_are_closed_by_a_login() {
     let (_, resource) = route(0, "/", |_| {});
     let table = update(&Table::default(), &[under("outer"), (Key::new(Kind::TlsRoute, "n1", "db"), resource)]);
