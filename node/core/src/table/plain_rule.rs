@@ -26,11 +26,16 @@ impl<'a> RequestHead<'a> {
 }
 
 impl Table {
+    /// Whether [`Table::plain_rule`] can find a rule at this Gateway.
+    #[inline]
+    pub fn may_have_plain_rules(gateway: &Key) -> bool {
+        gateway.kind == Kind::Gateway && !is_class(gateway)
+    }
+
     /// The rule that [`Table::decide`] finds for a request with any headers, if all that the Gateway and the rule do is
     /// to choose a backend and to apply timeouts and retries. AuthorizationPolicies are not considered.
     pub fn plain_rule(&self, gateway: &Key, port: u16, head: &RequestHead<'_>) -> Option<Matched<'_>> {
-        let needs_more = gateway.kind != Kind::Gateway
-            || is_class(gateway)
+        let needs_more = !Table::may_have_plain_rules(gateway)
             || self.logins_at(gateway, head.path).next().is_some()
             || self.before_routing(gateway, port, head.host).is_some()
             || !readings(head.path).is_empty();

@@ -42,10 +42,7 @@ pub(crate) fn may_be_grpc(content_type: &[u8]) -> bool {
 
 /// Splits a content type into its gRPC variant and its suffix, such as `+proto`.
 fn parse_content_type(value: &HeaderValue) -> Option<(GrpcVariant, &[u8])> {
-    let (start, rest) = value.as_bytes().split_at_checked(GRPC.len())?;
-    if !start.eq_ignore_ascii_case(GRPC) {
-        return None;
-    }
+    let rest = value.as_bytes().get(GRPC.len()..).filter(|_| may_be_grpc(value.as_bytes()))?;
     let families: [(&[u8], GrpcVariant); 3] =
         [(b"-web-text", GrpcVariant::WebText), (b"-web", GrpcVariant::Web), (b"", GrpcVariant::Grpc)];
     families.into_iter().find_map(|(name, family)| {

@@ -95,8 +95,7 @@ impl ConnectionInfo {
             return Some(Ruling::default());
         }
         let request = InspectedRequest::new(method.as_str(), target.path, None).with_host(target.host);
-        let evaluate = || table.authorize_client(&self.gateway, self.port, self.client.ip());
-        self.verdicts.with_verdict(table, (None, false), evaluate, |verdict| unless_headers_decide(verdict, request))
+        self.with_permission_of(table, None, false, |verdict| unless_headers_decide(verdict, request))
     }
 
     /// Decides again with the identity headers that were just verified. Returns `None` if no policy reads headers.
@@ -155,9 +154,20 @@ impl ConnectionInfo {
         is_audited: bool,
         then: impl FnOnce(&Permission) -> T,
     ) -> T {
+        self.with_permission_of(table, parts.extensions.get(), is_audited, then)
+    }
+
+    /// `reported` is the client that a trusted proxy has named.
+    fn with_permission_of<T>(
+        &self,
+        table: &Table,
+        reported: Option<&ReportedClient>,
+        is_audited: bool,
+        then: impl FnOnce(&Permission) -> T,
+    ) -> T {
         let authorize = if is_audited { Table::authorize_client_audited } else { Table::authorize_client };
         let evaluate = |client| authorize(table, &self.gateway, self.port, client);
-        match parts.extensions.get() {
+        match reported {
             // A proxy sends the requests of many clients on one connection.
             Some(&ReportedClient(client)) => then(&evaluate(client)),
             None => self.verdicts.with_verdict(table, (None, is_audited), || evaluate(self.client.ip()), then),

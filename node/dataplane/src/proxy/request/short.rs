@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock};
 
 use http::{HeaderValue, Response, Version, header};
-use meshgate_core::snapshot::{AppProtocol, Kind};
+use meshgate_core::snapshot::AppProtocol;
 use meshgate_core::table::{Matched, RequestHead, ServicePort, Table};
 use meshgate_http::h1::{EncodedResponse, IndexedRequest, Reply};
 use meshgate_http::relay::Interim;
@@ -63,8 +63,7 @@ pub(crate) fn is_available(connection: &ConnectionInfo) -> bool {
         verdicts: _,
         logins: _,
     } = connection;
-    gateway.kind == Kind::Gateway
-        && !gateway.namespace.is_empty()
+    Table::may_have_plain_rules(gateway)
         && caller.is_none()
         && forwarded_certificate.is_none()
         && canonical.allows_normal_form()

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, header, request};
 use http_body_util::Full;
-use meshgate_core::snapshot::{BackendTarget, Key, SecretValue};
+use meshgate_core::snapshot::{BackendTarget, Key, SecretValue, Tracing};
 use meshgate_core::table::Table;
 use meshgate_http::replay::Replay;
 
@@ -37,8 +37,7 @@ pub(crate) fn begin_span(
     connection: &ConnectionInfo,
     parts: &mut request::Parts,
 ) -> Option<Span> {
-    let policy = table.parameters(&connection.gateway).and_then(|parameters| parameters.tracing.as_ref());
-    match policy.and_then(|policy| Some((policy, policy.enabled?))) {
+    match deciding_policy(table, connection) {
         None => context.spans.as_ref()?.begin(parts),
         Some((_, false)) => None,
         Some((policy, true)) => {
@@ -52,8 +51,14 @@ pub(crate) fn begin_span(
 
 /// Whether [`begin_span`] may start a span for a request of the connection.
 pub(crate) fn may_trace(context: &ProxyContext, table: &Table, connection: &ConnectionInfo) -> bool {
-    let policy = table.parameters(&connection.gateway).and_then(|parameters| parameters.tracing.as_ref());
-    policy.and_then(|policy| policy.enabled).unwrap_or(context.spans.is_some())
+    deciding_policy(table, connection).map_or(context.spans.is_some(), |(_, is_enabled)| is_enabled)
+}
+
+/// The Gateway's tracing settings, if they turn tracing on or off, and which they do.
+#[inline]
+fn deciding_policy<'t>(table: &'t Table, connection: &ConnectionInfo) -> Option<(&'t Arc<Tracing>, bool)> {
+    let policy = table.parameters(&connection.gateway)?.tracing.as_ref()?;
+    Some((policy, policy.enabled?))
 }
 
 /// Exports the spans of XTelemetryPolicies. Each Gateway has one export at a time, so a slow collector delays no other.
