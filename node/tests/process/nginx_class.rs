@@ -12,7 +12,7 @@ use tonic::transport::Channel;
 
 use crate::admin::{Administered, manifest, service};
 use crate::peer::{Peer, declare};
-use crate::support::{TIMEOUT, connect};
+use crate::support::{TIMEOUT, connect, get};
 
 const LOG_FIELDS: &str = "status, path, http_referer, http_x_key, http_x_request_id";
 
@@ -189,8 +189,10 @@ fn a_chunked_body_gets_a_length_within_its_limit_unless_it_is_a_stream() {
     let mut interim = [0; 12];
     waiting.read_exact(&mut interim).unwrap();
     assert_eq!(&interim, b"HTTP/1.1 100");
-    waiting.write_all(b"1\r\n\x07\r\n0\r\n\r\n").unwrap();
+    waiting.write_all(b"1\r\n\x07\r\n0\r\nx-sum: 7\r\n\r\n").unwrap();
     assert_has(&std::io::read_to_string(waiting).unwrap(), &["sum=7 "]);
+    let (_, metrics) = get("127.141.0.1:15020", "/metrics").unwrap();
+    assert_has(&metrics, &["meshgate_http_trailers_dropped_total{direction=\"sent\"} 1\n"]);
 }
 
 #[test]

@@ -195,18 +195,57 @@ async fn trailers_after_a_body_with_a_length_reach_a_client_of_1_1() {
         }
         let answer = get(2, "").await;
         assert!(answer.contains("content-length: 4\r\n") && answer.ends_with("\r\n\r\nbody"), "{answer}");
+        until_dropped(&way.mesh, "received", 1).await;
+        for (dropped, query) in [(2, 0), (3, 1)] {
+            let answer =
+                raw(way.address, format!("GET /trailers?{query} HTTP/1.0\r\nHost: s\r\n\r\n").as_bytes()).await;
+            assert!(answer.ends_with("\r\n\r\nbody"), "{answer}");
+            until_dropped(&way.mesh, "received", dropped).await;
+        }
         way.end().await;
     }
 }
 
+async fn until_dropped(mesh: &Mesh, direction: &str, count: u32) {
+    let line = format!("meshgate_http_trailers_dropped_total{{direction=\"{direction}\"}} {count}\n");
+    until(&line, || mesh.metrics().contains(&line)).await;
+}
+
 #[tokio::test]
-async fn announced_trailers_after_a_body_with_a_length_reach_a_pod_of_1_1() {
-    let pod = crate::serving::serving(|mut stream| async move {
+async fn unannounced_trailers_that_a_pod_of_1_1_cannot_get_are_counted() {
+    let a = Backend::start("a").await;
+    for way in Way::all(a.address, AppProtocol::Http1).await {
+        let mut sender = crate::h2c::connect(way.address).await;
+        for (has_trailers, pause) in [(false, 0), (true, 0), (true, 100)] {
+            let request = http::Request::post("http://s/").header("content-length", 4).body(()).unwrap();
+            let (response, mut stream) = sender.send_request(request, false).unwrap();
+            stream.send_data("body".into(), !has_trailers).unwrap();
+            tokio::time::sleep(Duration::from_millis(pause)).await;
+            if has_trailers {
+                stream.send_trailers([("x-sum".parse().unwrap(), 7.into())].into_iter().collect()).unwrap();
+            }
+            let seen = response.await.unwrap().into_body().data().await.unwrap().unwrap();
+            assert!(String::from_utf8_lossy(&seen).contains("content-length: 4"), "{seen:?}");
+        }
+        until_dropped(&way.mesh, "sent", 2).await;
+        drop(sender);
+        way.end().await;
+    }
+}
+
+/// A pod that responds with the bytes of a request, once that has ended with the trailer `x-sum: 7`.
+pub async fn pod_that_awaits_trailers() -> crate::serving::Serving {
+    serving(|mut stream| async move {
         let seen = read_until(&mut stream, "x-sum: 7\r\n\r\n").await;
         let answer = format!("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {}\r\n\r\n{seen}", seen.len());
         stream.write_all(answer.as_bytes()).await.unwrap();
     })
-    .await;
+    .await
+}
+
+#[tokio::test]
+async fn announced_trailers_after_a_body_with_a_length_reach_a_pod_of_1_1() {
+    let pod = pod_that_awaits_trailers().await;
     for way in Way::all(pod.address, AppProtocol::Http1).await {
         let request = http::Request::post("http://s/").header("content-length", 4).header("trailer", "x-sum");
         let mut sender = crate::h2c::connect(way.address).await;

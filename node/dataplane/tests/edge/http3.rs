@@ -110,6 +110,24 @@ pub fn options(config: EdgeConfig) -> Options {
 }
 
 #[tokio::test]
+async fn trailers_after_an_empty_body_reach_the_pod() {
+    let a = Backend::start("a").await;
+    let pod = crate::h1::pod_that_awaits_trailers().await;
+    let (mut mesh, address, _) = two_hosts(options(EdgeConfig::default()), &a).await;
+    mesh.resources.service("a", AppProtocol::Http1, &[(pod.address, None)]);
+    mesh.apply().await;
+    let mut client = H3::connect(address, "a.example").await.unwrap();
+    let request = Request::delete("https://a.example/");
+    let mut stream = client.sender.send_request(request.body(()).unwrap()).await.unwrap();
+    stream.send_trailers([("x-sum".parse().unwrap(), 7.into())].into_iter().collect()).await.unwrap();
+    stream.finish().await.unwrap();
+    let seen = tokio::time::timeout(TIMEOUT, read(&mut stream)).await.expect("the trailers never arrive").unwrap();
+    assert!(seen.text().ends_with("\r\n\r\n0\r\nx-sum: 7\r\n\r\n"), "{}", seen.text());
+    drop((stream, client));
+    mesh.stop().await;
+}
+
+#[tokio::test]
 async fn what_is_served_over_tcp_is_served_over_http3_too() {
     let a = Backend::start("a").await;
     let (log, access_log) = Log::start();

@@ -2,7 +2,7 @@
 //! `Content-Length` in the header map, and omits the map's `Connection` and `Transfer-Encoding`.
 
 use bytes::Bytes;
-use http::header::{CONNECTION, CONTENT_LENGTH, TRAILER, TRANSFER_ENCODING};
+use http::header::{CONNECTION, CONTENT_LENGTH, TRANSFER_ENCODING};
 use http::{Extensions, HeaderMap, Method, StatusCode, Version, request, response};
 use http_body::Frame;
 
@@ -116,7 +116,7 @@ pub(super) fn request(head: &request::Parts, empty: bool, exact: Option<u64>, ou
             }
             Framing::None
         }
-        (.., Some(exact)) if !head.headers.contains_key(TRAILER) => length(exact, buffer),
+        (.., Some(exact)) => length(exact, buffer),
         _ => chunked(buffer),
     };
     let encoder = Encoder(framing);

@@ -43,8 +43,8 @@ pub(super) async fn discard(mut upload: impl Stream + Unpin) {
 /// A request's body.
 pub(super) struct Http3Body {
     stream: RequestStream<RecvStream, Bytes>,
-    /// Data that was read ahead to find out whether there is a body.
-    first: Option<Bytes>,
+    /// The frame that was read ahead to find out whether there is a body.
+    first: Option<Frame<Bytes>>,
     /// Bytes still expected, if the request has a `Content-Length`.
     left: Option<u64>,
     phase: Phase,
@@ -91,11 +91,11 @@ impl Http3Body {
         // Do not wait if the request may be streaming: its client may want the response head before it sends data.
         let first = if bare || length.is_some() { Some(read.await?) } else { read.now_or_never().transpose()? };
         let Some(first) = first else { return Ok(body) };
-        if first.is_none() {
-            // Trailers after an empty body are ignored.
+        body.first = first.map(Frame::data);
+        if body.first.is_none() {
+            body.first = poll_fn(|cx| body.stream.poll_recv_trailers(cx)).await?.map(Frame::trailers);
             body.phase = Phase::Ended;
         }
-        body.first = first;
         Ok(body)
     }
 
@@ -123,7 +123,7 @@ impl Body for Http3Body {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Http3Error>>> {
         if let Some(first) = self.first.take() {
-            return Poll::Ready(Some(Ok(Frame::data(first))));
+            return Poll::Ready(Some(Ok(first)));
         }
         if self.phase == Phase::Data {
             match ready!(self.poll_data(cx))? {
@@ -144,7 +144,7 @@ impl Body for Http3Body {
     }
 
     fn size_hint(&self) -> SizeHint {
-        let first = self.first.as_ref().map_or(0, |first| first.len() as u64);
+        let first = self.first.as_ref().and_then(Frame::data_ref).map_or(0, |first| first.len() as u64);
         self.left.map_or_else(SizeHint::default, |left| SizeHint::with_exact(left + first))
     }
 }

@@ -4,6 +4,7 @@
 pub(crate) mod client_body;
 pub(crate) mod compressor;
 pub(crate) mod editor;
+pub(crate) mod framing;
 pub(crate) mod grpc;
 mod log_record;
 mod recorded_headers;

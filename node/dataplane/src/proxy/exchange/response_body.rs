@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::StatusCode;
+use http::{StatusCode, Version};
 use http_body::{Body, Frame, SizeHint};
 use meshgate_core::sanitize;
 use meshgate_http::BodyError;
@@ -20,6 +20,7 @@ use tokio::net::TcpStream;
 
 use super::compressor::Compressor;
 use super::editor::Editor;
+use super::framing::Message;
 use super::grpc::{Encoder, failure_trailers};
 use super::{Exchange, InFlight};
 use crate::proxy::local_reply;
@@ -51,7 +52,7 @@ pub enum BodySource {
     Own(Bytes),
     /// A direct connection to a pod.
     Pooled(PooledBody),
-    /// A tunnel stream.
+    /// A tunnel stream, or any other boxed body of a backend.
     Remote(meshgate_http::Body),
     /// No body: the connection was upgraded to another protocol, whose bytes are counted here.
     Switched(Arc<Copied>),
@@ -290,6 +291,20 @@ impl Body for BodySource {
             BodySource::Remote(body) => Pin::new(body).poll_frame(cx),
         }
     }
+
+    #[inline]
+    fn is_end_stream(&self) -> bool {
+        match self {
+            BodySource::Own(bytes) => bytes.is_empty(),
+            BodySource::Switched(_) => true,
+            BodySource::Recoded(body) => match &body.coder {
+                Coder::Compress(compressor) => compressor.has_ended(),
+                Coder::Edit(editor) => editor.has_ended(),
+            },
+            BodySource::Pooled(body) => body.is_end_stream(),
+            BodySource::Remote(body) => body.is_end_stream(),
+        }
+    }
 }
 
 impl ResponseBody {
@@ -315,8 +330,11 @@ impl ResponseBody {
             Poll::Ready(None) => self.finish(),
             Poll::Ready(Some(Ok(ref frame))) => {
                 self.record_progress(frame.data_ref().map_or(0, |data| data.len() as u64));
+                if frame.is_trailers() {
+                    self.report_if_dropped(frame);
+                }
                 // The server does not poll again after trailers.
-                if self.left == Some(0) || frame.is_trailers() || self.inner_ended() {
+                if self.left == Some(0) || frame.is_trailers() || self.inner.is_end_stream() {
                     self.finish();
                 }
             }
@@ -342,7 +360,7 @@ impl Body for ResponseBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.web.as_ref().map_or_else(|| self.inner_ended(), |web| web.ended())
+        self.web.as_ref().map_or_else(|| self.inner.is_end_stream(), |web| web.ended())
     }
 
     fn size_hint(&self) -> SizeHint {
@@ -353,8 +371,6 @@ impl Body for ResponseBody {
             BodySource::Own(bytes) => SizeHint::with_exact(bytes.len() as u64),
             BodySource::Switched(_) => SizeHint::with_exact(0),
             BodySource::Recoded(_) => SizeHint::default(),
-            // The head has no length, perhaps to leave room for trailers.
-            _ if self.left.is_none() && !self.inner_ended() => SizeHint::default(),
             BodySource::Pooled(body) => body.size_hint(),
             BodySource::Remote(body) => body.size_hint(),
         }
@@ -406,6 +422,15 @@ impl ServerBody for ResponseBody {
 }
 
 impl ResponseBody {
+    /// HTTP/1.0 has no chunks, and so no trailers. gRPC-Web carries them in its body.
+    #[cold]
+    fn report_if_dropped(&self, trailers: &Frame<Bytes>) {
+        if let Some(exchange) = self.exchange.as_ref().filter(|it| it.version == Version::HTTP_10 && self.web.is_none())
+        {
+            exchange.trailer_loss(Message::Response).report(trailers);
+        }
+    }
+
     /// Whether a policy change has revoked the response. `idle` means that the body is pending.
     fn is_revoked(&mut self, idle: bool, cx: &mut Context<'_>) -> bool {
         let revocation = self.limits.as_mut().and_then(|limits| limits.revocation.as_mut());
@@ -415,19 +440,6 @@ impl ResponseBody {
                 revocation.poll_revoked(&local.permits, local.context(), cx)
             }
             _ => false,
-        }
-    }
-
-    fn inner_ended(&self) -> bool {
-        match &self.inner {
-            BodySource::Own(bytes) => bytes.is_empty(),
-            BodySource::Switched(_) => true,
-            BodySource::Recoded(body) => match &body.coder {
-                Coder::Compress(compressor) => compressor.has_ended(),
-                Coder::Edit(editor) => editor.has_ended(),
-            },
-            BodySource::Pooled(body) => body.is_end_stream(),
-            BodySource::Remote(body) => body.is_end_stream(),
         }
     }
 }

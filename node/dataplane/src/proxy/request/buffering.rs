@@ -1,6 +1,5 @@
 //! Gives a request body of unknown length a `Content-Length`, as nginx's `proxy_request_buffering` does. CGI and many
-//! WSGI servers read such a body as empty otherwise. A body with a length is streamed. Where a rule does not buffer,
-//! a body that announces trailers loses its length instead, because over HTTP/1.1 only chunks can carry them.
+//! WSGI servers read such a body as empty otherwise. A body with a length is streamed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +14,9 @@ use meshgate_http::{BodyError, BodyFailure, h1};
 use meshgate_runtime::spool::Spool;
 use tokio::time::timeout;
 
+use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::client_body::ClientBody;
+use crate::proxy::exchange::framing::{self, Message, TrailerLoss};
 use crate::proxy::filter::{FilteredRequest, Routed};
 use crate::proxy::local_reply::{self, LocalReply};
 
@@ -25,11 +26,10 @@ const MAX_BUFFERED_BYTES: u64 = 1024 * 1024 * 1024;
 /// How long the client may pause, unless the class sets that.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Buffers the body of a request to a pod that speaks `app` if that is needed, and returns whether it was. `client` is
-/// the client's HTTP version.
+/// Buffers the body of a request to a pod that speaks `app` if that is needed, and returns whether it was.
 pub(super) async fn apply(
     request: &mut FilteredRequest<'_>,
-    client: Version,
+    exchange: &mut Exchange,
     app: AppProtocol,
 ) -> Result<bool, LocalReply> {
     let body = request.take_body();
@@ -38,11 +38,17 @@ pub(super) async fn apply(
         return Ok(false);
     }
     let buffers = request.routed.matched.action.buffers_requests(request.routed.gateway_plan);
-    if !buffers && client >= Version::HTTP_2 && request.parts.headers.contains_key(TRAILER) {
-        request.parts.headers.remove(CONTENT_LENGTH);
-    }
     let is_needed = buffers && lacks_length(request);
-    let body = if is_needed { Box::pin(buffer(request, body)).await? } else { body };
+    // Over HTTP/1.1, a client's body with a length has no trailers.
+    let length = (exchange.version() >= Version::HTTP_2).then(|| framing::declared_length(&request.parts.headers));
+    let body = match length.flatten() {
+        _ if is_needed => Box::pin(buffer(request, body, exchange.trailer_loss(Message::Request))).await?,
+        Some(_) if !buffers && framing::announces_trailers(&request.parts.headers) => {
+            ClientBody::Other(framing::in_chunks(&mut request.parts.headers, body))
+        }
+        Some(length) => ClientBody::Other(framing::with_length(body, length, exchange.trailer_loss(Message::Request))),
+        None => body,
+    };
     request.put_body(body);
     Ok(is_needed)
 }
@@ -56,7 +62,11 @@ fn lacks_length(request: &FilteredRequest<'_>) -> bool {
 }
 
 /// Reads the body, and returns a copy. Its trailers are dropped, because a body with a length cannot have any.
-async fn buffer(request: &mut FilteredRequest<'_>, mut body: ClientBody) -> Result<ClientBody, LocalReply> {
+async fn buffer(
+    request: &mut FilteredRequest<'_>,
+    mut body: ClientBody,
+    loss: TrailerLoss,
+) -> Result<ClientBody, LocalReply> {
     let Routed { view, connection, matched, .. } = request.routed;
     let traffic = view.table.gateway_traffic(&connection.gateway);
     let pause = traffic.and_then(|traffic| traffic.client_body_timeout).unwrap_or(CLIENT_TIMEOUT);
@@ -66,6 +76,7 @@ async fn buffer(request: &mut FilteredRequest<'_>, mut body: ClientBody) -> Resu
     let mut spool = Spool::new(Arc::clone(&matched.route.namespace), connection.client_address(headers));
     while let Some(frame) = timeout(pause, body.frame()).await.map_err(|_| local_reply::CLIENT_SLOW)? {
         let frame = frame.map_err(|error| local_reply::failed_body(BodyFailure::of(&error)))?;
+        loss.report(&frame);
         let Ok(data) = frame.into_data() else { continue };
         if spool.length() + data.len() as u64 > limit {
             return Err(local_reply::BODY_TOO_LARGE);

@@ -53,7 +53,7 @@ pub(super) async fn to_backend(
     let port = &*destination;
     let errors = request.progress.error_pages().filter(|errors| errors.intercept);
     let app = upstream_protocol(&request.routed, port);
-    let is_buffered = match buffering::apply(request, exchange.version(), app).await {
+    let is_buffered = match buffering::apply(request, &mut exchange, app).await {
         Ok(is_buffered) => is_buffered,
         Err(reply) => return send_local_reply(context, exchange, &reply),
     };

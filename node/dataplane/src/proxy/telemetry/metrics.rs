@@ -197,6 +197,7 @@ pub struct ProxyMetrics {
     pub own_time: Latency,
     retries: Family<RetryLabels, Counter>,
     mirrors: Family<MirrorLabels, Counter>,
+    dropped_trailers: Family<[(&'static str, &'static str); 1], Counter>,
     ejections: Bounded<BackendLabels, Counter>,
     picks: Family<PickLabels, Counter>,
     handshakes: Family<HandshakeLabels, Counter>,
@@ -306,6 +307,7 @@ impl ProxyMetrics {
             own_time: Latency::default(),
             retries: at_zero(BUDGETED_RETRIES.map(|reason| RetryLabels { reason, outcome: "over_budget" })),
             mirrors: Family::default(),
+            dropped_trailers: at_zero(["sent", "received"].map(|direction| [("direction", direction)])),
             ejections: limits.family(registry, "meshgate_endpoint_ejections", ejections, MAX_EJECTION_SERIES),
             picked: [pick(Via::Local), pick(Via::Tunnel), pick(Via::Direct), pick(Via::Fallback)],
             picks: picks.clone(),
@@ -330,6 +332,8 @@ impl ProxyMetrics {
         let help = "Retries that were made or that the retry budget prevented, by reason and outcome";
         registry.register("meshgate_http_retries", help, self.retries.clone());
         registry.register("meshgate_http_mirrors", "Mirrored requests, by outcome", self.mirrors.clone());
+        let help = "Messages whose trailers were dropped, because they went on over HTTP/1 without chunks";
+        registry.register("meshgate_http_trailers_dropped", help, self.dropped_trailers.clone());
         let help = "Endpoints picked by the load balancer, by how they are reached";
         registry.register("meshgate_picks", help, self.picks.clone());
         let help = "Failed TLS handshakes with clients, by reason";
@@ -359,6 +363,11 @@ impl ProxyMetrics {
     /// Counts a mirrored request with its outcome.
     pub fn mirrored(&self, outcome: &'static str) {
         self.mirrors.get_or_create(&MirrorLabels { outcome }).inc();
+    }
+
+    /// Counts a message that has lost its trailers. `direction` is seen from the client.
+    pub(crate) fn dropped_trailers(&self, direction: &'static str) {
+        self.dropped_trailers.get_or_create(&[("direction", direction)]).inc();
     }
 
     /// An endpoint was picked.

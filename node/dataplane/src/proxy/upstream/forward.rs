@@ -10,6 +10,7 @@ use std::time::Instant;
 
 use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Version, header, request, response};
+use http_body::Body as _;
 use meshgate_core::balance::Strategy;
 use meshgate_core::sanitize;
 use meshgate_core::sanitize::UnverifiedProxyHeaders;
@@ -23,6 +24,7 @@ use super::backend_policy::BackendPolicy;
 use super::destination::{Destination, poll_newer_table};
 use super::first_attempt::FirstAttempt;
 use super::retry::RetryPolicy;
+use crate::proxy::exchange::framing::{self, Message};
 use crate::proxy::exchange::reply::{VIA, send_local_reply};
 use crate::proxy::exchange::response_body::{BodyLimits, BodySource, Guards, ResponseBody};
 use crate::proxy::exchange::{Exchange, InFlight};
@@ -301,16 +303,15 @@ impl Forward<'_> {
         let idle = self.timeouts.idle.and_then(positive).map(|idle| (idle, timer.at(Instant::now() + idle)));
         let mut length = self.length(&parts);
         // Over HTTP/2, a pod can send a body where none is allowed. Drop it.
-        let inner = if self.has_no_body(parts.status) { BodySource::Pooled(PooledBody::none()) } else { inner };
+        let mut inner = if self.has_no_body(parts.status) { BodySource::Pooled(PooledBody::none()) } else { inner };
         let revocation = may_be_long_lived(length).then(|| {
             let stream = self.sender.describe((endpoint, via), self.parts);
             RevocationWatch::new(timer, |_| stream)
         });
         let limits = deadline.is_some() || idle.is_some() || revocation.is_some();
         let limits = limits.then(|| Box::new(BodyLimits { deadline, idle, revocation, is_grpc: false }));
-        if length != Some(0) && self.needs_chunks(&parts, &exchange) {
-            parts.headers.remove(header::CONTENT_LENGTH);
-            length = None;
+        if self.sender.app == AppProtocol::H2c && exchange.version() < Version::HTTP_2 && !inner.is_end_stream() {
+            (inner, length) = self.frame_for_http1(&mut parts.headers, inner, length, &exchange);
         }
         let guards = Guards { exchange, in_flight, limits };
         Response::from_parts(parts, ResponseBody::backend(inner, guards, length))
@@ -332,18 +333,27 @@ impl Forward<'_> {
         target
     }
 
-    /// Whether an HTTP/1.1 client is to get the trailers of an HTTP/2 pod, which only chunks can carry. `TE` is kept
-    /// only with the value `trailers`.
-    fn needs_chunks(&self, response: &response::Parts, exchange: &Exchange) -> bool {
-        self.sender.app == AppProtocol::H2c
-            && exchange.version() == Version::HTTP_11
-            && (self.parts.headers.contains_key(header::TE) || response.headers.contains_key(header::TRAILER))
+    /// Returns the body of an HTTP/2 pod as an HTTP/1 client gets it, with its length if it keeps one.
+    #[cold]
+    fn frame_for_http1(
+        &self,
+        headers: &mut HeaderMap,
+        body: BodySource,
+        length: Option<u64>,
+        exchange: &Exchange,
+    ) -> (BodySource, Option<u64>) {
+        let Some(bytes) = length else { return (body, None) };
+        // `TE` is kept only with the value `trailers`.
+        let expects_trailers = self.parts.headers.contains_key(header::TE) || framing::announces_trailers(headers);
+        if expects_trailers && exchange.version() == Version::HTTP_11 {
+            return (BodySource::Remote(framing::in_chunks(headers, body)), None);
+        }
+        (BodySource::Remote(framing::with_length(body, bytes, exchange.trailer_loss(Message::Response))), length)
     }
 
     /// The length of the response body, if it is known.
     fn length(&self, parts: &response::Parts) -> Option<u64> {
-        let length = parts.headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
-        if self.has_no_body(parts.status) { Some(0) } else { length }
+        if self.has_no_body(parts.status) { Some(0) } else { framing::declared_length(&parts.headers) }
     }
 
     /// Whether the response has no body, whatever its headers say (RFC 9112 6.3).
