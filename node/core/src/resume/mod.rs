@@ -5,9 +5,11 @@
 //!
 //! An end moves to another process as a [`Checkpoint`].
 
+mod queue;
 mod receiver;
 mod sender;
 
+use bytes::Bytes;
 use receiver::Receiver;
 use sender::Sender;
 
@@ -208,10 +210,19 @@ impl StreamState {
 
     /// The next message for the connection.
     pub fn next_message(&mut self) -> Option<Message<'_>> {
-        if self.receiver.is_status_due() || self.sender.has_unsent() && self.owes_acknowledgement() {
+        if self.is_status_next() {
             return Some(Message::Status(self.receiver.report()));
         }
         self.sender.next_message()
+    }
+
+    /// Takes the place of [`StreamState::next_message`] if that would return data which can be had without a copy.
+    pub fn next_shared_data(&mut self) -> Option<Bytes> {
+        if self.is_status_next() { None } else { self.sender.next_shared_data() }
+    }
+
+    fn is_status_next(&self) -> bool {
+        self.receiver.is_status_due() || self.sender.has_unsent() && self.owes_acknowledgement()
     }
 
     /// Whether [`StreamState::next_message`] has something.
@@ -240,6 +251,14 @@ impl StreamState {
             Message::End(ending) => self.receiver.end(ending),
             Message::Status(status) => self.sender.acknowledged(status),
         }
+    }
+
+    /// Like [`StreamState::receive`] for data, of which a large piece is not copied.
+    ///
+    /// # Errors
+    /// It exceeds the window, or follows the end.
+    pub fn receive_shared_data(&mut self, bytes: Bytes) -> Result<(), Violation> {
+        self.receiver.push_shared(bytes)
     }
 
     /// Begins an attempt of the opening end. Returns its number and the status to send. The old connection must rest

@@ -2,6 +2,9 @@
 
 use std::collections::VecDeque;
 
+use bytes::{BufMut as _, Bytes};
+
+use super::queue::ByteQueue;
 use super::{Checkpoint, Ending, Read, Status, Stop, Violation};
 
 /// Credit is granted in steps of this part of the window.
@@ -9,7 +12,7 @@ const CREDIT_STEPS: u64 = 8;
 
 #[derive(Debug)]
 pub(super) struct Receiver {
-    unread: VecDeque<u8>,
+    unread: ByteQueue,
     /// The positions of the urgent ones among them.
     urgent: VecDeque<u64>,
     /// The position of the first of them.
@@ -28,7 +31,7 @@ impl Receiver {
     pub(super) fn new(window: u32) -> Self {
         let window = u64::from(window);
         Receiver {
-            unread: VecDeque::new(),
+            unread: ByteQueue::default(),
             urgent: VecDeque::new(),
             consumed: 0,
             released: 0,
@@ -57,17 +60,26 @@ impl Receiver {
     }
 
     pub(super) fn push(&mut self, bytes: &[u8], is_urgent: bool) -> Result<(), Violation> {
-        if self.stop.is_some() {
-            return Ok(());
+        if self.takes(bytes.len())? {
+            self.urgent.extend(is_urgent.then_some(self.arrived()));
+            self.unread.push_copy(bytes);
         }
-        if self.ending.is_some() || self.arrived() + bytes.len() as u64 > self.granted {
+        Ok(())
+    }
+
+    pub(super) fn push_shared(&mut self, bytes: Bytes) -> Result<(), Violation> {
+        if self.takes(bytes.len())? {
+            self.unread.push(bytes);
+        }
+        Ok(())
+    }
+
+    /// Whether this many further bytes are kept for the reader. They are discarded if it has stopped.
+    fn takes(&self, length: usize) -> Result<bool, Violation> {
+        if self.stop.is_none() && (self.ending.is_some() || self.arrived() + length as u64 > self.granted) {
             return Err(Violation("bytes exceed the window, or follow the end"));
         }
-        if is_urgent {
-            self.urgent.push_back(self.arrived());
-        }
-        self.unread.extend(bytes);
-        Ok(())
+        Ok(self.stop.is_none())
     }
 
     pub(super) fn end(&mut self, ending: Ending) -> Result<(), Violation> {
@@ -87,11 +99,8 @@ impl Receiver {
         }
         let through_urgent = self.urgent.front().map(|at| (at + 1 - self.consumed) as usize);
         let length = into.len().min(through_urgent.unwrap_or(self.unread.len()));
-        let (front, back) = self.unread.as_slices();
-        let (first, second) = into[..length].split_at_mut(length.min(front.len()));
-        first.copy_from_slice(&front[..first.len()]);
-        second.copy_from_slice(&back[..second.len()]);
-        self.unread.drain(..length);
+        let mut rest = into;
+        self.unread.take(length, |part| rest.put_slice(part));
         self.consumed += length as u64;
         let is_urgent = through_urgent == Some(length);
         if is_urgent {
@@ -142,7 +151,7 @@ impl Receiver {
 
     /// An idle stream holds no memory.
     fn free_buffers(&mut self) {
-        self.unread = VecDeque::new();
+        self.unread = ByteQueue::default();
         self.urgent = VecDeque::new();
     }
 

@@ -2,6 +2,9 @@
 
 use std::collections::VecDeque;
 
+use bytes::Bytes;
+
+use super::queue::ByteQueue;
 use super::{Checkpoint, Ending, Message, Status, Stop, Violation};
 
 /// The most bytes that are kept, whatever the other end grants.
@@ -9,7 +12,7 @@ const MAX_KEPT: u64 = 2 * 1024 * 1024;
 
 #[derive(Debug, Default)]
 pub(super) struct Sender {
-    kept: VecDeque<u8>,
+    kept: ByteQueue,
     /// The positions of the urgent ones among them.
     urgent: VecDeque<u64>,
     /// The position of the first of them.
@@ -32,8 +35,10 @@ impl Sender {
     }
 
     pub(super) fn restore(checkpoint: &Checkpoint) -> Self {
+        let mut kept = ByteQueue::default();
+        kept.push_copy(&checkpoint.bytes);
         Sender {
-            kept: checkpoint.bytes.clone().into(),
+            kept,
             urgent: checkpoint.urgent.clone().into(),
             released: checkpoint.start,
             sent: checkpoint.start,
@@ -47,7 +52,7 @@ impl Sender {
     pub(super) fn checkpoint(&self) -> Checkpoint {
         Checkpoint {
             start: self.released(),
-            bytes: self.kept.clone().into(),
+            bytes: self.kept.to_vec(),
             urgent: self.urgent.clone().into(),
             ..Checkpoint::default()
         }
@@ -63,7 +68,7 @@ impl Sender {
         }
         let room = self.limit.min(self.released + MAX_KEPT).saturating_sub(self.written) as usize;
         let taken = bytes.get(..room).unwrap_or(bytes);
-        self.kept.extend(taken);
+        self.kept.push_copy(taken);
         self.written += taken.len() as u64;
         taken.len()
     }
@@ -112,7 +117,7 @@ impl Sender {
 
     /// An idle stream holds no memory.
     fn free_buffers(&mut self) {
-        self.kept = VecDeque::new();
+        self.kept = ByteQueue::default();
         self.urgent = VecDeque::new();
     }
 
@@ -125,14 +130,27 @@ impl Sender {
             self.sent += 1;
             return self.ending.map(Message::End);
         }
-        let offset = (position - self.released) as usize;
-        let (front, back) = self.kept.as_slices();
-        let rest = if offset < front.len() { &front[offset..] } else { &back[offset - front.len()..] };
-        let next_urgent = self.urgent.get(self.urgent.partition_point(|at| *at < position));
-        let until = next_urgent.map_or(self.limit, |at| self.limit.min(*at));
-        let length = (until - position).min(rest.len() as u64) as usize;
-        self.sent += length.max(1) as u64;
-        Some(if length == 0 { Message::Urgent(rest[0]) } else { Message::Data(&rest[..length]) })
+        let (offset, length) = self.next_data();
+        let bytes = self.kept.slice(offset, length.max(1));
+        self.sent += bytes.len() as u64;
+        if length == 0 { bytes.first().copied().map(Message::Urgent) } else { Some(Message::Data(bytes)) }
+    }
+
+    pub(super) fn next_shared_data(&mut self) -> Option<Bytes> {
+        if !self.has_unsent() || self.sent == self.written {
+            return None;
+        }
+        let (offset, length) = self.next_data();
+        let bytes = self.kept.share(offset, length).filter(|bytes| !bytes.is_empty())?;
+        self.sent += bytes.len() as u64;
+        Some(bytes)
+    }
+
+    /// Where the next byte to send is among the kept ones, and how many may follow before an urgent byte or the limit.
+    fn next_data(&self) -> (usize, usize) {
+        let next_urgent = self.urgent.get(self.urgent.partition_point(|at| *at < self.sent));
+        let until = next_urgent.map_or(self.limit, |at| self.limit.min(*at)).min(self.written);
+        ((self.sent - self.released) as usize, (until - self.sent) as usize)
     }
 
     pub(super) fn acknowledged(&mut self, status: Status) -> Result<(), Violation> {
@@ -144,8 +162,7 @@ impl Sender {
         if ![self.released, status.released, status.received, self.ever_sent].is_sorted() {
             return Err(Violation("an acknowledgement is outdated, or covers bytes that were not sent"));
         }
-        let released = ((status.released - self.released) as usize).min(self.kept.len());
-        self.kept.drain(..released);
+        self.kept.advance((status.released - self.released) as usize);
         self.urgent.drain(..self.urgent.partition_point(|at| *at < status.released));
         if self.kept.is_empty() {
             self.free_buffers();

@@ -237,7 +237,8 @@ impl FrameWriter {
         }
     }
 
-    fn queue_data(&mut self, mut data: Bytes) {
+    /// Queues a `Data` frame. A large one is not copied.
+    pub(crate) fn queue_data(&mut self, mut data: Bytes) {
         while !data.is_empty() {
             let part = data.split_to(data.len().min(u32::MAX as usize));
             if part.len() <= COPY_LIMIT {

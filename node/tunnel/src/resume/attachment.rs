@@ -9,7 +9,7 @@ use quinn::{Connection, ConnectionError};
 
 use crate::metrics::Lost;
 use crate::pool::peers::Slot;
-use crate::protocol::frame::{FrameReader, FrameWriter, MOVED, StreamError};
+use crate::protocol::frame::{FrameReader, FrameWriter, Incoming, MOVED, StreamError};
 use crate::protocol::resume::{decode_message, queue_message};
 
 /// Why an attachment is of no more use.
@@ -55,7 +55,10 @@ impl Attachment {
     pub(super) fn receive(&mut self, cx: &mut Context<'_>, state: &mut StreamState) -> Result<(), Detached> {
         while let Poll::Ready(incoming) = self.reader.poll_next(cx) {
             let incoming = incoming.map_err(|error| self.classify(&error))?;
-            let is_valid = decode_message(&incoming).is_ok_and(|message| state.receive(message).is_ok());
+            let is_valid = match incoming {
+                Incoming::Data(bytes) => state.receive_shared_data(bytes).is_ok(),
+                frame => decode_message(&frame).is_ok_and(|message| state.receive(message).is_ok()),
+            };
             if !is_valid {
                 return Err(Detached::Lost(Lost::Malformed));
             }
@@ -84,8 +87,14 @@ impl Attachment {
         if !state.has_message() {
             return true;
         }
-        while let Some(message) = state.next_message() {
-            queue_message(&mut self.writer, message);
+        loop {
+            if let Some(bytes) = state.next_shared_data() {
+                self.writer.queue_data(bytes);
+            } else if let Some(message) = state.next_message() {
+                queue_message(&mut self.writer, message);
+            } else {
+                break;
+            }
         }
         self.writer.release_buffer();
         self.flush(cx)
