@@ -28,7 +28,7 @@ impl Listing for Peers {
         let more: &[&'static str] = if screen.is_wide() { &MORE_COLUMNS } else { &[] };
         let now = Timestamp::now();
         let mut table = Table::new(&[&COLUMNS[..], more].concat());
-        table.hide(&["ROOT", "MTU", "GSO"]);
+        table.hide(&["ROOT", "GSO"]);
         View {
             table,
             rows: self.peers.iter().map(|peer| row(peer, screen.is_wide(), now)).collect(),

@@ -51,7 +51,8 @@ fn peers_keeps_its_details_for_pipes_and_wide() {
     let narrow = on_terminal(&format!("peers --server {}", peer.address), 80);
     let wide = on_terminal(&format!("peers -o wide --server {}", peer.address), 80);
     let piped = peer.run("peers").stdout;
-    for column in ["ROOT", "MTU", "GSO"] {
+    assert!(narrow.contains("MTU"), "{narrow}");
+    for column in ["ROOT", "GSO"] {
         assert_eq!([&narrow, &wide, &piped].map(|text| text.contains(column)), [false, true, true], "{column}");
     }
 }
