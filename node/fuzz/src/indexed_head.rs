@@ -4,6 +4,8 @@
 //!   query, and gives the pod the same target, fields and body.
 //! - A response that is taken as bytes gives the client the same status, fields and body, and leaves the pod's
 //!   connection as reusable.
+//! - A peer takes every such request and response as bytes again. Whatever a peer takes as bytes is exactly one request
+//!   for the parser, with a normal path and no field that depends on the connection.
 //! - An exchange that is handed over writes its request once, and returns the same response.
 
 use std::future::poll_fn;
@@ -11,10 +13,10 @@ use std::net::Ipv4Addr;
 
 use bytes::{Bytes, BytesMut};
 use http::header::{CONNECTION, CONTENT_LENGTH, DATE};
-use http::{Method, Request, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use meshgate_core::sanitize;
 use meshgate_core::snapshot::InspectedRequest;
-use meshgate_http::h1::{Connection, IndexedRequest, MAX_HEAD, Progress};
+use meshgate_http::h1::{Connection, EncodedRequest, IndexedRequest, MAX_HEAD, Progress, Reply, WholeRequest};
 
 use crate::http_peer::{self, Frames, MemorySocket, ParsedRequest, block_on, without_framing};
 use crate::stream::{Stream, long_seed, seed};
@@ -26,6 +28,7 @@ const ONE_READ: usize = 16 * 1024;
 pub fn check(input: &[u8]) {
     let Some(stream) = Stream::from_input(input) else { return };
     check_request(&stream.bytes);
+    check_from_peer(&stream.bytes);
     if stream.bytes.len() <= ONE_READ {
         check_response(&Method::GET, &stream.bytes);
         check_response(&Method::HEAD, &stream.bytes);
@@ -49,28 +52,66 @@ fn check_request(bytes: &Bytes) {
     let ParsedRequest { mut head, body } = only_request(bytes.slice(..bytes.len() - rest.len()));
     let (converted, _) = indexed.to_parts().expect("an indexed request converts");
     assert_eq!((&converted.method, &converted.uri, &converted.headers), (&head.method, &head.uri, &head.headers));
-    let value = |name: &str| head.headers.get(name).map(http::HeaderValue::as_bytes);
+    let encoded = indexed.encoded();
+    let value = |name: &str| head.headers.get(name).map(HeaderValue::as_bytes);
     assert_eq!(
-        [indexed.authorization(), indexed.content_type(), indexed.user_agent(), indexed.traceparent()],
+        [encoded.authorization, indexed.content_type(), indexed.user_agent(), indexed.traceparent()],
         ["authorization", "content-type", "user-agent", "traceparent"].map(value)
     );
 
     let canonical = sanitize::request(&mut head, &connection).expect("the sanitizer accepts an indexed request");
     assert_eq!(
-        (indexed.method(), indexed.host(), indexed.body_length()),
+        (indexed.method(), indexed.host(), encoded.body_length),
         (&head.method, &*canonical.host, body.data.len())
     );
-    assert_eq!(indexed.path_and_query(), (&*canonical.path, canonical.query.as_deref()));
+    assert_eq!((encoded.path, encoded.query), (&*canonical.path, canonical.query.as_deref()));
     assert!(canonical.upgrade.is_none() && !canonical.waits && head.extensions.is_empty());
     assert!(!InspectedRequest::overrides_method(&head.headers));
     // The forwarded headers can push a head over the limits of the parser that reads it here.
-    if !http_peer::is_near_limit(&head.headers, &body) && indexed.encoded().len() < MAX_HEAD / 2 {
+    if !http_peer::is_near_limit(&head.headers, &body) && encoded.bytes.len() < MAX_HEAD / 2 {
         let expected = only_request(http_peer::encode_request(&head, &body));
-        let sent = only_request(Bytes::copy_from_slice(indexed.encoded()));
+        let sent = only_request(Bytes::copy_from_slice(encoded.bytes));
         assert_eq!((&sent.head.method, &sent.head.uri), (&expected.head.method, &expected.head.uri));
         assert_eq!((&sent.head.headers, &sent.body), (&head.headers, &body));
         assert_eq!(without_framing(&sent.head.headers), without_framing(&expected.head.headers));
+        assert!(check_from_peer(&Bytes::copy_from_slice(encoded.bytes)), "a peer takes an encoded request as bytes");
     }
+    assert!(WholeRequest::from(&encoded).to_request().is_some(), "a released peer can be sent an indexed request");
+    check_edit(&encoded, head.headers);
+}
+
+/// Changing a few lines gives the same fields as changing the map of all of them.
+fn check_edit(request: &EncodedRequest<'_>, mut all: HeaderMap) {
+    let change = |fields: &mut HeaderMap| {
+        fields.append("a", HeaderValue::from_static("added"));
+        fields.append("b", HeaderValue::from_static("added"));
+        fields.remove("x-forwarded-port");
+    };
+    let mut head = request.edit(|name| matches!(name, b"a" | b"x-forwarded-port"));
+    change(&mut head.fields);
+    change(&mut all);
+    let mut buffer = Vec::new();
+    let Some(edited) = request.with(&head, "/new", &mut buffer) else { return };
+    let edited = WholeRequest::from(&edited);
+    let parsed = edited.to_request().expect("an edited request parses");
+    assert_eq!((parsed.uri().path(), parsed.uri().query()), ("/new", request.query));
+    assert_eq!((parsed.headers(), edited.body_length()), (&all, request.body_length));
+}
+
+/// Returns whether the receiver of a tunnel would write these bytes to a pod as they are.
+fn check_from_peer(bytes: &Bytes) -> bool {
+    let whole = WholeRequest::from(bytes.clone());
+    let Some(checked) = whole.check() else { return false };
+    let (head, _) = whole.to_request().expect("a checked request converts").into_parts();
+    assert_eq!((&checked.method, checked.path, checked.bytes), (&head.method, head.uri.path(), &bytes[..]));
+    assert_eq!(checked.authorization, head.headers.get("authorization").map(HeaderValue::as_bytes));
+    assert_eq!(sanitize::path::normalise_with(checked.path, true).ok().as_deref(), Some(checked.path));
+    assert!(!InspectedRequest::overrides_method(&head.headers) && !head.headers.contains_key(CONNECTION));
+    if bytes.len() < MAX_HEAD / 2 {
+        let served = only_request(bytes.clone());
+        assert_eq!((&served.head.headers, served.body.data.len()), (&head.headers, whole.body_length()));
+    }
+    true
 }
 
 fn check_response(method: &Method, bytes: &Bytes) {
@@ -99,7 +140,13 @@ fn check_response(method: &Method, bytes: &Bytes) {
     sanitize::response(&mut head).expect("the sanitizer accepts an encoded response");
     assert!(head.status != StatusCode::NO_CONTENT || !head.headers.contains_key(CONTENT_LENGTH));
 
-    let mut sent = http_peer::fetch(method, vec![response.into_bytes().into()]).expect("the encoded response parses");
+    let encoded = Bytes::from(response.into_bytes());
+    let reply = Reply::from_peer(&encoded, method).expect("a peer takes an encoded response");
+    assert_eq!(reply.into_response().map(|response| response.status()), Some(head.status));
+    if let Some(Ok(again)) = Reply::from_peer(&encoded, method).map(Reply::into_encoded) {
+        assert_eq!(again.into_bytes(), encoded);
+    }
+    let mut sent = http_peer::fetch(method, vec![encoded]).expect("the encoded response parses");
     assert!(sent.reusable && sent.headers.contains_key(DATE) && !sent.headers.contains_key(CONNECTION));
     if !head.headers.contains_key(DATE) {
         sent.headers.remove(DATE);
@@ -141,6 +188,11 @@ pub fn seeds() -> Vec<Vec<u8>> {
         "X-Meshgate-A: b\r\n",
         "Client-Cert: a\r\n",
     ];
+    // The same for a peer, whose names must be in lower case already.
+    let from_peer =
+        |line: &str| format!("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n{}\r\nb", line.to_lowercase());
+    seeds.extend(lines.map(|line| seed(from_peer(line))));
+    seeds.push(seed(from_peer("") + "GET /second HTTP/1.1\r\nhost: a\r\n\r\n"));
     for start in ["POST / HTTP/1.1\r\nHost: a", "HTTP/1.1 200 OK"] {
         seeds.extend(lines.map(|line| seed(format!("{start}\r\nContent-Length: 0\r\n{line}\r\n"))));
     }

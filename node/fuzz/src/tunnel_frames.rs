@@ -43,7 +43,7 @@ fn reference_frames(mut rest: Bytes) -> Vec<(u8, Bytes)> {
     let mut frames = Vec::new();
     while let (Ok(kind), Ok(length)) = (rest.try_get_u8(), rest.try_get_u32()) {
         let length = length as usize;
-        let valid = matches!(kind, 1..=14 | 16..=27) && kind != FAILED && length <= MAX_FRAME.min(rest.len());
+        let valid = matches!(kind, 1..=14 | 16..=28) && kind != FAILED && length <= MAX_FRAME.min(rest.len());
         if !valid && kind != DATA {
             break;
         }

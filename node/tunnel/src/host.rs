@@ -5,10 +5,12 @@ use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 
 use bytes::Bytes;
+use futures_util::TryFutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
 use http::{Request, Response};
 use meshgate_core::snapshot::Transport;
-use meshgate_http::relay::{Flow, PodStream, ResetOnDrop, SocketFlow};
+use meshgate_http::h1::{Reply, WholeRequest};
+use meshgate_http::relay::{Flow, Interim, PodStream, ResetOnDrop, SocketFlow};
 use meshgate_http::{Body, BodyError};
 use meshgate_identity::{Account, NodeName};
 use meshgate_runtime::migration::Saved;
@@ -110,6 +112,28 @@ pub trait InboundConnector: Send + Sync + 'static {
 pub trait PodConnection: Send {
     /// Sends the request and returns the response head and body.
     fn send(self: Box<Self>, request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, BodyError>>;
+
+    /// Like [`PodConnection::send`], for a request that has come as bytes. By default it is parsed into a map.
+    fn send_whole(
+        self: Box<Self>,
+        request: WholeRequest,
+        interim: Interim,
+    ) -> BoxFuture<'static, Result<Reply<Body>, BodyError>> {
+        match parse_whole(&request, interim) {
+            Ok(request) => Box::pin(self.send(request).map_ok(Reply::from)),
+            Err(error) => Box::pin(std::future::ready(Err(error))),
+        }
+    }
+}
+
+/// Converts a request that has come as bytes into one for [`PodConnection::send`].
+///
+/// # Errors
+/// [`Unsent`], if the bytes are not exactly one request.
+pub fn parse_whole(request: &WholeRequest, interim: Interim) -> Result<Request<Body>, BodyError> {
+    let mut request = request.to_request().ok_or_else(|| Unsent("another peer has sent an invalid request".into()))?;
+    request.extensions_mut().insert(interim);
+    Ok(request)
 }
 
 /// Error of [`PodConnection::send`]: it is certain that nothing was sent to the pod.

@@ -52,6 +52,7 @@ pub use gossip::{GossipChannel, MAX_GOSSIP_MESSAGE, Received};
 pub use handle::Tunnel;
 pub use host::{
     Admitted, AdoptedStream, Connected, InboundConnector, PodConnection, Revocation, Revoked, TlsFailure, Unsent,
+    parse_whole,
 };
 pub use meshgate_http::InvalidResponse;
 pub use metrics::TunnelMetrics;

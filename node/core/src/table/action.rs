@@ -40,6 +40,8 @@ pub struct Action {
     pub(super) declared: Option<Box<DeclaredSettings>>,
     /// The order of its steps; `None` if it has none of its own.
     pub(crate) plan: Option<Arc<Plan>>,
+    /// Whether [`Table::plain_rule`](super::Table::plain_rule) may return it.
+    pub(super) is_plain: bool,
     pub(crate) ingress: IngressRule,
 }
 
@@ -160,6 +162,7 @@ impl Action {
     pub(super) fn planned(mut self, route: Kind) -> Action {
         let options = Options { declared_order: matches!(route, Kind::HttpRoute | Kind::GrpcRoute) };
         self.plan = Plan::of(&self, route, &options);
+        self.is_plain = self.needs_no_map(route);
         self
     }
 
@@ -278,6 +281,7 @@ impl Action {
             declared: (policies.is_some() && own != DeclaredSettings::default()).then(|| Box::new(own)),
             policies,
             plan: None,
+            is_plain: false,
             ingress: self.ingress,
         }
         .planned(route)

@@ -314,6 +314,7 @@ impl CompiledRule {
                 policies: None,
                 declared: None,
                 plan: None,
+                is_plain: false,
                 ingress: IngressRule::new(key.kind, rule, &route.ingress),
             }
             .planned(key.kind),
@@ -338,6 +339,7 @@ impl CompiledRule {
             policies: None,
             declared: None,
             plan: None,
+            is_plain: false,
             ingress: IngressRule::default(),
         }
         .planned(gateway.kind);

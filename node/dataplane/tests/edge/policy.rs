@@ -375,6 +375,23 @@ async fn hosts_judge_pods_of_other_nodes_themselves() {
         request.headers_mut().extend(protocol.map(|protocol| (UPGRADE, HeaderValue::from_static(protocol))));
         assert_eq!(admitted.pod.send(request).await.unwrap().status(), 403, "{path} {protocol:?}");
     }
+    // The same holds for a request that comes as bytes, behind which no second one may hide.
+    let send_whole = async |bytes: String| {
+        let admitted = host.connect(&"n1".into(), pod.clone()).await.unwrap_or_else(|refusal| panic!("{refusal:?}"));
+        let reply = admitted.pod.send_whole(bytes::Bytes::from(bytes).into(), Default::default());
+        tokio::time::timeout(TIMEOUT, reply)
+            .await
+            .expect("no reply")
+            .map(|reply| reply.into_response().unwrap().status())
+    };
+    let request = |line: &str, fields: &str| format!("{line} HTTP/1.1\r\nhost: a\r\n{fields}\r\n");
+    for line in ["GET /admin", "DELETE /public", "GET /public/../admin", "GET /public/%2e%2e/admin"] {
+        assert_eq!(send_whole(request(line, "")).await.unwrap(), 403, "{line}");
+    }
+    for fields in ["", "content-length: 0\r\n", "transfer-encoding: chunked\r\n", "upgrade: h2c\r\n"] {
+        let error = send_whole(request("GET /public", fields) + &request("GET /admin", "")).await.unwrap_err();
+        assert!(error.is::<meshgate_tunnel::Unsent>(), "{fields}: {error}");
+    }
     wire.cut().await;
 }
 

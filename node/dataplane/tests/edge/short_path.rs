@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::Method;
-use meshgate_core::snapshot::{AppProtocol, PathMatch, StringMatch, ValueMatch};
+use meshgate_core::snapshot::{
+    AppProtocol, Filter, HeaderModifier, HostPattern, PathMatch, PathRewrite, Rewrite, StringMatch, ValueMatch,
+};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -32,6 +34,10 @@ async fn pod_with(pieces: &'static [&'static str]) -> (Serving, Arc<Mutex<Vec<St
                 let head = read_head(&mut stream).await;
                 let mut body = vec![0; if head.starts_with("POST") { BODY.len() } else { 0 }];
                 stream.read_exact(&mut body).await.unwrap();
+                if head.starts_with("GET /warm ") {
+                    stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").await.unwrap();
+                    continue;
+                }
                 seen.lock().unwrap().push(head + &String::from_utf8_lossy(&body));
                 for (index, piece) in pieces.iter().enumerate() {
                     tokio::time::sleep(Duration::from_millis(if index == 0 { 0 } else { 1200 })).await;
@@ -43,20 +49,75 @@ async fn pod_with(pieces: &'static [&'static str]) -> (Serving, Arc<Mutex<Vec<St
     (serving(serve).await, seen)
 }
 
+const INTERLEAVED: &str = "HTTP/1.1 200 OK\r\nA: 1\r\nB: 2\r\nA: 3\r\nOld: 4\r\nContent-Length: 2\r\n\r\nok";
+
+/// The lines `a` and `b` as they arrive. A map would bring the two lines of one name together.
+fn expected_order() -> &'static str {
+    let is_short = std::env::var_os("MESHGATE_NO_SHORT_PATH").is_none();
+    if is_short { "\r\na: 1\r\nb: 2\r\na: 3\r\n" } else { "\r\na: 1\r\na: 3\r\nb: 2\r\n" }
+}
+
+/// The first request on each of a tunnel's connections goes as a map, and tells the sender that later ones need not.
+async fn warm_up(way: &Way) {
+    for _ in 0..if way.name == "tunnel" { 40 } else { 0 } {
+        let answer = raw(way.address, b"GET /warm HTTP/1.1\r\nHost: s\r\nConnection: close\r\n\r\n").await;
+        assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+    }
+}
+
 #[tokio::test]
 async fn a_plain_request_and_its_response_stay_bytes() {
-    let (pod, seen) = pod_with(&["HTTP/1.1 200 OK\r\nA: 1\r\nB: 2\r\nA: 3\r\nContent-Length: 2\r\n\r\nok"]).await;
-    let way = Way::direct(pod.address, AppProtocol::Http1).await;
-    let request =
-        b"GET / HTTP/1.1\r\nHost: s\r\nA: 1\r\nB: 2\r\nA: 3\r\nX-Real-IP: forged\r\nConnection: close\r\n\r\n";
-    let answer = raw(way.address, request).await;
-    // A map would bring the two lines of one name together.
-    let is_short = std::env::var_os("MESHGATE_NO_SHORT_PATH").is_none();
-    let order = if is_short { "\r\na: 1\r\nb: 2\r\na: 3\r\n" } else { "\r\na: 1\r\na: 3\r\nb: 2\r\n" };
-    let seen = seen.lock().unwrap().remove(0);
-    assert!(seen.contains(order) && !seen.contains("forged") && !seen.contains("connection"), "{seen}");
-    assert!(answer.contains(order) && answer.ends_with("\r\nconnection: close\r\n\r\nok"), "{answer}");
-    way.end().await;
+    let (pod, seen) = pod_with(&[INTERLEAVED]).await;
+    for way in Way::all(pod.address, AppProtocol::Http1).await {
+        warm_up(&way).await;
+        let request =
+            b"GET / HTTP/1.1\r\nHost: s\r\nA: 1\r\nB: 2\r\nA: 3\r\nX-Real-IP: forged\r\nConnection: close\r\n\r\n";
+        let answer = raw(way.address, request).await;
+        let (seen, order) = (seen.lock().unwrap().pop().unwrap(), expected_order());
+        assert!(seen.contains(order) && !seen.contains("forged") && !seen.contains("connection"), "{seen}");
+        assert!(answer.contains(order) && answer.ends_with("\r\nconnection: close\r\n\r\nok"), "{answer}");
+        way.end().await;
+    }
+}
+
+#[tokio::test]
+async fn header_filters_and_rewrites_change_messages_that_stay_bytes() {
+    let modifier = |set: &str, add: &str| HeaderModifier {
+        set: vec![(set.into(), "set".into())],
+        add: vec![(add.into(), "added".into())],
+        remove: vec!["OLD".into()],
+    };
+    let mut rule = prefix("/shop", "a");
+    rule.filters = vec![
+        Filter::Rewrite(Rewrite { hostname: Some("pod.test".into()), path: Some(PathRewrite::Prefix("/v2".into())) }),
+        Filter::RequestHeaders(modifier("X-Forwarded-Proto", "C")),
+        Filter::ResponseHeaders(modifier("C", "C")),
+    ];
+    rule.backends[0].filters = vec![Filter::RequestHeaders(modifier("D", "D"))];
+    // The second response is handed over to the long path.
+    for pieces in [&[INTERLEAVED][..], &["", INTERLEAVED]] {
+        let (pod, seen) = pod_with(pieces).await;
+        let mut way = Way::direct(pod.address, AppProtocol::Http1).await;
+        way.mesh.resources.route("shop", &[("http", HostPattern::Any)], vec![rule.clone()]);
+        way.mesh.apply().await;
+        let fields = "A: 1\r\nB: 2\r\nA: 3\r\nC: own\r\nD: own\r\nContent-Length: 5\r\nConnection: close\r\nOld: 4";
+        let answer =
+            raw(way.address, format!("POST /shop/cart?q HTTP/1.1\r\nHost: s\r\n{fields}\r\n\r\norder").as_bytes())
+                .await;
+        let [seen] = &std::mem::take(&mut *seen.lock().unwrap())[..] else { panic!("the pod gets one request") };
+        let values = |message: &str, name: &str| {
+            Vec::from_iter(message.lines().filter_map(|it| it.strip_prefix(name))).join(",")
+        };
+        assert!(seen.starts_with("POST /v2/cart?q HTTP/1.1\r\n") && seen.ends_with("\r\n\r\norder"), "{seen}");
+        assert_eq!(
+            ["host: ", "x-forwarded-host: ", "x-forwarded-proto: ", "c: ", "d: ", "old: "]
+                .map(|name| values(seen, name)),
+            ["pod.test", "s", "set", "own,added", "set,added", ""]
+        );
+        assert_eq!(["c: ", "old: "].map(|name| values(&answer, name)), ["set,added", ""]);
+        assert!(seen.contains(expected_order()) && answer.ends_with("\r\n\r\nok"), "{seen}{answer}");
+        way.end().await;
+    }
 }
 
 #[tokio::test]
@@ -70,10 +131,10 @@ async fn whatever_the_response_a_pod_gets_a_request_once_and_it_is_logged_once()
         &["HTTP/1.1 200 OK\r\nContent-Le", "ngth: 2\r\n\r\nok"],
         &["HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\no", "k"],
     ];
-    let check = async |pieces: &'static [&'static str]| {
+    let check = async |(name, pieces): (&'static str, &'static [&'static str])| {
         let ((pod, seen), (log, access_log)) = (pod_with(pieces).await, Log::start());
-        let way =
-            Way::with(Options { access_log, ..Options::default() }, "direct", pod.address, AppProtocol::Http1).await;
+        let way = Way::named(Options { access_log, ..Options::default() }, name, pod.address, AppProtocol::Http1).await;
+        warm_up(&way).await;
         let mut client = Client::h1(way.address).await;
         // The second request finds a pooled connection.
         for _ in 0..2 {
@@ -83,12 +144,14 @@ async fn whatever_the_response_a_pod_gets_a_request_once_and_it_is_logged_once()
         drop(client);
         way.end().await;
         assert_eq!(seen.lock().unwrap().iter().filter(|seen| seen.ends_with("\r\n\r\norder")).count(), 2, "{pieces:?}");
-        let logged = lines(&log.text()).into_iter().map(|line| {
+        let logged = lines(&log.text()).into_iter().filter(|line| line["method"] == "POST").map(|line| {
             ["reason", "req_bytes", "resp_bytes", "retries"].map(|field| line[field].to_string()).join(" ")
         });
         assert_eq!(Vec::from_iter(logged), ["\"ok\" 5 2 0"; 2], "{pieces:?}");
     };
-    futures_util::future::join_all(responses.map(check)).await;
+    for name in ["direct", "tunnel"] {
+        futures_util::future::join_all(responses.map(|pieces| check((name, pieces)))).await;
+    }
 }
 
 #[tokio::test]

@@ -14,6 +14,7 @@ use http::{Response, request};
 use meshgate_dataplane::edge::{Edge, EdgeConfig, EdgeDeps};
 use meshgate_dataplane::proxy::{PodHost, Remote, RemoteError};
 use meshgate_http::Body;
+use meshgate_http::h1::{EncodedRequest, Interim, Reply};
 use meshgate_http::relay::{BoxedEnd, Flow, Stream};
 use meshgate_http::replay::AttemptBody;
 use meshgate_identity::{InstanceId, KeyStore, NodeIdentity, NodeName, RunDir, WorkloadCertificate, Workloads};
@@ -171,6 +172,16 @@ impl Deref for Sender {
 }
 
 impl Remote for Sender {
+    fn send_encoded<'a>(
+        &'a self,
+        node: NodeName,
+        header: StreamHeader,
+        request: &'a EncodedRequest<'a>,
+        interim: &'a Interim,
+    ) -> BoxFuture<'a, Result<Reply<Body>, RemoteError>> {
+        self.on_worker().send_encoded(node, header, request, interim)
+    }
+
     fn send<'a>(
         &'a self,
         node: &'a NodeName,

@@ -40,6 +40,9 @@ impl Scan {
     /// A line ends with LF alone.
     pub(super) fn end(&mut self, bytes: &[u8]) -> Result<Option<usize>, BareLf> {
         static EMPTY_LINE: LazyLock<Finder<'static>> = LazyLock::new(|| Finder::new(b"\r\n\r\n"));
+        if bytes.is_empty() {
+            return Ok(None);
+        }
         if bytes.starts_with(b"\r\n") {
             return Ok(Some(2));
         }

@@ -4,14 +4,18 @@
 //! written as an encoder writes them, and a body with a length that has arrived with the head. Any other message is left
 //! in its buffer for the parser that builds a map, so nothing here rejects one.
 
+mod edit;
 mod request;
 mod response;
+mod whole;
 
 use httparse::Header;
 use meshgate_core::sanitize::normal_form::lower_name;
 
-pub use request::IndexedRequest;
+pub use edit::EditedHead;
+pub use request::{EncodedRequest, IndexedRequest};
 pub use response::EncodedResponse;
+pub use whole::WholeRequest;
 
 use super::framing;
 
@@ -36,16 +40,22 @@ struct Framing {
     closes: bool,
 }
 
+/// The line of `field`, which begins at `at`, if it has one space before its value and CRLF right after it. httparse
+/// also accepts other white space and a bare LF.
+#[inline(always)]
+fn normal_line<'a>(input: &'a [u8], at: usize, field: &Header<'_>) -> Option<&'a [u8]> {
+    let name = field.name.len();
+    let line = input.get(at..at + name + field.value.len() + ": \r\n".len())?;
+    (line.get(name + 1) == Some(&b' ') && line.ends_with(b"\r\n")).then_some(line)
+}
+
 impl Lines<'_> {
     /// Copies the next line, which holds `field`, and returns its name in lower case. Returns `None` unless the line
-    /// has one space before its value and CRLF right after it. httparse also accepts other white space and a bare LF.
+    /// is [normal](normal_line).
     #[inline(always)]
     fn copy(&mut self, field: &Header<'_>) -> Option<&[u8]> {
         let name = field.name.len();
-        let line = self.input.get(self.at..self.at + name + field.value.len() + ": \r\n".len())?;
-        if line.get(name + 1) != Some(&b' ') || !line.ends_with(b"\r\n") {
-            return None;
-        }
+        let line = normal_line(self.input, self.at, field)?;
         self.at += line.len();
         self.last = self.output.len();
         self.output.extend_from_slice(line);

@@ -5,55 +5,46 @@ mod deferred;
 mod flow;
 mod opening;
 mod relay;
+mod request;
 mod resume;
 pub(crate) mod server;
 pub(crate) mod tcp_server;
 mod upgrade_body;
 
-use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
-use http::Response;
-use http_body::Body as _;
-use http_body_util::BodyExt as _;
 use meshgate_core::snapshot::Transport;
-use meshgate_http::relay::{Interim, Interruption, Upgraded};
-use meshgate_http::{Body, BodyError};
+use meshgate_http::relay::Interruption;
 use meshgate_identity::NodeName;
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::handover::Handover;
 use meshgate_runtime::memory::buffers::OpenStream;
 use meshgate_runtime::shares::{Owner, Shares};
-use meshgate_runtime::timer::{CoarseTimer, Deadline, within};
+use meshgate_runtime::timer::{CoarseTimer, within};
 use quinn::{Connection, RecvStream, SendStream};
 use tokio_util::sync::CancellationToken;
 
 use crate::inbound::deferred::DeferredRequest;
 use crate::inbound::flow::AdmittedFlow;
-use crate::inbound::opening::{Opened, OpenedRequest, Opening, opening};
+use crate::inbound::opening::{InboundRequest, Opened, Opening, opening};
 use crate::inbound::relay::{Admission, CUT, InboundRelay, RelayKind};
 use crate::inbound::resume::Resuming;
-use crate::inbound::upgrade_body::UpgradeBody;
 use crate::metrics::{TunnelMetrics, refusal_reason};
 use crate::principals::VerifiedPrincipals;
 use crate::protocol::codec;
 use crate::protocol::flow::Flows;
 use crate::protocol::frame::{
-    ABANDONED, ACCESS_REVOKED, FrameReader, FrameWriter, FramedBody, INVALID_RESPONSE, Kind, MALFORMED, POD_RESET,
-    REVOKED, StreamError, TIMED_OUT, TLS_FAILED, TLS_UNSENT, UNSENT, UPSTREAM_FAILED,
+    ABANDONED, ACCESS_REVOKED, FrameReader, FrameWriter, Kind, MALFORMED, StreamError, TIMED_OUT, UPSTREAM_FAILED,
 };
-use crate::protocol::options::{Framing, StreamOptions};
+use crate::protocol::options::StreamOptions;
 use crate::shared::Shared;
 use crate::socket::backlog::Backlog;
 use crate::socket::window::Window;
 use crate::{
-    Admitted, Connected, ConnectionName, InboundConnector, InvalidResponse, PodConnection, Revocation, Revoked,
-    StreamHeader, StreamPrincipal, StreamRefusal, TlsFailure, Tunnel, Unsent, call,
+    Admitted, Connected, ConnectionName, InboundConnector, StreamHeader, StreamPrincipal, StreamRefusal, Tunnel, call,
 };
 
 /// Timeout for reading the opening frames of a stream.
@@ -252,67 +243,19 @@ impl StreamServer {
             Ok(admitted) => admitted,
             Err(refusal) => return refuse(writer, refusal).await,
         };
-        let answer = self.serve_request(peer, pod, request, (&mut *writer, reader));
-        let mut served = until(ended.as_ref(), pin!(answer)).await;
+        let mut served = match request {
+            InboundRequest::Map(request) => {
+                until(ended.as_ref(), pin!(self.serve_request(peer, pod, request, (&mut *writer, reader)))).await
+            }
+            InboundRequest::Whole(request) => {
+                until(ended.as_ref(), pin!(self.serve_whole(peer, pod, request, writer))).await
+            }
+        };
         if let Some(Ok(Served::Relay(relay))) = &mut served {
             relay.admission.held = held;
             relay.admission.interruptions.on(ended, Interruption::ClientLeft);
         }
         served.unwrap_or_else(|| Ok(reset_revoked(writer)))
-    }
-
-    /// Forwards a request to the pod and relays the response.
-    async fn serve_request(
-        &self,
-        peer: &NodeName,
-        hosted: Box<dyn PodConnection>,
-        opened: Box<OpenedRequest>,
-        (writer, reader): (&mut FrameWriter, FrameReader),
-    ) -> Result<Served, StreamError> {
-        writer.set_drop_code(UPSTREAM_FAILED);
-        let OpenedRequest { request, end, upgrade } = *opened;
-        let upgrades = upgrade.is_some();
-        let framing = upgrade.unwrap_or(Framing::Raw);
-        writer.queue(Kind::Accepted, |buffer| StreamOptions::from(framing).write(buffer));
-        // A sender with nothing more to send needs no separate packet for that, if the response follows soon.
-        let is_complete = end && !upgrades;
-        if !is_complete {
-            writer.flush().await?;
-        }
-        let (body, upgrade, _open) = if upgrades {
-            let body = UpgradeBody::new(reader, end);
-            (body.clone().boxed_unsync(), Some(body), None)
-        } else if end {
-            (meshgate_http::replay::empty(), None, Some(reader))
-        } else {
-            // The body owns the reader, so that the upstream connection can poll it from any task.
-            (FramedBody::new(reader, ()).boxed_unsync(), None, None)
-        };
-        let interim = request.extensions().get::<Interim>().cloned();
-        let sent = hosted.send(request.map(|()| body));
-        let flush_at = is_complete.then(|| self.timer.after(Duration::ZERO));
-        let mut response = match await_response(sent, writer, interim.as_ref(), flush_at).await? {
-            Ok(response) => response,
-            Err(error) => {
-                tracing::debug!(%peer, %error, "upstream failed");
-                return failed(writer, &error).await;
-            }
-        };
-        if let Some(body) = upgrade.clone()
-            && let Some(upgraded) = response.extensions_mut().remove::<Upgraded>()
-        {
-            let reader = body.into_reader().await?;
-            writer.queue(Kind::Head, |buffer| codec::encode_response(&response, false, buffer));
-            writer.flush().await?;
-            let kind = RelayKind::Upgraded(upgraded, framing);
-            return Ok(Served::Relay(Box::new(InboundRelay { admission: Admission::default(), reader, kind })));
-        }
-        let end = response.is_end_stream();
-        writer.queue(Kind::Head, |buffer| codec::encode_response(&response, end, buffer));
-        if let Some(revocation) = response.extensions_mut().remove() {
-            return Box::pin(respond_until(revocation, writer, response.into_body())).await;
-        }
-        respond(writer, response.into_body()).await
     }
 
     /// Opens a TCP connection to the pod.
@@ -404,85 +347,9 @@ fn reset_revoked(writer: &mut FrameWriter) -> Served {
     Served::Done(CUT)
 }
 
-/// Waits for the final response, and forwards 1xx responses as they arrive. Flushes the writer at `flush_at`.
-async fn await_response<T>(
-    mut sent: BoxFuture<'_, T>,
-    writer: &mut FrameWriter,
-    interim: Option<&Interim>,
-    mut flush_at: Option<Deadline>,
-) -> Result<T, StreamError> {
-    loop {
-        let mut came = false;
-        let answer = poll_fn(|cx| {
-            let answer = sent.as_mut().poll(cx);
-            while let Some((status, headers)) = interim.and_then(Interim::take) {
-                let mut response = Response::new(());
-                (*response.status_mut(), *response.headers_mut()) = (status, headers);
-                writer.queue(Kind::Interim, |buffer| codec::encode_response(&response, false, buffer));
-                came = true;
-            }
-            match answer {
-                Poll::Ready(answer) => Poll::Ready(Some(answer)),
-                Poll::Pending if came => Poll::Ready(None),
-                Poll::Pending => flush_at.as_mut().map_or(Poll::Pending, |at| Pin::new(at).poll(cx).map(|()| None)),
-            }
-        })
-        .await;
-        if let Some(answer) = answer {
-            return Ok(answer);
-        }
-        flush_at = None;
-        writer.flush().await?;
-    }
-}
-
 async fn refuse(writer: &mut FrameWriter, refusal: StreamRefusal) -> Result<Served, StreamError> {
     let content = codec::encode_refusal(refusal);
     writer.queue(Kind::Refused, |buffer| buffer.extend_from_slice(&content));
     writer.finish().await?;
     Ok(Served::Done(refusal_reason(refusal)))
-}
-
-/// Reports an upstream failure with a frame, because a reset would overtake and discard earlier data.
-async fn failed(writer: &mut FrameWriter, error: &BodyError) -> Result<Served, StreamError> {
-    let reset = meshgate_http::reset_code(error).map(|code| [&[POD_RESET][..], &code.to_be_bytes()[..]].concat());
-    let (content, word): (&[u8], _) = match error {
-        error if error.downcast_ref().is_some_and(|Unsent(cause)| cause.is::<TlsFailure>()) => {
-            (TLS_UNSENT, refusal_reason(StreamRefusal::TlsFailed))
-        }
-        error if error.is::<TlsFailure>() => (TLS_FAILED, refusal_reason(StreamRefusal::TlsFailed)),
-        error if error.is::<Unsent>() => (UNSENT, "upstream_failed"),
-        error if error.is::<InvalidResponse>() => (INVALID_RESPONSE, "upstream_failed"),
-        error if error.is::<Revoked>() => (REVOKED, "revoked"),
-        _ => (reset.as_deref().unwrap_or_default(), "upstream_failed"),
-    };
-    writer.queue(Kind::Failed, |buffer| buffer.extend_from_slice(content));
-    writer.finish().await?;
-    Ok(Served::Done(word))
-}
-
-/// Relays a response body. A revocation drops it at once, which ends the pod's request even if the sender is not reading.
-async fn respond_until(revocation: Revocation, writer: &mut FrameWriter, body: Body) -> Result<Served, StreamError> {
-    tokio::select! {
-        biased;
-        served = respond(writer, body) => served,
-        // If the last frame is already queued, the sender does not read past it.
-        () = revocation.0 => failed(writer, &Revoked.into()).await,
-    }
-}
-
-async fn respond(writer: &mut FrameWriter, mut body: Body) -> Result<Served, StreamError> {
-    while !body.is_end_stream() {
-        match writer.next_of(&mut body).await? {
-            Some(Ok(frame)) => writer.queue_body(frame),
-            Some(Err(error)) => {
-                tracing::debug!(%error, "upstream response body failed");
-                return failed(writer, &error).await;
-            }
-            None => break,
-        }
-    }
-    writer.queue_end();
-    writer.finish().await?;
-    Ok(Served::Done("ok"))
 }

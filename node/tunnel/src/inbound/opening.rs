@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use http::Request;
+use meshgate_http::h1::WholeRequest;
 
 use crate::protocol::codec;
 use crate::protocol::frame::{FrameReader, Incoming, Kind, StreamError};
@@ -12,13 +13,19 @@ use crate::{ClientConnection, StreamHeader};
 /// The kind of traffic that a stream carries.
 pub(super) enum Opened {
     /// An HTTP request.
-    Request(Box<OpenedRequest>),
+    Request(InboundRequest),
     /// An HTTP request that is sent once the stream is resumable.
     Deferred(StreamOptions),
     /// A TCP connection.
     Connection(StreamOptions),
     /// A UDP flow.
     Flow(StreamOptions),
+}
+
+/// An HTTP request, in the form in which it has come.
+pub(super) enum InboundRequest {
+    Map(Box<OpenedRequest>),
+    Whole(WholeRequest),
 }
 
 pub(super) struct OpenedRequest {
@@ -87,6 +94,7 @@ pub(super) async fn opening(reader: &mut FrameReader) -> Result<Opening, StreamE
     }
     let opened = match reader.next().await? {
         Incoming::Frame(Kind::Deferred, _) => Opened::Deferred(offer()),
+        Incoming::Frame(Kind::Whole, message) => Opened::Request(InboundRequest::Whole(message.into())),
         head => request(head, || offer().framing())?,
     };
     Ok(Opening::Stream(header, speaker, opened))
@@ -99,5 +107,5 @@ pub(super) fn request(head: Incoming, framing: impl FnOnce() -> Framing) -> Resu
     };
     let (request, end) = codec::decode_request(content)?;
     let upgrade = request.headers().contains_key(http::header::UPGRADE).then(framing);
-    Ok(Opened::Request(Box::new(OpenedRequest { request, end, upgrade })))
+    Ok(Opened::Request(InboundRequest::Map(Box::new(OpenedRequest { request, end, upgrade }))))
 }

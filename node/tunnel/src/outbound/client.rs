@@ -1,5 +1,7 @@
 //! The sender's side of HTTP: one stream for each request, which stays replayable until the peer accepts it.
 
+mod encoded;
+
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -102,7 +104,7 @@ impl Tunnel {
             // A resumable stream fails by itself when it has waited for too long.
             None => Either::Right(std::future::pending()),
         };
-        let framing = accepted(gives_up, &mut upload, &mut reader, &mut body, login).await?;
+        let framing = accepted(gives_up, &mut upload, &mut reader, &mut body, login).await?.framing();
         let slot = connection.map(|connection| connection.slot);
         let responded = if upgrades {
             Box::pin(upgrade_response(reader, slot, framing, (upload, body), interim.as_ref())).await
@@ -114,21 +116,25 @@ impl Tunnel {
             }
             respond(reader, slot, upload, interim.as_ref()).await
         };
-        responded.map_err(|error| match error {
-            // The receiver withdraws its acceptance.
-            StreamError::UpstreamUnsent(refusal) => {
-                TunnelFailure { kind: TunnelFailureKind::Refused(refusal), accepted: false }
-            }
-            StreamError::UpstreamTls => TunnelFailure { kind: TunnelFailureKind::PodTls, accepted: true },
-            StreamError::UpstreamBroke { heard } => {
-                TunnelFailure { kind: TunnelFailureKind::Pod { heard }, accepted: true }
-            }
-            StreamError::UpstreamReset(_) => {
-                TunnelFailure { kind: TunnelFailureKind::Pod { heard: false }, accepted: true }
-            }
-            StreamError::Revoked(_) => TunnelFailure { kind: TunnelFailureKind::Revoked, accepted: true },
-            error => TunnelFailure { kind: TunnelFailureKind::Broken(error.to_string()), accepted: true },
-        })
+        responded.map_err(failure_after_acceptance)
+    }
+}
+
+fn failure_after_acceptance(error: StreamError) -> TunnelFailure {
+    match error {
+        // The receiver withdraws its acceptance.
+        StreamError::UpstreamUnsent(refusal) => {
+            TunnelFailure { kind: TunnelFailureKind::Refused(refusal), accepted: false }
+        }
+        StreamError::UpstreamTls => TunnelFailure { kind: TunnelFailureKind::PodTls, accepted: true },
+        StreamError::UpstreamBroke { heard } => {
+            TunnelFailure { kind: TunnelFailureKind::Pod { heard }, accepted: true }
+        }
+        StreamError::UpstreamReset(_) => {
+            TunnelFailure { kind: TunnelFailureKind::Pod { heard: false }, accepted: true }
+        }
+        StreamError::Revoked(_) => TunnelFailure { kind: TunnelFailureKind::Revoked, accepted: true },
+        error => TunnelFailure { kind: TunnelFailureKind::Broken(error.to_string()), accepted: true },
     }
 }
 
@@ -223,7 +229,7 @@ async fn accepted(
     reader: &mut FrameReader,
     body: &mut AttemptBody,
     login: bool,
-) -> Result<Framing, TunnelFailure> {
+) -> Result<StreamOptions, TunnelFailure> {
     let fail = |kind| TunnelFailure { kind, accepted: false };
     let mut pump = pin!(upload.pump(body));
     let mut answer = pin!(reader.next());
@@ -249,7 +255,7 @@ async fn accepted(
         }
     };
     match answer {
-        Incoming::Frame(Kind::Accepted, content) => Ok(StreamOptions::read(&content).framing()),
+        Incoming::Frame(Kind::Accepted, content) => Ok(StreamOptions::read(&content)),
         Incoming::Frame(Kind::Refused, content) => match codec::decode_refusal(content) {
             Ok(refusal) => Err(fail(TunnelFailureKind::Refused(refusal))),
             Err(error) => Err(fail(TunnelFailureKind::Broken(error.to_string()))),
@@ -320,16 +326,25 @@ async fn upgrade_response(
 
 /// Reads the final response head, and passes 1xx responses to `interim`.
 async fn head(reader: &mut FrameReader, interim: Option<&Interim>) -> Result<(Response<()>, bool), StreamError> {
+    decode_head(after_interim(reader, interim).await?)
+}
+
+fn decode_head(frame: Incoming) -> Result<(Response<()>, bool), StreamError> {
+    let Incoming::Frame(Kind::Head, content) = frame else { return Err(codec::Malformed("no response head").into()) };
+    Ok(codec::decode_response(content)?)
+}
+
+/// Passes 1xx responses to `interim`, and returns the frame that follows them.
+async fn after_interim(reader: &mut FrameReader, interim: Option<&Interim>) -> Result<Incoming, StreamError> {
     for _ in 0..=MAX_INTERIM {
         match reader.next().await? {
-            Incoming::Frame(Kind::Head, content) => return Ok(codec::decode_response(content)?),
             Incoming::Frame(Kind::Interim, content) => {
                 let (parts, ()) = codec::decode_response(content)?.0.into_parts();
                 if let Some(interim) = interim {
                     interim.put(parts.status, parts.headers);
                 }
             }
-            _ => return Err(codec::Malformed("no response head").into()),
+            frame => return Ok(frame),
         }
     }
     Err(codec::Malformed("too many interim responses").into())

@@ -62,7 +62,7 @@ const READ_BATCH: usize = 32;
 const READ_SOME: usize = 10;
 /// Maximum chunks read at once otherwise. Most streams fit in one or two packets.
 const READ_FEW: usize = 3;
-/// Remaining length of a `Data` frame from which [`READ_BATCH`] applies.
+/// Remaining length of a frame from which [`READ_BATCH`] applies.
 const LONG: usize = 8 * 1024;
 /// Data up to this length is copied behind its frame header instead of sent as a chunk of its own.
 const COPY_LIMIT: usize = 4 * 1024;
@@ -102,18 +102,20 @@ pub(crate) enum Kind {
     Presence = 25,
     Moved = 26,
     Deferred = 27,
+    Whole = 28,
 }
 
 impl Kind {
     fn of(code: u8) -> Option<Self> {
         use Kind::*;
-        let openings =
-            [Open, OpenSecure, Connect, ConnectSecure, Flow, Proxied, Prove, Accepted, Refused, Failed, Deferred];
-        let others = [
-            Head, Data, End, Trailers, Interim, Datagram, Login, Call, Reply, Urgent, Finish, Status, Resume, Presence,
-            Moved,
+        #[rustfmt::skip]
+        static BY_CODE: [Option<Kind>; 29] = [
+            None, Some(Open), Some(Head), Some(Data), Some(Trailers), Some(End), Some(Accepted), Some(Refused),
+            Some(Failed), Some(Interim), Some(Connect), Some(Flow), Some(Datagram), Some(ConnectSecure), Some(Proxied),
+            None, Some(OpenSecure), Some(Prove), Some(Login), Some(Call), Some(Reply), Some(Urgent), Some(Finish),
+            Some(Status), Some(Resume), Some(Presence), Some(Moved), Some(Deferred), Some(Whole),
         ];
-        others.into_iter().chain(openings).find(|kind| *kind as u8 == code)
+        BY_CODE.get(usize::from(code)).copied().flatten()
     }
 }
 
@@ -223,6 +225,12 @@ impl FrameWriter {
             codec::encode_header(header, speaker, buffer);
             offer.into().write(buffer);
         });
+    }
+
+    /// Queues a complete HTTP/1.1 message. Call [`FrameWriter::finish`] next.
+    pub(crate) fn queue_whole(&mut self, message: &[u8]) {
+        self.scratch.reserve(HEADER + message.len());
+        self.queue(Kind::Whole, |buffer| buffer.extend_from_slice(message));
     }
 
     /// Queues a frame of a body.
@@ -408,7 +416,7 @@ impl<S: ChunkSource> FrameReader<S> {
                     content => StreamError::UpstreamBroke { heard: content == INVALID_RESPONSE },
                 }));
             }
-            if kind == Kind::End {
+            if matches!(kind, Kind::End | Kind::Whole) {
                 self.stream.take_end();
             }
             return Poll::Ready(Ok(Incoming::Frame(kind, content)));
@@ -418,9 +426,10 @@ impl<S: ChunkSource> FrameReader<S> {
     /// Reads until the buffer holds `length` bytes.
     fn poll_need(&mut self, length: usize, cx: &mut Context<'_>) -> Poll<Result<(), StreamError>> {
         while self.buffer.len() < length {
-            ready!(if self.data_left >= LONG && !buffers::are_small() {
+            let is_long = self.data_left.max(length - self.buffer.len()) >= LONG;
+            ready!(if is_long && !buffers::are_small() {
                 self.poll_read::<READ_BATCH>(cx)
-            } else if self.data_left >= LONG && self.has_small_packets {
+            } else if is_long && self.has_small_packets {
                 self.poll_read::<READ_SOME>(cx)
             } else {
                 self.poll_read::<READ_FEW>(cx)

@@ -19,6 +19,9 @@ pub(crate) struct StreamOptions {
     framed: bool,
     #[prost(message, optional, tag = "102")]
     pub resumable: Option<Resumable>,
+    /// Set by the receiver of a request: later requests on this connection may come as `Whole` frames.
+    #[prost(bool, tag = "103")]
+    pub takes_whole: bool,
 }
 
 /// Makes a TCP connection, UDP flow or request [resumable](crate::resume).
@@ -37,7 +40,12 @@ pub(crate) struct Resumable {
 
 impl StreamOptions {
     pub(crate) fn new(framing: Framing, resumable: Option<Resumable>) -> Self {
-        StreamOptions { framed: framing == Framing::Framed, resumable }
+        StreamOptions { framed: framing == Framing::Framed, resumable, takes_whole: false }
+    }
+
+    /// What the receiver of a request replies.
+    pub(crate) fn for_request(framing: Framing) -> Self {
+        StreamOptions { takes_whole: true, ..framing.into() }
     }
 
     pub(crate) fn read(content: &[u8]) -> Self {

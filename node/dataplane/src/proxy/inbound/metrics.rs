@@ -14,6 +14,7 @@ use http::{Request, Response, StatusCode};
 use http_body::{Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use meshgate_core::snapshot::SnapshotId;
+use meshgate_http::h1::{Interim, Reply, WholeRequest};
 use meshgate_http::{Body, BodyError};
 use meshgate_tunnel::{PodConnection, StreamHeader};
 use parking_lot::Mutex;
@@ -73,11 +74,27 @@ impl PodConnection for MeteredConnection {
         let MeteredConnection { hosted, pair, context } = *self;
         let (started, sent) = (context.clock.now(), Arc::new(AtomicU64::new(0)));
         let request = request.map(|body| TeeBody::new(body, Some(Arc::clone(&sent))).boxed_unsync());
-        let mut counting = RecordOnDrop { pair, context, started, sent, received: 0, status: None };
+        let counting = RecordOnDrop { pair, context, started, sent, received: 0, status: None };
+        Box::pin(async move { Ok(counting.until_end_of(hosted.send(request).await?)) })
+    }
+
+    fn send_whole(
+        self: Box<Self>,
+        request: WholeRequest,
+        interim: Interim,
+    ) -> BoxFuture<'static, Result<Reply<Body>, BodyError>> {
+        let MeteredConnection { hosted, pair, context } = *self;
+        let (started, sent) = (context.clock.now(), Arc::new(AtomicU64::new(request.body_length() as u64)));
+        let counting = RecordOnDrop { pair, context, started, sent, received: 0, status: None };
         Box::pin(async move {
-            let response = hosted.send(request).await?;
-            counting.status = Some(response.status());
-            Ok(response.map(|body| CountedBody { body, counting }.boxed_unsync()))
+            let mut counting = counting;
+            Ok(match hosted.send_whole(request, interim).await?.into_encoded() {
+                Ok(response) => {
+                    (counting.status, counting.received) = (Some(response.status()), response.body_length() as u64);
+                    Reply::Encoded(response)
+                }
+                Err(response) => counting.until_end_of(*response).into(),
+            })
         })
     }
 }
@@ -90,6 +107,13 @@ struct RecordOnDrop {
     sent: Arc<AtomicU64>,
     received: u64,
     status: Option<StatusCode>,
+}
+
+impl RecordOnDrop {
+    fn until_end_of(mut self, response: Response<Body>) -> Response<Body> {
+        self.status = Some(response.status());
+        response.map(|body| CountedBody { body, counting: self }.boxed_unsync())
+    }
 }
 
 impl Drop for RecordOnDrop {

@@ -12,26 +12,27 @@ use http_body::Body as _;
 use http_body_util::{BodyExt, Full};
 use meshgate_core::sanitize::path::{is_spelling_of, normalise_with};
 use meshgate_core::sanitize::{Inspection, UnverifiedProxyHeaders};
-use meshgate_core::snapshot::InspectedRequest;
-use meshgate_core::snapshot::Transport;
+use meshgate_core::snapshot::{AppProtocol, InspectedRequest, Transport};
 use meshgate_core::table::{Denial, Permission};
-use meshgate_http::h1::Interim;
+use meshgate_http::h1::{EncodedRequest, Interim, Reply, WholeRequest};
 use meshgate_http::relay::Upgraded;
 use meshgate_http::replay::{Replay, TrailerFilter};
 use meshgate_http::{Body, BodyError};
 use meshgate_runtime::future::boxed;
-use meshgate_tunnel::{InvalidResponse, PodConnection, Revoked, TlsFailure, Unsent};
+use meshgate_runtime::timer::Deadline;
+use meshgate_tunnel::{InvalidResponse, PodConnection, Revoked, TlsFailure, Unsent, parse_whole};
 use tokio_util::sync::CancellationToken;
 
 use super::authorization::{InboundStream, RevocableBody};
 use super::pod_host::Host;
 use super::source::Source;
 use crate::proxy::local_reply;
-use crate::proxy::policy::authorization::{Initiator, PolicyRequest, SavedHeaders};
-use crate::proxy::policy::revocation::{RevocationWatch, may_be_long_lived, while_allowed};
+use crate::proxy::policy::authorization::{Initiator, PolicyRequest, SavedHeaders, as_encoded, unless_headers_decide};
+use crate::proxy::policy::revocation::{REGISTRATION_DELAY, RevocationWatch, may_be_long_lived, while_allowed};
 use crate::proxy::policy::trailers::head_inspection;
 use crate::proxy::state::context::ProxyContext;
 use crate::proxy::transport::fault::Fault;
+use crate::proxy::transport::pool::login::is_login;
 use crate::proxy::transport::pool::{Lease, PooledBody, RequestBody, SendError, Target};
 
 /// A connection from the pool.
@@ -59,12 +60,59 @@ impl PodConnection for Connected {
     fn send(self: Box<Self>, request: Request<Body>) -> BoxFuture<'static, Result<Response<Body>, BodyError>> {
         match request.headers().contains_key(UPGRADE) {
             true => self.send_upgrade(request).boxed(),
-            false => boxed(|| self.exchange(request)),
+            false => {
+                let registration = self.registration();
+                boxed(|| self.exchange(request, registration))
+            }
         }
+    }
+
+    fn send_whole(
+        self: Box<Self>,
+        request: WholeRequest,
+        interim: Interim,
+    ) -> BoxFuture<'static, Result<Reply<Body>, BodyError>> {
+        boxed(|| self.exchange_whole(request, interim))
     }
 }
 
 impl Connected {
+    /// The time at which a request that begins now is registered for revocation.
+    fn registration(&self) -> Deadline {
+        self.host.timer.after(REGISTRATION_DELAY)
+    }
+
+    /// The receiver's short path. It hands every denial, failure and slow or unusual response to [`Self::exchange`].
+    async fn exchange_whole(
+        mut self: Box<Self>,
+        request: WholeRequest,
+        interim: Interim,
+    ) -> Result<Reply<Body>, BodyError> {
+        let mut registration = self.registration();
+        if let Some(checked) = request.check().filter(|checked| self.may_forward(checked))
+            && let Checkout::Ready(lease) = self.lease
+        {
+            match lease.exchange_encoded(&checked, &mut registration, |_| true).await {
+                Ok(response) => {
+                    self.host.context.metrics.hosted();
+                    return Ok(Reply::Encoded(response));
+                }
+                Err(lease) => self.lease = Checkout::Ready(*lease),
+            }
+        }
+        Box::pin(self.exchange(parse_whole(&request, interim)?, registration)).await.map(Reply::from)
+    }
+
+    /// Whether the pod takes the bytes as they are, and policies allow them whatever their headers are.
+    fn may_forward(&self, request: &EncodedRequest<'_>) -> bool {
+        let Target { app, tls, proxied, .. } = &self.target;
+        *app == AppProtocol::Http1
+            && tls.is_none()
+            && proxied.is_none()
+            && !request.authorization.is_some_and(is_login)
+            && unless_headers_decide(&self.verdict, as_encoded(request)).is_some_and(|ruling| ruling.result().is_ok())
+    }
+
     /// Sends an upgrade request. The upgraded connection ends when policies deny that request.
     async fn send_upgrade(self: Box<Self>, request: Request<Body>) -> Result<Response<Body>, BodyError> {
         let (host, source, client, to) = (self.host.clone(), self.source.clone(), self.client, self.target.address);
@@ -72,7 +120,8 @@ impl Connected {
         let headers = SavedHeaders::if_needed(&host.context.table.load(), request.headers());
         let described =
             PolicyRequest::inbound(request.method(), request.uri(), headers, request.extensions().get().copied());
-        let mut response = self.exchange(request).await?;
+        let registration = self.registration();
+        let mut response = self.exchange(request, registration).await?;
         if let Some(upgraded) = response.extensions_mut().remove::<Upgraded>() {
             let stream = InboundStream { source: &source, client, to, transport: Transport::Tcp };
             let active = stream.describe(&host.context, opener, Some(described));
@@ -83,7 +132,11 @@ impl Connected {
     }
 
     /// Sends the request, and aborts it as soon as policies deny it.
-    async fn exchange(self: Box<Self>, request: Request<Body>) -> Result<Response<Body>, BodyError> {
+    async fn exchange(
+        self: Box<Self>,
+        request: Request<Body>,
+        registration: Deadline,
+    ) -> Result<Response<Body>, BodyError> {
         // The target and the verdict are large, and stay in the box.
         let Connected { ref host, ref target, lease, ref verdict, initiator: opener, source, client } = *self;
         host.context.metrics.hosted();
@@ -106,7 +159,7 @@ impl Connected {
         let result = {
             let filter = |head| host.trailer_filter(source.clone(), client, to, head);
             let sending = pin!(host.send_to_pod(target, lease, &parts, body, filter));
-            while_allowed(&host.timer, sending, permit).await
+            while_allowed(registration, sending, permit).await
         };
         let Some(result) = result else { return Err(Revoked.into()) };
         let response = result?;

@@ -12,6 +12,7 @@ use http::{HeaderMap, HeaderValue, Method, Uri, Version, request};
 use meshgate_core::sanitize::{UnverifiedProxyHeaders, implicit_request, join_cookies};
 use meshgate_core::snapshot::{InspectedRequest, Key, MeshMode, Transport};
 use meshgate_core::table::{Denial, Endpoint, Flow, Origin, Permission, Ruling, Table};
+use meshgate_http::h1::EncodedRequest;
 use parking_lot::Mutex;
 
 use super::admitted::PassedRules;
@@ -163,7 +164,7 @@ impl RequestOrigin<'_> {
             .unwrap_or_default()
     }
 
-    /// Like [`RequestOrigin::ruling`], for a request without a rewrite or a method override. Returns `None` if the
+    /// Like [`RequestOrigin::ruling`], for a request that has stayed bytes. Returns `None` if the
     /// decision depends on headers.
     #[inline]
     pub(crate) fn ruling_without_headers(
@@ -171,12 +172,9 @@ impl RequestOrigin<'_> {
         context: &ProxyContext,
         table: &Table,
         endpoint: &Endpoint,
-        method: &Method,
-        target: OriginalTarget<'_>,
+        request: &EncodedRequest<'_>,
     ) -> Option<Ruling> {
-        let decide = |verdict: &Permission| {
-            unless_headers_decide(verdict, InspectedRequest::new(method.as_str(), target.path, None))
-        };
+        let decide = |verdict: &Permission| unless_headers_decide(verdict, as_encoded(request));
         self.with_verdict(context, table, endpoint, decide).unwrap_or(Some(Ruling::default()))
     }
 
@@ -201,8 +199,13 @@ impl RequestOrigin<'_> {
 }
 
 /// The decision about a request whose headers are not known, or `None` if they could change it.
-pub(super) fn unless_headers_decide(verdict: &Permission, request: InspectedRequest<'_>) -> Option<Ruling> {
+pub(crate) fn unless_headers_decide(verdict: &Permission, request: InspectedRequest<'_>) -> Option<Ruling> {
     (!verdict.reads_headers()).then(|| verdict.of_request(request).clone())
+}
+
+/// A request that has stayed bytes, as policies see it at its pod. It has no method override.
+pub(crate) fn as_encoded<'a>(request: &'a EncodedRequest<'_>) -> InspectedRequest<'a> {
+    InspectedRequest::new(request.method.as_str(), request.path, None)
 }
 
 fn as_sent(parts: &request::Parts) -> InspectedRequest<'_> {

@@ -36,13 +36,13 @@ pub(crate) async fn before_deadline<F: Future>(mut deadline: Deadline, mut futur
 }
 
 /// Returns the output of `future`, or `None` if policies revoke it first. `permit` is called only if the future is
-/// still pending after [`REGISTRATION_DELAY`].
+/// still pending at `registration`.
 pub(crate) async fn while_allowed<F: Future>(
-    timer: &CoarseTimer,
+    registration: Deadline,
     mut future: Pin<&mut F>,
     permit: impl FnOnce() -> Permit,
 ) -> Option<F::Output> {
-    if let Some(output) = before_deadline(timer.after(REGISTRATION_DELAY), future.as_mut()).await {
+    if let Some(output) = before_deadline(registration, future.as_mut()).await {
         return Some(output);
     }
     // This path is rare, so it is boxed to keep every request's future small.

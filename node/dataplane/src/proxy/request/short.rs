@@ -3,16 +3,19 @@
 //! It decides nothing itself. It asks the table, the policies and the attempt loop, and forwards the request only if
 //! they all agree. Every rejection, failure and unusual message goes to the long path, which starts at [`handle`].
 
+mod edits;
+
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock};
 
 use http::{HeaderValue, Response, Version, header};
 use meshgate_core::snapshot::AppProtocol;
 use meshgate_core::table::{Matched, RequestHead, ServicePort, Table};
-use meshgate_http::h1::{EncodedResponse, IndexedRequest, Reply};
+use meshgate_http::h1::{EncodedRequest, EncodedResponse, IndexedRequest, Reply};
 use meshgate_http::relay::Interim;
 use meshgate_runtime::{coop, memory};
 
+use self::edits::Edits;
 use super::arrival::Arrival;
 use super::{dispatch, handle, refuse, routed, sanitized};
 use crate::proxy::exchange::client_body::ClientBody;
@@ -110,22 +113,32 @@ impl<'a> Short<'a> {
     async fn forward(self) -> Option<Reply<ResponseBody>> {
         let Short { local, connection, view, request, .. } = self;
         let (table, started) = (&*view.table, local.context().clock.now());
-        let (path, query) = request.path_and_query();
-        let original = OriginalTarget { host: Some(request.host()), path };
-        let matched = self.route(RequestHead::without_headers(request.method(), request.host(), path, query))?;
+        let encoded = request.encoded();
+        let original = OriginalTarget { host: Some(request.host()), path: encoded.path };
+        let matched = self.route(&encoded)?;
         let ruling = connection.ruling_without_headers(table, request.method(), original)?;
         ruling.result().ok()?;
         // From here on the long path must keep this backend. A second draw would favour those that the short path serves.
         let backend = backend::pick(table, matched.action, (None, &connection.logins))?;
         let mut exchange = Exchange::begin_at(local, connection, started, self.logged_head());
-        exchange.record_target(request.host(), path, table);
+        exchange.record_target(request.host(), encoded.path, table);
         exchange.record_match(&matched);
         exchange.record_policy(|| ruling.policy);
         // Requests that arrived together are then also written together.
         coop::yield_once().await;
-        Some(match self.send(&matched, backend, original, &mut exchange).await {
+        let edits = Edits::of(&matched, backend);
+        let (mut path, mut buffer) = (None, Vec::new());
+        let sent = match edits {
+            None => Some(encoded),
+            Some(edits) => edits.on_request(&encoded, &mut path, &mut buffer),
+        };
+        let result = match &sent {
+            Some(sent) => self.send(&matched, backend, (original, sent), &mut exchange).await,
+            None => Err(None),
+        };
+        Some(match result {
             Ok(response) => Reply::Encoded(response),
-            Err(first) => Reply::Parsed(Box::new(Box::pin(self.hand_over(&matched, backend, first, exchange)).await)),
+            Err(first) => Box::pin(self.hand_over(&matched, backend, first, exchange)).await.into(),
         })
     }
 
@@ -134,10 +147,10 @@ impl<'a> Short<'a> {
         self,
         matched: &Matched<'a>,
         backend: usize,
-        original: OriginalTarget<'_>,
+        (original, request): (OriginalTarget<'a>, &'a EncodedRequest<'a>),
         exchange: &mut Exchange,
     ) -> Result<EncodedResponse, Option<Box<FirstAttempt<'a>>>> {
-        let Short { local, connection, view, request, .. } = self;
+        let Short { local, connection, view, .. } = self;
         let (table, action) = (&*view.table, matched.action);
         let choice = backend::resolve(table, action, Some(backend)).map_err(|_| None)?;
         let port = choice.port.filter(|port| is_plain(port)).ok_or(None)?;
@@ -148,19 +161,20 @@ impl<'a> Short<'a> {
         };
         let mut attempts = Attempts::default();
         let Next::Send(attempt, in_flight) = attempts.next(&plan, exchange.now()) else { return Err(None) };
-        let mut first = FirstAttempt { attempts, attempt, in_flight, connection: None };
+        let mut first = FirstAttempt { attempts, attempt, in_flight, begun: None };
         exchange.record_backend(choice.index, choice.backend);
-        let (app, interim, admitted, tls) = (AppProtocol::Http1, None, None, None);
+        let (app, interim, admitted, tls) = (AppProtocol::Http1, Some(self.interim), None, None);
         let sender = Sender { local, connection, interim, table, original, admitted, app, tls, proxy_protocol: false };
         let Some(mut response) = first.send((&sender, &plan), action.timeouts(), request, exchange).await else {
             return Err(Some(Box::new(first)));
         };
+        Edits::of(matched, backend).iter().for_each(|edits| edits.on_response(&mut response));
         self.add_headers(&mut response, matched, attempt.via.name());
         Ok(response)
     }
 
     /// The request's rule, if nothing needs a map of the headers.
-    fn route(self, head: RequestHead<'_>) -> Option<Matched<'a>> {
+    fn route(self, encoded: &EncodedRequest<'_>) -> Option<Matched<'a>> {
         let Short { local, connection, view, request, .. } = self;
         let (context, table): (_, &Table) = (local.context(), &view.table);
         let logs_headers = || {
@@ -169,7 +183,7 @@ impl<'a> Short<'a> {
                 && table.gateway_options(&connection.gateway).and_then(Selection::of).is_some()
         };
         let needs_map = request.content_type().is_some_and(grpc::may_be_grpc)
-            || request.authorization().is_some_and(is_login)
+            || encoded.authorization.is_some_and(is_login)
             || connection.logins.has_any()
             || local.recorder.interest().any()
             || table.has_audit_policies()
@@ -179,6 +193,7 @@ impl<'a> Short<'a> {
         if needs_map {
             return None;
         }
+        let head = RequestHead::without_headers(&encoded.method, request.host(), encoded.path, encoded.query);
         table.plain_rule(&connection.gateway, connection.port, &connection.with_handshake(head))
     }
 
@@ -222,7 +237,7 @@ impl<'a> Short<'a> {
             Ok(canonical) => canonical,
             Err(refused) => return send_local_reply(local.context(), exchange, &local_reply::refused(refused)),
         };
-        let declared_length = request.body_length() as u64;
+        let declared_length = request.encoded().body_length as u64;
         if declared_length > 0 {
             // The long path counts the body as it reads it.
             exchange.count_body().store(0, Ordering::Relaxed);

@@ -1,11 +1,14 @@
 //! The proxy's interface to the tunnel.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use futures_util::TryFutureExt as _;
 use futures_util::future::BoxFuture;
 use http::{Response, request};
-use meshgate_http::relay::{BoxedEnd, Flow, Stream, opaque};
-use meshgate_http::replay::AttemptBody;
+use meshgate_http::h1::{EncodedRequest, Reply, WholeRequest};
+use meshgate_http::relay::{BoxedEnd, Flow, Interim, Stream, opaque};
+use meshgate_http::replay::{AttemptBody, Replay};
 use meshgate_http::{Body, BodyError};
 use meshgate_identity::NodeName;
 use meshgate_runtime::future::boxed;
@@ -23,6 +26,23 @@ pub trait Remote: Send + Sync + 'static {
         head: &'a request::Parts,
         body: AttemptBody,
     ) -> BoxFuture<'a, Result<Response<Body>, RemoteError>>;
+
+    /// Like [`Remote::send`], for a request that has stayed bytes. By default it is parsed into a map.
+    fn send_encoded<'a>(
+        &'a self,
+        node: NodeName,
+        header: StreamHeader,
+        request: &'a EncodedRequest<'a>,
+        interim: &'a Interim,
+    ) -> BoxFuture<'a, Result<Reply<Body>, RemoteError>> {
+        Box::pin(async move {
+            let unsent = || RemoteError::Unreachable("the sanitized request cannot be parsed".into());
+            let (head, body) = WholeRequest::from(request).to_request().ok_or_else(unsent)?.into_parts();
+            let replay = Replay::new(body, &Arc::default());
+            let body = replay.attempt().ok_or_else(unsent)?.interim(Some(interim));
+            self.send(&node, header, &head, body).await.map(Reply::from)
+        })
+    }
 
     /// Like [`Remote::send`], but the exchange outlives an outage, unless `is_pod_gone` returns true meanwhile.
     fn send_resumable<'a>(
@@ -105,6 +125,16 @@ impl Remote for Tunnel {
         body: AttemptBody,
     ) -> BoxFuture<'a, Result<Response<Body>, RemoteError>> {
         boxed(|| self.http(node, header, head, body).err_into())
+    }
+
+    fn send_encoded<'a>(
+        &'a self,
+        node: NodeName,
+        header: StreamHeader,
+        request: &'a EncodedRequest<'a>,
+        interim: &'a Interim,
+    ) -> BoxFuture<'a, Result<Reply<Body>, RemoteError>> {
+        boxed(|| async move { Ok(self.http_encoded(&node, header, request, interim).await?) })
     }
 
     fn send_resumable<'a>(

@@ -4,10 +4,12 @@ use std::io;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use http::{request, response};
+use http::{Response, request, response};
+use http_body_util::BodyExt as _;
 use meshgate_core::snapshot::{AppProtocol, BackendTarget, Key, Transport};
 use meshgate_core::table::{Denial, Endpoint, Table};
-use meshgate_http::h1::Interim;
+use meshgate_http::Body;
+use meshgate_http::h1::{Interim, Reply};
 use meshgate_http::relay::Upgraded;
 use meshgate_http::replay::AttemptBody;
 use meshgate_identity::NodeName;
@@ -50,6 +52,13 @@ pub(crate) struct Attempt<'a> {
 
 /// The connection of an attempt that has begun. It may still be dialled, and may already carry the request.
 pub(crate) type BegunConnection = BoxFuture<'static, io::Result<Lease<'static>>>;
+
+/// An attempt that the short path has admitted and begun.
+pub(crate) enum Begun<'a> {
+    Direct(BegunConnection),
+    /// The whole exchange with the pod's peer.
+    Tunnel(BoxFuture<'a, Result<Reply<Body>, RemoteError>>),
+}
 
 /// The result of an attempt.
 pub(crate) type AttemptResult = Result<(response::Parts, BodySource), AttemptError>;
@@ -228,7 +237,7 @@ impl<'a> Sender<'a> {
         stream_id: Option<StreamIdCell>,
         parts: &request::Parts,
         body: AttemptBody,
-        begun: Option<BegunConnection>,
+        begun: Option<Begun<'_>>,
     ) -> AttemptResult {
         let endpoint = attempt.endpoint;
         let origin = self.connection.origin();
@@ -236,8 +245,12 @@ impl<'a> Sender<'a> {
             self.admit(endpoint, parts, &body)?;
         }
         let has_credentials = logs_in(&parts.headers);
-        let attempted = match (attempt.via, &endpoint.node) {
-            (Via::Tunnel, Some(node)) => {
+        let attempted = match (begun, attempt.via, &endpoint.node) {
+            (Some(Begun::Tunnel(exchange)), ..) => through_tunnel(endpoint, Box::pin(resume(exchange, body)).await),
+            (Some(Begun::Direct(connection)), ..) => {
+                Box::pin(self.direct(&origin, attempt, parts, body, Some(connection))).await
+            }
+            (None, Via::Tunnel, Some(node)) => {
                 let node = NodeName(Arc::clone(node));
                 let header = self.stream_header(origin, endpoint, has_credentials, stream_id);
                 let context = self.local.context();
@@ -250,17 +263,9 @@ impl<'a> Sender<'a> {
                 } else {
                     context.remote.send(&node, header, parts, body)
                 };
-                match sending.await {
-                    Ok(response) => Ok(response.map(BodySource::Remote).into_parts()),
-                    Err(error) => {
-                        if let RemoteError::Broken(error) = &error {
-                            tracing::debug!(%node, endpoint = %endpoint.address, %error, "tunnel stream failed");
-                        }
-                        Err(AttemptError::of_tunnel(&error))
-                    }
-                }
+                through_tunnel(endpoint, sending.await)
             }
-            _ => self.direct(&origin, attempt, parts, body, begun).await,
+            (None, ..) => self.direct(&origin, attempt, parts, body, None).await,
         };
         if let Ok((head, _)) = &attempted
             && (has_credentials || asks_for_login(head.status, &head.headers))
@@ -396,7 +401,7 @@ impl<'a> Sender<'a> {
     }
 
     /// Describes the request to the peer of the pod's node.
-    fn stream_header(
+    pub(super) fn stream_header(
         &self,
         origin: RequestOrigin<'_>,
         endpoint: &Endpoint,
@@ -423,4 +428,28 @@ impl<'a> Sender<'a> {
             carriage: stream_id,
         }
     }
+}
+
+#[inline]
+fn through_tunnel(endpoint: &Endpoint, result: Result<Response<Body>, RemoteError>) -> AttemptResult {
+    match result {
+        Ok(response) => Ok(response.map(BodySource::Remote).into_parts()),
+        Err(error) => {
+            if let RemoteError::Broken(error) = &error {
+                let node = endpoint.node.as_deref().unwrap_or_default();
+                tracing::debug!(%node, endpoint = %endpoint.address, %error, "tunnel stream failed");
+            }
+            Err(AttemptError::of_tunnel(&error))
+        }
+    }
+}
+
+/// Waits for an exchange that has its own copy of the body. `body` is read all the same, so that it is counted and its
+/// timeouts find it complete.
+async fn resume(
+    exchange: BoxFuture<'_, Result<Reply<Body>, RemoteError>>,
+    mut body: AttemptBody,
+) -> Result<Response<Body>, RemoteError> {
+    while body.has_room() && matches!(body.frame().await, Some(Ok(_))) {}
+    exchange.await?.into_response().ok_or(RemoteError::Pod { heard: true })
 }

@@ -1,29 +1,40 @@
 //! Makes the first attempt of a request that stays bytes.
 //!
-//! Only a prompt, complete and usual response of a pod that this peer dials ends here. In every other case the attempt
-//! is handed to [`forward`](super::forward::forward) as it stands, so failures, retries and revocation have one
+//! Only a prompt, complete and usual response ends here. In every other case the attempt is
+//! handed to [`forward`](super::forward::forward) as it stands, so failures, retries and revocation have one
 //! implementation. The hand-over sends nothing twice.
 
-use std::future::{poll_fn, ready};
+use std::future::ready;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::Poll;
 use std::time::Duration;
 
-use futures_util::future::{Either, select};
+use futures_util::future::{BoxFuture, Either, select};
 use http::StatusCode;
 use meshgate_core::snapshot::Timeouts;
-use meshgate_http::h1::{EncodedResponse, IndexedRequest, Progress};
+use meshgate_http::Body;
+use meshgate_http::h1::{EncodedRequest, EncodedResponse, Interim, Reply};
+use meshgate_http::replay::RETAIN_BODY;
+use meshgate_identity::NodeName;
 use meshgate_runtime::timer::Deadline;
 
-use super::attempt::{Attempt, BegunConnection, Sender};
+use super::attempt::{Attempt, Begun, BegunConnection, Sender};
 use super::attempts::{Attempts, Next, Outcome, Plan, Timing};
 use super::forward::{CancellationGuard, positive};
 use crate::proxy::exchange::{Exchange, InFlight};
-use crate::proxy::policy::revocation::REGISTRATION_DELAY;
+use crate::proxy::policy::revocation::{REGISTRATION_DELAY, before_deadline};
 use crate::proxy::reason::OK;
 use crate::proxy::telemetry::metrics::Via;
 use crate::proxy::transport::pool::{Lease, Pool, Target};
+use crate::proxy::transport::tunnel::RemoteError;
+
+/// How an attempt reaches its pod.
+enum Way<'a> {
+    Direct(Target),
+    /// Through the peer of this node, whose 1xx responses go to the client.
+    Tunnel(&'a Arc<str>, &'a Interim),
+}
 
 /// An attempt whose endpoint is picked.
 pub(crate) struct FirstAttempt<'a> {
@@ -31,34 +42,35 @@ pub(crate) struct FirstAttempt<'a> {
     pub attempt: Attempt<'a>,
     pub in_flight: InFlight,
     /// Set once the attempt has begun, and is recorded in the exchange.
-    pub connection: Option<BegunConnection>,
+    pub begun: Option<Begun<'a>>,
 }
 
 impl<'a> FirstAttempt<'a> {
-    /// Replaces `attempts`, and returns the step that they have decided on, with its connection.
+    /// Replaces `attempts`, and returns the step that they have decided on, with what has begun of it.
     #[cold]
-    pub(super) fn resume(self, attempts: &mut Attempts) -> (Next<'a>, Option<BegunConnection>) {
+    pub(super) fn resume(self, attempts: &mut Attempts) -> (Next<'a>, Option<Begun<'a>>) {
         *attempts = self.attempts;
-        (Next::Send(self.attempt, self.in_flight), self.connection)
+        (Next::Send(self.attempt, self.in_flight), self.begun)
     }
 
     /// Returns the response after recording it, or `None` if the attempt must be handed over.
     pub(crate) async fn send(
         &mut self,
-        (sender, plan): (&Sender<'_>, &Plan<'_>),
+        (sender, plan): (&Sender<'a>, &Plan<'_>),
         timeouts: Timeouts,
-        request: &IndexedRequest,
+        request: &'a EncodedRequest<'a>,
         exchange: &mut Exchange,
     ) -> Option<EncodedResponse> {
         let Attempt { endpoint, via, .. } = self.attempt;
-        if via == Via::Tunnel {
-            return None;
-        }
         let (context, origin) = (sender.local.context(), sender.connection.origin());
-        let ruling =
-            origin.ruling_without_headers(context, sender.table, endpoint, request.method(), sender.original)?;
+        let ruling = origin.ruling_without_headers(context, sender.table, endpoint, request)?;
         ruling.result().ok()?;
-        let target = sender.target(&origin, endpoint).ok()?;
+        let way = match (via, &endpoint.node) {
+            // A peer may refuse a request after it has been sent, so a retry must be able to send it again.
+            (Via::Tunnel, Some(node)) if request.body_length <= RETAIN_BODY => Way::Tunnel(node, sender.interim?),
+            (Via::Tunnel, _) => return None,
+            _ => Way::Direct(sender.target(&origin, endpoint).ok()?),
+        };
         exchange.record_attempt(endpoint, via);
         exchange.record_policy(|| ruling.policy);
         let timer = &sender.local.timer;
@@ -68,17 +80,29 @@ impl<'a> FirstAttempt<'a> {
             None => timer.after(REGISTRATION_DELAY),
         };
         let cancellation = CancellationGuard(&endpoint.state);
-        let result = match connect(&sender.local.pool, target, &mut deadline).await {
-            Ok(lease) => {
-                if request.body_length() > 0 {
-                    exchange.count_body().store(request.body_length() as u64, Ordering::Relaxed);
-                }
-                exchange_on(lease, plan, request, &mut deadline).await
+        if request.body_length > 0 {
+            exchange.count_body().store(request.body_length as u64, Ordering::Relaxed);
+        }
+        let is_final = |status: StatusCode| !plan.policy.covers(status.as_u16());
+        let result = match way {
+            Way::Direct(target) => exchange_directly(&sender.local.pool, target, request, &mut deadline, is_final)
+                .await
+                .map_err(Begun::Direct),
+            Way::Tunnel(node, interim) => {
+                let header = sender.stream_header(origin, endpoint, false, exchange.carriage());
+                let sending = context.remote.send_encoded(NodeName(Arc::clone(node)), header, request, interim);
+                // A 401 may ask for a login, which the long path records.
+                let is_final = |response: &EncodedResponse| {
+                    let status = response.status();
+                    is_final(status)
+                        && status != StatusCode::UNAUTHORIZED
+                        && response.head_length() <= context.max_header_bytes
+                };
+                await_peer(sending, deadline, is_final).await
             }
-            Err(connection) => Err(connection),
         };
         cancellation.disarm();
-        let response = result.map_err(|connection| self.connection = Some(connection)).ok()?;
+        let response = result.map_err(|begun| self.begun = Some(begun)).ok()?;
         exchange.record_attempt_end();
         let timing = Timing { sent: exchange.sent(), now: exchange.now() };
         // The attempts accept every status that their policy does not cover.
@@ -110,20 +134,33 @@ async fn connect(pool: &Pool, target: Target, deadline: &mut Deadline) -> Result
     }
 }
 
-/// Sends the request and reads the response. The error is the connection to go on with.
-async fn exchange_on(
-    mut lease: Lease<'static>,
-    plan: &Plan<'_>,
-    request: &IndexedRequest,
+/// Sends the request to a pod and reads the response. The error is the connection to go on with.
+async fn exchange_directly(
+    pool: &Pool,
+    target: Target,
+    request: &EncodedRequest<'_>,
     deadline: &mut Deadline,
+    is_final: impl FnOnce(StatusCode) -> bool,
 ) -> Result<EncodedResponse, BegunConnection> {
-    let mut progress = Progress::default();
-    poll_fn(|cx| match lease.poll_encoded(request.encoded(), &mut progress, cx) {
-        Poll::Pending => Pin::new(&mut *deadline).poll(cx),
-        ready @ Poll::Ready(()) => ready,
-    })
-    .await;
-    // A 401 may ask for a login that belongs to the connection.
-    let is_final = |status: StatusCode| status != StatusCode::UNAUTHORIZED && !plan.policy.covers(status.as_u16());
-    lease.finish_encoded(request, progress, is_final).map_err(|lease| Box::pin(ready(Ok(*lease))) as BegunConnection)
+    let lease = connect(pool, target, deadline).await?;
+    let exchanged = lease.exchange_encoded(request, deadline, is_final).await;
+    exchanged.map_err(|lease| Box::pin(ready(Ok(*lease))) as BegunConnection)
+}
+
+/// Waits for the response of another peer. The error is the exchange to go on with.
+async fn await_peer<'a>(
+    mut sending: BoxFuture<'a, Result<Reply<Body>, RemoteError>>,
+    deadline: Deadline,
+    is_final: impl Fn(&EncodedResponse) -> bool,
+) -> Result<EncodedResponse, Begun<'a>> {
+    let Some(result) = before_deadline(deadline, Pin::new(&mut sending)).await else {
+        return Err(Begun::Tunnel(sending));
+    };
+    let result = match result.map(Reply::into_encoded) {
+        Ok(Ok(response)) if is_final(&response) => return Ok(response),
+        Ok(Ok(response)) => Ok(Reply::Encoded(response)),
+        Ok(Err(response)) => Ok(Reply::Parsed(response)),
+        Err(error) => Err(error),
+    };
+    Err(Begun::Tunnel(Box::pin(ready(result))))
 }

@@ -31,6 +31,24 @@ pub struct IndexedRequest {
     closes: bool,
 }
 
+/// A sanitized request in normal form, which a pod can get as it is.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct EncodedRequest<'a> {
+    /// The method.
+    pub method: Method,
+    /// The path, which is normal.
+    pub path: &'a str,
+    /// The query without its `?`.
+    pub query: Option<&'a str>,
+    /// The value of the only `Authorization` header.
+    pub authorization: Option<&'a [u8]>,
+    /// The head and the body.
+    pub bytes: &'a [u8],
+    /// The length of the body.
+    pub body_length: usize,
+}
+
 /// Where the values of some headers are in the client's head.
 #[derive(Debug, Default)]
 struct Index {
@@ -40,6 +58,39 @@ struct Index {
     content_type: Option<Range<usize>>,
     user_agent: Option<Range<usize>>,
     traceparent: Option<Range<usize>>,
+}
+
+/// A complete request head whose first line is in normal form.
+pub(super) struct NormalHead<'f, 'a> {
+    pub length: usize,
+    pub first_line: &'a [u8],
+    pub method: Method,
+    pub target: &'a str,
+    /// The length of the path, with which the target begins.
+    pub path: usize,
+    pub fields: &'f [Header<'a>],
+}
+
+impl<'f, 'a> NormalHead<'f, 'a> {
+    #[inline(always)]
+    pub(super) fn parse(input: &'a [u8], fields: &'f mut [MaybeUninit<Header<'a>>], max_head: usize) -> Option<Self> {
+        let mut parsed = httparse::Request::new(&mut []);
+        let Status::Complete(length) = parsed.parse_with_uninit_headers(input, fields).ok()? else { return None };
+        let (method, target) = (parsed.method?, parsed.path?);
+        let first_line = input.get(..method.len() + 1 + target.len() + " HTTP/1.1\r\n".len())?;
+        // httparse skips empty lines before a request.
+        if length > max_head.min(MAX_INDEXED) || input.first()? <= &b' ' || !first_line.ends_with(b" HTTP/1.1\r\n") {
+            return None;
+        }
+        let path = normal_form::path_length(target)?;
+        let method = Method::from_bytes(method.as_bytes()).ok().filter(|method| method != Method::CONNECT)?;
+        Some(NormalHead { length, first_line, method, target, path, fields: parsed.headers })
+    }
+}
+
+/// Whether the encoder gives a request with this method and no body a length of zero.
+pub(super) fn needs_length(method: &Method) -> bool {
+    matches!(*method, Method::POST | Method::PUT | Method::PATCH)
 }
 
 impl IndexedRequest {
@@ -53,31 +104,17 @@ impl IndexedRequest {
 
     fn parse(input: &[u8], connection: &Connection) -> Option<Self> {
         let mut fields = [const { MaybeUninit::uninit() }; MAX_FIELDS];
-        let mut parsed = httparse::Request::new(&mut []);
-        let Status::Complete(length) = parsed.parse_with_uninit_headers(input, &mut fields).ok()? else { return None };
-        let (method, target) = (parsed.method?, parsed.path?);
-        let target_at = method.len() + 1..method.len() + 1 + target.len();
-        let first_line = input.get(..target_at.end + " HTTP/1.1\r\n".len())?;
-        // httparse skips empty lines before a request.
-        if length > connection.max_head.min(MAX_INDEXED)
-            || input.first()? <= &b' '
-            || !first_line.ends_with(b" HTTP/1.1\r\n")
-        {
-            return None;
-        }
-        let path = normal_form::path_length(target)?;
-        let method = Method::from_bytes(method.as_bytes()).ok()?;
+        let NormalHead { length, first_line, method, target, path, fields } =
+            NormalHead::parse(input, &mut fields, connection.max_head)?;
+        let target_at = method.as_str().len() + 1..method.as_str().len() + 1 + target.len();
 
         let mut output = Vec::with_capacity(2 * length + FORWARDED_BYTES);
         output.extend_from_slice(input.get(..length)?);
         output.extend_from_slice(first_line);
         let mut lines = Lines { input, at: first_line.len(), output, last: 0, framing: Framing::default() };
         let mut index = Index::default();
-        parsed.headers.iter().try_for_each(|field| index.add(field, &mut lines))?;
-        // The encoder gives these methods a length of zero.
-        let lacks_length =
-            lines.framing.length.is_none() && matches!(method, Method::POST | Method::PUT | Method::PATCH);
-        if !lines.is_at_end(length) || lacks_length || method == Method::CONNECT {
+        fields.iter().try_for_each(|field| index.add(field, &mut lines))?;
+        if !lines.is_at_end(length) || lines.framing.length.is_none() && needs_length(&method) {
             return None;
         }
 
@@ -103,18 +140,6 @@ impl IndexedRequest {
         &self.host
     }
 
-    /// The path, which is normal, and the query without its `?`.
-    pub fn path_and_query(&self) -> (&str, Option<&str>) {
-        let target = self.bytes.get(self.target.clone()).and_then(|target| str::from_utf8(target).ok());
-        let (path, query) = target.and_then(|target| target.split_at_checked(self.path)).unwrap_or_default();
-        (path, query.strip_prefix('?'))
-    }
-
-    /// The value of the only `Authorization` header.
-    pub fn authorization(&self) -> Option<&[u8]> {
-        self.bytes.get(self.index.authorization.clone()?)
-    }
-
     /// The value of the only `Content-Type` header.
     pub fn content_type(&self) -> Option<&[u8]> {
         self.bytes.get(self.index.content_type.clone()?)
@@ -130,14 +155,23 @@ impl IndexedRequest {
         self.bytes.get(self.index.traceparent.clone()?)
     }
 
-    /// The length of the body.
-    pub fn body_length(&self) -> usize {
+    fn body_length(&self) -> usize {
         self.bytes.len() - self.body_at
     }
 
     /// The sanitized request with its body, as it is written to a pod.
-    pub fn encoded(&self) -> &[u8] {
-        self.bytes.get(self.sanitized_at..).unwrap_or_default()
+    #[inline]
+    pub fn encoded(&self) -> EncodedRequest<'_> {
+        let target = self.bytes.get(self.target.clone()).and_then(|target| str::from_utf8(target).ok());
+        let (path, query) = target.and_then(|target| target.split_at_checked(self.path)).unwrap_or_default();
+        EncodedRequest {
+            method: self.method.clone(),
+            path,
+            query: query.strip_prefix('?'),
+            authorization: self.index.authorization.clone().and_then(|value| self.bytes.get(value)),
+            bytes: self.bytes.get(self.sanitized_at..).unwrap_or_default(),
+            body_length: self.body_length(),
+        }
     }
 
     /// Whether the client has asked to close the connection after the response.

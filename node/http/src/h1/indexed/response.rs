@@ -16,9 +16,9 @@ const ADDED_BYTES: usize = 64;
 /// A complete, sanitized response.
 #[derive(Debug)]
 pub struct EncodedResponse {
-    bytes: Vec<u8>,
+    pub(super) bytes: Vec<u8>,
     /// Where the empty line that ends the head begins.
-    head_end: usize,
+    pub(super) head_end: usize,
     status: StatusCode,
 }
 
@@ -87,9 +87,14 @@ impl EncodedResponse {
         self.status
     }
 
+    /// The length of the head.
+    pub fn head_length(&self) -> usize {
+        self.head_end + "\r\n".len()
+    }
+
     /// The length of the body.
     pub fn body_length(&self) -> usize {
-        self.bytes.len() - self.head_end - "\r\n".len()
+        self.bytes.len() - self.head_length()
     }
 
     /// Adds a header. A response from a pod has no `Alt-Svc` and no header that begins with `x-meshgate-`.

@@ -43,6 +43,8 @@ pub(crate) struct Link {
     pub declines_resumable_requests: AtomicBool,
     /// Whether the peer is of 0.4.0 or later. Its reply to the first `Deferred` frame tells.
     pub knows_deferred: OnceLock<bool>,
+    /// Set once the peer has said that it takes requests as `Whole` frames.
+    pub takes_whole: AtomicBool,
     pub class: Class,
     pub(super) window: Window,
     pub underlay: Underlay,
@@ -136,6 +138,7 @@ impl Link {
             proven: ProvenAccounts::default(),
             declines_resumable_requests: AtomicBool::new(false),
             knows_deferred: OnceLock::new(),
+            takes_whole: AtomicBool::new(false),
             class,
             window,
             underlay: below,

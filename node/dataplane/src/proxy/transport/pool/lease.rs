@@ -1,13 +1,16 @@
 //! A connection that is checked out of the pool for one request.
 
 use std::fmt;
-use std::task::{Context, Poll};
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::task::Poll;
 
 use http::uri::{Authority, Parts as UriParts, PathAndQuery, Scheme};
 use http::{Request, Response, StatusCode, Uri, Version, header, request};
-use meshgate_http::h1::{EncodedResponse, IndexedRequest, Interim, Progress, SendFailure};
+use meshgate_http::h1::{EncodedRequest, EncodedResponse, Interim, Progress, SendFailure};
 use meshgate_http::http2::{self, Stream};
 use meshgate_http::{BodyError, RawTarget};
+use meshgate_runtime::timer::Deadline;
 
 use super::departure::poll_lost;
 use super::login::{asks_for_login, logs_in};
@@ -123,29 +126,30 @@ impl<'a> Lease<'a> {
 }
 
 impl Lease<'_> {
-    /// Like [`Connection::poll_encoded`](meshgate_http::h1::Connection::poll_encoded), and also ready if the pod has left.
-    pub(crate) fn poll_encoded(&mut self, request: &[u8], progress: &mut Progress, cx: &mut Context<'_>) -> Poll<()> {
-        let LeasedConnection::H1(_, _, H1 { http, departure }) = &mut self.connection else { return Poll::Ready(()) };
-        match http.poll_encoded(request, progress, cx) {
-            Poll::Pending => poll_lost(departure, cx).map(drop),
-            ready @ Poll::Ready(()) => ready,
-        }
-    }
-
-    /// Takes the response to a request without a login, and returns the connection to the pool.
+    /// Sends an encoded request without a login, takes its response, and returns the connection to the pool.
     ///
     /// # Errors
-    /// There is no complete, usual response that `is_wanted`. [`Lease::send`] then continues the exchange.
-    pub(crate) fn finish_encoded(
+    /// No complete, usual response that `is_wanted` has come by the deadline. [`Lease::send`] then continues the exchange.
+    pub(crate) async fn exchange_encoded(
         mut self,
-        request: &IndexedRequest,
-        mut progress: Progress,
+        request: &EncodedRequest<'_>,
+        deadline: &mut Deadline,
         is_wanted: impl FnOnce(StatusCode) -> bool,
     ) -> Result<EncodedResponse, Box<Self>> {
-        let LeasedConnection::H1(_, keys, H1 { http, .. }) = &mut self.connection else { return Err(Box::new(self)) };
-        let is_wanted = |status| !keys.is_private && is_wanted(status);
-        let Some((response, is_reusable)) = http.take_encoded(request.method(), &mut progress, is_wanted) else {
-            http.continue_with(request.encoded(), progress);
+        let LeasedConnection::H1(_, keys, H1 { http, departure }) = &mut self.connection else {
+            return Err(Box::new(self));
+        };
+        let mut progress = Progress::default();
+        poll_fn(|cx| {
+            let has_happened =
+                http.poll_encoded(request.bytes, &mut progress, cx).is_ready() || poll_lost(departure, cx).is_ready();
+            if has_happened { Poll::Ready(()) } else { Pin::new(&mut *deadline).poll(cx) }
+        })
+        .await;
+        // A 401 may ask for a login that belongs to the connection.
+        let is_wanted = |status| !keys.is_private && status != StatusCode::UNAUTHORIZED && is_wanted(status);
+        let Some((response, is_reusable)) = http.take_encoded(&request.method, &mut progress, is_wanted) else {
+            http.continue_with(request.bytes, progress);
             return Err(Box::new(self));
         };
         if is_reusable && let LeasedConnection::H1(pool, keys, connection) = self.connection {

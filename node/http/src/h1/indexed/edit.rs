@@ -1,0 +1,92 @@
+//! Changes a few fields of a message that stays bytes.
+//!
+//! Only the lines that a change names are moved into a map. The filter that changes any other message's map changes that
+//! one, and its fields are then written at the end of the head.
+
+use http::{HeaderMap, HeaderName, HeaderValue};
+use meshgate_core::sanitize::normal_form;
+
+use super::{EncodedRequest, EncodedResponse, MAX_INDEXED};
+
+/// Room for the fields that a change adds.
+const ADDED_BYTES: usize = 128;
+
+/// A head that is being changed. The changes must leave its framing alone.
+#[derive(Debug)]
+pub struct EditedHead<'a> {
+    /// The fields that may be changed.
+    pub fields: HeaderMap,
+    first_line: &'a [u8],
+    /// All other lines.
+    kept: Vec<u8>,
+    /// The empty line and the body.
+    rest: &'a [u8],
+}
+
+impl<'a> EditedHead<'a> {
+    /// `end` is where the empty line of a message in normal form begins.
+    fn new(message: &'a [u8], end: usize, is_named: impl Fn(&[u8]) -> bool) -> Self {
+        let (head, rest) = message.split_at_checked(end).unwrap_or_default();
+        let mut start = 0;
+        let mut lines =
+            memchr::memchr_iter(b'\n', head).filter_map(|end| head.get(std::mem::replace(&mut start, end + 1)..=end));
+        let first_line = lines.next().unwrap_or_default();
+        let (mut fields, mut kept) = (HeaderMap::new(), Vec::with_capacity(head.len()));
+        for line in lines {
+            let name = line.split(|byte| *byte == b':').next().unwrap_or_default();
+            if !is_named(name) {
+                kept.extend_from_slice(line);
+                continue;
+            }
+            let value = line.get(name.len() + ": ".len()..).unwrap_or_default().trim_ascii_end();
+            // A map takes every line in normal form.
+            if let (Ok(name), Ok(value)) = (HeaderName::from_lowercase(name), HeaderValue::from_bytes(value)) {
+                fields.append(name, value);
+            }
+        }
+        EditedHead { fields, first_line, kept, rest }
+    }
+
+    /// Appends the message with a first line of these parts, and returns where its empty line begins.
+    fn write(&self, first_line: &[&[u8]], message: &mut Vec<u8>) -> usize {
+        message.reserve(self.first_line.len() + self.kept.len() + self.rest.len() + ADDED_BYTES);
+        first_line.iter().for_each(|part| message.extend_from_slice(part));
+        message.extend_from_slice(&self.kept);
+        for (name, value) in &self.fields {
+            for part in [name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"] {
+                message.extend_from_slice(part);
+            }
+        }
+        let end = message.len();
+        message.extend_from_slice(self.rest);
+        end
+    }
+}
+
+impl<'a> EncodedRequest<'a> {
+    /// Begins to change the fields for whose lower-case names `is_named` holds. `Authorization` must not be among them.
+    pub fn edit(&self, is_named: impl Fn(&[u8]) -> bool) -> EditedHead<'a> {
+        EditedHead::new(self.bytes, self.bytes.len().saturating_sub(self.body_length + "\r\n".len()), is_named)
+    }
+
+    /// Writes the request with this head and path into `buffer`. Returns `None` unless the path is normal.
+    pub fn with(&self, head: &EditedHead<'_>, path: &'a str, buffer: &'a mut Vec<u8>) -> Option<Self> {
+        let (mark, query) = self.query.map_or(("", ""), |query| ("?", query));
+        if normal_form::path_length(path) != Some(path.len()) || path.len() + mark.len() + query.len() > MAX_INDEXED {
+            return None;
+        }
+        buffer.clear();
+        head.write(&[self.method.as_str(), " ", path, mark, query, " HTTP/1.1\r\n"].map(str::as_bytes), buffer);
+        Some(EncodedRequest { path, bytes: buffer, ..self.clone() })
+    }
+}
+
+impl EncodedResponse {
+    /// Lets `change` change the fields for whose lower-case names `is_named` holds, and add others.
+    pub fn edit(&mut self, is_named: impl Fn(&[u8]) -> bool, change: impl FnOnce(&mut HeaderMap)) {
+        let original = std::mem::take(&mut self.bytes);
+        let mut head = EditedHead::new(&original, self.head_end, is_named);
+        change(&mut head.fields);
+        self.head_end = head.write(&[head.first_line], &mut self.bytes);
+    }
+}
