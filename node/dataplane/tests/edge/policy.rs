@@ -375,24 +375,37 @@ async fn hosts_judge_pods_of_other_nodes_themselves() {
         request.headers_mut().extend(protocol.map(|protocol| (UPGRADE, HeaderValue::from_static(protocol))));
         assert_eq!(admitted.pod.send(request).await.unwrap().status(), 403, "{path} {protocol:?}");
     }
-    // The same holds for a request that comes as bytes, behind which no second one may hide.
-    let send_whole = async |bytes: String| {
-        let admitted = host.connect(&"n1".into(), pod.clone()).await.unwrap_or_else(|refusal| panic!("{refusal:?}"));
-        let reply = admitted.pod.send_whole(bytes::Bytes::from(bytes).into(), Default::default());
-        tokio::time::timeout(TIMEOUT, reply)
-            .await
-            .expect("no reply")
-            .map(|reply| reply.into_response().unwrap().status())
+    wire.cut().await;
+}
+
+#[tokio::test]
+async fn hosts_check_a_request_that_comes_as_bytes_before_the_pod_gets_it() {
+    let (pod, none) = (Backend::start("a").await, Echo::start("none").await);
+    let (mut far, host) = Far::hosting(&none);
+    far.resources.service("a", AppProtocol::Http1, &[(pod.address, Some("n2"))]);
+    far.resources.pod("client", "10.1.0.7", "n1", "web");
+    far.resources.pod("echo", "127.0.0.1", "n2", "echo");
+    lead(&mut far.resources);
+    let policy = AuthorizationPolicy { target: pods(), rules: vec![requests(&["GET"], "/public")], audit: false };
+    far.resources.put(Key::new(Kind::AuthorizationPolicy, "default", "get"), Resource::AuthorizationPolicy(policy));
+    far.apply();
+    let send = async |bytes: String| {
+        let connected = host.connect(&"n1".into(), header(pod.address, "10.1.0.7:1")).await;
+        let admitted = connected.unwrap_or_else(|refusal| panic!("{refusal:?}"));
+        let reply = admitted.pod.send_whole(Bytes::from(bytes).into(), Default::default());
+        tokio::time::timeout(TIMEOUT, reply).await.expect("no reply")
     };
     let request = |line: &str, fields: &str| format!("{line} HTTP/1.1\r\nhost: a\r\n{fields}\r\n");
     for line in ["GET /admin", "DELETE /public", "GET /public/../admin", "GET /public/%2e%2e/admin"] {
-        assert_eq!(send_whole(request(line, "")).await.unwrap(), 403, "{line}");
+        assert_eq!(send(request(line, "")).await.unwrap().into_response().unwrap().status(), 403, "{line}");
     }
+    // No second request may hide behind one that is allowed.
     for fields in ["", "content-length: 0\r\n", "transfer-encoding: chunked\r\n", "upgrade: h2c\r\n"] {
-        let error = send_whole(request("GET /public", fields) + &request("GET /admin", "")).await.unwrap_err();
+        let error = send(request("GET /public", fields) + &request("GET /admin", "")).await.unwrap_err();
         assert!(error.is::<meshgate_tunnel::Unsent>(), "{fields}: {error}");
     }
-    wire.cut().await;
+    let allowed = send(request("GET /public", "")).await.unwrap().into_encoded().expect("the response stays bytes");
+    assert_eq!((allowed.status().as_u16(), pod.requests()), (200, 1));
 }
 
 #[tokio::test]
