@@ -358,6 +358,8 @@ pub(crate) trait ChunkSource {
 pub(crate) struct FrameReader<S = ReceiveHalf> {
     stream: S,
     buffer: Bytes,
+    /// The length of the allocation in which chunks were last joined.
+    joined: usize,
     data_left: usize,
     /// Whether [`READ_SOME`] packets like the last ones fit in a small buffer.
     has_small_packets: bool,
@@ -376,7 +378,7 @@ impl FrameReader {
 
 impl<S: ChunkSource> FrameReader<S> {
     pub(crate) fn on(stream: S) -> Self {
-        FrameReader { stream, buffer: Bytes::new(), data_left: 0, has_small_packets: false }
+        FrameReader { stream, buffer: Bytes::new(), joined: 0, data_left: 0, has_small_packets: false }
     }
 
     pub(crate) async fn next(&mut self) -> Result<Incoming, StreamError> {
@@ -452,7 +454,7 @@ impl<S: ChunkSource> FrameReader<S> {
         let mut joined = BytesMut::with_capacity(total);
         joined.extend_from_slice(&self.buffer);
         chunks.iter().for_each(|chunk| joined.extend_from_slice(chunk));
-        self.buffer = joined.freeze();
+        (self.buffer, self.joined) = (joined.freeze(), total);
         Poll::Ready(Ok(()))
     }
 

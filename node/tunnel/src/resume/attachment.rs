@@ -56,7 +56,7 @@ impl Attachment {
         while let Poll::Ready(incoming) = self.reader.poll_next(cx) {
             let incoming = incoming.map_err(|error| self.classify(&error))?;
             let is_valid = match incoming {
-                Incoming::Data(bytes) => state.receive_shared_data(bytes).is_ok(),
+                Incoming::Data(bytes) if self.reader.may_keep(&bytes) => state.receive_shared_data(bytes).is_ok(),
                 frame => decode_message(&frame).is_ok_and(|message| state.receive(message).is_ok()),
             };
             if !is_valid {

@@ -12,6 +12,9 @@ use tokio::io::ReadBuf;
 use super::{END, FrameReader, FrameWriter, HEADER, Kind, StreamError};
 use crate::protocol::codec::Malformed;
 
+/// How much memory a byte of data may keep alive. One read of jumbo packets holds a little over three full `Data` frames.
+const MAX_KEPT_PER_BYTE: usize = 4;
+
 impl FrameWriter {
     /// Writes unframed bytes. The queue must have been flushed.
     pub(crate) fn poll_raw(&mut self, bytes: &[u8], cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
@@ -77,6 +80,12 @@ impl FrameReader {
             self.buffer = Bytes::new();
         }
         Poll::Ready(if length == 0 { Err(StreamError::Truncated) } else { Ok(Kind::Data) })
+    }
+
+    /// Whether data that was just read may be kept without a copy. It keeps the frames around it in memory too, and a
+    /// peer can pad those.
+    pub(crate) fn may_keep(&self, data: &Bytes) -> bool {
+        data.len() * MAX_KEPT_PER_BYTE >= self.joined
     }
 
     /// Tells the other side to stop sending.
