@@ -8,6 +8,7 @@ use http::Method;
 use meshgate_core::snapshot::{
     AppProtocol, Filter, HeaderModifier, HostPattern, PathMatch, PathRewrite, Rewrite, StringMatch, ValueMatch,
 };
+use meshgate_http::h1::MAX_FIELDS;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -182,4 +183,16 @@ async fn a_rule_with_a_header_condition_keeps_its_precedence() {
         assert_eq!(answer.header("x-backend"), expected, "{path} {value}");
     }
     mesh.stop().await;
+}
+
+#[tokio::test]
+async fn a_date_that_the_proxy_adds_does_not_count_against_the_limit_for_fields() {
+    let response = format!("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n{}\r\n", "A: 1\r\n".repeat(MAX_FIELDS - 1));
+    let (pod, _) = pod_with(vec![&*response.leak()].leak()).await;
+    for way in Way::all(pod.address, AppProtocol::Http1).await {
+        warm_up(&way).await;
+        let answer = raw(way.address, b"GET / HTTP/1.1\r\nHost: s\r\nConnection: close\r\n\r\n").await;
+        assert!(answer.starts_with("HTTP/1.1 200") && answer.contains("\r\ndate: "), "{}: {answer}", way.name);
+        way.end().await;
+    }
 }

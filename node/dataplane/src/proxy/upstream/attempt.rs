@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use http::{Response, request, response};
+use http_body::Body as _;
 use http_body_util::BodyExt as _;
 use meshgate_core::snapshot::{AppProtocol, BackendTarget, Key, Transport};
 use meshgate_core::table::{Denial, Endpoint, Table};
@@ -451,5 +452,8 @@ async fn resume(
     mut body: AttemptBody,
 ) -> Result<Response<Body>, RemoteError> {
     while body.has_room() && matches!(body.frame().await, Some(Ok(_))) {}
-    exchange.await?.into_response().ok_or(RemoteError::Pod { heard: true })
+    let reply = exchange.await?;
+    // The pod has the body now, so it is counted even if no memory is left to keep it for a retry.
+    while !body.is_end_stream() && matches!(body.frame().await, Some(Ok(_))) {}
+    reply.into_response().ok_or(RemoteError::Pod { heard: true })
 }

@@ -19,6 +19,8 @@ pub struct EncodedResponse {
     pub(super) bytes: Vec<u8>,
     /// Where the empty line that ends the head begins.
     pub(super) head_end: usize,
+    /// The length of the last line of the head, if that is a `Date` which the pod has not sent.
+    pub(super) added_date: usize,
     status: StatusCode,
 }
 
@@ -72,6 +74,7 @@ impl EncodedResponse {
         }
 
         let Lines { output: mut bytes, framing, .. } = lines;
+        let received_end = bytes.len();
         if !summary.has_date {
             date::append_line(&mut bytes);
         }
@@ -79,7 +82,7 @@ impl EncodedResponse {
         bytes.extend_from_slice(b"\r\n");
         bytes.extend_from_slice(body);
         let persistence = Persistence { closes: framing.closes, timeout: summary.timeout };
-        Some((EncodedResponse { bytes, head_end, status }, persistence))
+        Some((EncodedResponse { bytes, head_end, added_date: head_end - received_end, status }, persistence))
     }
 
     /// The status.
@@ -101,8 +104,14 @@ impl EncodedResponse {
     pub fn append(&mut self, name: &http::HeaderName, value: &http::HeaderValue) {
         let line = [name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"].concat();
         let at = self.head_end;
-        self.head_end += line.len();
+        (self.head_end, self.added_date) = (at + line.len(), 0);
         self.bytes.splice(at..at, line);
+    }
+
+    /// The head and the body without a `Date` of this proxy's own, which must not count against the next hop's limits.
+    pub fn into_received_bytes(mut self) -> Vec<u8> {
+        self.bytes.drain(self.head_end - self.added_date..self.head_end);
+        self.bytes
     }
 
     /// The head and the body.
