@@ -23,6 +23,8 @@ pub struct ReceivedBody {
     source: Source,
     /// Bytes still expected, if known. The codec rejects a body of any other length.
     left: Option<u64>,
+    /// Whether the head has ended the stream. Asking the stream takes the lock of its connection.
+    is_empty: bool,
     /// For a response: tells the task that uploads the request that the response was read completely.
     pub(super) whole: Option<oneshot::Sender<()>>,
     meter: UploadMeter,
@@ -71,7 +73,8 @@ impl ReceivedBody {
             Some(backlog) if !is_empty => Source::Backlog(backlog.add(stream)),
             _ => Source::Codec(stream),
         };
-        ReceivedBody { left: declared.or(is_empty.then_some(0)), source, whole: None, meter: UploadMeter::default() }
+        let left = declared.or(is_empty.then_some(0));
+        ReceivedBody { left, is_empty, source, whole: None, meter: UploadMeter::default() }
     }
 
     /// Makes a body with a backlog fail at trailers whose [`decoded_size`](super::decoded_size) exceeds `max_bytes`. The
@@ -122,6 +125,7 @@ impl Body for ReceivedBody {
 
     fn is_end_stream(&self) -> bool {
         match &self.source {
+            _ if self.is_empty => true,
             Source::Codec(stream) => stream.is_end_stream(),
             Source::Backlog(buffered) => buffered.lock().is_end_stream(),
         }
