@@ -83,7 +83,7 @@ ROWS = {
     "cross-tcp-jumbo": Row("cross-tcp with an MTU of 9,001", PER_MIB, CPU,
                            Workload(cross=True, listener="TCP", body=LARGE, connections=8), "haproxy", mtu=JUMBO_MTU),
     "cross-latency": Row("two nodes, one request at a time", "µs at p50", Traffic(traffic.median_latency),
-                         Workload(cross=True, connections=1), "nginx", 1.15),
+                         Workload(cross=True, connections=1), "nginx", 1.1),
     "cross-p99": Row("two nodes, 128 B at a fixed rate", "µs at p99", P99, Workload(cross=True), "nginx"),
     "cross-tcp": Row("two nodes, bulk TCP, 8 connections", PER_MIB, CPU,
                      Workload(cross=True, listener="TCP", body=LARGE, connections=8), "haproxy"),
