@@ -58,7 +58,7 @@ fn expected_order() -> &'static str {
     if is_short { "\r\na: 1\r\nb: 2\r\na: 3\r\n" } else { "\r\na: 1\r\na: 3\r\nb: 2\r\n" }
 }
 
-/// The first request on each of a tunnel's connections goes as a map, and tells the sender that later ones need not.
+/// Makes it likely that later requests cross the tunnel as bytes. The first on each of its connections goes as a map.
 async fn warm_up(way: &Way) {
     for _ in 0..if way.name == "tunnel" { 40 } else { 0 } {
         let answer = raw(way.address, b"GET /warm HTTP/1.1\r\nHost: s\r\nConnection: close\r\n\r\n").await;
@@ -70,11 +70,17 @@ async fn warm_up(way: &Way) {
 async fn a_plain_request_and_its_response_stay_bytes() {
     let (pod, seen) = pod_with(&[INTERLEAVED]).await;
     for way in Way::all(pod.address, AppProtocol::Http1).await {
-        warm_up(&way).await;
         let request =
             b"GET / HTTP/1.1\r\nHost: s\r\nA: 1\r\nB: 2\r\nA: 3\r\nX-Real-IP: forged\r\nConnection: close\r\n\r\n";
-        let answer = raw(way.address, request).await;
-        let (seen, order) = (seen.lock().unwrap().pop().unwrap(), expected_order());
+        let (order, mut tries) = (expected_order(), 0..if way.name == "tunnel" { 200 } else { 0 });
+        // The tunnel may open a further connection at any time, and the first request on each goes as a map.
+        let (seen, answer) = loop {
+            let answer = raw(way.address, request).await;
+            let seen = seen.lock().unwrap().pop().unwrap();
+            if seen.contains(order) || tries.next().is_none() {
+                break (seen, answer);
+            }
+        };
         assert!(seen.contains(order) && !seen.contains("forged") && !seen.contains("connection"), "{seen}");
         assert!(answer.contains(order) && answer.ends_with("\r\nconnection: close\r\n\r\nok"), "{answer}");
         way.end().await;
