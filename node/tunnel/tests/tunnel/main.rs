@@ -350,7 +350,8 @@ impl Talk {
 
 #[tokio::test]
 async fn streams_beyond_a_full_connection_wait_for_a_slow_dial() {
-    let _cores = reserve_cores(1);
+    // While dials fail, a pause of the relay makes the peer unreachable, so no other heavy test may run meanwhile.
+    let _cores = reserve_cores(usize::MAX);
     let mesh = Mesh::of(&["a"]).await;
     let receiver = mesh.join("b").await;
     let relay = relay::Relay::before(receiver.listen, true).await;
