@@ -28,6 +28,12 @@ pub type BodyError = Box<dyn std::error::Error + Send + Sync>;
 /// A type-erased request or response body.
 pub type Body = UnsyncBoxBody<Bytes, BodyError>;
 
+/// The value of a message's `Content-Length`.
+#[inline]
+pub fn declared_length(headers: &http::HeaderMap) -> Option<u64> {
+    headers.get(http::header::CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
+}
+
 /// An extension of a response that must not be sent. The server ends the connection, or resets the stream.
 #[derive(Clone, Copy, Debug)]
 pub struct Abort;

@@ -80,6 +80,8 @@ fn declare(folder: &Path, pod: SocketAddr, parameters: &str) {
     ];
     let mut objects = objects.concat();
     objects.push(redirect("redirect"));
+    let closed = "{matches: [{path: {value: /modified}, headers: [{name: x-tenant, value: closed}]}]}";
+    objects.push(manifest("HTTPRoute", "closed", &format!("spec: {{parentRefs: [{{name: web}}], rules: [{closed}]}}")));
     manifests::write(folder, "all", &manifests::join(&objects));
 }
 
@@ -151,6 +153,12 @@ impl Site {
         }
     }
 
+    fn assert_no_spelling_avoids_a_rule_without_backends(&self) {
+        assert!(self.get(HTTP, "/modified", "X-Tenant: closed\r\n").1.is_empty());
+        assert!(!self.forwarded(HTTP, "/modified", "X.Tenant: closed\r\n").contains("closed"));
+        assert!(self.forwarded(HTTP, "/modified", "X.Tenant: open\r\n").contains("x.tenant: open"));
+    }
+
     fn assert_only_harmless_underscores_pass(&self) {
         let metadata = "x-amz-meta-a_b: 1\r\nx-amz-meta-a_b: 2\r\n";
         assert!(!self.forwarded(HTTP, "/plain", metadata).contains("a_b"));
@@ -189,6 +197,7 @@ fn request_ids_and_underscores_are_opt_in_and_let_no_forged_header_through() {
     site.assert_one_generated_id();
     site.assert_only_harmless_underscores_pass();
     site.assert_no_other_spelling_passes();
+    site.assert_no_spelling_avoids_a_rule_without_backends();
 
     let forwarded = |lines| site.forwarded(HTTP, "/plain", lines);
     declare(site.folder.path(), pod, "generateRequestID: true, trustedProxies: [127.0.0.0/8]");

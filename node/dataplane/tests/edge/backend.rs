@@ -112,6 +112,7 @@ async fn answer(name: &str, request: Request<Incoming>) -> Result<Response<BoxBo
                 .collect();
             let frames = [Ok(Frame::data(Bytes::from_static(b"body"))), Ok(Frame::trailers(trailers))];
             let mut response = Response::new(BodyExt::boxed(StreamBody::new(futures_util::stream::iter(frames))));
+            response.headers_mut().insert("content-type", HeaderValue::from_static("text/plain"));
             if number != 2 {
                 response.headers_mut().insert("trailer", HeaderValue::from_static("x-sum, x-real-ip"));
             }

@@ -206,7 +206,7 @@ async fn trailers_after_a_body_with_a_length_reach_a_client_of_1_1() {
     }
 }
 
-async fn until_dropped(mesh: &Mesh, direction: &str, count: u32) {
+pub async fn until_dropped(mesh: &Mesh, direction: &str, count: u32) {
     let line = format!("meshgate_http_trailers_dropped_total{{direction=\"{direction}\"}} {count}\n");
     until(&line, || mesh.metrics().contains(&line)).await;
 }
@@ -231,6 +231,21 @@ async fn unannounced_trailers_that_a_pod_of_1_1_cannot_get_are_counted() {
         drop(sender);
         way.end().await;
     }
+}
+
+#[tokio::test]
+async fn a_stream_that_is_not_read_to_its_end_is_counted() {
+    let a = Backend::start("a").await;
+    let way = Way::direct(a.address, AppProtocol::Http1).await;
+    let mut sender = crate::h2c::connect(way.address).await;
+    let request = http::Request::post("http://s/").header("content-length", 4).body(()).unwrap();
+    let (response, mut stream) = sender.send_request(request, false).unwrap();
+    stream.send_data("body".into(), false).unwrap();
+    assert_eq!(response.await.unwrap().status(), 200);
+    let line = "meshgate_http_trailer_timeouts_total{direction=\"sent\"} 1\n";
+    until(line, || way.mesh.metrics().contains(line)).await;
+    drop((stream, sender));
+    way.end().await;
 }
 
 /// A pod that responds with the bytes of a request, once that has ended with the trailer `x-sum: 7`.

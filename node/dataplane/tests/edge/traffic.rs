@@ -170,6 +170,25 @@ fn compression() -> TrafficSettings {
     with(vec![Filter::Compress(Compression { codings: codings.into() })])
 }
 
+#[tokio::test]
+async fn trailers_of_a_compressed_response_reach_a_client_of_1_1_and_are_counted_for_one_of_1_0() {
+    let pod = Backend::speaking("a", crate::backend::Speaks::H2c).await;
+    let gzip = CodingSettings { coding: Coding::Gzip, level: 1, min_length: 1, types: vec!["text/plain".into()] };
+    let (mut mesh, address) =
+        serve(pod.address, with(vec![Filter::Compress(Compression { codings: vec![gzip] })])).await;
+    mesh.resources.service("a", AppProtocol::H2c, &[(pod.address, None)]);
+    mesh.apply().await;
+    for (version, dropped) in [("1.1", 0), ("1.0", 1)] {
+        let fields = "Host: s\r\nAccept-Encoding: gzip\r\nConnection: close";
+        let request = format!("GET /trailers?2 HTTP/{version}\r\n{fields}\r\n\r\n");
+        let answer = crate::client::raw(address, request.as_bytes()).await;
+        assert!(answer.contains("content-encoding: gzip\r\n"), "{answer}");
+        assert_eq!(answer.contains("x-sum: 7"), dropped == 0, "{answer}");
+        crate::h1::until_dropped(&mesh, "received", dropped).await;
+    }
+    mesh.stop().await;
+}
+
 fn page() -> String {
     (0..40_000).map(|line| format!("line {line}\n")).collect()
 }

@@ -7,7 +7,6 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use h2::RecvStream;
 use http::HeaderMap;
-use http::header::CONTENT_LENGTH;
 use http_body::{Body, Frame, SizeHint};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -67,7 +66,7 @@ impl ReceivedBody {
 
     /// Like [`ReceivedBody::new`], and lets the connection's backlog collect the data that is not read in time.
     pub fn with_backlog(stream: RecvStream, headers: &HeaderMap, backlog: Option<&Backlog>) -> Self {
-        let declared = headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+        let declared = crate::declared_length(headers);
         let is_empty = stream.is_end_stream();
         let source = match backlog {
             Some(backlog) if !is_empty => Source::Backlog(backlog.add(stream)),

@@ -10,7 +10,6 @@ use bytes::{Buf as _, Bytes};
 use futures_util::{FutureExt as _, Stream, StreamExt as _};
 use h3::error::Code;
 use h3::server::RequestStream;
-use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
@@ -73,7 +72,7 @@ impl Http3Body {
         stream: RequestStream<RecvStream, Bytes>,
         open: &OpenStream,
     ) -> Result<Http3Body, Http3Error> {
-        let length = request.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+        let length = meshgate_http::declared_length(request.headers());
         let mut body = Http3Body {
             stream,
             first: None,

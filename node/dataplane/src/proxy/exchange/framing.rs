@@ -9,8 +9,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::HeaderMap;
 use http::header::{CONTENT_LENGTH, TRAILER};
+use http::{HeaderMap, Version};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use meshgate_core::snapshot::Key;
@@ -30,17 +30,27 @@ pub(crate) enum Message {
     Response,
 }
 
+impl Message {
+    /// The label for the message, as seen from the client.
+    fn direction(self) -> &'static str {
+        if self == Message::Request { "sent" } else { "received" }
+    }
+}
+
 /// Reports the trailers of one message as dropped.
 pub(crate) struct TrailerLoss {
     context: Arc<ProxyContext>,
     route: Option<Key>,
     message: Message,
+    /// Whether the message is sent in chunks if it loses its length later, as by compression.
+    may_get_chunks: bool,
 }
 
 impl Exchange {
     pub(crate) fn trailer_loss(&self, message: Message) -> TrailerLoss {
         let route = self.rule.as_ref().map(|rule| rule.matched().route.clone());
-        TrailerLoss { context: self.local.owned_context(), route, message }
+        let may_get_chunks = message == Message::Response && self.version != Version::HTTP_10;
+        TrailerLoss { context: self.local.owned_context(), route, message, may_get_chunks }
     }
 }
 
@@ -48,7 +58,7 @@ impl TrailerLoss {
     /// Reports the frame, if it holds trailers.
     pub(crate) fn report(&self, frame: &Frame<Bytes>) {
         let Some(name) = frame.trailers_ref().and_then(|trailers| trailers.keys().next()) else { return };
-        let direction = if self.message == Message::Request { "sent" } else { "received" };
+        let direction = self.message.direction();
         self.context.metrics.dropped_trailers(direction);
         meshgate_runtime::warn_throttled!(
             route = self.route.as_ref().map(tracing::field::display),
@@ -57,11 +67,24 @@ impl TrailerLoss {
             "dropped trailers, because the message went on over HTTP/1 without chunks"
         );
     }
-}
 
-/// The value of `Content-Length`.
-pub(crate) fn declared_length(headers: &HeaderMap) -> Option<u64> {
-    headers.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok()
+    /// Reads what follows the last byte of a body, for at most [`TRAILER_WAIT`].
+    async fn watch(self, mut body: impl Body<Data = Bytes> + Unpin) {
+        let reading = async {
+            while let Some(frame) = body.frame().await.and_then(Result::ok) {
+                self.report(&frame);
+            }
+        };
+        if timeout(TRAILER_WAIT, reading).await.is_err() {
+            let direction = self.message.direction();
+            self.context.metrics.trailer_timeout(direction);
+            meshgate_runtime::warn_throttled!(
+                route = self.route.as_ref().map(tracing::field::display),
+                direction,
+                "a stream did not end within a second of its last byte, so any trailers that follow are dropped"
+            );
+        }
+    }
 }
 
 /// Whether a head says that trailers follow its body.
@@ -109,7 +132,7 @@ impl<B: Body<Data = Bytes> + Send + Unpin + 'static> Body for WatchedBody<B> {
             }
             // A request may be read ahead for the tunnel. A response is read this far only if it has lost its length
             // since, as by compression.
-            Some(Ok(frame)) if loss.message == Message::Request => loss.report(frame),
+            Some(Ok(frame)) if !loss.may_get_chunks => loss.report(frame),
             _ => {}
         }
         *rest = None;
@@ -129,12 +152,8 @@ impl<B: Body<Data = Bytes> + Send + Unpin + 'static> Drop for WatchedBody<B> {
     /// Holding the last bytes back until the body's end would delay them for a sender that is slow to end its stream.
     fn drop(&mut self) {
         let is_undecided = self.left == 0 && !self.is_end_stream();
-        let Some((mut body, loss)) = self.rest.take().filter(|_| is_undecided) else { return };
+        let Some((body, loss)) = self.rest.take().filter(|_| is_undecided) else { return };
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        runtime.spawn(timeout(TRAILER_WAIT, async move {
-            while let Some(frame) = body.frame().await.and_then(Result::ok) {
-                loss.report(&frame);
-            }
-        }));
+        runtime.spawn(loss.watch(body));
     }
 }

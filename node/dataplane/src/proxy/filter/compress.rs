@@ -50,7 +50,7 @@ fn compress(config: &Compression, qualities: &[u16], response: &mut Response<Res
     if response.body().local_reason() != Some(DIRECT_RESPONSE) && response.body_mut().local_text().is_some() {
         return;
     }
-    let declared = response.headers().get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+    let declared = meshgate_http::declared_length(response.headers());
     let length = declared.or(response.body().size_hint().exact());
     let suitable = config.suitable(response.status(), response.headers(), length);
     let ranked = suitable.map(|(index, it)| (qualities.get(index).copied().unwrap_or(0), it.coding, it.level));

@@ -198,6 +198,7 @@ pub struct ProxyMetrics {
     retries: Family<RetryLabels, Counter>,
     mirrors: Family<MirrorLabels, Counter>,
     dropped_trailers: Family<[(&'static str, &'static str); 1], Counter>,
+    trailer_timeouts: Family<[(&'static str, &'static str); 1], Counter>,
     ejections: Bounded<BackendLabels, Counter>,
     picks: Family<PickLabels, Counter>,
     handshakes: Family<HandshakeLabels, Counter>,
@@ -308,6 +309,7 @@ impl ProxyMetrics {
             retries: at_zero(BUDGETED_RETRIES.map(|reason| RetryLabels { reason, outcome: "over_budget" })),
             mirrors: Family::default(),
             dropped_trailers: at_zero(["sent", "received"].map(|direction| [("direction", direction)])),
+            trailer_timeouts: at_zero(["sent", "received"].map(|direction| [("direction", direction)])),
             ejections: limits.family(registry, "meshgate_endpoint_ejections", ejections, MAX_EJECTION_SERIES),
             picked: [pick(Via::Local), pick(Via::Tunnel), pick(Via::Direct), pick(Via::Fallback)],
             picks: picks.clone(),
@@ -334,6 +336,8 @@ impl ProxyMetrics {
         registry.register("meshgate_http_mirrors", "Mirrored requests, by outcome", self.mirrors.clone());
         let help = "Messages whose trailers were dropped, because they went on over HTTP/1 without chunks";
         registry.register("meshgate_http_trailers_dropped", help, self.dropped_trailers.clone());
+        let help = "Messages with a length whose stream was no longer read for trailers, because it did not end";
+        registry.register("meshgate_http_trailer_timeouts", help, self.trailer_timeouts.clone());
         let help = "Endpoints picked by the load balancer, by how they are reached";
         registry.register("meshgate_picks", help, self.picks.clone());
         let help = "Failed TLS handshakes with clients, by reason";
@@ -368,6 +372,11 @@ impl ProxyMetrics {
     /// Counts a message that has lost its trailers. `direction` is seen from the client.
     pub(crate) fn dropped_trailers(&self, direction: &'static str) {
         self.dropped_trailers.get_or_create(&[("direction", direction)]).inc();
+    }
+
+    /// Counts a message that may have lost its trailers. `direction` is seen from the client.
+    pub(crate) fn trailer_timeout(&self, direction: &'static str) {
+        self.trailer_timeouts.get_or_create(&[("direction", direction)]).inc();
     }
 
     /// An endpoint was picked.

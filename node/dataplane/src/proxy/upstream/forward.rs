@@ -353,7 +353,7 @@ impl Forward<'_> {
 
     /// The length of the response body, if it is known.
     fn length(&self, parts: &response::Parts) -> Option<u64> {
-        if self.has_no_body(parts.status) { Some(0) } else { framing::declared_length(&parts.headers) }
+        if self.has_no_body(parts.status) { Some(0) } else { meshgate_http::declared_length(&parts.headers) }
     }
 
     /// Whether the response has no body, whatever its headers say (RFC 9112 6.3).

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, TE};
+use http::header::{CONTENT_TYPE, HOST, TE};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, Version, request};
 use meshgate_core::snapshot::{BackendTarget, ExternalAuth, StandardAuth};
 use meshgate_proto::ext_authz as pb;
@@ -79,7 +79,7 @@ fn attributes(standard: &StandardAuth, request: &FilteredRequest<'_>, body: Opti
 
 fn http_request(standard: &StandardAuth, request: &FilteredRequest<'_>, body: Option<Bytes>) -> pb::HttpRequest {
     let (Routed { connection, canonical, .. }, sent) = (request.routed, &request.parts.headers);
-    let declared = || sent.get(CONTENT_LENGTH)?.to_str().ok()?.parse().ok();
+    let declared = || meshgate_http::declared_length(sent)?.try_into().ok();
     let mut described = pb::HttpRequest {
         method: request.parts.method.to_string(),
         path: request.normalized_target(),
