@@ -12,7 +12,7 @@ use std::future::poll_fn;
 use std::net::Ipv4Addr;
 
 use bytes::{Bytes, BytesMut};
-use http::header::{CONNECTION, CONTENT_LENGTH, DATE};
+use http::header::{CONNECTION, CONTENT_LENGTH};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 use meshgate_core::sanitize;
 use meshgate_core::snapshot::InspectedRequest;
@@ -146,11 +146,8 @@ fn check_response(method: &Method, bytes: &Bytes) {
     if let Some(Ok(again)) = Reply::from_peer(&encoded, method).map(Reply::into_encoded) {
         assert_eq!(again.into_bytes(), encoded);
     }
-    let mut sent = http_peer::fetch(method, vec![encoded]).expect("the encoded response parses");
-    assert!(sent.reusable && sent.headers.contains_key(DATE) && !sent.headers.contains_key(CONNECTION));
-    if !head.headers.contains_key(DATE) {
-        sent.headers.remove(DATE);
-    }
+    let sent = http_peer::fetch(method, vec![encoded]).expect("the encoded response parses");
+    assert!(sent.reusable && !sent.headers.contains_key(CONNECTION));
     assert_eq!((sent.status, &sent.headers, &sent.body), (head.status, &head.headers, &parsed.body));
 }
 

@@ -22,9 +22,9 @@ pub enum Treatment {
     Inspect,
 }
 
-/// Makes a field name lower case. Returns false, and leaves the name unusable, if it has other punctuation than `-`.
-#[inline]
-pub fn lower_name(name: &mut [u8]) -> bool {
+/// A byte of a field name in lower case, or 0 for any other punctuation than `-`.
+#[inline(always)]
+fn lowered(byte: u8) -> u8 {
     #[allow(clippy::indexing_slicing, reason = "a wrong index fails the build")]
     static LOWER: [u8; 256] = {
         let (mut table, mut byte) = ([0; 256], 0_u8);
@@ -36,10 +36,22 @@ pub fn lower_name(name: &mut [u8]) -> bool {
         }
         table
     };
+    LOWER.get(usize::from(byte)).copied().unwrap_or(0)
+}
+
+/// Makes a field name lower case. Returns false, and leaves the name unusable, if it has other punctuation than `-`.
+#[inline]
+pub fn lower_name(name: &mut [u8]) -> bool {
     name.iter_mut().all(|byte| {
-        *byte = LOWER.get(usize::from(*byte)).copied().unwrap_or(0);
+        *byte = lowered(*byte);
         *byte != 0
     })
+}
+
+/// Whether [`lower_name`] accepts a valid field name and leaves it as it is.
+#[inline]
+pub fn is_lowered(name: &[u8]) -> bool {
+    name.iter().all(|byte| lowered(*byte) == *byte)
 }
 
 /// The treatment of a request's field from a client that is no trusted proxy. `name` has passed [`lower_name`].

@@ -111,7 +111,7 @@ pub(super) fn request(head: &request::Parts, empty: bool, exact: Option<u64>, ou
     let framing = match (said.length(), empty, exact) {
         (Ok(Some(length)), ..) => Framing::Length(length),
         (_, true, _) | (.., Some(0)) => {
-            if matches!(head.method, Method::POST | Method::PUT | Method::PATCH) {
+            if framing::needs_length(&head.method) {
                 length(0, buffer);
             }
             Framing::None
@@ -220,12 +220,18 @@ fn fields<'a>(headers: &'a HeaderMap, buffer: &mut Vec<u8>) -> HeaderSummary<'a>
         if *name == CONNECTION || *name == TRANSFER_ENCODING {
             continue;
         }
-        buffer.extend_from_slice(name.as_str().as_bytes());
-        buffer.extend_from_slice(b": ");
-        buffer.extend_from_slice(value.as_bytes());
-        buffer.extend_from_slice(b"\r\n");
+        field(name.as_str(), value.as_bytes(), buffer);
     }
     said
+}
+
+/// Writes the line of a field.
+#[inline(always)]
+pub(super) fn field(name: &str, value: &[u8], buffer: &mut Vec<u8>) {
+    buffer.extend_from_slice(name.as_bytes());
+    buffer.extend_from_slice(b": ");
+    buffer.extend_from_slice(value);
+    buffer.extend_from_slice(b"\r\n");
 }
 
 fn length(length: u64, buffer: &mut Vec<u8>) -> Framing {

@@ -139,6 +139,11 @@ pub(super) fn keep_alive_timeout(value: &[u8]) -> Option<Duration> {
     })
 }
 
+/// Whether a request with this method is sent with a length of zero if it has no body.
+pub(super) fn needs_length(method: &Method) -> bool {
+    matches!(*method, Method::POST | Method::PUT | Method::PATCH)
+}
+
 /// Whether a response may have a body at all.
 pub(super) fn has_body(method: &Method, status: StatusCode) -> bool {
     let none = matches!(status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) || status.is_informational();

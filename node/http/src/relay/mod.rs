@@ -34,6 +34,9 @@ pub(crate) use splice::splice;
 pub(crate) use tcp::reset_on_close;
 pub use upgrade::{Copied, Ending, IDLE, Io, Stream, Upgraded, copy};
 
+/// How long a process that has handed a flow over still passes on the datagrams that were on their way to it.
+pub const FLOW_OVERLAP: std::time::Duration = std::time::Duration::from_millis(250);
+
 /// Maximum interim responses forwarded per request.
 pub const MAX_INTERIM: usize = 16;
 

@@ -90,7 +90,7 @@ impl StreamServer {
         let flush_at = self.timer.after(Duration::ZERO);
         match await_response(sent, writer, Some(&interim), Some(flush_at)).await?.map(Reply::into_encoded) {
             Ok(Ok(response)) => {
-                writer.queue_whole(&response.into_received_bytes());
+                writer.queue_whole(&response.into_bytes());
                 writer.finish().await.map(|()| Served::Done("ok"))
             }
             Ok(Err(response)) => Box::pin(relay_response(writer, *response)).await,

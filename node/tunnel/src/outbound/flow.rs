@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, OptionFuture};
 use meshgate_core::resume::Status;
-use meshgate_http::relay::{Flow, FlowMessage, receive_payload};
+use meshgate_http::relay::{FLOW_OVERLAP, Flow, FlowMessage, receive_payload};
 use meshgate_runtime::migration::Saved;
 use tokio::time::{Sleep, sleep, timeout};
 
@@ -24,9 +24,6 @@ use crate::resume::{Attachment, FlowEnds};
 
 /// How long a flow tries to resume while it has no stream. It is below the time that a transfer may take.
 const RESUME_TIMEOUT: Duration = Duration::from_millis(1500);
-
-/// How long a flow that has moved still sends its client's last datagrams to an end that has moved too.
-const LAST_SENDS: Duration = Duration::from_millis(250);
 
 /// The stream of a flow, and what counts it against its connection.
 pub(super) struct FlowStream {
@@ -90,7 +87,7 @@ impl OutboundFlow {
                 }
                 event = self.ends.next(), if self.ended.is_none() => match event {
                     Ok(FlowEvent::Message(message)) => return Ok(message),
-                    Ok(FlowEvent::Moved) if self.ends.has_moved() => self.closing = Some(Box::pin(sleep(LAST_SENDS))),
+                    Ok(FlowEvent::Moved) if self.ends.has_moved() => self.closing = Some(Box::pin(sleep(FLOW_OVERLAP))),
                     Ok(FlowEvent::Moved) => self.follow(),
                     Err(error) => self.stream_ended(error)?,
                 },

@@ -109,13 +109,21 @@ impl Kind {
     fn of(code: u8) -> Option<Self> {
         use Kind::*;
         #[rustfmt::skip]
-        static BY_CODE: [Option<Kind>; 29] = [
-            None, Some(Open), Some(Head), Some(Data), Some(Trailers), Some(End), Some(Accepted), Some(Refused),
-            Some(Failed), Some(Interim), Some(Connect), Some(Flow), Some(Datagram), Some(ConnectSecure), Some(Proxied),
-            None, Some(OpenSecure), Some(Prove), Some(Login), Some(Call), Some(Reply), Some(Urgent), Some(Finish),
-            Some(Status), Some(Resume), Some(Presence), Some(Moved), Some(Deferred), Some(Whole),
+        const ALL: &[Kind] = &[
+            Open, Head, Data, Trailers, End, Accepted, Refused, Failed, Interim, Connect, Flow, Datagram, ConnectSecure,
+            Proxied, OpenSecure, Prove, Login, Call, Reply, Urgent, Finish, Status, Resume, Presence, Moved, Deferred,
+            Whole,
         ];
-        BY_CODE.get(usize::from(code)).copied().flatten()
+        static BY_CODE: [Option<Kind>; 256] = {
+            let mut table = [None; 256];
+            let mut kinds = ALL;
+            while let [kind, rest @ ..] = kinds {
+                table[*kind as usize] = Some(*kind);
+                kinds = rest;
+            }
+            table
+        };
+        BY_CODE[usize::from(code)]
     }
 }
 

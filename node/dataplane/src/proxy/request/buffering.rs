@@ -40,7 +40,8 @@ pub(super) async fn apply(
     let buffers = request.routed.matched.action.buffers_requests(request.routed.gateway_plan);
     let is_needed = buffers && lacks_length(request);
     // Over HTTP/1.1, a client's body with a length has no trailers.
-    let length = (exchange.version() >= Version::HTTP_2).then(|| meshgate_http::declared_length(&request.parts.headers));
+    let length =
+        (exchange.version() >= Version::HTTP_2).then(|| meshgate_http::declared_length(&request.parts.headers));
     let body = match length.flatten() {
         _ if is_needed => Box::pin(buffer(request, body, exchange.trailer_loss(Message::Request))).await?,
         Some(_) if !buffers && framing::announces_trailers(&request.parts.headers) => {

@@ -26,6 +26,7 @@ use crate::proxy::exchange::{Exchange, InFlight};
 use crate::proxy::policy::revocation::{REGISTRATION_DELAY, before_deadline};
 use crate::proxy::reason::OK;
 use crate::proxy::telemetry::metrics::Via;
+use crate::proxy::transport::pool::login::may_ask_for_login;
 use crate::proxy::transport::pool::{Lease, Pool, Target};
 use crate::proxy::transport::tunnel::RemoteError;
 
@@ -91,12 +92,9 @@ impl<'a> FirstAttempt<'a> {
             Way::Tunnel(node, interim) => {
                 let header = sender.stream_header(origin, endpoint, false, exchange.carriage());
                 let sending = context.remote.send_encoded(NodeName(Arc::clone(node)), header, request, interim);
-                // A 401 may ask for a login, which the long path records.
                 let is_final = |response: &EncodedResponse| {
                     let status = response.status();
-                    is_final(status)
-                        && status != StatusCode::UNAUTHORIZED
-                        && response.head_length() <= context.max_header_bytes
+                    is_final(status) && !may_ask_for_login(status) && response.head_length() <= context.max_header_bytes
                 };
                 await_peer(sending, deadline, is_final).await
             }

@@ -87,6 +87,6 @@ impl EncodedResponse {
         let original = std::mem::take(&mut self.bytes);
         let mut head = EditedHead::new(&original, self.head_end, is_named);
         change(&mut head.fields);
-        (self.head_end, self.added_date) = (head.write(&[head.first_line], &mut self.bytes), 0);
+        self.head_end = head.write(&[head.first_line], &mut self.bytes);
     }
 }

@@ -10,6 +10,7 @@ use meshgate_core::sanitize::Connection;
 use meshgate_core::sanitize::normal_form::{self, Treatment};
 
 use super::{Framing, Lines, MAX_INDEXED};
+use crate::h1::framing::needs_length;
 use crate::h1::{Body, MAX_FIELDS, Refused, head};
 
 /// Room for the forwarded headers, apart from the host.
@@ -86,11 +87,6 @@ impl<'f, 'a> NormalHead<'f, 'a> {
         let method = Method::from_bytes(method.as_bytes()).ok().filter(|method| method != Method::CONNECT)?;
         Some(NormalHead { length, first_line, method, target, path, fields: parsed.headers })
     }
-}
-
-/// Whether the encoder gives a request with this method and no body a length of zero.
-pub(super) fn needs_length(method: &Method) -> bool {
-    matches!(*method, Method::POST | Method::PUT | Method::PATCH)
 }
 
 impl IndexedRequest {

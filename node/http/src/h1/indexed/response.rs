@@ -19,8 +19,7 @@ pub struct EncodedResponse {
     pub(super) bytes: Vec<u8>,
     /// Where the empty line that ends the head begins.
     pub(super) head_end: usize,
-    /// The length of the last line of the head, if that is a `Date` which the pod has not sent.
-    pub(super) added_date: usize,
+    has_date: bool,
     status: StatusCode,
 }
 
@@ -74,15 +73,11 @@ impl EncodedResponse {
         }
 
         let Lines { output: mut bytes, framing, .. } = lines;
-        let received_end = bytes.len();
-        if !summary.has_date {
-            date::append_line(&mut bytes);
-        }
         let head_end = bytes.len();
         bytes.extend_from_slice(b"\r\n");
         bytes.extend_from_slice(body);
         let persistence = Persistence { closes: framing.closes, timeout: summary.timeout };
-        Some((EncodedResponse { bytes, head_end, added_date: head_end - received_end, status }, persistence))
+        Some((EncodedResponse { bytes, head_end, has_date: summary.has_date, status }, persistence))
     }
 
     /// The status.
@@ -102,16 +97,23 @@ impl EncodedResponse {
 
     /// Adds a header. A response from a pod has no `Alt-Svc` and no header that begins with `x-meshgate-`.
     pub fn append(&mut self, name: &http::HeaderName, value: &http::HeaderValue) {
-        let line = [name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"].concat();
-        let at = self.head_end;
-        (self.head_end, self.added_date) = (at + line.len(), 0);
-        self.bytes.splice(at..at, line);
+        self.append_line(|bytes| encode::field(name.as_str(), value.as_bytes(), bytes));
     }
 
-    /// The head and the body without a `Date` of this proxy's own, which must not count against the next hop's limits.
-    pub fn into_received_bytes(mut self) -> Vec<u8> {
-        self.bytes.drain(self.head_end - self.added_date..self.head_end);
-        self.bytes
+    /// Adds a `Date` for a client, unless the pod has sent one.
+    pub(in crate::h1) fn add_date(&mut self) {
+        if !std::mem::replace(&mut self.has_date, true) {
+            self.append_line(date::append_line);
+        }
+    }
+
+    /// Moves the line that `write` appends to the end of the head.
+    fn append_line(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
+        let before = self.bytes.len();
+        write(&mut self.bytes);
+        let length = self.bytes.len() - before;
+        self.bytes.get_mut(self.head_end..).unwrap_or_default().rotate_right(length);
+        self.head_end += length;
     }
 
     /// The head and the body.

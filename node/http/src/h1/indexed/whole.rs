@@ -6,14 +6,14 @@
 use std::mem::MaybeUninit;
 
 use bytes::Bytes;
-use http::header::{CONTENT_LENGTH, TRANSFER_ENCODING, UPGRADE};
 use http::{Method, Request, Response};
 use http_body_util::{BodyExt as _, Full};
-use meshgate_core::sanitize::normal_form::{self, Treatment};
+use meshgate_core::sanitize::normal_form::{self, Treatment, is_lowered};
 
-use super::request::{NormalHead, needs_length};
+use super::request::NormalHead;
 use super::{EncodedRequest, EncodedResponse, MAX_INDEXED, normal_line};
 use crate::Body;
+use crate::h1::framing::{Framing, HeaderSummary};
 use crate::h1::head::{self, Scan};
 use crate::h1::{MAX_FIELDS, Reply, framing};
 
@@ -56,7 +56,7 @@ impl WholeRequest {
         let body = bytes.get(at..)?.strip_prefix(b"\r\n")?;
         let is_framed = match length {
             Some(length) => framing::parse_length(length) == Some(body.len() as u64),
-            None => body.is_empty() && !needs_length(&head.method),
+            None => body.is_empty() && !framing::needs_length(&head.method),
         };
         let (path, query) = head.target.split_at_checked(head.path)?;
         let (method, query, body_length) = (head.method, query.strip_prefix('?'), body.len());
@@ -79,12 +79,10 @@ impl WholeRequest {
     pub fn to_request(&self) -> Option<Request<Body>> {
         let (head, body) = split(&self.0)?;
         let parts = head::request(&head, &|| true).ok()?;
-        let mut lengths = parts.headers.get_all(CONTENT_LENGTH).iter();
-        let length = lengths.next().map_or(Some(0), |length| framing::parse_length(length.as_bytes()));
-        let is_whole = length == Some(body.len() as u64)
-            && lengths.next().is_none()
-            && !parts.headers.contains_key(TRANSFER_ENCODING)
-            && !parts.headers.contains_key(UPGRADE);
+        let summary = HeaderSummary::from_headers(&parts.headers);
+        let framing = if body.is_empty() { Framing::None } else { Framing::Length(body.len() as u64) };
+        let is_whole =
+            summary.is_plain(parts.version) && summary.of_request(parts.version) == framing && !summary.upgrade;
         is_whole.then(|| Request::from_parts(*parts, boxed(body)))
     }
 }
@@ -102,7 +100,7 @@ impl Reply<Body> {
     /// The response with its head as a map. `None` is not expected, because every head in normal form can be parsed.
     pub fn into_response(self) -> Option<Response<Body>> {
         match self {
-            Reply::Encoded(response) => parse_response(&response.into_received_bytes().into()),
+            Reply::Encoded(response) => parse_response(&response.into_bytes().into()),
             Reply::Parsed(response) => Some(*response),
         }
     }
@@ -125,12 +123,6 @@ impl<B> From<Response<B>> for Reply<B> {
     fn from(response: Response<B>) -> Self {
         Reply::Parsed(Box::new(response))
     }
-}
-
-/// Whether [`normal_form::lower_name`] accepts a name and leaves it as it is.
-#[inline(always)]
-fn is_lowered(name: &[u8]) -> bool {
-    name.iter().all(|byte| matches!(byte, b'a'..=b'z' | b'-' | b'0'..=b'9'))
 }
 
 fn parse_response(bytes: &Bytes) -> Option<Response<Body>> {

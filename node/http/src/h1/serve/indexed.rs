@@ -71,6 +71,7 @@ where
     ) -> io::Result<bool> {
         self.indexing.record_hit();
         let keep = wire.keep && self.stays_open();
+        response.add_date();
         if !keep {
             response.append(&CONNECTION, &HeaderValue::from_static("close"));
         }

@@ -9,7 +9,7 @@ use http_body_util::BodyExt as _;
 use meshgate_http::Body;
 use meshgate_http::h1::{EncodedRequest, Reply, WholeRequest};
 use meshgate_http::relay::Interim;
-use meshgate_http::replay::{self, AttemptBody};
+use meshgate_http::replay::AttemptBody;
 use meshgate_identity::NodeName;
 
 use super::{AbortOnDrop, Upload, accepted, after_interim, decode_head, failure_after_acceptance, rest};
@@ -50,7 +50,7 @@ impl Tunnel {
             if !takes_whole && options.takes_whole {
                 link.takes_whole.store(true, Ordering::Relaxed);
             }
-            let upload = if upload.writer.is_done() { None } else { upload.spawn(replay::empty()) };
+            let upload = upload.spawn(AttemptBody::empty());
             respond(reader, &request.method, interim, (slot, upload)).await.map_err(failure_after_acceptance)
         };
         exchange.await.inspect_err(|failure| self.shared.metrics.failed(node, &failure.kind))

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use meshgate_ambient::peer::CapturedPod;
-use meshgate_http::relay::{MAX_FLOW_DATAGRAMS, RelayedBytes};
+use meshgate_http::relay::{FLOW_OVERLAP, MAX_FLOW_DATAGRAMS, RelayedBytes};
 use meshgate_runtime::ip_fields::IpFields;
 use meshgate_runtime::migration::{Arrival, Turn};
 use tokio::sync::mpsc;
@@ -20,8 +20,6 @@ use crate::proxy::state::context::LocalState;
 use crate::proxy::telemetry::metrics::Via;
 use crate::proxy::transport::inside::{AdoptedUdp, adopt_udp};
 
-/// How long this process still passes on the datagrams that were on their way to it.
-const OVERLAP: Duration = Duration::from_millis(250);
 /// The longest wait for the other node to close a flow's stream, which it does once it replies to the successor.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -63,7 +61,7 @@ impl FlowPath {
         let mut has_replies = true;
         // What waits is passed on even if this process was not running until the overlap was over.
         for _ in 0..MAX_FLOW_DATAGRAMS {
-            let until = began + if has_replies && via == Via::Tunnel { CLOSE_TIMEOUT } else { OVERLAP };
+            let until = began + if has_replies && via == Via::Tunnel { CLOSE_TIMEOUT } else { FLOW_OVERLAP };
             tokio::select! {
                 biased;
                 Some(message) = client.next() => {

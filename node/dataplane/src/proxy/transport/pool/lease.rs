@@ -13,7 +13,7 @@ use meshgate_http::{BodyError, RawTarget};
 use meshgate_runtime::timer::Deadline;
 
 use super::departure::poll_lost;
-use super::login::{asks_for_login, logs_in};
+use super::login::{asks_for_login, logs_in, may_ask_for_login};
 use super::{H1, Keys, Owner, Pool, PoolKey, PooledBody, RequestBody, Target, websocket};
 
 /// A live connection, checked out for one request. Dropped unused, an HTTP/1 connection is closed.
@@ -146,8 +146,7 @@ impl Lease<'_> {
             if has_happened { Poll::Ready(()) } else { Pin::new(&mut *deadline).poll(cx) }
         })
         .await;
-        // A 401 may ask for a login that belongs to the connection.
-        let is_wanted = |status| !keys.is_private && status != StatusCode::UNAUTHORIZED && is_wanted(status);
+        let is_wanted = |status| !keys.is_private && !may_ask_for_login(status) && is_wanted(status);
         let Some((response, is_reusable)) = http.take_encoded(&request.method, &mut progress, is_wanted) else {
             http.continue_with(request.bytes, progress);
             return Err(Box::new(self));

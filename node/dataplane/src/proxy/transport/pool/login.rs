@@ -55,6 +55,11 @@ pub(crate) fn logs_in(headers: &HeaderMap) -> bool {
     headers.get_all(AUTHORIZATION).iter().any(|credentials| is_login(credentials.as_bytes()))
 }
 
+/// Whether a response with this status may ask for a login that belongs to its connection.
+pub(crate) fn may_ask_for_login(status: StatusCode) -> bool {
+    status == StatusCode::UNAUTHORIZED
+}
+
 /// Whether the value of `Authorization` has such credentials.
 pub(crate) fn is_login(credentials: &[u8]) -> bool {
     token(credentials).is_some()
