@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use meshgate_core::snapshot::Key;
 use meshgate_core::table::{Denial, Table};
@@ -27,6 +27,13 @@ use crate::proxy::reason::{DENIED_BY_PEER, REVOKED};
 
 /// The most lines that may wait for the writer.
 const QUEUE: usize = 8_192;
+
+/// How long the writer lets lines gather after a write. A writer that waits on the queue would be woken, by a system
+/// call, for nearly every line.
+const WRITE_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The most bytes in one write.
+const WRITE_BYTES: usize = 64 * 1024;
 
 /// The most bytes that are logged of one client-supplied value. With [`QUEUE`], this bounds the queue's memory.
 pub(crate) const MAX_TEXT: usize = 1_024;
@@ -298,7 +305,7 @@ impl Collector for DroppedLinesCollector {
 impl AccessLogWriter {
     /// Writes until every [`AccessLog`] is dropped. This blocks, so call it on a dedicated thread.
     pub fn run(self) {
-        let mut output = BufWriter::new(self.output);
+        let mut output = BufWriter::with_capacity(WRITE_BYTES, self.output);
         while let Ok(first) = self.queue.recv() {
             write_line(&mut output, &first);
             while let Ok(line) = self.queue.try_recv() {
@@ -306,6 +313,7 @@ impl AccessLogWriter {
             }
             // Ignore errors: a full disk must only lose lines.
             let _ = output.flush();
+            std::thread::sleep(WRITE_INTERVAL);
         }
     }
 }
