@@ -3,6 +3,10 @@
 use http::{HeaderMap, HeaderName};
 use smallvec::SmallVec;
 
+/// The headers that every request to an Ingress gets after routing, as in ingress-nginx.
+pub(crate) const INGRESS_HEADERS: [&str; 5] =
+    ["x-real-ip", "x-scheme", "x-forwarded-scheme", "x-original-forwarded-for", "x-original-forwarded-host"];
+
 /// Whether a backend could take one name for the other.
 pub fn is_read_alike(one: &str, other: &str) -> bool {
     let fold = |byte: u8| if byte.is_ascii_alphanumeric() { byte.to_ascii_lowercase() } else { b'-' };

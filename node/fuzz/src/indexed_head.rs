@@ -2,6 +2,7 @@
 //!
 //! - A request that is indexed is also accepted as a map. It ends at the same byte, is routed by the same host, path and
 //!   query, and gives the pod the same target, fields and body.
+//! - An HTTP/2 request that is indexed is accepted by the sanitizer too, and gives the pod the same target and fields.
 //! - A response that is taken as bytes gives the client the same status, fields and body, and leaves the pod's
 //!   connection as reusable.
 //! - A peer takes every such request and response as bytes again. Whatever a peer takes as bytes is exactly one request
@@ -13,10 +14,12 @@ use std::net::Ipv4Addr;
 
 use bytes::{Bytes, BytesMut};
 use http::header::{CONNECTION, CONTENT_LENGTH};
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Version};
 use meshgate_core::sanitize;
 use meshgate_core::snapshot::InspectedRequest;
-use meshgate_http::h1::{Connection, EncodedRequest, IndexedRequest, MAX_HEAD, Progress, Reply, WholeRequest};
+use meshgate_http::h1::{
+    Connection, EncodedRequest, IndexedRequest, MAX_FIELDS, MAX_HEAD, Progress, Reply, WholeRequest,
+};
 
 use crate::http_peer::{self, Frames, MemorySocket, ParsedRequest, block_on, without_framing};
 use crate::stream::{Stream, long_seed, seed};
@@ -28,6 +31,7 @@ const ONE_READ: usize = 16 * 1024;
 pub fn check(input: &[u8]) {
     let Some(stream) = Stream::from_input(input) else { return };
     check_request(&stream.bytes);
+    check_http2_request(&stream.bytes);
     check_from_peer(&stream.bytes);
     if stream.bytes.len() <= ONE_READ {
         check_response(&Method::GET, &stream.bytes);
@@ -53,11 +57,7 @@ fn check_request(bytes: &Bytes) {
     let (converted, _) = indexed.to_parts().expect("an indexed request converts");
     assert_eq!((&converted.method, &converted.uri, &converted.headers), (&head.method, &head.uri, &head.headers));
     let encoded = indexed.encoded();
-    let value = |name: &str| head.headers.get(name).map(HeaderValue::as_bytes);
-    assert_eq!(
-        [encoded.authorization, indexed.content_type(), indexed.user_agent(), indexed.traceparent()],
-        ["authorization", "content-type", "user-agent", "traceparent"].map(value)
-    );
+    check_index(&indexed, &head.headers);
 
     let canonical = sanitize::request(&mut head, &connection).expect("the sanitizer accepts an indexed request");
     assert_eq!(
@@ -78,6 +78,48 @@ fn check_request(bytes: &Bytes) {
     }
     assert!(WholeRequest::from(&encoded).to_request().is_some(), "a released peer can be sent an indexed request");
     check_edit(&encoded, head.headers);
+}
+
+/// Reads a line with a method and a URI, and then lines of `name=value`, as the head of an HTTP/2 request.
+fn http2_head(bytes: &[u8]) -> Option<http::request::Parts> {
+    let mut lines = bytes.split(|byte| *byte == b'\n');
+    let (method, uri) = str::from_utf8(lines.next()?).ok()?.split_once(' ')?;
+    let mut request = Request::builder().version(Version::HTTP_2).method(method).uri(uri);
+    for line in lines {
+        let mut halves = line.splitn(2, |byte| *byte == b'=');
+        request = request.header(halves.next()?, halves.next()?);
+    }
+    Some(request.body(()).ok()?.into_parts().0)
+}
+
+fn check_http2_request(bytes: &[u8]) {
+    let mut connection = sanitize::Connection::new(Ipv4Addr::LOCALHOST.into(), 80);
+    // Small, so that inputs reach the limit.
+    connection.max_head = 600;
+    let Some(mut head) = http2_head(bytes) else { return };
+    let Some(indexed) = IndexedRequest::from_map(&head, &connection) else { return };
+    let encoded = indexed.encoded();
+    let canonical = sanitize::request(&mut head, &connection).expect("the sanitizer accepts an indexed request");
+    assert_eq!((indexed.host(), encoded.path), (&*canonical.host, &*canonical.path));
+    assert_eq!(encoded.query, canonical.query.as_deref());
+    assert!(canonical.upgrade.is_none() && !canonical.waits && head.extensions.is_empty());
+    check_index(&indexed, &head.headers);
+    let sent = WholeRequest::from(&encoded).to_request().expect("the bytes are exactly one request");
+    assert_eq!(
+        (sent.method(), sent.uri().path(), sent.uri().query()),
+        (&head.method, head.uri.path(), head.uri.query())
+    );
+    assert_eq!(sent.headers(), &head.headers);
+    assert!(head.headers.len() > MAX_FIELDS || check_from_peer(&Bytes::copy_from_slice(encoded.bytes)));
+}
+
+fn check_index(request: &IndexedRequest, headers: &HeaderMap) {
+    let value = |name: &str| headers.get(name).map(HeaderValue::as_bytes);
+    let authorization = request.encoded().authorization;
+    assert_eq!(
+        [authorization, request.content_type(), request.user_agent(), request.traceparent(), request.request_id()],
+        ["authorization", "content-type", "user-agent", "traceparent", "x-request-id"].map(value)
+    );
 }
 
 /// Changing a few lines gives the same fields as changing the map of all of them.
@@ -185,7 +227,11 @@ pub fn seeds() -> Vec<Vec<u8>> {
         "X-Meshgate-A: b\r\n",
         "Client-Cert: a\r\n",
     ];
-    // The same for a peer, whose names must be in lower case already.
+    let over_http2 = |line: &str| format!("GET https://A.b:1/c?d\nuser-agent=e\n{}", line.replace(": ", "="));
+    seeds.extend(lines.map(|line| seed(over_http2(line.replace('\r', "").trim_end_matches('\n')))));
+    seeds.push(seed(over_http2("cookie=a\nx-request-id=b\ncookie=\ncookie=c")));
+    seeds.extend((545..555).map(|length| seed(over_http2(&format!("a={}", "b".repeat(length))))));
+    // A peer's names must be in lower case already.
     let from_peer =
         |line: &str| format!("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n{}\r\nb", line.to_lowercase());
     seeds.extend(lines.map(|line| seed(from_peer(line))));

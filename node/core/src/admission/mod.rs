@@ -11,6 +11,7 @@ mod exemption;
 pub(crate) mod identity;
 mod need;
 mod order;
+pub(crate) mod plain;
 mod plan;
 mod replies;
 mod run;

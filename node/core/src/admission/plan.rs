@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 
 use super::identity;
 use super::order::{Group, position, select};
+use super::plain::{is_plain_filter, is_plain_plan};
 use crate::credential::Reserved;
 use crate::filter::MatchedPath;
 use crate::sanitize::path::{decoded, hides_dots};
@@ -156,6 +157,7 @@ pub struct GatewayPlan {
     pub(super) settings: TrafficSettings,
     pub(super) plan: Plan,
     replaces_nginx: bool,
+    is_plain: bool,
 }
 
 impl GatewayPlan {
@@ -192,7 +194,13 @@ impl GatewayPlan {
         let mut forwarding = Steps::new(Stage::Forwarding, false);
         forwarding.group(Owner::Gateway, filters, Group::Transform);
         let plan = Plan { admission: admission.all, forwarding: forwarding.all };
-        Some(GatewayPlan { settings, plan, replaces_nginx })
+        let is_plain = is_plain_plan(&plan) && filters.iter().all(is_plain_filter);
+        Some(GatewayPlan { settings, plan, replaces_nginx, is_plain })
+    }
+
+    /// Whether all its steps are [plain](super::plain).
+    pub(crate) fn is_plain(&self) -> bool {
+        self.is_plain
     }
 }
 

@@ -8,6 +8,7 @@ use super::Connection;
 use super::authority::Authority;
 use super::headers::HeaderClass;
 use super::path::is_plain;
+use crate::header_name::INGRESS_HEADERS;
 use crate::snapshot::names_method_override;
 
 /// What sanitizing does with a field.
@@ -71,7 +72,16 @@ pub fn request_field(name: &[u8]) -> Treatment {
 #[inline(always)]
 pub fn response_field(name: &[u8]) -> Treatment {
     let class = HeaderClass::of_bytes(name);
-    if class.framing || class.hop { Treatment::Inspect } else { Treatment::Keep }
+    let is_for_proxy = matches!(name, b"alt-svc" | b"grpc-status")
+        || name.starts_with(b"x-meshgate-")
+        || name.starts_with(b"x-accel-");
+    if class.framing || class.hop || is_for_proxy { Treatment::Inspect } else { Treatment::Keep }
+}
+
+/// Whether an Ingress replaces or removes a request's field. `name` has passed [`lower_name`].
+#[inline(always)]
+pub fn is_set_for_ingress(name: &[u8]) -> bool {
+    name.starts_with(b"x-") && INGRESS_HEADERS.iter().any(|own| own.as_bytes() == name)
 }
 
 /// The length of the path in a request target, if the path and the query need no normalizing.
@@ -95,7 +105,8 @@ impl Connection {
         // Without `..`, so that a new setting must be judged here.
         let Connection {
             trusted,
-            generates_request_id,
+            // The ID is added after sanitizing.
+            generates_request_id: _,
             tls: _,
             underscores: _,
             hidden_dots: _,
@@ -105,7 +116,7 @@ impl Connection {
             port_number: _,
             is_tls_offloaded: _,
         } = self;
-        !trusted && !generates_request_id
+        !trusted
     }
 
     /// Appends the lines of the `X-Forwarded-*` headers for a request with this value of `Host`.

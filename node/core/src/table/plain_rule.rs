@@ -4,11 +4,10 @@ use std::sync::LazyLock;
 
 use http::{HeaderMap, Method};
 
-use super::ingress_hosts::is_class;
 use super::{Action, Decision, Matched, RequestHead, Table};
-use crate::sanitize::normal_form::{Treatment, lower_name, request_field};
+use crate::admission::{GatewayPlan, plain};
 use crate::sanitize::path::readings;
-use crate::snapshot::{Filter, Key, Kind};
+use crate::snapshot::{Key, Kind};
 
 /// Stands for headers that are not known. Every condition on headers holds for it, so if the first match has no such
 /// condition, no headers could select another.
@@ -30,14 +29,14 @@ impl Table {
     /// Whether [`Table::plain_rule`] can find a rule at this Gateway.
     #[inline]
     pub fn may_have_plain_rules(gateway: &Key) -> bool {
-        gateway.kind == Kind::Gateway && !is_class(gateway)
+        gateway.kind == Kind::Gateway
     }
 
-    /// The rule that [`Table::decide`] finds for a request with any headers, if all that the Gateway and the rule do is
-    /// to choose a backend, to apply timeouts and retries, to rewrite the URL and to change ordinary headers.
-    /// AuthorizationPolicies are not considered.
+    /// The rule that [`Table::decide`] finds for a request with any headers, if no step of the rule or of the Gateway
+    /// needs a map of the headers. The caller must still run the steps, and ask the AuthorizationPolicies.
     pub fn plain_rule(&self, gateway: &Key, port: u16, head: &RequestHead<'_>) -> Option<Matched<'_>> {
         let needs_more = !Table::may_have_plain_rules(gateway)
+            || self.successor(gateway, port, head.host).is_some()
             || self.logins_at(gateway, head.path).next().is_some()
             || self.before_routing(gateway, port, head.host).is_some()
             || !readings(head.path).is_empty();
@@ -45,7 +44,17 @@ impl Table {
             return None;
         }
         let Decision::Rule(matched) = self.decide(gateway, port, head) else { return None };
-        (matched.action.is_plain && !matched.by.compiled().reads_headers()).then_some(matched)
+        let is_plain = matched.action.is_plain
+            && !matched.by.compiled().reads_headers()
+            && (matched.route.kind != Kind::Ingress || self.is_plain_ingress(gateway, port, head, matched));
+        is_plain.then_some(matched)
+    }
+
+    /// Whether neither the class nor another Ingress adds anything that needs a map to the rule of an Ingress.
+    fn is_plain_ingress(&self, class: &Key, port: u16, head: &RequestHead<'_>, matched: Matched<'_>) -> bool {
+        self.gateway_plan(class, matched.route).is_none_or(GatewayPlan::is_plain)
+            && self.session_of_backend(matched.action).is_none()
+            && self.request_rules_of((class, port), head, &Decision::Rule(matched)).is_none()
     }
 }
 
@@ -56,12 +65,11 @@ impl Action {
         let Action {
             filters,
             broken,
-            guarded,
             session,
             backends,
             policies,
-            // It follows from the route, the filters and the policies.
-            plan: _,
+            plan,
+            guarded: _,
             is_plain: _,
             timeouts: _,
             retry: _,
@@ -69,31 +77,11 @@ impl Action {
             declared: _,
             ingress: _,
         } = self;
-        route == Kind::HttpRoute
+        matches!(route, Kind::HttpRoute | Kind::Ingress)
             && policies.is_none()
             && session.is_none()
             && !broken
-            && !guarded
-            && filters.iter().chain(backends.iter().flat_map(|backend| &backend.filters)).all(is_plain_edit)
+            && plan.as_deref().is_none_or(plain::is_plain_plan)
+            && filters.iter().chain(backends.iter().flat_map(|backend| &backend.filters)).all(plain::is_plain_filter)
     }
-}
-
-fn is_plain_edit(filter: &Filter) -> bool {
-    match filter {
-        Filter::RequestHeaders(modifier) | Filter::ResponseHeaders(modifier) => {
-            let written = modifier.set.iter().chain(&modifier.add).map(|(name, _)| name);
-            written.chain(&modifier.remove).all(|name| is_ordinary(name))
-        }
-        Filter::Rewrite(_) => true,
-        _ => false,
-    }
-}
-
-/// Whether the proxy reads no header of this name after the filters, and a head in normal form spells it in one way only.
-fn is_ordinary(name: &str) -> bool {
-    let mut name = name.as_bytes().to_vec();
-    lower_name(&mut name)
-        && request_field(&name) != Treatment::Inspect
-        && !matches!(&*name, b"host" | b"authorization" | b"date" | b"alt-svc" | b"grpc-status")
-        && !name.starts_with(b"x-meshgate-")
 }

@@ -8,11 +8,8 @@ use super::route::{Value, header_matches};
 use super::{Action, AppliedPolicies, AppliedPolicy, Matched, Table};
 use crate::admission::identity::{self, includes};
 use crate::credential::Reserved;
+use crate::header_name::INGRESS_HEADERS;
 use crate::snapshot::{AccessRules, ClientCertificateCheck, ExternalAuth, Filter, Key, Kind};
-
-/// The headers that every request to an Ingress gets after routing, as in ingress-nginx.
-const OF_INGRESS: [&str; 5] =
-    ["x-real-ip", "x-scheme", "x-forwarded-scheme", "x-original-forwarded-for", "x-original-forwarded-host"];
 
 impl Action {
     /// The identity headers of the policies and filters that run before a backend is chosen, without listener filters.
@@ -67,7 +64,7 @@ impl<'t> Matched<'t> {
     fn connection_headers(&self) -> impl Iterator<Item = &'t str> + use<'t> {
         let is_ingress = self.route.kind == Kind::Ingress;
         let has_certificate = self.action.filters.iter().any(|filter| filter.client_certificate().is_some());
-        let of_ingress: &[&str] = if is_ingress { &OF_INGRESS } else { &[] };
+        let of_ingress: &[&str] = if is_ingress { &INGRESS_HEADERS } else { &[] };
         let of_certificate: &[&str] = if has_certificate { &ClientCertificateCheck::HEADERS } else { &[] };
         of_ingress.iter().chain(of_certificate).copied()
     }

@@ -18,7 +18,7 @@ use http_body::Body as _;
 use http_body_util::BodyExt as _;
 use meshgate_core::sanitize::HEADER_LINES;
 use meshgate_http::BodyError;
-use meshgate_http::h1::{Closing, ServerBody as _};
+use meshgate_http::h1::{Closing, IndexBackoff, ServerBody as _};
 use meshgate_http::http2::{Backlog, Duplex, Outgoing, RawPaths, ReceivedBody, header_list_size, ping_timed_out};
 use meshgate_http::relay::{self, Interim, Upgraded};
 use meshgate_runtime::future::boxed;
@@ -39,7 +39,7 @@ use super::worker::Worker;
 use crate::proxy::collecting::{CollectingStream, NO_FRAME_BUDGET};
 use crate::proxy::metrics::ClientLimit;
 use crate::proxy::reset_gate::{ResetGate, sends_late_data};
-use crate::proxy::{ClientBody, ConnectionInfo, WEBSOCKET, client_key};
+use crate::proxy::{ClientBody, ConnectionInfo, WEBSOCKET, client_key, short};
 
 /// Response bytes buffered per stream.
 const SEND_BUFFER: usize = 64 * 1024;
@@ -75,6 +75,8 @@ struct Client {
     /// Whether the client sends DATA after its resets. The first request with a body decides.
     sends_late_data: OnceLock<bool>,
     signals: FloodSignals,
+    /// Set if requests may take the short path.
+    short_path: Option<IndexBackoff>,
     /// Set if the client is an enrolled pod.
     pod: Option<Arc<PodEntrance>>,
 }
@@ -148,6 +150,7 @@ where
     let streams = Streams::new(worker.local.context().clock.now());
     let client = Arc::new(Client {
         worker: Arc::clone(worker),
+        short_path: short::is_available(&info).then(IndexBackoff::default),
         info,
         streams,
         slots: StreamSlots::default(),
@@ -345,7 +348,7 @@ async fn exchange(
         (ClientBody::H2(received), None)
     };
     let interim = Interim::default();
-    let mut responses = responses::to(worker, Arc::clone(info), head, body, &interim);
+    let mut responses = responses::to(worker, info, client.short_path.as_ref(), head, body, &interim);
     let (mut head, body) = loop {
         tokio::select! {
             biased;

@@ -359,7 +359,7 @@ async fn exchange(
     let (head, ()) = request.into_parts();
     let body = ClientBody::Other(body.boxed_unsync());
     let interim = Interim::default();
-    let mut responses = responses::to(&worker, info, Box::new(head), body, &interim);
+    let mut responses = responses::to(&worker, &info, None, Box::new(head), body, &interim);
     let response = loop {
         match responses.next().await {
             NextResponse::Interim(head) => answer.head(head).await?,

@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use futures_util::future::{MaybeDone, maybe_done};
+use futures_util::future::{BoxFuture, MaybeDone, maybe_done};
 use http::header::DATE;
 use http::{HeaderMap, Response, StatusCode, request};
 use http_body::{Body, Frame, SizeHint};
@@ -19,7 +19,7 @@ use meshgate_runtime::future::boxed;
 use tokio::sync::oneshot;
 
 use super::worker::Worker;
-use crate::proxy::{ClientBody, ConnectionInfo, ResponseBody, handle, is_trailers_only};
+use crate::proxy::{ClientBody, ConnectionInfo, ResponseBody, handle, is_trailers_only, short};
 
 /// The next response to send.
 pub(super) enum NextResponse {
@@ -30,33 +30,36 @@ pub(super) enum NextResponse {
 }
 
 /// A request in progress. Dropping it cancels the request to the backend.
-pub(super) struct Responses<'a, F: Future> {
-    response: MaybeDone<F>,
+pub(super) struct Responses<'a> {
+    response: MaybeDone<BoxFuture<'a, Response<ResponseBody>>>,
     interim: &'a Interim,
     /// For a client that expects `100 Continue`: fires when the proxy starts waiting for the body.
     body_wanted: Option<oneshot::Receiver<()>>,
 }
 
-/// Hands a request to the proxy.
+/// Hands a request to the proxy. `short_path` is set if the connection may take the short path.
 pub(super) fn to<'a>(
-    worker: &Worker,
-    info: Arc<ConnectionInfo>,
+    worker: &'a Worker,
+    info: &'a Arc<ConnectionInfo>,
+    short_path: Option<&'a h1::IndexBackoff>,
     head: Box<request::Parts>,
     mut body: ClientBody,
     interim: &'a Interim,
-) -> Responses<'a, impl Future<Output = Response<ResponseBody>> + Unpin + use<'a>> {
+) -> Responses<'a> {
     let mut asked = None;
     if !body.is_end_stream() && expects_continue(&head.headers) {
         let (tell, told) = oneshot::channel();
         (body, asked) = (ClientBody::Other(ExpectContinueBody { body, tell: Some(tell) }.boxed_unsync()), Some(told));
     }
     // Boxed, because the future is large and would be copied when its task moves.
-    let local = Arc::clone(&worker.local);
-    let answer = boxed(|| handle(local, info, head, body, interim));
+    let answer: BoxFuture<'a, _> = match short_path.filter(|backoff| body.is_end_stream() && backoff.allows()) {
+        Some(backoff) => boxed(|| short::serve_http2(&worker.local, info, backoff, head, body, interim)),
+        None => boxed(|| handle(Arc::clone(&worker.local), Arc::clone(info), head, body, interim)),
+    };
     Responses { response: maybe_done(answer), interim, body_wanted: asked }
 }
 
-impl<F: Future<Output = Response<ResponseBody>> + Unpin> Responses<'_, F> {
+impl Responses<'_> {
     /// Returns the next response. Must not be called after the final one.
     pub(super) fn next(&mut self) -> impl Future<Output = NextResponse> {
         poll_fn(|cx| {

@@ -1,5 +1,7 @@
 //! The short path, and its hand-over to the long one. `.ci/run` also runs all tests of this folder without it.
 
+mod ingress;
+
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -52,10 +54,13 @@ async fn pod_with(pieces: &'static [&'static str]) -> (Serving, Arc<Mutex<Vec<St
 
 const INTERLEAVED: &str = "HTTP/1.1 200 OK\r\nA: 1\r\nB: 2\r\nA: 3\r\nOld: 4\r\nContent-Length: 2\r\n\r\nok";
 
+fn has_short_path() -> bool {
+    std::env::var_os("MESHGATE_NO_SHORT_PATH").is_none()
+}
+
 /// The lines `a` and `b` as they arrive. A map would bring the two lines of one name together.
 fn expected_order() -> &'static str {
-    let is_short = std::env::var_os("MESHGATE_NO_SHORT_PATH").is_none();
-    if is_short { "\r\na: 1\r\nb: 2\r\na: 3\r\n" } else { "\r\na: 1\r\na: 3\r\nb: 2\r\n" }
+    if has_short_path() { "\r\na: 1\r\nb: 2\r\na: 3\r\n" } else { "\r\na: 1\r\na: 3\r\nb: 2\r\n" }
 }
 
 /// Makes it likely that later requests cross the tunnel as bytes. The first on each of its connections goes as a map.
@@ -85,6 +90,21 @@ async fn a_plain_request_and_its_response_stay_bytes() {
         assert!(answer.contains(order) && answer.ends_with("\r\nconnection: close\r\n\r\nok"), "{answer}");
         way.end().await;
     }
+}
+
+#[tokio::test]
+async fn an_http2_request_is_written_as_bytes_with_its_cookies_joined() {
+    let (pod, seen) = pod_with(&[INTERLEAVED]).await;
+    let way = Way::direct(pod.address, AppProtocol::Http1).await;
+    let fields = [("cookie", "a=1"), ("x-real-ip", "forged"), ("b", "2"), ("cookie", "c=3")];
+    let answer = Client::h2(way.address).await.send(Method::GET, "http://s/?q", &fields, Bytes::new()).await.unwrap();
+    assert_eq!((&*answer.text(), answer.headers.get_all("a").iter().count()), ("ok", 2));
+    assert!(answer.headers.contains_key("date"));
+    let seen = seen.lock().unwrap().pop().unwrap();
+    assert!(seen.contains("\r\ncookie: a=1; c=3\r\n") && !seen.contains("forged"), "{seen}");
+    // A map gets `Host` after the client's fields.
+    assert_eq!(seen.starts_with("GET /?q HTTP/1.1\r\nhost: s\r\n"), has_short_path(), "{seen}");
+    way.end().await;
 }
 
 #[tokio::test]
@@ -138,26 +158,30 @@ async fn whatever_the_response_a_pod_gets_a_request_once_and_it_is_logged_once()
         &["HTTP/1.1 200 OK\r\nContent-Le", "ngth: 2\r\n\r\nok"],
         &["HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\no", "k"],
     ];
-    let check = async |(name, pieces): (&'static str, &'static [&'static str])| {
+    let check = async |name: &'static str, is_http2: bool, pieces: &'static [&'static str]| {
         let ((pod, seen), (log, access_log)) = (pod_with(pieces).await, Log::start());
         let way = Way::named(Options { access_log, ..Options::default() }, name, pod.address, AppProtocol::Http1).await;
         warm_up(&way).await;
-        let mut client = Client::h1(way.address).await;
+        // Over HTTP/2, only a request without a body takes the short path.
+        let (mut client, method, body) = match is_http2 {
+            true => (Client::h2(way.address).await, Method::DELETE, &b""[..]),
+            false => (Client::h1(way.address).await, Method::POST, BODY),
+        };
         // The second request finds a pooled connection.
         for _ in 0..2 {
-            let answer = client.send(Method::POST, "http://s/", &[], Bytes::from_static(BODY)).await.unwrap();
+            let answer = client.send(method.clone(), "http://s/", &[], Bytes::from_static(body)).await.unwrap();
             assert_eq!((answer.status.as_u16(), &*answer.text()), (200, "ok"), "{pieces:?}");
         }
         drop(client);
         way.end().await;
-        assert_eq!(seen.lock().unwrap().iter().filter(|seen| seen.ends_with("\r\n\r\norder")).count(), 2, "{pieces:?}");
-        let logged = lines(&log.text()).into_iter().filter(|line| line["method"] == "POST").map(|line| {
+        assert_eq!(seen.lock().unwrap().iter().filter(|seen| seen.as_bytes().ends_with(body)).count(), 2, "{pieces:?}");
+        let logged = lines(&log.text()).into_iter().filter(|line| line["method"] == method.as_str()).map(|line| {
             ["reason", "req_bytes", "resp_bytes", "retries"].map(|field| line[field].to_string()).join(" ")
         });
-        assert_eq!(Vec::from_iter(logged), ["\"ok\" 5 2 0"; 2], "{pieces:?}");
+        assert_eq!(Vec::from_iter(logged), vec![format!("\"ok\" {} 2 0", body.len()); 2], "{pieces:?}");
     };
-    for name in ["direct", "tunnel"] {
-        futures_util::future::join_all(responses.map(|pieces| check((name, pieces)))).await;
+    for (name, is_http2) in [("direct", false), ("direct", true), ("tunnel", false), ("tunnel", true)] {
+        futures_util::future::join_all(responses.map(|pieces| check(name, is_http2, pieces))).await;
     }
 }
 

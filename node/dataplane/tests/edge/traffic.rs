@@ -57,7 +57,7 @@ fn received(answer: &Answer, name: &str) -> Option<String> {
     answer.text().lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(": ")?.to_owned()))
 }
 
-fn templates(headers: &[(&str, &str)]) -> Vec<(http::HeaderName, Template)> {
+pub fn templates(headers: &[(&str, &str)]) -> Vec<(http::HeaderName, Template)> {
     headers.iter().map(|(name, value)| (name.parse().unwrap(), Template::parse(value).unwrap())).collect()
 }
 

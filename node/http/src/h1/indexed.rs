@@ -4,6 +4,7 @@
 //! written as an encoder writes them, and a body with a length that has arrived with the head. Any other message is left
 //! in its buffer for the parser that builds a map, so nothing here rejects one.
 
+mod backoff;
 mod edit;
 mod request;
 mod response;
@@ -12,6 +13,7 @@ mod whole;
 use httparse::Header;
 use meshgate_core::sanitize::normal_form::lower_name;
 
+pub use backoff::IndexBackoff;
 pub use edit::EditedHead;
 pub use request::{EncodedRequest, IndexedRequest};
 pub use response::EncodedResponse;

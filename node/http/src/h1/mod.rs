@@ -35,7 +35,7 @@ pub use body::{Body, ServerBody};
 pub use client::{Connection, Incoming, Progress, SendFailure};
 pub use closing::Closing;
 pub use date::date;
-pub use indexed::{EditedHead, EncodedRequest, EncodedResponse, IndexedRequest, WholeRequest};
+pub use indexed::{EditedHead, EncodedRequest, EncodedResponse, IndexBackoff, IndexedRequest, WholeRequest};
 pub use prefixed::Prefixed;
 pub use refused::Refused;
 pub use serve::{Reply, Service, Settings, serve};

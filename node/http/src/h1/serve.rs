@@ -23,8 +23,7 @@ use super::decode::Decoder;
 use super::encode::ResponseContext;
 use super::framing::{self, Framing, HeaderSummary};
 use super::shared::{Inner, READ_HEAD, Shared};
-use super::{Body, Closing, IndexedRequest, Interim, Refused, ServerBody, Socket};
-use indexed::IndexBackoff;
+use super::{Body, Closing, IndexBackoff, IndexedRequest, Interim, Refused, ServerBody, Socket};
 pub use indexed::Reply;
 
 /// Pipelined bytes that are read ahead while a request is being handled.

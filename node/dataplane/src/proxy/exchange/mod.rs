@@ -122,22 +122,22 @@ impl Exchange {
         span: Option<Span>,
     ) -> Box<Self> {
         let now = local.context().clock.now();
-        let mut exchange = Exchange::new(local, connection, now, parts.version, || LoggedHead::of(connection, parts));
-        exchange.omit_body = parts.version == Version::HTTP_2 && parts.method == Method::HEAD;
+        let mut exchange =
+            Exchange::new(local, connection, now, parts.version, &parts.method, || LoggedHead::of(connection, parts));
         exchange.span = span.map(Box::new);
         let interest = local.recorder.interest();
         exchange.watched = interest.any().then(|| Box::new(Watched::begin(interest, connection, parts)));
         exchange
     }
 
-    /// Starts the exchange of an HTTP/1.1 request that arrived at `now`, and that is neither traced nor watched.
+    /// Starts the exchange of a request that arrived at `now`, and that is neither traced nor watched.
     pub(crate) fn begin_at(
         local: &Arc<LocalState>,
         connection: &Arc<ConnectionInfo>,
         now: u64,
         head: LoggedHead<'_>,
     ) -> Box<Self> {
-        Exchange::new(local, connection, now, head.version, || head)
+        Exchange::new(local, connection, now, head.version, head.method, || head)
     }
 
     #[inline(always)]
@@ -146,6 +146,7 @@ impl Exchange {
         connection: &Arc<ConnectionInfo>,
         now: u64,
         version: Version,
+        method: &Method,
         head: impl FnOnce() -> LoggedHead<'h>,
     ) -> Box<Self> {
         let context = local.context();
@@ -156,7 +157,7 @@ impl Exchange {
             started: now,
             now,
             version,
-            omit_body: false,
+            omit_body: version == Version::HTTP_2 && method == Method::HEAD,
             rule: None,
             status: None,
             reason: CLIENT_GONE,

@@ -108,7 +108,7 @@ impl BodyLimits {
 }
 
 impl ResponseBody {
-    /// The body of a local reply.
+    /// The body of a local reply, or a complete one from the short path.
     pub(crate) fn local(bytes: Bytes, exchange: Box<Exchange>) -> Self {
         let mut body = ResponseBody::none();
         (body.inner, body.exchange) = (BodySource::Own(bytes), Some(exchange));

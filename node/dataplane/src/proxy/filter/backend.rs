@@ -21,6 +21,13 @@ pub(crate) struct Choice<'t> {
     pub port: Option<&'t ServicePort>,
 }
 
+impl Choice<'_> {
+    /// Whether the request goes to the rule's fallback.
+    pub(crate) fn is_fallback(&self) -> bool {
+        !std::ptr::eq(self.target, &self.backend.target)
+    }
+}
+
 /// Resolves the Service of the backend that [`pick`] has returned.
 pub(crate) fn resolve<'t>(
     table: &'t Table,

@@ -8,10 +8,10 @@ use meshgate_core::template::{RequestVariables, Template};
 
 use super::request::FilteredRequest;
 
-const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
 /// Headers to set. One without a value is to be removed.
-type Changes = Vec<(HeaderName, Option<HeaderValue>)>;
+pub(super) type Changes = Vec<(HeaderName, Option<HeaderValue>)>;
 
 /// Gives a request an `X-Request-ID`, unless it has one.
 pub(super) fn add_request_id(headers: &mut HeaderMap) {
@@ -95,7 +95,10 @@ pub(super) fn of_response<'r>(
     headers
 }
 
-fn expand<'r>(headers: &[(HeaderName, Template)], variables: impl FnOnce() -> RequestVariables<'r>) -> Changes {
+pub(super) fn expand<'r>(
+    headers: &[(HeaderName, Template)],
+    variables: impl FnOnce() -> RequestVariables<'r>,
+) -> Changes {
     if headers.is_empty() {
         return Vec::new();
     }

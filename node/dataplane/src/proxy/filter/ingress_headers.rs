@@ -24,18 +24,25 @@ pub(super) fn remove_original_forwarded(headers: &mut HeaderMap) {
     headers.remove(ORIGINAL_HOST);
 }
 
+/// The headers that state the client's scheme and address. Only a trusted proxy's `headers` are read.
+pub(super) fn of_connection(connection: &ConnectionInfo, headers: &HeaderMap) -> [(HeaderName, HeaderValue); 3] {
+    let scheme = HeaderValue::from_static(connection.scheme(headers));
+    let reported =
+        connection.trusted.as_ref().and_then(|_| connection.client_address(headers).to_string().parse().ok());
+    let address = reported.unwrap_or_else(|| connection.canonical.address().clone());
+    [(SCHEME, scheme.clone()), (FORWARDED_SCHEME, scheme), (REAL_IP, address)]
+}
+
 fn overwrite(connection: &ConnectionInfo, headers: &mut HeaderMap) {
     remove_lookalikes(headers, |name| {
         ["x-forwarded-", "x-original-", "ssl-client-"].iter().any(|start| name.starts_with(start))
             || matches!(name, "x-real-ip" | "x-scheme" | "x-request-id")
     });
-    let scheme = HeaderValue::from_static(connection.scheme(headers));
-    headers.insert(SCHEME, scheme.clone());
-    headers.insert(FORWARDED_SCHEME, scheme);
+    for (name, value) in of_connection(connection, headers) {
+        headers.insert(name, value);
+    }
     remove_original_forwarded(headers);
-    let mut address = connection.canonical.address().clone();
     if connection.trusted.is_some() {
-        address = HeaderValue::try_from(connection.client_address(headers).to_string()).unwrap_or(address);
         // The last entry is the proxy's own address, which this peer has added.
         let received = headers.get("x-forwarded-for").and_then(|chain| chain.to_str().ok()?.rsplit_once(", "));
         let received = received.and_then(|(received, _)| HeaderValue::try_from(received).ok());
@@ -43,5 +50,4 @@ fn overwrite(connection: &ConnectionInfo, headers: &mut HeaderMap) {
         headers.extend(received.map(|chain| (ORIGINAL_FOR, chain)));
         headers.extend(host.map(|host| (ORIGINAL_HOST, host)));
     }
-    headers.insert(REAL_IP, address);
 }

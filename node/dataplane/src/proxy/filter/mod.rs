@@ -20,6 +20,7 @@ mod limits;
 mod mirror;
 mod needs;
 pub(crate) mod oidc;
+pub(super) mod plain;
 pub(crate) mod producer;
 mod rate_limit;
 mod request;
@@ -39,7 +40,7 @@ use super::local_reply::LocalReply;
 
 use backend::Choice;
 pub(super) use credentials::remove_all as remove_all_credentials;
-pub(super) use default_headers::new_request_id;
+pub(super) use default_headers::{REQUEST_ID, new_request_id};
 pub(super) use request::{FilteredRequest, Routed};
 pub(super) use rules::{Planned, steer};
 pub(super) use unrouted::reject;
@@ -84,7 +85,7 @@ pub(super) async fn prepare<'a>(
     let (table, action) = (&request.routed.view.table, request.routed.matched.action);
     let picked = request.chosen_backend.or_else(|| backend::pick(table, action, (session, logins)));
     let choice = backend::resolve(table, action, picked)?;
-    request.uses_fallback = !std::ptr::eq(choice.target, &choice.backend.target);
+    request.uses_fallback = choice.is_fallback();
     if request.has_steps() {
         run(Phase::Forwarding(choice.index), request).await?;
     }

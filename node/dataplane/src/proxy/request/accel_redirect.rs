@@ -6,6 +6,7 @@
 
 use http::header::{ACCEPT_RANGES, CACHE_CONTROL, CONTENT_DISPOSITION, CONTENT_TYPE, EXPIRES, SET_COOKIE};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, Uri, header, request};
+use meshgate_core::admission::GatewayPlan;
 use meshgate_core::credential::Reserved;
 use meshgate_core::sanitize::Canonical;
 use meshgate_core::sanitize::path::{escaped, normalise};
@@ -17,7 +18,7 @@ use super::listener::{self, Unrouted};
 use super::routed;
 use crate::proxy::exchange::reply::send_local_reply;
 use crate::proxy::exchange::response_body::ResponseBody;
-use crate::proxy::filter::FilteredRequest;
+use crate::proxy::filter::{FilteredRequest, Routed};
 use crate::proxy::local_reply;
 use crate::proxy::upstream::forward::AccelRedirect;
 use crate::proxy::upstream::subrequest::remove_body_headers;
@@ -32,7 +33,13 @@ const KEPT: [HeaderName; 4] = [ACCEPT_RANGES, CACHE_CONTROL, CONTENT_DISPOSITION
 pub(super) struct OriginalHead(Box<request::Parts>);
 
 impl OriginalHead {
-    pub(super) fn of(parts: &request::Parts) -> Self {
+    /// Copies the head, if the backends of its rule can ask for another path.
+    #[inline]
+    pub(super) fn if_needed(routed: &Routed<'_>, parts: &request::Parts) -> Option<Self> {
+        routed.gateway_plan.is_some_and(GatewayPlan::replaces_nginx).then(|| OriginalHead::of(parts))
+    }
+
+    fn of(parts: &request::Parts) -> Self {
         let (mut copy, ()) = Request::new(()).into_parts();
         copy.method = if parts.method == Method::HEAD { Method::HEAD } else { Method::GET };
         copy.version = parts.version;

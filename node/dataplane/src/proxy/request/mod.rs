@@ -17,7 +17,6 @@ use std::sync::Arc;
 
 use http::{HeaderValue, Request, Response, Version, header, request};
 use http_body::Body as _;
-use meshgate_core::admission::GatewayPlan;
 use meshgate_core::sanitize::{self, Canonical, Refused};
 use meshgate_http::h1;
 use meshgate_http::relay::Interim;
@@ -118,7 +117,7 @@ async fn serve(
         Err(reply) => return listener::reject(arrival, &mut parts, Unrouted::rejected(reply), exchange).await,
     };
     let routed = arrival.routed(&matched, parts.version);
-    let original = routed.gateway_plan.is_some_and(GatewayPlan::replaces_nginx).then(|| OriginalHead::of(&parts));
+    let original = OriginalHead::if_needed(&routed, &parts);
     let mut request = FilteredRequest::new(routed, &mut parts);
     request.put_body(body);
     request.follow(planned);

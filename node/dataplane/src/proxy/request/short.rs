@@ -1,28 +1,27 @@
-//! The short path: forwards an HTTP/1.1 request whose rule needs no map of its headers.
+//! The short path: forwards an HTTP/1.1 or HTTP/2 request whose rule needs no map of its headers.
 //!
 //! It decides nothing itself. It asks the table, the policies and the attempt loop, and forwards the request only if
 //! they all agree. Every rejection, failure and unusual message goes to the long path, which starts at [`handle`].
 
-mod edits;
+mod hand_over;
 
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock};
 
-use http::{HeaderValue, Response, Version, header};
+use http::{HeaderValue, Response, Version, header, request};
 use meshgate_core::snapshot::AppProtocol;
 use meshgate_core::table::{Matched, RequestHead, ServicePort, Table};
-use meshgate_http::h1::{EncodedRequest, EncodedResponse, IndexedRequest, Reply};
+use meshgate_http::h1::{EncodedRequest, EncodedResponse, IndexBackoff, IndexedRequest, Reply};
 use meshgate_http::relay::Interim;
 use meshgate_runtime::{coop, memory};
 
-use self::edits::Edits;
-use super::arrival::Arrival;
-use super::{dispatch, handle, refuse, routed, sanitized};
+use self::hand_over::HandOver;
+use super::{handle, refuse, routed};
 use crate::proxy::exchange::client_body::ClientBody;
 use crate::proxy::exchange::reply::{VIA, send_local_reply};
 use crate::proxy::exchange::response_body::ResponseBody;
 use crate::proxy::exchange::{Exchange, LoggedHead, grpc};
-use crate::proxy::filter::{FilteredRequest, backend};
+use crate::proxy::filter::backend::{self, Choice};
+use crate::proxy::filter::plain::{EditBuffers, PlainSteps};
 use crate::proxy::local_reply;
 use crate::proxy::policy::gateway::OriginalTarget;
 use crate::proxy::state::context::{ConnectionInfo, LocalState};
@@ -83,10 +82,18 @@ struct Short<'a> {
     connection: &'a Arc<ConnectionInfo>,
     view: &'a Arc<View>,
     request: &'a IndexedRequest,
+    version: Version,
     interim: &'a Interim,
 }
 
-/// Serves a request on a connection for which the short path [is available](is_available).
+/// The response to a request that the short path has taken.
+enum Served {
+    /// The exchange has yet to count the body.
+    Encoded(EncodedResponse, Box<Exchange>),
+    HandedOver(Box<Response<ResponseBody>>),
+}
+
+/// Serves an HTTP/1.1 request on a connection for which the short path [is available](is_available).
 pub(crate) async fn serve(
     local: &Arc<LocalState>,
     connection: &Arc<ConnectionInfo>,
@@ -94,8 +101,14 @@ pub(crate) async fn serve(
     interim: &Interim,
 ) -> Reply<ResponseBody> {
     let view = local.view();
-    if let Some(reply) = (Short { local, connection, view: &view, request, interim }).forward().await {
-        return reply;
+    let short = Short { local, connection, view: &view, request, version: Version::HTTP_11, interim };
+    match short.forward(None).await {
+        Some(Served::Encoded(response, mut exchange)) => {
+            exchange.add_sent_bytes(response.body_length() as u64);
+            return Reply::Encoded(response);
+        }
+        Some(Served::HandedOver(response)) => return Reply::Parsed(response),
+        None => {}
     }
     drop(view);
     let response = match request.to_parts() {
@@ -108,16 +121,54 @@ pub(crate) async fn serve(
     Reply::Parsed(Box::new(response))
 }
 
+/// Serves an HTTP/2 request without a body, on a connection for which the short path [is available](is_available).
+pub(crate) async fn serve_http2(
+    local: &Arc<LocalState>,
+    connection: &Arc<ConnectionInfo>,
+    backoff: &IndexBackoff,
+    mut parts: Box<request::Parts>,
+    body: ClientBody,
+    interim: &Interim,
+) -> Response<ResponseBody> {
+    let mut served = None;
+    if let Some(request) = &IndexedRequest::from_map(&parts, &connection.canonical) {
+        let short = Short { local, connection, view: &local.view(), request, version: parts.version, interim };
+        served = short.forward(Some(&mut parts)).await;
+    }
+    match served {
+        Some(Served::Encoded(response, exchange)) => {
+            backoff.record_hit();
+            match response.into_response() {
+                Some(response) => response.map(|body| ResponseBody::local(body, exchange)),
+                None => send_local_reply(local.context(), exchange, &local_reply::RESPONSE_REFUSED),
+            }
+        }
+        Some(Served::HandedOver(response)) => {
+            backoff.record_miss();
+            *response
+        }
+        None => {
+            backoff.record_miss();
+            Box::pin(handle(Arc::clone(local), Arc::clone(connection), parts, body, interim)).await
+        }
+    }
+}
+
 impl<'a> Short<'a> {
-    /// Returns `None`, before anything is sent or recorded, if the request needs the whole of the long path.
-    async fn forward(self) -> Option<Reply<ResponseBody>> {
-        let Short { local, connection, view, request, .. } = self;
+    /// Returns `None`, before anything is sent, changed or recorded, if the request needs the whole of the long path.
+    /// `parts` is the head of an HTTP/2 request.
+    async fn forward(&self, parts: Option<&mut request::Parts>) -> Option<Served> {
+        let Short { local, connection, view, request, .. } = *self;
         let (table, started) = (&*view.table, local.context().clock.now());
         let encoded = request.encoded();
         let original = OriginalTarget { host: Some(request.host()), path: encoded.path };
         let matched = self.route(&encoded)?;
         let ruling = connection.ruling_without_headers(table, request.method(), original)?;
         ruling.result().ok()?;
+        let mut steps = match PlainSteps::are_needed(connection, &matched) {
+            true => Some(PlainSteps::admit(table, connection, &matched, request)?),
+            false => None,
+        };
         // From here on the long path must keep this backend. A second draw would favour those that the short path serves.
         let backend = backend::pick(table, matched.action, (None, &connection.logins))?;
         let mut exchange = Exchange::begin_at(local, connection, started, self.logged_head());
@@ -126,39 +177,45 @@ impl<'a> Short<'a> {
         exchange.record_policy(|| ruling.policy);
         // Requests that arrived together are then also written together.
         coop::yield_once().await;
-        let edits = Edits::of(&matched, backend);
-        let (mut path, mut buffer) = (None, Vec::new());
-        let sent = match edits {
-            None => Some(encoded),
-            Some(edits) => edits.on_request(&encoded, &mut path, &mut buffer),
+        let choice = backend::resolve(table, matched.action, Some(backend)).ok().filter(|it| !it.is_fallback());
+        let mut buffers = EditBuffers::default();
+        let sent = match (&mut steps, choice) {
+            (Some(steps), Some(choice)) => {
+                steps.prepare(choice.index).and_then(|()| steps.on_request(&encoded, &mut buffers))
+            }
+            _ => Some(encoded),
         };
-        let result = match &sent {
-            Some(sent) => self.send(&matched, backend, (original, sent), &mut exchange).await,
+        let result = match choice.zip(sent.as_ref()) {
+            Some((choice, sent)) => self.send(&matched, choice, steps.as_deref(), original, sent, &mut exchange).await,
             None => Err(None),
         };
         Some(match result {
-            Ok(response) => Reply::Encoded(response),
-            Err(first) => Box::pin(self.hand_over(&matched, backend, first, exchange)).await.into(),
+            Ok(response) => Served::Encoded(response, exchange),
+            Err(first) => {
+                let request_id = steps.as_ref().and_then(|steps| steps.request_id.clone());
+                let hand_over = HandOver { matched: &matched, backend, request_id, first, exchange };
+                Served::HandedOver(Box::new(Box::pin(self.hand_over(hand_over, parts)).await))
+            }
         })
     }
 
-    /// Sends the request to the rule's backend with this index. The error is the attempt to go on with, if one is picked.
+    /// Sends the request to the chosen backend. The error is the attempt to go on with, if one is picked.
     async fn send(
-        self,
+        &self,
         matched: &Matched<'a>,
-        backend: usize,
-        (original, request): (OriginalTarget<'a>, &'a EncodedRequest<'a>),
+        choice: Choice<'a>,
+        steps: Option<&'a PlainSteps<'a>>,
+        original: OriginalTarget<'a>,
+        request: &'a EncodedRequest<'a>,
         exchange: &mut Exchange,
     ) -> Result<EncodedResponse, Option<Box<FirstAttempt<'a>>>> {
-        let Short { local, connection, view, .. } = self;
+        let Short { local, connection, view, .. } = *self;
         let (table, action) = (&*view.table, matched.action);
-        let choice = backend::resolve(table, action, Some(backend)).map_err(|_| None)?;
         let port = choice.port.filter(|port| is_plain(port)).ok_or(None)?;
-        let plan = Plan {
-            backend: BackendId::of(choice.target),
-            policy: RetryPolicy::new(action.retry.as_deref()),
-            ..Plan::new(local.context(), table, port, connection.client.ip(), exchange.started())
-        };
+        let mut plan = Plan::new(local.context(), table, port, connection.client.ip(), exchange.started());
+        plan.backend = BackendId::of(choice.target);
+        plan.policy = RetryPolicy::new(action.retry.as_deref()).or_failover(steps.and_then(|steps| steps.failover));
+        plan.strategy = steps.and_then(|steps| steps.strategy);
         let mut attempts = Attempts::default();
         let Next::Send(attempt, in_flight) = attempts.next(&plan, exchange.now()) else { return Err(None) };
         let mut first = FirstAttempt { attempts, attempt, in_flight, begun: None };
@@ -168,7 +225,7 @@ impl<'a> Short<'a> {
         let Some(mut response) = first.send((&sender, &plan), action.timeouts(), request, exchange).await else {
             return Err(Some(Box::new(first)));
         };
-        Edits::of(matched, backend).iter().for_each(|edits| edits.on_response(&mut response));
+        steps.iter().for_each(|steps| steps.on_response(&mut response));
         self.add_headers(&mut response, matched, attempt.via.name());
         Ok(response)
     }
@@ -201,7 +258,7 @@ impl<'a> Short<'a> {
         let Short { connection, request, .. } = self;
         LoggedHead {
             method: request.method(),
-            version: Version::HTTP_11,
+            version: self.version,
             client: connection.client.ip(),
             user_agent: request.user_agent(),
             traceparent: request.traceparent(),
@@ -218,39 +275,6 @@ impl<'a> Short<'a> {
             response.append(&VIA, &via);
             response.append(&ATTEMPTS, &HeaderValue::from(1));
         }
-    }
-
-    /// Continues on the long path, with the same table, rule, backend and attempt.
-    async fn hand_over(
-        self,
-        matched: &Matched<'_>,
-        backend: usize,
-        first: Option<Box<FirstAttempt<'_>>>,
-        mut exchange: Box<Exchange>,
-    ) -> Response<ResponseBody> {
-        let Short { local, connection, view, request, interim } = self;
-        let (mut parts, body) = match request.to_parts() {
-            Ok(parsed) => parsed,
-            Err(refused) => return send_local_reply(local.context(), exchange, &local_reply::malformed(refused)),
-        };
-        let canonical = match sanitized(view, connection, &mut parts, interim) {
-            Ok(canonical) => canonical,
-            Err(refused) => return send_local_reply(local.context(), exchange, &local_reply::refused(refused)),
-        };
-        let declared_length = request.encoded().body_length as u64;
-        if declared_length > 0 {
-            // The long path counts the body as it reads it.
-            exchange.count_body().store(0, Ordering::Relaxed);
-        }
-        let arrival = Arrival { local, connection, view, canonical: &canonical, passing: None, declared_length };
-        let mut request = FilteredRequest::new(arrival.routed(matched, Version::HTTP_11), &mut parts);
-        request.put_body(ClientBody::H1(body));
-        request.chosen_backend = Some(backend);
-        let response = dispatch::to_backend(&mut request, interim, exchange, first).await;
-        let mut response = routed::complete(&mut request, response).await;
-        routed::add_route_to_debug_header(request.routed, &mut response);
-        super::advertise(connection.alternative.clone(), &mut response);
-        response
     }
 }
 

@@ -54,7 +54,7 @@ impl<'a> FirstAttempt<'a> {
         (Next::Send(self.attempt, self.in_flight), self.begun)
     }
 
-    /// Returns the response after recording it, or `None` if the attempt must be handed over.
+    /// Returns the response after recording its head, or `None` if the attempt must be handed over.
     pub(crate) async fn send(
         &mut self,
         (sender, plan): (&Sender<'a>, &Plan<'_>),
@@ -107,7 +107,6 @@ impl<'a> FirstAttempt<'a> {
         self.attempts.record(plan, self.attempt, Outcome::Response(response.status()), timing);
         exchange.record_response(response.status(), OK, false);
         exchange.record_zone(sender.table, endpoint);
-        exchange.add_sent_bytes(response.body_length() as u64);
         Some(response)
     }
 }

@@ -7,9 +7,10 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use meshgate_core::sanitize::normal_form;
 
 use super::{EncodedRequest, EncodedResponse, MAX_INDEXED};
+use crate::h1::encode;
 
 /// Room for the fields that a change adds.
-const ADDED_BYTES: usize = 128;
+const ADDED_BYTES: usize = 160;
 
 /// A head that is being changed. The changes must leave its framing alone.
 #[derive(Debug)]
@@ -53,9 +54,7 @@ impl<'a> EditedHead<'a> {
         first_line.iter().for_each(|part| message.extend_from_slice(part));
         message.extend_from_slice(&self.kept);
         for (name, value) in &self.fields {
-            for part in [name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"] {
-                message.extend_from_slice(part);
-            }
+            encode::field(name.as_str(), value.as_bytes(), message);
         }
         let end = message.len();
         message.extend_from_slice(self.rest);
@@ -64,9 +63,29 @@ impl<'a> EditedHead<'a> {
 }
 
 impl<'a> EncodedRequest<'a> {
+    /// Where the empty line that ends the head begins.
+    fn head_end(&self) -> usize {
+        self.bytes.len().saturating_sub(self.body_length + "\r\n".len())
+    }
+
+    /// Writes the request with further fields into `buffer`. The fields must leave its framing alone.
+    #[inline]
+    pub fn extended<'f>(
+        &self,
+        fields: impl Iterator<Item = (&'f HeaderName, &'f HeaderValue)>,
+        buffer: &'a mut Vec<u8>,
+    ) -> Self {
+        let (head, rest) = self.bytes.split_at_checked(self.head_end()).unwrap_or_default();
+        *buffer = Vec::with_capacity(self.bytes.len() + ADDED_BYTES);
+        buffer.extend_from_slice(head);
+        fields.for_each(|(name, value)| encode::field(name.as_str(), value.as_bytes(), buffer));
+        buffer.extend_from_slice(rest);
+        EncodedRequest { bytes: buffer, ..self.clone() }
+    }
+
     /// Begins to change the fields for whose lower-case names `is_named` holds. `Authorization` must not be among them.
     pub fn edit(&self, is_named: impl Fn(&[u8]) -> bool) -> EditedHead<'a> {
-        EditedHead::new(self.bytes, self.bytes.len().saturating_sub(self.body_length + "\r\n".len()), is_named)
+        EditedHead::new(self.bytes, self.head_end(), is_named)
     }
 
     /// Writes the request with this head and path into `buffer`. Returns `None` unless the path is normal.
@@ -82,6 +101,23 @@ impl<'a> EncodedRequest<'a> {
 }
 
 impl EncodedResponse {
+    /// Removes all fields with this name, which must not be one that frames the message.
+    pub fn remove(&mut self, name: &HeaderName) {
+        let name = name.as_str().as_bytes();
+        let is_named = |line: &[u8]| line.get(name.len()) == Some(&b':') && line.starts_with(name);
+        let mut start = 0;
+        while let Some(rest) = self.bytes.get(start..self.head_end)
+            && let Some(last) = memchr::memchr(b'\n', rest)
+        {
+            if is_named(rest) {
+                self.bytes.drain(start..=start + last);
+                self.head_end -= last + 1;
+            } else {
+                start += last + 1;
+            }
+        }
+    }
+
     /// Lets `change` change the fields for whose lower-case names `is_named` holds, and add others.
     pub fn edit(&mut self, is_named: impl Fn(&[u8]) -> bool, change: impl FnOnce(&mut HeaderMap)) {
         let original = std::mem::take(&mut self.bytes);

@@ -1,5 +1,7 @@
 //! A client's request, and the bytes that a pod gets for it.
 
+mod from_map;
+
 use std::mem::MaybeUninit;
 use std::ops::Range;
 
@@ -19,7 +21,7 @@ const FORWARDED_BYTES: usize = 160;
 /// A complete request that sanitizing accepts.
 #[derive(Debug)]
 pub struct IndexedRequest {
-    /// The head as the client sent it, then the sanitized head, then the body.
+    /// The head as the client sent it over HTTP/1.1, then the sanitized head, then the body.
     bytes: Vec<u8>,
     sanitized_at: usize,
     body_at: usize,
@@ -50,7 +52,7 @@ pub struct EncodedRequest<'a> {
     pub body_length: usize,
 }
 
-/// Where the values of some headers are in the client's head.
+/// Where the values of some headers are in the request's bytes.
 #[derive(Debug, Default)]
 struct Index {
     host: Option<Range<usize>>,
@@ -59,6 +61,8 @@ struct Index {
     content_type: Option<Range<usize>>,
     user_agent: Option<Range<usize>>,
     traceparent: Option<Range<usize>>,
+    request_id: Option<Range<usize>>,
+    has_ingress_header: bool,
 }
 
 /// A complete request head whose first line is in normal form.
@@ -151,6 +155,16 @@ impl IndexedRequest {
         self.bytes.get(self.index.traceparent.clone()?)
     }
 
+    /// The value of the only `X-Request-ID` header.
+    pub fn request_id(&self) -> Option<&[u8]> {
+        self.bytes.get(self.index.request_id.clone()?)
+    }
+
+    /// Whether the sanitized head has a header that [an Ingress replaces](normal_form::is_set_for_ingress).
+    pub fn has_ingress_header(&self) -> bool {
+        self.index.has_ingress_header
+    }
+
     fn body_length(&self) -> usize {
         self.bytes.len() - self.body_at
     }
@@ -178,7 +192,7 @@ impl IndexedRequest {
     /// Returns the request as the server parses any other. It is not sanitized.
     ///
     /// # Errors
-    /// None are expected, because that parser accepts every head in normal form.
+    /// The request was made [from a map](Self::from_map). The parser accepts every other head in normal form.
     pub fn to_parts(&self) -> Result<(Box<request::Parts>, Body), Refused> {
         let copy = |bytes: Option<&[u8]>| Bytes::copy_from_slice(bytes.unwrap_or_default());
         let parts = head::request(&copy(self.bytes.get(..self.sanitized_at)), &|| false)?;
@@ -191,24 +205,38 @@ impl Index {
     #[inline(always)]
     fn add(&mut self, field: &Header<'_>, lines: &mut Lines<'_>) -> Option<()> {
         let value_at = lines.at + field.name.len() + ": ".len();
-        let place = match lines.copy(field)? {
+        match lines.copy(field)? {
+            b"content-length" => lines.record_length(field.value)?,
+            b"connection" => lines.record_connection(field.value)?,
+            name => {
+                if !self.keeps(name, value_at..value_at + field.value.len())? {
+                    lines.remove();
+                }
+            }
+        }
+        Some(())
+    }
+
+    /// Records a field, and returns whether the pod gets it. Returns `None` if the head is not in normal form.
+    #[inline(always)]
+    fn keeps(&mut self, name: &[u8], value: Range<usize>) -> Option<bool> {
+        let place = match name {
             b"host" => &mut self.host,
             b"cookie" => &mut self.cookie,
             b"authorization" => &mut self.authorization,
             b"content-type" => &mut self.content_type,
             b"user-agent" => &mut self.user_agent,
             b"traceparent" => &mut self.traceparent,
-            b"content-length" => return lines.record_length(field.value),
-            b"connection" => return lines.record_connection(field.value),
-            name => {
-                match normal_form::request_field(name) {
-                    Treatment::Keep => {}
-                    Treatment::Remove => lines.remove(),
-                    _ => return None,
+            b"x-request-id" => &mut self.request_id,
+            name => match normal_form::request_field(name) {
+                Treatment::Keep => {
+                    self.has_ingress_header |= normal_form::is_set_for_ingress(name);
+                    return Some(true);
                 }
-                return Some(());
-            }
+                Treatment::Remove => return Some(false),
+                _ => return None,
+            },
         };
-        place.replace(value_at..value_at + field.value.len()).is_none().then_some(())
+        place.replace(value).is_none().then_some(true)
     }
 }

@@ -3,15 +3,16 @@
 use std::mem::MaybeUninit;
 use std::time::Duration;
 
-use http::{Method, StatusCode};
+use bytes::Bytes;
+use http::{Method, Response, StatusCode};
 use httparse::{Header, ParserConfig, Status};
 use meshgate_core::sanitize::normal_form::{self, Treatment};
 
 use super::{Framing, Lines, MAX_INDEXED};
-use crate::h1::{MAX_FIELDS, date, encode, framing};
+use crate::h1::{MAX_FIELDS, date, encode, framing, head};
 
 /// Room for the headers that the proxy adds.
-const ADDED_BYTES: usize = 64;
+const ADDED_BYTES: usize = 128;
 
 /// A complete, sanitized response.
 #[derive(Debug)]
@@ -116,6 +117,13 @@ impl EncodedResponse {
         self.head_end += length;
     }
 
+    /// The response with its head as a map. `None` is not expected, because every head in normal form can be parsed.
+    pub fn into_response(self) -> Option<Response<Bytes>> {
+        let head_length = self.head_length();
+        let mut body = Bytes::from(self.bytes);
+        Some(Response::from_parts(head::response(body.split_to(head_length))?, body))
+    }
+
     /// The head and the body.
     pub fn into_bytes(self) -> Vec<u8> {
         self.bytes
@@ -134,11 +142,7 @@ impl Summary {
                 self.timeout = framing::keep_alive_timeout(field.value);
             }
             b"date" => self.has_date = true,
-            // The proxy replaces these, or reads them.
-            b"alt-svc" | b"grpc-status" => return None,
-            name if name.starts_with(b"x-meshgate-") || normal_form::response_field(name) != Treatment::Keep => {
-                return None;
-            }
+            name if normal_form::response_field(name) != Treatment::Keep => return None,
             _ => {}
         }
         Some(())

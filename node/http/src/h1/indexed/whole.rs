@@ -100,7 +100,7 @@ impl Reply<Body> {
     /// The response with its head as a map. `None` is not expected, because every head in normal form can be parsed.
     pub fn into_response(self) -> Option<Response<Body>> {
         match self {
-            Reply::Encoded(response) => parse_response(&response.into_bytes().into()),
+            Reply::Encoded(response) => Some(response.into_response()?.map(boxed)),
             Reply::Parsed(response) => Some(*response),
         }
     }

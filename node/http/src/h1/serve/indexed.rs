@@ -11,10 +11,7 @@ use http_body::Frame;
 
 use super::{Server, Service};
 use crate::h1::encode::{Encoder, ResponseContext};
-use crate::h1::{BodyError, EncodedResponse, IndexedRequest, ServerBody, Socket};
-
-/// The most requests that are parsed into a map before the next one is indexed again.
-const MAX_SKIPPED: u8 = 31;
+use crate::h1::{BodyError, EncodedResponse, IndexBackoff, IndexedRequest, ServerBody, Socket};
 
 /// The response to an [`IndexedRequest`].
 #[derive(Debug)]
@@ -26,35 +23,14 @@ pub enum Reply<B> {
     Parsed(Box<Response<B>>),
 }
 
-/// Stops indexing on a connection whose requests need a map anyway, so that they are not parsed twice.
-#[derive(Default)]
-pub(super) struct IndexBackoff {
-    /// The requests to skip after the next miss.
-    after_miss: u8,
-    left: u8,
-}
-
 impl IndexBackoff {
     /// Takes the request at the start of `input` as bytes, if the service allows that and it is worth trying.
     #[inline]
-    pub(super) fn take_request(&mut self, input: &mut BytesMut, service: &impl Service) -> Option<Box<IndexedRequest>> {
+    pub(super) fn take_request(&self, input: &mut BytesMut, service: &impl Service) -> Option<Box<IndexedRequest>> {
         let connection = service.indexes_heads().filter(|_| !input.is_empty() && self.allows())?;
+        // The request counts as a miss until its response is sent as bytes.
+        self.record_miss();
         IndexedRequest::take(input, connection).map(Box::new)
-    }
-
-    /// Whether to index the next request. That counts as a miss until [`IndexBackoff::record_hit`].
-    fn allows(&mut self) -> bool {
-        if self.left > 0 {
-            self.left -= 1;
-            return false;
-        }
-        self.left = self.after_miss;
-        self.after_miss = (2 * self.after_miss + 1).min(MAX_SKIPPED);
-        true
-    }
-
-    fn record_hit(&mut self) {
-        *self = IndexBackoff::default();
     }
 }
 
@@ -95,18 +71,4 @@ impl http_body::Body for NoBody {
 
 impl ServerBody for NoBody {
     fn poll_upload(&mut self, _: &mut Context<'_>) {}
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn misses_in_a_row_make_indexing_rare_and_one_miss_does_not() {
-        let mut backoff = IndexBackoff::default();
-        let tried = Vec::from_iter((0..130).filter(|_| backoff.allows()));
-        assert_eq!(tried, [0, 1, 3, 7, 15, 31, 63, 95, 127]);
-        backoff.record_hit();
-        assert!(backoff.allows() && backoff.allows());
-    }
 }
